@@ -21,18 +21,15 @@ enum edit_tag {
     TAG_FIRST_LIVE_SEGMENT = 5,
     TAG_LAST_SEGMENT = 6,
     TAG_CLEAN_SHUTDOWN = 7,
-    TAG_SEALED = 8, /* tags 8 to 11 may be repeated */
+    TAG_SEALED = 8, /* tags 8 to 10 may be repeated */
     TAG_REMOVED = 9,
     TAG_ADDED = 10,
-    TAG_COMPRESSION = 11,
     TAG_HISTORY = 12, /* tags 12 to 15 occur at most once */
     TAG_COPY = 13,
     TAG_WALL_TIME = 14,
     TAG_BORN = 15,
-    TAG_SUPERSEDED = 16, /* tags 16 to 19 may be repeated */
-    TAG_RANGE_ADDED = 17,
+    TAG_RANGE_ADDED = 17, /* tags 17 and 18 may be repeated */
     TAG_RANGE_RETIRED = 18,
-    TAG_APPLIED = 19,
     TAG_FEED_IN_USE = 20,
     TAG_KEPT = 21, /* may be repeated */
     TAG_FIRST_KEPT_SEGMENT = 22,
@@ -44,8 +41,8 @@ enum edit_tag {
 
 static bool tag_is_repeatable(uint64_t tag)
 {
-    return (tag >= TAG_SEALED && tag <= TAG_COMPRESSION) ||
-           (tag >= TAG_SUPERSEDED && tag <= TAG_APPLIED) || tag == TAG_KEPT;
+    return (tag >= TAG_SEALED && tag <= TAG_ADDED) || tag == TAG_RANGE_ADDED ||
+           tag == TAG_RANGE_RETIRED || tag == TAG_KEPT;
 }
 
 void manifest_table_deinit(struct manifest_table *table)
@@ -188,7 +185,10 @@ static enum varve_status table_encode(const struct manifest_table *t, struct buf
     enum varve_status status = NUMBERS_ENCODE(
         out, TAG_ADDED, t->level, t->run_id, t->file_id, t->file_bytes, t->entry_count,
         t->tombstone_count, t->expiring_count, t->expiry_min_ms, t->expiry_max_ms, t->sequence_min,
-        t->sequence_max, t->time_min_ms, t->time_max_ms);
+        t->sequence_max, t->time_min_ms, t->time_max_ms, t->compression, t->superseded_count,
+        t->superseded_min, t->superseded_max, t->applied);
+    if (status == VARVE_OK)
+        status = buf_append_fixed64(out, t->salt);
     if (status == VARVE_OK)
         status = buf_append_prefixed(out, buf_slice(&t->smallest));
     if (status == VARVE_OK)
@@ -308,29 +308,18 @@ enum varve_status manifest_edit_encode(const struct manifest_edit *edit, struct 
         status = NUMBERS_ENCODE(out, TAG_REMOVED, edit->removed[i].level, edit->removed[i].file_id);
     for (size_t i = 0; i < edit->added_count && status == VARVE_OK; i++)
         status = table_encode(&edit->added[i], out);
-    for (size_t i = 0; i < edit->added_count && status == VARVE_OK; i++)
-        if (edit->added[i].compression != COMPRESSION_NONE)
-            status = NUMBERS_ENCODE(out, TAG_COMPRESSION, edit->added[i].file_id,
-                                    edit->added[i].compression);
+
     if (status == VARVE_OK)
         status = singles_encode(edit, TAG_HISTORY, TAG_HISTORY, out);
     if (edit->has_copy && status == VARVE_OK)
         status = NUMBERS_ENCODE(out, TAG_COPY, edit->copy);
     if (status == VARVE_OK)
         status = singles_encode(edit, TAG_WALL_TIME, TAG_BORN, out);
-    for (size_t i = 0; i < edit->added_count && status == VARVE_OK; i++)
-        if (edit->added[i].superseded_count != 0)
-            status = NUMBERS_ENCODE(out, TAG_SUPERSEDED, edit->added[i].file_id,
-                                    edit->added[i].superseded_count, edit->added[i].superseded_min,
-                                    edit->added[i].superseded_max);
+
     if (status == VARVE_OK)
         status = ranges_encode(TAG_RANGE_ADDED, buf_slice(&edit->ranges_added), out);
     if (status == VARVE_OK)
         status = ranges_encode(TAG_RANGE_RETIRED, buf_slice(&edit->ranges_retired), out);
-    for (size_t i = 0; i < edit->added_count && status == VARVE_OK; i++)
-        if (edit->added[i].applied != 0)
-            status =
-                NUMBERS_ENCODE(out, TAG_APPLIED, edit->added[i].file_id, edit->added[i].applied);
     if (status == VARVE_OK)
         status = feed_encode(edit, out);
     if (status == VARVE_OK)
@@ -352,15 +341,26 @@ static bool id_is_valid(uint64_t id)
     return id != 0 && id <= ID_MAX;
 }
 
+static bool superseded_is_valid(const struct manifest_table *t)
+{
+    if (t->superseded_count == 0)
+        return t->superseded_min == 0 && t->superseded_max == 0;
+    return t->superseded_count < t->entry_count && t->superseded_min <= t->superseded_max &&
+           t->superseded_max <= t->sequence_max;
+}
+
 /* Parses and validates an added table, and advances `in` past it. Its smallest and largest key are
  * returned as slices of the input; the key buffers of *ret_table stay empty. */
 static bool table_take(struct varve_slice *in, struct manifest_table *ret_table,
                        struct varve_slice *ret_smallest, struct varve_slice *ret_largest)
 {
-    uint64_t n[13] = {0};
-    if (!numbers_take(in, n, sizeof n / sizeof n[0]) || !slice_take_prefixed(in, ret_smallest) ||
-        !slice_take_prefixed(in, ret_largest) || n[0] >= VARVE_LEVELS_MAX)
+    uint64_t n[18] = {0}, salt = 0;
+    if (!numbers_take(in, n, ARRAY_COUNT(n)) || !slice_take_fixed64(in, &salt) ||
+        !slice_take_prefixed(in, ret_smallest) || !slice_take_prefixed(in, ret_largest))
         return false;
+    if (n[0] >= VARVE_LEVELS_MAX || n[13] > COMPRESSION_ZSTD)
+        return false;
+
     *ret_table = (struct manifest_table){.level = (uint32_t)n[0],
                                          .run_id = n[1],
                                          .file_id = n[2],
@@ -373,12 +373,20 @@ static bool table_take(struct varve_slice *in, struct manifest_table *ret_table,
                                          .sequence_min = n[9],
                                          .sequence_max = n[10],
                                          .time_min_ms = n[11],
-                                         .time_max_ms = n[12]};
+                                         .time_max_ms = n[12],
+                                         .compression = (enum compression)n[13],
+                                         .superseded_count = n[14],
+                                         .superseded_min = n[15],
+                                         .superseded_max = n[16],
+                                         .applied = n[17],
+                                         .salt = salt};
+
     const struct manifest_table *t = ret_table;
     return id_is_valid(t->file_id) && t->tombstone_count <= t->entry_count &&
            t->expiring_count <= t->entry_count - t->tombstone_count &&
            t->expiry_min_ms <= t->expiry_max_ms && t->sequence_min <= t->sequence_max &&
            t->sequence_max <= ENTRY_SEQUENCE_MAX && t->time_min_ms <= t->time_max_ms &&
+           superseded_is_valid(t) && t->applied <= ENTRY_SEQUENCE_MAX &&
            entry_key_is_valid(*ret_smallest) && entry_key_is_valid(*ret_largest) &&
            entry_key_compare(*ret_smallest, *ret_largest) <= 0;
 }
@@ -396,61 +404,6 @@ static enum varve_status table_decode(struct varve_slice *in, struct manifest_ed
         status = manifest_edit_add_table(edit, &table);
     manifest_table_deinit(&table);
     return status;
-}
-
-/* For each tag that describes an added table: the index in edit->added at which to start searching
- * for the table of its next field. The fields of a tag are in the order of the added tables. */
-struct next_tables {
-    size_t compression, superseded, applied;
-};
-
-/* Finds the added table `file_id` from index `*next` on, and advances `*next` past it; NULL if
- * there is none. */
-static struct manifest_table *added_find(struct manifest_edit *edit, uint64_t file_id, size_t *next)
-{
-    while (*next < edit->added_count && edit->added[*next].file_id != file_id)
-        (*next)++;
-    return *next < edit->added_count ? &edit->added[(*next)++] : NULL;
-}
-
-static enum varve_status compression_decode(struct varve_slice *in, struct manifest_edit *edit,
-                                            size_t *next)
-{
-    uint64_t n[2] = {0};
-    if (!numbers_take(in, n, 2) || (n[1] != COMPRESSION_LZ4 && n[1] != COMPRESSION_ZSTD))
-        return status_raise(VARVE_CORRUPT);
-    struct manifest_table *table = added_find(edit, n[0], next);
-    if (table == NULL)
-        return status_raise(VARVE_CORRUPT);
-    table->compression = (enum compression)n[1];
-    return VARVE_OK;
-}
-
-static enum varve_status superseded_decode(struct varve_slice *in, struct manifest_edit *edit,
-                                           size_t *next)
-{
-    uint64_t n[4] = {0};
-    if (!numbers_take(in, n, 4))
-        return status_raise(VARVE_CORRUPT);
-    struct manifest_table *table = added_find(edit, n[0], next);
-    if (table == NULL || n[1] == 0 || n[1] >= table->entry_count || n[2] > n[3] ||
-        n[3] > table->sequence_max)
-        return status_raise(VARVE_CORRUPT);
-    table->superseded_count = n[1];
-    table->superseded_min = n[2];
-    table->superseded_max = n[3];
-    return VARVE_OK;
-}
-
-static enum varve_status applied_decode(struct varve_slice *in, struct manifest_edit *edit,
-                                        size_t *next)
-{
-    uint64_t n[2] = {0};
-    struct manifest_table *table = numbers_take(in, n, 2) ? added_find(edit, n[0], next) : NULL;
-    if (table == NULL || n[1] == 0 || n[1] > ENTRY_SEQUENCE_MAX)
-        return status_raise(VARVE_CORRUPT);
-    table->applied = n[1];
-    return VARVE_OK;
 }
 
 static enum varve_status range_decode(struct varve_slice *in, struct buf *ranges)
@@ -510,7 +463,7 @@ static enum varve_status flag_decode(struct varve_slice *in, bool *ret_has, bool
 }
 
 static enum varve_status field_decode(struct varve_slice *in, uint64_t tag,
-                                      struct manifest_edit *edit, struct next_tables *next)
+                                      struct manifest_edit *edit)
 {
     uint64_t n[2] = {0};
     switch (tag) {
@@ -543,16 +496,10 @@ static enum varve_status field_decode(struct varve_slice *in, uint64_t tag,
         return manifest_edit_remove_table(edit, (uint32_t)n[0], n[1]);
     case TAG_ADDED:
         return table_decode(in, edit);
-    case TAG_COMPRESSION:
-        return compression_decode(in, edit, &next->compression);
-    case TAG_SUPERSEDED:
-        return superseded_decode(in, edit, &next->superseded);
     case TAG_RANGE_ADDED:
         return range_decode(in, &edit->ranges_added);
     case TAG_RANGE_RETIRED:
         return range_decode(in, &edit->ranges_retired);
-    case TAG_APPLIED:
-        return applied_decode(in, edit, &next->applied);
     case TAG_FEED_IN_USE:
         return flag_decode(in, &edit->has_feed_in_use, &edit->feed_in_use);
     case TAG_KEPT:
@@ -572,7 +519,6 @@ enum varve_status manifest_edit_decode(struct varve_slice payload, struct manife
 {
     struct manifest_edit edit = {0};
     uint64_t last_tag = 0;
-    struct next_tables next = {0};
     enum varve_status status = VARVE_OK;
     while (payload.size != 0 && status == VARVE_OK) {
         uint64_t tag = 0;
@@ -582,7 +528,7 @@ enum varve_status manifest_edit_decode(struct varve_slice payload, struct manife
             break;
         }
         last_tag = tag;
-        status = field_decode(&payload, tag, &edit, &next);
+        status = field_decode(&payload, tag, &edit);
     }
     if (status != VARVE_OK) {
         manifest_edit_deinit(&edit);

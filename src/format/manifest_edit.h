@@ -9,22 +9,21 @@
  *     9* removed table:    level, file id
  *    10* added table:      level, run id, file id, file bytes, entries, tombstones, expiring
  *           entries, earliest and latest expiry ms, smallest and greatest sequence, earliest and
- *           latest time ms, smallest and largest internal key (each varint length, bytes)
- *    11* compression of an added table: file id, kind (compress.h); uncompressed tables
- *           have no such field, the others are in the order of the added tables
+ *           latest time ms, compression, superseded entries with the smallest and greatest sequence
+ *           of the newer ones, applied sequence, salt (fixed64), smallest and largest internal key
+ *           (each varint length, bytes)
  *    12 history id        13 copied store (1 byte, 0 or 1)            14 wall clock ms
  *    15 creation time of the manifest's file, ns
- *    16* superseded entries of an added table: file id, count, smallest and greatest sequence of
- *           the newer entries; tables without any have no such field, the others ordered as in 11
  *    17* added range tombstone (range_tombstone.h)       18* retired range tombstone
- *    19* applied sequence of an added table: file id, sequence; none if it is 0; ordered as in 11
  *    20 the change feed is in use (1 byte, 0 or 1)
  *    21* kept segment:    id, length, revision before it, last revision, store time ms
  *    22 first kept segment
  *    23 needed sequence   24 the store is a replica (1 byte, 0 or 1)
- *    25 position:         version, log revision, log time ms, entry hash, running hash, clock
- * offset ms 26 label:            revision, epoch, its bytes (varint length, bytes) Numbers are
- * varints. All fields of an edit take effect together, in one step. Not thread safe.
+ *    25 position:         version, log revision, log time ms, entry hash, running hash,
+ *           clock offset ms
+ *    26 label:            revision, epoch, its bytes (varint length, bytes)
+ *
+ * Numbers are varints. All fields of an edit take effect together, in one step. Not thread safe.
  */
 #ifndef FORMAT_MANIFEST_EDIT_H
 #define FORMAT_MANIFEST_EDIT_H
@@ -43,6 +42,7 @@ struct manifest_table {
     uint32_t level;
     uint64_t run_id;
     uint64_t file_id;
+    uint64_t salt; /* in the checksums of its blocks; see sstable.h */
     uint64_t file_bytes;
     uint64_t entry_count; /* 0 if the table is in quarantine */
     uint64_t tombstone_count;
@@ -145,7 +145,7 @@ MUST_CHECK enum varve_status manifest_edit_remove_table(struct manifest_edit *ed
 /* Encode appends to `out`; VARVE_NO_MEMORY. Decode: VARVE_UNSUPPORTED for an unknown tag.
  * VARVE_CORRUPT for tags out of order, a repeated single field, a level above the maximum, a file
  * or segment id of 0 or above 2^63 - 1, bad keys, ranges that end before they begin, more
- * tombstones than entries, a field of a table that the edit does not add, or trailing bytes. The
+ * tombstones than entries, an unknown compression, or trailing bytes. The
  * caller frees a decoded edit with manifest_edit_deinit. */
 MUST_CHECK enum varve_status manifest_edit_encode(const struct manifest_edit *edit,
                                                   struct buf *out);

@@ -1,5 +1,5 @@
 /*
- * Encodes and decodes a table's properties, footer and block handles.
+ * Encodes and decodes a table's header, properties, footer and block handles.
  *
  * The footer's magic, crc and version are at the same distance from the end of the file in every
  * version, so an old reader can report "newer version" instead of "damaged". Blocks must be
@@ -10,13 +10,22 @@
 #include "base/crc32c.h"
 #include "format/version.h"
 
+enum header_field {
+    HEADER_MAGIC = 0,
+    HEADER_VERSION = 8,
+    HEADER_FILE_ID = 12,
+    HEADER_SALT = 20,
+    HEADER_CRC = 28,
+};
+
 enum footer_field {
     FOOTER_FILTER = 0,
     FOOTER_INDEX = 16,
     FOOTER_PROPERTIES = 32,
     FOOTER_FILE_ID = 48,
     FOOTER_VERSION = 56,
-    FOOTER_RESERVED = 60,
+    FOOTER_SALT = 60,
+    FOOTER_RESERVED = 68,
     FOOTER_CRC = 84,
     FOOTER_MAGIC = 88,
 };
@@ -147,6 +156,33 @@ enum varve_status sstable_properties_decode(struct varve_slice bytes,
     return VARVE_OK;
 }
 
+void sstable_header_encode(uint8_t ret_bytes[SSTABLE_HEADER_BYTES],
+                           struct sstable_identity identity)
+{
+    memcpy(ret_bytes + HEADER_MAGIC, SSTABLE_MAGIC, SSTABLE_MAGIC_BYTES);
+    fixed32_encode(ret_bytes + HEADER_VERSION, FORMAT_VERSION);
+    fixed64_encode(ret_bytes + HEADER_FILE_ID, identity.file_id);
+    fixed64_encode(ret_bytes + HEADER_SALT, identity.salt);
+    fixed32_encode(ret_bytes + HEADER_CRC, crc32c_mask(crc32c_extend(0, ret_bytes, HEADER_CRC)));
+}
+
+bool sstable_header_decode(struct varve_slice file, struct sstable_identity *ret_identity)
+{
+    if (file.size < SSTABLE_HEADER_BYTES)
+        return false;
+    const struct sstable_identity identity = {.file_id = fixed64_decode(file.data + HEADER_FILE_ID),
+                                              .salt = fixed64_decode(file.data + HEADER_SALT)};
+
+    /* All other bytes follow from the identity. */
+    uint8_t expected[SSTABLE_HEADER_BYTES];
+    sstable_header_encode(expected, identity);
+    if (memcmp(file.data, expected, sizeof expected) != 0)
+        return false;
+
+    *ret_identity = identity;
+    return true;
+}
+
 static void footer_handle_encode(uint8_t *at, struct block_handle handle)
 {
     fixed64_encode(at, handle.offset);
@@ -167,8 +203,9 @@ void sstable_footer_encode(uint8_t ret_bytes[SSTABLE_FOOTER_BYTES],
     footer_handle_encode(ret_bytes + FOOTER_FILTER, footer->filter);
     footer_handle_encode(ret_bytes + FOOTER_INDEX, footer->index);
     footer_handle_encode(ret_bytes + FOOTER_PROPERTIES, footer->properties);
-    fixed64_encode(ret_bytes + FOOTER_FILE_ID, footer->file_id);
+    fixed64_encode(ret_bytes + FOOTER_FILE_ID, footer->identity.file_id);
     fixed32_encode(ret_bytes + FOOTER_VERSION, FORMAT_VERSION);
+    fixed64_encode(ret_bytes + FOOTER_SALT, footer->identity.salt);
     fixed32_encode(ret_bytes + FOOTER_CRC, crc32c_mask(crc32c_extend(0, ret_bytes, FOOTER_CRC)));
     memcpy(ret_bytes + FOOTER_MAGIC, SSTABLE_MAGIC, SSTABLE_MAGIC_BYTES);
 }
@@ -194,7 +231,8 @@ enum varve_status sstable_footer_decode(const uint8_t bytes[SSTABLE_FOOTER_BYTES
         .filter = footer_handle_decode(bytes + FOOTER_FILTER),
         .index = footer_handle_decode(bytes + FOOTER_INDEX),
         .properties = footer_handle_decode(bytes + FOOTER_PROPERTIES),
-        .file_id = fixed64_decode(bytes + FOOTER_FILE_ID),
+        .identity = {.file_id = fixed64_decode(bytes + FOOTER_FILE_ID),
+                     .salt = fixed64_decode(bytes + FOOTER_SALT)},
         .version = FORMAT_VERSION,
     };
     if (memcmp(bytes + FOOTER_RESERVED, reserved, sizeof reserved) != 0 ||
@@ -222,10 +260,20 @@ bool block_handle_decode(struct varve_slice bytes, struct block_handle *ret_hand
     return true;
 }
 
-uint32_t sstable_block_crc(uint64_t file_id, uint64_t offset, const uint8_t *data, size_t size)
+uint32_t sstable_block_crc(struct sstable_identity identity, uint64_t offset, const uint8_t *data,
+                           size_t size)
 {
-    uint8_t place[2 * sizeof(uint64_t)];
-    fixed64_encode(place, file_id);
-    fixed64_encode(place + sizeof(uint64_t), offset);
+    uint8_t place[3 * sizeof(uint64_t)];
+    fixed64_encode(place, identity.salt);
+    fixed64_encode(place + sizeof(uint64_t), identity.file_id);
+    fixed64_encode(place + 2 * sizeof(uint64_t), offset);
     return crc32c_extend(crc32c_extend(0, place, sizeof place), data, size);
+}
+
+bool sstable_block_is_intact(struct sstable_identity identity, struct block_handle handle,
+                             const uint8_t *stored)
+{
+    const size_t covered = (size_t)handle.size + 1; /* with the compression */
+    return sstable_block_crc(identity, handle.offset, stored, covered) ==
+           crc32c_unmask(fixed32_decode(stored + covered));
 }

@@ -2,11 +2,13 @@
  * format/sstable.h: the layout of a sorted-string table, shared by writer and reader. FORMAT.md has
  * a drawing.
  *
- *   table:  data blocks, filter block, index block, properties block, footer, without gaps
+ *   table:  header, data blocks, filter block, index block, properties block, footer, without gaps
+ *   header: 32 bytes: magic "varvesst" (8), format version (fixed32), file id and salt (fixed64
+ *           each), masked crc32c of the bytes before it (fixed32)
  *   stored block: bytes, compression (1 byte, compress.h; only data blocks may be compressed),
- *           masked crc32c (fixed32). The crc covers the file id and the block's offset (8 bytes
- *           each, little-endian), then the bytes as stored and the compression. So a block from
- *           another table or another offset fails the check.
+ *           masked crc32c (fixed32). The crc covers the salt, the file id and the block's offset
+ *           (fixed64 each), then the bytes as stored and the compression. So a block from another
+ *           table or another offset fails the check, and so does a value that imitates a block.
  *   filter: bloom.h, or 0 bytes
  *   index:  a block (block.h) whose keys separate the data blocks: key k is >= the last key of
  *           data block k and < the first key of block k + 1. Values are handles: offset and size
@@ -14,8 +16,8 @@
  *   properties: fields (varint tag, varint length, bytes) in ascending order of tags; numbers are
  *           fixed64. Tags up to SSTABLE_PROPERTY_MAX are required; unknown ones are ignored.
  *   footer: 96 bytes: handles of filter, index, properties (fixed64 offset, fixed64 size each),
- *           file id (fixed64), format version (fixed32), reserved (24 zeros), masked crc32c of the
- *           bytes before it (fixed32), magic "varvesst" (8)
+ *           file id (fixed64), format version (fixed32), salt (fixed64), reserved (16 zeros),
+ *           masked crc32c of the bytes before it (fixed32), magic "varvesst" (8)
  */
 #ifndef FORMAT_SSTABLE_H
 #define FORMAT_SSTABLE_H
@@ -24,9 +26,15 @@
 #include "format/entry.h"
 
 #define SSTABLE_MAGIC "varvesst"
+#define SSTABLE_HEADER_BYTES 32u
 #define SSTABLE_FOOTER_BYTES 96u
 #define SSTABLE_BLOCK_TRAILER_BYTES 5u
 #define SSTABLE_MAGIC_BYTES 8u
+
+/* What ties a block to its table. The salt is random, and clients never see it. */
+struct sstable_identity {
+    uint64_t file_id, salt;
+};
 
 struct block_handle {
     uint64_t offset, size;
@@ -65,6 +73,7 @@ enum sstable_property {
 
 struct sstable_properties {
     uint64_t file_id;
+    uint64_t salt; /* not in the properties block: the reader takes it from the footer */
     uint64_t entry_count, tombstone_count, expiring_count;
     uint64_t raw_key_bytes, raw_value_bytes;
     uint64_t data_block_count;
@@ -84,9 +93,15 @@ MUST_CHECK enum varve_status sstable_properties_encode(const struct sstable_prop
 MUST_CHECK enum varve_status sstable_properties_decode(struct varve_slice bytes,
                                                        struct sstable_properties *ret);
 
+/* The header is needed only when the footer is lost. */
+void sstable_header_encode(uint8_t ret_bytes[SSTABLE_HEADER_BYTES],
+                           struct sstable_identity identity);
+/* False unless `file` begins with an intact header of this format version. */
+bool sstable_header_decode(struct varve_slice file, struct sstable_identity *ret_identity);
+
 struct sstable_footer {
     struct block_handle filter, index, properties;
-    uint64_t file_id;
+    struct sstable_identity identity;
     uint32_t version; /* as decoded; the encoder writes the current one */
 };
 void sstable_footer_encode(uint8_t ret_bytes[SSTABLE_FOOTER_BYTES],
@@ -104,6 +119,10 @@ uint8_t *block_handle_encode(uint8_t *at, struct block_handle handle);
 bool block_handle_decode(struct varve_slice bytes, struct block_handle *ret_handle);
 
 /* The crc of a stored block; `size` includes the compression byte. */
-uint32_t sstable_block_crc(uint64_t file_id, uint64_t offset, const uint8_t *data, size_t size);
+uint32_t sstable_block_crc(struct sstable_identity identity, uint64_t offset, const uint8_t *data,
+                           size_t size);
+/* True if the crc in the block's trailer is right. `stored` is the block with its trailer. */
+bool sstable_block_is_intact(struct sstable_identity identity, struct block_handle handle,
+                             const uint8_t *stored);
 
 #endif

@@ -244,7 +244,7 @@ enum varve_status sstable_index_init(struct sstable_index *index, struct varve_s
     if (status == VARVE_OK)
         status = offsets_new(&made, count, data_end);
     if (status == VARVE_OK)
-        offset_set(&made, 0, 0);
+        offset_set(&made, 0, SSTABLE_HEADER_BYTES);
     if (status == VARVE_OK)
         status = entries_take(&made, &separators, block);
     if (status == VARVE_OK && !index_agrees(&made, &separators, properties, data_end))

@@ -7,6 +7,7 @@
 #include "format/sstable_search.h"
 
 #include "base/crc32c.h"
+#include "base/minmax.h"
 #include "format/block.h"
 #include "format/compress.h"
 #include "os/pages.h"
@@ -14,6 +15,21 @@
 /* The largest offset at which an entry can begin in a block, for any setting of the block_bytes
  * option. */
 #define ENTRY_OFFSET_MAX ((size_t)1 << 20)
+
+/* The header comes first: the end of a truncated file may be a value that imitates a footer. */
+bool sstable_search_identify(struct varve_slice file, struct sstable_identity *ret_identity)
+{
+    if (sstable_header_decode(file, ret_identity))
+        return true;
+
+    struct sstable_footer footer = {0};
+    if (file.size < SSTABLE_FOOTER_BYTES ||
+        sstable_footer_decode(file.data + file.size - SSTABLE_FOOTER_BYTES, file.size, &footer) !=
+            VARVE_OK)
+        return false;
+    *ret_identity = footer.identity;
+    return true;
+}
 
 void sstable_search_deinit(struct sstable_search *search)
 {
@@ -53,33 +69,34 @@ static size_t plain_size(struct varve_slice bytes, const struct buf *last_key)
     return 0;
 }
 
+/* True for a tombstone without a value, and for a valid put. The entries of an index block are
+ * neither: their values begin with an offset behind the header, which reads as unknown flags. */
+static bool entry_is_data(const struct entry_iterator *entry)
+{
+    static_assert(PUT_FLAGS_KNOWN < SSTABLE_HEADER_BYTES, "an index entry could pass for a put");
+    struct put put;
+    if (entry_tag_kind(entry_key_tag(entry->key)) == ENTRY_DELETE)
+        return entry->value.size == 0;
+    return put_decode(entry->value, &put) == VARVE_OK;
+}
+
 /* Validates the entries of search->block and updates search->last_key. VARVE_CORRUPT unless it is a
- * data block. An index block is recognized by its keys, which do not sort after the last data key.
- * After a damaged range that test can miss it, so an index block is also recognized by its values,
- * which are handles of consecutive blocks. */
+ * data block. */
 static enum varve_status entries_check(struct sstable_search *search)
 {
     struct block_iterator it = {0};
-    struct block_handle handle = {0};
     struct buf last = {0};
-    uint64_t next = 0;
-    bool is_index = search->offset > search->end_offset;
     enum varve_status status = block_iterator_init(&it, search->block);
     if (status == VARVE_OK)
         block_iterator_seek_first(&it);
     for (; status == VARVE_OK && it.base.valid; block_iterator_next(&it)) {
-        is_index = is_index && block_handle_decode(it.base.value, &handle) &&
-                   (last.size == 0 || handle.offset == next);
-        next = handle.offset + handle.size + SSTABLE_BLOCK_TRAILER_BYTES;
-        struct put put;
-        const bool is_valid =
-            key_follows(it.base.key, last.size > 0 ? &last : &search->last_key) &&
-            entry_decode(entry_key_tag(it.base.key), it.base.value, &put) == VARVE_OK;
+        const bool is_valid = key_follows(it.base.key, last.size > 0 ? &last : &search->last_key) &&
+                              entry_is_data(&it.base);
         status = is_valid ? buf_assign(&last, it.base.key) : VARVE_CORRUPT;
     }
-    is_index = is_index && next > search->end_offset && next <= search->offset;
+
     if (status == VARVE_OK)
-        status = is_index || last.size == 0 ? VARVE_CORRUPT : it.base.status;
+        status = last.size == 0 ? VARVE_CORRUPT : it.base.status;
     if (status == VARVE_OK)
         status = buf_assign(&search->last_key, buf_slice(&last));
     block_iterator_deinit(&it);
@@ -95,8 +112,8 @@ static enum varve_status block_take(struct sstable_search *search, enum compress
     size_t size = kind == COMPRESSION_NONE ? plain_size(rest, &search->last_key)
                                            : compressed_bytes(kind, rest);
     if (size == 0 || rest.size - size < SSTABLE_BLOCK_TRAILER_BYTES || rest.data[size] != kind ||
-        crc32c_unmask(fixed32_decode(rest.data + size + 1)) !=
-            sstable_block_crc(search->file_id, search->offset, rest.data, size + 1))
+        !sstable_block_is_intact(search->identity, (struct block_handle){search->offset, size},
+                                 rest.data))
         return VARVE_CORRUPT;
     enum varve_status status = VARVE_OK;
     search->block = varve_slice_of(rest.data, size);
@@ -118,7 +135,7 @@ static enum varve_status block_take(struct sstable_search *search, enum compress
 static bool has_block(const struct sstable_search *search, size_t offset)
 {
     const uint8_t *data = search->file.data;
-    uint32_t crc = sstable_block_crc(search->file_id, offset, NULL, 0);
+    uint32_t crc = sstable_block_crc(search->identity, offset, NULL, 0);
     for (size_t at = offset; at + SSTABLE_BLOCK_TRAILER_BYTES <= search->file.size; at++) {
         crc = crc32c_extend(crc, data + at, 1);
         if (data[at] == COMPRESSION_NONE && crc == crc32c_unmask(fixed32_decode(data + at + 1)))
@@ -129,7 +146,8 @@ static bool has_block(const struct sstable_search *search, size_t offset)
 
 enum varve_status sstable_search_next(struct sstable_search *search)
 {
-    size_t from = search->end_offset;
+    const size_t from =
+        max_u64(search->end_offset, min_u64(SSTABLE_HEADER_BYTES, search->file.size));
     for (search->offset = from; search->offset < search->file.size; search->offset++) {
         search->gap_bytes = search->offset - from;
         for (unsigned kind = COMPRESSION_NONE; kind <= COMPRESSION_ZSTD; kind++) {

@@ -1,15 +1,19 @@
 /*
  * format/sstable_search.h: finds a table's data blocks without using index or footer. A block's
- * checksum also covers the table's id and the block's offset, so a match identifies a block
- * reliably. Treats all input as untrusted. Not thread safe.
+ * checksum also covers the table's salt and the block's offset, so a match identifies a block
+ * reliably, even among values that imitate one. Treats all input as untrusted. Not thread safe.
  */
 #ifndef FORMAT_SSTABLE_SEARCH_H
 #define FORMAT_SSTABLE_SEARCH_H
 
 #include "format/sstable.h"
 
+/* Finds the identity of a table that no manifest describes: in its header, or else in its footer.
+ * False if both are damaged; no block can be recognized then. */
+bool sstable_search_identify(struct varve_slice file, struct sstable_identity *ret_identity);
+
 struct sstable_search {
-    uint64_t file_id;
+    struct sstable_identity identity;
     struct varve_slice file; /* borrowed: the table's bytes, starting at offset 0 */
     /* The caller sets the two fields above and zeroes those below. The results in them are valid
      * until the next call of sstable_search_next. */

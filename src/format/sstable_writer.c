@@ -50,6 +50,24 @@ static void memory_tell(struct sstable_writer *writer, size_t more_bytes)
     writer->metered_bytes = bytes;
 }
 
+static struct sstable_identity identity_of(const struct sstable_writer *writer)
+{
+    return (struct sstable_identity){writer->properties.file_id, writer->properties.salt};
+}
+
+/* Draws the salt and appends the header to the output. */
+static enum varve_status header_store(struct sstable_writer *writer, struct env *env)
+{
+    uint64_t *salt = &writer->properties.salt;
+    const enum varve_status status = env_random(env, salt, sizeof *salt);
+    if (status != VARVE_OK)
+        return status;
+
+    uint8_t header[SSTABLE_HEADER_BYTES];
+    sstable_header_encode(header, identity_of(writer));
+    return buf_append(&writer->out, header, sizeof header);
+}
+
 enum varve_status sstable_writer_new(struct env *env, const char *path,
                                      const struct sstable_writer_options *options,
                                      struct sstable_writer **ret_writer)
@@ -67,8 +85,11 @@ enum varve_status sstable_writer_new(struct env *env, const char *path,
     };
     block_builder_init(&writer->data, options->restart_interval);
     block_builder_init(&writer->index, INDEX_RESTART_INTERVAL);
+
     const unsigned flags = ENV_OPEN_WRITE | ENV_OPEN_CREATE | ENV_OPEN_EXCLUSIVE;
-    enum varve_status status = path != NULL ? env_open(env, path, flags, &writer->file) : VARVE_OK;
+    enum varve_status status = header_store(writer, env);
+    if (status == VARVE_OK && path != NULL)
+        status = env_open(env, path, flags, &writer->file);
     if (status != VARVE_OK) {
         sstable_writer_free(writer);
         return status;
@@ -134,7 +155,7 @@ static enum varve_status block_store(struct sstable_writer *writer, struct varve
             memcpy(at, block.data, size);
     }
     at[size] = (uint8_t)compression;
-    uint32_t crc = sstable_block_crc(writer->options.file_id, offset, at, size + 1);
+    uint32_t crc = sstable_block_crc(identity_of(writer), offset, at, size + 1);
     fixed32_encode(at + size + 1, crc32c_mask(crc));
     out->size += size + SSTABLE_BLOCK_TRAILER_BYTES;
     *ret_handle = (struct block_handle){.offset = offset, .size = size};
@@ -360,7 +381,7 @@ static enum varve_status properties_store(struct sstable_writer *writer,
 /* Writes the filter, index and properties blocks and the footer. */
 static enum varve_status meta_store(struct sstable_writer *writer)
 {
-    struct sstable_footer footer = {.file_id = writer->options.file_id};
+    struct sstable_footer footer = {.identity = identity_of(writer)};
     struct varve_slice index = {0};
     enum varve_status status = block_builder_finish(&writer->index, &index);
     if (status != VARVE_OK)

@@ -21,8 +21,9 @@ struct sstable_writer_options {
     struct memory_meter *memory; /* accounts for the writer's buffers; may be NULL */
 };
 
-/* Creates `path` (VARVE_EXISTS if it exists). If `path` is NULL, the writer only computes the
- * table's size. The caller frees the writer with sstable_writer_free. */
+/* Creates `path` (VARVE_EXISTS if it exists), and takes the table's salt from env_random. If `path`
+ * is NULL, the writer only computes the table's size. The caller frees the writer with
+ * sstable_writer_free. */
 MUST_CHECK enum varve_status sstable_writer_new(struct env *env, const char *path,
                                                 const struct sstable_writer_options *options,
                                                 struct sstable_writer **ret_writer);

@@ -37,7 +37,8 @@ void fix_segment_checksums(struct buf *segment)
     }
 }
 
-static void fix_block_checksum(struct buf *table, uint64_t id, uint64_t offset, uint64_t size)
+static void fix_block_checksum(struct buf *table, struct sstable_identity id, uint64_t offset,
+                               uint64_t size)
 {
     if (offset > table->size || table->size - offset < SSTABLE_BLOCK_TRAILER_BYTES ||
         size > table->size - offset - SSTABLE_BLOCK_TRAILER_BYTES)
@@ -47,7 +48,7 @@ static void fix_block_checksum(struct buf *table, uint64_t id, uint64_t offset, 
     fixed32_encode(at + size + 1, crc32c_mask(crc));
 }
 
-void fix_table_checksums(struct buf *table, uint64_t id)
+void fix_table_checksums(struct buf *table, uint64_t file_id)
 {
     if (table->size < SSTABLE_FOOTER_BYTES)
         return;
@@ -58,6 +59,7 @@ void fix_table_checksums(struct buf *table, uint64_t id)
     struct block_iterator it = {0};
     if (sstable_footer_decode(footer, table->size, &parts) != VARVE_OK)
         return;
+    const struct sstable_identity id = {file_id, parts.identity.salt};
     fix_block_checksum(table, id, parts.filter.offset, parts.filter.size);
     fix_block_checksum(table, id, parts.index.offset, parts.index.size);
     fix_block_checksum(table, id, parts.properties.offset, parts.properties.size);

@@ -11,7 +11,7 @@
 #include "base/buf.h"
 
 void fix_segment_checksums(struct buf *segment);
-void fix_table_checksums(struct buf *table, uint64_t id);
+void fix_table_checksums(struct buf *table, uint64_t file_id);
 void fix_manifest_checksums(struct buf *manifest);
 
 #endif

@@ -312,6 +312,7 @@ class Damaged(harness.unittest.TestCase):
             self.daemon.request("POST", "/admin/flush?wait=true")
         for table in sorted(glob.glob(self.daemon.data_dir + "/*.sst"))[:2]:
             with open(table, "r+b") as file:
+                file.seek(32)  # the first block, behind the header
                 file.write(bytes(8))
 
     def check(self, url, name):

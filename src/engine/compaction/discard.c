@@ -73,7 +73,7 @@ struct block_walk {
     size_t next_gap;     /* the first gap that does not end before the current key */
 };
 
-/* False for an entry of another store, whose file has the same name. */
+/* False for an entry outside the ranges in the manifest, which would break the order of the run. */
 static bool entry_belongs(const struct manifest_table *meta, struct varve_slice key)
 {
     const uint64_t sequence = entry_tag_sequence(entry_key_tag(key));
@@ -155,10 +155,11 @@ static struct block_walk walk_make(const struct discard *discard)
 {
     static const struct entry_iterator_ops ops = {
         .seek_first = walk_seek_first, .next = walk_next, .free = walk_deinit};
+    const struct manifest_table *meta = &discard->table->meta;
     return (struct block_walk){
         .base.ops = &ops,
         .discard = discard,
-        .search = {.file_id = discard->table->meta.file_id, .file = buf_slice(&discard->file)}};
+        .search = {.identity = {meta->file_id, meta->salt}, .file = buf_slice(&discard->file)}};
 }
 
 /*

@@ -8,6 +8,7 @@
 struct salvage {
     struct repair_job *job;
     struct manifest_table meta; /* borrows its keys, which are empty if they are unknown */
+    bool is_listed;             /* `meta` comes from a manifest */
     bool is_doubt;
     struct sstable_search search;
     struct buf last_key; /* internal key of the last entry that was kept */
@@ -57,7 +58,7 @@ static enum varve_status doubt_report(struct repair_job *job, struct manifest_ta
 }
 
 /* True if the entry is within the table's key and sequence ranges, or if those are unknown. An
- * entry outside them comes from another store and would break the order of the table's run. */
+ * entry outside them would break the order of the table's run. */
 static bool entry_belongs(const struct manifest_table *meta, struct varve_slice key)
 {
     uint64_t sequence = entry_tag_sequence(entry_key_tag(key));
@@ -129,25 +130,27 @@ static enum varve_status table_salvage(struct salvage *salvage, const char *path
                                        const char *why)
 {
     const struct finding found = {.kind = FILE_TABLE, .id = salvage->meta.file_id, .text = why};
-    struct sstable_footer footer = {0};
     struct buf content = {0};
     enum varve_status status = content_read(salvage->job, path, bytes, &content);
     if (status == VARVE_OK)
         status = repair_report(salvage->job, &found);
-    salvage->search = (struct sstable_search){.file_id = found.id, .file = buf_slice(&content)};
-    /* A file that the manifest does not list may be a renamed table: trust its footer's id. */
-    bool is_renamed =
-        status == VARVE_OK && salvage->meta.largest.size == 0 && bytes >= SSTABLE_FOOTER_BYTES &&
-        sstable_footer_decode(content.data + bytes - SSTABLE_FOOTER_BYTES, bytes, &footer) ==
-            VARVE_OK;
-    if (is_renamed)
-        salvage->search.file_id = footer.file_id;
-    if (is_renamed && footer.file_id != found.id)
+
+    /* A file that no manifest lists tells its own identity. It may be a renamed table. */
+    struct sstable_identity identity = {found.id, salvage->meta.salt};
+    const bool is_identified = status == VARVE_OK && !salvage->is_listed &&
+                               sstable_search_identify(buf_slice(&content), &identity);
+    if (is_identified && identity.file_id != found.id)
         status = doubt_report(salvage->job, salvage->meta,
                               "the table id in the file does not match the file name");
+
+    /* Without the salt, a block cannot be told from a value that imitates one. */
+    salvage->search = (struct sstable_search){.identity = identity};
+    if (salvage->is_listed || is_identified)
+        salvage->search.file = buf_slice(&content);
     if (status == VARVE_OK &&
-        !(is_renamed && live_list_excludes(&salvage->job->live, footer.file_id)))
+        !(is_identified && live_list_excludes(&salvage->job->live, identity.file_id)))
         status = blocks_keep(salvage);
+
     sstable_search_deinit(&salvage->search);
     buf_deinit(&salvage->last_key);
     buf_deinit(&content);
@@ -159,7 +162,8 @@ static enum varve_status table_salvage(struct salvage *salvage, const char *path
 static enum varve_status table_repair(struct repair_job *job, uint64_t id,
                                       const struct manifest_table *named)
 {
-    struct salvage salvage = {.job = job, .meta = named != NULL ? *named : table_unknown(id)};
+    struct salvage salvage = {
+        .job = job, .meta = named != NULL ? *named : table_unknown(id), .is_listed = named != NULL};
     struct varve_error why = {.text = "the table was in quarantine"};
     char path[FILENAME_BYTES_MAX];
     struct sstable_reader *reader = NULL;
@@ -175,6 +179,9 @@ static enum varve_status table_repair(struct repair_job *job, uint64_t id,
     if (status != VARVE_OK)
         return status;
     status = sstable_reader_open(job->files.env, path, id, info.size_bytes, &reader, &why);
+    /* Without a manifest, only the header shows that the footer is the table's own. */
+    if (status == VARVE_OK && named == NULL)
+        status = sstable_reader_verify_header(reader, &why);
     if (status == VARVE_OK && named == NULL) {
         salvage.meta = table_describe(sstable_reader_properties(reader), info.size_bytes);
         repair_saw(job, salvage.meta.sequence_max, salvage.meta.time_max_ms);

@@ -1,6 +1,6 @@
 /*
- * The manifest repeats the table's properties. Sequences, flush times and keys together identify a
- * table, so no extra id is needed.
+ * The random salt identifies a table. The manifest also repeats the table's properties, and the
+ * engine relies on them without opening the file. So they are compared too.
  */
 #include "engine/table/open.h"
 
@@ -13,7 +13,8 @@
 /* The entry count is not compared for a table in quarantine, whose counts in `meta` are 0. */
 bool table_matches(const struct sstable_properties *found, const struct manifest_table *meta)
 {
-    return (meta->entry_count == 0 || meta->entry_count == found->entry_count) &&
+    return meta->salt == found->salt &&
+           (meta->entry_count == 0 || meta->entry_count == found->entry_count) &&
            meta->sequence_min == found->sequence_min && meta->sequence_max == found->sequence_max &&
            meta->time_min_ms == found->time_min_ms && meta->time_max_ms == found->time_max_ms &&
            varve_slice_compare(buf_slice(&meta->smallest), buf_slice(&found->smallest)) == 0 &&
@@ -59,6 +60,7 @@ struct manifest_table table_describe(const struct sstable_properties *properties
     return (struct manifest_table){
         .file_bytes = file_bytes,
         .file_id = properties->file_id,
+        .salt = properties->salt,
         .entry_count = properties->entry_count,
         .tombstone_count = properties->tombstone_count,
         .expiring_count = properties->expiring_count,
@@ -199,7 +201,9 @@ enum varve_status table_verify(struct env *env, const char *dir, const struct ma
                               .reader = reader,
                               .fetcher = &direct,
                               .error = ret_error};
-    status = sstable_reader_load_filter(reader, true, ret_error);
+    status = sstable_reader_verify_header(reader, ret_error);
+    if (status == VARVE_OK)
+        status = sstable_reader_load_filter(reader, true, ret_error);
     if (status == VARVE_OK)
         status = sstable_iterator_new(reader, &direct.base, false, &it);
     if (status == VARVE_OK)

@@ -8,6 +8,7 @@
 #include <string.h>
 
 #include "base/buf.h"
+#include "base/minmax.h"
 #include "base/utf8.h"
 #include "client/item.h"
 #include "format/batch_codec.h"
@@ -256,9 +257,10 @@ static void dump_block(struct dump *dump, struct sstable_reader *reader, struct 
     buffer_free(data);
 }
 
-static enum varve_status dump_found(struct dump *dump, uint64_t file_id, struct varve_slice file)
+static enum varve_status dump_found(struct dump *dump, struct sstable_identity identity,
+                                    struct varve_slice file)
 {
-    struct sstable_search search = {.file_id = file_id, .file = file};
+    struct sstable_search search = {.identity = identity, .file = file};
     enum varve_status status = VARVE_OK;
     while (status == VARVE_OK) {
         char text[64];
@@ -279,27 +281,28 @@ static enum varve_status dump_without_index(struct dump *dump, const struct ssta
                                             const struct varve_error *why,
                                             struct varve_error *ret_error)
 {
-    const char *slash = strrchr(dump->path, '/');
-    enum file_kind kind = FILE_TABLE;
-    uint64_t file_id = footer->file_id, bytes = 0;
+    uint64_t bytes = 0;
     struct buf data = {0};
-    if (file_id == 0 && (!filename_parse(slash != NULL ? slash + 1 : dump->path, &kind, &file_id) ||
-                         kind != FILE_TABLE)) {
-        *ret_error = *why;
-        return why->status;
-    }
     enum varve_status status = read_piece(dump->path, 0, NULL, 0, &bytes, ret_error);
-    if (status == VARVE_OK && footer->file_id != 0)
-        bytes = footer->filter.offset; /* the end of the data blocks */
     if (status == VARVE_OK)
         status = buf_reserve(&data, bytes);
-    if (status == VARVE_OK)
-        status = read_piece(dump->path, 0, data.data, bytes, &bytes, ret_error);
     if (status == VARVE_OK) {
-        data.size = footer->file_id != 0 ? footer->filter.offset : bytes;
+        data.size = bytes;
+        status = read_piece(dump->path, 0, data.data, data.size, &bytes, ret_error);
+    }
+
+    struct sstable_identity identity = {0};
+    if (status == VARVE_OK && !sstable_search_identify(buf_slice(&data), &identity)) {
+        *ret_error = *why;
+        status = why->status;
+    }
+
+    if (status == VARVE_OK) {
+        if (footer->identity.file_id != 0)
+            data.size = min_u64(data.size, footer->filter.offset); /* the end of the data blocks */
         show_damage(dump, why->offset != UINT64_MAX ? why->offset : data.size, why->text);
         show_head(dump);
-        status = dump_found(dump, file_id, buf_slice(&data));
+        status = dump_found(dump, identity, buf_slice(&data));
     }
     buf_deinit(&data);
     return status;
@@ -321,8 +324,8 @@ static enum varve_status dump_table(struct dump *dump, struct varve_error *ret_e
         status = error_set(&why, status, dump->path, file_bytes - sizeof bytes,
                            "cannot decode the footer of the table: %s", varve_status_text(status));
     else
-        status =
-            sstable_reader_open(env_posix(), dump->path, footer.file_id, file_bytes, &reader, &why);
+        status = sstable_reader_open(env_posix(), dump->path, footer.identity.file_id, file_bytes,
+                                     &reader, &why);
     if (status == VARVE_CORRUPT)
         return dump_without_index(dump, &footer, &why, ret_error);
     if (status != VARVE_OK) {

@@ -305,6 +305,7 @@ class Damaged(ClusterCase):
         self.assertEqual(node.request("POST", "/admin/flush?wait=true").status, 200)
         table, = glob.glob(node.data_dir + "/*.sst")
         with open(table, "r+b") as file:
+            file.seek(32)  # the first block, behind the header
             file.write(b"\xff")
         self.assertEqual(node.request("POST", "/admin/compact?wait=true").status, 500)
         node.until(lambda: "empty directory" in node.request("GET", "/health").json().get(

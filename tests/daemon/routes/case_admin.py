@@ -236,6 +236,7 @@ class DamagedTable(unittest.TestCase):
         self.assertEqual(self.daemon.request("POST", "/admin/flush?wait=true").status, 200)
         table, = glob.glob(os.path.join(self.daemon.data_dir, "*.sst"))
         with open(table, "r+b") as file:
+            file.seek(32)  # the first block, behind the header
             file.write(b"\xff")
         return table
 

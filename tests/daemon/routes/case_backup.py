@@ -211,6 +211,7 @@ class DamagedStore(unittest.TestCase):
             self.assertEqual(daemon.request("POST", "/admin/flush?wait=true").status, 200)
             table, = (name for name in os.listdir(daemon.data_dir) if name.endswith(".sst"))
             with open(os.path.join(daemon.data_dir, table), "r+b") as file:
+                file.seek(32)  # the first block, behind the header
                 file.write(bytes(8))
             answer = daemon.request("POST", "/admin/backup", {"name": "whole"})
             self.assertEqual((answer.status, answer.json()["code"]), (500, "corruption"))

@@ -469,7 +469,7 @@ class StreamOfMany(Case):
         self.assertTrue(tables)
         path = max(tables, key=os.path.getsize)
         with open(path, "r+b") as file:
-            at = int(os.path.getsize(path) * place)
+            at = 32 + int(os.path.getsize(path) * place)  # the header has 32 bytes
             file.seek(at)
             byte = file.read(1)[0]
             file.seek(at)

@@ -52,8 +52,8 @@ TEST(salvage_loses_only_the_bad_sector)
                               .at = 1,
                               .for_good = true,
                               .status = VARVE_IO,
-                              .offset = 0,
-                              .end_offset = 1};
+                              .offset = SSTABLE_HEADER_BYTES,
+                              .end_offset = SSTABLE_HEADER_BYTES + 1};
     fault_env_set_rule(f.fault, &rule);
     atomic_store(&table->unreadable_since_us, 1); /* a lasting failure counts as damage */
     const size_t readable = readable_keys(f.db, &f.model);

@@ -292,7 +292,7 @@ TEST_LOOP(test_one_block, 0, 2)
     fill(&f);
     const struct table *table = pick_table(&f, true);
     must_ok(filename_path(path, RIG_STORE, FILE_TABLE, table->meta.file_id));
-    ck_assert(crash_env_flip_byte(f.crash, path, 10, 1));
+    ck_assert(crash_env_flip_byte(f.crash, path, SSTABLE_HEADER_BYTES + 10, 1));
     flush_many_times(&f);
     ck_assert_uint_eq(quarantined_count(&f), 1);
     ck_assert_uint_lt(expect_reads(&f), 20);
@@ -343,7 +343,7 @@ static void find_by_reading(enum varve_compaction style, bool scans)
     rig_run_jobs(f.db);
     const struct table *table = pick_table(&f, false);
     must_ok(filename_path(path, RIG_STORE, FILE_TABLE, table->meta.file_id));
-    ck_assert(crash_env_flip_byte(f.crash, path, 10, 1));
+    ck_assert(crash_env_flip_byte(f.crash, path, SSTABLE_HEADER_BYTES + 10, 1));
     if (scans)
         ck_assert_int_eq(rig_try_read(f.db, NULL, &scanned), VARVE_CORRUPT);
     else
@@ -446,7 +446,7 @@ TEST_LOOP(test_file_put_back_by_rename, 0, 2)
     ck_ok(varve_compact(f.db, true));
     must_ok(filename_path(path, RIG_STORE, FILE_TABLE, pick_table(&f, false)->meta.file_id));
     must_ok(env_read_file(crash_env_env(f.crash), path, 1 << 20, &good));
-    ck_assert(crash_env_flip_byte(f.crash, path, 10, 1));
+    ck_assert(crash_env_flip_byte(f.crash, path, SSTABLE_HEADER_BYTES + 10, 1));
     ck_assert_uint_gt(expect_reads(&f), 0);
     if (is_quarantined)
         rig_run_jobs(f.db);
@@ -562,7 +562,7 @@ TEST(test_discarding_a_key_that_spans_blocks)
     rig_put(f.db, "later", "value", VARVE_SYNC_OFF);
     ck_ok(varve_flush(f.db, true));
     must_ok(filename_path(path, RIG_STORE, FILE_TABLE, pick_table(&f, true)->meta.file_id));
-    ck_assert(crash_env_flip_byte(f.crash, path, 10, 1));
+    ck_assert(crash_env_flip_byte(f.crash, path, SSTABLE_HEADER_BYTES + 10, 1));
     ck_status(varve_get(f.db, varve_slice_str("key"), NULL, &(struct varve_value){0}),
               VARVE_CORRUPT);
     rig_run_jobs(f.db);

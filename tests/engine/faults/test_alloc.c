@@ -275,7 +275,8 @@ static void script_run_damaged(struct script *script)
         TRY(varve_flush(script->db, true));
         const struct version *version = script->db->versions.manifest.mu.state.version;
         if (round == 3)
-            file_damage(script, FILE_TABLE, version->levels[0].runs[0].tables[0]->meta.file_id, 0);
+            file_damage(script, FILE_TABLE, version->levels[0].runs[0].tables[0]->meta.file_id,
+                        SSTABLE_HEADER_BYTES);
         else
             script_step(script);
     }

@@ -487,7 +487,7 @@ static void sparse_begin(struct history *h)
     keys_write(h, first, KEYS - first, 40);
     const struct table *newest = version_now(h)->levels[0].runs[0].tables[0];
     table_path(newest->meta.file_id, path);
-    EXPECT(h, crash_env_flip_byte(h->crash, path, 1, 4));
+    EXPECT(h, crash_env_flip_byte(h->crash, path, SSTABLE_HEADER_BYTES + 1, 4));
     table_cache_suspect(h->db->tables, newest, VARVE_CORRUPT);
     keys_write(h, KEYS - 20, 3, 0);
     (void)!varve_compact(h->db, true);

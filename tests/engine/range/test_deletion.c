@@ -327,7 +327,7 @@ TEST(deleting_its_keys_gets_rid_of_a_damaged_table)
     const unsigned end = first + (unsigned)run->tables[1]->meta.entry_count;
     ck_ok(filename_path(path, RIG_STORE, FILE_TABLE, run->tables[1]->meta.file_id));
     die(&w.f);
-    ck_assert(crash_env_flip_byte(w.f.crash, path, 1, 4));
+    ck_assert(crash_env_flip_byte(w.f.crash, path, SSTABLE_HEADER_BYTES + 1, 4));
     reopen(&w.f);
     ck_status(varve_get(w.f.db, varve_slice_str(key_of(first)), NULL, &value), VARVE_CORRUPT);
     rig_run_jobs(w.f.db);

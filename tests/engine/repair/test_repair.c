@@ -579,7 +579,8 @@ TEST_LOOP(an_interrupted_repair_can_be_repeated, 0, 2)
     uint64_t stride = budget_choose(5, 1, 1);
     struct trial t;
     trial_init(&t, scene, 2);
-    must(crash_env_flip_byte(t.disk, scene_path(scene->entries[0].file), 9, 1));
+    must(crash_env_flip_byte(t.disk, scene_path(scene->entries[0].file), SSTABLE_HEADER_BYTES + 9,
+                             1));
     trial_note(&t, scene->entries[0].file);
     if (_i == 1)
         trial_harm(&t, FILE_MANIFEST, HARM_REMOVE, &prng);

@@ -45,6 +45,7 @@ struct table *table_files_write(const struct tmpdir *dir, uint64_t file_id,
     struct manifest_table meta = {.run_id = 1, .file_id = file_id};
     must_ok(sstable_writer_finish(writer, &properties, &meta.file_bytes));
     sstable_writer_free(writer);
+    meta.salt = properties.salt;
     meta.sequence_min = properties.sequence_min;
     meta.sequence_max = properties.sequence_max;
     meta.smallest = properties.smallest;

@@ -500,7 +500,8 @@ TEST(run_with_a_damaged_block)
     table_path(&f, 5, path);
     struct env_file *file = NULL;
     ck_assert_int_eq(env_open(env_posix(), path, ENV_OPEN_WRITE, &file), VARVE_OK);
-    ck_assert_int_eq(env_file_write(file, 20, varve_slice_of("damage", 6)), VARVE_OK);
+    ck_assert_int_eq(env_file_write(file, SSTABLE_HEADER_BYTES + 20, varve_slice_of("damage", 6)),
+                     VARVE_OK);
     ck_assert_int_eq(env_file_close(file), VARVE_OK);
     const size_t share = ENTRIES / TABLES;
     struct run run;

@@ -128,7 +128,7 @@ void small_table_seal_properties(struct buf *table)
     const struct sstable_footer footer = small_table_footer(table);
     uint8_t *block = table->data + footer.properties.offset;
     const size_t size = (size_t)footer.properties.size + 1;
-    const uint32_t crc = sstable_block_crc(footer.file_id, footer.properties.offset, block, size);
+    const uint32_t crc = sstable_block_crc(footer.identity, footer.properties.offset, block, size);
     fixed32_encode(block + size, crc32c_mask(crc));
 }
 
@@ -144,6 +144,7 @@ static void table_add(struct manifest_edit *edit, uint64_t file_id)
     struct manifest_table table = {.level = (uint32_t)(file_id % 3),
                                    .run_id = file_id,
                                    .file_id = file_id,
+                                   .salt = file_id * 0x9e3779b97f4a7c15,
                                    .file_bytes = 5000,
                                    .entry_count = 60,
                                    .tombstone_count = 12,

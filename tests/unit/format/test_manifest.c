@@ -17,6 +17,8 @@ static void table_make(struct manifest_table *table, uint64_t file_id)
     *table = (struct manifest_table){.level = (uint32_t)(file_id % 7),
                                      .run_id = file_id + 100,
                                      .file_id = file_id,
+                                     .salt = ~file_id,
+                                     .applied = file_id % 2 * 9,
                                      .file_bytes = 4096 * file_id,
                                      .entry_count = 50,
                                      .tombstone_count = 7,
@@ -78,6 +80,8 @@ static void ck_table_eq(const struct manifest_table *a, const struct manifest_ta
     ck_assert_uint_eq(a->level, b->level);
     ck_assert_uint_eq(a->run_id, b->run_id);
     ck_assert_uint_eq(a->file_id, b->file_id);
+    ck_assert_uint_eq(a->salt, b->salt);
+    ck_assert_uint_eq(a->applied, b->applied);
     ck_assert_uint_eq(a->file_bytes, b->file_bytes);
     ck_assert_uint_eq(a->entry_count, b->entry_count);
     ck_assert_uint_eq(a->tombstone_count, b->tombstone_count);
@@ -159,7 +163,7 @@ TEST(truncated_edits)
         }
         free(cut);
     }
-    ck_assert_uint_eq(whole_prefixes, 11 + 15 + 4 + 3 + 7);
+    ck_assert_uint_eq(whole_prefixes, 11 + 15 + 7);
     manifest_edit_deinit(&edit);
     buf_deinit(&bytes);
 }
@@ -175,7 +179,6 @@ TEST(invalid_edits_are_rejected)
         {"\x0c\x00", 2, VARVE_CORRUPT},         /* history id 0 */
         {"\x0c\x01\x0c\x01", 4, VARVE_CORRUPT}, /* duplicate tag */
         {"\x0d\x02", 2, VARVE_CORRUPT},         /* not a boolean */
-        {"\x0b\x01\x01", 3, VARVE_CORRUPT},     /* compression of a table not in the edit */
         {"\x00", 1, VARVE_CORRUPT},
         {"\x01\x05\x01\x05", 4, VARVE_CORRUPT}, /* duplicate tag */
         {"\x02\x05\x01\x05", 4, VARVE_CORRUPT}, /* tags out of order */
@@ -217,7 +220,11 @@ static enum varve_status bytes_decode(const uint8_t *bytes, size_t size)
 #define BYTES_DECODE(...)                                                                          \
     bytes_decode((const uint8_t[]){__VA_ARGS__}, sizeof((const uint8_t[]){__VA_ARGS__}))
 /* An added table with the id 5 and one entry of this kind. */
-#define TABLE(kind) 10, 0, 1, 5, 99, 1, 0, 0, 0, 0, 1, 1, 0, 0, KEY(kind), KEY(kind)
+#define TABLE(kind) TABLE_WITH(kind, 0, 0, 0, 0, 0)
+/* The further arguments are its compression, its superseded entries and its applied sequence. */
+#define TABLE_WITH(kind, ...)                                                                      \
+    10, 0, 1, 5, 99, 1, 0, 0, 0, 0, 1, 1, 0, 0, __VA_ARGS__, SALT, KEY(kind), KEY(kind)
+#define SALT 1, 2, 3, 4, 5, 6, 7, 8
 #define KEY(kind) 9, 'k', kind, 1, 0, 0, 0, 0, 0, 0
 
 TEST(range_tombstones_and_kinds)
@@ -226,9 +233,8 @@ TEST(range_tombstones_and_kinds)
     ck_status(BYTES_DECODE(17, 1, 'b', 1, 'a', 7), VARVE_CORRUPT);
     ck_status(BYTES_DECODE(17, 0, 0, 0), VARVE_CORRUPT);
     ck_status(BYTES_DECODE(18, 1, 'a', 1, 'b'), VARVE_CORRUPT);
-    ck_ok(BYTES_DECODE(TABLE(1), 19, 5, 7));
-    ck_status(BYTES_DECODE(TABLE(1), 19, 6, 7), VARVE_CORRUPT);
-    ck_status(BYTES_DECODE(TABLE(1), 19, 5, 0), VARVE_CORRUPT);
+    ck_ok(BYTES_DECODE(TABLE_WITH(1, COMPRESSION_ZSTD, 0, 0, 0, 7)));
+    ck_status(BYTES_DECODE(TABLE_WITH(1, COMPRESSION_ZSTD + 1, 0, 0, 0, 0)), VARVE_CORRUPT);
     ck_status(BYTES_DECODE(TABLE(2)), VARVE_CORRUPT);
     ck_status(BYTES_DECODE(TABLE(3)), VARVE_UNSUPPORTED);
 }
@@ -298,74 +304,34 @@ TEST(invalid_tables_are_rejected)
     manifest_table_deinit(&good);
 }
 
-TEST(invalid_compression_is_rejected)
-{
-    struct manifest_edit edit = {0}, got = {0};
-    struct buf bytes = {0};
-    static const struct {
-        const char *bytes;
-        enum varve_status status;
-    } ends[] = {
-        {"\x0b\x02\x01\x0b\x03\x02", VARVE_OK},
-        {"\x0b\x02\x00\x0b\x03\x02", VARVE_CORRUPT}, /* "none" is never written */
-        {"\x0b\x02\x03\x0b\x03\x02", VARVE_CORRUPT}, /* unknown compression */
-        {"\x0b\x03\x01\x0b\x02\x02", VARVE_CORRUPT}, /* tables out of order */
-        {"\x0b\x02\x01\x0b\x02\x02", VARVE_CORRUPT}, /* the same table twice */
-        {"\x0b\x02\x01\x0b\x09\x02", VARVE_CORRUPT}, /* table 9 is not in the edit */
-    };
-    for (uint64_t id = 1; id <= 3; id++) {
-        struct manifest_table table;
-        table_make(&table, id);
-        ck_ok(manifest_edit_add_table(&edit, &table));
-        manifest_table_deinit(&table);
-    }
-    ck_ok(manifest_edit_encode(&edit, &bytes));
-    size_t size = bytes.size;
-    for (size_t i = 0; i < sizeof ends / sizeof ends[0]; i++) {
-        bytes.size = size;
-        ck_ok(buf_append(&bytes, ends[i].bytes, 6));
-        ck_status(manifest_edit_decode(buf_slice(&bytes), &got), ends[i].status);
-        if (ends[i].status == VARVE_OK)
-            ck_assert_int_eq(got.added[2].compression, COMPRESSION_ZSTD);
-        manifest_edit_deinit(&got);
-    }
-    manifest_edit_deinit(&edit);
-    buf_deinit(&bytes);
-}
-
 TEST(invalid_superseded_counts_are_rejected)
 {
-    struct manifest_edit edit = {0}, got = {0};
-    struct buf bytes = {0};
-    struct manifest_table table;
     static const struct {
-        uint64_t numbers[5]; /* tag, file id, count, smallest and greatest sequence */
+        uint64_t count, min, max;
         enum varve_status status;
-    } ends[] = {
-        {{16, 2, 49, 5, 5}, VARVE_OK},
-        {{16, 2, 0, 5, 5}, VARVE_CORRUPT},  /* a count of 0 is never written */
-        {{16, 2, 50, 5, 5}, VARVE_CORRUPT}, /* all entries are superseded */
-        {{16, 2, 49, 6, 5}, VARVE_CORRUPT}, /* a range that ends before it begins */
-        {{16, 2, 49, 5, ENTRY_SEQUENCE_MAX + 1}, VARVE_CORRUPT},
-        {{16, 3, 49, 5, 5}, VARVE_CORRUPT}, /* table 3 is not in the edit */
+    } cases[] = {
+        {49, 5, 5, VARVE_OK},
+        {0, 5, 5, VARVE_CORRUPT},  /* a range of none */
+        {50, 5, 5, VARVE_CORRUPT}, /* all entries are superseded */
+        {49, 6, 5, VARVE_CORRUPT}, /* a range that ends before it begins */
+        {49, 5, ENTRY_SEQUENCE_MAX + 1, VARVE_CORRUPT},
     };
-    table_make(&table, 2);
-    ck_ok(manifest_edit_add_table(&edit, &table));
-    ck_ok(manifest_edit_encode(&edit, &bytes));
-    size_t size = bytes.size;
-    for (size_t i = 0; i < sizeof ends / sizeof ends[0]; i++) {
-        bytes.size = size;
-        for (size_t n = 0; n < 5; n++)
-            ck_ok(buf_append_varint(&bytes, ends[i].numbers[n]));
-        ck_status(manifest_edit_decode(buf_slice(&bytes), &got), ends[i].status);
-        if (ends[i].status == VARVE_OK)
-            ck_assert_uint_eq(got.added[0].superseded_count, 49);
-        manifest_edit_deinit(&got);
-        got = (struct manifest_edit){0};
+    for (size_t i = 0; i < ARRAY_COUNT(cases); i++) {
+        struct manifest_edit edit = {0};
+        struct manifest_table table;
+        struct buf bytes = {0};
+        table_make(&table, 2);
+        table.superseded_count = cases[i].count;
+        table.superseded_min = cases[i].min;
+        table.superseded_max = cases[i].max;
+        ck_ok(manifest_edit_add_table(&edit, &table));
+        ck_ok(manifest_edit_encode(&edit, &bytes));
+
+        ck_status(bytes_decode(bytes.data, bytes.size), cases[i].status);
+        manifest_table_deinit(&table);
+        manifest_edit_deinit(&edit);
+        buf_deinit(&bytes);
     }
-    manifest_table_deinit(&table);
-    manifest_edit_deinit(&edit);
-    buf_deinit(&bytes);
 }
 
 /* A manifest whose records have next_file_id = 1, 2, ... */

@@ -183,6 +183,7 @@ TEST(properties_describe_the_entries)
     for (size_t i = 0; i < 2; i++) {
         const struct sstable_properties *p = both[i];
         ck_assert_uint_eq(p->file_id, FILE_ID);
+        ck_assert_uint_eq(p->salt, f.written.salt);
         ck_assert_uint_eq(p->entry_count, f.count);
         ck_assert_uint_eq(p->tombstone_count, tombstones);
         ck_assert_uint_eq(p->expiring_count, 0);
@@ -262,13 +263,15 @@ TEST(separators)
     }
 }
 
+static const struct sstable_identity by_hand_identity = {.file_id = FILE_ID, .salt = 77};
+
 static struct block_handle block_store(struct buf *file, struct varve_slice block)
 {
     struct block_handle handle = {.offset = file->size, .size = block.size};
     ck_ok(buf_append_slice(file, block));
     ck_ok(buf_append_byte(file, COMPRESSION_NONE));
-    uint32_t crc =
-        sstable_block_crc(FILE_ID, handle.offset, file->data + handle.offset, block.size + 1);
+    uint32_t crc = sstable_block_crc(by_hand_identity, handle.offset, file->data + handle.offset,
+                                     block.size + 1);
     ck_ok(buf_append_fixed32(file, crc32c_mask(crc)));
     return handle;
 }
@@ -280,7 +283,9 @@ static void wide_table_make(struct fixture *f)
     struct buf file = {0}, key = {0}, properties = {0};
     struct block_builder data, index;
     struct varve_slice block = {0};
-    struct sstable_footer footer = {.file_id = FILE_ID};
+    struct sstable_footer footer = {.identity = by_hand_identity};
+    ck_ok(buf_append_zeros(&file, SSTABLE_HEADER_BYTES));
+    sstable_header_encode(file.data, by_hand_identity);
     block_builder_init(&data, 16);
     block_builder_init(&index, 3);
     for (size_t i = 0; i < f->count; i++) {
@@ -394,7 +399,8 @@ static void compression_set(struct fixture *f, struct block_handle handle, uint8
     support_file_read(f->path, &content);
     uint8_t *block = content.data + handle.offset;
     block[handle.size] = compression;
-    uint32_t crc = sstable_block_crc(FILE_ID, handle.offset, block, handle.size + 1);
+    const struct sstable_identity identity = {FILE_ID, f->written.salt};
+    uint32_t crc = sstable_block_crc(identity, handle.offset, block, handle.size + 1);
     fixed32_encode(block + handle.size + 1, crc32c_mask(crc));
     support_file_write(f->path, buf_slice(&content));
     buf_deinit(&content);
@@ -412,7 +418,9 @@ TEST(unsupported_compression)
     ck_ok(sstable_footer_decode(content.data + content.size - SSTABLE_FOOTER_BYTES, content.size,
                                 &footer));
     buf_deinit(&content);
-    const struct block_handle data = {.size = footer.filter.offset - SSTABLE_BLOCK_TRAILER_BYTES};
+    const struct block_handle data = {.offset = SSTABLE_HEADER_BYTES,
+                                      .size = footer.filter.offset - SSTABLE_HEADER_BYTES -
+                                              SSTABLE_BLOCK_TRAILER_BYTES};
     uint8_t *block = NULL;
     size_t size = 0;
     table_open(&f);
@@ -507,11 +515,11 @@ TEST(writer_failures_are_reported)
         ck_assert_uint_eq(fault_env_handles(f.fault), 0);
         fault_env_set_rule(f.fault, NULL);
         if (status == VARVE_OK) {
-            ck_assert_uint_gt(at, 4); /* open, write, sync and close fail at least once */
+            ck_assert_uint_gt(at, 5); /* random, open, write, sync and close fail at least once */
             break;
         }
         ck_status(status, VARVE_NO_SPACE);
-        if (at > 1)
+        if (at > 2)
             ck_ok(env_remove(f.env, f.path));
     }
     ck_status(table_write(&f, 500, 10), VARVE_EXISTS);

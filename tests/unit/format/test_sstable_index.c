@@ -74,7 +74,7 @@ static void fixture_deinit(struct fixture *f)
 static void block_make(struct fixture *f, size_t odd, int64_t gap)
 {
     block_builder_clear(&f->builder);
-    f->data_end = 0;
+    f->data_end = SSTABLE_HEADER_BYTES;
     for (size_t i = 0; i < f->count; i++) {
         uint8_t bytes[BLOCK_HANDLE_BYTES_MAX];
         const struct block_handle handle = {.offset = f->data_end + (i == odd ? (uint64_t)gap : 0),
@@ -143,7 +143,7 @@ TEST(equals_a_linear_search)
             ck_ok(index_open(&f));
             ck_assert_uint_eq(f.index.count, f.count);
             ck_assert_uint_gt(sstable_index_memory_bytes(&f.index), f.count * 25);
-            uint64_t offset = 0;
+            uint64_t offset = SSTABLE_HEADER_BYTES;
             for (size_t i = 0; i < f.count; i++) {
                 struct block_handle handle = sstable_index_handle(&f.index, i);
                 ck_assert_uint_eq(handle.offset, offset);
@@ -172,7 +172,7 @@ TEST(data_of_many_gigabytes)
         block_make(&f, SIZE_MAX, 0);
         ck_ok(index_open(&f));
         ck_assert_int_eq(f.index.far != NULL, n >= 2);
-        uint64_t offset = 0;
+        uint64_t offset = SSTABLE_HEADER_BYTES;
         for (size_t i = 0; i < f.count; i++) {
             ck_assert_uint_eq(sstable_index_handle(&f.index, i).offset, offset);
             ck_assert_uint_eq(sstable_index_handle(&f.index, i).size, f.block_bytes + i);
@@ -274,17 +274,17 @@ TEST(invalid_entries_are_rejected)
     struct fixture f;
     fixture_init(&f, &prng, "", 1);
     static const uint8_t swapped[] = {
-        0, 9, 2, 'b', 0, 1, 0, 0, 0, 0, 0, 0, 0,   100, /* handle: offset 0, size 100 */
-        0, 9, 2, 'a', 0, 1, 0, 0, 0, 0, 0, 0, 105, 100, 0, 0, 0, 0, 14, 0, 0, 0, 2, 0, 0, 0};
+        0, 9, 2, 'b', 0, 1, 0, 0, 0, 0, 0, 0, 32, 50, /* handle: offset 32, size 50 */
+        0, 9, 2, 'a', 0, 1, 0, 0, 0, 0, 0, 0, 87, 100, 0, 0, 0, 0, 14, 0, 0, 0, 2, 0, 0, 0};
     static const uint8_t right[] = {
-        0, 9, 2, 'a', 0, 1, 0, 0, 0, 0, 0, 0, 0,   100, /* valid: the same separators in order */
-        0, 9, 2, 'b', 0, 1, 0, 0, 0, 0, 0, 0, 105, 100, 0, 0, 0, 0, 14, 0, 0, 0, 2, 0, 0, 0};
+        0, 9, 2, 'a', 0, 1, 0, 0, 0, 0, 0, 0, 32, 50, /* valid: the same separators in order */
+        0, 9, 2, 'b', 0, 1, 0, 0, 0, 0, 0, 0, 87, 100, 0, 0, 0, 0, 14, 0, 0, 0, 2, 0, 0, 0};
     uint8_t bytes[sizeof right];
     struct buf smallest = {0};
     support_key(&smallest, "a", 1, ENTRY_DELETE);
     f.properties.smallest = f.properties.largest = smallest;
     f.properties.data_block_count = 2;
-    f.data_end = 210;
+    f.data_end = 192;
     f.block = varve_slice_of(swapped, sizeof swapped);
     ck_refused(&f);
     memcpy(bytes, right, sizeof bytes);
@@ -292,7 +292,7 @@ TEST(invalid_entries_are_rejected)
     ck_ok(index_open(&f));
     sstable_index_deinit(&f.index);
     bytes[27] = 0; /* invalid: the second data block has size 0 */
-    f.data_end = 110;
+    f.data_end = 92;
     ck_refused(&f);
     buf_deinit(&smallest);
     fixture_deinit(&f);

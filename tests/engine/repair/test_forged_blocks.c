@@ -1,0 +1,123 @@
+/*
+ * A client may store any bytes, also some that look like a data block. A repair searches a damaged
+ * table for blocks, and must not turn such a value into keys. The client knows everything but the
+ * table's salt.
+ */
+#include "base/crc32c.h"
+#include "engine/repair/repair.h"
+#include "format/block.h"
+#include "format/compress.h"
+#include "format/sstable.h"
+#include "must.h"
+#include "recovery_rig.h"
+#include "suite.h"
+
+enum forger {
+    FORGER_WITHOUT_SALT,
+    FORGER_WITH_ZERO,
+    FORGER_WITH_WRONG_SALT,
+    FORGER_WITH_THE_SALT, /* succeeds, which shows that the forgery lacks nothing else */
+    FORGERS
+};
+
+/* Each harm includes those before it. */
+enum harm { HARM_BLOCK, HARM_MANIFEST, HARM_HEADER, HARM_FOOTER, HARMS };
+
+/* A stored block with the key root/role. Its checksum is still 0. */
+static void forgery_make(struct buf *out)
+{
+    static const uint8_t put[] = {0, 'f', 'o', 'r', 'g', 'e', 'd'};
+    struct block_builder builder;
+    struct buf key = {0};
+    struct varve_slice block = {0};
+    block_builder_init(&builder, 16);
+    must_ok(buf_assign(&key, varve_slice_str("root/role")));
+    must_ok(buf_append_fixed64(&key, entry_tag(1, ENTRY_PUT)));
+    must_ok(block_builder_add(&builder, buf_slice(&key), varve_slice_of(put, sizeof put)));
+    must_ok(block_builder_finish(&builder, &block));
+
+    must_ok(buf_assign(out, block));
+    must_ok(buf_append_zeros(out, SSTABLE_BLOCK_TRAILER_BYTES));
+    block_builder_deinit(&builder);
+    buf_deinit(&key);
+}
+
+static uint32_t checksum_guess(enum forger forger, struct sstable_identity identity,
+                               uint64_t offset, struct varve_slice covered)
+{
+    if (forger == FORGER_WITHOUT_SALT) {
+        const uint64_t place[] = {identity.file_id, offset};
+        return crc32c_extend(crc32c_extend(0, place, sizeof place), covered.data, covered.size);
+    }
+    if (forger == FORGER_WITH_ZERO)
+        identity.salt = 0;
+    if (forger == FORGER_WITH_WRONG_SALT)
+        identity.salt++;
+    return sstable_block_crc(identity, offset, covered.data, covered.size);
+}
+
+/* Gives the forgery in the table its checksum. That also damages the real block around it. */
+static void forgery_seal(struct buf *table, struct varve_slice forgery, enum forger forger)
+{
+    struct sstable_identity identity;
+    must(sstable_header_decode(buf_slice(table), &identity));
+    size_t offset = 0;
+    while (memcmp(table->data + offset, forgery.data, forgery.size) != 0)
+        must(++offset + forgery.size <= table->size);
+
+    const struct varve_slice covered =
+        varve_slice_of(forgery.data, forgery.size - sizeof(uint32_t));
+    fixed32_encode(table->data + offset + covered.size,
+                   crc32c_mask(checksum_guess(forger, identity, offset, covered)));
+}
+
+static void store_make(struct fixture *f, struct varve_slice forgery)
+{
+    fixture_init(f);
+    shut(f);
+    f->options.compression = f->options.compression_bottom = VARVE_COMPRESSION_NONE;
+    reopen(f);
+
+    rig_put(f->db, "a", "1", VARVE_SYNC_ON);
+    must_ok(varve_put(f->db, varve_slice_str("guest/x"), forgery, VARVE_SYNC_ON, NULL));
+    rig_put(f->db, "z", "1", VARVE_SYNC_ON);
+    must_ok(varve_compact(f->db, true));
+    shut(f);
+}
+
+TEST_LOOP(a_value_does_not_become_keys, 0, FORGERS *HARMS)
+{
+    const enum forger forger = (enum forger)(_i / HARMS);
+    const enum harm harm = (enum harm)(_i % HARMS);
+    struct fixture f;
+    struct buf forgery = {0};
+    struct search table = {0}, manifest = {0};
+    forgery_make(&forgery);
+    store_make(&f, buf_slice(&forgery));
+
+    ck_assert_uint_eq(files_find(&f, RIG_STORE, ".sst", &table), 1);
+    ck_assert_uint_eq(files_find(&f, RIG_STORE, "manifest", &manifest), 1);
+    forgery_seal(&table.content, buf_slice(&forgery), forger);
+    if (harm >= HARM_MANIFEST)
+        must_ok(env_remove(f.env, manifest.path));
+    if (harm >= HARM_HEADER)
+        table.content.data[0]++;
+    if (harm >= HARM_FOOTER)
+        table.content.data[table.content.size - 1]++;
+    file_write(&f, table.path, table.content.data, table.content.size);
+
+    const struct repair_options options = {.mode = REPAIR_ACCEPT_LOSS};
+    struct repair_result result;
+    ck_ok(store_repair(f.env, RIG_STORE, &options, &result, NULL));
+    ck_assert_uint_gt(result.losses, 0);
+
+    /* With the manifest, the header and the footer, the salt is lost too. */
+    const bool succeeds = forger == FORGER_WITH_THE_SALT && harm != HARM_FOOTER;
+    reopen(&f);
+    rig_expect(f.db, "root/role", succeeds ? "forged" : NULL);
+
+    buf_deinit(&forgery);
+    buf_deinit(&table.content);
+    buf_deinit(&manifest.content);
+    fixture_deinit(&f);
+}
