@@ -84,6 +84,7 @@ VARVE_API VARVE_MUST_CHECK enum varve_status varve_write(struct varve_db *db,
 /* A zero-copy value. It pins the memtables or the block that contain it, so release it soon. */
 struct varve_value {
     struct varve_slice data; /* borrowed until varve_value_release */
+    size_t value_bytes;      /* data.size, but also set with VARVE_GET_NO_VALUE */
     uint64_t revision;
     struct varve_attributes attributes;
     /* The size of the blocks that were read from files and unpacked for this get. It may be large
@@ -98,12 +99,20 @@ struct varve_value {
 VARVE_API VARVE_MUST_CHECK enum varve_status varve_get(struct varve_db *db, struct varve_slice key,
                                                        const struct varve_snapshot *snapshot,
                                                        struct varve_value *ret_value);
-/* Like varve_get, but never waits for the disk: VARVE_WOULD_BLOCK if it would have to, or if a
- * value above 256 KiB is not in the block cache. */
-VARVE_API VARVE_MUST_CHECK enum varve_status varve_get_cached(struct varve_db *db,
-                                                              struct varve_slice key,
-                                                              const struct varve_snapshot *snapshot,
-                                                              struct varve_value *ret_value);
+
+enum varve_get_flag {
+    /* Never waits for the disk: VARVE_WOULD_BLOCK if it would have to, or if a value above 256 KiB
+     * is not in the block cache. */
+    VARVE_GET_CACHED = 1 << 0,
+    /* Leaves `data` empty and pins nothing. Such a get costs the same for a value of any size, and
+     * succeeds even if the block of a large value is damaged. */
+    VARVE_GET_NO_VALUE = 1 << 1,
+};
+/* Like varve_get; `flags` is a set of varve_get_flag. VARVE_INVALID for an unknown one. */
+VARVE_API VARVE_MUST_CHECK enum varve_status
+varve_get_with(struct varve_db *db, struct varve_slice key, const struct varve_snapshot *snapshot,
+               unsigned flags, struct varve_value *ret_value);
+
 VARVE_API void varve_value_release(struct varve_value *value); /* accepts a zeroed one */
 /* How much memory the value pins: its block, or all memtables that existed when it was read. If
  * that is much more than the value's size and you need the value for long, copy and release it. */

@@ -32,12 +32,16 @@ struct varve_iterator_options {
     bool fill_cache;                       /* keep the blocks that it reads in the block cache */
     /* Bounds the time that a move spends on deleted, expired or overwritten entries. After skipping
      * about this many, counted across moves, the iterator pauses with VARVE_BUSY (see
-     * varve_iterator_resume). Each KiB of a skipped value counts as one more. 0: no bound. */
+     * varve_iterator_resume). Each KiB that it had to read of a skipped value counts as one more.
+     * 0: no bound. */
     uint64_t max_hidden;
     /* For salvaging a damaged store. The iterator skips keys whose newest value cannot be read,
-     * instead of failing. It never returns an older value in their place. See
-     * varve_iterator_skipped. */
+     * instead of failing. It never returns an older value in their place. Where only a large value
+     * is damaged, the store's log names the key. See varve_iterator_skipped. */
     bool skip_damaged;
+    /* varve_iterator_value is empty. Moves then cost the same for values of any size, and do not
+     * notice that the block of a large value is damaged. */
+    bool keys_only;
 };
 
 /* `options` may be NULL: all keys, current state. Seek before anything else: a new iterator is not
@@ -84,6 +88,8 @@ VARVE_API void varve_iterator_pause(struct varve_iterator *it);
  * on a key. */
 VARVE_API struct varve_slice varve_iterator_key(const struct varve_iterator *it);
 VARVE_API struct varve_slice varve_iterator_value(const struct varve_iterator *it);
+VARVE_API size_t
+varve_iterator_value_bytes(const struct varve_iterator *it); /* also with keys_only */
 VARVE_API uint64_t varve_iterator_revision(const struct varve_iterator *it);
 VARVE_API struct varve_attributes varve_iterator_attributes(const struct varve_iterator *it);
 

@@ -68,7 +68,8 @@ struct varve_error {
     char text[512];
 };
 
-/* A damaged part of a table; see varve_discard_damaged. All bounds are inclusive. */
+/* A damaged part of a table; see varve_discard_damaged. All bounds are inclusive. If only a large
+ * value is damaged, they name its key and its revision. */
 struct varve_loss {
     uint64_t table; /* the number in the file's name */
     struct varve_slice first_key, last_key;

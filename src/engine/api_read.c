@@ -44,16 +44,22 @@ static enum varve_status lookup_resolve(const struct lookup *lookup, uint64_t no
     return status == VARVE_OK ? VARVE_NOT_FOUND : status;
 }
 
-/* Returns the value that was found. It takes over the lookup's pin of a block, or else *share. */
-static void value_pin(struct varve_db *db, struct lookup *lookup, const struct put *put,
-                      struct read_state_share **share, struct varve_value *ret_value)
+/* Describes the value that was found, without its data. */
+static struct varve_value value_describe(struct varve_db *db, const struct lookup *lookup,
+                                         const struct put *put)
 {
-    struct value_pin pin = {.db = db};
-    struct varve_value value = {
-        .data = put->value,
+    return (struct varve_value){
+        .value_bytes = put_value_bytes(put),
         .revision = entry_tag_sequence(lookup->tag),
         .attributes = attributes_to_unix(put->attributes, store_clock_offset_ms(&db->core.clock)),
     };
+}
+
+/* Gives `value` its data. It takes over the lookup's pin of a block, or else *share. */
+static void value_pin(struct varve_db *db, struct lookup *lookup, const struct put *put,
+                      struct read_state_share **share, struct varve_value *value)
+{
+    struct value_pin pin = {.db = db};
     if (lookup->ref.pin != NULL) {
         pin.pinned = lookup->ref.pin;
         pin.block_bytes = lookup->ref.data.size;
@@ -62,8 +68,8 @@ static void value_pin(struct varve_db *db, struct lookup *lookup, const struct p
         pin.pinned = *share;
         *share = NULL;
     }
-    memcpy(value.reserved, &pin, sizeof pin);
-    *ret_value = value;
+    memcpy(value->reserved, &pin, sizeof pin);
+    value->data = put->value;
 }
 
 static void get_account(const struct lookup *lookup, enum varve_status status)
@@ -102,9 +108,9 @@ read_state_acquire_timed(struct varve_db *db, uint64_t *ret_sequence, uint64_t *
     }
 }
 
-static enum varve_status get(struct varve_db *db, struct varve_slice key,
-                             const struct varve_snapshot *snapshot, bool must_not_wait,
-                             struct varve_value *ret_value)
+enum varve_status varve_get_with(struct varve_db *db, struct varve_slice key,
+                                 const struct varve_snapshot *snapshot, unsigned flags,
+                                 struct varve_value *ret_value)
 {
     uint8_t target[ENTRY_KEY_BYTES_MAX];
     uint64_t sequence = 0, time_ms = 0;
@@ -112,24 +118,34 @@ static enum varve_status get(struct varve_db *db, struct varve_slice key,
 
     if (core_is_forked(&db->core))
         return status_raise(VARVE_CLOSED);
-    if (key.size == 0 || key.size > VARVE_KEY_BYTES_MAX)
+    if (key.size == 0 || key.size > VARVE_KEY_BYTES_MAX ||
+        (flags & ~(unsigned)(VARVE_GET_CACHED | VARVE_GET_NO_VALUE)) != 0)
         return status_raise(VARVE_INVALID);
+
+    const bool wants_value = (flags & VARVE_GET_NO_VALUE) == 0;
     struct lookup lookup = {.env = &db->lookups,
                             .user_key = key,
                             .hash = hash_slice(key),
-                            .must_not_wait = must_not_wait};
+                            .must_not_wait = (flags & VARVE_GET_CACHED) != 0};
     struct read_state_share *share = read_state_acquire_timed(db, &sequence, &time_ms);
     lookup.read_state = share->read_state;
     if (snapshot != NULL)
         sequence = snapshot->sequence;
     lookup.target = lookup_target(target, key, sequence);
+
     enum varve_status status = lookup_find(&lookup);
     if (status == VARVE_OK)
         status = lookup_resolve(&lookup, snapshot != NULL ? snapshot->time_ms : time_ms, &put);
+    if (status == VARVE_OK && wants_value)
+        status = lookup_read_value(&lookup, &put);
+
     if (status == VARVE_OK)
+        *ret_value = value_describe(db, &lookup, &put);
+    if (status == VARVE_OK && wants_value)
         value_pin(db, &lookup, &put, &share, ret_value);
     if (status == VARVE_OK || status == VARVE_NOT_FOUND)
         ret_value->read_bytes = lookup.read_bytes;
+
     struct block_fetcher *fetcher = block_cache_fetcher(db->blocks);
     fetcher->release(fetcher, &lookup.ref);
     read_state_share_unref(share);
@@ -140,14 +156,7 @@ static enum varve_status get(struct varve_db *db, struct varve_slice key,
 enum varve_status varve_get(struct varve_db *db, struct varve_slice key,
                             const struct varve_snapshot *snapshot, struct varve_value *ret_value)
 {
-    return get(db, key, snapshot, false, ret_value);
-}
-
-enum varve_status varve_get_cached(struct varve_db *db, struct varve_slice key,
-                                   const struct varve_snapshot *snapshot,
-                                   struct varve_value *ret_value)
-{
-    return get(db, key, snapshot, true, ret_value);
+    return varve_get_with(db, key, snapshot, 0, ret_value);
 }
 
 size_t varve_value_pinned_bytes(const struct varve_value *value)

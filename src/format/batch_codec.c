@@ -82,6 +82,8 @@ static enum varve_status op_take(struct batch_reader *reader, struct batch_op *r
         const enum varve_status status = put_decode(op.value, &put);
         if (status != VARVE_OK)
             return status;
+        if (put_has_value_block(&put))
+            return status_raise(VARVE_CORRUPT); /* only a table has such blocks */
         op.value = put.value;
         op.attributes = put.attributes;
         if (op.attributes.modified_at_ms == 0)

@@ -1,7 +1,7 @@
 /*
- * Data blocks with their trailers are contiguous in the file, in the order of the index, so one
- * read covers many of them. A block is verified when it is taken, not when it is read: the scan may
- * stop before it.
+ * Data blocks follow each other in the order of the index, unless value blocks lie between them. So
+ * one read covers many of them. A block is verified when it is taken, not when it is read: the scan
+ * may stop before it.
  */
 #include "format/block_readahead.h"
 

@@ -18,8 +18,7 @@ struct block_readahead {
 static inline bool block_readahead_holds(const struct block_readahead *readahead,
                                          struct block_handle handle)
 {
-    return handle.offset + handle.size + SSTABLE_BLOCK_TRAILER_BYTES <= readahead->end &&
-           handle.offset >= readahead->begin;
+    return block_handle_end(handle) <= readahead->end && handle.offset >= readahead->begin;
 }
 
 /* Refills the buffer with data blocks: reads `bytes` bytes at file offset `begin`. After a failure

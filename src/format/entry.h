@@ -76,6 +76,16 @@ static inline struct varve_slice entry_seek_key(uint8_t bytes[ENTRY_KEY_BYTES_MA
     return varve_slice_of(bytes, user_key.size + ENTRY_TAG_BYTES);
 }
 
+/* Builds, in `bytes`, the tombstone with the user key and the sequence of `internal_key`. */
+static inline struct varve_slice entry_tombstone_key(uint8_t bytes[ENTRY_KEY_BYTES_MAX],
+                                                     struct varve_slice internal_key)
+{
+    const uint64_t sequence = entry_tag_sequence(entry_key_tag(internal_key));
+    fixed64_encode(slice_copy(bytes, entry_user_key(internal_key)),
+                   entry_tag(sequence, ENTRY_DELETE));
+    return varve_slice_of(bytes, internal_key.size);
+}
+
 /* Orders keys like varve_slice_compare. Most keys differ in their first 16 bytes, and comparing
  * these as two integers costs less than calling memcmp. */
 static inline int user_key_compare(struct varve_slice a, struct varve_slice b)
@@ -164,6 +174,8 @@ struct entry_iterator_ops {
     void (*next)(struct entry_iterator *it); /* only when valid */
     void (*prev)(struct entry_iterator *it); /* only when valid */
     void (*free)(struct entry_iterator *it); /* frees the iterator and releases what it pins */
+    /* Use entry_iterator_read_value. NULL if the entries do not come from tables. */
+    enum varve_status (*read_value)(struct entry_iterator *it, struct put *put);
 };
 struct entry_iterator {
     const struct entry_iterator_ops *ops;
@@ -175,6 +187,15 @@ struct entry_iterator {
      * move on within it. */
     struct block_iterator *block;
 };
+
+/* `put` is the current entry, decoded. If its value has a block, reads that and sets put->value,
+ * which is valid until the next move. A failure concerns this value only: the iterator stays on the
+ * entry and can move on. VARVE_CORRUPT, VARVE_UNSUPPORTED, VARVE_IO, VARVE_NO_MEMORY. */
+MUST_CHECK static inline enum varve_status entry_iterator_read_value(struct entry_iterator *it,
+                                                                     struct put *put)
+{
+    return put_has_value_block(put) ? it->ops->read_value(it, put) : VARVE_OK;
+}
 
 static inline void entry_iterator_free(struct entry_iterator *it)
 {

@@ -74,27 +74,30 @@ enum varve_status index_cursor_handle_partitioned(struct index_cursor *cursor, s
     return handle_of(cursor, at, ret_handle) ? VARVE_OK : status_raise(VARVE_CORRUPT);
 }
 
-/* Returns the end offset of block `at`, including its trailer, or UINT64_MAX if the cursor has no
- * index entry for that block. */
-static uint64_t block_end(const struct index_cursor *cursor, size_t at)
+/* Like index_cursor_handle, but reads nothing: false if the block is beyond the pinned partition.
+ */
+static bool handle_peek(const struct index_cursor *cursor, size_t at,
+                        struct block_handle *ret_handle)
 {
-    if (cursor->resident != NULL)
-        return at < cursor->count ? sstable_index_offset(cursor->resident, at + 1) : UINT64_MAX;
-    struct block_handle handle = {0};
-    if (at == cursor->end || !handle_of(cursor, at, &handle))
-        return UINT64_MAX;
-    return handle.offset + handle.size + SSTABLE_BLOCK_TRAILER_BYTES;
+    if (cursor->resident == NULL)
+        return at < cursor->end && handle_of(cursor, at, ret_handle);
+    if (at < cursor->count)
+        *ret_handle = sstable_index_handle(cursor->resident, at);
+    return at < cursor->count;
 }
 
 size_t index_cursor_extent(const struct index_cursor *cursor, size_t at, struct block_handle handle,
                            uint64_t bytes_max, uint64_t *ret_bytes)
 {
-    size_t blocks = 0;
-    uint64_t bytes = 0, more = handle.size + SSTABLE_BLOCK_TRAILER_BYTES;
-    do {
-        bytes = more;
-        more = block_end(cursor, at + ++blocks) - handle.offset;
-    } while (more > bytes && more <= bytes_max);
-    *ret_bytes = bytes;
+    size_t blocks = 1;
+    uint64_t end = block_handle_end(handle);
+    struct block_handle next = {0};
+    while (handle_peek(cursor, at + blocks, &next) && next.offset == end &&
+           block_handle_end(next) - handle.offset <= bytes_max) {
+        end = block_handle_end(next);
+        blocks++;
+    }
+
+    *ret_bytes = end - handle.offset;
     return blocks;
 }

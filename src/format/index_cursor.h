@@ -74,9 +74,9 @@ index_cursor_handle(struct index_cursor *cursor, size_t at, struct block_handle 
 struct varve_slice index_cursor_separator(const struct index_cursor *cursor, size_t at);
 
 /* Returns the number of consecutive blocks, starting at block `at`, that fit into `bytes_max`. The
- * first block always counts. Counting stops at the end of the loaded partition. *ret_bytes is their
- * total size, including trailers. `handle` must be the handle of block `at`, from the latest call
- * to index_cursor_handle. */
+ * first block always counts. Counting stops at a value block, and at the end of the loaded
+ * partition. *ret_bytes is their total size, including trailers. `handle` must be the handle of
+ * block `at`, from the latest call to index_cursor_handle. */
 size_t index_cursor_extent(const struct index_cursor *cursor, size_t at, struct block_handle handle,
                            uint64_t bytes_max, uint64_t *ret_bytes);
 

@@ -36,6 +36,27 @@ uint8_t *put_header_encode(uint8_t *at, const struct varve_attributes *attribute
     return at;
 }
 
+uint8_t *put_reference_encode(uint8_t *at, const struct varve_attributes *attributes,
+                              const struct value_reference *reference)
+{
+    uint8_t *flags = at;
+    at = put_header_encode(at, attributes);
+    *flags |= PUT_VALUE_BLOCK;
+
+    at = varint64_encode(at, reference->value_bytes);
+    at = varint64_encode(at, reference->block_offset);
+    return varint64_encode(at, reference->block_bytes);
+}
+
+/* A block is stored compressed only if that makes it smaller. */
+static bool reference_decode(struct varve_slice in, struct value_reference *ret)
+{
+    return slice_take_varint(&in, &ret->value_bytes) &&
+           slice_take_varint(&in, &ret->block_offset) &&
+           slice_take_varint(&in, &ret->block_bytes) && in.size == 0 && ret->block_bytes != 0 &&
+           ret->block_bytes <= ret->value_bytes && ret->value_bytes <= VARVE_VALUE_BYTES_MAX;
+}
+
 /* An absent attribute is 0 in the struct, so a stored 0 could not be told from it. */
 static bool attributes_take(struct varve_slice *in, uint8_t flags, struct varve_attributes *ret)
 {
@@ -62,6 +83,10 @@ enum varve_status put_decode(struct varve_slice stored, struct put *ret_put)
     if (!attributes_take(&stored, flags, &ret_put->attributes) ||
         stored.size > VARVE_VALUE_BYTES_MAX)
         return status_raise(VARVE_CORRUPT);
+
+    if ((flags & PUT_VALUE_BLOCK) != 0)
+        return reference_decode(stored, &ret_put->reference) ? VARVE_OK
+                                                             : status_raise(VARVE_CORRUPT);
     ret_put->value = stored;
     return VARVE_OK;
 }

@@ -8,7 +8,11 @@
 #include "format/sstable.h"
 
 #include "base/crc32c.h"
+#include "format/compress.h"
 #include "format/version.h"
+
+#define VALUE_PREFIX_MARK "vblk"
+#define VALUE_PREFIX_MARK_BYTES 4u
 
 enum header_field {
     HEADER_MAGIC = 0,
@@ -57,6 +61,8 @@ static uint64_t *property_number(struct sstable_properties *p, uint64_t tag)
         return &p->raw_value_bytes;
     case SSTABLE_PROPERTY_DATA_BLOCK_COUNT:
         return &p->data_block_count;
+    case SSTABLE_PROPERTY_VALUE_BLOCK_COUNT:
+        return &p->value_block_count;
     case SSTABLE_PROPERTY_SEQUENCE_MIN:
         return &p->sequence_min;
     case SSTABLE_PROPERTY_SEQUENCE_MAX:
@@ -106,10 +112,11 @@ static bool properties_agree(const struct sstable_properties *p)
     struct varve_slice smallest = buf_slice(&p->smallest), largest = buf_slice(&p->largest);
     return p->entry_count != 0 && p->tombstone_count <= p->entry_count &&
            p->expiring_count <= p->entry_count - p->tombstone_count && p->data_block_count != 0 &&
-           p->data_block_count <= p->entry_count && p->sequence_min <= p->sequence_max &&
-           p->sequence_max <= ENTRY_SEQUENCE_MAX && p->time_min_ms <= p->time_max_ms &&
-           p->expiry_min_ms <= p->expiry_max_ms && entry_key_is_valid(smallest) &&
-           entry_key_is_valid(largest) && entry_key_compare(smallest, largest) <= 0;
+           p->data_block_count <= p->entry_count && p->value_block_count <= p->entry_count &&
+           p->sequence_min <= p->sequence_max && p->sequence_max <= ENTRY_SEQUENCE_MAX &&
+           p->time_min_ms <= p->time_max_ms && p->expiry_min_ms <= p->expiry_max_ms &&
+           entry_key_is_valid(smallest) && entry_key_is_valid(largest) &&
+           entry_key_compare(smallest, largest) <= 0;
 }
 
 static enum varve_status property_take(struct varve_slice *bytes, uint64_t *last_tag, size_t *known,
@@ -243,6 +250,32 @@ enum varve_status sstable_footer_decode(const uint8_t bytes[SSTABLE_FOOTER_BYTES
         return status_raise(VARVE_CORRUPT);
     *ret_footer = footer;
     return VARVE_OK;
+}
+
+void value_prefix_encode(uint8_t ret_stored[VALUE_PREFIX_STORED_BYTES],
+                         struct sstable_identity identity, uint64_t offset, uint32_t block_bytes)
+{
+    memcpy(ret_stored, VALUE_PREFIX_MARK, VALUE_PREFIX_MARK_BYTES);
+    fixed32_encode(ret_stored + VALUE_PREFIX_MARK_BYTES, block_bytes);
+
+    ret_stored[VALUE_PREFIX_BYTES] = COMPRESSION_NONE;
+    const uint32_t crc = sstable_block_crc(identity, offset, ret_stored, VALUE_PREFIX_BYTES + 1);
+    fixed32_encode(ret_stored + VALUE_PREFIX_BYTES + 1, crc32c_mask(crc));
+}
+
+bool value_prefix_decode(struct varve_slice stored, struct sstable_identity identity,
+                         uint64_t offset, struct block_handle *ret_block)
+{
+    /* A search asks at every offset, so the mark is compared before any checksum is computed. */
+    if (stored.size < VALUE_PREFIX_STORED_BYTES ||
+        memcmp(stored.data, VALUE_PREFIX_MARK, VALUE_PREFIX_MARK_BYTES) != 0 ||
+        !sstable_block_is_intact(identity, (struct block_handle){offset, VALUE_PREFIX_BYTES},
+                                 stored.data))
+        return false;
+
+    ret_block->offset = offset + VALUE_PREFIX_STORED_BYTES;
+    ret_block->size = fixed32_decode(stored.data + VALUE_PREFIX_MARK_BYTES);
+    return true;
 }
 
 uint8_t *block_handle_encode(uint8_t *at, struct block_handle handle)

@@ -2,13 +2,16 @@
  * format/sstable.h: the layout of a sorted-string table, shared by writer and reader. FORMAT.md has
  * a drawing.
  *
- *   table:  header, data blocks, filter block, index block, properties block, footer, without gaps
+ *   table:  header, data blocks, filter block, index block, properties block, footer, without gaps.
+ *           Each data block comes after the value blocks that its entries refer to (put.h).
  *   header: 32 bytes: magic "varvesst" (8), format version (fixed32), file id and salt (fixed64
  *           each), masked crc32c of the bytes before it (fixed32)
- *   stored block: bytes, compression (1 byte, compress.h; only data blocks may be compressed),
+ *   stored block: bytes, compression (1 byte, compress.h; only for data and value blocks),
  *           masked crc32c (fixed32). The crc covers the salt, the file id and the block's offset
  *           (fixed64 each), then the bytes as stored and the compression. So a block from another
  *           table or another offset fails the check, and so does a value that imitates a block.
+ *   value block: one large value. Before it stands its prefix, a stored block of 8 bytes: the mark
+ *           "vblk" and the size of the value block as stored (fixed32).
  *   filter: bloom.h, or 0 bytes
  *   index:  a block (block.h) whose keys separate the data blocks: key k is >= the last key of
  *           data block k and < the first key of block k + 1. Values are handles: offset and size
@@ -50,6 +53,28 @@ static inline bool block_handle_fits(struct block_handle handle, uint64_t limit)
            handle.offset <= limit - SSTABLE_BLOCK_TRAILER_BYTES - handle.size;
 }
 
+/* The offset behind the block's trailer. */
+static inline uint64_t block_handle_end(struct block_handle handle)
+{
+    return handle.offset + handle.size + SSTABLE_BLOCK_TRAILER_BYTES;
+}
+
+#define VALUE_PREFIX_BYTES 8u
+#define VALUE_PREFIX_STORED_BYTES (VALUE_PREFIX_BYTES + SSTABLE_BLOCK_TRAILER_BYTES)
+
+static inline struct block_handle value_block_handle(const struct value_reference *reference)
+{
+    return (struct block_handle){reference->block_offset, reference->block_bytes};
+}
+
+/* Writes the prefix at `offset` of the file, with its trailer. */
+void value_prefix_encode(uint8_t ret_stored[VALUE_PREFIX_STORED_BYTES],
+                         struct sstable_identity identity, uint64_t offset, uint32_t block_bytes);
+/* False unless `stored` begins with an intact prefix that belongs at `offset`. Returns the handle
+ * of the value block behind it, whose end is not checked. */
+bool value_prefix_decode(struct varve_slice stored, struct sstable_identity identity,
+                         uint64_t offset, struct block_handle *ret_block);
+
 /* On disk; never renumber. */
 enum sstable_property {
     SSTABLE_PROPERTY_FILE_ID = 1,
@@ -67,7 +92,8 @@ enum sstable_property {
     SSTABLE_PROPERTY_EXPIRY_MAX_MS = 13,
     SSTABLE_PROPERTY_SMALLEST = 14,
     SSTABLE_PROPERTY_LARGEST = 15,
-    SSTABLE_PROPERTY_MAX = SSTABLE_PROPERTY_LARGEST,
+    SSTABLE_PROPERTY_VALUE_BLOCK_COUNT = 16,
+    SSTABLE_PROPERTY_MAX = SSTABLE_PROPERTY_VALUE_BLOCK_COUNT,
     SSTABLE_PROPERTY_PARTITION_MAP = 32 /* optional */
 };
 
@@ -76,7 +102,7 @@ struct sstable_properties {
     uint64_t salt; /* not in the properties block: the reader takes it from the footer */
     uint64_t entry_count, tombstone_count, expiring_count;
     uint64_t raw_key_bytes, raw_value_bytes;
-    uint64_t data_block_count;
+    uint64_t data_block_count, value_block_count;
     uint64_t sequence_min, sequence_max;
     uint64_t time_min_ms, time_max_ms;
     uint64_t expiry_min_ms, expiry_max_ms; /* of the expiring entries; 0 and 0 if there are none */

@@ -14,7 +14,8 @@
  *   tail: how many bytes of the user key the number holds (1 byte, at most 8), the rest of the user
  *         key, the tag (fixed64)
  *
- * Data blocks are contiguous, so a block's size follows from the next block's offset.
+ * In most tables the data blocks are contiguous, so a block's size follows from the next block's
+ * offset. Only a table with value blocks needs an array of sizes.
  */
 #include "format/sstable_index.h"
 
@@ -88,25 +89,48 @@ static void offset_set(struct sstable_index *index, size_t at, uint64_t offset)
         index->far[at] = offset;
 }
 
+static enum varve_status sizes_new(struct sstable_index *index, uint64_t count)
+{
+    index->sizes = malloc((size_t)count * sizeof *index->sizes);
+    return index->sizes != NULL ? VARVE_OK : status_raise(VARVE_NO_MEMORY);
+}
+
+/* Validates and records the place of block `at`. Until then, its offset is the end of the block
+ * before it. */
+static bool handle_take(struct sstable_index *index, size_t at, struct varve_slice value,
+                        uint64_t data_end)
+{
+    struct block_handle handle = {0};
+    if (!block_handle_decode(value, &handle) || handle.size == 0 ||
+        !block_handle_fits(handle, data_end))
+        return false;
+
+    const uint64_t previous_end = sstable_index_offset(index, at);
+    if (index->sizes == NULL ? handle.offset != previous_end
+                             : handle.offset < previous_end || handle.size > UINT32_MAX)
+        return false;
+
+    if (index->sizes != NULL)
+        index->sizes[at] = (uint32_t)handle.size;
+    offset_set(index, at, handle.offset);
+    offset_set(index, at + 1, block_handle_end(handle));
+    return true;
+}
+
 /* Validates and adds the next separator and its handle. */
 static enum varve_status entry_take(struct sstable_index *index, struct separators *separators,
                                     struct varve_slice key, struct varve_slice value)
 {
-    struct block_handle handle = {0};
     const size_t at = separators->count, begin = at != 0 ? separators->ends[at - 1] : 0;
     if (at == separators->count_max || key.size > separators->bytes_max - begin)
         return status_raise(VARVE_CORRUPT);
-    if (!block_handle_decode(value, &handle) || handle.offset != sstable_index_offset(index, at) ||
-        handle.size == 0 || handle.size > UINT64_MAX - SSTABLE_BLOCK_TRAILER_BYTES - handle.offset)
+    if (!handle_take(index, at, value, separators->data_end))
         return status_raise(VARVE_CORRUPT);
     if (at != 0 && entry_key_compare(separator_at(separators, at - 1), key) >= 0)
         return status_raise(VARVE_CORRUPT);
-    const uint64_t end = handle.offset + handle.size + SSTABLE_BLOCK_TRAILER_BYTES;
-    if (end > separators->data_end)
-        return status_raise(VARVE_CORRUPT);
+
     memcpy(separators->bytes + begin, key.data, key.size);
     separators->ends[at] = (uint32_t)(begin + key.size);
-    offset_set(index, at + 1, end);
     separators->count++;
     return VARVE_OK;
 }
@@ -243,6 +267,8 @@ enum varve_status sstable_index_init(struct sstable_index *index, struct varve_s
     enum varve_status status = separators_new(&separators, count, block.size, data_end);
     if (status == VARVE_OK)
         status = offsets_new(&made, count, data_end);
+    if (status == VARVE_OK && properties->value_block_count > 0)
+        status = sizes_new(&made, count);
     if (status == VARVE_OK)
         offset_set(&made, 0, SSTABLE_HEADER_BYTES);
     if (status == VARVE_OK)
@@ -264,6 +290,7 @@ void sstable_index_deinit(struct sstable_index *index)
     free(index->prefixes);
     free(index->offsets);
     free(index->far);
+    free(index->sizes);
     free(index->tail_begins);
     free(index->groups);
     free(index->keys);
@@ -272,9 +299,9 @@ void sstable_index_deinit(struct sstable_index *index)
 }
 
 /* The memory that has no counterpart in the index block. */
-static size_t added_bytes(size_t count)
+static size_t added_bytes(size_t count, bool has_sizes)
 {
-    return count * sizeof(void *) +
+    return count * (sizeof(void *) + (has_sizes ? sizeof(uint32_t) : 0)) +
            group_count(count) * (PREFIX_BYTES + sizeof(struct index_group));
 }
 
@@ -282,7 +309,8 @@ size_t sstable_index_memory_bytes(const struct sstable_index *index)
 {
     const size_t offset_bytes = index->far == NULL ? sizeof *index->offsets : sizeof *index->far;
     return index->count * (sizeof *index->prefixes + offset_bytes + sizeof *index->tail_begins) +
-           offset_bytes + added_bytes(index->count) + index->tail_begins[index->count - 1];
+           offset_bytes + added_bytes(index->count, index->sizes != NULL) +
+           index->tail_begins[index->count - 1];
 }
 
 /* `max` is an upper bound because only keys vary in size, and a key is no larger in memory than in
@@ -296,9 +324,10 @@ struct size_estimate sstable_index_memory_estimate(const struct sstable_properti
     const size_t common = user_key_common(entry_user_key(buf_slice(&properties->smallest)),
                                           entry_user_key(buf_slice(&properties->largest)));
     const size_t least = count * entry_bytes, saved = count * (common + PREFIX_BYTES);
+    const size_t added = added_bytes(count, properties->value_block_count > 0);
     return (struct size_estimate){
-        .likely = added_bytes(count) + (block_bytes > least + saved ? block_bytes - saved : least),
-        .max = added_bytes(count) + block_bytes + (count + 1) * (entry_bytes - ENTRY_BYTES_MIN),
+        .likely = added + (block_bytes > least + saved ? block_bytes - saved : least),
+        .max = added + block_bytes + (count + 1) * (entry_bytes - ENTRY_BYTES_MIN),
     };
 }
 

@@ -17,6 +17,7 @@ struct sstable_index {
     uint64_t *prefixes;       /* 8 bytes of each separator, after those that its group shares */
     uint32_t *offsets;        /* the offset of each block, then the end of the last block */
     uint64_t *far;            /* replaces `offsets` when the data blocks end beyond 4 GiB */
+    uint32_t *sizes;          /* of each block; NULL unless value blocks lie between them */
     uint32_t *tail_begins;    /* where each separator's tail is in `keys` */
     uint8_t *keys;            /* the last separators of all groups, then all tails */
     _Atomic(void *) *hints;   /* one for each block, at first NULL; see block_fetcher.fetch_at */
@@ -24,7 +25,8 @@ struct sstable_index {
 
 /* Builds the index from the index block of a table with these properties, whose data blocks end at
  * `data_end`. VARVE_CORRUPT: separators that are not ascending or do not cover the smallest and
- * largest key, handles with gaps or overlaps, a wrong number of blocks. VARVE_NO_MEMORY. */
+ * largest key, handles that overlap, gaps in a table without value blocks, a wrong number of
+ * blocks. VARVE_NO_MEMORY. */
 MUST_CHECK enum varve_status sstable_index_init(struct sstable_index *index,
                                                 struct varve_slice block,
                                                 const struct sstable_properties *properties,
@@ -55,7 +57,11 @@ static inline uint64_t sstable_index_offset(const struct sstable_index *index, s
 static inline struct block_handle sstable_index_handle(const struct sstable_index *index, size_t at)
 {
     struct block_handle handle = {.offset = sstable_index_offset(index, at)};
-    handle.size = sstable_index_offset(index, at + 1) - handle.offset - SSTABLE_BLOCK_TRAILER_BYTES;
+    if (index->sizes != NULL)
+        handle.size = index->sizes[at];
+    else
+        handle.size =
+            sstable_index_offset(index, at + 1) - handle.offset - SSTABLE_BLOCK_TRAILER_BYTES;
     return handle;
 }
 

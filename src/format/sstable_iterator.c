@@ -5,15 +5,16 @@
  * Tables are opened for random access, so the kernel does not read ahead on its own. The iterator
  * requests prefetching instead. Prefetching starts when the iterator moves from one block to the
  * next, and each request is twice as large as the last one, up to PREFETCH_BYTES_MAX. Blocks that
- * come from the block cache trigger no prefetching.
+ * come from the block cache trigger no prefetching. Data blocks and value blocks are watched
+ * separately, so a scan that reads no values does not prefetch them either.
  *
  * A sequential scan also reads half of the prefetched bytes at once into its own readahead buffer,
  * if the fetcher allows it. These blocks do not enter the block cache, where a long scan would
  * evict others. After each buffer the iterator fetches one block normally, to find out whether the
  * following blocks are cached.
  *
- * With bounds, the index says which blocks lie outside, so that a short range does not read a large
- * value behind its end. It is asked only when a move leaves a block.
+ * With bounds, the index says which blocks lie outside, so that a short range does not read a block
+ * behind its end. It is asked only when a move leaves a block.
  */
 #include <stdatomic.h>
 #include <stdlib.h>
@@ -28,6 +29,12 @@
 /* Enough for most keys. Room for the longest one is too large for malloc's thread cache. */
 #define KEY_ROOM_BYTES 256u
 
+struct prefetch {
+    uint64_t read_end; /* end of the block that was read last */
+    uint64_t bytes;    /* size of the last request; 0: none yet */
+    uint64_t until;    /* end of the last request */
+};
+
 struct sstable_iterator {
     struct entry_iterator base;
     uint64_t *skipped; /* counts skipped damaged blocks; if NULL, damage is an error */
@@ -41,11 +48,9 @@ struct sstable_iterator {
     struct block_ref pin;
     struct block_readahead readahead;
     struct block_iterator data;
-    struct {
-        size_t next_at; /* the block that continues a sequential scan */
-        uint64_t bytes; /* size of the last request; 0: none yet */
-        uint64_t until; /* end of the last request */
-    } prefetch;
+    struct block_ref value; /* the value block of the current entry, if it was read */
+    size_t next_at;         /* the data block that continues a sequential scan */
+    struct prefetch data_prefetch, value_prefetch;
 };
 
 static struct sstable_iterator *of(struct entry_iterator *it)
@@ -53,8 +58,15 @@ static struct sstable_iterator *of(struct entry_iterator *it)
     return (struct sstable_iterator *)(void *)it;
 }
 
+static inline void value_drop(struct sstable_iterator *it)
+{
+    if (it->value.pin != NULL)
+        it->index.fetcher->release(it->index.fetcher, &it->value);
+}
+
 static void block_drop(struct sstable_iterator *it)
 {
+    value_drop(it);
     it->index.fetcher->release(it->index.fetcher, &it->pin);
     it->pinned_at = it->index.count;
 }
@@ -67,29 +79,31 @@ static void stop(struct sstable_iterator *it, enum varve_status status)
     it->base.status = status;
 }
 
-/* Requests prefetching if entering block `at` continues a sequential scan. */
-static void prefetch_advance(struct sstable_iterator *it, size_t at, struct block_handle handle)
+/* Requests prefetching if the block at `handle` continues a sequential scan. A scan may pass over
+ * small blocks of the other kind. */
+static void prefetch_advance(struct prefetch *prefetch, struct sstable_reader *reader,
+                             struct block_handle handle, bool was_read)
 {
-    const bool sequential = at != 0 && at == it->prefetch.next_at;
-    it->prefetch.next_at = at + 1;
+    const bool sequential = prefetch->read_end != 0 && handle.offset > prefetch->read_end &&
+                            handle.offset - prefetch->read_end <= PREFETCH_BYTES_MIN;
+    const uint64_t end = prefetch->read_end = handle.offset + handle.size;
     if (!sequential)
-        it->prefetch.bytes = it->prefetch.until = 0;
-    const uint64_t end = handle.offset + handle.size;
-    if (!sequential || !it->pin.was_read || end + it->prefetch.bytes / 2 < it->prefetch.until)
+        prefetch->bytes = prefetch->until = 0;
+    if (!sequential || !was_read || end + prefetch->bytes / 2 < prefetch->until)
         return;
-    const uint64_t from = it->prefetch.until > end ? it->prefetch.until : end;
-    it->prefetch.bytes = it->prefetch.bytes == 0 ? PREFETCH_BYTES_MIN : 2 * it->prefetch.bytes;
-    if (it->prefetch.bytes > PREFETCH_BYTES_MAX)
-        it->prefetch.bytes = PREFETCH_BYTES_MAX;
-    sstable_reader_will_read(it->index.reader, from, it->prefetch.bytes);
-    it->prefetch.until = from + it->prefetch.bytes;
+
+    const uint64_t from = max_u64(prefetch->until, end);
+    prefetch->bytes = prefetch->bytes == 0 ? PREFETCH_BYTES_MIN
+                                           : min_u64(2 * prefetch->bytes, PREFETCH_BYTES_MAX);
+    sstable_reader_will_read(reader, from, prefetch->bytes);
+    prefetch->until = from + prefetch->bytes;
 }
 
 /* True when block `at` and the following ones should be read into the readahead buffer. */
 static bool may_read_ahead(const struct sstable_iterator *it, size_t at)
 {
     return it->index.fetcher->account != NULL && it->pin.pin != NULL && it->pin.was_read &&
-           at == it->prefetch.next_at && it->prefetch.bytes != 0;
+           at == it->next_at && it->data_prefetch.bytes != 0;
 }
 
 /* Fills the readahead buffer. Errors are ignored here: the iterator then fetches the block
@@ -98,7 +112,8 @@ static void readahead_fill(struct sstable_iterator *it, size_t at, struct block_
 {
     const size_t held = it->readahead.capacity;
     uint64_t bytes = 0;
-    uint64_t blocks = index_cursor_extent(&it->index, at, handle, it->prefetch.bytes / 2, &bytes);
+    uint64_t blocks =
+        index_cursor_extent(&it->index, at, handle, it->data_prefetch.bytes / 2, &bytes);
     if (block_readahead_read(&it->readahead, it->index.reader, handle.offset, (size_t)bytes) !=
         VARVE_OK)
         blocks = bytes = 0;
@@ -151,7 +166,12 @@ static bool block_enter(struct sstable_iterator *it, size_t at)
         return false;
     }
     it->pinned_at = at;
-    prefetch_advance(it, at, handle);
+
+    if (at != it->next_at)
+        it->data_prefetch.read_end = 0; /* a jump, however short */
+    it->next_at = at + 1;
+    prefetch_advance(&it->data_prefetch, it->index.reader, handle, it->pin.was_read);
+
     status = block_iterator_init_marked(&it->data, it->pin.data, it->pin.marks);
     if (status != VARVE_OK) {
         stop(it, status);
@@ -166,6 +186,7 @@ static bool block_enter(struct sstable_iterator *it, size_t at)
 static inline bool entry_show(struct sstable_iterator *it)
 {
     const struct entry_iterator *data = &it->data.base;
+    value_drop(it);
     if (data->valid && entry_key_is_valid(data->key)) {
         it->base.valid = true;
         it->base.status = VARVE_OK;
@@ -292,6 +313,22 @@ static void prev(struct entry_iterator *base)
         go_last_of_block(it, at - 1);
 }
 
+static enum varve_status read_value(struct entry_iterator *base, struct put *put)
+{
+    assert(base->valid);
+    struct sstable_iterator *it = of(base);
+    value_drop(it);
+    const enum varve_status status = sstable_reader_fetch_value(
+        it->index.reader, it->index.fetcher, &put->reference, it->index.fill, &it->value);
+    if (status != VARVE_OK)
+        return status;
+
+    prefetch_advance(&it->value_prefetch, it->index.reader, value_block_handle(&put->reference),
+                     it->value.was_read);
+    put->value = it->value.data;
+    return VARVE_OK;
+}
+
 static void iterator_free(struct entry_iterator *base)
 {
     struct sstable_iterator *it = of(base);
@@ -311,6 +348,7 @@ static const struct entry_iterator_ops sstable_iterator_ops = {
     .next = next,
     .prev = prev,
     .free = iterator_free,
+    .read_value = read_value,
 };
 
 enum varve_status sstable_iterator_new(struct sstable_reader *reader, struct block_fetcher *fetcher,

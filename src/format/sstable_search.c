@@ -3,6 +3,9 @@
  * start and end would take quadratic time. But parsing a data block from its start reveals its end,
  * whether it is compressed or not, and parsing other bytes fails early. So few checksums are
  * computed.
+ *
+ * Value blocks are stepped over by their prefixes, unread. Whether entries are lost follows from
+ * the data blocks alone: each one's value blocks must begin where the data block before it ends.
  */
 #include "format/sstable_search.h"
 
@@ -34,6 +37,7 @@ bool sstable_search_identify(struct varve_slice file, struct sstable_identity *r
 void sstable_search_deinit(struct sstable_search *search)
 {
     buffer_free(search->unpacked);
+    buffer_free(search->unpacked_value);
     buf_deinit(&search->last_key);
 }
 
@@ -71,28 +75,32 @@ static size_t plain_size(struct varve_slice bytes, const struct buf *last_key)
 
 /* True for a tombstone without a value, and for a valid put. The entries of an index block are
  * neither: their values begin with an offset behind the header, which reads as unknown flags. */
-static bool entry_is_data(const struct entry_iterator *entry)
+static bool entry_is_data(const struct entry_iterator *entry, struct put *ret_put)
 {
     static_assert(PUT_FLAGS_KNOWN < SSTABLE_HEADER_BYTES, "an index entry could pass for a put");
-    struct put put;
-    if (entry_tag_kind(entry_key_tag(entry->key)) == ENTRY_DELETE)
-        return entry->value.size == 0;
-    return put_decode(entry->value, &put) == VARVE_OK;
+    const uint64_t tag = entry_key_tag(entry->key);
+    return entry_decode(tag, entry->value, ret_put) == VARVE_OK &&
+           (entry_tag_kind(tag) != ENTRY_DELETE || entry->value.size == 0);
 }
 
-/* Validates the entries of search->block and updates search->last_key. VARVE_CORRUPT unless it is a
- * data block. */
+/* Validates the entries of search->block and updates `last_key` and `values_offset`. VARVE_CORRUPT
+ * unless it is a data block. */
 static enum varve_status entries_check(struct sstable_search *search)
 {
     struct block_iterator it = {0};
     struct buf last = {0};
+    search->values_offset = search->offset;
     enum varve_status status = block_iterator_init(&it, search->block);
     if (status == VARVE_OK)
         block_iterator_seek_first(&it);
     for (; status == VARVE_OK && it.base.valid; block_iterator_next(&it)) {
+        struct put put;
         const bool is_valid = key_follows(it.base.key, last.size > 0 ? &last : &search->last_key) &&
-                              entry_is_data(&it.base);
+                              entry_is_data(&it.base, &put);
         status = is_valid ? buf_assign(&last, it.base.key) : VARVE_CORRUPT;
+        if (is_valid && put_has_value_block(&put))
+            search->values_offset = min_u64(search->values_offset,
+                                            put.reference.block_offset - VALUE_PREFIX_STORED_BYTES);
     }
 
     if (status == VARVE_OK)
@@ -104,11 +112,15 @@ static enum varve_status entries_check(struct sstable_search *search)
     return status;
 }
 
+static struct varve_slice file_from(const struct sstable_search *search, size_t offset)
+{
+    return varve_slice_of(search->file.data + offset, search->file.size - offset);
+}
+
 /* Reads a data block with compression `kind` at search->offset. VARVE_CORRUPT if there is none. */
 static enum varve_status block_take(struct sstable_search *search, enum compression kind)
 {
-    struct varve_slice rest =
-        varve_slice_of(search->file.data + search->offset, search->file.size - search->offset);
+    const struct varve_slice rest = file_from(search, search->offset);
     size_t size = kind == COMPRESSION_NONE ? plain_size(rest, &search->last_key)
                                            : compressed_bytes(kind, rest);
     if (size == 0 || rest.size - size < SSTABLE_BLOCK_TRAILER_BYTES || rest.data[size] != kind ||
@@ -144,19 +156,72 @@ static bool has_block(const struct sstable_search *search, size_t offset)
     return false;
 }
 
+/* Returns the end of the value block whose prefix is at `offset`, or 0 if there is no prefix. */
+static size_t value_block_end(const struct sstable_search *search, size_t offset)
+{
+    struct block_handle block;
+    if (offset == search->file.size ||
+        !value_prefix_decode(file_from(search, offset), search->identity, offset, &block))
+        return 0;
+    return min_u64(block_handle_end(block), search->file.size);
+}
+
+/* Reads a data block with any compression at search->offset. VARVE_CORRUPT if there is none. */
+static enum varve_status block_take_any(struct sstable_search *search)
+{
+    enum varve_status status = VARVE_CORRUPT;
+    for (unsigned kind = COMPRESSION_NONE; status == VARVE_CORRUPT && kind <= COMPRESSION_ZSTD;
+         kind++)
+        status = block_take(search, (enum compression)kind);
+    return status;
+}
+
 enum varve_status sstable_search_next(struct sstable_search *search)
 {
     const size_t from =
         max_u64(search->end_offset, min_u64(SSTABLE_HEADER_BYTES, search->file.size));
-    for (search->offset = from; search->offset < search->file.size; search->offset++) {
-        search->gap_bytes = search->offset - from;
-        for (unsigned kind = COMPRESSION_NONE; kind <= COMPRESSION_ZSTD; kind++) {
-            enum varve_status status = block_take(search, (enum compression)kind);
-            if (status != VARVE_CORRUPT)
-                return status;
+    search->gap_offset = search->offset = from;
+
+    while (search->offset < search->file.size) {
+        const size_t value_end = value_block_end(search, search->offset);
+        const enum varve_status status = value_end == 0 ? block_take_any(search) : VARVE_CORRUPT;
+        if (status != VARVE_CORRUPT) {
+            search->gap_bytes = max_u64(search->values_offset, from) - from;
+            return status;
         }
+        search->offset = value_end != 0 ? value_end : search->offset + 1;
     }
-    search->is_complete = has_block(search, from);
+
+    /* The filter must follow the last data block. A value block there has lost its data block. */
+    search->is_complete = value_block_end(search, from) == 0 && has_block(search, from);
     search->gap_bytes = search->is_complete ? 0 : search->offset - from;
     return VARVE_END;
+}
+
+enum varve_status sstable_search_read_value(struct sstable_search *search, struct put *put)
+{
+    if (!put_has_value_block(put))
+        return VARVE_OK;
+    const struct block_handle handle = value_block_handle(&put->reference);
+    if (!block_handle_fits(handle, search->offset))
+        return status_raise(VARVE_CORRUPT);
+    const uint8_t *stored = search->file.data + handle.offset;
+    if (!sstable_block_is_intact(search->identity, handle, stored))
+        return status_raise(VARVE_CORRUPT);
+
+    struct varve_slice value = varve_slice_of(stored, (size_t)handle.size);
+    if (stored[handle.size] != COMPRESSION_NONE) {
+        buffer_free(search->unpacked_value);
+        search->unpacked_value = NULL;
+        const enum varve_status status =
+            uncompress_block(stored[handle.size], value, &search->unpacked_value, &value.size);
+        if (status != VARVE_OK)
+            return status;
+        value.data = search->unpacked_value;
+    }
+
+    if (value.size != put->reference.value_bytes)
+        return status_raise(VARVE_CORRUPT);
+    put->value = value;
+    return VARVE_OK;
 }

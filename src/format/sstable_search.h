@@ -19,16 +19,23 @@ struct sstable_search {
      * until the next call of sstable_search_next. */
     size_t offset;            /* offset of the block found; after VARVE_END, the file size */
     struct varve_slice block; /* uncompressed; entries are valid and sort after earlier blocks */
-    size_t gap_bytes;         /* damaged bytes before `offset` that may have held entries */
+    /* Bytes before the block and its value blocks that are damaged and may have held entries. */
+    size_t gap_offset, gap_bytes;
     /* Valid after VARVE_END: true if an intact meta block follows the last data block. */
     bool is_complete;
-    size_t end_offset;
-    uint8_t *unpacked;
+    size_t end_offset;    /* of the last data block */
+    size_t values_offset; /* where its value blocks begin; `offset` if it has none */
+    uint8_t *unpacked, *unpacked_value;
     struct buf last_key;
 };
 void sstable_search_deinit(struct sstable_search *search);
 
 /* Finds the next data block. VARVE_END, VARVE_NO_MEMORY. */
 MUST_CHECK enum varve_status sstable_search_next(struct sstable_search *search);
+
+/* Like entry_iterator_read_value, for an entry of the block found. The value is valid until the
+ * next call. VARVE_CORRUPT, VARVE_UNSUPPORTED (compression), VARVE_NO_MEMORY. */
+MUST_CHECK enum varve_status sstable_search_read_value(struct sstable_search *search,
+                                                       struct put *put);
 
 #endif

@@ -3,6 +3,9 @@
  * of a finished block is added when the next block's first key is known: its key is the shortest
  * one that separates the two blocks. The hashes of all user keys are kept for the filter, which is
  * built last.
+ *
+ * A large value goes to the output at once, and its entry stays in the current data block with its
+ * neighbors (as in Pebble's value blocks). So a read of keys does not touch large values.
  */
 #include "format/sstable_writer.h"
 
@@ -18,9 +21,14 @@
 #define WRITE_BYTES (512u << 10)
 #define INDEX_RESTART_INTERVAL 1u /* all keys are restart points, for fast seeks */
 
-/* A value as large as this many blocks gets a block of its own. Otherwise a read of the small
- * values before it would load it too. */
+/* A value as large as this many data blocks gets a value block. With tiny data blocks, the minimum
+ * keeps prefix, trailer and reference a small part of the value. */
 #define LARGE_VALUE_BLOCKS 4u
+#define LARGE_VALUE_BYTES_MIN 512u
+
+/* A data block ends when it refers to values of this size. That bounds what its loss takes along,
+ * because a value block does not name its key. */
+#define REFERRED_BYTES_MAX ((uint64_t)16 << 20)
 
 struct sstable_writer {
     struct env_file *file;
@@ -30,8 +38,8 @@ struct sstable_writer {
     uint64_t out_offset; /* file offset at which `out` begins */
     struct compressor compressor;
     struct block_builder data, index;
-    bool last_is_large; /* the last entry has a block of its own */
-    bool block_pending; /* the last finished block has no index entry yet */
+    uint64_t referred_bytes; /* of the large values of the current data block */
+    bool block_pending;      /* the last finished block has no index entry yet */
     struct block_handle pending;
     struct buf pending_key; /* the last key of that block */
     struct buf separator;
@@ -134,9 +142,14 @@ static enum varve_status out_write(struct sstable_writer *writer)
     return VARVE_OK;
 }
 
+static enum varve_status out_write_if_full(struct sstable_writer *writer)
+{
+    return writer->out.size >= WRITE_BYTES ? out_write(writer) : VARVE_OK;
+}
+
 /* Appends a block and its trailer to the output, compressed if that saves enough space. */
-static enum varve_status block_store(struct sstable_writer *writer, struct varve_slice block,
-                                     enum compression compression, struct block_handle *ret_handle)
+static enum varve_status block_append(struct sstable_writer *writer, struct varve_slice block,
+                                      enum compression compression, struct block_handle *ret_handle)
 {
     struct buf *out = &writer->out;
     enum varve_status status = buf_reserve(out, block.size + SSTABLE_BLOCK_TRAILER_BYTES);
@@ -159,7 +172,36 @@ static enum varve_status block_store(struct sstable_writer *writer, struct varve
     fixed32_encode(at + size + 1, crc32c_mask(crc));
     out->size += size + SSTABLE_BLOCK_TRAILER_BYTES;
     *ret_handle = (struct block_handle){.offset = offset, .size = size};
-    return out->size >= WRITE_BYTES ? out_write(writer) : VARVE_OK;
+    return VARVE_OK;
+}
+
+static enum varve_status block_store(struct sstable_writer *writer, struct varve_slice block,
+                                     enum compression compression, struct block_handle *ret_handle)
+{
+    const enum varve_status status = block_append(writer, block, compression, ret_handle);
+    return status == VARVE_OK ? out_write_if_full(writer) : status;
+}
+
+/* Appends a value block behind its prefix. The prefix is filled in last, because it has the size
+ * after compression. */
+static enum varve_status value_store(struct sstable_writer *writer, struct varve_slice value,
+                                     struct value_reference *ret_reference)
+{
+    const size_t prefix_at = writer->out.size;
+    struct block_handle block = {0};
+    enum varve_status status = buf_append_zeros(&writer->out, VALUE_PREFIX_STORED_BYTES);
+    if (status == VARVE_OK)
+        status = block_append(writer, value, writer->options.compression, &block);
+    if (status != VARVE_OK)
+        return status;
+    value_prefix_encode(writer->out.data + prefix_at, identity_of(writer),
+                        writer->out_offset + prefix_at, (uint32_t)block.size);
+
+    *ret_reference = (struct value_reference){value.size, block.offset, block.size};
+    writer->referred_bytes += value.size;
+    writer->properties.value_block_count++;
+    memory_tell(writer, 0);
+    return out_write_if_full(writer);
 }
 
 static enum varve_status data_block_end(struct sstable_writer *writer)
@@ -175,13 +217,14 @@ static enum varve_status data_block_end(struct sstable_writer *writer)
     writer->pending_key = writer->data.last_key;
     writer->data.last_key = key;
     writer->block_pending = true;
+    writer->referred_bytes = 0;
     writer->properties.data_block_count++;
     block_builder_clear(&writer->data);
     memory_tell(writer, 0);
     return VARVE_OK;
 }
 
-/* Returns the size of the shortest separator of the user keys `last` < `next`, or 0 if none is
+/* Returns the size of the shortest separator of the user keys `last` <= `next`, or 0 if none is
  * shorter than `last`. If *ret_raise is true, the separator is a prefix of `last` with its final
  * byte incremented. Otherwise it is a prefix of `next`. */
 static size_t separator_size(struct varve_slice last, struct varve_slice next, bool *ret_raise)
@@ -204,25 +247,16 @@ static size_t separator_size(struct varve_slice last, struct varve_slice next, b
     return 0;
 }
 
-/* Builds an internal key s with last <= s < next. `next` is empty after the last block. Beside one
- * large value, s has that value's user key, so that no search for another key leads to its block.
- */
-static enum varve_status separator_make(struct varve_slice last, bool last_is_large,
-                                        struct varve_slice next, bool next_is_large,
+/* Builds an internal key s with last <= s < next. `next` is empty after the last block. */
+static enum varve_status separator_make(struct varve_slice last, struct varve_slice next,
                                         struct buf *out)
 {
     bool raise = false;
     size_t size = 0;
     struct varve_slice last_user = entry_user_key(last), next_user = {0};
-    if (next.size != 0)
+    if (next.size != 0) {
         next_user = entry_user_key(next);
-    if (next.size != 0 && varve_slice_compare(last_user, next_user) != 0) {
-        if (last_is_large == next_is_large)
-            size = separator_size(last_user, next_user, &raise);
-        if (size == 0 && next_is_large) {
-            size = next_user.size;
-            raise = false;
-        }
+        size = separator_size(last_user, next_user, &raise);
     }
     if (size == 0)
         return buf_assign(out, last);
@@ -236,15 +270,13 @@ static enum varve_status separator_make(struct varve_slice last, bool last_is_la
     return buf_append_fixed64(out, entry_tag(ENTRY_SEQUENCE_MAX, ENTRY_KIND_SEEK));
 }
 
-static enum varve_status index_add_pending(struct sstable_writer *writer, struct varve_slice next,
-                                           bool next_is_large)
+static enum varve_status index_add_pending(struct sstable_writer *writer, struct varve_slice next)
 {
     if (!writer->block_pending)
         return VARVE_OK;
     struct varve_slice last = buf_slice(&writer->pending_key);
     assert(next.size == 0 || entry_key_compare(last, next) < 0);
-    enum varve_status status =
-        separator_make(last, writer->last_is_large, next, next_is_large, &writer->separator);
+    enum varve_status status = separator_make(last, next, &writer->separator);
     if (status != VARVE_OK)
         return status;
     uint8_t handle[BLOCK_HANDLE_BYTES_MAX];
@@ -296,12 +328,34 @@ static void properties_count(struct sstable_properties *properties, struct varve
         properties->sequence_max = sequence;
 }
 
+static bool value_is_large(const struct sstable_writer *writer, struct varve_slice value)
+{
+    return value.size >= LARGE_VALUE_BYTES_MIN &&
+           value.size / LARGE_VALUE_BLOCKS >= writer->options.block_bytes;
+}
+
+static enum varve_status large_entry_append(struct sstable_writer *writer,
+                                            struct varve_slice internal_key, const struct put *put)
+{
+    struct value_reference reference;
+    const enum varve_status status = value_store(writer, put->value, &reference);
+    if (status != VARVE_OK)
+        return status;
+
+    uint8_t stored[PUT_REFERENCE_BYTES_MAX];
+    const uint8_t *end = put_reference_encode(stored, &put->attributes, &reference);
+    return block_builder_add(&writer->data, internal_key,
+                             varve_slice_of(stored, (size_t)(end - stored)));
+}
+
 /* Appends the entry to the current data block. */
 static enum varve_status entry_append(struct sstable_writer *writer,
                                       struct varve_slice internal_key, const struct put *put)
 {
     if (entry_tag_kind(entry_key_tag(internal_key)) == ENTRY_DELETE)
         return block_builder_add(&writer->data, internal_key, varve_slice_of(NULL, 0));
+    if (value_is_large(writer, put->value))
+        return large_entry_append(writer, internal_key, put);
 
     uint8_t header[PUT_HEADER_BYTES_MAX];
     const size_t header_bytes = (size_t)(put_header_encode(header, &put->attributes) - header);
@@ -313,30 +367,22 @@ enum varve_status sstable_writer_add(struct sstable_writer *writer, struct varve
                                      const struct put *put)
 {
     assert(entry_key_is_valid(internal_key));
-    enum varve_status status = VARVE_OK;
-    const bool is_large = put->value.size >= LARGE_VALUE_BLOCKS * writer->options.block_bytes;
-    if (is_large && writer->data.entries != 0)
-        status = data_block_end(writer);
-    if (status == VARVE_OK)
-        status = index_add_pending(writer, internal_key, is_large);
-    if (status != VARVE_OK)
-        return status;
-    writer->last_is_large = is_large;
-    if (writer->properties.entry_count == 0) {
+    assert(put->value.size == put_value_bytes(put));
+
+    enum varve_status status = index_add_pending(writer, internal_key);
+    if (status == VARVE_OK && writer->properties.entry_count == 0)
         status = buf_assign(&writer->properties.smallest, internal_key);
-        if (status != VARVE_OK)
-            return status;
-    }
-    status = hash_add(writer, entry_user_key(internal_key));
-    if (status != VARVE_OK)
-        return status;
-    status = entry_append(writer, internal_key, put);
+    if (status == VARVE_OK)
+        status = hash_add(writer, entry_user_key(internal_key));
+    if (status == VARVE_OK)
+        status = entry_append(writer, internal_key, put);
     if (status != VARVE_OK)
         return status;
     properties_count(&writer->properties, internal_key, put);
-    if (block_builder_bytes(&writer->data) < writer->options.block_bytes)
-        return VARVE_OK;
-    return data_block_end(writer);
+
+    const bool is_full = block_builder_bytes(&writer->data) >= writer->options.block_bytes ||
+                         writer->referred_bytes >= REFERRED_BYTES_MAX;
+    return is_full ? data_block_end(writer) : VARVE_OK;
 }
 
 uint64_t sstable_writer_bytes(const struct sstable_writer *writer)
@@ -423,7 +469,7 @@ enum varve_status sstable_writer_finish(struct sstable_writer *writer,
     status = buf_assign(&writer->properties.largest, buf_slice(&writer->pending_key));
     if (status != VARVE_OK)
         return status;
-    status = index_add_pending(writer, (struct varve_slice){0}, false);
+    status = index_add_pending(writer, (struct varve_slice){0});
     if (status != VARVE_OK)
         return status;
     status = meta_store(writer);

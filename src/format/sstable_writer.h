@@ -16,7 +16,7 @@ struct sstable_writer_options {
     size_t block_bytes;
     size_t restart_interval;
     size_t bloom_bits_per_key;    /* 0: no filter */
-    enum compression compression; /* for data blocks; used if it shrinks a block by 1/8 or more */
+    enum compression compression; /* used if it shrinks a data or value block by 1/8 or more */
     uint64_t time_min_ms, time_max_ms;
     struct memory_meter *memory; /* accounts for the writer's buffers; may be NULL */
 };
@@ -31,9 +31,9 @@ MUST_CHECK enum varve_status sstable_writer_new(struct env *env, const char *pat
  * removes the incomplete file. */
 void sstable_writer_free(struct sstable_writer *writer);
 
-/* Adds an entry; for a tombstone, `put` is zeroed. Internal keys must be in strictly ascending
- * order (asserted). After a failure the writer can only
- * be freed. */
+/* Adds an entry; for a tombstone, `put` is zeroed. The value must have been read; a large one gets
+ * a value block. Internal keys must be in strictly ascending order (asserted). After a failure the
+ * writer can only be freed. */
 MUST_CHECK enum varve_status sstable_writer_add(struct sstable_writer *writer,
                                                 struct varve_slice internal_key,
                                                 const struct put *put);

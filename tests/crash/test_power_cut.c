@@ -37,7 +37,8 @@
 #define KEYS 120
 #define OPS_MAX 6
 #define NOW_MS UINT64_C(1700000000000) /* the clock stands still */
-#define VALUE_BYTES_MAX 700
+#define SMALL_VALUE_BYTES_MAX 700
+#define VALUE_BYTES_MAX (4096 + SMALL_VALUE_BYTES_MAX) /* from 4,096 on, in a value block */
 #define CHANGES                                                                                    \
     (FAULT_OPEN | FAULT_WRITE | FAULT_SYNC | FAULT_TRUNCATE | FAULT_MAKE_DIR | FAULT_SYNC_DIR |    \
      FAULT_RENAME | FAULT_REMOVE | FAULT_LINK)
@@ -334,7 +335,9 @@ static void script_commit(struct script *script, struct varve_batch *batch)
         struct op *op = &commit->ops[i];
         op->is_delete = prng_chance(&script->prng, 15);
         op->key = (uint32_t)prng_below(&script->prng, KEYS);
-        op->value_bytes = (uint32_t)prng_below(&script->prng, VALUE_BYTES_MAX + 1);
+        op->value_bytes = (uint32_t)prng_below(&script->prng, SMALL_VALUE_BYTES_MAX + 1);
+        if (prng_chance(&script->prng, 2))
+            op->value_bytes = VALUE_BYTES_MAX - op->value_bytes;
         op->value_seed = prng_next(&script->prng);
         if (prng_chance(&script->prng, 2))
             op->range = prng_chance(&script->prng, 50) ? 4000 : 70000;

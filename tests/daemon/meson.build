@@ -81,7 +81,7 @@ one_loop_lib = static_library('one-loop', 'loop/one_loop.c', link_with: http_cli
 wrapped_calls = {
   'loop': ['malloc', 'calloc', 'realloc'],
   'work': ['command_input_next', 'MHD_queue_response', 'transport_send',
-    'mailbox_take', 'memcmp', 'varve_get', 'varve_get_cached', 'varve_iterator_next',
+    'mailbox_take', 'memcmp', 'varve_get_with', 'varve_iterator_next',
     'varve_iterator_prev', 'varve_changes_next', 'varve_changes_next_cached',
     'varve_write_async_list'],
 }

@@ -48,6 +48,18 @@ static void fix_block_checksum(struct buf *table, struct sstable_identity id, ui
     fixed32_encode(at + size + 1, crc32c_mask(crc));
 }
 
+/* Finds value blocks by their prefixes, because the data blocks may be compressed. */
+static void fix_value_checksums(struct buf *table, struct sstable_identity id)
+{
+    for (size_t at = 0; at + VALUE_PREFIX_STORED_BYTES <= table->size; at++) {
+        if (memcmp(table->data + at, "vblk", 4) != 0)
+            continue;
+        fix_block_checksum(table, id, at, VALUE_PREFIX_BYTES);
+        fix_block_checksum(table, id, at + VALUE_PREFIX_STORED_BYTES,
+                           fixed32_decode(table->data + at + 4));
+    }
+}
+
 void fix_table_checksums(struct buf *table, uint64_t file_id)
 {
     if (table->size < SSTABLE_FOOTER_BYTES)
@@ -60,6 +72,7 @@ void fix_table_checksums(struct buf *table, uint64_t file_id)
     if (sstable_footer_decode(footer, table->size, &parts) != VARVE_OK)
         return;
     const struct sstable_identity id = {file_id, parts.identity.salt};
+    fix_value_checksums(table, id);
     fix_block_checksum(table, id, parts.filter.offset, parts.filter.size);
     fix_block_checksum(table, id, parts.index.offset, parts.index.size);
     fix_block_checksum(table, id, parts.properties.offset, parts.properties.size);

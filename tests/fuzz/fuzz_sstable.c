@@ -9,6 +9,7 @@
 
 #include "fix_checksums.h"
 #include "format/sstable_reader.h"
+#include "format/sstable_search.h"
 #include "fuzz.h"
 #include "must.h"
 #include "os/pages.h"
@@ -48,6 +49,17 @@ static void release(struct block_fetcher *fetcher, struct block_ref *ref)
     *ref = (struct block_ref){0};
 }
 
+static void value_try(struct sstable_reader *reader, struct entry_iterator *it)
+{
+    struct put put;
+    if (entry_decode(entry_key_tag(it->key), it->value, &put) != VARVE_OK ||
+        !put_has_value_block(&put))
+        return;
+    if (entry_iterator_read_value(it, &put) == VARVE_OK)
+        must(put.value.size == put.reference.value_bytes);
+    (void)!sstable_reader_verify_prefix(reader, &put.reference);
+}
+
 static void walk(struct sstable_reader *reader, size_t size)
 {
     static const uint8_t target[] = {'k', 'e', 'y', '/', '0', '0', '1', '0',
@@ -58,8 +70,10 @@ static void walk(struct sstable_reader *reader, size_t size)
     /* The reader does not check block handles across partitions, so a block may appear twice. */
     const size_t steps_max = sstable_reader_partitions(reader) != NULL ? size * size : size;
     size_t steps = 0;
-    for (it->ops->seek_first(it); it->valid; it->ops->next(it), steps++)
+    for (it->ops->seek_first(it); it->valid; it->ops->next(it), steps++) {
         must(entry_key_is_valid(it->key));
+        value_try(reader, it);
+    }
     must(steps <= steps_max);
     steps = 0;
     for (it->ops->seek_last(it); it->valid; it->ops->prev(it))
@@ -84,10 +98,33 @@ static void walk(struct sstable_reader *reader, size_t size)
     release(&fetcher, &pin);
 }
 
+/* Reads the table as a repair does, without its index. */
+static void search_try(struct varve_slice file)
+{
+    struct sstable_search search = {.file = file};
+    struct block_iterator it = {0};
+    if (!sstable_search_identify(file, &search.identity))
+        return;
+
+    while (sstable_search_next(&search) == VARVE_OK) {
+        must(search.gap_offset + search.gap_bytes <= search.offset);
+        must_ok(block_iterator_init(&it, search.block));
+        for (block_iterator_seek_first(&it); it.base.valid; block_iterator_next(&it)) {
+            struct put put;
+            must_ok(entry_decode(entry_key_tag(it.base.key), it.base.value, &put));
+            if (sstable_search_read_value(&search, &put) == VARVE_OK)
+                must(put.value.size == put_value_bytes(&put));
+        }
+    }
+    block_iterator_deinit(&it);
+    sstable_search_deinit(&search);
+}
+
 static void table_try(const uint8_t *data, size_t size)
 {
     struct sstable_reader *reader = NULL;
     struct varve_error error = {0};
+    search_try(varve_slice_of(data, size));
     fuzz_file_write(data, size);
     if (sstable_reader_open(env_posix(), fuzz_path(), SMALL_TABLE_ID, size, &reader, &error) ==
         VARVE_OK)

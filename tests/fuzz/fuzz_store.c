@@ -54,19 +54,19 @@ static void options_make(struct varve_options *options)
     options->wal_segments_spare = 0;
 }
 
-/* Creates a store with tables on two levels, tombstones of keys and ranges, and a log with synced
- * frames and an unsynced one. */
+/* Creates a store with tables on two levels, value blocks, tombstones of keys and ranges, and a log
+ * with synced frames and an unsynced one. */
 static void template_make(void)
 {
     struct varve_options options;
-    char key[32], value[128];
+    char key[32], value[5000];
     options_make(&options);
     struct crash_env *crash = crash_env_new(1);
     struct varve_db *db = rig_open(crash_env_env(crash), &options);
     for (unsigned round = 0; round < 4; round++) {
         for (unsigned i = 0; i < 20; i++) {
             snprintf(key, sizeof key, "key/%03u", i * (round + 1));
-            snprintf(value, sizeof value, "%u.%u %*s", round, i, (int)i, "");
+            snprintf(value, sizeof value, "%u.%u %*s", round, i, i == 5 ? 4500 : (int)i, "");
             rig_put(db, key, value, VARVE_SYNC_ON);
         }
         must_ok(varve_delete(db, varve_slice_str("key/003"), VARVE_SYNC_ON, NULL));

@@ -48,8 +48,8 @@ static void ranges_write(struct varve_batch *batch, struct model *model, unsigne
     }
 }
 
-/* Applies one batch of writes (puts, expiring puts, deletes) to the model, and also to `db` unless
- * `db` is NULL. */
+/* Applies one batch of writes (puts, large and expiring puts, deletes) to the model, and also to
+ * `db` unless `db` is NULL. */
 static void round_write(struct varve_db *db, struct model *model, unsigned round)
 {
     struct varve_batch *batch = NULL;
@@ -57,10 +57,10 @@ static void round_write(struct varve_db *db, struct model *model, unsigned round
     ranges_write(batch, model, round);
     for (unsigned i = 0; i < KEYS; i += round) {
         const uint8_t name[] = {'k', 0, (uint8_t)i, 0xff};
-        char text[80] = "";
+        char text[5000] = "";
         snprintf(text, sizeof text, "value of key %u in round %u", i, round);
         struct varve_slice key = varve_slice_of(name, sizeof name);
-        struct varve_slice value = varve_slice_of(text, i % sizeof text);
+        struct varve_slice value = varve_slice_of(text, i % 80 == 60 ? sizeof text : i % 80);
         if ((i + round) % 7 == 0) {
             must_ok(varve_batch_delete(batch, key));
             model_delete(model, key);

@@ -77,7 +77,7 @@ class LintTest(unittest.TestCase):
     def test_store_is_used_by_the_executor_alone(self):
         self.put('src/service/meson.build', "files('core/transaction.c', 'core/row.c')\n")
         for call in ('write', 'write_async', 'write_async_list', 'put', 'delete', 'get',
-                     'get_cached', 'iterator_new'):
+                     'get_with', 'iterator_new'):
             text = '/* Rows. */\nvoid row_end(struct row *row)\n{\n    varve_%s(row);\n}\n' % call
             with self.subTest(call=call):
                 self.put('src/service/core/transaction.c', text.replace('row_end', 'submit'))

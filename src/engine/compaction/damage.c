@@ -144,6 +144,11 @@ static void split_next(struct entry_iterator *base)
     split_skip(it);
 }
 
+static enum varve_status split_read_value(struct entry_iterator *base, struct put *put)
+{
+    return entry_iterator_read_value(((struct split_iterator *)base)->child, put);
+}
+
 static void split_free(struct entry_iterator *base)
 {
     struct split_iterator *it = (struct split_iterator *)base;
@@ -155,6 +160,7 @@ static const struct entry_iterator_ops split_ops = {
     .seek_first = split_seek_first,
     .next = split_next,
     .free = split_free,
+    .read_value = split_read_value,
 };
 
 enum varve_status quarantine_iterator_new(const struct quarantine *quarantine,

@@ -2,7 +2,8 @@
  * 1. Read the file once, and find its whole blocks without the index. Between them lie the gaps.
  * 2. For each key of an older table that may have had an entry in a gap, make a tombstone with the
  *    sequence after that of the older entry.
- * 3. Merge the whole blocks and the tombstones into the table's own run.
+ * 3. Merge the whole blocks and the tombstones into the table's own run. An entry whose value block
+ *    is damaged becomes a tombstone too.
  * 4. Put a report and the damaged file in lost/, and only then install the edit.
  */
 #include "engine/compaction/discard.h"
@@ -30,6 +31,7 @@ struct gap {
     uint64_t first_tag; /* of the last readable entry before the gap, with `first_key`; 0: none */
     bool keeps_last;    /* no entry of `last_key` is lost */
     uint64_t keys_deleted;
+    uint64_t sequence; /* only for a damaged value: that of its entry */
 };
 
 struct discard {
@@ -40,7 +42,8 @@ struct discard {
     struct buf file;               /* empty if it is missing, or the file of another table */
     struct sstable_reader *reader; /* NULL if the table cannot be opened */
     bool has_filter;
-    struct buf gaps; /* an array of struct gap, in key order */
+    struct buf gaps;           /* an array of struct gap, in key order */
+    struct buf damaged_values; /* the same, each with the one key; only for the reports */
     struct buf key_list;
     uint64_t skipped;
 };
@@ -53,6 +56,19 @@ static size_t gap_count(const struct discard *discard)
 static struct gap *gap_at(const struct discard *discard, size_t at)
 {
     return (struct gap *)(void *)discard->gaps.data + at;
+}
+
+/* The losses are the gaps, and then the damaged values. */
+static size_t loss_count(const struct discard *discard)
+{
+    return gap_count(discard) + discard->damaged_values.size / sizeof(struct gap);
+}
+
+static struct gap *loss_at(const struct discard *discard, size_t at)
+{
+    if (at < gap_count(discard))
+        return gap_at(discard, at);
+    return (struct gap *)(void *)discard->damaged_values.data + (at - gap_count(discard));
 }
 
 static bool key_is(const struct buf *bound, struct varve_slice key)
@@ -71,6 +87,8 @@ struct block_walk {
     struct block_iterator block;
     bool follows_damage; /* the current entry is the first after damaged bytes */
     size_t next_gap;     /* the first gap that does not end before the current key */
+    struct put put;      /* the current entry with its value; see walk_read */
+    uint8_t tombstone[ENTRY_KEY_BYTES_MAX];
 };
 
 /* False for an entry outside the ranges in the manifest, which would break the order of the run. */
@@ -123,24 +141,48 @@ static bool walk_is_outdated(struct block_walk *walk)
     return false;
 }
 
-static void walk_skip_outdated(struct block_walk *walk)
+/* Decodes the current entry and reads its value. VARVE_CORRUPT: the value block is damaged. */
+static enum varve_status walk_read(struct block_walk *walk)
+{
+    const enum varve_status status =
+        entry_decode(entry_key_tag(walk->base.key), walk->base.value, &walk->put);
+    return status == VARVE_OK ? sstable_search_read_value(&walk->search, &walk->put) : status;
+}
+
+/* Moves on to an entry that is kept. If its value is damaged, shows a tombstone in its place. */
+static void walk_settle(struct block_walk *walk)
 {
     while (walk->base.valid && walk_is_outdated(walk))
         walk_step(walk);
+
+    const enum varve_status status = walk->base.valid ? walk_read(walk) : VARVE_OK;
+    if (status == VARVE_CORRUPT) {
+        walk->base.key = entry_tombstone_key(walk->tombstone, walk->base.key);
+        walk->base.value = varve_slice_of(NULL, 0);
+    } else if (status != VARVE_OK) {
+        walk->base.valid = false;
+        walk->base.status = status;
+    }
+}
+
+static enum varve_status walk_read_value(struct entry_iterator *base, struct put *put)
+{
+    put->value = container_of(base, struct block_walk, base)->put.value;
+    return VARVE_OK;
 }
 
 static void walk_seek_first(struct entry_iterator *base)
 {
     struct block_walk *walk = container_of(base, struct block_walk, base);
     walk_show(walk);
-    walk_skip_outdated(walk);
+    walk_settle(walk);
 }
 
 static void walk_next(struct entry_iterator *base)
 {
     struct block_walk *walk = container_of(base, struct block_walk, base);
     walk_step(walk);
-    walk_skip_outdated(walk);
+    walk_settle(walk);
 }
 
 static void walk_deinit(struct entry_iterator *base)
@@ -153,8 +195,10 @@ static void walk_deinit(struct entry_iterator *base)
 /* The walk makes one pass. entry_iterator_free frees only what it has allocated. */
 static struct block_walk walk_make(const struct discard *discard)
 {
-    static const struct entry_iterator_ops ops = {
-        .seek_first = walk_seek_first, .next = walk_next, .free = walk_deinit};
+    static const struct entry_iterator_ops ops = {.seek_first = walk_seek_first,
+                                                  .next = walk_next,
+                                                  .free = walk_deinit,
+                                                  .read_value = walk_read_value};
     const struct manifest_table *meta = &discard->table->meta;
     return (struct block_walk){
         .base.ops = &ops,
@@ -204,7 +248,19 @@ static enum varve_status gap_add(struct discard *discard, struct varve_slice bef
     return status;
 }
 
-static enum varve_status gaps_find(struct discard *discard)
+static enum varve_status damaged_value_add(struct discard *discard, struct varve_slice internal_key)
+{
+    const struct gap added = {.sequence = entry_tag_sequence(entry_key_tag(internal_key))};
+    enum varve_status status = buf_append(&discard->damaged_values, &added, sizeof added);
+    if (status != VARVE_OK)
+        return status;
+
+    struct gap *loss = loss_at(discard, loss_count(discard) - 1);
+    status = buf_assign(&loss->first_key, entry_user_key(internal_key));
+    return status == VARVE_OK ? buf_assign(&loss->last_key, entry_user_key(internal_key)) : status;
+}
+
+static enum varve_status losses_find(struct discard *discard)
 {
     struct block_walk walk = walk_make(discard);
     struct buf last = {0};
@@ -214,7 +270,12 @@ static enum varve_status gaps_find(struct discard *discard)
             status = gap_add(discard, buf_slice(&last), walk.base.key);
         if (status == VARVE_OK)
             status = buf_assign(&last, walk.base.key);
+        if (status == VARVE_OK)
+            status = walk_read(&walk);
+        if (status == VARVE_CORRUPT)
+            status = damaged_value_add(discard, walk.base.key);
     }
+
     if (status == VARVE_OK)
         status = walk.base.status;
     if (status == VARVE_OK && !key_is(&last, table_largest(discard->table)))
@@ -439,24 +500,32 @@ static struct tombstones tombstones_make(struct discard *discard)
  * Reports.
  */
 
-static enum varve_status losses_append(const struct discard *discard, struct buf *losses)
+/* The result borrows the keys. */
+static struct varve_loss loss_describe(const struct discard *discard, size_t at)
 {
     const struct manifest_table *meta = &discard->table->meta;
+    const struct gap *gap = loss_at(discard, at);
+    const bool is_value = at >= gap_count(discard);
+    return (struct varve_loss){.table = meta->file_id,
+                               .first_revision = is_value ? gap->sequence : meta->sequence_min,
+                               .last_revision = is_value ? gap->sequence : meta->sequence_max,
+                               .keys_deleted = gap->keys_deleted,
+                               .first_key = buf_slice(&gap->first_key),
+                               .last_key = buf_slice(&gap->last_key)};
+}
+
+/* Each loss is followed by its keys; discard_losses_tell points to them again. */
+static enum varve_status losses_append(const struct discard *discard, struct buf *losses)
+{
     struct buf added = {0};
     enum varve_status status = VARVE_OK;
-    for (size_t i = 0; status == VARVE_OK && i < gap_count(discard); i++) {
-        const struct gap *gap = gap_at(discard, i);
-        const struct varve_loss loss = {.table = meta->file_id,
-                                        .first_revision = meta->sequence_min,
-                                        .last_revision = meta->sequence_max,
-                                        .keys_deleted = gap->keys_deleted,
-                                        .first_key.size = gap->first_key.size,
-                                        .last_key.size = gap->last_key.size};
+    for (size_t i = 0; status == VARVE_OK && i < loss_count(discard); i++) {
+        const struct varve_loss loss = loss_describe(discard, i);
         status = buf_append(&added, &loss, sizeof loss);
         if (status == VARVE_OK)
-            status = buf_append_slice(&added, buf_slice(&gap->first_key));
+            status = buf_append_slice(&added, loss.first_key);
         if (status == VARVE_OK)
-            status = buf_append_slice(&added, buf_slice(&gap->last_key));
+            status = buf_append_slice(&added, loss.last_key);
     }
     if (status == VARVE_OK)
         status = buf_append_slice(losses, buf_slice(&added)); /* all of them, or none */
@@ -481,19 +550,20 @@ static enum varve_status report_write(const struct discard *discard)
     const struct manifest_table *meta = &discard->table->meta;
     struct buf report = {0};
     enum varve_status status = VARVE_OK;
-    for (size_t i = 0; status == VARVE_OK && i < gap_count(discard); i++) {
-        const struct gap *gap = gap_at(discard, i);
-        char text[80];
-        snprintf(text, sizeof text, "discarded, and %" PRIu64 " older values deleted",
-                 gap->keys_deleted);
+    for (size_t i = 0; status == VARVE_OK && i < loss_count(discard); i++) {
+        const struct varve_loss loss = loss_describe(discard, i);
+        char text[80] = "a damaged value is discarded";
+        if (i < gap_count(discard))
+            snprintf(text, sizeof text, "discarded, and %" PRIu64 " older values deleted",
+                     loss.keys_deleted);
         const struct finding finding = {.kind = FILE_TABLE,
                                         .id = meta->file_id,
                                         .text = text,
                                         .is_loss = true,
-                                        .first_revision = meta->sequence_min,
-                                        .last_revision = meta->sequence_max,
-                                        .first_key = buf_slice(&gap->first_key),
-                                        .last_key = buf_slice(&gap->last_key)};
+                                        .first_revision = loss.first_revision,
+                                        .last_revision = loss.last_revision,
+                                        .first_key = loss.first_key,
+                                        .last_key = loss.last_key};
         status = finding_describe(&finding, &report);
         if (status == VARVE_OK)
             status = buf_append_byte(&report, '\n');
@@ -539,16 +609,17 @@ static void file_keep(const struct discard *discard)
 static enum varve_status discard_begin(struct discard *discard)
 {
     enum varve_status status = file_read(discard);
-    return status == VARVE_OK ? gaps_find(discard) : status;
+    return status == VARVE_OK ? losses_find(discard) : status;
 }
 
 static void discard_deinit(struct discard *discard)
 {
-    for (size_t i = 0; i < gap_count(discard); i++) {
-        buf_deinit(&gap_at(discard, i)->first_key);
-        buf_deinit(&gap_at(discard, i)->last_key);
+    for (size_t i = 0; i < loss_count(discard); i++) {
+        buf_deinit(&loss_at(discard, i)->first_key);
+        buf_deinit(&loss_at(discard, i)->last_key);
     }
     buf_deinit(&discard->gaps);
+    buf_deinit(&discard->damaged_values);
     buf_deinit(&discard->key_list);
     buf_deinit(&discard->file);
     sstable_reader_free(discard->reader);
@@ -592,9 +663,9 @@ static enum varve_status outputs_install(struct discard *discard, struct manifes
         status = manifest_edit_remove_table(edit, meta->level, meta->file_id);
     if (status == VARVE_OK)
         status = losses_append(discard, losses);
-    if (status == VARVE_OK && gap_count(discard) > 0)
+    if (status == VARVE_OK && loss_count(discard) > 0)
         status = report_write(discard);
-    if (status == VARVE_OK && gap_count(discard) > 0)
+    if (status == VARVE_OK && loss_count(discard) > 0)
         file_keep(discard);
     if (status == VARVE_OK)
         status = version_set_install(discard->all->versions, edit, NULL);
@@ -620,8 +691,8 @@ enum varve_status discard_table(struct compactions *compactions, const struct ta
     if (status == VARVE_OK)
         log_write(&compactions->core->log, VARVE_LOG_WARNING,
                   "replaced the damaged table %" PRIu64 ": %s", table->meta.file_id,
-                  gap_count(&discard) > 0 ? "data is lost, and lost/ has a report"
-                                          : "all its entries were readable");
+                  loss_count(&discard) > 0 ? "data is lost, and lost/ has a report"
+                                           : "all its entries were readable");
     manifest_edit_deinit(&edit);
     discard_deinit(&discard);
     read_state_unref(discard.read_state);

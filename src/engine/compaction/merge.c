@@ -124,11 +124,10 @@ static void output_abort(struct merge_output *output)
 
 struct merge_key_state {
     struct buf user_key;
-    uint64_t tag;         /* the tag of the last entry read */
-    struct put put;       /* its value, decoded */
-    uint64_t newer;       /* the sequence of the previous entry of the same key; 0: none */
-    bool needed_below;    /* an entry of the key at or below the GC horizon was found */
-    struct buf tombstone; /* the internal key of an expired entry, as a tombstone */
+    uint64_t tag;      /* the tag of the last entry read */
+    struct put put;    /* its value, decoded */
+    uint64_t newer;    /* the sequence of the previous entry of the same key; 0: none */
+    bool needed_below; /* an entry of the key at or below the GC horizon was found */
 };
 
 /* An entry that has expired for all readers counts as a tombstone with the same sequence. */
@@ -201,20 +200,31 @@ static void superseded_count(struct merge_output *output, uint64_t newer)
         output->superseded_max = newer;
 }
 
+/* Only values that are kept are read. If that fails, so has the input: callers tell an unreadable
+ * input from an unwritable output by its status. */
+static enum varve_status put_write(struct merge_output *output, struct put *put)
+{
+    struct entry_iterator *input = output->job->input;
+    const enum varve_status status = entry_iterator_read_value(input, put);
+    if (status == VARVE_OK)
+        return sstable_writer_add(output->writer, input->key, put);
+
+    input->valid = false;
+    input->status = status;
+    return status;
+}
+
 static enum varve_status entry_write(struct merge_output *output, struct merge_key_state *state)
 {
     if (state->newer != 0)
         superseded_count(output, state->newer);
     struct varve_slice key = output->job->input->key;
     if (!entry_has_expired(output->job, state))
-        return sstable_writer_add(output->writer, key, &state->put);
-    enum varve_status status = buf_assign(&state->tombstone, entry_user_key(key));
-    uint64_t sequence = entry_tag_sequence(entry_key_tag(key));
-    if (status == VARVE_OK)
-        status = buf_append_fixed64(&state->tombstone, entry_tag(sequence, ENTRY_DELETE));
-    if (status == VARVE_OK)
-        status = sstable_writer_add(output->writer, buf_slice(&state->tombstone), &(struct put){0});
-    return status;
+        return put_write(output, &state->put);
+
+    uint8_t tombstone[ENTRY_KEY_BYTES_MAX];
+    return sstable_writer_add(output->writer, entry_tombstone_key(tombstone, key),
+                              &(struct put){0});
 }
 
 /* Decides whether the open table ends before the first entry of `user_key`. */
@@ -253,9 +263,10 @@ static enum varve_status merge_step(struct merge_output *output, struct merge_ke
 }
 
 /* Calls `cancelled` only from time to time. */
-static bool merge_is_cancelled(const struct merge_job *job, size_t *passed, size_t *passed_bytes)
+static bool merge_is_cancelled(const struct merge_job *job, const struct put *put, size_t *passed,
+                               size_t *passed_bytes)
 {
-    *passed_bytes += job->input->key.size + job->input->value.size;
+    *passed_bytes += job->input->key.size + put->value.size;
     if (++*passed < MERGE_CANCEL_EVERY && *passed_bytes < MERGE_CANCEL_BYTES)
         return false;
     *passed = *passed_bytes = 0;
@@ -273,7 +284,7 @@ static enum varve_status merge_all(struct merge_output *output)
     job->input->ops->seek_first(job->input);
     while (status == VARVE_OK && job->input->valid) {
         status = merge_step(output, &state);
-        if (status == VARVE_OK && merge_is_cancelled(job, &passed, &passed_bytes))
+        if (status == VARVE_OK && merge_is_cancelled(job, &state.put, &passed, &passed_bytes))
             status = VARVE_CANCELLED;
         if (status == VARVE_OK)
             job->input->ops->next(job->input);
@@ -284,7 +295,6 @@ static enum varve_status merge_all(struct merge_output *output)
         status = output_end(output);
     output_abort(output);
     buf_deinit(&state.user_key);
-    buf_deinit(&state.tombstone);
     return status;
 }
 

@@ -78,18 +78,25 @@ static enum varve_status source_collect(const struct small_ranges *job,
     for (; source->valid; source->ops->next(source)) {
         const struct varve_slice key = entry_user_key(source->key);
         const uint64_t sequence = entry_tag_sequence(entry_key_tag(source->key));
-        const size_t bytes = source->key.size + source->value.size;
         const bool is_covered = sequence < tombstone->sequence;
         if (!range_ends_after(tombstone->end, key))
             break;
-        points->bytes_read += bytes;
+
+        /* A large value counts although it is not read: a range tombstone frees its space sooner.
+         */
+        struct put put;
+        enum varve_status status = entry_decode(entry_key_tag(source->key), source->value, &put);
+        if (status != VARVE_OK)
+            return status;
+        const size_t bytes = source->key.size + source->value.size + put.reference.value_bytes;
+        points->bytes_read += source->key.size + source->value.size;
         if (bytes > left->bytes || is_covered > left->entries)
             return VARVE_TOO_LARGE;
         left->bytes -= bytes;
         left->entries -= is_covered;
         if (sequence > tombstone->sequence || range_view_hides(earlier, key, sequence))
             continue;
-        enum varve_status status = point_add(points, key, tombstone->sequence, !is_covered);
+        status = point_add(points, key, tombstone->sequence, !is_covered);
         if (status != VARVE_OK)
             return status;
     }

@@ -112,6 +112,11 @@ static void next(struct entry_iterator *base)
     skip_hidden(it);
 }
 
+static enum varve_status read_value(struct entry_iterator *base, struct put *put)
+{
+    return entry_iterator_read_value(((struct sweep_iterator *)base)->table, put);
+}
+
 static void iterator_free(struct entry_iterator *base)
 {
     struct sweep_iterator *it = (struct sweep_iterator *)base;
@@ -121,7 +126,7 @@ static void iterator_free(struct entry_iterator *base)
 }
 
 static const struct entry_iterator_ops sweep_ops = {
-    .seek_first = seek_first, .next = next, .free = iterator_free};
+    .seek_first = seek_first, .next = next, .free = iterator_free, .read_value = read_value};
 
 uint64_t sweep_iterator_needed_sequence(const struct entry_iterator *iterator)
 {

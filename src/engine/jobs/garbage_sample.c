@@ -69,9 +69,24 @@ static enum varve_status entry_sample(struct sampler *sampler, struct varve_slic
     return status;
 }
 
-/* Samples the entry that lies `fraction` of the way through the block, or else the last entry. */
+/* True if the current entry of the data block at `handle` ends before the file's byte at `offset`.
+ * That byte is in the block, or else in one of its value blocks, which come before it. */
+static bool entry_is_before(const struct block_iterator *it, struct block_handle handle,
+                            uint64_t offset)
+{
+    if (offset >= handle.offset) {
+        const double fraction = (double)(offset - handle.offset) / (double)handle.size;
+        return it->next_at <= fraction * it->restarts_offset;
+    }
+
+    struct put put;
+    return entry_decode(entry_key_tag(it->base.key), it->base.value, &put) != VARVE_OK ||
+           block_handle_end(value_block_handle(&put.reference)) <= offset;
+}
+
+/* Samples the entry that the byte at `offset` belongs to, or else the block's last entry. */
 static enum varve_status block_sample(struct sampler *sampler, struct varve_slice block,
-                                      double fraction)
+                                      struct block_handle handle, uint64_t offset)
 {
     uint8_t key_room[BLOCK_KEY_ROOM_BYTES];
     struct block_iterator it = {0};
@@ -79,27 +94,27 @@ static enum varve_status block_sample(struct sampler *sampler, struct varve_slic
     enum varve_status status = block_iterator_init(&it, block);
     if (status != VARVE_OK)
         return status;
+
     block_iterator_seek_first(&it);
-    while (it.base.valid && it.next_at < it.restarts_offset &&
-           it.next_at <= fraction * it.restarts_offset)
+    while (it.base.valid && it.next_at < it.restarts_offset && entry_is_before(&it, handle, offset))
         block_iterator_next(&it);
     return it.base.valid ? entry_sample(sampler, it.base.key) : it.base.status;
 }
 
-/* Finds the last data block that begins at or before `offset`. */
+/* Finds the first data block that ends after `offset`, or else the last one. */
 static enum varve_status block_find(struct index_cursor *index, uint64_t offset,
                                     struct block_handle *ret_handle)
 {
     size_t low = 0, high = index->count - 1;
     while (low < high) {
-        const size_t middle = high - (high - low) / 2;
+        const size_t middle = low + (high - low) / 2;
         enum varve_status status = index_cursor_handle(index, middle, ret_handle);
         if (status != VARVE_OK)
             return status;
-        if (ret_handle->offset <= offset)
-            low = middle;
+        if (block_handle_end(*ret_handle) > offset)
+            high = middle;
         else
-            high = middle - 1;
+            low = middle + 1;
     }
     return index_cursor_handle(index, low, ret_handle);
 }
@@ -122,8 +137,7 @@ static enum varve_status table_sample(struct sampler *sampler, const struct tabl
     if (status == VARVE_OK)
         status = fetcher->fetch(fetcher, index.reader, handle, false, &block);
     if (status == VARVE_OK)
-        status = block_sample(sampler, block.data,
-                              (double)(offset - handle.offset) / (double)handle.size);
+        status = block_sample(sampler, block.data, handle, offset);
     else
         table_cache_suspect(tables, table, status);
     fetcher->release(fetcher, &block);

@@ -294,6 +294,11 @@ static void skip_prev(struct entry_iterator *base)
     skip_ranges(it, NULL, true);
 }
 
+static enum varve_status skip_read_value(struct entry_iterator *base, struct put *put)
+{
+    return entry_iterator_read_value(container_of(base, struct skip_iterator, base)->child, put);
+}
+
 static void skip_free(struct entry_iterator *base)
 {
     struct skip_iterator *it = container_of(base, struct skip_iterator, base);
@@ -308,6 +313,7 @@ static const struct entry_iterator_ops skip_ops = {
     .next = skip_next,
     .prev = skip_prev,
     .free = skip_free,
+    .read_value = skip_read_value,
 };
 
 enum varve_status range_view_skip(struct range_view view, uint64_t sequence,

@@ -7,6 +7,9 @@
  * is only known after stepping past it. So key and value are copied, and the merged iterator is
  * positioned before all entries of the key. A change of direction seeks.
  *
+ * A value that has a block of its own is read only when its key is about to be shown. Moving
+ * backward, the merged iterator must return to the entry for that.
+ *
  * A key may have any number of hidden entries. After HIDDEN_STEPS_MAX steps over them, a seek skips
  * the rest. So a move costs a few seeks at most for each key that it passes.
  *
@@ -51,7 +54,7 @@ struct varve_iterator {
     uint64_t max_hidden; /* 0: no limit */
     struct buf start, end;
     unsigned process; /* the creating process; see core_is_forked */
-    bool skips_damage;
+    bool skips_damage, keys_only;
 
     bool on_key;
     bool paused;
@@ -67,9 +70,10 @@ struct varve_iterator {
     struct varve_slice stored; /* the put that `value` comes from, with its attributes */
     uint64_t revision;
 
-    struct buf current;   /* the user key whose entries are being read */
-    struct buf candidate; /* backward: the stored value of `current` */
-    struct buf target;    /* an internal key to seek */
+    struct buf current;     /* the user key whose entries are being read */
+    struct buf candidate;   /* backward: the stored value of `current` */
+    struct buf large_value; /* backward: the value, if `candidate` only refers to it */
+    struct buf target;      /* an internal key to seek */
 };
 
 enum varve_status db_iterator_new(const struct db_iterator_source *source,
@@ -87,6 +91,7 @@ enum varve_status db_iterator_new(const struct db_iterator_source *source,
     it->horizon = HORIZON_UNKNOWN;
     it->max_hidden = source->max_hidden;
     it->skips_damage = source->skips_damage;
+    it->keys_only = source->keys_only;
     it->process = process_generation();
     status = buf_append_slice(&it->start, source->start);
     if (status == VARVE_OK)
@@ -111,6 +116,7 @@ void varve_iterator_free(struct varve_iterator *it)
     buf_deinit(&it->garbage_first);
     buf_deinit(&it->current);
     buf_deinit(&it->candidate);
+    buf_deinit(&it->large_value);
     buf_deinit(&it->target);
     free(it);
 }
@@ -310,28 +316,47 @@ static inline bool is_in_deleted_range(const struct varve_iterator *it, struct v
     return range_view_hides(it->entries->ranges, user_key, entry_tag_sequence(tag));
 }
 
-/* Returns VARVE_NOT_FOUND if the entry is a tombstone or has expired. Otherwise sets it->stored and
- * it->value. */
-static enum varve_status entry_resolve(struct varve_iterator *it, uint64_t tag,
-                                       struct varve_slice stored)
+/* Decodes the entry. VARVE_NOT_FOUND if it is a tombstone or has expired, or if a newer one was
+ * skipped as damaged. Otherwise sets it->stored. */
+static enum varve_status entry_resolve(struct varve_iterator *it, struct varve_slice user_key,
+                                       uint64_t tag, struct varve_slice stored, struct put *ret_put)
 {
     if (entry_tag_kind(tag) == ENTRY_DELETE)
         return VARVE_NOT_FOUND;
     if (entry_tag_kind(tag) != ENTRY_PUT)
         return status_raise(VARVE_CORRUPT);
 
-    struct put put;
-    const enum varve_status status = put_decode(stored, &put);
+    const enum varve_status status = put_decode(stored, ret_put);
     if (status != VARVE_OK)
         return status;
-    if (expiry_has_passed(put.attributes.expires_at_ms, it->view.now_ms)) {
-        it->entries->ops->found_expired(it->entries, put.attributes.expires_at_ms);
+    if (expiry_has_passed(ret_put->attributes.expires_at_ms, it->view.now_ms)) {
+        it->entries->ops->found_expired(it->entries, ret_put->attributes.expires_at_ms);
         return VARVE_NOT_FOUND;
     }
 
     it->stored = stored;
-    it->value = put.value;
-    return VARVE_OK;
+    it->value = ret_put->value;
+    return it->skips_damage ? newest_check(it, user_key, tag) : VARVE_OK;
+}
+
+static inline bool needs_value_block(const struct varve_iterator *it, const struct put *put)
+{
+    return put_has_value_block(put) && !it->keys_only;
+}
+
+/* Reads the value of the merged iterator's entry into it->value. VARVE_NOT_FOUND: it is damaged,
+ * and the key is skipped. */
+static enum varve_status value_read(struct varve_iterator *it, struct put *put)
+{
+    const enum varve_status status = entry_iterator_read_value(it->merged, put);
+    it->value = put->value;
+    if (!it->skips_damage || !status_is_damage(status))
+        return status;
+
+    it->entries->ops->found_damaged_value(it->entries, merged_user_key(it), status);
+    it->entries->skipped++;
+    it->hidden_bytes += put_value_bytes(put);
+    return VARVE_NOT_FOUND;
 }
 
 /* Moves forward past all entries of `current`. The merged iterator must be at one of them; that
@@ -405,12 +430,15 @@ static enum varve_status find_forward(struct varve_iterator *it)
             continue;
         struct varve_slice user_key = merged_user_key(it);
         uint64_t tag = entry_key_tag(merged->key);
-        status = is_in_deleted_range(it, user_key, tag) ? VARVE_NOT_FOUND
-                                                        : entry_resolve(it, tag, merged->value);
-        if (status == VARVE_OK && it->skips_damage)
-            status = newest_check(it, user_key, tag);
+        struct put put;
+        status = is_in_deleted_range(it, user_key, tag)
+                     ? VARVE_NOT_FOUND
+                     : entry_resolve(it, user_key, tag, merged->value, &put);
+        if (status == VARVE_OK && needs_value_block(it, &put))
+            status = value_read(it, &put);
         if (status == VARVE_OK)
             return show(it, user_key, tag);
+
         const uint64_t hidden = it->hidden++;
         it->hidden_bytes += merged->value.size;
         if (status == VARVE_NOT_FOUND)
@@ -463,6 +491,41 @@ static enum varve_status take_newest_backward(struct varve_iterator *it, uint64_
     return status != VARVE_OK ? status : result;
 }
 
+/* Moves the merged iterator to the entry of `current` with this tag, and decodes it again: it may
+ * be in another table by now. VARVE_NOT_FOUND: it has become unreadable, and the key is skipped. */
+static enum varve_status entry_revisit(struct varve_iterator *it, uint64_t tag, struct put *ret_put)
+{
+    const enum varve_status status = merged_seek(it, buf_slice(&it->current), tag);
+    if (status != VARVE_OK)
+        return status;
+    if (merged_is_at_current(it) && entry_key_tag(it->merged->key) == tag)
+        return put_decode(it->merged->value, ret_put);
+
+    if (it->merged->status != VARVE_OK)
+        return it->merged->status;
+    it->entries->skipped += it->skips_damage;
+    return it->skips_damage ? VARVE_NOT_FOUND : status_raise(VARVE_CORRUPT);
+}
+
+/* Like value_read, for the entry of `current` that the merged iterator has passed moving backward.
+ * Copies the value, and moves before the key again. */
+static enum varve_status value_read_backward(struct varve_iterator *it, uint64_t tag)
+{
+    struct put put;
+    enum varve_status result = entry_revisit(it, tag, &put);
+    if (result == VARVE_OK)
+        result = value_read(it, &put);
+    if (result == VARVE_OK)
+        result = buf_assign(&it->large_value, it->value);
+    if (result != VARVE_OK && result != VARVE_NOT_FOUND)
+        return result;
+
+    it->value = buf_slice(&it->large_value);
+    const enum varve_status status =
+        merged_seek_before(it, buf_slice(&it->current), TAG_BEFORE_ALL);
+    return status != VARVE_OK ? status : result;
+}
+
 /* Moves to the last visible key at or before the merged iterator's position. The merged iterator
  * must be at the oldest entry of a key. */
 static enum varve_status find_backward(struct varve_iterator *it)
@@ -481,12 +544,18 @@ static enum varve_status find_backward(struct varve_iterator *it)
             status = take_newest_backward(it, &tag);
         if (!it->merged->valid && it->merged->status != VARVE_OK)
             break;
+
+        struct put put;
         if (status == VARVE_OK)
-            status = entry_resolve(it, tag, buf_slice(&it->candidate));
-        if (status == VARVE_OK && it->skips_damage)
-            status = newest_check(it, buf_slice(&it->current), tag);
+            status =
+                entry_resolve(it, buf_slice(&it->current), tag, buf_slice(&it->candidate), &put);
+        if (status == VARVE_OK && needs_value_block(it, &put))
+            status = value_read_backward(it, tag);
+        if (status == VARVE_OK && !it->merged->valid)
+            status = it->merged->status;
         if (status != VARVE_OK && status != VARVE_NOT_FOUND)
             return fail(it, status);
+
         it->hidden += status == VARVE_NOT_FOUND;
         it->hidden_bytes +=
             status == VARVE_NOT_FOUND && tag != TAG_BEFORE_ALL ? it->candidate.size : 0;
@@ -688,7 +757,7 @@ struct varve_slice varve_iterator_key(const struct varve_iterator *it)
 struct varve_slice varve_iterator_value(const struct varve_iterator *it)
 {
     assert(it->on_key);
-    return it->value;
+    return it->keys_only ? varve_slice_of(NULL, 0) : it->value;
 }
 
 uint64_t varve_iterator_revision(const struct varve_iterator *it)
@@ -697,13 +766,24 @@ uint64_t varve_iterator_revision(const struct varve_iterator *it)
     return it->revision;
 }
 
-/* Attributes are decoded only for the callers that ask for them. */
-struct varve_attributes varve_iterator_attributes(const struct varve_iterator *it)
+/* Most moves do not decode the whole put, so that is left to the callers that need it. */
+static struct put current_put(const struct varve_iterator *it)
 {
     assert(it->on_key);
     struct put put = {0};
     (void)!put_decode(it->stored, &put); /* the move has checked its flags and its size */
-    return attributes_to_unix(put.attributes, it->view.clock_offset_ms);
+    return put;
+}
+
+size_t varve_iterator_value_bytes(const struct varve_iterator *it)
+{
+    const struct put put = current_put(it);
+    return put_value_bytes(&put);
+}
+
+struct varve_attributes varve_iterator_attributes(const struct varve_iterator *it)
+{
+    return attributes_to_unix(current_put(it).attributes, it->view.clock_offset_ms);
 }
 
 uint64_t varve_iterator_view_revision(const struct varve_iterator *it)

@@ -50,6 +50,9 @@ struct entry_source_ops {
                                uint64_t sequence, uint64_t *ret_revision);
     /* Called before an entry is passed over as expired; see core_expiry_seen. */
     void (*found_expired)(struct entry_source *source, uint64_t expires_ms);
+    /* Reports a key that is skipped because its value block cannot be read. */
+    void (*found_damaged_value)(struct entry_source *source, struct varve_slice user_key,
+                                enum varve_status failure);
     /* Reports that the iterator skipped `count` entries that a compaction can drop, in the key
      * range from `first` to `last` inclusive. */
     void (*found_garbage)(struct entry_source *source, struct varve_slice first,
@@ -62,6 +65,7 @@ struct db_iterator_source {
     struct varve_slice start, end; /* copied; empty: no bound */
     uint64_t max_hidden;           /* see struct varve_iterator_options */
     bool skips_damage;             /* `merged` skips damaged data */
+    bool keys_only;                /* value blocks are not read */
 };
 
 /* Takes ownership of source->entries, even if it fails. */

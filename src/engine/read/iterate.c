@@ -8,6 +8,7 @@
 #include <assert.h>
 #include <stdlib.h>
 
+#include "base/escape.h"
 #include "engine/read/db_iterator.h"
 #include "engine/read/lookup.h"
 #include "engine/table/merge_iterator.h"
@@ -321,6 +322,17 @@ static void source_found_expired(struct entry_source *base, uint64_t expires_ms)
     (void)!core_expiry_seen(core, expires_ms, true); /* it only fails if it may not wait */
 }
 
+static void source_found_damaged_value(struct entry_source *base, struct varve_slice user_key,
+                                       enum varve_status failure)
+{
+    struct core *core = ((struct state_source *)base)->iterators->versions->core;
+    char key[256];
+    const size_t size = escape_write(key, sizeof key, user_key, ESCAPE_TEXT);
+    log_write(&core->log, VARVE_LOG_WARNING,
+              "a scan skips the key \"%.*s\", whose value cannot be read: %s", (int)size, key,
+              status_reason(failure));
+}
+
 /* Records a garbage range, replacing the previous range, which later scans will report again. Wakes
  * the commit thread when the total of skipped entries passes `garbage_tolerated`. */
 static void source_found_garbage(struct entry_source *base, struct varve_slice first,
@@ -364,6 +376,7 @@ static const struct entry_source_ops source_ops = {
     .free = source_free,
     .check = source_check,
     .found_expired = source_found_expired,
+    .found_damaged_value = source_found_damaged_value,
     .found_garbage = source_found_garbage,
 };
 
@@ -459,6 +472,7 @@ enum varve_status iterators_open(struct iterators *iterators,
         .end = options->end,
         .max_hidden = options->max_hidden,
         .skips_damage = options->skip_damaged,
+        .keys_only = options->keys_only,
     };
     return db_iterator_new(&iterator, ret_iterator);
 }

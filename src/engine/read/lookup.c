@@ -10,7 +10,7 @@
 #include "engine/table/block_cache.h"
 #include "engine/table/cache.h"
 
-/* A small or absent key can lie in a block with a large value. */
+/* With a large `block_bytes`, even a small or absent key costs a large read. */
 #define LARGE_BLOCK_BYTES (256u << 10)
 
 static enum varve_status lookup_memtable(struct lookup *lookup, struct memtable *memtable)
@@ -78,11 +78,16 @@ static void counting_release(struct block_fetcher *fetcher, struct block_ref *re
     own->cache->release(own->cache, ref);
 }
 
-static enum varve_status lookup_table(struct lookup *lookup, struct sstable_reader *reader)
+static struct block_fetcher *lookup_fetcher(const struct lookup *lookup)
 {
     struct block_cache *blocks = lookup->env->blocks;
-    struct block_fetcher *fetcher = lookup->must_not_wait ? block_cache_fetcher_non_blocking(blocks)
-                                                          : block_cache_fetcher(blocks);
+    return lookup->must_not_wait ? block_cache_fetcher_non_blocking(blocks)
+                                 : block_cache_fetcher(blocks);
+}
+
+static enum varve_status lookup_table(struct lookup *lookup, struct sstable_reader *reader)
+{
+    struct block_fetcher *fetcher = lookup_fetcher(lookup);
     bool filtered = sstable_reader_has_filter(reader);
     lookup->runs++;
     lookup->filters += filtered;
@@ -106,21 +111,31 @@ static enum varve_status lookup_table(struct lookup *lookup, struct sstable_read
     return status;
 }
 
+/* The caller releases the handle with table_cache_release. */
+static inline enum varve_status table_acquire(const struct lookup *lookup,
+                                              const struct table *table,
+                                              struct table_handle **ret_handle)
+{
+    struct table_cache *tables = lookup->env->tables;
+    if (lookup->must_not_wait)
+        return table_cache_acquire_open(tables, table, ret_handle) ? VARVE_OK : VARVE_WOULD_BLOCK;
+
+    const enum varve_status status = table_cache_acquire(tables, table, ret_handle, NULL);
+    if (status != VARVE_OK)
+        table_cache_suspect(tables, table, status);
+    return status;
+}
+
 /* Pins a table that may contain the key and appends it to `gathered`. Prefetches the key's cache
  * line in the table's filter, or loads the filter if necessary. */
 static enum varve_status lookup_gather(struct lookup *lookup, const struct table *table)
 {
     struct table_cache *tables = lookup->env->tables;
     struct table_handle *handle = NULL;
-    enum varve_status status = VARVE_OK;
-    if (!lookup->must_not_wait)
-        status = table_cache_acquire(tables, table, &handle, NULL);
-    else if (!table_cache_acquire_open(tables, table, &handle))
-        status = VARVE_WOULD_BLOCK;
-    if (status != VARVE_OK) {
-        table_cache_suspect(tables, table, status);
+    enum varve_status status = table_acquire(lookup, table, &handle);
+    if (status != VARVE_OK)
         return status;
-    }
+
     struct sstable_reader *reader = table_handle_reader(handle);
     if (!sstable_reader_prefetch_filter(reader, lookup->hash)) {
         status = sstable_reader_load_filter(reader, !lookup->must_not_wait, NULL);
@@ -134,16 +149,10 @@ static enum varve_status lookup_gather(struct lookup *lookup, const struct table
     return VARVE_OK;
 }
 
-/* Reports table `file_id` as possibly damaged, after reading it failed. */
-static void lookup_suspect(const struct lookup *lookup, uint64_t file_id, enum varve_status failure)
+/* The table that was searched last. */
+static const struct table *lookup_last_table(const struct lookup *lookup)
 {
-    const struct version *version = lookup->read_state->version;
-    for (size_t l = 0; l < VARVE_LEVELS_MAX; l++)
-        for (size_t r = 0; r < version->levels[l].run_count; r++) {
-            const struct table *table = run_find(&version->levels[l].runs[r], lookup->user_key);
-            if (table != NULL && table->meta.file_id == file_id)
-                table_cache_suspect(lookup->env->tables, table, failure);
-        }
+    return version_find(lookup->read_state->version, lookup->file_id);
 }
 
 /* Searches the gathered tables until one has the key or fails, and releases all of them. */
@@ -153,9 +162,10 @@ static enum varve_status lookup_gathered(struct lookup *lookup)
     for (size_t i = 0; i < lookup->gathered_count; i++) {
         struct sstable_reader *reader = table_handle_reader(lookup->gathered[i]);
         if (status == VARVE_NOT_FOUND) {
+            lookup->file_id = sstable_reader_file_id(reader);
             status = lookup_table(lookup, reader);
             if (status_failed(status))
-                lookup_suspect(lookup, sstable_reader_file_id(reader), status);
+                table_cache_suspect(lookup->env->tables, lookup_last_table(lookup), status);
         }
         table_cache_release(lookup->env->tables, lookup->gathered[i]);
     }
@@ -202,6 +212,32 @@ enum varve_status lookup_find(struct lookup *lookup)
     return status == VARVE_OK && entry_tag_sequence(lookup->tag) < lookup->hidden_below
                ? VARVE_NOT_FOUND
                : status;
+}
+
+enum varve_status lookup_read_value(struct lookup *lookup, struct put *put)
+{
+    if (!put_has_value_block(put))
+        return VARVE_OK;
+    const struct table *table = lookup_last_table(lookup);
+    struct table_handle *handle = NULL;
+    enum varve_status status = table_acquire(lookup, table, &handle);
+    if (status != VARVE_OK)
+        return status;
+
+    /* The entry is decoded, so its data block is no longer needed. */
+    struct block_fetcher *fetcher = lookup_fetcher(lookup);
+    fetcher->release(fetcher, &lookup->ref);
+    status = sstable_reader_fetch_value(table_handle_reader(handle), fetcher, &put->reference, true,
+                                        &lookup->ref);
+    table_cache_release(lookup->env->tables, handle);
+    if (status != VARVE_OK) {
+        table_cache_suspect(lookup->env->tables, table, status);
+        return status;
+    }
+
+    put->value = lookup->ref.data;
+    lookup->read_bytes += lookup->ref.was_read ? put->value.size : 0;
+    return VARVE_OK;
 }
 
 static enum varve_status entry_state(uint64_t tag, struct varve_slice value,

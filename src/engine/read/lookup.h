@@ -52,6 +52,7 @@ struct lookup {
     uint64_t tag;
     struct varve_slice value; /* as stored; see entry_decode */
     struct block_ref ref;
+    uint64_t file_id; /* of the table that was searched last */
 };
 
 /* Builds a seek key in `bytes` and returns it. A seek to it finds the newest entry of `key` at or
@@ -70,9 +71,13 @@ static inline struct varve_slice lookup_target(uint8_t bytes[ENTRY_KEY_BYTES_MAX
  * VARVE_NO_FILES; VARVE_WOULD_BLOCK with `must_not_wait`. */
 MUST_CHECK enum varve_status lookup_find(struct lookup *lookup);
 
-/* Reads the key's revision and expiry as of `sequence`, even if the key has expired. Adds the
- * value's size to `*bytes`, or that of the blocks that it had to read if they are large. With
- * `must_not_wait`, returns VARVE_WOULD_BLOCK instead of reading from disk. */
+/* `put` is the entry that was found, decoded. If its value has a block, reads that, sets
+ * put->value, and moves `lookup->ref` to it. The errors of lookup_find, except VARVE_NOT_FOUND. */
+MUST_CHECK enum varve_status lookup_read_value(struct lookup *lookup, struct put *put);
+
+/* Reads the key's revision and expiry as of `sequence`, even if the key has expired. It reads no
+ * value block. Adds the entry's size to `*bytes`, or that of the blocks that it had to read if they
+ * are large. With `must_not_wait`, returns VARVE_WOULD_BLOCK instead of reading from disk. */
 MUST_CHECK enum varve_status lookup_key_state(const struct lookup_env *env,
                                               struct read_state *read_state, uint64_t sequence,
                                               struct varve_slice key, bool must_not_wait,

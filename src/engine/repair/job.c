@@ -54,20 +54,28 @@ static enum varve_status table_begin(struct repair_job *job)
     return status == VARVE_OK ? sstable_writer_new(job->env, path, &options, &job->writer) : status;
 }
 
-enum varve_status repair_write(struct repair_job *job, const struct entry_iterator *at)
+enum varve_status repair_write(struct repair_job *job, struct varve_slice internal_key,
+                               const struct put *put)
 {
-    struct varve_slice key = entry_user_key(at->key);
-    repair_saw(job, entry_tag_sequence(entry_key_tag(at->key)), 0);
+    struct varve_slice key = entry_user_key(internal_key);
+    repair_saw(job, entry_tag_sequence(entry_key_tag(internal_key)), 0);
     if (job->stage == NULL)
         return VARVE_OK;
+
     enum varve_status status = job->writer == NULL ? table_begin(job) : VARVE_OK;
     if (status != VARVE_OK || varve_slice_compare(key, buf_slice(&job->last_key)) == 0)
         return status;
+    status = buf_assign(&job->last_key, key);
+    return status == VARVE_OK ? sstable_writer_add(job->writer, internal_key, put) : status;
+}
+
+enum varve_status repair_copy(struct repair_job *job, struct entry_iterator *at)
+{
     struct put put;
-    status = entry_decode(entry_key_tag(at->key), at->value, &put);
+    enum varve_status status = entry_decode(entry_key_tag(at->key), at->value, &put);
     if (status == VARVE_OK)
-        status = buf_assign(&job->last_key, key);
-    return status == VARVE_OK ? sstable_writer_add(job->writer, at->key, &put) : status;
+        status = entry_iterator_read_value(at, &put);
+    return status == VARVE_OK ? repair_write(job, at->key, &put) : status;
 }
 
 enum varve_status repair_write_end(struct repair_job *job, uint32_t level, uint64_t run_id)

@@ -81,7 +81,7 @@ static enum varve_status buffer_flush(struct log_repair *log)
     if (status != VARVE_OK)
         return status;
     for (it->ops->seek_first(it); status == VARVE_OK && it->valid; it->ops->next(it))
-        status = repair_write(log->job, it);
+        status = repair_copy(log->job, it);
     if (status == VARVE_OK)
         status = it->status;
     entry_iterator_free(it);

@@ -66,7 +66,7 @@ static struct input *input_first(const struct merge *merge)
 
 /* Writes the newest entry of each key. Tombstones, also those of ranges, are dropped with what they
  * hide, because no older data remains. */
-static enum varve_status entry_write(struct merge *merge, const struct entry_iterator *it)
+static enum varve_status entry_write(struct merge *merge, struct entry_iterator *it)
 {
     struct repair_job *job = merge->job;
     if (varve_slice_compare(entry_user_key(it->key), buf_slice(&merge->last_key)) == 0)
@@ -77,7 +77,7 @@ static enum varve_status entry_write(struct merge *merge, const struct entry_ite
         range_view_hides(range_view_of(&merge->ranges, UINT64_MAX), entry_user_key(it->key),
                          entry_tag_sequence(tag)))
         return status;
-    status = repair_write(job, it);
+    status = repair_copy(job, it);
     if (status == VARVE_OK && sstable_writer_bytes(job->writer) >= TABLE_BYTES)
         status = repair_write_end(job, LEVEL, merge->run_id);
     return status;

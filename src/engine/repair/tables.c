@@ -32,8 +32,8 @@ static enum varve_status loss_report(const struct salvage *salvage, struct varve
     const struct finding loss = {
         .kind = FILE_TABLE,
         .id = salvage->meta.file_id,
-        .offset = salvage->search.offset - salvage->search.gap_bytes,
-        .end_offset = salvage->search.offset,
+        .offset = salvage->search.gap_offset,
+        .end_offset = salvage->search.gap_offset + salvage->search.gap_bytes,
         .text = text,
         .is_loss = !salvage->is_doubt,
         .is_doubt = salvage->is_doubt,
@@ -68,6 +68,49 @@ static bool entry_belongs(const struct manifest_table *meta, struct varve_slice 
             entry_key_compare(key, buf_slice(&meta->largest)) <= 0);
 }
 
+/* Reports an entry whose value block is damaged. A tombstone takes its place, because an older
+ * value of the key must not return. */
+static enum varve_status value_give_up(struct salvage *salvage, struct varve_slice key,
+                                       const struct put *put)
+{
+    const uint64_t sequence = entry_tag_sequence(entry_key_tag(key));
+    const struct finding loss = {
+        .kind = FILE_TABLE,
+        .id = salvage->meta.file_id,
+        .offset = put->reference.block_offset,
+        .end_offset = block_handle_end(value_block_handle(&put->reference)),
+        .text = "a damaged value",
+        .is_loss = true,
+        .first_revision = sequence,
+        .last_revision = sequence,
+        .first_key = entry_user_key(key),
+        .last_key = entry_user_key(key),
+    };
+    const enum varve_status status = repair_report(salvage->job, &loss);
+    if (status != VARVE_OK)
+        return status;
+
+    uint8_t tombstone[ENTRY_KEY_BYTES_MAX];
+    return repair_write(salvage->job, entry_tombstone_key(tombstone, key), &(struct put){0});
+}
+
+static enum varve_status entry_keep(struct salvage *salvage, const struct entry_iterator *entry)
+{
+    /* A repair keeps only the newest entry of a key, so damage in an older one is no loss. */
+    const struct varve_slice last = bound_of(buf_slice(&salvage->last_key));
+    if (varve_slice_compare(entry_user_key(entry->key), last) == 0)
+        return VARVE_OK;
+
+    struct put put;
+    enum varve_status status = entry_decode(entry_key_tag(entry->key), entry->value, &put);
+    if (status != VARVE_OK)
+        return status;
+    status = sstable_search_read_value(&salvage->search, &put);
+    if (status == VARVE_CORRUPT)
+        return value_give_up(salvage, entry->key, &put);
+    return status == VARVE_OK ? repair_write(salvage->job, entry->key, &put) : status;
+}
+
 /* Copies the block's entries to the new table. VARVE_END if the block belongs to another table. */
 static enum varve_status block_keep(struct salvage *salvage)
 {
@@ -78,8 +121,8 @@ static enum varve_status block_keep(struct salvage *salvage)
     if (status == VARVE_OK && salvage->search.gap_bytes > 0)
         status = loss_report(salvage, it.base.key, "damaged blocks");
     for (; status == VARVE_OK && it.base.valid; block_iterator_next(&it)) {
-        status = entry_belongs(&salvage->meta, it.base.key) ? repair_write(salvage->job, &it.base)
-                                                            : VARVE_END;
+        status =
+            entry_belongs(&salvage->meta, it.base.key) ? entry_keep(salvage, &it.base) : VARVE_END;
         if (status == VARVE_OK)
             status = buf_assign(&salvage->last_key, it.base.key);
     }

@@ -37,6 +37,8 @@ struct block_fetcher *block_cache_fetcher_non_blocking(struct block_cache *cache
 
 /* Drops a block that will not be needed again. A pinned one is evicted later as usual. */
 void block_cache_drop(struct block_cache *cache, uint64_t file_id, uint64_t offset);
+/* The same for all blocks of a table. It looks at every cached block. */
+void block_cache_drop_table(struct block_cache *cache, uint64_t file_id);
 
 /* Evicts blocks until the cache fits its own budget, and leaves room in the memory budget for
  * `more_bytes` of other allocations. */

@@ -226,6 +226,12 @@ static void merge_free(struct entry_iterator *base)
     free(it);
 }
 
+static enum varve_status merge_read_value(struct entry_iterator *base, struct put *put)
+{
+    struct merge_iterator *it = (struct merge_iterator *)base;
+    return entry_iterator_read_value(it->children[it->tree[0]], put);
+}
+
 static const struct entry_iterator_ops merge_ops = {
     .seek_first = merge_seek_first,
     .seek_last = merge_seek_last,
@@ -233,6 +239,7 @@ static const struct entry_iterator_ops merge_ops = {
     .next = merge_next,
     .prev = merge_prev,
     .free = merge_free,
+    .read_value = merge_read_value,
 };
 
 /* Without children, the iterator is always at its end. */

@@ -6,6 +6,7 @@
 
 #include <stdlib.h>
 
+#include "base/escape.h"
 #include "base/hash.h"
 #include "format/filename.h"
 #include "os/pages.h"
@@ -125,7 +126,26 @@ static enum varve_status pass_damage(const struct table_pass *pass, const char *
                      "entry %" PRIu64 " of the table: %s", pass->entries, what);
 }
 
-static enum varve_status entry_check(struct table_pass *pass, const struct entry_iterator *it)
+/* Reads the value block of the current entry, and its prefix. */
+static enum varve_status value_check(struct table_pass *pass, struct entry_iterator *it,
+                                     struct put *put)
+{
+    const char *part = "the value";
+    enum varve_status status = entry_iterator_read_value(it, put);
+    if (status == VARVE_OK) {
+        part = "the prefix of the value";
+        status = sstable_reader_verify_prefix(pass->reader, &put->reference);
+    }
+    if (status == VARVE_OK)
+        return VARVE_OK;
+
+    char key[256];
+    const size_t key_size = escape_write(key, sizeof key, entry_user_key(it->key), ESCAPE_TEXT);
+    return error_set(pass->error, status, pass->path, put->reference.block_offset,
+                     "%s of the key \"%.*s\": %s", part, (int)key_size, key, status_reason(status));
+}
+
+static enum varve_status entry_check(struct table_pass *pass, struct entry_iterator *it)
 {
     if (!entry_key_is_valid(it->key))
         return pass_damage(pass, "its key is malformed");
@@ -142,11 +162,15 @@ static enum varve_status entry_check(struct table_pass *pass, const struct entry
         return pass_damage(pass, "its key is missing from the Bloom filter");
 
     struct put put;
-    const enum varve_status status = entry_decode(tag, it->value, &put);
+    enum varve_status status = entry_decode(tag, it->value, &put);
     if (status != VARVE_OK)
         return error_set(pass->error, status, pass->path, STATUS_NO_OFFSET,
                          "entry %" PRIu64 " of the table: its attributes: %s", pass->entries,
                          varve_status_text(status));
+    if (put_has_value_block(&put))
+        status = value_check(pass, it, &put);
+    if (status != VARVE_OK)
+        return status;
 
     if (entry_tag_kind(tag) == ENTRY_DELETE)
         pass->tombstones++;

@@ -44,7 +44,7 @@ struct direct_fetcher direct_fetcher_make(void);
 
 /* Checks the header and the checksum of each block; the order, kinds and number of entries; that
  * the filter has no false negatives; and the ranges of keys and sequences. Adds the number of data
- * blocks read to *ret_blocks. Fails with VARVE_CORRUPT (the file is damaged or missing),
+ * and value blocks read to *ret_blocks. Fails with VARVE_CORRUPT (the file is damaged or missing),
  * VARVE_UNSUPPORTED, VARVE_IO, VARVE_NO_MEMORY or VARVE_NO_FILES; `ret_error` says where. */
 MUST_CHECK enum varve_status table_verify(struct env *env, const char *dir,
                                           const struct manifest_table *meta, uint64_t *ret_blocks,

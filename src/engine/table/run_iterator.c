@@ -5,7 +5,7 @@
  *
  * With bounds, the iterator ends when the next entry is out of bounds, and closes the table.
  * Otherwise a slow reader of a short range would pin, for each run, the first block after the
- * range, which may contain a large value.
+ * range.
  */
 #include <assert.h>
 #include <stdlib.h>
@@ -237,6 +237,15 @@ static void run_prev(struct entry_iterator *base)
         run_skip_backward(it);
 }
 
+static enum varve_status run_read_value(struct entry_iterator *base, struct put *put)
+{
+    struct run_iterator *it = (struct run_iterator *)base;
+    const enum varve_status status = entry_iterator_read_value(it->child, put);
+    if (status != VARVE_OK)
+        table_cache_suspect(it->cache, it->run->tables[it->at], status);
+    return status;
+}
+
 static void run_free(struct entry_iterator *base)
 {
     struct run_iterator *it = (struct run_iterator *)base;
@@ -251,6 +260,7 @@ static const struct entry_iterator_ops run_ops = {
     .next = run_next,
     .prev = run_prev,
     .free = run_free,
+    .read_value = run_read_value,
 };
 
 enum varve_status run_iterator_new_within(struct table_cache *cache, const struct run *run,

@@ -11,6 +11,7 @@
 #include "base/minmax.h"
 #include "base/utf8.h"
 #include "client/item.h"
+#include "engine/table/open.h"
 #include "format/batch_codec.h"
 #include "format/filename.h"
 #include "format/manifest_log.h"
@@ -28,6 +29,10 @@
 struct dump {
     const char *path;
     bool json, keys_only;
+    /* A table is read by `reader` through `fetcher`, or by `search` if its index is lost. */
+    struct sstable_reader *reader;
+    struct direct_fetcher fetcher;
+    struct sstable_search *search;
     struct varve_slice start, end; /* range of keys; empty: no bound */
     struct buf line;
     uint64_t problems;
@@ -203,6 +208,29 @@ static enum varve_status read_piece(const char *path, int64_t offset, void *data
                                    "the file is too short to be a store file");
 }
 
+/* Reads the value block of an entry of the table that is being dumped. The caller releases `pin`.
+ */
+static enum varve_status value_read(struct dump *dump, struct put *put, struct block_ref *pin)
+{
+    if (dump->search != NULL)
+        return sstable_search_read_value(dump->search, put);
+
+    const enum varve_status status =
+        sstable_reader_fetch_value(dump->reader, &dump->fetcher.base, &put->reference, false, pin);
+    put->value = pin->data;
+    return status;
+}
+
+static void show_damaged_value(struct dump *dump, struct varve_slice key, const struct put *put,
+                               enum varve_status failure)
+{
+    char escaped[256], text[sizeof escaped + 128];
+    const size_t size = escape_write(escaped, sizeof escaped, key, ESCAPE_TEXT);
+    snprintf(text, sizeof text, "the value of the key \"%.*s\": %s", (int)size, escaped,
+             status_reason(failure));
+    show_damage(dump, put->reference.block_offset, text);
+}
+
 /* Shows an entry of the block at `offset`. */
 static void dump_entry(struct dump *dump, uint64_t offset, const struct entry_iterator *at)
 {
@@ -215,7 +243,7 @@ static void dump_entry(struct dump *dump, uint64_t offset, const struct entry_it
 
     const uint64_t tag = entry_key_tag(at->key);
     struct put put;
-    const enum varve_status status = entry_decode(tag, at->value, &put);
+    enum varve_status status = entry_decode(tag, at->value, &put);
     if (status != VARVE_OK) {
         show_damage(dump, offset,
                     status == VARVE_UNSUPPORTED ? "an attribute of a newer version of varve"
@@ -223,9 +251,16 @@ static void dump_entry(struct dump *dump, uint64_t offset, const struct entry_it
         return;
     }
 
+    struct block_ref pin = {0};
+    if (put_has_value_block(&put) && !dump->keys_only)
+        status = value_read(dump, &put, &pin);
     const struct batch_op entry = {entry_tag_kind(tag), entry_user_key(at->key), put.value,
                                    put.attributes};
-    show_entry(dump, &entry, entry_tag_sequence(tag));
+    if (status == VARVE_OK)
+        show_entry(dump, &entry, entry_tag_sequence(tag));
+    else
+        show_damaged_value(dump, entry.key, &put, status);
+    dump->fetcher.base.release(&dump->fetcher.base, &pin);
 }
 
 static enum varve_status dump_entries(struct dump *dump, uint64_t offset, struct varve_slice block)
@@ -261,16 +296,18 @@ static enum varve_status dump_found(struct dump *dump, struct sstable_identity i
                                     struct varve_slice file)
 {
     struct sstable_search search = {.identity = identity, .file = file};
+    dump->search = &search;
     enum varve_status status = VARVE_OK;
     while (status == VARVE_OK) {
         char text[64];
         status = sstable_search_next(&search);
         snprintf(text, sizeof text, "%zu bytes contain no intact block", search.gap_bytes);
         if (search.gap_bytes > 0)
-            show_damage(dump, search.offset - search.gap_bytes, text);
+            show_damage(dump, search.gap_offset, text);
         if (status == VARVE_OK)
             status = dump_entries(dump, search.offset, search.block);
     }
+    dump->search = NULL;
     sstable_search_deinit(&search);
     return status == VARVE_END ? VARVE_OK : status;
 }
@@ -319,6 +356,7 @@ static enum varve_status dump_table(struct dump *dump, struct varve_error *ret_e
         read_piece(dump->path, -(int64_t)sizeof bytes, bytes, sizeof bytes, &file_bytes, ret_error);
     if (status != VARVE_OK)
         return status;
+    dump->fetcher = direct_fetcher_make();
     status = sstable_footer_decode(bytes, file_bytes, &footer);
     if (status != VARVE_OK)
         status = error_set(&why, status, dump->path, file_bytes - sizeof bytes,
@@ -332,7 +370,9 @@ static enum varve_status dump_table(struct dump *dump, struct varve_error *ret_e
         *ret_error = why;
         return status;
     }
+
     const struct sstable_index *index = sstable_reader_index(reader);
+    dump->reader = reader;
     show_head(dump);
     for (size_t i = 0; dump->status == VARVE_OK && i < index->count; i++)
         dump_block(dump, reader, sstable_index_handle(index, i));

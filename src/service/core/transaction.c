@@ -386,9 +386,8 @@ static enum varve_status read_store(struct transaction *transaction, struct varv
     enum varve_status status = may_read_on(work, work->read_bytes);
     if (status != VARVE_OK)
         return status;
-    status = work->place == WORK_ON_LOOP
-                 ? varve_get_cached(transaction->db, key, transaction->snapshot, ret_value)
-                 : varve_get(transaction->db, key, transaction->snapshot, ret_value);
+    const unsigned flags = work->place == WORK_ON_LOOP ? VARVE_GET_CACHED : 0;
+    status = varve_get_with(transaction->db, key, transaction->snapshot, flags, ret_value);
     size_t bytes = status == VARVE_OK ? ret_value->data.size : 0;
     work->read_bytes += bytes;
     work_charge(work, max_u64(bytes, ret_value->read_bytes));

@@ -18,7 +18,7 @@ from nemesis import ALWAYS, Switches
 MIB = 1 << 20
 USUAL = {"Content-Type": "application/octet-stream", **dict(bearer("root"))}
 LARGE_BYTES = 8 * MIB  # more than the buffers of the sockets hold
-LARGEST_KEYS = ["largest%d" % number for number in range(18)]  # more than a batch may read
+LARGEST_KEYS = ["largest%d" % number for number in range(88)]  # more than a batch may read
 
 
 def wait_until(holds, what):
@@ -73,9 +73,11 @@ def without_tokens(server):
 
 
 def with_largest_values(server):
-    server.start("--compression=lz4", "--sync=false")
+    """All but the first are small enough to lie in the blocks of their keys, so a check reads them.
+    """
+    server.start("--compression=lz4", "--sync=false", "--block-bytes=1MiB")
     for key in LARGEST_KEYS:
-        server.ask("PUT", "/kv/" + key, bytes(16 * MIB))
+        server.ask("PUT", "/kv/" + key, bytes(16 * MIB if key == LARGEST_KEYS[0] else 3 * MIB))
 
 
 def with_backup(server):

@@ -321,16 +321,18 @@ class Damaged(ClusterCase):
         self.assertNotRegex(node.log(), "repair|restore a|missing-tables")
 
 
-@unittest.skipIf(BUDGET == "small", "it needs 288 MiB of values")
+@unittest.skipIf(BUDGET == "small", "it needs 270 MiB of values")
 class Limits(ClusterCase):
     def test_the_checks_of_a_write_are_limited(self):
-        """The values are there before the cluster is, which is much faster."""
-        node, plain = self.node("a"), Daemon(["--compression=lz4"])
+        """The values are there before the cluster is, which is much faster. They are small
+        enough to lie in the blocks of their keys."""
+        node, plain = self.node("a"), Daemon(["--compression=lz4", "--block-bytes=1MiB"])
         self.addCleanup(plain.remove)
         plain.data_dir = node.data_dir
         plain.start()
-        checks = [{"op": "check", "key": key, "revision": self.put(plain, key, bytes(16 << 20))
-                   .json()["revision"]} for key in "abcdefghijklmnopqr"]
+        checks = [{"op": "check", "key": key, "revision": self.put(plain, key, bytes(3 << 20))
+                   .json()["revision"]} for key in map(str, range(90))]
+        plain.request("POST", "/admin/flush?wait=true")
         plain.stop()
         answer = node.start().request("POST", "/kv/batch", {"ops": checks + [PUT]})
         self.assertEqual((answer.status, answer.json().get("code")), (413, "reads_too_large"))

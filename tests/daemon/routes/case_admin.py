@@ -263,6 +263,6 @@ class DamagedTable(unittest.TestCase):
             self.assertEqual(self.daemon.request("GET", "/kv/b").status, 200)
             self.assertEqual(self.daemon.request("GET", "/kv/none").status, 404)
             self.daemon.stop()
-            self.assertEqual(self.daemon.log().count(table + " is damaged at byte 0"), 1)
+            self.assertEqual(self.daemon.log().count(table + " is damaged at byte 32"), 1)
             self.daemon.start()
         self.daemon.log_lines(table + " is marked as damaged")

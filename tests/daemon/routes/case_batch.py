@@ -2,7 +2,7 @@
 
 import json
 
-from harness import Case, b64, make_request, url64
+from harness import Case, Daemon, b64, make_request, url64
 
 OPS_MAX = 10000
 VALUE_BYTES_MAX = 16 << 20
@@ -52,10 +52,13 @@ class Largest(BatchCase):
         self.delete(self.key("big"))
 
     def test_reads_over_their_limit(self):
-        """Checks need the whole values, but each key is read only once."""
-        names = ["r%d" % number for number in range((256 << 20) // VALUE_BYTES_MAX + 2)]
+        """A check reads a value that is small enough to lie in the block of its key. Each key is
+        read only once."""
+        self.daemon = Daemon(["--block-bytes=1MiB"]).start()
+        self.addCleanup(self.daemon.remove)
+        names = ["r%d" % number for number in range(256 // 3 + 2)]
         for name in names:
-            self.put(self.key(name), bytes(VALUE_BYTES_MAX), "?sync=false")
+            self.put(self.key(name), bytes(3 << 20), "?sync=false")
         revisions = {name: int(self.request("HEAD", "/kv/" + self.prefix + name + "?raw").header(
             "X-Varve-Revision")) for name in names}
         for more in ([], [self.put_op("new", b"")]):
@@ -65,8 +68,6 @@ class Largest(BatchCase):
             self.assertEqual(problem["limit"], 256 << 20)
             self.assertIsNone(self.get(self.key("new")))
             self.batch(checks[:1] * 100 + more)
-        for name in names:
-            self.delete(self.key(name))
 
 
 class Batch(BatchCase):

@@ -428,6 +428,8 @@ TEST_LOOP(aborted_sample_starts_no_compaction, 0, 2)
     struct world world;
     world_init(&world, _i);
     world.options.table_bytes = (uint64_t)64 << 20;
+    world.options.block_cache_bytes = 32
+                                      << 10; /* so that each point of the sample reads the file */
     reopen_with_large_memtables(&world);
     must_ok(varve_close(world.db));
     struct fault_env *fault = fault_env_new(crash_env_env(world.crash));

@@ -252,7 +252,7 @@ static int child_calls(struct varve_db *db, struct varve_iterator *it, struct va
         varve_delete(db, key, VARVE_SYNC_OFF, NULL),
         varve_write_async(db, &request),
         varve_get(db, key, NULL, &other),
-        varve_get_cached(db, key, NULL, &other),
+        varve_get_with(db, key, NULL, VARVE_GET_CACHED, &other),
         varve_snapshot_acquire(db, &other_snapshot),
         varve_iterator_new(db, NULL, &other_it),
         varve_iterator_next(it),

@@ -126,18 +126,30 @@ static void store_leave(struct history *h)
     db_abandon(h->db);
 }
 
+/* Values begin with their key, and some are large enough for a value block. */
+#define SMALL_VALUE_BYTES 120u
+#define LARGE_VALUE_BYTES 4200u
+
+static bool value_fits_key(struct varve_slice value, unsigned k)
+{
+    return (value.size == SMALL_VALUE_BYTES || value.size == LARGE_VALUE_BYTES) &&
+           number_of(varve_slice_of(value.data, 4)) == k;
+}
+
 /* Writes and flushes some of the `width` keys from `first` on. */
 static void keys_write(struct history *h, unsigned first, unsigned width, unsigned deletes)
 {
-    uint8_t value[120];
+    uint8_t value[LARGE_VALUE_BYTES];
     char text[8];
     for (unsigned i = 1 + pick(h, width); i > 0; i--) {
         const unsigned k = first + pick(h, width);
         const bool is_delete = prng_chance(&h->prng, deletes);
-        prng_bytes(&h->prng, value, sizeof value);
+        const size_t bytes = prng_chance(&h->prng, 2) ? LARGE_VALUE_BYTES : SMALL_VALUE_BYTES;
+        prng_bytes(&h->prng, value, bytes);
+        slice_copy(value, key_of(k, text));
         const enum varve_status status =
             is_delete ? varve_delete(h->db, key_of(k, text), VARVE_SYNC_OFF, NULL)
-                      : varve_put(h->db, key_of(k, text), varve_slice_of(value, sizeof value),
+                      : varve_put(h->db, key_of(k, text), varve_slice_of(value, bytes),
                                   VARVE_SYNC_OFF, &h->now.revisions[k]);
         EXPECT(h, status == VARVE_OK);
         if (is_delete)
@@ -183,6 +195,7 @@ static bool get_check(struct history *h, struct varve_db *db, const struct varve
     EXPECT(h, status == VARVE_OK || status == VARVE_NOT_FOUND);
     EXPECT(h, value.revision == (snapshot != NULL ? &h->then : &h->now)->revisions[k] ||
                   (value.revision == 0 && h->may_be_lost[k]));
+    EXPECT(h, status == VARVE_NOT_FOUND || value_fits_key(value.data, k));
     varve_value_release(&value);
     return true;
 }
@@ -247,6 +260,7 @@ static void scan_check(struct history *h, const struct scan *scan)
         const unsigned k = number_of(varve_iterator_key(it));
         EXPECT(h, k >= first && k < end);
         EXPECT(h, varve_iterator_revision(it) == state->revisions[k]);
+        EXPECT(h, value_fits_key(varve_iterator_value(it), k));
         omission_check(h, scan, it, backward ? k + 1 : first, backward ? end : k);
         *(backward ? &end : &first) = backward ? k : k + 1;
         if (prng_chance(&h->prng, scan->is_steady ? 2 : 10)) {

@@ -31,6 +31,7 @@ struct held_snapshot {
     struct model model;
 };
 struct cursor {
+    bool keys_only;
     struct varve_iterator *it;
     struct model model;
     uint8_t bounds[2][VARVE_KEY_BYTES_MAX];
@@ -378,7 +379,9 @@ static void cursor_open(struct walk *walk, struct cursor *cursor)
         .fill_cache = prng_chance(&walk->prng, 50),
         .max_hidden = prng_chance(&walk->prng, 50) ? prng_between(&walk->prng, 1, 50) : 0,
         .skip_damaged = prng_chance(&walk->prng, 20),
+        .keys_only = prng_chance(&walk->prng, 20),
     };
+    cursor->keys_only = options.keys_only;
     if (prng_chance(&walk->prng, 50))
         options.start = key_pick(walk, cursor->bounds[0]);
     if (prng_chance(&walk->prng, 50))
@@ -431,7 +434,9 @@ static void cursor_compare(struct walk *walk, const struct cursor *cursor)
 {
     const struct model_entry *entry = cursor->model.entries[cursor->at];
     WALK_ASSERT(walk, varve_slice_compare(varve_iterator_key(cursor->it), entry->key) == 0);
-    WALK_ASSERT(walk, varve_slice_compare(varve_iterator_value(cursor->it), entry->value) == 0);
+    const struct varve_slice value = cursor->keys_only ? varve_slice_str("") : entry->value;
+    WALK_ASSERT(walk, varve_slice_compare(varve_iterator_value(cursor->it), value) == 0);
+    WALK_ASSERT(walk, varve_iterator_value_bytes(cursor->it) == entry->value.size);
     WALK_ASSERT(walk, varve_iterator_revision(cursor->it) == entry->revision);
     attributes_compare(walk, varve_iterator_attributes(cursor->it), entry);
 }

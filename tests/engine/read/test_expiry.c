@@ -710,13 +710,13 @@ TEST(the_time_is_saved_only_when_a_read_depends_on_it)
     crash_env_pass_ms(world.crash, 59000);
     rig_expect(world.db, "session", "valid");
     crash_env_pass_ms(world.crash, 1000);
-    ck_status(varve_get_cached(world.db, varve_slice_str("session"), NULL, &value),
+    ck_status(varve_get_with(world.db, varve_slice_str("session"), NULL, VARVE_GET_CACHED, &value),
               VARVE_WOULD_BLOCK);
     ck_assert_uint_eq(crash_env_operations(world.crash), operations);
     rig_expect(world.db, "session", NULL);
     const uint64_t after_saving = crash_env_operations(world.crash);
     crash_env_pass_ms(world.crash, 60000);
-    ck_status(varve_get_cached(world.db, varve_slice_str("session"), NULL, &value),
+    ck_status(varve_get_with(world.db, varve_slice_str("session"), NULL, VARVE_GET_CACHED, &value),
               VARVE_NOT_FOUND);
     ck_assert_uint_eq(crash_env_operations(world.crash), after_saving);
 

@@ -94,6 +94,66 @@ TEST_LOOP(ranges_beside_large_values, 0, 2)
     store_close();
 }
 
+TEST_LOOP(a_scan_of_keys_reads_no_large_value, 0, 4)
+{
+    const bool backward = _i / 2;
+    const struct varve_iterator_options options = {.keys_only = true};
+    struct varve_iterator *it = NULL;
+    size_t value_bytes = 0;
+    store_fill(_i % 2);
+    must_ok(varve_iterator_new(db, &options, &it));
+
+    enum varve_status status =
+        backward ? varve_iterator_seek_last(it) : varve_iterator_seek_first(it);
+    while (status == VARVE_OK) {
+        ck_assert_uint_eq(varve_iterator_value(it).size, 0);
+        value_bytes += varve_iterator_value_bytes(it);
+        status = backward ? varve_iterator_prev(it) : varve_iterator_next(it);
+    }
+    ck_assert_int_eq(status, VARVE_END);
+    ck_assert_uint_eq(value_bytes, OBJECTS * (LARGE_BYTES + 200));
+    varve_iterator_free(it);
+    store_close();
+}
+
+TEST_LOOP(metadata_and_conditions_read_no_large_value, 0, 2)
+{
+    char key[KEY_BYTES];
+    struct varve_batch *batch = NULL;
+    store_fill(_i);
+    must_ok(varve_batch_new(&batch));
+
+    for (int i = 0; i < OBJECTS; i++) {
+        struct varve_value body = {0};
+        must_ok(varve_get_with(db, key_of(key, i, "body"), NULL, VARVE_GET_NO_VALUE, &body));
+        ck_assert_uint_eq(body.value_bytes, LARGE_BYTES);
+        ck_assert_uint_eq(body.data.size + varve_value_pinned_bytes(&body), 0);
+
+        const struct varve_check check = {.key = key_of(key, i, "body"),
+                                          .kind = VARVE_CHECK_IS,
+                                          .revisions = &body.revision,
+                                          .revision_count = 1};
+        must_ok(varve_batch_check(batch, &check));
+    }
+    must_ok(varve_write(db, batch, VARVE_SYNC_OFF, NULL));
+    varve_batch_free(batch);
+    store_close();
+}
+
+TEST(overwritten_values_are_not_read)
+{
+    char key[KEY_BYTES];
+    store_fill(false);
+    for (int i = 0; i < OBJECTS; i++)
+        must_ok(
+            varve_put(db, key_of(key, i, "body"), varve_slice_str("small"), VARVE_SYNC_OFF, NULL));
+
+    for (int i = 0; i < OBJECTS; i++)
+        range_expect(i, "", "z", 3);
+    must_ok(varve_compact(db, true));
+    store_close();
+}
+
 /* A new mapping is zeroed, so a mark shows that a buffer was reused. */
 static bool is_reused(size_t bytes)
 {

@@ -35,7 +35,8 @@ static void store_close(void)
 static enum varve_status cached(const char *key)
 {
     struct varve_value value = {0};
-    enum varve_status status = varve_get_cached(db, varve_slice_str(key), NULL, &value);
+    enum varve_status status =
+        varve_get_with(db, varve_slice_str(key), NULL, VARVE_GET_CACHED, &value);
     if (status == VARVE_OK)
         ck_assert(varve_slice_compare(value.data, varve_slice_str("v")) == 0);
     varve_value_release(&value);

@@ -38,7 +38,8 @@ struct trial {
     struct scene_file harmed[3];
     size_t harmed_count;
     bool lacks_manifest, has_unnamed_loss, has_doubted_loss, is_uncertain, stops_at_damage;
-    bool is_lost[SCENE_WRITES]; /* indexed like scene->entries */
+    bool is_lost[SCENE_WRITES];     /* indexed like scene->entries */
+    bool lacks_value[SCENE_WRITES]; /* only the entry's value block is lost */
     struct loss losses[LOSSES_MAX], doubts[LOSSES_MAX];
     size_t loss_count, doubt_count;
 };
@@ -67,8 +68,13 @@ static void trial_note(struct trial *t, struct scene_file file)
     t->lacks_manifest = t->lacks_manifest || file.kind == FILE_MANIFEST;
     for (size_t i = 0; i < t->scene->entry_count; i++) {
         const struct scene_entry *e = &t->scene->entries[i];
-        if (same_file(e->file, file))
-            t->is_lost[i] = !scene_is_whole(t->scene, t->env, file, e->offset, e->end_offset);
+        if (!same_file(e->file, file))
+            continue;
+        const bool has_entry = scene_is_whole(t->scene, t->env, file, e->offset, e->end_offset);
+        t->lacks_value[i] = has_entry && e->value_block.size != 0 &&
+                            !scene_is_whole(t->scene, t->env, file, e->value_block.offset,
+                                            block_handle_end(e->value_block));
+        t->is_lost[i] = !has_entry || t->lacks_value[i];
     }
 }
 
@@ -247,23 +253,25 @@ static bool lacks_input(const struct trial *t)
 
 /*
  * Checks that the key reflects its last write. If that write is lost, an earlier one is allowed,
- * but none older than the key's newest intact entry. Returns true if the key reflects its last
- * write.
+ * but none older than the key's newest intact entry. An entry that lacks only its value deletes the
+ * key. Returns true if the key reflects its last write.
  */
 static bool expect_key(struct trial *t, unsigned key, const struct varve_value *value)
 {
     const struct scene *scene = t->scene;
-    uint64_t whole = 0, lost = 0;
+    uint64_t whole = 0, lost = 0, emptied = 0;
     for (size_t i = 0; i < scene->entry_count; i++) {
         uint64_t *newest = t->is_lost[i] ? &lost : &whole;
         if (scene->entries[i].key == key && *newest < scene->entries[i].revision)
             *newest = scene->entries[i].revision;
+        if (scene->entries[i].key == key && t->lacks_value[i])
+            emptied = max_u64(emptied, scene->entries[i].revision);
     }
-    bool is_last = value == NULL, is_earlier = value == NULL && whole == 0;
+    bool is_last = value == NULL, is_earlier = value == NULL && (whole == 0 || emptied > whole);
     for (const struct scene_entry *w = scene->writes; w < scene->writes + scene->write_count; w++)
         if (w->key == key) {
             is_last = w->deletes ? value == NULL : value != NULL && value->revision == w->revision;
-            is_earlier = is_earlier || (is_last && w->revision >= whole);
+            is_earlier = is_earlier || (is_last && w->revision >= max_u64(whole, emptied));
         }
     expect(t, is_last || (is_earlier && (lost > whole || (t->lacks_manifest && lacks_input(t)))));
     expect(t, value == NULL ||
@@ -465,6 +473,7 @@ static void old_manifest_run(struct trial *t)
     crash_env_free(t->disk);
     t->disk = crash_env_clone(copy);
     memset(t->is_lost, 0, sizeof t->is_lost);
+    memset(t->lacks_value, 0, sizeof t->lacks_value);
     expect_repaired(t, copy, crash_env_env(copy), is_current);
     totals.old_manifests++;
 }

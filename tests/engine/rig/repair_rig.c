@@ -13,6 +13,7 @@
 #include "format/live_list.h"
 #include "must.h"
 #include "os/pages.h"
+#include "stored.h"
 
 #define FILE_BYTES_MAX ((size_t)16 << 20)
 
@@ -27,7 +28,7 @@ struct varve_slice scene_value(unsigned key, uint64_t revision)
 {
     static uint8_t bytes[SCENE_VALUE_BYTES];
     struct prng prng = prng_make(revision * SCENE_KEYS + key);
-    size_t size = (size_t)prng_below(&prng, prng_below(&prng, 300) == 0 ? sizeof bytes : 150);
+    size_t size = (size_t)prng_below(&prng, prng_below(&prng, 100) == 0 ? sizeof bytes : 150);
     memset(bytes, (int)(key % 3), size);
     prng_bytes(&prng, bytes, size / 2);
     return varve_slice_of(bytes, size);
@@ -157,10 +158,13 @@ static void table_list(struct scene *scene, const struct manifest_table *meta)
         size_t size = 0;
         must_ok(sstable_reader_read_block(reader, at, &data, &size));
         must_ok(block_iterator_init(&it, varve_slice_of(data, size)));
-        for (block_iterator_seek_first(&it); it.base.valid; block_iterator_next(&it))
+        for (block_iterator_seek_first(&it); it.base.valid; block_iterator_next(&it)) {
             entry_add(scene, entry_tag_sequence(entry_key_tag(it.base.key)),
                       (struct scene_file){FILE_TABLE, meta->file_id}, at.offset,
-                      at.offset + at.size + SSTABLE_BLOCK_TRAILER_BYTES);
+                      block_handle_end(at));
+            const struct put put = stored_decode(it.base.key, it.base.value);
+            scene->entries[scene->entry_count - 1].value_block = value_block_handle(&put.reference);
+        }
         buffer_free(data);
     }
     block_iterator_deinit(&it);

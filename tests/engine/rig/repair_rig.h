@@ -8,6 +8,7 @@
 
 #include "crash_env.h"
 #include "engine/manifest/check.h"
+#include "format/sstable.h"
 #include "store_rig.h"
 
 #define SCENE_KEYS 300u
@@ -24,7 +25,8 @@ struct scene_entry {
     uint64_t revision;
     bool deletes; /* a delete, or a put that has expired */
     struct scene_file file;
-    uint64_t offset, end_offset; /* byte range of the entry's table block or WAL frame */
+    uint64_t offset, end_offset;     /* byte range of the entry's table block or WAL frame */
+    struct block_handle value_block; /* zeroed if it has none */
 };
 
 /* A store that was closed or killed, with obsolete files, and perhaps with orphans. */

@@ -83,7 +83,7 @@ static enum varve_status get(uint64_t number, bool may_wait)
     uint8_t key[KEY_BYTES];
     struct varve_value value = {0};
     enum varve_status status =
-        (may_wait ? varve_get : varve_get_cached)(db, key_of(number, key), NULL, &value);
+        varve_get_with(db, key_of(number, key), NULL, may_wait ? 0 : VARVE_GET_CACHED, &value);
     must(status != VARVE_OK || fixed64_decode(value.data.data) == number);
     varve_value_release(&value);
     return status;

@@ -68,13 +68,13 @@ static void table_make(const char *path, enum compression compression, size_t bl
         buf_clear(&key);
         must_ok(buf_append_format(&key, "key/%04u", i / 2)); /* two versions of each key */
         must_ok(buf_append_fixed64(&key, entry_tag(entries + 40 - i, kind)));
-        char value[24];
+        char value[1024] = "";
         snprintf(value, sizeof value, "value %u", i);
         struct put put = {0};
         if (kind == ENTRY_PUT) {
             put.attributes.expires_at_ms = i == 13 ? 9000 : 0;
             put.attributes.modified_at_ms = i % 2 * 500;
-            put.value = varve_slice_str(value);
+            put.value = varve_slice_of(value, i % 100 == 21 ? sizeof value : strlen(value));
         }
         must_ok(sstable_writer_add(writer, buf_slice(&key), &put));
     }

@@ -34,7 +34,7 @@ struct small_wal {
 void small_wal_make(const char *path, struct small_wal *ret_wal);
 
 /* Writes a table with several data blocks (most of them compressed, unless `compression` is NONE),
- * a filter, tombstones and two versions of each key. */
+ * a value block, a filter, tombstones and two versions of each key. */
 void small_table_make(const char *path, enum compression compression, uint64_t *ret_file_bytes);
 
 /* Like small_table_make, but with just enough data blocks to get a partition map. */

@@ -138,6 +138,13 @@ TEST(stored_puts)
         {"\2\0\0\0\0\0\0", 7, VARVE_CORRUPT},
         {"\3expirieschang", 14, VARVE_CORRUPT},
         {"\3expirieschange", 15, VARVE_OK},
+        {"\4\5\55\5", 4, VARVE_OK}, /* a value of 5 bytes in a block at offset 45 */
+        {"\6change\5\55\4", 10, VARVE_OK},
+        {"\4\5\55", 3, VARVE_CORRUPT},
+        {"\4\5\55\5\0", 5, VARVE_CORRUPT},
+        {"\4\5\55\6", 4, VARVE_CORRUPT}, /* the block is larger than the value */
+        {"\4\0\55\0", 4, VARVE_CORRUPT},
+        {"\4\201\200\200\40\55\5", 7, VARVE_CORRUPT}, /* 64 MiB and one byte */
         {"\10value", 6, VARVE_UNSUPPORTED},
         {"\202change", 7, VARVE_UNSUPPORTED},
     };
@@ -145,6 +152,15 @@ TEST(stored_puts)
         struct put put;
         ck_status(put_decode(varve_slice_of(cases[i].bytes, cases[i].size), &put), cases[i].status);
     }
+}
+
+TEST(a_batch_cannot_refer_to_a_value_block)
+{
+    static const uint8_t batch[] = {1, 0, 0, 0, ENTRY_PUT, 1, 'k', 4, PUT_VALUE_BLOCK, 5, 45, 5};
+    struct batch_reader reader;
+    struct batch_op op;
+    ck_ok(batch_reader_init(&reader, varve_slice_of(batch, sizeof batch)));
+    ck_status(batch_reader_next(&reader, &op), VARVE_CORRUPT);
 }
 
 TEST(range_deletions)

@@ -231,11 +231,18 @@ static enum varve_status table_content(const char *path, uint64_t file_bytes, st
         return status;
     }
     ck_ok(sstable_iterator_new(reader, &fetcher.base, true, &it));
-    for (it->ops->seek_first(it); it->valid; it->ops->next(it)) {
+    for (it->ops->seek_first(it); status == VARVE_OK && it->valid; it->ops->next(it)) {
+        struct put put;
+        ck_ok(entry_decode(entry_key_tag(it->key), it->value, &put));
+        status = entry_iterator_read_value(it, &put);
+        if (status == VARVE_OK && put_has_value_block(&put))
+            status = sstable_reader_verify_prefix(reader, &put.reference);
         ck_ok(buf_append_prefixed(ret, it->key));
         ck_ok(buf_append_prefixed(ret, it->value));
+        ck_ok(buf_append_prefixed(ret, put.value));
     }
-    status = it->status;
+    if (status == VARVE_OK)
+        status = it->status;
     entry_iterator_free(it);
     for (unsigned i = 0; i < SMALL_TABLE_ENTRIES / 2; i += 7) {
         char text[16];

@@ -14,7 +14,22 @@
 #include "stored.h"
 #include "support.h"
 
-static void ck_stands(const struct entry_iterator *it, const struct fixture *f, size_t i)
+/* Checks a stored value against entry `i`, reading its value block if it has one. */
+static void ck_value(struct fixture *f, size_t i, struct varve_slice stored)
+{
+    const struct put found = stored_decode(buf_slice(&f->keys[i]), stored);
+    if (!put_has_value_block(&found)) {
+        ck_slice_eq(stored, buf_slice(&f->values[i]));
+        return;
+    }
+
+    struct block_ref pin = {0};
+    ck_ok(sstable_reader_fetch_value(f->reader, &f->fetcher.base, &found.reference, true, &pin));
+    ck_slice_eq(pin.data, stored_decode(buf_slice(&f->keys[i]), buf_slice(&f->values[i])).value);
+    f->fetcher.base.release(&f->fetcher.base, &pin);
+}
+
+static void ck_stands(const struct entry_iterator *it, struct fixture *f, size_t i)
 {
     if (i >= f->count) {
         ck_assert(!it->valid);
@@ -23,7 +38,7 @@ static void ck_stands(const struct entry_iterator *it, const struct fixture *f, 
     }
     ck_assert(it->valid);
     ck_slice_eq(it->key, buf_slice(&f->keys[i]));
-    ck_slice_eq(it->value, buf_slice(&f->values[i]));
+    ck_value(f, i, it->value);
 }
 
 /* Picks a random entry's key as a seek target. The key is either left unchanged, given another tag,
@@ -68,7 +83,7 @@ static void check_get(struct fixture *f, struct varve_slice target)
     ck_status(status, there ? VARVE_OK : VARVE_NOT_FOUND);
     if (there) {
         ck_assert_uint_eq(tag, entry_key_tag(buf_slice(&f->keys[i])));
-        ck_slice_eq(value, buf_slice(&f->values[i]));
+        ck_value(f, i, value);
         ck_ok(
             sstable_reader_probe(f->reader, &f->fetcher.base, hash_slice(entry_user_key(target))));
         f->fetcher.base.release(&f->fetcher.base, &pin);
@@ -575,8 +590,46 @@ TEST(large_values)
     ck_ok(table_write(&f, 4096, 10));
     /* The writer buffers blocks, so the whole file takes only a few large writes. */
     ck_assert_uint_le(fault_env_calls(f.fault, FAULT_WRITE), 5);
+    ck_assert_uint_eq(f.written.value_block_count, 4);
+    ck_assert_uint_eq(f.written.data_block_count, 1);
     table_open(&f);
     check_table(&f, 1);
+    fixture_deinit(&f);
+}
+
+/* That bounds how many values are lost with one data block. */
+TEST(a_data_block_ends_after_16_mib_of_values)
+{
+    struct fixture f;
+    fixture_init(&f);
+    for (f.count = 0; f.count < 9; f.count++) {
+        const char text[] = {(char)('a' + f.count), '\0'};
+        support_key(&f.keys[f.count], text, 1, ENTRY_PUT);
+        ck_ok(buf_append_zeros(&f.values[f.count], PUT_FLAGS_BYTES + (4 << 20)));
+    }
+    ck_ok(table_write_compressed(&f, 4096, 10, COMPRESSION_LZ4));
+    ck_assert_uint_eq(f.written.data_block_count, 3);
+    fixture_deinit(&f);
+}
+
+/* With and without a resident index, whose blocks then have gaps between them. */
+TEST(small_and_large_values_mixed)
+{
+    struct fixture f;
+    fixture_init(&f);
+    entries_make(&f, 3000, 3, 9);
+    for (size_t i = 0; i < f.count; i += 7)
+        if (f.values[i].size != 0)
+            ck_ok(buf_append_zeros(&f.values[i], 600));
+    ck_ok(table_write(&f, 100, 10));
+    ck_assert_uint_gt(f.written.value_block_count, 100);
+
+    table_open(&f);
+    check_table(&f, 1);
+    sstable_reader_free(f.reader);
+    ck_ok(sstable_reader_open_within(f.env, f.path, FILE_ID, f.file_bytes, 0, &f.reader, NULL));
+    ck_assert_ptr_nonnull(sstable_reader_partitions(f.reader));
+    check_table(&f, 2);
     fixture_deinit(&f);
 }
 
