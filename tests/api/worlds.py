@@ -7,7 +7,7 @@ import os
 import subprocess
 import time
 
-from harness import START_TIMEOUT_S, Daemon
+from harness import WAIT_TIMEOUT_S, Daemon
 
 RAW = [("Content-Type", "application/octet-stream")]
 # The keys in the examples of the document.
@@ -61,7 +61,7 @@ class Crowded(Daemon):
     def take_place(self):
         """Takes the only connection. The one of the readiness check may still be counted for a
         moment."""
-        deadline = time.monotonic() + START_TIMEOUT_S
+        deadline = time.monotonic() + WAIT_TIMEOUT_S
         while time.monotonic() < deadline:
             conn = self.connect()
             if conn.request("GET", "/health/live").status == 200:
@@ -116,7 +116,7 @@ class Full(Daemon):
     def ask_when_full(self, ask):
         """Returns the response to `ask`. Repeats the request if a compaction has just freed
         space."""
-        deadline = time.monotonic() + START_TIMEOUT_S
+        deadline = time.monotonic() + WAIT_TIMEOUT_S
         while True:
             answer = ask()
             if answer.status == 507 or time.monotonic() > deadline:

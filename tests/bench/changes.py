@@ -14,7 +14,8 @@ import sys
 import tempfile
 import time
 
-from harness import Connection, Daemon, b64, free_port, make_request, parse_head
+from etcd import EtcdProcess
+from harness import Connection, Daemon, b64, free_port, make_request, parse_head, until
 
 ROUNDS, SECONDS, FEW, MANY, SAMPLES = (
     int(os.environ.get(name) or default) for name, default in
@@ -45,29 +46,20 @@ class Varved:
         return make_request("PUT", "/kv/" + key, {"value": ""}), key.encode()
 
 
-class Etcd:
-    name = "etcd"
-
+class Etcd(EtcdProcess):
     def __init__(self):
         self.dir, self.port = tempfile.mkdtemp(), free_port()
-        clients, peers = ("http://127.0.0.1:%d" % port for port in (self.port, free_port()))
-        self.process = subprocess.Popen(
-            ["etcd", "--name", "bench", "--data-dir", self.dir, "--listen-client-urls", clients,
-             "--advertise-client-urls", clients, "--listen-peer-urls", peers,
-             "--initial-advertise-peer-urls", peers, "--initial-cluster", "bench=" + peers,
-             "--heartbeat-interval", "20", "--election-timeout", "100"], stderr=subprocess.DEVNULL)
-        for _ in range(3000):
-            with contextlib.suppress(OSError), Connection(self.port) as conn:
-                conn.send(self.put("ready")[0])
-                if conn.response().status == 200:
-                    return
-            time.sleep(0.02)
-        self.close()
-        raise AssertionError("etcd is not ready")
+        super().__init__("etcd", "http://127.0.0.1:%d" % self.port,
+                         "http://127.0.0.1:%d" % free_port(), self.dir + "/data", self.dir + "/log")
+        self.launch("--heartbeat-interval=20", "--election-timeout=100")
+        try:
+            until(self.serves, self.log_tail)
+        except AssertionError:
+            self.close()
+            raise
 
     def close(self):
-        self.process.kill()
-        self.process.wait()
+        self.kill()
         shutil.rmtree(self.dir)
 
     def watch(self, prefix):

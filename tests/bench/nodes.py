@@ -14,8 +14,8 @@ import threading
 import time
 
 import machines
-from harness import make_request
-from machines import Machine, Site, until
+from harness import make_request, until
+from machines import Machine, Site
 
 ROUNDS, SECONDS, LOAD_MIB = (int(os.environ.get(name) or default) for name, default in
                              (("ROUNDS", 3), ("SECONDS_EACH", 2), ("LOAD_MIB", 1024)))

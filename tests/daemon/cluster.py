@@ -1,62 +1,43 @@
-"""Nodes of a cluster over one etcd. The environment variable ETCD names its program, by default
-`etcd`; tests are skipped if there is none."""
+"""Nodes of a cluster over one etcd, all on loopback. For faults of machines and links, see
+machines/machines.py."""
 
-import http.client
-import json
-import os
 import shutil
 import ssl
-import subprocess
 import tempfile
-import unittest
 
+from etcd import EtcdProcess, etcd_path
 from harness import Daemon, ProtocolError, b64, free_port, make_certificate
 from resp import Resp
 
 
-class Etcd:
+class Etcd(EtcdProcess):
     """A single member, which speaks TLS and wants a client certificate, that of `like` if given."""
 
     def __init__(self, like=None):
-        program = shutil.which(os.environ.get("ETCD", "etcd"))
-        if program is None:
-            raise unittest.SkipTest("etcd is not installed")
+        etcd_path()  # skips the test before there is anything to remove
         self.dir = tempfile.mkdtemp(prefix="varve-etcd-")
-        self.url = "https://127.0.0.1:%d" % free_port()
+        super().__init__("default", "https://127.0.0.1:%d" % free_port(),
+                         "http://127.0.0.1:%d" % free_port(), self.dir + "/data", self.dir + "/log")
         certificate, key = self.pair = like.pair if like else make_certificate(self.dir)
         self.node_args = ["--etcd-endpoints", self.url, "--etcd-ca-file", certificate,
                           "--etcd-cert-file", certificate, "--etcd-key-file", key]
         self.tls = ssl.create_default_context(cafile=certificate)
         self.tls.load_cert_chain(certificate, key)
-        self.process = subprocess.Popen(
-            [program, "--data-dir", self.dir + "/data", "--listen-client-urls", self.url,
-             "--advertise-client-urls", self.url, "--client-cert-auth",
-             "--listen-peer-urls", "http://127.0.0.1:%d" % free_port(),
-             "--cert-file", certificate, "--key-file", key, "--trusted-ca-file", certificate],
-            env={name: value for name, value in os.environ.items() if not name.startswith("ETCD")},
-            stdout=subprocess.DEVNULL, stderr=subprocess.DEVNULL)
-
-    def _ask(self, path, request):
-        conn = http.client.HTTPSConnection(self.url.removeprefix("https://"), context=self.tls)
-        try:
-            conn.request("POST", path, json.dumps(request))
-            return json.load(conn.getresponse())
-        finally:
-            conn.close()
+        self.launch("--client-cert-auth", "--cert-file", certificate, "--key-file", key,
+                    "--trusted-ca-file", certificate)
 
     def read(self, revision=0):
         """The response to a read as of this revision, by default the newest."""
-        return self._ask("/v3/kv/range", {"key": "AA==", "revision": revision})
+        return self.request("kv/range", key="AA==", revision=revision)
 
     def forge_node(self, name, version):
         """Lists a node that has the running hash 0 at this version; see record.proto."""
         url, varint = b"http://127.0.0.1:1", bytes([version & 127 | 128, version >> 7])
         record = b"\x08\x01\x22%c%s\x30%s" % (len(url), url, varint)
-        self._ask("/v3/kv/put", {"key": b64(b"varve/nodes/" + name.encode()), "value": b64(record)})
+        self.request("kv/put", key=b64(b"varve/nodes/" + name.encode()), value=b64(record))
 
     def remove(self):
-        self.process.kill()
-        self.process.wait()
+        self.kill()
         shutil.rmtree(self.dir, ignore_errors=True)
 
 

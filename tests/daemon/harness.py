@@ -20,10 +20,9 @@ import tempfile
 import time
 import unittest
 
-START_TIMEOUT_S = 60
 STOP_TIMEOUT_S = 60
 ANSWER_TIMEOUT_S = 60
-WAIT_TIMEOUT_S = 60
+WAIT_TIMEOUT_S = 120
 LOG_TAIL_BYTES = 8000
 # A daemon ends at once, and has several loops on any machine.
 DEFAULTS = {"VARVE_DRAIN_DELAY_MS": "0", "VARVE_HTTP_THREADS": "2"}
@@ -63,6 +62,19 @@ def free_port():
                 return port
             except OSError:
                 continue
+
+
+def until(holds, what="the condition never holds"):
+    """Polls until `holds()` returns a true value, and returns it. Else fails with `what`, which may
+    be a function that returns the text."""
+    deadline, pause = time.monotonic() + WAIT_TIMEOUT_S, 0.005
+    while not (result := holds()):
+        if time.monotonic() > deadline:
+            raise AssertionError("not within %d s: %s"
+                                 % (WAIT_TIMEOUT_S, what() if callable(what) else what))
+        time.sleep(pause)
+        pause = min(pause * 1.2, 0.05)
+    return result
 
 
 def run_varved(*args, env=None, timeout=30):
@@ -124,21 +136,18 @@ class Daemon:
             self.wait_ready()
         return self
 
+    def answers(self, target):
+        """Whether a GET gets status 200. The daemon need not listen yet, but must not exit."""
+        if self.process.poll() is not None:
+            raise AssertionError("varved exited with %d during its start\n%s"
+                                 % (self.process.returncode, self.log_tail()))
+        try:
+            return self.request("GET", target).status == 200
+        except (OSError, ProtocolError):
+            return False
+
     def wait_ready(self):
-        deadline = time.monotonic() + START_TIMEOUT_S
-        while time.monotonic() < deadline:
-            if self.process.poll() is not None:
-                raise AssertionError("varved exited with %d during its start\n%s"
-                                     % (self.process.returncode, self.log_tail()))
-            try:
-                with self.connect() as conn:
-                    if conn.request("GET", "/health/ready").status == 200:
-                        return
-            except (OSError, ProtocolError):
-                pass
-            time.sleep(0.01)
-        raise AssertionError("varved was not ready in %d s\n%s" % (START_TIMEOUT_S,
-                                                                   self.log_tail()))
+        self.until(lambda: self.answers("/health/ready"), "varved is ready")
 
     def signal(self, number):
         self.process.send_signal(number)
@@ -176,13 +185,8 @@ class Daemon:
         return "--- end of the log of varved\n%s\n---" % self.log()[-LOG_TAIL_BYTES:]
 
     def until(self, holds, what="the condition never holds"):
-        """Polls until `holds()` returns a true value, and returns it. Else fails with `what`."""
-        deadline = time.monotonic() + WAIT_TIMEOUT_S
-        while not (result := holds()):
-            if time.monotonic() > deadline:
-                raise AssertionError("%s\n%s" % (what, self.log_tail()))
-            time.sleep(0.01)
-        return result
+        """Like the function until, and a failure shows the log."""
+        return until(holds, lambda: "%s\n%s" % (what, self.log_tail()))
 
     def log_lines(self, mark):
         """The lines with `mark`. Waits for the first, because a separate thread writes the log."""

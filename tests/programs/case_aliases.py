@@ -41,13 +41,10 @@ class Names(harness.unittest.TestCase):
         self.addCleanup(server.wait)
         self.addCleanup(server.kill)
         url = "http://127.0.0.1:%d" % self.port
-        for _ in range(600):
-            if subprocess.run(["curl", "-sf", url + "/health"], capture_output=True,
-                              check=False).returncode == 0:
-                return server, url
-            time.sleep(0.05)
-        with open(self.dir + "/log", encoding="utf-8") as log:
-            raise AssertionError(log.read())
+        harness.until(lambda: subprocess.run(["curl", "-sf", url + "/health"], capture_output=True,
+                                             check=False).returncode == 0,
+                      pathlib.Path(self.dir, "log").read_text)
+        return server, url
 
     def test_help(self):
         for name in NAMES:
@@ -60,11 +57,8 @@ class Names(harness.unittest.TestCase):
     def test_small_memtable(self):
         _, url = self.serve("lsm serve --max-memtable-size=10 --sstable-prefix=data")
         self.run_line("for i in $(seq 11); do lsm set k$i v || exit; done", url=url)
-        end = time.monotonic() + 60
-        while "10" not in self.run_line("for table in data/*.sst; do lsm-dump $table | grep -c ^k; "
-                                        "done; :").split():
-            self.assertLess(time.monotonic(), end)
-            time.sleep(0.05)
+        sizes = "for table in data/*.sst; do lsm-dump $table | grep -c ^k; done; :"
+        harness.until(lambda: "10" in self.run_line(sizes).split(), "a table of ten keys")
 
     def test_log_of_lines(self):
         """Designing Data-Intensive Applications: db_set and db_get."""
@@ -317,8 +311,7 @@ class Stress(harness.unittest.TestCase):
         url = "http://127.0.0.1:%d" % daemon.port
         process = self.run_stress(url, "--seconds", "60", "--seed", "7", "--keys", "500")
         prefix = "varve-stress/%016x/" % 7
-        while int(run_varve(url, "count", prefix).stdout) < 100:
-            time.sleep(0.05)
+        harness.until(lambda: int(run_varve(url, "count", prefix).stdout) >= 100)
         run_varve(url, "del", "--prefix", prefix, "--yes")
         said = process.communicate(timeout=60)[0]
         self.assertEqual(process.returncode, 1, said)

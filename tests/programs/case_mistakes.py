@@ -47,12 +47,6 @@ class Case(unittest.TestCase):
         self.addCleanup(daemon.remove)
         return "http://127.0.0.1:%d" % daemon.start().port
 
-    def until(self, condition):
-        end = time.monotonic() + TIMEOUT_S
-        while not condition():
-            self.assertLess(time.monotonic(), end)
-            time.sleep(0.02)
-
 
 class Empty(Case):
     """The options come from the help texts, so that a new one cannot be forgotten."""
@@ -179,7 +173,7 @@ class Shell(Case):
                              (b"top\n", b"level"), (b"\3", b"varve> "),
                              (b"put lost\n", b"Ctrl-D"), (b"\3", b"varve> "),
                              (b"put after 1\n", b"varve> "), (b"quit\n", b"quit")):
-            self.until(is_asleep)
+            harness.until(is_asleep)
             os.write(terminal, typed)
             shown = b""
             while shows not in shown:
@@ -322,7 +316,7 @@ class Transfer(Case):
             before = cancelled()
             with subprocess.Popen([varve_path(), *at[1:], "export", "k/"], stdout=subprocess.PIPE,
                                   stderr=subprocess.PIPE) as export:
-                self.until(lambda before=before: cancelled() > before)
+                harness.until(lambda before=before: cancelled() > before)
                 if code != 0:
                     self.well(*at, "put", "other", "v")
                 text, said = export.communicate(timeout=TIMEOUT_S)

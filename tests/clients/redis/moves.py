@@ -11,7 +11,8 @@ import sys
 import threading
 import time
 
-from machines import Site, until
+from harness import until
+from machines import Site
 
 HERE = os.path.dirname(os.path.abspath(__file__))
 KEYS = 40

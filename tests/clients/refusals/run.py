@@ -21,6 +21,7 @@ import requests
 import harness
 import states
 from case_access import bearer
+from harness import until
 from states import MIB, USUAL
 
 HERE = pathlib.Path(__file__).resolve().parent
@@ -177,7 +178,7 @@ def start_proxy(stack, name, varved_port):
     options = ["-p", ".", "-e", "stderr", "-c"] if name == "nginx" else ["-n", "100", "-f"]
     process = stack.enter_context(subprocess.Popen([name, *options, name + ".conf"]))
     stack.callback(process.kill)
-    states.wait_until(lambda: states.is_listening(port), name)
+    until(lambda: states.is_listening(port), name)
     return port
 
 

@@ -9,24 +9,16 @@ import signal
 import socket
 import struct
 import threading
-import time
 
 import harness
 from case_access import TOKENS, bearer, token_lines, write_private
+from harness import until
 from nemesis import ALWAYS, Switches
 
 MIB = 1 << 20
 USUAL = {"Content-Type": "application/octet-stream", **dict(bearer("root"))}
 LARGE_BYTES = 8 * MIB  # more than the buffers of the sockets hold
 LARGEST_KEYS = ["largest%d" % number for number in range(88)]  # more than a batch may read
-
-
-def wait_until(holds, what):
-    deadline = time.monotonic() + 60
-    while not holds():
-        if time.monotonic() > deadline:
-            raise TimeoutError("waiting for " + what)
-        time.sleep(0.01)
 
 
 def is_listening(port):
@@ -125,14 +117,14 @@ def body_budget_used(server):
                  "--request-timeout-ms=1h")
     request = harness.make_request("PUT", "/kv/k", bytes(LARGE_BYTES), USUAL.items())
     server.enter_context(server.daemon.connect()).send(request[:-1])
-    wait_until(lambda: b"body_bytes_in_flight %d\n" % LARGE_BYTES
-               in server.ask("GET", "/metrics").body, "the body")
+    until(lambda: b"body_bytes_in_flight %d\n" % LARGE_BYTES
+          in server.ask("GET", "/metrics").body, "the body")
 
 
 def connections_used(server):
     server.start("--max-connections=1", "--idle-timeout-ms=1h")
-    wait_until(lambda: server.enter_context(server.daemon.connect())
-               .request("GET", "/version").status == 200, "the only connection")
+    until(lambda: server.enter_context(server.daemon.connect())
+          .request("GET", "/version").status == 200, "the only connection")
 
 
 def memory_used(server):
@@ -150,12 +142,12 @@ def descriptors_used(server):
 def opening(server):
     server.inject("sync_hangs")
     server.start(wait=False)
-    wait_until(lambda: is_listening(server.daemon.port), "varved")
+    until(lambda: is_listening(server.daemon.port), "varved")
 
 
 def stopping_in_compaction(server):
     def stop():
-        wait_until(server.switches.failed, "a compaction")
+        until(server.switches.failed, "a compaction")
         server.daemon.signal(signal.SIGTERM)
 
     server.start_with_table("--drain-timeout-ms=2s")

@@ -190,8 +190,7 @@ class AnswerBudget(ProcessCase):
 
     def wait_for_none_in_flight(self):
         """The memory of responses is released after their last byte was sent."""
-        while self.in_flight() != 0:
-            time.sleep(0.005)
+        self.daemon.until(lambda: self.in_flight() == 0)
 
     def hold(self, target):
         """A connection that has sent a request and has read only the first byte of the response."""

@@ -2,7 +2,6 @@
 
 import json
 import os
-import time
 
 from case_process import ProcessCase
 from harness import Case, b64, budget_choose, chunked, make_request
@@ -188,8 +187,8 @@ class RefusedUploads(Case):
             self.assertTrue(conn.closed())
         for conn in conns:
             conn.close()
-        while self.request("GET", "/stats").json()["server"]["connections"] > 1:
-            time.sleep(0.005)
+        self.daemon.until(
+            lambda: self.request("GET", "/stats").json()["server"]["connections"] <= 1)
 
 
 class Methods(Case):

@@ -24,10 +24,10 @@ import unittest
 
 from groups import (COMMAND_TIMEOUT_S, claims_of, export, read_map, settled_claims, slot_of,
                     start_groups, start_varve, urls_of)
-from harness import ProtocolError, b64, budget_choose
+from harness import ProtocolError, b64, budget_choose, until
 from history import RAW
 from linear import ABSENT, INFINITE, Op, Violation, check, expires
-from machines import Site, until
+from machines import Site
 from resp import ReplyError
 from workload import (LASTING_S, REFUSALS, RESP_REFUSALS, RESP_UNKNOWN, Count, check_counter,
                       served)

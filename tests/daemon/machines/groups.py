@@ -6,7 +6,7 @@ import subprocess
 
 from case_cli import varve_path
 from harness import clean_env
-from machines import until
+from harness import until
 from workload import served
 
 SLOTS = 16384

@@ -10,24 +10,21 @@ of its own. The process itself moves into a namespace that routes between the ma
 leaves them. Nothing of this has a name, and all of it ends with the process. Elsewhere the machines
 share loopback and the temporary directory: no link can be cut, and a power cut only kills.
 
-The environment variable ETCD names etcd's program, and FAULTS the library of faults.c.
+The environment variable FAULTS names the library of faults.c.
 """
 
 import contextlib
 import ctypes
 import errno
 import fcntl
-import http.client
-import json
 import os
 import shutil
 import struct
 import subprocess
 import tempfile
-import time
-import unittest
 
-from harness import LOG_TAIL_BYTES, WAIT_TIMEOUT_S, Daemon, ProtocolError, free_port, varved_path
+from etcd import EtcdProcess, etcd_path
+from harness import Daemon, ProtocolError, free_port, until, varved_path
 from nemesis import ALWAYS, Switches
 from resp import Resp
 
@@ -45,16 +42,6 @@ def call(*command, script=None):
                           env=os.environ | {"PATH": os.environ["PATH"] + ":/usr/sbin:/sbin"})
     if done.returncode != 0:
         raise OSError("%s: %s" % (" ".join(command), done.stderr.strip()))
-
-
-def until(holds, what):
-    """Polls until `holds()` returns a true value, and returns it."""
-    deadline = time.monotonic() + WAIT_TIMEOUT_S
-    while not (result := holds()):
-        if time.monotonic() > deadline:
-            raise AssertionError("not within %d s: %s" % (WAIT_TIMEOUT_S, what))
-        time.sleep(0.05)
-    return result
 
 
 class Host:
@@ -133,32 +120,22 @@ class Disk:
             call("sync", "--file-system", self.path)
 
 
-class Member:
+class Member(EtcdProcess):
     """A member of etcd."""
 
     def __init__(self, machine):
         self.machine = machine
         self.disk = machine.site.disk(machine.name + "-etcd", ETCD_DISK_BYTES)
-        self.data_dir = self.disk.path + "/data"
-        self.log_path = "%s/%s-etcd.log" % (machine.site.dir, machine.name)
-        self.url, self.peer_url = (machine.free_url() for _ in range(2))
-        self.process = None
+        super().__init__(machine.name, machine.free_url(), machine.free_url(),
+                         self.disk.path + "/data",
+                         "%s/%s-etcd.log" % (machine.site.dir, machine.name))
         self.joins = False  # it replaces a member
 
     def start(self):
         self.machine.site.expect_open()
-        members = ",".join("%s=%s" % (machine.name, machine.member.peer_url)
-                           for machine in self.machine.group.machines if machine.member)
-        with open(self.log_path, "ab") as log:
-            self.process = subprocess.Popen(
-                [*self.machine.launcher, self.machine.site.etcd, *ETCD_FLAGS,
-                 "--name", self.machine.name, "--data-dir", self.data_dir,
-                 "--listen-client-urls", self.url, "--advertise-client-urls", self.url,
-                 "--listen-peer-urls", self.peer_url, "--initial-advertise-peer-urls",
-                 self.peer_url, "--initial-cluster", members,
-                 "--initial-cluster-state", "existing" if self.joins else "new"],
-                env={"PATH": os.environ["PATH"], **ETCD_ENV},
-                stdin=subprocess.DEVNULL, stdout=log, stderr=log)
+        self.launch(*ETCD_FLAGS, "--initial-cluster-state", "existing" if self.joins else "new",
+                    members=[one.member for one in self.machine.group.machines if one.member],
+                    launcher=self.machine.launcher, env=ETCD_ENV)
 
     def join(self):
         """Starts empty, as a member that has been added. True once that has worked. It ends
@@ -167,31 +144,11 @@ class Member:
             shutil.rmtree(self.data_dir, ignore_errors=True)
             self.joins = True
             self.start()
-        return "header" in self.ask("kv/range", key="AA==")
-
-    def kill(self):
-        if self.process:
-            self.process.kill()
-            self.process.wait()
-
-    def ask(self, path, **request):
-        """The response of etcd's JSON gateway, or {} if there is none within two seconds."""
-        conn = http.client.HTTPConnection(self.url.removeprefix("http://"), timeout=2)
-        try:
-            conn.request("POST", "/v3/" + path, json.dumps(request))
-            return json.load(conn.getresponse())
-        except (OSError, ValueError, http.client.HTTPException):
-            return {}
-        finally:
-            conn.close()
+        return self.serves()
 
     def is_leader(self):
         status = self.ask("maintenance/status")
         return "leader" in status and status["leader"] == status["header"]["member_id"]
-
-    def log_tail(self):
-        with open(self.log_path, encoding="utf-8", errors="replace") as file:
-            return "--- end of the log of etcd\n%s\n---" % file.read()[-LOG_TAIL_BYTES // 4:]
 
 
 class Node(Daemon):
@@ -306,9 +263,7 @@ class Site:
 
     def __init__(self, isolates=True):
         varved_path()
-        self.etcd = shutil.which(os.environ.get("ETCD", "etcd"))
-        if self.etcd is None:
-            raise unittest.SkipTest("etcd is not installed")
+        etcd_path()
         self.groups, self.hosts, self.ports = [], [], set()
         self.undo, self.is_closed = contextlib.ExitStack(), False
         self.dir = self.undo.enter_context(tempfile.TemporaryDirectory(prefix="varve-site-"))

@@ -15,9 +15,9 @@ import signal
 import threading
 import time
 
-from harness import SANITIZER_REPORTS
+from harness import SANITIZER_REPORTS, until
 from history import RAW
-from machines import cut_power, until
+from machines import cut_power
 from nemesis import ALWAYS
 from workload import served
 

@@ -19,7 +19,7 @@ import history
 from harness import ProtocolError, make_request
 from history import RAW, pad, read_page, read_put
 from linear import INFINITE, Op, TooManyOrders, Violation, check, expires
-from machines import until
+from harness import until
 from stream import Follower, check_stream
 
 CLIENTS_PER_NODE = 2

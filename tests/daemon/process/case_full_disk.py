@@ -3,7 +3,6 @@ tests/engine/faults/test_full_disk.c tests the effects on the engine, with delet
 compactions."""
 
 import resource
-import time
 import unittest
 
 from harness import Daemon, budget_choose
@@ -60,16 +59,7 @@ class FullDisk(unittest.TestCase):
             self.daemon.start(wait=False)
         finally:
             resource.setrlimit(resource.RLIMIT_FSIZE, (soft, hard))
-        deadline = time.monotonic() + 60
-        while True:
-            try:
-                if self.daemon.request("GET", "/kv/k0?raw").status == 200:
-                    break
-            except OSError:
-                pass
-            self.assertTrue(self.daemon.alive(), self.daemon.log_tail())
-            self.assertLess(time.monotonic(), deadline, self.daemon.log_tail())
-            time.sleep(0.02)
+        self.daemon.until(lambda: self.daemon.answers("/kv/k0?raw"))
         self.expect_values()
         answer = self.daemon.request("GET", "/health")
         self.assertEqual((answer.status, answer.json()["status"]), (503, "no_space"))

@@ -74,10 +74,6 @@ class ReloadCase(ProcessCase):
         self.assertEqual("reload: done" in said, good, said)
         return said
 
-    def until(self, holds, what):
-        """Event loops apply new settings in their next iteration."""
-        self.daemon.until(holds, what)
-
     def stats(self):
         return self.daemon.request("GET", "/stats").json()
 
@@ -99,7 +95,7 @@ class Settings(ReloadCase):
                     other.send(make_request("PUT", "/kv/a", None,
                                             RAW + [("Content-Length", 5000)]))
                     return other.response().status in (100, 413)
-            self.until(is_refused, "the limit does not change")
+            self.daemon.until(is_refused, "the limit does not change")
             answer = conn.request("PUT", "/kv/a", bytes(5000), RAW)
             self.assertEqual((answer.status, answer.json()["limit"]), (413, 4096), answer)
         self.assertEqual(self.stats()["config"]["max_body_bytes"], "4KiB")
@@ -123,7 +119,7 @@ class Settings(ReloadCase):
                 self.assertEqual(conn.request("GET", "/health").status, 200)
             self.configure(max_connections="8")
             self.reload()
-            self.until(lambda: self.status_over_limit() == 503, "the limit does not change")
+            self.daemon.until(lambda: self.status_over_limit() == 503, "the limit does not change")
             for conn in held:
                 self.assertEqual(conn.request("GET", "/health").status, 200)
         finally:
@@ -144,8 +140,9 @@ class Settings(ReloadCase):
                 self.assertEqual(conn.request("GET", "/health").status, 200)
             flood = [socket.create_connection(("127.0.0.1", self.daemon.port))
                      for _ in range(200)]
-            self.until(lambda: held[0].request("GET", "/stats").json()["server"]["connections"]
-                       <= 8 + 64, "they are kept")
+            self.daemon.until(
+                lambda: held[0].request("GET", "/stats").json()["server"]["connections"] <= 8 + 64,
+                "they are kept")
             for conn in held:
                 self.assertEqual(conn.request("GET", "/health").status, 200)
             for peer in flood:
@@ -276,11 +273,11 @@ class Tokens(ReloadCase):
             write_private(self.path("tokens"), "reader read %s\nnext read %s\n"
                           % (digest(old), digest("new")))
             self.assertIn(" 2 tokens in ", self.reload())
-            self.until(lambda: self.status(conn, "new") == 404, "the new token is not taken")
+            self.daemon.until(lambda: self.status(conn, "new") == 404, "the new token is not taken")
             self.assertEqual(self.status(conn, old), 404)
             write_private(self.path("tokens"), "next read %s\n" % digest("new"))
             self.reload()
-            self.until(lambda: self.status(conn, old) == 401, "the old token is still taken")
+            self.daemon.until(lambda: self.status(conn, old) == 401, "the old token is still taken")
             self.assertEqual(self.status(conn, "new"), 404)
 
     def test_bad_files_leave_the_old_tokens(self):
@@ -320,7 +317,7 @@ class Certificates(ReloadCase):
                                                     encoding="ascii").read())
                 self.replace("next%d" % turn)
                 self.assertIn("is valid until", self.reload())
-                self.until(lambda: self.shown() == new, "the old certificate is shown")
+                self.daemon.until(lambda: self.shown() == new, "the old certificate is shown")
                 self.assertNotEqual(new, old)
                 value = os.urandom(200000)
                 self.assertEqual(conn.request("PUT", "/kv/a", value, RAW).status, 200)
@@ -394,7 +391,7 @@ class UnderLoad(ReloadCase):
                 self.configure(max_connections=str(100 + turn),
                                log_level=("info", "warning", "debug")[turn % 3])
                 self.daemon.signal(signal.SIGHUP)
-                self.until(lambda: self.reloads() > turn, "no reload")
+                self.daemon.until(lambda: self.reloads() > turn, "no reload")
         finally:
             stop.set()
             for thread in threads:

@@ -11,8 +11,8 @@ import os
 import signal
 import unittest
 
-from harness import ClosedError, budget_choose, make_request
-from machines import Site, until
+from harness import ClosedError, budget_choose, make_request, until
+from machines import Site
 from resp import ReplyError, pack
 
 RAW = [("Content-Type", "application/octet-stream")]

@@ -312,10 +312,8 @@ class Retention(unittest.TestCase):
         for daemon, count in ((first, 1), (second, 2)):
             daemon.args += ["--backup-interval-ms", "24h"]
             daemon.start()
-            until = time.monotonic() + 60
-            while b"backup_timestamp_seconds 0\n" in daemon.request("GET", "/metrics").body:
-                self.assertLess(time.monotonic(), until)
-                time.sleep(0.01)
+            daemon.until(lambda: b"backup_timestamp_seconds 0\n"
+                         not in daemon.request("GET", "/metrics").body)
             daemon.stop()
             self.assertEqual(len(os.listdir(self.backups)), count)
 

@@ -10,10 +10,9 @@ import struct
 import threading
 import time
 
-from harness import Case, Daemon, b64, budget_choose, make_request, percent, url64
+from harness import Case, Daemon, b64, budget_choose, make_request, percent, url64, until
 
 NDJSON = [("Accept", "application/x-ndjson")]
-PATIENCE_S = 120
 BATCH_OPS_MAX = 10000
 
 
@@ -40,15 +39,6 @@ def metric(daemon, name):
         if line.startswith(name + " "):
             return int(line.split()[-1])
     raise AssertionError("no metric " + name)
-
-
-def wait_for(condition):
-    """Polls without a time limit, so slow machines do not fail."""
-    deadline = time.monotonic() + PATIENCE_S
-    while not condition():
-        if time.monotonic() > deadline:
-            raise AssertionError("it did not happen in %d s" % PATIENCE_S)
-        time.sleep(0.02)
 
 
 class Count(Case):
@@ -120,7 +110,7 @@ class Count(Case):
                 self.assertEqual(conn.request("GET", "/health/live").status, 200)
 
     def test_metrics(self):
-        wait_for(lambda: metric(self.daemon, "varve_scans") == 0)
+        until(lambda: metric(self.daemon, "varve_scans") == 0)
         self.assertEqual(metric(self.daemon, "varve_scans_limit"), 64)
         before = self.request("GET", "/stats").json()["ops"]["scan"]["count"]
         self.count(self.below())
@@ -157,9 +147,9 @@ class CountOfMany(Case):
                 conn.send(b"GET /kv/range?count_only=true HTTP/1.1\r\nHost: localhost\r\n\r\n")
             for conn in connections:
                 conn.close()
-            wait_for(lambda: metric(self.daemon, "varve_scans") == 0)
+            until(lambda: metric(self.daemon, "varve_scans") == 0)
             return metric(self.daemon, gone) > 0
-        wait_for(try_it)
+        until(try_it)
         self.assertEqual(metric(self.daemon, "varve_iterators"), 0)
 
     def test_no_more_than_the_limit(self):
@@ -181,7 +171,7 @@ class CountOfMany(Case):
                     self.assertEqual(answer.header("Retry-After"), "1")
                 conn.close()
             return seen == {200, 503}
-        wait_for(try_it)
+        until(try_it)
 
 
 class Stream(Case):
@@ -302,7 +292,7 @@ class Stream(Case):
         self.stream(self.below())
         self.assertEqual([metric(self.daemon, name) for name in names],
                          [before[0] + 1, before[1] + 250])
-        wait_for(lambda: metric(self.daemon, "varve_scans") == 0)
+        until(lambda: metric(self.daemon, "varve_scans") == 0)
 
 
 class StreamOfMany(Case):
@@ -347,7 +337,7 @@ class StreamOfMany(Case):
         self.assertNotIn(b'"truncated"', rest)
 
     def assert_all_gone(self, daemon):
-        wait_for(lambda: metric(daemon, "varve_scans") == 0)
+        until(lambda: metric(daemon, "varve_scans") == 0)
         self.assertEqual(metric(daemon, "varve_iterators"), 0)
         self.assertEqual(metric(daemon, "varve_http_response_bytes_in_flight"), 0)
 
@@ -368,7 +358,7 @@ class StreamOfMany(Case):
     def test_client_that_does_not_read(self):
         daemon = self.begin("--stream-idle-ms", "200")
         conn = self.open_stream(daemon)
-        wait_for(lambda: cut_off(daemon, "idle") == 1)
+        until(lambda: cut_off(daemon, "idle") == 1)
         self.assert_cut_off(conn)
         self.assert_all_gone(daemon)
         daemon.stop()
@@ -376,7 +366,7 @@ class StreamOfMany(Case):
     def test_stream_that_takes_too_long(self):
         daemon = self.begin("--stream-timeout-ms", "3000")
         conn = self.open_stream(daemon)
-        wait_for(lambda: cut_off(daemon, "timeout") == 1)
+        until(lambda: cut_off(daemon, "timeout") == 1)
         self.assert_cut_off(conn)
         self.assert_all_gone(daemon)
         daemon.stop()
@@ -386,7 +376,7 @@ class StreamOfMany(Case):
         connections = [self.open_stream(daemon) for _ in range(8)]
         for conn in connections:
             conn.close()
-        wait_for(lambda: cut_off(daemon, "client_gone") == 8)
+        until(lambda: cut_off(daemon, "client_gone") == 8)
         self.assert_all_gone(daemon)
         daemon.stop()
 
@@ -404,7 +394,7 @@ class StreamOfMany(Case):
         self.assertEqual(answer.header("Retry-After"), "1")
         self.assertEqual(daemon.request("GET", "/kv/range?count_only=true").status, 200)
         connections[0].close()
-        wait_for(lambda: metric(daemon, "varve_scans") == 1)
+        until(lambda: metric(daemon, "varve_scans") == 1)
         conn = self.open_stream(daemon)
         self.assertEqual(len(conn.read_chunks().splitlines()), self.KEYS + 1)
         connections[1].close()
@@ -414,8 +404,8 @@ class StreamOfMany(Case):
     def test_slow_stream_is_closed_for_a_new_one(self):
         daemon = self.begin("--max-streams", "2", "--response-min-rate", "1GiB")
         connections = [self.open_stream(daemon) for _ in range(2)]
-        wait_for(lambda: cut_off(daemon, "slow") > 0)
-        wait_for(lambda: daemon.request("GET", "/kv/range?limit=1", headers=NDJSON).status == 200)
+        until(lambda: cut_off(daemon, "slow") > 0)
+        until(lambda: daemon.request("GET", "/kv/range?limit=1", headers=NDJSON).status == 200)
         for conn in connections:
             conn.close()
         self.assert_all_gone(daemon)
@@ -481,7 +471,7 @@ class StreamOfMany(Case):
         self.damage(daemon, 0.5)
         conn = self.open_stream(daemon)
         self.assert_cut_off(conn)
-        wait_for(lambda: cut_off(daemon, "error") == 1)
+        until(lambda: cut_off(daemon, "error") == 1)
         daemon.log_lines("the stream was cut off after")
         self.assert_all_gone(daemon)
         self.assert_problem(daemon.request("GET", "/kv/range?count_only=true"), 500, "corruption")
@@ -520,7 +510,7 @@ class StreamOfMany(Case):
             time.sleep(source.random() * 0.002)
             conn.socket.setsockopt(socket.SOL_SOCKET, socket.SO_LINGER, struct.pack("ii", 1, 0))
             conn.close()
-        wait_for(lambda: metric(daemon, "varve_http_connections") == 1)
+        until(lambda: metric(daemon, "varve_http_connections") == 1)
         self.assert_all_gone(daemon)
         self.assertLess(metric(daemon, "process_open_fds"), files + len(self.RESET) * 10)
         daemon.stop()
