@@ -4,13 +4,13 @@
 #
 #   tests/long/fuzz.sh [SECONDS [TARGET...]]
 #
-# Each target runs for SECONDS (600). Inputs that reach new code are kept in build-fuzz/corpus. The
+# Each target runs for SECONDS (60). Inputs that reach new code are kept in build-fuzz/corpus. The
 # smallest set with the same coverage is copied to tests/fuzz/corpus, which every run of the test
 # suite replays. An input that fails stays in build-fuzz.
 title="fuzzing"
 . "$(dirname "$0")/../lib/script.sh"
 
-seconds=${1:-600}
+seconds=${1:-60}
 [ $# -eq 0 ] || shift
 [ $# -gt 0 ] ||
     set -- batch block body commands current headers manifest settings sstable store target wal

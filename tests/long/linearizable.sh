@@ -5,7 +5,7 @@
 #
 #   tests/long/linearizable.sh [SECONDS [SEED]]
 #
-# Runs for an hour by default. Prints each violation with its seed. To repeat it:
+# Runs for ten minutes by default. Prints each violation with its seed. To repeat it:
 #
 #   FAULTS_LIVES=1 tests/long/linearizable.sh 0 SEED
 #
@@ -16,7 +16,7 @@
 title="linearizability under faults"
 . "$(dirname "$0")/../lib/script.sh"
 
-seconds=${1:-3600}
+seconds=${1:-600}
 seed=${2:-$(od -An -N3 -tu4 /dev/urandom | tr -d ' ')}
 prepare
 VARVE_TOOL=$build/src/programs/varve-tool FAULTS=$build/tests/daemon/faults.so

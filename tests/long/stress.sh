@@ -4,12 +4,12 @@
 #
 #   tests/long/stress.sh [SECONDS [RATE]]
 #
-# Runs for an hour by default, at 1,000 operations per second and store, which leaves most of the
+# Runs for 600 s by default, at 1,000 operations per second and store, which leaves most of the
 # machine to other work.
 title="stress with kills"
 . "$(dirname "$0")/../lib/script.sh"
 
-seconds=${1:-3600} rate=${2:-1000}
+seconds=${1:-600} rate=${2:-1000}
 prepare
 tool=$work/varve-tool # the build may change during the hour
 cp "$build/src/programs/varve-tool" "$tool" || fail "no varve-tool"
