@@ -423,6 +423,16 @@ def check_built(sources):
             yield source.path, 1, 'no meson.build builds it', False
 
 
+def check_cases_listed(sources):
+    """Each case_NAME.py is named by a meson.build that starts tests in Python."""
+    names = {name for s in sources if s.name == 'meson.build' and 'contract_py' in s.text
+             for name in re.findall(r"'(\w+)'", re.sub(r'#.*', '', s.text))}
+    for source in sources:
+        case = re.fullmatch(r'case_(\w+)\.py', source.name)
+        if case and case[1] not in names:
+            yield source.path, 1, 'no meson.build runs it', False
+
+
 def check_words(sources):
     """No unfinished work is marked, and no text names the machine that it was written on."""
     for source in sources:
@@ -503,7 +513,7 @@ def run_checks(root):
         ('lines', list(check_lines(sources))),
         ('calls', list(check_calls(sources))),
         ('goto', list(check_gotos(sources))),
-        ('built', list(check_built(sources))),
+        ('built', [*check_built(sources), *check_cases_listed(sources)]),
         ('words', list(check_words(texts))),
         ('pages', list(check_pages(root))),
         ('format', list(check_clang_format(root, sources))),
