@@ -235,7 +235,7 @@ struct varve_client_change {
     enum varve_client_change_kind kind;
     struct varve_client_item item;
     struct varve_slice end;
-    bool more; /* the commit, or the list of present keys, goes on */
+    bool more; /* the commit, or the list of present keys, continues */
     /* The last complete commit, as "HISTORY.REVISION", for a later `since`. Empty: none yet. */
     const char *position;
     struct varve_slice json; /* the server's line, without its line feed; empty for _RETRY */

@@ -86,7 +86,8 @@ size_t escape_write(char *out, size_t size, struct varve_slice text, enum escape
         if (taken == 0 || c == '\\' || (c == ' ' && form == ESCAPE_FIELD) ||
             (c == '"' && form == ESCAPE_JSON)) {
             taken = utf8_char_size(text);
-            taken += taken == 0;
+            if (taken == 0) /* an invalid byte is escaped by itself */
+                taken = 1;
             given = escape_one(escaped, text, taken, form);
             from = escaped;
         }

@@ -157,7 +157,7 @@ const char *flag_describe(const struct flag *flag, char ret_text[FLAG_TEXT_BYTES
     return ret_text;
 }
 
-static char fold(char c)
+static char normalize(char c)
 {
     return c == '-' ? '_' : (char)tolower((unsigned char)c);
 }
@@ -174,7 +174,7 @@ static uint64_t count_edits(const char *from, const char *to)
         uint64_t diagonal = row[0];
         row[0] = line;
         for (size_t i = 1; i <= width; i++) {
-            const uint64_t replaced = diagonal + (fold(from[line - 1]) != to[i - 1]);
+            const uint64_t replaced = diagonal + (normalize(from[line - 1]) != to[i - 1]);
             diagonal = row[i];
             row[i] = min_u64(min_u64(row[i], row[i - 1]) + 1, replaced);
         }

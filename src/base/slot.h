@@ -33,8 +33,8 @@ static inline bool slot_set_has(const struct slot_set *set, unsigned slot)
 /* Adds the slots from `first` to `last`, both included. `last` is below SLOT_COUNT. */
 void slot_set_add(struct slot_set *set, unsigned first, unsigned last);
 unsigned slot_set_count(const struct slot_set *set);
-/* Finds the next run of slots at or after `from`. Returns false if there is none.
- * To visit all runs, go on from `last` + 1. */
+/* Finds the next range of slots at or after `from`. Returns false if there is none.
+ * To visit all ranges, continue at `last` + 1. */
 bool slot_set_next(const struct slot_set *set, unsigned from, unsigned *ret_first,
                    unsigned *ret_last);
 

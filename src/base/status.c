@@ -51,6 +51,7 @@ enum varve_status status_of_errno(int error)
 
 const char *status_reason(enum varve_status status)
 {
+    /* One status stands for several limits, and each is raised in a different place. */
     if (status == VARVE_NO_SPACE && no_space_errno == EDQUOT)
         return "Disk quota exceeded";
     if (status == VARVE_NO_SPACE && no_space_errno == EFBIG)
@@ -64,8 +65,11 @@ const char *status_reason(enum varve_status status)
     if (status == VARVE_NO_THREADS)
         return "cannot start a thread; check the limits on threads (ulimit -u, under systemd "
                "TasksMax=, a container's pids limit) and on address space (ulimit -v)";
+
     if (status != VARVE_IO || io_errno == 0)
         return varve_status_text(status);
+
+    /* For mistakes in a setup, the system's text alone would mislead or not help. */
     switch (io_errno) {
     case ELOOP:
         return "unexpected symbolic link in the path";

@@ -60,12 +60,14 @@ static enum varve_status pass_on(struct follower *follower, struct varve_slice l
         !item_read_number(object, "revision", &change.item.revision) ||
         (!change.more && json_object_get(object, "revision") == NULL))
         return status_raise(VARVE_INVALID);
+
     if (change.kind == VARVE_CLIENT_CHANGE_PUT || change.kind == VARVE_CLIENT_CHANGE_DELETE)
         status = item_read(line, object, bytes, &change.item);
     if (change.kind == VARVE_CLIENT_CHANGE_DELETE_RANGE)
         status = item_read_bounds(object, bytes, &change.item.key, &change.end);
     if (status != VARVE_OK)
         return status;
+
     if (!change.more)
         snprintf(follower->position, sizeof follower->position, "%s.%" PRIu64, follower->history,
                  change.item.revision);
@@ -90,12 +92,16 @@ static enum varve_status take_change(struct follower *follower, struct varve_sli
     struct buf *text = &follower->held;
     enum varve_status status = VARVE_OK;
     follower->pause_ms = PAUSE_MS_MIN;
+
+    /* Hold back the lines of a commit. Without a position, they are the present keys. */
     if (json_is_true(json_object_get(object, "more")) && follower->position[0] != '\0') {
         if (text->size + line.size > 4 * REQUEST_BODY_BYTES_MAX)
             return status_raise(VARVE_TOO_LARGE);
         status = buf_append_slice(text, line);
         return status == VARVE_OK ? buf_append_byte(text, '\n') : status;
     }
+
+    /* This line completes the commit. */
     for (size_t at = 0; status == VARVE_OK && at < text->size;) {
         const uint8_t *feed = memchr(text->data + at, '\n', text->size - at);
         const struct varve_slice held =
@@ -161,6 +167,7 @@ static enum varve_status read_feed(struct follower *follower,
     buf_clear(&follower->held);
     follower->has_started = false;
     follower->end_code[0] = '\0';
+
     enum varve_status status = target_begin_range(client, "/changes?encoding=utf8", &range);
     if (status == VARVE_OK)
         status = target_add_uint(client, "heartbeat", heartbeat_s);
@@ -185,11 +192,14 @@ static enum varve_status enter_group(struct varve_client *client, const char *na
 {
     struct group *group = NULL;
     enum varve_status status = groups_read(client, &client->named, &group);
-    if (status == VARVE_OK && (group = groups_find(client, name)) == NULL)
+    if (status != VARVE_OK)
+        return status;
+
+    group = groups_find(client, name);
+    if (group == NULL)
         return request_fail(client, VARVE_INVALID, "the store has no group %s", name);
-    if (status == VARVE_OK)
-        groups_enter(client, group, NULL);
-    return status;
+    groups_enter(client, group, NULL);
+    return VARVE_OK;
 }
 
 enum varve_status varve_client_follow(struct varve_client *client,
@@ -205,6 +215,8 @@ enum varve_status varve_client_follow(struct varve_client *client,
         follow->group != NULL ? enter_group(client, follow->group) : VARVE_OK;
     if (status == VARVE_OK)
         status = read_feed(&follower, follow);
+
+    /* A server that was never reached is a failure: its address may be wrong. */
     while (follower.stopped == VARVE_OK && follower.has_connected && may_pass(&client->failure) &&
            tell(&follower, &(struct varve_client_change){.kind = VARVE_CLIENT_CHANGE_RETRY}) ==
                VARVE_OK) {
@@ -212,6 +224,7 @@ enum varve_status varve_client_follow(struct varve_client *client,
         follower.pause_ms = min_u64(2 * follower.pause_ms, PAUSE_MS_MAX);
         status = read_feed(&follower, follow);
     }
+
     groups_enter(client, NULL, NULL);
     buf_deinit(&follower.lines.rest);
     buf_deinit(&follower.held);

@@ -66,7 +66,8 @@ enum varve_status groups_set(struct varve_client *client, const struct slot_grou
                              struct group **ret_group)
 {
     if (client->groups == NULL) {
-        if ((client->groups = calloc(1, sizeof *client->groups)) == NULL)
+        client->groups = calloc(1, sizeof *client->groups);
+        if (client->groups == NULL)
             return request_fail(client, VARVE_NO_MEMORY, "out of memory");
         memset(client->groups->owners, GROUP_UNKNOWN, SLOT_COUNT);
     }
@@ -301,17 +302,22 @@ enum varve_status groups_perform(struct varve_client *client, struct request *re
             client->nodes = &client->groups->at[owner].nodes;
         enum varve_status status = request_perform(client, request);
         client->nodes = &client->named;
+
+        /* The group may have been removed. Any node knows who has the slot now. */
         if (status == VARVE_UNREACHABLE && owner != GROUP_UNKNOWN && hops == 0 &&
             !request->has_part) {
             forget(client->groups, owner);
             continue;
         }
+
         if (!request_failed_with(client, "wrong_group") ||
             (hops >= HOPS_WITHOUT_PAUSE && request_now_ms() >= end_ms))
             return status;
-        if ((status = follow_hint(client, &slot)) != VARVE_OK)
+
+        status = follow_hint(client, &slot);
+        if (status != VARVE_OK)
             return status;
-        if (hops >= HOPS_WITHOUT_PAUSE)
+        if (hops >= HOPS_WITHOUT_PAUSE) /* during a hand-over, two groups point at each other */
             sleep_us(PAUSE_US);
     }
 }

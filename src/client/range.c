@@ -271,9 +271,15 @@ static enum varve_status merge_sources(struct merge *merge)
     enum varve_status status = VARVE_OK;
     for (size_t i = 0; status == VARVE_OK && i < merge->count; i++)
         status = source_advance(&merge->sources[i]);
-    for (struct source *next; status == VARVE_OK && (next = find_next(merge)) != NULL;) {
+
+    while (status == VARVE_OK) {
+        struct source *next = find_next(merge);
+        if (next == NULL)
+            break;
+
         scan->client->failure = (struct varve_client_failure){0};
-        if ((status = pass_on(scan, &next->item)) != VARVE_OK)
+        status = pass_on(scan, &next->item);
+        if (status != VARVE_OK)
             return request_fail(scan->client, status, "%s", varve_status_text(status));
         if (scan->count == merge->range->limit)
             break;

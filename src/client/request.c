@@ -182,11 +182,12 @@ static enum varve_status status_of(int http_status, const char *code, bool try_a
         return VARVE_NOT_FOUND;
     if (strcmp(code, "conflict") == 0)
         return VARVE_EXISTS;
+    if (strcmp(code, "history_gone") == 0)
+        return VARVE_HISTORY_GONE;
+    if (strcmp(code, "history_changed") == 0)
+        return VARVE_HISTORY_CHANGED;
+
     switch (http_status) {
-    case 410:
-        return strcmp(code, "history_gone") == 0      ? VARVE_HISTORY_GONE
-               : strcmp(code, "history_changed") == 0 ? VARVE_HISTORY_CHANGED
-                                                      : VARVE_INVALID;
     case 412:
         return VARVE_CONFLICT;
     case 413:
@@ -194,9 +195,9 @@ static enum varve_status status_of(int http_status, const char *code, bool try_a
     case 507:
         return VARVE_NO_SPACE;
     default:
-        return try_again || http_status == 503 ? VARVE_BUSY
-               : http_status >= 500            ? VARVE_IO
-                                               : VARVE_INVALID;
+        if (try_again || http_status == 503)
+            return VARVE_BUSY;
+        return http_status >= 500 ? VARVE_IO : VARVE_INVALID;
     }
 }
 
@@ -242,6 +243,7 @@ static enum varve_status read_response(struct varve_client *client, struct reque
     request->revision = revision != NULL ? strtoull(revision, NULL, 10) : 0;
     if (http_status >= 200 && http_status < 300)
         return covers_other_slots(client) ? fail_other_slots(client) : VARVE_OK;
+
     snprintf(failure->text, sizeof failure->text, "the server responded with HTTP status %ld",
              http_status);
     read_problem(client);
@@ -250,10 +252,27 @@ static enum varve_status read_response(struct varve_client *client, struct reque
                             "%s: HTTP status %ld did not come from varved, so the write may or may "
                             "not have happened",
                             nodes_url(client->nodes), http_status);
+
     const uint64_t wait_s = wait != NULL ? strtoull(wait, NULL, 10) : 0;
     *ret_wait_ms = (wait_s < UINT32_MAX ? wait_s : UINT32_MAX) * 1000;
     failure->status = status_of(failure->http_status, failure->code, wait != NULL);
     return status_raise(failure->status);
+}
+
+/* Returns the most precise text for a failure of libcurl. */
+static const char *reason_of(const struct attempt *attempt, CURLcode result)
+{
+    if (attempt->own_error[0] != '\0')
+        return attempt->own_error;
+    return attempt->error[0] != '\0' ? attempt->error : curl_easy_strerror(result);
+}
+
+/* Returns a hint to append if the failure is typical of a port with another protocol. */
+static const char *guess_wrong_port(const char *url, CURLcode result)
+{
+    if (strncmp(url, "http://", 7) == 0)
+        return result == CURLE_GOT_NOTHING ? " (is this an https:// or Redis port?)" : "";
+    return result == CURLE_SSL_CONNECT_ERROR ? " (is this an http:// port?)" : "";
 }
 
 /* Reports a request that ended without a complete response. */
@@ -261,9 +280,9 @@ static enum varve_status explain_end(struct attempt *attempt, CURLcode result)
 {
     struct varve_client *client = attempt->client;
     struct request *request = attempt->request;
-    const char *reason = attempt->own_error[0] != '\0' ? attempt->own_error
-                         : attempt->error[0] != '\0'   ? attempt->error
-                                                       : curl_easy_strerror(result);
+    const char *reason = reason_of(attempt, result);
+
+    /* The client itself has ended the request, or could not begin it. */
     if (attempt->has_other_slots)
         return fail_other_slots(client);
     if (request->part_status != VARVE_OK)
@@ -273,6 +292,8 @@ static enum varve_status explain_end(struct attempt *attempt, CURLcode result)
         return request_fail(client, VARVE_NO_MEMORY, "out of memory");
     if (result == CURLE_URL_MALFORMAT || result == CURLE_UNSUPPORTED_PROTOCOL)
         return request_fail(client, VARVE_INVALID, "%s: %s", nodes_url(client->nodes), reason);
+
+    /* Once a write may have reached the server, its outcome is unknown, whatever the reason. */
     if (request->writes && request->begun)
         return request_fail(client, VARVE_OUTCOME_UNKNOWN,
                             "the request was sent to %s, but there was no response, so the write "
@@ -280,6 +301,8 @@ static enum varve_status explain_end(struct attempt *attempt, CURLcode result)
                             nodes_url(client->nodes), reason);
     if (request->stops != NULL && atomic_load(request->stops))
         return request_fail(client, VARVE_CANCELLED, "%s: %s", nodes_url(client->nodes), reason);
+
+    /* A stream that was cut off has told its revision, so that the caller can continue it. */
     const char *revision = request_header(client, "X-Varve-Revision");
     client->failure.revision = revision != NULL ? strtoull(revision, NULL, 10) : 0;
     if (result == CURLE_PARTIAL_FILE || (result == CURLE_RECV_ERROR && revision != NULL))
@@ -288,22 +311,17 @@ static enum varve_status explain_end(struct attempt *attempt, CURLcode result)
             "%s: the response was cut off, because its reader paused or was too slow, or else the "
             "server stopped or found damaged data: see its health and its log",
             nodes_url(client->nodes));
-    const bool is_plain = strncmp(nodes_url(client->nodes), "http://", 7) == 0;
-    return request_fail(
-        client, VARVE_UNREACHABLE, "%s: %s%s", nodes_url(client->nodes), reason,
-        result == CURLE_GOT_NOTHING && is_plain          ? " (is this an https:// or Redis port?)"
-        : result == CURLE_SSL_CONNECT_ERROR && !is_plain ? " (is this an http:// port?)"
-                                                         : "");
+    return request_fail(client, VARVE_UNREACHABLE, "%s: %s%s", nodes_url(client->nodes), reason,
+                        guess_wrong_port(nodes_url(client->nodes), result));
 }
 
 static struct curl_slist *make_headers(struct varve_client *client, const struct request *request)
 {
     struct curl_slist *list = NULL;
+    const char *authorization =
+        client->authorization.size > 0 ? (const char *)client->authorization.data : NULL;
     for (size_t i = 0; i <= REQUEST_HEADERS_MAX; i++) {
-        const char *line = i < REQUEST_HEADERS_MAX ? request->headers[i]
-                           : client->authorization.size > 0
-                               ? (const char *)client->authorization.data
-                               : NULL;
+        const char *line = i < REQUEST_HEADERS_MAX ? request->headers[i] : authorization;
         struct curl_slist *longer = line != NULL ? curl_slist_append(list, line) : list;
         if (line != NULL && longer == NULL) {
             curl_slist_free_all(list);
@@ -376,6 +394,7 @@ static enum varve_status try_once(struct varve_client *client, struct request *r
         curl_slist_free_all(headers);
         return request_fail(client, VARVE_NO_MEMORY, "out of memory");
     }
+
     set_options(&attempt, headers, left_ms);
     pipe_guard_begin(&guard);
     CURLcode result = curl_easy_perform(client->curl);
@@ -409,9 +428,12 @@ static enum varve_status try_nodes(struct varve_client *client, struct request *
             try_once(client, request, max_u64(left_ms / count, 1), ret_wait_ms);
         if (status == VARVE_OK || request->part_status != VARVE_OK || !is_of_node(&client->failure))
             return status;
+
+        /* The next request avoids this node, even if this one must not be sent again. */
         nodes_advance(client->nodes);
         if (status == VARVE_OUTCOME_UNKNOWN || request->has_part)
             return status;
+
         if (client->failure.http_status != 0)
             refusal = client->failure;
         if (tried == count && refusal.http_status != 0)

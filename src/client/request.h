@@ -31,7 +31,7 @@ struct nodes {
 MUST_CHECK enum varve_status nodes_add(struct nodes *nodes, const char *text,
                                        struct varve_error *ret_error);
 const char *nodes_url(const struct nodes *nodes); /* the one in use */
-/* Goes on to the next node, and after the last to the first. */
+/* Turns to the next node, and after the last to the first. */
 void nodes_advance(struct nodes *nodes);
 
 struct varve_client {

@@ -115,9 +115,15 @@ enum varve_status base64url_encode(struct varve_slice bytes, struct buf *out)
     enum varve_status status = base64_encode(bytes, out);
     if (status != VARVE_OK)
         return status;
+
+    /* Drop the padding, and replace the two characters in which the alphabets differ. */
     out->size = from + bytes.size / 3 * 4 + (bytes.size % 3 != 0 ? bytes.size % 3 + 1 : 0);
-    for (uint8_t *at = out->data + from; at < out->data + out->size; at++)
-        *at = *at == '+' ? '-' : *at == '/' ? '_' : *at;
+    for (uint8_t *at = out->data + from; at < out->data + out->size; at++) {
+        if (*at == '+')
+            *at = '-';
+        else if (*at == '/')
+            *at = '_';
+    }
     return VARVE_OK;
 }
 

@@ -74,7 +74,7 @@ static bool take_line(struct json_cursor *cursor, struct varve_slice *ret_text)
     const uint8_t *feed = memchr(cursor->at, '\n', rest);
     size_t size = feed != NULL ? (size_t)(feed - cursor->at) : rest;
     *ret_text = varve_slice_of(cursor->at, size);
-    cursor->at += size + (feed != NULL);
+    cursor->at = feed != NULL ? feed + 1 : cursor->end;
     return true;
 }
 

@@ -39,9 +39,10 @@ static inline bool json_is_next(struct json_cursor *cursor, uint8_t byte)
 /* Skips white space, then `byte` if it comes next. Returns whether `byte` was skipped. */
 static inline bool json_take(struct json_cursor *cursor, uint8_t byte)
 {
-    bool is_next = json_is_next(cursor, byte);
-    cursor->at += is_next;
-    return is_next;
+    if (!json_is_next(cursor, byte))
+        return false;
+    cursor->at++;
+    return true;
 }
 
 static inline bool json_is_at_end(struct json_cursor *cursor)

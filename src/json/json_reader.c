@@ -311,10 +311,15 @@ static bool take_other(struct json_reader *reader, struct json_cursor *cursor,
                     json_take_value(cursor, &text);
     struct json_member *member =
         is_taken ? json_members_find(members, name.text, is_operation) : NULL;
-    if (member != NULL)
+
+    if (member != NULL) {
         is_taken = !json_member_is_given(member) && read_member(text, member);
-    else if (is_taken && (is_taken = read_member(text, &unknown)))
-        complain_unknown(reader, parent, name.text);
+    } else if (is_taken) { /* invalid JSON is the graver error, so the value is parsed first */
+        is_taken = read_member(text, &unknown);
+        if (is_taken)
+            complain_unknown(reader, parent, name.text);
+    }
+
     json_decref(name.owned);
     json_decref(unknown.owned);
     return is_taken;
@@ -404,9 +409,12 @@ static bool decode_value(struct json_reader *reader, const char *parent,
                              "text must not contain NUL; send it as base64");
         return false;
     }
-    enum varve_status status = encoding == VALUE_JSON   ? buf_append_slice(bytes, value->json)
-                               : encoding == VALUE_UTF8 ? buf_append_slice(bytes, value->text)
-                                                        : base64_decode(value->text, bytes);
+
+    enum varve_status status = VARVE_OK;
+    if (encoding == VALUE_BASE64)
+        status = base64_decode(value->text, bytes);
+    else
+        status = buf_append_slice(bytes, encoding == VALUE_JSON ? value->json : value->text);
     if (status == VARVE_INVALID)
         json_reader_complain(
             reader, parent, "value",
@@ -489,8 +497,8 @@ bool json_text_count(struct varve_slice text, size_t depth, size_t *count)
             ++*count;
             if (++depth > LIMIT_JSON_DEPTH)
                 return false;
-        } else if (*at == '}' || *at == ']') {
-            depth -= depth > 0;
+        } else if ((*at == '}' || *at == ']') && depth > 0) {
+            depth--;
         } else if (*at == ',') {
             ++*count;
         }

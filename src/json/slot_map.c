@@ -32,7 +32,7 @@ int slot_map_find(const struct slot_map *map, struct varve_slice name)
     return -1;
 }
 
-unsigned slot_map_run_end(const struct slot_map *map, unsigned first)
+unsigned slot_map_range_end(const struct slot_map *map, unsigned first)
 {
     unsigned last = first;
     while (last + 1 < SLOT_COUNT && map->owners[last + 1] == map->owners[first])
@@ -106,23 +106,23 @@ static enum varve_status read_groups(json_t *groups, struct slot_map *map,
     return VARVE_OK;
 }
 
-static bool is_run(json_int_t first, json_int_t last)
+static bool is_range(json_int_t first, json_int_t last)
 {
     return first >= 0 && first <= last && last < SLOT_COUNT;
 }
 
-static enum varve_status read_slots(json_t *runs, struct slot_map *map,
+static enum varve_status read_slots(json_t *ranges, struct slot_map *map,
                                     struct varve_error *ret_error)
 {
-    if (!json_is_array(runs) || json_array_size(runs) > SLOT_RUNS_MAX)
-        return REFUSE("\"slots\" must be an array of at most %u runs", SLOT_RUNS_MAX);
+    if (!json_is_array(ranges) || json_array_size(ranges) > SLOT_RANGES_MAX)
+        return REFUSE("\"slots\" must be an array of at most %u ranges", SLOT_RANGES_MAX);
     memset(map->owners, NO_OWNER, sizeof map->owners);
-    for (size_t i = 0; i < json_array_size(runs); i++) {
+    for (size_t i = 0; i < json_array_size(ranges); i++) {
         json_int_t first, last;
         const char *name;
-        if (json_unpack(json_array_get(runs, i), "[I, I, s !]", &first, &last, &name) != 0 ||
-            !is_run(first, last))
-            return REFUSE("a run of slots must be [first, last, group], from 0 to %u",
+        if (json_unpack(json_array_get(ranges, i), "[I, I, s !]", &first, &last, &name) != 0 ||
+            !is_range(first, last))
+            return REFUSE("a range of slots must be [first, last, group], from 0 to %u",
                           SLOT_COUNT - 1);
         int group = slot_map_find(map, varve_slice_str(name));
         if (group < 0)
@@ -146,7 +146,7 @@ static enum varve_status read_move(json_t *object, struct slot_map *map,
     if (json_unpack(object, "{s:s, s:[I, I !], s:s, s:s, s:s, s?I !}", "id", &id, "slots", &first,
                     &last, "from", &from_name, "to", &to_name, "phase", &phase, "above",
                     &above) != 0 ||
-        !is_run(first, last))
+        !is_range(first, last))
         return REFUSE("\"move\" must have \"id\", \"slots\" as [first, last], \"from\", \"to\" and "
                       "\"phase\", and may have \"above\"");
     if (!copy_text(move->id, sizeof move->id, id, NAME_CHARACTERS))
@@ -166,12 +166,13 @@ static enum varve_status read_move(json_t *object, struct slot_map *map,
     move->from = (unsigned)from;
     move->to = (unsigned)to;
     move->above = (uint64_t)above;
+
+    /* The target does not have the slots yet, and what its map says about other groups is only a
+     * hint. */
+    const unsigned expected = move->phase == SLOT_GIVEN ? move->to : move->from;
     for (unsigned slot = move->first; slot <= move->last; slot++) {
         unsigned owner = map->owners[slot];
-        /* What the target's map says about other groups is only a hint. */
-        if (move->phase == SLOT_IMPORTING
-                ? owner == move->to
-                : owner != (move->phase == SLOT_GIVEN ? move->to : move->from))
+        if (move->phase == SLOT_IMPORTING ? owner == move->to : owner != expected)
             return REFUSE("in phase %s, slot %u cannot belong to group %s", phase, slot,
                           map->groups[owner].name);
     }
@@ -194,14 +195,14 @@ enum varve_status slot_map_parse(struct varve_slice json, struct slot_map *ret_m
 
     ret_map->group_count = 0;
     ret_map->move = (struct slot_move){0};
-    json_t *groups, *runs, *move = json_null();
+    json_t *groups, *ranges, *move = json_null();
     enum varve_status status =
-        json_unpack(root, "{s:o, s:o, s?o !}", "groups", &groups, "slots", &runs, "move", &move) ==
-                0
+        json_unpack(root, "{s:o, s:o, s?o !}", "groups", &groups, "slots", &ranges, "move",
+                    &move) == 0
             ? read_groups(groups, ret_map, ret_error)
             : REFUSE("a map must have \"groups\" and \"slots\", and may have \"move\"");
     if (status == VARVE_OK)
-        status = read_slots(runs, ret_map, ret_error);
+        status = read_slots(ranges, ret_map, ret_error);
     if (status == VARVE_OK && !json_is_null(move))
         status = read_move(move, ret_map, ret_error);
     json_decref(root);
@@ -254,7 +255,7 @@ enum varve_status slot_map_write(const struct slot_map *map, struct buf *out)
     json_write_name(&w, "slots");
     json_write_array_begin(&w);
     for (unsigned first = 0, last; first < SLOT_COUNT; first = last + 1) {
-        last = slot_map_run_end(map, first);
+        last = slot_map_range_end(map, first);
         json_write_array_begin(&w);
         json_write_uint(&w, first);
         json_write_uint(&w, last);

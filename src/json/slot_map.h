@@ -14,7 +14,7 @@
 
 #define SLOT_GROUPS_MAX 32u
 #define SLOT_NODES_MAX 16u             /* in one group */
-#define SLOT_RUNS_MAX 1024u            /* members of "slots" */
+#define SLOT_RANGES_MAX 1024u          /* members of "slots" */
 #define SLOT_MAP_BYTES_MAX (56u << 10) /* of the JSON that slot_map_write makes */
 /* Sizes of texts, with the NUL. */
 #define SLOT_NAME_BYTES 33u
@@ -61,8 +61,8 @@ MUST_CHECK enum varve_status slot_map_write(const struct slot_map *map, struct b
 /* Returns the index of the group with this name, or -1. */
 int slot_map_find(const struct slot_map *map, struct varve_slice name);
 void slot_map_slots_of(const struct slot_map *map, unsigned group, struct slot_set *ret_set);
-/* Returns the last slot of the run of slots with one owner that goes on from `first`. */
-unsigned slot_map_run_end(const struct slot_map *map, unsigned first);
+/* Returns the last slot of the range of slots with one owner that begins at `first`. */
+unsigned slot_map_range_end(const struct slot_map *map, unsigned first);
 /* "copying", "importing", "frozen" or "given"; "none" for SLOT_NO_MOVE. */
 const char *slot_phase_name(enum slot_phase phase);
 

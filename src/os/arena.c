@@ -41,9 +41,8 @@ static struct arena_chunk *chunks_pop(struct arena_chunks *chunks)
 
 void arena_chunks_move(struct arena_chunks *to, struct arena_chunks *from)
 {
-    struct arena_chunk *chunk = NULL;
-    while ((chunk = chunks_pop(from)) != NULL)
-        chunks_push(to, chunk);
+    while (from->first != NULL)
+        chunks_push(to, chunks_pop(from));
 }
 
 static void chunk_free(struct arena_chunk *chunk)
@@ -128,9 +127,8 @@ void arena_deinit(struct arena *arena, struct arena_chunks *keep, size_t keep_ma
         arena->chunks = chunk->next;
         chunk_keep_or_free(arena, chunk, keep, &left);
     }
-    struct arena_chunk *chunk = NULL;
-    while ((chunk = chunks_pop(&arena->spare)) != NULL)
-        chunk_keep_or_free(arena, chunk, keep, &left);
+    while (arena->spare.first != NULL)
+        chunk_keep_or_free(arena, chunks_pop(&arena->spare), keep, &left);
     *arena = (struct arena){0};
 }
 

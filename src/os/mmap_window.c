@@ -103,11 +103,11 @@ static enum varve_status window_move(struct mmap_window *window, int fd, uint64_
     struct stat st;
 
     const uint64_t begin = offset & ~(PAGE_BYTES_MOST - 1);
-    const bool goes_on = window->memory != NULL && begin > window->offset;
+    const bool continues = window->memory != NULL && begin > window->offset;
     mmap_window_close(window);
     /* Starts writeback of the old window, because the sync would take long otherwise. This happens
      * only after unmapping: mapped pages would have to be write-protected one by one. */
-    if (goes_on)
+    if (continues)
         sync_file_range(fd, (off_t)window->offset, (off_t)(begin - window->offset),
                         SYNC_FILE_RANGE_WRITE);
     pthread_once(&once, install_guard);

@@ -7,7 +7,7 @@
  * was truncated) it sends SIGBUS. Therefore a window's pages are populated before use, which does
  * report errors. If a copy still faults, a SIGBUS handler makes the write return VARVE_IO. The
  * handler is installed when the process maps its first window. Signals that do not come from a copy
- * into a window go on to the previous handler.
+ * into a window are passed to the previous handler.
  *
  * Not thread safe: the caller serializes writes to a file anyway. A zeroed struct is a closed
  * window.

@@ -353,7 +353,10 @@ static enum cli_exit top(struct cli *cli, int count, char **operands)
 {
     struct sample before = {0};
     enum cli_exit result = CLI_OK;
-    uint64_t rounds = GIVEN(cli, times) ? NUMBER_OF(cli, times) : output_is_terminal() ? 0 : 1;
+    uint64_t rounds = output_is_terminal() ? 0 : 1; /* 0: until interrupted */
+    if (GIVEN(cli, times))
+        rounds = NUMBER_OF(cli, times);
+
     for (uint64_t i = 0; result == CLI_OK && !cli_interrupted && (rounds == 0 || i < rounds); i++) {
         if (i > 0 && !wait_for_round())
             break;

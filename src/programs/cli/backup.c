@@ -255,10 +255,13 @@ static enum varve_status list(const struct cli *cli, struct varve_client *client
 {
     json_t *json = NULL;
     enum varve_status status = ask(client, "GET", NULL, &json);
-    if (status == VARVE_OK && !GIVEN(cli, json))
+    if (status == VARVE_OK && GIVEN(cli, json)) {
+        status = output_json(buf_slice(&client->response));
+        if (status == VARVE_OK)
+            status = output_text("\n");
+    } else if (status == VARVE_OK) {
         status = print_list(json_object_get(json, "backups"));
-    else if (status == VARVE_OK && (status = output_json(buf_slice(&client->response))) == VARVE_OK)
-        status = output_text("\n");
+    }
     json_decref(json);
     return status;
 }
@@ -325,15 +328,23 @@ static enum varve_status take_dir(struct copy *copy, struct env_lock **ret_lock)
 
 static enum varve_status fail_dir(const struct copy *copy, enum varve_status status)
 {
-    return status == VARVE_OK
-               ? status
-               : request_fail(
-                     copy->download.client, status, "%s: %s", copy->download.dir,
-                     status == VARVE_EXISTS
-                         ? "it has other files than those of this backup; name a new directory"
-                     : status == VARVE_NOT_FOUND ? "its parent directory does not exist"
-                     : status == VARVE_LOCKED    ? "another download is writing to it"
-                                                 : status_reason(status));
+    const char *reason = NULL;
+    switch (status) {
+    case VARVE_OK:
+        return VARVE_OK;
+    case VARVE_EXISTS:
+        reason = "it has other files than those of this backup; name a new directory";
+        break;
+    case VARVE_NOT_FOUND:
+        reason = "its parent directory does not exist";
+        break;
+    case VARVE_LOCKED:
+        reason = "another download is writing to it";
+        break;
+    default:
+        reason = status_reason(status);
+    }
+    return request_fail(copy->download.client, status, "%s: %s", copy->download.dir, reason);
 }
 
 /* The directory is synced first, so that no crash keeps this file and loses those before it. */
@@ -394,57 +405,80 @@ static enum varve_status get(const struct cli *cli, struct varve_client *client,
     char route[sizeof ROUTE + DOWNLOAD_NAME_BYTES];
     if (strlen(dir) + DOWNLOAD_NAME_BYTES >= FILENAME_BYTES_MAX)
         return request_fail(client, VARVE_INVALID, "the name of the directory is too long");
+
     snprintf(route, sizeof route, ROUTE "/%s", name);
     snprintf(copy.finished, sizeof copy.finished, "%s/" BACKUP_LIST_NAME, dir);
     snprintf(copy.unfinished, sizeof copy.unfinished, "%s/" UNFINISHED_NAME, dir);
+
     enum varve_status status =
         download_list(&(struct download){.client = client, .route = route}, "GET", 0, &copy.list);
     if (status != VARVE_OK)
         return status;
+
     copy.identity = download_list_find(&copy.list, BACKUP_LIST_NAME);
     copy.current = download_list_find(&copy.list, "CURRENT");
     status = copy.identity != NULL && copy.current != NULL
                  ? fail_dir(&copy, take_dir(&copy, &lock))
                  : request_fail(client, VARVE_CORRUPT, "the list of files is not that of a backup");
+
     if (status == VARVE_OK)
         status = copy_files(&copy);
     if (status == VARVE_OK)
         status = finish_copy(&copy);
+
+    /* The figures leave out the file BACKUP, which only lists the others. */
     if (status == VARVE_OK)
         status = GIVEN(cli, json)
                      ? output_format("{\"files\":%zu,\"bytes\":%" PRIu64 "}\n", copy.list.count - 1,
                                      copy.done_bytes - copy.identity->bytes)
                      : output_format("%zu files, %" PRIu64 " bytes; all checksums match\n",
                                      copy.list.count - 1, copy.done_bytes - copy.identity->bytes);
+
     if (lock != NULL)
         env_unlock_file(env_posix(), lock);
     download_list_deinit(&copy.list);
     return status;
 }
 
+/* Returns the number of operands of a subcommand, with its name; 0 if there is no such one. */
+static int count_operands(const char *subcommand)
+{
+    if (strcmp(subcommand, "ls") == 0)
+        return 1;
+    if (strcmp(subcommand, "rm") == 0)
+        return 2;
+    return strcmp(subcommand, "get") == 0 ? 3 : 0;
+}
+
 static enum cli_exit backup(struct cli *cli, int count, char **operands)
 {
     struct varve_client *client = cli->store->client;
     const char *first = count > 0 ? operands[0] : "";
-    const int needed = strcmp(first, "ls") == 0    ? 1
-                       : strcmp(first, "rm") == 0  ? 2
-                       : strcmp(first, "get") == 0 ? 3
-                                                   : 0;
+    const int needed = count_operands(first);
     if (strcmp(first, "-") == 0)
         return cli_fail(CLI_USAGE,
                         "a backup is a directory; varve export writes to standard output");
+
+    /* Any word that is no subcommand is the name of a new backup. */
     if (needed == 0 && count <= 1)
         return make(cli, count > 0 ? first : NULL);
+
     if (count != needed || GIVEN(cli, salvage))
         return cli_fail(CLI_USAGE,
                         "usage: varve backup [NAME] [--salvage] | ls | get NAME DIR | rm NAME");
     if (client == NULL)
         return cli_fail(CLI_USAGE, "varve backup %s is for the backups of a server", first);
+    /* The name becomes a part of the URL. */
     if (count > 1 && !download_name_is_plain(operands[1]))
         return cli_fail(CLI_USAGE, "no backup can be called %s; see varve backup ls", operands[1]);
-    enum varve_status status = count == 1   ? list(cli, client)
-                               : count == 2 ? ask(client, "DELETE", operands[1], NULL)
-                                            : get(cli, client, operands[1], operands[2]);
+
+    enum varve_status status = VARVE_OK;
+    if (strcmp(first, "ls") == 0)
+        status = list(cli, client);
+    else if (strcmp(first, "rm") == 0)
+        status = ask(client, "DELETE", operands[1], NULL);
+    else
+        status = get(cli, client, operands[1], operands[2]);
     return status == VARVE_OK ? CLI_OK : cli_fail_store(cli, status, NULL);
 }
 

@@ -85,11 +85,11 @@ static enum varve_status add_slots(json_t *view, const struct group *group,
                                    const struct slot_set *slots)
 {
     const struct slot_move *move = &group->map->move;
-    json_t *runs = json_array();
-    int failed = json_object_set_new(view, "slots", runs);
+    json_t *ranges = json_array();
+    int failed = json_object_set_new(view, "slots", ranges);
     for (unsigned first, last, from = 0; !failed && slot_set_next(slots, from, &first, &last);
          from = last + 1)
-        failed = json_array_append_new(runs, json_pack("[i, i]", first, last));
+        failed = json_array_append_new(ranges, json_pack("[i, i]", first, last));
     if (!failed && move->phase != SLOT_NO_MOVE)
         failed = json_object_set_new(
             view, "move",
@@ -152,29 +152,40 @@ static bool has_lost_slots(const struct groups *groups)
 
 static enum cli_exit run_status(struct cli *cli, struct varve_client *client)
 {
+    /* The status of a cluster that is down must come at once. */
     const bool retry = client->retry;
     json_t *view = NULL;
     client->retry = false;
+
+    /* A 404 says that the store is not sharded. Once there are groups, each shows its own failure.
+     */
     enum varve_status status = cluster_read_view(client, &client->named, &view);
     if (status == VARVE_OK && is_ready(view) && groups_survey(client, true) != VARVE_OK &&
         client->groups == NULL && client->failure.http_status != 404)
-        status = client->failure.status; /* other failures show with their groups */
+        status = client->failure.status;
     const struct varve_client_failure survey = client->failure;
-    enum cli_exit result = status != VARVE_OK       ? cli_fail_store(cli, status, NULL)
-                           : client->groups != NULL ? show_groups(cli, client->groups, view)
-                                                    : health_of(view);
+
+    enum cli_exit result = CLI_OK;
+    if (status != VARVE_OK)
+        result = cli_fail_store(cli, status, NULL);
+    else if (client->groups != NULL)
+        result = show_groups(cli, client->groups, view);
+    else
+        result = health_of(view);
     if (result == CLI_OK && client->groups != NULL && has_lost_slots(client->groups))
         result = cli_fail(CLI_REFUSED, "%s", survey.text);
+
     if (status == VARVE_OK && GIVEN(cli, json))
         result = print_document(view) == VARVE_OK ? result : CLI_OTHER;
     else if (status == VARVE_OK && client->groups == NULL)
         print_view(view, "cluster");
+
     client->retry = retry;
     json_decref(view);
     return result;
 }
 
-static bool read_run(const char *text, unsigned *ret_first, unsigned *ret_last)
+static bool read_slot_range(const char *text, unsigned *ret_first, unsigned *ret_last)
 {
     struct slot_set slots;
     return slot_set_parse(varve_slice_str(text), &slots) &&
@@ -209,36 +220,64 @@ static enum cli_exit fail_usage(size_t which)
     return CLI_USAGE;
 }
 
+/* Returns the number of subcommands if there is none of that name. */
+static size_t find_subcommand(const char *name)
+{
+    size_t which = 0;
+    while (which < ARRAY_COUNT(subcommands) && strcmp(subcommands[which].name, name) != 0)
+        which++;
+    return which;
+}
+
+static bool is_used_rightly(const struct cli *cli, size_t which, int operand_count)
+{
+    /* cli_run has accepted the options of all subcommands. */
+    const uint64_t foreign = (OPTIONS | WITH(json)) & ~subcommands[which].options;
+    for (size_t i = 0; i < OPTION_COUNT; i++) {
+        if (cli->options[i].given && (foreign >> i & 1) != 0)
+            return false;
+    }
+    return operand_count >= subcommands[which].operands_min &&
+           operand_count <= subcommands[which].operands_max && (which != MOVE || GIVEN(cli, to));
+}
+
 static enum cli_exit run_cluster(struct cli *cli, int count, char **operands)
 {
     struct varve_client *client = cli->store->client;
     unsigned first = 0, last = 0;
-    uint64_t given = 0;
-    size_t which = 0;
-    while (which < ARRAY_COUNT(subcommands) &&
-           (count == 0 || strcmp(subcommands[which].name, operands[0]) != 0))
-        which++;
-    for (size_t i = 0; i < OPTION_COUNT; i++)
-        given |= (uint64_t)cli->options[i].given << i;
-    if (which == ARRAY_COUNT(subcommands) || count - 1 < subcommands[which].operands_min ||
-        count - 1 > subcommands[which].operands_max ||
-        (given & (OPTIONS | WITH(json)) & ~subcommands[which].options) != 0 ||
-        (which == MOVE && !GIVEN(cli, to)))
+    const size_t which = find_subcommand(count > 0 ? operands[0] : "");
+    if (which == ARRAY_COUNT(subcommands) || !is_used_rightly(cli, which, count - 1))
         return fail_usage(which);
-    if (which == MOVE && !read_run(operands[1], &first, &last))
-        return cli_fail(CLI_USAGE, "%s: expected one run of slots within 0-%u", operands[1],
+    if (which == MOVE && !read_slot_range(operands[1], &first, &last))
+        return cli_fail(CLI_USAGE, "%s: expected one range of slots within 0-%u", operands[1],
                         SLOT_COUNT - 1);
     if (client == NULL)
         return cli_fail(CLI_USAGE, "a directory belongs to no cluster; give the URL of a node");
-    groups_free(client->groups); /* in a shell, it may list groups that have been removed */
+
+    /* In a shell, the client may still list groups that have been removed. */
+    groups_free(client->groups);
     client->groups = NULL;
-    if (which == STATUS)
+
+    enum varve_status status = VARVE_OK;
+    switch ((enum subcommand)which) {
+    case STATUS:
         return run_status(cli, client);
-    const enum varve_status status = which == SHARD ? cluster_shard(client, count - 1, operands + 1)
-                                     : which == ADD ? cluster_add(client, operands[1])
-                                     : which == REMOVE ? cluster_remove(client, operands[1])
-                                     : which == MOVE   ? cluster_move(cli, first, last)
-                                                       : cluster_rebalance(cli);
+    case SHARD:
+        status = cluster_shard(client, count - 1, operands + 1);
+        break;
+    case ADD:
+        status = cluster_add(client, operands[1]);
+        break;
+    case REMOVE:
+        status = cluster_remove(client, operands[1]);
+        break;
+    case MOVE:
+        status = cluster_move(cli, first, last);
+        break;
+    case REBALANCE:
+        status = cluster_rebalance(cli);
+        break;
+    }
     return status == VARVE_OK ? CLI_OK : cli_fail_store(cli, status, NULL);
 }
 

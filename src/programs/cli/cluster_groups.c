@@ -15,20 +15,25 @@ enum varve_status cluster_read_view(struct varve_client *client, struct nodes *n
     enum varve_status status = VARVE_OK;
     *ret_view = NULL;
     client->nodes = nodes;
+
+    /* Prefer the view of a node that is ready. If none is, the last one counts. */
     for (size_t i = 0; status == VARVE_OK && i < nodes->count &&
                        strcmp(member_text(*ret_view, "state"), "ready") != 0;
          i++) {
         struct request request = {.method = "GET", .headers = {"Accept: application/json"}};
         if (i > 0)
             nodes_advance(nodes);
-        if ((status = target_begin(client, "/cluster")) == VARVE_OK &&
-            (status = request_perform(client, &request)) == VARVE_OK) {
+        status = target_begin(client, "/cluster");
+        if (status == VARVE_OK)
+            status = request_perform(client, &request);
+        if (status == VARVE_OK) {
             json_decref(*ret_view);
             *ret_view =
                 json_loadb((const char *)client->response.data, client->response.size, 0, NULL);
         }
     }
     client->nodes = &client->named;
+
     if (json_is_array(json_object_get(*ret_view, "nodes")))
         return VARVE_OK;
     return status != VARVE_OK
@@ -91,6 +96,7 @@ static enum varve_status introduce(struct varve_client *client, const char *urls
     enum varve_status status = nodes_add(&nodes, urls, &error);
     status = status == VARVE_OK ? cluster_read_view(client, &nodes, &view)
                                 : request_fail(client, status, "%s", error.text);
+
     json_t *list = json_object_get(view, "nodes");
     *ret_listed = (struct slot_group){.node_count = (unsigned)json_array_size(list)};
     bool fits = json_array_size(list) <= SLOT_NODES_MAX &&
@@ -100,6 +106,7 @@ static enum varve_status introduce(struct varve_client *client, const char *urls
         fits = copy_text(node->url, sizeof node->url, json_array_get(list, i), "url") &&
                copy_text(node->resp, sizeof node->resp, json_array_get(list, i), "resp");
     }
+
     if (status == VARVE_OK &&
         (strcmp(member_text(view, "state"), "ready") != 0 || ret_listed->node_count == 0))
         status = request_fail(client, VARVE_BUSY, "%s is not ready", urls);
@@ -141,7 +148,9 @@ static enum varve_status inspect(struct varve_client *client, struct group *grou
 static enum varve_status give_map(struct varve_client *client, struct group *group,
                                   const struct slot_map *map)
 {
-    if (group->map == NULL && (group->map = malloc(sizeof *map)) == NULL)
+    if (group->map == NULL)
+        group->map = malloc(sizeof *map);
+    if (group->map == NULL)
         return request_fail(client, VARVE_NO_MEMORY, "out of memory");
     *group->map = *map;
     return cluster_write_map(client, group);
@@ -149,13 +158,13 @@ static enum varve_status give_map(struct varve_client *client, struct group *gro
 
 /* varve cluster shard */
 
-static void share_out(struct slot_map *map, bool is_even)
+static void deal_slots(struct slot_map *map, bool is_even)
 {
     for (unsigned slot = 0; slot < SLOT_COUNT; slot++)
         map->owners[slot] = (uint8_t)(is_even ? slot * map->group_count / SLOT_COUNT : 0);
 }
 
-/* Whether the group's map may be from an earlier run that wanted `map`. */
+/* Whether the group's map may be from an earlier attempt that wanted `map`. */
 static bool is_first_map(const struct slot_map *map, const struct slot_map *found)
 {
     bool is_same = found->group_count == map->group_count && found->move.phase == SLOT_NO_MOVE &&
@@ -165,8 +174,9 @@ static bool is_first_map(const struct slot_map *map, const struct slot_map *foun
     return is_same;
 }
 
-/* The first group gets its map first, and so decides how the slots are shared. */
-static enum varve_status plan_shares(struct varve_client *client, struct slot_map *map)
+/* The first group gets its map first, and so decides how the slots are divided: evenly, or all to
+ * itself if it has keys. */
+static enum varve_status plan_slots(struct varve_client *client, struct slot_map *map)
 {
     for (unsigned i = 0; i < map->group_count; i++) {
         struct group *group = groups_find(client, map->groups[i].name);
@@ -175,7 +185,7 @@ static enum varve_status plan_shares(struct varve_client *client, struct slot_ma
         if (status != VARVE_OK)
             return status;
         if (i == 0)
-            share_out(map, group->is_read ? group->map->owners[SLOT_COUNT - 1] != 0 : !has_keys);
+            deal_slots(map, group->is_read ? group->map->owners[SLOT_COUNT - 1] != 0 : !has_keys);
         if (i > 0 && has_keys)
             return request_fail(client, VARVE_INVALID, "group %s has keys; only the first may",
                                 group->listed.name);
@@ -199,16 +209,21 @@ enum varve_status cluster_shard(struct varve_client *client, int count, char **u
         if (status == VARVE_OK && slot_map_find(map, varve_slice_str(listed.name)) >= 0)
             status = request_fail(client, VARVE_INVALID,
                                   "two of the URLs belong to a group named %s", listed.name);
-        if (status == VARVE_OK && (status = groups_set(client, &listed, &group)) == VARVE_OK)
+        if (status == VARVE_OK)
+            status = groups_set(client, &listed, &group);
+        if (status == VARVE_OK)
             map->groups[map->group_count++] = listed; /* groups_set limits their number */
     }
+
+    /* A group that has its map got it from an earlier attempt, as plan_slots checks. */
     if (status == VARVE_OK)
-        status = plan_shares(client, map);
+        status = plan_slots(client, map);
     for (unsigned i = 0; status == VARVE_OK && i < map->group_count; i++) {
         struct group *group = groups_find(client, map->groups[i].name);
         if (!group->is_read)
             status = give_map(client, group, map);
     }
+
     for (unsigned i = 0; status == VARVE_OK && i < map->group_count; i++) {
         struct slot_set slots;
         slot_map_slots_of(map, i, &slots);
@@ -272,6 +287,7 @@ enum varve_status cluster_add(struct varve_client *client, const char *urls)
         status = groups_set(client, &listed, &group);
     if (status != VARVE_OK)
         return status;
+
     group->is_pinned = true;
     status = cluster_read_maps(client, listed.name);
     /* The survey may have read it at the client's URL, and `urls` may be those of a namesake. */
@@ -280,7 +296,10 @@ enum varve_status cluster_add(struct varve_client *client, const char *urls)
     if (status == VARVE_OK && has_keys)
         return request_fail(client, VARVE_INVALID, "group %s has keys; only an empty one can join",
                             listed.name);
-    if (status == VARVE_OK && (status = publish(client, NULL)) == VARVE_OK)
+
+    if (status == VARVE_OK)
+        status = publish(client, NULL);
+    if (status == VARVE_OK)
         printf("group %s has %u slots\n", listed.name, slot_set_count(&group->slots));
     return status;
 }

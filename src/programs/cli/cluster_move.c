@@ -11,7 +11,7 @@
  *
  * Maps change only by If-Match, and each request for keys carries the id. So a command that was
  * overtaken changes nothing. No request is repeated that may have had an effect: it could arrive
- * after newer ones. Every failure ends the command; the next one goes on at 7, or begins at 1.
+ * after newer ones. Every failure ends the command; the next one continues at 7, or begins at 1.
  */
 #include "programs/cli/cluster.h"
 
@@ -129,6 +129,8 @@ static enum varve_status add_line(struct buf *lines, struct varve_slice object, 
         return status;
     uint8_t *end = lines->data + lines->size;
     end = slice_copy(end, varve_slice_str(deletes ? "{\"op\":\"delete\"," : "{"));
+
+    /* A delete needs only the key. Otherwise leave out what the receiving group must not get. */
     for (struct varve_slice name, value; take_member(&cursor, &name, &value);) {
         if (deletes ? !slice_begins(name, varve_slice_str("\"key"))
                     : slice_is(name, "\"revision\"") || slice_is(name, "\"more\"") ||
@@ -183,6 +185,8 @@ static enum varve_status send_batches(struct mover *mover, struct varve_client *
         enum varve_status status = target_begin(client, "/kv/batch");
         if (status == VARVE_OK)
             status = send_to(mover, client, group, &request);
+
+        /* The group's limit for bodies is not known, so halve the batch until it fits. */
         if (status == VARVE_TOO_LARGE && count > 1)
             mover->batch_bytes = batch.size / 2;
         else if (status != VARVE_OK)
@@ -221,6 +225,8 @@ static enum varve_status start_sender(struct mover *mover)
         status = client_copy(mover->client, &mover->sender_client);
     if (status != VARVE_OK)
         return status;
+
+    /* Swap the buffers: the sender gets the lines, and the next ones reuse its memory. */
     const struct buf spare = mover->sent;
     mover->sent = mover->lines;
     mover->lines = spare;
@@ -429,6 +435,8 @@ static enum varve_status hand_over(struct mover *mover, uint64_t above)
     enum varve_status status = set_phase(mover, mover->from, SLOT_FROZEN, 0);
     if (status != VARVE_OK)
         return status;
+
+    /* B's revisions must stay above A's, or a moved key's revision could fall. */
     status = mover->from->map_revision < above
                  ? copy_changes(mover, mover->from->map_revision)
                  : request_fail(client, VARVE_BUSY, "there were too many commits during the move");
@@ -452,6 +460,7 @@ static enum varve_status give(struct mover *mover)
     if (status != VARVE_OK)
         return request_fail(mover->client, status, "no random id: %s", status_reason(status));
     snprintf(mover->id, sizeof mover->id, "%016" PRIx64 "%016" PRIx64, random[0], random[1]);
+
     status = set_phase(mover, mover->from, SLOT_COPYING, 0);
     const uint64_t above = mover->from->map_revision + REVISION_GAP;
     if (status == VARVE_OK)
@@ -489,6 +498,7 @@ static enum varve_status finish(struct mover *mover)
                                 mover->to->listed.name, mover->from->listed.name);
         sleep_us(POLL_US);
     }
+
     if (status == VARVE_OK)
         status = check_taken(mover);
     if (status == VARVE_OK)
@@ -548,6 +558,8 @@ static enum varve_status run_move(const struct cli *cli, struct mover *mover)
 {
     const uint64_t begun_ms = request_now_ms();
     enum varve_status status = read_maps(mover);
+
+    /* After the commit, only the same move can be finished. Before it, a new one begins. */
     if (status == VARVE_OK && is_given(mover))
         memcpy(mover->id, mover->from->map->move.id, sizeof mover->id);
     else if (status == VARVE_OK && (status = check_start(mover)) == VARVE_OK)
@@ -566,6 +578,7 @@ static enum varve_status run_abort(const struct cli *cli, struct mover *mover)
         return request_fail(mover->client, VARVE_INVALID,
                             "group %s has given the slots away; run the move again to finish it",
                             mover->from->listed.name);
+
     if (status == VARVE_OK && has_own_move(mover, mover->from))
         status = set_phase(mover, mover->from, SLOT_NO_MOVE, 0);
     if (status == VARVE_OK && has_own_move(mover, mover->to)) {
@@ -624,6 +637,7 @@ enum varve_status cluster_move(struct cli *cli, unsigned first, unsigned last)
         return surveyed;
     if ((mover.to = groups_find(client, TEXT_OF(cli, to))) == NULL)
         return request_fail(client, VARVE_INVALID, "the store has no group %s", TEXT_OF(cli, to));
+
     find_source(&mover, GIVEN(cli, abort));
     if (mover.from != NULL && mover.from != mover.to)
         return run(cli, mover, GIVEN(cli, abort));
@@ -672,6 +686,7 @@ static enum varve_status find_surplus(struct varve_client *client, const char *e
     struct varve_slice rest = emptied != NULL ? varve_slice_str(emptied) : (struct varve_slice){0};
     for (unsigned i = 0; i < groups->count; i++)
         ret_surplus[i] = (int)slot_set_count(&groups->at[i].slots);
+
     for (struct varve_slice name; slice_take_part(&rest, ',', &name); sharing--) {
         unsigned i = 0;
         while (i < groups->count && !slice_is(name, groups->at[i].listed.name))
@@ -681,6 +696,8 @@ static enum varve_status find_surplus(struct varve_client *client, const char *e
                                 "--empty must name groups of the store, each once, and not all");
         has_share[i] = true;
     }
+
+    /* Rounding up gives the larger shares to the groups that come first. */
     for (unsigned left = SLOT_COUNT; sharing > 0; sharing--) {
         unsigned most = SLOT_GROUPS_MAX;
         for (unsigned i = 0; i < groups->count; i++)
@@ -694,7 +711,7 @@ static enum varve_status find_surplus(struct varve_client *client, const char *e
     return VARVE_OK;
 }
 
-/* Each move scans its source, so it takes from the longest run of slots, at most `count`. */
+/* Each move scans its source, so it takes from the longest range of slots, at most `count`. */
 static void choose_slots(const uint8_t *owners, unsigned owner, unsigned count, struct mover *mover)
 {
     unsigned longest = 0;
@@ -720,9 +737,12 @@ enum varve_status cluster_rebalance(struct cli *cli)
         status = find_surplus(client, TEXT_OF(cli, empty), surplus);
     if (status != VARVE_OK)
         return status;
+
     struct groups *groups = client->groups;
     memcpy(owners, groups->owners, SLOT_COUNT);
     bool has_moved = false;
+
+    /* The surpluses add up to 0, so while a group has too many slots, another has too few. */
     for (unsigned from = 0, to = 0; status == VARVE_OK;) {
         while (from < groups->count && surplus[from] <= 0)
             from++;
@@ -731,6 +751,7 @@ enum varve_status cluster_rebalance(struct cli *cli)
         has_moved = true;
         while (surplus[to] >= 0)
             to++;
+
         struct mover mover = {client, &groups->at[from], &groups->at[to]};
         choose_slots(owners, from,
                      (unsigned)(surplus[from] < -surplus[to] ? surplus[from] : -surplus[to]),
@@ -741,6 +762,7 @@ enum varve_status cluster_rebalance(struct cli *cli)
         surplus[to] += (int)count;
         status = run(cli, mover, false);
     }
+
     if (!has_moved)
         (void)cli_fail(CLI_OK, "nothing to move: each group has its share");
     return status;

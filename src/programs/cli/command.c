@@ -137,6 +137,7 @@ static enum cli_exit cli_open(struct cli *cli, enum cli_needs needs)
     const char *url = TEXT_OF(cli, url);
     if (cli->store != NULL)
         return CLI_OK;
+
     varve_client_options_init(&options);
     varve_options_init(&engine);
     enum varve_status status = store_read_variable("VARVE_URL", &url, &error);
@@ -146,15 +147,20 @@ static enum cli_exit cli_open(struct cli *cli, enum cli_needs needs)
     if (GIVEN(cli, timeout))
         options.timeout_ms = (uint32_t)NUMBER_OF(cli, timeout);
     engine.create_if_missing = needs == NEEDS_WRITER;
+
     if (status == VARVE_OK)
         status = store_open(&options, engine, &cli->store, &error);
     const bool is_server = strstr(options.url, "://") != NULL;
     if (status == VARVE_OK || (status == VARVE_NOT_FOUND && needs == NEEDS_PLACE && !is_server))
         return CLI_OK;
-    return cli_fail(is_server || status == VARVE_INVALID                  ? CLI_USAGE
-                    : status == VARVE_NOT_FOUND || status == VARVE_LOCKED ? CLI_UNREACHABLE
-                                                                          : CLI_OTHER,
-                    "%s%s%s", error.path, error.path[0] != '\0' ? ": " : "", error.text);
+
+    /* Opening a server only checks the options: the first request connects. */
+    enum cli_exit result = CLI_OTHER;
+    if (is_server || status == VARVE_INVALID)
+        result = CLI_USAGE;
+    else if (status == VARVE_NOT_FOUND || status == VARVE_LOCKED)
+        result = CLI_UNREACHABLE;
+    return cli_fail(result, "%s%s%s", error.path, error.path[0] != '\0' ? ": " : "", error.text);
 }
 
 enum cli_exit cli_close(struct cli *cli)
@@ -190,23 +196,29 @@ int cli_parse(struct cli *cli, uint64_t allowed, bool stops_at_operand, int coun
 enum cli_exit cli_run(struct cli *cli, const struct command *command, int count, char **arguments)
 {
     char *name = arguments[0];
-    const uint64_t allowed = cli->shell != NULL ? WITH_GLOBAL & ~WITH_CONNECTION : WITH_GLOBAL;
     if (command->takes_all) /* an option before its name would be lost */
         return cli_parse(cli, 0, false, 1, (char *[]){name}) < 0
                    ? CLI_USAGE
                    : command->run(cli, count, arguments);
+
+    /* In a shell, the connection is that of the shell. */
+    const uint64_t allowed = cli->shell != NULL ? WITH_GLOBAL & ~WITH_CONNECTION : WITH_GLOBAL;
     count = cli_parse(cli, allowed | command->options, false, count, arguments);
     if (count < 0)
         return CLI_USAGE;
     if (GIVEN(cli, help))
         return command_help.run(cli, 1, &name);
+
     if (count < command->operands_min || count > command->operands_max)
         return cli_fail(CLI_USAGE, "usage: varve %s%s%s", command->name,
                         command->operands[0] != '\0' ? " " : "", command->operands);
     for (int i = 0; i < count; i++) {
+        /* An empty operand is usually a shell variable that is not set. */
         if (arguments[i][0] == '\0' && !(i == 1 && command->takes_value))
             return cli_fail(CLI_USAGE, "%s: an argument is empty", command->name);
     }
+
+    /* A dry run must not create a store. */
     struct cli *opener = cli->shell != NULL ? cli->shell : cli;
     const bool needs_store =
         command->needs == NEEDS_SERVER || (command->needs != NEEDS_NOTHING && !GIVEN(cli, dry_run));
@@ -286,13 +298,13 @@ static size_t op_bytes(const struct varve_client_op *op)
     return op->key.size + op->value.size + OP_SYNTAX_BYTES;
 }
 
-/* Drops the check and the put of each key that already exists, as shown by a nonzero revision in
- * its failed check. Moves the others to the end, and returns their number. */
+/* Drops the check and the put of each key whose check has failed, because it exists. Moves the
+ * others to the end, and returns their number. */
 static size_t drop_kept(struct varve_client_op *ops, size_t count)
 {
     size_t left = 0;
     for (size_t i = count; i >= 2; i -= 2) {
-        if (ops[i - 2].revision == 0) {
+        if (!ops[i - 2].failed) {
             left += 2;
             memmove(&ops[count - left], &ops[i - 2], 2 * sizeof *ops);
         }
@@ -312,35 +324,58 @@ static enum varve_status write_alone(struct cli *cli, const struct varve_client_
     return STORE_CALL(cli->store, put, op->key, op->value, &how, NULL);
 }
 
+/* Returns how many operations go into the next batch: those of one key at least. Each key has
+ * `step` operations, of which the last is its put. */
+static size_t measure_batch(const struct cli_bulk *bulk, const struct varve_client_op *ops,
+                            size_t count, size_t step, size_t *ret_bytes)
+{
+    size_t part = step;
+    *ret_bytes = op_bytes(&ops[step - 1]);
+    for (; part < count; part += step) {
+        const size_t bytes = *ret_bytes + op_bytes(&ops[part + step - 1]);
+        if (bulk->max_bytes != 0 && bytes > bulk->max_bytes)
+            break;
+        *ret_bytes = bytes;
+    }
+    return part;
+}
+
 enum cli_exit cli_write_bulk(struct cli_bulk *bulk, struct varve_client_op *ops, size_t count)
 {
     struct cli *cli = bulk->cli;
+    struct store *store = cli->store;
     const size_t step = GIVEN(cli, if_absent) ? 2 : 1;
     while (count > 0 && !cli_interrupted) {
-        size_t part = 0, bytes = 0, done = 0;
-        do {
-            part += step;
-            bytes += op_bytes(&ops[part - 1]);
-        } while (part < count && (bulk->max_bytes == 0 ||
-                                  bytes + op_bytes(&ops[part + step - 1]) <= bulk->max_bytes));
-        struct varve_client *client = cli->store->client;
+        /* In a sharded store, the batch shrinks to the keys of one group. */
+        size_t bytes = 0, part = measure_batch(bulk, ops, count, step, &bytes);
         enum varve_status status =
-            client != NULL ? varve_client_batch_some(client, ops, part, cli_sync(cli), &part)
-                           : STORE_CALL(cli->store, batch, ops, part, cli_sync(cli), NULL);
+            store->client != NULL
+                ? varve_client_batch_some(store->client, ops, part, cli_sync(cli), &part)
+                : directory_batch(store->directory, ops, part, cli_sync(cli), NULL);
+
+        /* The server's limit is not known, so halve the batch until it fits. */
         if (status == VARVE_TOO_LARGE && part > step) {
             bulk->max_bytes = bytes / 2;
             continue;
         }
         if (status == VARVE_TOO_LARGE) {
             status = write_alone(cli, &ops[step - 1]);
-            ops[0].revision = status == VARVE_CONFLICT;
+            ops[0].failed = status == VARVE_CONFLICT;
         }
-        if (status == VARVE_OK)
-            bulk->written += (done = part) / step;
-        else if (status == VARVE_CONFLICT && step == 2)
-            bulk->kept += (done = part - drop_kept(ops, part)) / step;
+
+        /* A conflict writes nothing. The keys that exist are done, and the others are sent again.
+         */
+        size_t done = 0;
+        if (status == VARVE_OK) {
+            done = part;
+            bulk->written += done / step;
+        } else if (status == VARVE_CONFLICT && step == 2) {
+            done = part - drop_kept(ops, part);
+            bulk->kept += done / step;
+        }
         if (done == 0) /* not a conflict, or the server named no keys */
             return cli_fail_store(cli, status, part == step ? &ops[0].key : NULL);
+
         ops += done;
         count -= done;
     }

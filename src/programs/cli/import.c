@@ -214,8 +214,11 @@ static bool take_field(struct varve_slice *record, struct buf *out)
         const uint8_t byte = record->data[at];
         if (!is_quoted && (byte == ',' || byte == '"'))
             break;
-        if (byte == '"' && (++at == record->size || record->data[at] != '"'))
-            break;
+        if (byte == '"') { /* two quotes stand for one, and one alone closes the field */
+            at++;
+            if (at == record->size || record->data[at] != '"')
+                break;
+        }
         if (buf_append_byte(out, byte) != VARVE_OK)
             return false;
     }
@@ -228,16 +231,20 @@ static enum cli_exit take_record(struct import *import, struct varve_slice recor
     struct buf *fields = &import->decoded;
     if (import->line_number == 1 && slice_begins(record, varve_slice_str(BYTE_ORDER_MARK)))
         record = slice_skip(record, strlen(BYTE_ORDER_MARK));
-    record.size -= record.size > 0 && record.data[record.size - 1] == '\n';
-    record.size -= record.size > 0 && record.data[record.size - 1] == '\r';
+    if (record.size > 0 && record.data[record.size - 1] == '\n')
+        record.size--;
+    if (record.size > 0 && record.data[record.size - 1] == '\r')
+        record.size--;
     if (record.size == 0)
         return CLI_OK;
+
     buf_clear(fields);
     bool is_read = take_field(&record, fields) && slice_begins(record, varve_slice_str(","));
     const size_t key_size = fields->size;
     record = slice_skip(record, is_read);
     if (!is_read || key_size == 0 || !take_field(&record, fields) || record.size > 0)
         return fail_input(import, "expected two columns, a key and a value");
+
     const struct varve_client_item item = {.key = varve_slice_of(fields->data, key_size),
                                            .value = slice_skip(buf_slice(fields), key_size)};
     const bool is_heading =
@@ -267,14 +274,17 @@ static enum cli_exit read_lines(struct import *import, FILE *file)
     struct buf record = {0};
     char *text = NULL;
     size_t capacity = 0;
-    ssize_t size = 0;
     enum cli_exit result = CLI_OK;
-    while (result == CLI_OK && (size = getline(&text, &capacity, file)) > 0) {
+    while (result == CLI_OK) {
+        const ssize_t size = getline(&text, &capacity, file);
+        if (size <= 0)
+            break;
         const struct varve_slice line = varve_slice_of(text, (size_t)size);
         import->line_number++;
         result = is_csv ? take_csv_line(import, &record, line) : take_line(import, line);
         progress_set(&import->progress, import->progress.done + line.size);
     }
+
     if (result == CLI_OK && feof(file) == 0)
         result = cli_fail(CLI_OTHER, "%s: %s", import->path, strerror(errno));
     if (result == CLI_OK && record.size > 0)
@@ -297,7 +307,9 @@ static enum cli_exit take_file(struct import *import, const FTSENT *entry, const
     while (feof(file) == 0 && ferror(file) == 0 && value->size <= VARVE_VALUE_BYTES_MAX &&
            buf_reserve(value, READ_BYTES) == VARVE_OK)
         value->size += fread(value->data + value->size, 1, READ_BYTES, file);
-    const int error = feof(file) != 0 ? 0 : value->size > VARVE_VALUE_BYTES_MAX ? EFBIG : errno;
+    int error = 0;
+    if (feof(file) == 0)
+        error = value->size > VARVE_VALUE_BYTES_MAX ? EFBIG : errno;
     (void)fclose(file); /* the file was only read */
     if (error != 0)
         return cli_fail(CLI_OTHER, "%s: %s", import->path, strerror(error));
@@ -310,7 +322,10 @@ static enum cli_exit read_directory(struct import *import, char *path)
 {
     FTS *walk = fts_open((char *[]){path, NULL}, FTS_PHYSICAL | FTS_COMFOLLOW | FTS_NOCHDIR, NULL);
     enum cli_exit result = CLI_OK;
-    for (FTSENT *entry; walk != NULL && result == CLI_OK && (entry = fts_read(walk)) != NULL;) {
+    while (walk != NULL && result == CLI_OK) {
+        const FTSENT *entry = fts_read(walk);
+        if (entry == NULL)
+            break;
         const char *key = entry->fts_path + strlen(path);
         import->path = entry->fts_path;
         if (entry->fts_info == FTS_F)

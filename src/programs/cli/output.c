@@ -72,7 +72,8 @@ enum varve_status output_value(struct varve_slice value, bool raw)
         status = output_escaped(varve_slice_of(value.data, size));
         if (status == VARVE_OK)
             status = output_text("\n"); /* also after the last line, because a prompt may follow */
-        size += feed != NULL;
+        if (feed != NULL)
+            size++;
         value = varve_slice_of(value.data + size, value.size - size);
     }
     return status;
@@ -142,13 +143,13 @@ static void draw(struct progress *progress, uint64_t now_ms)
 {
     char bar[BAR_WIDTH + 1] = "";
     uint64_t ms = now_ms - progress->begun_ms + 1;
-    uint64_t share = progress->total != 0 ? progress->done * 100 / progress->total : 0;
-    if (share > 100)
-        share = 100;
+    uint64_t percent = progress->total != 0 ? progress->done * 100 / progress->total : 0;
+    if (percent > 100)
+        percent = 100;
     memset(bar, '.', BAR_WIDTH);
-    memset(bar, '#', share * BAR_WIDTH / 100);
+    memset(bar, '#', percent * BAR_WIDTH / 100);
     if (progress->total != 0)
-        fprintf(stderr, "\r[%s] %3" PRIu64 " %%  ", bar, share);
+        fprintf(stderr, "\r[%s] %3" PRIu64 " %%  ", bar, percent);
     else
         fprintf(stderr, "\r");
     fprintf(stderr, "%" PRIu64 " %s, %" PRIu64 " per second  ", progress->done, progress->what,

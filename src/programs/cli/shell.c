@@ -49,7 +49,7 @@ static enum cli_exit run_command(struct shell *shell, const struct command *comm
     own.options[OPTION_json] = shell->cli->options[OPTION_json];
     own.options[OPTION_key64] = shell->cli->options[OPTION_key64];
     enum cli_exit result = cli_run(&own, command, count, words);
-    return is_capital && result == CLI_ABSENT ? CLI_OK : result; /* (nil) is an answer */
+    return is_capital && result == CLI_ABSENT ? CLI_OK : result; /* (nil) is no failure */
 }
 
 static enum cli_exit run_capital(struct shell *shell, size_t i, int count, char **words)
@@ -249,11 +249,16 @@ static void run_typed_lines(struct shell *shell, EditLine *editor, History *line
         }
         if (line[0] == '\n')
             continue;
+
+        /* Lines may contain secrets, so the file is private. */
         history(lines, &event, H_ENTER, line);
         const mode_t before = umask(077);
-        if (saves && !(saves = history(lines, &event, H_SAVE, path) != -1))
+        if (saves && history(lines, &event, H_SAVE, path) == -1) {
             (void)cli_fail(CLI_OTHER, "%s: cannot save the history", path);
+            saves = false; /* say it only once */
+        }
         umask(before);
+
         cli_interrupted = false;
         command_runs = true;
         shell->result = run_line(shell, line);
@@ -296,12 +301,16 @@ static void read_terminal(struct shell *shell)
     el_end(editor);
 }
 
-/* A script goes on after a failure. A write of unknown outcome matters more than other failures. */
+/* A script continues after a failure. A write of unknown outcome matters more than other failures.
+ */
 static void read_lines(struct shell *shell)
 {
     char *line = NULL;
     size_t capacity = 0;
-    for (ssize_t size = 0; !shell->has_ended && (size = getline(&line, &capacity, stdin)) > 0;) {
+    while (!shell->has_ended) {
+        ssize_t size = getline(&line, &capacity, stdin);
+        if (size <= 0)
+            break;
         if (size >= 2 && memcmp(line + size - 2, "\r\n", 2) == 0) /* as editors of Windows end it */
             memcpy(line + --size - 1, "\n", 2);
         enum cli_exit result = strlen(line) == (size_t)size

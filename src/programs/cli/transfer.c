@@ -51,6 +51,7 @@ static enum varve_status export_range(struct store *store, struct varve_client_r
         if (status != VARVE_UNREACHABLE || export->count == before || export->next.size == 0 ||
             range.ret_damaged != NULL || store_failure(store)->revision == 0)
             return status;
+
         if (before == 0)
             first_revision = store_failure(store)->revision;
         if (range.prefix.size > 0) {
@@ -73,43 +74,56 @@ static bool looks_like_a_file(const char *name)
     return false;
 }
 
+static enum varve_status print_end(struct buf *line, const struct item_end *end)
+{
+    struct json_writer writer;
+    buf_clear(line);
+    json_writer_init(&writer, line);
+    item_write_end(&writer, end);
+    enum varve_status status = json_writer_status(&writer);
+    if (status == VARVE_OK)
+        status = output_json(buf_slice(line));
+    return status == VARVE_OK ? output_text("\n") : status;
+}
+
 static enum cli_exit run_export(struct cli *cli, int count, char **operands)
 {
     struct export export = {0};
     struct varve_client_range range = {0};
     struct item_end end = {0};
-    uint64_t total = 0;
     enum cli_exit result = cli_read_range(cli, count, operands, &range);
+    if (result != CLI_OK)
+        return result;
+
+    /* The total serves only the progress bar. Counting would fail at damage. */
+    uint64_t total = 0;
     enum varve_status status = VARVE_OK;
     if (GIVEN(cli, skip_damaged))
-        range.ret_damaged = &end.damaged; /* no total: counting would fail at the damage */
-    else if (result == CLI_OK && progress_is_wanted(true))
+        range.ret_damaged = &end.damaged;
+    else if (progress_is_wanted(true))
         status = STORE_CALL(cli->store, count, &range, &total);
-    if (result != CLI_OK || status != VARVE_OK)
-        return result != CLI_OK ? result : cli_fail_store(cli, status, NULL);
+    if (status != VARVE_OK)
+        return cli_fail_store(cli, status, NULL);
+
     setvbuf(stdout, NULL, _IOFBF, OUTPUT_BYTES);
     progress_begin(&export.progress, "keys", true, total);
     status = export_range(cli->store, range, &export, &end.revision);
     progress_end(&export.progress);
+
+    /* `varve export keys.json` must not look like a backup that has worked. */
     if (status == VARVE_OK && count > 0 && export.count + end.damaged == 0) {
         if (!GIVEN(cli, key64) && looks_like_a_file(operands[0]))
             return cli_fail(CLI_USAGE, "no key begins with %s; for a file, use: varve export > %s",
                             operands[0], operands[0]);
         (void)cli_fail(CLI_OK, "the export is empty: no key begins with this prefix");
     }
-    if (status == VARVE_OK) {
-        struct json_writer writer;
-        buf_clear(&export.line);
-        json_writer_init(&writer, &export.line);
-        end.count = export.count;
-        item_write_end(&writer, &end);
-        status = json_writer_status(&writer);
-        if (status == VARVE_OK)
-            status = output_json(buf_slice(&export.line));
-        if (status == VARVE_OK)
-            status = output_text("\n");
-    }
+
+    /* Only a complete export gets the last line, by which an import knows that it is whole. */
+    end.count = export.count;
+    if (status == VARVE_OK)
+        status = print_end(&export.line, &end);
     buf_deinit(&export.line);
+
     if (status == VARVE_OK && export.is_mixed)
         return cli_fail(CLI_OTHER,
                         "the export is complete, but not of one moment: its reader paused or was "

@@ -29,10 +29,12 @@ static enum cli_exit get_json(struct cli *cli, struct varve_slice key)
     const struct varve_client_range range = {
         .start = key, .end = key_bound_slice(&end), .limit = 1, .paged = true};
     enum varve_status status = STORE_CALL(cli->store, range, &range, take_first, &line, NULL);
-    enum cli_exit result = status != VARVE_OK ? cli_fail_store(cli, status, &key)
-                           : line.size == 0   ? cli_fail(CLI_ABSENT, "there is no such key")
-                                              : CLI_OK;
-    if (result == CLI_OK && output_json(buf_slice(&line)) != VARVE_OK)
+    enum cli_exit result = CLI_OK;
+    if (status != VARVE_OK)
+        result = cli_fail_store(cli, status, &key);
+    else if (line.size == 0)
+        result = cli_fail(CLI_ABSENT, "there is no such key");
+    else if (output_json(buf_slice(&line)) != VARVE_OK)
         result = CLI_OTHER;
     buf_deinit(&line);
     return result;
@@ -66,29 +68,39 @@ const struct command command_get = {
     .run = get,
 };
 
-/* Reads the file, or standard input if `path` is NULL, unless no store would take so much. */
+/* Reads to the end of the file, unless no store would take so much. */
+static enum cli_exit read_to_end(int fd, const char *name, struct buf *value)
+{
+    while (value->size <= VARVE_VALUE_BYTES_MAX) {
+        if (buf_reserve(value, READ_BYTES) != VARVE_OK)
+            return cli_fail(CLI_OTHER, "%s: out of memory", name);
+
+        const ssize_t size = read(fd, value->data + value->size, READ_BYTES);
+        if (size == 0)
+            return CLI_OK;
+        if (size > 0)
+            value->size += (size_t)size;
+        else if (errno != EINTR || cli_interrupted)
+            return cli_fail(CLI_USAGE, "%s: %s", name, strerror(errno));
+    }
+    return cli_fail(CLI_REFUSED, "the value is too large: no store takes more than %u MiB",
+                    VARVE_VALUE_BYTES_MAX >> 20);
+}
+
+/* Reads the file, or standard input if `path` is NULL. */
 static enum cli_exit read_value(const char *path, struct buf *value)
 {
-    int fd = path != NULL ? open(path, O_RDONLY | O_CLOEXEC) : STDIN_FILENO;
-    ssize_t size = fd < 0 ? -1 : 1;
-    if (fd == STDIN_FILENO && isatty(fd) == 1)
-        fprintf(stderr, "varve: the value is read from the terminal; Ctrl-D ends it\n");
-    while (size > 0 || (size < 0 && fd >= 0 && errno == EINTR && !cli_interrupted)) {
-        if (value->size > VARVE_VALUE_BYTES_MAX || buf_reserve(value, READ_BYTES) != VARVE_OK)
-            break;
-        size = read(fd, value->data + value->size, READ_BYTES);
-        value->size += size > 0 ? (size_t)size : 0;
+    if (path == NULL) {
+        if (isatty(STDIN_FILENO) == 1)
+            fprintf(stderr, "varve: the value is read from the terminal; Ctrl-D ends it\n");
+        return read_to_end(STDIN_FILENO, "standard input", value);
     }
-    enum cli_exit result = CLI_OK;
-    if (value->size > VARVE_VALUE_BYTES_MAX)
-        result = cli_fail(CLI_REFUSED, "the value is too large: no store takes more than %u MiB",
-                          VARVE_VALUE_BYTES_MAX >> 20);
-    else if (size != 0)
-        result = cli_fail(size < 0 ? CLI_USAGE : CLI_OTHER, "%s: %s",
-                          path != NULL ? path : "standard input",
-                          size < 0 ? strerror(errno) : "out of memory");
-    if (path != NULL && fd >= 0)
-        close(fd);
+
+    const int fd = open(path, O_RDONLY | O_CLOEXEC);
+    if (fd < 0)
+        return cli_fail(CLI_USAGE, "%s: %s", path, strerror(errno));
+    enum cli_exit result = read_to_end(fd, path, value);
+    close(fd);
     return result;
 }
 
@@ -108,8 +120,11 @@ static enum cli_exit put(struct cli *cli, int count, char **operands)
     if (count == 1 && !GIVEN(cli, file) && cli->in_shell && isatty(STDIN_FILENO) != 1)
         /* Standard input carries the shell's commands, so it cannot supply the value. */
         return cli_fail(CLI_USAGE, "the value is missing");
+
+    /* Revision 0 stands for an absent key. */
     if (GIVEN(cli, if_revision) && how.if_revision == 0)
         how.if_absent = true;
+
     enum cli_exit result = cli_read_key(cli, operands[0], &key);
     if (result == CLI_OK && count == 1)
         result = read_value(TEXT_OF(cli, file), &bytes);
@@ -194,6 +209,8 @@ static enum varve_status delete_all(struct cli *cli)
     };
     enum varve_status status =
         STORE_CALL(cli->store, batch, ops, ARRAY_COUNT(ops), cli_sync(cli), NULL);
+
+    /* A sharded store takes no batch that spans its groups. */
     const char *code = store_failure(cli->store)->code;
     if (status == VARVE_OK || (strcmp(code, "needs_group") != 0 && strcmp(code, "cross_slot") != 0))
         return status;
@@ -212,6 +229,7 @@ static enum cli_exit delete_prefix(struct cli *cli)
         return cli_fail(CLI_USAGE, "no key is longer than %u bytes", (unsigned)VARVE_KEY_BYTES_MAX);
     if (result == CLI_OK)
         cli_warn_of_pattern(cli, op.key);
+
     if (result == CLI_OK && !GIVEN(cli, yes)) {
         uint64_t count = 0;
         status =
@@ -249,6 +267,7 @@ static enum cli_exit del(struct cli *cli, int count, char **operands)
     if (GIVEN(cli, if_revision) && (count != 1 || how.if_revision == 0))
         return cli_fail(CLI_USAGE,
                         "--if-revision needs exactly one key and a revision of at least 1");
+
     if (count == 0)
         return delete_prefix(cli);
     enum cli_exit result = CLI_OK;

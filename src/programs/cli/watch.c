@@ -42,6 +42,7 @@ static enum varve_status run_command(struct watch *watch, const char *position)
     int ending = 0;
     if (fflush(watch->input) != 0 || lseek(fileno(watch->input), 0, SEEK_SET) != 0)
         return fail_errno(watch, "temporary file", errno);
+
     int error = posix_spawn_file_actions_init(&actions);
     if (error != 0)
         return fail_errno(watch, "--exec", error);
@@ -50,6 +51,7 @@ static enum varve_status run_command(struct watch *watch, const char *position)
         error =
             posix_spawn(&pid, "/bin/sh", &actions, NULL, (char **)(uintptr_t)arguments, environ);
     posix_spawn_file_actions_destroy(&actions);
+
     while (error == 0 && waitpid(pid, &ending, 0) < 0)
         error = errno == EINTR ? 0 : errno;
     drop_input(watch);
@@ -68,7 +70,10 @@ static enum varve_status collect(struct watch *watch, const struct varve_client_
         drop_input(watch);
         return VARVE_OK;
     }
-    if ((watch->input == NULL && (watch->input = tmpfile()) == NULL) ||
+
+    if (watch->input == NULL)
+        watch->input = tmpfile();
+    if (watch->input == NULL ||
         fwrite(change->json.data, change->json.size, 1, watch->input) != 1 ||
         fputc('\n', watch->input) == EOF)
         return fail_errno(watch, "temporary file", errno);
@@ -80,9 +85,12 @@ static enum varve_status print(struct watch *watch, const struct varve_client_ch
     enum varve_status status = output_json(change->json);
     if (status == VARVE_OK)
         status = output_text("\n");
-    if (status == VARVE_OK && !change->more && (watch->result = output_end(CLI_OK)) != CLI_OK)
-        status = VARVE_END;
-    return status;
+    if (status != VARVE_OK || change->more)
+        return status;
+
+    /* A reader of a pipe gets each commit at once. */
+    watch->result = output_end(CLI_OK);
+    return watch->result == CLI_OK ? VARVE_OK : VARVE_END;
 }
 
 static enum varve_status take_change(void *context, const struct varve_client_change *change)
@@ -95,6 +103,7 @@ static enum varve_status take_change(void *context, const struct varve_client_ch
         watch->result = CLI_INTERRUPTED;
         return VARVE_END;
     }
+
     if (is_retrying && !watch->is_retrying)
         (void)cli_fail(CLI_OK, "%s; trying again", store_failure(store)->text);
     watch->is_retrying = is_retrying;
@@ -122,6 +131,7 @@ static enum cli_exit run_watch(struct cli *cli, int count, char **operands)
         .initial = GIVEN(cli, initial),
         .heartbeat_s = cli->in_shell ? 1 : 0, /* the shell's Ctrl-C is noticed at the next line */
     };
+
     enum varve_status status = STORE_CALL(cli->store, follow, &follow, take_change, &watch);
     drop_input(&watch);
     if (status != VARVE_OK && strcmp(store_failure(cli->store)->code, "needs_group") == 0)

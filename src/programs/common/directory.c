@@ -36,11 +36,11 @@ struct directory {
 
 static enum varve_status fail(struct directory *dir, enum varve_status status, const char *text)
 {
+    if (text == NULL || text[0] == '\0')
+        text = status == VARVE_CORRUPT ? "damaged data: run varve-tool verify to locate it"
+                                       : status_reason(status);
     dir->failure = (struct varve_client_failure){.status = status};
-    snprintf(dir->failure.text, sizeof dir->failure.text, "%s",
-             text != NULL && text[0] != '\0' ? text
-             : status == VARVE_CORRUPT       ? "damaged data: run varve-tool verify to locate it"
-                                             : status_reason(status));
+    snprintf(dir->failure.text, sizeof dir->failure.text, "%s", text);
     return status;
 }
 
@@ -51,9 +51,9 @@ static enum varve_status check(struct directory *dir, enum varve_status status)
 
 static enum varve_sync sync_of(enum varve_client_sync sync)
 {
-    return sync == VARVE_CLIENT_SYNC_DEFAULT ? VARVE_SYNC_DEFAULT
-           : sync == VARVE_CLIENT_SYNC_ON    ? VARVE_SYNC_ON
-                                             : VARVE_SYNC_OFF;
+    if (sync == VARVE_CLIENT_SYNC_DEFAULT)
+        return VARVE_SYNC_DEFAULT;
+    return sync == VARVE_CLIENT_SYNC_ON ? VARVE_SYNC_ON : VARVE_SYNC_OFF;
 }
 
 /* Begins a transaction. Releases the values that were returned before, and allocates memory for

@@ -35,10 +35,15 @@ static inline bool print_json_text(FILE *file, struct varve_slice json)
     while (json.size > 0) {
         char escaped[16];
         struct varve_slice rest = json;
-        size_t size = 0;
-        while (rest.size > 0 && (size = rest.data[0] == '\n' ? 1 : escape_plain_size(rest)) > 0)
-            rest = varve_slice_of(rest.data + size, rest.size - size);
-        size = rest.size > 0 && utf8_char_size(rest) == 0 ? 1 : utf8_char_size(rest);
+        while (rest.size > 0) {
+            const size_t step = rest.data[0] == '\n' ? 1 : escape_plain_size(rest);
+            if (step == 0)
+                break;
+            rest = varve_slice_of(rest.data + step, rest.size - step);
+        }
+
+        /* What follows is one character to escape, one invalid byte, or nothing. */
+        const size_t size = rest.size > 0 && utf8_char_size(rest) == 0 ? 1 : utf8_char_size(rest);
         const size_t plain = json.size - rest.size,
                      written = escape_write(escaped, sizeof escaped,
                                             varve_slice_of(rest.data, size), ESCAPE_JSON);

@@ -52,7 +52,10 @@ static int has_socket(long pid, unsigned long inode)
     snprintf(path, sizeof path, "/proc/%ld/fd", pid);
     snprintf(wanted, sizeof wanted, "socket:[%lu]", inode);
     DIR *files = opendir(path);
-    for (struct dirent *file; files != NULL && !found && (file = readdir(files)) != NULL;) {
+    while (files != NULL && !found) {
+        const struct dirent *file = readdir(files);
+        if (file == NULL)
+            break;
         snprintf(path, sizeof path, "/proc/%ld/fd/%s", pid, file->d_name);
         ssize_t size = readlink(path, target, sizeof target - 1);
         target[size > 0 ? size : 0] = '\0';
@@ -81,7 +84,7 @@ static void format_address(const char *digits, unsigned port, char *ret_text, si
 static bool has_address(const char *text, const char *address)
 {
     size_t size = strlen(address);
-    for (const char *at = text; (at = strstr(at, address)) != NULL; at++)
+    for (const char *at = strstr(text, address); at != NULL; at = strstr(at + 1, address))
         if (at[size] == ' ' || at[size] == '\0')
             return true;
     return false;
@@ -131,7 +134,10 @@ static void holder_describe(const char *directory, char *ret_text, size_t size)
 enum varve_status store_read_variable(const char *name, const char **text,
                                       struct varve_error *ret_error)
 {
-    if (*text != NULL || (*text = getenv(name)) == NULL || **text != '\0')
+    if (*text != NULL)
+        return VARVE_OK;
+    *text = getenv(name);
+    if (*text == NULL || **text != '\0')
         return VARVE_OK;
     return error_set(ret_error, VARVE_INVALID, NULL, STATUS_NO_OFFSET,
                      "%s is empty; unset it to get the default", name);
@@ -147,10 +153,14 @@ static enum varve_status read_token_line(const char *path, char ret_line[TOKEN_L
     const bool is_read = file != NULL && setvbuf(file, NULL, _IONBF, 0) == 0 &&
                          fstat(fileno(file), &info) == 0 &&
                          (fgets(ret_line, TOKEN_LINE_BYTES, file) != NULL || feof(file));
-    const char *wrong = !is_read                                   ? strerror(errno)
-                        : ret_line[0] == '\0'                      ? "it is empty"
-                        : strlen(ret_line) == TOKEN_LINE_BYTES - 1 ? "its first line is too long"
-                                                                   : NULL;
+
+    const char *wrong = NULL;
+    if (!is_read)
+        wrong = strerror(errno);
+    else if (ret_line[0] == '\0')
+        wrong = "it is empty";
+    else if (strlen(ret_line) == TOKEN_LINE_BYTES - 1)
+        wrong = "its first line is too long";
     if (file != NULL)
         (void)fclose(file);
     if (wrong != NULL)
@@ -191,7 +201,9 @@ static enum varve_status open_server(struct varve_client_options options,
         status = varve_client_open(&options, ret_client, ret_error);
     if (status != VARVE_OK || options.token == NULL)
         return status;
-    for (const char *url = options.url; (url = strstr(url, "http://")) != NULL; url++) {
+
+    for (const char *url = strstr(options.url, "http://"); url != NULL;
+         url = strstr(url + 1, "http://")) {
         char one[HINT_BYTES];
         snprintf(one, sizeof one, "%.*s", (int)strcspn(url, ","), url);
         if (!host_is_loopback(one + 7))
@@ -220,6 +232,7 @@ static enum varve_status open_directory(const char *name, struct varve_options e
                          "there is no store here; " SERVER_HINT
                          ", and the path of a new store needs a slash: ./%.200s",
                          name);
+
     engine.create_if_missing &= !may_be_host;
     enum varve_status status = directory_open(name, &engine, ret_directory, ret_error);
     if (status == VARVE_LOCKED)

@@ -284,7 +284,7 @@ static void run_process(const struct stress *stress)
         stress_fail(model, "%s%s%s", error.path, error.path[0] != '\0' ? ": " : "", error.text);
         return;
     }
-    stress_settle(model, store);
+    stress_resolve(model, store);
     struct stress_scan all = {.to = model->keys, .worker = STRESS_ALL};
     stress_check_range(model, store, &all);
     if (!atomic_load(&model->has_failed))

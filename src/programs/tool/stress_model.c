@@ -205,8 +205,12 @@ static int find_outcome(struct stress_model *model, struct store *store, uint32_
     char text[STRESS_KEY_BYTES];
     struct varve_slice value = {0};
     enum varve_status status = STORE_CALL(store, get, stress_key(model, slot, text), &value, NULL);
+
+    /* Version 0 stands for an absent key. */
+    if (status == VARVE_NOT_FOUND && at->next == 0)
+        return 1;
     if (status == VARVE_NOT_FOUND)
-        return at->next == 0 ? 1 : at->current == 0 ? 0 : -1;
+        return at->current == 0 ? 0 : -1;
     if (status != VARVE_OK)
         return -1;
     if (at->next != 0 && has_version(model, slot, at->next, value, scratch))
@@ -214,7 +218,7 @@ static int find_outcome(struct stress_model *model, struct store *store, uint32_
     return at->current != 0 && has_version(model, slot, at->current, value, scratch) ? 0 : -1;
 }
 
-void stress_settle(struct stress_model *model, struct store *store)
+void stress_resolve(struct stress_model *model, struct store *store)
 {
     struct buf scratch = {0};
     uint64_t revision = 0;

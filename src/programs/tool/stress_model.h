@@ -81,6 +81,6 @@ uint64_t stress_check_counter(struct stress_model *model, struct store *store,
 
 /* After a kill: finds out which pending writes the store has applied, and updates the model.
  * Records a failure if a batch was applied only in part. */
-void stress_settle(struct stress_model *model, struct store *store);
+void stress_resolve(struct stress_model *model, struct store *store);
 
 #endif

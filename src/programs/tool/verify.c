@@ -34,7 +34,10 @@ static void finding_add(void *context, const struct varve_error *found, bool is_
 {
     struct findings *findings = context;
     struct json_writer *w = &findings->writer;
-    const char *kind = is_damage ? "damaged" : found->status == VARVE_OK ? "unfinished" : "history";
+    const char *kind = found->status == VARVE_OK ? "unfinished" : "history";
+    if (is_damage)
+        kind = "damaged";
+
     if (!findings->json) {
         char place[TOOL_PLACE_BYTES];
         tool_describe_place(found, place);
@@ -309,10 +312,10 @@ static int check_copy(const char *path, const char *scratch)
                    "damaged: forward and reverse scans differ: %" PRIu64 " keys forwards, %" PRIu64
                    " backwards",
                    forwards.keys, back.keys);
-    bool sound = agree && forwards.problems + back.problems == 0;
+    bool is_intact = agree && forwards.problems + back.problems == 0;
     print_line(stdout, "%s: %s: %" PRIu64 " keys read forwards, backwards and with gets", path,
-               sound ? "sound" : "DAMAGED", forwards.keys);
-    return sound ? TOOL_OK : TOOL_DAMAGED;
+               is_intact ? "sound" : "DAMAGED", forwards.keys);
+    return is_intact ? TOOL_OK : TOOL_DAMAGED;
 }
 
 /* Copies the store while holding its lock. */

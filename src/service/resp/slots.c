@@ -126,16 +126,16 @@ static enum varve_status answer_slots(struct answer *answer)
     const struct slot_map *map = &answer->survey.map;
     struct reply *reply = answer->call->reply;
     size_t runs = 0;
-    for (unsigned first = 0; first < SLOT_COUNT; first = slot_map_run_end(map, first) + 1)
+    for (unsigned first = 0; first < SLOT_COUNT; first = slot_map_range_end(map, first) + 1)
         runs += answer->groups[map->owners[first]].count > 0;
     reply_array(reply, runs);
-    for (unsigned first = 0; first < SLOT_COUNT; first = slot_map_run_end(map, first) + 1) {
+    for (unsigned first = 0; first < SLOT_COUNT; first = slot_map_range_end(map, first) + 1) {
         const struct members *members = &answer->groups[map->owners[first]];
         if (members->count == 0)
             continue;
         reply_array(reply, 2 + count_shown(members));
         reply_integer(reply, first);
-        reply_integer(reply, slot_map_run_end(map, first));
+        reply_integer(reply, slot_map_range_end(map, first));
         for (unsigned i = 0; i < count_shown(members); i++) {
             reply_array(reply, 4);
             reply_text(reply, members->at[i].host);
