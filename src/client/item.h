@@ -1,6 +1,6 @@
 /*
- * client/item.h: items and operations as lines of JSON, the format of exports and batches. Not
- * thread safe.
+ * client/item.h: items as lines of JSON, the format of ranges, exports and the feed. Not thread
+ * safe.
  */
 #ifndef CLIENT_ITEM_H
 #define CLIENT_ITEM_H
