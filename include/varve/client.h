@@ -37,6 +37,7 @@
 #include <stddef.h>
 #include <stdint.h>
 
+#include <varve/attributes.h>
 #include <varve/slice.h>
 #include <varve/status.h>
 
@@ -87,7 +88,8 @@ struct varve_client_failure {
 VARVE_API const struct varve_client_failure *
 varve_client_failure(const struct varve_client *client);
 
-/* VARVE_NOT_FOUND is the only status that says that the key is absent. */
+/* VARVE_NOT_FOUND is the only status that says that the key is absent. For the key's attributes,
+ * use a batch with VARVE_CLIENT_GET. */
 VARVE_API VARVE_MUST_CHECK enum varve_status varve_client_get(struct varve_client *client,
                                                               struct varve_slice key,
                                                               struct varve_slice *ret_value,
@@ -101,11 +103,10 @@ enum varve_client_sync {
 
 /* Options of a write. A zeroed struct means no condition and no expiry. */
 struct varve_client_write {
-    uint64_t ttl_s;       /* seconds to live; 0: no expiry. Must be 0 for a delete. */
+    uint64_t ttl_ms;      /* milliseconds to live; 0: no expiry. Must be 0 for a delete. */
     bool if_absent;       /* only if there is no such key */
     uint64_t if_revision; /* only if the key has this revision; 0: no condition */
     enum varve_client_sync sync;
-    uint64_t ttl_ms; /* in place of ttl_s: milliseconds */
 };
 /* `how` and `ret_revision` may be NULL. VARVE_CONFLICT: the condition does not hold. Deleting a key
  * that is absent is VARVE_OK. */
@@ -135,18 +136,15 @@ struct varve_client_op {
     enum varve_client_op_kind kind;
     struct varve_slice key;
     struct varve_slice value; /* input of a put, result of a get */
-    uint64_t ttl_s;           /* for a put: seconds to live; an alternative to expires_at */
-    /* Expiry time in Unix seconds: input of a put, result of a get. The key never expires if both
-     * this and ttl_s are 0. */
-    uint64_t expires_at;
+    struct varve_slice end;   /* of VARVE_CLIENT_DELETE_RANGE */
+    int64_t by;               /* of VARVE_CLIENT_ADD */
+    uint64_t ttl_ms;          /* milliseconds to live; 0: none are given */
+    /* Input of a put, result of a get. `expires_at_ms` is a Unix time here, and replaces `ttl_ms`.
+     * The key never expires if both are 0. */
+    struct varve_attributes attributes;
     /* The revision that a check expects. A get or a failed check sets it to the key's current
      * revision, or to 0 if the key is absent. */
     uint64_t revision;
-    struct varve_slice end; /* of VARVE_CLIENT_DELETE_RANGE */
-    /* Like ttl_s and expires_at, in milliseconds; used in their place unless 0. A get sets both
-     * forms of the expiry time. */
-    uint64_t ttl_ms, expires_at_ms;
-    int64_t by;  /* of VARVE_CLIENT_ADD */
     bool failed; /* result after VARVE_CONFLICT: this operation's condition does not hold */
 };
 /* VARVE_CONFLICT: a check does not hold. VARVE_INVALID with the failure's code "not_a_number": an
@@ -170,9 +168,8 @@ varve_client_batch_some(struct varve_client *client, struct varve_client_op *ops
 struct varve_client_item {
     struct varve_slice key, value;
     uint64_t revision;
-    uint64_t expires_at;    /* unix seconds, rounded up; 0: never */
-    uint64_t expires_at_ms; /* the same in milliseconds, exact */
-    uint64_t value_size;    /* in bytes, also with keys_only */
+    struct varve_attributes attributes;
+    uint64_t value_size; /* in bytes, also with keys_only */
 };
 struct varve_client_range {
     struct varve_slice prefix;     /* an alternative to start and end */

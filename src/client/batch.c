@@ -15,8 +15,7 @@
 static enum varve_status write_op(struct buf *body, const struct varve_client_op *op)
 {
     const struct operation_type *type = operation_type_of(op->kind);
-    const bool is_item =
-        (type->members & MEMBER_EXPIRY) && (op->expires_at != 0 || op->expires_at_ms != 0);
+    const bool is_item = (type->members & MEMBER_EXPIRY) && op->attributes.expires_at_ms != 0;
     struct json_writer writer;
     json_writer_init(&writer, body);
     json_write_object_begin(&writer);
@@ -45,11 +44,9 @@ static enum varve_status write_op(struct buf *body, const struct varve_client_op
         json_member_uint(&writer, "revision", op->revision);
 
     if (is_item)
-        item_write_expiry(&writer, op->expires_at, op->expires_at_ms);
+        json_members_expiry(&writer, op->attributes.expires_at_ms);
     else if ((type->members & MEMBER_TTL) && op->ttl_ms != 0)
         json_member_uint(&writer, "ttl_ms", op->ttl_ms);
-    else if ((type->members & MEMBER_TTL) && op->ttl_s != 0)
-        json_member_uint(&writer, "ttl", op->ttl_s);
 
     json_write_object_end(&writer);
     enum varve_status status = json_writer_status(&writer);
@@ -79,9 +76,7 @@ static enum varve_status read_values(struct buf *bytes, json_t *results,
                 form == RESULT_TEXT ? buf_append_slice(bytes, text) : base64_decode(text, bytes);
         ops[i].value = varve_slice_of(bytes->data + from, bytes->size - from);
         ops[i].revision = (uint64_t)json_integer_value(json_object_get(result, "revision"));
-        ops[i].expires_at = (uint64_t)json_integer_value(json_object_get(result, "expires_at"));
-        ops[i].expires_at_ms = ops[i].expires_at * 1000;
-        if (!item_read_number(result, "expires_at_ms", &ops[i].expires_at_ms))
+        if (!item_read_attributes(result, &ops[i].attributes))
             status = status_raise(VARVE_INVALID);
     }
     return status;

@@ -178,8 +178,6 @@ static enum varve_status write_key(struct varve_client *client, struct varve_sli
         return request_fail(client, VARVE_INVALID, "if_absent and if_revision cannot be combined");
     if (status == VARVE_OK && how->ttl_ms != 0)
         status = target_add_uint(client, "ttl_ms", how->ttl_ms);
-    else if (status == VARVE_OK && how->ttl_s != 0)
-        status = target_add_uint(client, "ttl", how->ttl_s);
     if (status == VARVE_OK)
         status = target_add_sync(client, how->sync);
     if (how->if_revision != 0)
@@ -212,7 +210,7 @@ enum varve_status varve_client_delete(struct varve_client *client, struct varve_
                                       const struct varve_client_write *how, uint64_t *ret_revision)
 {
     struct request request = {.method = "DELETE", .writes = true, .headers = {"Accept: */*"}};
-    if (how != NULL && (how->ttl_s != 0 || how->ttl_ms != 0))
+    if (how != NULL && how->ttl_ms != 0)
         return request_fail(client, VARVE_INVALID, "a delete cannot have a time to live");
     return write_key(client, key, how, &request, ret_revision);
 }

@@ -34,6 +34,24 @@ bool item_read_number(json_t *object, const char *name, uint64_t *ret_number)
     return true;
 }
 
+/* An item has "expires_at_ms" only if its "expires_at" is rounded. */
+static void complete_expiry(struct varve_attributes *attributes, uint64_t expires_at_s)
+{
+    if (attributes->expires_at_ms == 0)
+        attributes->expires_at_ms = expires_at_s * 1000;
+}
+
+bool item_read_attributes(json_t *object, struct varve_attributes *ret_attributes)
+{
+    uint64_t expires_at_s = 0;
+    *ret_attributes = (struct varve_attributes){0};
+    if (!item_read_number(object, "expires_at", &expires_at_s) ||
+        !item_read_number(object, "expires_at_ms", &ret_attributes->expires_at_ms))
+        return false;
+    complete_expiry(ret_attributes, expires_at_s);
+    return true;
+}
+
 /* Returns the raw JSON text of the object's member "value", or an empty slice if it has none. */
 static struct varve_slice document_of(struct varve_slice object)
 {
@@ -62,14 +80,17 @@ static enum varve_status decode(const struct members *members, struct buf *bytes
     const struct varve_slice key64 = members->key64, value = item.value;
     const struct varve_slice encoding = members->encoding;
     const bool is_document = slice_is(encoding, "json"), is_text = slice_is(encoding, "utf8");
-    if ((item.key.size == 0) == (key64.size == 0) ||
-        (is_document && value.size > 0 && memchr(value.data, 0, value.size) != NULL) ||
-        (!is_text && !is_document && encoding.size > 0 && !slice_is(encoding, "base64")))
-        return status_raise(VARVE_INVALID);
-    item.expires_at = item_expiry_s(item.expires_at, item.expires_at_ms);
-    if (item.expires_at_ms == 0)
-        item.expires_at_ms = item.expires_at * 1000;
 
+    /* An item has exactly one form of its key. Without an encoding, its value is base64. */
+    if ((item.key.size == 0) == (key64.size == 0))
+        return status_raise(VARVE_INVALID);
+    if (!is_text && !is_document && encoding.size > 0 && !slice_is(encoding, "base64"))
+        return status_raise(VARVE_INVALID);
+    /* A document is copied as it is, and jansson has not reported a NUL in it. */
+    if (is_document && value.size > 0 && memchr(value.data, 0, value.size) != NULL)
+        return status_raise(VARVE_INVALID);
+
+    /* Text needs no decoding, and stays where it is. */
     buf_clear(bytes);
     enum varve_status status =
         buf_reserve(bytes, key64.size + value.size + 2 * BASE64_DECODE_SLACK);
@@ -82,7 +103,9 @@ static enum varve_status decode(const struct members *members, struct buf *bytes
         status = is_document ? buf_append_slice(bytes, value) : base64_decode(value, bytes);
         item.value = varve_slice_of(bytes->data + from, bytes->size - from);
     }
-    item.value_size = value.data != NULL ? item.value.size : item.value_size;
+    if (value.data != NULL) /* otherwise the item has only a "size" */
+        item.value_size = item.value.size;
+
     /* Reject oversized keys, because callers rely on the size limit. */
     if (status == VARVE_OK && item.key.size > VARVE_KEY_BYTES_MAX)
         status = status_raise(VARVE_INVALID);
@@ -100,8 +123,7 @@ enum varve_status item_read(struct varve_slice line, json_t *object, struct buf 
     struct varve_client_item *item = &members.item;
     item->value = slice_is(members.encoding, "json") ? document_of(line) : text_of(object, "value");
     if (!item_read_number(object, "revision", &item->revision) ||
-        !item_read_number(object, "expires_at", &item->expires_at) ||
-        !item_read_number(object, "expires_at_ms", &item->expires_at_ms) ||
+        !item_read_attributes(object, &item->attributes) ||
         !item_read_number(object, "size", &item->value_size) ||
         (json_object_get(object, "value") != NULL) != (item->value.data != NULL))
         return status_raise(VARVE_INVALID);
@@ -163,24 +185,41 @@ static bool is_plain(struct varve_slice text)
     return utf8_is_valid(text);
 }
 
+/* Takes the member `name`, which has its quotes, if it comes next. Returns false only if its value
+ * is not a plain number. */
+static inline bool take_optional(struct json_cursor *cursor, const char *name, uint64_t *ret_number)
+{
+    return !take_member(cursor, name) || take_number(cursor, ret_number);
+}
+
+static bool take_key_and_value(struct json_cursor *cursor, struct members *members)
+{
+    const bool has_key = take_name(cursor, "\"key\"") ? take_string(cursor, &members->item.key)
+                                                      : take_name(cursor, "\"key64\"") &&
+                                                            take_string(cursor, &members->key64);
+    return has_key && take_member(cursor, "\"value\"") &&
+           take_string(cursor, &members->item.value) &&
+           (!take_member(cursor, "\"encoding\"") || take_string(cursor, &members->encoding));
+}
+
 bool item_read_plain(struct varve_slice line, struct buf *bytes, struct varve_client_item *ret_item)
 {
     struct json_cursor at = json_cursor_of(line);
     struct members members = {0};
     struct varve_client_item *item = &members.item;
-    const bool is_read =
-        json_take(&at, '{') &&
-        (take_name(&at, "\"key\"")
-             ? take_string(&at, &item->key)
-             : take_name(&at, "\"key64\"") && take_string(&at, &members.key64)) &&
-        take_member(&at, "\"value\"") && take_string(&at, &item->value) &&
-        (!take_member(&at, "\"encoding\"") || take_string(&at, &members.encoding)) &&
-        (!take_member(&at, "\"revision\"") || take_number(&at, &item->revision)) &&
-        (!take_member(&at, "\"expires_at\"") || take_number(&at, &item->expires_at)) &&
-        (!take_member(&at, "\"expires_at_ms\"") || take_number(&at, &item->expires_at_ms)) &&
-        json_take(&at, '}') && json_is_at_end(&at);
-    /* Base64 has no backslash, so its decoder refuses what is not plain. */
-    return is_read && is_plain(item->key) && !slice_is(members.encoding, "json") &&
+    uint64_t expires_at_s = 0;
+
+    const bool is_read = json_take(&at, '{') && take_key_and_value(&at, &members) &&
+                         take_optional(&at, "\"revision\"", &item->revision) &&
+                         take_optional(&at, "\"expires_at\"", &expires_at_s) &&
+                         take_optional(&at, "\"expires_at_ms\"", &item->attributes.expires_at_ms) &&
+                         json_take(&at, '}') && json_is_at_end(&at);
+    if (!is_read)
+        return false;
+    complete_expiry(&item->attributes, expires_at_s);
+
+    /* take_string knows no escapes. Base64 has no backslash, so its decoder refuses them itself. */
+    return is_plain(item->key) && !slice_is(members.encoding, "json") &&
            (!slice_is(members.encoding, "utf8") || is_plain(item->value)) &&
            decode(&members, bytes, ret_item) == VARVE_OK;
 }
@@ -236,14 +275,6 @@ void item_write_key(struct json_writer *writer, const char *name, struct varve_s
     }
 }
 
-void item_write_expiry(struct json_writer *writer, uint64_t expires_at, uint64_t expires_at_ms)
-{
-    if (expires_at != 0 || expires_at_ms != 0)
-        json_member_uint(writer, "expires_at", item_expiry_s(expires_at, expires_at_ms));
-    if (item_expiry_needs_ms(expires_at_ms))
-        json_member_uint(writer, "expires_at_ms", expires_at_ms);
-}
-
 void item_write_end(struct json_writer *writer, const struct item_end *end)
 {
     json_write_object_begin(writer);
@@ -266,7 +297,7 @@ enum varve_status item_text_write(struct buf *line, const struct varve_client_it
     json_write_base64(&writer, item->value);
     json_member_text(&writer, "encoding", "base64");
     json_member_uint(&writer, "revision", item->revision);
-    item_write_expiry(&writer, item->expires_at, item->expires_at_ms);
+    json_members_expiry(&writer, item->attributes.expires_at_ms);
     json_write_object_end(&writer);
     enum varve_status status = json_writer_status(&writer);
     return status == VARVE_OK ? buf_append_byte(line, '\n') : status;

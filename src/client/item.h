@@ -12,6 +12,7 @@
 
 #include "base/buf.h"
 #include "base/status.h"
+#include "json/attributes.h"
 #include "json/json_writer.h"
 
 /* The last line of an export. */
@@ -49,25 +50,15 @@ MUST_CHECK enum varve_status item_read_bounds(json_t *object, struct buf *bytes,
  * 2^53 - 1. If the member is absent, returns true and leaves `*ret_number` unchanged. */
 bool item_read_number(json_t *object, const char *name, uint64_t *ret_number);
 
+/* Reads the members that json/attributes.h writes. Returns false if one is not a valid number. */
+bool item_read_attributes(json_t *object, struct varve_attributes *ret_attributes);
+
 /* Parses the summary in the last line of an export, or in a range response, into `*ret_end`.
  * Returns false if the object has no valid summary. */
 bool item_read_end(json_t *object, struct item_end *ret_end);
 
 /* Writes the member `name`, or `name` with 64 appended if the key is not text. */
 void item_write_key(struct json_writer *writer, const char *name, struct varve_slice key);
-/* Whether an expiry time needs milliseconds. UINT64_MAX stands for one that they cannot express. */
-static inline bool item_expiry_needs_ms(uint64_t expires_at_ms)
-{
-    return expires_at_ms % 1000 != 0 && expires_at_ms != UINT64_MAX;
-}
-/* Returns an expiry time that is given in one or both units in seconds, rounded up. */
-static inline uint64_t item_expiry_s(uint64_t expires_at, uint64_t expires_at_ms)
-{
-    return expires_at_ms == 0 || expires_at_ms == UINT64_MAX ? expires_at
-                                                             : (expires_at_ms - 1) / 1000 + 1;
-}
-/* Writes "expires_at" unless both times are 0, and "expires_at_ms" if that was rounded. */
-void item_write_expiry(struct json_writer *writer, uint64_t expires_at, uint64_t expires_at_ms);
 /* Replaces the content of `line` with the item as JSON and a line feed. VARVE_NO_MEMORY. */
 MUST_CHECK enum varve_status item_text_write(struct buf *line,
                                              const struct varve_client_item *item);

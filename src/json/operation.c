@@ -195,7 +195,7 @@ static void read_lifetime(struct json_reader *reader, const char *parent,
     struct lifetime lifetime = {0};
     json_reader_read_lifetime(reader, parent, members, &lifetime);
     op->ttl_ms = lifetime.ttl_ms;
-    op->expires_at_ms = lifetime.expires_at_ms;
+    op->attributes.expires_at_ms = lifetime.expires_at_ms;
 }
 
 /* Reports an error for each member that is given, but not among the `allowed` ones. */

@@ -317,7 +317,9 @@ static enum varve_status write_alone(struct cli *cli, const struct varve_client_
 {
     const uint64_t now_ms = env_wall_ms(env_posix());
     const struct varve_client_write how = {
-        .ttl_ms = op->expires_at_ms != 0 ? max_u64(left_of(op->expires_at_ms, now_ms), 1) : 0,
+        .ttl_ms = op->attributes.expires_at_ms != 0
+                      ? max_u64(left_of(op->attributes.expires_at_ms, now_ms), 1)
+                      : 0,
         .if_absent = GIVEN(cli, if_absent),
         .sync = cli_sync(cli),
     };

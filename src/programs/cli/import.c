@@ -116,7 +116,8 @@ static enum cli_exit add_item(struct import *import, const struct varve_client_i
     import->items++;
     import->has_end = false;
     /* Writing it would delete a live key of the same name. */
-    if (item->expires_at_ms != 0 && item->expires_at_ms <= env_wall_ms(env_posix())) {
+    if (item->attributes.expires_at_ms != 0 &&
+        item->attributes.expires_at_ms <= env_wall_ms(env_posix())) {
         import->expired++;
         return CLI_OK;
     }
@@ -128,10 +129,11 @@ static enum cli_exit add_item(struct import *import, const struct varve_client_i
     if (has_check)
         batch->ops[batch->count++] =
             (struct varve_client_op){.kind = VARVE_CLIENT_CHECK, .key = key};
-    batch->ops[batch->count++] = (struct varve_client_op){.kind = VARVE_CLIENT_PUT,
-                                                          .key = key,
-                                                          .value = item->value,
-                                                          .expires_at_ms = item->expires_at_ms};
+    batch->ops[batch->count++] =
+        (struct varve_client_op){.kind = VARVE_CLIENT_PUT,
+                                 .key = key,
+                                 .value = item->value,
+                                 .attributes.expires_at_ms = item->attributes.expires_at_ms};
     const bool is_full =
         batch->count >= (has_check ? 2 : 1) * BATCH_KEYS || batch->bytes.size >= BATCH_BYTES;
     return is_full ? submit(import) : CLI_OK;

@@ -24,19 +24,26 @@ struct listing {
     uint64_t folder_keys;
 };
 
+/* Leaves the text as it is for a time of 0. */
+static void format_time(uint64_t unix_s, char text[COLUMN_BYTES])
+{
+    const time_t time = (time_t)unix_s;
+    struct tm date;
+    if (unix_s != 0 &&
+        (gmtime_r(&time, &date) == NULL || strftime(text, COLUMN_BYTES, "%FT%TZ", &date) == 0))
+        snprintf(text, COLUMN_BYTES, "%" PRIu64, unix_s);
+}
+
 /* A folder is an item whose revision is 0. */
 static enum varve_status print_long(const struct varve_client_item *item)
 {
     char size[COLUMN_BYTES] = "-", revision[COLUMN_BYTES] = "-", expiry[COLUMN_BYTES] = "-";
-    const time_t expires_at = (time_t)item->expires_at;
-    struct tm date;
     if (item->revision != 0) {
         snprintf(size, sizeof size, "%" PRIu64, item->value_size);
         snprintf(revision, sizeof revision, "%" PRIu64, item->revision);
     }
-    if (expires_at != 0 && (expires_at < 0 || gmtime_r(&expires_at, &date) == NULL ||
-                            strftime(expiry, sizeof expiry, "%FT%TZ", &date) == 0))
-        snprintf(expiry, sizeof expiry, "%" PRIu64, item->expires_at);
+    if (item->attributes.expires_at_ms != 0) /* rounded up, like "expires_at" */
+        format_time((item->attributes.expires_at_ms - 1) / 1000 + 1, expiry);
     return output_format(LONG_FORMAT, size, revision, expiry);
 }
 
@@ -57,7 +64,7 @@ static enum varve_status print_json(struct listing *listing, const struct varve_
         json_member_uint(&writer, "size", item->value_size);
         json_member_uint(&writer, "revision", item->revision);
     }
-    item_write_expiry(&writer, item->expires_at, item->expires_at_ms);
+    json_members_expiry(&writer, item->attributes.expires_at_ms);
     json_write_object_end(&writer);
     enum varve_status status = json_writer_status(&writer);
     if (status == VARVE_OK)

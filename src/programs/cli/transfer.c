@@ -190,13 +190,13 @@ static void write_result(struct json_writer *writer, const struct varve_client_o
         json_write_base64(writer, op->value);
         json_member_text(writer, "encoding", "base64");
         json_member_uint(writer, "revision", op->revision);
-        item_write_expiry(writer, op->expires_at, op->expires_at_ms);
+        json_members_expiry(writer, op->attributes.expires_at_ms);
     }
 
     if (type->result == RESULT_TEXT) {
         json_member_bytes_lossy(writer, "value", op->value);
         json_member_text(writer, "encoding", "utf8");
-        item_write_expiry(writer, op->expires_at, op->expires_at_ms);
+        json_members_expiry(writer, op->attributes.expires_at_ms);
     }
     json_write_object_end(writer);
 }

@@ -11,7 +11,6 @@
 #include <varve/stats.h>
 
 #include "base/buf.h"
-#include "client/item.h"
 #include "programs/common/key_range.h"
 #include "service/core/operations.h"
 #include "service/metrics/metrics.h"
@@ -89,13 +88,10 @@ enum varve_status directory_get(struct directory *dir, struct varve_slice key,
 
 static uint64_t expiry_of(struct directory *dir, const struct varve_client_op *op)
 {
-    if (op->ttl_ms != 0 || op->ttl_s != 0)
-        return varve_expiry_after_ms(dir->db, op->ttl_ms != 0 ? op->ttl_ms : op->ttl_s * 1000);
-
-    /* In other operations these members are results, perhaps of an earlier attempt. */
-    if ((operation_type_of(op->kind)->members & MEMBER_EXPIRY) == 0)
-        return 0;
-    return op->expires_at_ms != 0 ? op->expires_at_ms : op->expires_at * 1000;
+    /* In other operations the attributes are results, perhaps of an earlier attempt. */
+    if ((operation_type_of(op->kind)->members & MEMBER_EXPIRY) && op->attributes.expires_at_ms != 0)
+        return op->attributes.expires_at_ms;
+    return op->ttl_ms != 0 ? varve_expiry_after_ms(dir->db, op->ttl_ms) : 0;
 }
 
 /* Executes the operation, and stores its result in it. */
@@ -110,8 +106,7 @@ static enum varve_status execute_op(struct directory *dir, struct varve_client_o
     if (operation_type_of(op->kind)->result != RESULT_NOTHING) {
         op->value = result.value.data;
         op->revision = result.value.revision;
-        op->expires_at_ms = result.value.attributes.expires_at_ms;
-        op->expires_at = item_expiry_s(0, op->expires_at_ms);
+        op->attributes = result.value.attributes;
     }
     return status;
 }
@@ -171,7 +166,6 @@ static enum varve_status write_one(struct directory *dir, struct varve_client_op
     struct varve_client_op ops[2] = {{.kind = VARVE_CLIENT_CHECK, .key = op.key}, op};
     bool has_check = how != NULL && (how->if_absent || how->if_revision != 0);
     ops[0].revision = has_check ? how->if_revision : 0;
-    ops[1].ttl_s = how != NULL ? how->ttl_s : 0;
     ops[1].ttl_ms = how != NULL ? how->ttl_ms : 0;
     return directory_batch(dir, has_check ? ops : ops + 1, has_check ? 2 : 1,
                            how != NULL ? how->sync : VARVE_CLIENT_SYNC_DEFAULT, ret_revision);
@@ -218,8 +212,7 @@ enum varve_status directory_range(struct directory *dir, const struct varve_clie
             .value = range->keys_only ? (struct varve_slice){0} : varve_iterator_value(it),
             .value_size = varve_iterator_value(it).size,
             .revision = varve_iterator_revision(it),
-            .expires_at = item_expiry_s(0, varve_iterator_attributes(it).expires_at_ms),
-            .expires_at_ms = varve_iterator_attributes(it).expires_at_ms,
+            .attributes = varve_iterator_attributes(it),
         };
         enum varve_status taken = each(context, &item);
         if (taken != VARVE_OK) {

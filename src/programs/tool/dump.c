@@ -124,7 +124,7 @@ static void show_entry_json(struct dump *dump, const struct batch_op *entry, uin
         write_key(&writer, "key", entry->key);
     json_member_uint(&writer, "revision", revision);
     json_member_text(&writer, "kind", kind_name(entry->kind));
-    item_write_expiry(&writer, 0, entry->attributes.expires_at_ms);
+    json_members_expiry(&writer, entry->attributes.expires_at_ms);
     if (entry->attributes.modified_at_ms != 0)
         json_member_uint(&writer, "modified_at_ms", entry->attributes.modified_at_ms);
     if (entry->kind != ENTRY_DELETE && entry->kind != ENTRY_DELETE_RANGE && !dump->keys_only) {

@@ -10,6 +10,7 @@
 
 #include "base/utf8.h"
 #include "service/config/limits.h"
+#include "json/attributes.h"
 #include "json/json_reader.h"
 #include "json/json_writer.h"
 
@@ -74,19 +75,10 @@ static void write_revision(struct json_writer *w, uint64_t revision)
     json_member_uint(w, "revision", revision);
 }
 
-static void write_expiry(struct json_writer *w, uint64_t ms)
-{
-    bool is_rounded = ms % 1000 != 0 && ms != UINT64_MAX; /* which stands for any later time */
-    if (ms > 0)
-        json_member_uint(w, "expires_at", ms / 1000 + is_rounded);
-    if (is_rounded)
-        json_member_uint(w, "expires_at_ms", ms);
-}
-
 static void write_stamp(struct json_writer *w, struct json_stamp stamp)
 {
     write_revision(w, stamp.revision);
-    write_expiry(w, stamp.expires_at_ms);
+    json_members_expiry(w, stamp.expires_at_ms);
 }
 
 static void write_item(struct json_writer *w, struct varve_slice key, struct varve_slice value,
@@ -431,7 +423,7 @@ enum varve_status json_results_add_item(struct json_results *results, const char
         if (json_writer_status(&w) == VARVE_OK)
             w.status = buf_append(&results->holes, &hole, sizeof hole);
     }
-    write_expiry(&w, stamp.expires_at_ms);
+    json_members_expiry(&w, stamp.expires_at_ms);
     return end_result(results, &w);
 }
 
@@ -449,7 +441,7 @@ enum varve_status json_results_add_text(struct json_results *results, const char
     struct json_writer w;
     begin_result(results, &w, op);
     write_value(&w, text, VALUE_UTF8);
-    write_expiry(&w, expires_at_ms);
+    json_members_expiry(&w, expires_at_ms);
     return end_result(results, &w);
 }
 

@@ -76,7 +76,7 @@ static enum varve_status add_result(struct exchange *exchange, const struct varv
 static enum varve_status execute_op(struct exchange *exchange, struct batch *batch)
 {
     struct varve_client_op *op = &batch->ops.ops[batch->done];
-    const struct lifetime lifetime = {op->ttl_ms, op->expires_at_ms};
+    const struct lifetime lifetime = {op->ttl_ms, op->attributes.expires_at_ms};
     struct operation_result result;
     enum varve_status status = operation_execute(&exchange->transaction, op,
                                                  exchange_expiry(exchange, &lifetime), &result);

@@ -254,7 +254,7 @@ TEST(lines_of_a_stream)
     ck_ok(json_body_parse_batch(buf_slice(&body), BATCH_LINES, VALUE_MAX, &ops, &problem));
     ck_assert_uint_eq(ops.count, LIMIT_BATCH_OPS);
     ck_assert_int_eq(ops.ops[0].kind, VARVE_CLIENT_PUT);
-    ck_assert_uint_eq(ops.ops[0].expires_at_ms, 9000);
+    ck_assert_uint_eq(ops.ops[0].attributes.expires_at_ms, 9000);
     ck_assert_uint_eq(ops.ops[0].revision, 0);
     batch_ops_deinit(&ops);
     buf_deinit(&body);

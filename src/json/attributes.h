@@ -1,0 +1,23 @@
+/*
+ * json/attributes.h: writes the attributes of a value as members of an item, for the service and
+ * its clients alike. Thread safe.
+ */
+#ifndef JSON_ATTRIBUTES_H
+#define JSON_ATTRIBUTES_H
+
+#include <varve/attributes.h>
+
+#include "json/json_writer.h"
+
+/* "expires_at" has the seconds, rounded up. If they are rounded, "expires_at_ms" follows. A key
+ * that never expires has neither. */
+static inline void json_members_expiry(struct json_writer *writer, uint64_t expires_at_ms)
+{
+    const bool is_rounded = expires_at_ms % 1000 != 0 && expires_at_ms != UINT64_MAX;
+    if (expires_at_ms > 0)
+        json_member_uint(writer, "expires_at", expires_at_ms / 1000 + (is_rounded ? 1 : 0));
+    if (is_rounded)
+        json_member_uint(writer, "expires_at_ms", expires_at_ms);
+}
+
+#endif
