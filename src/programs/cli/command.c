@@ -29,15 +29,18 @@ const struct command *const commands[] = {
     &command_help,    &command_completion, &command_version, NULL,
 };
 
+const struct command_synonym command_synonyms[] = {
+    {"set", &command_put},    {"rm", &command_del},
+    {"delete", &command_del}, {"list", &command_ls},
+    {"keys", &command_ls},    {"status", &command_health},
+    {"info", &command_stats}, {NULL},
+};
+
 const struct command *command_find(const char *name)
 {
-    static const char *const synonyms[][2] = {
-        {"set", "put"}, {"rm", "del"},        {"delete", "del"}, {"list", "ls"},
-        {"keys", "ls"}, {"status", "health"}, {"info", "stats"},
-    };
-    for (size_t i = 0; i < ARRAY_COUNT(synonyms); i++)
-        if (strcmp(synonyms[i][0], name) == 0)
-            name = synonyms[i][1];
+    for (size_t i = 0; command_synonyms[i].name != NULL; i++)
+        if (strcmp(command_synonyms[i].name, name) == 0)
+            return command_synonyms[i].command;
     for (size_t i = 0; commands[i] != NULL; i++)
         if (strcmp(commands[i]->name, name) == 0)
             return commands[i];

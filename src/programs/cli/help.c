@@ -70,6 +70,27 @@ static void print_names(void)
         printf("%s%s", i > 0 ? " " : "", commands[i]->name);
 }
 
+static bool takes_keys(const struct command *command)
+{
+    return strstr(command->operands, "KEY") != NULL || strstr(command->operands, "PREFIX") != NULL;
+}
+
+/* Prints the names and synonyms of the commands whose operands are completed as keys. */
+static void print_key_commands(const char *separator)
+{
+    const char *before = "";
+    for (size_t i = 0; commands[i] != NULL; i++) {
+        if (takes_keys(commands[i])) {
+            printf("%s%s", before, commands[i]->name);
+            before = separator;
+        }
+    }
+    for (size_t i = 0; command_synonyms[i].name != NULL; i++) {
+        if (takes_keys(command_synonyms[i].command))
+            printf("%s%s", separator, command_synonyms[i].name);
+    }
+}
+
 /* The script completes keys by running varve ls in the shell's current environment. */
 static void print_bash(void)
 {
@@ -83,7 +104,9 @@ static void print_bash(void)
            "        return\n"
            "    fi\n"
            "    case ${COMP_WORDS[1]} in\n"
-           "    get | put | set | del | rm | delete | ls | list | keys | count | export | watch)\n"
+           "    ");
+    print_key_commands(" | ");
+    printf(")\n"
            "        mapfile -t COMPREPLY < <(varve ls --limit 50 -- ${word:+\"$word\"} "
            "2>/dev/null |\n"
            "            while IFS= read -r key; do printf '%%q\\n' \"$key\"; done)\n"
@@ -109,20 +132,21 @@ static void print_zsh(void)
            "    if ((CURRENT == 2)); then\n"
            "        compadd ");
     print_names();
-    printf(
-        "\n"
-        "    else\n"
-        "        case ${words[2]} in\n"
-        "        get | put | set | del | rm | delete | ls | list | keys | count | export | watch)\n"
-        "            compadd -- \"${(@f)$(varve ls --limit 50 -- $PREFIX 2>/dev/null)}\" ;;\n"
-        "        cluster) ((CURRENT != 3)) || compadd " CLUSTER_WORDS " ;;\n"
-        "        *) _files ;;\n"
-        "        esac\n"
-        "    fi\n"
-        "}\n"
-        "# Loaded from fpath, this file is the first completion itself.\n"
-        "if [[ $zsh_eval_context[-1] = loadautofunc ]]; then _varve; else compdef _varve varve; "
-        "fi\n");
+    printf("\n"
+           "    else\n"
+           "        case ${words[2]} in\n"
+           "        ");
+    print_key_commands(" | ");
+    printf(")\n"
+           "            compadd -- \"${(@f)$(varve ls --limit 50 -- $PREFIX 2>/dev/null)}\" ;;\n"
+           "        cluster) ((CURRENT != 3)) || compadd " CLUSTER_WORDS " ;;\n"
+           "        *) _files ;;\n"
+           "        esac\n"
+           "    fi\n"
+           "}\n"
+           "# Loaded from fpath, this file is the first completion itself.\n"
+           "if [[ $zsh_eval_context[-1] = loadautofunc ]]; then _varve; else compdef _varve varve; "
+           "fi\n");
 }
 
 static void print_fish(void)
@@ -135,9 +159,10 @@ static void print_fish(void)
     }
     printf("complete -c varve -n 'test (commandline -opc)[-1] = cluster' -f -a '" CLUSTER_WORDS
            "'\n");
-    printf("complete -c varve -n '__fish_seen_subcommand_from get put set del rm delete ls list "
-           "keys count export watch' "
-           "-f -a '(varve ls --limit 50 -- (commandline -ct | string match -r .+) 2>/dev/null)'\n");
+    printf("complete -c varve -n '__fish_seen_subcommand_from ");
+    print_key_commands(" ");
+    printf(
+        "' -f -a '(varve ls --limit 50 -- (commandline -ct | string match -r .+) 2>/dev/null)'\n");
 }
 
 static enum cli_exit completion(struct cli *cli, int count, char **operands)
