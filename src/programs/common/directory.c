@@ -28,7 +28,7 @@ struct directory {
     struct transaction transaction;
     struct varve_value *pinned; /* values that the last get or batch returned */
     size_t pinned_count;
-    const char *not_a_number; /* why an add of the last batch was refused; or NULL */
+    const char *refusal; /* why an operation of the last batch was refused; or NULL */
     struct buf document;
     struct varve_client_failure failure;
 };
@@ -61,7 +61,7 @@ static enum varve_status begin(struct directory *dir, size_t count)
 {
     transaction_clear(&dir->transaction, SIZE_MAX);
     dir->transaction.will_write = false;
-    dir->not_a_number = NULL;
+    dir->refusal = NULL;
     for (size_t i = 0; i < dir->pinned_count; i++)
         varve_value_release(&dir->pinned[i]);
     free(dir->pinned);
@@ -101,7 +101,7 @@ static enum varve_status execute_op(struct directory *dir, struct varve_client_o
     enum varve_status status =
         operation_execute(&dir->transaction, op, expiry_of(dir, op), &result);
     dir->pinned[dir->pinned_count++] = result.value;
-    dir->not_a_number = result.not_a_number;
+    dir->refusal = result.refusal;
 
     if (operation_type_of(op->kind)->result != RESULT_NOTHING) {
         op->value = result.value.data;
@@ -127,9 +127,8 @@ static enum varve_status fail_batch(struct directory *dir, enum varve_status sta
                                     const struct varve_client_op *ops, size_t count)
 {
     transaction_clear(&dir->transaction, SIZE_MAX);
-    (void)fail(dir, status,
-               status == VARVE_CONFLICT ? "a condition does not hold" : dir->not_a_number);
-    if (dir->not_a_number != NULL)
+    (void)fail(dir, status, status == VARVE_CONFLICT ? "a condition does not hold" : dir->refusal);
+    if (dir->refusal != NULL && status == VARVE_INVALID)
         snprintf(dir->failure.code, sizeof dir->failure.code, "not_a_number");
     for (size_t i = 0; status == VARVE_CONFLICT && i < count; i++) {
         if (ops[i].failed)

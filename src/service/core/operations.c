@@ -32,9 +32,9 @@ static enum varve_status add(struct transaction *transaction, const struct varve
     struct transaction_sum sum;
     enum varve_status status = transaction_add(transaction, op->key, op->by, if_absent_ms, &sum);
     if (sum.refusal == SUM_OVERFLOWS)
-        result->not_a_number = "the sum would overflow";
+        result->refusal = "the sum would overflow";
     else if (sum.refusal == SUM_NOT_A_NUMBER)
-        result->not_a_number = "the key's value is not a decimal integer";
+        result->refusal = "the key's value is not a decimal integer";
 
     result->value.data = sum.text;
     result->value.revision = TRANSACTION_OWN_REVISION;

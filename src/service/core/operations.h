@@ -22,7 +22,9 @@ struct operation_result {
     /* If the operation's type has a result. Its revision is 0 if the key is absent, and
      * TRANSACTION_OWN_REVISION if the batch has written it. The caller releases it in any case. */
     struct varve_value value;
-    const char *not_a_number; /* static: why an add has failed with VARVE_INVALID; or NULL */
+    /* Static: why the stored value does not allow the operation; or NULL. The status is then
+     * VARVE_INVALID if the value is not a number, or VARVE_TOO_LARGE. */
+    const char *refusal;
 };
 
 /* `expires_at_ms` is what the operation's time to live or expiry time comes to. Fails like the

@@ -26,7 +26,7 @@ struct batch {
     struct batch_ops ops; /* kept as long as the batch may have to be executed again */
     struct batch_traits traits;
     bool is_parsed;
-    bool has_no_sum; /* an add has failed, and has set the problem */
+    bool is_refused; /* by an operation, which has set the problem */
     bool has_begun;  /* this attempt has its snapshot and its checks */
     size_t done;     /* operations executed in this attempt */
 };
@@ -81,10 +81,12 @@ static enum varve_status execute_op(struct exchange *exchange, struct batch *bat
     enum varve_status status = operation_execute(&exchange->transaction, op,
                                                  exchange_expiry(exchange, &lifetime), &result);
 
-    batch->has_no_sum = result.not_a_number != NULL;
-    if (batch->has_no_sum)
-        status = problem_set(&exchange->problem, PROBLEM_NOT_A_NUMBER,
-                             "/ops/%zu: %s; nothing was applied", batch->done, result.not_a_number);
+    batch->is_refused = result.refusal != NULL;
+    if (batch->is_refused)
+        status =
+            problem_set(&exchange->problem,
+                        status == VARVE_TOO_LARGE ? PROBLEM_BATCH_TOO_LARGE : PROBLEM_NOT_A_NUMBER,
+                        "/ops/%zu: %s; nothing was applied", batch->done, result.refusal);
     if (status == VARVE_OK)
         status = add_result(exchange, op, batch->ops.encodings[batch->done], &result.value);
     varve_value_release(&result.value);
@@ -157,7 +159,7 @@ static enum varve_status execute(struct exchange *exchange)
     }
     if (status == VARVE_OK)
         status = transaction_seal(transaction);
-    if (status == VARVE_CONFLICT || batch->has_no_sum)
+    if (status == VARVE_CONFLICT || batch->is_refused)
         return status;
     if (status != VARVE_OK && status != VARVE_WOULD_BLOCK)
         return explain(exchange, status);
