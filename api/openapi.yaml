@@ -793,6 +793,11 @@ paths:
         0. `ttl` or `ttl_ms` applies only if the key was absent; otherwise its expiry stays. Batches
         that add to the same key take turns, for at most `request_timeout_ms`.
 
+        `touch` gives a key the time to live `ttl` or `ttl_ms`, or without them none. The key keeps
+        its value and gets a new revision, and the feed shows a put. If the key is absent, the
+        response is a 412 whose `failed_ops` has only this operation. The values that a batch touches
+        may have `max_value_bytes` together. It needs only the scope `write`.
+
         GET, HEAD, PUT and DELETE of this path act on the key `batch`.
       parameters:
         - $ref: '#/components/parameters/sync'
@@ -813,6 +818,7 @@ paths:
                 - {op: check, key: user/2, revision: 0}
                 - {op: delete_range, prefix: session/}
                 - {op: add, key: visits, ttl: 60}
+                - {op: touch, key: user/2, ttl: 3600}
           application/x-ndjson:
             schema:
               type: string
@@ -849,6 +855,7 @@ paths:
                   - {op: check}
                   - {op: delete_range}
                   - {op: add, value: '5', encoding: utf8, expires_at: 1893456000}
+                  - {op: touch}
         '400': {$ref: '#/components/responses/BadRequest'}
         '401': {$ref: '#/components/responses/Unauthorized'}
         '403': {$ref: '#/components/responses/Forbidden'}
@@ -2145,6 +2152,7 @@ components:
             oneOf:
               - $ref: '#/components/schemas/PutOp'
               - $ref: '#/components/schemas/AddOp'
+              - $ref: '#/components/schemas/TouchOp'
               - $ref: '#/components/schemas/DeleteOp'
               - $ref: '#/components/schemas/DeleteRangeOp'
               - $ref: '#/components/schemas/GetOp'
@@ -2171,6 +2179,16 @@ components:
       properties:
         op: {const: add}
         by: {type: integer, format: int64, default: 1}
+        ttl: {$ref: '#/components/schemas/Ttl'}
+        ttl_ms: {$ref: '#/components/schemas/TtlMs'}
+      unevaluatedProperties: false
+    TouchOp:
+      allOf:
+        - $ref: '#/components/schemas/OneKey'
+      type: object
+      required: [op]
+      properties:
+        op: {const: touch}
         ttl: {$ref: '#/components/schemas/Ttl'}
         ttl_ms: {$ref: '#/components/schemas/TtlMs'}
       unevaluatedProperties: false
@@ -2227,7 +2245,7 @@ components:
               - type: object
                 required: [op]
                 properties:
-                  op: {enum: [put, delete, delete_range, check]}
+                  op: {enum: [put, touch, delete, delete_range, check]}
                 additionalProperties: false
               - type: object
                 required: [op, value, encoding]

@@ -73,6 +73,10 @@ pattern. *ls*, *count*, *watch* and *export* also take it as *--prefix* _PREFIX_
 	Add 1 or _N_ to a decimal value, and print the sum. An absent key counts as 0, and only then does
 	*--ttl* apply.
 
+*touch* _KEY_ [*--ttl* _TIME_] [*--no-sync*]
+	Let the key expire after _TIME_ from now, or without *--ttl* never. It keeps its value, and gets a
+	new revision. If there is no such key, the exit status is 5.
+
 *del* _KEY_... [*--if-revision* _N_] [*--no-sync*], *del* *--prefix* _PREFIX_|*--all* [*--yes*]
 	Delete these keys, or all keys that begin with _PREFIX_, or all keys. It shows their number and
 	the first of them, and asks, unless *--yes* is given. A prefix or all keys go in one commit,
@@ -107,8 +111,8 @@ pattern. *ls*, *count*, *watch* and *export* also take it as *--prefix* _PREFIX_
 
 *batch* [_FILE_] [*--no-sync*]
 	Apply operations, all or none of them. Each line has one, in the form of the server's interface:
-	*{"op":"put","key":"k","value":"text","encoding":"utf8"}*, and so *add*, *delete*, *get*, *check*
-	and *delete_range*.
+	*{"op":"put","key":"k","value":"text","encoding":"utf8"}*, and so *add*, *touch*, *delete*, *get*,
+	*check* and *delete_range*.
 
 *export* [_PREFIX_] [*--start* _KEY_] [*--end* _KEY_] [*--skip-damaged*]
 	Print keys with values, revisions and expiry, a line of JSON each, all as of one moment. The last

@@ -131,6 +131,9 @@ enum varve_client_op_kind {
     /* Adds `by` to a decimal value; an absent key is 0, and only then a time to live applies. The
      * results are the sum, as text in `value`, and the expiry. */
     VARVE_CLIENT_ADD,
+    /* Gives the key the time to live `ttl_ms`, or none if that is 0, and a new revision. Its value
+     * and its time of change stay. If the key is absent, it fails like a check. */
+    VARVE_CLIENT_TOUCH,
 };
 struct varve_client_op {
     enum varve_client_op_kind kind;

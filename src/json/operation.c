@@ -20,6 +20,7 @@ static const struct operation_type types[] = {
     [VARVE_CLIENT_DELETE_PREFIX] = {"delete_range", MEMBER_PREFIX, .writes = true},
     [VARVE_CLIENT_ADD] = {"add", MEMBER_KEY | MEMBER_BY | MEMBER_TTL, .reads = true, .writes = true,
                           .result = RESULT_TEXT},
+    [VARVE_CLIENT_TOUCH] = {"touch", MEMBER_KEY | MEMBER_TTL, .reads = true, .writes = true},
 };
 
 const struct operation_type *operation_type_of(enum varve_client_op_kind kind)

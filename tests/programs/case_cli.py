@@ -217,6 +217,20 @@ class Client(harness.Case):
         self.assertIn(b"overflow", run_varve(self.url(), "incr", key, "--by", "3").stderr)
         self.assertEqual(self.varve("get", key), b"%d" % (2**63 - 3))
 
+    def test_touch(self):
+        key = self.fresh() + "k"
+        self.varve("touch", key, "--ttl", "1h", code=5)
+        self.varve("put", key, "v")
+        touched = json.loads(self.varve("touch", key, "--ttl", "2h", "--json"))
+        item = json.loads(self.varve("get", key, "--json"))
+        self.assertEqual((item["value"], item["revision"]), ("dg==", touched["revision"]))
+        self.assertAlmostEqual(item["expires_at"], time.time() + 7200, delta=120)
+        self.assertEqual(self.varve("touch", key), b"")
+        self.assertNotIn("expires_at", json.loads(self.varve("get", key, "--json")))
+        done = run_varve(self.url(), "batch", given=b'{"op":"touch","key":"%s2"}' % key.encode())
+        self.assertEqual((done.returncode, b"operation 1 finds no such key" in done.stderr),
+                         (5, True))
+
     def test_batch(self):
         prefix = self.fresh()
         key = prefix + "k"

@@ -1,6 +1,6 @@
 /*
- * varve export and batch. An export is the stream of GET /kv/range: one item per line, and a last
- * line with the number of items.
+ * varve export, batch, incr and touch. An export is the stream of GET /kv/range: one item per line,
+ * and a last line with the number of items.
  */
 #include <errno.h>
 #include <stdlib.h>
@@ -229,9 +229,12 @@ static enum cli_exit fail_checks(const struct batch_ops *batch, const uint64_t *
         char text[160];
         if (!op->failed)
             continue;
-        snprintf(text, sizeof text,
-                 "operation %zu expects revision %" PRIu64 ", but it is %" PRIu64 "%s", i + 1,
-                 expected[i], op->revision, op->revision == 0 ? " (no such key)" : "");
+        if (op->kind != VARVE_CLIENT_CHECK)
+            snprintf(text, sizeof text, "operation %zu finds no such key", i + 1);
+        else
+            snprintf(text, sizeof text,
+                     "operation %zu expects revision %" PRIu64 ", but it is %" PRIu64 "%s", i + 1,
+                     expected[i], op->revision, op->revision == 0 ? " (no such key)" : "");
         (void)cli_fail_key(CLI_CONDITION, op->key, text);
     }
     return cli_fail(CLI_CONDITION, "a check failed: nothing was written");
@@ -328,4 +331,36 @@ const struct command command_incr = {
     .operands_max = 1,
     .needs = NEEDS_WRITER,
     .run = incr,
+};
+
+/* varve touch: a batch of one touch. */
+
+static enum cli_exit touch(struct cli *cli, int count, char **operands)
+{
+    struct varve_client_op op = {.kind = VARVE_CLIENT_TOUCH, .ttl_ms = NUMBER_OF(cli, ttl)};
+    enum cli_exit result = cli_read_key(cli, operands[0], &op.key);
+    if (result != CLI_OK)
+        return result;
+
+    uint64_t revision = 0;
+    enum varve_status status = STORE_CALL(cli->store, batch, &op, 1, cli_sync(cli), &revision);
+    if (status == VARVE_CONFLICT)
+        return cli_fail_key(CLI_CONDITION, op.key, "nothing was written: there is no such key");
+    if (status != VARVE_OK)
+        return cli_fail_store(cli, status, &op.key);
+
+    if (GIVEN(cli, json))
+        status = output_format("{\"revision\":%" PRIu64 "}\n", revision);
+    return status == VARVE_OK ? CLI_OK : CLI_OTHER;
+}
+
+const struct command command_touch = {
+    .name = "touch",
+    .operands = "KEY",
+    .summary = "give a key a new --ttl, or none, and keep its value",
+    .options = WITH(ttl) | WITH(no_sync),
+    .operands_min = 1,
+    .operands_max = 1,
+    .needs = NEEDS_STORE,
+    .run = touch,
 };

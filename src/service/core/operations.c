@@ -2,6 +2,8 @@
  * reads follow. So after a conflict, the n-th condition belongs to the n-th check. */
 #include "service/core/operations.h"
 
+#define COPY_SLACK_BYTES (1u << 20) /* for the bookkeeping of copies, and the sums of adds */
+
 enum varve_status operations_begin(struct transaction *transaction, struct varve_client_op *ops,
                                    size_t count, struct batch_traits traits)
 {
@@ -42,6 +44,37 @@ static enum varve_status add(struct transaction *transaction, const struct varve
     return status;
 }
 
+/* Writes the value again, with another expiry time. */
+static enum varve_status touch(struct transaction *transaction, struct varve_client_op *op,
+                               uint64_t expires_at_ms, struct operation_result *result)
+{
+    struct varve_value old = {0};
+    enum varve_status status = transaction_read(transaction, op->key, &old);
+    if (status == VARVE_NOT_FOUND) {
+        op->failed = true;
+        op->revision = 0;
+        return status_raise(VARVE_CONFLICT);
+    }
+    if (status != VARVE_OK)
+        return status;
+
+    /* A commit has room for the request's body and for one value of the largest size. */
+    if (transaction->copied_bytes + old.data.size >
+        transaction->max_value_bytes + COPY_SLACK_BYTES) {
+        result->refusal = "the values that the batch touches are larger than max_value_bytes";
+        status = status_raise(VARVE_TOO_LARGE);
+    }
+
+    /* A copy, because the value would pin a memtable while the commit may wait for its flush. */
+    struct varve_slice copy = {0};
+    struct varve_attributes attributes = old.attributes;
+    attributes.expires_at_ms = expires_at_ms;
+    if (status == VARVE_OK)
+        status = transaction_copy(transaction, old.data, &copy);
+    varve_value_release(&old);
+    return status == VARVE_OK ? transaction_put(transaction, op->key, copy, attributes) : status;
+}
+
 enum varve_status operation_execute(struct transaction *transaction, struct varve_client_op *op,
                                     uint64_t expires_at_ms, struct operation_result *ret_result)
 {
@@ -69,6 +102,8 @@ enum varve_status operation_execute(struct transaction *transaction, struct varv
         return transaction_delete_prefix(transaction, op->key);
     case VARVE_CLIENT_ADD:
         return add(transaction, op, expires_at_ms, ret_result);
+    case VARVE_CLIENT_TOUCH:
+        return touch(transaction, op, expires_at_ms, ret_result);
     }
     return status_raise(VARVE_INVALID);
 }
@@ -76,6 +111,12 @@ enum varve_status operation_execute(struct transaction *transaction, struct varv
 bool operations_mark_failed(const struct transaction *transaction, struct varve_client_op *ops,
                             size_t count)
 {
+    /* An operation that failed by itself has ended the attempt before any check was evaluated. */
+    for (size_t i = 0; i < count; i++) {
+        if (ops[i].failed)
+            return true;
+    }
+
     bool has_failed = false;
     for (size_t i = 0, condition = 0; i < count; i++) {
         uint64_t revision = 0;

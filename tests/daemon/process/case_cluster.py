@@ -102,6 +102,17 @@ class Three(ClusterCase):
         answer = self.c.request("GET", "/changes?key=followed&encoding=utf8&wait=0&since=" + since)
         self.assertEqual([change["value"] for change in answer.json()["changes"]], ["new"])
 
+    def test_touch_on_another_node(self):
+        self.put(self.a, "touched", b"value")
+        answers = [self.b.request("POST", "/kv/batch",
+                                  {"ops": [{"op": "touch", "key": key, "ttl": 9000}]})
+                   for key in ("touched", "never written")]
+        self.assertEqual([answer.status for answer in answers], [200, 412])
+        items = [node.request("GET", "/kv/touched?encoding=utf8").json() for node in self.nodes]
+        self.assertEqual((items[0]["value"], items[0]["revision"], "expires_at" in items[0]),
+                         ("value", answers[0].json()["revision"], True))
+        self.assertEqual(items, [items[0]] * 3)
+
     def test_conditions_hold_across_nodes(self):
         tag = [("If-Match", self.put(self.a, "guarded").header("ETag"))]
         conn = self.resp(self.c)
