@@ -158,10 +158,12 @@ paths:
               schema: {$ref: '#/components/schemas/Item'}
               examples:
                 base64:
-                  value: {key: user/1, value: QWRh, encoding: base64, revision: 42}
+                  value: {key: user/1, value: QWRh, encoding: base64, revision: 42,
+                          modified_at_ms: 1767225600123}
                 text:
                   summary: With encoding=utf8
-                  value: {key: user/1, value: Ada, encoding: utf8, revision: 42}
+                  value: {key: user/1, value: Ada, encoding: utf8, revision: 42,
+                          modified_at_ms: 1767225600123}
                 binary key:
                   summary: A key that is no text, which expires
                   value:
@@ -169,6 +171,7 @@ paths:
                     value: ''
                     encoding: base64
                     revision: 43
+                    modified_at_ms: 1767225600123
                     expires_at: 1893456000
             application/octet-stream:
               schema: {type: string, format: binary}
@@ -697,14 +700,16 @@ paths:
                 all:
                   summary: The whole of the range
                   value:
-                    items: [{key: user/1, value: QWRh, encoding: base64, revision: 42}]
+                    items: [{key: user/1, value: QWRh, encoding: base64, revision: 42,
+                             modified_at_ms: 1767225600123}]
                     count: 1
                     truncated: false
                     revision: 57
                 first:
                   summary: With keys_only=true and limit=1, where there is more
                   value:
-                    items: [{key: user/1, size: 3, revision: 42}]
+                    items: [{key: user/1, size: 3, revision: 42,
+                             modified_at_ms: 1767225600123}]
                     count: 1
                     truncated: true
                     next_cursor: AbDy3pAHdXNlci8x
@@ -724,7 +729,7 @@ paths:
                     - $ref: '#/components/schemas/KeyItem'
                     - $ref: '#/components/schemas/StreamEnd'
               example: |
-                {"key":"user/1","value":"QWRh","encoding":"base64","revision":42}
+                {"key":"user/1","value":"QWRh","encoding":"base64","revision":42,"modified_at_ms":1767225600123}
                 {"count":1,"revision":57,"truncated":false}
         '304': {$ref: '#/components/responses/NotModified'}
         '400': {$ref: '#/components/responses/BadRequest'}
@@ -786,6 +791,9 @@ paths:
         stays. A batch without a write commits nothing, and its revision is that of the view that it
         read.
 
+        A put gets the commit's time as its `modified_at_ms`, unless it gives one. That time is not
+        known yet when a get of the same batch reads the key, so such a result has none.
+
         `delete_range` removes the batch's earlier writes in its range too, but not its later ones. A
         batch has at most 100 of them.
 
@@ -794,9 +802,9 @@ paths:
         that add to the same key take turns, for at most `request_timeout_ms`.
 
         `touch` gives a key the time to live `ttl` or `ttl_ms`, or without them none. The key keeps
-        its value and gets a new revision, and the feed shows a put. If the key is absent, the
-        response is a 412 whose `failed_ops` has only this operation. The values that a batch touches
-        may have `max_value_bytes` together. It needs only the scope `write`.
+        its value and its `modified_at_ms`, and gets a new revision; the feed shows a put. If the
+        key is absent, the response is a 412 whose `failed_ops` has only this operation. The values
+        that a batch touches may have `max_value_bytes` together. It needs only the scope `write`.
 
         GET, HEAD, PUT and DELETE of this path act on the key `batch`.
       parameters:
@@ -827,8 +835,8 @@ paths:
                 point to /ops/N as if they were elements of ops.
 
                 The stream of a range can be sent as it is, in parts if it exceeds a limit: a line
-                without `op` is an item to put. Its `revision` is ignored, and it expires at its
-                `expires_at_ms`, or else its `expires_at`.
+                without `op` is an item to put. Its `revision` is ignored, it keeps its
+                `modified_at_ms`, and it expires at its `expires_at_ms`, or else its `expires_at`.
 
                 A StreamEnd is no operation; it may only be the last line, and is
                 refused if it is `truncated` or if its `count` is not that of the lines before it.
@@ -851,7 +859,8 @@ paths:
                 results:
                   - {op: put}
                   - {op: delete}
-                  - {op: get, found: true, value: QWRh, encoding: base64, revision: 42}
+                  - {op: get, found: true, value: QWRh, encoding: base64, revision: 42,
+                     modified_at_ms: 1767225600123}
                   - {op: check}
                   - {op: delete_range}
                   - {op: add, value: '5', encoding: utf8, expires_at: 1893456000}
@@ -997,19 +1006,19 @@ paths:
                 contentSchema: {$ref: '#/components/schemas/Change'}
               example: |
                 {"op":"start","history":"9f3c2a51d0b7e846","revision":1200}
-                {"op":"delete_range","start":"a/","end":"a0","revision":1202,"more":true}
-                {"op":"put","key":"a/1","value":"QQ==","encoding":"base64","revision":1202}
+                {"op":"delete_range","start":"a/","end":"a0","revision":1202,"time_ms":1767225600123,"more":true}
+                {"op":"put","key":"a/1","value":"QQ==","encoding":"base64","revision":1202,"modified_at_ms":1767225600123,"time_ms":1767225600123}
                 {"op":"progress","revision":1260}
                 {"op":"end","code":"draining"}
             text/event-stream:
               schema: {type: string, description: The data of an event is a Change.}
               example: |
                 id: 9f3c2a51d0b7e846.1207
-                data: {"op":"delete","key":"b","revision":1207}
+                data: {"op":"delete","key":"b","revision":1207,"time_ms":1767225604500}
             application/json:
               schema: {$ref: '#/components/schemas/Changes'}
               example:
-                changes: [{op: delete, key: b, revision: 1207}]
+                changes: [{op: delete, key: b, revision: 1207, time_ms: 1767225604500}]
                 history: 9f3c2a51d0b7e846
                 revision: 1260
         '400': {$ref: '#/components/responses/BadRequest'}
@@ -1987,6 +1996,15 @@ components:
       minimum: 1
       maximum: 315360000000
       description: Milliseconds to live; not with ttl.
+    ModifiedAtMs:
+      type: integer
+      format: int64
+      minimum: 1
+      maximum: 281474976710655
+      description: |
+        When the value was last changed, in Unix milliseconds: the wall-clock time of its commit,
+        unless the put gave another. It is the same on all nodes, and stays if only the expiry
+        changes. It goes back with a clock or an import, so use revisions to order writes.
     ExpiresAtMs:
       type: integer
       format: int64
@@ -2019,10 +2037,11 @@ components:
       allOf:
         - $ref: '#/components/schemas/OneKey'
       type: object
-      required: [size, revision]
+      required: [size, revision, modified_at_ms]
       properties:
         size: {type: integer, minimum: 0, description: Bytes of the value.}
         revision: {$ref: '#/components/schemas/Revision'}
+        modified_at_ms: {$ref: '#/components/schemas/ModifiedAtMs'}
         expires_at: {$ref: '#/components/schemas/ExpiresAt'}
         expires_at_ms: {$ref: '#/components/schemas/ExpiresAtMs'}
       unevaluatedProperties: false
@@ -2047,10 +2066,18 @@ components:
         value: {$ref: '#/components/schemas/Value'}
         encoding: {$ref: '#/components/schemas/Encoding'}
         size: {type: integer, minimum: 0, description: With keys_only; bytes of the value.}
+        modified_at_ms: {$ref: '#/components/schemas/ModifiedAtMs'}
         expires_at: {$ref: '#/components/schemas/ExpiresAt'}
         expires_at_ms: {$ref: '#/components/schemas/ExpiresAtMs'}
         history: {$ref: '#/components/schemas/History'}
         revision: {$ref: '#/components/schemas/Revision'}
+        time_ms:
+          type: integer
+          format: int64
+          minimum: 1
+          description: |
+            The wall-clock time of the commit, in Unix milliseconds, on each of its lines. The
+            present keys of `initial` have none.
         more: {type: boolean, const: true, description: The line is no position.}
         code: {type: string, description: Of end and reset; that of a problem.}
       additionalProperties: false
@@ -2077,11 +2104,12 @@ components:
         - $ref: '#/components/schemas/OneKey'
         - $ref: '#/components/schemas/EncodedValue'
       type: object
-      required: [value, encoding, revision]
+      required: [value, encoding, revision, modified_at_ms]
       properties:
         value: {$ref: '#/components/schemas/Value'}
         encoding: {$ref: '#/components/schemas/Encoding'}
         revision: {$ref: '#/components/schemas/Revision'}
+        modified_at_ms: {$ref: '#/components/schemas/ModifiedAtMs'}
         expires_at: {$ref: '#/components/schemas/ExpiresAt'}
         expires_at_ms: {$ref: '#/components/schemas/ExpiresAtMs'}
       unevaluatedProperties: false
@@ -2166,6 +2194,7 @@ components:
       required: [op, value]
       properties:
         op: {const: put}
+        modified_at_ms: {$ref: '#/components/schemas/ModifiedAtMs'}
         value: {$ref: '#/components/schemas/Value'}
         encoding: {$ref: '#/components/schemas/Encoding'}
         ttl: {$ref: '#/components/schemas/Ttl'}
@@ -2270,6 +2299,7 @@ components:
                   value: {$ref: '#/components/schemas/Value'}
                   encoding: {$ref: '#/components/schemas/Encoding'}
                   revision: {$ref: '#/components/schemas/Revision'}
+                  modified_at_ms: {$ref: '#/components/schemas/ModifiedAtMs'}
                   expires_at: {$ref: '#/components/schemas/ExpiresAt'}
                   expires_at_ms: {$ref: '#/components/schemas/ExpiresAtMs'}
                 additionalProperties: false

@@ -74,8 +74,8 @@ pattern. *ls*, *count*, *watch* and *export* also take it as *--prefix* _PREFIX_
 	*--ttl* apply.
 
 *touch* _KEY_ [*--ttl* _TIME_] [*--no-sync*]
-	Let the key expire after _TIME_ from now, or without *--ttl* never. It keeps its value, and gets a
-	new revision. If there is no such key, the exit status is 5.
+	Let the key expire after _TIME_ from now, or without *--ttl* never. It keeps its value and its
+	time of change, and gets a new revision. If there is no such key, the exit status is 5.
 
 *del* _KEY_... [*--if-revision* _N_] [*--no-sync*], *del* *--prefix* _PREFIX_|*--all* [*--yes*]
 	Delete these keys, or all keys that begin with _PREFIX_, or all keys. It shows their number and
@@ -84,8 +84,9 @@ pattern. *ls*, *count*, *watch* and *export* also take it as *--prefix* _PREFIX_
 	folder or a pattern.
 
 *ls* [_PREFIX_] [*--start* _KEY_] [*--end* _KEY_] [*-r*] [*--limit* _N_] [*-l*] [*-v*] [*--dirs*] [*-0*]
-	Print keys in their order, one a line. *-l* adds the value's size, the revision and the expiry in
-	UTC, under a heading on a terminal. *--dirs* prints all keys up to the next slash as one, and *-0*
+	Print keys in their order, one a line. *-l* adds the value's size, the revision, and the times of
+	change and of expiry in UTC, under a heading on a terminal.
+	*--dirs* prints all keys up to the next slash as one, and *-0*
 	ends each key with a NUL byte, for *xargs -0*.
 
 	*-v*, *--values* adds a tab and the value; control characters and bytes that are no text are
@@ -115,8 +116,9 @@ pattern. *ls*, *count*, *watch* and *export* also take it as *--prefix* _PREFIX_
 	*check* and *delete_range*.
 
 *export* [_PREFIX_] [*--start* _KEY_] [*--end* _KEY_] [*--skip-damaged*]
-	Print keys with values, revisions and expiry, a line of JSON each, all as of one moment. The last
-	line has their number. *--skip-damaged* leaves out what cannot be read instead of failing, and
+	Print keys with values, revisions, times of change and expiry, a line of JSON each, all as of one
+	moment. The last line has their number.
+	*--skip-damaged* leaves out what cannot be read instead of failing, and
 	says how much on standard error and in the last line. If the server ends the stream because the
 	reader paused, the export goes on after its last key, except with *--skip-damaged*. If the store
 	has changed meanwhile, it is complete but not of one moment, and the exit status is 7. A
@@ -126,8 +128,9 @@ pattern. *ls*, *count*, *watch* and *export* also take it as *--prefix* _PREFIX_
 	Write what *export* has printed. *--strip* takes a prefix from each key, *--add* puts one before
 	it. An import that ends early can be repeated. The last line must be {"count":_N_}, with the
 	number of keys: without it the keys are written, but the exit status is 7. Batches get as small
-	as the server demands. A value that fits into a request only as it is, is sent alone, and its
-	expiry may then be a little later. Keys that have expired by this machine's clock are left out.
+	as the server demands. A value that fits into a request only as it is, is sent alone: it gets
+	a new time of change, and its expiry may be a little later. All other keys keep both.
+	Keys that have expired by this machine's clock are left out.
 	Several exports may follow each other; *-* is standard input.
 
 	With *--csv* the input has two columns, key and value, and may have the heading *key,value*. Of a

@@ -143,7 +143,8 @@ struct varve_client_op {
     int64_t by;               /* of VARVE_CLIENT_ADD */
     uint64_t ttl_ms;          /* milliseconds to live; 0: none are given */
     /* Input of a put, result of a get. `expires_at_ms` is a Unix time here, and replaces `ttl_ms`.
-     * The key never expires if both are 0. */
+     * The key never expires if both are 0. A get of a key that the same batch has written does not
+     * know the commit's time, so its `modified_at_ms` is 0 unless the put gave one. */
     struct varve_attributes attributes;
     /* The revision that a check expects. A get or a failed check sets it to the key's current
      * revision, or to 0 if the key is absent. */
@@ -235,7 +236,8 @@ struct varve_client_change {
     enum varve_client_change_kind kind;
     struct varve_client_item item;
     struct varve_slice end;
-    bool more; /* the commit, or the list of present keys, continues */
+    uint64_t time_ms; /* of the commit, in Unix milliseconds; 0 if this is no part of one */
+    bool more;        /* the commit, or the list of present keys, continues */
     /* The last complete commit, as "HISTORY.REVISION", for a later `since`. Empty: none yet. */
     const char *position;
     struct varve_slice json; /* the server's line, without its line feed; empty for _RETRY */

@@ -43,6 +43,8 @@ static enum varve_status write_op(struct buf *body, const struct varve_client_op
     if (type->members & MEMBER_REVISION)
         json_member_uint(&writer, "revision", op->revision);
 
+    if ((type->members & MEMBER_MODIFIED) && op->attributes.modified_at_ms != 0)
+        json_member_uint(&writer, "modified_at_ms", op->attributes.modified_at_ms);
     if (is_item)
         json_members_expiry(&writer, op->attributes.expires_at_ms);
     else if ((type->members & MEMBER_TTL) && op->ttl_ms != 0)

@@ -58,6 +58,7 @@ static enum varve_status pass_on(struct follower *follower, struct varve_slice l
         change.kind++;
     if (change.kind == ARRAY_COUNT(ops) ||
         !item_read_number(object, "revision", &change.item.revision) ||
+        !item_read_number(object, "time_ms", &change.time_ms) ||
         (!change.more && json_object_get(object, "revision") == NULL))
         return status_raise(VARVE_INVALID);
 

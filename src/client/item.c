@@ -45,7 +45,8 @@ bool item_read_attributes(json_t *object, struct varve_attributes *ret_attribute
 {
     uint64_t expires_at_s = 0;
     *ret_attributes = (struct varve_attributes){0};
-    if (!item_read_number(object, "expires_at", &expires_at_s) ||
+    if (!item_read_number(object, "modified_at_ms", &ret_attributes->modified_at_ms) ||
+        !item_read_number(object, "expires_at", &expires_at_s) ||
         !item_read_number(object, "expires_at_ms", &ret_attributes->expires_at_ms))
         return false;
     complete_expiry(ret_attributes, expires_at_s);
@@ -209,11 +210,13 @@ bool item_read_plain(struct varve_slice line, struct buf *bytes, struct varve_cl
     struct varve_client_item *item = &members.item;
     uint64_t expires_at_s = 0;
 
-    const bool is_read = json_take(&at, '{') && take_key_and_value(&at, &members) &&
-                         take_optional(&at, "\"revision\"", &item->revision) &&
-                         take_optional(&at, "\"expires_at\"", &expires_at_s) &&
-                         take_optional(&at, "\"expires_at_ms\"", &item->attributes.expires_at_ms) &&
-                         json_take(&at, '}') && json_is_at_end(&at);
+    const bool is_read =
+        json_take(&at, '{') && take_key_and_value(&at, &members) &&
+        take_optional(&at, "\"revision\"", &item->revision) &&
+        take_optional(&at, "\"modified_at_ms\"", &item->attributes.modified_at_ms) &&
+        take_optional(&at, "\"expires_at\"", &expires_at_s) &&
+        take_optional(&at, "\"expires_at_ms\"", &item->attributes.expires_at_ms) &&
+        json_take(&at, '}') && json_is_at_end(&at);
     if (!is_read)
         return false;
     complete_expiry(&item->attributes, expires_at_s);
@@ -297,7 +300,7 @@ enum varve_status item_text_write(struct buf *line, const struct varve_client_it
     json_write_base64(&writer, item->value);
     json_member_text(&writer, "encoding", "base64");
     json_member_uint(&writer, "revision", item->revision);
-    json_members_expiry(&writer, item->attributes.expires_at_ms);
+    json_members_attributes(&writer, &item->attributes);
     json_write_object_end(&writer);
     enum varve_status status = json_writer_status(&writer);
     return status == VARVE_OK ? buf_append_byte(line, '\n') : status;

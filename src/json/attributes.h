@@ -20,4 +20,13 @@ static inline void json_members_expiry(struct json_writer *writer, uint64_t expi
         json_member_uint(writer, "expires_at_ms", expires_at_ms);
 }
 
+/* Leaves out a time of change that is 0, as that of a write that is not committed yet. */
+static inline void json_members_attributes(struct json_writer *writer,
+                                           const struct varve_attributes *attributes)
+{
+    if (attributes->modified_at_ms != 0)
+        json_member_uint(writer, "modified_at_ms", attributes->modified_at_ms);
+    json_members_expiry(writer, attributes->expires_at_ms);
+}
+
 #endif

@@ -207,7 +207,7 @@ static const struct {
     {MEMBER(revision), false},      {MEMBER(expires_at), false}, {MEMBER(ttl_ms), true},
     {MEMBER(expires_at_ms), false}, {MEMBER(prefix), false},     {MEMBER(prefix64), false},
     {MEMBER(start), false},         {MEMBER(start64), false},    {MEMBER(end), false},
-    {MEMBER(end64), false},         {MEMBER(by), false},
+    {MEMBER(end64), false},         {MEMBER(by), false},         {MEMBER(modified_at_ms), false},
 };
 #undef MEMBER
 
@@ -445,9 +445,8 @@ void json_reader_read_value(struct json_reader *reader, const char *parent,
         *ret_value = value;
 }
 
-/* Returns the member's number, or 0 if it is absent or invalid. */
-static uint64_t read_time(struct json_reader *reader, const char *parent, const char *name,
-                          const struct json_member *member, uint64_t max, const char *unit)
+uint64_t json_reader_read_time(struct json_reader *reader, const char *parent, const char *name,
+                               const struct json_member *member, uint64_t max, const char *unit)
 {
     if (!json_member_is_given(member) || reader->full)
         return 0;
@@ -461,13 +460,15 @@ static uint64_t read_time(struct json_reader *reader, const char *parent, const 
 void json_reader_read_lifetime(struct json_reader *reader, const char *parent,
                                const struct json_members *members, struct lifetime *ret_lifetime)
 {
-    const uint64_t ttl_s = read_time(reader, parent, "ttl", &members->ttl, LIMIT_TTL_S, "seconds");
-    const uint64_t ttl_ms =
-        read_time(reader, parent, "ttl_ms", &members->ttl_ms, LIMIT_TTL_MS, "milliseconds");
-    const uint64_t at_s = read_time(reader, parent, "expires_at", &members->expires_at,
-                                    LIMIT_EXPIRES_AT_S, "unix seconds");
-    const uint64_t at_ms = read_time(reader, parent, "expires_at_ms", &members->expires_at_ms,
-                                     LIMIT_EXPIRES_AT_S * 1000, "unix milliseconds");
+    const uint64_t ttl_s =
+        json_reader_read_time(reader, parent, "ttl", &members->ttl, LIMIT_TTL_S, "seconds");
+    const uint64_t ttl_ms = json_reader_read_time(reader, parent, "ttl_ms", &members->ttl_ms,
+                                                  LIMIT_TTL_MS, "milliseconds");
+    const uint64_t at_s = json_reader_read_time(reader, parent, "expires_at", &members->expires_at,
+                                                LIMIT_EXPIRES_AT_S, "unix seconds");
+    const uint64_t at_ms =
+        json_reader_read_time(reader, parent, "expires_at_ms", &members->expires_at_ms,
+                              LIMIT_EXPIRES_AT_S * 1000, "unix milliseconds");
 
     /* An item whose seconds are rounded has both forms of the time, and the exact one counts. */
     *ret_lifetime = (struct lifetime){.ttl_ms = ttl_ms > 0 ? ttl_ms : ttl_s * 1000,
@@ -506,10 +507,10 @@ bool json_text_count(struct varve_slice text, size_t depth, size_t *count)
     return true;
 }
 
-/* The item around a document adds one nesting level and five values. The whole item must stay
- * within the request limits, so that it can be imported again. */
+/* The item around a document adds one nesting level and up to seven values. The whole item must
+ * stay within the request limits, so that it can be imported again. */
 #define LEVELS_AROUND 1u
-#define VALUES_AROUND 5u
+#define VALUES_AROUND 7u
 
 bool json_text_is_document(struct varve_slice text)
 {

@@ -123,7 +123,7 @@ bool json_member_is(const struct json_member *member, const char *text);
 /* The members of an operation, or of a PUT body. */
 struct json_members {
     struct json_member op, key, key64, value, encoding, ttl, ttl_ms, revision, by, expires_at,
-        expires_at_ms;
+        expires_at_ms, modified_at_ms;
     struct json_member prefix, prefix64, start, start64, end, end64;
 };
 /* Returns the member with that name, or NULL if the name is unknown. `is_operation` selects the
@@ -148,6 +148,10 @@ bool json_reader_read_encoding(struct json_reader *reader, const char *parent,
 void json_reader_read_value(struct json_reader *reader, const char *parent,
                             const struct json_members *members, struct buf *bytes,
                             struct varve_slice *ret_value);
+
+/* Returns the member's number, from 1 to `max`. Returns 0 if it is absent, or after an error. */
+uint64_t json_reader_read_time(struct json_reader *reader, const char *parent, const char *name,
+                               const struct json_member *member, uint64_t max, const char *unit);
 
 /* How long a client wants a value to live. At most one member is set; none means for ever. */
 struct lifetime {

@@ -9,7 +9,8 @@
 
 static const struct operation_type types[] = {
     [VARVE_CLIENT_PUT] = {"put",
-                          MEMBER_KEY | MEMBER_VALUE | MEMBER_ENCODING | MEMBER_TTL | MEMBER_EXPIRY,
+                          MEMBER_KEY | MEMBER_VALUE | MEMBER_ENCODING | MEMBER_TTL | MEMBER_EXPIRY |
+                              MEMBER_MODIFIED,
                           .writes = true},
     [VARVE_CLIENT_DELETE] = {"delete", MEMBER_KEY, .writes = true},
     [VARVE_CLIENT_GET] = {"get", MEMBER_KEY | MEMBER_ENCODING, .reads = true,
@@ -224,6 +225,7 @@ static void refuse_members(struct json_reader *reader, const char *parent, const
         {"revision", &members->revision, MEMBER_REVISION},
         {"expires_at", &members->expires_at, MEMBER_EXPIRY},
         {"expires_at_ms", &members->expires_at_ms, MEMBER_EXPIRY},
+        {"modified_at_ms", &members->modified_at_ms, MEMBER_MODIFIED},
     };
     for (size_t i = 0; i < ARRAY_COUNT(rules) && !reader->full; i++) {
         const char *name = rules[i].name;
@@ -272,4 +274,8 @@ void operation_read(struct json_reader *reader, const char *parent, bool is_line
         read_amount(reader, parent, &members->by, &ret_op->by);
     if (type->members & MEMBER_TTL)
         read_lifetime(reader, parent, members, ret_op);
+    if (type->members & MEMBER_MODIFIED)
+        ret_op->attributes.modified_at_ms =
+            json_reader_read_time(reader, parent, "modified_at_ms", &members->modified_at_ms,
+                                  VARVE_MODIFIED_AT_MS_MAX, "unix milliseconds");
 }

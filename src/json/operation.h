@@ -25,12 +25,13 @@ enum operation_member {
     MEMBER_EXPIRY = 1 << 6,   /* "expires_at" or "expires_at_ms"; only in a line without "op" */
     MEMBER_REVISION = 1 << 7,
     MEMBER_BY = 1 << 8,
+    MEMBER_MODIFIED = 1 << 9, /* "modified_at_ms" */
 };
 
 /* What the result of an operation has besides "op". */
 enum operation_result_form {
     RESULT_NOTHING,
-    RESULT_ITEM, /* "found", and if so the value with its revision and expiry time */
+    RESULT_ITEM, /* "found", and if so the value with its revision and attributes */
     RESULT_TEXT, /* a value as text, and its expiry time */
 };
 

@@ -451,6 +451,19 @@ def key_member(key):
     return {"key64": url64(key)}
 
 
+class RecentMs:
+    """Equals any time of the last hour, in Unix milliseconds. routes/case_times.py is exact."""
+
+    def __eq__(self, other):
+        return type(other) is int and -60 < time.time() - other / 1000 < 3600
+
+    def __repr__(self):
+        return "<a recent time>"
+
+
+RECENT_MS = RecentMs()
+
+
 class Case(unittest.TestCase):
     """The tests of a module share one daemon."""
 

@@ -156,7 +156,8 @@ class Client(harness.Case):
         keys |= {b"\n", b"\0", b"\xff"}
         ops = [{"key64": harness.url64(prefix.encode() + b"x/" + key),
                 "value": harness.b64(source.randbytes(source.randint(0, 200))),
-                **({"expires_at": 4000000000 + i} if i % 3 == 0 else {})}
+                **({"expires_at": 4000000000 + i} if i % 3 == 0 else {}),
+                **({"modified_at_ms": 1000 + i} if i % 2 == 0 else {})}
                for i, key in enumerate(sorted(keys))]
         self.varve("import", given=b"\n".join(json.dumps(op).encode() for op in ops)
                    + b'\n{"count":%d,"revision":1}\n' % len(ops))
@@ -170,9 +171,12 @@ class Client(harness.Case):
             size = len(prefix + folder)
             return [((item["key"].encode() if "key" in item
                       else harness.base64.urlsafe_b64decode(item["key64"] + "=="))[size:],
-                     item["value"], item.get("expires_at")) for item in lines]
+                     item["value"], item.get("expires_at"), item["modified_at_ms"])
+                    for item in lines]
         self.assertEqual(items(first, "x/"), items(second, "y/"))
-        self.assertEqual({key for key, _, _ in items(first, "x/")}, keys)
+        self.assertEqual([item[3] for item in items(first, "x/")],
+                         [op.get("modified_at_ms", harness.RECENT_MS) for op in ops])
+        self.assertEqual({key for key, *_ in items(first, "x/")}, keys)
 
         self.varve("import", "--if-absent", given=first)  # all keys exist
         self.assertEqual(self.varve("export", prefix + "x/").splitlines()[:-1],

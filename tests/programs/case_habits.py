@@ -6,6 +6,7 @@ import os
 import pty
 import signal
 import termios
+import time
 
 import harness
 from case_access import TOKENS, token_lines, write_private
@@ -35,7 +36,7 @@ class Directory(Case):
         self.assertNotIn("did you mean", self.said(2, "shell", given=b"shell\nnonsense\n"))
 
     def test_listing(self):
-        expiring = b'{"key":"k/t","value":"","expires_at":4102444800}'
+        expiring = b'{"key":"k/t","value":"","expires_at":4102444800,"modified_at_ms":86400999}'
         self.varve("put", "k/a", "caf\u00e9\tau\nlait")
         self.varve("put", "k/d/1", given=b"\xff")
         self.varve("batch", given=expiring)
@@ -44,9 +45,13 @@ class Directory(Case):
                          "k/a\tcaf\u00e9\\x09au\\x0alait\nk/d/1\t\\xff\nk/t\t\n")
         self.assertEqual(self.varve("ls", "-v0", "k/a"), "k/a\0caf\u00e9\tau\nlait\0")
         lines = self.varve("ls", "-l", "--dirs", "k/").splitlines()
+        modified = json.loads(self.varve("get", "--json", "k/a"))["modified_at_ms"]
+        self.assertEqual(modified, harness.RECENT_MS)
         self.assertEqual([line.split() for line in lines],
-                         [["13", "1", "-", "k/a"], ["-", "-", "-", "k/d/"],
-                          ["0", "3", "2100-01-01T00:00:00Z", "k/t"]])
+                         [["13", "1", time.strftime("%FT%TZ", time.gmtime(modified // 1000)), "-",
+                           "k/a"],
+                          ["-", "-", "-", "-", "k/d/"],
+                          ["0", "3", "1970-01-02T00:00:00Z", "2100-01-01T00:00:00Z", "k/t"]])
         items = map(json.loads, self.varve("ls", "-v", "--json", "k/").splitlines())
         self.assertEqual([(item["value"], item["encoding"], item["size"]) for item in items],
                          [("caf\u00e9\tau\nlait", "utf8", 13), ("/w==", "base64", 1),
@@ -140,7 +145,7 @@ class Others(Case):
     def test_terminal(self):
         self.varve("put", "k", "v")
         shown, _, modes = self.on_terminal("ls", "-l")
-        self.assertRegex(shown, rb"\A +SIZE +REVISION +EXPIRES +KEY")
+        self.assertRegex(shown, rb"\A +SIZE +REVISION +MODIFIED +EXPIRES +KEY")
         self.assertEqual(self.on_terminal("top", typed=b"q")[1:], (0, modes))
 
     def test_tool(self):

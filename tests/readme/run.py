@@ -2,9 +2,10 @@
 """Runs the commands of README.md and of the guides, and compares what they print.
 
 Each ```sh, ```python and ```js block is run; if the next block is ```json or ```text, that is
-exactly what it must print (except for trailing white space). A ```c block is saved as example.c in
-the working directory of the following blocks. Blocks that name a part of the repository run in its
-top directory. ```console blocks change the machine and are not run.
+exactly what it must print (except for trailing white space and times of commits).
+A ```c block is saved as example.c in the working directory of the following blocks. Blocks that
+name a part of the repository run in its top directory. ```console blocks change the machine and are
+not run.
 
 For each page, `sh config/quickstart.sh` starts a server with an empty store, a free port and
 temporary directories for data and backups; it is stopped with Ctrl-C. In the blocks,
@@ -39,6 +40,7 @@ RUN_TESTS = 'sh tests/run.sh'
 README_LINES_MAX = 200
 START_S, STOP_S, BLOCK_S = 300, 60, 120  # a hung command fails after this time
 
+COMMIT_TIME = re.compile(r'("(?:modified_at|time)_ms":)\d{13}\b')
 BLOCK = re.compile(r'^```(\w+)\n(.*?)^```$', re.M | re.S)
 OF_REPOSITORY = re.compile(r'\b(?:config|tests|build)/|\b(?:meson|ninja) ')
 
@@ -137,7 +139,7 @@ class Runner:
         if answer is None:
             return None
         answer = answer.replace(ADDRESS, self.address)
-        if done.stdout.rstrip() != answer.rstrip():
+        if COMMIT_TIME.sub(r'\1', done.stdout).rstrip() != COMMIT_TIME.sub(r'\1', answer).rstrip():
             return f'shown:\n{answer.rstrip()}\ngot:\n{done.stdout.rstrip()}\n{done.stderr}'
         return None
 

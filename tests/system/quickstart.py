@@ -38,12 +38,17 @@ def expect_json(found, status, wanted):
     return document
 
 
+def modified_at_ms(key):
+    return json.loads(curl(ADDRESS + "/kv/" + key)[1])["modified_at_ms"]
+
+
 def first_visit():
     put = curl("-X", "PUT", "-d", '{"value":"aGk="}', ADDRESS + "/kv/user/1")
     first = expect_json(put, 200,
                         lambda d: {"key": "user/1", "revision": d["revision"]})["revision"]
     expect_json(curl(ADDRESS + "/kv/user/1"), 200,
-                {"key": "user/1", "value": "aGk=", "encoding": "base64", "revision": first})
+                {"key": "user/1", "value": "aGk=", "encoding": "base64", "revision": first,
+                 "modified_at_ms": modified_at_ms("user/1")})
     expect(curl(ADDRESS + "/kv/user/1?raw"), (200, "hi"))
     put = curl("-X", "PUT", "-H", "Content-Type: application/octet-stream", "--data-binary", "raw",
                ADDRESS + "/kv/user/2")
@@ -52,6 +57,7 @@ def first_visit():
     expect(second > first, True)
     items = [{"key": "user/1", "value": "hi", "encoding": "utf8", "revision": first},
              {"key": "user/2", "value": "raw", "encoding": "utf8", "revision": second}]
+    items = [item | {"modified_at_ms": modified_at_ms(item["key"])} for item in items]
     expect_json(curl(ADDRESS + "/kv/range?prefix=user/&encoding=utf8"), 200,
                 lambda d: {"items": items, "count": 2, "truncated": False,
                            "revision": d["revision"]})

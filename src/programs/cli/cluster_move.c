@@ -134,6 +134,7 @@ static enum varve_status add_line(struct buf *lines, struct varve_slice object, 
     for (struct varve_slice name, value; take_member(&cursor, &name, &value);) {
         if (deletes ? !slice_begins(name, varve_slice_str("\"key"))
                     : slice_is(name, "\"revision\"") || slice_is(name, "\"more\"") ||
+                          slice_is(name, "\"time_ms\"") ||
                           (slice_is(name, "\"op\"") && slice_is(value, "\"put\"")))
             continue;
         end = slice_copy(end, varve_slice_of(name.data, (size_t)(cursor.at - name.data)));

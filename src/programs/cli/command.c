@@ -314,7 +314,8 @@ static size_t drop_kept(struct varve_client_op *ops, size_t count)
     return left;
 }
 
-/* Writes one key without the JSON around it, which makes a value a third larger. */
+/* Writes one key without the JSON around it, which makes a value a third larger. A PUT cannot give
+ * a time of change, so the key gets a new one. */
 static enum varve_status write_alone(struct cli *cli, const struct varve_client_op *op)
 {
     const uint64_t now_ms = env_wall_ms(env_posix());

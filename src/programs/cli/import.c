@@ -129,11 +129,8 @@ static enum cli_exit add_item(struct import *import, const struct varve_client_i
     if (has_check)
         batch->ops[batch->count++] =
             (struct varve_client_op){.kind = VARVE_CLIENT_CHECK, .key = key};
-    batch->ops[batch->count++] =
-        (struct varve_client_op){.kind = VARVE_CLIENT_PUT,
-                                 .key = key,
-                                 .value = item->value,
-                                 .attributes.expires_at_ms = item->attributes.expires_at_ms};
+    batch->ops[batch->count++] = (struct varve_client_op){
+        .kind = VARVE_CLIENT_PUT, .key = key, .value = item->value, .attributes = item->attributes};
     const bool is_full =
         batch->count >= (has_check ? 2 : 1) * BATCH_KEYS || batch->bytes.size >= BATCH_BYTES;
     return is_full ? submit(import) : CLI_OK;

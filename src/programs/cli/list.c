@@ -11,7 +11,7 @@
 
 #define SKIP_KEYS 200u /* after this many keys of one folder, --dirs seeks past the rest */
 #define COLUMN_BYTES 32u
-#define LONG_FORMAT "%9s %16s  %-20s  "
+#define LONG_FORMAT "%9s %16s  %-20s  %-20s  "
 
 struct listing {
     const struct cli *cli;
@@ -37,14 +37,16 @@ static void format_time(uint64_t unix_s, char text[COLUMN_BYTES])
 /* A folder is an item whose revision is 0. */
 static enum varve_status print_long(const struct varve_client_item *item)
 {
-    char size[COLUMN_BYTES] = "-", revision[COLUMN_BYTES] = "-", expiry[COLUMN_BYTES] = "-";
+    char size[COLUMN_BYTES] = "-", revision[COLUMN_BYTES] = "-", modified[COLUMN_BYTES] = "-",
+         expiry[COLUMN_BYTES] = "-";
     if (item->revision != 0) {
         snprintf(size, sizeof size, "%" PRIu64, item->value_size);
         snprintf(revision, sizeof revision, "%" PRIu64, item->revision);
     }
+    format_time(item->attributes.modified_at_ms / 1000, modified);
     if (item->attributes.expires_at_ms != 0) /* rounded up, like "expires_at" */
         format_time((item->attributes.expires_at_ms - 1) / 1000 + 1, expiry);
-    return output_format(LONG_FORMAT, size, revision, expiry);
+    return output_format(LONG_FORMAT, size, revision, modified, expiry);
 }
 
 static enum varve_status print_json(struct listing *listing, const struct varve_client_item *item)
@@ -64,7 +66,7 @@ static enum varve_status print_json(struct listing *listing, const struct varve_
         json_member_uint(&writer, "size", item->value_size);
         json_member_uint(&writer, "revision", item->revision);
     }
-    json_members_expiry(&writer, item->attributes.expires_at_ms);
+    json_members_attributes(&writer, &item->attributes);
     json_write_object_end(&writer);
     enum varve_status status = json_writer_status(&writer);
     if (status == VARVE_OK)
@@ -90,7 +92,7 @@ static enum varve_status print_item(void *context, const struct varve_client_ite
         return print_json(listing, item);
     enum varve_status status = VARVE_OK;
     if (listing->needs_heading)
-        status = output_format(LONG_FORMAT "KEY\n", "SIZE", "REVISION", "EXPIRES");
+        status = output_format(LONG_FORMAT "KEY\n", "SIZE", "REVISION", "MODIFIED", "EXPIRES");
     listing->needs_heading = false;
     if (status == VARVE_OK && GIVEN(cli, long))
         status = print_long(item);

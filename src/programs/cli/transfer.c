@@ -190,7 +190,7 @@ static void write_result(struct json_writer *writer, const struct varve_client_o
         json_write_base64(writer, op->value);
         json_member_text(writer, "encoding", "base64");
         json_member_uint(writer, "revision", op->revision);
-        json_members_expiry(writer, op->attributes.expires_at_ms);
+        json_members_attributes(writer, &op->attributes);
     }
 
     if (type->result == RESULT_TEXT) {

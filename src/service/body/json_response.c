@@ -16,7 +16,7 @@
 
 #define REVISION_DIGITS_MAX 20u
 #define TEXT_BYTES_PER_BYTE_MAX 6u
-#define ITEM_FRAME_BYTES 160u   /* upper bound of an item's size without key and value */
+#define ITEM_FRAME_BYTES 256u   /* upper bound of an item's size without key and value */
 #define RESULTS_FRAME_BYTES 64u /* upper bound of a response's size without the results */
 
 static void write_bytes(struct json_writer *w, const char *name, const char *name64,
@@ -78,7 +78,7 @@ static void write_revision(struct json_writer *w, uint64_t revision)
 static void write_stamp(struct json_writer *w, struct json_stamp stamp)
 {
     write_revision(w, stamp.revision);
-    json_members_expiry(w, stamp.expires_at_ms);
+    json_members_attributes(w, &stamp.attributes);
 }
 
 static void write_item(struct json_writer *w, struct varve_slice key, struct varve_slice value,
@@ -145,7 +145,16 @@ enum varve_status json_response_key(struct buf *out, struct varve_slice key, siz
 
 static struct json_stamp stamp_of(const struct varve_change *change)
 {
-    return (struct json_stamp){change->revision, change->attributes.expires_at_ms};
+    return (struct json_stamp){change->revision, change->attributes};
+}
+
+/* The present keys at the start of a feed belong to no commit, and have a `time_ms` of 0. */
+static void write_commit(struct json_writer *w, uint64_t time_ms, bool more)
+{
+    if (time_ms != 0)
+        json_member_uint(w, "time_ms", time_ms);
+    if (more)
+        json_member_bool(w, "more", true);
 }
 
 enum varve_status json_response_change(struct buf *out, const struct varve_change *change)
@@ -166,8 +175,7 @@ enum varve_status json_response_change(struct buf *out, const struct varve_chang
     if (change->kind == VARVE_CHANGE_PUT)
         json_member_uint(&w, "size", change->value.size);
     write_stamp(&w, stamp_of(change));
-    if (change->more)
-        json_member_bool(&w, "more", true);
+    write_commit(&w, change->time_ms, change->more);
     json_write_object_end(&w);
     return json_writer_status(&w);
 }
@@ -287,6 +295,7 @@ void json_item_parts_init_change(struct json_item_parts *parts, const struct var
     json_item_parts_init(parts, change->key, change->value, encoding, stamp_of(change));
     parts->is_change = true;
     parts->more = change->more;
+    parts->time_ms = change->time_ms;
 }
 
 static void write_value_part(struct json_writer *w, struct json_item_parts *parts, size_t room)
@@ -335,8 +344,7 @@ enum varve_status json_item_parts_write(struct json_item_parts *parts, struct bu
             json_write_string_end(&w);
         write_encoding(&w, parts->encoding);
         write_stamp(&w, parts->stamp);
-        if (parts->more)
-            json_member_bool(&w, "more", true);
+        write_commit(&w, parts->time_ms, parts->more);
         json_write_object_end(&w);
         parts->complete = true;
     }
@@ -423,7 +431,7 @@ enum varve_status json_results_add_item(struct json_results *results, const char
         if (json_writer_status(&w) == VARVE_OK)
             w.status = buf_append(&results->holes, &hole, sizeof hole);
     }
-    json_members_expiry(&w, stamp.expires_at_ms);
+    json_members_attributes(&w, &stamp.attributes);
     return end_result(results, &w);
 }
 

@@ -16,16 +16,14 @@
 #include "base/status.h"
 #include "service/message/target.h"
 
-/* A value's revision and expiry time. */
+/* What an item says about its value. json/attributes.h describes the members of the attributes. */
 struct json_stamp {
     uint64_t revision;
-    /* Unix milliseconds; 0: never. "expires_at" has the seconds, rounded up. If they are rounded,
-     * "expires_at_ms" follows. */
-    uint64_t expires_at_ms;
+    struct varve_attributes attributes;
 };
 
-/* Appends {"key":…,"value":…,"encoding":…,"revision":…,"expires_at":…}. If the key is not text,
- * "key64" replaces "key". */
+/* Appends {"key":…,"value":…,"encoding":…,"revision":…}, with the attributes. If the key is not
+ * text, "key64" replaces "key". */
 MUST_CHECK enum varve_status json_response_item(struct buf *out, struct varve_slice key,
                                                 struct varve_slice value,
                                                 enum value_encoding encoding,
@@ -40,12 +38,12 @@ MUST_CHECK enum varve_status json_response_item_bytes(struct varve_slice key, si
 MUST_CHECK enum varve_status json_response_written(struct buf *out, struct varve_slice key,
                                                    uint64_t revision);
 
-/* {"key":…,"size":…,"revision":…,"expires_at":…}: an item of a scan that returns only keys. */
+/* {"key":…,"size":…,"revision":…} with the attributes: an item of a scan that returns only keys. */
 MUST_CHECK enum varve_status json_response_key(struct buf *out, struct varve_slice key,
                                                size_t value_bytes, struct json_stamp stamp);
 
-/* {"op":…,"key":…,"revision":…,"more":true}: a change of the feed. A range deletion has "start" and
- * "end" in place of "key", and a put has the members of json_response_key. */
+/* {"op":…,"key":…,"revision":…,"time_ms":…,"more":true}: a change of the feed. A range deletion has
+ * "start" and "end" in place of "key", and a put has the members of json_response_key. */
 MUST_CHECK enum varve_status json_response_change(struct buf *out,
                                                   const struct varve_change *change);
 
@@ -82,6 +80,7 @@ struct json_item_parts {
     struct json_stamp stamp;
     size_t done;          /* bytes of the value that were written */
     bool is_change, more; /* it has the members "op" and "more" of the feed */
+    uint64_t time_ms;     /* of the commit of a change */
     bool begun, complete;
 };
 void json_item_parts_init(struct json_item_parts *parts, struct varve_slice key,

@@ -82,8 +82,10 @@ enum varve_status operation_execute(struct transaction *transaction, struct varv
     *ret_result = (struct operation_result){0};
     switch (op->kind) {
     case VARVE_CLIENT_PUT:
-        return transaction_put(transaction, op->key, op->value,
-                               (struct varve_attributes){.expires_at_ms = expires_at_ms});
+        return transaction_put(
+            transaction, op->key, op->value,
+            (struct varve_attributes){.expires_at_ms = expires_at_ms,
+                                      .modified_at_ms = op->attributes.modified_at_ms});
     case VARVE_CLIENT_DELETE:
         return transaction_delete(transaction, op->key);
     case VARVE_CLIENT_GET:

@@ -202,14 +202,12 @@ enum varve_status string_getex(struct call *call)
     }
     if (status != VARVE_OK)
         return status;
-    struct varve_slice copy = {0};
     bool writes = call->count > 2 && (!persists || value.attributes.expires_at_ms > 0);
     status = call_reply_value(call, value.data);
     if (writes && status == VARVE_OK)
-        status = transaction_copy(call->transaction, value.data, &copy);
+        status = call_put_back(call, call_argument(call, 1), &value, &expiry);
     varve_value_release(&value);
-    return writes && status == VARVE_OK ? call_put(call, call_argument(call, 1), copy, &expiry)
-                                        : status;
+    return status;
 }
 
 /* Commands with several keys. */

@@ -65,8 +65,7 @@ static enum varve_status add_result(struct exchange *exchange, const struct varv
         exchange->needs_worker = true;
         return VARVE_WOULD_BLOCK;
     }
-    struct json_stamp stamp = {.revision = value->revision,
-                               .expires_at_ms = value->attributes.expires_at_ms};
+    struct json_stamp stamp = {value->revision, value->attributes};
     if (stamp.revision == TRANSACTION_OWN_REVISION)
         stamp.revision = JSON_REVISION_OF_BATCH;
     return json_results_add_item(results, type->name, value->data, encoding, stamp);

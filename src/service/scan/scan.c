@@ -160,7 +160,7 @@ static struct json_stamp stamp_of(const struct varve_iterator *iterator)
 {
     return (struct json_stamp){
         .revision = varve_iterator_revision(iterator),
-        .expires_at_ms = varve_iterator_attributes(iterator).expires_at_ms,
+        .attributes = varve_iterator_attributes(iterator),
     };
 }
 

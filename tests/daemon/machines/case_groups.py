@@ -20,7 +20,8 @@ def lines_of(objects):
 
 
 def contents(items):
-    return [(item["key"], item["value"], "expires_at" in item) for item in items]
+    return [(item["key"], item["value"], "expires_at" in item, item["modified_at_ms"])
+            for item in items]
 
 
 class Life(unittest.TestCase):
@@ -39,7 +40,7 @@ class Life(unittest.TestCase):
         self.url = urls_of(self.a)
         # Long keys, so that a listing does not fit into the buffers on its way.
         self.keys = ["k/%05d/%s" % (i, "x" * 80) for i in range(KEYS)]
-        self.items = [{"key": key, "value": b64(random.randbytes(i % 20)),
+        self.items = [{"key": key, "value": b64(random.randbytes(i % 20)), "modified_at_ms": 1 + i,
                        **({"expires_at": 4000000000} if i % 7 == 0 else {})}
                       for i, key in enumerate(self.keys)]
 

@@ -7,6 +7,7 @@ import os
 import signal
 import subprocess
 import tempfile
+import time
 import unittest
 
 from case_counters import add_at_once
@@ -101,6 +102,20 @@ class Three(ClusterCase):
             self.assertEqual(waiting.response().body, b"new")
         answer = self.c.request("GET", "/changes?key=followed&encoding=utf8&wait=0&since=" + since)
         self.assertEqual([change["value"] for change in answer.json()["changes"]], ["new"])
+
+    def test_times_are_equal_on_all_nodes(self):
+        before = int(time.time() * 1000)
+        revision = self.put(self.b, "timed").json()["revision"]
+        after = time.time() * 1000
+        self.resp(self.c).call("expire", "timed", 9000)
+        items = [node.request("GET", "/kv/timed").json() for node in self.nodes]
+        feeds = [node.request("GET", "/changes?key=timed&wait=0&since=%d" % (revision - 1))
+                 .json()["changes"] for node in self.nodes]
+        self.assertEqual((items, feeds), ([items[0]] * 3, [feeds[0]] * 3))
+        modified = items[0]["modified_at_ms"]
+        self.assertTrue(before - 1000 <= modified <= after + 1000, (before, modified, after))
+        self.assertEqual([change["modified_at_ms"] for change in feeds[0]], [modified] * 2)
+        self.assertEqual(feeds[0][0]["time_ms"], modified)
 
     def test_touch_on_another_node(self):
         self.put(self.a, "touched", b"value")

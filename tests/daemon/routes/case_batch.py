@@ -2,7 +2,7 @@
 
 import json
 
-from harness import Case, Daemon, b64, make_request, url64
+from harness import RECENT_MS, Case, Daemon, b64, make_request, url64
 
 OPS_MAX = 10000
 VALUE_BYTES_MAX = 16 << 20
@@ -95,7 +95,8 @@ class Batch(BatchCase):
         results = self.batch([self.op("get", "a"), self.op("get", "absent")])["results"]
         self.assertEqual(results,
                          [{"op": "get", "found": True, "value": b64(b"1"), "encoding": "base64",
-                                    "revision": revision}, {"op": "get", "found": False}])
+                           "revision": revision, "modified_at_ms": RECENT_MS},
+                          {"op": "get", "found": False}])
 
     def test_gets_see_earlier_writes(self):
         self.put(self.key("a"), b"old")

@@ -12,7 +12,7 @@ import socket
 import threading
 
 from case_access import digest, write_private
-from harness import Case, Daemon, Response, b64, budget_choose, make_request, parse_head
+from harness import RECENT_MS, Case, Daemon, Response, b64, budget_choose, make_request, parse_head
 
 EVENTS = [("Accept", "text/event-stream")]
 OTHER_HISTORY = "0123456789abcdef"
@@ -130,13 +130,15 @@ class Forms(FeedCase):
                          ["no-store", "no"])
         self.assertEqual(next(stream), {"op": "start", "history": self.history, "revision": 0})
         a = self.write(put("a/1", ttl_ms=900001))
-        self.assertEqual(next(stream), {"op": "put", **self.request("GET", "/kv/a/1").json()})
+        self.assertEqual(next(stream), {"op": "put", **self.request("GET", "/kv/a/1").json(),
+                                        "time_ms": RECENT_MS})
         b = self.write(put("a/2"), {"op": "delete", "key": "a/absent"}, put("b"))
         c = self.write({"op": "delete_range", "start": "a", "end": "c"})
         self.assertEqual(brief(stream.take(2)),
                          [("put", "a/2", b, True), ("delete", "a/absent", b, False)])
         self.assertEqual(next(stream),
-                         {"op": "delete_range", "start": "a/", "end": "a0", "revision": c})
+                         {"op": "delete_range", "start": "a/", "end": "a0", "revision": c,
+                          "time_ms": RECENT_MS})
         self.assertEqual(brief(self.poll("since=%s.%d&key=a/2" % (self.history, a))["changes"]),
                          [("put", "a/2", b, False), ("delete", "a/2", c, False)])
         self.assertEqual(self.follow("since=0&key=z&heartbeat=1").take(2)[1],
@@ -156,7 +158,7 @@ class Forms(FeedCase):
         self.assertTrue(all(line["value"] == b64(value) for line in lines[:40]))
         self.assertEqual(self.follow("initial=true&key=k00&keys_only=true").take(2)[1],
                          {"op": "put", "key": "k00", "size": len(value), "revision": old[0],
-                          "more": True})
+                          "modified_at_ms": RECENT_MS, "more": True})
 
     def test_events_have_ids_on_positions(self):
         self.start()

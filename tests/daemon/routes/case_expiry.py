@@ -42,7 +42,8 @@ class Expiry(Case):
                 expires_at = self.put_ttl("a", ttl, raw)
                 self.put(self.key("b"), b"v")
                 self.assertEqual(set(self.item("a")) - {"expires_at_ms"},
-                                 {"key", "value", "encoding", "revision", "expires_at"})
+                                 {"key", "value", "encoding", "revision", "modified_at_ms",
+                                  "expires_at"})
                 self.assertNotIn("expires_at", self.item("b"))
                 for query in ("", "&keys_only=true", "&reverse=true"):
                     items = self.scan("prefix=" + self.prefix + query)["items"]

@@ -3,7 +3,7 @@
 import random
 import time
 
-from harness import Case, Daemon, b64, percent, url64
+from harness import RECENT_MS, Case, Daemon, b64, percent, url64
 
 PAGE_DEFAULT = 100
 PAGE_MAX = 1000
@@ -53,7 +53,7 @@ class Range(RangeCase):
         item = page["items"][0]
         self.assertEqual(item,
                          {"key": self.prefix + "c0", "value": b64(b"c0"), "encoding": "base64",
-                                "revision": item["revision"]})
+                          "revision": item["revision"], "modified_at_ms": RECENT_MS})
         self.assertGreaterEqual(page["revision"], item["revision"])
         self.assertIs(page["truncated"], False)
 
@@ -153,7 +153,7 @@ class Range(RangeCase):
     def test_keys_only(self):
         page = self.scan(self.below() + "&keys_only=true")
         self.assertEqual([sorted(item) for item in page["items"]],
-                         [["key", "revision", "size"]] * 12)
+                         [["key", "modified_at_ms", "revision", "size"]] * 12)
         self.assertEqual(page["items"][0]["size"], len("a0"))
         self.assertEqual([item["key"] for item in page["items"]],
                          [self.prefix + name for name in self.names])
@@ -186,7 +186,7 @@ class Range(RangeCase):
                 while True:
                     page = self.scan("%s%s&limit=%d%s" % (query, way, limit, cursor))
                     items += [{name: item[name] for name in item if name not in
-                               ("size", "revision")} for item in page["items"]]
+                               ("size", "revision", "modified_at_ms")} for item in page["items"]]
                     if not page["truncated"]:
                         break
                     cursor = "&cursor=" + page["next_cursor"]

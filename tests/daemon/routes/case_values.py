@@ -2,7 +2,7 @@
 
 import json
 
-from harness import Case, b64, percent
+from harness import RECENT_MS, Case, b64, percent
 
 VALUE_BYTES_MAX = 16 << 20
 JSON_DEPTH_MAX = 64
@@ -34,7 +34,8 @@ class ReadJson(Case):
         self.assertEqual(answer.status, 200)
         self.assertEqual(answer.header("Content-Type").split(";")[0], "application/json")
         self.assertEqual(answer.json(), {"key": self.prefix + "user/1", "value": "aGk=",
-                                         "encoding": "base64", "revision": revision})
+                                         "encoding": "base64", "revision": revision,
+                                         "modified_at_ms": RECENT_MS})
 
     def test_etag_and_revision_headers(self):
         revision = self.put(self.key(), b"v")

@@ -146,9 +146,29 @@ TEST(batch_results)
     buf_deinit(&out);
 }
 
+TEST(longest_change_is_within_its_bound)
+{
+    const struct varve_change change = {.kind = VARVE_CHANGE_PUT,
+                                        .revision = UINT64_MAX,
+                                        .more = true,
+                                        .key = L("\xff"),
+                                        .value = L("\xff"),
+                                        .attributes = {.expires_at_ms = 253402300798999,
+                                                       .modified_at_ms = VARVE_MODIFIED_AT_MS_MAX},
+                                        .time_ms = VARVE_MODIFIED_AT_MS_MAX};
+    struct json_item_parts parts;
+    struct buf out = {0};
+    json_item_parts_init_change(&parts, &change, VALUE_BASE64);
+    ck_ok(json_item_parts_write(&parts, &out, JSON_ITEM_PART_BYTES_MIN));
+    ck_assert(parts.complete);
+    ck_assert_uint_lt(out.size,
+                      json_response_item_bytes_max(change.key, change.value, VALUE_BASE64));
+    buf_deinit(&out);
+}
+
 TEST(expiring_values)
 {
-    const struct json_stamp stamp = {.revision = 3, .expires_at_ms = 1900000000000};
+    const struct json_stamp stamp = {.revision = 3, .attributes.expires_at_ms = 1900000000000};
     struct json_results results = {0};
     struct json_page page;
     struct buf out = {0};
@@ -165,9 +185,9 @@ TEST(expiring_values)
     buf_clear(&out);
     ck_ok(json_results_add(&results, "check"));
     ck_ok(json_results_add_item(&results, "get", L(""), VALUE_UTF8, stamp));
-    ck_ok(json_results_add_item(
-        &results, "get", L(""), VALUE_UTF8,
-        (struct json_stamp){.revision = JSON_REVISION_OF_BATCH, .expires_at_ms = 1900000001000}));
+    ck_ok(json_results_add_item(&results, "get", L(""), VALUE_UTF8,
+                                (struct json_stamp){.revision = JSON_REVISION_OF_BATCH,
+                                                    .attributes.expires_at_ms = 1900000001000}));
     ck_ok(json_results_finish(&results, 60, &out));
     ck_assert_uint_le(out.size, json_results_bytes_max(&results));
     ck_text(buf_slice(&out),

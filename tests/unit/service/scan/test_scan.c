@@ -20,6 +20,9 @@ struct fixture {
     struct scan *scan;
 };
 
+/* All puts give this time of change. */
+static const struct varve_attributes attributes = {.modified_at_ms = 7};
+
 static void fixture_init(struct fixture *f)
 {
     struct varve_options options;
@@ -63,7 +66,7 @@ static void put_numbers(struct fixture *f, unsigned count)
     for (unsigned i = 0; i < count; i++) {
         char key[16];
         snprintf(key, sizeof key, "%06u", i);
-        ck_ok(varve_batch_put(batch, varve_slice_str(key), L("value")));
+        ck_ok(varve_batch_put_with(batch, varve_slice_str(key), L("value"), &attributes));
     }
     ck_ok(varve_write(f->db, batch, VARVE_SYNC_DEFAULT, NULL));
     varve_batch_free(batch);
@@ -191,7 +194,7 @@ static void check_items(struct fixture *f, const char *query, enum value_encodin
         size_t at = reverse ? COUNT_OF(sizes) - 1 - i : i;
         uint8_t key[VARVE_KEY_BYTES_MAX], *value = make_value(at);
         size_t key_size = make_key(at, key);
-        struct json_stamp stamp = {.revision = at + 1};
+        struct json_stamp stamp = {at + 1, attributes};
         ck_ok(json_response_item(&expected, varve_slice_of(key, key_size),
                                  varve_slice_of(value, sizes[at]), encoding, stamp));
         ck_ok(buf_append_byte(&expected, '\n'));
@@ -213,8 +216,12 @@ TEST(items_of_all_sizes)
     for (size_t i = 0; i < COUNT_OF(sizes); i++) {
         uint8_t key[VARVE_KEY_BYTES_MAX], *value = make_value(i);
         size_t key_size = make_key(i, key);
-        ck_ok(varve_put(f.db, varve_slice_of(key, key_size), varve_slice_of(value, sizes[i]),
-                        VARVE_SYNC_DEFAULT, NULL));
+        struct varve_batch *batch = NULL;
+        ck_ok(varve_batch_new(&batch));
+        ck_ok(varve_batch_put_with(batch, varve_slice_of(key, key_size),
+                                   varve_slice_of(value, sizes[i]), &attributes));
+        ck_ok(varve_write(f.db, batch, VARVE_SYNC_DEFAULT, NULL));
+        varve_batch_free(batch);
         free(value);
     }
     check_items(&f, "", VALUE_BASE64, false);
@@ -232,7 +239,8 @@ TEST(keys_of_a_stream)
     struct buf found = stream_all(&f, "keys_only=true", &chunks);
     struct buf expected = {0};
     for (unsigned i = 0; i < 20000; i++)
-        ck_ok(buf_append_format(&expected, "{\"key\":\"%06u\",\"size\":5,\"revision\":1}\n", i));
+        ck_ok(buf_append_format(
+            &expected, "{\"key\":\"%06u\",\"size\":5,\"revision\":1,\"modified_at_ms\":7}\n", i));
     ck_ok(buf_append_format(&expected, "{\"count\":20000,\"revision\":1,\"truncated\":false}\n"));
     ck_bytes(buf_slice(&found), buf_slice(&expected));
     ck_assert_uint_eq(chunks, expected.size / LIMIT_SCAN_CHUNK_BYTES + 1);
@@ -263,9 +271,10 @@ TEST(limited_stream)
     fixture_init(&f);
     put_numbers(&f, 1500);
     struct buf found = stream_all(&f, "keys_only=true&limit=1", &chunks);
-    static const char start[] = "{\"key\":\"000000\",\"size\":5,\"revision\":1}\n"
-                                "{\"count\":1,\"revision\":1,\"truncated\":true,"
-                                "\"next_cursor\":\"";
+    static const char start[] =
+        "{\"key\":\"000000\",\"size\":5,\"revision\":1,\"modified_at_ms\":7}\n"
+        "{\"count\":1,\"revision\":1,\"truncated\":true,"
+        "\"next_cursor\":\"";
     ck_assert_uint_gt(found.size, sizeof start);
     ck_bytes(varve_slice_of(found.data, sizeof start - 1), L(start));
     buf_deinit(&found);
@@ -316,7 +325,7 @@ static void put_around_deleted(struct fixture *f)
         char key[16];
         snprintf(key, sizeof key, "%06u", i);
         if (i == 0 || i == HIDDEN + 1)
-            ck_ok(varve_batch_put(batch, varve_slice_str(key), L("value")));
+            ck_ok(varve_batch_put_with(batch, varve_slice_str(key), L("value"), &attributes));
         else
             ck_ok(varve_batch_delete(batch, varve_slice_str(key)));
     }
@@ -357,11 +366,15 @@ TEST(pages_over_deleted_keys)
     fixture_init(&f);
     put_around_deleted(&f);
     check_page(&f, "keys_only=true", HIDDEN_STEPS + 1,
-               "{\"items\":[{\"key\":\"000000\",\"size\":5,\"revision\":1},{\"key\":\"012289\","
-               "\"size\":5,\"revision\":1}],\"count\":2,\"truncated\":false,\"revision\":1}");
+               "{\"items\":[{\"key\":\"000000\",\"size\":5,\"revision\":1,\"modified_at_ms\":7},{"
+               "\"key\":\"012289\","
+               "\"size\":5,\"revision\":1,\"modified_at_ms\":7}],\"count\":2,\"truncated\":false,"
+               "\"revision\":1}");
     check_page(&f, "keys_only=true&reverse=true", HIDDEN_STEPS + 1,
-               "{\"items\":[{\"key\":\"012289\",\"size\":5,\"revision\":1},{\"key\":\"000000\","
-               "\"size\":5,\"revision\":1}],\"count\":2,\"truncated\":false,\"revision\":1}");
+               "{\"items\":[{\"key\":\"012289\",\"size\":5,\"revision\":1,\"modified_at_ms\":7},{"
+               "\"key\":\"000000\","
+               "\"size\":5,\"revision\":1,\"modified_at_ms\":7}],\"count\":2,\"truncated\":false,"
+               "\"revision\":1}");
     check_page(&f, "keys_only=true&start=000001&end=012289", HIDDEN_STEPS,
                "{\"items\":[],\"count\":0,\"truncated\":false,\"revision\":1}");
     check_page(&f, "start=5&end=5", 1,
@@ -394,7 +407,7 @@ TEST(streams_over_deleted_keys)
     static const struct {
         const char *query, *end;
     } cases[] = {
-        {"keys_only=true", "{\"key\":\"012289\",\"size\":5,\"revision\":1}\n"
+        {"keys_only=true", "{\"key\":\"012289\",\"size\":5,\"revision\":1,\"modified_at_ms\":7}\n"
                            "{\"count\":2,\"revision\":1,\"truncated\":false}\n"},
         {"keys_only=true&limit=1", "{\"count\":1,\"revision\":1,\"truncated\":true,"},
     };
@@ -403,7 +416,8 @@ TEST(streams_over_deleted_keys)
     put_around_deleted(&f);
     for (size_t i = 0; i < COUNT_OF(cases); i++) {
         struct buf chunk = {0};
-        static const char first[] = "{\"key\":\"000000\",\"size\":5,\"revision\":1}\n";
+        static const char first[] =
+            "{\"key\":\"000000\",\"size\":5,\"revision\":1,\"modified_at_ms\":7}\n";
         size_t pauses = 0;
         begin_scan(&f, cases[i].query, RANGE_STREAM);
         enum varve_status status = scan_fill(f.scan, &chunk);
