@@ -2013,9 +2013,11 @@ components:
     ExpiresAt:
       type: integer
       minimum: 1
+      maximum: 253402300799
       description: |
         Unix seconds, rounded up, from which on the key is absent. Not there if it never expires. If
-        the server's clock is set, the key keeps the time that it has left, and this changes.
+        the server's clock is set, the key keeps the time that it has left, and this changes. The
+        maximum is the end of the year 9999, and also stands for any later time.
     OneKey:
       description: Text that is UTF-8 without NUL, or base64url; its padding may be left out.
       type: object

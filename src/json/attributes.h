@@ -7,13 +7,19 @@
 
 #include <varve/attributes.h>
 
+#include "base/minmax.h"
 #include "json/json_writer.h"
+#include "json/limits.h"
 
 /* "expires_at" has the seconds, rounded up. If they are rounded, "expires_at_ms" follows. A key
  * that never expires has neither. */
 static inline void json_members_expiry(struct json_writer *writer, uint64_t expires_at_ms)
 {
-    const bool is_rounded = expires_at_ms % 1000 != 0 && expires_at_ms != UINT64_MAX;
+    /* The library takes later times, and setting the clock shifts them. Whatever is written here
+     * must be accepted by an import. */
+    expires_at_ms = min_u64(expires_at_ms, LIMIT_EXPIRES_AT_S * 1000);
+
+    const bool is_rounded = expires_at_ms % 1000 != 0;
     if (expires_at_ms > 0)
         json_member_uint(writer, "expires_at", expires_at_ms / 1000 + (is_rounded ? 1 : 0));
     if (is_rounded)

@@ -11,7 +11,9 @@
 #define LIMIT_BATCH_OPS 10000u    /* operations in a batch; 413 if exceeded */
 #define LIMIT_TTL_S 315360000u    /* ten years */
 #define LIMIT_TTL_MS (UINT64_C(1000) * LIMIT_TTL_S)
-#define LIMIT_EXPIRES_AT_S (INT64_C(1) << 53) /* "expires_at" of imported items */
-#define LIMIT_PROBLEM_ERRORS 20u              /* entries of a problem's "errors" */
+/* The latest "expires_at": the end of the year 9999. Every JSON parser reads its milliseconds
+ * exactly, and every date library can show it. */
+#define LIMIT_EXPIRES_AT_S UINT64_C(253402300799)
+#define LIMIT_PROBLEM_ERRORS 20u /* entries of a problem's "errors" */
 
 #endif

@@ -42,6 +42,11 @@ class Case(unittest.TestCase):
         self.assertEqual(done.returncode, 0, (args, done.stderr))
         return done.stdout
 
+    def refused(self, *args, says="", **more):
+        done = self.call(*args, **more)
+        self.assertEqual(done.returncode, 2, (args, more, done.stderr))
+        self.assertIn(says.encode(), done.stderr.split(b"\n")[0], args)
+
     def serve(self, *args):
         daemon = harness.Daemon(list(args))
         self.addCleanup(daemon.remove)
@@ -56,11 +61,6 @@ class Empty(Case):
 
     def commands(self, name):
         return re.findall(r"(?m)^  ([a-z]+) ", self.well(name, "--help").decode())
-
-    def refused(self, *args, says="", **more):
-        done = self.call(*args, **more)
-        self.assertEqual(done.returncode, 2, (args, more, done.stderr))
-        self.assertIn(says.encode(), done.stderr.split(b"\n")[0], args)
 
     def test_every_option(self):
         lines = [["varved"], ["varve-bench"], ["varve"]]
@@ -295,6 +295,31 @@ class Transfer(Case):
             done = self.call(*at, "import", name, "--add", "w/")
             self.assertEqual((done.returncode, b"link: left out" in done.stderr), (0, True))
             self.assertEqual(self.contents(*at), {"w/" + key: files[key] for key in files})
+
+    def test_latest_expiry_can_be_read_back(self):
+        """Whatever time a store takes, it can be listed, exported and imported again."""
+        latest = 253402300799  # the end of the year 9999
+        server, directory = ("varve", "--url", self.serve()), ("varve", "--url", "./data")
+        line = b'{"key":"far","value":"","%s":%d}\n'
+        for at in (server, directory):
+            self.well(*at, "batch", given=line % (b"expires_at", latest))
+            for too_late in ((b"expires_at", latest + 1), (b"expires_at", 2**53),
+                             (b"expires_at_ms", latest * 1000 + 1)):
+                self.refused(*at, "batch", given=line % too_late, says="expires_at")
+
+        # A store that is opened directly takes any time to live.
+        for key, ms in (("farther", 2**53), ("farthest", 2**62)):
+            self.well(*directory, "put", key, "", "--ttl=%dms" % ms)
+        self.well(*server, "import", given=self.well(*directory, "export"))
+        daemon = harness.Daemon()
+        self.addCleanup(daemon.remove)
+        daemon.data_dir = self.dir + "/data"
+        for at in (server, ("varve", "--url", "http://127.0.0.1:%d" % daemon.start().port)):
+            self.assertEqual(self.well(*at, "ls"), b"far\nfarther\nfarthest\n")
+            items = [json.loads(text) for text in self.well(*at, "export").splitlines()[:-1]]
+            self.assertEqual([item["expires_at"] for item in items], [latest] * 3)
+            got = self.well(*at, "batch", given=b'{"op":"get","key":"farthest"}')
+            self.assertEqual(json.loads(got)["results"][0]["expires_at"], latest)
 
     def test_batch_checks_the_count_of_an_export(self):
         text = export_of([("a", b""), ("b", b"")])
