@@ -205,9 +205,12 @@ enum varve_status varve_client_batch_some(struct varve_client *client, struct va
                                           size_t *ret_count)
 {
     *ret_count = count;
-    for (size_t i = 0; i < count; i++)
-        if (ops[i].kind == VARVE_CLIENT_DELETE_RANGE || ops[i].kind == VARVE_CLIENT_DELETE_PREFIX)
+    for (size_t i = 0; i < count; i++) {
+        const struct operation_type *type = operation_type_of(ops[i].kind);
+        if (type != NULL && operation_has_range(type))
             return request_fail(client, VARVE_INVALID, "a range deletion belongs to no one group");
+    }
+
     if (client->groups == NULL || count < 2) {
         enum varve_status status = varve_client_batch(client, ops, count, sync, NULL);
         if (status == VARVE_OK || !request_failed_with(client, "cross_slot"))

@@ -310,7 +310,7 @@ static enum varve_status read_ops(struct json_reader *reader, struct op_list *li
             status = read_op(reader, text, parent, list->in_lines, batch);
         if (status != VARVE_OK)
             return status;
-        if ((operation_type_of(batch->ops[batch->count].kind)->members & MEMBER_KEY) == 0)
+        if (operation_has_range(operation_type_of(batch->ops[batch->count].kind)))
             ranges++;
     }
 

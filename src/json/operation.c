@@ -254,11 +254,11 @@ void operation_read(struct json_reader *reader, const char *parent, bool is_line
     /* An exported item has its revision, which is ignored, and may have an expiry time, even one in
      * the past. */
     unsigned allowed = is_item ? type->members | MEMBER_REVISION : type->members & ~MEMBER_EXPIRY;
-    if (type->members & MEMBER_KEY) {
-        read_key(reader, parent, members, decoded, &ret_op->key);
-    } else {
+    if (operation_has_range(type)) {
         read_range(reader, parent, members, decoded, ret_op);
         allowed |= MEMBER_BOUNDS | MEMBER_PREFIX; /* read_range refuses their combination */
+    } else {
+        read_key(reader, parent, members, decoded, &ret_op->key);
     }
     refuse_members(reader, parent, type->name, allowed, members);
     if (reader->full)

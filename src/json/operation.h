@@ -46,6 +46,12 @@ struct operation_type {
 /* Returns NULL if there is no such kind. */
 const struct operation_type *operation_type_of(enum varve_client_op_kind kind);
 
+/* A range deletion has bounds or a prefix. All other operations have one key. */
+static inline bool operation_has_range(const struct operation_type *type)
+{
+    return (type->members & (MEMBER_BOUNDS | MEMBER_PREFIX)) != 0;
+}
+
 /* What at least one operation of a batch does. */
 struct batch_traits {
     bool reads, writes;

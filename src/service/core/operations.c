@@ -12,7 +12,7 @@ enum varve_status operations_begin(struct transaction *transaction, struct varve
 
     /* A sharded store sees all keys first, to tell a wrong group from keys of several slots. */
     for (size_t i = 0; status == VARVE_OK && routing->placement != NULL && i < count; i++) {
-        if (operation_type_of(ops[i].kind)->members & MEMBER_KEY)
+        if (!operation_has_range(operation_type_of(ops[i].kind)))
             status = routing_note_key(routing, ops[i].key);
     }
 
