@@ -227,6 +227,7 @@ class Values(ConsoleCase):
             self.save()
             after = self.item(key)
             self.assertGreater(after.pop("revision"), before.pop("revision"))
+            self.assertGreaterEqual(after.pop("modified_at_ms"), before.pop("modified_at_ms"))
             self.assertEqual(after, before)
         self.edit(key)
         tab.type("textarea", "new")
