@@ -90,7 +90,7 @@ int LLVMFuzzerTestOneInput(const uint8_t *data, size_t size)
     work = (struct work){.spent = WORK_TURN_BYTES}; /* pauses after each step */
     do
         in_steps = pattern_match(&match, pattern, text, &work);
-    while (in_steps == VARVE_WOULD_BLOCK);
+    while (in_steps == VARVE_PAUSED);
     must(in_steps == at_once);
     buf_deinit(&whole);
     buf_deinit(&pieces);

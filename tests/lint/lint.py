@@ -105,6 +105,15 @@ OWNED_CALLS = [
      'src/service/core/transaction.c', 'keys are followed through a transaction'),
 ]
 
+# The folders of the service's protocols, and what they leave to src/service/core/driver.c.
+PROTOCOL_FOLDERS = {'resp', 'message', 'body', 'scan', 'feed', 'http', 'routes'}
+DRIVER_NAMES = [
+    (r'service_submit|service_wait_for_barrier|mailbox_gather|has_barrier|barrier_status|'
+     r'DRIVER_TO_BARRIER', 'submits commits and barriers'),
+    (r'shards_hold|routing_forget_waits|DRIVER_TO_SLOT', 'holds a request for a slot'),
+    (r'thread_pool_submit', 'hands a request to another thread'),
+]
+
 # The patterns are written so that none matches its own source text.
 WORDS = [
     (r'\bTO[D]O\b|\bFIX[M]E\b|\bX{3}\b', 'work left open'),
@@ -392,6 +401,18 @@ def check_calls(sources):
                     yield source.path, source.line_of(match.start()), what, False
 
 
+def check_driver(sources):
+    """No file of a protocol waits for a barrier, a slot or another thread by itself."""
+    for source in sources:
+        if source.layer != 'service' or not source.is_c \
+                or folder_of(source.part) not in PROTOCOL_FOLDERS:
+            continue
+        for names, what in DRIVER_NAMES:
+            for match in re.finditer(r'\b(?:%s)\b' % names, source.code):
+                yield (source.path, source.line_of(match.start()),
+                       f'{match[0]}: only the driver {what}', False)
+
+
 def check_gotos(sources):
     """goto jumps forward only."""
     for source in sources:
@@ -512,6 +533,7 @@ def run_checks(root):
         ('function-size', list(check_function_sizes(sources))),
         ('lines', list(check_lines(sources))),
         ('calls', list(check_calls(sources))),
+        ('driver', list(check_driver(sources))),
         ('goto', list(check_gotos(sources))),
         ('built', [*check_built(sources), *check_cases_listed(sources)]),
         ('words', list(check_words(texts))),

@@ -18,7 +18,7 @@
 #define LIMIT_TOKEN_FILE_BYTES (256u << 10)
 #define LIMIT_CERTIFICATE_FILE_BYTES (256u << 10) /* a certificate with its chain, or its key */
 #define LIMIT_INLINE_JSON_BYTES (64u << 10)       /* JSON above this size is handled by a worker */
-#define LIMIT_BATCH_ATTEMPTS 20u                  /* tries of a conflicting batch before a 503 */
+#define LIMIT_CONFLICTS 20u                       /* of a request, before it may be given up */
 #define LIMIT_FREE_BODY_BYTES (64u << 10)         /* larger bodies count against the body budget */
 #define LIMIT_BODY_STEP_BYTES (64u << 10)         /* bodies are charged in steps of this size */
 #define LIMIT_FREE_RESPONSE_BYTES (64u << 10)  /* larger ones count against the response budget */

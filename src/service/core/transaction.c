@@ -240,27 +240,6 @@ static enum varve_status confirm_map(struct transaction *transaction)
     return routing->is_node ? routing_confirm(routing, transaction->db) : VARVE_OK;
 }
 
-enum varve_status transaction_reroute(struct varve_db *db, struct work *work)
-{
-    struct routing *routing = &work->routing;
-    if (routing->refusal == REFUSAL_OUTDATED)
-        return VARVE_OK;
-    if (routing->refusal == REFUSAL_CROSS_SLOT || routing->refusal == REFUSAL_NEEDS_GROUP)
-        return VARVE_MOVED;
-    if (routing->refusal != REFUSAL_FROZEN) {
-        const enum varve_status status = transaction_check_barrier(db, work);
-        if (status != VARVE_OK)
-            return status;
-        if (routing->refusal != REFUSAL_WRONG_GROUP || !routing_is_incoming(routing) ||
-            routing->has_asked)
-            return VARVE_MOVED;
-    }
-    if (!routing->is_overdue)
-        return VARVE_BUSY;
-    routing->refusal = REFUSAL_FROZEN;
-    return VARVE_MOVED;
-}
-
 /* Decides whether a request that has looked up `bytes` may read one more key. The store calls it
  * too, while it reads the keys of conditions. */
 static enum varve_status may_read_on(void *context, size_t bytes)
@@ -357,11 +336,17 @@ static struct varve_check check_of(const struct transaction_condition *condition
 
 /* Reading */
 
-enum varve_status transaction_check_barrier(struct varve_db *db, const struct work *work)
+enum varve_status transaction_check_barrier(struct varve_db *db, struct work *work)
 {
     if (work->reads_stale || !varve_replica_position(db, NULL, NULL))
         return VARVE_OK;
-    return work->has_barrier ? work->barrier_status : VARVE_WOULD_BLOCK;
+    return work->has_barrier ? work->barrier_status : work_pause(work, RETRY_BARRIER);
+}
+
+/* Takes the status of a call that must not wait for the disk. */
+static enum varve_status pause_for_disk(struct work *work, enum varve_status status)
+{
+    return status == VARVE_WOULD_BLOCK ? work_pause(work, RETRY_DISK) : status;
 }
 
 enum varve_status transaction_snapshot(struct transaction *transaction)
@@ -392,7 +377,7 @@ static enum varve_status read_store(struct transaction *transaction, struct varv
     work->read_bytes += bytes;
     work_charge(work, max_u64(bytes, ret_value->read_bytes));
     if (transaction->snapshot != NULL || confirm_map(transaction) == VARVE_OK)
-        return status;
+        return pause_for_disk(work, status);
     varve_value_release(ret_value);
     return VARVE_MOVED;
 }
@@ -458,7 +443,7 @@ enum varve_status transaction_read(struct transaction *transaction, struct varve
                            transaction_write_count(transaction)};
     size_t position = 0;
     if (transaction->work->place == WORK_ON_LOOP && work_is_spent(transaction->work))
-        return VARVE_WOULD_BLOCK;
+        return work_pause(transaction->work, RETRY_BUDGET);
     enum varve_status status = admit(transaction, key, NULL, false);
     if (status == VARVE_OK)
         status = transaction_check_barrier(transaction->db, transaction->work);
@@ -587,7 +572,7 @@ enum varve_status transaction_follow(struct transaction *transaction,
         return status;
     status = varve_changes_open(transaction->db, &options, ret_changes);
     if (confirm_map(transaction) == VARVE_OK)
-        return status;
+        return pause_for_disk(transaction->work, status);
     if (status == VARVE_OK)
         varve_changes_close(*ret_changes);
     *ret_changes = NULL;
@@ -615,7 +600,7 @@ enum varve_status transaction_next_change(struct transaction *transaction,
                                    : varve_changes_next(changes, ret_change);
     if (status == VARVE_OK)
         work_charge(work, WORK_ENTRY_BYTES + ret_change->read_bytes);
-    return status;
+    return pause_for_disk(work, status);
 }
 
 enum varve_status transaction_watch(struct transaction *transaction,
@@ -631,6 +616,15 @@ enum varve_status transaction_watch(struct transaction *transaction,
 }
 
 /* Committing */
+
+bool transaction_has_read(const struct transaction *transaction)
+{
+    for (size_t i = 0; i < condition_count(transaction); i++) {
+        if (conditions_of(transaction)[i].was_read)
+            return true;
+    }
+    return false;
+}
 
 bool transaction_condition_held(const struct transaction *transaction, size_t index,
                                 uint64_t *ret_revision)
@@ -736,9 +730,27 @@ enum varve_status transaction_seal(struct transaction *transaction)
                                   transaction_mark(transaction), &transaction->batch);
     if (writes && status == VARVE_OK)
         varve_batch_set_check_fn(transaction->batch, may_read_on, transaction->work);
-    if (status != VARVE_WOULD_BLOCK)
+    if (status != VARVE_PAUSED)
         release_snapshot(transaction);
     return status;
+}
+
+/* This repeats reads that have passed their barriers, and for which their requests have been
+ * charged. So it needs no barrier, and takes as many budgets as it needs. */
+enum varve_status transaction_validate_reads(struct transaction *transaction)
+{
+    if (condition_count(transaction) < 2)
+        return VARVE_OK;
+
+    struct work work;
+    enum varve_status status = VARVE_OK;
+    transaction->work = &work;
+    do {
+        work = (struct work){.has_barrier = true};
+        status = transaction_seal(transaction);
+    } while (status == VARVE_PAUSED && work.reason == RETRY_BUDGET);
+    transaction->work = NULL;
+    return status == VARVE_PAUSED ? VARVE_CONFLICT : status;
 }
 
 void transaction_submit(struct varve_db *db, struct varve_write_request *list,

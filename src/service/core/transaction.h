@@ -5,8 +5,8 @@
  * control): after VARVE_CONFLICT it can be cleared and executed again. For one thread at a time.
  *
  * Functions that take a key or a range begin with transaction_admit, and fail like it. They also
- * return VARVE_READS_TOO_LARGE beyond WORK_READ_BYTES, and in a sharded store VARVE_MOVED, after
- * which transaction_reroute says how the request goes on.
+ * return VARVE_READS_TOO_LARGE beyond WORK_READ_BYTES, and in a sharded store VARVE_MOVED. After
+ * that status and after VARVE_PAUSED, the driver (driver.h) says how the request goes on.
  */
 #ifndef SERVICE_CORE_TRANSACTION_H
 #define SERVICE_CORE_TRANSACTION_H
@@ -81,20 +81,12 @@ void transaction_deinit(struct transaction *transaction);
 MUST_CHECK enum varve_status transaction_admit(struct work *work, struct varve_slice start,
                                                const struct varve_slice *end);
 
-/*
- * Decides what follows VARVE_MOVED, also that of a commit. VARVE_MOVED: the request is refused, for
- * the reason in `work->routing`. VARVE_OK: execute it anew. VARVE_BUSY: first pass it to
- * shards_hold. Otherwise as transaction_check_barrier: only a current map may send a client away.
- */
-MUST_CHECK enum varve_status transaction_reroute(struct varve_db *db, struct work *work);
-
 /* Reading */
 
 /* Decides whether the request may read; all reads begin with it, and fail like it. A store that is
- * no replica may always be read. VARVE_WOULD_BLOCK: submit a barrier (service_submit), and call
- * work_end_barrier when it is back. Any other failure is that of the barrier. */
-MUST_CHECK enum varve_status transaction_check_barrier(struct varve_db *db,
-                                                       const struct work *work);
+ * no replica may always be read. VARVE_PAUSED: it needs a barrier. Any other failure is that of its
+ * barrier. */
+MUST_CHECK enum varve_status transaction_check_barrier(struct varve_db *db, struct work *work);
 
 /* Makes all further reads see the present state, unless there is a snapshot already.
  * VARVE_NO_MEMORY. */
@@ -103,7 +95,7 @@ MUST_CHECK enum varve_status transaction_snapshot(struct transaction *transactio
 /* The revision of a value that the transaction itself has written. */
 #define TRANSACTION_OWN_REVISION UINT64_MAX
 
-/* Like varve_get, and borrows `key` until the transaction is sealed. VARVE_WOULD_BLOCK: a barrier
+/* Like varve_get, and borrows `key` until the transaction is sealed. VARVE_PAUSED: a barrier
  * is needed; on an event loop also the disk, or a new budget. Caller frees with
  * varve_value_release. */
 MUST_CHECK enum varve_status transaction_read(struct transaction *transaction,
@@ -124,15 +116,15 @@ MUST_CHECK enum varve_status transaction_pass_foreign(struct work *work,
 
 /* Following. The follower or watch may outlive the transaction. */
 
-/* Like varve_changes_open, which must not wait on an event loop. */
+/* Like varve_changes_open. VARVE_PAUSED: as for transaction_read. */
 MUST_CHECK enum varve_status transaction_follow(struct transaction *transaction,
                                                 struct varve_changes_options options,
                                                 struct varve_changes **ret_changes);
 /* Like transaction_snapshot, for a transaction without one. Moves `changes` to its revision. */
 MUST_CHECK enum varve_status transaction_follow_snapshot(struct transaction *transaction,
                                                          struct varve_changes *changes);
-/* Like varve_changes_next, or _next_cached on an event loop. VARVE_CANCELLED: the work has been
- * cancelled. */
+/* Like varve_changes_next, but on an event loop it pauses for the disk. VARVE_CANCELLED: the work
+ * has been cancelled. */
 MUST_CHECK enum varve_status transaction_next_change(struct transaction *transaction,
                                                      struct varve_changes *changes,
                                                      struct varve_change *ret_change);
@@ -179,6 +171,8 @@ MUST_CHECK enum varve_status transaction_require(struct transaction *transaction
 MUST_CHECK enum varve_status transaction_require_revision(struct transaction *transaction,
                                                           struct varve_slice key,
                                                           uint64_t revision);
+/* Returns whether one of the conditions stands for a read. */
+bool transaction_has_read(const struct transaction *transaction);
 /* After VARVE_CONFLICT, like varve_batch_check_held. Conditions are numbered in the order in which
  * they were added, including those of reads. */
 bool transaction_condition_held(const struct transaction *transaction, size_t index,
@@ -206,9 +200,15 @@ void transaction_go_back(struct transaction *transaction, struct transaction_mar
  * Ends the execution, and releases the snapshot. If there are writes, fills `batch` for
  * transaction_submit, and fails like varve_batch_put. Otherwise there is nothing to commit, so it
  * evaluates the conditions on one snapshot: VARVE_CONFLICT, or a failure of transaction_read. After
- * VARVE_WOULD_BLOCK, call it again in a new slice.
+ * VARVE_PAUSED, call it again in a new step.
  */
 MUST_CHECK enum varve_status transaction_seal(struct transaction *transaction);
+
+/* For a transaction without writes that several requests have shared on an event loop: checks that
+ * their reads saw one state of the store. VARVE_CONFLICT: they did not, or only the disk could
+ * tell.
+ */
+MUST_CHECK enum varve_status transaction_validate_reads(struct transaction *transaction);
 
 /* For a transaction that is committed in parts: puts the conditions and writes between two
  * savepoints into `*batch`, which is emptied first, or created if it is NULL. */
@@ -221,7 +221,7 @@ MUST_CHECK enum varve_status transaction_fill(const struct transaction *transact
  * Submits writes to a store that is no replica: a list on an event loop, one write elsewhere. Each
  * is delivered to its receiver exactly once; a write without a receiver is finished when the call
  * returns. On an event loop a write may come back with VARVE_WOULD_BLOCK, because its conditions
- * need the disk. A worker then submits it again.
+ * need the disk. The driver then has a worker submit it again.
  */
 void transaction_submit(struct varve_db *db, struct varve_write_request *list,
                         enum work_place place);

@@ -29,12 +29,37 @@ enum work_place {
     WORK_UNBOUNDED, /* in a program that serves nobody else */
 };
 
+/* Why a request has to run again. `decide` in driver.c says what follows from each. */
+enum retry_reason {
+    RETRY_NONE,
+
+    /* A handler has returned VARVE_PAUSED. */
+    RETRY_DISK,         /* a read on an event loop would wait for the disk */
+    RETRY_LONG_WORK,    /* something that cannot be divided takes too long for an event loop */
+    RETRY_SCAN,         /* it visits many keys */
+    RETRY_BUDGET,       /* its turn or step is over */
+    RETRY_BARRIER,      /* it reads on a node, and has passed no barrier yet */
+    RETRY_WAIT_IS_OVER, /* it is back from a barrier, or from the wait for a slot */
+
+    /* A read or a write has failed with VARVE_MOVED. */
+    RETRY_MAP_CHANGED,
+    RETRY_SLOT_FROZEN,
+    RETRY_NOT_HERE, /* by this node's map, which may be behind */
+
+    /* Its commit has failed. */
+    RETRY_CONDITIONS_ON_DISK,
+    RETRY_CONFLICT,
+    RETRY_SHARED_FAILURE, /* perhaps because of another client's writes in the same batch */
+};
+
 /* A zeroed struct is a request that begins on an event loop. */
 struct work {
     const struct access *access; /* borrowed: the client's rights; NULL: all */
     enum work_place place;
-    size_t spent;      /* in this turn or slice */
-    size_t read_bytes; /* counted against WORK_READ_BYTES */
+    size_t spent;             /* in this turn or slice */
+    size_t read_bytes;        /* counted against WORK_READ_BYTES */
+    bool shares_turn;         /* earlier requests of its connection have used a part of this turn */
+    enum retry_reason reason; /* of the last VARVE_PAUSED */
     /* In a cluster; see transaction_check_barrier. */
     bool reads_stale;                 /* the client has asked for this node's own state */
     bool has_barrier;                 /* one that was sent after the request arrived is back, */
@@ -50,11 +75,18 @@ static inline void work_begin(struct work *work, enum work_place place)
     work->spent = 0;
 }
 
-/* Call it when a barrier that was submitted for the request is delivered with `status`. */
-static inline void work_end_barrier(struct work *work, enum varve_status status)
+/* Returns the status with which a handler asks the driver to run it again. */
+MUST_CHECK static inline enum varve_status work_pause(struct work *work, enum retry_reason reason)
 {
-    work->has_barrier = true;
-    work->barrier_status = status;
+    work->reason = reason;
+    return VARVE_PAUSED;
+}
+
+/* Returns whether `status` only ends a step on a worker or scanner. The next call of the handler
+ * then continues where this one has stopped. */
+static inline bool work_has_next_step(const struct work *work, enum varve_status status)
+{
+    return status == VARVE_PAUSED && work->reason == RETRY_BUDGET && work->place != WORK_ON_LOOP;
 }
 
 static inline void work_charge(struct work *work, size_t bytes)
@@ -82,12 +114,12 @@ static inline void work_charge_entry(struct work *work, const struct varve_itera
 }
 
 /* Call it between two items of a request. VARVE_CANCELLED: the request has been cancelled.
- * VARVE_WOULD_BLOCK: the budget is spent, and the request continues in a new slice. */
-MUST_CHECK static inline enum varve_status work_go_on(const struct work *work)
+ * VARVE_PAUSED: the budget is spent. */
+MUST_CHECK static inline enum varve_status work_go_on(struct work *work)
 {
-    return work_is_cancelled(work) ? VARVE_CANCELLED
-           : work_is_spent(work)   ? VARVE_WOULD_BLOCK
-                                   : VARVE_OK;
+    if (work_is_cancelled(work))
+        return VARVE_CANCELLED;
+    return work_is_spent(work) ? work_pause(work, RETRY_BUDGET) : VARVE_OK;
 }
 
 #endif

@@ -190,15 +190,15 @@ static enum varve_status write_present(void *context, const struct varve_iterato
         .attributes = varve_iterator_attributes(iterator),
     };
     if (follower->out->size >= follower->out_limit)
-        return VARVE_WOULD_BLOCK;
+        return VARVE_PAUSED;
     enum varve_status status = write_change(follower, &change);
-    return status == VARVE_OK && follower->in_line ? VARVE_WOULD_BLOCK : status;
+    return status == VARVE_OK && follower->in_line ? VARVE_PAUSED : status;
 }
 
 static enum varve_status fill_present(struct feed_follower *follower)
 {
     if (follower->reader.work->place == WORK_ON_LOOP)
-        return VARVE_WOULD_BLOCK;
+        return work_pause(follower->reader.work, RETRY_SCAN);
     enum varve_status status = scan_visit(follower->scan, write_present, follower);
     if (status != VARVE_END)
         return status;
@@ -233,14 +233,14 @@ static enum varve_status fill_step(struct feed_follower *follower)
     if (poll_is_full(follower))
         return VARVE_END;
     if (work_is_spent(follower->reader.work))
-        return VARVE_WOULD_BLOCK;
+        return work_pause(follower->reader.work, RETRY_BUDGET);
     if (!follower->has_change)
         status = transaction_next_change(&follower->reader, follower->changes, change);
     follower->has_change = status == VARVE_OK && change->kind != VARVE_CHANGE_PROGRESS;
     if (!follower->has_change)
         return status;
     if (needs_worker(follower))
-        return VARVE_WOULD_BLOCK;
+        return work_pause(follower->reader.work, RETRY_LONG_WORK);
     status = write_change(follower, change);
     follower->has_change = follower->in_line;
     return status;

@@ -58,7 +58,7 @@ MUST_CHECK enum varve_status follower_begin(struct feed_follower *follower, stru
 /*
  * Writes about LIMIT_FEED_CHUNK_BYTES, within the budget of the work. A line may continue in the
  * next call. Whatever the result, it may have written some lines.
- * VARVE_OK: call again. VARVE_WOULD_BLOCK: call again on a scanner, with a new budget.
+ * VARVE_OK: call again. VARVE_PAUSED: call again on a scanner, with a new budget.
  * VARVE_END: there are no more changes, and `wake` is armed; or a long poll is full.
  * VARVE_BUSY: call again later. Other statuses are those of transaction_next_change and of scans.
  */

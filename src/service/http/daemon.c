@@ -37,7 +37,6 @@
 void request_wait_offload(struct event_loop *loop, struct request_wait *wait)
 {
     lifecycle_offload(&wait->life);
-    wait->write.receiver = &loop->mailbox.receiver;
     loop->offloaded++;
 }
 

@@ -80,23 +80,22 @@ struct http_connection *daemon_begin_request(struct event_loop *loop,
 
 /* State of a request that waits for the store, a worker or a scanner. Zeroed means not waiting. */
 struct request_wait {
-    struct varve_write_request write; /* the wait ends when this arrives in the mailbox */
-    struct lifecycle life;            /* state of the request and its connection */
+    struct lifecycle life; /* state of the request and its connection */
     struct MHD_Connection *connection;
     unsigned turns; /* loop iterations since request_wait_linger */
 };
 
-/* Records that `wait->write` now belongs to the store or another thread, which must deliver it to
+/* Records that the request now belongs to the store or another thread, which must deliver it to
  * the loop's mailbox exactly once. The loop does not exit until then. */
 void request_wait_offload(struct event_loop *loop, struct request_wait *wait);
-/* Suspends the connection of an offloaded request until `wait->write` is delivered. */
+/* Suspends the connection of an offloaded request until it is delivered. */
 void request_wait_suspend(struct request_wait *wait);
 /* Like request_wait_suspend, for requests that are likely to complete soon. The connection is not
  * suspended at first: libmicrohttpd calls on_request in every iteration, and on_request must call
  * request_wait_linger_on until the wait is over. */
 void request_wait_linger(struct event_loop *loop, struct request_wait *wait);
 void request_wait_linger_on(struct event_loop *loop, struct request_wait *wait);
-/* Ends the wait when `wait->write` has arrived, and lets its connection continue. Returns the
+/* Ends the wait when the request has been delivered, and lets its connection continue. Returns the
  * result of lifecycle_deliver. */
 enum lifecycle_step request_wait_deliver(struct event_loop *loop, struct request_wait *wait,
                                          bool has_iterator);

@@ -1,21 +1,13 @@
 /*
- * While a request waits, its `wait.write` (which reads also use, to report completion) belongs to
- * the store, a worker or a scanner, which delivers it to the loop's mailbox when the work is done.
- * The connection is suspended meanwhile. Commits finish soon, so suspending their connections is
- * delayed (request_wait_linger).
- *
- * The loop submits the writes of an iteration together, and never waits for the disk. If the keys
- * of a write's conditions have to be read from disk, the write comes back as VARVE_WOULD_BLOCK, and
- * a worker submits it again.
+ * The driver (service/core/driver.h) decides when a request waits or runs again. This file suspends
+ * the connection meanwhile, and discards an attempt before the next one. Commits finish soon, so
+ * suspending their connections is delayed (request_wait_linger).
  */
 #include "service/http/exchange.h"
 
 #include <stdlib.h>
 #include <string.h>
 
-#include <varve/async.h>
-
-#include "base/minmax.h"
 #include "service/config/limits.h"
 #include "service/config/settings.h"
 #include "service/message/body_digest.h"
@@ -174,216 +166,188 @@ enum varve_status exchange_put(struct exchange *exchange, struct varve_slice key
     return transaction_put(&exchange->transaction, key, value, attributes);
 }
 
-static void wait(struct exchange *exchange, exchange_then_fn *then)
+/* Waiting */
+
+static void begin_wait(struct exchange *exchange)
 {
     if (exchange->phase != EXCHANGE_ANSWERED)
         exchange->phase = EXCHANGE_WAITING;
-    exchange->then = then;
     request_wait_offload(exchange->loop, &exchange->wait);
 }
 
 void exchange_suspend(struct exchange *exchange, exchange_then_fn *then)
 {
-    wait(exchange, then);
+    exchange->then = then;
+    begin_wait(exchange);
     request_wait_suspend(&exchange->wait);
 }
 
-/* Submits the write from a worker, which may block. After a successful submission the exchange
- * belongs to the store. */
-static void run_commit(struct thread_job *job)
+/* Suspends the request, and gives it to the driver's destination. */
+static enum exchange_step hand_over(struct exchange *exchange)
 {
-    struct exchange *exchange = exchange_of_job(job);
-    service_submit(exchange->loop->service, &exchange->wait.write, WORK_ON_WORKER);
-}
-
-/* A store commits soon; a cluster takes longer than a connection lingers. */
-static enum exchange_step submit(struct exchange *exchange, exchange_then_fn *then)
-{
-    wait(exchange, then);
-    if (exchange->loop->service->cluster == NULL)
+    begin_wait(exchange);
+    /* A store commits soon; a cluster takes longer than a connection lingers. */
+    if (exchange->driver.destination == DRIVER_TO_STORE && exchange->loop->service->cluster == NULL)
         request_wait_linger(exchange->loop, &exchange->wait);
     else
         request_wait_suspend(&exchange->wait);
-    mailbox_gather(&exchange->loop->mailbox, &exchange->wait.write);
+    driver_hand_over(&exchange->driver);
     return EXCHANGE_WAITS;
 }
 
-enum exchange_step exchange_commit(struct exchange *exchange, exchange_then_fn *then)
+/* Running again */
+
+enum exchange_step exchange_obey(struct exchange *exchange, enum driver_verdict verdict,
+                                 enum varve_status status)
 {
-    struct transaction_mark size = transaction_mark(&exchange->transaction);
-    exchange->wait.write.batch = exchange->transaction.batch;
-    exchange->wait.write.sync = exchange->sync;
-    /* Submitting looks at each key: for duplicates, and for its revision. */
-    if ((size.writes + size.conditions) * WORK_ENTRY_BYTES > WORK_TURN_BYTES)
-        return exchange_work(exchange, THREAD_JOB_HIGH, run_commit, then);
-    return submit(exchange, then);
+    switch (verdict) {
+    case DRIVER_FINISH:
+        break;
+    case DRIVER_RESTART:
+        exchange_forget_attempt(exchange);
+        return exchange_handle(exchange);
+    case DRIVER_WAIT:
+        exchange_forget_attempt(exchange);
+        return hand_over(exchange);
+    case DRIVER_OFFLOAD:
+        /* The metric counts the requests that would have blocked the loop with their reads. */
+        if (exchange->driver.reason != RETRY_LONG_WORK)
+            meter_record_deferred(&exchange->loop->meter, exchange->route->meter, exchange->method);
+        return hand_over(exchange);
+    }
+    return exchange_fail(exchange, status);
 }
 
-enum exchange_step exchange_pass_barrier(struct exchange *exchange,
-                                         enum exchange_step (*next)(struct exchange *exchange))
+static enum exchange_step ask_driver(struct exchange *exchange, enum varve_status status)
 {
-    enum varve_status status = transaction_check_barrier(exchange->db, &exchange->work);
-    if (status != VARVE_WOULD_BLOCK)
-        return status == VARVE_OK ? next(exchange) : exchange_fail(exchange, status);
-    exchange->after_barrier = next;
-    exchange->wait.write.batch = NULL;
-    return submit(exchange, exchange->then);
+    const enum driver_verdict verdict = driver_decide(&exchange->driver, &status);
+    return exchange_obey(exchange, verdict, status);
 }
+
+/* Goes on after a task, a commit or a wait. VARVE_MOVED first passes through the handler, like any
+ * failure, and then reaches the driver from reroute.c. */
+static enum exchange_step go_on(struct exchange *exchange, enum varve_status status)
+{
+    if (status == VARVE_PAUSED || status == VARVE_WOULD_BLOCK)
+        return ask_driver(exchange, status);
+    return exchange->then(exchange, status);
+}
+
+enum exchange_step exchange_go_on(struct exchange *exchange)
+{
+    return go_on(exchange, driver_take_back(&exchange->driver));
+}
+
+enum exchange_step exchange_after_conflict(struct exchange *exchange, bool takes_turns)
+{
+    enum varve_status status = VARVE_CONFLICT;
+    exchange->driver.takes_turns = takes_turns;
+    const enum driver_verdict verdict = driver_decide_commit(&exchange->driver, &status, false);
+    if (verdict != DRIVER_FINISH)
+        return exchange_obey(exchange, verdict, status);
+    (void)problem_set(
+        &exchange->problem, PROBLEM_BUSY,
+        "too many concurrent changes to the keys that the request reads; nothing was applied");
+    return exchange_refuse(exchange);
+}
+
+/* Handlers and their tasks */
 
 enum exchange_step exchange_handle(struct exchange *exchange)
 {
-    const struct route *route = exchange->route;
-    const enum varve_status status =
-        exchange->db != NULL ? service_route(exchange->loop->service, &exchange->work) : VARVE_OK;
-    if (status != VARVE_OK)
-        return exchange_fail(exchange, status);
-    return route->needs_barrier ? exchange_pass_barrier(exchange, route->handle)
-                                : route->handle(exchange);
-}
+    struct service *service = exchange->loop->service;
+    if (exchange->db == NULL)
+        return exchange->route->handle(exchange);
 
-enum exchange_step exchange_work(struct exchange *exchange, enum thread_job_priority priority,
-                                 void (*run)(struct thread_job *job), exchange_then_fn *then)
-{
-    exchange_suspend(exchange, then);
-    exchange->job.run = run;
-    exchange->job.priority = priority;
-    thread_pool_submit(exchange->loop->service->workers, &exchange->job);
-    return EXCHANGE_WAITS;
-}
+    exchange->transaction.db = exchange->db;
+    exchange->transaction.work = &exchange->work;
+    exchange->transaction.max_value_bytes = service->config->engine.max_value_bytes;
 
-/* Like exchange_work, for reads that would block the event loop. The metrics count them. */
-static enum exchange_step defer(struct exchange *exchange, void (*run)(struct thread_job *job),
-                                exchange_then_fn *then)
-{
-    meter_record_deferred(&exchange->loop->meter, exchange->route->meter, exchange->method);
-    return exchange_work(exchange, THREAD_JOB_HIGH, run, then);
-}
-
-static bool lacks_barrier(const struct exchange *exchange)
-{
-    return transaction_check_barrier(exchange->db, &exchange->work) == VARVE_WOULD_BLOCK;
-}
-
-static void run_task(struct thread_job *job)
-{
-    struct exchange *exchange = exchange_of_job(job);
-    work_begin(&exchange->work, WORK_ON_WORKER);
-    enum varve_status status = exchange->task(exchange);
-    if (status == VARVE_WOULD_BLOCK && !lacks_barrier(exchange))
-        thread_pool_submit(exchange->loop->service->workers, job);
-    else
-        exchange_job_done(exchange, status);
-}
-
-static enum exchange_step execute_again(struct exchange *exchange)
-{
-    return exchange_execute(exchange, exchange->task, exchange->then);
+    enum varve_status status = service_route(service, &exchange->work);
+    if (status == VARVE_OK && exchange->route->needs_barrier)
+        status = transaction_check_barrier(exchange->db, &exchange->work);
+    if (status == VARVE_PAUSED)
+        return ask_driver(exchange, status);
+    return status == VARVE_OK ? exchange->route->handle(exchange) : exchange_fail(exchange, status);
 }
 
 enum exchange_step exchange_execute(struct exchange *exchange, exchange_task_fn *task,
                                     exchange_then_fn *then)
 {
-    struct transaction *transaction = &exchange->transaction;
-    transaction->db = exchange->db;
-    transaction->work = &exchange->work;
-    transaction->max_value_bytes = exchange->loop->service->config->engine.max_value_bytes;
     exchange->task = task;
     exchange->then = then;
     work_begin(&exchange->work, WORK_ON_LOOP);
-    enum varve_status status = exchange->needs_worker ? VARVE_WOULD_BLOCK : task(exchange);
-    if (status != VARVE_WOULD_BLOCK)
-        return then(exchange, status);
-    if (exchange->needs_worker)
-        return exchange_work(exchange, THREAD_JOB_HIGH, run_task, then);
-    if (lacks_barrier(exchange))
-        return exchange_pass_barrier(exchange, execute_again);
-    exchange->needs_worker = true;
-    return defer(exchange, run_task, then);
+    return go_on(exchange, task(exchange));
 }
 
-enum exchange_step exchange_execute_anew(struct exchange *exchange, bool takes_turns,
-                                         exchange_then_fn *then)
+/* The driver's step. */
+static enum varve_status run_task(struct driver *driver)
 {
-    const struct event_loop *loop = exchange->loop;
-    const bool has_time = left_of(loop->now_us, exchange->started_us) / 1000 <
-                          loop->settings->config.request_timeout_ms;
-    if (++exchange->conflicts >= LIMIT_BATCH_ATTEMPTS && !(takes_turns && has_time)) {
-        (void)problem_set(
-            &exchange->problem, PROBLEM_BUSY,
-            "too many concurrent changes to the keys that the request reads; nothing was applied");
-        return exchange_refuse(exchange);
-    }
-    exchange->work.read_bytes = 0;
-    transaction_clear(&exchange->transaction, SIZE_MAX);
-    return exchange_execute(exchange, exchange->task, then);
+    struct exchange *exchange = container_of(driver, struct exchange, driver);
+    return exchange->task(exchange);
 }
 
-static void hand_to_scanner(struct exchange *exchange, void (*run)(struct thread_job *job))
+static enum exchange_step start_task(struct exchange *exchange, enum driver_destination destination,
+                                     exchange_task_fn *task, exchange_then_fn *then)
 {
-    exchange->job.run = run;
-    exchange->job.priority = THREAD_JOB_HIGH;
-    thread_pool_submit(exchange->loop->service->scanners, &exchange->job);
+    exchange->task = task;
+    exchange->then = then;
+    driver_plan(&exchange->driver, destination);
+    return hand_over(exchange);
 }
 
-enum exchange_step exchange_scan(struct exchange *exchange, void (*run)(struct thread_job *job),
+enum exchange_step exchange_work(struct exchange *exchange, enum thread_job_priority priority,
+                                 exchange_task_fn *task, exchange_then_fn *then)
+{
+    return start_task(exchange,
+                      priority == THREAD_JOB_LOW ? DRIVER_TO_SLOW_WORKER : DRIVER_TO_WORKER, task,
+                      then);
+}
+
+enum exchange_step exchange_parse(struct exchange *exchange, exchange_task_fn *task,
+                                  exchange_then_fn *then)
+{
+    if (exchange->body_seen > LIMIT_INLINE_JSON_BYTES)
+        return exchange_work(exchange, THREAD_JOB_HIGH, task, then);
+    return exchange_execute(exchange, task, then);
+}
+
+enum exchange_step exchange_scan(struct exchange *exchange, exchange_task_fn *task,
                                  exchange_then_fn *then)
 {
     exchange->peer->is_scan = true;
-    exchange_suspend(exchange, then);
-    hand_to_scanner(exchange, run);
-    return EXCHANGE_WAITS;
+    return start_task(exchange, DRIVER_TO_SCANNER, task, then);
 }
 
-void exchange_submit_scan(struct exchange *exchange, void (*run)(struct thread_job *job))
+enum exchange_step exchange_commit(struct exchange *exchange, exchange_then_fn *then)
 {
+    exchange->then = then;
+    driver_plan_commit(&exchange->driver, &exchange->transaction, exchange->sync);
+    return hand_over(exchange);
+}
+
+void exchange_submit_scan(struct exchange *exchange, exchange_task_fn *task)
+{
+    exchange->task = task;
     request_wait_offload(exchange->loop, &exchange->wait);
-    hand_to_scanner(exchange, run);
+    driver_plan(&exchange->driver, DRIVER_TO_SCANNER);
+    driver_hand_over(&exchange->driver);
 }
 
-static void run_close(struct thread_job *job)
+static enum varve_status close_scan(struct exchange *exchange)
 {
-    struct exchange *exchange = exchange_of_job(job);
     scan_close(exchange->scan);
-    exchange_job_done(exchange, VARVE_OK);
+    return VARVE_OK;
 }
 
 void exchange_close_scan(struct exchange *exchange)
 {
-    exchange_submit_scan(exchange, run_close);
-}
-
-struct exchange *exchange_of_job(struct thread_job *job)
-{
-    return container_of(job, struct exchange, job);
-}
-
-void exchange_job_done(struct exchange *exchange, enum varve_status status)
-{
-    struct varve_write_request *write = &exchange->wait.write;
-    write->status = status;
-    write->next = NULL;
-    write->receiver->deliver(write->receiver, write);
+    exchange_submit_scan(exchange, close_scan);
 }
 
 enum exchange_step exchange_is_answered(struct exchange *exchange, enum varve_status status)
 {
     return EXCHANGE_DONE;
-}
-
-enum exchange_step exchange_go_on(struct exchange *exchange)
-{
-    enum varve_status status = exchange->wait.write.status;
-    enum exchange_step (*after_barrier)(struct exchange *) = exchange->after_barrier;
-    exchange->after_barrier = NULL;
-    if (after_barrier != NULL) {
-        work_end_barrier(&exchange->work, status);
-        return exchange_pass_barrier(exchange, after_barrier);
-    }
-    if (status == VARVE_WOULD_BLOCK && lacks_barrier(exchange)) /* a task on a worker reads */
-        return exchange_pass_barrier(exchange, execute_again);
-    if (status == VARVE_WOULD_BLOCK) /* validating the write's conditions needs disk reads */
-        return defer(exchange, run_commit, exchange->then);
-    return exchange->then(exchange, status);
 }
 
 /*
@@ -409,6 +373,7 @@ struct exchange *exchange_take(struct event_loop *loop)
         return NULL;
     exchange->loop = loop;
     exchange->work.access = &exchange->access;
+    driver_init(&exchange->driver, loop->service, &loop->mailbox, &exchange->work, run_task);
     http->exchanges++;
     return exchange;
 }
@@ -448,15 +413,21 @@ static void buf_recycle(struct buf *buf)
         buf_deinit(buf);
 }
 
-void exchange_forget_response(struct exchange *exchange)
+void exchange_forget_attempt(struct exchange *exchange)
 {
+    struct response *response = &exchange->response;
+
     exchange_end_scan(exchange);
-    service_release_response(exchange->loop->service, &exchange->response_share);
-    varve_value_release(&exchange->response.pinned);
-    buf_deinit(&exchange->response.body);
-    exchange->response = (struct response){0};
-    exchange->has_problem = exchange->needs_worker = false;
+    transaction_clear(&exchange->transaction, SIZE_MAX);
+    buf_clear(&exchange->value);
     exchange->work.read_bytes = 0;
+
+    service_release_response(exchange->loop->service, &exchange->response_share);
+    varve_value_release(&response->pinned);
+    buf_recycle(&response->body);
+    /* `is_live` was set by the route's `prepare`, which is not called again. */
+    *response = (struct response){.body = response->body, .is_live = response->is_live};
+    exchange->has_problem = false;
 }
 
 void exchange_put_back(struct exchange *exchange)

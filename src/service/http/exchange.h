@@ -16,6 +16,7 @@
 #include "base/status.h"
 #include "os/thread_pool.h"
 #include "service/body/json_response.h"
+#include "service/core/driver.h"
 #include "service/core/transaction.h"
 #include "service/http/daemon.h"
 #include "service/http/lifecycle.h"
@@ -111,8 +112,8 @@ struct sleeper {
     struct varve_watch *watch; /* owned: of a waiting read */
 };
 
-/* The part of a handler that uses `transaction`. After VARVE_WOULD_BLOCK it is called again, on a
- * worker and with a new budget. */
+/* A part of a handler that uses the store, or may run on another thread. After VARVE_PAUSED the
+ * driver either has it called again, on a worker and with a new budget, or restarts the request. */
 typedef enum varve_status exchange_task_fn(struct exchange *exchange);
 
 struct exchange {
@@ -172,19 +173,14 @@ struct exchange {
     /* waiting for the store, a worker or a scanner */
     struct request_wait wait;
     exchange_then_fn *then; /* called when the wait is over */
-    exchange_task_fn *task; /* what exchange_execute runs */
-    /* what is called after the barrier for which the request waits; NULL: it waits for none */
-    enum exchange_step (*after_barrier)(struct exchange *exchange);
-    bool needs_worker;  /* the task is too long for the event loop */
-    unsigned conflicts; /* commits that have failed because of what the task has read */
+    exchange_task_fn *task; /* what runs before `then` */
     struct work work;
-    struct thread_job job;
+    struct driver driver;
     struct sleeper sleeper;
 
     /* the response */
     bool varies_by_accept;
-    bool has_problem;  /* send the problem instead of `response` */
-    bool is_misrouted; /* the problem is the final word on VARVE_MOVED */
+    bool has_problem; /* send the problem instead of `response` */
     struct problem problem;
     struct response response;
     struct share response_share; /* of the service's memory budget */
@@ -201,11 +197,11 @@ static inline bool exchange_streams_scan(const struct exchange *exchange)
 /* Returns the revision of the commit that the exchange has waited for. */
 static inline uint64_t exchange_revision(const struct exchange *exchange)
 {
-    return exchange->wait.write.revision;
+    return exchange->driver.write.revision;
 }
 
-/* Undoes what a read has set and frees what it holds, so that exchange_handle can read again. */
-void exchange_forget_response(struct exchange *exchange);
+/* Discards the transaction and the response, so that exchange_handle can begin again. */
+void exchange_forget_attempt(struct exchange *exchange);
 
 /* Sets the response's status and type. Handlers append its body to response.body. */
 enum exchange_step exchange_respond(struct exchange *exchange, unsigned status,
@@ -264,44 +260,33 @@ MUST_CHECK enum varve_status exchange_put(struct exchange *exchange, struct varv
 /* Each function below that takes `then` makes the request wait, and later calls `then` with the
  * resulting status. */
 
-/*
- * Runs `task` until it returns a status other than VARVE_WOULD_BLOCK: first on the event loop,
- * unless `needs_worker` is set, and then on workers. The request waits only for workers, and in a
- * cluster for a barrier.
- */
+/* Runs `task` on the event loop. If it pauses, the driver decides how the request goes on; it may
+ * call the route's handler again. */
 enum exchange_step exchange_execute(struct exchange *exchange, exchange_task_fn *task,
                                     exchange_then_fn *then);
-/*
- * After VARVE_CONFLICT: clears the transaction and executes the task again, or refuses the request
- * after LIMIT_BATCH_ATTEMPTS. One that `takes_turns` with other writers of its keys goes on until
- * request_timeout_ms, as a command does, because each of its conflicts is another's success.
- */
-enum exchange_step exchange_execute_anew(struct exchange *exchange, bool takes_turns,
-                                         exchange_then_fn *then);
-/* Calls `next` once the request may read (transaction_check_barrier), or refuses the request. */
-enum exchange_step exchange_pass_barrier(struct exchange *exchange,
-                                         enum exchange_step (*next)(struct exchange *exchange));
+/* Like exchange_execute, but begins on a worker. Pass THREAD_JOB_LOW for a task that may wait for a
+ * very long time. */
+enum exchange_step exchange_work(struct exchange *exchange, enum thread_job_priority priority,
+                                 exchange_task_fn *task, exchange_then_fn *then);
+/* For a task that parses the body as JSON: begins on a worker if the body is long. */
+enum exchange_step exchange_parse(struct exchange *exchange, exchange_task_fn *task,
+                                  exchange_then_fn *then);
+/* Like exchange_work, on a scanner. */
+enum exchange_step exchange_scan(struct exchange *exchange, exchange_task_fn *task,
+                                 exchange_then_fn *then);
 /* Commits the sealed transaction. exchange_revision then returns its revision. */
 enum exchange_step exchange_commit(struct exchange *exchange, exchange_then_fn *then);
-/* Calls `run` on a worker, passing it the exchange's `job`. `run` must end with exchange_job_done.
- * Pass THREAD_JOB_LOW for a job that may wait for a very long time. */
-enum exchange_step exchange_work(struct exchange *exchange, enum thread_job_priority priority,
-                                 void (*run)(struct thread_job *job), exchange_then_fn *then);
-/* Runs the steps of the exchange's scan on scanner threads. After each step `run` either submits
- * the job to service->scanners again or calls exchange_job_done. */
-enum exchange_step exchange_scan(struct exchange *exchange, void (*run)(struct thread_job *job),
-                                 exchange_then_fn *then);
-/* Waits until somebody calls exchange_job_done. */
+/* Waits until somebody calls driver_deliver. */
 void exchange_suspend(struct exchange *exchange, exchange_then_fn *then);
-/* Does nothing. Pass it as `then` if the job itself sets the response or the problem. */
+/* Does nothing. Pass it as `then` if the task itself sets the response or the problem. */
 enum exchange_step exchange_is_answered(struct exchange *exchange, enum varve_status status);
 
-/* Runs a step of the exchange's scan while its response is being sent. The request does not
- * wait. */
-void exchange_submit_scan(struct exchange *exchange, void (*run)(struct thread_job *job));
-/* Jobs call these on their own thread, to find their exchange and to report completion. */
-struct exchange *exchange_of_job(struct thread_job *job);
-void exchange_job_done(struct exchange *exchange, enum varve_status status);
+/* Call it if a commit has failed because a key that the task has read has changed. Restarts the
+ * request, or refuses it after too many conflicts. `takes_turns` is as in struct driver. */
+enum exchange_step exchange_after_conflict(struct exchange *exchange, bool takes_turns);
+
+/* Runs `task` on a scanner while the response is being sent. The request does not wait. */
+void exchange_submit_scan(struct exchange *exchange, exchange_task_fn *task);
 
 /* The functions below are not for handlers. */
 
@@ -315,8 +300,10 @@ void exchange_free_spares(struct event_loop *loop);
 
 /* Calls the route's handler. */
 enum exchange_step exchange_handle(struct exchange *exchange);
-/* Continues a request whose wait is over by calling `exchange->then`. If a commit came back with
- * VARVE_WOULD_BLOCK, has a worker submit it again instead. */
+/* Does what the driver has decided. With DRIVER_FINISH the request fails with `status`. */
+enum exchange_step exchange_obey(struct exchange *exchange, enum driver_verdict verdict,
+                                 enum varve_status status);
+/* Continues a request whose wait is over. */
 enum exchange_step exchange_go_on(struct exchange *exchange);
 /*
  * Frees the scan's iterator after the connection has closed. Freeing it may block on disk, so a

@@ -30,7 +30,7 @@
 
 static enum MHD_Result take_step(struct exchange *exchange, enum exchange_step step)
 {
-    while (step == EXCHANGE_DONE && reroute_is_due(exchange))
+    if (step == EXCHANGE_DONE && reroute_is_due(exchange))
         step = reroute(exchange);
     if (step == EXCHANGE_WAITS)
         return MHD_YES;
@@ -158,7 +158,7 @@ static enum MHD_Result begin(struct exchange *exchange, const char *method, cons
  * response says that, whatever the handler makes of it. */
 static enum exchange_step go_on(struct exchange *exchange)
 {
-    const bool is_revoked = exchange->wait.write.status == VARVE_CANCELLED &&
+    const bool is_revoked = exchange->driver.write.status == VARVE_CANCELLED &&
                             cancel_get(&exchange->work.cancel) == CANCEL_REVOKED;
     const enum exchange_step step = exchange_go_on(exchange);
     if (!is_revoked || step == EXCHANGE_WAITS)
@@ -251,7 +251,7 @@ static void on_completed(void *context, struct MHD_Connection *connection, void 
 
 static void on_delivered(struct event_loop *loop, struct varve_write_request *request)
 {
-    struct exchange *exchange = container_of(request, struct exchange, wait.write);
+    struct exchange *exchange = container_of(request, struct exchange, driver.write);
     enum lifecycle_step step = request_wait_deliver(loop, &exchange->wait, has_iterator(exchange));
     sleep_on_delivered(exchange);
     if (exchange->wait.life.peer != LIFECYCLE_GONE && exchange_streams_scan(exchange))

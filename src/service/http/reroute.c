@@ -1,22 +1,7 @@
-/* The executor decides (transaction_reroute); this file waits, and finds the words. */
+/* The driver decides whether a request is refused; this file finds the words. */
 #include "service/http/reroute.h"
 
 #include "json/json_writer.h"
-
-static enum exchange_step handle_anew(struct exchange *exchange)
-{
-    const bool is_live = exchange->response.is_live;
-    exchange_forget_response(exchange);
-    exchange->response.is_live = is_live;
-    transaction_clear(&exchange->transaction, SIZE_MAX);
-    buf_clear(&exchange->value);
-    return exchange_handle(exchange);
-}
-
-static enum exchange_step end_hold(struct exchange *exchange, enum varve_status status)
-{
-    return handle_anew(exchange);
-}
 
 /* Sets the problem that names another group: the one in the query, or that of the slot. */
 static enum varve_status redirect(struct exchange *exchange, struct json_writer *members)
@@ -68,7 +53,6 @@ static enum exchange_step refuse(struct exchange *exchange)
     enum varve_status status = VARVE_OK;
     struct json_writer members;
     json_writer_init(&members, &exchange->problem.members);
-    exchange->is_misrouted = true;
     if (words[refusal].detail != NULL)
         (void)problem_set(&exchange->problem, words[refusal].code, "%s", words[refusal].detail);
     else
@@ -82,17 +66,15 @@ static enum exchange_step refuse(struct exchange *exchange)
 
 enum exchange_step reroute(struct exchange *exchange)
 {
-    const enum varve_status status = transaction_reroute(exchange->db, &exchange->work);
-    if (status == VARVE_MOVED)
-        return refuse(exchange);
-    /* A request that waits holds neither a snapshot nor a place for scans. */
-    exchange_end_scan(exchange);
-    transaction_clear(&exchange->transaction, SIZE_MAX);
-    if (status == VARVE_OK)
-        return handle_anew(exchange);
-    if (status != VARVE_BUSY)
-        return exchange_pass_barrier(exchange, handle_anew);
-    exchange_suspend(exchange, end_hold);
-    shards_hold(exchange->loop->service->shards, &exchange->work.routing, &exchange->wait.write);
-    return EXCHANGE_WAITS;
+    enum exchange_step step = EXCHANGE_DONE;
+
+    /* A request that is restarted may get VARVE_MOVED again, from the next map. */
+    while (step == EXCHANGE_DONE && reroute_is_due(exchange)) {
+        enum varve_status status = VARVE_MOVED;
+        const enum driver_verdict verdict = driver_decide(&exchange->driver, &status);
+        if (verdict == DRIVER_FINISH && status == VARVE_MOVED)
+            return refuse(exchange);
+        step = exchange_obey(exchange, verdict, status);
+    }
+    return step;
 }

@@ -1,7 +1,7 @@
 /*
  * service/http/reroute.h: what becomes of a request that has got VARVE_MOVED. Handlers treat that
- * status like any failure. Before its problem is sent, the request may be handled anew, at once or
- * after a wait. For the event loop's thread only.
+ * status like any failure. Before its problem is sent, the driver may restart the request or let it
+ * wait. For the event loop's thread only.
  */
 #ifndef SERVICE_HTTP_REROUTE_H
 #define SERVICE_HTTP_REROUTE_H
@@ -11,11 +11,10 @@
 /* For a request whose handler is done. */
 static inline bool reroute_is_due(const struct exchange *exchange)
 {
-    return exchange->has_problem && exchange->problem.code == PROBLEM_SLOT_MOVING &&
-           !exchange->is_misrouted;
+    return exchange->has_problem && exchange->problem.code == PROBLEM_SLOT_MOVING;
 }
 
-/* Handles the request anew, lets it wait for that, or words its refusal. */
+/* Asks the driver, and words the refusal if that is its verdict. */
 enum exchange_step reroute(struct exchange *exchange);
 
 #endif

@@ -78,7 +78,7 @@ enum exchange_step sleep_until(struct exchange *exchange, uint64_t until_ms, exc
     event_loop_set_alarm(exchange->loop, exchange->peer, until_ms);
     exchange_suspend(exchange, then);
     if (!atomic_compare_exchange_strong(&exchange->sleeper.state, &state, ASLEEP))
-        exchange_job_done(exchange, VARVE_OK);
+        driver_deliver(&exchange->driver, VARVE_OK);
     return EXCHANGE_WAITS;
 }
 
@@ -86,7 +86,7 @@ void sleep_wake(void *context)
 {
     struct exchange *exchange = context;
     if (atomic_exchange(&exchange->sleeper.state, WOKEN) == ASLEEP)
-        exchange_job_done(exchange, VARVE_OK);
+        driver_deliver(&exchange->driver, VARVE_OK);
 }
 
 /* The time of the sleep counts neither as latency nor towards a deadline. */
@@ -144,8 +144,8 @@ enum exchange_step sleep_or_respond(struct exchange *exchange, bool is_empty,
         const uint64_t left_ms = left_of(expires_at_ms, varve_store_time_ms(exchange->db));
         until_ms = min_u64(until_ms, service_clock_ms() + min_u64(left_ms, until_ms) + 1);
     }
-    exchange_forget_response(exchange);
-    exchange->work.has_barrier = false;
-    routing_forget_waits(&exchange->work.routing);
+    exchange_forget_attempt(exchange);
+    buf_deinit(&exchange->response.body); /* many requests may sleep, and for long */
+    driver_forget_waits(&exchange->driver);
     return sleep_until(exchange, until_ms, read_again);
 }

@@ -22,15 +22,10 @@
 /* Extra space per chunk, because a chunk's last line may end beyond LIMIT_SCAN_CHUNK_BYTES. */
 #define CHUNK_SLACK_BYTES (16u << 10)
 
-static void run_fill(struct thread_job *job)
+static enum varve_status fill_next(struct exchange *exchange)
 {
-    struct exchange *exchange = exchange_of_job(job);
     struct stream *stream = &exchange->stream;
-    enum varve_status status = stream->fill(exchange, &stream->chunks[!stream->sending]);
-    if (status == VARVE_BUSY)
-        thread_pool_submit(exchange->loop->service->scanners, job);
-    else
-        exchange_job_done(exchange, status);
+    return stream->fill(exchange, &stream->chunks[!stream->sending]);
 }
 
 /* Called when a scanner has filled a chunk or failed. */
@@ -58,7 +53,7 @@ static bool turn(struct exchange *exchange)
     stream->sent = 0;
     stream->has_next = false;
     if (!stream->ended)
-        exchange_submit_scan(exchange, run_fill);
+        exchange_submit_scan(exchange, fill_next);
     return true;
 }
 
@@ -102,7 +97,7 @@ enum exchange_step stream_begin_bytes(struct exchange *exchange,
     size_t size = 2 * (LIMIT_SCAN_CHUNK_BYTES + CHUNK_SLACK_BYTES);
     if (exchange_reserve_response(exchange, size) != VARVE_OK)
         return exchange_refuse(exchange);
-    return exchange_scan(exchange, run_fill, finish_first);
+    return exchange_scan(exchange, fill_next, finish_first);
 }
 
 enum exchange_step stream_follow(struct exchange *exchange, const char *content_type,
@@ -136,7 +131,7 @@ static ssize_t read_followed(struct exchange *exchange, char *buffer, size_t siz
         return 0;
     exchange->then = NULL;
     if (then != NULL) {
-        step = then(exchange, exchange->wait.write.status);
+        step = then(exchange, exchange->driver.write.status);
     } else if (stream->sent == stream_chunk(exchange)->size) {
         if (stream->ended)
             return STREAM_END;
@@ -170,7 +165,7 @@ ssize_t stream_read(struct exchange *exchange, char *buffer, size_t size)
 
 void stream_on_filled(struct exchange *exchange)
 {
-    enum varve_status status = exchange->wait.write.status;
+    enum varve_status status = exchange->driver.write.status;
     exchange->peer->starved = false;
     take_chunk(exchange, status);
     if (status_failed(status) && cancel_get(&exchange->work.cancel) == CANCEL_NONE) {

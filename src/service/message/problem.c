@@ -96,6 +96,7 @@ enum problem_code problem_code_of(enum varve_status status)
         return PROBLEM_NOT_FOUND;
     case VARVE_BUSY:
     case VARVE_WOULD_BLOCK:
+    case VARVE_PAUSED:
     case VARVE_LOCKED:
     case VARVE_NO_THREADS:
         return PROBLEM_BUSY;

@@ -18,10 +18,10 @@
 
 #include "base/status.h"
 #include "service/config/settings.h"
+#include "service/core/mailbox.h"
 #include "service/core/meter.h"
 #include "service/core/service.h"
 #include "service/net/connection.h"
-#include "service/net/mailbox.h"
 
 struct event_loop;
 

@@ -21,27 +21,31 @@ static inline bool transaction_is_full(const struct transaction *transaction)
 }
 
 enum commands_outcome {
-    COMMANDS_SERVED,       /* one command was served, and there may be more */
-    COMMANDS_NONE_LEFT,    /* the next command is not complete */
-    COMMANDS_ENOUGH,       /* other clients should have their turn */
-    COMMANDS_FULL,         /* too many replies are unsent: wait for the client to read */
-    COMMANDS_WAIT,         /* the next command must wait for a commit to finish */
-    COMMANDS_NEED_DISK,    /* the next command must run on a worker, or needs another slice */
-    COMMANDS_NEED_WALK,    /* the next command must run on a scanner, or needs another slice */
-    COMMANDS_NEED_BARRIER, /* in a cluster: the next command reads, and must wait for that */
-    COMMANDS_NEED_SLOT,    /* the next command must wait, because its slot is being moved */
-    COMMANDS_BROWSER,      /* the client is a web page: close the connection */
+    COMMANDS_SERVED,    /* one command was served, and there may be more */
+    COMMANDS_NONE_LEFT, /* the next command is not complete */
+    COMMANDS_ENOUGH,    /* other clients should have their turn */
+    COMMANDS_FULL,      /* too many replies are unsent: wait for the client to read */
+    COMMANDS_WAIT,      /* the next command must wait for a commit to finish */
+    COMMANDS_SUSPEND,   /* the driver's verdict on the next command is DRIVER_WAIT */
+    COMMANDS_OFFLOAD,   /* it is DRIVER_OFFLOAD */
+    COMMANDS_BROWSER,   /* the client is a web page: close the connection */
 };
 
 extern const struct command_table all_commands;
 
 /*
- * Executes the session's commands, for one turn of a loop; on a worker or scanner, one slice of a
- * command that the loop has checked. Writes go to `transaction`: the one that all sessions of an
- * event loop share, or on a worker the session's own. If `transaction` is NULL, for example during
- * a commit, execution stops at the first command that needs it for a write.
+ * Executes the session's commands, for one turn of its event loop. Writes go to `transaction`,
+ * which all sessions of the loop share. If it is NULL, for example during a commit, execution stops
+ * at the first command that writes.
  */
-enum commands_outcome commands_serve(struct session *session, struct transaction *transaction,
-                                     enum work_place place);
+enum commands_outcome commands_serve(struct session *session, struct transaction *transaction);
+
+/* Runs a step of the offloaded command, on a worker or scanner and in the session's own
+ * transaction. VARVE_OK: it has replied, perhaps with an error. VARVE_PAUSED, VARVE_MOVED. */
+MUST_CHECK enum varve_status commands_run_step(struct session *session);
+
+/* Goes on with a command that has come back to the loop without a reply. `status` is that of
+ * driver_take_back. */
+enum commands_outcome commands_resume(struct session *session, enum varve_status status);
 
 #endif

@@ -118,8 +118,7 @@ enum varve_status multi_watch(struct call *call)
     enum varve_status status = call_each_key(call, 1, watch_key);
     if (status == VARVE_OK) {
         reply_ok(call->reply);
-    } else if (session->progress.count > 0 &&
-               (status != VARVE_WOULD_BLOCK || session->work.place == WORK_ON_LOOP)) {
+    } else if (session->progress.count > 0 && !work_has_next_step(&session->work, status)) {
         queue->watched.size -= session->progress.count * watch_bytes;
         const struct session_watch *first =
             (const void *)(queue->watched.data + queue->watched.size);
@@ -185,7 +184,7 @@ static enum varve_status run_queued(struct call *call, const struct command_tabl
     queued.arguments = (const void *)progress->exec.arguments.data;
     queued.count = progress->exec.arguments.size / sizeof *queued.arguments;
     enum varve_status status = command_find(table, queued.arguments[0], false)->run(&queued);
-    if (status == VARVE_WOULD_BLOCK)
+    if (status == VARVE_PAUSED)
         return status;
     buf_clear(&progress->exec.arguments);
     work_charge(&call->session->work,
@@ -214,7 +213,7 @@ static enum varve_status run_queue(struct call *call, const struct command_table
         if (status == VARVE_OK)
             status = run_queued(call, table);
     }
-    if (status != VARVE_OK && (status != VARVE_WOULD_BLOCK || session->work.place == WORK_ON_LOOP))
+    if (status != VARVE_OK && !work_has_next_step(&session->work, status))
         session_restore_name(session);
     return status;
 }
@@ -237,7 +236,7 @@ enum varve_status multi_exec(struct call *call, const struct command_table *tabl
         status = run_queue(call, table);
     else if (status == VARVE_CONFLICT)
         reply_null_array(call->reply);
-    if (status == VARVE_WOULD_BLOCK || status == VARVE_MOVED)
+    if (status == VARVE_PAUSED || status == VARVE_MOVED)
         return status;
     if (queue->writes)
         call->session->ends_queue = true; /* keep the queue until the commit, for a retry */

@@ -68,7 +68,7 @@ enum varve_status pattern_match(struct pattern_match *match, struct varve_slice 
         work_charge(work, size * STEP_BYTES);
         if (work_is_spent(work)) {
             *match = m;
-            return VARVE_WOULD_BLOCK;
+            return work_pause(work, RETRY_BUDGET);
         }
     }
     return VARVE_OK;

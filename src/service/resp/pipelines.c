@@ -22,20 +22,22 @@
 #define CONFLICTS_MAX 3u
 #define PART_CONDITIONS 16u /* a part grows until it has at least this many conditions */
 
-void pipelines_init(struct pipelines *pipelines, struct event_loop *loop, struct mailbox *mailbox,
+void pipelines_init(struct pipelines *pipelines, struct event_loop *loop,
                     struct session_list *ready)
 {
-    *pipelines = (struct pipelines){.loop = loop, .mailbox = mailbox, .ready = ready};
+    *pipelines = (struct pipelines){.loop = loop, .ready = ready};
     pipelines->transaction.max_value_bytes = loop->service->config->engine.max_value_bytes;
     session_list_init(&pipelines->members);
     session_list_init(&pipelines->waiting);
+    for (size_t i = 0; i < COMMAND_PARTS_MAX; i++)
+        driver_init(&pipelines->parts[i].driver, loop->service, &loop->mailbox, NULL, NULL);
 }
 
 void pipelines_deinit(struct pipelines *pipelines)
 {
     transaction_deinit(&pipelines->transaction);
     for (size_t i = 0; i < COMMAND_PARTS_MAX; i++)
-        varve_batch_free(pipelines->parts[i].write.batch);
+        varve_batch_free(pipelines->parts[i].driver.write.batch);
 }
 
 struct transaction *pipelines_open(struct pipelines *pipelines)
@@ -70,7 +72,7 @@ void pipelines_add(struct pipelines *pipelines, struct session *session)
     part->begin = part > pipelines->parts ? part[-1].end : (struct transaction_mark){0};
     part->end = transaction_mark(&pipelines->transaction);
     part->member_count = 1;
-    part->conflicts = session->conflicts;
+    part->conflicts = session->driver.conflicts;
     for (; part > pipelines->parts && !can_split(pipelines, part - 1, part);
          part--, pipelines->part_count--) {
         part[-1].end = part->end;
@@ -89,7 +91,7 @@ static void clear(struct pipelines *pipelines)
 {
     transaction_clear(&pipelines->transaction, 2 * COMMANDS_TRANSACTION_BYTES);
     for (size_t i = 0; i < pipelines->part_count; i++) {
-        struct varve_batch **batch = &pipelines->parts[i].write.batch;
+        struct varve_batch **batch = &pipelines->parts[i].driver.write.batch;
         size_t kept_bytes =
             i == 0 ? COMMANDS_TRANSACTION_BYTES : COMMANDS_TRANSACTION_BYTES / COMMAND_PARTS_MAX;
         if (*batch != NULL && varve_batch_bytes(*batch) > kept_bytes) {
@@ -106,72 +108,50 @@ static void clear(struct pipelines *pipelines)
     }
 }
 
-/* Handles one client's pipeline after the commit of its part has failed. */
-static void fail_pipeline(struct pipelines *pipelines, struct session *session,
-                          enum varve_status status, bool is_alone)
+/* Ends one client's pipeline after its commit. `is_shared`: the batch had other pipelines too. */
+static void end_pipeline(struct pipelines *pipelines, struct session *session,
+                         enum varve_status status, bool is_shared)
 {
-    uint64_t now_ms = pipelines->loop->now_ms;
-    session->outcome = COMMANDS_ENOUGH; /* its remaining commands must still be served */
-    if (status == VARVE_CONFLICT) {
-        pipelines->alone += ++session->conflicts % CONFLICTS_MAX == 0 && !is_alone;
-        if (session->conflicts_since_ms == 0)
-            session->conflicts_since_ms = now_ms;
-        if (now_ms - session->conflicts_since_ms <=
-            pipelines->loop->settings->config.request_timeout_ms)
-            session_go_back(session);
-        else
-            session_refuse_pipeline(session, VARVE_BUSY);
-    } else if (status == VARVE_MOVED) {
-        session_go_back(session);
-    } else if (is_alone || status == VARVE_OUTCOME_UNKNOWN || status == VARVE_NO_QUORUM) {
-        session_refuse_pipeline(session, status);
-    } else {
-        pipelines->alone++;
-        session_go_back(session);
+    struct driver *driver = &session->driver;
+    if (status == VARVE_OK) {
+        session_finish_pipeline(session);
+        return;
     }
+
+    /* Either way its commands are served once more: to run again, or to report the failure. */
+    session->outcome = COMMANDS_ENOUGH;
+    if (driver_decide_commit(driver, &status, is_shared) == DRIVER_FINISH) {
+        session_refuse_pipeline(session, status);
+        return;
+    }
+    session_go_back(session);
+
+    /* In a batch of its own, no other client can make it fail. */
+    const bool keeps_losing =
+        driver->reason == RETRY_CONFLICT && driver->conflicts % CONFLICTS_MAX == 0;
+    if (is_shared && (driver->reason == RETRY_SHARED_FAILURE || keeps_losing))
+        pipelines->alone++;
 }
 
+/* Called when all parts have their results. */
 static void finish(struct pipelines *pipelines)
 {
     struct session *session = session_list_take(&pipelines->members);
-    pipelines->alone -= pipelines->alone > 0;
-    for (struct command_part *part = pipelines->parts;
-         part < pipelines->parts + pipelines->part_count; part++) {
-        if (part->write.status == VARVE_CONFLICT)
+    if (pipelines->alone > 0)
+        pipelines->alone--;
+
+    for (size_t i = 0; i < pipelines->part_count; i++) {
+        const struct command_part *part = &pipelines->parts[i];
+        const enum varve_status status = part->driver.write.status;
+        if (status == VARVE_CONFLICT)
             meter_add(&pipelines->loop->meter.command_conflicts, 1);
-        for (size_t i = 0; i < part->member_count; i++, session = session->next_waiting) {
-            if (part->write.status == VARVE_OK)
-                session_finish_pipeline(session);
-            else
-                fail_pipeline(pipelines, session, part->write.status, part->member_count == 1);
+        for (size_t member = 0; member < part->member_count; member++) {
+            end_pipeline(pipelines, session, status, part->member_count > 1);
             session_list_add_ready(pipelines->ready, session);
+            session = session->next_waiting;
         }
     }
     clear(pipelines);
-}
-
-/* Runs on a worker and resubmits a part whose conditions cannot be checked without blocking. */
-static void run_commit(struct thread_job *job)
-{
-    struct command_part *part = container_of(job, struct command_part, job);
-    service_submit(part->service, &part->write, WORK_ON_WORKER);
-}
-
-/* Checks that the reads of pipelines that have written nothing saw one state of the store. This
- * repeats reads that the pipelines have been charged for, and that have passed their barriers. */
-static enum varve_status validate(struct transaction *transaction)
-{
-    enum varve_status status = VARVE_OK;
-    if (transaction_mark(transaction).conditions < 2)
-        return status;
-    struct work work;
-    transaction->work = &work;
-    do {
-        work = (struct work){.has_barrier = true};
-        status = transaction_seal(transaction);
-    } while (status == VARVE_WOULD_BLOCK && work_is_spent(&work));
-    transaction->work = NULL;
-    return status == VARVE_WOULD_BLOCK ? VARVE_CONFLICT : status;
 }
 
 /*
@@ -180,21 +160,20 @@ static enum varve_status validate(struct transaction *transaction)
  */
 static void gather(struct pipelines *pipelines, struct command_part *part)
 {
-    struct varve_write_request *write = &part->write;
-    *write = (struct varve_write_request){.batch = write->batch,
-                                          .receiver = &pipelines->mailbox->receiver,
-                                          .sync = VARVE_SYNC_DEFAULT};
+    struct varve_write_request *write = &part->driver.write;
     if (transaction_write_count(&pipelines->transaction) == 0) {
-        write->status = validate(&pipelines->transaction);
+        write->status = transaction_validate_reads(&pipelines->transaction);
         return;
     }
     write->status =
         transaction_fill(&pipelines->transaction, part->begin, part->end, &write->batch);
     if (write->status != VARVE_OK)
         return;
+
     write->tries = part->end.conditions > part->begin.conditions ? part->conflicts + 1 : 0;
     pipelines->pending++;
-    mailbox_gather(pipelines->mailbox, write);
+    driver_plan(&part->driver, DRIVER_TO_STORE);
+    driver_hand_over(&part->driver);
 }
 
 size_t pipelines_commit(struct pipelines *pipelines)
@@ -212,75 +191,56 @@ size_t pipelines_commit(struct pipelines *pipelines)
     return 0;
 }
 
-/* Ends the pipeline that a session has had on a worker, if its command has written, or its wait
- * for a barrier. */
-static struct session *take_back(struct pipelines *pipelines, struct session *session)
-{
-    enum varve_status status = session->delivery.status;
-    if (session->outcome == COMMANDS_NEED_BARRIER)
-        work_end_barrier(&session->work, status);
-    varve_batch_free(session->delivery.batch);
-    session->delivery = (struct varve_write_request){0};
-    if (session->is_joined && status == VARVE_OK)
-        session_finish_pipeline(session);
-    else if (session->is_joined)
-        fail_pipeline(pipelines, session, status, true);
-    return session;
-}
-
-struct session *pipelines_on_delivered(struct pipelines *pipelines,
-                                       struct varve_write_request *write)
+bool pipelines_on_delivered(struct pipelines *pipelines, struct varve_write_request *write)
 {
     if ((uintptr_t)write - (uintptr_t)pipelines->parts >= sizeof pipelines->parts)
-        return take_back(pipelines, container_of(write, struct session, delivery));
-    struct command_part *part = container_of(write, struct command_part, write);
-    if (write->status == VARVE_WOULD_BLOCK) {
-        part->service = pipelines->loop->service;
-        part->job.run = run_commit;
-        part->job.priority = THREAD_JOB_HIGH;
-        thread_pool_submit(pipelines->loop->service->workers, &part->job);
-    } else if (--pipelines->pending == 0) {
-        finish(pipelines);
+        return false;
+
+    /* A worker may have to submit the batch again. Any other failure concerns each member. */
+    struct driver *driver = container_of(write, struct driver, write);
+    enum varve_status status = driver_take_back(driver);
+    if (status == VARVE_WOULD_BLOCK && driver_decide(driver, &status) == DRIVER_OFFLOAD) {
+        driver_hand_over(driver);
+        return true;
     }
-    return NULL;
+
+    pipelines->pending--;
+    if (pipelines->pending == 0)
+        finish(pipelines);
+    return true;
 }
 
-/* Other threads. The slices of a command take turns with other jobs. Its writes are submitted
- * without waiting, so that a write stall holds no worker. */
+/* Commands on other threads */
 
-static void run_slice(struct thread_job *job)
+enum varve_status pipelines_run_step(struct driver *driver)
 {
-    struct session *session = container_of(job, struct session, job);
-    struct service *service = session->loop->service;
+    struct session *session = container_of(driver, struct session, driver);
     struct transaction *transaction = &session->transaction;
-    struct varve_write_request *delivery = &session->delivery;
-    enum commands_outcome outcome = commands_serve(session, transaction, WORK_ON_WORKER);
-    if (outcome == COMMANDS_NEED_DISK || outcome == COMMANDS_NEED_WALK) {
-        thread_pool_submit(outcome == COMMANDS_NEED_WALK ? service->scanners : service->workers,
-                           job);
-        return;
-    }
+    enum varve_status status = commands_run_step(session);
+    if (work_has_next_step(&session->work, status))
+        return status;
+
     /* Without writes there is nothing to validate, because all reads saw one snapshot. */
-    if (transaction_write_count(transaction) > 0)
-        delivery->status = transaction_seal(transaction);
-    if (transaction_write_count(transaction) > 0 && delivery->status == VARVE_OK) {
-        delivery->batch = transaction->batch;
-        delivery->tries = transaction->conditions.size > 0 ? session->conflicts + 1 : 0;
-        transaction->batch = NULL;
+    const bool writes = transaction_write_count(transaction) > 0;
+    if (writes)
+        status = transaction_seal(transaction);
+    if (writes && status == VARVE_OK) {
+        driver_plan_commit(driver, transaction, VARVE_SYNC_DEFAULT);
+        transaction->batch = NULL; /* pipelines_take_back frees it */
     }
     transaction_deinit(transaction);
-    if (delivery->batch != NULL)
-        service_submit(service, delivery, WORK_ON_WORKER);
-    else
-        delivery->receiver->deliver(delivery->receiver, delivery);
+    return status;
 }
 
-void command_workers_serve(struct session *session, bool walks,
-                           struct varve_write_receiver *receiver)
+enum varve_status pipelines_take_back(struct pipelines *pipelines, struct session *session)
 {
-    struct service *service = session->loop->service;
-    session->delivery.receiver = receiver;
-    session->job.run = run_slice;
-    session->job.priority = THREAD_JOB_HIGH;
-    thread_pool_submit(walks ? service->scanners : service->workers, &session->job);
+    struct driver *driver = &session->driver;
+    const enum varve_status status = driver_take_back(driver);
+    varve_batch_free(driver->write.batch);
+    driver->write.batch = NULL;
+    if (!session->is_joined)
+        return status;
+
+    end_pipeline(pipelines, session, status, false);
+    return VARVE_OK;
 }

@@ -11,28 +11,22 @@
 #include <stdbool.h>
 #include <stddef.h>
 
-#include <varve/async.h>
-
-#include "os/thread_pool.h"
+#include "service/core/driver.h"
 #include "service/core/transaction.h"
-#include "service/net/mailbox.h"
 #include "service/resp/session.h"
 
 #define COMMAND_PARTS_MAX 32u
 
 /* Consecutive pipelines that are committed as one batch. */
 struct command_part {
-    struct varve_write_request write; /* owns its batch, which may be NULL */
+    struct driver driver; /* only commits; owns the batch of its `write`, which may be NULL */
     struct transaction_mark begin, end;
     size_t member_count;
-    unsigned conflicts;      /* the most that one of its members has had in a row */
-    struct service *service; /* for `job` */
-    struct thread_job job;
+    unsigned conflicts; /* the most that one of its members has had in a row */
 };
 
 struct pipelines {
     struct event_loop *loop;        /* borrowed */
-    struct mailbox *mailbox;        /* borrowed */
     struct session_list *ready;     /* borrowed: receives sessions that can continue */
     struct transaction transaction; /* shared by all pipelines */
     struct session_list members;    /* sessions whose pipelines are in `transaction` */
@@ -43,7 +37,7 @@ struct pipelines {
     size_t alone;   /* number of upcoming transactions that are limited to one session each */
 };
 
-void pipelines_init(struct pipelines *pipelines, struct event_loop *loop, struct mailbox *mailbox,
+void pipelines_init(struct pipelines *pipelines, struct event_loop *loop,
                     struct session_list *ready);
 void pipelines_deinit(struct pipelines *pipelines);
 
@@ -60,16 +54,15 @@ void pipelines_wait(struct pipelines *pipelines, struct session *session);
  * commit it has started.
  */
 size_t pipelines_commit(struct pipelines *pipelines);
-/* Call it for each request that arrives in the mailbox. Returns the session that has come back from
- * another thread with it, or NULL if it is the result of a part's write. */
-struct session *pipelines_on_delivered(struct pipelines *pipelines,
-                                       struct varve_write_request *write);
+/* Call it for each request that arrives in the mailbox. Returns false unless it is a part's. */
+bool pipelines_on_delivered(struct pipelines *pipelines, struct varve_write_request *write);
 
-/*
- * Hands the session to a scanner if `walks`, otherwise to a worker. When the command has been
- * served and its writes are committed, `session->delivery` is delivered to `receiver`.
- */
-void command_workers_serve(struct session *session, bool walks,
-                           struct varve_write_receiver *receiver);
+/* The step of a session's driver. If the command writes, it is a pipeline of its own, and the step
+ * plans its commit. */
+driver_step_fn pipelines_run_step;
+/* Takes back a session that has been handed over, and ends its pipeline if it has one. Returns
+ * VARVE_OK, or the status for commands_resume. */
+MUST_CHECK enum varve_status pipelines_take_back(struct pipelines *pipelines,
+                                                 struct session *session);
 
 #endif

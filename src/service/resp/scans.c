@@ -122,18 +122,18 @@ static enum varve_status walk_begin(struct call *call, struct varve_slice start)
     return status == VARVE_OK ? varve_iterator_seek_first(walk->iterator) : status;
 }
 
-/* Returns `status`, or VARVE_WOULD_BLOCK if that asks for another slice. Unpins the iterator's
+/* Returns `status`, or VARVE_PAUSED if that asks for another slice. Unpins the iterator's
  * memory until then, because other threads may need it. */
 static enum varve_status walk_rest(struct call *call, enum varve_status status)
 {
-    if (status != VARVE_WOULD_BLOCK && status != VARVE_BUSY)
+    if (status != VARVE_PAUSED && status != VARVE_BUSY)
         return status;
     varve_iterator_pause(call->session->progress.walk.iterator);
-    return VARVE_WOULD_BLOCK;
+    return work_pause(call->transaction->work, RETRY_BUDGET);
 }
 
-/* Calls `visit` for the keys from `start` on, until the slice is over (VARVE_WOULD_BLOCK), the keys
- * end (VARVE_END), or `visit` returns a status other than VARVE_OK. After VARVE_WOULD_BLOCK from
+/* Calls `visit` for the keys from `start` on, until the slice is over (VARVE_PAUSED), the keys
+ * end (VARVE_END), or `visit` returns a status other than VARVE_OK. After VARVE_PAUSED from
  * `visit`, the next slice begins with the same key. */
 static enum varve_status walk(struct call *call, struct varve_slice start,
                               enum varve_status (*visit)(struct call *call, struct varve_slice key,
@@ -276,7 +276,7 @@ static enum varve_status collect(struct call *call, struct varve_slice key, cons
         return VARVE_TOO_LARGE;
     enum varve_status status =
         pattern_match(&progress->walk.match, request->pattern, key, call->transaction->work);
-    if (status == VARVE_WOULD_BLOCK)
+    if (status == VARVE_PAUSED)
         return status;
     progress->count++;
     return status == VARVE_OK && !request->is_other_type ? add_found(call, key) : VARVE_OK;

@@ -16,13 +16,12 @@
 #include <stddef.h>
 #include <stdint.h>
 
-#include <varve/async.h>
 #include <varve/iterator.h>
 
 #include "base/buf.h"
 #include "base/status.h"
-#include "os/thread_pool.h"
 #include "service/config/tokens.h"
+#include "service/core/driver.h"
 #include "service/core/transaction.h"
 #include "service/log/logger.h"
 #include "service/net/loop.h"
@@ -116,23 +115,18 @@ struct session {
     /* If this is not VARVE_OK, write commands before input offset refused_in fail with it. */
     enum varve_status refusal;
     size_t refused_in;
-    uint64_t conflicts_since_ms; /* when the current series of conflicts began; 0: none */
-    unsigned conflicts;          /* consecutive conflicts */
 
     struct work work; /* of this turn, or of the command that another thread executes */
     struct session_queue queue;
-    bool is_misrouted; /* the current command has got VARVE_MOVED, and has left no trace */
     struct session_progress progress;
     struct transaction transaction; /* for a command that is not in the loop's transaction */
 
-    /* while a worker uses the session, or it waits for a barrier */
-    bool is_offloaded;
+    struct driver driver;
+    bool is_offloaded; /* the driver has handed the session over, and it is not back yet */
     /* The connection is broken or being closed. If a worker has the session, it is freed only after
      * the worker returns it. */
     bool is_gone;
-    int outcome; /* result of the worker: enum commands_outcome */
-    struct thread_job job;
-    struct varve_write_request delivery;
+    int outcome; /* of its last turn: enum commands_outcome */
 
     struct session *next_ready, *next_waiting; /* links for the loop's lists */
     bool is_ready;
@@ -155,8 +149,9 @@ static inline struct session *session_of_connection(struct connection *connectio
     return (struct session *)(void *)connection;
 }
 
-/* Returns NULL if there is no memory. Caller frees with session_free, which does not close `fd`. */
-struct session *session_new(struct event_loop *loop, int fd, uint64_t id);
+/* `step` is for its driver. Returns NULL if there is no memory. Caller frees with session_free,
+ * which does not close `fd`. */
+struct session *session_new(struct event_loop *loop, int fd, uint64_t id, driver_step_fn *step);
 void session_free(struct session *session);
 
 /* Discards the MULTI queue, the watched keys, the name and the authentication, as on a new

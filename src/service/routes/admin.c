@@ -218,17 +218,15 @@ static enum varve_status prepare_compact(struct exchange *exchange)
 }
 
 /* run_flush and run_compact run on a worker thread. */
-static void run_flush(struct thread_job *job)
+static enum varve_status run_flush(struct exchange *exchange)
 {
-    struct exchange *exchange = exchange_of_job(job);
-    exchange_job_done(exchange, varve_flush(exchange->db, exchange->waits_for_job));
+    return varve_flush(exchange->db, exchange->waits_for_job);
 }
 
-static void run_compact(struct thread_job *job)
+static enum varve_status run_compact(struct exchange *exchange)
 {
-    struct exchange *exchange = exchange_of_job(job);
-    exchange_job_done(exchange, varve_compact_range(exchange->db, exchange->job_start,
-                                                    exchange->job_end, exchange->waits_for_job));
+    return varve_compact_range(exchange->db, exchange->job_start, exchange->job_end,
+                               exchange->waits_for_job);
 }
 
 static enum exchange_step finish_job(struct exchange *exchange, enum varve_status status)
@@ -245,7 +243,7 @@ static enum exchange_step finish_job(struct exchange *exchange, enum varve_statu
     return response_status(exchange, HTTP_ACCEPTED, "started", NULL);
 }
 
-static enum exchange_step start_job(struct exchange *exchange, void (*run)(struct thread_job *job))
+static enum exchange_step start_job(struct exchange *exchange, exchange_task_fn *run)
 {
     return exchange_work(exchange, exchange->waits_for_job ? THREAD_JOB_LOW : THREAD_JOB_HIGH, run,
                          finish_job);
@@ -307,9 +305,8 @@ static void loss_write(void *context, const struct varve_loss *loss)
 }
 
 /* Runs on a worker thread. */
-static void run_discard(struct thread_job *job)
+static enum varve_status run_discard(struct exchange *exchange)
 {
-    struct exchange *exchange = exchange_of_job(job);
     struct json_writer w;
     json_writer_init(&w, &exchange->response.body);
     json_write_object_begin(&w);
@@ -320,7 +317,7 @@ static void run_discard(struct thread_job *job)
         varve_discard_damaged(exchange->db, exchange->accepts_data_loss, loss_write, &w);
     json_write_array_end(&w);
     json_write_object_end(&w);
-    exchange_job_done(exchange, status == VARVE_OK ? json_writer_status(&w) : status);
+    return status == VARVE_OK ? json_writer_status(&w) : status;
 }
 
 static enum exchange_step finish_discard(struct exchange *exchange, enum varve_status status)

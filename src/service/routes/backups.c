@@ -94,9 +94,8 @@ static enum exchange_step explain(struct exchange *exchange, enum varve_status s
 
 /* exchange->value holds the arguments: one byte for the salvage flag, then the NUL-terminated
  * name. */
-static void run_backup(struct thread_job *job)
+static enum varve_status run_backup(struct exchange *exchange)
 {
-    struct exchange *exchange = exchange_of_job(job);
     const char *name = (const char *)exchange->value.data + 1;
     bool salvage = exchange->value.data[0] != 0;
     struct varve_backup_info info = {0};
@@ -105,7 +104,7 @@ static void run_backup(struct thread_job *job)
         (void)respond_info(exchange, name, &info);
     else
         (void)explain(exchange, status);
-    exchange_job_done(exchange, VARVE_OK);
+    return VARVE_OK;
 }
 
 static enum exchange_step handle_backup(struct exchange *exchange)
@@ -175,11 +174,10 @@ static void free_download(void *state)
     free(download);
 }
 
-static void run_open(struct thread_job *job)
+static enum varve_status run_open(struct exchange *exchange)
 {
-    struct exchange *exchange = exchange_of_job(job);
     struct download *download = exchange->state;
-    exchange_job_done(exchange, download->open(exchange, &download->fd, &download->left_bytes));
+    return download->open(exchange, &download->fd, &download->left_bytes);
 }
 
 static enum varve_status read_chunk(struct exchange *exchange, struct buf *chunk)
@@ -244,16 +242,15 @@ static enum varve_status read_name(struct exchange *exchange)
     return status == VARVE_OK ? VARVE_OK : problem_set_status(&exchange->problem, status);
 }
 
-static void run_access(struct thread_job *job)
+static enum varve_status run_access(struct exchange *exchange)
 {
-    struct exchange *exchange = exchange_of_job(job);
     const struct service *service = exchange->loop->service;
     const char *name = (const char *)exchange->value.data;
-    struct buf *out = &exchange->response.body;
-    exchange_job_done(exchange, exchange->value.size == 0 ? backup_folder_list(service, out)
-                                : exchange->method == METHOD_DELETE
-                                    ? backup_folder_remove(service, name)
-                                    : backup_folder_describe(service, name, out));
+    if (exchange->value.size == 0)
+        return backup_folder_list(service, &exchange->response.body);
+    if (exchange->method == METHOD_DELETE)
+        return backup_folder_remove(service, name);
+    return backup_folder_describe(service, name, &exchange->response.body);
 }
 
 static enum exchange_step finish_access(struct exchange *exchange, enum varve_status status)

@@ -42,9 +42,10 @@ static void free_batch(void *state)
 static bool is_long_json(const struct exchange *exchange, struct varve_slice key,
                          struct varve_slice value, enum value_encoding encoding)
 {
-    return !exchange->needs_worker && json_results_bytes_max(&exchange->results) +
-                                              json_response_item_bytes_max(key, value, encoding) >
-                                          LIMIT_INLINE_JSON_BYTES;
+    return exchange->work.place == WORK_ON_LOOP &&
+           json_results_bytes_max(&exchange->results) +
+                   json_response_item_bytes_max(key, value, encoding) >
+               LIMIT_INLINE_JSON_BYTES;
 }
 
 static enum varve_status add_result(struct exchange *exchange, const struct varve_client_op *op,
@@ -61,10 +62,8 @@ static enum varve_status add_result(struct exchange *exchange, const struct varv
         return json_results_add_missing(results, type->name);
 
     /* The worker executes the operation again, which is harmless only if it has not written. */
-    if (!type->writes && is_long_json(exchange, op->key, value->data, encoding)) {
-        exchange->needs_worker = true;
-        return VARVE_WOULD_BLOCK;
-    }
+    if (!type->writes && is_long_json(exchange, op->key, value->data, encoding))
+        return work_pause(&exchange->work, RETRY_LONG_WORK);
     struct json_stamp stamp = {value->revision, value->attributes};
     if (stamp.revision == TRANSACTION_OWN_REVISION)
         stamp.revision = JSON_REVISION_OF_BATCH;
@@ -160,7 +159,7 @@ static enum varve_status execute(struct exchange *exchange)
         status = transaction_seal(transaction);
     if (status == VARVE_CONFLICT || batch->is_refused)
         return status;
-    if (status != VARVE_OK && status != VARVE_WOULD_BLOCK)
+    if (status != VARVE_OK && status != VARVE_PAUSED)
         return explain(exchange, status);
     if (status == VARVE_OK && transaction->conditions.size == 0 && transaction->map_revision == 0)
         batch_ops_deinit(&batch->ops);
@@ -211,23 +210,12 @@ static bool report_checks(struct exchange *exchange)
     return true;
 }
 
-static exchange_then_fn commit; /* declared early, because a conflict leads back to it */
-
-static void forget_attempt(struct exchange *exchange)
-{
-    struct batch *batch = exchange->state;
-    batch->has_begun = false;
-    batch->done = 0;
-    json_results_deinit(&exchange->results);
-}
-
 static enum exchange_step handle_conflict(struct exchange *exchange)
 {
     const struct batch *batch = exchange->state;
     if (report_checks(exchange))
         return exchange_refuse(exchange);
-    forget_attempt(exchange);
-    return exchange_execute_anew(exchange, batch->traits.updates, commit);
+    return exchange_after_conflict(exchange, batch->traits.updates);
 }
 
 static enum exchange_step finish_batch(struct exchange *exchange, enum varve_status status)
@@ -248,7 +236,6 @@ static enum exchange_step commit(struct exchange *exchange, enum varve_status st
         return handle_conflict(exchange);
     if (status != VARVE_OK)
         return give_up(exchange);
-    exchange->wait.write.tries = batch->traits.reads ? exchange->conflicts + 1 : 0;
     return batch->traits.writes ? exchange_commit(exchange, finish_batch)
                                 : respond(exchange, exchange->transaction.revision);
 }
@@ -266,14 +253,16 @@ static enum varve_status prepare_batch(struct exchange *exchange)
     return status;
 }
 
-/* The map has changed. A batch that was made before the first map has not kept its operations. */
+/* The driver has restarted the request. A batch that was made before the first map has not kept its
+ * operations. */
 static enum exchange_step handle_batch_again(struct exchange *exchange)
 {
-    const struct batch *batch = exchange->state;
-    exchange->needs_worker = exchange->body_seen > LIMIT_INLINE_JSON_BYTES;
-    forget_attempt(exchange);
+    struct batch *batch = exchange->state;
+    batch->has_begun = false;
+    batch->done = 0;
+    json_results_deinit(&exchange->results);
     if (!batch->traits.writes || batch->ops.count > 0)
-        return exchange_execute(exchange, execute, commit);
+        return exchange_parse(exchange, execute, commit);
     (void)problem_set(&exchange->problem, PROBLEM_BUSY,
                       "the store has just been sharded; nothing was applied");
     return exchange_refuse(exchange);
@@ -288,8 +277,7 @@ static enum exchange_step handle_batch(struct exchange *exchange)
         return exchange_fail(exchange, status_raise(VARVE_NO_MEMORY));
     exchange->state = batch;
     exchange->free_state = free_batch;
-    exchange->needs_worker = exchange->body.size > LIMIT_INLINE_JSON_BYTES;
-    return exchange_execute(exchange, execute, commit);
+    return exchange_parse(exchange, execute, commit);
 }
 
 static const char *const batch_params[] = {"sync", "consistency", NULL};

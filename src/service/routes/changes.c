@@ -51,12 +51,6 @@ static void count_lines(struct exchange *exchange)
     following->counted_lines = following->follower.lines;
 }
 
-/* Whether the status of follower_fill means that the follower cannot go on. */
-static bool is_failure(enum varve_status status)
-{
-    return status_failed(status) && status != VARVE_WOULD_BLOCK && status != VARVE_BUSY;
-}
-
 /* Sends the problem for a failure of the store. */
 static enum exchange_step fail(struct exchange *exchange, enum varve_status status)
 {
@@ -79,11 +73,11 @@ static enum varve_status fill_chunk(struct exchange *exchange, enum work_place p
     return follower_fill(follower_of(exchange), stream_chunk(exchange));
 }
 
-static void run_fill_chunk(struct thread_job *job)
+/* Here and in run_collect a pause becomes VARVE_OK, so that the loop gets each step's result. */
+static enum varve_status run_fill_chunk(struct exchange *exchange)
 {
-    struct exchange *exchange = exchange_of_job(job);
     enum varve_status status = fill_chunk(exchange, WORK_ON_WORKER);
-    exchange_job_done(exchange, status == VARVE_WOULD_BLOCK ? VARVE_OK : status);
+    return status == VARVE_PAUSED ? VARVE_OK : status;
 }
 
 static void delay_heartbeat(struct exchange *exchange)
@@ -122,7 +116,7 @@ static enum exchange_step produce(struct exchange *exchange, enum varve_status s
     count_lines(exchange);
     if (follower->scan == NULL)
         exchange_end_scan(exchange);
-    if (is_failure(status) || (is_ended && !follower->in_line))
+    if (status_failed(status) || (is_ended && !follower->in_line))
         return end_stream(exchange, is_ended ? code : problem_code_of(status));
     if (chunk->size == 0 && now_ms >= following->heartbeat_ms &&
         follower_is_at_position(follower) && follower_progress(follower, chunk) != VARVE_OK)
@@ -168,11 +162,10 @@ static enum varve_status collect(struct exchange *exchange, enum work_place plac
     return status;
 }
 
-static void run_collect(struct thread_job *job)
+static enum varve_status run_collect(struct exchange *exchange)
 {
-    struct exchange *exchange = exchange_of_job(job);
     enum varve_status status = collect(exchange, WORK_ON_WORKER);
-    exchange_job_done(exchange, status == VARVE_WOULD_BLOCK ? VARVE_OK : status);
+    return status == VARVE_PAUSED ? VARVE_OK : status;
 }
 
 static enum exchange_step respond_poll(struct exchange *exchange)
@@ -201,11 +194,11 @@ static enum exchange_step poll_on(struct exchange *exchange, enum varve_status s
     if (exchange->has_problem)
         return EXCHANGE_DONE;
     const bool can_respond = follower_is_at_position(follower);
-    if (status == VARVE_WOULD_BLOCK && !(is_ended && was_on_scanner && can_respond))
+    if (status == VARVE_PAUSED && !(is_ended && was_on_scanner && can_respond))
         return exchange_scan(exchange, run_collect, poll_on);
     if (can_respond && follower->lines > 0)
         return respond_poll(exchange);
-    if (is_failure(status) || (status == VARVE_BUSY && sleep_is_over(exchange)))
+    if (status_failed(status) || (status == VARVE_BUSY && sleep_is_over(exchange)))
         return fail(exchange, status);
     if (is_ended || sleep_is_over(exchange))
         return respond_poll(exchange);

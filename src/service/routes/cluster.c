@@ -136,14 +136,12 @@ static void tag_map(struct exchange *exchange, uint64_t revision)
 
 static enum exchange_step handle_slots(struct exchange *exchange)
 {
-    enum varve_status status = service_route(exchange->loop->service, &exchange->work);
     const struct placement *placement = exchange->work.routing.placement;
-    if (status != VARVE_OK)
-        return exchange_fail(exchange, status);
     if (placement == NULL)
         return refuse(exchange, PROBLEM_NOT_FOUND, "this cluster is not sharded: it has no map");
     tag_map(exchange, placement_revision(placement));
-    status = exchange_check_known(exchange, placement_revision(placement), ENTITY_RAW);
+    const enum varve_status status =
+        exchange_check_known(exchange, placement_revision(placement), ENTITY_RAW);
     if (status == VARVE_CONFLICT)
         return exchange_respond(exchange, HTTP_NOT_MODIFIED, NULL);
     if (status != VARVE_OK)
@@ -188,9 +186,8 @@ static enum varve_status check_condition(struct exchange *exchange, uint64_t rev
     return status;
 }
 
-static void run_parse_slots(struct thread_job *job)
+static enum varve_status run_parse_slots(struct exchange *exchange)
 {
-    struct exchange *exchange = exchange_of_job(job);
     struct varve_batch **batch = &exchange->transaction.batch;
     struct varve_error error = {0};
     struct slot_map *map = calloc(1, sizeof *map);
@@ -204,10 +201,10 @@ static void run_parse_slots(struct thread_job *job)
     free(map);
     if (status == VARVE_INVALID)
         (void)problem_set(&exchange->problem, PROBLEM_INVALID_BODY, "%s", error.text);
-    exchange_job_done(exchange, status);
+    return status;
 }
 
-/* After VARVE_MOVED the request is handled anew, and then its condition fails. */
+/* After VARVE_MOVED the request is restarted, and then its condition fails. */
 static enum exchange_step finish_put_slots(struct exchange *exchange, enum varve_status status)
 {
     if (status != VARVE_OK)
@@ -227,9 +224,6 @@ static enum exchange_step commit_slots(struct exchange *exchange, enum varve_sta
 
 static enum exchange_step handle_put_slots(struct exchange *exchange)
 {
-    const enum varve_status status = service_route(exchange->loop->service, &exchange->work);
-    if (status != VARVE_OK)
-        return exchange_fail(exchange, status);
     if (check_condition(exchange, placement_revision(exchange->work.routing.placement)) != VARVE_OK)
         return exchange_refuse(exchange);
     return exchange_work(exchange, THREAD_JOB_HIGH, run_parse_slots, commit_slots);
@@ -255,10 +249,9 @@ static enum varve_status prepare_forget(struct exchange *exchange)
     return prepare_name(exchange, CLUSTER_FORGET_PATH);
 }
 
-static void run_forget(struct thread_job *job)
+static enum varve_status run_forget(struct exchange *exchange)
 {
-    struct exchange *exchange = exchange_of_job(job);
-    exchange_job_done(exchange, cluster_forget(cluster_of(exchange), exchange->target.key));
+    return cluster_forget(cluster_of(exchange), exchange->target.key);
 }
 
 static enum exchange_step finish_forget(struct exchange *exchange, enum varve_status status)
@@ -288,9 +281,8 @@ const struct route cluster_forget_route = {
 
 /* POST /admin/cluster/checkpoint */
 
-static void run_checkpoint(struct thread_job *job)
+static enum varve_status run_checkpoint(struct exchange *exchange)
 {
-    struct exchange *exchange = exchange_of_job(job);
     struct varve_error error = {0};
     enum varve_status status = checkpoints_create(cluster_checkpoints(cluster_of(exchange)),
                                                   exchange->db, &exchange->response.body, &error);
@@ -298,7 +290,7 @@ static void run_checkpoint(struct thread_job *job)
         logger_print(exchange->loop->service->logger, VARVE_LOG_WARNING,
                      "cannot make a checkpoint for a peer: %s: %s %s", varve_status_text(status),
                      error.path, error.text);
-    exchange_job_done(exchange, status);
+    return status;
 }
 
 static enum exchange_step handle_checkpoint(struct exchange *exchange)

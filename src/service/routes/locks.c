@@ -42,12 +42,12 @@ static enum varve_status new_lock(struct exchange *exchange)
     if (key.size > key_bytes_max)
         return problem_set_limit(&exchange->problem, PROBLEM_INVALID_KEY, key_bytes_max, key.size,
                                  "the key is too long to have a lock");
-    if (exchange->state != NULL) /* the request is handled anew */
+    if (exchange->state != NULL) /* the request has been restarted */
         free_lock(exchange->state);
     struct lock *lock = calloc(1, sizeof *lock);
     exchange->state = lock;
     exchange->free_state = free_lock;
-    exchange->needs_worker = exchange->transaction.will_write = true;
+    exchange->transaction.will_write = true;
     if (lock == NULL || buf_append_slice(&lock->key, key) != VARVE_OK ||
         buf_append_slice(&lock->key, varve_slice_str(LOCK_SUFFIX)) != VARVE_OK)
         return problem_set_status(&exchange->problem, status_raise(VARVE_NO_MEMORY));
@@ -113,14 +113,12 @@ static enum varve_status release_lock(struct exchange *exchange)
                          transaction_delete(&exchange->transaction, buf_slice(&lock->key)));
 }
 
-static exchange_then_fn commit_locked; /* declared early, because a conflict leads back to it */
-
 static enum exchange_step finish_locked(struct exchange *exchange, enum varve_status status)
 {
     uint64_t revision = 0;
     if (status == VARVE_CONFLICT &&
         !transaction_condition_held(&exchange->transaction, 0, &revision))
-        return exchange_execute_anew(exchange, true, commit_locked);
+        return exchange_after_conflict(exchange, true);
     return exchange->method == METHOD_UNLOCK ? kv_finish_delete(exchange, status)
                                              : kv_finish_put(exchange, status);
 }
@@ -132,7 +130,6 @@ static enum exchange_step commit_locked(struct exchange *exchange, enum varve_st
     struct response *response = &exchange->response;
     if (status != VARVE_OK)
         return exchange_refuse(exchange);
-    exchange->wait.write.tries = exchange->conflicts + 1;
     if (transaction_write_count(&exchange->transaction) > 0)
         return exchange_commit(exchange, finish_locked);
     if (!lock->is_held)
@@ -156,11 +153,13 @@ static enum exchange_step handle_locked(struct exchange *exchange)
 {
     if (new_lock(exchange) != VARVE_OK)
         return exchange_refuse(exchange);
-    return exchange_execute(exchange,
-                            exchange->method == METHOD_LOCK     ? take_lock
-                            : exchange->method == METHOD_UNLOCK ? release_lock
-                                                                : put_as_holder,
-                            commit_locked);
+
+    exchange_task_fn *task = put_as_holder;
+    if (exchange->method == METHOD_LOCK)
+        task = take_lock;
+    else if (exchange->method == METHOD_UNLOCK)
+        task = release_lock;
+    return exchange_work(exchange, THREAD_JOB_HIGH, task, commit_locked);
 }
 
 static enum exchange_step handle_raw_put(struct exchange *exchange)

@@ -57,19 +57,9 @@ static enum varve_status begin_scan(struct exchange *exchange)
                                                                     : status;
 }
 
-static void run_again(struct exchange *exchange)
+static enum varve_status run_count(struct exchange *exchange)
 {
-    thread_pool_submit(exchange->loop->service->scanners, &exchange->job);
-}
-
-static void run_count(struct thread_job *job)
-{
-    struct exchange *exchange = exchange_of_job(job);
-    enum varve_status status = scan_count(exchange->scan);
-    if (status == VARVE_OK)
-        run_again(exchange);
-    else
-        exchange_job_done(exchange, status);
+    return scan_count(exchange->scan);
 }
 
 /* Prepares a page that needs more than one step: acquires a slot and charges its memory. On failure
@@ -86,16 +76,13 @@ static enum varve_status hold_page(struct exchange *exchange)
     return status;
 }
 
-static void run_page(struct thread_job *job)
+static enum varve_status run_page(struct exchange *exchange)
 {
-    struct exchange *exchange = exchange_of_job(job);
-    enum varve_status status = scan_page(exchange->scan, &exchange->response.body);
-    if (status == VARVE_OK)
-        status = hold_page(exchange);
-    if (status == VARVE_OK)
-        run_again(exchange);
-    else
-        exchange_job_done(exchange, status);
+    const enum varve_status status = scan_page(exchange->scan, &exchange->response.body);
+    if (status != VARVE_PAUSED)
+        return status;
+    const enum varve_status held = hold_page(exchange);
+    return held == VARVE_OK ? status : held;
 }
 
 /* Responds with the page, or with 304 if the client has it already. The ETag is a hash of the

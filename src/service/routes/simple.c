@@ -10,7 +10,6 @@
 #include "base/slice.h"
 #include "base/utf8.h"
 #include "service/body/json_body.h"
-#include "service/config/limits.h"
 #include "service/http/exchange.h"
 #include "service/message/headers.h"
 #include "json/json_writer.h"
@@ -45,8 +44,7 @@ static enum exchange_step commit_set(struct exchange *exchange, enum varve_statu
 
 static enum exchange_step handle_set(struct exchange *exchange)
 {
-    exchange->needs_worker = exchange->body.size > LIMIT_INLINE_JSON_BYTES;
-    return exchange_execute(exchange, set, commit_set);
+    return exchange_parse(exchange, set, commit_set);
 }
 
 static enum varve_status write_text(struct exchange *exchange, struct varve_slice value)
@@ -90,8 +88,7 @@ static enum varve_status prepare_simple_get(struct exchange *exchange)
 
 static enum exchange_step handle_simple_get(struct exchange *exchange)
 {
-    exchange->needs_worker = true;
-    return exchange_execute(exchange, get_text, exchange_is_answered);
+    return exchange_work(exchange, THREAD_JOB_HIGH, get_text, exchange_is_answered);
 }
 
 static const char *const no_params[] = {NULL};

@@ -131,7 +131,7 @@ enum varve_status scan_count(struct scan *scan)
         status = move_on(scan);
     }
     if (status == VARVE_OK || status == VARVE_BUSY)
-        return VARVE_OK;
+        return work_pause(scan->work, RETRY_BUDGET);
     return end(scan, status);
 }
 
@@ -150,7 +150,7 @@ enum varve_status scan_visit(struct scan *scan, scan_visit_fn *visit, void *cont
         if (status == VARVE_OK)
             status = move_on(scan);
     }
-    if (status != VARVE_OK && status != VARVE_WOULD_BLOCK && status != VARVE_BUSY)
+    if (status != VARVE_OK && status != VARVE_PAUSED && status != VARVE_BUSY)
         return end(scan, status);
     pause_on_item(scan);
     return VARVE_OK;
@@ -249,11 +249,11 @@ enum varve_status scan_fill(struct scan *scan, struct buf *out)
     }
     if (status == VARVE_OK && full)
         pause_on_item(scan);
-    if (status == VARVE_OK && !full && !has_more)
-        return VARVE_BUSY;
+    if (status == VARVE_BUSY || (status == VARVE_OK && !full && !has_more))
+        return work_pause(scan->work, RETRY_BUDGET);
     if (status == VARVE_END || has_more)
         status = end_stream(scan, has_more, out);
-    return status == VARVE_OK || status == VARVE_BUSY ? status : end(scan, status);
+    return status == VARVE_OK ? status : end(scan, status);
 }
 
 /* Seeks past all keys that begin with last_key, because there may be any number of them. */
@@ -334,7 +334,7 @@ enum varve_status scan_page(struct scan *scan, struct buf *out)
     }
     const bool is_unfinished = status == VARVE_BUSY || (status == VARVE_OK && !has_more);
     if (is_unfinished && !(is_page_of_move(scan) && scan->last_key.size > 0))
-        return VARVE_OK;
+        return work_pause(scan->work, RETRY_BUDGET);
     if (is_unfinished || status == VARVE_OK || status == VARVE_END)
         status = end_page(scan, has_more || is_unfinished);
     return end(scan, status);

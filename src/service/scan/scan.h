@@ -54,7 +54,7 @@ enum varve_status scan_explain(const struct scan *scan, enum varve_status status
 
 /* A step ends when its budget is spent, or after LIMIT_SCAN_STEP_HIDDEN deleted or expired keys. */
 
-/* Runs a step of a count. VARVE_OK: another step is needed. VARVE_END: `count` is complete.
+/* Runs a step of a count. VARVE_PAUSED: another step is needed. VARVE_END: `count` is complete.
  * VARVE_CANCELLED: the scan was cancelled. Other statuses are failures of the store. The iterator
  * is freed unless another step is needed. */
 MUST_CHECK enum varve_status scan_count(struct scan *scan);
@@ -65,13 +65,13 @@ MUST_CHECK enum varve_status scan_page(struct scan *scan, struct buf *out);
 
 /* Runs a step of a stream. Fills the chunk `out` with lines, up to LIMIT_SCAN_CHUNK_BYTES and a
  * little more for the last line. An item may continue in the next chunk. VARVE_OK: the chunk is
- * full. VARVE_BUSY: it is not full, and needs another step. VARVE_END: the last line was written.
+ * full. VARVE_PAUSED: it is not full, and needs another step. VARVE_END: the last line was written.
  * VARVE_CANCELLED: the scan was cancelled. Other statuses are failures. */
 MUST_CHECK enum varve_status scan_fill(struct scan *scan, struct buf *out);
 
-/* Runs a step that passes the items to `visit`, with the statuses of scan_count. `visit` returns
- * VARVE_OK to move on, VARVE_WOULD_BLOCK to get the same item again in the next step, or a failure.
- */
+/* Runs a step that passes the items to `visit`. It has the statuses of scan_count, but VARVE_OK if
+ * another step is needed. `visit` returns VARVE_OK to move on, VARVE_PAUSED to get the same item
+ * again in the next step, or a failure. */
 typedef enum varve_status scan_visit_fn(void *context, const struct varve_iterator *iterator);
 MUST_CHECK enum varve_status scan_visit(struct scan *scan, scan_visit_fn *visit, void *context);
 

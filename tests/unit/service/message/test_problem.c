@@ -109,13 +109,11 @@ TEST(statuses_of_the_store)
                                    [-VARVE_CANCELLED] = 503,
                                    [-VARVE_UNREACHABLE] = 500,
                                    [-VARVE_READS_TOO_LARGE] = 413};
-    static const int outcomes[] = {[VARVE_NOT_FOUND] = 404,
-                                   [VARVE_BUSY] = 503,
-                                   [VARVE_CONFLICT] = 412,
-                                   [VARVE_EXISTS] = 409,
-                                   [VARVE_WOULD_BLOCK] = 503};
+    static const int outcomes[] = {
+        [VARVE_NOT_FOUND] = 404, [VARVE_BUSY] = 503,        [VARVE_CONFLICT] = 412,
+        [VARVE_EXISTS] = 409,    [VARVE_WOULD_BLOCK] = 503, [VARVE_PAUSED] = 503};
 
-    for (int status = VARVE_READS_TOO_LARGE; status <= VARVE_WOULD_BLOCK; status++) {
+    for (int status = VARVE_READS_TOO_LARGE; status <= VARVE_PAUSED; status++) {
         struct problem problem = {0};
         if (status == VARVE_OK || status == VARVE_END)
             continue;

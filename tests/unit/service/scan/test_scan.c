@@ -74,9 +74,9 @@ static void put_numbers(struct fixture *f, unsigned count)
 
 static uint64_t count_all(struct fixture *f, const char *query, size_t *ret_steps)
 {
-    enum varve_status status = VARVE_OK;
+    enum varve_status status = VARVE_PAUSED;
     begin_scan(f, query, RANGE_COUNT);
-    for (*ret_steps = 0; status == VARVE_OK; ++*ret_steps)
+    for (*ret_steps = 0; status == VARVE_PAUSED; ++*ret_steps)
         status = scan_count(f->scan);
     ck_status(status, VARVE_END);
     return f->scan->count;
@@ -109,7 +109,7 @@ TEST(scan_sees_one_snapshot)
     fixture_init(&f);
     put_numbers(&f, STEP_ITEMS + 10);
     begin_scan(&f, "", RANGE_COUNT);
-    ck_ok(scan_count(f.scan));
+    ck_status(scan_count(f.scan), VARVE_PAUSED);
     ck_ok(varve_put(f.db, L("zzz"), L(""), VARVE_SYNC_DEFAULT, NULL));
     ck_status(scan_count(f.scan), VARVE_END);
     ck_assert_uint_eq(f.scan->count, STEP_ITEMS + 10);
@@ -123,7 +123,7 @@ TEST(cut)
     fixture_init(&f);
     put_numbers(&f, 2 * STEP_ITEMS);
     begin_scan(&f, "", RANGE_COUNT);
-    ck_ok(scan_count(f.scan));
+    ck_status(scan_count(f.scan), VARVE_PAUSED);
     cancel_set(&f.work.cancel, CANCEL_DRAINED);
     cancel_set(&f.work.cancel, CANCEL_CLIENT_GONE);
     ck_status(scan_count(f.scan), VARVE_CANCELLED);
@@ -338,9 +338,9 @@ static void put_around_deleted(struct fixture *f)
 static struct buf page_all(struct fixture *f, const char *query, size_t *ret_steps)
 {
     struct buf page = {0};
-    enum varve_status status = VARVE_OK;
+    enum varve_status status = VARVE_PAUSED;
     begin_scan(f, query, RANGE_PAGE);
-    for (*ret_steps = 0; status == VARVE_OK; ++*ret_steps)
+    for (*ret_steps = 0; status == VARVE_PAUSED; ++*ret_steps)
         status = scan_page(f->scan, &page);
     ck_status(status, VARVE_END);
     ck_assert(f->scan->iterator == NULL);
@@ -421,7 +421,7 @@ TEST(streams_over_deleted_keys)
         size_t pauses = 0;
         begin_scan(&f, cases[i].query, RANGE_STREAM);
         enum varve_status status = scan_fill(f.scan, &chunk);
-        for (; status == VARVE_BUSY; pauses++)
+        for (; status == VARVE_PAUSED; pauses++)
             status = scan_fill(f.scan, &chunk);
         ck_status(status, VARVE_END);
         ck_assert_uint_eq(pauses, HIDDEN_STEPS);
@@ -440,13 +440,13 @@ TEST(cancelled_among_deleted_keys)
     fixture_init(&f);
     put_around_deleted(&f);
     begin_scan(&f, "start=000001", RANGE_PAGE);
-    ck_ok(scan_page(f.scan, &page));
+    ck_status(scan_page(f.scan, &page), VARVE_PAUSED);
     cancel_set(&f.work.cancel, CANCEL_DRAINED);
     ck_status(scan_page(f.scan, &page), VARVE_CANCELLED);
     ck_assert(f.scan->iterator == NULL);
     begin_scan(&f, "start=000001", RANGE_STREAM);
     buf_clear(&page);
-    ck_status(scan_fill(f.scan, &page), VARVE_BUSY);
+    ck_status(scan_fill(f.scan, &page), VARVE_PAUSED);
     cancel_set(&f.work.cancel, CANCEL_TIMED_OUT);
     ck_status(scan_fill(f.scan, &page), VARVE_CANCELLED);
     ck_assert(f.scan->iterator == NULL);
@@ -474,14 +474,14 @@ TEST(keys_of_large_values)
     ck_assert_uint_eq(count_all(&f, "", &steps), 5);
     ck_assert_uint_eq(steps, 3);
     begin_scan(&f, "keys_only=true", RANGE_PAGE);
-    ck_ok(scan_page(f.scan, &out));
-    ck_ok(scan_page(f.scan, &out));
+    ck_status(scan_page(f.scan, &out), VARVE_PAUSED);
+    ck_status(scan_page(f.scan, &out), VARVE_PAUSED);
     ck_status(scan_page(f.scan, &out), VARVE_END);
     ck_assert_uint_eq(f.scan->page.count, 5);
     buf_clear(&out);
     begin_scan(&f, "keys_only=true&limit=4", RANGE_STREAM);
-    ck_status(scan_fill(f.scan, &out), VARVE_BUSY);
-    ck_status(scan_fill(f.scan, &out), VARVE_BUSY);
+    ck_status(scan_fill(f.scan, &out), VARVE_PAUSED);
+    ck_status(scan_fill(f.scan, &out), VARVE_PAUSED);
     ck_status(scan_fill(f.scan, &out), VARVE_END);
     ck_assert_uint_eq(f.scan->count, 4);
     ck_assert_ptr_nonnull(memmem(out.data, out.size, "\"truncated\":true", 16));

@@ -4,7 +4,7 @@
  * takes the whole stack at once. So a commit group costs at most one wake-up, however many clients
  * wait for it.
  */
-#include "service/net/mailbox.h"
+#include "service/core/mailbox.h"
 
 #include <errno.h>
 #include <stddef.h>

@@ -1,12 +1,12 @@
 /*
- * service/net/mailbox.h: passes writes from an event loop to the store and back. The loop collects
+ * service/core/mailbox.h: passes writes from an event loop to the store and back. The loop collects
  * the writes of an iteration and submits them in one step. The store, or a worker, delivers each of
  * them when it is done. A mailbox knows neither connections nor the content of writes.
  *
  * A mailbox is for its loop's thread only, except for `receiver` and mailbox_signal.
  */
-#ifndef SERVICE_NET_MAILBOX_H
-#define SERVICE_NET_MAILBOX_H
+#ifndef SERVICE_CORE_MAILBOX_H
+#define SERVICE_CORE_MAILBOX_H
 
 #include <stdatomic.h>
 #include <stdbool.h>
