@@ -95,7 +95,7 @@ MUST_CHECK enum driver_verdict driver_decide_commit(struct driver *driver,
                                                     enum varve_status *status, bool is_shared);
 
 /* For a driver that serves several requests, one after the other. Call the first after a commit
- * that is not repeated. Call the second when a request arrives, or reads anew after a sleep: an
+ * that is not repeated. Call the second when a request arrives, or reads again after a sleep: an
  * earlier barrier says nothing about the writes that it has to see. */
 void driver_forget_conflicts(struct driver *driver);
 void driver_forget_waits(struct driver *driver);

@@ -4,8 +4,8 @@
 
 #include <varve/db.h>
 
+#include "service/config/budgets.h"
 #include "service/config/settings.h"
-#include "service/config/shares.h"
 #include "service/core/transaction.h"
 
 void service_submit(struct service *service, struct varve_write_request *list,
@@ -42,10 +42,10 @@ void service_set_settings(struct service *service, struct settings *settings)
     const uint64_t limit = service->memory_limit != 0 ? service->memory_limit : UINT64_MAX;
     atomic_store_explicit(
         &service->body_bytes_max,
-        memory_shares_in_flight(limit, config->bodies_in_flight_bytes, config->max_body_bytes),
+        memory_budget_in_flight(limit, config->bodies_in_flight_bytes, config->max_body_bytes),
         memory_order_relaxed);
     atomic_store_explicit(&service->response_bytes_max,
-                          memory_shares_in_flight(limit, config->responses_in_flight_bytes, 0),
+                          memory_budget_in_flight(limit, config->responses_in_flight_bytes, 0),
                           memory_order_relaxed);
     settings_unref(old);
 }
@@ -85,62 +85,64 @@ static bool add_within(_Atomic size_t *counter, size_t own, size_t size, size_t 
 struct pool {
     _Atomic size_t *total, *accounts;
     size_t limit;
-    bool allows_one; /* a share of any size while there is no other */
+    bool allows_one; /* a reservation of any size while there is no other */
 };
 
-static bool share_grow(struct service *service, struct pool pool, const struct access *access,
-                       struct share *share, size_t size)
+static bool reservation_grow(struct service *service, struct pool pool, const struct access *access,
+                             struct reservation *reservation, size_t size)
 {
-    if (share->bytes == 0)
-        share->account = access->account;
-    _Atomic size_t *account = &pool.accounts[share->account];
-    if (!add_within(account, share->bytes, size,
+    if (reservation->bytes == 0)
+        reservation->account = access->account;
+    _Atomic size_t *account = &pool.accounts[reservation->account];
+    if (!add_within(account, reservation->bytes, size,
                     atomic_load(&service->has_several_tokens) ? pool.limit / 2 : SIZE_MAX, true))
         return false;
-    if (!add_within(pool.total, share->bytes, size, pool.limit, pool.allows_one)) {
+    if (!add_within(pool.total, reservation->bytes, size, pool.limit, pool.allows_one)) {
         atomic_fetch_sub_explicit(account, size, memory_order_relaxed);
         return false;
     }
-    share->bytes += size;
+    reservation->bytes += size;
     return true;
 }
 
-static void share_empty(_Atomic size_t *total, _Atomic size_t *accounts, struct share *share)
+static void reservation_empty(_Atomic size_t *total, _Atomic size_t *accounts,
+                              struct reservation *reservation)
 {
-    if (share->bytes == 0)
+    if (reservation->bytes == 0)
         return;
-    atomic_fetch_sub_explicit(total, share->bytes, memory_order_relaxed);
-    atomic_fetch_sub_explicit(&accounts[share->account], share->bytes, memory_order_relaxed);
-    share->bytes = 0;
+    atomic_fetch_sub_explicit(total, reservation->bytes, memory_order_relaxed);
+    atomic_fetch_sub_explicit(&accounts[reservation->account], reservation->bytes,
+                              memory_order_relaxed);
+    reservation->bytes = 0;
 }
 
-bool service_reserve_body(struct service *service, const struct access *access, struct share *share,
-                          size_t size)
+bool service_reserve_body(struct service *service, const struct access *access,
+                          struct reservation *reservation, size_t size)
 {
     const struct pool pool = {&service->body_bytes, service->account_body_bytes,
                               atomic_load(&service->body_bytes_max), false};
-    return share_grow(service, pool, access, share, size);
+    return reservation_grow(service, pool, access, reservation, size);
 }
 
-void service_release_body(struct service *service, struct share *share)
+void service_release_body(struct service *service, struct reservation *reservation)
 {
-    share_empty(&service->body_bytes, service->account_body_bytes, share);
+    reservation_empty(&service->body_bytes, service->account_body_bytes, reservation);
 }
 
 bool service_reserve_response(struct service *service, const struct access *access,
-                              struct share *share, size_t size)
+                              struct reservation *reservation, size_t size)
 {
     const struct pool pool = {&service->response_bytes, service->account_response_bytes,
                               atomic_load(&service->response_bytes_max), true};
-    if (share_grow(service, pool, access, share, size))
+    if (reservation_grow(service, pool, access, reservation, size))
         return true;
     atomic_fetch_add_explicit(&service->responses_refused, 1, memory_order_relaxed);
     return false;
 }
 
-void service_release_response(struct service *service, struct share *share)
+void service_release_response(struct service *service, struct reservation *reservation)
 {
-    share_empty(&service->response_bytes, service->account_response_bytes, share);
+    reservation_empty(&service->response_bytes, service->account_response_bytes, reservation);
 }
 
 bool service_begin_scan(struct service *service, bool is_stream, size_t limit)
@@ -160,15 +162,15 @@ void service_end_scan(struct service *service, bool is_stream)
 }
 
 bool service_begin_waiting(struct service *service, const struct access *access,
-                           struct share *share, size_t limit)
+                           struct reservation *reservation, size_t limit)
 {
     const struct pool pool = {&service->waiting, service->account_waiting, limit, false};
-    return share_grow(service, pool, access, share, 1);
+    return reservation_grow(service, pool, access, reservation, 1);
 }
 
-void service_end_waiting(struct service *service, struct share *share)
+void service_end_waiting(struct service *service, struct reservation *reservation)
 {
-    share_empty(&service->waiting, service->account_waiting, share);
+    reservation_empty(&service->waiting, service->account_waiting, reservation);
 }
 
 uint64_t service_clock_us(void)

@@ -44,7 +44,7 @@ struct service {
     struct scan_cursors *scan_cursors; /* shared, because SCAN may continue on any connection */
     struct thread_pool *workers;       /* for requests that would block an event loop */
     struct thread_pool *scanners;      /* runs scans, one step per job */
-    /* File descriptor budget for connections (config/shares.h); 0: unlimited. */
+    /* File descriptor budget for connections (config/budgets.h); 0: unlimited. */
     size_t connection_files;
     uint64_t random;                      /* identifies this process */
     bool on_local_socket;                 /* the server listens on a Unix socket */
@@ -140,34 +140,34 @@ MUST_CHECK static inline enum varve_status service_route(struct service *service
 }
 
 /* What one request or session holds of a memory budget. A zeroed one holds nothing. */
-struct share {
+struct reservation {
     size_t bytes;
     unsigned account; /* of the token to which they are charged */
 };
 
 /*
  * The memory budgets for request bodies and for responses. Reserving adds `size` bytes to the
- * share, and fails (false) if the budget has less left. It also fails if the server has several
- * tokens and that of `access` would hold more than half of the budget, unless this is its only
- * share. A response of any size is allowed while there is no other. Releasing empties the share.
- * Thread safe.
+ * reservation, and fails (false) if the budget has less left. It also fails if the server has
+ * several tokens and that of `access` would hold more than half of the budget, unless this is its
+ * only reservation. A response of any size is allowed while there is no other. Releasing empties
+ * the reservation. Thread safe.
  */
-bool service_reserve_body(struct service *service, const struct access *access, struct share *share,
-                          size_t size);
-void service_release_body(struct service *service, struct share *share);
+bool service_reserve_body(struct service *service, const struct access *access,
+                          struct reservation *reservation, size_t size);
+void service_release_body(struct service *service, struct reservation *reservation);
 bool service_reserve_response(struct service *service, const struct access *access,
-                              struct share *share, size_t size);
-void service_release_response(struct service *service, struct share *share);
+                              struct reservation *reservation, size_t size);
+void service_release_response(struct service *service, struct reservation *reservation);
 
 /* Registers another scan or stream. Returns false if `limit` of them are running already. */
 bool service_begin_scan(struct service *service, bool is_stream, size_t limit);
 void service_end_scan(struct service *service, bool is_stream);
 
-/* Gives a request that waits for a change one of `limit` places, which `share` then holds. As
- * with the memory budgets, one of several tokens gets half. Ending accepts an empty share. */
+/* Gives a request that waits for a change one of `limit` places, which `reservation` then holds. As
+ * with the memory budgets, one of several tokens gets half. Ending accepts an empty reservation. */
 bool service_begin_waiting(struct service *service, const struct access *access,
-                           struct share *share, size_t limit);
-void service_end_waiting(struct service *service, struct share *share);
+                           struct reservation *reservation, size_t limit);
+void service_end_waiting(struct service *service, struct reservation *reservation);
 /* A quarter of the connections is left to others, such as the writers for whom these wait. */
 static inline size_t service_waiting_max(size_t connections_max)
 {

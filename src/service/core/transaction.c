@@ -24,7 +24,7 @@
 #include "json/digits.h"
 
 #define KEYS_WITHOUT_INDEX 8u
-#define CONDITIONS_OF_A_KEY 2u /* If-Match and If-None-Match; its write never needs a slice */
+#define CONDITIONS_OF_A_KEY 2u /* If-Match and If-None-Match; such a write needs only one step */
 /* Limits the memory for a transaction's copies. The input size does not bound it, because a short
  * command such as APPEND copies a whole value. */
 #define COPIED_BYTES_MAX (32u << 20) /* in addition to max_value_bytes */
@@ -552,7 +552,7 @@ static enum varve_status admit_interest(struct transaction *transaction,
     return admit(transaction, interest->start, interest->one_key ? NULL : &interest->end, false);
 }
 
-/* A group's slots stay the same as long as the store lets a follower go on. */
+/* A group's slots stay the same as long as the store lets a follower continue. */
 static bool is_covered(void *routing, struct varve_slice key)
 {
     return slot_set_has(routing_cover(routing), slot_of_key(key));
@@ -648,7 +648,7 @@ static enum varve_status evaluate_next(struct transaction *transaction)
     struct keys earlier = {transaction->conditions.data, sizeof *next, transaction->validated};
     struct varve_value value = {0};
     size_t position = 0;
-    enum varve_status status = work_go_on(transaction->work);
+    enum varve_status status = work_check(transaction->work);
     work_charge(transaction->work, WORK_ENTRY_BYTES + next->check.key.size);
     if (status == VARVE_OK)
         status = index_find(&transaction->condition_index, earlier, next->check.key, &position);

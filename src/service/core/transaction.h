@@ -6,7 +6,7 @@
  *
  * Functions that take a key or a range begin with transaction_admit, and fail like it. They also
  * return VARVE_READS_TOO_LARGE beyond WORK_READ_BYTES, and in a sharded store VARVE_MOVED. After
- * that status and after VARVE_PAUSED, the driver (driver.h) says how the request goes on.
+ * that status and after VARVE_PAUSED, the driver (driver.h) says how the request continues.
  */
 #ifndef SERVICE_CORE_TRANSACTION_H
 #define SERVICE_CORE_TRANSACTION_H
@@ -26,7 +26,7 @@
 /* A hash table over the keys of a transaction's writes or conditions. */
 struct transaction_index {
     uint32_t *entries;  /* owned: 1-based positions; 0: empty */
-    size_t size, count; /* number of slots; number of indexed keys */
+    size_t size, count; /* number of entries; number of indexed keys */
 };
 
 /* To initialize, zero the struct and set the first four members. */

@@ -17,9 +17,9 @@
 #include "service/core/meter.h"
 
 #define WORK_TURN_BYTES (1u << 20)   /* the budget of a connection in one turn of an event loop */
-#define WORK_SLICE_BYTES (4u << 20)  /* the budget of one job on a worker or scanner */
+#define WORK_STEP_BYTES (4u << 20)   /* the budget of one job on a worker or scanner */
 #define WORK_ENTRY_BYTES 256u        /* the cost of a key that is read, written or visited */
-#define WORK_READ_BYTES (256u << 20) /* the values that a request may look up in all its slices */
+#define WORK_READ_BYTES (256u << 20) /* the values that a request may look up in all its steps */
 
 struct access;
 
@@ -56,7 +56,7 @@ enum retry_reason {
 struct work {
     const struct access *access; /* borrowed: the client's rights; NULL: all */
     enum work_place place;
-    size_t spent;             /* in this turn or slice */
+    size_t spent;             /* in this turn or step */
     size_t read_bytes;        /* counted against WORK_READ_BYTES */
     bool shares_turn;         /* earlier requests of its connection have used a part of this turn */
     enum retry_reason reason; /* of the last VARVE_PAUSED */
@@ -68,7 +68,7 @@ struct work {
     _Atomic int cancel;               /* for cancel_set */
 };
 
-/* Begins a turn or a slice, with a new budget. */
+/* Begins a turn or a step, with a new budget. */
 static inline void work_begin(struct work *work, enum work_place place)
 {
     work->place = place;
@@ -97,7 +97,7 @@ static inline void work_charge(struct work *work, size_t bytes)
 static inline bool work_is_spent(const struct work *work)
 {
     return work->place != WORK_UNBOUNDED &&
-           work->spent >= (work->place == WORK_ON_LOOP ? WORK_TURN_BYTES : WORK_SLICE_BYTES);
+           work->spent >= (work->place == WORK_ON_LOOP ? WORK_TURN_BYTES : WORK_STEP_BYTES);
 }
 
 static inline bool work_is_cancelled(const struct work *work)
@@ -115,7 +115,7 @@ static inline void work_charge_entry(struct work *work, const struct varve_itera
 
 /* Call it between two items of a request. VARVE_CANCELLED: the request has been cancelled.
  * VARVE_PAUSED: the budget is spent. */
-MUST_CHECK static inline enum varve_status work_go_on(struct work *work)
+MUST_CHECK static inline enum varve_status work_check(struct work *work)
 {
     if (work_is_cancelled(work))
         return VARVE_CANCELLED;

@@ -1,7 +1,7 @@
 /*
  * The three forms have the same JSON objects, and differ only in what stands around them
  * (line_begin, line_end). A large value is written in parts, straight from the store's memory. The
- * store lends it until the next change is asked for, and a scan until it moves on.
+ * store pins it until the next change is asked for, and a scan until it moves on.
  */
 #include "service/feed/follower.h"
 

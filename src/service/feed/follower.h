@@ -64,7 +64,7 @@ MUST_CHECK enum varve_status follower_begin(struct feed_follower *follower, stru
  */
 MUST_CHECK enum varve_status follower_fill(struct feed_follower *follower, struct buf *out);
 
-/* Returns whether the text ends with a position, and so may go on with a later one. */
+/* Returns whether the text ends with a position, and so may continue with a later one. */
 bool follower_is_at_position(const struct feed_follower *follower);
 
 /* Writes a "progress" line. Only at a position. */

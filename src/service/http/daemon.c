@@ -22,7 +22,7 @@
 #include <string.h>
 #include <sys/epoll.h>
 
-#include "service/config/shares.h"
+#include "service/config/budgets.h"
 #include "service/http/wire.h"
 
 /* libmicrohttpd's buffer for each connection. It holds the request line, the header fields, their
@@ -273,7 +273,7 @@ enum varve_status daemon_start(struct event_loop *loop, const struct daemon_call
 {
     struct http_loop *http = http_loop_of(loop);
     struct MHD_OptionItem options[] = {
-        {MHD_OPTION_CONNECTION_LIMIT, CONFIG_CONNECTIONS_MAX + FILE_SHARES_REFUSED, NULL},
+        {MHD_OPTION_CONNECTION_LIMIT, CONFIG_CONNECTIONS_MAX + FILE_BUDGET_REFUSED, NULL},
         {MHD_OPTION_CONNECTION_MEMORY_LIMIT, CONNECTION_MEMORY_BYTES, NULL},
         {MHD_OPTION_STRICT_FOR_CLIENT, wire_library_is_strict(), NULL},
         {MHD_OPTION_UNESCAPE_CALLBACK, (intptr_t)leave_escaped, NULL},

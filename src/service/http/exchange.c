@@ -85,10 +85,10 @@ enum exchange_step exchange_fail(struct exchange *exchange, enum varve_status st
 
 enum varve_status exchange_reserve_response(struct exchange *exchange, size_t size)
 {
-    struct share *share = &exchange->response_share;
-    if (size > LIMIT_FREE_RESPONSE_BYTES && size > share->bytes &&
-        !service_reserve_response(exchange->loop->service, &exchange->access, share,
-                                  size - share->bytes))
+    struct reservation *reservation = &exchange->response_reservation;
+    if (size > LIMIT_FREE_RESPONSE_BYTES && size > reservation->bytes &&
+        !service_reserve_response(exchange->loop->service, &exchange->access, reservation,
+                                  size - reservation->bytes))
         return problem_set(&exchange->problem, PROBLEM_BUSY,
                            "the memory limit for responses is reached (responses_in_flight_bytes)");
     return VARVE_OK;
@@ -96,7 +96,7 @@ enum varve_status exchange_reserve_response(struct exchange *exchange, size_t si
 
 void exchange_release_body(struct exchange *exchange)
 {
-    service_release_body(exchange->loop->service, &exchange->body_share);
+    service_release_body(exchange->loop->service, &exchange->body_reservation);
 }
 
 enum varve_status exchange_admit(struct exchange *exchange, struct varve_slice start,
@@ -111,18 +111,19 @@ enum varve_status exchange_new_scan(struct exchange *exchange)
     enum varve_status status = scan_new(exchange->db, &exchange->work, &exchange->scan);
     if (status != VARVE_OK)
         return problem_set_status(&exchange->problem, status);
-    exchange->scan->slots = exchange->loop->settings->config.max_streams;
+    exchange->scan->permits_max = exchange->loop->settings->config.max_streams;
     return VARVE_OK;
 }
 
-enum varve_status exchange_take_slot(struct exchange *exchange)
+enum varve_status exchange_take_permit(struct exchange *exchange)
 {
     struct scan *scan = exchange->scan;
     bool is_stream = exchange->range_form == RANGE_STREAM;
-    if (!scan->is_slotted && !service_begin_scan(exchange->loop->service, is_stream, scan->slots))
+    if (!scan->has_permit &&
+        !service_begin_scan(exchange->loop->service, is_stream, scan->permits_max))
         return problem_set(&exchange->problem, PROBLEM_BUSY, "the limit of %zu %s is reached",
-                           scan->slots, is_stream ? "streams" : "long scans");
-    scan->is_slotted = true;
+                           scan->permits_max, is_stream ? "streams" : "long scans");
+    scan->has_permit = true;
     return VARVE_OK;
 }
 
@@ -130,7 +131,7 @@ void exchange_end_scan(struct exchange *exchange)
 {
     if (exchange->scan == NULL)
         return;
-    if (exchange->scan->is_slotted)
+    if (exchange->scan->has_permit)
         service_end_scan(exchange->loop->service, exchange->range_form == RANGE_STREAM);
     scan_free(exchange->scan);
     exchange->scan = NULL;
@@ -170,7 +171,7 @@ enum varve_status exchange_put(struct exchange *exchange, struct varve_slice key
 
 static void begin_wait(struct exchange *exchange)
 {
-    if (exchange->phase != EXCHANGE_ANSWERED)
+    if (exchange->phase != EXCHANGE_RESPONDING)
         exchange->phase = EXCHANGE_WAITING;
     request_wait_offload(exchange->loop, &exchange->wait);
 }
@@ -224,18 +225,18 @@ static enum exchange_step ask_driver(struct exchange *exchange, enum varve_statu
     return exchange_obey(exchange, verdict, status);
 }
 
-/* Goes on after a task, a commit or a wait. VARVE_MOVED first passes through the handler, like any
- * failure, and then reaches the driver from reroute.c. */
-static enum exchange_step go_on(struct exchange *exchange, enum varve_status status)
+/* Continues after a task, a commit or a wait. VARVE_MOVED first passes through the handler, like
+ * any failure, and then reaches the driver from reroute.c. */
+static enum exchange_step follow_status(struct exchange *exchange, enum varve_status status)
 {
     if (status == VARVE_PAUSED || status == VARVE_WOULD_BLOCK)
         return ask_driver(exchange, status);
     return exchange->then(exchange, status);
 }
 
-enum exchange_step exchange_go_on(struct exchange *exchange)
+enum exchange_step exchange_resume(struct exchange *exchange)
 {
-    return go_on(exchange, driver_take_back(&exchange->driver));
+    return follow_status(exchange, driver_take_back(&exchange->driver));
 }
 
 enum exchange_step exchange_after_conflict(struct exchange *exchange, bool takes_turns)
@@ -277,7 +278,7 @@ enum exchange_step exchange_execute(struct exchange *exchange, exchange_task_fn 
     exchange->task = task;
     exchange->then = then;
     work_begin(&exchange->work, WORK_ON_LOOP);
-    return go_on(exchange, task(exchange));
+    return follow_status(exchange, task(exchange));
 }
 
 /* The driver's step. */
@@ -345,7 +346,7 @@ void exchange_close_scan(struct exchange *exchange)
     exchange_submit_scan(exchange, close_scan);
 }
 
-enum exchange_step exchange_is_answered(struct exchange *exchange, enum varve_status status)
+enum exchange_step exchange_is_done(struct exchange *exchange, enum varve_status status)
 {
     return EXCHANGE_DONE;
 }
@@ -422,7 +423,7 @@ void exchange_forget_attempt(struct exchange *exchange)
     buf_clear(&exchange->value);
     exchange->work.read_bytes = 0;
 
-    service_release_response(exchange->loop->service, &exchange->response_share);
+    service_release_response(exchange->loop->service, &exchange->response_reservation);
     varve_value_release(&response->pinned);
     buf_recycle(&response->body);
     /* `is_live` was set by the route's `prepare`, which is not called again. */
@@ -437,7 +438,7 @@ void exchange_put_back(struct exchange *exchange)
     http->exchanges--;
     exchange_release_body(exchange);
     varve_value_release(&exchange->response.pinned);
-    service_release_response(loop->service, &exchange->response_share);
+    service_release_response(loop->service, &exchange->response_reservation);
     exchange_end_scan(exchange);
     end_request(exchange);
     if (http->spare_exchange_count >= SPARE_EXCHANGES_MAX) {

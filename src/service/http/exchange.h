@@ -34,10 +34,10 @@
 struct body_digest;
 
 enum exchange_phase {
-    EXCHANGE_NEW,      /* the request line has been received */
-    EXCHANGE_BODY,     /* the header is checked, the body is being received */
-    EXCHANGE_WAITING,  /* waiting for the store, a worker or a scanner */
-    EXCHANGE_ANSWERED, /* the response is being sent */
+    EXCHANGE_NEW,        /* the request line has been received */
+    EXCHANGE_BODY,       /* the header is checked, the body is being received */
+    EXCHANGE_WAITING,    /* waiting for the store, a worker or a scanner */
+    EXCHANGE_RESPONDING, /* the response is being sent */
 };
 
 /* HTTP status codes that handlers set. The codes of errors come from struct problem. */
@@ -104,8 +104,8 @@ struct stream {
 /* The state of a request that may sleep (service/http/sleep.h). */
 struct sleeper {
     _Atomic int state;
-    struct share place; /* among the requests that may wait */
-    bool is_ended;      /* by http_end_waits */
+    struct reservation place; /* among the requests that may wait */
+    bool is_ended;            /* by http_end_waits */
     enum problem_code end_code;
     uint64_t until_ms;         /* the end of `wait`, by service_clock_ms; 0: it does not wait */
     uint64_t since_us;         /* when its last sleep began */
@@ -147,9 +147,9 @@ struct exchange {
     struct varve_db *db;       /* set if the route needs the store */
 
     /* the request's body: service/http/request.h */
-    size_t body_limit;       /* maximum size in bytes */
-    struct share body_share; /* of the service's memory budget, so far */
-    uint64_t body_seen;      /* bytes received so far */
+    size_t body_limit;                   /* maximum size in bytes */
+    struct reservation body_reservation; /* in the budget for bodies, so far */
+    uint64_t body_seen;                  /* bytes received so far */
     bool drops_body;
     struct body_digest *digest; /* owned; NULL: the client sent none */
 
@@ -183,7 +183,7 @@ struct exchange {
     bool has_problem; /* send the problem instead of `response` */
     struct problem problem;
     struct response response;
-    struct share response_share; /* of the service's memory budget */
+    struct reservation response_reservation; /* in the budget for responses */
 };
 
 #define EXCHANGE_KEPT_BYTES offsetof(struct exchange, loop)
@@ -241,10 +241,10 @@ MUST_CHECK enum varve_status exchange_admit(struct exchange *exchange, struct va
 
 /* Creates the exchange's scan. On failure the problem is set. */
 MUST_CHECK enum varve_status exchange_new_scan(struct exchange *exchange);
-/* Acquires a slot for long scans or streams, as `range_form` says. On failure the problem is set.
- * For the thread that currently uses the exchange. */
-MUST_CHECK enum varve_status exchange_take_slot(struct exchange *exchange);
-/* Frees the scan, if there is one, and its slot. It must have no iterator. */
+/* Takes one of the permits for long scans or for streams, as `range_form` says. On failure the
+ * problem is set. For the thread that currently uses the exchange. */
+MUST_CHECK enum varve_status exchange_take_permit(struct exchange *exchange);
+/* Frees the scan, if there is one, and its permit. It must have no iterator. */
 void exchange_end_scan(struct exchange *exchange);
 
 /* Reads the query parameter `sync` of a write. On failure the problem is set. */
@@ -260,7 +260,7 @@ MUST_CHECK enum varve_status exchange_put(struct exchange *exchange, struct varv
 /* Each function below that takes `then` makes the request wait, and later calls `then` with the
  * resulting status. */
 
-/* Runs `task` on the event loop. If it pauses, the driver decides how the request goes on; it may
+/* Runs `task` on the event loop. If it pauses, the driver decides how the request continues; it may
  * call the route's handler again. */
 enum exchange_step exchange_execute(struct exchange *exchange, exchange_task_fn *task,
                                     exchange_then_fn *then);
@@ -279,7 +279,7 @@ enum exchange_step exchange_commit(struct exchange *exchange, exchange_then_fn *
 /* Waits until somebody calls driver_deliver. */
 void exchange_suspend(struct exchange *exchange, exchange_then_fn *then);
 /* Does nothing. Pass it as `then` if the task itself sets the response or the problem. */
-enum exchange_step exchange_is_answered(struct exchange *exchange, enum varve_status status);
+enum exchange_step exchange_is_done(struct exchange *exchange, enum varve_status status);
 
 /* Call it if a commit has failed because a key that the task has read has changed. Restarts the
  * request, or refuses it after too many conflicts. `takes_turns` is as in struct driver. */
@@ -304,13 +304,13 @@ enum exchange_step exchange_handle(struct exchange *exchange);
 enum exchange_step exchange_obey(struct exchange *exchange, enum driver_verdict verdict,
                                  enum varve_status status);
 /* Continues a request whose wait is over. */
-enum exchange_step exchange_go_on(struct exchange *exchange);
+enum exchange_step exchange_resume(struct exchange *exchange);
 /*
  * Frees the scan's iterator after the connection has closed. Freeing it may block on disk, so a
  * scanner thread does the work.
  */
 void exchange_close_scan(struct exchange *exchange);
-/* Releases the request body's share of the service's memory budget. */
+/* Releases the request body's reservation in the service's memory budget. */
 void exchange_release_body(struct exchange *exchange);
 
 #endif

@@ -156,11 +156,11 @@ static enum MHD_Result begin(struct exchange *exchange, const char *method, cons
 
 /* Continues a request whose wait is over. If its work has ended because its token was revoked, the
  * response says that, whatever the handler makes of it. */
-static enum exchange_step go_on(struct exchange *exchange)
+static enum exchange_step resume(struct exchange *exchange)
 {
     const bool is_revoked = exchange->driver.write.status == VARVE_CANCELLED &&
                             cancel_get(&exchange->work.cancel) == CANCEL_REVOKED;
-    const enum exchange_step step = exchange_go_on(exchange);
+    const enum exchange_step step = exchange_resume(exchange);
     if (!is_revoked || step == EXCHANGE_WAITS)
         return step;
     (void)access_refuse_token(&exchange->problem);
@@ -195,8 +195,8 @@ static enum MHD_Result on_request(void *context, struct MHD_Connection *connecti
         return take_step(exchange,
                          exchange->has_problem ? EXCHANGE_DONE : exchange_handle(exchange));
     case EXCHANGE_WAITING:
-        return take_step(exchange, go_on(exchange));
-    case EXCHANGE_ANSWERED:
+        return take_step(exchange, resume(exchange));
+    case EXCHANGE_RESPONDING:
         break;
     }
     return MHD_NO;

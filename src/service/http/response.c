@@ -241,15 +241,16 @@ static void audit(struct exchange *exchange)
     event_loop_audit(exchange->loop, exchange->peer, find_denial(exchange), is_admin, line);
 }
 
-/* A refusal costs a stranger a try, and so does a wrong token anybody. A stranger who only uses
- * what needs no token, such as a load balancer that checks /health, may keep its connection. */
+/* A refusal costs an unauthenticated client a try, and a wrong token costs any client one. A client
+ * that only uses what needs no token, such as a load balancer that checks /health, may keep its
+ * connection. */
 static void count_try(struct exchange *exchange)
 {
     const struct service_config *config = &exchange->loop->settings->config;
     struct connection *peer = exchange->peer;
     if (exchange->has_problem)
-        peer->tries += peer->is_stranger || exchange->problem.code == PROBLEM_INVALID_TOKEN;
-    else if (peer->is_stranger && exchange->route->is_open)
+        peer->tries += peer->is_unauthenticated || exchange->problem.code == PROBLEM_INVALID_TOKEN;
+    else if (peer->is_unauthenticated && exchange->route->is_open)
         event_loop_forget_token(exchange->loop, peer,
                                 config->idle_timeout_ms + config->header_timeout_ms);
 }
@@ -261,7 +262,7 @@ static bool sends_body(const struct exchange *exchange)
     return exchange->method != METHOD_HEAD && exchange->response.status != HTTP_NOT_MODIFIED;
 }
 
-/* A browser's EventSource gives up for good on any status but 200. So a server that will be back
+/* A browser's EventSource gives up permanently on any status but 200. So a server that will be back
  * sends it a stream without events, after which it asks again. */
 static bool defers_event_source(const struct exchange *exchange)
 {
@@ -338,7 +339,7 @@ static void enter_response(struct exchange *exchange)
     if (exchange->response.streams)
         connection_enter(
             peer, exchange_streams_scan(exchange) ? CONNECTION_STREAM : CONNECTION_FOLLOW, now_ms);
-    else if (exchange->response_share.bytes > 0)
+    else if (exchange->response_reservation.bytes > 0)
         connection_enter_charged_response(peer, now_ms);
     else
         connection_enter(peer, CONNECTION_RESPONSE, now_ms);
@@ -361,7 +362,7 @@ static enum MHD_Result queue_response(struct exchange *exchange)
     enum MHD_Result result = MHD_queue_response(exchange->wait.connection, response->status, out);
     MHD_destroy_response(out); /* the queue holds its own reference */
     if (result == MHD_YES) {
-        exchange->phase = EXCHANGE_ANSWERED;
+        exchange->phase = EXCHANGE_RESPONDING;
         enter_response(exchange);
         exchange->peer->response_bytes = response_bytes(response).size;
         if (!exchange_streams_scan(exchange))

@@ -18,7 +18,7 @@ MUST_CHECK enum varve_status sleep_read_wait(struct exchange *exchange);
 /* Returns whether the time of `wait` has passed, or there is none. */
 bool sleep_is_over(const struct exchange *exchange);
 
-/* Returns whether the request must not go on waiting, and why: its token has been revoked, the
+/* Returns whether the request must not continue to wait, and why: its token has been revoked, the
  * server drains, or http_end_waits has been called. */
 bool sleep_is_ended(struct exchange *exchange, enum problem_code *ret_code);
 /* Sends the problem with that code. */
@@ -40,7 +40,7 @@ void sleep_on_delivered(struct exchange *exchange);
 
 /*
  * Waiting reads. A handler calls sleep_watch before it reads, and sleep_or_respond when its
- * response or problem is set. After a sleep the request is handled anew (exchange_handle).
+ * response or problem is set. After a sleep the request is handled again (exchange_handle).
  */
 
 /* If the request may wait, watches the keys from `start` to `*end`, or only the key `start` if

@@ -242,11 +242,11 @@ void logger_audit(const struct logger *logger, const struct logger_audit *audit)
 
 #define LOG_TIMEOUT_MS 1000
 
-static _Atomic(const struct log_writer *) writer_to_settle;
+static _Atomic(const struct log_writer *) writer_to_drain;
 
 static void on_fatal(int number)
 {
-    const struct log_writer *writer = atomic_load(&writer_to_settle);
+    const struct log_writer *writer = atomic_load(&writer_to_drain);
     if (writer != NULL)
         (void)log_writer_flush(writer, LOG_TIMEOUT_MS);
     (void)raise(number); /* takes effect when the handler returns */
@@ -255,7 +255,7 @@ static void on_fatal(int number)
 void crash_save_log(const struct logger *logger)
 {
     static const int fatal[] = {SIGSEGV, SIGABRT, SIGBUS, SIGFPE, SIGILL};
-    atomic_store(&writer_to_settle, logger->writer);
+    atomic_store(&writer_to_drain, logger->writer);
     for (size_t i = 0; i < ARRAY_COUNT(fatal); i++) {
         struct sigaction before = {0};
         struct sigaction action = {.sa_handler = on_fatal, .sa_flags = (int)SA_RESETHAND};
@@ -266,7 +266,7 @@ void crash_save_log(const struct logger *logger)
 
 void crash_forget_log(void)
 {
-    atomic_store(&writer_to_settle, NULL);
+    atomic_store(&writer_to_drain, NULL);
 }
 
 /* A window begins with its first line instead of at fixed times, so that a short burst never spans

@@ -20,7 +20,7 @@
 #include "os/sync.h"
 
 #define POLL_MS 100
-#define SETTLE_STEP_US 500
+#define DRAIN_POLL_US 500
 #define IMPORTANT_BYTES (LOG_WRITER_QUEUE_BYTES / 4)
 
 struct half {
@@ -168,7 +168,7 @@ static uint64_t now_us(void)
 
 bool log_writer_flush(const struct log_writer *writer, uint64_t timeout_ms)
 {
-    const struct timespec step = {.tv_nsec = SETTLE_STEP_US * 1000};
+    const struct timespec step = {.tv_nsec = DRAIN_POLL_US * 1000};
     uint64_t until_us = now_us() + timeout_ms * 1000;
     while (atomic_load(&writer->done_bytes) != atomic_load(&writer->queued_bytes)) {
         if (now_us() >= until_us)

@@ -2,7 +2,7 @@
  * meanwhile. */
 #include <stdlib.h>
 
-#include "service/config/shares.h"
+#include "service/config/budgets.h"
 #include "service/metrics/metrics.h"
 
 static void collect_server(struct service *service, struct metrics *metrics)
@@ -13,7 +13,7 @@ static void collect_server(struct service *service, struct metrics *metrics)
     metrics->server.http_threads = service->loop_count;
     metrics->server.connections = atomic_load(&service->connections);
     metrics->server.connections_limit =
-        file_shares_served(service->connection_files, config->max_connections);
+        file_budget_served(service->connection_files, config->max_connections);
     metrics->server.body_bytes_used = atomic_load(&service->body_bytes);
     metrics->server.response_bytes_used = atomic_load(&service->response_bytes);
     metrics->server.response_bytes_limit = atomic_load(&service->response_bytes_max);

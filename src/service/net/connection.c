@@ -61,7 +61,7 @@ void connection_list_skip_pause(struct connection_list *list, uint64_t checked_m
         return;
     const uint64_t pause_ms = now_ms - checked_ms - CONNECTION_CHECK_MS;
     for (struct connection *c = list->oldest; c != NULL; c = c->next) {
-        c->stranger_until_ms += pause_ms;
+        c->token_due_ms += pause_ms;
         if (c->phase <= CONNECTION_BODY && c->phase != CONNECTION_IDLE)
             c->since_ms = c->since_ms + pause_ms < now_ms ? c->since_ms + pause_ms : now_ms;
     }
@@ -160,7 +160,7 @@ uint64_t connection_bytes_read(const struct connection *connection)
 
 void connection_limit_input(struct connection *connection)
 {
-    if (connection_bytes_read(connection) > connection->read_before + 4 * STRANGER_BYTES)
+    if (connection_bytes_read(connection) > connection->read_before + 4 * UNAUTHENTICATED_BYTES)
         connection_shut(connection);
 }
 
@@ -262,11 +262,11 @@ static uint64_t phase_age_ms(const struct connection *connection, uint64_t now_m
     return now_ms > connection->since_ms ? now_ms - connection->since_ms : 0;
 }
 
-static bool stranger_is_overdue(const struct connection *connection, uint64_t now_ms,
-                                const struct shortage *shortage)
+static bool token_is_overdue(const struct connection *connection, uint64_t now_ms,
+                             const struct shortage *shortage)
 {
-    return now_ms > connection->stranger_until_ms ||
-           (shortage->of_connections && now_ms > connection->stranger_since_ms + FIRST_REQUEST_MS);
+    return now_ms > connection->token_due_ms ||
+           (shortage->of_connections && now_ms > connection->unauthenticated_ms + FIRST_REQUEST_MS);
 }
 
 enum connection_verdict connection_check(struct connection *connection,
@@ -274,7 +274,7 @@ enum connection_verdict connection_check(struct connection *connection,
                                          const struct shortage *shortage)
 {
     const uint64_t age_ms = phase_age_ms(connection, now_ms);
-    if (connection->is_stranger && stranger_is_overdue(connection, now_ms, shortage))
+    if (connection->is_unauthenticated && token_is_overdue(connection, now_ms, shortage))
         return CONNECTION_OVERDUE;
     if (connection->may_idle && connection->phase <= CONNECTION_IDLE)
         return overdue_if(shortage->of_connections && age_ms > config->idle_timeout_ms &&
@@ -325,11 +325,11 @@ static void follow_lag(int64_t *lag_ms, uint64_t passed_ms, uint64_t taken_bytes
     *lag_ms = lag > 2 * most ? 2 * most : lag < -most ? -most : lag;
 }
 
-/* A stream pins its snapshot and occupies a slot that others may need. So it has a minimum rate,
- * and a higher one while all slots are in use. */
+/* A stream pins its snapshot and holds a permit that others may need. So it has a minimum rate,
+ * and a higher one while all permits are in use. */
 static enum cancel_reason check_stream(struct connection *connection,
                                        const struct service_config *config, uint64_t now_ms,
-                                       uint64_t age_ms, bool slots_full)
+                                       uint64_t age_ms, bool lacks_permits)
 {
     struct tcp_view view = read_tcp_state(connection, age_ms);
     if (!view.is_tcp)
@@ -346,7 +346,7 @@ static enum cancel_reason check_stream(struct connection *connection,
     if (response_idle_ms(connection, &view, now_ms) > config->stream_idle_ms)
         return CANCEL_STUCK;
     bool is_slow = connection->lag_ms > (int64_t)config->stream_idle_ms ||
-                   (slots_full && connection->busy_lag_ms > (int64_t)CHARGED_RESPONSE_GRACE_MS);
+                   (lacks_permits && connection->busy_lag_ms > (int64_t)CHARGED_RESPONSE_GRACE_MS);
     return is_slow ? CANCEL_SLOW : CANCEL_NONE;
 }
 

@@ -41,12 +41,13 @@ struct connection {
         struct sockaddr_in6 v6;
     } address; /* of the client; zeroed unless it is one of IP */
 
-    /* A stranger is a client that needs a token and has not shown one, or one that was revoked. */
-    bool is_stranger;
-    uint64_t stranger_since_ms, stranger_until_ms; /* it is shut unless it has shown one by then */
-    uint64_t read_before; /* connection_bytes_read when it became a stranger */
-    unsigned tries;       /* requests as a stranger, and those with a wrong token */
-    struct token token;   /* the last valid one; zeroed for a stranger, and if none is needed */
+    /* It needs a token, and has shown none, or one that has been revoked since. */
+    bool is_unauthenticated;
+    uint64_t unauthenticated_ms; /* since when */
+    uint64_t token_due_ms;       /* it is shut unless it has shown a token by then */
+    uint64_t read_before;        /* connection_bytes_read when that time began */
+    unsigned tries;              /* unauthenticated requests, and those with a wrong token */
+    struct token token;          /* the last valid one; zeroed if there is none */
 
     _Atomic int *cancel; /* borrowed: the flag of the work that runs for it; NULL: none */
     uint64_t alarm_ms;   /* when its request, which sleeps, wakes at the latest; 0: it is awake */
@@ -67,13 +68,13 @@ struct connection {
     int64_t lag_ms, busy_lag_ms;
 };
 
-#define STRANGER_TRIES 10u
-#define STRANGER_BYTES (16u << 10) /* of a command or a body */
+#define UNAUTHENTICATED_TRIES 10u
+#define UNAUTHENTICATED_BYTES (16u << 10) /* of a command or a body */
 
 /* Returns whether the connection has to be closed after its current response. */
 static inline bool connection_is_out_of_tries(const struct connection *connection)
 {
-    return connection->tries >= STRANGER_TRIES;
+    return connection->tries >= UNAUTHENTICATED_TRIES;
 }
 
 /* The connections of an event loop. A zeroed list is empty. */
@@ -106,7 +107,7 @@ enum connection_verdict {
 
 /* What the service lacks at the moment. Connections that hold it have stricter limits. */
 struct shortage {
-    bool of_connections; /* strangers and idle connections time out */
+    bool of_connections; /* unauthenticated and idle connections time out */
     bool of_memory;      /* responses were refused: charged ones have a higher minimum rate */
     bool of_streams;     /* streams have a higher minimum rate */
 };
@@ -128,7 +129,7 @@ void connection_describe(const struct connection *connection,
 /* Returns how many bytes have been read from the socket, or a few less; 0 unless it is one of TCP.
  */
 uint64_t connection_bytes_read(const struct connection *connection);
-/* Shuts the connection of a stranger, or one amid its TLS handshake, if it has sent more than that
+/* Shuts an unauthenticated connection, or one amid its TLS handshake, if it has sent more than that
  * takes. Only the kernel can tell, because GnuTLS collects up to 16 MiB of a message in silence. */
 void connection_limit_input(struct connection *connection);
 

@@ -25,7 +25,7 @@
 #include <varve/db.h>
 
 #include "base/minmax.h"
-#include "service/config/shares.h"
+#include "service/config/budgets.h"
 #include "service/net/listener.h"
 
 #define EVENTS_MAX 256
@@ -143,14 +143,14 @@ static void half_closed_check(struct event_loop *loop)
 }
 
 /*
- * The limit on connections. It counts clients, not strangers, so strangers cannot keep a client
- * out. A few more sockets may be open, for strangers and to tell others why they are refused.
+ * The limit on connections. It does not count unauthenticated ones, so they cannot keep a client
+ * out. A few more sockets may be open, for them and to tell others why they are refused.
  * Half-closed connections count towards this allowance.
  */
 
 size_t event_loop_connections_max(const struct event_loop *loop)
 {
-    return file_shares_served(loop->service->connection_files,
+    return file_budget_served(loop->service->connection_files,
                               loop->settings->config.max_connections);
 }
 
@@ -161,7 +161,7 @@ bool event_loop_admits(struct event_loop *loop, struct connection *connection)
         return true;
     const size_t limit = event_loop_connections_max(loop);
     size_t others = atomic_load(clients);
-    while (others < limit && !connection->is_stranger && !connection->is_client)
+    while (others < limit && !connection->is_unauthenticated && !connection->is_client)
         connection->is_client = atomic_compare_exchange_weak(clients, &others, others + 1);
     return others < limit;
 }
@@ -173,12 +173,13 @@ static void uncount_client(struct event_loop *loop, struct connection *connectio
     connection->is_client = false;
 }
 
-/* Shuts the oldest connection that is a stranger, or is over the limit and sends nothing. Returns
- * false if there is none. */
+/* Shuts the oldest connection that is unauthenticated, or is over the limit and sends nothing.
+ * Returns false if there is none. */
 static bool shut_oldest_unserved(struct event_loop *loop)
 {
     for (struct connection *c = loop->connections.oldest; c != NULL; c = c->next) {
-        if (!c->is_client && !c->shut && (c->is_stranger || connection_is_quiet(c, UINT64_MAX))) {
+        if (!c->is_client && !c->shut &&
+            (c->is_unauthenticated || connection_is_quiet(c, UINT64_MAX))) {
             connection_shut(c);
             return true;
         }
@@ -186,15 +187,15 @@ static bool shut_oldest_unserved(struct event_loop *loop)
     return false;
 }
 
-/* A loop can only shut its own strangers. So they get half of the allowance, and the other half is
- * left for those who connect to other loops. */
+/* A loop can only shut its own unauthenticated connections. So they get half of the allowance, and
+ * the other half is left for those who connect to other loops. */
 bool event_loop_add(struct event_loop *loop, struct connection *connection, int fd,
                     const struct sockaddr *address)
 {
     struct service *service = loop->service;
     const size_t others = atomic_fetch_add_explicit(&service->connections, 1, memory_order_relaxed);
     const size_t limit = event_loop_connections_max(loop);
-    const size_t allowance = file_shares_refused(service->connection_files, limit);
+    const size_t allowance = file_budget_refused(service->connection_files, limit);
     connection->fd = fd;
     if (address->sa_family == AF_INET || address->sa_family == AF_INET6)
         memcpy(&connection->address, address,
@@ -202,7 +203,7 @@ bool event_loop_add(struct event_loop *loop, struct connection *connection, int 
                                              : sizeof connection->address.v6);
     connection_enter(connection, CONNECTION_NEW, loop->now_ms);
     event_loop_forget_token(loop, connection, loop->settings->config.header_timeout_ms);
-    if (others >= limit + (connection->is_stranger ? allowance / 2 : allowance) &&
+    if (others >= limit + (connection->is_unauthenticated ? allowance / 2 : allowance) &&
         !half_closed_end_oldest(loop) && !shut_oldest_unserved(loop) && others >= limit + allowance)
         connection_shut(connection);
     connection_list_add(&loop->connections, connection);
@@ -249,13 +250,13 @@ static void ring_alarms(struct event_loop *loop)
 bool event_loop_identify(struct event_loop *loop, struct connection *connection,
                          const struct token *token)
 {
-    const bool was_stranger = connection->is_stranger;
-    connection->is_stranger = false;
+    const bool was_unauthenticated = connection->is_unauthenticated;
+    connection->is_unauthenticated = false;
     if (!event_loop_admits(loop, connection)) {
-        connection->is_stranger = was_stranger;
+        connection->is_unauthenticated = was_unauthenticated;
         return false;
     }
-    if (was_stranger)
+    if (was_unauthenticated)
         connection->tries = 0;
     if (token != NULL)
         connection->token = *token;
@@ -263,17 +264,17 @@ bool event_loop_identify(struct event_loop *loop, struct connection *connection,
 }
 
 void event_loop_forget_token(struct event_loop *loop, struct connection *connection,
-                             uint64_t patience_ms)
+                             uint64_t timeout_ms)
 {
     if (loop->settings->tokens == NULL)
         return;
-    if (!connection->is_stranger)
-        connection->stranger_since_ms = loop->now_ms;
+    if (!connection->is_unauthenticated)
+        connection->unauthenticated_ms = loop->now_ms;
     if (connection->phase != CONNECTION_NEW)
         connection->read_before = connection_bytes_read(connection);
     uncount_client(loop, connection);
-    connection->is_stranger = true;
-    connection->stranger_until_ms = loop->now_ms + patience_ms;
+    connection->is_unauthenticated = true;
+    connection->token_due_ms = loop->now_ms + timeout_ms;
     connection->token = (struct token){0};
 }
 
@@ -281,7 +282,7 @@ static void revoke_tokens(struct event_loop *loop)
 {
     const struct token_list *tokens = loop->settings->tokens;
     for (struct connection *c = loop->connections.oldest; c != NULL; c = c->next) {
-        if (tokens == NULL || c->is_stranger || token_list_has(tokens, &c->token))
+        if (tokens == NULL || c->is_unauthenticated || token_list_has(tokens, &c->token))
             continue;
         if (c->cancel != NULL)
             cancel_set(c->cancel, CANCEL_REVOKED);
@@ -442,11 +443,11 @@ static void check_connection(struct event_loop *loop, struct connection *connect
         connection_check_work(connection, config, loop->now_ms, shortage);
     if (reason != CANCEL_NONE) {
         cancel_set(connection->cancel, reason);
-        shortage->of_streams = false; /* each tick cancels at most one stream to free a slot */
+        shortage->of_streams = false; /* each tick cancels at most one stream to free a permit */
         if (connection->phase == CONNECTION_STREAM || connection->phase == CONNECTION_FOLLOW)
             connection_shut(connection);
     }
-    if (connection->is_stranger && connection->cancel == NULL)
+    if (connection->is_unauthenticated && connection->cancel == NULL)
         connection_limit_input(connection);
     if (connection->shut)
         return;

@@ -121,7 +121,7 @@ void event_loop_remove(struct event_loop *loop, struct connection *connection, b
 /* Returns how many connections all loops together serve at most. */
 size_t event_loop_connections_max(const struct event_loop *loop);
 /* Returns whether the connection may be served, and from then on counts it towards that limit
- * unless it is a stranger. One that was not admitted may be later, when others have closed. */
+ * unless it is unauthenticated. One that was not admitted may be later, when others have closed. */
 bool event_loop_admits(struct event_loop *loop, struct connection *connection);
 
 /*
@@ -129,14 +129,16 @@ bool event_loop_admits(struct event_loop *loop, struct connection *connection);
  * result of event_loop_admits, and changes nothing if that is false.
  *
  * When a reload removes or changes the token, the loop sets the connection's `cancel` to
- * CANCEL_REVOKED and makes it a stranger. One that is amid a request has half a second to end it.
+ * CANCEL_REVOKED and makes it unauthenticated. One that is amid a request has half a second to end
+ * it.
  */
 bool event_loop_identify(struct event_loop *loop, struct connection *connection,
                          const struct token *token);
-/* Makes the connection a stranger that has `patience_ms` to show a token, if the server needs one.
+/* Makes the connection unauthenticated. It has `timeout_ms` to show a token, if the server needs
+ * one.
  */
 void event_loop_forget_token(struct event_loop *loop, struct connection *connection,
-                             uint64_t patience_ms);
+                             uint64_t timeout_ms);
 
 /* Writes an audit line, to which it adds the client's address. `denial` is METER_DENIAL_COUNT if
  * access was granted. Otherwise it is counted, and the rate of its lines is limited. A missing

@@ -84,7 +84,8 @@ static bool identify(struct call *call, struct varve_slice user, struct varve_sl
     const bool is_right = slice_is(user, "default") ? tokens == NULL || token != NULL
                                                     : token != NULL && slice_is(user, token->name);
     if (!is_right) {
-        session->peer.tries += !session->peer.is_stranger; /* a stranger pays for each command */
+        if (!session->peer.is_unauthenticated) /* otherwise each command costs a try anyway */
+            session->peer.tries++;
         session_audit(session, METER_DENIAL_INVALID_TOKEN, false, "auth", "");
         (void)call_refuse(call, "WRONGPASS the token is unknown");
         return false;
@@ -102,7 +103,7 @@ enum varve_status client_auth(struct call *call)
 {
     if (call->count > 3)
         return call_refuse_syntax(call);
-    /* Clients recognise this error by its words, and go on. */
+    /* Clients recognise this error by its words, and continue. */
     if (call->count == 2 && call->session->loop->settings->tokens == NULL)
         return call_refuse(call, "ERR AUTH <password> called without any password configured for "
                                  "the default user: varved has no token_file");
@@ -183,7 +184,7 @@ enum varve_status client_hello(struct call *call)
     if (auth_at > 0 &&
         !identify(call, call_argument(call, auth_at + 1), call_argument(call, auth_at + 2)))
         return VARVE_OK;
-    if (call->session->peer.is_stranger)
+    if (call->session->peer.is_unauthenticated)
         return call_refuse(call, "NOAUTH HELLO must be called with the client already "
                                  "authenticated, or with AUTH <user> <token>");
     if (has_name && !set_name(call, name))

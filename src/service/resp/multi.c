@@ -137,7 +137,7 @@ static enum varve_status check_watched(struct call *call)
         const struct session_watch *watch = &watches[*done];
         struct varve_slice key = varve_slice_of(queue->watched_keys.data + watch->at, watch->size);
         uint64_t revision = 0;
-        enum varve_status status = work_go_on(&call->session->work);
+        enum varve_status status = work_check(&call->session->work);
         if (status == VARVE_OK)
             status = read_revision(call, key, &revision);
         if (status != VARVE_OK || revision != watch->revision)
@@ -207,7 +207,7 @@ static enum varve_status run_queue(struct call *call, const struct command_table
     enum varve_status status =
         progress->exec.arguments.size > 0 ? run_queued(call, table) : VARVE_OK;
     while (status == VARVE_OK && progress->exec.queue_at < session->queue.bytes.size) {
-        status = work_go_on(&session->work);
+        status = work_check(&session->work);
         if (status == VARVE_OK)
             status = take_queued(call);
         if (status == VARVE_OK)

@@ -1,6 +1,6 @@
 /*
- * Commands that read many keys. Each call runs one slice, so that many clients share the scanner
- * threads. The state between two slices is in the session's progress.
+ * Commands that read many keys. Each call runs one step, so that many clients share the scanner
+ * threads. The state between two steps is in the session's progress.
  */
 #include "service/resp/handlers.h"
 
@@ -97,7 +97,7 @@ enum varve_status scan_cursors_find(struct scan_cursors *cursors, uint64_t numbe
     return status;
 }
 
-/* Iteration in slices */
+/* Iteration in steps */
 
 #define SCAN_KEYS_DEFAULT 10
 #define SCAN_KEYS_MAX 10000
@@ -122,7 +122,7 @@ static enum varve_status walk_begin(struct call *call, struct varve_slice start)
     return status == VARVE_OK ? varve_iterator_seek_first(walk->iterator) : status;
 }
 
-/* Returns `status`, or VARVE_PAUSED if that asks for another slice. Unpins the iterator's
+/* Returns `status`, or VARVE_PAUSED if that asks for another step. Unpins the iterator's
  * memory until then, because other threads may need it. */
 static enum varve_status walk_rest(struct call *call, enum varve_status status)
 {
@@ -132,9 +132,9 @@ static enum varve_status walk_rest(struct call *call, enum varve_status status)
     return work_pause(call->transaction->work, RETRY_BUDGET);
 }
 
-/* Calls `visit` for the keys from `start` on, until the slice is over (VARVE_PAUSED), the keys
+/* Calls `visit` for the keys from `start` on, until the step is over (VARVE_PAUSED), the keys
  * end (VARVE_END), or `visit` returns a status other than VARVE_OK. After VARVE_PAUSED from
- * `visit`, the next slice begins with the same key. */
+ * `visit`, the next step begins with the same key. */
 static enum varve_status walk(struct call *call, struct varve_slice start,
                               enum varve_status (*visit)(struct call *call, struct varve_slice key,
                                                          const void *context),
@@ -150,7 +150,7 @@ static enum varve_status walk(struct call *call, struct varve_slice start,
         if (status == VARVE_OK)
             status = transaction_pass_foreign(work, iterator, false, varve_iterator_next(iterator));
         if (status == VARVE_OK)
-            status = work_go_on(work);
+            status = work_check(work);
     }
     return walk_rest(call, status);
 }
@@ -354,7 +354,7 @@ static enum varve_status choose_place(const struct buf *first, const struct buf 
 }
 
 /* Seeks the first key, then the last, then a place between them. Any of the seeks may take several
- * slices, because there may be any number of deleted keys on the way. */
+ * steps, because there may be any number of deleted keys on the way. */
 enum varve_status walk_randomkey(struct call *call)
 {
     struct session_progress *progress = &call->session->progress;

@@ -37,11 +37,11 @@ struct session_queue {
     bool has_errors; /* EXEC will be refused */
     bool writes;     /* one of the commands writes */
     size_t count;
-    struct share share;      /* of the request body budget */
-    uint64_t since_ms;       /* when the loop first saw that it has a share; 0: not yet */
-    struct buf bytes;        /* owned */
-    struct buf watched;      /* owned: an array of struct session_watch */
-    struct buf watched_keys; /* owned */
+    struct reservation reservation; /* in the budget for bodies */
+    uint64_t since_ms;              /* when the loop first saw the reservation; 0: not yet */
+    struct buf bytes;               /* owned */
+    struct buf watched;             /* owned: an array of struct session_watch */
+    struct buf watched_keys;        /* owned */
     /* The session's name at MULTI. It is restored if EXEC fails or has to run again. */
     struct buf name; /* owned */
 };
@@ -50,14 +50,14 @@ struct session_watch {
     uint64_t revision;
 };
 
-/* How far a command has come. It is kept from one slice of the command to the next, and cleared by
+/* How far a command has come. It is kept from one step of the command to the next, and cleared by
  * session_end_command. */
 struct session_progress {
-    bool is_paused;     /* between two slices: reply and transaction have the results so far */
-    size_t reply_at;    /* where the command's reply begins */
-    struct share share; /* of the budget for bodies: the memory that it holds meanwhile */
-    size_t done;        /* for call_each_key */
-    uint64_t count;     /* for the handler; 0 when it begins */
+    bool is_paused;  /* between two steps: reply and transaction have the results so far */
+    size_t reply_at; /* where the command's reply begins */
+    struct reservation reservation; /* in the budget for bodies: what it holds meanwhile */
+    size_t done;                    /* for call_each_key */
+    uint64_t count;                 /* for the handler; 0 when it begins */
 
     struct { /* EXEC */
         bool has_begun;
@@ -83,7 +83,7 @@ struct session {
     uint64_t id;
 
     /* authentication */
-    struct access access;      /* valid unless the peer is a stranger */
+    struct access access;      /* valid unless the peer is unauthenticated */
     struct buf name;           /* owned: set by CLIENT SETNAME */
     bool wants_other_database; /* the last SELECT was refused, and so are commands on data */
     bool is_readonly;          /* between READONLY and READWRITE: reads may be stale */
@@ -91,7 +91,7 @@ struct session {
     /* input; unparsed commands begin at in_at */
     struct buf in;
     size_t in_at;
-    struct share in_share; /* of the request body budget */
+    struct reservation in_reservation; /* in the budget for bodies */
     struct command_input input;
     struct buf arguments; /* an array of struct varve_slice, for the command in `input` */
     bool is_readable;     /* the socket may have more data */
@@ -101,10 +101,10 @@ struct session {
     /* output; unsent replies begin at out_at */
     struct reply reply;
     size_t out_at;
-    struct share out_share; /* of the response budget */
-    bool is_writable;       /* session_send has stopped although the socket may take more */
-    bool closes;            /* close the connection after its replies have been sent */
-    size_t served;          /* served commands not yet added to the metrics */
+    struct reservation out_reservation; /* in the budget for responses */
+    bool is_writable; /* session_send has stopped although the socket may take more */
+    bool closes;      /* close the connection after its replies have been sent */
+    size_t served;    /* served commands not yet added to the metrics */
 
     /* the current pipeline */
     bool is_joined;  /* a pipeline is open; its writes are in a transaction */
@@ -201,7 +201,7 @@ bool session_queue_reserve(struct session *session, size_t size);
 void session_queue_clear(struct session *session);
 void session_restore_name(struct session *session); /* to the one that it had at MULTI */
 
-/* Reserves the memory that a command holds between two slices. Returns false if it is used up. */
+/* Reserves the memory that a command holds between two steps. Returns false if it is used up. */
 bool session_pause_command(struct session *session);
 /* Clears `progress`. May wait for the disk if the command has an iterator. */
 void session_end_command(struct session *session);

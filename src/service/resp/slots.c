@@ -105,7 +105,7 @@ void slots_reply_refusal(struct call *call)
 
 /* CLUSTER. Each subcommand writes a reply, or a text that is sent as one. */
 
-struct answer {
+struct report {
     struct call *call;
     struct survey survey;
     struct members groups[SLOT_GROUPS_MAX];
@@ -121,16 +121,16 @@ static unsigned count_shown(const struct members *members)
     return count;
 }
 
-static enum varve_status answer_slots(struct answer *answer)
+static enum varve_status report_slots(struct report *report)
 {
-    const struct slot_map *map = &answer->survey.map;
-    struct reply *reply = answer->call->reply;
-    size_t runs = 0;
+    const struct slot_map *map = &report->survey.map;
+    struct reply *reply = report->call->reply;
+    size_t ranges = 0;
     for (unsigned first = 0; first < SLOT_COUNT; first = slot_map_range_end(map, first) + 1)
-        runs += answer->groups[map->owners[first]].count > 0;
-    reply_array(reply, runs);
+        ranges += report->groups[map->owners[first]].count > 0;
+    reply_array(reply, ranges);
     for (unsigned first = 0; first < SLOT_COUNT; first = slot_map_range_end(map, first) + 1) {
-        const struct members *members = &answer->groups[map->owners[first]];
+        const struct members *members = &report->groups[map->owners[first]];
         if (members->count == 0)
             continue;
         reply_array(reply, 2 + count_shown(members));
@@ -144,7 +144,7 @@ static enum varve_status answer_slots(struct answer *answer)
             reply_map(reply, 0);
         }
     }
-    return call_charge_reply(answer->call);
+    return call_charge_reply(report->call);
 }
 
 static void reply_member(struct call *call, const struct member *member, bool is_master)
@@ -166,99 +166,99 @@ static void reply_member(struct call *call, const struct member *member, bool is
     reply_integer(call->reply, 0);
 }
 
-static enum varve_status answer_shards(struct answer *answer)
+static enum varve_status report_shards(struct report *report)
 {
-    const struct slot_map *map = &answer->survey.map;
-    struct reply *reply = answer->call->reply;
+    const struct slot_map *map = &report->survey.map;
+    struct reply *reply = report->call->reply;
     reply_array(reply, map->group_count);
     for (unsigned group = 0; group < map->group_count; group++) {
         struct slot_set slots;
-        size_t runs = 0;
+        size_t ranges = 0;
         slot_map_slots_of(map, group, &slots);
         for (unsigned first, last, from = 0; slot_set_next(&slots, from, &first, &last);
              from = last + 1)
-            runs++;
+            ranges++;
         reply_map(reply, 2);
         reply_text(reply, "slots");
-        reply_array(reply, 2 * runs);
+        reply_array(reply, 2 * ranges);
         for (unsigned first, last, from = 0; slot_set_next(&slots, from, &first, &last);
              from = last + 1) {
             reply_integer(reply, first);
             reply_integer(reply, last);
         }
         reply_text(reply, "nodes");
-        reply_array(reply, answer->groups[group].count);
-        for (unsigned i = 0; i < answer->groups[group].count; i++)
-            reply_member(answer->call, &answer->groups[group].at[i], i == 0);
+        reply_array(reply, report->groups[group].count);
+        for (unsigned i = 0; i < report->groups[group].count; i++)
+            reply_member(report->call, &report->groups[group].at[i], i == 0);
     }
-    return call_charge_reply(answer->call);
+    return call_charge_reply(report->call);
 }
 
-static enum varve_status add_node_line(struct answer *answer, unsigned group, unsigned index)
+static enum varve_status add_node_line(struct report *report, unsigned group, unsigned index)
 {
-    const struct member *master = answer->groups[group].at, *member = master + index;
+    const struct member *master = report->groups[group].at, *member = master + index;
     struct slot_set slots = {0};
     enum varve_status status = buf_append_format(
-        &answer->text, "%s %s:%d@0 %s%s%s %s 0 0 %u %sconnected", member->id, member->host,
+        &report->text, "%s %s:%d@0 %s%s%s %s 0 0 %u %sconnected", member->id, member->host,
         member->port, member->is_self ? "myself," : "", index == 0 ? "master" : "slave",
         member->is_healthy ? "" : ",fail", index == 0 ? "-" : master->id, group + 1,
         member->is_healthy ? "" : "dis");
     if (index == 0)
-        slot_map_slots_of(&answer->survey.map, group, &slots);
+        slot_map_slots_of(&report->survey.map, group, &slots);
     for (unsigned first, last, from = 0;
          status == VARVE_OK && slot_set_next(&slots, from, &first, &last); from = last + 1)
-        status = first == last ? buf_append_format(&answer->text, " %u", first)
-                               : buf_append_format(&answer->text, " %u-%u", first, last);
-    return status == VARVE_OK ? buf_append_byte(&answer->text, '\n') : status;
+        status = first == last ? buf_append_format(&report->text, " %u", first)
+                               : buf_append_format(&report->text, " %u-%u", first, last);
+    return status == VARVE_OK ? buf_append_byte(&report->text, '\n') : status;
 }
 
-static enum varve_status answer_nodes(struct answer *answer)
+static enum varve_status report_nodes(struct report *report)
 {
     enum varve_status status = VARVE_OK;
-    for (unsigned group = 0; group < answer->survey.map.group_count; group++) {
-        for (unsigned i = 0; status == VARVE_OK && i < answer->groups[group].count; i++)
-            status = add_node_line(answer, group, i);
+    for (unsigned group = 0; group < report->survey.map.group_count; group++) {
+        for (unsigned i = 0; status == VARVE_OK && i < report->groups[group].count; i++)
+            status = add_node_line(report, group, i);
     }
-    return status == VARVE_OK ? call_reply_value(answer->call, buf_slice(&answer->text)) : status;
+    return status == VARVE_OK ? call_reply_value(report->call, buf_slice(&report->text)) : status;
 }
 
 /* The state is always ok: the slots of a group that is down do not keep the others from serving. */
-static enum varve_status answer_info(struct answer *answer)
+static enum varve_status report_info(struct report *report)
 {
-    const struct survey *survey = &answer->survey;
+    const struct survey *survey = &report->survey;
     unsigned failed = 0, nodes = 0, owners = 0;
     for (unsigned group = 0; group < survey->map.group_count; group++) {
         struct slot_set slots;
         slot_map_slots_of(&survey->map, group, &slots);
         failed += survey->healthy_counts[group] == 0 ? slot_set_count(&slots) : 0;
         owners += slot_set_count(&slots) > 0;
-        nodes += answer->groups[group].count;
+        nodes += report->groups[group].count;
     }
     const enum varve_status status = buf_append_format(
-        &answer->text,
+        &report->text,
         "cluster_state:ok\r\ncluster_slots_assigned:%u\r\ncluster_slots_ok:%u\r\n"
         "cluster_slots_pfail:0\r\ncluster_slots_fail:%u\r\ncluster_known_nodes:%u\r\n"
         "cluster_size:%u\r\ncluster_current_epoch:%" PRIu64 "\r\ncluster_my_epoch:%" PRIu64 "\r\n",
         SLOT_COUNT, SLOT_COUNT - failed, failed, nodes, owners, survey->revision, survey->revision);
-    return status == VARVE_OK ? call_reply_value(answer->call, buf_slice(&answer->text)) : status;
+    return status == VARVE_OK ? call_reply_value(report->call, buf_slice(&report->text)) : status;
 }
 
-static enum varve_status run_answer(struct call *call, enum varve_status (*run)(struct answer *))
+static enum varve_status run_report(struct call *call, enum varve_status (*run)(struct report *))
 {
-    struct answer *answer = malloc(sizeof *answer);
-    if (answer == NULL)
+    struct report *report = malloc(sizeof *report);
+    if (report == NULL)
         return status_raise(VARVE_NO_MEMORY);
-    answer->call = call;
-    answer->text = (struct buf){0};
-    enum varve_status status = shards_survey(call->session->loop->service->shards, &answer->survey);
-    for (unsigned i = 0; status == VARVE_OK && i < answer->survey.map.group_count; i++) {
-        list_members(call, &answer->survey, i, &answer->groups[i]);
+    report->call = call;
+    report->text = (struct buf){0};
+    enum varve_status status = shards_survey(call->session->loop->service->shards, &report->survey);
+    for (unsigned i = 0; status == VARVE_OK && i < report->survey.map.group_count; i++) {
+        list_members(call, &report->survey, i, &report->groups[i]);
         work_charge(&call->session->work, SLOT_COUNT);
     }
     if (status == VARVE_OK)
-        status = run(answer);
-    buf_deinit(&answer->text);
-    free(answer);
+        status = run(report);
+    buf_deinit(&report->text);
+    free(report);
     return status;
 }
 
@@ -266,11 +266,11 @@ enum varve_status slots_cluster(struct call *call)
 {
     static const struct {
         const char *name;
-        enum varve_status (*run)(struct answer *answer);
-    } answers[] = {{"slots", answer_slots},
-                   {"shards", answer_shards},
-                   {"nodes", answer_nodes},
-                   {"info", answer_info}};
+        enum varve_status (*run)(struct report *report);
+    } subcommands[] = {{"slots", report_slots},
+                       {"shards", report_shards},
+                       {"nodes", report_nodes},
+                       {"info", report_info}};
     const struct service *service = call->session->loop->service;
     if (service->shards != NULL && !slots_are_enabled(call) &&
         service_is_joining(call->session->loop->service))
@@ -278,9 +278,9 @@ enum varve_status slots_cluster(struct call *call)
     /* Clients recognise this error by its words. */
     if (!slots_are_enabled(call))
         return call_refuse(call, "ERR This instance has cluster support disabled");
-    for (size_t i = 0; call->count == 2 && i < ARRAY_COUNT(answers); i++) {
-        if (call_is(call, 1, answers[i].name))
-            return run_answer(call, answers[i].run);
+    for (size_t i = 0; call->count == 2 && i < ARRAY_COUNT(subcommands); i++) {
+        if (call_is(call, 1, subcommands[i].name))
+            return run_report(call, subcommands[i].run);
     }
     if (call->count == 3 && call_is(call, 1, "keyslot")) {
         reply_integer(call->reply, slot_of_key(call_argument(call, 2)));

@@ -123,7 +123,7 @@ static enum exchange_step handle_backup(struct exchange *exchange)
         status = buf_append(&exchange->value, name, strlen(name) + 1);
     if (status != VARVE_OK)
         return exchange_fail(exchange, status);
-    return exchange_work(exchange, THREAD_JOB_LOW, run_backup, exchange_is_answered);
+    return exchange_work(exchange, THREAD_JOB_LOW, run_backup, exchange_is_done);
 }
 
 const struct route backup_route = {

@@ -150,7 +150,7 @@ static enum varve_status execute(struct exchange *exchange)
         status = operations_begin(transaction, batch->ops.ops, batch->ops.count, batch->traits);
     batch->has_begun = status == VARVE_OK;
     while (status == VARVE_OK && batch->done < batch->ops.count) {
-        status = work_go_on(&exchange->work);
+        status = work_check(&exchange->work);
         if (status == VARVE_OK)
             status = execute_op(exchange, batch);
         batch->done += status == VARVE_OK;
@@ -163,7 +163,7 @@ static enum varve_status execute(struct exchange *exchange)
         return explain(exchange, status);
     if (status == VARVE_OK && transaction->conditions.size == 0 && transaction->map_revision == 0)
         batch_ops_deinit(&batch->ops);
-    /* Reserve now: the results wait for the next slice, or for a commit, after which the response
+    /* Reserve now: the results wait for the next step, or for a commit, after which the response
      * must not fail. */
     enum varve_status reserved =
         exchange_reserve_response(exchange, json_results_bytes_max(&exchange->results));

@@ -1,7 +1,7 @@
 /*
  * GET /changes. A follower that keeps up is served on the event loop, from the store's memory. One
- * that is behind, or meets a large commit, gets slices on a scanner, and comes back to the loop
- * after each. With nothing to send it sleeps. Only the loop decides how a response goes on.
+ * that is behind, or meets a large commit, gets steps on a scanner, and comes back to the loop
+ * after each. With nothing to send it sleeps. Only the loop decides how a response continues.
  *
  * A stream has one chunk, which is filled when the last one has been sent. So nothing is done or
  * queued for a client that does not read. A long poll is charged to the budget for responses.
@@ -99,7 +99,7 @@ static enum exchange_step end_stream(struct exchange *exchange, enum problem_cod
     return EXCHANGE_DONE;
 }
 
-/* Makes the stream's next chunk. `status` is that of a scanner's slice, or else VARVE_OK. */
+/* Makes the stream's next chunk. `status` is that of a scanner's step, or else VARVE_OK. */
 static enum exchange_step produce(struct exchange *exchange, enum varve_status status)
 {
     struct following *following = exchange->state;
@@ -137,7 +137,7 @@ static enum exchange_step begin_stream(struct exchange *exchange)
     struct feed_follower *follower = follower_of(exchange);
     exchange->range_form = RANGE_STREAM;
     if (follower_needs_scan(follower) &&
-        (exchange_new_scan(exchange) != VARVE_OK || exchange_take_slot(exchange) != VARVE_OK))
+        (exchange_new_scan(exchange) != VARVE_OK || exchange_take_permit(exchange) != VARVE_OK))
         return exchange_refuse(exchange);
     enum varve_status status = follower_begin(follower, exchange->scan, stream_chunk(exchange));
     if (status != VARVE_OK)
@@ -176,7 +176,7 @@ static enum exchange_step respond_poll(struct exchange *exchange)
                               : fail(exchange, status);
 }
 
-/* Goes on with a long poll. `status` is that of a scanner's slice, or else VARVE_OK. Whole commits
+/* Continues a long poll. `status` is that of a scanner's step, or else VARVE_OK. Whole commits
  * that came before a failure are sent; the next poll meets the failure again. */
 static enum exchange_step poll_on(struct exchange *exchange, enum varve_status status)
 {

@@ -1,5 +1,5 @@
 /*
- * What a node tells of its cluster, and offers to its peers. GET /cluster is answered from memory,
+ * What a node tells of its cluster, and offers to its peers. GET /cluster is served from memory,
  * in every state.
  */
 #include "service/routes/routes.h"

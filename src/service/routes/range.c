@@ -2,7 +2,7 @@
  * A page is read from one iterator, so it shows one snapshot. It ends after `limit` items, or
  * before the item that would exceed the byte limit. Pages are read by scanner threads, because
  * there may be any number of deleted keys between two items. Most pages need only one step. A page
- * that needs more occupies one of the slots for long scans, and the part that is ready is charged
+ * that needs more takes one of the permits for long scans, and the part that is ready is charged
  * to the budget for responses.
  *
  * Long scans take turns. They end early when the client disconnects, when they exceed their time
@@ -53,7 +53,7 @@ static enum varve_status begin_scan(struct exchange *exchange)
         return problem_set_status(&exchange->problem, status);
     if (status == VARVE_OK && !range->none)
         status = sleep_watch(exchange, range->start, &range->end);
-    return status == VARVE_OK && exchange->range_form != RANGE_PAGE ? exchange_take_slot(exchange)
+    return status == VARVE_OK && exchange->range_form != RANGE_PAGE ? exchange_take_permit(exchange)
                                                                     : status;
 }
 
@@ -62,11 +62,11 @@ static enum varve_status run_count(struct exchange *exchange)
     return scan_count(exchange->scan);
 }
 
-/* Prepares a page that needs more than one step: acquires a slot and charges its memory. On failure
+/* Prepares a page that needs more than one step: takes a permit and charges its memory. On failure
  * the problem is set. */
 static enum varve_status hold_page(struct exchange *exchange)
 {
-    enum varve_status status = exchange_take_slot(exchange);
+    enum varve_status status = exchange_take_permit(exchange);
     if (status == VARVE_OK)
         status = exchange_reserve_response(exchange, exchange->response.body.size);
     if (status != VARVE_OK) {
@@ -111,9 +111,9 @@ static enum exchange_step finish_scan(struct exchange *exchange, enum varve_stat
 {
     struct scan *scan = exchange->scan;
     enum cancel_reason cut = cancel_get(&exchange->work.cancel);
-    if (scan->is_slotted) { /* release the slot now; the response has its own budget */
+    if (scan->has_permit) { /* return the permit now; the response has its own budget */
         service_end_scan(exchange->loop->service, false);
-        scan->is_slotted = false;
+        scan->has_permit = false;
     }
     if (exchange->has_problem)
         return EXCHANGE_DONE;

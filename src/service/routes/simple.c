@@ -88,7 +88,7 @@ static enum varve_status prepare_simple_get(struct exchange *exchange)
 
 static enum exchange_step handle_simple_get(struct exchange *exchange)
 {
-    return exchange_work(exchange, THREAD_JOB_HIGH, get_text, exchange_is_answered);
+    return exchange_work(exchange, THREAD_JOB_HIGH, get_text, exchange_is_done);
 }
 
 static const char *const no_params[] = {NULL};

@@ -13,8 +13,8 @@
 #include "engine/db.h"
 #include "must.h"
 #include "os/sync.h"
+#include "service/config/budgets.h"
 #include "service/config/settings.h"
-#include "service/config/shares.h"
 #include "service/http/http.h"
 #include "service/routes/routes.h"
 
@@ -66,7 +66,7 @@ static void store_open(void)
     struct varve_db *db = NULL;
     disk = fault_env_new(env_posix());
     cache = fault_env_new(fault_env_env(disk));
-    (void)memory_shares_fit(UINT64_MAX, &config.engine);
+    (void)memory_budget_fit(UINT64_MAX, &config.engine);
     must_ok(db_open(tmpdir_path(&dir, "store"), &config.engine, fault_env_env(cache), false, &db,
                     NULL));
     atomic_store(&service.db, db);

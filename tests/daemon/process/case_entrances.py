@@ -94,7 +94,7 @@ class Tries(EntranceCase):
 class Deadline(EntranceCase):
     settings = {"header_timeout_ms": "1s", "idle_timeout_ms": NEVER}
 
-    def test_only_strangers_are_closed(self):
+    def test_only_unauthenticated_connections_are_closed(self):
         known, probe = self.resp("reader"), self.http()
         self.assertEqual(probe.request("GET", "/health").status, 200)
         silent, refused, reset, http = self.resp(), self.resp(), self.resp("reader"), self.http()
@@ -110,18 +110,18 @@ class Deadline(EntranceCase):
 class FewConnections(EntranceCase):
     settings = {"max_connections": "4", "header_timeout_ms": NEVER, "idle_timeout_ms": NEVER}
 
-    def test_strangers_keep_no_client_out(self):
+    def test_unauthenticated_connections_keep_no_client_out(self):
         known = self.resp("reader")
         for connect in (self.resp, self.http):
-            strangers = [connect() for _ in range(150)]
-            self.assertTrue(all(conn.closed() for conn in strangers[:110]))
+            tokenless = [connect() for _ in range(150)]
+            self.assertTrue(all(conn.closed() for conn in tokenless[:110]))
             self.assertEqual(self.resp("reader").call("ping"), "PONG")
             with self.daemon.connect() as conn:
                 self.assertEqual(conn.request("GET", "/kv/a", None, bearer("reader")).status, 404)
-                self.assertTrue(all(conn.closed() for conn in strangers[110:120]))
+                self.assertTrue(all(conn.closed() for conn in tokenless[110:120]))
         self.assertEqual(known.call("ping"), "PONG")
 
-    def test_limit_holds_for_those_who_connected_as_strangers(self):
+    def test_limit_holds_for_those_who_connected_without_a_token(self):
         late_resp, late_http = self.resp(), self.http()
         self.assertRaises(ReplyError, late_resp.call, "ping")
         for _ in range(4):
@@ -130,7 +130,7 @@ class FewConnections(EntranceCase):
         try:
             self.assertEqual(late_http.request("GET", "/kv/a", None, bearer("reader")).status, 503)
         except GONE:
-            pass  # a stranger may also be closed without a response
+            pass  # without a token it may also be closed without a response
 
 
 class Shares(EntranceCase):

@@ -3,8 +3,8 @@ service_support = static_library('varve-service-test-support', 'support.c',
 
 service_tests = {
   '.': ['stop_limit'],
-  'config': ['authority', 'config', 'config_field', 'config_value', 'file_shares',
-    'memory_shares', 'tokens'],
+  'config': ['authority', 'config', 'config_field', 'config_value', 'file_budget',
+    'memory_budget', 'tokens'],
   'log': ['log_writer', 'logger'],
   'core': ['driver'],
   'net': ['event_loop', 'transport'],

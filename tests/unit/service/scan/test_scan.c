@@ -9,7 +9,7 @@
 #include "tmpdir.h"
 
 /* The entries of put_numbers that one step visits, give or take one. */
-#define STEP_ITEMS (WORK_SLICE_BYTES / (WORK_ENTRY_BYTES + 11))
+#define STEP_ITEMS (WORK_STEP_BYTES / (WORK_ENTRY_BYTES + 11))
 
 struct fixture {
     struct tmpdir dir;
@@ -454,7 +454,7 @@ TEST(cancelled_among_deleted_keys)
     fixture_deinit(&f);
 }
 
-#define LARGE_BYTES (WORK_SLICE_BYTES / 2)
+#define LARGE_BYTES (WORK_STEP_BYTES / 2)
 
 /* These scans return no values, but the size of the values still limits each step to two
  * entries. */

@@ -3,7 +3,7 @@
  * event loops. Tables and connections share the rest. Tables get whatever connections do not need,
  * and at least half, but never more than their configured limit.
  */
-#include "service/config/shares.h"
+#include "service/config/budgets.h"
 
 #include <inttypes.h>
 #include <limits.h>
@@ -18,29 +18,29 @@
 #define FILES_A_LOOP 5u
 #define TABLES_LEAST 16u /* smallest valid max_open_tables */
 
-struct file_shares file_shares_divide(size_t files, size_t loops, size_t connections, size_t tables)
+struct file_budget file_budget_divide(size_t files, size_t loops, size_t connections, size_t tables)
 {
     const size_t beside =
         max_u64(min_u64(files / 4, BESIDE_MOST), BESIDE_LEAST + FILES_A_LOOP * loops);
     const size_t rest = left_of(files, beside);
-    const size_t left = left_of(rest, connections + FILE_SHARES_REFUSED);
+    const size_t left = left_of(rest, connections + FILE_BUDGET_REFUSED);
     const size_t granted = max_u64(min_u64(tables, max_u64(left, rest / 2)), TABLES_LEAST);
-    return (struct file_shares){
+    return (struct file_budget){
         .tables = granted,
         .connections = max_u64(left_of(rest, granted), 2),
     };
 }
 
-size_t file_shares_served(size_t files, size_t asked)
+size_t file_budget_served(size_t files, size_t asked)
 {
     if (files == 0)
         return asked;
-    return min_u64(asked, files - min_u64(FILE_SHARES_REFUSED, files / 2));
+    return min_u64(asked, files - min_u64(FILE_BUDGET_REFUSED, files / 2));
 }
 
-size_t file_shares_refused(size_t files, size_t served)
+size_t file_budget_refused(size_t files, size_t served)
 {
-    return files == 0 ? FILE_SHARES_REFUSED : min_u64(FILE_SHARES_REFUSED, left_of(files, served));
+    return files == 0 ? FILE_BUDGET_REFUSED : min_u64(FILE_BUDGET_REFUSED, left_of(files, served));
 }
 
 /*
@@ -51,7 +51,7 @@ size_t file_shares_refused(size_t files, size_t served)
 
 #define LINE_BYTES (PATH_MAX + 256)
 
-/* The store's share is half of the memory. A memtable gets at most an eighth of that share, so four
+/* The store gets half of the memory. A memtable gets at most an eighth of that, so four
  * memtables use half of it. The block cache gets at most a quarter. */
 #define MEMTABLE_PART 8u
 #define CACHE_PART 4u
@@ -167,7 +167,7 @@ static bool exceeds_defaults(const struct varve_options *options)
            options->write_queue_bytes > defaults.write_queue_bytes;
 }
 
-static size_t cache_share(uint64_t limit, const struct varve_options *options)
+static size_t cache_bytes(uint64_t limit, const struct varve_options *options)
 {
     struct varve_options defaults;
     varve_options_init(&defaults);
@@ -179,10 +179,10 @@ static size_t cache_share(uint64_t limit, const struct varve_options *options)
     return max_u64(min_u64(part, CACHE_MAX), defaults.block_cache_bytes);
 }
 
-bool memory_shares_fit(uint64_t limit, struct varve_options *options)
+bool memory_budget_fit(uint64_t limit, struct varve_options *options)
 {
     if (options->block_cache_bytes == 0)
-        options->block_cache_bytes = cache_share(limit, options);
+        options->block_cache_bytes = cache_bytes(limit, options);
     const uint64_t half = max_u64(limit / 2, BUDGET_MIN);
     const uint64_t needed = (uint64_t)options->max_memtables * options->memtable_bytes +
                             options->block_cache_bytes + options->write_queue_bytes;
@@ -194,7 +194,7 @@ bool memory_shares_fit(uint64_t limit, struct varve_options *options)
     return true;
 }
 
-size_t memory_shares_in_flight(uint64_t limit, size_t asked, size_t least)
+size_t memory_budget_in_flight(uint64_t limit, size_t asked, size_t least)
 {
     if (asked > IN_FLIGHT_DEFAULT)
         return asked;

@@ -1,5 +1,5 @@
 /* The service finds cgroup memory limits and shrinks the store's default sizes to fit them. */
-#include "service/config/shares.h"
+#include "service/config/budgets.h"
 
 #include <stdio.h>
 #include <sys/stat.h>
@@ -86,7 +86,7 @@ static size_t automatic_cache(uint64_t limit, size_t budget)
     varve_options_init(&options);
     options.block_cache_bytes = 0;
     options.memory_budget_bytes = budget;
-    (void)memory_shares_fit(limit, &options);
+    (void)memory_budget_fit(limit, &options);
     ck_assert_int_eq(varve_options_check(&options, NULL), VARVE_OK);
     return options.block_cache_bytes;
 }
@@ -108,7 +108,7 @@ TEST(test_defaults_shrink)
         struct varve_options options;
         varve_options_init(&options);
         const struct varve_options before = options;
-        bool shrunk = memory_shares_fit(limit, &options);
+        bool shrunk = memory_budget_fit(limit, &options);
         ck_assert_int_eq(varve_options_check(&options, NULL), VARVE_OK);
         ck_assert_int_eq(shrunk, limit < MIB(2 * (256 + 256 + 256)));
         ck_assert_uint_le(options.memory_budget_bytes, limit < MIB(16) ? MIB(8) : limit / 2);
@@ -121,17 +121,17 @@ TEST(test_explicit_sizes_are_kept)
     struct varve_options options;
     varve_options_init(&options);
     options.block_cache_bytes = MIB(512);
-    ck_assert(!memory_shares_fit(MIB(600), &options));
+    ck_assert(!memory_budget_fit(MIB(600), &options));
     varve_options_init(&options);
     options.memory_budget_bytes = MIB(500);
-    ck_assert(!memory_shares_fit(MIB(600), &options));
+    ck_assert(!memory_budget_fit(MIB(600), &options));
     ck_assert_uint_eq(options.block_cache_bytes, MIB(256));
 }
 
 TEST(test_requests_in_flight)
 {
-    ck_assert_uint_eq(memory_shares_in_flight(UINT64_MAX, MIB(256), MIB(32)), MIB(256));
-    ck_assert_uint_eq(memory_shares_in_flight(MIB(800), MIB(256), MIB(32)), MIB(100));
-    ck_assert_uint_eq(memory_shares_in_flight(MIB(80), MIB(256), MIB(32)), MIB(32));
-    ck_assert_uint_eq(memory_shares_in_flight(MIB(800), MIB(300), MIB(32)), MIB(300));
+    ck_assert_uint_eq(memory_budget_in_flight(UINT64_MAX, MIB(256), MIB(32)), MIB(256));
+    ck_assert_uint_eq(memory_budget_in_flight(MIB(800), MIB(256), MIB(32)), MIB(100));
+    ck_assert_uint_eq(memory_budget_in_flight(MIB(80), MIB(256), MIB(32)), MIB(32));
+    ck_assert_uint_eq(memory_budget_in_flight(MIB(800), MIB(300), MIB(32)), MIB(300));
 }

@@ -1,10 +1,10 @@
 /*
- * service/config/shares.h: divides the process's file descriptors and memory between the store and
+ * service/config/budgets.h: divides the process's file descriptors and memory between the store and
  * the connections. The store has priority: without descriptors it cannot write, while a client over
  * the limit can retry.
  */
-#ifndef SERVICE_CONFIG_SHARES_H
-#define SERVICE_CONFIG_SHARES_H
+#ifndef SERVICE_CONFIG_BUDGETS_H
+#define SERVICE_CONFIG_BUDGETS_H
 
 #include <varve/options.h>
 
@@ -13,28 +13,28 @@
 #include <stdint.h>
 
 /* Connections over the limit that are accepted only to send them a 503. */
-#define FILE_SHARES_REFUSED 64u
+#define FILE_BUDGET_REFUSED 64u
 
-struct file_shares {
+struct file_budget {
     size_t tables;      /* table files that the store may keep open */
     size_t connections; /* open connections, including those that only get a 503 */
 };
 
 /* Divides `files` descriptors for a server with `loops` event loops. `connections` and `tables` are
  * the configured limits. */
-struct file_shares file_shares_divide(size_t files, size_t loops, size_t connections,
+struct file_budget file_budget_divide(size_t files, size_t loops, size_t connections,
                                       size_t tables);
 
 /* Returns how many connections can be served if `asked` are configured and `files` descriptors are
  * available. If `files` is 0, descriptors are unlimited. */
-size_t file_shares_served(size_t files, size_t asked);
+size_t file_budget_served(size_t files, size_t asked);
 /* Returns how many connections are accepted in addition to `served`, only to send them a 503. */
-size_t file_shares_refused(size_t files, size_t served);
+size_t file_budget_refused(size_t files, size_t served);
 
 /*
  * How much memory the process may use, and how it is divided. The
  * kernel kills a process that exceeds the limit of its container. This file does not enforce the
- * shares.
+ * budgets.
  */
 
 /* Returns the lowest memory limit of the process's cgroups in bytes, or UINT64_MAX if there is
@@ -50,10 +50,10 @@ uint64_t memory_of_machine(void);
 /* Chooses the size of the cache if that is 0 ("auto"). Then shrinks the store's default sizes so
  * that they fit into half of `limit`. Returns false and shrinks nothing if they fit already, if
  * memory_budget is set, or if a size exceeds its default. */
-bool memory_shares_fit(uint64_t limit, struct varve_options *options);
+bool memory_budget_fit(uint64_t limit, struct varve_options *options);
 
 /* Returns the budget for request bodies in flight, or for responses. It is `asked`, reduced to fit
  * the memory `limit`, but not below `least`. If `asked` exceeds the default, it is not reduced. */
-size_t memory_shares_in_flight(uint64_t limit, size_t asked, size_t least);
+size_t memory_budget_in_flight(uint64_t limit, size_t asked, size_t least);
 
 #endif
