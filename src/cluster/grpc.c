@@ -468,7 +468,8 @@ enum varve_status grpc_begin(struct grpc_channel *channel, const char *path,
     return VARVE_OK;
 }
 
-/* Takes the next message from the received bytes. VARVE_NOT_FOUND: it is not complete yet. */
+/* Takes the next message from the received bytes. Leaves `*ret_message` as it is if the message is
+ * not complete yet. */
 static enum varve_status take_message(struct grpc_channel *channel, struct grpc_call *call,
                                       const ProtobufCMessageDescriptor *type,
                                       ProtobufCMessage **ret_message)
@@ -476,13 +477,13 @@ static enum varve_status take_message(struct grpc_channel *channel, struct grpc_
     struct buf *response = &call->response;
     size_t left = response->size - call->response_taken;
     if (left < PREFIX_BYTES)
-        return VARVE_NOT_FOUND;
+        return VARVE_OK;
     const uint8_t *prefix = response->data + call->response_taken;
     size_t size = ntohl(fixed32_decode(prefix + 1));
     if (prefix[0] != 0 || size > GRPC_STREAM_BYTES_MAX)
         return grpc_fail(channel, VARVE_IO, "a message is compressed or too large");
     if (left - PREFIX_BYTES < size)
-        return VARVE_NOT_FOUND;
+        return VARVE_OK;
     if (nghttp2_session_consume_stream(channel->session, call->stream, PREFIX_BYTES + size) != 0)
         return out_of_memory(channel);
     *ret_message = protobuf_c_message_unpack(type, NULL, size, prefix + PREFIX_BYTES);
@@ -502,14 +503,14 @@ enum varve_status grpc_receive(struct grpc_channel *channel, struct grpc_call *c
                                ProtobufCMessage **ret_message)
 {
     enum varve_status status = VARVE_OK;
+    *ret_message = NULL;
     while (status == VARVE_OK) {
         /* The response of a unary call counts only together with its status. */
         if (call->is_streaming || (call->has_ended && call->code == 0))
             status = take_message(channel, call, type, ret_message);
-        else
-            status = VARVE_NOT_FOUND;
-        if (status != VARVE_NOT_FOUND)
+        if (status != VARVE_OK || *ret_message != NULL)
             return status;
+
         if (call->has_ended)
             return grpc_fail(channel, VARVE_IO, "%s",
                              call->reason[0] != '\0' ? call->reason : "the call has ended early");
