@@ -163,6 +163,8 @@ enum varve_status client_hello(struct call *call)
     struct varve_slice name = {0};
     bool has_name = false;
     size_t auth_at = 0;
+
+    /* HELLO [version [AUTH user token] [SETNAME name]] */
     if (call->count > 1 && !call_integer(call, 1, &version))
         return call_refuse_integer(call);
     if (version < 2 || version > 3)
@@ -178,6 +180,7 @@ enum varve_status client_hello(struct call *call)
             return call_refuse_syntax(call);
         }
     }
+
     /* Validate first, so that a refused HELLO changes nothing. */
     if (has_name && !check_name(call, name))
         return VARVE_OK;
@@ -187,6 +190,8 @@ enum varve_status client_hello(struct call *call)
     if (call->session->peer.is_unauthenticated)
         return call_refuse(call, "NOAUTH HELLO must be called with the client already "
                                  "authenticated, or with AUTH <user> <token>");
+
+    /* The reply has the new form already. */
     if (has_name && !set_name(call, name))
         return VARVE_OK;
     call->reply->form = version == 3 ? REPLY_RESP3 : REPLY_RESP2;

@@ -100,7 +100,8 @@ static enum varve_status watch_key(struct call *call, size_t at)
         status = buf_append_slice(&queue->watched_keys, key);
     if (status == VARVE_OK)
         status = buf_append(&queue->watched, &watch, sizeof watch);
-    call->session->progress.count += status == VARVE_OK;
+    if (status == VARVE_OK)
+        call->session->progress.count++;
     return status;
 }
 
@@ -227,6 +228,8 @@ enum varve_status multi_exec(struct call *call, const struct command_table *tabl
         session_queue_clear(call->session);
         return call_refuse(call, "EXECABORT Transaction discarded because of previous errors.");
     }
+
+    /* If the queue writes, its reads become conditions, and so do those of the watched keys. */
     enum varve_status status = VARVE_OK;
     if (!queue->writes)
         status = transaction_snapshot(call->transaction);
@@ -236,6 +239,8 @@ enum varve_status multi_exec(struct call *call, const struct command_table *tabl
         status = run_queue(call, table);
     else if (status == VARVE_CONFLICT)
         reply_null_array(call->reply);
+
+    /* If EXEC is going to run again, it still needs its queue. */
     if (status == VARVE_PAUSED || status == VARVE_MOVED)
         return status;
     if (queue->writes)

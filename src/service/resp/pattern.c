@@ -8,25 +8,16 @@
 
 #define STEP_BYTES 4u /* the work of comparing one byte of a pattern */
 
-/*
- * Returns whether `c` matches the first element of the pattern. Sets `ret_size` to the length of
- * that element.
- */
-static bool match_one(struct varve_slice pattern, uint8_t c, size_t *ret_size)
+/* Like match_one, for a pattern that begins with a class such as [a-z] or [^ab]. A class without
+ * its closing bracket ends with the pattern, and a range may have its bounds in either order. */
+static bool match_class(struct varve_slice pattern, uint8_t c, size_t *ret_size)
 {
     const uint8_t *p = pattern.data;
-    size_t at = 1;
-    *ret_size = 1;
-    if (p[0] == '?')
-        return true;
-    if (p[0] == '\\' && pattern.size > 1) {
-        *ret_size = 2;
-        return p[1] == c;
-    }
-    if (p[0] != '[')
-        return p[0] == c;
-    bool is_not = at < pattern.size && p[at] == '^', found = false;
-    for (at += is_not; at < pattern.size && p[at] != ']'; at++) {
+    const bool is_negated = pattern.size > 1 && p[1] == '^';
+    bool found = false;
+
+    size_t at = is_negated ? 2 : 1;
+    for (; at < pattern.size && p[at] != ']'; at++) {
         if (p[at] == '\\' && at + 1 < pattern.size)
             at++;
         uint8_t low = p[at], high = low;
@@ -36,8 +27,26 @@ static bool match_one(struct varve_slice pattern, uint8_t c, size_t *ret_size)
         }
         found = found || (low <= high ? c >= low && c <= high : c >= high && c <= low);
     }
+
     *ret_size = at < pattern.size ? at + 1 : at;
-    return found != is_not;
+    return found != is_negated;
+}
+
+/*
+ * Returns whether `c` matches the first element of the pattern. Sets `ret_size` to the length of
+ * that element.
+ */
+static bool match_one(struct varve_slice pattern, uint8_t c, size_t *ret_size)
+{
+    const uint8_t *p = pattern.data;
+    if (p[0] == '[')
+        return match_class(pattern, c, ret_size);
+    if (p[0] == '\\' && pattern.size > 1) {
+        *ret_size = 2;
+        return p[1] == c;
+    }
+    *ret_size = 1;
+    return p[0] == '?' || p[0] == c;
 }
 
 enum varve_status pattern_match(struct pattern_match *match, struct varve_slice pattern,

@@ -126,8 +126,10 @@ static enum varve_status report_slots(struct report *report)
     const struct slot_map *map = &report->survey.map;
     struct reply *reply = report->call->reply;
     size_t ranges = 0;
-    for (unsigned first = 0; first < SLOT_COUNT; first = slot_map_range_end(map, first) + 1)
-        ranges += report->groups[map->owners[first]].count > 0;
+    for (unsigned first = 0; first < SLOT_COUNT; first = slot_map_range_end(map, first) + 1) {
+        if (report->groups[map->owners[first]].count > 0)
+            ranges++;
+    }
     reply_array(reply, ranges);
     for (unsigned first = 0; first < SLOT_COUNT; first = slot_map_range_end(map, first) + 1) {
         const struct members *members = &report->groups[map->owners[first]];
@@ -231,7 +233,8 @@ static enum varve_status report_info(struct report *report)
         struct slot_set slots;
         slot_map_slots_of(&survey->map, group, &slots);
         failed += survey->healthy_counts[group] == 0 ? slot_set_count(&slots) : 0;
-        owners += slot_set_count(&slots) > 0;
+        if (slot_set_count(&slots) > 0)
+            owners++;
         nodes += report->groups[group].count;
     }
     const enum varve_status status = buf_append_format(

@@ -7,6 +7,8 @@
 
 #include <string.h>
 
+#include "base/minmax.h"
+
 static const struct command_expiry never = {0};
 
 static enum varve_status reply_key(struct call *call, size_t at)
@@ -189,12 +191,15 @@ enum varve_status string_getex(struct call *call)
     struct command_expiry expiry = {0};
     enum command_time unit = COMMAND_SECONDS;
     struct varve_value value = {0};
+
+    /* GETEX key [PERSIST | EX seconds | PX milliseconds | EXAT time | PXAT time] */
     bool persists = call->count == 3 && call_is(call, 2, "persist");
     if (call->count > 4 || (call->count == 3 && !persists) ||
         (call->count == 4 && !find_unit(call, 2, &unit)))
         return call_refuse_syntax(call);
     if (call->count == 4 && !read_expiry(call, 3, unit, "getex", &expiry))
         return VARVE_OK;
+
     enum varve_status status = transaction_read(call->transaction, call_argument(call, 1), &value);
     if (status == VARVE_NOT_FOUND) {
         reply_null(call->reply);
@@ -202,6 +207,8 @@ enum varve_status string_getex(struct call *call)
     }
     if (status != VARVE_OK)
         return status;
+
+    /* The expiry is stored with the value, so a new one writes the value again. */
     bool writes = call->count > 2 && (!persists || value.attributes.expires_at_ms > 0);
     status = call_reply_value(call, value.data);
     if (writes && status == VARVE_OK)
@@ -250,8 +257,10 @@ static enum varve_status expect_absent(struct call *call, size_t at)
     struct varve_value old = {0};
     enum varve_status status = transaction_read(call->transaction, call_argument(call, at), &old);
     varve_value_release(&old);
-    call->session->progress.count += status == VARVE_NOT_FOUND;
-    return status == VARVE_OK ? VARVE_EXISTS : status == VARVE_NOT_FOUND ? VARVE_OK : status;
+    if (status != VARVE_NOT_FOUND)
+        return status == VARVE_OK ? VARVE_EXISTS : status;
+    call->session->progress.count++;
+    return VARVE_OK;
 }
 
 enum varve_status string_msetnx(struct call *call)
@@ -300,8 +309,9 @@ enum varve_status string_getrange(struct call *call)
     if (status != VARVE_OK && status != VARVE_NOT_FOUND)
         return status;
     size_t size = value.data.size, begin = find_place(first, size);
-    size_t end = last < -(int64_t)size ? 0 : find_place(last, size);
-    end += end < size && last >= -(int64_t)size;
+    /* The byte at `last` is included. If it lies before the value, the part is empty. */
+    size_t end = last < -(int64_t)size ? 0 : min_u64(find_place(last, size) + 1, size);
+
     struct varve_slice part = {0};
     if (begin < end)
         part = varve_slice_of(value.data.data + begin, end - begin);
