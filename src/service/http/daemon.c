@@ -66,7 +66,8 @@ enum lifecycle_step request_wait_deliver(struct event_loop *loop, struct request
 {
     const enum lifecycle_step step = lifecycle_deliver(&wait->life, has_iterator);
     loop->offloaded--;
-    http_loop_of(loop)->lingering -= step == LIFECYCLE_ASK;
+    if (step == LIFECYCLE_ASK)
+        http_loop_of(loop)->lingering--;
     if (step == LIFECYCLE_RESUME)
         MHD_resume_connection(wait->connection);
     return step;
@@ -75,7 +76,8 @@ enum lifecycle_step request_wait_deliver(struct event_loop *loop, struct request
 enum lifecycle_step request_wait_close(struct event_loop *loop, struct request_wait *wait,
                                        bool has_iterator)
 {
-    http_loop_of(loop)->lingering -= wait->life.peer == LIFECYCLE_LINGERS;
+    if (wait->life.peer == LIFECYCLE_LINGERS)
+        http_loop_of(loop)->lingering--;
     wait->connection = NULL;
     return lifecycle_close(&wait->life, has_iterator);
 }

@@ -128,6 +128,7 @@ static enum MHD_Result begin(struct exchange *exchange, const char *method, cons
     exchange->method_text = method;
     exchange->method = request_method_parse(method);
     connection_enter(exchange->peer, CONNECTION_BODY, loop->now_ms);
+
     if (!collect_headers(exchange))
         return MHD_NO;
     const size_t size =
@@ -135,6 +136,8 @@ static enum MHD_Result begin(struct exchange *exchange, const char *method, cons
             ->header_size;
     if (size + header_count(exchange) * FIELD_MEMORY_BYTES > LIMIT_HEAD_BYTES)
         return response_refuse_directly(exchange);
+
+    /* The id is chosen before any check, because a refusal names it too. */
     enum varve_status status =
         fields_read((const struct header *)(const void *)exchange->header_list.data,
                     header_count(exchange), &exchange->fields, &exchange->problem);
@@ -146,6 +149,8 @@ static enum MHD_Result begin(struct exchange *exchange, const char *method, cons
         status = request_admit(exchange);
     if (status == VARVE_OK)
         return MHD_YES;
+
+    /* Responding now closes the connection. That is worth it only to spare the client its body. */
     exchange->has_problem = true;
     exchange->drops_body = true;
     bool has_body = exchange->framing.chunked || exchange->framing.length > 0;
@@ -174,10 +179,13 @@ static enum MHD_Result on_request(void *context, struct MHD_Connection *connecti
     struct exchange *exchange = *context_of_request;
     if (exchange == NULL)
         return MHD_NO;
+
+    /* libmicrohttpd asks in each iteration while a commit is awaited without suspending. */
     if (exchange->wait.life.peer == LIFECYCLE_LINGERS) {
         request_wait_linger_on(exchange->loop, &exchange->wait);
         return MHD_YES;
     }
+
     http_loop_of(exchange->loop)->has_moved = true;
     switch (exchange->phase) {
     case EXCHANGE_NEW:
@@ -188,6 +196,8 @@ static enum MHD_Result on_request(void *context, struct MHD_Connection *connecti
             *size = 0;
             return MHD_YES;
         }
+
+        /* A call without data ends the body. */
         connection_enter(exchange->peer, CONNECTION_WORK, exchange->loop->now_ms);
         http_connection_of(exchange->peer)->request_read = true;
         if (!exchange->has_problem && request_body_end(exchange) != VARVE_OK)

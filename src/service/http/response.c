@@ -120,35 +120,68 @@ static bool add_routing(struct MHD_Response *out, const struct exchange *exchang
     return is_added;
 }
 
-/* With nosniff no browser runs a response as a script, or shows it as a page beside the console. */
+/* Says what the body is. With nosniff no browser runs a response as a script, or shows it as a page
+ * beside the console. */
+static bool add_content_headers(struct MHD_Response *out, const struct response *response)
+{
+    if (response->content_type != NULL && !add_header(out, "Content-Type", response->content_type))
+        return false;
+    if (response->has_revision && !add_revision_headers(out, response))
+        return false;
+    return add_header(out, "X-Content-Type-Options", "nosniff");
+}
+
+static bool add_cache_headers(struct MHD_Response *out, const struct exchange *exchange)
+{
+    /* A proxy must neither keep the feed nor hold it back; nginx needs its own field for that. */
+    if (exchange->response.is_live)
+        return add_header(out, "Cache-Control", "no-store") &&
+               add_header(out, "X-Accel-Buffering", "no");
+
+    /* What a token has read, a shared cache must not show to others. */
+    return exchange->access.name[0] == '\0' || add_header(out, "Cache-Control", "private");
+}
+
+/* Tells the client what would be accepted: which methods, credentials or encoding. */
+static bool add_problem_headers(struct MHD_Response *out, const struct problem *problem)
+{
+    if (problem->allow != NULL && !add_header(out, "Allow", problem->allow))
+        return false;
+    if (problem->challenge != NULL && !add_header(out, "WWW-Authenticate", problem->challenge))
+        return false;
+    return problem->code != PROBLEM_UNSUPPORTED_ENCODING ||
+           add_header(out, "Accept-Encoding", "identity");
+}
+
+/* A server that drains closes the connection too, so that the next request goes to another. */
+static bool add_connection_headers(struct MHD_Response *out, const struct exchange *exchange)
+{
+    const bool closes = (exchange->has_problem && problem_closes(&exchange->problem)) ||
+                        connection_is_out_of_tries(exchange->peer) ||
+                        service_state(exchange->loop->service) == SERVICE_DRAINING;
+    return closes ? add_header(out, "Connection", "close") : add_keep_alive(out, exchange);
+}
+
+/* Returns false if libmicrohttpd has no memory for a field. */
 static bool add_headers(struct MHD_Response *out, const struct exchange *exchange)
 {
     const struct response *response = &exchange->response;
-    bool closes = (exchange->has_problem && problem_closes(&exchange->problem)) ||
-                  connection_is_out_of_tries(exchange->peer) ||
-                  service_state(exchange->loop->service) == SERVICE_DRAINING;
-    return add_header(out, "X-Request-Id", exchange->id.text) &&
-           (response->content_type == NULL ||
-            add_header(out, "Content-Type", response->content_type)) &&
-           (!response->has_revision || add_revision_headers(out, response)) &&
-           add_header(out, "X-Content-Type-Options", "nosniff") &&
-           add_fields(out, response->fields) &&
-           (!response->is_live || (add_header(out, "Cache-Control", "no-store") &&
-                                   add_header(out, "X-Accel-Buffering", "no"))) &&
-           (response->is_live || exchange->access.name[0] == '\0' ||
-            add_header(out, "Cache-Control", "private")) &&
-           (!response->is_stored || add_stored_headers(out, exchange)) &&
-           add_content_range(out, &response->range) &&
-           add_retry_after(out, response->retry_after_s) &&
-           (!exchange->has_problem || exchange->problem.allow == NULL ||
-            add_header(out, "Allow", exchange->problem.allow)) &&
-           (!exchange->has_problem || exchange->problem.challenge == NULL ||
-            add_header(out, "WWW-Authenticate", exchange->problem.challenge)) &&
-           (!exchange->has_problem || exchange->problem.code != PROBLEM_UNSUPPORTED_ENCODING ||
-            add_header(out, "Accept-Encoding", "identity")) &&
-           (exchange->work.routing.placement == NULL || add_routing(out, exchange)) &&
-           add_vary(out, exchange) && cors_add_headers(out, exchange) &&
-           (closes ? add_header(out, "Connection", "close") : add_keep_alive(out, exchange));
+    if (!add_header(out, "X-Request-Id", exchange->id.text) ||
+        !add_content_headers(out, response) || !add_fields(out, response->fields) ||
+        !add_cache_headers(out, exchange))
+        return false;
+
+    if (response->is_stored && !add_stored_headers(out, exchange))
+        return false;
+    if (!add_content_range(out, &response->range) || !add_retry_after(out, response->retry_after_s))
+        return false;
+    if (exchange->has_problem && !add_problem_headers(out, &exchange->problem))
+        return false;
+    if (exchange->work.routing.placement != NULL && !add_routing(out, exchange))
+        return false;
+
+    return add_vary(out, exchange) && cors_add_headers(out, exchange) &&
+           add_connection_headers(out, exchange);
 }
 
 /* Content reader of a body that is not sent. */
@@ -248,11 +281,13 @@ static void count_try(struct exchange *exchange)
 {
     const struct service_config *config = &exchange->loop->settings->config;
     struct connection *peer = exchange->peer;
-    if (exchange->has_problem)
-        peer->tries += peer->is_unauthenticated || exchange->problem.code == PROBLEM_INVALID_TOKEN;
-    else if (peer->is_unauthenticated && exchange->route->is_open)
+    if (exchange->has_problem) {
+        if (peer->is_unauthenticated || exchange->problem.code == PROBLEM_INVALID_TOKEN)
+            peer->tries++;
+    } else if (peer->is_unauthenticated && exchange->route->is_open) {
         event_loop_forget_token(exchange->loop, peer,
                                 config->idle_timeout_ms + config->header_timeout_ms);
+    }
 }
 
 /* Sending. */

@@ -146,6 +146,8 @@ static enum varve_status execute(struct exchange *exchange)
     batch->is_parsed = true;
     if (status != VARVE_OK)
         return status;
+
+    /* After a pause this continues at the operation where it has stopped. */
     if (!batch->has_begun)
         status = operations_begin(transaction, batch->ops.ops, batch->ops.count, batch->traits);
     batch->has_begun = status == VARVE_OK;
@@ -153,7 +155,8 @@ static enum varve_status execute(struct exchange *exchange)
         status = work_check(&exchange->work);
         if (status == VARVE_OK)
             status = execute_op(exchange, batch);
-        batch->done += status == VARVE_OK;
+        if (status == VARVE_OK)
+            batch->done++;
     }
     if (status == VARVE_OK)
         status = transaction_seal(transaction);
@@ -161,8 +164,11 @@ static enum varve_status execute(struct exchange *exchange)
         return status;
     if (status != VARVE_OK && status != VARVE_PAUSED)
         return explain(exchange, status);
+
+    /* A commit that depends on nothing is not repeated, so its operations are not needed again. */
     if (status == VARVE_OK && transaction->conditions.size == 0 && transaction->map_revision == 0)
         batch_ops_deinit(&batch->ops);
+
     /* Reserve now: the results wait for the next step, or for a commit, after which the response
      * must not fail. */
     enum varve_status reserved =

@@ -111,13 +111,17 @@ static enum exchange_step produce(struct exchange *exchange, enum varve_status s
     const bool is_ended = sleep_is_ended(exchange, &code);
     if (!is_ended && work_is_cancelled(&exchange->work))
         return EXCHANGE_DROPS;
+
+    /* A stream that has to end still completes its line, so that the last line can follow. */
     if (status == VARVE_OK && chunk->size == 0 && (!is_ended || follower->in_line))
         status = fill_chunk(exchange, WORK_ON_LOOP);
     count_lines(exchange);
-    if (follower->scan == NULL)
+    if (follower->scan == NULL) /* the initial keys are sent, so their permit is free */
         exchange_end_scan(exchange);
     if (status_failed(status) || (is_ended && !follower->in_line))
         return end_stream(exchange, is_ended ? code : problem_code_of(status));
+
+    /* A silent stream shows its position now and then, so that nobody takes it for dead. */
     if (chunk->size == 0 && now_ms >= following->heartbeat_ms &&
         follower_is_at_position(follower) && follower_progress(follower, chunk) != VARVE_OK)
         return EXCHANGE_DROPS;
@@ -125,8 +129,12 @@ static enum exchange_step produce(struct exchange *exchange, enum varve_status s
         delay_heartbeat(exchange);
         return EXCHANGE_DONE;
     }
+
+    /* There is more, but the loop cannot get it. */
     if (status != VARVE_END && status != VARVE_BUSY)
         return exchange_scan(exchange, run_fill_chunk, produce);
+
+    /* After VARVE_END the next commit wakes the follower. After VARVE_BUSY nothing would. */
     buf_deinit(chunk);
     return sleep_until(
         exchange, status == VARVE_END ? following->heartbeat_ms : now_ms + BUSY_RETRY_MS, produce);
@@ -184,24 +192,32 @@ static enum exchange_step poll_on(struct exchange *exchange, enum varve_status s
     const bool was_on_scanner = exchange->work.place == WORK_ON_WORKER;
     enum problem_code code;
 
+    /* A drain only shortens the wait. The poll then responds with what it has. */
     const bool is_ended = sleep_is_ended(exchange, &code);
     if (is_ended && code != PROBLEM_DRAINING)
         return sleep_refuse(exchange, code);
     if (work_is_cancelled(&exchange->work))
         return EXCHANGE_DROPS;
+
     if (status == VARVE_OK)
         status = collect(exchange, WORK_ON_LOOP);
     if (exchange->has_problem)
         return EXCHANGE_DONE;
+
+    /* A response must not end inside a commit. During a drain the poll gets one step on a scanner,
+     * and further ones only to reach the end of a commit. */
     const bool can_respond = follower_is_at_position(follower);
     if (status == VARVE_PAUSED && !(is_ended && was_on_scanner && can_respond))
         return exchange_scan(exchange, run_collect, poll_on);
+
     if (can_respond && follower->lines > 0)
         return respond_poll(exchange);
     if (status_failed(status) || (status == VARVE_BUSY && sleep_is_over(exchange)))
         return fail(exchange, status);
     if (is_ended || sleep_is_over(exchange))
         return respond_poll(exchange);
+
+    /* It has no changes yet. After VARVE_BUSY no commit would wake it, so it tries again soon. */
     if (sleep_admit(exchange) != VARVE_OK)
         return exchange_refuse(exchange);
     return sleep_until(exchange,

@@ -31,9 +31,10 @@ static enum varve_status prepare_range(struct exchange *exchange)
     if (status != VARVE_OK)
         return status;
     status = exchange_choose_type(exchange, types, counts ? 1 : 2, &choice);
-    exchange->range_form = counts                                   ? RANGE_COUNT
-                           : forms[choice] == REPRESENTATION_NDJSON ? RANGE_STREAM
-                                                                    : RANGE_PAGE;
+    if (counts)
+        exchange->range_form = RANGE_COUNT;
+    else
+        exchange->range_form = forms[choice] == REPRESENTATION_NDJSON ? RANGE_STREAM : RANGE_PAGE;
     return status;
 }
 
@@ -46,15 +47,23 @@ static enum varve_status begin_scan(struct exchange *exchange)
     struct range_query *range = &exchange->scan->range;
     status =
         range_query_parse(range, &exchange->target.query, exchange->range_form, &exchange->problem);
-    if (status == VARVE_OK) /* HEAD may end without an iterator */
+
+    /* The iterator would check rights and slots too, but HEAD may end without one. */
+    if (status == VARVE_OK)
         status = exchange_admit(exchange, range->start, &range->end);
-    if (status == VARVE_OK && (status = routing_check_range(&exchange->work.routing, range->start,
-                                                            range->end, false)) != VARVE_OK)
+    if (status != VARVE_OK)
+        return status;
+    status = routing_check_range(&exchange->work.routing, range->start, range->end, false);
+    if (status != VARVE_OK)
         return problem_set_status(&exchange->problem, status);
-    if (status == VARVE_OK && !range->none)
+
+    if (!range->none)
         status = sleep_watch(exchange, range->start, &range->end);
-    return status == VARVE_OK && exchange->range_form != RANGE_PAGE ? exchange_take_permit(exchange)
-                                                                    : status;
+
+    /* A page takes its permit only if it needs a second step (hold_page). */
+    if (status == VARVE_OK && exchange->range_form != RANGE_PAGE)
+        status = exchange_take_permit(exchange);
+    return status;
 }
 
 static enum varve_status run_count(struct exchange *exchange)
@@ -115,12 +124,14 @@ static enum exchange_step finish_scan(struct exchange *exchange, enum varve_stat
         service_end_scan(exchange->loop->service, false);
         scan->has_permit = false;
     }
-    if (exchange->has_problem)
+
+    if (exchange->has_problem) /* from hold_page */
         return EXCHANGE_DONE;
     if (status == VARVE_CANCELLED && cut != CANCEL_NONE)
         meter_add(&exchange->loop->meter.scans_cut[cut], 1);
     if (status == VARVE_CANCELLED && cut == CANCEL_CLIENT_GONE)
         return EXCHANGE_DROPS;
+
     if (status == VARVE_END)
         status = exchange->range_form == RANGE_COUNT
                      ? json_response_count(&exchange->response.body, scan->count, scan->revision)
