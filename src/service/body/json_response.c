@@ -301,15 +301,19 @@ void json_item_parts_init_change(struct json_item_parts *parts, const struct var
 static void write_value_part(struct json_writer *w, struct json_item_parts *parts, size_t room)
 {
     size_t rest = parts->value.size - parts->done;
-    size_t size = parts->encoding == VALUE_JSON   ? room
-                  : parts->encoding == VALUE_UTF8 ? room / TEXT_BYTES_PER_BYTE_MAX
-                                                  : room / 4 * 3;
+    size_t size = room / 4 * 3; /* base64 */
+    if (parts->encoding == VALUE_JSON)
+        size = room;
+    else if (parts->encoding == VALUE_UTF8)
+        size = room / TEXT_BYTES_PER_BYTE_MAX;
+
     struct varve_slice part =
         varve_slice_of(parts->value.data + parts->done, size < rest ? size : rest);
     /* Complete the last character. It takes no more room than its first byte may. */
     while (parts->encoding == VALUE_UTF8 && part.size < rest &&
            (part.data[part.size] & 0xc0) == 0x80)
         part.size++;
+
     if (parts->encoding == VALUE_JSON)
         w->status = w->status == VARVE_OK ? buf_append_slice(w->out, part) : w->status;
     else if (parts->encoding == VALUE_UTF8)

@@ -96,12 +96,19 @@ static bool set_number(const struct config_field *field, void *member, const cha
     return true;
 }
 
+static uint64_t number_of(const struct config_field *field, const void *member)
+{
+    if (field->kind == CONFIG_BOOL)
+        return *(const bool *)member;
+    if (field->kind == CONFIG_CHOICE)
+        return *(const unsigned *)member;
+    return *(const size_t *)member;
+}
+
 static void format_number(const struct config_field *field, const void *member, char *ret_text)
 {
     const struct flag flag = flag_of(field);
-    const uint64_t number = field->kind == CONFIG_BOOL     ? *(const bool *)member
-                            : field->kind == CONFIG_CHOICE ? *(const unsigned *)member
-                                                           : *(const size_t *)member;
+    const uint64_t number = number_of(field, member);
     if (may_be_auto(field->kind) && number == 0)
         snprintf(ret_text, CONFIG_TEXT_BYTES, "auto");
     else

@@ -41,7 +41,7 @@ static bool has_expansion(const char *text)
 {
     if (text[0] == '~' || (text[0] == '%' && is_name_start(text[1])))
         return true;
-    for (const char *at = text; (at = strchr(at, '$')) != NULL; at++) {
+    for (const char *at = strchr(text, '$'); at != NULL; at = strchr(at + 1, '$')) {
         if (is_name_start(at[1]) || at[1] == '{' || at[1] == '(')
             return true;
     }
@@ -112,9 +112,12 @@ static const char *find_mark(const char *text)
     return at;
 }
 
+/* Reads a value without quotes. It refuses what a reader could take in two ways. */
 static bool read_plain(const char *text, enum config_source source, char *ret_value,
                        char *ret_reason)
 {
+    /* In a flag a # is an ordinary character. In the file it begins a comment if blanks set it off.
+     */
     const char *mark = source != CONFIG_FROM_FLAG ? find_mark(text) : NULL;
     size_t size = mark != NULL ? (size_t)(mark - text) : strlen(text);
     if (mark != NULL && source == CONFIG_FROM_ENVIRONMENT)
@@ -125,10 +128,13 @@ static bool read_plain(const char *text, enum config_source source, char *ret_va
                          (mark[1] != '\0' && mark[1] != '#' && !is_blank(mark[1]))))
         return refuse(ret_reason, "it is ambiguous whether the # begins a comment: put quotes "
                                   "around the value, or blanks around the #");
+
     while (mark != NULL && size > 0 && is_blank(text[size - 1]))
         size--;
     if (!take(text, size, ret_value, ret_reason))
         return false;
+
+    /* A stray quote usually means that its partner is missing. */
     if (strchr(ret_value, '"') != NULL || (size > 0 && ret_value[size - 1] == LITERALLY[0]))
         return refuse(ret_reason, "it has a quote inside an unquoted value; put one pair of quotes "
                                   "around the whole value");

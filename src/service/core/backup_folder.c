@@ -435,18 +435,24 @@ bool backup_name_may_be_new(struct varve_slice name)
            !slice_is(name, "rm");
 }
 
+static bool is_name_character(uint8_t c)
+{
+    return (c >= '0' && c <= '9') || (c >= 'A' && c <= 'Z') || (c >= 'a' && c <= 'z') || c == '.' ||
+           c == '_' || c == '-' || c == ':' || c == '+';
+}
+
 bool backup_name_is_valid(struct varve_slice name)
 {
-    static const char reserved[] = ".partial";
-    size_t tail = sizeof reserved - 1;
+    /* Without a slash or a leading dot, a name cannot lead out of the folder. */
     if (name.size == 0 || name.size >= BACKUP_NAME_BYTES || name.data[0] == '.')
         return false;
     for (size_t i = 0; i < name.size; i++) {
-        uint8_t c = name.data[i];
-        bool fits = (c >= '0' && c <= '9') || (c >= 'A' && c <= 'Z') || (c >= 'a' && c <= 'z') ||
-                    c == '.' || c == '_' || c == '-' || c == ':' || c == '+';
-        if (!fits)
+        if (!is_name_character(name.data[i]))
             return false;
     }
+
+    /* The engine would take such a backup for an unfinished one, and remove it. */
+    static const char reserved[] = ".partial";
+    const size_t tail = sizeof reserved - 1;
     return name.size < tail || memcmp(name.data + name.size - tail, reserved, tail) != 0;
 }

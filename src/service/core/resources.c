@@ -45,8 +45,10 @@ static uint64_t count_fds(void)
     if (dir == NULL)
         return 0;
     uint64_t count = 0;
-    for (struct dirent *entry = readdir(dir); entry != NULL; entry = readdir(dir))
-        count += entry->d_name[0] != '.';
+    for (struct dirent *entry = readdir(dir); entry != NULL; entry = readdir(dir)) {
+        if (entry->d_name[0] != '.')
+            count++;
+    }
     closedir(dir);
     return count > 0 ? count - 1 : 0; /* exclude the descriptor of `dir` itself */
 }

@@ -356,10 +356,15 @@ enum varve_status transaction_snapshot(struct transaction *transaction)
     enum varve_status status = transaction_check_barrier(transaction->db, transaction->work);
     if (status == VARVE_OK)
         status = varve_snapshot_acquire(transaction->db, &transaction->snapshot);
-    if (status == VARVE_OK && (status = confirm_map(transaction)) != VARVE_OK)
-        release_snapshot(transaction);
+    if (status != VARVE_OK)
+        return status;
+
+    /* If the map is still the store's, it is that of the snapshot. So its reads need no check. */
+    status = confirm_map(transaction);
     if (status == VARVE_OK)
         transaction->revision = varve_snapshot_revision(transaction->snapshot);
+    else
+        release_snapshot(transaction);
     return status;
 }
 
@@ -487,12 +492,16 @@ enum varve_status transaction_iterate(struct transaction *transaction,
         status = transaction_check_barrier(transaction->db, transaction->work);
     if (status == VARVE_OK)
         status = varve_iterator_new(transaction->db, options, ret_iterator);
-    if (status == VARVE_OK && options->snapshot == NULL &&
-        (status = confirm_map(transaction)) != VARVE_OK) {
+    if (status != VARVE_OK)
+        return status == VARVE_BUSY ? VARVE_NO_MEMORY : status;
+
+    if (options->snapshot == NULL) /* a snapshot has been confirmed when it was taken */
+        status = confirm_map(transaction);
+    if (status != VARVE_OK) {
         varve_iterator_free(*ret_iterator);
         *ret_iterator = NULL;
     }
-    return status == VARVE_BUSY ? VARVE_NO_MEMORY : status;
+    return status;
 }
 
 enum varve_status transaction_pass_foreign(struct work *work, struct varve_iterator *iterator,
@@ -665,7 +674,8 @@ static enum varve_status evaluate_all(struct transaction *transaction)
     while (status == VARVE_OK && transaction->validated < condition_count(transaction)) {
         if (!conditions_of(transaction)[transaction->validated].is_evaluated)
             status = evaluate_next(transaction);
-        transaction->validated += status == VARVE_OK;
+        if (status == VARVE_OK)
+            transaction->validated++;
     }
     return status;
 }
@@ -677,8 +687,10 @@ static enum varve_status admit_conditions(struct transaction *transaction)
     size_t unread = 0;
     if (!varve_replica_position(transaction->db, NULL, NULL))
         return VARVE_OK;
-    for (size_t i = 0; i < condition_count(transaction); i++)
-        unread += !conditions_of(transaction)[i].was_read;
+    for (size_t i = 0; i < condition_count(transaction); i++) {
+        if (!conditions_of(transaction)[i].was_read)
+            unread++;
+    }
     const bool are_few = unread <= CONDITIONS_OF_A_KEY ||
                          transaction->max_value_bytes <= WORK_READ_BYTES / (unread - 1);
     return are_few ? VARVE_OK : evaluate_all(transaction);

@@ -109,8 +109,11 @@ static void *writer_main(void *context)
 {
     struct log_writer *writer = context;
     uint64_t untold = 0;
-    struct half *half = NULL;
-    while ((half = next_half(writer, &untold)) != NULL) {
+    for (;;) {
+        struct half *half = next_half(writer, &untold);
+        if (half == NULL)
+            break;
+
         size_t size = half->size;
         write_out(writer, half);
         half->size = 0; /* this thread owns the buffer until the next swap */

@@ -96,13 +96,14 @@ static const struct refusal refusals[] = {
 static enum field find_field(struct varve_slice name)
 {
     uint8_t mark = MARK(name.size, name.data[0]);
-    const uint8_t *at = marks, *end = marks + FIELD_COUNT;
-    while (at < end && (at = memchr(at, mark, (size_t)(end - at))) != NULL) {
-        size_t field = (size_t)(at - marks);
+    for (size_t field = 0; field < FIELD_COUNT; field++) {
+        const uint8_t *next = memchr(marks + field, mark, FIELD_COUNT - field);
+        if (next == NULL)
+            break;
+        field = (size_t)(next - marks);
         if (names[field].size == name.size &&
             strncasecmp(names[field].text, (const char *)name.data, name.size) == 0)
             return (enum field)field;
-        at++;
     }
     return FIELD_COUNT;
 }

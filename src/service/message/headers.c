@@ -323,15 +323,15 @@ static bool tag_is(struct varve_slice tag, const char *text)
            is_end_of_tag(varve_slice_of(tag.data + size, tag.size - size));
 }
 
-enum list_step { LIST_TAG, LIST_ANY, LIST_END, LIST_MALFORMED };
+enum list_element { LIST_TAG, LIST_ANY, LIST_END, LIST_MALFORMED };
 
 /*
  * Consumes the next tag of a list, or a lone `*`. The caller sets `*first` to true before the first
  * call, and this function clears it. Libraries that quote every tag also quote the star; taken for
  * an unknown tag, it would let a write that is meant to create a key overwrite it.
  */
-static enum list_step take_element(struct varve_slice *list, bool *first,
-                                   struct varve_slice *ret_tag, bool *ret_weak)
+static enum list_element take_element(struct varve_slice *list, bool *first,
+                                      struct varve_slice *ret_tag, bool *ret_weak)
 {
     bool begins = *first;
     *first = false;
@@ -355,12 +355,12 @@ bool entity_tag_is_listed(struct varve_slice list, const char *tag, bool *ret_li
 {
     struct varve_slice element = {0};
     bool first = true, weak = false, listed = false;
-    enum list_step step;
-    while ((step = take_element(&list, &first, &element, &weak)) == LIST_TAG)
+    enum list_element kind = take_element(&list, &first, &element, &weak);
+    for (; kind == LIST_TAG; kind = take_element(&list, &first, &element, &weak))
         listed = listed || tag_is(element, tag);
-    if (step == LIST_MALFORMED)
+    if (kind == LIST_MALFORMED)
         return false;
-    *ret_listed = listed || step == LIST_ANY;
+    *ret_listed = listed || kind == LIST_ANY;
     return true;
 }
 
@@ -392,10 +392,11 @@ enum varve_status entity_tags_add(struct entity_tags *tags, struct varve_slice l
 {
     struct varve_slice element = {0};
     bool first = true, weak = false;
-    enum list_step step;
     if (tags->any)
         return status_raise(VARVE_INVALID);
-    while ((step = take_element(&list, &first, &element, &weak)) == LIST_TAG) {
+
+    enum list_element kind = take_element(&list, &first, &element, &weak);
+    for (; kind == LIST_TAG; kind = take_element(&list, &first, &element, &weak)) {
         uint64_t revision = weak && is_match ? 0 : revision_of(element);
         tags->has_weak = tags->has_weak || (weak && is_match);
         enum varve_status status =
@@ -403,9 +404,10 @@ enum varve_status entity_tags_add(struct entity_tags *tags, struct varve_slice l
         if (status != VARVE_OK)
             return status;
     }
-    if (step == LIST_MALFORMED || (step == LIST_ANY && tags->given))
+
+    if (kind == LIST_MALFORMED || (kind == LIST_ANY && tags->given))
         return status_raise(VARVE_INVALID);
-    tags->any = step == LIST_ANY;
+    tags->any = kind == LIST_ANY;
     tags->given = true;
     return VARVE_OK;
 }
@@ -442,12 +444,18 @@ struct byte_range byte_range_choose(const struct fields *fields, uint64_t revisi
 {
     static const char unit[] = "bytes=";
     const struct byte_range whole = {.kind = BYTES_WHOLE, .size = total, .total = total};
+
+    /* A server may ignore Range, so whatever is not one valid range of bytes gets the whole value.
+     */
     const struct header *range = fields_find(fields, FIELD_RANGE);
     if (range == NULL || fields_next(fields, FIELD_RANGE, range) != NULL ||
         range->value.size < strlen(unit) ||
         !header_value_is(varve_slice_of(range->value.data, strlen(unit)), unit) ||
         !if_range_holds(fields, revision))
         return whole;
+
+    /* The forms are "first-last", "first-", and "-count" for the last bytes. An empty value has no
+     * last bytes that Content-Range could name. */
     struct varve_slice in = slice_trim(slice_skip(range->value, strlen(unit)));
     size_t first = 0, last = SIZE_MAX;
     const bool has_first = take_position(&in, &first);
@@ -457,7 +465,8 @@ struct byte_range byte_range_choose(const struct fields *fields, uint64_t revisi
     const bool has_last = take_position(&in, &last);
     if (in.size > 0 || last < first || (!has_first && (!has_last || (total == 0 && last > 0))))
         return whole;
-    if (!has_first) /* the last bytes */
+
+    if (!has_first)
         first = total - min_u64(last, total);
     if (first >= total)
         return (struct byte_range){.kind = BYTES_OUTSIDE, .total = total};

@@ -82,16 +82,18 @@ static void reads_read(struct service *service, struct health *health)
 /* Returns false for a single node, and for a node that is ready. */
 static bool node_read(struct service *service, struct health *health)
 {
+    static const char *const reasons[CLUSTER_STATES] = {
+        [CLUSTER_JOINING] = "this node waits for etcd and its cluster",
+        [CLUSTER_FETCHING] = "this node fetches the store of a peer",
+        [CLUSTER_CATCHING_UP] = "this node catches up with the log",
+        [CLUSTER_CUT_OFF] = "this node cannot write to the log or apply it; only stale reads work",
+    };
     enum cluster_state state =
         service->cluster != NULL ? cluster_state(service->cluster) : CLUSTER_READY;
     if (state == CLUSTER_READY)
         return false;
     health_set(health, state == CLUSTER_CUT_OFF ? HEALTH_CUT_OFF : HEALTH_RECOVERING,
-               state == CLUSTER_JOINING    ? "this node waits for etcd and its cluster"
-               : state == CLUSTER_FETCHING ? "this node fetches the store of a peer"
-               : state == CLUSTER_CATCHING_UP
-                   ? "this node catches up with the log"
-                   : "this node cannot write to the log or apply it; only stale reads work");
+               reasons[state]);
     return true;
 }
 

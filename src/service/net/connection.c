@@ -322,7 +322,9 @@ static void follow_lag(int64_t *lag_ms, uint64_t passed_ms, uint64_t taken_bytes
         taken_bytes / bytes_per_s * 1000 + taken_bytes % bytes_per_s * 1000 / bytes_per_s;
     int64_t earned = earned_ms > 2 * most_ms ? 2 * most : (int64_t)earned_ms;
     int64_t lag = *lag_ms + (int64_t)passed_ms - earned;
-    *lag_ms = lag > 2 * most ? 2 * most : lag < -most ? -most : lag;
+    if (lag > 2 * most)
+        lag = 2 * most;
+    *lag_ms = lag < -most ? -most : lag;
 }
 
 /* A stream pins its snapshot and holds a permit that others may need. So it has a minimum rate,

@@ -24,10 +24,13 @@ struct address {
 static enum varve_status socket_error(struct varve_error *ret_error, const char *address)
 {
     enum varve_status status = errno == EADDRINUSE ? VARVE_LOCKED : status_of_errno(errno);
-    const char *advice = errno == EADDRINUSE      ? "; ss -ltnp shows which program is using it"
-                         : errno == EADDRNOTAVAIL ? "; use an address of this machine"
-                         : errno == EACCES        ? "; a port below 1024 needs CAP_NET_BIND_SERVICE"
-                                                  : "";
+    const char *advice = "";
+    if (errno == EADDRINUSE)
+        advice = "; ss -ltnp shows which program is using it";
+    else if (errno == EADDRNOTAVAIL)
+        advice = "; use an address of this machine";
+    else if (errno == EACCES)
+        advice = "; a port below 1024 needs CAP_NET_BIND_SERVICE";
     return error_set(ret_error, status, NULL, STATUS_NO_OFFSET, "cannot listen on %s: %s%s",
                      address, strerror(errno), advice);
 }

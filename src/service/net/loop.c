@@ -530,6 +530,7 @@ static void *run(void *context)
         take_events(loop, timeout_ms);
         mailbox_take(&loop->mailbox, on_delivered, loop);
         const bool has_more = loop->protocol->serve(loop);
+
         if (loop->now_ms >= loop->alarm_ms)
             ring_alarms(loop);
         if (loop->now_ms - loop->ticked_ms >= CONNECTION_CHECK_MS)
@@ -537,7 +538,9 @@ static void *run(void *context)
         const uint64_t until_ms = atomic_load_explicit(&loop->drain_until_ms, memory_order_acquire);
         if (until_ms != 0 && drain(loop, until_ms))
             break;
-        timeout_ms = has_more ? 0 : until_ms != 0 ? DRAIN_SLEEP_MS : SLEEP_MS;
+
+        const int sleep_ms = until_ms != 0 ? DRAIN_SLEEP_MS : SLEEP_MS;
+        timeout_ms = has_more ? 0 : sleep_ms;
         timeout_ms = (int)min_u64((uint64_t)timeout_ms, left_of(loop->alarm_ms, loop->now_ms));
     }
     report_left_out(loop, UINT64_MAX);

@@ -235,10 +235,12 @@ enum varve_status range_query_parse(struct range_query *ret_range, struct query 
         status = query_get_bool(query, "keys_only", &ret_range->keys_only, ret_problem);
     if (status == VARVE_OK)
         status = query_get_encoding(query, "encoding", &ret_range->encoding, ret_problem);
-    if (ret_range->encoding == VALUE_JSON && form == RANGE_STREAM)
+    if (ret_range->encoding == VALUE_JSON && form == RANGE_STREAM) /* one item is one line */
         ret_range->encoding = VALUE_JSON_LINE;
     if (status == VARVE_OK)
         status = query_get_bool(query, "skip_damaged", &ret_range->skip_damaged, ret_problem);
+
+    /* Only the last line of a stream can say what was skipped, and only a page can be held back. */
     if (status == VARVE_OK && ret_range->skip_damaged && form != RANGE_STREAM)
         status = problem_set(ret_problem, PROBLEM_INVALID_PARAMETER,
                              "\"skip_damaged\" is only for streams (Accept: application/x-ndjson)");
@@ -253,6 +255,9 @@ enum varve_status range_query_parse(struct range_query *ret_range, struct query 
         status = parse_delimiter(ret_range, query, form, &given, ret_problem);
     if (status != VARVE_OK)
         return status;
+
+    /* A cursor replaces the bound at which the scan begins. Its hash stays in the cursor, to tell
+     * whether a later request names the same range. */
     ret_range->behind_hash =
         cursor_bound_hash(ret_range->reverse ? ret_range->end : ret_range->start);
     return cursor != NULL ? apply_cursor(ret_range, cursor->value, &given, ret_problem) : VARVE_OK;

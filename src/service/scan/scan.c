@@ -240,6 +240,8 @@ enum varve_status scan_fill(struct scan *scan, struct buf *out)
         status = buf_reserve(out, LIMIT_SCAN_CHUNK_BYTES - out->size);
     if (status == VARVE_OK)
         status = begin_step(scan, false);
+
+    /* The limit is checked on an item, because only that shows that more of them follow. */
     while (status == VARVE_OK && !full && !has_more && !work_is_spent(scan->work)) {
         has_more = scan->count == scan->range.limit;
         if (!has_more)
@@ -247,10 +249,13 @@ enum varve_status scan_fill(struct scan *scan, struct buf *out)
         if (status == VARVE_OK && !full && !has_more)
             status = leave_item(scan);
     }
+
+    /* A full chunk goes to the client. Otherwise the next step adds to the same chunk. */
     if (status == VARVE_OK && full)
         pause_on_item(scan);
     if (status == VARVE_BUSY || (status == VARVE_OK && !full && !has_more))
         return work_pause(scan->work, RETRY_BUDGET);
+
     if (status == VARVE_END || has_more)
         status = end_stream(scan, has_more, out);
     return status == VARVE_OK ? status : end(scan, status);
@@ -302,6 +307,44 @@ static enum varve_status end_page(struct scan *scan, bool has_more)
     return status == VARVE_OK ? VARVE_END : status;
 }
 
+/* Passes over a key that a move does not want. The cursor may name it, so the next page begins
+ * after it. */
+static enum varve_status pass_unwanted(struct scan *scan, struct varve_slice key)
+{
+    scan->is_last_prefix = false;
+    const enum varve_status status = buf_assign(&scan->last_key, key);
+    return status == VARVE_OK ? move_on(scan) : status;
+}
+
+/* Adds the iterator's item to the page, and moves to the next one. If the page is full, sets
+ * `ret_has_more` instead. */
+static enum varve_status take_page_item(struct scan *scan, bool *ret_has_more)
+{
+    const struct varve_slice key = varve_iterator_key(scan->iterator);
+    if (is_page_of_move(scan) &&
+        !slot_set_has(routing_cover(&scan->work->routing), slot_of_key(key)))
+        return pass_unwanted(scan, key);
+
+    /* No commit announces an expiry, so a request that waits for the page to change needs an alarm.
+     * The first item that is left out counts too, because it decides whether the page is the last.
+     */
+    const uint64_t expires_at_ms = varve_iterator_attributes(scan->iterator).expires_at_ms;
+    if (expires_at_ms != 0 && (scan->expires_at_ms == 0 || expires_at_ms < scan->expires_at_ms))
+        scan->expires_at_ms = expires_at_ms;
+
+    const struct varve_slice group = range_query_group(&scan->range, key);
+    enum varve_status status = add_page_item(scan, group);
+    *ret_has_more = status == VARVE_END;
+    if (status != VARVE_OK)
+        return *ret_has_more ? VARVE_OK : status;
+
+    scan->is_last_prefix = group.size > 0;
+    status = buf_assign(&scan->last_key, scan->is_last_prefix ? group : key);
+    if (status != VARVE_OK)
+        return status;
+    return scan->is_last_prefix ? pass_group(scan) : move_on(scan);
+}
+
 enum varve_status scan_page(struct scan *scan, struct buf *out)
 {
     bool has_more = false;
@@ -309,33 +352,18 @@ enum varve_status scan_page(struct scan *scan, struct buf *out)
         scan->page.out == NULL ? json_page_begin(&scan->page, out) : VARVE_OK;
     if (status == VARVE_OK)
         status = begin_step(scan, true);
-    while (status == VARVE_OK && !has_more && !work_is_spent(scan->work)) {
-        struct varve_slice key = varve_iterator_key(scan->iterator);
-        if (is_page_of_move(scan) &&
-            !slot_set_has(routing_cover(&scan->work->routing), slot_of_key(key))) {
-            scan->is_last_prefix = false;
-            status = buf_assign(&scan->last_key, key);
-            status = status == VARVE_OK ? move_on(scan) : status;
-            continue;
-        }
-        struct varve_slice group = range_query_group(&scan->range, key);
-        const uint64_t expires_at_ms = varve_iterator_attributes(scan->iterator).expires_at_ms;
-        if (expires_at_ms != 0 && (scan->expires_at_ms == 0 || expires_at_ms < scan->expires_at_ms))
-            scan->expires_at_ms = expires_at_ms;
-        enum varve_status added = add_page_item(scan, group);
-        has_more = added == VARVE_END;
-        status = has_more ? VARVE_OK : added;
-        if (status != VARVE_OK || has_more)
-            break;
-        scan->is_last_prefix = group.size > 0;
-        status = buf_assign(&scan->last_key, scan->is_last_prefix ? group : key);
-        if (status == VARVE_OK)
-            status = scan->is_last_prefix ? pass_group(scan) : move_on(scan);
-    }
-    const bool is_unfinished = status == VARVE_BUSY || (status == VARVE_OK && !has_more);
-    if (is_unfinished && !(is_page_of_move(scan) && scan->last_key.size > 0))
+    while (status == VARVE_OK && !has_more && !work_is_spent(scan->work))
+        status = take_page_item(scan, &has_more);
+
+    /* The step is over before the page is: the iterator has paused among deleted keys, or the
+     * budget is spent. The page of a move ends there, as soon as it has a key for its cursor. */
+    if (status == VARVE_BUSY || (status == VARVE_OK && !has_more)) {
+        if (is_page_of_move(scan) && scan->last_key.size > 0)
+            return end(scan, end_page(scan, true));
         return work_pause(scan->work, RETRY_BUDGET);
-    if (is_unfinished || status == VARVE_OK || status == VARVE_END)
-        status = end_page(scan, has_more || is_unfinished);
+    }
+
+    if (status == VARVE_OK || status == VARVE_END)
+        status = end_page(scan, has_more);
     return end(scan, status);
 }
