@@ -64,6 +64,8 @@ static void classify(struct authority *authority, bool bracketed)
     struct in6_addr v6 = {0};
     if (authority->host.size >= sizeof text || authority->host.size == 0)
         return;
+
+    /* Without brackets, only what begins with a digit can be an address. */
     if (!bracketed && (authority->host.data[0] < '0' || authority->host.data[0] > '9')) {
         authority->is_loopback =
             same_text(without_last_dot(authority->host), varve_slice_str("localhost"));
@@ -73,6 +75,7 @@ static void classify(struct authority *authority, bool bracketed)
         authority->is_address = authority->is_loopback = true; /* the usual case needs no parser */
         return;
     }
+
     memcpy(text, authority->host.data, authority->host.size);
     text[authority->host.size] = '\0';
     if (bracketed) {

@@ -225,6 +225,8 @@ static bool set_address(char *ret_value, char *ret_host, uint16_t *ret_port, con
     static const struct flag ports = {"port", FLAG_COUNT, .least = 1, .most = PORT_MAX};
     char host[CONFIG_TEXT_BYTES];
     uint64_t port = 0;
+
+    /* An IPv6 address has colons of its own, so the port follows the last one. */
     const char *colon = strrchr(text, ':');
     size_t size = colon != NULL ? (size_t)(colon - text) : 0;
     if (colon == NULL || !flag_read(&ports, colon + 1, &port, ret_reason) || size >= sizeof host)
@@ -232,6 +234,8 @@ static bool set_address(char *ret_value, char *ret_host, uint16_t *ret_port, con
             ret_reason,
             "\"%.64s\" is not address:port, such as 127.0.0.1:7070, with a port from 1 to %u", text,
             PORT_MAX);
+
+    /* No name is resolved, so localhost is the only one that is accepted. */
     bool bracketed = size > 2 && text[0] == '[' && text[size - 1] == ']';
     snprintf(host, sizeof host, "%.*s", (int)(bracketed ? size - 2 : size),
              bracketed ? text + 1 : text);
@@ -242,6 +246,7 @@ static bool set_address(char *ret_value, char *ret_host, uint16_t *ret_port, con
                       "\"%.64s\" must begin with an IPv4 address or a bracketed IPv6 address; "
                       "0.0.0.0 and [::] mean all addresses",
                       text);
+
     if (!set_text(ret_value, text, ret_reason))
         return false;
     memcpy(ret_host, host, sizeof host);

@@ -43,7 +43,7 @@ static void take_chunk(struct exchange *exchange, enum varve_status status)
 
 /* Swaps the two chunks and, unless the scan has ended, has a scanner refill the one that was sent.
  * Returns false if no next chunk is ready. */
-static bool turn(struct exchange *exchange)
+static bool swap_chunks(struct exchange *exchange)
 {
     struct stream *stream = &exchange->stream;
     if (!stream->has_next)
@@ -71,7 +71,7 @@ static enum exchange_step finish_first(struct exchange *exchange, enum varve_sta
     const bool has_scan = exchange->scan != NULL;
     exchange->response.has_revision = has_scan;
     exchange->response.revision = has_scan ? exchange->scan->revision : 0;
-    turn(exchange);
+    swap_chunks(exchange);
     meter_add(&exchange->loop->meter.streams_started, 1);
     exchange->response.streams = true;
     return exchange_respond(
@@ -153,7 +153,7 @@ ssize_t stream_read(struct exchange *exchange, char *buffer, size_t size)
         return read_followed(exchange, buffer, size);
     if (cancel_get(&exchange->work.cancel) != CANCEL_NONE)
         return STREAM_CUT;
-    if (stream->sent == stream->chunks[stream->sending].size && !turn(exchange)) {
+    if (stream->sent == stream->chunks[stream->sending].size && !swap_chunks(exchange)) {
         if (!exchange->wait.life.offloaded)
             return STREAM_END;
         exchange->peer->starved = true;

@@ -81,12 +81,14 @@ enum varve_status wire_check(const struct wire_header *wire, struct problem *ret
     if (!wire_library_is_strict() && !is_contiguous(wire))
         return problem_set(ret_problem, PROBLEM_BAD_FRAMING,
                            "the header contains NUL bytes, folded lines or malformed line ends");
+
     bool is_1_0 = strcmp(wire->version, "HTTP/1.0") == 0;
     if (!is_1_0 && fields_find(wire->fields, FIELD_HOST) == NULL)
         return problem_set(ret_problem, PROBLEM_BAD_FRAMING, "Host is missing");
     if (is_1_0 && fields_find(wire->fields, FIELD_TRANSFER_ENCODING) != NULL)
         return problem_set(ret_problem, PROBLEM_BAD_FRAMING,
                            "HTTP/1.0 does not support Transfer-Encoding");
+
     if (wire->size - wire->target.size > LIMIT_HEADER_BYTES)
         return problem_set_limit(ret_problem, PROBLEM_HEADER_TOO_LARGE, LIMIT_HEADER_BYTES,
                                  wire->size - wire->target.size,

@@ -117,6 +117,7 @@ enum varve_status fields_read(const struct header *list, size_t count, struct fi
     fields->set = 0;
     if (count > UINT16_MAX)
         return problem_set(ret_problem, PROBLEM_BAD_FRAMING, "there are too many header fields");
+
     for (size_t i = 0; i < count; i++) {
         const struct header *header = &list[i];
         enum field field = header->name.size > 0 ? find_field(header->name) : FIELD_COUNT;
@@ -126,6 +127,8 @@ enum varve_status fields_read(const struct header *list, size_t count, struct fi
         if (header->value.size > 0 && memchr(header->value.data, '\r', header->value.size) != NULL)
             return problem_set(ret_problem, PROBLEM_BAD_FRAMING,
                                "the value of a header field contains a carriage return");
+
+        /* Of a known field the first occurrence is noted; fields_next finds the others. */
         if (field == FIELD_COUNT)
             continue;
         if (!field_set_has(fields->set, field))

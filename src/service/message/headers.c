@@ -212,17 +212,21 @@ enum varve_status content_type_choose(const struct fields *fields, enum represen
 {
     const struct header *field = fields_find(fields, FIELD_CONTENT_TYPE);
     struct varve_slice rest = field != NULL ? field->value : (struct varve_slice){0}, type = {0};
+
+    /* curl -d calls any body a form, so that type counts as JSON. */
     if (!slice_take_part(&rest, ';', &type) || type.size == 0 ||
         header_value_is(type, "application/json") ||
         header_value_is(type, "application/x-www-form-urlencoded")) {
         *ret_representation = REPRESENTATION_JSON;
         return check_charset(rest, ret_problem);
     }
+
     bool is_text = other == REPRESENTATION_RAW && header_value_is(type, "text/plain");
     if (is_text || header_value_is(type, representation_types[other])) {
         *ret_representation = other;
         return other == REPRESENTATION_RAW ? VARVE_OK : check_charset(rest, ret_problem);
     }
+
     static const char *const hints[REPRESENTATION_COUNT] = {
         [REPRESENTATION_JSON] = "",
         [REPRESENTATION_RAW] = ", or application/octet-stream or text/plain for the value's bytes",

@@ -1,12 +1,12 @@
 /*
- * Matching backtracks only to the most recent *. That is sufficient, and limits the steps to the
- * pattern's size times the text's.
+ * Matching backtracks only to the most recent *. That is sufficient, and limits the comparisons to
+ * the pattern's size times the text's.
  */
 #include "service/resp/pattern.h"
 
 #include <string.h>
 
-#define STEP_BYTES 4u /* the work of comparing one byte of a pattern */
+#define COMPARISON_BYTES 4u /* the work of comparing one byte of a pattern */
 
 /* Like match_one, for a pattern that begins with a class such as [a-z] or [^ab]. A class without
  * its closing bracket ends with the pattern, and a range may have its bounds in either order. */
@@ -54,6 +54,9 @@ enum varve_status pattern_match(struct pattern_match *match, struct varve_slice 
 {
     struct pattern_match m = *match;
     *match = (struct pattern_match){0};
+
+    /* A * first stands for nothing. After each mismatch it takes one more byte of the text, and the
+     * rest of the pattern is tried again. */
     while (m.at < pattern.size || m.text_at < text.size) {
         struct varve_slice rest = varve_slice_of(pattern.data + m.at, pattern.size - m.at);
         size_t size = 1;
@@ -71,10 +74,10 @@ enum varve_status pattern_match(struct pattern_match *match, struct varve_slice 
             m.at = m.after_star;
             m.text_at = ++m.star_end;
         } else {
-            work_charge(work, size * STEP_BYTES);
+            work_charge(work, size * COMPARISON_BYTES);
             return VARVE_NOT_FOUND;
         }
-        work_charge(work, size * STEP_BYTES);
+        work_charge(work, size * COMPARISON_BYTES);
         if (work_is_spent(work)) {
             *match = m;
             return work_pause(work, RETRY_BUDGET);

@@ -1,6 +1,6 @@
 /*
  * service/resp/pattern.h: the glob patterns of KEYS and SCAN, with *, ?, [a-z], [^a] and \. One key
- * can take millions of steps, so matching can be paused.
+ * can take millions of comparisons, so matching can be paused.
  */
 #ifndef SERVICE_RESP_PATTERN_H
 #define SERVICE_RESP_PATTERN_H

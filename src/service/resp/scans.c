@@ -362,13 +362,17 @@ enum varve_status walk_randomkey(struct call *call)
     enum varve_status status = walk_begin(call, (struct varve_slice){0});
     struct varve_iterator *iterator = progress->walk.iterator;
     struct work *work = call->transaction->work;
+
+    /* The keys found so far say which seek is being resumed. Only the second one goes backwards. */
     status = transaction_pass_foreign(work, iterator, first->size > 0 && last->size == 0, status);
+
     if (status == VARVE_OK && first->size == 0) {
         status = buf_assign(first, varve_iterator_key(iterator));
         if (status == VARVE_OK)
             status =
                 transaction_pass_foreign(work, iterator, true, varve_iterator_seek_last(iterator));
     }
+
     if (status == VARVE_OK && last->size == 0) {
         status = buf_assign(last, varve_iterator_key(iterator));
         if (status == VARVE_OK)
@@ -378,6 +382,8 @@ enum varve_status walk_randomkey(struct call *call)
                                               varve_iterator_seek(iterator, buf_slice(&place)));
         buf_deinit(&place);
     }
+
+    /* The random place may lie after the last key. */
     if (status == VARVE_OK)
         reply_bulk(call->reply, varve_iterator_key(iterator));
     else if (status == VARVE_END && last->size > 0)

@@ -275,12 +275,16 @@ enum varve_status slots_cluster(struct call *call)
                        {"nodes", report_nodes},
                        {"info", report_info}};
     const struct service *service = call->session->loop->service;
+
+    /* A node that is not ready may not have its map yet, and must not say that there is none. */
     if (service->shards != NULL && !slots_are_enabled(call) &&
         service_is_joining(call->session->loop->service))
         return call_refuse(call, "LOADING this node is not ready yet");
+
     /* Clients recognise this error by its words. */
     if (!slots_are_enabled(call))
         return call_refuse(call, "ERR This instance has cluster support disabled");
+
     for (size_t i = 0; call->count == 2 && i < ARRAY_COUNT(subcommands); i++) {
         if (call_is(call, 1, subcommands[i].name))
             return run_report(call, subcommands[i].run);

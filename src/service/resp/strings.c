@@ -106,6 +106,8 @@ static enum varve_status set_if(struct call *call, struct set_options *options)
         return status;
     bool is_present = status == VARVE_OK;
     bool writes = is_present ? !options->if_absent : !options->if_present;
+
+    /* With GET the reply is the old value, whether or not the new one is written. */
     status = VARVE_OK;
     if (options->gets && is_present)
         status = call_reply_value(call, old.data);
@@ -113,6 +115,7 @@ static enum varve_status set_if(struct call *call, struct set_options *options)
         reply_null(call->reply);
     else
         reply_ok(call->reply);
+
     if (options->keeps_ttl)
         options->expiry.at = old.attributes.expires_at_ms;
     varve_value_release(&old);
@@ -331,9 +334,12 @@ enum varve_status string_setrange(struct call *call)
         return call_refuse(call, "ERR offset is out of range");
     if (part.size > 0 && (uint64_t)at + part.size > call->transaction->max_value_bytes)
         return call_refuse(call, "ERR string exceeds maximum allowed size (max_value_bytes)");
+
     enum varve_status status = transaction_read(call->transaction, call_argument(call, 1), &old);
     if (status != VARVE_OK && status != VARVE_NOT_FOUND)
         return status;
+
+    /* A gap before the offset is filled with zeros. An empty part changes nothing, as in Redis. */
     struct command_expiry expiry = {.at = old.attributes.expires_at_ms};
     size_t end = (size_t)at + part.size, size = old.data.size > end ? old.data.size : end;
     uint8_t *text = NULL;
@@ -346,6 +352,7 @@ enum varve_status string_setrange(struct call *call)
             memcpy(text + at, part.data, part.size);
         }
     }
+
     reply_integer(call->reply, (int64_t)(part.size > 0 ? size : old.data.size));
     varve_value_release(&old);
     if (part.size == 0)

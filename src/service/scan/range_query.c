@@ -247,6 +247,7 @@ enum varve_status range_query_parse(struct range_query *ret_range, struct query 
     if (status == VARVE_OK && form != RANGE_PAGE && query_find(query, "wait") != NULL)
         status = problem_set(ret_problem, PROBLEM_INVALID_PARAMETER,
                              "\"wait\" is only for paginated scans, not for streams or counts");
+
     if (status == VARVE_OK)
         status = parse_bounds(ret_range, query, &given, ret_problem);
     if (status == VARVE_OK)
@@ -278,6 +279,8 @@ enum varve_status range_query_parse_followed(struct range_query *ret_range, stru
         status = query_get_bound(query, "key", "key64", &key, ret_one_key, ret_problem);
     if (status != VARVE_OK || !*ret_one_key)
         return status;
+
+    /* One key is the range from it to its successor. */
     if (key.size == 0 || given.start || given.end)
         return problem_set(ret_problem, PROBLEM_INVALID_PARAMETER,
                            key.size == 0 ? "\"key\" is empty"
@@ -288,7 +291,8 @@ enum varve_status range_query_parse_followed(struct range_query *ret_range, stru
     return status == VARVE_OK ? VARVE_OK : problem_set_status(ret_problem, status);
 }
 
-struct varve_slice range_query_group(const struct range_query *range, struct varve_slice key)
+struct varve_slice range_query_common_prefix(const struct range_query *range,
+                                             struct varve_slice key)
 {
     const struct varve_slice none = {0}, delimiter = range->delimiter;
     if (delimiter.size == 0 || key.size < range->level)
@@ -298,8 +302,8 @@ struct varve_slice range_query_group(const struct range_query *range, struct var
     return at == NULL ? none : varve_slice_of(key.data, (size_t)(at - key.data) + delimiter.size);
 }
 
-enum varve_status range_query_pass_group(const struct range_query *range, struct varve_slice prefix,
-                                         struct buf *ret)
+enum varve_status range_query_pass_prefix(const struct range_query *range,
+                                          struct varve_slice prefix, struct buf *ret)
 {
     return range->reverse ? key_predecessor(prefix, ret) : prefix_successor(prefix, ret);
 }

@@ -55,11 +55,12 @@ void range_query_deinit(struct range_query *range); /* accepts a zeroed struct *
 /* Returns the part of the key up to and including the first delimiter after the requested prefix.
  * All keys that begin with that part are listed as one item. Returns an empty slice if there is no
  * such delimiter; the key is then listed on its own. */
-struct varve_slice range_query_group(const struct range_query *range, struct varve_slice key);
+struct varve_slice range_query_common_prefix(const struct range_query *range,
+                                             struct varve_slice key);
 /* Sets `ret` to the key at which the scan continues after all keys with this prefix. In reverse it
  * is the greatest key before them. `ret` is empty if there is no such key. VARVE_NO_MEMORY. */
-MUST_CHECK enum varve_status range_query_pass_group(const struct range_query *range,
-                                                    struct varve_slice prefix, struct buf *ret);
+MUST_CHECK enum varve_status range_query_pass_prefix(const struct range_query *range,
+                                                     struct varve_slice prefix, struct buf *ret);
 
 /* Appends the cursor of the next page, which begins after `last_key`. If `is_prefix` is set, the
  * page begins after all keys with that prefix. VARVE_NO_MEMORY. */

@@ -262,10 +262,10 @@ enum varve_status scan_fill(struct scan *scan, struct buf *out)
 }
 
 /* Seeks past all keys that begin with last_key, because there may be any number of them. */
-static enum varve_status pass_group(struct scan *scan)
+static enum varve_status pass_prefix(struct scan *scan)
 {
     enum varve_status status =
-        range_query_pass_group(&scan->range, buf_slice(&scan->last_key), &scan->target);
+        range_query_pass_prefix(&scan->range, buf_slice(&scan->last_key), &scan->target);
     struct varve_slice target = buf_slice(&scan->target);
     if (status != VARVE_OK || target.size == 0)
         return status != VARVE_OK ? status : VARVE_END;
@@ -278,15 +278,15 @@ static enum varve_status pass_group(struct scan *scan)
                                 : varve_iterator_seek(scan->iterator, target));
 }
 
-/* Adds the current key to the page, or instead its common prefix `group` if that is not empty.
+/* Adds the current key to the page, or instead its common prefix `prefix` if that is not empty.
  * Returns VARVE_END if the item does not fit into the page. */
-static enum varve_status add_page_item(struct scan *scan, struct varve_slice group)
+static enum varve_status add_page_item(struct scan *scan, struct varve_slice prefix)
 {
     const struct range_query *range = &scan->range;
     if (scan->page.count == range->limit)
         return VARVE_END;
-    if (group.size > 0)
-        return json_page_add_prefix(&scan->page, group);
+    if (prefix.size > 0)
+        return json_page_add_prefix(&scan->page, prefix);
     struct varve_slice key = varve_iterator_key(scan->iterator);
     struct varve_slice value = varve_iterator_value(scan->iterator);
     struct json_stamp stamp = stamp_of(scan->iterator);
@@ -332,17 +332,17 @@ static enum varve_status take_page_item(struct scan *scan, bool *ret_has_more)
     if (expires_at_ms != 0 && (scan->expires_at_ms == 0 || expires_at_ms < scan->expires_at_ms))
         scan->expires_at_ms = expires_at_ms;
 
-    const struct varve_slice group = range_query_group(&scan->range, key);
-    enum varve_status status = add_page_item(scan, group);
+    const struct varve_slice prefix = range_query_common_prefix(&scan->range, key);
+    enum varve_status status = add_page_item(scan, prefix);
     *ret_has_more = status == VARVE_END;
     if (status != VARVE_OK)
         return *ret_has_more ? VARVE_OK : status;
 
-    scan->is_last_prefix = group.size > 0;
-    status = buf_assign(&scan->last_key, scan->is_last_prefix ? group : key);
+    scan->is_last_prefix = prefix.size > 0;
+    status = buf_assign(&scan->last_key, scan->is_last_prefix ? prefix : key);
     if (status != VARVE_OK)
         return status;
-    return scan->is_last_prefix ? pass_group(scan) : move_on(scan);
+    return scan->is_last_prefix ? pass_prefix(scan) : move_on(scan);
 }
 
 enum varve_status scan_page(struct scan *scan, struct buf *out)
