@@ -156,6 +156,8 @@ static enum varve_status decode_batches(struct applier *applier, const struct lo
         return give_up(applier, entry, VARVE_CORRUPT, "decode");
     if (record->format != LOG_FORMAT)
         return give_up(applier, entry, VARVE_UNSUPPORTED, "decode");
+
+    /* Only the first batch of an entry can be one that has come in parts. */
     enum varve_status status = VARVE_OK;
     for (size_t i = 0; status == VARVE_OK && i < record->n_batches; i++) {
         const Record__Batch *batch = record->batches[i];
@@ -165,6 +167,9 @@ static enum varve_status decode_batches(struct applier *applier, const struct lo
         if (status == VARVE_OK)
             status = decode_batch(applier, entry, i, bytes);
     }
+
+    /* If a part has come beside this entry, read it now, so that the last entry does not take long.
+     */
     struct varve_slice parts = {0};
     if (status == VARVE_OK && record->parts_bytes > 0)
         return read_parts(applier, entry, record->node, entry->revision, record->parts_bytes,
@@ -230,24 +235,32 @@ static void publish(struct applier *applier, const struct log_entry *entry,
     bool is_own =
         record->boot == cluster->boot && strcmp(record->node, cluster->options.node_name) == 0;
     mutex_lock(&cluster->mu.lock);
-    bool had_rival = cluster->mu.queue.rival.until_ms != 0, knew_time = cluster->mu.knows_time;
+    bool had_contender = cluster->mu.queue.contender.until_ms != 0,
+         knew_time = cluster->mu.knows_time;
     queue_applied(&cluster->mu.queue, record, is_own, batches_of(applier, &count),
                   applier->progress_ms, &finished);
     if (!knew_time)
         learn_time_locked(applier, record, is_own);
+
+    /* A node is ready once its newest entry, with a time, has come back through the log. */
     if (is_own) {
         cluster->mu.applied.number = record->number;
         cluster->mu.applied.revision = entry->revision;
         cluster->mu.applied.at_ms = applier->progress_ms;
-        if (record->time_ms != 0 && record->number == cluster->mu.queue.flight.number)
+        if (record->time_ms != 0 && record->number == cluster->mu.queue.in_flight.number)
             node_set_state_locked(cluster, CLUSTER_READY);
     }
-    if (is_own || had_rival || !knew_time)
+
+    /* The next entry may be due now, or writes may no longer have to give way. */
+    if (is_own || had_contender || !knew_time)
         cond_signal(&cluster->mu.proposer_wake);
+
+    /* The keeper compares these hashes with those of the other nodes. */
     if (cluster->mu.first_hashed == 0)
         cluster->mu.first_hashed = entry->version;
     cluster->mu.last_hashed = entry->version;
     cluster->mu.hashes[entry->version % NODE_HASHES] = applier->position.running_hash;
+
     cluster->mu.stats.entries_applied++;
     cluster->mu.stats.batches_applied += record->n_batches;
     cluster->mu.stats.bytes_applied += entry->bytes.size + applier->part_bytes;
@@ -284,17 +297,22 @@ static enum varve_status apply(struct applier *applier, const struct log_entry *
     }
 }
 
+/* Returns whether the entry can be of the log that has brought the store to `at`. */
+static bool fits_position(const struct log_entry *entry, const struct varve_position *at)
+{
+    if (entry->version < at->version)
+        return entry->revision < at->log_revision;
+    if (entry->version == at->version)
+        return entry->revision == at->log_revision && hash_slice(entry->bytes) == at->entry_hash;
+    return entry->version == at->version + 1 && entry->revision > at->log_revision;
+}
+
 /* Applies the entry if it is the next one. Of an older one, checks that it fits the position. */
 static enum varve_status on_entry(void *context, const struct log_entry *entry)
 {
     struct applier *applier = context;
     const struct varve_position *at = &applier->position;
-    bool fits =
-        entry->version < at->version ? entry->revision < at->log_revision
-        : entry->version == at->version
-            ? entry->revision == at->log_revision && hash_slice(entry->bytes) == at->entry_hash
-            : entry->version == at->version + 1 && entry->revision > at->log_revision;
-    if (!fits)
+    if (!fits_position(entry, at))
         return node_end(applier->cluster, VARVE_CORRUPT,
                         "the log in etcd is not the one that this store has applied: the store is "
                         "at entry %" PRIu64 " (revision %" PRIu64
@@ -304,6 +322,7 @@ static enum varve_status on_entry(void *context, const struct log_entry *entry)
         return VARVE_CANCELLED;
     if (entry->version <= at->version)
         return VARVE_OK;
+
     Record__Entry *record = record__entry__unpack(NULL, entry->bytes.size, entry->bytes.data);
     enum varve_status status = decode_batches(applier, entry, record);
     if (status == VARVE_OK)
@@ -331,8 +350,10 @@ static enum varve_status on_event(void *context, const struct log_entry *entry)
 {
     struct applier *applier = context;
     if (entry->version > applier->position.version + 1 || is_far_behind(applier))
-        return applier->event_status = VARVE_END;
-    return applier->event_status = on_entry(applier, entry);
+        applier->event_status = VARVE_END;
+    else
+        applier->event_status = on_entry(applier, entry);
+    return applier->event_status;
 }
 
 /* True if an entry of this node has been in the log for long, and the watch has not brought it. */
@@ -377,8 +398,14 @@ static enum varve_status follow(struct applier *applier)
     enum varve_status status = link_connect(&applier->link, NODE_CALL_MS);
     if (status == VARVE_OK)
         status = log_head(channel, grpc_now_ms() + NODE_CALL_MS, &applier->head);
-    if (status == VARVE_OK && is_far_behind(applier))
-        return (status = read_to_head(applier)) == VARVE_OK ? VARVE_END : status;
+
+    /* A node that is far behind first catches up by reading, and starts no watch yet. */
+    if (status == VARVE_OK && is_far_behind(applier)) {
+        status = read_to_head(applier);
+        return status == VARVE_OK ? VARVE_END : status;
+    }
+
+    /* The watch begins at the head. What lies before is read, so that no entry is missed. */
     if (status == VARVE_OK)
         status = log_follow(channel, grpc_now_ms() + NODE_CALL_MS, &watch, &applier->head);
     if (status == VARVE_OK)

@@ -1,4 +1,4 @@
-/* A slot is claimed under the lock, and filled or emptied without it. */
+/* A place for a checkpoint is claimed under the lock, and filled or emptied without it. */
 #include "cluster/checkpoints.h"
 
 #include <stdio.h>
@@ -10,7 +10,7 @@
 
 #define FOLDER "checkpoints"
 
-/* If no slot is free, a checkpoint that has not been used for this long gives way. */
+/* If no place is free, a checkpoint that has not been used for this long gives way. */
 #define GIVES_WAY_MS 10000u
 
 static uint64_t now_ms(void)
@@ -58,29 +58,30 @@ enum varve_status checkpoints_clear(const char *data_dir)
     return status == VARVE_NOT_FOUND ? VARVE_OK : status;
 }
 
-/* The caller has claimed the slot. What cannot be removed stays until the next start. */
-static void files_remove(const struct checkpoints *checkpoints, struct checkpoint_slot *slot)
+/* The caller has claimed the checkpoint. What cannot be removed stays until the next start. */
+static void files_remove(const struct checkpoints *checkpoints, struct checkpoint *checkpoint)
 {
     char path[FILENAME_BYTES_MAX];
-    enum varve_status status = path_make(path, checkpoints->data_dir, slot->id);
+    enum varve_status status = path_make(path, checkpoints->data_dir, checkpoint->id);
     if (status == VARVE_OK)
         status = staged_dir_remove(env_posix(), path);
     if (status != VARVE_OK && status != VARVE_NOT_FOUND)
         log_write(checkpoints->log, VARVE_LOG_WARNING, "cannot remove %s: %s", path,
                   status_reason(status));
-    backup_list_deinit(&slot->list);
+    backup_list_deinit(&checkpoint->list);
 }
 
 /* Removes the checkpoint that has been unused for longest, if its last use is before `before_ms`.
  */
 static bool oldest_remove(struct checkpoints *checkpoints, uint64_t before_ms)
 {
-    struct checkpoint_slot *oldest = NULL;
+    struct checkpoint *oldest = NULL;
     mutex_lock(&checkpoints->mu.lock);
     for (size_t i = 0; i < CHECKPOINTS_MAX; i++) {
-        struct checkpoint_slot *slot = &checkpoints->mu.slots[i];
-        if (slot->is_ready && slot->used_ms < (oldest != NULL ? oldest->used_ms : before_ms))
-            oldest = slot;
+        struct checkpoint *checkpoint = &checkpoints->mu.all[i];
+        if (checkpoint->is_ready &&
+            checkpoint->used_ms < (oldest != NULL ? oldest->used_ms : before_ms))
+            oldest = checkpoint;
     }
     if (oldest != NULL)
         oldest->is_ready = false;
@@ -89,7 +90,7 @@ static bool oldest_remove(struct checkpoints *checkpoints, uint64_t before_ms)
         return false;
     files_remove(checkpoints, oldest);
     mutex_lock(&checkpoints->mu.lock);
-    *oldest = (struct checkpoint_slot){0};
+    *oldest = (struct checkpoint){0};
     mutex_unlock(&checkpoints->mu.lock);
     return true;
 }
@@ -117,44 +118,44 @@ void checkpoints_deinit(struct checkpoints *checkpoints)
 
 /* Making */
 
-static struct checkpoint_slot *slot_claim(struct checkpoints *checkpoints, uint64_t id)
+static struct checkpoint *checkpoint_claim(struct checkpoints *checkpoints, uint64_t id)
 {
-    struct checkpoint_slot *slot = NULL;
+    struct checkpoint *checkpoint = NULL;
     mutex_lock(&checkpoints->mu.lock);
-    for (size_t i = 0; slot == NULL && i < CHECKPOINTS_MAX; i++)
-        if (checkpoints->mu.slots[i].id[0] == '\0')
-            slot = &checkpoints->mu.slots[i];
-    if (slot != NULL)
-        snprintf(slot->id, sizeof slot->id, "%016" PRIx64, id);
+    for (size_t i = 0; checkpoint == NULL && i < CHECKPOINTS_MAX; i++)
+        if (checkpoints->mu.all[i].id[0] == '\0')
+            checkpoint = &checkpoints->mu.all[i];
+    if (checkpoint != NULL)
+        snprintf(checkpoint->id, sizeof checkpoint->id, "%016" PRIx64, id);
     mutex_unlock(&checkpoints->mu.lock);
-    return slot;
+    return checkpoint;
 }
 
-static enum varve_status slot_describe(const struct checkpoint_slot *slot, struct buf *out)
+static enum varve_status checkpoint_describe(const struct checkpoint *checkpoint, struct buf *out)
 {
     struct json_writer json;
     json_writer_init(&json, out);
     json_write_object_begin(&json);
-    json_member_text(&json, "id", slot->id);
-    served_files_describe(&json, &slot->list, (struct varve_slice){0});
+    json_member_text(&json, "id", checkpoint->id);
+    served_files_describe(&json, &checkpoint->list, (struct varve_slice){0});
     json_write_object_end(&json);
     return json_writer_status(&json);
 }
 
-static enum varve_status slot_fill(const char *data_dir, struct checkpoint_slot *slot,
-                                   struct varve_db *db, struct varve_error *ret_error)
+static enum varve_status checkpoint_fill(const char *data_dir, struct checkpoint *checkpoint,
+                                         struct varve_db *db, struct varve_error *ret_error)
 {
     char path[FILENAME_BYTES_MAX];
     enum varve_status status = path_make(path, data_dir, "");
     if (status == VARVE_OK)
         status = env_make_dir(env_posix(), path);
     if (status == VARVE_OK || status == VARVE_EXISTS)
-        status = path_make(path, data_dir, slot->id);
+        status = path_make(path, data_dir, checkpoint->id);
     if (status != VARVE_OK)
         return error_set(ret_error, status, path, STATUS_NO_OFFSET, "cannot be created: %s",
                          status_reason(status));
     status = varve_backup_create(db, path, VARVE_BACKUP_REPLICA, NULL, ret_error);
-    return status == VARVE_OK ? backup_read_list(env_posix(), path, &slot->list, ret_error)
+    return status == VARVE_OK ? backup_read_list(env_posix(), path, &checkpoint->list, ret_error)
                               : status;
 }
 
@@ -166,23 +167,26 @@ enum varve_status checkpoints_create(struct checkpoints *checkpoints, struct var
     if (status != VARVE_OK)
         return error_set(ret_error, status, NULL, STATUS_NO_OFFSET, "no random numbers: %s",
                          status_reason(status));
-    struct checkpoint_slot *slot = slot_claim(checkpoints, id);
-    if (slot == NULL && now_ms() > GIVES_WAY_MS &&
+    struct checkpoint *checkpoint = checkpoint_claim(checkpoints, id);
+    if (checkpoint == NULL && now_ms() > GIVES_WAY_MS &&
         oldest_remove(checkpoints, now_ms() - GIVES_WAY_MS))
-        slot = slot_claim(checkpoints, id);
-    if (slot == NULL)
+        checkpoint = checkpoint_claim(checkpoints, id);
+    if (checkpoint == NULL)
         return error_set(ret_error, VARVE_BUSY, NULL, STATUS_NO_OFFSET,
                          "%u checkpoints are in use already", CHECKPOINTS_MAX);
-    status = slot_fill(checkpoints->data_dir, slot, db, ret_error);
-    if (status == VARVE_OK && (status = slot_describe(slot, json)) != VARVE_OK)
-        (void)error_set(ret_error, status, NULL, STATUS_NO_OFFSET, "%s", status_reason(status));
+    status = checkpoint_fill(checkpoints->data_dir, checkpoint, db, ret_error);
+    if (status == VARVE_OK) {
+        status = checkpoint_describe(checkpoint, json);
+        if (status != VARVE_OK)
+            (void)error_set(ret_error, status, NULL, STATUS_NO_OFFSET, "%s", status_reason(status));
+    }
     if (status != VARVE_OK)
-        files_remove(checkpoints, slot);
+        files_remove(checkpoints, checkpoint);
     mutex_lock(&checkpoints->mu.lock);
-    slot->is_ready = true;
-    slot->used_ms = now_ms();
+    checkpoint->is_ready = true;
+    checkpoint->used_ms = now_ms();
     if (status != VARVE_OK)
-        *slot = (struct checkpoint_slot){0};
+        *checkpoint = (struct checkpoint){0};
     mutex_unlock(&checkpoints->mu.lock);
     return status;
 }
@@ -197,13 +201,14 @@ enum varve_status checkpoints_open_file(struct checkpoints *checkpoints, struct 
 
     mutex_lock(&checkpoints->mu.lock);
     for (size_t i = 0; i < CHECKPOINTS_MAX; i++) {
-        struct checkpoint_slot *slot = &checkpoints->mu.slots[i];
-        const struct backup_file *file =
-            slot->is_ready && slice_is(id, slot->id) ? served_files_find(&slot->list, name) : NULL;
+        struct checkpoint *checkpoint = &checkpoints->mu.all[i];
+        const struct backup_file *file = checkpoint->is_ready && slice_is(id, checkpoint->id)
+                                             ? served_files_find(&checkpoint->list, name)
+                                             : NULL;
         if (file != NULL) {
-            slot->used_ms = now_ms();
+            checkpoint->used_ms = now_ms();
             *ret_bytes = file->bytes;
-            status = path_make(dir, checkpoints->data_dir, slot->id);
+            status = path_make(dir, checkpoints->data_dir, checkpoint->id);
         }
     }
     mutex_unlock(&checkpoints->mu.lock);

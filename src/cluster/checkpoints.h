@@ -21,12 +21,12 @@ struct checkpoints {
     const struct log *log;
     struct {
         struct mutex lock; /* never held during I/O */
-        struct checkpoint_slot {
-            char id[CHECKPOINT_ID_BYTES]; /* "": the slot is free */
+        struct checkpoint {
+            char id[CHECKPOINT_ID_BYTES]; /* "": this one is free */
             bool is_ready;                /* otherwise it is being made or removed */
             uint64_t used_ms;             /* monotonic */
             struct backup_list list;
-        } slots[CHECKPOINTS_MAX];
+        } all[CHECKPOINTS_MAX];
     } mu;
 };
 /* Both arguments are borrowed. Deinit removes the checkpoints; no call may be running. */

@@ -204,15 +204,22 @@ static enum varve_status prepare_store(struct cluster *cluster, const struct var
         status = link_read_origin(&link, 0, &history, &revision);
         grpc_close(&link.channel);
     }
+
+    /* etcd holds no cluster, so this store becomes the first replica. */
     if (status == VARVE_NOT_FOUND) {
         status = *db == NULL ? open_store(cluster, options, true, db, ret_error) : VARVE_OK;
-        if (status == VARVE_OK && (status = varve_replica_begin(*db)) != VARVE_OK)
+        if (status != VARVE_OK)
+            return status;
+        status = varve_replica_begin(*db);
+        if (status != VARVE_OK)
             return error_set(ret_error, status, dir, STATUS_NO_OFFSET,
                              "cannot make the store a replica: %s", status_reason(status));
         return status;
     }
     if (status != VARVE_OK || *db == NULL)
         return status;
+
+    /* The node joins. A fetch replaces its plain store, so that has to be empty. */
     struct varve_stats stats;
     varve_stats_read(*db, &stats);
     if (stats.revision > 0)
@@ -252,15 +259,19 @@ enum varve_status cluster_open(struct cluster *cluster, const struct varve_optio
         status = prepare_store(cluster, options, &db, ret_error);
     if (status == VARVE_OK && db == NULL)
         status = fetch_and_open(cluster, options, &db, ret_error);
+
+    /* If the node has stopped by itself, its reason says more than a cancellation. */
     if (status != VARVE_OK) {
         (void)varve_close(db); /* nothing has been written */
         enum varve_status reason = cluster_end(cluster, ret_error);
         return reason != VARVE_OK ? reason : status;
     }
+
     status = checkpoints_clear(cluster->options.data_dir);
     if (status != VARVE_OK)
         node_warn(cluster, "cannot remove the old checkpoints in %s: %s", cluster->options.data_dir,
                   status_reason(status));
+
     atomic_store(&cluster->db, db);
     mutex_lock(&cluster->mu.lock);
     if (cluster_state(cluster) == CLUSTER_FETCHING)
@@ -294,8 +305,11 @@ static enum varve_status prepare(struct cluster *cluster, struct varve_write_req
 void cluster_submit(struct cluster *cluster, struct varve_write_request *list)
 {
     struct requests finished = {0};
+
+    /* Encoding a batch takes time, so it happens before the lock is taken. */
     for (struct varve_write_request *request = list; request != NULL; request = request->next)
         request->status = prepare(cluster, request);
+
     mutex_lock(&cluster->mu.lock);
     uint64_t now_ms = grpc_now_ms();
     while (list != NULL) {
@@ -306,10 +320,13 @@ void cluster_submit(struct cluster *cluster, struct varve_write_request *list)
                             node_stops(cluster) ? VARVE_CANCELLED : request->status);
             continue;
         }
-        cluster->mu.stats.barriers += request->batch == NULL;
+        if (request->batch == NULL)
+            cluster->mu.stats.barriers++;
         queue_add(&cluster->mu.queue, request, now_ms);
     }
-    if (!queue_flight_is_awaited(&cluster->mu.queue))
+
+    /* While an entry is awaited, the proposer could not send the next one anyway. */
+    if (!queue_entry_is_awaited(&cluster->mu.queue))
         cond_signal(&cluster->mu.proposer_wake);
     mutex_unlock(&cluster->mu.lock);
     requests_deliver(&finished);
@@ -372,13 +389,14 @@ void cluster_stats_read(struct cluster *cluster, struct cluster_stats *ret_stats
     ret_stats->synced_version = synced.version;
     ret_stats->nodes = count;
     for (size_t i = 0; i < count; i++) {
-        ret_stats->nodes_ready += nodes[i].state == CLUSTER_READY &&
-                                  nodes[i].seen_ms <= cluster->options.timeout_ms + NODE_CALL_MS;
+        if (nodes[i].state == CLUSTER_READY &&
+            nodes[i].seen_ms <= cluster->options.timeout_ms + NODE_CALL_MS)
+            ret_stats->nodes_ready++;
         ret_stats->lag_entries =
             max_u64(ret_stats->lag_entries, left_of(nodes[i].version, applied.version));
     }
     ret_stats->puts_refused = atomic_load(&cluster->refuses_puts);
-    ret_stats->member_changes = atomic_load(&cluster->turn);
+    ret_stats->member_changes = atomic_load(&cluster->member_index);
     ret_stats->fetched_bytes = atomic_load(&cluster->fetched_bytes);
 }
 
@@ -406,7 +424,7 @@ enum varve_status cluster_forget(struct cluster *cluster, struct varve_slice nam
     if (status == VARVE_OK)
         status = log_forget(&link.channel, node.listed.name, node.revision, until_ms);
     grpc_close(&link.channel);
-    return status == VARVE_OK         ? VARVE_OK
-           : status == VARVE_CONFLICT ? VARVE_EXISTS
-                                      : status_raise(VARVE_NO_QUORUM);
+    if (status == VARVE_CONFLICT) /* the node has written its record meanwhile, so it lives */
+        return VARVE_EXISTS;
+    return status == VARVE_OK ? VARVE_OK : status_raise(VARVE_NO_QUORUM);
 }

@@ -10,7 +10,7 @@
 #include "base/status.h"
 #include "os/log.h"
 
-/* The cure for a node whose store is damaged. */
+/* The advice for a node whose store is damaged. */
 #define CLUSTER_DAMAGE_ADVICE                                                                      \
     "if another node is ready, start this one with an empty directory: it fetches a peer's store"
 
@@ -83,7 +83,7 @@ void cluster_free(struct cluster *cluster); /* after cluster_join; accepts NULL 
 enum cluster_state cluster_state(struct cluster *cluster);
 
 /*
- * VARVE_OK while the node goes on. Otherwise it has stopped by itself, and `ret_error` says why:
+ * VARVE_OK while the node continues. Otherwise it has stopped by itself, and `ret_error` says why:
  * VARVE_INVALID: its settings or its name do not fit the cluster. VARVE_CORRUPT, VARVE_UNSUPPORTED:
  * it cannot be sure that it has the same data as its peers. VARVE_HISTORY_GONE: it is too far
  * behind, and a peer has a checkpoint; close the store, call fetch_discard_store, and start again.

@@ -67,7 +67,8 @@ static bool list_is_of_store(const struct download_list *list)
             (kind != FILE_TABLE && kind != FILE_WAL && kind != FILE_MANIFEST &&
              kind != FILE_CURRENT))
             return false;
-        manifests += kind == FILE_MANIFEST;
+        if (kind == FILE_MANIFEST)
+            manifests++;
     }
     return manifests == 1 && download_list_find(list, "CURRENT") != NULL;
 }
@@ -215,9 +216,13 @@ static enum varve_status files_fetch(struct job *job)
         if (status == VARVE_OK && !was_here[i])
             status = file_fetch(job, &job->list.files[i], path);
     }
-    for (size_t i = 0; status == VARVE_OK && i < job->list.count; i++)
-        if (was_here[i] && (status = path_of(job, job->list.files[i].name, path)) == VARVE_OK)
+    for (size_t i = 0; status == VARVE_OK && i < job->list.count; i++) {
+        if (!was_here[i])
+            continue;
+        status = path_of(job, job->list.files[i].name, path);
+        if (status == VARVE_OK)
             status = file_fetch(job, &job->list.files[i], path);
+    }
     free(was_here);
     return status;
 }

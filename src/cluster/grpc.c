@@ -234,6 +234,8 @@ static enum varve_status exchange_frames(struct grpc_channel *channel, uint64_t 
     enum varve_status status = send_frames(channel);
     if (status == VARVE_OK && !nghttp2_session_want_read(channel->session))
         return grpc_fail(channel, VARVE_IO, "the HTTP/2 session has ended");
+
+    /* GnuTLS may have bytes already, for which the socket would not become readable. */
     if (status == VARVE_OK &&
         (channel->tls == NULL || gnutls_record_check_pending(channel->tls) == 0))
         status = wait_for_socket(
@@ -244,6 +246,7 @@ static enum varve_status exchange_frames(struct grpc_channel *channel, uint64_t 
                         channel->tls != NULL ? gnutls_record_recv(channel->tls, bytes, sizeof bytes)
                                              : recv(channel->fd, bytes, sizeof bytes, 0),
                         &size);
+
     ssize_t used = size > 0 ? nghttp2_session_mem_recv(channel->session, bytes, size) : 0;
     if (used == NGHTTP2_ERR_CALLBACK_FAILURE)
         return grpc_fail(channel, VARVE_IO, "a response is too large");
@@ -298,7 +301,7 @@ static enum varve_status tls_handshake(struct grpc_channel *channel,
     struct varve_error error = {0};
     if (load_credentials(files, &channel->credentials, &error) != VARVE_OK)
         return grpc_fail(channel, VARVE_IO, "%s: %s", error.path, error.text);
-    /* etcd may name authorities that it accepts; we have one certificate, so we always show it. */
+    /* etcd may name CAs that it accepts; we have one certificate, so we always show it. */
     unsigned flags = GNUTLS_CLIENT | GNUTLS_NONBLOCK | GNUTLS_NO_SIGNAL | GNUTLS_FORCE_CLIENT_CERT;
     if (gnutls_init(&channel->tls, flags) < 0)
         return out_of_memory(channel);
@@ -308,6 +311,8 @@ static enum varve_status tls_handshake(struct grpc_channel *channel,
         code = gnutls_credentials_set(channel->tls, GNUTLS_CRD_CERTIFICATE, channel->credentials);
     if (code == 0)
         code = gnutls_alpn_set_protocols(channel->tls, &h2, 1, 0);
+
+    /* TLS does not allow an address as the server's name. */
     bool is_name = strchr(host, ':') == NULL && host[strspn(host, "0123456789.")] != '\0';
     if (code == 0 && is_name)
         code = gnutls_server_name_set(channel->tls, GNUTLS_NAME_DNS, host, strlen(host));
@@ -315,8 +320,12 @@ static enum varve_status tls_handshake(struct grpc_channel *channel,
         return tls_failed(channel, code);
     gnutls_session_set_verify_cert(channel->tls, host, 0);
     gnutls_transport_set_int(channel->tls, channel->fd);
+
     enum varve_status status = VARVE_OK;
-    while (status == VARVE_OK && (code = gnutls_handshake(channel->tls)) < 0) {
+    while (status == VARVE_OK) {
+        code = gnutls_handshake(channel->tls);
+        if (code >= 0)
+            break;
         short events = gnutls_record_get_direction(channel->tls) ? POLLOUT : POLLIN;
         status = gnutls_error_is_fatal(code) ? tls_failed(channel, code)
                                              : wait_for_socket(channel, events, until_ms);

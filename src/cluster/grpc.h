@@ -30,7 +30,7 @@ struct grpc_address {
 /* Parses http://HOST:PORT or https://HOST:PORT. */
 bool grpc_address_parse(struct varve_slice url, struct grpc_address *ret_address);
 
-/* Paths of PEM files; "": the system's authorities, and no client certificate. They are read for
+/* Paths of PEM files; "": the system's CAs, and no client certificate. They are read for
  * each connection, so they can be renewed at any time. */
 struct grpc_tls_files {
     const char *ca, *cert, *key;

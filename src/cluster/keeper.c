@@ -131,11 +131,14 @@ static void check_room(struct keeper *keeper)
     bool refuses = is_disk_full || is_log_full;
     if (atomic_exchange(&cluster->refuses_puts, refuses) == refuses)
         return;
-    log_write(&cluster->options.log, refuses ? VARVE_LOG_WARNING : VARVE_LOG_INFO, "%s",
-              is_disk_full  ? "refusing puts: the disk is nearly full"
-              : is_log_full ? "refusing puts: etcd holds over four times etcd_keep_bytes, because "
-                              "fewer than two nodes keep up; start or forget the others"
-                            : "accepting puts again");
+
+    const char *news = "accepting puts again";
+    if (is_disk_full)
+        news = "refusing puts: the disk is nearly full";
+    else if (is_log_full)
+        news = "refusing puts: etcd holds over four times etcd_keep_bytes, because fewer than two "
+               "nodes keep up; start or forget the others";
+    log_write(&cluster->options.log, refuses ? VARVE_LOG_WARNING : VARVE_LOG_INFO, "%s", news);
 }
 
 /* Moves the node back to the nearest member once that has a quorum again. */
@@ -143,8 +146,8 @@ static void return_if_due(struct keeper *keeper)
 {
     struct cluster *cluster = keeper->cluster;
     struct grpc_channel *channel = &keeper->link.channel;
-    uint64_t turn = keeper->link.turn, now_ms = grpc_now_ms();
-    size_t member = turn % cluster->member_count;
+    uint64_t member_index = keeper->link.member_index, now_ms = grpc_now_ms();
+    size_t member = member_index % cluster->member_count;
     if (member == 0)
         keeper->returned_ms = now_ms;
     if (now_ms < keeper->returned_ms + RETURN_EVERY_MS)
@@ -152,8 +155,8 @@ static void return_if_due(struct keeper *keeper)
     keeper->returned_ms = now_ms;
     if (link_connect_to(&keeper->link, 0, NODE_WAIT_MS_MIN) == VARVE_OK &&
         log_read_nodes(channel, grpc_now_ms() + NODE_WAIT_MS_MIN, &keeper->nodes) == VARVE_OK)
-        atomic_compare_exchange_strong(&cluster->turn, &turn,
-                                       turn - member + cluster->member_count);
+        atomic_compare_exchange_strong(&cluster->member_index, &member_index,
+                                       member_index - member + cluster->member_count);
     grpc_close(channel);
 }
 

@@ -84,15 +84,15 @@ static bool is_revision(int64_t revision)
     return revision > 0;
 }
 
-static bool is_sound_pair(const Etcd__KeyValue *kv)
+static bool is_valid_pair(const Etcd__KeyValue *kv)
 {
     return kv != NULL && is_revision(kv->mod_revision) && kv->version > 0;
 }
 
-static bool is_sound_range(const Etcd__RangeResponse *range)
+static bool is_valid_range(const Etcd__RangeResponse *range)
 {
     for (size_t i = 0; range != NULL && i < range->n_kvs; i++) {
-        if (!is_sound_pair(range->kvs[i]))
+        if (!is_valid_pair(range->kvs[i]))
             return false;
     }
     return range != NULL;
@@ -103,7 +103,7 @@ static enum varve_status read_range(struct grpc_channel *channel, const Etcd__Ra
 {
     enum varve_status status = ask(channel, "/etcdserverpb.KV/Range", &request->base,
                                    &etcd__range_response__descriptor, until_ms, ret_range);
-    if (status == VARVE_OK && (!is_sound_range(*ret_range) || (*ret_range)->header == NULL ||
+    if (status == VARVE_OK && (!is_valid_range(*ret_range) || (*ret_range)->header == NULL ||
                                !is_revision((*ret_range)->header->revision)))
         return malformed(channel, "the response to a read");
     return status;
@@ -182,7 +182,7 @@ static enum varve_status write_if(struct grpc_channel *channel, const char *key,
     const Etcd__TxnResponse *response = *ret_response;
     if (response->header == NULL || !is_revision(response->header->revision) ||
         (!response->succeeded &&
-         (response->n_responses != 1 || !is_sound_range(response->responses[0]->range))))
+         (response->n_responses != 1 || !is_valid_range(response->responses[0]->range))))
         return malformed(channel, "the response to a write");
     if (!response->succeeded && response->responses[0]->range->n_kvs > 0)
         *ret_found = response->responses[0]->range->kvs[0];
@@ -276,7 +276,11 @@ enum varve_status log_propose(struct grpc_channel *channel, const struct log_pro
         write_if(channel, node_key, proposal->fence, &writes, until_ms, &response, &found);
     if (status == VARVE_OK && response->succeeded)
         *ret_fence = (struct log_fence){(uint64_t)response->header->revision, .is_new = true};
-    if (found != NULL && (record = record__node__unpack(NULL, found->value.len, found->value.data)))
+
+    /* The fence has not held. The node's record says who has written last. */
+    if (found != NULL)
+        record = record__node__unpack(NULL, found->value.len, found->value.data);
+    if (record != NULL)
         *ret_fence = (struct log_fence){(uint64_t)found->mod_revision, .boot = record->boot,
                                         .number = record->number};
     else if (found != NULL)
@@ -342,14 +346,16 @@ static enum varve_status read_series(struct grpc_channel *channel, struct series
             request.serializable = true;
             status = grpc_begin(channel, "/etcdserverpb.KV/Range", &request.base, false,
                                 &calls[begun % READS_AT_ONCE]);
-            begun += status == VARVE_OK;
+            if (status == VARVE_OK)
+                begun++;
             continue;
         }
+
         Etcd__RangeResponse *range = NULL;
         status = finish(channel, calls[done++ % READS_AT_ONCE], &etcd__range_response__descriptor,
                         grpc_now_ms() + series->wait_ms, &range);
         if (status == VARVE_OK)
-            status = is_sound_range(range)
+            status = is_valid_range(range)
                          ? series->take(series, range->n_kvs > 0 ? range->kvs[0] : NULL)
                          : malformed(channel, "the response to a read");
         grpc_message_free(range);
@@ -484,7 +490,7 @@ enum varve_status log_next(struct grpc_channel *channel, struct grpc_call *watch
         if (event->is_delete)
             status = grpc_fail(channel, VARVE_CORRUPT, "somebody has deleted " LOG_KEY);
         else
-            status = is_sound_pair(event->kv) ? pass_entry(event->kv, each, context)
+            status = is_valid_pair(event->kv) ? pass_entry(event->kv, each, context)
                                               : malformed(channel, "an event");
     }
     grpc_message_free(response);
@@ -521,13 +527,17 @@ enum varve_status log_size(struct grpc_channel *channel, uint64_t until_ms, uint
 static bool decode_node(const Etcd__KeyValue *kv, struct log_node *ret_node)
 {
     struct varve_slice name = slice_of(kv->key), prefix = varve_slice_str(NODES_PREFIX);
-    if (name.size < prefix.size || !log_name_is_valid(name = slice_skip(name, prefix.size)))
+    if (name.size < prefix.size)
         return false;
+    name = slice_skip(name, prefix.size);
+    if (!log_name_is_valid(name))
+        return false;
+
     Record__Node *record = record__node__unpack(NULL, kv->value.len, kv->value.data);
-    bool is_sound = record != NULL && record->state < CLUSTER_STATES &&
+    bool is_valid = record != NULL && record->state < CLUSTER_STATES &&
                     log_url_is_valid(record->url) && strlen(record->resp) < CLUSTER_URL_BYTES &&
                     record->needed_revision <= INT64_MAX;
-    if (is_sound) {
+    if (is_valid) {
         *ret_node = (struct log_node){.listed = {.state = (enum cluster_state)record->state,
                                                  .version = record->version,
                                                  .synced_version = record->synced_version},
@@ -539,7 +549,7 @@ static bool decode_node(const Etcd__KeyValue *kv, struct log_node *ret_node)
         slice_copy((uint8_t *)ret_node->listed.resp, varve_slice_str(record->resp));
     }
     grpc_message_free(record);
-    return is_sound;
+    return is_valid;
 }
 
 enum varve_status log_read_nodes(struct grpc_channel *channel, uint64_t until_ms,

@@ -47,8 +47,10 @@ bool node_sleep(struct cluster *cluster, uint64_t ms)
 {
     uint64_t until_ms = grpc_now_ms() + ms;
     mutex_lock(&cluster->mu.lock);
-    while (!node_stops(cluster) && (ms = left_of(until_ms, grpc_now_ms())) > 0)
+    while (!node_stops(cluster) && ms > 0) {
         cond_wait_for(&cluster->mu.changed, &cluster->mu.lock, ms);
+        ms = left_of(until_ms, grpc_now_ms());
+    }
     mutex_unlock(&cluster->mu.lock);
     return !node_stops(cluster);
 }
@@ -114,7 +116,8 @@ void node_warn(struct cluster *cluster, const char *format, ...)
 static bool link_is_interrupted(void *context)
 {
     struct link *link = context;
-    return node_stops(link->cluster) || link->turn != atomic_load(&link->cluster->turn);
+    return node_stops(link->cluster) ||
+           link->member_index != atomic_load(&link->cluster->member_index);
 }
 
 void link_init(struct link *link, struct cluster *cluster)
@@ -124,7 +127,7 @@ void link_init(struct link *link, struct cluster *cluster)
 
 static const struct grpc_address *member_of(const struct link *link)
 {
-    return &link->cluster->members[link->turn % link->cluster->member_count];
+    return &link->cluster->members[link->member_index % link->cluster->member_count];
 }
 
 /* A stray member says nothing about the cluster, so it is passed over like one that is down. If
@@ -147,9 +150,10 @@ enum varve_status link_connect_to(struct link *link, size_t member, uint64_t wai
     if (status == VARVE_NOT_FOUND) {
         cluster->mu.strays |= 1u << member;
         size_t strays = (size_t)__builtin_popcount(cluster->mu.strays);
-        status = 2 * strays <= cluster->member_count ? VARVE_IO
-                 : cluster->mu.origin_revision != 0  ? VARVE_CORRUPT
-                                                     : VARVE_OK;
+        if (2 * strays <= cluster->member_count)
+            status = VARVE_IO;
+        else
+            status = cluster->mu.origin_revision != 0 ? VARVE_CORRUPT : VARVE_OK;
     }
     mutex_unlock(&cluster->mu.lock);
     if (status != VARVE_OK)
@@ -159,11 +163,11 @@ enum varve_status link_connect_to(struct link *link, size_t member, uint64_t wai
 
 enum varve_status link_connect(struct link *link, uint64_t wait_ms)
 {
-    uint64_t turn = atomic_load(&link->cluster->turn);
-    if (link->channel.session != NULL && link->turn == turn)
+    uint64_t member_index = atomic_load(&link->cluster->member_index);
+    if (link->channel.session != NULL && link->member_index == member_index)
         return VARVE_OK;
-    link->turn = turn;
-    return link_connect_to(link, turn % link->cluster->member_count, wait_ms);
+    link->member_index = member_index;
+    return link_connect_to(link, member_index % link->cluster->member_count, wait_ms);
 }
 
 void link_failed(struct link *link, enum varve_status status)
@@ -177,8 +181,8 @@ void link_failed(struct link *link, enum varve_status status)
         return;
     node_warn(cluster, "etcd at %s: %s", member_of(link)->authority, link->channel.error);
     /* If several threads fail at the same member, the node moves only once. */
-    uint64_t turn = link->turn;
-    atomic_compare_exchange_strong(&cluster->turn, &turn, turn + 1);
+    uint64_t member_index = link->member_index;
+    atomic_compare_exchange_strong(&cluster->member_index, &member_index, member_index + 1);
     if (status != VARVE_BUSY)
         node_sleep(cluster, min_u64((uint64_t)link->failures++ * PAUSE_MS, PAUSE_MS_MAX));
 }
@@ -191,6 +195,7 @@ enum varve_status link_read_origin(struct link *link, uint64_t history, uint64_t
     own.format = LOG_FORMAT;
     own.cluster = (char *)cluster->options.name;
     own.history = history;
+
     while (origin == NULL) {
         enum varve_status status = link_connect(link, NODE_CALL_MS);
         uint64_t until_ms = grpc_now_ms() + NODE_CALL_MS;
@@ -204,6 +209,7 @@ enum varve_status link_read_origin(struct link *link, uint64_t history, uint64_t
         if (status != VARVE_OK && node_stops(cluster))
             return VARVE_CANCELLED;
     }
+
     enum varve_status status = VARVE_OK;
     if (origin->format != LOG_FORMAT || origin->history == 0)
         status = node_end(cluster, VARVE_UNSUPPORTED, "the cluster in etcd has an unknown format");
@@ -244,6 +250,7 @@ bool node_fetch(struct cluster *cluster, bool downloads)
     mutex_lock(&cluster->mu.lock);
     fetch.history = cluster->mu.history;
     mutex_unlock(&cluster->mu.lock);
+
     uint64_t began_ms = grpc_now_ms();
     do {
         struct cluster_node nodes[CLUSTER_NODES_MAX];
@@ -255,12 +262,15 @@ bool node_fetch(struct cluster *cluster, bool downloads)
                 peer->seen_ms > options->timeout_ms + NODE_CALL_MS ||
                 strcmp(peer->name, options->node_name) == 0)
                 continue;
+
             struct varve_error error = {0};
             fetch.url = peer->url;
             enum varve_status status =
                 downloads ? fetch_store(&fetch, &error) : fetch_probe(&fetch, &error);
             if (status == VARVE_OK)
                 return true;
+
+            /* These two concern this node's directory, so another peer would not help. */
             if (status == VARVE_LOCKED || status == VARVE_INVALID)
                 node_end(cluster, status, "cannot fetch into %s: %s", options->data_dir,
                          error.text);

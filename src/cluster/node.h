@@ -32,14 +32,14 @@ struct cluster {
     _Atomic int state;             /* enum cluster_state; written under the lock */
     atomic_bool stops;             /* written under the lock */
     atomic_bool refuses_puts;
-    _Atomic uint64_t turn;    /* counts moves; the member in use is `turn % member_count` */
-    _Atomic uint64_t wait_ms; /* how long a member has for an entry */
+    _Atomic uint64_t member_index; /* only grows; modulo `member_count`, the member in use */
+    _Atomic uint64_t wait_ms;      /* how long a member has for an entry */
     _Atomic uint64_t fetched_bytes;
     struct checkpoints checkpoints;
 
     struct {
         struct mutex lock;
-        struct cond proposer_wake; /* there is something to send, or the flight has been applied */
+        struct cond proposer_wake; /* there is something to send, or its entry is applied */
         struct cond changed;       /* the state has changed, or the node stops */
         struct queue queue;
         struct varve_error end;
@@ -90,7 +90,7 @@ void node_warn(struct cluster *cluster, const char *format, ...) PRINTF_LIKE(2, 
 struct link {
     struct grpc_channel channel;
     struct cluster *cluster;
-    uint64_t turn;
+    uint64_t member_index;
     unsigned failures; /* in a row; the owner resets it */
 };
 void link_init(struct link *link, struct cluster *cluster);

@@ -121,7 +121,7 @@ static inline bool routing_is_incoming(const struct routing *routing)
            slot_set_has(&routing->placement->moving, routing->slot);
 }
 
-/* Lets the next request on the same connection wait anew. */
+/* Lets the next request on the same connection wait again. */
 static inline void routing_forget_waits(struct routing *routing)
 {
     routing->until_ms = 0;

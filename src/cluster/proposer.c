@@ -23,7 +23,7 @@ struct proposer {
     uint64_t number;   /* of the present entry */
     uint64_t sent_ms;  /* when that was first sent */
     unsigned timeouts; /* since the last response */
-    struct cargo cargo;
+    struct payload payload;
     struct buf list, entry, record; /* for encoding */
     struct log_nodes nodes;
 };
@@ -43,11 +43,16 @@ static enum varve_status check_origin(struct proposer *proposer)
     mutex_lock(&cluster->mu.lock);
     cluster->mu.history = position.version > 0 ? stats.history : 0;
     mutex_unlock(&cluster->mu.lock);
+
+    /* Wait until etcd has an origin. A node that may create the cluster puts its own there. */
     bool creates = cluster->options.creates && position.version == 0;
     uint64_t history = 0, revision = 0;
     enum varve_status status = VARVE_OK;
-    while ((status = link_read_origin(&proposer->link, creates ? stats.history : 0, &history,
-                                      &revision)) == VARVE_NOT_FOUND) {
+    for (;;) {
+        status =
+            link_read_origin(&proposer->link, creates ? stats.history : 0, &history, &revision);
+        if (status != VARVE_NOT_FOUND)
+            break;
         if (position.version > 0)
             return node_end(cluster, cluster->options.creates ? VARVE_INVALID : VARVE_CORRUPT,
                             "this store follows a log, but etcd holds no cluster; to create a new "
@@ -58,15 +63,16 @@ static enum varve_status check_origin(struct proposer *proposer)
     }
     if (status != VARVE_OK)
         return status;
-    if (db != NULL && history != stats.history)
+
+    if (db != NULL && history != stats.history) {
         /* An empty store that has lost the race to create the cluster can be replaced. */
-        return node_end(cluster,
-                        position.version > 0 ? VARVE_CORRUPT
-                        : stats.revision > 0 ? VARVE_INVALID
-                                             : VARVE_HISTORY_GONE,
+        status = stats.revision > 0 ? VARVE_INVALID : VARVE_HISTORY_GONE;
+        return node_end(cluster, position.version > 0 ? VARVE_CORRUPT : status,
                         "the cluster in etcd was created from another store (history %016" PRIx64
                         ", not %016" PRIx64 ")",
                         history, stats.history);
+    }
+
     mutex_lock(&cluster->mu.lock);
     cluster->mu.history = history;
     cluster->mu.origin_revision = revision;
@@ -111,9 +117,9 @@ static enum varve_status encode(struct proposer *proposer)
         varve_replica_position(db, &applied, &synced);
     mutex_lock(&cluster->mu.lock);
     /* Batches for which nobody waits any more stay out of further copies of the entry. */
-    size_t count = cluster->mu.queue.flight.write_count == 0
+    size_t count = cluster->mu.queue.in_flight.write_count == 0
                        ? 0
-                       : proposer->cargo.batches.size / sizeof(Record__Batch);
+                       : proposer->payload.batches.size / sizeof(Record__Batch);
     bool knows_time = cluster->mu.knows_time;
     uint64_t origin_revision = cluster->mu.origin_revision;
     mutex_unlock(&cluster->mu.lock);
@@ -123,7 +129,7 @@ static enum varve_status encode(struct proposer *proposer)
     buf_clear(&proposer->record);
     enum varve_status status = VARVE_OK;
     for (size_t i = 0; status == VARVE_OK && i < count; i++) {
-        Record__Batch *batch = (Record__Batch *)(void *)proposer->cargo.batches.data + i;
+        Record__Batch *batch = (Record__Batch *)(void *)proposer->payload.batches.data + i;
         status = buf_append(&proposer->list, &batch, sizeof batch);
     }
     Record__Entry entry = RECORD__ENTRY__INIT;
@@ -135,9 +141,9 @@ static enum varve_status encode(struct proposer *proposer)
     entry.time_ms = knows_time ? varve_replica_clock_ms(db, &entry.clock_offset_ms) : 0;
     entry.batches = (Record__Batch **)(void *)proposer->list.data;
     entry.n_batches = count;
-    if (proposer->cargo.part.size > 0)
+    if (proposer->payload.part.size > 0)
         entry.parts_bytes =
-            proposer->cargo.part_index * LOG_ENTRY_BYTES + proposer->cargo.part.size;
+            proposer->payload.part_index * LOG_ENTRY_BYTES + proposer->payload.part.size;
     record.url = (char *)cluster->options.peer_url;
     if (cluster->options.resp != NULL)
         record.resp = (char *)cluster->options.resp;
@@ -163,14 +169,15 @@ static void attempt_failed(struct proposer *proposer, enum varve_status status)
         atomic_store(wait_ms, min_u64(2 * atomic_load(wait_ms), WAIT_MS_MAX));
 }
 
-/* A failed attempt may have taken effect. If the node has applied it, that settles it. */
+/* A failed attempt may have taken effect. It has if the node has applied the entry. */
 static bool find_applied(struct proposer *proposer, struct log_fence *ret_fence)
 {
     struct cluster *cluster = proposer->cluster;
     mutex_lock(&cluster->mu.lock);
     bool is_applied = cluster->mu.applied.number == proposer->number;
     *ret_fence = (struct log_fence){cluster->mu.applied.revision, .is_new = true};
-    cluster->mu.stats.resends += !is_applied;
+    if (!is_applied)
+        cluster->mu.stats.resends++;
     mutex_unlock(&cluster->mu.lock);
     return is_applied;
 }
@@ -189,9 +196,9 @@ static bool send_entry(struct proposer *proposer, struct log_fence *ret_fence)
                                               .fence = proposer->fence,
                                               .entry = buf_slice(&proposer->entry),
                                               .record = buf_slice(&proposer->record),
-                                              .part = buf_slice(&proposer->cargo.part),
-                                              .part_index = proposer->cargo.part_index,
-                                              .drops_parts = proposer->cargo.drops_parts};
+                                              .part = buf_slice(&proposer->payload.part),
+                                              .part_index = proposer->payload.part_index,
+                                              .drops_parts = proposer->payload.drops_parts};
         if (status == VARVE_OK)
             status = log_propose(&link->channel, &proposal, grpc_now_ms() + wait_ms, ret_fence);
         if (status == VARVE_OK) {
@@ -219,8 +226,11 @@ static bool take_entry(struct proposer *proposer)
             mutex_lock(&cluster->mu.lock);
             proposer->sent_ms = grpc_now_ms();
             status = queue_take(&cluster->mu.queue, proposer->number + 1, proposer->sent_ms,
-                                &proposer->cargo);
-            proposer->number += status == VARVE_OK;
+                                &proposer->payload);
+            if (status == VARVE_OK)
+                proposer->number++;
+
+            /* If no time has come by this entry, no node knows it ("Time" in README.md). */
             if (status == VARVE_OK && cluster->mu.probe_number == 0 &&
                 cluster->mu.claim_applied_ms != 0 &&
                 proposer->sent_ms >= cluster->mu.claim_applied_ms + TIME_PROBE_MS)
@@ -266,7 +276,7 @@ static bool claim(struct proposer *proposer)
         proposer->fence = fence.revision;
         if (!take_entry(proposer))
             return false;
-        proposer->cargo.drops_parts = true;
+        proposer->payload.drops_parts = true;
         if (!send_entry(proposer, &fence))
             return false;
     } while (!has_taken_effect(proposer, &fence));
@@ -290,7 +300,7 @@ static uint64_t due_ms_locked(struct proposer *proposer, uint64_t now_ms)
 {
     struct cluster *cluster = proposer->cluster;
     uint64_t heartbeat_ms = min_u64(HEARTBEAT_MS, cluster->options.timeout_ms / 3);
-    if (queue_flight_is_awaited(&cluster->mu.queue))
+    if (queue_entry_is_awaited(&cluster->mu.queue))
         return now_ms + heartbeat_ms; /* the applier or the timer wakes the proposer */
     if (cluster->mu.applied.number != proposer->number)
         return proposer->sent_ms + HEARTBEAT_MS;
@@ -303,10 +313,13 @@ static bool wait_until_due(struct proposer *proposer)
 {
     struct cluster *cluster = proposer->cluster;
     mutex_lock(&cluster->mu.lock);
-    for (uint64_t now_ms = grpc_now_ms(), ms = 0;
-         !node_stops(cluster) && (ms = left_of(due_ms_locked(proposer, now_ms), now_ms)) > 0;
-         now_ms = grpc_now_ms())
-        cond_wait_for(&cluster->mu.proposer_wake, &cluster->mu.lock, ms);
+    while (!node_stops(cluster)) {
+        const uint64_t now_ms = grpc_now_ms();
+        const uint64_t due_ms = due_ms_locked(proposer, now_ms);
+        if (due_ms <= now_ms)
+            break;
+        cond_wait_for(&cluster->mu.proposer_wake, &cluster->mu.lock, due_ms - now_ms);
+    }
     mutex_unlock(&cluster->mu.lock);
     return !node_stops(cluster);
 }
@@ -336,7 +349,7 @@ void *proposer_main(void *cluster)
         claim(&proposer))
         propose(&proposer);
     grpc_close(&proposer.link.channel);
-    cargo_deinit(&proposer.cargo);
+    payload_deinit(&proposer.payload);
     buf_deinit(&proposer.list);
     buf_deinit(&proposer.entry);
     buf_deinit(&proposer.record);

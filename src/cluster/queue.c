@@ -1,7 +1,8 @@
 /*
  * An entry takes all waiting barriers, and writes in their order up to LOG_ENTRY_BYTES. Two kinds
  * of writes let others pass: a large batch, which travels in parts beside the entries, and a batch
- * that gives way to a rival. Waiting writes are concurrent, so any order of them is linearizable.
+ * that gives way to a contender. Waiting writes are concurrent, so any order of them is
+ * linearizable.
  */
 #include "cluster/queue.h"
 
@@ -60,17 +61,17 @@ void requests_deliver(struct requests *finished)
     }
 }
 
-void cargo_deinit(struct cargo *cargo)
+void payload_deinit(struct payload *payload)
 {
-    buf_deinit(&cargo->batches);
-    buf_deinit(&cargo->bytes);
-    buf_deinit(&cargo->part);
+    buf_deinit(&payload->batches);
+    buf_deinit(&payload->bytes);
+    buf_deinit(&payload->part);
 }
 
 void queue_deinit(struct queue *queue)
 {
-    assert(!queue_flight_is_awaited(queue) && queue->writes.first == NULL);
-    buf_deinit(&queue->flight.writes);
+    assert(!queue_entry_is_awaited(queue) && queue->writes.first == NULL);
+    buf_deinit(&queue->in_flight.writes);
 }
 
 void queue_prepare(struct varve_write_request *request, const struct varve_proposal *proposal)
@@ -103,8 +104,9 @@ static bool ranks_above(uint32_t conflicts, const char *node, uint32_t other_con
 static bool gives_way(const struct queue *queue, const struct varve_write_request *request,
                       uint64_t now_ms)
 {
-    return request->tries > 0 && now_ms < queue->rival.until_ms &&
-           ranks_above(queue->rival.conflicts, queue->rival.node, request->tries - 1, queue->node);
+    return request->tries > 0 && now_ms < queue->contender.until_ms &&
+           ranks_above(queue->contender.conflicts, queue->contender.node, request->tries - 1,
+                       queue->node);
 }
 
 uint64_t queue_due_ms(const struct queue *queue, uint64_t now_ms)
@@ -115,26 +117,27 @@ uint64_t queue_due_ms(const struct queue *queue, uint64_t now_ms)
         if (!gives_way(queue, r, now_ms))
             return now_ms;
     }
-    return queue->writes.first != NULL ? queue->rival.until_ms : UINT64_MAX;
+    return queue->writes.first != NULL ? queue->contender.until_ms : UINT64_MAX;
 }
 
-static struct varve_write_request **flight_writes(struct queue *queue, size_t *ret_count)
+static struct varve_write_request **in_flight_writes(struct queue *queue, size_t *ret_count)
 {
-    *ret_count = queue->flight.writes.size / sizeof(struct varve_write_request *);
-    return (struct varve_write_request **)(void *)queue->flight.writes.data;
+    *ret_count = queue->in_flight.writes.size / sizeof(struct varve_write_request *);
+    return (struct varve_write_request **)(void *)queue->in_flight.writes.data;
 }
 
-/* Adds a write to the flight, and returns its place in the entry. queue_take has reserved both. */
-static Record__Batch *board(struct queue *queue, struct cargo *cargo,
-                            struct varve_write_request *request)
+/* Adds a write to the in-flight entry, and returns its place there. queue_take has reserved both.
+ */
+static Record__Batch *add_to_entry(struct queue *queue, struct payload *payload,
+                                   struct varve_write_request *request)
 {
-    Record__Batch *batch = (Record__Batch *)(void *)(cargo->batches.data + cargo->batches.size);
-    cargo->batches.size += sizeof *batch;
+    Record__Batch *batch = (Record__Batch *)(void *)(payload->batches.data + payload->batches.size);
+    payload->batches.size += sizeof *batch;
     record__batch__init(batch);
     batch->tries = request->tries;
     size_t count = 0;
-    flight_writes(queue, &count)[queue->flight.write_count++] = request;
-    queue->flight.writes.size += sizeof request;
+    in_flight_writes(queue, &count)[queue->in_flight.write_count++] = request;
+    queue->in_flight.writes.size += sizeof request;
     return batch;
 }
 
@@ -148,27 +151,27 @@ static struct varve_write_request *large_pop(struct queue *queue)
 
 /* Takes the next part of the first large batch, or the batch itself once etcd has all its parts.
  * Returns true if that ends the entry. */
-static bool take_large(struct queue *queue, uint64_t now_ms, struct cargo *cargo)
+static bool take_large(struct queue *queue, uint64_t now_ms, struct payload *payload)
 {
     struct waiting *waiting = waiting_of(queue->large.requests.first);
     struct varve_slice rest = slice_skip(waiting->proposal.bytes, queue->large.sent_bytes);
     queue->large.until_ms = waiting->until_ms = now_ms + queue->timeout_ms;
     if (rest.size == 0) {
-        Record__Batch *batch = board(queue, cargo, queue->large.requests.first);
+        Record__Batch *batch = add_to_entry(queue, payload, queue->large.requests.first);
         batch->parts_bytes = queue->large.sent_bytes;
         batch->parts_hash = queue->large.hash;
         large_pop(queue);
         return waiting->proposal.ends_entry;
     }
-    rest.size = cargo->part.size = min_u64(rest.size, LOG_ENTRY_BYTES);
-    slice_copy(cargo->part.data, rest);
-    cargo->part_index = queue->large.sent_bytes / LOG_ENTRY_BYTES;
+    rest.size = payload->part.size = min_u64(rest.size, LOG_ENTRY_BYTES);
+    slice_copy(payload->part.data, rest);
+    payload->part_index = queue->large.sent_bytes / LOG_ENTRY_BYTES;
     queue->large.hash = log_hash_part(queue->large.hash, rest);
     queue->large.sent_bytes += rest.size;
     return false;
 }
 
-static void take_writes(struct queue *queue, uint64_t now_ms, struct cargo *cargo)
+static void take_writes(struct queue *queue, uint64_t now_ms, struct payload *payload)
 {
     struct requests held = {0};
     bool is_full = false;
@@ -179,16 +182,18 @@ static void take_writes(struct queue *queue, uint64_t now_ms, struct cargo *carg
             continue;
         }
         if (used + proposal->bytes.size > LOG_ENTRY_BYTES ||
-            (proposal->begins_entry && cargo->batches.size > 0))
+            (proposal->begins_entry && payload->batches.size > 0))
             break;
-        uint8_t *copy = cargo->bytes.data + cargo->bytes.size;
+        uint8_t *copy = payload->bytes.data + payload->bytes.size;
         slice_copy(copy, proposal->bytes);
-        cargo->bytes.size += proposal->bytes.size;
+        payload->bytes.size += proposal->bytes.size;
         used += proposal->bytes.size + BATCH_OVERHEAD_BYTES;
         is_full = proposal->ends_entry;
-        board(queue, cargo, pop(&queue->writes))->encoded =
+        add_to_entry(queue, payload, pop(&queue->writes))->encoded =
             (ProtobufCBinaryData){.len = proposal->bytes.size, .data = copy};
     }
+
+    /* Those that have given way keep their place at the front. */
     if (held.first == NULL)
         return;
     held.last->next = queue->writes.first;
@@ -196,41 +201,44 @@ static void take_writes(struct queue *queue, uint64_t now_ms, struct cargo *carg
 }
 
 enum varve_status queue_take(struct queue *queue, uint64_t number, uint64_t now_ms,
-                             struct cargo *cargo)
+                             struct payload *payload)
 {
-    assert(!queue_flight_is_awaited(queue));
-    buf_clear(&cargo->batches);
-    buf_clear(&cargo->bytes);
-    buf_clear(&cargo->part);
-    buf_clear(&queue->flight.writes);
-    if (buf_reserve(&cargo->batches, BATCHES_MAX * sizeof(Record__Batch)) != VARVE_OK ||
-        buf_reserve(&cargo->bytes, LOG_ENTRY_BYTES) != VARVE_OK ||
-        buf_reserve(&cargo->part, LOG_ENTRY_BYTES) != VARVE_OK ||
-        buf_reserve(&queue->flight.writes, BATCHES_MAX * sizeof(void *)) != VARVE_OK)
+    assert(!queue_entry_is_awaited(queue));
+    buf_clear(&payload->batches);
+    buf_clear(&payload->bytes);
+    buf_clear(&payload->part);
+    buf_clear(&queue->in_flight.writes);
+    if (buf_reserve(&payload->batches, BATCHES_MAX * sizeof(Record__Batch)) != VARVE_OK ||
+        buf_reserve(&payload->bytes, LOG_ENTRY_BYTES) != VARVE_OK ||
+        buf_reserve(&payload->part, LOG_ENTRY_BYTES) != VARVE_OK ||
+        buf_reserve(&queue->in_flight.writes, BATCHES_MAX * sizeof(void *)) != VARVE_OK)
         return VARVE_NO_MEMORY;
-    queue->flight.number = number;
-    queue->flight.barriers = queue->barriers;
+
+    queue->in_flight.number = number;
+    queue->in_flight.barriers = queue->barriers;
     queue->barriers = (struct requests){0};
-    if (queue->large.requests.first == NULL || !take_large(queue, now_ms, cargo))
-        take_writes(queue, now_ms, cargo);
-    cargo->drops_parts = queue->large.has_left_parts && cargo->part.size == 0;
-    queue->large.has_left_parts &= !cargo->drops_parts;
+    if (queue->large.requests.first == NULL || !take_large(queue, now_ms, payload))
+        take_writes(queue, now_ms, payload);
+
+    /* etcd does not allow one transaction to put a part and to delete the parts. */
+    payload->drops_parts = queue->large.has_left_parts && payload->part.size == 0;
+    queue->large.has_left_parts &= !payload->drops_parts;
     return VARVE_OK;
 }
 
-static void note_rival(struct queue *queue, const char *node, uint32_t tries,
-                       enum varve_status status, uint64_t now_ms)
+static void note_contender(struct queue *queue, const char *node, uint32_t tries,
+                           enum varve_status status, uint64_t now_ms)
 {
-    bool has_rival = now_ms < queue->rival.until_ms;
+    bool has_contender = now_ms < queue->contender.until_ms;
     if (status == VARVE_OK) {
-        if (tries > queue->rival.conflicts && strcmp(node, queue->rival.node) == 0)
-            queue->rival.until_ms = 0;
+        if (tries > queue->contender.conflicts && strcmp(node, queue->contender.node) == 0)
+            queue->contender.until_ms = 0;
     } else if (tries >= QUEUE_CONFLICTS_MAX &&
-               (!has_rival ||
-                ranks_above(tries, node, queue->rival.conflicts, queue->rival.node))) {
-        snprintf(queue->rival.node, sizeof queue->rival.node, "%s", node);
-        queue->rival.conflicts = tries;
-        queue->rival.until_ms = now_ms + QUEUE_GIVE_WAY_MS;
+               (!has_contender ||
+                ranks_above(tries, node, queue->contender.conflicts, queue->contender.node))) {
+        snprintf(queue->contender.node, sizeof queue->contender.node, "%s", node);
+        queue->contender.conflicts = tries;
+        queue->contender.until_ms = now_ms + QUEUE_GIVE_WAY_MS;
     }
 }
 
@@ -238,12 +246,12 @@ void queue_applied(struct queue *queue, const Record__Entry *entry, bool is_own,
                    const struct varve_applied *results, uint64_t now_ms, struct requests *finished)
 {
     for (size_t i = 0; !is_own && i < entry->n_batches; i++)
-        note_rival(queue, entry->node, entry->batches[i]->tries, results[i].status, now_ms);
-    if (!is_own || entry->number != queue->flight.number)
+        note_contender(queue, entry->node, entry->batches[i]->tries, results[i].status, now_ms);
+    if (!is_own || entry->number != queue->in_flight.number)
         return;
     size_t count = 0;
-    struct varve_write_request **writes = flight_writes(queue, &count);
-    /* An entry with other batches than those of the flight leaves their outcome unknown. */
+    struct varve_write_request **writes = in_flight_writes(queue, &count);
+    /* An entry with other batches than the in-flight one leaves their outcome unknown. */
     for (size_t i = 0; count == entry->n_batches && i < count; i++) {
         if (writes[i] == NULL)
             continue;
@@ -252,16 +260,16 @@ void queue_applied(struct queue *queue, const Record__Entry *entry, bool is_own,
         requests_finish(finished, writes[i], results[i].status);
         writes[i]->revision = results[i].revision;
         writes[i] = NULL;
-        queue->flight.write_count--;
+        queue->in_flight.write_count--;
     }
-    while (queue->flight.barriers.first != NULL)
-        requests_finish(finished, pop(&queue->flight.barriers), VARVE_OK);
+    while (queue->in_flight.barriers.first != NULL)
+        requests_finish(finished, pop(&queue->in_flight.barriers), VARVE_OK);
 }
 
 size_t queue_expire(struct queue *queue, uint64_t now_ms, enum varve_status status,
                     struct requests *finished)
 {
-    struct requests *const lists[] = {&queue->flight.barriers, &queue->barriers, &queue->writes};
+    struct requests *const lists[] = {&queue->in_flight.barriers, &queue->barriers, &queue->writes};
     size_t expired = 0, count = 0;
     for (size_t i = 0; i < ARRAY_COUNT(lists); i++) {
         for (; lists[i]->first != NULL && waiting_of(lists[i]->first)->until_ms <= now_ms;
@@ -270,13 +278,13 @@ size_t queue_expire(struct queue *queue, uint64_t now_ms, enum varve_status stat
     }
     for (; queue->large.requests.first != NULL && queue->large.until_ms <= now_ms; expired++)
         requests_finish(finished, large_pop(queue), status);
-    struct varve_write_request **writes = flight_writes(queue, &count);
+    struct varve_write_request **writes = in_flight_writes(queue, &count);
     for (size_t i = 0; i < count; i++) {
         if (writes[i] == NULL || waiting_of(writes[i])->until_ms > now_ms)
             continue;
         requests_finish(finished, writes[i], VARVE_OUTCOME_UNKNOWN);
         writes[i] = NULL;
-        queue->flight.write_count--;
+        queue->in_flight.write_count--;
         expired++;
     }
     return expired;

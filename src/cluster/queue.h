@@ -1,7 +1,8 @@
 /*
  * cluster/queue.h: the requests that wait for the log, and which of them the next entry takes. It
  * has no lock, thread or clock: the caller provides these. A request is in exactly one place: in a
- * list of the queue, in the flight, or in a list of finished requests that the caller delivers.
+ * list of the queue, in the in-flight entry, or in a list of finished requests that the caller
+ * delivers.
  */
 #ifndef CLUSTER_QUEUE_H
 #define CLUSTER_QUEUE_H
@@ -24,14 +25,14 @@ void requests_finish(struct requests *finished, struct varve_write_request *requ
 void requests_deliver(struct requests *finished);
 
 /* What an entry carries. It owns copies, so it outlives requests whose time is up. */
-struct cargo {
+struct payload {
     struct buf batches; /* an array of Record__Batch, which point into `bytes` */
     struct buf bytes;
     struct buf part; /* of a large batch; empty: none */
     size_t part_index;
     bool drops_parts;
 };
-void cargo_deinit(struct cargo *cargo);
+void payload_deinit(struct payload *payload);
 
 /* Zero it, and set the first two members. */
 struct queue {
@@ -50,12 +51,12 @@ struct queue {
         struct buf writes;  /* a request for each batch of the entry; NULL once it has ended */
         size_t write_count; /* of those that still wait */
         struct requests barriers;
-    } flight;
+    } in_flight;
     struct {
         char node[CLUSTER_NAME_BYTES];
         uint32_t conflicts;
         uint64_t until_ms;
-    } rival; /* another node's batch that keeps losing */
+    } contender; /* another node's batch that keeps losing */
 };
 void queue_deinit(struct queue *queue); /* it must hold no requests */
 
@@ -67,15 +68,15 @@ void queue_add(struct queue *queue, struct varve_write_request *request, uint64_
 /* When an entry would have something to carry: `now_ms`, a later time, or UINT64_MAX. */
 uint64_t queue_due_ms(const struct queue *queue, uint64_t now_ms);
 
-static inline bool queue_flight_is_awaited(const struct queue *queue)
+static inline bool queue_entry_is_awaited(const struct queue *queue)
 {
-    return queue->flight.write_count > 0 || queue->flight.barriers.first != NULL;
+    return queue->in_flight.write_count > 0 || queue->in_flight.barriers.first != NULL;
 }
 
 /* Moves waiting requests into entry `number`; they count as sent from now on. The previous entry
  * must be in the log, and nobody may await it. VARVE_NO_MEMORY changes nothing. */
 MUST_CHECK enum varve_status queue_take(struct queue *queue, uint64_t number, uint64_t now_ms,
-                                        struct cargo *cargo);
+                                        struct payload *payload);
 
 /* Notes that an entry has been applied with these results, and finishes its requests if `is_own`
  * and they still wait. */

@@ -1,8 +1,8 @@
 /*
- * Each group of the map has a thread, a scout, so a silent group delays no news of another. Each
- * second it gets that group's map and its nodes' health. The scout of a move's source takes the
- * slots once they are given, and the scout of this group thaws them. One more thread, the warden,
- * delivers the held requests and starts the scouts; it never waits for the network.
+ * Each group of the map has a thread, a monitor, so a silent group delays no news of another. Each
+ * second it gets that group's map and its nodes' health. The monitor of a move's source takes the
+ * slots once they are given, and the monitor of this group thaws them. One more thread, the
+ * supervisor, delivers the held requests and starts the monitors; it never waits for the network.
  */
 #include "cluster/shards.h"
 
@@ -12,13 +12,13 @@
 #include "client/request.h"
 #include "cluster/grpc.h"
 
-#define ROUND_MS 1000u    /* of a scout, and its time limit for /health */
+#define ROUND_MS 1000u    /* of a monitor, and its time limit for /health */
 #define MAP_WAIT_MS 2000u /* a map comes after a barrier */
 #define IMPORT_ROUND_MS 200u
 #define TICK_MS 100u
 #define HOLD_TICK_MS 5u
 
-struct scout {
+struct monitor {
     struct shards *shards;
     unsigned index; /* of its group in the map */
     pthread_t thread;
@@ -42,20 +42,20 @@ struct shards {
     _Atomic(struct varve_db *) db;
     atomic_bool stops; /* written under the lock */
     _Atomic uint64_t redirects, holds;
-    bool has_warden;
-    pthread_t warden;
-    struct scout *scouts[SLOT_GROUPS_MAX]; /* the warden's, until it has ended */
-    unsigned scout_count;
+    bool has_supervisor;
+    pthread_t supervisor;
+    struct monitor *monitors[SLOT_GROUPS_MAX]; /* the supervisor's, until it has ended */
+    unsigned monitor_count;
 
     struct {
         struct mutex lock;
-        struct cond warden_wake, scouts_wake;
+        struct cond supervisor_wake, monitors_wake;
         struct placement *placement;      /* to which the next two refer */
         uint8_t owners[SLOT_COUNT];       /* its owners, with newer claims */
         uint32_t down[SLOT_GROUPS_MAX];   /* a bit for each node that is not healthy */
         struct varve_write_request *held; /* a list */
         /* Requests for the map of a move's source are numbered. */
-        uint64_t ask_wanted, ask_begun, ask_answered;
+        uint64_t ask_wanted, ask_begun, ask_done;
     } mu;
 };
 
@@ -89,12 +89,16 @@ static enum varve_status follow_locked(struct shards *shards)
     const enum varve_status status = placement_follow(&shards->placements, db, &next);
     if (status != VARVE_OK)
         return status;
+
+    /* Claims name their groups by index, so they hold only while the indexes do. */
     bool has_same_names = old != NULL && old->map.group_count <= next->map.group_count;
     for (unsigned i = 0; old != NULL && i < old->map.group_count; i++) {
         has_same_names &= strcmp(old->map.groups[i].name, next->map.groups[i].name) == 0;
         if (!is_same_group(&old->map.groups[i], &next->map.groups[i]))
             shards->mu.down[i] = 0;
     }
+
+    /* Until this group has taken the slots of a move, clients are sent to its source. */
     const struct slot_move *move = &next->map.move;
     for (unsigned slot = 0; slot < SLOT_COUNT; slot++) {
         if (move->phase == SLOT_IMPORTING && slot_set_has(&next->moving, slot))
@@ -102,6 +106,7 @@ static enum varve_status follow_locked(struct shards *shards)
         else if (!has_same_names || old->map.owners[slot] != next->map.owners[slot])
             shards->mu.owners[slot] = next->map.owners[slot];
     }
+
     shards->mu.placement = next;
     placement_unref(old);
     return VARVE_OK;
@@ -188,42 +193,45 @@ void shards_stats_read(struct shards *shards, struct cluster_stats *stats)
         stats->groups = placement->map.group_count;
         stats->slots = slot_set_count(&placement->own);
         stats->slots_moving = slot_set_count(&placement->moving);
-        for (unsigned i = 0; i < placement->map.group_count; i++)
-            stats->groups_down += (unsigned)__builtin_popcount(shards->mu.down[i]) ==
-                                  placement->map.groups[i].node_count;
+        for (unsigned i = 0; i < placement->map.group_count; i++) {
+            if ((unsigned)__builtin_popcount(shards->mu.down[i]) ==
+                placement->map.groups[i].node_count)
+                stats->groups_down++;
+        }
     }
     mutex_unlock(&shards->mu.lock);
 }
 
-/* Scouts */
+/* Monitors */
 
-static void close_clients(struct scout *scout)
+static void close_clients(struct monitor *monitor)
 {
     for (size_t i = 0; i < SLOT_NODES_MAX; i++) {
-        varve_client_close(scout->clients[i]);
-        scout->clients[i] = NULL;
+        varve_client_close(monitor->clients[i]);
+        monitor->clients[i] = NULL;
     }
 }
 
 /* On success the body is in the node's client. The next request after a failure reads the token's
  * file again. */
-static enum varve_status get(struct scout *scout, unsigned node, const char *path, uint32_t wait_ms)
+static enum varve_status get(struct monitor *monitor, unsigned node, const char *path,
+                             uint32_t wait_ms)
 {
-    const struct cluster_options *own = &scout->shards->options;
-    struct varve_client **client = &scout->clients[node];
+    const struct cluster_options *own = &monitor->shards->options;
+    struct varve_client **client = &monitor->clients[node];
     struct request request = {.method = "GET",
                               .wait_ms = wait_ms,
-                              .stops = &scout->shards->stops,
+                              .stops = &monitor->shards->stops,
                               .headers = {"Accept: application/json"}};
     struct varve_client_options options;
     varve_client_options_init(&options);
-    options.url = scout->group.nodes[node].url;
+    options.url = monitor->group.nodes[node].url;
     options.ca_file = own->peer_ca_file[0] != '\0' ? own->peer_ca_file : NULL;
     options.token_file = own->peer_token_file[0] != '\0' ? own->peer_token_file : NULL;
     options.timeout_ms = ROUND_MS;
     options.retry = false;
     enum varve_status status =
-        *client == NULL ? varve_client_open(&options, client, &scout->failure) : VARVE_OK;
+        *client == NULL ? varve_client_open(&options, client, &monitor->failure) : VARVE_OK;
     if (status != VARVE_OK)
         return status;
     (*client)->is_direct = true;
@@ -232,38 +240,40 @@ static enum varve_status get(struct scout *scout, unsigned node, const char *pat
         status = request_perform(*client, &request);
     if (status == VARVE_OK)
         return status;
-    (void)error_set(&scout->failure, status, NULL, STATUS_NO_OFFSET, "%s", (*client)->failure.text);
+    (void)error_set(&monitor->failure, status, NULL, STATUS_NO_OFFSET, "%s",
+                    (*client)->failure.text);
     varve_client_close(*client);
     *client = NULL;
     return status;
 }
 
-static void check_health(struct scout *scout, unsigned node)
+static void check_health(struct monitor *monitor, unsigned node)
 {
-    struct shards *shards = scout->shards;
-    const uint32_t is_down = get(scout, node, "/health", ROUND_MS) != VARVE_OK;
+    struct shards *shards = monitor->shards;
+    const uint32_t is_down = get(monitor, node, "/health", ROUND_MS) != VARVE_OK;
     mutex_lock(&shards->mu.lock);
-    uint32_t *down = &shards->mu.down[scout->index];
-    if (is_same_group(&scout->group, &shards->mu.placement->map.groups[scout->index]))
+    uint32_t *down = &shards->mu.down[monitor->index];
+    if (is_same_group(&monitor->group, &shards->mu.placement->map.groups[monitor->index]))
         *down = (*down & ~(1u << node)) | is_down << node;
     mutex_unlock(&shards->mu.lock);
 }
 
-/* Replaces the scout's placement by the same map without its move. With `takes`, this group gets
+/* Replaces the monitor's placement by the same map without its move. With `takes`, this group gets
  * the slots. If the map has changed meanwhile, nothing happens. */
-static void end_move(struct scout *scout, bool takes)
+static void end_move(struct monitor *monitor, bool takes)
 {
-    struct shards *shards = scout->shards;
-    const struct slot_move *move = &scout->placement->map.move;
-    struct slot_map *map = &scout->seen;
+    struct shards *shards = monitor->shards;
+    const struct slot_move *move = &monitor->placement->map.move;
+    struct slot_map *map = &monitor->seen;
     struct varve_write_request write = {0};
-    *map = scout->placement->map;
+    *map = monitor->placement->map;
     map->move = (struct slot_move){0};
     if (takes)
         memset(map->owners + move->first, (int)move->to, move->last - move->first + 1);
     enum varve_status status = varve_batch_new(&write.batch);
     if (status == VARVE_OK)
-        status = placement_propose(scout->placement, shards->options.name, map, write.batch, NULL);
+        status =
+            placement_propose(monitor->placement, shards->options.name, map, write.batch, NULL);
     if (status == VARVE_OK)
         status = cluster_submit_and_wait(shards->cluster, &write);
     varve_batch_free(write.batch);
@@ -279,59 +289,61 @@ static void end_move(struct scout *scout, bool takes)
                   status_reason(status));
 }
 
-static void thaw_if_due(struct scout *scout)
+static void thaw_if_due(struct monitor *monitor)
 {
-    if (scout->placement->map.move.phase != SLOT_FROZEN)
+    if (monitor->placement->map.move.phase != SLOT_FROZEN)
         return;
-    if (scout->frozen_revision != placement_revision(scout->placement)) {
-        scout->frozen_revision = placement_revision(scout->placement);
-        scout->frozen_ms = grpc_now_ms();
+    if (monitor->frozen_revision != placement_revision(monitor->placement)) {
+        monitor->frozen_revision = placement_revision(monitor->placement);
+        monitor->frozen_ms = grpc_now_ms();
     }
-    if (grpc_now_ms() >= scout->frozen_ms + SHARDS_THAW_MS)
-        end_move(scout, false);
+    if (grpc_now_ms() >= monitor->frozen_ms + SHARDS_THAW_MS)
+        end_move(monitor, false);
 }
 
-static bool is_at_source(const struct scout *scout, const struct placement *placement)
+static bool is_at_source(const struct monitor *monitor, const struct placement *placement)
 {
-    return placement->map.move.phase == SLOT_IMPORTING && placement->map.move.from == scout->index;
+    return placement->map.move.phase == SLOT_IMPORTING &&
+           placement->map.move.from == monitor->index;
 }
 
 /* Reads the group's map into `seen`, from the node that responded last or else from the others. */
-static enum varve_status read_map(struct scout *scout)
+static enum varve_status read_map(struct monitor *monitor)
 {
     enum varve_status status = VARVE_OK;
-    for (unsigned i = 0; i < scout->group.node_count && !atomic_load(&scout->shards->stops); i++) {
-        status = get(scout, scout->informant, "/cluster/slots", MAP_WAIT_MS);
+    for (unsigned i = 0; i < monitor->group.node_count && !atomic_load(&monitor->shards->stops);
+         i++) {
+        status = get(monitor, monitor->informant, "/cluster/slots", MAP_WAIT_MS);
         if (status == VARVE_OK)
-            status = slot_map_parse(buf_slice(&scout->clients[scout->informant]->response),
-                                    &scout->seen, &scout->failure);
+            status = slot_map_parse(buf_slice(&monitor->clients[monitor->informant]->response),
+                                    &monitor->seen, &monitor->failure);
         if (status == VARVE_OK) {
-            scout->has_warned = false;
+            monitor->has_warned = false;
             return status;
         }
-        scout->informant = (scout->informant + 1) % scout->group.node_count;
+        monitor->informant = (monitor->informant + 1) % monitor->group.node_count;
     }
-    if (!scout->has_warned && !atomic_load(&scout->shards->stops))
-        log_write(&scout->shards->options.log, VARVE_LOG_WARNING,
-                  "cannot get the map of group %s: %s", scout->group.name, scout->failure.text);
-    scout->has_warned = true;
+    if (!monitor->has_warned && !atomic_load(&monitor->shards->stops))
+        log_write(&monitor->shards->options.log, VARVE_LOG_WARNING,
+                  "cannot get the map of group %s: %s", monitor->group.name, monitor->failure.text);
+    monitor->has_warned = true;
     return VARVE_UNREACHABLE;
 }
 
 /* `ask` is the number of this request, or 0 if the group is not the source of a move. */
-static void check_map(struct scout *scout, uint64_t ask)
+static void check_map(struct monitor *monitor, uint64_t ask)
 {
-    struct shards *shards = scout->shards;
-    const struct slot_move *theirs = &scout->seen.move;
-    scout->map_ms = grpc_now_ms();
-    if (read_map(scout) != VARVE_OK)
+    struct shards *shards = monitor->shards;
+    const struct slot_move *theirs = &monitor->seen.move;
+    monitor->map_ms = grpc_now_ms();
+    if (read_map(monitor) != VARVE_OK)
         return;
-    note_claims(shards, scout->group.name, &scout->seen);
+    note_claims(shards, monitor->group.name, &monitor->seen);
     if (ask == 0)
         return;
-    const bool has_id = strcmp(theirs->id, scout->placement->map.move.id) == 0;
+    const bool has_id = strcmp(theirs->id, monitor->placement->map.move.id) == 0;
     if (has_id && theirs->phase == SLOT_GIVEN) {
-        end_move(scout, true);
+        end_move(monitor, true);
         return;
     }
     /* The source may have ended the move because another node has taken the slots. */
@@ -339,24 +351,24 @@ static void check_map(struct scout *scout, uint64_t ask)
         cluster_submit_and_wait(shards->cluster, &(struct varve_write_request){0}) != VARVE_OK)
         return;
     mutex_lock(&shards->mu.lock);
-    if (shards->mu.ask_answered < ask)
-        shards->mu.ask_answered = ask;
-    cond_signal(&shards->mu.warden_wake);
+    if (shards->mu.ask_done < ask)
+        shards->mu.ask_done = ask;
+    cond_signal(&shards->mu.supervisor_wake);
     mutex_unlock(&shards->mu.lock);
 }
 
 /* Does what is most urgent: thawing, the map, or the health of the next node. Returns false if
  * nothing is due. */
-static bool scout_step(struct scout *scout, unsigned *node)
+static bool monitor_step(struct monitor *monitor, unsigned *node)
 {
-    struct shards *shards = scout->shards;
+    struct shards *shards = monitor->shards;
     const uint64_t now_ms = grpc_now_ms();
-    const bool is_own = scout->placement->self == (int)scout->index;
-    const bool is_source = is_at_source(scout, scout->placement);
-    bool is_due = !is_own && now_ms >= scout->map_ms + (is_source ? IMPORT_ROUND_MS : ROUND_MS);
+    const bool is_own = monitor->placement->self == (int)monitor->index;
+    const bool is_source = is_at_source(monitor, monitor->placement);
+    bool is_due = !is_own && now_ms >= monitor->map_ms + (is_source ? IMPORT_ROUND_MS : ROUND_MS);
     uint64_t ask = 0;
     if (is_own)
-        thaw_if_due(scout);
+        thaw_if_due(monitor);
     if (is_source) {
         mutex_lock(&shards->mu.lock);
         is_due |= shards->mu.ask_wanted > shards->mu.ask_begun;
@@ -364,44 +376,46 @@ static bool scout_step(struct scout *scout, unsigned *node)
         mutex_unlock(&shards->mu.lock);
     }
     if (is_due)
-        check_map(scout, ask);
-    if (*node == 0 && now_ms < scout->health_ms + ROUND_MS)
+        check_map(monitor, ask);
+    if (*node == 0 && now_ms < monitor->health_ms + ROUND_MS)
         return is_due;
-    scout->health_ms = *node == 0 ? now_ms : scout->health_ms;
-    check_health(scout, *node);
-    *node = (*node + 1) % scout->group.node_count;
+    monitor->health_ms = *node == 0 ? now_ms : monitor->health_ms;
+    check_health(monitor, *node);
+    *node = (*node + 1) % monitor->group.node_count;
     return true;
 }
 
-static void *scout_main(void *context)
+static void *monitor_main(void *context)
 {
-    struct scout *scout = context;
-    struct shards *shards = scout->shards;
+    struct monitor *monitor = context;
+    struct shards *shards = monitor->shards;
     for (unsigned node = 0; !atomic_load(&shards->stops);) {
         const bool has_group = placement_follow(&shards->placements, atomic_load(&shards->db),
-                                                &scout->placement) == VARVE_OK &&
-                               scout->index < scout->placement->map.group_count;
+                                                &monitor->placement) == VARVE_OK &&
+                               monitor->index < monitor->placement->map.group_count;
         if (has_group &&
-            !is_same_group(&scout->group, &scout->placement->map.groups[scout->index])) {
-            close_clients(scout);
-            scout->group = scout->placement->map.groups[scout->index];
-            node = scout->informant = 0;
+            !is_same_group(&monitor->group, &monitor->placement->map.groups[monitor->index])) {
+            close_clients(monitor);
+            monitor->group = monitor->placement->map.groups[monitor->index];
+            node = monitor->informant = 0;
         }
-        if (has_group && scout_step(scout, &node))
+
+        if (has_group && monitor_step(monitor, &node))
             continue;
+
         mutex_lock(&shards->mu.lock);
-        const bool is_asked = has_group && is_at_source(scout, scout->placement) &&
+        const bool is_asked = has_group && is_at_source(monitor, monitor->placement) &&
                               shards->mu.ask_wanted > shards->mu.ask_begun;
         if (!is_asked && !atomic_load(&shards->stops))
-            (void)cond_wait_for(&shards->mu.scouts_wake, &shards->mu.lock, TICK_MS);
+            (void)cond_wait_for(&shards->mu.monitors_wake, &shards->mu.lock, TICK_MS);
         mutex_unlock(&shards->mu.lock);
     }
-    close_clients(scout);
-    placement_unref(scout->placement);
+    close_clients(monitor);
+    placement_unref(monitor->placement);
     return NULL;
 }
 
-/* The warden */
+/* The supervisor */
 
 void shards_hold(struct shards *shards, struct routing *routing,
                  struct varve_write_request *request)
@@ -413,15 +427,19 @@ void shards_hold(struct shards *shards, struct routing *routing,
     request->status = VARVE_OK;
     request->next = NULL;
     mutex_lock(&shards->mu.lock);
-    const bool stops = routing->is_overdue = atomic_load(&shards->stops);
+    const bool stops = atomic_load(&shards->stops);
+    routing->is_overdue = stops;
     *hold_of(request) = (struct hold){routing, UINT64_MAX};
+
+    /* For an incoming slot, only a question that the source gets after this request counts. */
     if (routing->refusal == REFUSAL_WRONG_GROUP) {
         hold_of(request)->ask = shards->mu.ask_wanted = shards->mu.ask_begun + 1;
-        cond_broadcast(&shards->mu.scouts_wake);
+        cond_broadcast(&shards->mu.monitors_wake);
     }
+
     if (!stops) {
         if (shards->mu.held == NULL)
-            cond_signal(&shards->mu.warden_wake);
+            cond_signal(&shards->mu.supervisor_wake);
         request->next = shards->mu.held;
         shards->mu.held = request;
     }
@@ -430,16 +448,16 @@ void shards_hold(struct shards *shards, struct routing *routing,
         request->receiver->deliver(request->receiver, request);
 }
 
-/* Returns the held requests that may go on, oldest first. */
+/* Returns the held requests that may continue, oldest first. */
 static struct varve_write_request *release_locked(struct shards *shards)
 {
     const uint64_t now_ms = grpc_now_ms(),
                    revision = varve_label_revision(atomic_load(&shards->db));
     struct varve_write_request *released = NULL;
-    for (struct varve_write_request **link = &shards->mu.held, *request;
-         (request = *link) != NULL;) {
+    for (struct varve_write_request **link = &shards->mu.held; *link != NULL;) {
+        struct varve_write_request *request = *link;
         struct routing *routing = hold_of(request)->routing;
-        routing->has_asked = shards->mu.ask_answered >= hold_of(request)->ask;
+        routing->has_asked = shards->mu.ask_done >= hold_of(request)->ask;
         routing->is_overdue = now_ms >= routing->until_ms || atomic_load(&shards->stops);
         if (!routing->has_asked && !routing->is_overdue &&
             placement_revision(routing->placement) == revision) {
@@ -453,44 +471,47 @@ static struct varve_write_request *release_locked(struct shards *shards)
     return released;
 }
 
-static enum varve_status start_scout(struct shards *shards)
+static enum varve_status start_monitor(struct shards *shards)
 {
-    struct scout *scout = calloc(1, sizeof *scout);
-    if (scout == NULL)
+    struct monitor *monitor = calloc(1, sizeof *monitor);
+    if (monitor == NULL)
         return status_raise(VARVE_NO_MEMORY);
-    scout->shards = shards;
-    scout->index = shards->scout_count;
-    const enum varve_status status = thread_start(&scout->thread, scout_main, scout);
+    monitor->shards = shards;
+    monitor->index = shards->monitor_count;
+    const enum varve_status status = thread_start(&monitor->thread, monitor_main, monitor);
     if (status != VARVE_OK) {
-        free(scout);
+        free(monitor);
         return status;
     }
-    pthread_setname_np(scout->thread, "cluster-scout");
-    shards->scouts[shards->scout_count++] = scout;
+    pthread_setname_np(monitor->thread, "cluster-monitor");
+    shards->monitors[shards->monitor_count++] = monitor;
     return VARVE_OK;
 }
 
-static void *warden_main(void *context)
+static void *supervisor_main(void *context)
 {
     struct shards *shards = context;
     enum varve_status reported = VARVE_OK;
     for (bool stops = false; !stops;) {
         mutex_lock(&shards->mu.lock);
         if (!atomic_load(&shards->stops))
-            (void)cond_wait_for(&shards->mu.warden_wake, &shards->mu.lock,
+            (void)cond_wait_for(&shards->mu.supervisor_wake, &shards->mu.lock,
                                 shards->mu.held != NULL ? HOLD_TICK_MS : TICK_MS);
         stops = atomic_load(&shards->stops);
         enum varve_status status = follow_locked(shards);
         const unsigned groups = status == VARVE_OK ? shards->mu.placement->map.group_count : 0;
         struct varve_write_request *released = release_locked(shards);
         mutex_unlock(&shards->mu.lock);
-        for (struct varve_write_request *request; (request = released) != NULL;) {
+
+        while (released != NULL) {
+            struct varve_write_request *request = released;
             released = request->next;
             request->next = NULL;
             request->receiver->deliver(request->receiver, request);
         }
-        while (status == VARVE_OK && shards->scout_count < groups)
-            status = start_scout(shards);
+
+        while (status == VARVE_OK && shards->monitor_count < groups)
+            status = start_monitor(shards);
         if (status_failed(status) && status != reported)
             log_write(&shards->options.log, VARVE_LOG_WARNING, "cannot follow the map of slots: %s",
                       status_reason(status));
@@ -511,8 +532,8 @@ enum varve_status shards_new(struct cluster *cluster, const struct cluster_optio
     shards->options = *options;
     placements_init(&shards->placements, options->name);
     mutex_init(&shards->mu.lock);
-    cond_init(&shards->mu.warden_wake);
-    cond_init(&shards->mu.scouts_wake);
+    cond_init(&shards->mu.supervisor_wake);
+    cond_init(&shards->mu.monitors_wake);
     *ret_shards = shards;
     return VARVE_OK;
 }
@@ -520,10 +541,10 @@ enum varve_status shards_new(struct cluster *cluster, const struct cluster_optio
 enum varve_status shards_start(struct shards *shards, struct varve_db *db)
 {
     atomic_store(&shards->db, db);
-    const enum varve_status status = thread_start(&shards->warden, warden_main, shards);
-    shards->has_warden = status == VARVE_OK;
-    if (shards->has_warden)
-        pthread_setname_np(shards->warden, "cluster-warden");
+    const enum varve_status status = thread_start(&shards->supervisor, supervisor_main, shards);
+    shards->has_supervisor = status == VARVE_OK;
+    if (shards->has_supervisor)
+        pthread_setname_np(shards->supervisor, "cluster-shards");
     else
         atomic_store(&shards->stops, true); /* nobody could deliver a held request */
     return status;
@@ -533,15 +554,15 @@ void shards_join(struct shards *shards)
 {
     mutex_lock(&shards->mu.lock);
     atomic_store(&shards->stops, true);
-    cond_signal(&shards->mu.warden_wake);
-    cond_broadcast(&shards->mu.scouts_wake);
+    cond_signal(&shards->mu.supervisor_wake);
+    cond_broadcast(&shards->mu.monitors_wake);
     mutex_unlock(&shards->mu.lock);
-    if (shards->has_warden)
-        pthread_join(shards->warden, NULL);
-    shards->has_warden = false;
-    while (shards->scout_count > 0) {
-        pthread_join(shards->scouts[--shards->scout_count]->thread, NULL);
-        free(shards->scouts[shards->scout_count]);
+    if (shards->has_supervisor)
+        pthread_join(shards->supervisor, NULL);
+    shards->has_supervisor = false;
+    while (shards->monitor_count > 0) {
+        pthread_join(shards->monitors[--shards->monitor_count]->thread, NULL);
+        free(shards->monitors[shards->monitor_count]);
     }
 }
 
@@ -551,8 +572,8 @@ void shards_free(struct shards *shards)
         return;
     placement_unref(shards->mu.placement);
     placements_deinit(&shards->placements);
-    cond_deinit(&shards->mu.scouts_wake);
-    cond_deinit(&shards->mu.warden_wake);
+    cond_deinit(&shards->mu.monitors_wake);
+    cond_deinit(&shards->mu.supervisor_wake);
     mutex_deinit(&shards->mu.lock);
     free(shards);
 }

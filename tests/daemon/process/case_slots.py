@@ -157,9 +157,9 @@ class Groups(unittest.TestCase):
             self.expect(call(node, "PUT", "/admin/cluster/slots", body, headers), status)
         self.expect(call(node, "PUT", "/admin/cluster/slots", good, [("If-Match", tag)],
                          token="user"), 403)
-        rivals = self.pool.map(lambda _: call(node, "PUT", "/admin/cluster/slots", good,
+        results = self.pool.map(lambda _: call(node, "PUT", "/admin/cluster/slots", good,
                                               [("If-Match", tag)]).status, range(4))
-        self.assertEqual(sorted(rivals), [200, 412, 412, 412])
+        self.assertEqual(sorted(results), [200, 412, 412, 412])
         self.assertEqual(call(node, "GET", "/cluster").json()["resp"], self.groups["a"][0]["resp"])
         until(lambda: [listed.get("resp") for listed in call(node, "GET", "/cluster").json()[
             "nodes"]] == [listed["resp"] for listed in self.groups["a"]], "all ports are listed")

@@ -216,17 +216,17 @@ TEST(checkpoints_are_few_and_do_not_last)
 
     for (size_t i = 0; i < CHECKPOINTS_MAX; i++) {
         ck_ok(checkpoints_create(all, peer.db, &json, NULL));
-        all->mu.slots[i].used_ms += 3600000; /* however slow the machine is */
+        all->mu.all[i].used_ms += 3600000; /* however slow the machine is */
     }
     ck_status(checkpoints_create(all, peer.db, &json, NULL), VARVE_BUSY);
     buf_deinit(&json);
-    strcpy(id, all->mu.slots[0].id);
+    strcpy(id, all->mu.all[0].id);
     ck_status(checkpoints_open_file(all, S(id), S("LOCK"), &fd, &bytes), VARVE_NOT_FOUND);
     ck_status(checkpoints_open_file(all, S(""), S("CURRENT"), &fd, &bytes), VARVE_NOT_FOUND);
-    checkpoints_tend(all, all->mu.slots[0].used_ms + CHECKPOINT_UNUSED_MS);
+    checkpoints_tend(all, all->mu.all[0].used_ms + CHECKPOINT_UNUSED_MS);
     ck_ok(checkpoints_open_file(all, S(id), S("CURRENT"), &fd, &bytes));
     close(fd);
-    checkpoints_tend(all, all->mu.slots[0].used_ms + CHECKPOINT_UNUSED_MS + 1);
+    checkpoints_tend(all, all->mu.all[0].used_ms + CHECKPOINT_UNUSED_MS + 1);
     ck_status(checkpoints_open_file(all, S(id), S("CURRENT"), &fd, &bytes), VARVE_NOT_FOUND);
     ck_ok(checkpoints_clear(peer.data_dir)); /* as the next process would */
     ck_assert_int_ne(access(tmpdir_path(&peer.dir, "peer/checkpoints"), F_OK), 0);

@@ -9,10 +9,10 @@
 #define WAITS VARVE_WOULD_BLOCK /* the status of a request that has not been delivered */
 
 static struct queue queue;
-static struct cargo cargo;
+static struct payload payload;
 static struct varve_write_request requests[5000];
 static size_t request_count;
-static uint8_t payload[3 * LOG_ENTRY_BYTES];
+static uint8_t batch_bytes[3 * LOG_ENTRY_BYTES];
 static struct varve_batch *batch;
 static uint64_t now_ms, number;
 
@@ -37,22 +37,22 @@ static struct varve_write_request *add(size_t bytes, uint32_t tries, bool ends_e
     *request = (struct varve_write_request){.batch = bytes > 0 ? batch : NULL,
                                             .receiver = &receivers[request_count % 2],
                                             .tries = tries};
-    queue_prepare(request, &(struct varve_proposal){varve_slice_of(payload, bytes),
+    queue_prepare(request, &(struct varve_proposal){varve_slice_of(batch_bytes, bytes),
                                                     .ends_entry = ends_entry});
     queue_add(&queue, request, now_ms);
     return request;
 }
 
-static Record__Batch *cargo_batch(size_t index)
+static Record__Batch *payload_batch(size_t index)
 {
-    return (Record__Batch *)(void *)cargo.batches.data + index;
+    return (Record__Batch *)(void *)payload.batches.data + index;
 }
 
 /* Starts the next entry, and returns the number of its batches. */
 static size_t take(void)
 {
-    ck_ok(queue_take(&queue, ++number, now_ms, &cargo));
-    return cargo.batches.size / sizeof(Record__Batch);
+    ck_ok(queue_take(&queue, ++number, now_ms, &payload));
+    return payload.batches.size / sizeof(Record__Batch);
 }
 
 /* Applies an entry of `count` batches, which get the revisions from 1. */
@@ -95,8 +95,8 @@ TEST(an_entry_takes_all_that_waits)
                                *second = add(20, 0, false);
     ck_assert_uint_eq(queue_due_ms(&queue, now_ms), now_ms);
     ck_assert_uint_eq(commit(), 2);
-    ck_assert_uint_eq(cargo_batch(1)->encoded.len, 20);
-    ck_assert_mem_eq(cargo_batch(1)->encoded.data, payload, 20);
+    ck_assert_uint_eq(payload_batch(1)->encoded.len, 20);
+    ck_assert_mem_eq(payload_batch(1)->encoded.data, batch_bytes, 20);
     ck_ok(status_of(barrier));
     ck_ok(status_of(second));
     ck_assert_uint_eq(first->revision, 1);
@@ -163,17 +163,17 @@ TEST(a_large_batch_travels_in_parts_beside_small_ones)
     for (size_t index = 0; index < 3; index++) {
         add(10, 0, false);
         ck_assert_uint_eq(commit(), 1);
-        ck_assert(cargo.part_index == index && !cargo.drops_parts);
-        must_ok(buf_append_slice(&parts, buf_slice(&cargo.part)));
-        hash = log_hash_part(hash, buf_slice(&cargo.part));
+        ck_assert(payload.part_index == index && !payload.drops_parts);
+        must_ok(buf_append_slice(&parts, buf_slice(&payload.part)));
+        hash = log_hash_part(hash, buf_slice(&payload.part));
         pass(TIMEOUT_MS - 1); /* each part restarts the timeout */
         ck_status(status_of(large), WAITS);
     }
     ck_assert_uint_eq(commit(), 1);
-    ck_assert(cargo.part.size == 0 && cargo.drops_parts);
-    ck_assert_uint_eq(cargo_batch(0)->parts_bytes, parts.size);
-    ck_assert_uint_eq(cargo_batch(0)->parts_hash, hash);
-    ck_assert_mem_eq(parts.data, payload, 2 * LOG_ENTRY_BYTES + 1);
+    ck_assert(payload.part.size == 0 && payload.drops_parts);
+    ck_assert_uint_eq(payload_batch(0)->parts_bytes, parts.size);
+    ck_assert_uint_eq(payload_batch(0)->parts_hash, hash);
+    ck_assert_mem_eq(parts.data, batch_bytes, 2 * LOG_ENTRY_BYTES + 1);
     ck_ok(status_of(large));
     buf_deinit(&parts);
 }
@@ -186,12 +186,12 @@ TEST(the_parts_of_a_batch_whose_time_is_up_are_dropped)
     ck_status(status_of(large), VARVE_NO_QUORUM);
     add(LOG_ENTRY_BYTES + 1, 0, false);
     commit();
-    ck_assert(cargo.part_index == 0 && !cargo.drops_parts); /* etcd forbids both in one Txn */
+    ck_assert(payload.part_index == 0 && !payload.drops_parts); /* etcd forbids both in one Txn */
     pass(TIMEOUT_MS);
     commit();
-    ck_assert(cargo.drops_parts);
+    ck_assert(payload.drops_parts);
     commit();
-    ck_assert(!cargo.drops_parts);
+    ck_assert(!payload.drops_parts);
 }
 
 TEST_LOOP(retried_batches_give_way_to_one_that_keeps_losing, 0, 2)
@@ -222,8 +222,8 @@ static void setup(void)
     request_count = 0;
     now_ms = 1;
     must_ok(varve_batch_new(&batch));
-    for (size_t i = 0; i < sizeof payload; i++)
-        payload[i] = (uint8_t)(i % 251);
+    for (size_t i = 0; i < sizeof batch_bytes; i++)
+        batch_bytes[i] = (uint8_t)(i % 251);
 }
 
 static void teardown(void)
@@ -231,7 +231,7 @@ static void teardown(void)
     for (size_t i = 0; i < request_count; i++)
         ck_assert_int_ne(status_of(&requests[i]), WAITS);
     queue_deinit(&queue);
-    cargo_deinit(&cargo);
+    payload_deinit(&payload);
     varve_batch_free(batch);
 }
 
