@@ -158,7 +158,7 @@ enum varve_status current_decode(const void *data, size_t size, uint64_t *ret_ma
     return VARVE_OK;
 }
 
-enum varve_status current_stranger(const void *data, size_t size, const char **ret_text)
+enum varve_status current_recognize(const void *data, size_t size, const char **ret_text)
 {
     static const char others[] = "MANIFEST-", unfinished[] = CURRENT_UNFINISHED;
     if (size >= sizeof others - 1 && memcmp(data, others, sizeof others - 1) == 0) {

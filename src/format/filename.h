@@ -59,7 +59,8 @@ size_t current_encode(char ret_text[CURRENT_BYTES_MAX], uint64_t manifest_id);
 /* Recognizes two special contents of CURRENT, and sets *ret_text to a message for each. Returns
  * VARVE_UNSUPPORTED for a LevelDB or RocksDB store, VARVE_CORRUPT for CURRENT_UNFINISHED, and
  * otherwise VARVE_OK. */
-MUST_CHECK enum varve_status current_stranger(const void *data, size_t size, const char **ret_text);
+MUST_CHECK enum varve_status current_recognize(const void *data, size_t size,
+                                               const char **ret_text);
 MUST_CHECK enum varve_status current_decode(const void *data, size_t size,
                                             uint64_t *ret_manifest_id);
 

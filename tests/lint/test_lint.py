@@ -271,6 +271,13 @@ class LintTest(unittest.TestCase):
                      'see /ho' + 'me/me/x', 'see "/wo' + 'rk/x"', 'from cra' + 'tes.io'):
             self.assert_found('words', 'src/format/row.c', self.replace('Rows, read', word))
 
+    def test_retired_words(self):
+        for word in ('Stran' + 'gers', 'is_stran' + 'ger', 'car' + 'go_deinit', 'a ri' + 'val',
+                     'struct sha' + 're'):
+            self.assert_found('words', 'src/format/row.c', self.replace('Rows, read', word))
+        self.put('src/format/row.c', self.replace('Rows, read', 'arrival, struct shared, share'))
+        self.assertEqual(self.findings(), set())
+
     def test_conflict(self):
         for mark in '<>':
             self.assert_found('words', 'tests/run.sh', 'true\n%s HEAD\n' % (7 * mark))

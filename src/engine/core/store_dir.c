@@ -174,7 +174,7 @@ static enum varve_status kind_check(const struct store_dir *dir, struct varve_er
     if (status != VARVE_OK)
         return error_set(ret_error, status, dir->path, STATUS_NO_OFFSET, "cannot read CURRENT: %s",
                          status_reason(status));
-    status = current_stranger(current, strlen(current), &text);
+    status = current_recognize(current, strlen(current), &text);
     if (status != VARVE_OK)
         return error_set(ret_error, status, dir->path, STATUS_NO_OFFSET, "%s", text);
     if (backup_is_whole(dir, current))

@@ -88,7 +88,7 @@ enum varve_status store_check_current(const struct store_files *files, uint64_t 
     if (status == VARVE_TOO_LARGE)
         status = VARVE_CORRUPT;
     if (status == VARVE_OK)
-        status = current_stranger(content.data, content.size, &text);
+        status = current_recognize(content.data, content.size, &text);
     if (status == VARVE_OK)
         status = current_decode(content.data, content.size, ret_manifest_id);
     if (status == VARVE_CORRUPT && slice_is(buf_slice(&content), CURRENT_IN_REPAIR))
