@@ -27,13 +27,13 @@ bool fuzz_seed(unsigned which, struct buf *out)
 }
 
 /* Appends the parser's result and the command's arguments to `trace`. */
-static void note(struct buf *trace, const struct command_input *input, enum input_step step,
+static void note(struct buf *trace, const struct command_input *input, enum input_result result,
                  struct varve_slice bytes)
 {
     const struct input_span *spans = (const void *)input->spans.data;
-    size_t count = step == INPUT_COMMAND ? command_input_count(input) : 0;
+    size_t count = result == INPUT_COMMAND ? command_input_count(input) : 0;
     must(input->at <= bytes.size);
-    must_ok(buf_append_format(trace, "%d %zu:", (int)step, count));
+    must_ok(buf_append_format(trace, "%d %zu:", (int)result, count));
     for (size_t i = 0; i < count; i++) {
         must(spans[i].at <= input->at && spans[i].size <= input->at - spans[i].at);
         must_ok(buf_append_format(trace, " %zu ", spans[i].size));
@@ -49,15 +49,15 @@ static void read_all(struct varve_slice bytes, size_t piece, struct buf *trace)
     size_t at = 0;
     for (size_t end = 0; end < bytes.size;) {
         end = bytes.size - end < piece ? bytes.size : end + piece;
-        enum input_step step = INPUT_COMMAND;
-        while (step != INPUT_PARTIAL) {
+        enum input_result result = INPUT_COMMAND;
+        while (result != INPUT_PARTIAL) {
             at += command_input_drop(&input, varve_slice_of(bytes.data + at, end - at));
             struct varve_slice rest = varve_slice_of(bytes.data + at, end - at);
-            step = command_input_read(&input, rest, &limits);
-            if (step == INPUT_PARTIAL)
+            result = command_input_read(&input, rest, &limits);
+            if (result == INPUT_PARTIAL)
                 break;
-            note(trace, &input, step, rest);
-            if (step == INPUT_BROKEN || step == INPUT_BROWSER) {
+            note(trace, &input, result, rest);
+            if (result == INPUT_BROKEN || result == INPUT_BROWSER) {
                 command_input_deinit(&input);
                 return;
             }

@@ -24,7 +24,7 @@ bool cors_is_preflight(field_set fields, const char *method)
            strcmp(method, "OPTIONS") == 0;
 }
 
-static enum exchange_step handle_preflight(struct exchange *exchange)
+static enum exchange_outcome handle_preflight(struct exchange *exchange)
 {
     return exchange_respond(exchange, HTTP_NO_CONTENT, NULL);
 }

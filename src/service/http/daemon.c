@@ -61,20 +61,20 @@ void request_wait_linger_on(struct event_loop *loop, struct request_wait *wait)
     request_wait_suspend(wait);
 }
 
-enum lifecycle_step request_wait_deliver(struct event_loop *loop, struct request_wait *wait,
-                                         bool has_iterator)
+enum lifecycle_action request_wait_deliver(struct event_loop *loop, struct request_wait *wait,
+                                           bool has_iterator)
 {
-    const enum lifecycle_step step = lifecycle_deliver(&wait->life, has_iterator);
+    const enum lifecycle_action action = lifecycle_deliver(&wait->life, has_iterator);
     loop->offloaded--;
-    if (step == LIFECYCLE_ASK)
+    if (action == LIFECYCLE_ASK)
         http_loop_of(loop)->lingering--;
-    if (step == LIFECYCLE_RESUME)
+    if (action == LIFECYCLE_RESUME)
         MHD_resume_connection(wait->connection);
-    return step;
+    return action;
 }
 
-enum lifecycle_step request_wait_close(struct event_loop *loop, struct request_wait *wait,
-                                       bool has_iterator)
+enum lifecycle_action request_wait_close(struct event_loop *loop, struct request_wait *wait,
+                                         bool has_iterator)
 {
     if (wait->life.peer == LIFECYCLE_LINGERS)
         http_loop_of(loop)->lingering--;

@@ -97,11 +97,11 @@ void request_wait_linger(struct event_loop *loop, struct request_wait *wait);
 void request_wait_linger_on(struct event_loop *loop, struct request_wait *wait);
 /* Ends the wait when the request has been delivered, and lets its connection continue. Returns the
  * result of lifecycle_deliver. */
-enum lifecycle_step request_wait_deliver(struct event_loop *loop, struct request_wait *wait,
-                                         bool has_iterator);
+enum lifecycle_action request_wait_deliver(struct event_loop *loop, struct request_wait *wait,
+                                           bool has_iterator);
 /* Detaches `wait` from its connection, when the request has ended or the connection has closed.
  * Returns the result of lifecycle_close. */
-enum lifecycle_step request_wait_close(struct event_loop *loop, struct request_wait *wait,
-                                       bool has_iterator);
+enum lifecycle_action request_wait_close(struct event_loop *loop, struct request_wait *wait,
+                                         bool has_iterator);
 
 #endif

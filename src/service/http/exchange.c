@@ -13,8 +13,8 @@
 #include "service/message/body_digest.h"
 #include "service/message/headers.h"
 
-enum exchange_step exchange_respond(struct exchange *exchange, unsigned status,
-                                    const char *content_type)
+enum exchange_outcome exchange_respond(struct exchange *exchange, unsigned status,
+                                       const char *content_type)
 {
     exchange->response.status = status;
     exchange->response.content_type = content_type;
@@ -71,13 +71,13 @@ enum varve_status exchange_check_known(struct exchange *exchange, uint64_t numbe
     return known ? VARVE_CONFLICT : VARVE_OK;
 }
 
-enum exchange_step exchange_refuse(struct exchange *exchange)
+enum exchange_outcome exchange_refuse(struct exchange *exchange)
 {
     exchange->has_problem = true;
     return EXCHANGE_DONE;
 }
 
-enum exchange_step exchange_fail(struct exchange *exchange, enum varve_status status)
+enum exchange_outcome exchange_fail(struct exchange *exchange, enum varve_status status)
 {
     (void)problem_set_status(&exchange->problem, status);
     return exchange_refuse(exchange);
@@ -184,7 +184,7 @@ void exchange_suspend(struct exchange *exchange, exchange_then_fn *then)
 }
 
 /* Suspends the request, and gives it to the driver's destination. */
-static enum exchange_step hand_over(struct exchange *exchange)
+static enum exchange_outcome hand_over(struct exchange *exchange)
 {
     begin_wait(exchange);
     /* A store commits soon; a cluster takes longer than a connection lingers. */
@@ -198,8 +198,8 @@ static enum exchange_step hand_over(struct exchange *exchange)
 
 /* Running again */
 
-enum exchange_step exchange_obey(struct exchange *exchange, enum driver_verdict verdict,
-                                 enum varve_status status)
+enum exchange_outcome exchange_obey(struct exchange *exchange, enum driver_verdict verdict,
+                                    enum varve_status status)
 {
     switch (verdict) {
     case DRIVER_FINISH:
@@ -219,7 +219,7 @@ enum exchange_step exchange_obey(struct exchange *exchange, enum driver_verdict 
     return exchange_fail(exchange, status);
 }
 
-static enum exchange_step ask_driver(struct exchange *exchange, enum varve_status status)
+static enum exchange_outcome ask_driver(struct exchange *exchange, enum varve_status status)
 {
     const enum driver_verdict verdict = driver_decide(&exchange->driver, &status);
     return exchange_obey(exchange, verdict, status);
@@ -227,19 +227,19 @@ static enum exchange_step ask_driver(struct exchange *exchange, enum varve_statu
 
 /* Continues after a task, a commit or a wait. VARVE_MOVED first passes through the handler, like
  * any failure, and then reaches the driver from reroute.c. */
-static enum exchange_step follow_status(struct exchange *exchange, enum varve_status status)
+static enum exchange_outcome follow_status(struct exchange *exchange, enum varve_status status)
 {
     if (status == VARVE_PAUSED || status == VARVE_WOULD_BLOCK)
         return ask_driver(exchange, status);
     return exchange->then(exchange, status);
 }
 
-enum exchange_step exchange_resume(struct exchange *exchange)
+enum exchange_outcome exchange_resume(struct exchange *exchange)
 {
     return follow_status(exchange, driver_take_back(&exchange->driver));
 }
 
-enum exchange_step exchange_after_conflict(struct exchange *exchange, bool takes_turns)
+enum exchange_outcome exchange_after_conflict(struct exchange *exchange, bool takes_turns)
 {
     enum varve_status status = VARVE_CONFLICT;
     exchange->driver.takes_turns = takes_turns;
@@ -254,7 +254,7 @@ enum exchange_step exchange_after_conflict(struct exchange *exchange, bool takes
 
 /* Handlers and their tasks */
 
-enum exchange_step exchange_handle(struct exchange *exchange)
+enum exchange_outcome exchange_handle(struct exchange *exchange)
 {
     struct service *service = exchange->loop->service;
     if (exchange->db == NULL)
@@ -272,8 +272,8 @@ enum exchange_step exchange_handle(struct exchange *exchange)
     return status == VARVE_OK ? exchange->route->handle(exchange) : exchange_fail(exchange, status);
 }
 
-enum exchange_step exchange_execute(struct exchange *exchange, exchange_task_fn *task,
-                                    exchange_then_fn *then)
+enum exchange_outcome exchange_execute(struct exchange *exchange, exchange_task_fn *task,
+                                       exchange_then_fn *then)
 {
     exchange->task = task;
     exchange->then = then;
@@ -288,8 +288,9 @@ static enum varve_status run_task(struct driver *driver)
     return exchange->task(exchange);
 }
 
-static enum exchange_step start_task(struct exchange *exchange, enum driver_destination destination,
-                                     exchange_task_fn *task, exchange_then_fn *then)
+static enum exchange_outcome start_task(struct exchange *exchange,
+                                        enum driver_destination destination, exchange_task_fn *task,
+                                        exchange_then_fn *then)
 {
     exchange->task = task;
     exchange->then = then;
@@ -297,30 +298,30 @@ static enum exchange_step start_task(struct exchange *exchange, enum driver_dest
     return hand_over(exchange);
 }
 
-enum exchange_step exchange_work(struct exchange *exchange, enum thread_job_priority priority,
-                                 exchange_task_fn *task, exchange_then_fn *then)
+enum exchange_outcome exchange_work(struct exchange *exchange, enum thread_job_priority priority,
+                                    exchange_task_fn *task, exchange_then_fn *then)
 {
     return start_task(exchange,
                       priority == THREAD_JOB_LOW ? DRIVER_TO_SLOW_WORKER : DRIVER_TO_WORKER, task,
                       then);
 }
 
-enum exchange_step exchange_parse(struct exchange *exchange, exchange_task_fn *task,
-                                  exchange_then_fn *then)
+enum exchange_outcome exchange_parse(struct exchange *exchange, exchange_task_fn *task,
+                                     exchange_then_fn *then)
 {
     if (exchange->body_seen > LIMIT_INLINE_JSON_BYTES)
         return exchange_work(exchange, THREAD_JOB_HIGH, task, then);
     return exchange_execute(exchange, task, then);
 }
 
-enum exchange_step exchange_scan(struct exchange *exchange, exchange_task_fn *task,
-                                 exchange_then_fn *then)
+enum exchange_outcome exchange_scan(struct exchange *exchange, exchange_task_fn *task,
+                                    exchange_then_fn *then)
 {
     exchange->peer->is_scan = true;
     return start_task(exchange, DRIVER_TO_SCANNER, task, then);
 }
 
-enum exchange_step exchange_commit(struct exchange *exchange, exchange_then_fn *then)
+enum exchange_outcome exchange_commit(struct exchange *exchange, exchange_then_fn *then)
 {
     exchange->then = then;
     driver_plan_commit(&exchange->driver, &exchange->transaction, exchange->sync);
@@ -346,7 +347,7 @@ void exchange_close_scan(struct exchange *exchange)
     exchange_submit_scan(exchange, close_scan);
 }
 
-enum exchange_step exchange_is_done(struct exchange *exchange, enum varve_status status)
+enum exchange_outcome exchange_is_done(struct exchange *exchange, enum varve_status status)
 {
     return EXCHANGE_DONE;
 }

@@ -204,8 +204,8 @@ static inline uint64_t exchange_revision(const struct exchange *exchange)
 void exchange_forget_attempt(struct exchange *exchange);
 
 /* Sets the response's status and type. Handlers append its body to response.body. */
-enum exchange_step exchange_respond(struct exchange *exchange, unsigned status,
-                                    const char *content_type);
+enum exchange_outcome exchange_respond(struct exchange *exchange, unsigned status,
+                                       const char *content_type);
 /* Chooses the response's type by Accept, as accept_choose does, and adds Vary: Accept to the
  * response. On failure the problem is set. */
 MUST_CHECK enum varve_status exchange_choose_type(struct exchange *exchange,
@@ -231,9 +231,9 @@ MUST_CHECK enum varve_status exchange_check_known(struct exchange *exchange, uin
  */
 MUST_CHECK enum varve_status exchange_reserve_response(struct exchange *exchange, size_t size);
 /* Sends `exchange->problem` as the error response. The problem must have been set. */
-enum exchange_step exchange_refuse(struct exchange *exchange);
+enum exchange_outcome exchange_refuse(struct exchange *exchange);
 /* Sends the error response that corresponds to `status`, an error from the store. */
-enum exchange_step exchange_fail(struct exchange *exchange, enum varve_status status);
+enum exchange_outcome exchange_fail(struct exchange *exchange, enum varve_status status);
 
 /* Calls transaction_admit before the request is executed. On failure the problem is set. */
 MUST_CHECK enum varve_status exchange_admit(struct exchange *exchange, struct varve_slice start,
@@ -262,28 +262,28 @@ MUST_CHECK enum varve_status exchange_put(struct exchange *exchange, struct varv
 
 /* Runs `task` on the event loop. If it pauses, the driver decides how the request continues; it may
  * call the route's handler again. */
-enum exchange_step exchange_execute(struct exchange *exchange, exchange_task_fn *task,
-                                    exchange_then_fn *then);
+enum exchange_outcome exchange_execute(struct exchange *exchange, exchange_task_fn *task,
+                                       exchange_then_fn *then);
 /* Like exchange_execute, but begins on a worker. Pass THREAD_JOB_LOW for a task that may wait for a
  * very long time. */
-enum exchange_step exchange_work(struct exchange *exchange, enum thread_job_priority priority,
-                                 exchange_task_fn *task, exchange_then_fn *then);
+enum exchange_outcome exchange_work(struct exchange *exchange, enum thread_job_priority priority,
+                                    exchange_task_fn *task, exchange_then_fn *then);
 /* For a task that parses the body as JSON: begins on a worker if the body is long. */
-enum exchange_step exchange_parse(struct exchange *exchange, exchange_task_fn *task,
-                                  exchange_then_fn *then);
+enum exchange_outcome exchange_parse(struct exchange *exchange, exchange_task_fn *task,
+                                     exchange_then_fn *then);
 /* Like exchange_work, on a scanner. */
-enum exchange_step exchange_scan(struct exchange *exchange, exchange_task_fn *task,
-                                 exchange_then_fn *then);
+enum exchange_outcome exchange_scan(struct exchange *exchange, exchange_task_fn *task,
+                                    exchange_then_fn *then);
 /* Commits the sealed transaction. exchange_revision then returns its revision. */
-enum exchange_step exchange_commit(struct exchange *exchange, exchange_then_fn *then);
+enum exchange_outcome exchange_commit(struct exchange *exchange, exchange_then_fn *then);
 /* Waits until somebody calls driver_deliver. */
 void exchange_suspend(struct exchange *exchange, exchange_then_fn *then);
 /* Does nothing. Pass it as `then` if the task itself sets the response or the problem. */
-enum exchange_step exchange_is_done(struct exchange *exchange, enum varve_status status);
+enum exchange_outcome exchange_is_done(struct exchange *exchange, enum varve_status status);
 
 /* Call it if a commit has failed because a key that the task has read has changed. Restarts the
  * request, or refuses it after too many conflicts. `takes_turns` is as in struct driver. */
-enum exchange_step exchange_after_conflict(struct exchange *exchange, bool takes_turns);
+enum exchange_outcome exchange_after_conflict(struct exchange *exchange, bool takes_turns);
 
 /* Runs `task` on a scanner while the response is being sent. The request does not wait. */
 void exchange_submit_scan(struct exchange *exchange, exchange_task_fn *task);
@@ -299,12 +299,12 @@ void exchange_put_back(struct exchange *exchange);
 void exchange_free_spares(struct event_loop *loop);
 
 /* Calls the route's handler. */
-enum exchange_step exchange_handle(struct exchange *exchange);
+enum exchange_outcome exchange_handle(struct exchange *exchange);
 /* Does what the driver has decided. With DRIVER_FINISH the request fails with `status`. */
-enum exchange_step exchange_obey(struct exchange *exchange, enum driver_verdict verdict,
-                                 enum varve_status status);
+enum exchange_outcome exchange_obey(struct exchange *exchange, enum driver_verdict verdict,
+                                    enum varve_status status);
 /* Continues a request whose wait is over. */
-enum exchange_step exchange_resume(struct exchange *exchange);
+enum exchange_outcome exchange_resume(struct exchange *exchange);
 /*
  * Frees the scan's iterator after the connection has closed. Freeing it may block on disk, so a
  * scanner thread does the work.

@@ -28,13 +28,13 @@
 
 #define FIELD_MEMORY_BYTES 64u /* libmicrohttpd's memory overhead per header field */
 
-static enum MHD_Result take_step(struct exchange *exchange, enum exchange_step step)
+static enum MHD_Result follow_outcome(struct exchange *exchange, enum exchange_outcome outcome)
 {
-    if (step == EXCHANGE_DONE && reroute_is_due(exchange))
-        step = reroute(exchange);
-    if (step == EXCHANGE_WAITS)
+    if (outcome == EXCHANGE_DONE && reroute_is_due(exchange))
+        outcome = reroute(exchange);
+    if (outcome == EXCHANGE_WAITS)
         return MHD_YES;
-    if (step == EXCHANGE_DROPS)
+    if (outcome == EXCHANGE_DROPS)
         return MHD_NO;
     return response_send(exchange);
 }
@@ -161,13 +161,13 @@ static enum MHD_Result begin(struct exchange *exchange, const char *method, cons
 
 /* Continues a request whose wait is over. If its work has ended because its token was revoked, the
  * response says that, whatever the handler makes of it. */
-static enum exchange_step resume(struct exchange *exchange)
+static enum exchange_outcome resume(struct exchange *exchange)
 {
     const bool is_revoked = exchange->driver.write.status == VARVE_CANCELLED &&
                             cancel_get(&exchange->work.cancel) == CANCEL_REVOKED;
-    const enum exchange_step step = exchange_resume(exchange);
-    if (!is_revoked || step == EXCHANGE_WAITS)
-        return step;
+    const enum exchange_outcome outcome = exchange_resume(exchange);
+    if (!is_revoked || outcome == EXCHANGE_WAITS)
+        return outcome;
     (void)access_refuse_token(&exchange->problem);
     return exchange_refuse(exchange);
 }
@@ -202,10 +202,10 @@ static enum MHD_Result on_request(void *context, struct MHD_Connection *connecti
         http_connection_of(exchange->peer)->request_read = true;
         if (!exchange->has_problem && request_body_end(exchange) != VARVE_OK)
             exchange->has_problem = true;
-        return take_step(exchange,
-                         exchange->has_problem ? EXCHANGE_DONE : exchange_handle(exchange));
+        return follow_outcome(exchange,
+                              exchange->has_problem ? EXCHANGE_DONE : exchange_handle(exchange));
     case EXCHANGE_WAITING:
-        return take_step(exchange, resume(exchange));
+        return follow_outcome(exchange, resume(exchange));
     case EXCHANGE_RESPONDING:
         break;
     }
@@ -219,12 +219,12 @@ static bool has_iterator(const struct exchange *exchange)
     return exchange->scan != NULL && exchange->scan->iterator != NULL;
 }
 
-/* Closes the scan or releases the exchange, if `step` asks for that. */
-static void release(struct exchange *exchange, enum lifecycle_step step)
+/* Closes the scan or releases the exchange, if `action` asks for that. */
+static void release(struct exchange *exchange, enum lifecycle_action action)
 {
-    if (step == LIFECYCLE_CLOSE_SCAN)
+    if (action == LIFECYCLE_CLOSE_SCAN)
         exchange_close_scan(exchange);
-    else if (step == LIFECYCLE_RELEASE)
+    else if (action == LIFECYCLE_RELEASE)
         exchange_put_back(exchange);
 }
 
@@ -262,11 +262,12 @@ static void on_completed(void *context, struct MHD_Connection *connection, void 
 static void on_delivered(struct event_loop *loop, struct varve_write_request *request)
 {
     struct exchange *exchange = container_of(request, struct exchange, driver.write);
-    enum lifecycle_step step = request_wait_deliver(loop, &exchange->wait, has_iterator(exchange));
+    enum lifecycle_action action =
+        request_wait_deliver(loop, &exchange->wait, has_iterator(exchange));
     sleep_on_delivered(exchange);
     if (exchange->wait.life.peer != LIFECYCLE_GONE && exchange_streams_scan(exchange))
         stream_on_filled(exchange);
-    release(exchange, step);
+    release(exchange, action);
 }
 
 /* Requests that sleep */

@@ -41,12 +41,12 @@ void lifecycle_suspend(struct lifecycle *life)
 }
 
 /* Called when neither a connection nor another thread uses the exchange. */
-static enum lifecycle_step end(bool has_iterator)
+static enum lifecycle_action end(bool has_iterator)
 {
     return has_iterator ? LIFECYCLE_CLOSE_SCAN : LIFECYCLE_RELEASE;
 }
 
-enum lifecycle_step lifecycle_deliver(struct lifecycle *life, bool has_iterator)
+enum lifecycle_action lifecycle_deliver(struct lifecycle *life, bool has_iterator)
 {
     assert(life->offloaded);
     enum lifecycle_peer before = life->peer;
@@ -59,7 +59,7 @@ enum lifecycle_step lifecycle_deliver(struct lifecycle *life, bool has_iterator)
     return before == LIFECYCLE_LINGERS ? LIFECYCLE_ASK : LIFECYCLE_KEEP;
 }
 
-enum lifecycle_step lifecycle_close(struct lifecycle *life, bool has_iterator)
+enum lifecycle_action lifecycle_close(struct lifecycle *life, bool has_iterator)
 {
     assert(life->peer == LIFECYCLE_RUNS || life->peer == LIFECYCLE_LINGERS);
     life->peer = LIFECYCLE_GONE;

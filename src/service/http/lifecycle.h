@@ -24,7 +24,7 @@ struct lifecycle {
 };
 
 /* What the caller has to do. */
-enum lifecycle_step {
+enum lifecycle_action {
     LIFECYCLE_KEEP,       /* nothing: the other party still uses the exchange */
     LIFECYCLE_ASK,        /* the connection is not suspended: its handler runs next iteration */
     LIFECYCLE_RESUME,     /* the connection was suspended: resume it */
@@ -45,9 +45,9 @@ void lifecycle_suspend(struct lifecycle *life);
 
 /* The other thread has delivered the exchange back. `has_iterator` tells whether the exchange's
  * scan has an open iterator. */
-enum lifecycle_step lifecycle_deliver(struct lifecycle *life, bool has_iterator);
+enum lifecycle_action lifecycle_deliver(struct lifecycle *life, bool has_iterator);
 /* The request has ended, or its connection has closed. `has_iterator` is ignored while the exchange
  * is offloaded. */
-enum lifecycle_step lifecycle_close(struct lifecycle *life, bool has_iterator);
+enum lifecycle_action lifecycle_close(struct lifecycle *life, bool has_iterator);
 
 #endif

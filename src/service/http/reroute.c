@@ -29,7 +29,7 @@ static enum varve_status redirect(struct exchange *exchange, struct json_writer 
     return VARVE_OK;
 }
 
-static enum exchange_step refuse(struct exchange *exchange)
+static enum exchange_outcome refuse(struct exchange *exchange)
 {
     static const struct {
         enum problem_code code;
@@ -64,17 +64,17 @@ static enum exchange_step refuse(struct exchange *exchange)
     return status == VARVE_OK ? exchange_refuse(exchange) : exchange_fail(exchange, status);
 }
 
-enum exchange_step reroute(struct exchange *exchange)
+enum exchange_outcome reroute(struct exchange *exchange)
 {
-    enum exchange_step step = EXCHANGE_DONE;
+    enum exchange_outcome outcome = EXCHANGE_DONE;
 
     /* A request that is restarted may get VARVE_MOVED again, from the next map. */
-    while (step == EXCHANGE_DONE && reroute_is_due(exchange)) {
+    while (outcome == EXCHANGE_DONE && reroute_is_due(exchange)) {
         enum varve_status status = VARVE_MOVED;
         const enum driver_verdict verdict = driver_decide(&exchange->driver, &status);
         if (verdict == DRIVER_FINISH && status == VARVE_MOVED)
             return refuse(exchange);
-        step = exchange_obey(exchange, verdict, status);
+        outcome = exchange_obey(exchange, verdict, status);
     }
-    return step;
+    return outcome;
 }

@@ -15,6 +15,6 @@ static inline bool reroute_is_due(const struct exchange *exchange)
 }
 
 /* Asks the driver, and words the refusal if that is its verdict. */
-enum exchange_step reroute(struct exchange *exchange);
+enum exchange_outcome reroute(struct exchange *exchange);
 
 #endif

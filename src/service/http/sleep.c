@@ -43,7 +43,7 @@ bool sleep_is_ended(struct exchange *exchange, enum problem_code *ret_code)
     return true;
 }
 
-enum exchange_step sleep_refuse(struct exchange *exchange, enum problem_code code)
+enum exchange_outcome sleep_refuse(struct exchange *exchange, enum problem_code code)
 {
     if (code == PROBLEM_INVALID_TOKEN)
         (void)access_refuse_token(&exchange->problem);
@@ -71,7 +71,8 @@ enum varve_status sleep_admit(struct exchange *exchange)
     return VARVE_OK;
 }
 
-enum exchange_step sleep_until(struct exchange *exchange, uint64_t until_ms, exchange_then_fn *then)
+enum exchange_outcome sleep_until(struct exchange *exchange, uint64_t until_ms,
+                                  exchange_then_fn *then)
 {
     int state = AWAKE;
     exchange->sleeper.since_us = service_clock_us();
@@ -118,7 +119,7 @@ enum varve_status sleep_watch(struct exchange *exchange, struct varve_slice star
     return status == VARVE_OK ? VARVE_OK : problem_set_status(&exchange->problem, status);
 }
 
-static enum exchange_step read_again(struct exchange *exchange, enum varve_status status)
+static enum exchange_outcome read_again(struct exchange *exchange, enum varve_status status)
 {
     enum problem_code code;
     if (sleep_is_ended(exchange, &code) && code != PROBLEM_DRAINING)
@@ -126,8 +127,8 @@ static enum exchange_step read_again(struct exchange *exchange, enum varve_statu
     return work_is_cancelled(&exchange->work) ? EXCHANGE_DROPS : exchange_handle(exchange);
 }
 
-enum exchange_step sleep_or_respond(struct exchange *exchange, bool is_empty,
-                                    uint64_t expires_at_ms)
+enum exchange_outcome sleep_or_respond(struct exchange *exchange, bool is_empty,
+                                       uint64_t expires_at_ms)
 {
     const bool is_held = field_set_has(exchange->fields.set, FIELD_IF_NONE_MATCH)
                              ? exchange->response.status == HTTP_NOT_MODIFIED

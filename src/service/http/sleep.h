@@ -22,7 +22,7 @@ bool sleep_is_over(const struct exchange *exchange);
  * server drains, or http_end_waits has been called. */
 bool sleep_is_ended(struct exchange *exchange, enum problem_code *ret_code);
 /* Sends the problem with that code. */
-enum exchange_step sleep_refuse(struct exchange *exchange, enum problem_code code);
+enum exchange_outcome sleep_refuse(struct exchange *exchange, enum problem_code code);
 
 /* Counts the request among those that may sleep, unless it is. If they are too many, the problem is
  * set. */
@@ -31,8 +31,8 @@ MUST_CHECK enum varve_status sleep_admit(struct exchange *exchange);
 /* Suspends an admitted request until sleep_wake, `until_ms` (of service_clock_ms), or the
  * cancelling of its work, and then calls `then` with VARVE_OK. It may wake without a reason. A call
  * of sleep_wake since its last sleep counts too. */
-enum exchange_step sleep_until(struct exchange *exchange, uint64_t until_ms,
-                               exchange_then_fn *then);
+enum exchange_outcome sleep_until(struct exchange *exchange, uint64_t until_ms,
+                                  exchange_then_fn *then);
 /* Takes a struct exchange, and suits struct varve_interest. Any thread, at any time. */
 void sleep_wake(void *context);
 /* Not for handlers: call it when a request has been delivered to the loop. */
@@ -49,7 +49,7 @@ MUST_CHECK enum varve_status sleep_watch(struct exchange *exchange, struct varve
                                          const struct varve_slice *end);
 /* Holds the request if its response is a 304, or `is_empty` without If-None-Match. `expires_at_ms`
  * is the earliest expiry that the read has seen; 0: none. */
-enum exchange_step sleep_or_respond(struct exchange *exchange, bool is_empty,
-                                    uint64_t expires_at_ms);
+enum exchange_outcome sleep_or_respond(struct exchange *exchange, bool is_empty,
+                                       uint64_t expires_at_ms);
 
 #endif

@@ -57,7 +57,7 @@ static bool swap_chunks(struct exchange *exchange)
     return true;
 }
 
-static enum exchange_step finish_first(struct exchange *exchange, enum varve_status status)
+static enum exchange_outcome finish_first(struct exchange *exchange, enum varve_status status)
 {
     take_chunk(exchange, status);
     if (cancel_get(&exchange->work.cancel) == CANCEL_CLIENT_GONE)
@@ -84,14 +84,14 @@ static enum varve_status fill_from_scan(struct exchange *exchange, struct buf *c
     return scan_fill(exchange->scan, chunk);
 }
 
-enum exchange_step stream_begin(struct exchange *exchange)
+enum exchange_outcome stream_begin(struct exchange *exchange)
 {
     return stream_begin_bytes(exchange, fill_from_scan);
 }
 
-enum exchange_step stream_begin_bytes(struct exchange *exchange,
-                                      enum varve_status (*fill)(struct exchange *exchange,
-                                                                struct buf *chunk))
+enum exchange_outcome stream_begin_bytes(struct exchange *exchange,
+                                         enum varve_status (*fill)(struct exchange *exchange,
+                                                                   struct buf *chunk))
 {
     exchange->stream.fill = fill;
     size_t size = 2 * (LIMIT_SCAN_CHUNK_BYTES + CHUNK_SLACK_BYTES);
@@ -100,8 +100,8 @@ enum exchange_step stream_begin_bytes(struct exchange *exchange,
     return exchange_scan(exchange, fill_next, finish_first);
 }
 
-enum exchange_step stream_follow(struct exchange *exchange, const char *content_type,
-                                 exchange_then_fn *produce)
+enum exchange_outcome stream_follow(struct exchange *exchange, const char *content_type,
+                                    exchange_then_fn *produce)
 {
     exchange->stream.produce = produce;
     exchange->then = NULL;
@@ -126,21 +126,21 @@ static ssize_t read_followed(struct exchange *exchange, char *buffer, size_t siz
 {
     struct stream *stream = &exchange->stream;
     exchange_then_fn *then = exchange->then;
-    enum exchange_step step = EXCHANGE_DONE;
+    enum exchange_outcome outcome = EXCHANGE_DONE;
     if (exchange->wait.life.offloaded)
         return 0;
     exchange->then = NULL;
     if (then != NULL) {
-        step = then(exchange, exchange->driver.write.status);
+        outcome = then(exchange, exchange->driver.write.status);
     } else if (stream->sent == stream_chunk(exchange)->size) {
         if (stream->ended)
             return STREAM_END;
         buf_clear(stream_chunk(exchange));
         stream->sent = 0;
-        step = stream->produce(exchange, VARVE_OK);
+        outcome = stream->produce(exchange, VARVE_OK);
     }
-    if (step != EXCHANGE_DONE)
-        return step == EXCHANGE_WAITS ? 0 : STREAM_CUT;
+    if (outcome != EXCHANGE_DONE)
+        return outcome == EXCHANGE_WAITS ? 0 : STREAM_CUT;
     const ssize_t bytes = take_bytes(exchange, buffer, size);
     meter_add(&exchange->loop->meter.bytes_out, (uint64_t)bytes);
     return bytes;

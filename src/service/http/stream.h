@@ -11,19 +11,19 @@
 
 /* Has a scanner thread fill the first chunk from the exchange's scan. The response begins when that
  * chunk is ready. */
-enum exchange_step stream_begin(struct exchange *exchange);
+enum exchange_outcome stream_begin(struct exchange *exchange);
 
 /* The same for a body of bytes that `fill` produces; the exchange has no scan. */
-enum exchange_step stream_begin_bytes(struct exchange *exchange,
-                                      enum varve_status (*fill)(struct exchange *exchange,
-                                                                struct buf *chunk));
+enum exchange_outcome stream_begin_bytes(struct exchange *exchange,
+                                         enum varve_status (*fill)(struct exchange *exchange,
+                                                                   struct buf *chunk));
 
 /* Responds with a stream that has no time limit, and begins with the text in stream_chunk. Whenever
  * that has been sent, it is emptied and `produce` is called with VARVE_OK. It puts at least a byte
  * there (EXCHANGE_DONE), waits as a handler does, or cuts the stream (EXCHANGE_DROPS). With the
  * last chunk it sets `stream.ended`. */
-enum exchange_step stream_follow(struct exchange *exchange, const char *content_type,
-                                 exchange_then_fn *produce);
+enum exchange_outcome stream_follow(struct exchange *exchange, const char *content_type,
+                                    exchange_then_fn *produce);
 
 static inline struct buf *stream_chunk(struct exchange *exchange)
 {

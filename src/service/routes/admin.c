@@ -26,8 +26,8 @@ static const char *json_media_type(void)
 }
 
 /* Sets the response to {"status":…,"reason":…}; `reason` may be NULL. */
-static enum exchange_step response_status(struct exchange *exchange, unsigned code,
-                                          const char *status, const char *reason)
+static enum exchange_outcome response_status(struct exchange *exchange, unsigned code,
+                                             const char *status, const char *reason)
 {
     struct json_writer w;
     json_writer_init(&w, &exchange->response.body);
@@ -43,7 +43,7 @@ static enum exchange_step response_status(struct exchange *exchange, unsigned co
 
 #define HEALTH_RETRY_S 1u
 
-static enum exchange_step handle_health(struct exchange *exchange)
+static enum exchange_outcome handle_health(struct exchange *exchange)
 {
     struct service *service = exchange->loop->service;
     struct varve_stats stats = {0};
@@ -66,7 +66,7 @@ const struct route admin_health_route = {
     .handle = handle_health,
 };
 
-static enum exchange_step handle_live(struct exchange *exchange)
+static enum exchange_outcome handle_live(struct exchange *exchange)
 {
     return response_status(exchange, HTTP_OK, "ok", NULL);
 }
@@ -87,7 +87,7 @@ static enum varve_status prepare_metrics(struct exchange *exchange)
     return exchange_admit(exchange, open, &open);
 }
 
-static enum exchange_step respond_metrics(struct exchange *exchange, bool as_text)
+static enum exchange_outcome respond_metrics(struct exchange *exchange, bool as_text)
 {
     struct metrics *metrics = NULL;
     enum varve_status status = metrics_collect(exchange->loop->service, &metrics);
@@ -118,7 +118,7 @@ static enum varve_status choose_stats_form(struct exchange *exchange, bool *ret_
     return status;
 }
 
-static enum exchange_step handle_stats(struct exchange *exchange)
+static enum exchange_outcome handle_stats(struct exchange *exchange)
 {
     bool as_text = false;
     if (choose_stats_form(exchange, &as_text) != VARVE_OK)
@@ -135,7 +135,7 @@ const struct route admin_stats_route = {
     .handle = handle_stats,
 };
 
-static enum exchange_step handle_metrics(struct exchange *exchange)
+static enum exchange_outcome handle_metrics(struct exchange *exchange)
 {
     return respond_metrics(exchange, true);
 }
@@ -150,7 +150,7 @@ const struct route admin_metrics_route = {
 
 /* /version and /openapi.json */
 
-static enum exchange_step handle_version(struct exchange *exchange)
+static enum exchange_outcome handle_version(struct exchange *exchange)
 {
     struct json_writer w;
     json_writer_init(&w, &exchange->response.body);
@@ -177,7 +177,7 @@ const struct route admin_version_route = {
     .handle = handle_version,
 };
 
-static enum exchange_step handle_openapi(struct exchange *exchange)
+static enum exchange_outcome handle_openapi(struct exchange *exchange)
 {
     enum varve_status status =
         buf_append(&exchange->response.body, openapi_json, openapi_json_size);
@@ -229,7 +229,7 @@ static enum varve_status run_compact(struct exchange *exchange)
                                exchange->waits_for_job);
 }
 
-static enum exchange_step finish_job(struct exchange *exchange, enum varve_status status)
+static enum exchange_outcome finish_job(struct exchange *exchange, enum varve_status status)
 {
     if (status == VARVE_CANCELLED) {
         (void)problem_set(&exchange->problem, PROBLEM_DRAINING,
@@ -243,18 +243,18 @@ static enum exchange_step finish_job(struct exchange *exchange, enum varve_statu
     return response_status(exchange, HTTP_ACCEPTED, "started", NULL);
 }
 
-static enum exchange_step start_job(struct exchange *exchange, exchange_task_fn *run)
+static enum exchange_outcome start_job(struct exchange *exchange, exchange_task_fn *run)
 {
     return exchange_work(exchange, exchange->waits_for_job ? THREAD_JOB_LOW : THREAD_JOB_HIGH, run,
                          finish_job);
 }
 
-static enum exchange_step handle_flush(struct exchange *exchange)
+static enum exchange_outcome handle_flush(struct exchange *exchange)
 {
     return start_job(exchange, run_flush);
 }
 
-static enum exchange_step handle_compact(struct exchange *exchange)
+static enum exchange_outcome handle_compact(struct exchange *exchange)
 {
     return start_job(exchange, run_compact);
 }
@@ -320,7 +320,7 @@ static enum varve_status run_discard(struct exchange *exchange)
     return status == VARVE_OK ? json_writer_status(&w) : status;
 }
 
-static enum exchange_step finish_discard(struct exchange *exchange, enum varve_status status)
+static enum exchange_outcome finish_discard(struct exchange *exchange, enum varve_status status)
 {
     if (status == VARVE_OK)
         return exchange_respond(exchange, HTTP_OK, json_media_type());
@@ -333,7 +333,7 @@ static enum exchange_step finish_discard(struct exchange *exchange, enum varve_s
     return exchange_refuse(exchange);
 }
 
-static enum exchange_step handle_discard(struct exchange *exchange)
+static enum exchange_outcome handle_discard(struct exchange *exchange)
 {
     if (exchange->loop->service->cluster != NULL) {
         (void)problem_set(&exchange->problem, PROBLEM_INVALID_REQUEST,

@@ -39,8 +39,8 @@ static enum varve_status prepare_backup(struct exchange *exchange)
                                &exchange->problem);
 }
 
-static enum exchange_step respond_info(struct exchange *exchange, const char *name,
-                                       const struct varve_backup_info *info)
+static enum exchange_outcome respond_info(struct exchange *exchange, const char *name,
+                                          const struct varve_backup_info *info)
 {
     struct json_writer w;
     json_writer_init(&w, &exchange->response.body);
@@ -58,7 +58,7 @@ static enum exchange_step respond_info(struct exchange *exchange, const char *na
                : exchange_fail(exchange, status);
 }
 
-static enum exchange_step explain(struct exchange *exchange, enum varve_status status)
+static enum exchange_outcome explain(struct exchange *exchange, enum varve_status status)
 {
     struct problem *problem = &exchange->problem;
     switch (status) {
@@ -107,7 +107,7 @@ static enum varve_status run_backup(struct exchange *exchange)
     return VARVE_OK;
 }
 
-static enum exchange_step handle_backup(struct exchange *exchange)
+static enum exchange_outcome handle_backup(struct exchange *exchange)
 {
     char name[BACKUP_NAME_BYTES];
     struct problem *problem = &exchange->problem;
@@ -139,7 +139,7 @@ const struct route backup_route = {
 
 /* Files, also those of checkpoints. They are streams, so scanners read them, a chunk at a time. */
 
-static enum exchange_step refuse_access(struct exchange *exchange, enum varve_status status)
+static enum exchange_outcome refuse_access(struct exchange *exchange, enum varve_status status)
 {
     struct problem *problem = &exchange->problem;
     if (status == VARVE_NOT_FOUND)
@@ -197,7 +197,7 @@ static enum varve_status read_chunk(struct exchange *exchange, struct buf *chunk
     return download->left_bytes > 0 ? VARVE_OK : VARVE_END;
 }
 
-static enum exchange_step send_file(struct exchange *exchange, enum varve_status status)
+static enum exchange_outcome send_file(struct exchange *exchange, enum varve_status status)
 {
     const struct download *download = exchange->state;
     if (status != VARVE_OK)
@@ -209,7 +209,7 @@ static enum exchange_step send_file(struct exchange *exchange, enum varve_status
     return exchange_respond(exchange, HTTP_OK, representation_types[REPRESENTATION_RAW]);
 }
 
-enum exchange_step route_send_file(struct exchange *exchange, route_open_fn *open)
+enum exchange_outcome route_send_file(struct exchange *exchange, route_open_fn *open)
 {
     struct download *download = malloc(sizeof *download);
     if (download == NULL)
@@ -253,7 +253,7 @@ static enum varve_status run_access(struct exchange *exchange)
     return backup_folder_describe(service, name, &exchange->response.body);
 }
 
-static enum exchange_step finish_access(struct exchange *exchange, enum varve_status status)
+static enum exchange_outcome finish_access(struct exchange *exchange, enum varve_status status)
 {
     if (status != VARVE_OK)
         return refuse_access(exchange, status);
@@ -262,7 +262,7 @@ static enum exchange_step finish_access(struct exchange *exchange, enum varve_st
                : exchange_respond(exchange, HTTP_OK, representation_types[REPRESENTATION_JSON]);
 }
 
-static enum exchange_step handle_access(struct exchange *exchange)
+static enum exchange_outcome handle_access(struct exchange *exchange)
 {
     return exchange_work(exchange, THREAD_JOB_LOW, run_access, finish_access);
 }
@@ -275,7 +275,7 @@ static enum varve_status open_file(struct exchange *exchange, int *ret_fd, uint6
                                    ret_fd, ret_bytes);
 }
 
-static enum exchange_step handle_file(struct exchange *exchange)
+static enum exchange_outcome handle_file(struct exchange *exchange)
 {
     return route_send_file(exchange, open_file);
 }

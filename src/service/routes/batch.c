@@ -176,7 +176,7 @@ static enum varve_status execute(struct exchange *exchange)
     return reserved != VARVE_OK ? reserved : status;
 }
 
-static enum exchange_step respond(struct exchange *exchange, uint64_t revision)
+static enum exchange_outcome respond(struct exchange *exchange, uint64_t revision)
 {
     const struct batch *batch = exchange->state;
     exchange->response.has_revision = true;
@@ -191,7 +191,7 @@ static enum exchange_step respond(struct exchange *exchange, uint64_t revision)
 }
 
 /* Sends the error response, unless the client has disconnected. */
-static enum exchange_step give_up(struct exchange *exchange)
+static enum exchange_outcome give_up(struct exchange *exchange)
 {
     return work_is_cancelled(&exchange->work) ? EXCHANGE_DROPS : exchange_refuse(exchange);
 }
@@ -216,7 +216,7 @@ static bool report_checks(struct exchange *exchange)
     return true;
 }
 
-static enum exchange_step handle_conflict(struct exchange *exchange)
+static enum exchange_outcome handle_conflict(struct exchange *exchange)
 {
     const struct batch *batch = exchange->state;
     if (report_checks(exchange))
@@ -224,7 +224,7 @@ static enum exchange_step handle_conflict(struct exchange *exchange)
     return exchange_after_conflict(exchange, batch->traits.updates);
 }
 
-static enum exchange_step finish_batch(struct exchange *exchange, enum varve_status status)
+static enum exchange_outcome finish_batch(struct exchange *exchange, enum varve_status status)
 {
     if (status == VARVE_CONFLICT)
         return handle_conflict(exchange);
@@ -235,7 +235,7 @@ static enum exchange_step finish_batch(struct exchange *exchange, enum varve_sta
 }
 
 /* Continues after execute has returned `status`. */
-static enum exchange_step commit(struct exchange *exchange, enum varve_status status)
+static enum exchange_outcome commit(struct exchange *exchange, enum varve_status status)
 {
     const struct batch *batch = exchange->state;
     if (status == VARVE_CONFLICT)
@@ -261,7 +261,7 @@ static enum varve_status prepare_batch(struct exchange *exchange)
 
 /* The driver has restarted the request. A batch that was made before the first map has not kept its
  * operations. */
-static enum exchange_step handle_batch_again(struct exchange *exchange)
+static enum exchange_outcome handle_batch_again(struct exchange *exchange)
 {
     struct batch *batch = exchange->state;
     batch->has_begun = false;
@@ -274,7 +274,7 @@ static enum exchange_step handle_batch_again(struct exchange *exchange)
     return exchange_refuse(exchange);
 }
 
-static enum exchange_step handle_batch(struct exchange *exchange)
+static enum exchange_outcome handle_batch(struct exchange *exchange)
 {
     if (exchange->state != NULL)
         return handle_batch_again(exchange);

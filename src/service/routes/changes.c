@@ -52,7 +52,7 @@ static void count_lines(struct exchange *exchange)
 }
 
 /* Sends the problem for a failure of the store. */
-static enum exchange_step fail(struct exchange *exchange, enum varve_status status)
+static enum exchange_outcome fail(struct exchange *exchange, enum varve_status status)
 {
     struct problem *problem = &exchange->problem;
     (void)problem_set_status(problem, status);
@@ -87,7 +87,7 @@ static void delay_heartbeat(struct exchange *exchange)
     following->heartbeat_ms = at_ms - at_ms % HEARTBEAT_STEP_MS + HEARTBEAT_STEP_MS;
 }
 
-static enum exchange_step end_stream(struct exchange *exchange, enum problem_code code)
+static enum exchange_outcome end_stream(struct exchange *exchange, enum problem_code code)
 {
     struct feed_follower *follower = follower_of(exchange);
     if (code == PROBLEM_HISTORY_GONE)
@@ -100,7 +100,7 @@ static enum exchange_step end_stream(struct exchange *exchange, enum problem_cod
 }
 
 /* Makes the stream's next chunk. `status` is that of a scanner's step, or else VARVE_OK. */
-static enum exchange_step produce(struct exchange *exchange, enum varve_status status)
+static enum exchange_outcome produce(struct exchange *exchange, enum varve_status status)
 {
     struct following *following = exchange->state;
     struct feed_follower *follower = &following->follower;
@@ -140,7 +140,7 @@ static enum exchange_step produce(struct exchange *exchange, enum varve_status s
         exchange, status == VARVE_END ? following->heartbeat_ms : now_ms + BUSY_RETRY_MS, produce);
 }
 
-static enum exchange_step begin_stream(struct exchange *exchange)
+static enum exchange_outcome begin_stream(struct exchange *exchange)
 {
     struct feed_follower *follower = follower_of(exchange);
     exchange->range_form = RANGE_STREAM;
@@ -176,7 +176,7 @@ static enum varve_status run_collect(struct exchange *exchange)
     return status == VARVE_PAUSED ? VARVE_OK : status;
 }
 
-static enum exchange_step respond_poll(struct exchange *exchange)
+static enum exchange_outcome respond_poll(struct exchange *exchange)
 {
     enum varve_status status = follower_end_poll(follower_of(exchange), &exchange->response.body);
     count_lines(exchange);
@@ -186,7 +186,7 @@ static enum exchange_step respond_poll(struct exchange *exchange)
 
 /* Continues a long poll. `status` is that of a scanner's step, or else VARVE_OK. Whole commits
  * that came before a failure are sent; the next poll meets the failure again. */
-static enum exchange_step poll_on(struct exchange *exchange, enum varve_status status)
+static enum exchange_outcome poll_on(struct exchange *exchange, enum varve_status status)
 {
     const struct feed_follower *follower = follower_of(exchange);
     const bool was_on_scanner = exchange->work.place == WORK_ON_WORKER;
@@ -260,7 +260,7 @@ static enum varve_status open_follower(struct exchange *exchange)
     return follower_open(follower_of(exchange), sleep_wake, exchange);
 }
 
-static enum exchange_step begin(struct exchange *exchange, enum varve_status status)
+static enum exchange_outcome begin(struct exchange *exchange, enum varve_status status)
 {
     struct feed_follower *follower = follower_of(exchange);
     work_begin(&exchange->work, WORK_ON_LOOP);
@@ -271,7 +271,7 @@ static enum exchange_step begin(struct exchange *exchange, enum varve_status sta
     return status == VARVE_OK ? poll_on(exchange, VARVE_OK) : fail(exchange, status);
 }
 
-static enum exchange_step handle_changes(struct exchange *exchange)
+static enum exchange_outcome handle_changes(struct exchange *exchange)
 {
     const enum feed_form form = follower_of(exchange)->query.form;
     if (exchange->method == METHOD_HEAD) {

@@ -51,15 +51,15 @@ static enum varve_status prepare_name(struct exchange *exchange, const char *pre
     return status == VARVE_OK ? status : problem_set_status(&exchange->problem, status);
 }
 
-static enum exchange_step respond_json(struct exchange *exchange, enum varve_status status)
+static enum exchange_outcome respond_json(struct exchange *exchange, enum varve_status status)
 {
     return status == VARVE_OK
                ? exchange_respond(exchange, HTTP_OK, representation_types[REPRESENTATION_JSON])
                : exchange_fail(exchange, status);
 }
 
-static enum exchange_step refuse(struct exchange *exchange, enum problem_code code,
-                                 const char *detail)
+static enum exchange_outcome refuse(struct exchange *exchange, enum problem_code code,
+                                    const char *detail)
 {
     (void)problem_set(&exchange->problem, code, "%s", detail);
     return exchange_refuse(exchange);
@@ -98,7 +98,7 @@ static void write_nodes(struct json_writer *w, struct cluster *cluster)
     json_write_array_end(w);
 }
 
-static enum exchange_step handle_cluster(struct exchange *exchange)
+static enum exchange_outcome handle_cluster(struct exchange *exchange)
 {
     struct service *service = exchange->loop->service;
     struct json_writer w;
@@ -134,7 +134,7 @@ static void tag_map(struct exchange *exchange, uint64_t revision)
     response->tag_form = ENTITY_RAW;
 }
 
-static enum exchange_step handle_slots(struct exchange *exchange)
+static enum exchange_outcome handle_slots(struct exchange *exchange)
 {
     const struct placement *placement = exchange->work.routing.placement;
     if (placement == NULL)
@@ -205,7 +205,7 @@ static enum varve_status run_parse_slots(struct exchange *exchange)
 }
 
 /* After VARVE_MOVED the request is restarted, and then its condition fails. */
-static enum exchange_step finish_put_slots(struct exchange *exchange, enum varve_status status)
+static enum exchange_outcome finish_put_slots(struct exchange *exchange, enum varve_status status)
 {
     if (status != VARVE_OK)
         return exchange_fail(exchange, status);
@@ -215,14 +215,14 @@ static enum exchange_step finish_put_slots(struct exchange *exchange, enum varve
     return respond_json(exchange, status == VARVE_OK ? status : VARVE_OUTCOME_UNKNOWN);
 }
 
-static enum exchange_step commit_slots(struct exchange *exchange, enum varve_status status)
+static enum exchange_outcome commit_slots(struct exchange *exchange, enum varve_status status)
 {
     if (status == VARVE_OK)
         return exchange_commit(exchange, finish_put_slots);
     return status == VARVE_INVALID ? exchange_refuse(exchange) : exchange_fail(exchange, status);
 }
 
-static enum exchange_step handle_put_slots(struct exchange *exchange)
+static enum exchange_outcome handle_put_slots(struct exchange *exchange)
 {
     if (check_condition(exchange, placement_revision(exchange->work.routing.placement)) != VARVE_OK)
         return exchange_refuse(exchange);
@@ -254,7 +254,7 @@ static enum varve_status run_forget(struct exchange *exchange)
     return cluster_forget(cluster_of(exchange), exchange->target.key);
 }
 
-static enum exchange_step finish_forget(struct exchange *exchange, enum varve_status status)
+static enum exchange_outcome finish_forget(struct exchange *exchange, enum varve_status status)
 {
     if (status == VARVE_NOT_FOUND)
         return refuse(exchange, PROBLEM_NOT_FOUND, "the cluster lists no node of this name");
@@ -265,7 +265,7 @@ static enum exchange_step finish_forget(struct exchange *exchange, enum varve_st
                               : exchange_fail(exchange, status);
 }
 
-static enum exchange_step handle_forget(struct exchange *exchange)
+static enum exchange_outcome handle_forget(struct exchange *exchange)
 {
     return exchange_work(exchange, THREAD_JOB_LOW, run_forget, finish_forget);
 }
@@ -293,7 +293,7 @@ static enum varve_status run_checkpoint(struct exchange *exchange)
     return status;
 }
 
-static enum exchange_step handle_checkpoint(struct exchange *exchange)
+static enum exchange_outcome handle_checkpoint(struct exchange *exchange)
 {
     return exchange_work(exchange, THREAD_JOB_LOW, run_checkpoint, respond_json);
 }
@@ -323,7 +323,7 @@ static enum varve_status open_file(struct exchange *exchange, int *ret_fd, uint6
                                  ret_bytes);
 }
 
-static enum exchange_step handle_file(struct exchange *exchange)
+static enum exchange_outcome handle_file(struct exchange *exchange)
 {
     return route_send_file(exchange, open_file);
 }

@@ -23,7 +23,7 @@ static const struct response_field file_fields[] = {
     {0},
 };
 
-static enum exchange_step handle_file(struct exchange *exchange)
+static enum exchange_outcome handle_file(struct exchange *exchange)
 {
     const bool is_on = exchange->loop->settings->config.console;
     const struct console_file *file = console_files;
@@ -61,7 +61,7 @@ const struct route console_file_route = {
     .handle = handle_file,
 };
 
-static enum exchange_step handle_token(struct exchange *exchange)
+static enum exchange_outcome handle_token(struct exchange *exchange)
 {
     const struct access *access = &exchange->access;
     struct json_writer w;

@@ -9,7 +9,7 @@
 
 /* The `prepare` and the `handle` of a PUT. */
 enum varve_status kv_prepare_put(struct exchange *exchange);
-enum exchange_step kv_handle_put(struct exchange *exchange);
+enum exchange_outcome kv_handle_put(struct exchange *exchange);
 
 /* The task of a PUT: writes the body to the key, and ends with kv_seal_write. */
 enum varve_status kv_put(struct exchange *exchange);
@@ -19,7 +19,7 @@ enum varve_status kv_put(struct exchange *exchange);
 enum varve_status kv_seal_write(struct exchange *exchange, enum varve_status status);
 
 /* These set the response after a commit that has ended with `status`. */
-enum exchange_step kv_finish_put(struct exchange *exchange, enum varve_status status);
-enum exchange_step kv_finish_delete(struct exchange *exchange, enum varve_status status);
+enum exchange_outcome kv_finish_put(struct exchange *exchange, enum varve_status status);
+enum exchange_outcome kv_finish_delete(struct exchange *exchange, enum varve_status status);
 
 #endif

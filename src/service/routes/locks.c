@@ -113,7 +113,7 @@ static enum varve_status release_lock(struct exchange *exchange)
                          transaction_delete(&exchange->transaction, buf_slice(&lock->key)));
 }
 
-static enum exchange_step finish_locked(struct exchange *exchange, enum varve_status status)
+static enum exchange_outcome finish_locked(struct exchange *exchange, enum varve_status status)
 {
     uint64_t revision = 0;
     if (status == VARVE_CONFLICT &&
@@ -124,7 +124,7 @@ static enum exchange_step finish_locked(struct exchange *exchange, enum varve_st
 }
 
 /* A task that succeeds without a write has found another holder, or nothing to unlock. */
-static enum exchange_step commit_locked(struct exchange *exchange, enum varve_status status)
+static enum exchange_outcome commit_locked(struct exchange *exchange, enum varve_status status)
 {
     struct lock *lock = exchange->state;
     struct response *response = &exchange->response;
@@ -149,7 +149,7 @@ static enum varve_status prepare_lock(struct exchange *exchange)
     return status == VARVE_OK ? kv_prepare_put(exchange) : status;
 }
 
-static enum exchange_step handle_locked(struct exchange *exchange)
+static enum exchange_outcome handle_locked(struct exchange *exchange)
 {
     if (new_lock(exchange) != VARVE_OK)
         return exchange_refuse(exchange);
@@ -162,7 +162,7 @@ static enum exchange_step handle_locked(struct exchange *exchange)
     return exchange_work(exchange, THREAD_JOB_HIGH, task, commit_locked);
 }
 
-static enum exchange_step handle_raw_put(struct exchange *exchange)
+static enum exchange_outcome handle_raw_put(struct exchange *exchange)
 {
     return query_find(&exchange->target.query, "ID") != NULL ? handle_locked(exchange)
                                                              : kv_handle_put(exchange);

@@ -96,7 +96,7 @@ static enum varve_status run_page(struct exchange *exchange)
 
 /* Responds with the page, or with 304 if the client has it already. The ETag is a hash of the
  * content, so writes outside the page do not change it. */
-static enum exchange_step respond_page(struct exchange *exchange)
+static enum exchange_outcome respond_page(struct exchange *exchange)
 {
     const char *type = representation_types[REPRESENTATION_JSON];
     struct response *response = &exchange->response;
@@ -116,7 +116,7 @@ static enum exchange_step respond_page(struct exchange *exchange)
 }
 
 /* Continues a count or page request on the event loop after its scan has ended. */
-static enum exchange_step finish_scan(struct exchange *exchange, enum varve_status status)
+static enum exchange_outcome finish_scan(struct exchange *exchange, enum varve_status status)
 {
     struct scan *scan = exchange->scan;
     enum cancel_reason cut = cancel_get(&exchange->work.cancel);
@@ -145,7 +145,7 @@ static enum exchange_step finish_scan(struct exchange *exchange, enum varve_stat
 }
 
 /* Responds to HEAD for a count or stream. The range is not scanned, so the length is unknown. */
-static enum exchange_step respond_head(struct exchange *exchange)
+static enum exchange_outcome respond_head(struct exchange *exchange)
 {
     bool is_stream = exchange->range_form == RANGE_STREAM;
     exchange->response.is_length_only = true;
@@ -155,7 +155,7 @@ static enum exchange_step respond_head(struct exchange *exchange)
         representation_types[is_stream ? REPRESENTATION_NDJSON : REPRESENTATION_JSON]);
 }
 
-static enum exchange_step handle_range(struct exchange *exchange)
+static enum exchange_outcome handle_range(struct exchange *exchange)
 {
     if (begin_scan(exchange) != VARVE_OK)
         return exchange_refuse(exchange);

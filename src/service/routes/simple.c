@@ -14,7 +14,7 @@
 #include "service/message/headers.h"
 #include "json/json_writer.h"
 
-static enum exchange_step respond_set(struct exchange *exchange, enum varve_status status)
+static enum exchange_outcome respond_set(struct exchange *exchange, enum varve_status status)
 {
     if (status != VARVE_OK)
         return exchange_fail(exchange, status);
@@ -37,12 +37,12 @@ static enum varve_status set(struct exchange *exchange)
     return status == VARVE_OK ? VARVE_OK : problem_set_status(&exchange->problem, status);
 }
 
-static enum exchange_step commit_set(struct exchange *exchange, enum varve_status made)
+static enum exchange_outcome commit_set(struct exchange *exchange, enum varve_status made)
 {
     return made == VARVE_OK ? exchange_commit(exchange, respond_set) : exchange_refuse(exchange);
 }
 
-static enum exchange_step handle_set(struct exchange *exchange)
+static enum exchange_outcome handle_set(struct exchange *exchange)
 {
     return exchange_parse(exchange, set, commit_set);
 }
@@ -86,7 +86,7 @@ static enum varve_status prepare_simple_get(struct exchange *exchange)
                : problem_set(&exchange->problem, PROBLEM_INVALID_KEY, "\"key\" is missing");
 }
 
-static enum exchange_step handle_simple_get(struct exchange *exchange)
+static enum exchange_outcome handle_simple_get(struct exchange *exchange)
 {
     return exchange_work(exchange, THREAD_JOB_HIGH, get_text, exchange_is_done);
 }

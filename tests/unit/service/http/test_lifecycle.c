@@ -52,20 +52,20 @@ static bool can_happen(const struct run *run, enum event event)
     return false;
 }
 
-static void follow(struct run *run, enum lifecycle_step step, enum lifecycle_peer before)
+static void follow(struct run *run, enum lifecycle_action action, enum lifecycle_peer before)
 {
     bool is_free = run->life.peer == LIFECYCLE_GONE && !run->life.offloaded;
     ck_assert_uint_eq(run->released, 0);
-    ck_assert(is_free == (step == LIFECYCLE_RELEASE || step == LIFECYCLE_CLOSE_SCAN));
-    if (step == LIFECYCLE_CLOSE_SCAN) {
+    ck_assert(is_free == (action == LIFECYCLE_RELEASE || action == LIFECYCLE_CLOSE_SCAN));
+    if (action == LIFECYCLE_CLOSE_SCAN) {
         ck_assert(run->has_iterator);
         run->closings++;
         lifecycle_offload(&run->life);
-    } else if (step == LIFECYCLE_RELEASE) {
+    } else if (action == LIFECYCLE_RELEASE) {
         ck_assert(!run->has_iterator);
         run->released++;
-    } else if (step != LIFECYCLE_KEEP) {
-        ck_assert_int_eq(step, before == LIFECYCLE_SUSPENDED ? LIFECYCLE_RESUME : LIFECYCLE_ASK);
+    } else if (action != LIFECYCLE_KEEP) {
+        ck_assert_int_eq(action, before == LIFECYCLE_SUSPENDED ? LIFECYCLE_RESUME : LIFECYCLE_ASK);
         ck_assert_int_eq(run->life.peer, LIFECYCLE_RUNS);
     }
 }
