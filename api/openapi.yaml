@@ -779,8 +779,8 @@ paths:
       summary: Apply several operations
       description: |
         All or nothing, in one commit with one revision: 1 to 10,000 operations, a body of up to 32
-        MiB and a response of up to 32 MiB. The values of the keys that it gets or checks may come to
-        256 MiB together, each key counted once.
+        MiB and a response of up to 32 MiB. The values that it has to read may come to 256 MiB
+        together, each key counted once. A check does not read a value of 16 KiB or more.
 
         If the client closes its side of the connection before the response, a batch that has not
         started to commit may be cancelled.
@@ -3263,7 +3263,7 @@ components:
                 type: /errors/reads-too-large
                 title: The batch reads too much
                 status: 413
-                detail: the total size of the values read or checked by the batch is too large; nothing was applied
+                detail: the total size of the values that the batch has to read is too large; nothing was applied
                 instance: urn:varve:request:5f0c3a90b7d1e2460001000000000007
                 code: reads_too_large
                 limit: 268435456

@@ -190,8 +190,10 @@ enum varve_status directory_range(struct directory *dir, const struct varve_clie
                                   varve_client_item_fn each, void *context, uint64_t *ret_revision)
 {
     struct key_bound end;
-    struct varve_iterator_options options = {
-        .start = range->start, .end = range->end, .skip_damaged = range->ret_damaged != NULL};
+    struct varve_iterator_options options = {.start = range->start,
+                                             .end = range->end,
+                                             .skip_damaged = range->ret_damaged != NULL,
+                                             .keys_only = range->keys_only};
     struct varve_iterator *it = NULL;
     if (range->prefix.size > 0) {
         options.start = range->prefix;
@@ -208,8 +210,8 @@ enum varve_status directory_range(struct directory *dir, const struct varve_clie
          count++) {
         const struct varve_client_item item = {
             .key = varve_iterator_key(it),
-            .value = range->keys_only ? (struct varve_slice){0} : varve_iterator_value(it),
-            .value_size = varve_iterator_value(it).size,
+            .value = varve_iterator_value(it),
+            .value_size = varve_iterator_value_bytes(it),
             .revision = varve_iterator_revision(it),
             .attributes = varve_iterator_attributes(it),
         };

@@ -157,7 +157,8 @@ static void write_commit(struct json_writer *w, uint64_t time_ms, bool more)
         json_member_bool(w, "more", true);
 }
 
-enum varve_status json_response_change(struct buf *out, const struct varve_change *change)
+enum varve_status json_response_change(struct buf *out, const struct varve_change *change,
+                                       size_t value_bytes)
 {
     static const char *const ops[] = {[VARVE_CHANGE_PUT] = "put",
                                       [VARVE_CHANGE_DELETE] = "delete",
@@ -173,7 +174,7 @@ enum varve_status json_response_change(struct buf *out, const struct varve_chang
     if (change->end.size > 0)
         write_bytes(&w, "end", "end64", change->end);
     if (change->kind == VARVE_CHANGE_PUT)
-        json_member_uint(&w, "size", change->value.size);
+        json_member_uint(&w, "size", value_bytes);
     write_stamp(&w, stamp_of(change));
     write_commit(&w, change->time_ms, change->more);
     json_write_object_end(&w);
@@ -268,13 +269,13 @@ static size_t text_bytes_max(size_t size)
     return size * TEXT_BYTES_PER_BYTE_MAX;
 }
 
-size_t json_response_item_bytes_max(struct varve_slice key, struct varve_slice value,
+size_t json_response_item_bytes_max(struct varve_slice key, size_t value_bytes,
                                     enum value_encoding encoding)
 {
-    size_t value_bytes = value.size / 3 * 4 + 4;
+    size_t encoded_bytes = value_bytes / 3 * 4 + 4;
     if (encoding != VALUE_BASE64)
-        value_bytes = text_bytes_max(value.size) + 4; /* also enough for base64 */
-    return text_bytes_max(key.size) + value_bytes + ITEM_FRAME_BYTES;
+        encoded_bytes = text_bytes_max(value_bytes) + 4; /* also enough for base64 */
+    return text_bytes_max(key.size) + encoded_bytes + ITEM_FRAME_BYTES;
 }
 
 void json_item_parts_init(struct json_item_parts *parts, struct varve_slice key,

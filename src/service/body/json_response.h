@@ -43,9 +43,10 @@ MUST_CHECK enum varve_status json_response_key(struct buf *out, struct varve_sli
                                                size_t value_bytes, struct json_stamp stamp);
 
 /* {"op":…,"key":…,"revision":…,"time_ms":…,"more":true}: a change of the feed. A range deletion has
- * "start" and "end" in place of "key", and a put has the members of json_response_key. */
-MUST_CHECK enum varve_status json_response_change(struct buf *out,
-                                                  const struct varve_change *change);
+ * "start" and "end" in place of "key", and a put has the members of json_response_key, whose size
+ * is `value_bytes`. */
+MUST_CHECK enum varve_status
+json_response_change(struct buf *out, const struct varve_change *change, size_t value_bytes);
 
 /* A page of a scan while it is built: call json_page_begin, add the items, then call json_page_end.
  * If an item would make the page exceed LIMIT_RANGE_PAGE_BYTES, the add functions leave it out and
@@ -70,7 +71,7 @@ MUST_CHECK enum varve_status json_page_end(struct json_page *page, struct varve_
                                            uint64_t revision);
 
 /* Returns an upper bound of an item's size, including a line feed. */
-size_t json_response_item_bytes_max(struct varve_slice key, struct varve_slice value,
+size_t json_response_item_bytes_max(struct varve_slice key, size_t value_bytes,
                                     enum value_encoding encoding);
 
 /* The state of an item that is written in parts, as its value is too large to encode at once. */

@@ -368,19 +368,25 @@ enum varve_status transaction_snapshot(struct transaction *transaction)
     return status;
 }
 
+/* `flags` is 0 or VARVE_GET_NO_VALUE. */
 static enum varve_status read_store(struct transaction *transaction, struct varve_slice key,
-                                    struct varve_value *ret_value)
+                                    unsigned flags, struct varve_value *ret_value)
 {
     struct work *work = transaction->work;
     *ret_value = (struct varve_value){0};
     enum varve_status status = may_read_on(work, work->read_bytes);
     if (status != VARVE_OK)
         return status;
-    const unsigned flags = work->place == WORK_ON_LOOP ? VARVE_GET_CACHED : 0;
+
+    if (work->place == WORK_ON_LOOP)
+        flags |= VARVE_GET_CACHED;
     status = varve_get_with(transaction->db, key, transaction->snapshot, flags, ret_value);
-    size_t bytes = status == VARVE_OK ? ret_value->data.size : 0;
-    work->read_bytes += bytes;
-    work_charge(work, max_u64(bytes, ret_value->read_bytes));
+
+    /* A value that is not wanted still counts if it had to be read with its key's block. */
+    const size_t unwanted_bytes = min_u64(ret_value->value_bytes, ret_value->read_bytes);
+    work->read_bytes += max_u64(ret_value->data.size, unwanted_bytes);
+    work_charge(work, max_u64(ret_value->data.size, ret_value->read_bytes));
+
     if (transaction->snapshot != NULL || confirm_map(transaction) == VARVE_OK)
         return pause_for_disk(work, status);
     varve_value_release(ret_value);
@@ -421,6 +427,7 @@ static enum varve_status read_written(struct transaction *transaction, size_t at
     if (write->is_delete || (ms > 0 && ms <= varve_store_time_ms(transaction->db)))
         return VARVE_NOT_FOUND;
     *ret_value = (struct varve_value){.data = write->value,
+                                      .value_bytes = write->value.size,
                                       .revision = TRANSACTION_OWN_REVISION,
                                       .attributes = write->attributes};
     ret_value->attributes.expires_at_ms = ms;
@@ -441,8 +448,8 @@ static uint64_t read_since(struct transaction *transaction)
     return transaction->read_since;
 }
 
-enum varve_status transaction_read(struct transaction *transaction, struct varve_slice key,
-                                   struct varve_value *ret_value)
+static enum varve_status read_key(struct transaction *transaction, struct varve_slice key,
+                                  unsigned flags, struct varve_value *ret_value)
 {
     struct keys written = {transaction->writes.data, sizeof(struct transaction_write),
                            transaction_write_count(transaction)};
@@ -460,9 +467,9 @@ enum varve_status transaction_read(struct transaction *transaction, struct varve
     if (position > 0)
         return read_written(transaction, position - 1, ret_value);
     if (!transaction->will_write)
-        return read_store(transaction, key, ret_value);
+        return read_store(transaction, key, flags, ret_value);
     const uint64_t since = read_since(transaction);
-    status = read_store(transaction, key, ret_value);
+    status = read_store(transaction, key, flags, ret_value);
     if (status != VARVE_OK && status != VARVE_NOT_FOUND)
         return status;
     uint64_t revision = status == VARVE_OK ? ret_value->revision : 0;
@@ -481,6 +488,18 @@ enum varve_status transaction_read(struct transaction *transaction, struct varve
     if (status == VARVE_OK)
         varve_value_release(ret_value);
     return VARVE_NO_MEMORY;
+}
+
+enum varve_status transaction_read(struct transaction *transaction, struct varve_slice key,
+                                   struct varve_value *ret_value)
+{
+    return read_key(transaction, key, 0, ret_value);
+}
+
+enum varve_status transaction_read_metadata(struct transaction *transaction, struct varve_slice key,
+                                            struct varve_value *ret_value)
+{
+    return read_key(transaction, key, VARVE_GET_NO_VALUE, ret_value);
 }
 
 enum varve_status transaction_iterate(struct transaction *transaction,
@@ -662,9 +681,8 @@ static enum varve_status evaluate_next(struct transaction *transaction)
     if (status == VARVE_OK)
         status = index_find(&transaction->condition_index, earlier, next->check.key, &position);
     if (status == VARVE_OK && position == 0)
-        status = read_store(transaction, next->check.key, &value);
+        status = read_store(transaction, next->check.key, VARVE_GET_NO_VALUE, &value);
     next->found = position > 0 ? conditions[position - 1].found : value.revision;
-    varve_value_release(&value);
     return status == VARVE_NOT_FOUND ? VARVE_OK : status;
 }
 

@@ -102,6 +102,12 @@ MUST_CHECK enum varve_status transaction_read(struct transaction *transaction,
                                               struct varve_slice key,
                                               struct varve_value *ret_value);
 
+/* The same with VARVE_GET_NO_VALUE: for a caller that needs only the revision, the attributes or
+ * the size. The result needs no release. */
+MUST_CHECK enum varve_status transaction_read_metadata(struct transaction *transaction,
+                                                       struct varve_slice key,
+                                                       struct varve_value *ret_value);
+
 /* Like varve_iterator_new, but VARVE_NO_MEMORY stands for VARVE_BUSY. The iterator does not see the
  * transaction's writes, and may outlive it. Not for an event loop. */
 MUST_CHECK enum varve_status transaction_iterate(struct transaction *transaction,

@@ -106,11 +106,11 @@ static inline bool work_is_cancelled(const struct work *work)
 }
 
 /* Charges an entry that an iterator is on. Its value counts even if only the key is wanted, because
- * its block has been read and unpacked. */
+ * it may have been read and unpacked with the key's block. */
 static inline void work_charge_entry(struct work *work, const struct varve_iterator *iterator)
 {
     work_charge(work, WORK_ENTRY_BYTES + varve_iterator_key(iterator).size +
-                          varve_iterator_value(iterator).size);
+                          varve_iterator_value_bytes(iterator));
 }
 
 /* Call it between two items of a request. VARVE_CANCELLED: the request has been cancelled.

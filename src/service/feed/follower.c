@@ -114,8 +114,10 @@ enum varve_status follower_begin(struct feed_follower *follower, struct scan *sc
     if (scan != NULL) {
         status = transaction_follow_snapshot(&follower->reader, follower->changes);
         scan->snapshot = follower->reader.snapshot;
-        scan->range =
-            (struct range_query){.start = range->start, .end = range->end, .none = range->none};
+        scan->range = (struct range_query){.start = range->start,
+                                           .end = range->end,
+                                           .none = range->none,
+                                           .keys_only = range->keys_only};
         follower->scan = scan;
         follower->in_commit = true;
     }
@@ -146,9 +148,9 @@ enum varve_status follower_end_poll(struct feed_follower *follower, struct buf *
 
 /* Writes the line of `change`, or its next part if `in_line` is set. After a part that is not the
  * first, the chunk ends: a stream can end only between two lines, so it has to stop there now and
- * then. */
+ * then. `value_bytes` is the size of the value, which a scan of keys has not read. */
 static enum varve_status write_change(struct feed_follower *follower,
-                                      const struct varve_change *change)
+                                      const struct varve_change *change, size_t value_bytes)
 {
     const struct range_query *range = &follower->query.range;
     const bool has_value = change->kind == VARVE_CHANGE_PUT && !range->keys_only;
@@ -168,7 +170,7 @@ static enum varve_status write_change(struct feed_follower *follower,
     }
     if (status == VARVE_OK)
         status = has_value ? json_item_parts_write(item, out, JSON_ITEM_PART_BYTES_MIN)
-                           : json_response_change(out, change);
+                           : json_response_change(out, change, value_bytes);
     work_charge(follower->reader.work, out->size - before);
     if (status != VARVE_OK || (has_value && !item->complete))
         return status;
@@ -191,7 +193,8 @@ static enum varve_status write_present(void *context, const struct varve_iterato
     };
     if (follower->out->size >= follower->out_limit)
         return VARVE_PAUSED;
-    enum varve_status status = write_change(follower, &change);
+    enum varve_status status =
+        write_change(follower, &change, varve_iterator_value_bytes(iterator));
     return status == VARVE_OK && follower->in_line ? VARVE_PAUSED : status;
 }
 
@@ -241,7 +244,7 @@ static enum varve_status fill_step(struct feed_follower *follower)
         return status;
     if (needs_worker(follower))
         return work_pause(follower->reader.work, RETRY_LONG_WORK);
-    status = write_change(follower, change);
+    status = write_change(follower, change, change->value.size);
     follower->has_change = follower->in_line;
     return status;
 }

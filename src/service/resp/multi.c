@@ -84,9 +84,8 @@ static enum varve_status read_revision(struct call *call, struct varve_slice key
                                        uint64_t *ret_revision)
 {
     struct varve_value value = {0};
-    enum varve_status status = transaction_read(call->transaction, key, &value);
+    enum varve_status status = transaction_read_metadata(call->transaction, key, &value);
     *ret_revision = value.revision;
-    varve_value_release(&value);
     return status == VARVE_NOT_FOUND ? VARVE_OK : status;
 }
 

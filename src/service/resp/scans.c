@@ -114,6 +114,7 @@ static enum varve_status walk_begin(struct call *call, struct varve_slice start)
     uint8_t end[TOKEN_PREFIX_BYTES_MAX];
     struct varve_slice prefix = access_prefix(&call->session->access);
     struct varve_iterator_options options = {
+        .keys_only = true,
         .start = varve_slice_compare(start, prefix) > 0 ? start : prefix,
         .end = slice_prefix_end(prefix, end),
         .max_hidden = LIMIT_SCAN_STEP_HIDDEN,

@@ -101,7 +101,9 @@ static enum varve_status set_if(struct call *call, struct set_options *options)
 {
     struct varve_slice key = call_argument(call, 1);
     struct varve_value old = {0};
-    enum varve_status status = transaction_read(call->transaction, key, &old);
+    enum varve_status status = options->gets
+                                   ? transaction_read(call->transaction, key, &old)
+                                   : transaction_read_metadata(call->transaction, key, &old);
     if (status != VARVE_OK && status != VARVE_NOT_FOUND)
         return status;
     bool is_present = status == VARVE_OK;
@@ -139,8 +141,7 @@ enum varve_status string_setnx(struct call *call)
 {
     struct varve_slice key = call_argument(call, 1);
     struct varve_value old = {0};
-    enum varve_status status = transaction_read(call->transaction, key, &old);
-    varve_value_release(&old);
+    enum varve_status status = transaction_read_metadata(call->transaction, key, &old);
     if (status != VARVE_OK && status != VARVE_NOT_FOUND)
         return status;
     reply_integer(call->reply, status == VARVE_NOT_FOUND);
@@ -258,8 +259,8 @@ enum varve_status string_mset(struct call *call)
 static enum varve_status expect_absent(struct call *call, size_t at)
 {
     struct varve_value old = {0};
-    enum varve_status status = transaction_read(call->transaction, call_argument(call, at), &old);
-    varve_value_release(&old);
+    enum varve_status status =
+        transaction_read_metadata(call->transaction, call_argument(call, at), &old);
     if (status != VARVE_NOT_FOUND)
         return status == VARVE_OK ? VARVE_EXISTS : status;
     call->session->progress.count++;
@@ -285,11 +286,11 @@ enum varve_status string_msetnx(struct call *call)
 enum varve_status string_strlen(struct call *call)
 {
     struct varve_value value = {0};
-    enum varve_status status = transaction_read(call->transaction, call_argument(call, 1), &value);
+    enum varve_status status =
+        transaction_read_metadata(call->transaction, call_argument(call, 1), &value);
     if (status != VARVE_OK && status != VARVE_NOT_FOUND)
         return status;
-    reply_integer(call->reply, (int64_t)value.data.size);
-    varve_value_release(&value);
+    reply_integer(call->reply, (int64_t)value.value_bytes);
     return VARVE_OK;
 }
 

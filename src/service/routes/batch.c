@@ -44,7 +44,7 @@ static bool is_long_json(const struct exchange *exchange, struct varve_slice key
 {
     return exchange->work.place == WORK_ON_LOOP &&
            json_results_bytes_max(&exchange->results) +
-                   json_response_item_bytes_max(key, value, encoding) >
+                   json_response_item_bytes_max(key, value.size, encoding) >
                LIMIT_INLINE_JSON_BYTES;
 }
 
@@ -122,7 +122,7 @@ static enum varve_status explain(struct exchange *exchange, enum varve_status st
     struct problem *problem = &exchange->problem;
     if (status == VARVE_READS_TOO_LARGE) {
         (void)problem_set(problem, PROBLEM_READS_TOO_LARGE,
-                          "the total size of the values read or checked by the batch is too large; "
+                          "the total size of the values that the batch has to read is too large; "
                           "nothing was applied");
         problem->limit = WORK_READ_BYTES;
     } else if (status == VARVE_TOO_LARGE) { /* keys and values were validated by the parser */

@@ -77,6 +77,7 @@ static enum varve_status begin(struct scan *scan, bool is_page)
         .fill_cache = is_page,
         .max_hidden = LIMIT_SCAN_STEP_HIDDEN,
         .skip_damaged = range->skip_damaged,
+        .keys_only = range->keys_only,
     };
     struct transaction reader = {.db = scan->db, .work = scan->work};
     enum varve_status status = transaction_iterate(&reader, &options, &scan->iterator);
@@ -125,6 +126,7 @@ static enum varve_status end(struct scan *scan, enum varve_status status)
 
 enum varve_status scan_count(struct scan *scan)
 {
+    scan->range.keys_only = true;
     enum varve_status status = begin_step(scan, false);
     while (status == VARVE_OK && !work_is_spent(scan->work)) {
         scan->count++;
@@ -183,12 +185,13 @@ static enum varve_status add_item(struct scan *scan, struct buf *out, bool *ret_
     struct varve_slice key = varve_iterator_key(scan->iterator);
     struct varve_slice value = varve_iterator_value(scan->iterator);
     struct json_stamp stamp = stamp_of(scan->iterator);
-    size_t bytes_max = json_response_item_bytes_max(
-        key, range->keys_only ? (struct varve_slice){0} : value, range->encoding);
+    size_t bytes_max = json_response_item_bytes_max(key, value.size, range->encoding);
     enum varve_status status = VARVE_OK;
     if (!scan->in_item && bytes_max <= room) {
-        status = range->keys_only ? json_response_key(out, key, value.size, stamp)
-                                  : json_response_item(out, key, value, range->encoding, stamp);
+        status =
+            range->keys_only
+                ? json_response_key(out, key, varve_iterator_value_bytes(scan->iterator), stamp)
+                : json_response_item(out, key, value, range->encoding, stamp);
     } else if (!scan->in_item && bytes_max <= LIMIT_SCAN_CHUNK_BYTES) {
         *ret_full = true;
     } else if (room < JSON_ITEM_PART_BYTES_MIN) {
@@ -288,11 +291,12 @@ static enum varve_status add_page_item(struct scan *scan, struct varve_slice pre
     if (prefix.size > 0)
         return json_page_add_prefix(&scan->page, prefix);
     struct varve_slice key = varve_iterator_key(scan->iterator);
-    struct varve_slice value = varve_iterator_value(scan->iterator);
     struct json_stamp stamp = stamp_of(scan->iterator);
     if (range->keys_only)
-        return json_page_add_key(&scan->page, key, value.size, stamp);
-    return json_page_add(&scan->page, key, value, range->encoding, stamp);
+        return json_page_add_key(&scan->page, key, varve_iterator_value_bytes(scan->iterator),
+                                 stamp);
+    return json_page_add(&scan->page, key, varve_iterator_value(scan->iterator), range->encoding,
+                         stamp);
 }
 
 static enum varve_status end_page(struct scan *scan, bool has_more)

@@ -67,9 +67,11 @@ def without_tokens(server):
 def with_largest_values(server):
     """All but the first are small enough to lie in the blocks of their keys, so a check reads them.
     """
-    server.start("--compression=lz4", "--sync=false", "--block-bytes=1MiB")
+    server.start("--compression=lz4", "--sync=false", "--block-bytes=1MiB",
+                 "--block-cache-bytes=1MiB")
     for key in LARGEST_KEYS:
         server.ask("PUT", "/kv/" + key, bytes(16 * MIB if key == LARGEST_KEYS[0] else 3 * MIB))
+    server.ask("POST", "/admin/flush?wait=true")
 
 
 def with_backup(server):

@@ -54,11 +54,12 @@ class Largest(BatchCase):
     def test_reads_over_their_limit(self):
         """A check reads a value that is small enough to lie in the block of its key. Each key is
         read only once."""
-        self.daemon = Daemon(["--block-bytes=1MiB"]).start()
+        self.daemon = Daemon(["--block-bytes=1MiB", "--block-cache-bytes=1MiB"]).start()
         self.addCleanup(self.daemon.remove)
         names = ["r%d" % number for number in range(256 // 3 + 2)]
         for name in names:
             self.put(self.key(name), bytes(3 << 20), "?sync=false")
+        self.request("POST", "/admin/flush?wait=true")
         revisions = {name: int(self.request("HEAD", "/kv/" + self.prefix + name + "?raw").header(
             "X-Varve-Revision")) for name in names}
         for more in ([], [self.put_op("new", b"")]):

@@ -162,7 +162,7 @@ TEST(longest_change_is_within_its_bound)
     ck_ok(json_item_parts_write(&parts, &out, JSON_ITEM_PART_BYTES_MIN));
     ck_assert(parts.complete);
     ck_assert_uint_lt(out.size,
-                      json_response_item_bytes_max(change.key, change.value, VALUE_BASE64));
+                      json_response_item_bytes_max(change.key, change.value.size, VALUE_BASE64));
     buf_deinit(&out);
 }
 
