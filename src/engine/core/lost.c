@@ -35,7 +35,11 @@ static enum varve_status loss_describe(struct buf *line, const struct finding *l
 enum varve_status finding_describe(const struct finding *finding, struct buf *line)
 {
     char path[FILENAME_BYTES_MAX];
-    const char *word = finding->is_loss ? "lost" : finding->is_doubt ? "possibly lost" : "found";
+    const char *word = "found";
+    if (finding->is_loss)
+        word = "lost";
+    else if (finding->is_doubt)
+        word = "possibly lost";
 
     enum varve_status status = filename_path(path, "", finding->kind, finding->id);
     if (status == VARVE_OK)
@@ -43,9 +47,11 @@ enum varve_status finding_describe(const struct finding *finding, struct buf *li
     if (status == VARVE_OK && finding->offset < finding->end_offset)
         status = buf_append_format(line, ", bytes %" PRIu64 " to %" PRIu64, finding->offset,
                                    finding->end_offset);
+
     /* Omit the advice that follows a semicolon in error texts. */
     if (status == VARVE_OK)
         status = buf_append_format(line, ": %.*s", (int)strcspn(finding->text, ";"), finding->text);
+
     if (status == VARVE_OK && (finding->is_loss || finding->is_doubt))
         status = loss_describe(line, finding);
     return status;

@@ -58,8 +58,11 @@ static enum varve_status scan_name(void *context, const char *name)
 
     if (!filename_parse(name, &kind, &id))
         return VARVE_OK;
+
+    /* Tables and manifests take their ids from one counter. Segments have their own. */
     if (kind != FILE_WAL && id > scan->id_max)
         scan->id_max = id;
+
     switch (kind) {
     case FILE_CURRENT:
         scan->has_current = true;
@@ -362,6 +365,7 @@ static enum varve_status files_remove(const struct store_dir *dir, struct varve_
     if (status != VARVE_OK)
         return error_set(ret_error, status, dir->path, STATUS_NO_OFFSET, "listing failed: %s",
                          status_reason(status));
+
     const struct {
         enum file_kind kind;
         const struct id_list *ids;
@@ -369,11 +373,13 @@ static enum varve_status files_remove(const struct store_dir *dir, struct varve_
         {FILE_TABLE, &scan.tables}, {FILE_WAL, &scan.segments}, {FILE_MANIFEST, &scan.manifests}};
 
     char current[CURRENT_BYTES_MAX + 1] = "";
+    /* Other stores have files with the same names. Remove nothing unless one is clearly varve's. */
     if (current_peek(dir, current) != VARVE_OK ||
         (scan.manifests.count == 0 &&
          strncmp(current, CURRENT_OF_OURS, sizeof CURRENT_OF_OURS - 1) != 0))
         status = error_set(ret_error, VARVE_NOT_FOUND, dir->path, STATUS_NO_OFFSET,
                            "there is no store here, so nothing was removed");
+
     if (status == VARVE_OK && scan.has_current)
         status = file_remove(dir, FILE_CURRENT, 0, ret_error);
     if (status == VARVE_OK && scan.has_current_temporary)
@@ -386,9 +392,12 @@ static enum varve_status files_remove(const struct store_dir *dir, struct varve_
         status = file_remove(dir, FILE_LIVE_TEMPORARY, 0, ret_error);
     if (status == VARVE_OK)
         status = list_remove(dir, ret_error);
+
+    /* Then the numbered files, in the order of `lists`. */
     for (size_t k = 0; k < ARRAY_COUNT(lists); k++)
         for (size_t i = 0; status == VARVE_OK && i < lists[k].ids->count; i++)
             status = file_remove(dir, lists[k].kind, lists[k].ids->ids[i], ret_error);
+
     store_scan_deinit(&scan);
     return status;
 }
@@ -401,17 +410,22 @@ enum varve_status store_dir_destroy(const char *path, struct env *env, bool keep
     char lock[FILENAME_BYTES_MAX];
     bool had_lock = filename_path(lock, path, FILE_LOCK, 0) == VARVE_OK &&
                     env_info(env, lock, &info) == VARVE_OK;
+
     enum varve_status status = store_dir_open(&dir, env, path, false, ret_error);
     if (status == VARVE_OK && env_list(dir.env, dir.path, anything_refuse, NULL) != VARVE_OK)
         status = files_remove(&dir, ret_error);
+
+    /* Opening creates LOCK. Even after a failure, do not leave one where there was none. */
     if (status == VARVE_OK || (dir.lock != NULL && !had_lock)) {
         enum varve_status removed =
             file_remove(&dir, FILE_LOCK, 0, status == VARVE_OK ? ret_error : NULL);
         status = status != VARVE_OK ? status : removed;
     }
     store_dir_close(&dir);
+
     if (status != VARVE_OK || keeps_dir)
         return status;
+
     /* The directory remains if it contains other entries, such as lost/. That is not an error. */
     enum varve_status removed = env_remove_dir(env, dir.path);
     (void)removed;

@@ -82,15 +82,19 @@ enum varve_status store_check_current(const struct store_files *files, uint64_t 
 
     if (!files->scan.has_current)
         return current_miss(files, ret_error);
+
     enum varve_status status = filename_path(path, files->dir, FILE_CURRENT, 0);
     if (status == VARVE_OK)
         status = env_read_file(files->env, path, CURRENT_BYTES_MAX, &content);
+    /* A file that is too long for CURRENT is damaged. */
     if (status == VARVE_TOO_LARGE)
         status = VARVE_CORRUPT;
     if (status == VARVE_OK)
         status = current_recognize(content.data, content.size, &text);
     if (status == VARVE_OK)
         status = current_decode(content.data, content.size, ret_manifest_id);
+
+    /* A repair and the fetch of a replica each mark their unfinished work in CURRENT. */
     if (status == VARVE_CORRUPT && slice_is(buf_slice(&content), CURRENT_IN_REPAIR))
         text = "a repair was interrupted; run varve-tool repair again";
     if (slice_is(buf_slice(&content), CURRENT_IN_FETCH)) {
@@ -101,6 +105,7 @@ enum varve_status store_check_current(const struct store_files *files, uint64_t 
     if (status == VARVE_IO)
         text = status_reason(status);
     buf_deinit(&content);
+
     if (text != NULL)
         return error_set(ret_error, status, path, STATUS_NO_OFFSET, "%s", text);
     if (status != VARVE_OK)
@@ -133,22 +138,28 @@ enum varve_status store_check_manifest(const struct store_files *files, uint64_t
                                ret_torn_offset, &valid_follows, ret_error);
     if (status == VARVE_OK)
         status = manifest_replay_end(replay, ret_error);
+
     if (status == VARVE_NOT_FOUND)
         return error_set(ret_error, VARVE_CORRUPT, path, STATUS_NO_OFFSET,
                          "the manifest named in CURRENT is missing");
     if (status != VARVE_OK)
         return status;
+
+    /* An invalid record before a valid one is damage. A crash can only tear the last record. */
     if (*ret_torn_offset != UINT64_MAX && valid_follows)
         return error_set(ret_error, VARVE_CORRUPT, path, *ret_torn_offset,
                          "a record of the manifest is damaged");
+
     /* Such a tombstone would delete future writes. */
     if (range_view_newest(range_view_of(&replay->state->version->ranges, UINT64_MAX)) >
         replay->state->last_sequence)
         return error_set(ret_error, VARVE_CORRUPT, path, STATUS_NO_OFFSET,
                          "a range tombstone is newer than the last revision");
+
     if (replay->state->last_segment == 0)
         return error_set(ret_error, VARVE_CORRUPT, path, *ret_torn_offset,
                          "the manifest names no log segment");
+
     if (*ret_torn_offset != UINT64_MAX &&
         has_gap_after(&files->scan.segments, replay->state->last_segment))
         return error_set(ret_error, VARVE_CORRUPT, path, *ret_torn_offset,

@@ -50,6 +50,7 @@ enum varve_status manifest_state_prepare(struct manifest_state *state,
                                          struct table_owner *owner, struct version **ret_version,
                                          struct varve_error *ret_error)
 {
+    /* Allocate here, so that manifest_state_apply cannot fail once the edit is durable. */
     if (edit->sealed_count > 0) {
         struct manifest_sealed *sealed = realloc(
             state->sealed, (state->sealed_count + edit->sealed_count) * sizeof *state->sealed);
@@ -64,12 +65,15 @@ enum varve_status manifest_state_prepare(struct manifest_state *state,
             return status_raise(VARVE_NO_MEMORY);
         state->kept = kept;
     }
+
+    /* An edit that changes no table and no range tombstone keeps the version. */
     if (edit->added_count == 0 && edit->removed_count == 0 && edit->ranges_added.size == 0 &&
         edit->ranges_retired.size == 0) {
         version_ref(state->version);
         *ret_version = state->version;
         return VARVE_OK;
     }
+
     struct version *version = NULL;
     enum varve_status status = version_apply(state->version, edit, owner, &version, ret_error);
     if (status == VARVE_OK)
@@ -103,17 +107,22 @@ void manifest_state_apply(struct manifest_state *state, const struct manifest_ed
 {
     version_unref(state->version);
     state->version = version;
+
+    /* Any edit after the one of a close means that the store was opened again. */
     state->clean_shutdown = edit->has_clean_shutdown && edit->clean_shutdown;
+
     if (edit->has_next_run_id)
         state->next_run_id = edit->next_run_id;
     if (edit->has_last_sequence)
         state->last_sequence = edit->last_sequence;
     if (edit->has_needed_sequence)
         state->needed_sequence = edit->needed_sequence;
+
     if (edit->has_store_time && edit->store_time_ms >= state->store_time_ms) {
         state->store_time_ms = edit->store_time_ms;
         state->wall_time_ms = edit->has_wall_time ? edit->wall_time_ms : edit->store_time_ms;
     }
+
     if (edit->has_first_live_segment)
         state->first_live_segment = edit->first_live_segment;
     if (edit->has_last_segment)
@@ -131,6 +140,7 @@ void manifest_state_apply(struct manifest_state *state, const struct manifest_ed
         state->label = manifest_label_ref(edit->label);
     }
 
+    /* Add the newly sealed segments, and forget those that have been flushed. */
     for (size_t i = 0; i < edit->sealed_count; i++)
         state->sealed[state->sealed_count++] = edit->sealed[i];
     size_t live = 0;

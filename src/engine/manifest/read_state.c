@@ -47,7 +47,8 @@ size_t read_state_range_count(const struct read_state *read_state)
 uint64_t read_state_logged_range(const struct read_state *read_state, uint64_t sequence)
 {
     struct range_view view = read_state_ranges(read_state, sequence);
-    view.count -= read_state->version->ranges != NULL; /* the version's list is the last */
+    if (read_state->version->ranges != NULL)
+        view.count--; /* the version's list is the last */
     return range_view_newest(view);
 }
 

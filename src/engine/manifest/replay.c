@@ -85,10 +85,13 @@ static enum varve_status steps_apply(const struct manifest_replay *replay,
     const struct replay_step *before = NULL; /* the step that added the table, if it exists now */
     for (size_t i = 0; i < replay->step_count; i++) {
         const struct replay_step *step = &replay->steps[i];
+
+        /* The steps are sorted by file id. A table survives if its last step adds it. */
         if (before != NULL && before->file_id != step->file_id) {
             left->added[left->added_count++] = replay->tables.added[before->table];
             before = NULL;
         }
+
         if (step->adds && before != NULL)
             return error_set(ret_error, VARVE_CORRUPT, NULL, STATUS_NO_OFFSET,
                              "a manifest edit adds table %" PRIu64 ", which already exists",
@@ -99,6 +102,7 @@ static enum varve_status steps_apply(const struct manifest_replay *replay,
                              step->file_id, step->level);
         before = step->adds ? step : NULL;
     }
+
     if (before != NULL)
         left->added[left->added_count++] = replay->tables.added[before->table];
     return VARVE_OK;

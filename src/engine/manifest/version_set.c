@@ -262,12 +262,16 @@ enum varve_status version_set_install(struct version_set *versions, struct manif
     edit->has_next_file_id = edit->has_next_run_id = true;
     edit->next_file_id = atomic_load_explicit(&manifest->next_file_id, memory_order_relaxed);
     edit->next_run_id = manifest->mu.state.next_run_id;
+
+    /* Whatever can fail without touching the disk comes first. */
     enum varve_status status =
         manifest_state_prepare(&manifest->mu.state, edit, manifest->owner, &version, &refusal);
     if (status == VARVE_OK && version != manifest->mu.state.version)
         status = version_retire_ranges(version, edit);
     if (status == VARVE_OK)
         status = read_state_new(&read_state);
+
+    /* Make the edit durable, and only then show its result to readers. */
     if (status == VARVE_OK) {
         bool begun = false;
         needed_sequence_resolve(edit, &manifest->mu.state, version, flushed);
@@ -275,6 +279,7 @@ enum varve_status version_set_install(struct version_set *versions, struct manif
         if (status != VARVE_OK)
             status = edit_failed_locked(versions, status, begun);
     }
+
     if (status == VARVE_OK) {
         mutex_lock(&versions->read_state.change);
         before = publish_locked(versions, read_state, version, NULL, flushed);
@@ -284,12 +289,15 @@ enum varve_status version_set_install(struct version_set *versions, struct manif
         read_state = NULL;
     }
     mutex_unlock(&manifest->mu.lock);
+
     if (refusal.status == VARVE_CORRUPT)
         edit_refused(versions->core, &refusal);
+
     /* Write LIVE while `before` still keeps the files of the removed tables on disk, and before the
      * log of a flushed range tombstone is removed. */
     if (status == VARVE_OK && (edit->removed_count > 0 || edit->ranges_added.size > 0))
         version_set_write_live(versions);
+
     read_state_unref(read_state);
     version_unref(version);
     read_state_unref(before);

@@ -277,7 +277,11 @@ enum varve_status compaction_plan_make(const struct version *version,
                                        struct compaction_plan *ret_plan)
 {
     struct compaction_plan plan = {0};
+
+    /* Tables that a range tombstone hides as a whole go first, because dropping them is free. */
     enum varve_status status = plan_range_drop(version, policy, &plan);
+
+    /* Then the compactions of the style, and last the rewrites that only free deleted ranges. */
     if (status == VARVE_OK && plan.source_count == 0)
         status = version->quarantined_count == 0 ? compaction_plan_styled(version, policy, &plan)
                                                  : compaction_plan_around(version, policy, &plan);
@@ -287,6 +291,7 @@ enum varve_status compaction_plan_make(const struct version *version,
         compaction_plan_deinit(&plan);
         return status;
     }
+
     assert(plan.source_count == 0 || plan.range.smallest.data != NULL);
     if (policy->mode != COMPACTION_DUE)
         plan.reason = policy->mode == COMPACTION_WHEN_IDLE ? COMPACTION_IDLE : COMPACTION_MANUAL;

@@ -47,6 +47,8 @@ static enum varve_status plan_chosen(const struct version *version,
     const uint64_t requested = policy->manual_sequence != 0 ? policy->manual_sequence : UINT64_MAX;
     const struct range_view view =
         range_view_of(&version->ranges, min_u64(policy->keep.sequence, requested));
+
+    /* For each tombstone that all readers see, look at the tables under it, run by run. */
     for (size_t i = 0; i < range_list_count(version->ranges); i++) {
         const struct range_tombstone *tombstone = &version->ranges->items[i].tombstone;
         for (size_t l = 0; tombstone->sequence <= view.sequence && l < VARVE_LEVELS_MAX; l++)
@@ -60,6 +62,9 @@ static enum varve_status plan_chosen(const struct version *version,
                         row.count++;
                     if (row.count == 0)
                         continue;
+
+                    /* If a running compaction blocks these tables, the plan stays empty: try the
+                     * next. */
                     enum varve_status status = plan_in_run(policy, row, plan);
                     if (status != VARVE_OK || plan->source_count > 0)
                         return status;

@@ -139,6 +139,9 @@ static enum varve_status plan_into_last(const struct version *version,
                                  .output = last,
                                  .depth_least = depth_least};
     struct key_range under = {0};
+
+    /* Descend until no deeper tier has keys of the chosen unit, so that newer entries never pass
+     * older ones. */
     for (size_t deeper = tier; deeper != 0;) {
         enum varve_status status = units_walk(version, deeper, last, unit_choose, &choice);
         if (status != VARVE_OK || !choice.found)
@@ -153,11 +156,13 @@ static enum varve_status plan_into_last(const struct version *version,
                                           .output = last,
                                           .under = &under};
     }
+
     enum varve_status status = plan_add_level(plan, version, tier, &under);
     if (status == VARVE_OK)
         status = plan_add_level(plan, version, last, &under);
     if (status != VARVE_OK)
         return status;
+
     /* Outputs of equal size, instead of full tables and a small last one. */
     uint64_t bytes = plan_bytes(plan);
     uint64_t tables = (bytes + policy->table_bytes - 1) / policy->table_bytes;
@@ -243,8 +248,10 @@ enum varve_status compaction_plan_tiered(const struct version *version,
     size_t trigger = runs_trigger(policy);
     uint64_t percent = policy->mode == COMPACTION_WHEN_IDLE ? COMPACTION_IDLE_SHARE_PERCENT
                                                             : COMPACTION_TIER_SHARE_PERCENT;
+
     if (policy->mode == COMPACTION_ON_REQUEST)
         return plan_manual(version, policy, last, plan);
+
     uint64_t tiers_bytes = 0;
     for (size_t l = 1; l < last; l++)
         tiers_bytes += version_level_bytes(version, l);
@@ -256,14 +263,20 @@ enum varve_status compaction_plan_tiered(const struct version *version,
      * 1.5 times their share and level 0 is below twice its trigger. */
     bool level0_first = !over || tiers_bytes < share + share / 2 || runs >= 2 * trigger;
     enum varve_status status = VARVE_OK;
+
     if (runs >= trigger && level0_first)
         status = plan_level0(version, policy, last, plan);
+
     if (status == VARVE_OK && plan->source_count == 0 && over) {
         status = plan_into_last(version, policy, deepest, last, 1, plan);
         plan->reason = COMPACTION_SHARE;
     }
+
     if (status == VARVE_OK && plan->source_count == 0 && runs >= trigger && !level0_first)
         status = plan_level0(version, policy, last, plan);
+
+    /* Merging runs within the tiers only helps reads, and is wasted on tiers that are about to move
+     * to the last level. */
     if (status == VARVE_OK && plan->source_count == 0 && !over)
         status = plan_runs(version, policy, last, plan);
     return status;

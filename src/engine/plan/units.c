@@ -122,11 +122,13 @@ static void unit_take(struct unit *unit, struct cursor *cursor)
     key_range_add(&unit->range, table);
     if (cursor->upper) {
         unit->upper_bytes += table->meta.file_bytes;
-        unit->upper_depth += !cursor->takes_part;
+        if (!cursor->takes_part)
+            unit->upper_depth++;
         cursor->takes_part = true;
     } else {
         unit->lower_bytes += table->meta.file_bytes;
     }
+
     cursor->left.tables++;
     cursor->left.count--;
     cursor_set(cursor);

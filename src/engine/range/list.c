@@ -115,10 +115,14 @@ enum varve_status range_list_apply(struct range_list *base, struct varve_slice a
 {
     struct range_tombstone tombstone;
     size_t room = range_list_count(base);
+
+    /* Lists are immutable, so an unchanged one can be used again. */
     if (added.size == 0 && retired.size == 0) {
         *ret_list = range_list_ref(base);
         return VARVE_OK;
     }
+
+    /* Copy the items of `base`, which share their keys with it. */
     for (struct varve_slice rest = added; range_tombstone_take(&rest, &tombstone);)
         room++;
     struct range_list *list = calloc(1, sizeof *list + room * sizeof *list->items);
@@ -137,6 +141,8 @@ enum varve_status range_list_apply(struct range_list *base, struct varve_slice a
     while (status == VARVE_OK && range_tombstone_take(&retired, &tombstone))
         status = item_remove(list, &tombstone);
     list_index(list);
+
+    /* An empty list is NULL. */
     if (status != VARVE_OK || list->count == 0) {
         range_list_unref(list);
         list = NULL;
@@ -236,7 +242,13 @@ static void skip_ranges(struct skip_iterator *it, const struct range_tombstone *
     if (backward != it->backward)
         it->passed.size = 0;
     it->backward = backward;
-    while (range != NULL || (child->valid && (range = skip_range_at(it, child->key)) != NULL)) {
+
+    while (range != NULL || child->valid) {
+        if (range == NULL)
+            range = skip_range_at(it, child->key);
+        if (range == NULL)
+            break;
+
         const struct varve_slice bound = backward ? range->start : range->end;
         const int order = user_key_compare(bound, it->passed);
         if (bound.size == 0 || (it->passed.size > 0 && (backward ? order >= 0 : order <= 0))) {
@@ -244,10 +256,12 @@ static void skip_ranges(struct skip_iterator *it, const struct range_tombstone *
             it->base.status = bound.size == 0 ? VARVE_OK : status_raise(VARVE_CORRUPT);
             return;
         }
+
         child_pass(child, bound, backward);
         it->passed = bound;
         range = NULL;
     }
+
     it->base.valid = child->valid;
     it->base.status = child->status;
     it->base.key = child->key;

@@ -218,6 +218,8 @@ static bool lists_merge(struct table_list *merged, const struct table_list *base
 {
     size_t b = 0, r = 0;
     for (size_t a = 0; a <= added->count; a++) {
+        /* Copy the tables of `base` that come before the next added one. They do not clash with
+         * each other, so only the one right after an added table is checked. */
         size_t until = a < added->count ? list_place(base, added->tables[a], order) : base->count;
         table_order_fn beside_added = a > 0 ? order : NULL;
         for (; b < until; b++) {
@@ -229,6 +231,7 @@ static bool lists_merge(struct table_list *merged, const struct table_list *base
                 return false;
             beside_added = NULL;
         }
+
         if (a < added->count && !list_put(merged, added->tables[a], order, ret_clash))
             return false;
     }
@@ -298,6 +301,7 @@ static enum varve_status changes_init(struct changes *changes, const struct vers
     changes->added.tables = calloc(edit->added_count + 1, sizeof(struct table *));
     if (changes->removed.tables == NULL || changes->added.tables == NULL)
         return status_raise(VARVE_NO_MEMORY);
+
     enum varve_status status = VARVE_OK;
     for (size_t i = 0; i < edit->removed_count && status == VARVE_OK; i++)
         status = changes_remove(changes, base, &edit->removed[i], ret_error);
@@ -305,6 +309,7 @@ static enum varve_status changes_init(struct changes *changes, const struct vers
         status = changes_add(changes, base, &edit->added[i], owner, ret_error);
     if (status != VARVE_OK)
         return status;
+
     changes_sort(changes, compare_ids);
     for (size_t i = 1; i < changes->removed.count; i++)
         if (changes->removed.tables[i] == changes->removed.tables[i - 1])
@@ -374,7 +379,8 @@ static size_t runs_max(const struct level *base, const struct table_list *added,
 {
     size_t count = base->run_count;
     for (size_t i = 0; i < added->count && added->tables[i]->meta.level == level; i++)
-        count += i == 0 || added->tables[i]->meta.run_id != added->tables[i - 1]->meta.run_id;
+        if (i == 0 || added->tables[i]->meta.run_id != added->tables[i - 1]->meta.run_id)
+            count++;
     return count;
 }
 
@@ -389,6 +395,9 @@ static enum varve_status level_build(struct level *to, const struct level *base,
     to->runs = calloc(most, sizeof *to->runs);
     if (to->runs == NULL)
         return status_raise(VARVE_NO_MEMORY);
+
+    /* Runs are ordered newest first. Each round takes the next run: a new one that the edit starts,
+     * or one of `base`. */
     for (size_t r = 0;;) {
         struct run *run = &to->runs[to->run_count];
         struct run old = r < base->run_count ? base->runs[r] : (struct run){0};
@@ -399,6 +408,7 @@ static enum varve_status level_build(struct level *to, const struct level *base,
             return VARVE_OK;
         else
             r++;
+
         struct changes changes = {.removed = list_take(&left->removed, level, old.id),
                                   .added = list_take(&left->added, level, old.id)};
         enum varve_status status = VARVE_OK;
@@ -408,7 +418,10 @@ static enum varve_status level_build(struct level *to, const struct level *base,
             status = run_build(run, &old, &changes, ret_error);
         if (status != VARVE_OK)
             return status;
-        to->run_count += run->table_count > 0;
+
+        /* A run that has lost all its tables disappears. */
+        if (run->table_count > 0)
+            to->run_count++;
     }
 }
 
