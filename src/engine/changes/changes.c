@@ -118,9 +118,11 @@ enum varve_status changes_open(struct feed *feed, struct iterators *iterators,
 {
     if (!interest_is_valid(&options->interest))
         return status_raise(VARVE_INVALID);
+
     struct varve_changes *changes = calloc(1, sizeof *changes + interest_bytes(&options->interest));
     if (changes == NULL)
         return status_raise(VARVE_NO_MEMORY);
+
     changes->feed = feed;
     changes->iterators = iterators;
     changes->follower.listener = listener_of(&options->interest, changes->bounds);
@@ -128,11 +130,15 @@ enum varve_status changes_open(struct feed *feed, struct iterators *iterators,
     changes->opened_revision = store_revision(changes);
     changes->selects = options->selects;
     changes->selection = options->selection;
+
     enum varve_status status = feed_join(feed, &changes->follower, options);
     changes->epoch = store_epoch(changes);
-    if (status == VARVE_OK || status == VARVE_HISTORY_GONE)
-        status = changes->follower.position < changes->epoch ? status_raise(VARVE_HISTORY_CHANGED)
-                                                             : status;
+
+    /* Before the epoch, the store had other keys. That matters more than a segment that is gone. */
+    if ((status == VARVE_OK || status == VARVE_HISTORY_GONE) &&
+        changes->follower.position < changes->epoch)
+        status = status_raise(VARVE_HISTORY_CHANGED);
+
     if (status == VARVE_OK)
         *ret_changes = changes;
     else
@@ -234,24 +240,31 @@ static enum varve_status changes_find(struct varve_changes *changes, bool must_n
 
     if (core_is_forked(changes->feed->core))
         return status_raise(VARVE_CLOSED);
+
     const uint64_t revision = must_not_wait ? changes->opened_revision : store_revision(changes);
     for (;;) {
         if (must_not_wait && is_in_large_chunk(changes))
             return VARVE_WOULD_BLOCK;
         if (changes->has_ahead)
             break;
+
+        /* Return after a bounded search, so that a follower of rare keys cannot occupy its
+         * thread. */
         if (searched >= SEARCH_BYTES) {
             *ret_change = (struct varve_change){.kind = VARVE_CHANGE_PROGRESS,
                                                 .revision = follower->position,
                                                 .read_bytes = searched};
             return VARVE_OK;
         }
+
+        /* Search the chunk's next batch, unless the follower has seen it already. */
         if (chunk_take_batch(&changes->rest, &changes->reader)) {
             searched += BATCH_HEADER_BYTES + changes->reader.rest.size;
             if (++changes->revision > follower->position)
                 ahead_find(changes);
             continue;
         }
+
         enum varve_status status =
             feed_next_chunk(changes->feed, follower, revision, must_not_wait);
         if (status != VARVE_OK)
@@ -261,6 +274,8 @@ static enum varve_status changes_find(struct varve_changes *changes, bool must_n
         changes->revision = follower->chunk->before;
         follower->position = max_u64(follower->position, changes->revision);
     }
+
+    /* Look one change ahead, to tell the caller whether this commit has more. */
     *ret_change = change_of(changes, &changes->ahead);
     ahead_find(changes);
     ret_change->more = changes->has_ahead;

@@ -85,26 +85,36 @@ static enum varve_status frames_take(struct wal_reader *reader, uint64_t positio
     struct wal_frame frame = {0};
     enum varve_status status = VARVE_OK;
 
-    while (chunk->batches.size < CHUNK_BYTES &&
-           (status = wal_reader_next(reader, &frame)) == VARVE_OK) {
+    while (chunk->batches.size < CHUNK_BYTES) {
+        status = wal_reader_next(reader, &frame);
+        if (status != VARVE_OK)
+            break;
+
         const uint64_t last = frame.first_sequence + frame.batch_count - 1;
         const bool is_first = chunk->batches.size == 0;
         if (is_first && last <= position)
             continue;
+
+        /* A gap in the sequences would make the follower miss commits. */
         if (is_first ? frame.first_sequence > position + 1
                      : frame.first_sequence != chunk->end.revision + 1)
             return status_raise(VARVE_CORRUPT);
+
+        /* Only a single frame may exceed the size of a chunk. */
         if (!is_first && chunk->batches.size + batches_bytes(&frame) > CHUNK_BYTES)
             break;
+
         status = log_frame_check(&frame);
         if (status == VARVE_OK)
             status = batches_append(chunk, &frame);
         if (status != VARVE_OK)
             return status;
+
         if (is_first)
             chunk->before = frame.first_sequence - 1;
         chunk->end = (struct log_place){last, reader->segment_id, frame.end_offset};
     }
+
     /* A failure after the first frame is left to the next read. */
     if (chunk->batches.size > 0)
         return VARVE_OK;

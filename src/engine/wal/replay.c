@@ -28,15 +28,20 @@ static enum varve_status batches_pass(const struct log_replay *replay,
 {
     struct varve_slice rest = frame->payload, batch = {0};
     uint64_t sequence = frame->first_sequence;
-    enum varve_status status = VARVE_OK;
-    while ((status = wal_frame_next_batch(&rest, &batch)) == VARVE_OK) {
-        status = each != NULL ? each(replay->context, frame, batch, sequence) : batch_check(batch);
+
+    for (;;) {
+        enum varve_status status = wal_frame_next_batch(&rest, &batch);
+        if (status == VARVE_END)
+            break;
+        if (status == VARVE_OK)
+            status =
+                each != NULL ? each(replay->context, frame, batch, sequence) : batch_check(batch);
         if (status != VARVE_OK)
             return status;
         sequence++;
     }
     *ret_next_sequence = sequence;
-    return status == VARVE_END ? VARVE_OK : status;
+    return VARVE_OK;
 }
 
 enum varve_status log_frame_check(const struct wal_frame *frame)
@@ -91,7 +96,12 @@ static enum varve_status frames_replay(struct log_replay *replay, struct wal_rea
 
     if (behind_unsealed) /* the previous segment may have no frames, and begin after a skip */
         replay->next_sequence = log_replay_last_sequence(replay) + 1;
-    while ((status = wal_reader_next(reader, &frame)) == VARVE_OK) {
+
+    for (;;) {
+        status = wal_reader_next(reader, &frame);
+        if (status != VARVE_OK)
+            break;
+
         if (behind_unsealed && reader->frames == 1 && !replay->has_gap)
             *continues = frame.first_sequence == replay->next_sequence;
         if (*continues)
@@ -105,6 +115,7 @@ static enum varve_status frames_replay(struct log_replay *replay, struct wal_rea
         if (status != VARVE_OK)
             return status;
     }
+
     if (status == VARVE_END)
         return VARVE_OK;
     return error_set(ret_error, status, reader->path, reader->offset,
@@ -118,16 +129,22 @@ static enum varve_status end_classify(const struct log_replay *replay, struct wa
                                       struct varve_error *ret_error)
 {
     struct wal_tail tail = {0};
+
+    /* Each segment has this size before the manifest names it. Without a manifest, a repair may
+     * meet one whose creation a crash has interrupted. */
     if (reader->file_bytes < WAL_BYTES_LEAST &&
         (replay->found == NULL || reader->segment_id <= replay->state->last_segment))
         return error_set(ret_error, VARVE_CORRUPT, reader->path, reader->file_bytes,
                          "the segment is truncated: it is shorter than when it was created");
+
     enum varve_status status = wal_reader_classify_tail(reader, &tail);
     if (status != VARVE_OK)
         return status;
     if (reader->unreadable_end > tail.offset)
         return error_set(ret_error, VARVE_CORRUPT, reader->path, tail.offset,
                          "sectors of the segment are unreadable");
+
+    /* A segment is synced only after the seal of its predecessor, whose edit names it. */
     if (is_behind_unsealed(replay, reader->segment_id) &&
         tail.synced_offset > WAL_HEADER_BLOCK_BYTES)
         return error_set(ret_error, VARVE_CORRUPT, reader->path, tail.offset,
@@ -135,18 +152,25 @@ static enum varve_status end_classify(const struct log_replay *replay, struct wa
                          "), but the manifest does "
                          "not name it: a record of the manifest is missing",
                          tail.synced_offset);
+
     if (tail.kind == WAL_TAIL_DAMAGED)
         return error_set(
             ret_error, VARVE_CORRUPT, reader->path, tail.offset,
             "a frame is damaged although the log had been synced (up to offset %" PRIu64 ")",
             tail.synced_offset);
+
+    /* Recovery drops the valid frames after a torn one. A repair keeps them. */
     if (replay->found != NULL && tail.frames_dropped > 0)
         return error_set(ret_error, VARVE_CORRUPT, reader->path, tail.offset, "a frame is torn");
+
+    /* See "A log that the tables need" in recovery/README.md. */
     if (reader->segment_id == replay->state->last_segment &&
         log_replay_last_sequence(replay) < replay->state->needed_sequence)
         return error_set(ret_error, VARVE_CORRUPT, reader->path, tail.offset,
                          "the log ends before revision %" PRIu64 ", which had been synced",
                          replay->state->needed_sequence);
+
+    /* The end is clean, or torn as after any crash. */
     *ret_end = (struct log_end){.offset = tail.offset,
                                 .end_offset = tail.end_offset,
                                 .frames_dropped = tail.frames_dropped};
@@ -186,6 +210,8 @@ static enum varve_status damage_skip(struct log_replay *replay, struct wal_reade
     replay->has_gap = true;
     if (replay->damaged == NULL)
         return VARVE_CORRUPT;
+
+    /* If the file could not be opened, all of it is damaged. */
     if (reader->file != NULL) {
         if (damage.offset >= WAL_HEADER_BLOCK_BYTES)
             damage.end_offset = reader->sealed ? reader->limit : reader->offset;
@@ -195,6 +221,7 @@ static enum varve_status damage_skip(struct log_replay *replay, struct wal_reade
     }
     if (status == VARVE_OK)
         damage.end_offset = reader->offset;
+
     enum varve_status decision = replay->damaged(replay->context, &damage);
     *ret_more = status == VARVE_OK && decision == VARVE_OK;
     return decision;

@@ -150,7 +150,7 @@ static uint64_t wal_spares_take(struct wal_spares *spares)
 static bool wal_spares_drop(struct wal_spares *spares)
 {
     bool dropped = false;
-    for (uint64_t id = 0; (id = wal_spares_take(spares)) != 0;)
+    for (uint64_t id = wal_spares_take(spares); id != 0; id = wal_spares_take(spares))
         dropped |= core_remove_file(spares->core, FILE_WAL, id);
     return dropped;
 }
@@ -190,11 +190,13 @@ enum varve_status lost_tail_save(struct core *core, const struct lost_tail *tail
         status = store_dir_hold_lost(&core->home, dir, &lost);
     if (status != VARVE_OK)
         return status;
+
     snprintf(path, sizeof path, "%s/%06" PRIu64 ".wal-%" PRIu64, dir, tail->segment_id,
              tail->offset);
     status = env_open(core->env, from_path, ENV_OPEN_READ, &from);
     if (status != VARVE_OK)
         goto out;
+
     status = env_open(lost, path, ENV_OPEN_WRITE | ENV_OPEN_CREATE | ENV_OPEN_TRUNCATE, &file);
     if (status == VARVE_OK) {
         status = range_copy(from, tail->offset, tail->end_offset, file);
@@ -209,6 +211,8 @@ enum varve_status lost_tail_save(struct core *core, const struct lost_tail *tail
         }
     }
     (void)env_file_close(from); /* it was only read */
+
+    /* Make the name of the copy durable, and that of lost/, which may be new. */
     if (status == VARVE_OK)
         status = env_sync_dir(lost, dir);
     if (status == VARVE_OK)
@@ -672,8 +676,13 @@ uint64_t wal_drop_kept(struct wal_set *wal, const struct wal_drop_rules *rules)
     uint64_t last = 0;
 
     mutex_lock(&wal->drop_lock);
-    for (uint64_t id = 0; (id = wal_segments_drop(&wal->segments, rules)) != 0; last = id)
+    for (;;) {
+        const uint64_t id = wal_segments_drop(&wal->segments, rules);
+        if (id == 0)
+            break;
         wal_retire(wal, id);
+        last = id;
+    }
     mutex_unlock(&wal->drop_lock);
     return last;
 }

@@ -99,6 +99,7 @@ static void group_validate_locked(struct commit_env *env, struct commit_group *g
         enum varve_status status = VARVE_OK;
         if (pending_of(r)->verdict == COMMIT_REFUSED)
             continue;
+
         if (pending_of(r)->sealed.ranges > 0 && read_state_range_count(read_state) +
                                                         accepted.size.ranges +
                                                         pending_of(r)->sealed.ranges >
@@ -107,14 +108,18 @@ static void group_validate_locked(struct commit_env *env, struct commit_group *g
         else if (r->batch->conditions.count > 0)
             status = member_validate_locked(env, r->batch, read_state, last_sequence, &pending,
                                             &verdict);
+
+        /* The conditions of later members must see what this one writes. */
         if (status == VARVE_OK && verdict == COMMIT_ACCEPTED && group->conditional)
             status = key_index_set_batch(&pending, pending_of(r)->sealed.bytes,
                                          last_sequence + accepted.size.count + 1);
         if (status == VARVE_OK && verdict == COMMIT_ACCEPTED)
             commit_group_count(&accepted, r, env->core->options.sync_writes);
+
         r->status = status;
         pending_of(r)->verdict = status == VARVE_OK ? verdict : COMMIT_REFUSED;
     }
+
     key_index_deinit(&pending);
     read_state_unref(read_state);
     *group = accepted;
@@ -173,14 +178,17 @@ void commit_group_run_locked(struct commit_env *env, struct commit_group *group)
 struct request_list commit_group_take_again(struct commit_group *group, size_t *ret_count)
 {
     struct request_list again = {0}, done = {0};
-    struct varve_write_request *request = NULL;
     size_t count = 0;
     if (!group->conditional)
         return again;
-    while ((request = request_list_pop(&group->requests)) != NULL) {
+
+    /* A blocking caller rereads its keys itself, so its request is returned like the others. */
+    while (group->requests.first != NULL) {
+        struct varve_write_request *request = request_list_pop(&group->requests);
         bool goes_again = request->receiver != NULL && pending_of(request)->verdict == COMMIT_AGAIN;
         request_list_push(goes_again ? &again : &done, request);
-        count += goes_again;
+        if (goes_again)
+            count++;
     }
     group->requests = done;
     *ret_count = count;

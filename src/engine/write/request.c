@@ -80,8 +80,8 @@ struct varve_write_request *request_list_pop(struct request_list *list)
 
 static void callers_wake(struct request_list *list)
 {
-    struct varve_write_request *request = NULL;
-    while ((request = request_list_pop(list)) != NULL) {
+    while (list->first != NULL) {
+        struct varve_write_request *request = request_list_pop(list);
         pending_of(request)->place = REQUEST_RETURNED;
         commit_waiter_wake(pending_of(request)->waiter, COMMIT_WAITER_DONE);
     }
@@ -101,9 +101,11 @@ void request_list_return(struct request_list *list)
     while (list->first != NULL) {
         struct varve_write_receiver *receiver = list->first->receiver;
         struct request_list same = {0}, others = {0};
-        struct varve_write_request *request = NULL;
-        while ((request = request_list_pop(list)) != NULL)
+        while (list->first != NULL) {
+            struct varve_write_request *request = request_list_pop(list);
             request_list_push(request->receiver == receiver ? &same : &others, request);
+        }
+
         if (receiver == NULL)
             callers_wake(&same);
         else

@@ -167,9 +167,12 @@ void stall_set_debt(struct stall *stall, struct compaction_debt debt)
 {
     bool tiers = debt.tiers_percent > debt.level0_percent;
     unsigned percent = tiers ? debt.tiers_percent : debt.level0_percent;
-    enum varve_stall_cause cause = tiers         ? VARVE_STALL_BY_TIERS
-                                   : percent > 0 ? VARVE_STALL_BY_LEVEL0
-                                                 : VARVE_STALL_BY_NOTHING;
+    enum varve_stall_cause cause = VARVE_STALL_BY_NOTHING;
+    if (tiers)
+        cause = VARVE_STALL_BY_TIERS;
+    else if (percent > 0)
+        cause = VARVE_STALL_BY_LEVEL0;
+
     atomic_store(&stall->debt_cause, cause);
     atomic_store(&stall->debt_percent, percent);
     if (percent >= REPORTED_PERCENT)
