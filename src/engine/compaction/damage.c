@@ -204,7 +204,7 @@ static bool table_stays_unreadable(struct core *core, struct table *table,
     return now_us - since_us >= DAMAGE_UNREADABLE_US;
 }
 
-/* Verifies the file that has the table's name now. If it is sound, reads change to it: the file
+/* Verifies the file that has the table's name now. If it is intact, reads change to it: the file
  * that the cache has open may be a damaged one that was replaced. */
 static enum varve_status table_reverify(struct compactions *compactions, const struct table *table,
                                         struct varve_error *ret_error)
@@ -307,6 +307,7 @@ enum varve_status compaction_damage_find(struct compactions *compactions,
     struct core *core = compactions->core;
     struct manifest_edit edit = {0};
     enum varve_status status = VARVE_OK;
+
     compaction_damage_rescue(compactions);
     for (size_t s = 0; s < plan->source_count; s++) {
         const struct run *run = &plan->sources[s].run;
@@ -317,6 +318,8 @@ enum varve_status compaction_damage_find(struct compactions *compactions,
                 status = compaction_damage_edit(&edit, run->tables[t]);
         }
     }
+
+    /* If all inputs can be read now, the failure was temporary, and the caller retries. */
     if (status == VARVE_OK)
         status = edit.added_count > 0 ? version_set_install(compactions->versions, &edit, NULL)
                                       : failure;
@@ -359,6 +362,8 @@ enum varve_status compaction_damage_recheck(struct compactions *compactions,
         if (status_is_damage(status))
             status = VARVE_OK; /* it stays in quarantine */
     }
+
+    /* If no table has become readable, the quarantine stays as it is. */
     if (status == VARVE_OK && edit.added_count == 0)
         status = status_raise(VARVE_CORRUPT);
     if (status == VARVE_OK)

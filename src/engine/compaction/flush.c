@@ -30,8 +30,8 @@ static struct merge_job job_make(struct version_set *versions, const struct flus
 
 /* Adds the tombstones that remain ranges to `edit`, and returns their list. The others must hide
  * nothing during the merge, because they will not be there to hide older entries. */
-static enum varve_status ranges_settle(struct version_set *versions, struct flush_input *input,
-                                       struct manifest_edit *edit, struct range_list **ret_rest)
+static enum varve_status ranges_resolve(struct version_set *versions, struct flush_input *input,
+                                        struct manifest_edit *edit, struct range_list **ret_rest)
 {
     const struct small_ranges job = {.tables = versions->tables,
                                      .version = input->version,
@@ -53,7 +53,7 @@ enum varve_status flush_write_table(struct version_set *versions, struct flush_i
                                     struct manifest_edit *edit)
 {
     struct range_list *ranges = NULL;
-    enum varve_status status = ranges_settle(versions, input, edit, &ranges);
+    enum varve_status status = ranges_resolve(versions, input, edit, &ranges);
     if (status != VARVE_OK)
         return status;
     struct merge_job job = job_make(versions, input);
@@ -81,11 +81,16 @@ static enum varve_status newer_open(const struct read_state *read_state,
 {
     struct entry_iterator *children[1 + READ_STATE_WAITING_MAX];
     enum varve_status status = memtable_iterator_new(read_state->active, &children[0]);
-    size_t count = status == VARVE_OK;
+    if (status != VARVE_OK)
+        return status;
+
+    size_t count = 1;
     for (size_t i = 0; status == VARVE_OK && read_state->waiting[i] != memtable; i++) {
         status = memtable_iterator_new(read_state->waiting[i], &children[count]);
-        count += status == VARVE_OK;
+        if (status == VARVE_OK)
+            count++;
     }
+
     if (status == VARVE_OK) {
         status = merge_iterator_new(children, count, ret_newer);
         count = 0;
@@ -143,6 +148,9 @@ static enum varve_status flush_memtable(const struct flush *flush, struct memtab
     uint64_t segment_id = memtable_segment_id(memtable);
     struct flush_input input = {.ranges = memtable_ranges(memtable),
                                 .keep = version_set_keep(versions)};
+
+    /* Normally small range deletions become point tombstones, which needs the version. Those would
+     * take space, so on a full disk the ranges only serve to leave entries out. */
     if (input.ranges != NULL || lacks_space)
         read_state = read_state_slot_acquire(&versions->read_state, &sequence);
     if (lacks_space) /* point tombstones would need space */
@@ -154,6 +162,9 @@ static enum varve_status flush_memtable(const struct flush *flush, struct memtab
     enum varve_status status = wal_seal(wal);
     if (status == VARVE_OK)
         status = version_set_repair(versions);
+
+    /* Write the table. On a full disk, first drop what newer memtables hide, and see whether the
+     * rest fits. */
     if (status == VARVE_OK)
         status = memtable_iterator_new(memtable, &input.entries);
     if (status == VARVE_OK && lacks_space)
@@ -162,12 +173,17 @@ static enum varve_status flush_memtable(const struct flush *flush, struct memtab
         status = table_room_make(flush, &input, ret_too_large);
     if (status == VARVE_OK)
         status = flush_write_table(versions, &input, &edit);
+
+    /* The table then depends on the newer log; see "A log that the tables need" in
+     * recovery/README.md. */
     if (status == VARVE_OK && lacks_space)
         edit.needed_sequence = max_u64(sweep_iterator_needed_sequence(input.entries),
                                        read_state_logged_range(read_state, input.keep.sequence));
     read_state_unref(read_state);
     if (status != VARVE_OK)
         goto out;
+
+    /* One edit adds the table and makes the segment obsolete. */
     edit.has_first_live_segment = true;
     edit.first_live_segment = segment_id + 1;
     status = wal_to_keep(wal, segment_id, &edit);
@@ -177,6 +193,7 @@ static enum varve_status flush_memtable(const struct flush *flush, struct memtab
         version_set_drop_outputs(versions, &edit, status);
         goto out;
     }
+
     memtable_set_flushed(memtable);
     iterators_reclaim(flush->iterators, false);
     flush_account(flush->core, &edit, began_us);

@@ -70,11 +70,13 @@ static enum varve_status manual_queue_locked(struct background *background,
     size_t count = 0;
     if (background->mu.closing)
         return VARVE_CANCELLED;
+
     for (; *link != NULL; link = &(*link)->next, count++)
         if (!(*link)->begun && !(*link)->discards && !request->discards &&
             varve_slice_compare(buf_slice(&(*link)->start), buf_slice(&request->start)) == 0 &&
             varve_slice_compare(buf_slice(&(*link)->end), buf_slice(&request->end)) == 0)
             break;
+
     if (*link != NULL) {
         manual_widen(*link, request);
     } else {
@@ -219,6 +221,8 @@ static enum varve_status manual_request(const struct manual *manual, struct varv
     struct manual_extent extent = {
         .sequence = atomic_load(&manual->versions->read_state.visible),
     };
+
+    /* A compaction reads only tables, so flush what has been written until now. */
     enum varve_status status = manual_flush_begin(manual, &extent.segment_id);
     if (status == VARVE_OK && wait)
         status = manual_flush_wait(manual, extent.segment_id);
@@ -228,10 +232,13 @@ static enum varve_status manual_request(const struct manual *manual, struct varv
         status = manual_queue(manual, start, end, extent, &queued);
     if (status != VARVE_OK)
         return status;
+
     if (wait)
         status = manual_wait(manual, queued);
+    /* The compaction has worked around quarantined tables, so it has not done all. */
     if (wait && status == VARVE_OK && compaction_damage_in(manual->versions, start, end))
         status = status_raise(VARVE_CORRUPT);
+
     mutex_lock(&background->mu.lock);
     manual_drop_locked(queued);
     mutex_unlock(&background->mu.lock);
@@ -244,11 +251,14 @@ enum varve_status manual_compact(const struct manual *manual, struct varve_slice
     struct background *background = manual->background;
     mutex_lock(&background->mu.lock);
     bool closing = background->mu.closing;
-    background->mu.waiters += !closing;
+    if (!closing)
+        background->mu.waiters++;
     mutex_unlock(&background->mu.lock);
     if (closing)
         return VARVE_CANCELLED;
+
     enum varve_status status = manual_request(manual, start, end, wait);
+
     mutex_lock(&background->mu.lock);
     background->mu.waiters--;
     /* Wake the waiting threads before unlocking, because the store may be freed right after the

@@ -207,6 +207,7 @@ static enum varve_status compaction_merge(struct compaction *compaction)
         .cancelled = cancelled,
         .context = compaction,
     };
+
     times_gather(&compaction->plan, &job);
     enum varve_status status = quarantine_open(&compaction->quarantine, compaction->all->tables,
                                                compaction->version, &compaction->plan);
@@ -320,6 +321,8 @@ static bool is_covered_little(const struct compaction *compaction)
     enum varve_status status = table_cache_acquire(tables, table, &handle, NULL);
     if (status != VARVE_OK)
         return false; /* the rewrite meets the failure, and handles it */
+
+    /* Count the blocks between the bounds of each tombstone. */
     index_cursor_init(&index, table_handle_reader(handle), table_cache_fetcher(tables), false);
     for (size_t i = 0; status == VARVE_OK && i < list->count; i++) {
         const struct range_tombstone *tombstone = &list->items[i].tombstone;
@@ -335,6 +338,7 @@ static bool is_covered_little(const struct compaction *compaction)
     }
     index_cursor_release(&index);
     table_cache_release(tables, handle);
+
     if (status != VARVE_OK || blocks * 100 >= index.count * COMPACTION_IDLE_GARBAGE_PERCENT)
         return false;
     atomic_store(
@@ -354,6 +358,9 @@ enum varve_status compaction_execute(struct compaction *compaction)
     enum varve_status status = version_set_repair(compaction->all->versions);
     if (status != VARVE_OK)
         return status;
+
+    /* Quarantined tables are read again. Those that are still damaged are given up, if that was
+     * requested. */
     if (plan->recheck) {
         status = compaction_damage_recheck(compaction->all, plan);
         return status == VARVE_CORRUPT && compaction->losses != NULL
@@ -361,9 +368,13 @@ enum varve_status compaction_execute(struct compaction *compaction)
                                    compaction->losses)
                    : status;
     }
+
+    /* A table that a read suspects is only verified, which compaction_finish does. */
     compaction->unreadable = plan->inspect;
     if (plan->inspect || (plan->if_covered && is_covered_little(compaction)))
         return VARVE_OK;
+
+    /* A drop or a move only edits the manifest. */
     if (plan->drop) {
         status = compaction_install(compaction);
     } else if (plan->move) {
@@ -456,20 +467,33 @@ static enum varve_status compaction_plan_locked(struct compaction *compaction,
     policy_fill(compaction, task, &policy);
     policy.blocked = &blocked;
     compaction->losses = task->losses;
-    if (task->losses != NULL && (policy.only = oldest_quarantined(compaction->version)) == NULL) {
-        *ret_alone = true;
-        return VARVE_OK;
+
+    /* Damage is discarded table by table, the oldest first, so that all below it can be read. */
+    if (task->losses != NULL) {
+        policy.only = oldest_quarantined(compaction->version);
+        if (policy.only == NULL) {
+            *ret_alone = true;
+            return VARVE_OK;
+        }
     }
+
+    /* A table in which a read has met damage comes before ordinary compactions. */
     if (!manual)
         status = plan_suspected(compaction, &policy);
     if (status == VARVE_OK && plan->source_count == 0 && task->losses == NULL)
         status = compaction_plan_make(compaction->version, &policy, plan);
+
+    /* When a manual compaction has nothing else left, it checks whether quarantined tables can be
+     * read again. */
     if (status == VARVE_OK && plan->source_count == 0 && !blocked && manual &&
         !compaction_runs_wanted(&policy))
         status = compaction_plan_recheck(compaction->version, &policy, plan);
+
     *ret_alone = !blocked && !compaction_runs_wanted(&policy);
     if (status != VARVE_OK || plan->source_count == 0)
         return status;
+
+    /* Register the plan, so that later ones keep clear of it. */
     if (task->for_reads)
         plan->reason = COMPACTION_GARBAGE;
     if (plan->output_run_id == 0)

@@ -56,7 +56,8 @@ static enum varve_status point_add(struct points *points, struct varve_slice use
         status = buf_append_fixed64(&points->keys, entry_tag(sequence, ENTRY_DELETE));
     if (status == VARVE_OK)
         status = buf_append(&points->array, &point, sizeof point);
-    points->count += status == VARVE_OK;
+    if (status == VARVE_OK)
+        points->count++;
     return status;
 }
 
@@ -74,6 +75,7 @@ static enum varve_status source_collect(const struct small_ranges *job,
     /* What an earlier tombstone of this flush hides, that one takes care of. */
     const struct range_view earlier = range_view_of(&job->ranges, tombstone->sequence - 1);
     uint8_t target[ENTRY_KEY_BYTES_MAX];
+
     source->ops->seek(source, entry_seek_key(target, tombstone->start));
     for (; source->valid; source->ops->next(source)) {
         const struct varve_slice key = entry_user_key(source->key);
@@ -90,10 +92,12 @@ static enum varve_status source_collect(const struct small_ranges *job,
             return status;
         const size_t bytes = source->key.size + source->value.size + put.reference.value_bytes;
         points->bytes_read += source->key.size + source->value.size;
-        if (bytes > left->bytes || is_covered > left->entries)
+        if (bytes > left->bytes || (is_covered && left->entries == 0))
             return VARVE_TOO_LARGE;
         left->bytes -= bytes;
-        left->entries -= is_covered;
+        if (is_covered)
+            left->entries--;
+
         if (sequence > tombstone->sequence || range_view_hides(earlier, key, sequence))
             continue;
         status = point_add(points, key, tombstone->sequence, !is_covered);

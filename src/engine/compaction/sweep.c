@@ -52,6 +52,7 @@ static enum varve_status key_probe_find(struct key_probe *probe, struct varve_sl
         begun ? user_key_compare(entry_user_key(buf_slice(&probe->target)), user_key) : -1;
     if (order == 0)
         return it->status;
+
     enum varve_status status = buf_assign(&probe->target, user_key);
     if (status == VARVE_OK)
         status = buf_append_fixed64(&probe->target, entry_tag(sequence, ENTRY_KIND_SEEK));
@@ -59,6 +60,8 @@ static enum varve_status key_probe_find(struct key_probe *probe, struct varve_sl
         buf_clear(&probe->target);
         return status;
     }
+
+    /* Keys usually ascend in small steps, and a few moves are cheaper than a seek. */
     const struct varve_slice target = buf_slice(&probe->target);
     if (!begun || order > 0)
         it->ops->seek(it, target);
@@ -270,10 +273,15 @@ static enum varve_status input_open(struct sweep_job *job, struct entry_iterator
     job->logged_range = durable ? read_state_logged_range(job->read_state, job->keep.sequence) : 0;
     job->ranges = durable ? read_state_ranges(job->read_state, job->keep.sequence)
                           : range_view_of(&job->read_state->version->ranges, job->keep.sequence);
+
+    /* Nothing can be dropped if nothing newer overlaps the table, and it has no garbage of its
+     * own. */
     enum varve_status status = overlapping_open(job, false, durable, &newer);
     if (status != VARVE_OK ||
         (newer == NULL && !has_dead && meta->superseded_count == 0 && !needs_ranges(job)))
         return status;
+
+    /* A tombstone or an expired put must stay if an older run has its key. */
     if (has_dead)
         status = overlapping_open(job, true, false, &job->older.iterator);
     if (status == VARVE_OK)
@@ -291,7 +299,7 @@ static bool cancelled(void *context)
     return core_is_closing(job->sweep->core);
 }
 
-/* Looks the key up, because scattered tombstones lie in the range of older tables for good. A
+/* Looks the key up, because scattered tombstones lie in the range of older tables permanently. A
  * damaged table may have any key of its range. */
 static bool older_may_hold(void *context, struct varve_slice user_key)
 {
@@ -455,6 +463,7 @@ static void pass_run(struct sweep *sweep, bool thorough, uint64_t goal_bytes)
                                 .time_ms = keep.time_ms,
                                 .needed_bytes = UINT64_MAX,
                                 .failed_bytes = UINT64_MAX};
+
     pass->incomplete = tables_list(sweep, &ids) != VARVE_OK;
     for (size_t at = 0; at < ids.size && pass->freed_bytes < goal_bytes; at += sizeof(uint64_t))
         if (!core_is_closing(core) && core_state(core) != VARVE_STATE_READ_ONLY)
@@ -462,6 +471,7 @@ static void pass_run(struct sweep *sweep, bool thorough, uint64_t goal_bytes)
     log_write(&core->log, VARVE_LOG_DEBUG, "%s sweep of %zu tables freed %" PRIu64 " bytes",
               thorough ? "a thorough" : "a", ids.size / sizeof(uint64_t), pass->freed_bytes);
     buf_deinit(&ids);
+
     const uint64_t now_us = env_mono_us(core->env);
     const bool failed = pass->failed_bytes != UINT64_MAX;
     pass->pause_until_us =
@@ -475,6 +485,7 @@ static bool pass_is_due(struct sweep *sweep, bool thorough)
     struct version_set *versions = sweep->compactions->versions;
     if (!last->in_vain || (thorough && !last->thorough))
         return true;
+
     const struct snapshots_keep keep = version_set_keep(versions);
     uint64_t sequence = 0, entries = 0;
     bool expired = false;
@@ -485,6 +496,8 @@ static bool pass_is_due(struct sweep *sweep, bool thorough)
         expired |= meta->expiry_min_ms <= keep.time_ms && meta->expiry_max_ms > last->time_ms;
     }
     read_state_unref(read_state);
+
+    /* Enough writes justify a pass at once. Smaller changes do so after the pause. */
     if (keep.sequence > last->sequence + (thorough ? 0 : entries / SWEEP_WRITES_FRACTION))
         return true;
     return env_mono_us(sweep->core->env) >= last->pause_until_us &&

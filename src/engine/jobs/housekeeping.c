@@ -205,17 +205,20 @@ static void compact_for_seeks(struct housekeeping *own)
     uint64_t seeks = 0, sequence = 0;
     for (size_t i = 0; i < PROCESSOR_SHARES; i++)
         seeks += atomic_load(&core->counters.reads[i].iterator_seeks);
+
     struct read_state *read_state = read_state_slot_acquire(&own->versions->read_state, &sequence);
     const struct version *version = read_state->version;
     const bool flushes = memtable_used_bytes(read_state->active) >= SEEK_RUN_BYTES_MIN;
     const uint64_t bytes = max_u64(version_bytes(version), SEEK_RUN_BYTES_MIN);
-    const bool is_sound = version->quarantined_count == 0 && core_state(core) == VARVE_STATE_OK;
+    const bool is_healthy = version->quarantined_count == 0 && core_state(core) == VARVE_STATE_OK;
     size_t runs = flushes;
     for (size_t l = 0; l < VARVE_LEVELS_MAX; l++)
         runs += version->levels[l].run_count;
     read_state_unref(read_state);
+
+    /* Seeks count only while a compaction could start. Otherwise the count begins anew. */
     const bool counts =
-        runs > 1 && is_sound && core_is_quiet(core) && !background_is_compacting(own->background);
+        runs > 1 && is_healthy && core_is_quiet(core) && !background_is_compacting(own->background);
     if (counts && (seeks - own->seeks_before) * (runs - 1) * SEEK_RUN_BYTES < bytes)
         return;
     own->seeks_before = seeks;
@@ -265,15 +268,19 @@ static void sampled_garbage_compact(struct housekeeping *own)
     struct garbage_sample *sample = &own->sample.result;
     if (atomic_load(&own->sample.is_running))
         return;
+
+    /* Act on the last sample. */
     if (sample->percent >= COMPACTION_IDLE_GARBAGE_PERCENT) {
         range_compact(own, segment_to_flush(own, true), buf_slice(&sample->first), &sample->last);
         own->sample.keep.sequence = 0; /* sample again, for garbage outside that range */
-        own->sample_finds += own->sample_finds < SAMPLE_FINDS_MAX;
+        if (own->sample_finds < SAMPLE_FINDS_MAX)
+            own->sample_finds++;
     } else if (own->sample.keep.sequence != 0) {
         own->sample_finds = 0;
     }
     garbage_sample_deinit(sample);
 
+    /* Take the next one after a pause, if the store has nothing else to do. */
     const uint64_t now_us = env_mono_us(own->core->env);
     const uint64_t backoff_us = SAMPLE_PAUSE_US * (((1u << own->sample_finds) - 1) / 2);
     if (now_us < own->sample.next_us + backoff_us || now_us < own->busy_us + SAMPLE_PAUSE_US ||
@@ -361,6 +368,8 @@ bool housekeeping_run(struct housekeeping *own)
     if ((atomic_load(&own->core->clock.unsaved) || feed_is_due(own->feed)) &&
         core_state(own->core) == VARVE_STATE_OK)
         background_schedule_log(own->background);
+
+    /* Each of these says whether it wants to be called again soon. */
     bool later = memtable_flush_when_quiet(own);
     later = compact_for_reads(own) || later;
     later = idle_compactions_request(own) || later;

@@ -155,6 +155,9 @@ enum varve_status replica_encode(struct replication *replica, struct varve_batch
     struct batch_sealed sealed = {0};
     if (relabels(batch))
         return relabel_encode(batch, ret_proposal);
+
+    /* Check the limits here, before the batch is proposed. Once it is in the log, every replica
+     * must apply it, whatever its own limits are. */
     enum varve_status status = batch_check_limits(batch, &replica->core->options);
     if (status == VARVE_OK && batch->has_given_expiries)
         batch_resolve_expiries(batch, replica_clock_measure(&replica->core->clock));
@@ -164,6 +167,7 @@ enum varve_status replica_encode(struct replication *replica, struct varve_batch
         status = ranges_admit(replica->write->wal, sealed.ranges);
     if (status != VARVE_OK)
         return status;
+
     buf_clear(&batch->scratch);
     status = conditions_encode(batch, &batch->scratch);
     if (status == VARVE_OK && batch->scratch.size + sealed.bytes.size > ENCODED_BYTES_MAX)
@@ -182,6 +186,7 @@ enum varve_status varve_batch_decode(struct varve_batch *batch, struct varve_sli
     varve_batch_clear(batch);
     enum varve_status status = bytes.size <= ENCODED_BYTES_MAX ? conditions_decode(batch, &bytes)
                                                                : status_raise(VARVE_CORRUPT);
+    /* A batch without operations carries a new label. */
     if (status == VARVE_OK)
         status = bytes.size >= BATCH_HEADER_BYTES && fixed32_decode(bytes.data) == 0
                      ? relabel_decode(batch, slice_skip(bytes, BATCH_HEADER_BYTES))
@@ -255,8 +260,10 @@ static enum varve_status entry_validate(const struct commit_write *write, struct
         if (batch->count == 0 || batch->has_given_expiries ||
             (batch->ranges > 0 && i + 1 < entry->count))
             return status_raise(VARVE_INVALID);
-        last_conditional = batch->conditions.count > 0 ? i : last_conditional;
+        if (batch->conditions.count > 0)
+            last_conditional = i;
     }
+
     hash_add(entry, entry->position.entry_hash);
     hash_add(entry, revision);
     for (size_t i = 0; status == VARVE_OK && i < entry->count; i++) {
@@ -264,18 +271,26 @@ static enum varve_status entry_validate(const struct commit_write *write, struct
         struct varve_write_request *request = &entry->requests[i];
         bool holds = false;
         request->batch = applied->batch;
+
+        /* A batch that was prepared for another label may have keys that have moved away. */
         status = batch_seal(applied->batch, &pending_of(request)->sealed);
         const bool belongs = has_label(write, applied->batch);
         if (status == VARVE_OK && belongs)
             status = batch_validate(write, entry, applied->batch, &pending, &holds);
-        applied->status = holds ? VARVE_OK : belongs ? VARVE_CONFLICT : VARVE_MOVED;
+
+        if (holds)
+            applied->status = VARVE_OK;
+        else
+            applied->status = belongs ? VARVE_CONFLICT : VARVE_MOVED;
         applied->revision = holds ? ++revision : 0;
         hash_add(entry, applied->revision);
         if (status != VARVE_OK || !holds)
             continue;
+
         request_take(request);
         request_list_push(&entry->group.requests, request);
         commit_group_count(&entry->group, request, false);
+        /* The conditions of later batches must see what this one writes. */
         if (i < last_conditional)
             status = key_index_set_batch(&pending, pending_of(request)->sealed.bytes, revision);
     }
@@ -400,8 +415,10 @@ enum varve_status replica_apply(struct replication *replica, struct varve_positi
 
     if (position->version != before.version + 1 || position->time_ms > STORE_CLOCK_MS_MAX)
         return status_raise(VARVE_INVALID);
-    if (count > 0 && (entry.requests = calloc(count, sizeof *entry.requests)) == NULL)
+    entry.requests = count > 0 ? calloc(count, sizeof *entry.requests) : NULL;
+    if (count > 0 && entry.requests == NULL)
         return status_raise(VARVE_NO_MEMORY);
+
     if (position->time_ms != 0)
         replica_clock_follow(&core->clock, position->time_ms, position->clock_offset_ms);
     entry.position.time_ms = max_u64(before.time_ms, position->time_ms);
@@ -418,6 +435,7 @@ enum varve_status replica_apply(struct replication *replica, struct varve_positi
                                          ? entry_relabel(replica, &entry)
                                          : entry_write(replica->write, &entry);
     atomic_store(&env->stall->busy_since_us, 0);
+
     free(entry.requests);
     if (status == VARVE_OK)
         *position = entry.position;
