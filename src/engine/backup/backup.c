@@ -79,6 +79,7 @@ static enum varve_status list_fill(struct core *core, const char *dir,
 
     list->revision = state->last_sequence;
     list->store_time_ms = state->wall_time_ms;
+
     for (size_t l = 0; l < VARVE_LEVELS_MAX; l++)
         for (size_t r = 0; r < state->version->levels[l].run_count; r++) {
             const struct run *run = &state->version->levels[l].runs[r];
@@ -94,6 +95,7 @@ static enum varve_status list_fill(struct core *core, const char *dir,
         }
     if (list->count > 0)
         qsort(list->files, list->count, sizeof list->files[0], file_compare);
+
     for (size_t i = 0; status == VARVE_OK && i < state->sealed_count; i++)
         status = list_add(env, dir, list, &watch, FILE_WAL, state->sealed[i].segment_id,
                           state->sealed[i].length);
@@ -151,10 +153,15 @@ enum varve_status backup_create(const struct checkpoint_source *source, const ch
     enum varve_status status = staged_dir_begin(&dir, core->env, path, ret_error);
     if (status == VARVE_OK)
         status = checkpoint_fill(source, &dir, &checkpoint, ret_error);
+
+    /* Read every block, so that a backup does not preserve damage unnoticed. */
     if (status == VARVE_OK)
         status = store_verify_copy(core, source->tables, dir.env, dir.partial, salvages, ret_error);
+    /* The files are hard links, so the damage is in the store itself. Name that file. */
     if (status == VARVE_CORRUPT && !checkpoint.copies)
         place_in_store(core, dir.partial, ret_error);
+
+    /* The list makes the checkpoint a backup. Then the directory gets its final name. */
     if (status == VARVE_OK) {
         status = list_fill(core, dir.partial, &checkpoint, &list);
         if (status != VARVE_OK)
@@ -170,6 +177,7 @@ enum varve_status backup_create(const struct checkpoint_source *source, const ch
         ret_info->tables_damaged = checkpoint.state.version->quarantined_count;
         ret_info->history = checkpoint.state.history;
     }
+
     backup_list_deinit(&list);
     checkpoint_deinit(&checkpoint);
     staged_dir_end(&dir);
@@ -189,6 +197,7 @@ enum varve_status backup_read_list(struct env *env, const char *dir, struct back
     if (status != VARVE_OK)
         return error_set(ret_error, status, dir, STATUS_NO_OFFSET, "cannot be read: %s",
                          status_reason(status));
+
     status = list_path(&path, dir);
     if (status != VARVE_OK)
         return error_set(ret_error, status, dir, STATUS_NO_OFFSET, "out of memory");
@@ -196,6 +205,7 @@ enum varve_status backup_read_list(struct env *env, const char *dir, struct back
     status = env_read_file(env, name, BACKUP_LIST_BYTES_MAX, &text);
     if (status == VARVE_OK)
         status = backup_list_decode(buf_slice(&text), ret_list);
+
     if (status == VARVE_NOT_FOUND)
         status =
             error_set(ret_error, VARVE_CORRUPT, name, STATUS_NO_OFFSET,
@@ -210,6 +220,7 @@ enum varve_status backup_read_list(struct env *env, const char *dir, struct back
     else if (status != VARVE_OK)
         status = error_set(ret_error, status, name, STATUS_NO_OFFSET, "cannot be read: %s",
                            status_reason(status));
+
     buf_deinit(&path);
     buf_deinit(&text);
     return status;
@@ -231,12 +242,16 @@ static enum varve_status file_check(struct env *env, const char *dir, const char
     if (status == VARVE_NOT_FOUND)
         return error_set(ret_error, VARVE_CORRUPT, path, STATUS_NO_OFFSET,
                          "a file of the backup is missing");
+
+    /* A segment counts up to its sealed length. What follows is preallocated, or from before it was
+     * recycled. */
     bool longer_is_fine = file->kind == FILE_WAL;
     if (status == VARVE_OK &&
         (info.size_bytes < file->bytes || (info.size_bytes > file->bytes && !longer_is_fine)))
         return error_set(ret_error, VARVE_CORRUPT, path, info.size_bytes,
                          "the file has %" PRIu64 " bytes, not %" PRIu64, info.size_bytes,
                          file->bytes);
+
     if (status == VARVE_OK && to_dir == NULL)
         status = file_checksum(env, path, file->bytes, NULL, &crc);
     if (status == VARVE_OK && to_dir != NULL)
@@ -248,6 +263,7 @@ static enum varve_status file_check(struct env *env, const char *dir, const char
         return error_set(ret_error, status, path, STATUS_NO_OFFSET, "%s%s failed: %s",
                          to_dir != NULL ? "copying it to " : "reading it",
                          to_dir != NULL ? to_dir : "", status_reason(status));
+
     if (crc != file->crc)
         return error_set(ret_error, VARVE_CORRUPT, path, STATUS_NO_OFFSET,
                          "the file is damaged: its checksum does not match the backup's list");

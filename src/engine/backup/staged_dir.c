@@ -222,16 +222,22 @@ enum varve_status staged_dir_begin_in(struct staged_dir *dir, struct env *env, c
 {
     struct env_file_info info = {0};
     *dir = (struct staged_dir){.outer = env};
+
+    /* Only an existing directory is filled in place. */
     if (paths_make(dir, path) != VARVE_OK || env_info(env, dir->path, &info) != VARVE_OK ||
         !info.is_directory)
         return staged_dir_begin(dir, env, path, ret_error);
+
     enum varve_status status = in_place_take(dir);
     if (status == VARVE_OK)
         return VARVE_OK;
-    return error_set(ret_error, status, dir->path, STATUS_NO_OFFSET,
-                     status == VARVE_LOCKED   ? "is in use by another process"
-                     : status == VARVE_EXISTS ? "already exists and is not empty"
-                                              : "cannot be written to: %s",
+    if (status == VARVE_LOCKED)
+        return error_set(ret_error, status, dir->path, STATUS_NO_OFFSET,
+                         "is in use by another process");
+    if (status == VARVE_EXISTS)
+        return error_set(ret_error, status, dir->path, STATUS_NO_OFFSET,
+                         "already exists and is not empty");
+    return error_set(ret_error, status, dir->path, STATUS_NO_OFFSET, "cannot be written to: %s",
                      status_reason(status));
 }
 
@@ -244,6 +250,7 @@ enum varve_status staged_dir_begin(struct staged_dir *dir, struct env *env, cons
     if (status != VARVE_OK)
         return error_set(ret_error, status, path, STATUS_NO_OFFSET,
                          "the directory's name is empty or too long");
+
     status = env_info(env, dir->path, &info);
     if (status == VARVE_OK)
         return error_set(ret_error, VARVE_EXISTS, dir->path, STATUS_NO_OFFSET, "exists already");
@@ -251,13 +258,16 @@ enum varve_status staged_dir_begin(struct staged_dir *dir, struct env *env, cons
         status = partial_take(dir);
     if (status == VARVE_OK)
         return VARVE_OK;
-    return error_set(
-        ret_error, status, dir->partial, STATUS_NO_OFFSET,
-        status == VARVE_LOCKED      ? "another process is creating it"
-        : status == VARVE_EXISTS    ? "already exists and contains files that varve did not create"
-        : status == VARVE_NOT_FOUND ? "cannot be created: its parent directory does not exist"
-                                    : "cannot be created: %s",
-        status_reason(status));
+
+    if (status == VARVE_LOCKED)
+        return error_set(ret_error, status, dir->partial, STATUS_NO_OFFSET,
+                         "another process is creating it");
+    if (status == VARVE_EXISTS)
+        return error_set(ret_error, status, dir->partial, STATUS_NO_OFFSET,
+                         "already exists and contains files that varve did not create");
+    return error_set(ret_error, status, dir->partial, STATUS_NO_OFFSET, "cannot be created: %s",
+                     status == VARVE_NOT_FOUND ? "its parent directory does not exist"
+                                               : status_reason(status));
 }
 
 /* Syncs the directory that holds `path`. */
@@ -327,6 +337,7 @@ void staged_dir_end(struct staged_dir *dir)
             status = env_remove_dir(dir->outer, dir->partial);
         (void)status;
     }
+
     partial_release(dir);
     *dir = (struct staged_dir){0};
 }
@@ -379,8 +390,10 @@ enum varve_status staged_dir_sweep(struct env *env, const char *parent, uint64_t
          at += strlen((const char *)names.data + at) + 1) {
         buf_clear(&path);
         status = buf_append_format(&path, "%s/%s", parent, (const char *)names.data + at);
-        count += status == VARVE_OK && sweep_one(env, (const char *)path.data);
+        if (status == VARVE_OK && sweep_one(env, (const char *)path.data))
+            count++;
     }
+
     buf_deinit(&names);
     buf_deinit(&path);
     *ret_count = count;

@@ -85,7 +85,8 @@ enum varve_status replay_buffer_log(struct replay_buffer *buffer, struct env *en
         return status_raise(VARVE_NO_MEMORY);
     buffer->logs = logs;
     enum varve_status status = env_open(env, path, ENV_OPEN_READ, &logs[buffer->log_count]);
-    buffer->log_count += status == VARVE_OK;
+    if (status == VARVE_OK)
+        buffer->log_count++;
     return status;
 }
 

@@ -125,13 +125,15 @@ static enum varve_status batch_keep(void *context, const struct wal_frame *frame
 
     enum varve_status status = batch_reader_init(&reader, batch);
     reader.commit_wall_ms = frame->time.wall_ms;
-    while (status == VARVE_OK && (status = batch_reader_next(&reader, &op)) == VARVE_OK)
-        if (op.kind == ENTRY_DELETE_RANGE)
+    while (status == VARVE_OK) {
+        status = batch_reader_next(&reader, &op);
+        if (status == VARVE_OK && op.kind == ENTRY_DELETE_RANGE)
             status = range_tombstone_encode(&(struct range_tombstone){op.key, op.value, sequence},
                                             &log->job->tables.ranges_added);
-        else
+        else if (status == VARVE_OK)
             status = replay_buffer_add(&log->buffer, sequence, &op,
                                        wal_frame_offset_of(frame, op.value));
+    }
     return status == VARVE_END ? VARVE_OK : status;
 }
 
@@ -234,6 +236,7 @@ enum varve_status repair_log(struct repair_job *job)
         uint64_t id = segments->ids[i];
         if (id < next)
             continue;
+
         /* Without a manifest, a segment before a gap in the ids may be an obsolete spare. Skip its
          * frames unless they are newer than all tables: replaying old puts could resurrect keys
          * whose tombstones have been dropped. */
@@ -244,6 +247,8 @@ enum varve_status repair_log(struct repair_job *job)
             status = segment_repair(&log, id);
         next = id + 1;
     }
+
+    /* Report what is missing at the end. Only a clean shutdown tells the last revision. */
     if (status == VARVE_OK)
         status = segments_miss(&log, next, state->last_segment + 1);
     if (status == VARVE_OK && !has_manifest)
@@ -252,6 +257,7 @@ enum varve_status repair_log(struct repair_job *job)
         status = damage_report(&log, state->clean_shutdown ? state->last_sequence : UINT64_MAX);
     if (status == VARVE_OK && log.dropped_batches > 0)
         status = dropped_report(&log);
+
     replay_buffer_deinit(&log.buffer);
     buf_deinit(&log.damage);
     return status;

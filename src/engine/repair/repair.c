@@ -55,18 +55,25 @@ static enum varve_status manifest_load(struct repair_job *job, uint64_t id, bool
     const struct id_list *segments = &job->files.scan.segments;
     uint64_t torn_offset = UINT64_MAX;
     bool in_log = false;
+
     job->manifest_id = id;
     job->replay.state = &job->state;
     enum varve_status status =
         store_check_manifest(&job->files, id, &job->replay, &torn_offset, job->error);
     job->next_file_id = job->replay.next_file_id;
+
+    /* Frames beyond the next segment prove that the manifest has lost records. */
     for (size_t i = 0; status == VARVE_OK && i < segments->count; i++)
         if (segments->ids[i] > job->state.last_segment + 1)
             status = store_check_segment(&job->files, &job->state, segments->ids[i], &in_log,
                                          job->error);
+
+    /* After a torn record, tables that the manifest does not name may hold live data. */
     job->adopts = torn_offset != UINT64_MAX;
     if (status != VARVE_OK || !lacks_files(job))
         return status;
+
+    /* Files are missing. If the manifest may be an old one, they were probably replaced. */
     if (is_guess || torn_offset != UINT64_MAX || job->live.next_file_id > job->next_file_id ||
         job->live.first_live_segment > job->state.first_live_segment)
         return error_set(job->error, VARVE_CORRUPT, NULL, STATUS_NO_OFFSET,
@@ -104,12 +111,16 @@ static enum varve_status manifest_choose(struct repair_job *job)
         status = note(job, FILE_MANIFEST, id, "missing");
     if (status != VARVE_OK)
         return status;
+
+    /* Without a usable CURRENT, take the newest manifest. That is a guess if another one exists, or
+     * if CURRENT has named a later one. */
     if (manifests->count == 0)
         return manifest_discard(job, id != 0 ? FILE_MANIFEST : FILE_CURRENT, id);
     uint64_t newest = manifests->ids[manifests->count - 1];
     bool is_guess = is_named ? id < newest : manifests->count > 1 || id > newest;
     id = is_named ? id : newest;
     status = manifest_load(job, id, is_guess);
+
     if (status != VARVE_CORRUPT && status != VARVE_IO)
         return status;
     status = note(job, FILE_MANIFEST, id, job->error->text);
@@ -133,9 +144,11 @@ static enum varve_status state_write(struct repair_job *job)
     /* If no file recorded the store time, use the wall clock: at time 0 nothing would expire. */
     if (job->time_ms == 0)
         job->time_ms = env_wall_ms(job->env);
+
     if (segment > ID_MAX || job->first_new_id > ID_MAX || job->last_sequence > ENTRY_SEQUENCE_MAX)
         return error_set(job->error, VARVE_TOO_LARGE, job->files.dir, STATUS_NO_OFFSET,
                          "a file number or revision is too large");
+
     enum varve_status status = env_random(job->env, random, sizeof random);
     struct manifest_state next = {
         .next_run_id = state->next_run_id,
@@ -147,6 +160,7 @@ static enum varve_status state_write(struct repair_job *job)
         .history = max_u64(random[1], 1),
         .label = manifest_label_ref(state->label),
     };
+
     if (status == VARVE_OK)
         status = version_new_empty(&next.version);
     if (status == VARVE_OK)
@@ -158,6 +172,7 @@ static enum varve_status state_write(struct repair_job *job)
                                  WAL_BYTES_LEAST);
     if (status == VARVE_OK)
         status = manifest_create(job->env, job->stage, manifest_id, &job->tables, &manifest);
+
     manifest_writer_close(&manifest);
     wal_writer_close(&wal);
     manifest_state_deinit(&next);
@@ -196,6 +211,8 @@ static enum varve_status tables_keep_exactly(struct repair_job *job)
 static enum varve_status job_run(struct repair_job *job)
 {
     struct buf live = {0};
+
+    /* Find out how far the manifest can be trusted. */
     enum varve_status status = store_scan_read(job->files.env, job->files.dir, &job->files.scan);
     if (status == VARVE_OK)
         status = manifest_state_init(&job->state);
@@ -205,6 +222,8 @@ static enum varve_status job_run(struct repair_job *job)
         status = manifest_choose(job);
     job->first_new_id = job->next_file_id =
         max_u64(max_u64(job->next_file_id, job->live.next_file_id), job->files.scan.id_max + 1);
+
+    /* Keep what is intact, and report the rest. */
     if (status == VARVE_OK)
         status = job->options->stop_at_damage ? tables_keep_exactly(job) : repair_tables(job);
     /* New runs must not join a kept one, whatever the manifest says the next id is. */
@@ -214,6 +233,8 @@ static enum varve_status job_run(struct repair_job *job)
         status = ranges_keep(job);
     if (status == VARVE_OK)
         status = repair_log(job);
+
+    /* Only now is all loss known. A dry run has no stage, and ends here too. */
     if (status == VARVE_OK && job->losses > 0 && job->options->mode == REPAIR_LOSSLESS)
         status = error_set(job->error, VARVE_CORRUPT, job->files.dir, STATUS_NO_OFFSET,
                            "data would be lost, so nothing was changed");
@@ -221,6 +242,7 @@ static enum varve_status job_run(struct repair_job *job)
         status = repair_merge(job);
     if (status == VARVE_OK && job->stage != NULL)
         status = state_write(job);
+
     sstable_writer_free(job->writer);
     buf_deinit(&job->last_key);
     manifest_edit_deinit(&job->tables);
@@ -260,6 +282,9 @@ enum varve_status store_repair(struct env *env, const char *path,
     enum varve_status status = store_dir_open(&home, env, path, false, &error);
     struct repair_job job = {
         .options = options, .files = {.env = home.env, .dir = home.path}, .error = &error};
+
+    /* A repair that was interrupted after its commit only has to finish its renames. Any other
+     * begins by checking whether there is damage at all. */
     if (status == VARVE_OK)
         status = repair_stage_is_marked(&home, &marked);
     *ret_result = (struct repair_result){.was_damaged = marked, .was_resumed = marked};
@@ -268,6 +293,7 @@ enum varve_status store_repair(struct env *env, const char *path,
         ret_result->has_torn_tail = verified.unfinished > 0;
         ret_result->was_damaged = status == VARVE_CORRUPT || status == VARVE_IO;
     }
+
     if (ret_result->was_damaged && options->mode == REPAIR_DRY_RUN) {
         status = marked ? VARVE_OK : job_run(&job);
     } else if (ret_result->was_damaged) {
@@ -277,12 +303,14 @@ enum varve_status store_repair(struct env *env, const char *path,
         if (status == VARVE_OK)
             status = repair_stage_install(&stage, ret_result->aside, &error);
     }
+
     if (status != VARVE_OK && error.status != status)
         (void)error_set(&error, status, path, STATUS_NO_OFFSET, "%s", status_reason(status));
     if (status != VARVE_OK && ret_error != NULL)
         *ret_error = error;
     ret_result->is_uncertain = job.adopts && job.manifest_id == 0;
     ret_result->losses = job.losses;
+
     buf_deinit(&job.report);
     repair_stage_close(&stage);
     store_dir_close(&home);

@@ -94,13 +94,17 @@ enum varve_status repair_traces_read(struct repair_traces *traces, const struct 
     if (status == VARVE_OK)
         status = manifest_read_around_damage(files->env, path, id, edit_follow, gap_follow,
                                              &reading, NULL);
+
     /* If the manifest may be outdated, assume that records are lost at its end. A manifest without
      * gaps is such a case: it is undamaged, so it can only have been rejected as outdated. */
     if (status != VARVE_OK || traces->gaps == 0 || manifests->count > 1 ||
         id_list_has(&files->scan.segments, state->last_segment + 2))
         gap_follow(&reading, 0, 0);
+
     tables_sort(&traces->tables);
     traces->last_segment = state->last_segment;
+
+    /* Only records after the last gap say for certain which segments are live. */
     if (!traces->has_first || !traces->has_last) {
         state->last_segment = 0;
         state->clean_shutdown = false;
