@@ -45,7 +45,7 @@ static enum varve_status make_nodes(struct varve_client *client, const struct sl
 {
     const char *named = nodes_url(&client->named);
     struct varve_error error = {0};
-    size_t first = request_now_ms() % listed->node_count;
+    size_t first = monotonic_ms() % listed->node_count;
     for (size_t i = 0; i < listed->node_count; i++) {
         const char *url = listed->nodes[i].url;
         if (strncmp(named, "https://", 8) == 0 && strstr(url, "http://") != NULL)
@@ -294,7 +294,7 @@ enum varve_status groups_perform(struct varve_client *client, struct request *re
 {
     if (client->group != NULL)
         return request_perform(client, request);
-    const uint64_t end_ms = request_now_ms() + client->timeout_ms;
+    const uint64_t end_ms = monotonic_ms() + client->timeout_ms;
     unsigned slot = client->groups != NULL ? slot_of_key(key) : 0;
     for (unsigned hops = 0;; hops++) {
         const uint8_t owner = client->groups != NULL ? client->groups->owners[slot] : GROUP_UNKNOWN;
@@ -311,7 +311,7 @@ enum varve_status groups_perform(struct varve_client *client, struct request *re
         }
 
         if (!request_failed_with(client, "wrong_group") ||
-            (hops >= HOPS_WITHOUT_PAUSE && request_now_ms() >= end_ms))
+            (hops >= HOPS_WITHOUT_PAUSE && monotonic_ms() >= end_ms))
             return status;
 
         status = follow_hint(client, &slot);
@@ -330,7 +330,7 @@ bool groups_are_spanned(const struct varve_client *client, struct varve_slice pr
 
 enum varve_status groups_run(struct varve_client *client, groups_work_fn work, void *context)
 {
-    const uint64_t end_ms = request_now_ms() + client->timeout_ms;
+    const uint64_t end_ms = monotonic_ms() + client->timeout_ms;
     for (bool is_final = false;;) {
         const bool is_cached = client->groups != NULL && client->groups->is_surveyed;
         enum varve_status status = is_cached ? VARVE_OK : groups_survey(client, false);
@@ -342,7 +342,7 @@ enum varve_status groups_run(struct varve_client *client, groups_work_fn work, v
             return status;
         if (client->groups != NULL)
             client->groups->is_surveyed = false;
-        if (is_final || (!is_cached && request_now_ms() >= end_ms))
+        if (is_final || (!is_cached && monotonic_ms() >= end_ms))
             return status;
         if (!is_cached)
             sleep_us(PAUSE_US);

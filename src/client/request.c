@@ -15,7 +15,6 @@
 #include "base/minmax.h"
 #include "base/slice.h"
 #include "base/utf8.h"
-#include "os/env.h"
 #include "os/loopback.h"
 #include "os/pipe_guard.h"
 #include "os/sync.h"
@@ -96,11 +95,6 @@ static int on_begin(void *context, char *to_ip, char *from_ip, int to_port, int 
     return CURL_PREREQFUNC_ABORT;
 }
 
-uint64_t request_now_ms(void)
-{
-    return env_mono_us(env_posix()) / 1000;
-}
-
 /* Aborts a request that has transferred no data for client->timeout_ms, unless `may_take_long` is
  * set. A fixed limit for the whole request would be too short for large values. */
 static int on_progress(void *context, curl_off_t down_total, curl_off_t down, curl_off_t up_total,
@@ -111,13 +105,13 @@ static int on_progress(void *context, curl_off_t down_total, curl_off_t down, cu
     (void)down_total, (void)up_total;
     if (down + up != attempt->moved) {
         attempt->moved = down + up;
-        attempt->moved_ms = request_now_ms();
+        attempt->moved_ms = monotonic_ms();
     }
     const struct request *request = attempt->request;
     const uint32_t timeout_ms = request->wait_ms != 0 ? request->wait_ms : client->timeout_ms;
     if (request->stops != NULL && atomic_load(request->stops))
         return 1;
-    if (request->may_take_long || request_now_ms() - attempt->moved_ms < timeout_ms)
+    if (request->may_take_long || monotonic_ms() - attempt->moved_ms < timeout_ms)
         return 0;
     snprintf(attempt->own_error, sizeof attempt->own_error, "no data was transferred for %u ms",
              timeout_ms);
@@ -383,7 +377,7 @@ static enum varve_status make_url(struct varve_client *client)
 static enum varve_status try_once(struct varve_client *client, struct request *request,
                                   uint64_t left_ms, uint64_t *ret_wait_ms)
 {
-    struct attempt attempt = {.client = client, .request = request, .moved_ms = request_now_ms()};
+    struct attempt attempt = {.client = client, .request = request, .moved_ms = monotonic_ms()};
     struct curl_slist *headers = make_headers(client, request);
     struct pipe_guard guard;
     client->failure = (struct varve_client_failure){0};
@@ -445,13 +439,13 @@ static enum varve_status try_nodes(struct varve_client *client, struct request *
 
 enum varve_status request_perform(struct varve_client *client, struct request *request)
 {
-    uint64_t end_ms = request_now_ms() + client->timeout_ms;
+    uint64_t end_ms = monotonic_ms() + client->timeout_ms;
     for (;;) {
-        uint64_t begun_ms = request_now_ms(), wait_ms = 0;
+        uint64_t begun_ms = monotonic_ms(), wait_ms = 0;
         uint64_t left_ms = end_ms > begun_ms ? end_ms - begun_ms : 1;
         enum varve_status status = try_nodes(client, request, left_ms, &wait_ms);
         if (status == VARVE_OK || status == VARVE_OUTCOME_UNKNOWN || request->has_part ||
-            wait_ms == 0 || !client->retry || request_now_ms() + wait_ms >= end_ms)
+            wait_ms == 0 || !client->retry || monotonic_ms() + wait_ms >= end_ms)
             return status;
         sleep_us(wait_ms * 1000);
     }

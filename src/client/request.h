@@ -89,7 +89,6 @@ static inline bool request_failed_with(const struct varve_client *client, const 
 {
     return strcmp(client->failure.code, code) == 0;
 }
-uint64_t request_now_ms(void); /* monotonic */
 
 /* With this as its `context`, request_split_lines is a request_part_fn that passes each whole line
  * to `each`, without its line feed. The caller frees `rest`. */

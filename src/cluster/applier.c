@@ -12,6 +12,7 @@
 #include "base/minmax.h"
 #include "base/slice.h"
 #include "cluster/node.h"
+#include "os/sync.h"
 
 #define BEHIND_ENTRIES 500u
 #define IDLE_MS 50u
@@ -77,7 +78,7 @@ static struct upload *upload_of(struct applier *applier, const char *node)
     applier->upload_count = max_u64(applier->upload_count, at + 1);
     struct upload *upload = &applier->uploads[at];
     snprintf(upload->node, sizeof upload->node, "%s", node);
-    upload->used_ms = grpc_now_ms();
+    upload->used_ms = monotonic_ms();
     return upload;
 }
 
@@ -196,7 +197,7 @@ static void free_batches(struct applier *applier, size_t count, size_t bytes)
 
 static enum varve_status sync_if_due(struct applier *applier)
 {
-    uint64_t now_ms = grpc_now_ms();
+    uint64_t now_ms = monotonic_ms();
     if (now_ms < applier->synced_ms + SYNC_EVERY_MS)
         return VARVE_OK;
     applier->synced_ms = now_ms;
@@ -284,7 +285,7 @@ static enum varve_status apply(struct applier *applier, const struct log_entry *
             varve_apply(applier->db, &position, batches_of(applier, &count), record->n_batches);
         if (status == VARVE_OK) {
             applier->position = position;
-            applier->progress_ms = grpc_now_ms();
+            applier->progress_ms = monotonic_ms();
             publish(applier, entry, record);
             return sync_if_due(applier);
         }
@@ -362,8 +363,8 @@ static bool is_watch_silent(struct applier *applier)
     struct cluster *cluster = applier->cluster;
     mutex_lock(&cluster->mu.lock);
     bool is_silent = cluster->mu.committed.revision > own_revision(applier) &&
-                     grpc_now_ms() > max_u64(cluster->mu.committed.at_ms, applier->progress_ms) +
-                                         atomic_load(&cluster->wait_ms);
+                     monotonic_ms() > max_u64(cluster->mu.committed.at_ms, applier->progress_ms) +
+                                          atomic_load(&cluster->wait_ms);
     mutex_unlock(&cluster->mu.lock);
     return is_silent;
 }
@@ -372,10 +373,10 @@ static enum varve_status follow_watch(struct applier *applier, struct grpc_call 
 {
     struct grpc_channel *channel = &applier->link.channel;
     enum varve_status status = VARVE_OK;
-    applier->progress_ms = grpc_now_ms();
+    applier->progress_ms = monotonic_ms();
     while (status == VARVE_OK) {
         applier->event_status = VARVE_OK;
-        status = log_next(channel, watch, grpc_now_ms() + IDLE_MS, on_event, applier);
+        status = log_next(channel, watch, monotonic_ms() + IDLE_MS, on_event, applier);
         if (status == VARVE_BUSY && applier->event_status == VARVE_OK)
             status = is_watch_silent(applier)
                          ? grpc_fail(channel, VARVE_BUSY, "its watch has fallen silent")
@@ -397,7 +398,7 @@ static enum varve_status follow(struct applier *applier)
     struct grpc_call *watch = NULL;
     enum varve_status status = link_connect(&applier->link, NODE_CALL_MS);
     if (status == VARVE_OK)
-        status = log_head(channel, grpc_now_ms() + NODE_CALL_MS, &applier->head);
+        status = log_head(channel, monotonic_ms() + NODE_CALL_MS, &applier->head);
 
     /* A node that is far behind first catches up by reading, and starts no watch yet. */
     if (status == VARVE_OK && is_far_behind(applier)) {
@@ -407,7 +408,7 @@ static enum varve_status follow(struct applier *applier)
 
     /* The watch begins at the head. What lies before is read, so that no entry is missed. */
     if (status == VARVE_OK)
-        status = log_follow(channel, grpc_now_ms() + NODE_CALL_MS, &watch, &applier->head);
+        status = log_follow(channel, monotonic_ms() + NODE_CALL_MS, &watch, &applier->head);
     if (status == VARVE_OK)
         status = read_to_head(applier);
     if (status == VARVE_OK) {

@@ -7,16 +7,12 @@
 #include "cluster/served_files.h"
 #include "engine/backup/backup.h"
 #include "engine/backup/staged_dir.h"
+#include "os/sync.h"
 
 #define FOLDER "checkpoints"
 
 /* If no place is free, a checkpoint that has not been used for this long gives way. */
 #define GIVES_WAY_MS 10000u
-
-static uint64_t now_ms(void)
-{
-    return env_mono_us(env_posix()) / 1000;
-}
 
 /* The path of a checkpoint; with "", that of their folder. */
 static enum varve_status path_make(char ret_path[FILENAME_BYTES_MAX], const char *data_dir,
@@ -168,8 +164,8 @@ enum varve_status checkpoints_create(struct checkpoints *checkpoints, struct var
         return error_set(ret_error, status, NULL, STATUS_NO_OFFSET, "no random numbers: %s",
                          status_reason(status));
     struct checkpoint *checkpoint = checkpoint_claim(checkpoints, id);
-    if (checkpoint == NULL && now_ms() > GIVES_WAY_MS &&
-        oldest_remove(checkpoints, now_ms() - GIVES_WAY_MS))
+    if (checkpoint == NULL && monotonic_ms() > GIVES_WAY_MS &&
+        oldest_remove(checkpoints, monotonic_ms() - GIVES_WAY_MS))
         checkpoint = checkpoint_claim(checkpoints, id);
     if (checkpoint == NULL)
         return error_set(ret_error, VARVE_BUSY, NULL, STATUS_NO_OFFSET,
@@ -184,7 +180,7 @@ enum varve_status checkpoints_create(struct checkpoints *checkpoints, struct var
         files_remove(checkpoints, checkpoint);
     mutex_lock(&checkpoints->mu.lock);
     checkpoint->is_ready = true;
-    checkpoint->used_ms = now_ms();
+    checkpoint->used_ms = monotonic_ms();
     if (status != VARVE_OK)
         *checkpoint = (struct checkpoint){0};
     mutex_unlock(&checkpoints->mu.lock);
@@ -206,7 +202,7 @@ enum varve_status checkpoints_open_file(struct checkpoints *checkpoints, struct 
                                              ? served_files_find(&checkpoint->list, name)
                                              : NULL;
         if (file != NULL) {
-            checkpoint->used_ms = now_ms();
+            checkpoint->used_ms = monotonic_ms();
             *ret_bytes = file->bytes;
             status = path_make(dir, checkpoints->data_dir, checkpoint->id);
         }

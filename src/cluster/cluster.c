@@ -12,6 +12,7 @@
 #include "cluster/fetch.h"
 #include "cluster/node.h"
 #include "os/loopback.h"
+#include "os/sync.h"
 
 #define TICK_MS 50u
 #define FORGET_AFTER_MS 10000u
@@ -112,7 +113,7 @@ static void *timer_main(void *context)
     while (node_sleep(cluster, TICK_MS)) {
         struct requests finished = {0};
         mutex_lock(&cluster->mu.lock);
-        uint64_t now_ms = grpc_now_ms();
+        uint64_t now_ms = monotonic_ms();
         cluster->mu.stats.timeouts +=
             queue_expire(&cluster->mu.queue, now_ms, VARVE_NO_QUORUM, &finished);
         if (finished.first != NULL)
@@ -311,7 +312,7 @@ void cluster_submit(struct cluster *cluster, struct varve_write_request *list)
         request->status = prepare(cluster, request);
 
     mutex_lock(&cluster->mu.lock);
-    uint64_t now_ms = grpc_now_ms();
+    uint64_t now_ms = monotonic_ms();
     while (list != NULL) {
         struct varve_write_request *request = list;
         list = list->next;
@@ -410,7 +411,7 @@ enum varve_status cluster_forget(struct cluster *cluster, struct varve_slice nam
     for (size_t i = 0; i < cluster->mu.nodes.count; i++) {
         if (slice_is(name, cluster->mu.nodes.at[i].listed.name)) {
             node = cluster->mu.nodes.at[i];
-            seen_ms = grpc_now_ms() - cluster->mu.seen_at_ms[i];
+            seen_ms = monotonic_ms() - cluster->mu.seen_at_ms[i];
         }
     }
     mutex_unlock(&cluster->mu.lock);
@@ -420,7 +421,7 @@ enum varve_status cluster_forget(struct cluster *cluster, struct varve_slice nam
     struct link link;
     link_init(&link, cluster);
     enum varve_status status = link_connect(&link, NODE_CALL_MS);
-    uint64_t until_ms = grpc_now_ms() + cluster->options.timeout_ms;
+    uint64_t until_ms = monotonic_ms() + cluster->options.timeout_ms;
     if (status == VARVE_OK)
         status = log_forget(&link.channel, node.listed.name, node.revision, until_ms);
     grpc_close(&link.channel);

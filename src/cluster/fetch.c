@@ -15,6 +15,7 @@
 #include "client/download.h"
 #include "cluster/checkpoints.h"
 #include "engine/recovery/replay.h"
+#include "os/sync.h"
 
 #define ROUTE "/admin/cluster/checkpoint"
 
@@ -90,10 +91,10 @@ static enum varve_status checkpoint_ask(struct job *job)
     if (status != VARVE_OK)
         return peer_failed(job, status, error.text);
     job->download.client->is_direct = true;
-    const uint64_t began_us = env_mono_us(env_posix());
+    const uint64_t began_us = monotonic_us();
     const uint32_t wait_ms = (uint32_t)max_u64(fetch->wait_ms, WAIT_MS_MIN);
     status = download_list(&job->download, "POST", wait_ms, &job->list);
-    if ((env_mono_us(env_posix()) - began_us) / 1000 > wait_ms / 2)
+    if ((monotonic_us() - began_us) / 1000 > wait_ms / 2)
         fetch->wait_ms = (uint32_t)min_u64(2 * wait_ms, WAIT_MS_MAX);
     if (status == VARVE_OK && !list_is_of_store(&job->list))
         return peer_failed(job, VARVE_CORRUPT, "its list of files is not that of a store");

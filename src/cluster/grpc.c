@@ -18,7 +18,7 @@
 #include "base/coding.h"
 #include "base/minmax.h"
 #include "base/slice.h"
-#include "os/env.h"
+#include "os/sync.h"
 
 #define PREFIX_BYTES 5u /* a flag for compression, and the length in big-endian */
 /* libnghttp2 renews a window when half of it is consumed, so a message must fit the other half. */
@@ -26,11 +26,6 @@
 #define READ_BYTES (64u << 10)
 #define WRITE_BYTES (256u << 10)
 #define POLL_MS_MAX 50u
-
-uint64_t grpc_now_ms(void)
-{
-    return env_mono_us(env_posix()) / 1000;
-}
 
 enum varve_status grpc_fail(struct grpc_channel *channel, enum varve_status status,
                             const char *format, ...)
@@ -154,7 +149,7 @@ static enum varve_status wait_for_socket(struct grpc_channel *channel, short eve
     for (;;) {
         if (channel->is_interrupted != NULL && channel->is_interrupted(channel->context))
             return grpc_fail(channel, VARVE_CANCELLED, "interrupted");
-        uint64_t left_ms = left_of(until_ms, grpc_now_ms());
+        uint64_t left_ms = left_of(until_ms, monotonic_ms());
         if (left_ms == 0)
             return grpc_fail(channel, VARVE_BUSY, "no response in time");
         if (poll(&polled, 1, (int)min_u64(left_ms, POLL_MS_MAX)) > 0)
@@ -404,12 +399,12 @@ enum varve_status grpc_connect(struct grpc_channel *channel, const struct grpc_a
     enum varve_status status = VARVE_IO;
     for (const struct addrinfo *to = found;
          to != NULL && (status == VARVE_IO || status == VARVE_BUSY); to = to->ai_next)
-        status = socket_connect(channel, to, grpc_now_ms() + wait_ms);
+        status = socket_connect(channel, to, monotonic_ms() + wait_ms);
     freeaddrinfo(found);
     if (status == VARVE_OK)
         status = grpc_attach(channel, address, channel->fd);
     if (status == VARVE_OK && address->has_tls)
-        status = tls_handshake(channel, files, grpc_now_ms() + wait_ms);
+        status = tls_handshake(channel, files, monotonic_ms() + wait_ms);
     if (status != VARVE_OK)
         grpc_close(channel);
     return status;

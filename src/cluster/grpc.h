@@ -64,8 +64,7 @@ struct grpc_channel {
     char error[256];
 };
 
-/* Milliseconds of the monotonic clock, in which deadlines are given. */
-uint64_t grpc_now_ms(void);
+/* Deadlines are times of monotonic_ms. */
 
 /* Closes the present connection, if any, and opens a new one. Borrows `address`. Each address of
  * the host gets `wait_ms`, and so does TLS. The name takes as long as the system's resolver needs.

@@ -6,6 +6,7 @@
 #include "base/minmax.h"
 #include "cluster/node.h"
 #include "os/env.h"
+#include "os/sync.h"
 
 #define ROUND_MS 1000u
 #define STARTING_ROUND_MS 100u /* a node that has to fetch waits for the list */
@@ -69,7 +70,7 @@ static void publish_nodes(struct keeper *keeper)
     uint64_t seen_at_ms[CLUSTER_NODES_MAX] = {0};
     mutex_lock(&cluster->mu.lock);
     for (size_t i = 0; i < keeper->nodes.count; i++) {
-        seen_at_ms[i] = grpc_now_ms();
+        seen_at_ms[i] = monotonic_ms();
         for (size_t old = 0; old < cluster->mu.nodes.count; old++) {
             if (cluster->mu.nodes.at[old].revision == keeper->nodes.at[i].revision)
                 seen_at_ms[i] = cluster->mu.seen_at_ms[old];
@@ -100,7 +101,7 @@ uint64_t keeper_trim_revision(const struct log_nodes *nodes, bool is_too_large, 
 static enum varve_status trim_if_due(struct keeper *keeper)
 {
     struct cluster *cluster = keeper->cluster;
-    uint64_t keep_bytes = cluster->options.keep_bytes, now_ms = grpc_now_ms();
+    uint64_t keep_bytes = cluster->options.keep_bytes, now_ms = monotonic_ms();
     uint64_t every_ms = keeper->log_bytes > keep_bytes / 4 ? BUSY_TRIM_EVERY_MS : TRIM_EVERY_MS;
     if (now_ms < keeper->trimmed_ms + every_ms)
         return VARVE_OK;
@@ -146,7 +147,7 @@ static void return_if_due(struct keeper *keeper)
 {
     struct cluster *cluster = keeper->cluster;
     struct grpc_channel *channel = &keeper->link.channel;
-    uint64_t member_index = keeper->link.member_index, now_ms = grpc_now_ms();
+    uint64_t member_index = keeper->link.member_index, now_ms = monotonic_ms();
     size_t member = member_index % cluster->member_count;
     if (member == 0)
         keeper->returned_ms = now_ms;
@@ -154,7 +155,7 @@ static void return_if_due(struct keeper *keeper)
         return;
     keeper->returned_ms = now_ms;
     if (link_connect_to(&keeper->link, 0, NODE_WAIT_MS_MIN) == VARVE_OK &&
-        log_read_nodes(channel, grpc_now_ms() + NODE_WAIT_MS_MIN, &keeper->nodes) == VARVE_OK)
+        log_read_nodes(channel, monotonic_ms() + NODE_WAIT_MS_MIN, &keeper->nodes) == VARVE_OK)
         atomic_compare_exchange_strong(&cluster->member_index, &member_index,
                                        member_index - member + cluster->member_count);
     grpc_close(channel);
@@ -164,7 +165,7 @@ static enum varve_status run_round(struct keeper *keeper)
 {
     struct grpc_channel *channel = &keeper->link.channel;
     enum varve_status status = link_connect(&keeper->link, NODE_CALL_MS);
-    uint64_t until_ms = grpc_now_ms() + NODE_CALL_MS;
+    uint64_t until_ms = monotonic_ms() + NODE_CALL_MS;
     if (status == VARVE_OK)
         status = log_read_nodes(channel, until_ms, &keeper->nodes);
     if (status == VARVE_OK)
@@ -182,7 +183,7 @@ static enum varve_status run_round(struct keeper *keeper)
 void *keeper_main(void *context)
 {
     struct cluster *cluster = context;
-    struct keeper keeper = {.cluster = cluster, .returned_ms = grpc_now_ms()};
+    struct keeper keeper = {.cluster = cluster, .returned_ms = monotonic_ms()};
     link_init(&keeper.link, cluster);
     do {
         /* Before the claim, this may be another cluster's etcd. */
@@ -193,7 +194,7 @@ void *keeper_main(void *context)
         if (status != VARVE_OK && status != VARVE_CANCELLED)
             node_warn(cluster, "cannot read or trim etcd: %s", keeper.link.channel.error);
         check_room(&keeper);
-        checkpoints_tend(&cluster->checkpoints, env_mono_us(env_posix()) / 1000);
+        checkpoints_tend(&cluster->checkpoints, monotonic_ms());
     } while (
         node_sleep(cluster, cluster_state(cluster) < CLUSTER_READY ? STARTING_ROUND_MS : ROUND_MS));
     grpc_close(&keeper.link.channel);

@@ -7,6 +7,7 @@
 #include "base/minmax.h"
 #include "base/slice.h"
 #include "cluster/etcd.pb-c.h"
+#include "os/sync.h"
 
 #define ORIGIN_KEY "varve/origin"
 #define LOG_KEY "varve/log"
@@ -353,7 +354,7 @@ static enum varve_status read_series(struct grpc_channel *channel, struct series
 
         Etcd__RangeResponse *range = NULL;
         status = finish(channel, calls[done++ % READS_AT_ONCE], &etcd__range_response__descriptor,
-                        grpc_now_ms() + series->wait_ms, &range);
+                        monotonic_ms() + series->wait_ms, &range);
         if (status == VARVE_OK)
             status = is_valid_range(range)
                          ? series->take(series, range->n_kvs > 0 ? range->kvs[0] : NULL)

@@ -6,6 +6,7 @@
 
 #include "base/minmax.h"
 #include "cluster/fetch.h"
+#include "os/sync.h"
 
 #define WARN_EVERY_MS 5000u
 #define PAUSE_MS 10u /* for each failure in a row */
@@ -45,11 +46,11 @@ void node_set_state_locked(struct cluster *cluster, enum cluster_state state)
 
 bool node_sleep(struct cluster *cluster, uint64_t ms)
 {
-    uint64_t until_ms = grpc_now_ms() + ms;
+    uint64_t until_ms = monotonic_ms() + ms;
     mutex_lock(&cluster->mu.lock);
     while (!node_stops(cluster) && ms > 0) {
         cond_wait_for(&cluster->mu.changed, &cluster->mu.lock, ms);
-        ms = left_of(until_ms, grpc_now_ms());
+        ms = left_of(until_ms, monotonic_ms());
     }
     mutex_unlock(&cluster->mu.lock);
     return !node_stops(cluster);
@@ -98,7 +99,7 @@ enum varve_status cluster_end(struct cluster *cluster, struct varve_error *ret_e
 void node_warn(struct cluster *cluster, const char *format, ...)
 {
     char text[1024];
-    uint64_t now_ms = grpc_now_ms();
+    uint64_t now_ms = monotonic_ms();
     mutex_lock(&cluster->mu.lock);
     bool is_due = cluster->mu.warned_ms == 0 || now_ms >= cluster->mu.warned_ms + WARN_EVERY_MS;
     if (is_due)
@@ -143,7 +144,7 @@ enum varve_status link_connect_to(struct link *link, size_t member, uint64_t wai
         grpc_connect(channel, &cluster->members[member], &cluster->tls_files, wait_ms);
     if (status != VARVE_OK || history == 0)
         return status;
-    status = log_check_origin(channel, history, grpc_now_ms() + wait_ms);
+    status = log_check_origin(channel, history, monotonic_ms() + wait_ms);
     mutex_lock(&cluster->mu.lock);
     if (status == VARVE_OK)
         cluster->mu.strays = 0;
@@ -198,7 +199,7 @@ enum varve_status link_read_origin(struct link *link, uint64_t history, uint64_t
 
     while (origin == NULL) {
         enum varve_status status = link_connect(link, NODE_CALL_MS);
-        uint64_t until_ms = grpc_now_ms() + NODE_CALL_MS;
+        uint64_t until_ms = monotonic_ms() + NODE_CALL_MS;
         if (status == VARVE_OK)
             status = log_origin(&link->channel, history != 0 ? &own : NULL, until_ms, &origin,
                                 ret_revision);
@@ -231,7 +232,7 @@ size_t cluster_nodes(struct cluster *cluster, struct cluster_node ret_nodes[CLUS
     size_t count = cluster->mu.nodes.count;
     for (size_t i = 0; i < count; i++) {
         ret_nodes[i] = cluster->mu.nodes.at[i].listed;
-        ret_nodes[i].seen_ms = grpc_now_ms() - cluster->mu.seen_at_ms[i];
+        ret_nodes[i].seen_ms = monotonic_ms() - cluster->mu.seen_at_ms[i];
         if (strcmp(ret_nodes[i].name, cluster->options.node_name) == 0)
             ret_nodes[i].state = cluster_state(cluster);
     }
@@ -251,7 +252,7 @@ bool node_fetch(struct cluster *cluster, bool downloads)
     fetch.history = cluster->mu.history;
     mutex_unlock(&cluster->mu.lock);
 
-    uint64_t began_ms = grpc_now_ms();
+    uint64_t began_ms = monotonic_ms();
     do {
         struct cluster_node nodes[CLUSTER_NODES_MAX];
         size_t count = cluster_nodes(cluster, nodes);
@@ -278,7 +279,7 @@ bool node_fetch(struct cluster *cluster, bool downloads)
                 return false;
             node_warn(cluster, "cannot fetch from %s at %s: %s", peer->name, peer->url, error.text);
         }
-        if (grpc_now_ms() > began_ms + WARN_EVERY_MS)
+        if (monotonic_ms() > began_ms + WARN_EVERY_MS)
             node_warn(cluster, "waiting for a ready node that can give this one its store");
     } while (node_sleep(cluster, FETCH_PAUSE_MS));
     return false;

@@ -7,6 +7,7 @@
  */
 #include "base/minmax.h"
 #include "cluster/node.h"
+#include "os/sync.h"
 
 #define HEARTBEAT_MS 1000u
 #define STARTING_HEARTBEAT_MS 250u
@@ -87,7 +88,7 @@ static enum varve_status find_fence(struct proposer *proposer)
     const struct log_nodes *nodes = &proposer->nodes;
     for (enum varve_status status = VARVE_BUSY; status != VARVE_OK;) {
         status = link_connect(&proposer->link, NODE_CALL_MS);
-        uint64_t until_ms = grpc_now_ms() + NODE_CALL_MS;
+        uint64_t until_ms = monotonic_ms() + NODE_CALL_MS;
         if (status == VARVE_OK)
             status = log_read_nodes(&proposer->link.channel, until_ms, &proposer->nodes);
         if (status != VARVE_OK)
@@ -188,7 +189,7 @@ static bool send_entry(struct proposer *proposer, struct log_fence *ret_fence)
     struct cluster *cluster = proposer->cluster;
     struct link *link = &proposer->link;
     while (!node_stops(cluster)) {
-        uint64_t wait_ms = atomic_load(&cluster->wait_ms), began_ms = grpc_now_ms();
+        uint64_t wait_ms = atomic_load(&cluster->wait_ms), began_ms = monotonic_ms();
         enum varve_status status = link_connect(link, wait_ms);
         if (status == VARVE_OK)
             status = encode(proposer);
@@ -200,10 +201,10 @@ static bool send_entry(struct proposer *proposer, struct log_fence *ret_fence)
                                               .part_index = proposer->payload.part_index,
                                               .drops_parts = proposer->payload.drops_parts};
         if (status == VARVE_OK)
-            status = log_propose(&link->channel, &proposal, grpc_now_ms() + wait_ms, ret_fence);
+            status = log_propose(&link->channel, &proposal, monotonic_ms() + wait_ms, ret_fence);
         if (status == VARVE_OK) {
             link->failures = proposer->timeouts = 0;
-            if (grpc_now_ms() - began_ms < wait_ms / 4)
+            if (monotonic_ms() - began_ms < wait_ms / 4)
                 atomic_store(&cluster->wait_ms, max_u64(wait_ms / 2, NODE_WAIT_MS_MIN));
             return true;
         }
@@ -224,7 +225,7 @@ static bool take_entry(struct proposer *proposer)
         enum varve_status status = link_connect(&proposer->link, atomic_load(&cluster->wait_ms));
         if (status == VARVE_OK) {
             mutex_lock(&cluster->mu.lock);
-            proposer->sent_ms = grpc_now_ms();
+            proposer->sent_ms = monotonic_ms();
             status = queue_take(&cluster->mu.queue, proposer->number + 1, proposer->sent_ms,
                                 &proposer->payload);
             if (status == VARVE_OK)
@@ -259,7 +260,7 @@ static void note_committed(struct proposer *proposer, uint64_t revision)
     mutex_lock(&cluster->mu.lock);
     cluster->mu.committed.number = proposer->number;
     cluster->mu.committed.revision = revision;
-    cluster->mu.committed.at_ms = grpc_now_ms();
+    cluster->mu.committed.at_ms = monotonic_ms();
     cluster->mu.stats.entries_proposed++;
     mutex_unlock(&cluster->mu.lock);
 }
@@ -314,7 +315,7 @@ static bool wait_until_due(struct proposer *proposer)
     struct cluster *cluster = proposer->cluster;
     mutex_lock(&cluster->mu.lock);
     while (!node_stops(cluster)) {
-        const uint64_t now_ms = grpc_now_ms();
+        const uint64_t now_ms = monotonic_ms();
         const uint64_t due_ms = due_ms_locked(proposer, now_ms);
         if (due_ms <= now_ms)
             break;

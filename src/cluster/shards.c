@@ -11,6 +11,7 @@
 #include "base/slice.h"
 #include "client/request.h"
 #include "cluster/grpc.h"
+#include "os/sync.h"
 
 #define ROUND_MS 1000u    /* of a monitor, and its time limit for /health */
 #define MAP_WAIT_MS 2000u /* a map comes after a barrier */
@@ -295,9 +296,9 @@ static void thaw_if_due(struct monitor *monitor)
         return;
     if (monitor->frozen_revision != placement_revision(monitor->placement)) {
         monitor->frozen_revision = placement_revision(monitor->placement);
-        monitor->frozen_ms = grpc_now_ms();
+        monitor->frozen_ms = monotonic_ms();
     }
-    if (grpc_now_ms() >= monitor->frozen_ms + SHARDS_THAW_MS)
+    if (monotonic_ms() >= monitor->frozen_ms + SHARDS_THAW_MS)
         end_move(monitor, false);
 }
 
@@ -335,7 +336,7 @@ static void check_map(struct monitor *monitor, uint64_t ask)
 {
     struct shards *shards = monitor->shards;
     const struct slot_move *theirs = &monitor->seen.move;
-    monitor->map_ms = grpc_now_ms();
+    monitor->map_ms = monotonic_ms();
     if (read_map(monitor) != VARVE_OK)
         return;
     note_claims(shards, monitor->group.name, &monitor->seen);
@@ -362,7 +363,7 @@ static void check_map(struct monitor *monitor, uint64_t ask)
 static bool monitor_step(struct monitor *monitor, unsigned *node)
 {
     struct shards *shards = monitor->shards;
-    const uint64_t now_ms = grpc_now_ms();
+    const uint64_t now_ms = monotonic_ms();
     const bool is_own = monitor->placement->self == (int)monitor->index;
     const bool is_source = is_at_source(monitor, monitor->placement);
     bool is_due = !is_own && now_ms >= monitor->map_ms + (is_source ? IMPORT_ROUND_MS : ROUND_MS);
@@ -421,7 +422,7 @@ void shards_hold(struct shards *shards, struct routing *routing,
                  struct varve_write_request *request)
 {
     if (routing->until_ms == 0) {
-        routing->until_ms = grpc_now_ms() + shards->options.timeout_ms;
+        routing->until_ms = monotonic_ms() + shards->options.timeout_ms;
         atomic_fetch_add_explicit(&shards->holds, 1, memory_order_relaxed);
     }
     request->status = VARVE_OK;
@@ -451,7 +452,7 @@ void shards_hold(struct shards *shards, struct routing *routing,
 /* Returns the held requests that may continue, oldest first. */
 static struct varve_write_request *release_locked(struct shards *shards)
 {
-    const uint64_t now_ms = grpc_now_ms(),
+    const uint64_t now_ms = monotonic_ms(),
                    revision = varve_label_revision(atomic_load(&shards->db));
     struct varve_write_request *released = NULL;
     for (struct varve_write_request **link = &shards->mu.held; *link != NULL;) {

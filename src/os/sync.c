@@ -194,6 +194,18 @@ enum varve_status thread_start(pthread_t *ret_thread, void *(*run)(void *context
                                                                : status_raise(VARVE_NO_THREADS);
 }
 
+uint64_t monotonic_us(void)
+{
+    struct timespec now = {0};
+    must(clock_gettime(CLOCK_MONOTONIC, &now));
+    return (uint64_t)now.tv_sec * US_PER_S + (uint64_t)now.tv_nsec / NS_PER_US;
+}
+
+uint64_t monotonic_ms(void)
+{
+    return monotonic_us() / 1000;
+}
+
 void sleep_us(uint64_t us)
 {
     struct timespec rest = {.tv_sec = (time_t)(us / 1000000),

@@ -49,6 +49,10 @@ void rwlock_read_unlock(struct rwlock *lock);
 void rwlock_write_lock(struct rwlock *lock);
 void rwlock_write_unlock(struct rwlock *lock);
 
+/* The monotonic clock. A store uses env_mono_us instead, which tests can replace. */
+uint64_t monotonic_us(void);
+uint64_t monotonic_ms(void);
+
 /* Uses the monotonic clock. */
 void sleep_us(uint64_t us);
 

@@ -11,7 +11,6 @@
 #include <varve/db.h>
 
 #include "base/escape.h"
-#include "os/env.h"
 #include "os/sync.h"
 #include "programs/cli/command.h"
 #include "programs/cli/output.h"
@@ -314,7 +313,7 @@ static enum cli_exit draw(struct cli *cli, struct sample *before)
             status = output_text("\n");
     } else {
         struct sample now = {json_loadb((const char *)text.data, text.size, 0, NULL),
-                             env_mono_us(env_posix()) / 1000};
+                             monotonic_ms()};
         if (output_is_terminal())
             printf(CLEAR);
         print_sample(state != NULL ? state : "unknown", reason, before, &now);

@@ -336,11 +336,11 @@ static enum varve_status catch_up(struct mover *mover)
 {
     enum varve_status status = VARVE_OK;
     for (unsigned round = 0; status == VARVE_OK && round < CATCH_UP_ROUNDS; round++) {
-        const uint64_t begun_ms = request_now_ms();
+        const uint64_t begun_ms = monotonic_ms();
         struct page now = {0};
         if ((status = poll_changes(mover, "", &now)) == VARVE_OK)
             status = copy_changes(mover, now.revision);
-        if (request_now_ms() - begun_ms <= CATCH_UP_MS)
+        if (monotonic_ms() - begun_ms <= CATCH_UP_MS)
             break;
     }
     return status;
@@ -432,7 +432,7 @@ static enum varve_status set_phase(struct mover *mover, struct group *group, enu
 static enum varve_status hand_over(struct mover *mover, uint64_t above)
 {
     struct varve_client *client = mover->client;
-    const uint64_t begun_ms = request_now_ms();
+    const uint64_t begun_ms = monotonic_ms();
     enum varve_status status = set_phase(mover, mover->from, SLOT_FROZEN, 0);
     if (status != VARVE_OK)
         return status;
@@ -443,7 +443,7 @@ static enum varve_status hand_over(struct mover *mover, uint64_t above)
                  : request_fail(client, VARVE_BUSY, "there were too many commits during the move");
     if (status == VARVE_OK) {
         status = set_phase(mover, mover->from, SLOT_GIVEN, 0);
-        mover->frozen_ms = request_now_ms() - begun_ms;
+        mover->frozen_ms = monotonic_ms() - begun_ms;
         return status;
     }
     /* If this fails too, A does the same after ten seconds. */
@@ -489,11 +489,11 @@ static enum varve_status check_taken(struct mover *mover)
 static enum varve_status finish(struct mover *mover)
 {
     struct varve_client *client = mover->client;
-    const uint64_t end_ms = request_now_ms() + client->timeout_ms;
+    const uint64_t end_ms = monotonic_ms() + client->timeout_ms;
     enum varve_status status = VARVE_OK;
     while ((status = group_read(client, mover->to)) == VARVE_OK && has_move(mover->to) &&
            strcmp(mover->to->map->move.id, mover->id) == 0) {
-        if (request_now_ms() >= end_ms || cli_interrupted)
+        if (monotonic_ms() >= end_ms || cli_interrupted)
             return request_fail(client, VARVE_BUSY,
                                 "group %s has not taken the slots; can its nodes reach group %s?",
                                 mover->to->listed.name, mover->from->listed.name);
@@ -557,7 +557,7 @@ static void print_move(const struct cli *cli, const struct mover *mover, const c
 
 static enum varve_status run_move(const struct cli *cli, struct mover *mover)
 {
-    const uint64_t begun_ms = request_now_ms();
+    const uint64_t begun_ms = monotonic_ms();
     enum varve_status status = read_maps(mover);
 
     /* After the commit, only the same move can be finished. Before it, a new one begins. */
@@ -568,7 +568,7 @@ static enum varve_status run_move(const struct cli *cli, struct mover *mover)
     if (status == VARVE_OK)
         status = finish(mover);
     if (status == VARVE_OK)
-        print_move(cli, mover, "moved", request_now_ms() - begun_ms);
+        print_move(cli, mover, "moved", monotonic_ms() - begun_ms);
     return status;
 }
 

@@ -8,7 +8,7 @@
 #include <unistd.h>
 
 #include "base/escape.h"
-#include "os/env.h"
+#include "os/sync.h"
 #include "programs/common/print_line.h"
 
 #define PIECE_BYTES 4096u
@@ -134,7 +134,7 @@ void progress_begin(struct progress *progress, const char *what, bool has_output
     *progress = (struct progress){
         .what = what,
         .total = total,
-        .begun_ms = env_mono_us(env_posix()) / 1000,
+        .begun_ms = monotonic_ms(),
         .is_shown = progress_is_wanted(has_output),
     };
 }
@@ -163,7 +163,7 @@ void progress_set(struct progress *progress, uint64_t done)
     progress->done = done;
     if (!progress->is_shown)
         return;
-    uint64_t now_ms = env_mono_us(env_posix()) / 1000;
+    uint64_t now_ms = monotonic_ms();
     if (now_ms - progress->drawn_ms >= DRAW_MS)
         draw(progress, now_ms);
 }
@@ -172,6 +172,6 @@ void progress_end(struct progress *progress)
 {
     if (!progress->is_shown)
         return;
-    draw(progress, env_mono_us(env_posix()) / 1000);
+    draw(progress, monotonic_ms());
     fputc('\n', stderr);
 }

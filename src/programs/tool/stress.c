@@ -15,7 +15,6 @@
 
 #include "base/coding.h"
 #include "base/hash.h"
-#include "os/env.h"
 #include "os/sync.h"
 #include "os/thread_pool.h"
 #include "programs/common/print_line.h"
@@ -49,15 +48,10 @@ struct worker {
     struct buf values[STRESS_BATCH_MAX];
 };
 
-static uint64_t now_ms(void)
-{
-    return env_mono_us(env_posix()) / 1000;
-}
-
 /* Sleeps until the next multiple of TICK_US, so that all threads and processes wake together. */
 static void sleep_until_tick(void)
 {
-    sleep_us(TICK_US - env_mono_us(env_posix()) % TICK_US);
+    sleep_us(TICK_US - monotonic_us() % TICK_US);
 }
 
 static uint64_t draw(struct worker *worker, uint64_t below)
@@ -203,7 +197,7 @@ static bool is_ahead_of_rate(const struct stress *stress)
 {
     return stress->rate != 0 && !atomic_load(&stress->model->kill_is_near) &&
            atomic_load(&stress->model->operations) / stress->rate >
-               (now_ms() - stress->begun_ms) / 1000;
+               (monotonic_ms() - stress->begun_ms) / 1000;
 }
 
 static void run_worker(struct thread_job *job)
@@ -321,7 +315,7 @@ static bool wait_process(const struct stress *stress, pid_t child, uint64_t unti
     struct stress_model *model = stress->model;
     int status = 0;
     while (waitpid(child, &status, WNOHANG) == 0) {
-        if (now_ms() >= until_ms)
+        if (monotonic_ms() >= until_ms)
             return false;
         sleep_us(TICK_US);
         if (isatty(STDERR_FILENO) == 1)
@@ -339,7 +333,7 @@ static void kill_process(const struct stress *stress, pid_t child)
     atomic_store(&stress->model->kill_is_near, true);
     if (stress->rate != 0) {
         sleep_until_tick();
-        sleep_us(hash_mix(now_ms()) % KILL_SPREAD_US);
+        sleep_us(hash_mix(monotonic_ms()) % KILL_SPREAD_US);
     }
     kill(child, SIGKILL);
     waitpid(child, &status, 0);
@@ -352,10 +346,10 @@ static void kill_process(const struct stress *stress, pid_t child)
  * number of kills. */
 static uint64_t run_all_processes(const struct stress *stress)
 {
-    uint64_t end_ms = now_ms() + stress->seconds * 1000, kills = 0;
+    uint64_t end_ms = monotonic_ms() + stress->seconds * 1000, kills = 0;
     bool has_ended = false;
     while (!has_ended) {
-        uint64_t until_ms = now_ms() + stress->kill_every_ms;
+        uint64_t until_ms = monotonic_ms() + stress->kill_every_ms;
         bool is_last = stress->kill_every_ms == 0 || until_ms >= end_ms;
         pid_t child = start_process(stress);
         if (child < 0) {
@@ -381,7 +375,7 @@ static int run_stress(struct stress *stress)
         return tool_fail("cannot start", VARVE_NO_MEMORY,
                          &(struct varve_error){.offset = STATUS_NO_OFFSET});
     struct stress_model *model = stress->model;
-    stress->begun_ms = now_ms();
+    stress->begun_ms = monotonic_ms();
     uint64_t kills = run_all_processes(stress);
     bool has_failed = atomic_load(&model->has_failed);
     if (isatty(STDERR_FILENO) == 1)
@@ -391,7 +385,7 @@ static int run_stress(struct stress *stress)
     printf("%s: %" PRIu64 " operations, %" PRIu64 " values checked, %" PRIu64
            " kills in %.1f s, seed %" PRIu64 "\n",
            has_failed ? "wrong" : "right", model->operations, model->checks, kills,
-           (double)(now_ms() - stress->begun_ms) / 1000, stress->seed);
+           (double)(monotonic_ms() - stress->begun_ms) / 1000, stress->seed);
     stress_model_free(model);
     return has_failed ? TOOL_DAMAGED : TOOL_OK;
 }
@@ -414,7 +408,7 @@ static int run(char **operands, const struct flag_value *values)
     struct stress stress = {
         .target = operands[0],
         .seed = values[SEED].given ? values[SEED].number
-                                   : hash_mix(env_mono_us(env_posix())) >> 32, /* short to type */
+                                   : hash_mix(monotonic_us()) >> 32, /* short to type */
         .seconds = is_counted ? UINT32_MAX : values[SECONDS].number,
         .operations = values[OPERATIONS].number,
         .kill_every_ms = values[KILL_EVERY].number,

@@ -21,6 +21,7 @@
 #include "cluster/served_files.h"
 #include "engine/backup/backup.h"
 #include "os/env.h"
+#include "os/sync.h"
 #include "service/config/settings.h"
 #include "service/core/service.h"
 
@@ -251,7 +252,7 @@ static void run_due(struct thread_job *job)
         remove_oldest(service, name, &info, settings->config.backup_keep);
         settings_unref(settings);
     } else if (status != VARVE_NO_QUORUM) { /* then the next one waits until the node is ready */
-        service->backups.rest_until_ms = service_clock_ms() + RETRY_MS;
+        service->backups.rest_until_ms = monotonic_ms() + RETRY_MS;
     }
     atomic_store(&service->backups.is_busy, false);
 }
@@ -295,7 +296,7 @@ void backup_folder_tick(struct service *service)
     if (interval_ms == 0 || service->config->backup_dir[0] == '\0' ||
         atomic_load(&service->backups.is_busy) ||
         (service->cluster != NULL && cluster_state(service->cluster) != CLUSTER_READY) ||
-        service_clock_ms() < service->backups.rest_until_ms)
+        monotonic_ms() < service->backups.rest_until_ms)
         return;
     /* A backup is also due if the newest one is dated in the future: the clock was set back. */
     uint64_t newest_ms = atomic_load(&service->backups.newest_ms), now_ms = wall_ms();

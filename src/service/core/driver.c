@@ -1,6 +1,7 @@
 /* Read `decide` first: it has a case for each reason why a request runs again. */
 #include "service/core/driver.h"
 
+#include "os/sync.h"
 #include "service/config/limits.h"
 
 void driver_init(struct driver *driver, struct service *service, struct mailbox *mailbox,
@@ -78,7 +79,7 @@ static enum driver_verdict confirm_refusal(struct driver *driver, enum varve_sta
 /* Counts a conflict, and returns whether the request may try once more. */
 static bool survives_conflict(struct driver *driver)
 {
-    const uint64_t now_ms = service_clock_ms();
+    const uint64_t now_ms = monotonic_ms();
     if (driver->conflicts == 0)
         driver->first_conflict_ms = now_ms;
     driver->conflicts++;

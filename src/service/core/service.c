@@ -172,15 +172,3 @@ void service_end_waiting(struct service *service, struct reservation *reservatio
 {
     reservation_empty(&service->waiting, service->account_waiting, reservation);
 }
-
-uint64_t service_clock_us(void)
-{
-    struct timespec now = {0};
-    clock_gettime(CLOCK_MONOTONIC, &now);
-    return (uint64_t)now.tv_sec * 1000000 + (uint64_t)now.tv_nsec / 1000;
-}
-
-uint64_t service_clock_ms(void)
-{
-    return service_clock_us() / 1000;
-}

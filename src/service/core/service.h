@@ -70,7 +70,7 @@ struct service {
     struct {
         struct thread_job job;
         struct env_lock *lock;      /* owned: locks the folder; NULL until a backup is first due */
-        uint64_t rest_until_ms;     /* earliest retry after a failure (service_clock_ms) */
+        uint64_t rest_until_ms;     /* earliest retry after a failure (monotonic_ms) */
         _Atomic bool is_busy;       /* the job is queued or runs, and owns the fields above */
         _Atomic uint64_t newest_ms; /* wall-clock time of the newest backup; 0: there is none */
     } backups;                      /* for backup_folder.c */
@@ -173,9 +173,5 @@ static inline size_t service_waiting_max(size_t connections_max)
 {
     return connections_max * 3 / 4;
 }
-
-/* Milliseconds and microseconds of the monotonic clock. */
-uint64_t service_clock_ms(void);
-uint64_t service_clock_us(void);
 
 #endif

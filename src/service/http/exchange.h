@@ -107,7 +107,7 @@ struct sleeper {
     struct reservation place; /* among the requests that may wait */
     bool is_ended;            /* by http_end_waits */
     enum problem_code end_code;
-    uint64_t until_ms;         /* the end of `wait`, by service_clock_ms; 0: it does not wait */
+    uint64_t until_ms;         /* the end of `wait`, by monotonic_ms; 0: it does not wait */
     uint64_t since_us;         /* when its last sleep began */
     struct varve_watch *watch; /* owned: of a waiting read */
 };

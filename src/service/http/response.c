@@ -5,6 +5,7 @@
 #include <string.h>
 #include <sys/socket.h>
 
+#include "os/sync.h"
 #include "service/config/limits.h"
 #include "service/config/settings.h"
 #include "service/http/cors.h"
@@ -338,7 +339,7 @@ static enum varve_status encode_problem(struct exchange *exchange)
 void response_record(struct exchange *exchange)
 {
     struct event_loop *loop = exchange->loop;
-    const uint64_t now_us = service_clock_us(), duration_us = now_us - exchange->started_us;
+    const uint64_t now_us = monotonic_us(), duration_us = now_us - exchange->started_us;
     http_loop_of(loop)->responded_us = now_us;
     struct meter_event event = {
         .route = exchange->route != NULL ? exchange->route->meter : METER_OTHER,

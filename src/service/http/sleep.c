@@ -11,6 +11,7 @@
 #include <sys/epoll.h>
 
 #include "base/minmax.h"
+#include "os/sync.h"
 #include "service/config/limits.h"
 
 enum { AWAKE, ASLEEP, WOKEN };
@@ -21,7 +22,7 @@ enum varve_status sleep_read_wait(struct exchange *exchange)
     enum varve_status status = query_get_uint(&exchange->target.query, "wait", 0, LIMIT_WAIT_S,
                                               &wait_s, &exchange->problem);
     if (wait_s > 0)
-        exchange->sleeper.until_ms = service_clock_ms() + 1000 * wait_s + 1;
+        exchange->sleeper.until_ms = monotonic_ms() + 1000 * wait_s + 1;
     return status;
 }
 
@@ -75,7 +76,7 @@ enum exchange_outcome sleep_until(struct exchange *exchange, uint64_t until_ms,
                                   exchange_then_fn *then)
 {
     int state = AWAKE;
-    exchange->sleeper.since_us = service_clock_us();
+    exchange->sleeper.since_us = monotonic_us();
     event_loop_set_alarm(exchange->loop, exchange->peer, until_ms);
     exchange_suspend(exchange, then);
     if (!atomic_compare_exchange_strong(&exchange->sleeper.state, &state, ASLEEP))
@@ -143,7 +144,7 @@ enum exchange_outcome sleep_or_respond(struct exchange *exchange, bool is_empty,
     uint64_t until_ms = exchange->sleeper.until_ms;
     if (expires_at_ms != 0) {
         const uint64_t left_ms = left_of(expires_at_ms, varve_store_time_ms(exchange->db));
-        until_ms = min_u64(until_ms, service_clock_ms() + min_u64(left_ms, until_ms) + 1);
+        until_ms = min_u64(until_ms, monotonic_ms() + min_u64(left_ms, until_ms) + 1);
     }
     exchange_forget_attempt(exchange);
     buf_deinit(&exchange->response.body); /* many requests may sleep, and for long */

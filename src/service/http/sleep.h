@@ -28,7 +28,7 @@ enum exchange_outcome sleep_refuse(struct exchange *exchange, enum problem_code 
  * set. */
 MUST_CHECK enum varve_status sleep_admit(struct exchange *exchange);
 
-/* Suspends an admitted request until sleep_wake, `until_ms` (of service_clock_ms), or the
+/* Suspends an admitted request until sleep_wake, `until_ms` (of monotonic_ms), or the
  * cancelling of its work, and then calls `then` with VARVE_OK. It may wake without a reason. A call
  * of sleep_wake since its last sleep counts too. */
 enum exchange_outcome sleep_until(struct exchange *exchange, uint64_t until_ms,

@@ -162,19 +162,12 @@ enum varve_status log_writer_new(int fd, log_writer_lost_fn lost, void *context,
     return VARVE_OK;
 }
 
-static uint64_t now_us(void)
-{
-    struct timespec now = {0};
-    clock_gettime(CLOCK_MONOTONIC, &now);
-    return (uint64_t)now.tv_sec * 1000000 + (uint64_t)now.tv_nsec / 1000;
-}
-
 bool log_writer_flush(const struct log_writer *writer, uint64_t timeout_ms)
 {
     const struct timespec step = {.tv_nsec = DRAIN_POLL_US * 1000};
-    uint64_t until_us = now_us() + timeout_ms * 1000;
+    uint64_t until_us = monotonic_us() + timeout_ms * 1000;
     while (atomic_load(&writer->done_bytes) != atomic_load(&writer->queued_bytes)) {
-        if (now_us() >= until_us)
+        if (monotonic_us() >= until_us)
             return false;
         nanosleep(&step, NULL);
     }

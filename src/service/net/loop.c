@@ -25,6 +25,7 @@
 #include <varve/db.h>
 
 #include "base/minmax.h"
+#include "os/sync.h"
 #include "service/config/budgets.h"
 #include "service/net/listener.h"
 
@@ -397,7 +398,7 @@ static int wait_for_events(struct event_loop *loop, int timeout_ms, struct epoll
 static void refresh(struct event_loop *loop)
 {
     const struct settings *before = loop->settings;
-    loop->now_us = service_clock_us();
+    loop->now_us = monotonic_us();
     loop->now_ms = loop->now_us / 1000;
     atomic_store_explicit(&loop->heartbeat_ms, loop->now_ms, memory_order_relaxed);
     service_follow_settings(loop->service, &loop->settings);

@@ -100,7 +100,7 @@ void event_loop_free(struct event_loop *loop); /* accepts NULL */
 MUST_CHECK enum varve_status event_loop_start(struct event_loop *loop);
 
 /* Starts a graceful shutdown and returns at once. The loop closes the listener and idle
- * connections, lets requests in flight finish until `until_ms` (of service_clock_ms), then cancels
+ * connections, lets requests in flight finish until `until_ms` (of monotonic_ms), then cancels
  * their work, closes all connections and ends the thread. Writes that have begun to commit are
  * always finished. From `interrupt_at_ms` on, waits for flushes, compactions and backups are
  * interrupted (varve_interrupt), so that there is time to respond. Any thread. */

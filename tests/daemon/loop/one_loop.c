@@ -118,7 +118,7 @@ void service_start(void)
 
 void loop_drain(void)
 {
-    uint64_t now_ms = service_clock_ms();
+    uint64_t now_ms = monotonic_ms();
     event_loop_drain(loop, now_ms, now_ms + 2000 * DEADLINE_S);
 }
 
@@ -172,9 +172,9 @@ void send_request(const char *method, const char *target, const char *fields, co
 /* Waits until a job is queued in `pool`, and runs it. */
 void run_job_of(struct thread_pool *pool)
 {
-    uint64_t until_ms = service_clock_ms() + DEADLINE_S * 1000;
+    uint64_t until_ms = monotonic_ms() + DEADLINE_S * 1000;
     while (!thread_pool_step(pool)) {
-        ck_assert_msg(service_clock_ms() < until_ms, "nothing was left to a worker");
+        ck_assert_msg(monotonic_ms() < until_ms, "nothing was left to a worker");
         sleep_us(500);
     }
 }

@@ -65,9 +65,9 @@ static bool run_any_job(void)
 /* Waits until the event loop submits a job, and runs it. */
 static void run_next_job(void)
 {
-    uint64_t until_ms = service_clock_ms() + DEADLINE_S * 1000;
+    uint64_t until_ms = monotonic_ms() + DEADLINE_S * 1000;
     while (!run_any_job()) {
-        ck_assert_msg(service_clock_ms() < until_ms, "there is no job");
+        ck_assert_msg(monotonic_ms() < until_ms, "there is no job");
         sleep_us(200);
     }
 }

@@ -257,7 +257,7 @@ TEST(shutdown_does_not_wait_for_deleted_keys)
     delete_many();
     send_request("GET", "/kv/range?start=d", "", NULL);
     run_job_of(service.scanners);
-    uint64_t now_ms = service_clock_ms();
+    uint64_t now_ms = monotonic_ms();
     event_loop_drain(loop, now_ms, now_ms);
     ck_assert_int_eq(recv(asker.fd, rest, sizeof rest, 0), 0);
     ck_assert(thread_pool_step(service.scanners));
@@ -494,9 +494,9 @@ TEST(initial_keys_are_those_of_the_start_line)
     size_t size = 0;
     bool has_begun = false;
     send_request("GET", "/changes?initial=true&keys_only=true", "", NULL);
-    for (const uint64_t until_ms = service_clock_ms() + DEADLINE_S * 1000;
+    for (const uint64_t until_ms = monotonic_ms() + DEADLINE_S * 1000;
          strstr(text, "\"synced\"") == NULL || strstr(text, "\"late\"") == NULL; sleep_us(200)) {
-        ck_assert_msg(service_clock_ms() < until_ms, "%s", text);
+        ck_assert_msg(monotonic_ms() < until_ms, "%s", text);
         const ssize_t more = recv(asker.fd, text + size, sizeof text - 1 - size, MSG_DONTWAIT);
         size += more > 0 ? (size_t)more : 0;
         if (!has_begun && (has_begun = strstr(text, "\"start\"") != NULL))

@@ -3,6 +3,7 @@
 #include <poll.h>
 
 #include "cluster/log.h"
+#include "os/sync.h"
 #include "script.h"
 #include "suite.h"
 
@@ -58,7 +59,7 @@ TEST_LOOP(a_malformed_response_is_refused, 0, 4)
 
 TEST(silence_ends_at_the_deadline)
 {
-    ck_status(ask_head(grpc_now_ms() + 10), VARVE_BUSY);
+    ck_status(ask_head(monotonic_ms() + 10), VARVE_BUSY);
 }
 
 static bool is_asked_again(void *context)
