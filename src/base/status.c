@@ -122,3 +122,8 @@ const char *varve_status_text(enum varve_status status)
     }
     return "unknown status";
 }
+
+enum varve_status error_no_memory(struct varve_error *ret_error)
+{
+    return error_set(ret_error, VARVE_NO_MEMORY, NULL, STATUS_NO_OFFSET, "out of memory");
+}

@@ -36,6 +36,9 @@ enum varve_status error_set(struct varve_error *ret_error, enum varve_status sta
                             const char *path, uint64_t offset, const char *format, ...)
     PRINTF_LIKE(5, 6);
 
+/* Like error_set, for a failed allocation. Returns VARVE_NO_MEMORY. */
+enum varve_status error_no_memory(struct varve_error *ret_error);
+
 /* True if a read that failed with `status` may have met damage, as opposed to a lack of memory or
  * file descriptors. */
 static inline bool status_is_damage(enum varve_status status)

@@ -161,7 +161,7 @@ enum varve_status varve_client_batch(struct varve_client *client, struct varve_c
         ops[i].failed = false;
         status = write_op(&client->body, &ops[i]);
         if (status != VARVE_OK)
-            return request_fail(client, status, "out of memory");
+            return request_no_memory(client);
     }
     if (status == VARVE_OK)
         status = target_add_sync(client, sync);
@@ -218,7 +218,7 @@ enum varve_status varve_client_batch_some(struct varve_client *client, struct va
     }
     struct spread spread = {ops, calloc(count, sizeof *ops), count, count, sync};
     if (spread.others == NULL)
-        return request_fail(client, VARVE_NO_MEMORY, "out of memory");
+        return request_no_memory(client);
     enum varve_status status = groups_run(client, send_first_group, &spread);
     free(spread.others);
     *ret_count = spread.sent;

@@ -42,7 +42,7 @@ static enum varve_status set_token(struct varve_client *client, struct varve_sli
                          "cannot be used here)");
     if (buf_append_format(&client->authorization, "Authorization: Bearer %.*s", (int)size,
                           (const char *)text.data) != VARVE_OK)
-        return error_set(ret_error, VARVE_NO_MEMORY, NULL, STATUS_NO_OFFSET, "out of memory");
+        return error_no_memory(ret_error);
     return VARVE_OK;
 }
 
@@ -72,7 +72,7 @@ static enum varve_status set_up(struct varve_client *client,
     client->ca_file = options->ca_file != NULL ? strdup(options->ca_file) : NULL;
     client->curl = curl_easy_init();
     if (client->curl == NULL || (options->ca_file != NULL && client->ca_file == NULL))
-        return error_set(ret_error, VARVE_NO_MEMORY, NULL, STATUS_NO_OFFSET, "out of memory");
+        return error_no_memory(ret_error);
     if (options->token != NULL)
         return set_token(client, varve_slice_str(options->token), NULL, ret_error);
     return options->token_file != NULL ? read_token(client, options->token_file, ret_error)
@@ -87,7 +87,7 @@ enum varve_status varve_client_open(const struct varve_client_options *options,
     varve_client_options_init(&defaults);
     if (client == NULL || curl_global_init(CURL_GLOBAL_DEFAULT) != CURLE_OK) {
         free(client);
-        return error_set(ret_error, VARVE_NO_MEMORY, NULL, STATUS_NO_OFFSET, "out of memory");
+        return error_no_memory(ret_error);
     }
     enum varve_status status = set_up(client, options != NULL ? options : &defaults, ret_error);
     if (status == VARVE_OK)
@@ -110,7 +110,7 @@ enum varve_status client_copy(struct varve_client *client, struct varve_client *
          buf_append_format(&copy->authorization, "%s", (const char *)client->authorization.data) !=
              VARVE_OK)) {
         varve_client_close(copy);
-        return request_fail(client, VARVE_NO_MEMORY, "out of memory");
+        return request_no_memory(client);
     }
     copy->named.count = client->named.count;
     copy->named.at = client->named.at;
@@ -202,7 +202,7 @@ enum varve_status varve_client_put(struct varve_client *client, struct varve_sli
         .headers = {"Content-Type: application/octet-stream"},
     };
     if (buf_assign(&client->body, value) != VARVE_OK)
-        return request_fail(client, VARVE_NO_MEMORY, "out of memory");
+        return request_no_memory(client);
     return write_key(client, key, how, &request, ret_revision);
 }
 
@@ -307,7 +307,7 @@ enum varve_status varve_client_discard_damaged(struct varve_client *client, bool
     json_decref(response);
     if (status == VARVE_INVALID)
         return request_fail(client, VARVE_CORRUPT, "unexpected response; is this server varved?");
-    return status == VARVE_OK ? VARVE_OK : request_fail(client, status, "out of memory");
+    return status == VARVE_OK ? VARVE_OK : request_no_memory(client);
 }
 
 enum varve_status varve_client_backup(struct varve_client *client, const char *name, bool salvages,

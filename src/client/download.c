@@ -161,7 +161,7 @@ static enum varve_status file_receive(const struct download_list *list,
     enum varve_status status = target_begin(client, to->download->route);
     if (status == VARVE_OK &&
         buf_append_format(&client->target, "/%s/%s", list->id, file->name) != VARVE_OK)
-        return request_fail(client, VARVE_NO_MEMORY, "out of memory");
+        return request_no_memory(client);
     if (status == VARVE_OK)
         status = request_perform(client, &request);
     if (request.part_status == VARVE_TOO_LARGE ||

@@ -68,7 +68,7 @@ enum varve_status groups_set(struct varve_client *client, const struct slot_grou
     if (client->groups == NULL) {
         client->groups = calloc(1, sizeof *client->groups);
         if (client->groups == NULL)
-            return request_fail(client, VARVE_NO_MEMORY, "out of memory");
+            return request_no_memory(client);
         memset(client->groups->owners, GROUP_UNKNOWN, SLOT_COUNT);
     }
     struct group *group = groups_find(client, listed->name);
@@ -146,7 +146,7 @@ enum varve_status groups_read(struct varve_client *client, struct nodes *nodes,
     struct slot_map *map = malloc(sizeof *map);
     int self = -1;
     if (map == NULL)
-        return request_fail(client, VARVE_NO_MEMORY, "out of memory");
+        return request_no_memory(client);
     if (name != NULL && tag != NULL && tag[0] == '"' &&
         slot_map_parse(buf_slice(&client->response), map, NULL) == VARVE_OK)
         self = slot_map_find(map, varve_slice_str(name));

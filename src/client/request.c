@@ -34,6 +34,11 @@ enum varve_status request_fail(struct varve_client *client, enum varve_status st
     return status_raise(status);
 }
 
+enum varve_status request_no_memory(struct varve_client *client)
+{
+    return request_fail(client, VARVE_NO_MEMORY, "out of memory");
+}
+
 /* Returns what is wrong with a server's address, or NULL. */
 static const char *url_check(const char *url)
 {
@@ -52,7 +57,7 @@ enum varve_status nodes_add(struct nodes *nodes, const char *text, struct varve_
          nodes->count++) {
         const size_t from = urls->size;
         if (buf_append_slice(urls, part) != VARVE_OK || buf_append_byte(urls, 0) != VARVE_OK)
-            return error_set(ret_error, VARVE_NO_MEMORY, NULL, STATUS_NO_OFFSET, "out of memory");
+            return error_no_memory(ret_error);
         const char *url = (const char *)urls->data + from, *wrong = url_check(url);
         if (wrong != NULL)
             return error_set(ret_error, VARVE_INVALID, url, STATUS_NO_OFFSET, "%s", wrong);
@@ -283,7 +288,7 @@ static enum varve_status explain_end(struct attempt *attempt, CURLcode result)
         return request_fail(client, request->part_status, "%s",
                             varve_status_text(request->part_status));
     if (result == CURLE_OUT_OF_MEMORY)
-        return request_fail(client, VARVE_NO_MEMORY, "out of memory");
+        return request_no_memory(client);
     if (result == CURLE_URL_MALFORMAT || result == CURLE_UNSUPPORTED_PROTOCOL)
         return request_fail(client, VARVE_INVALID, "%s: %s", nodes_url(client->nodes), reason);
 
@@ -386,7 +391,7 @@ static enum varve_status try_once(struct varve_client *client, struct request *r
     request->begun = request->has_part = false;
     if (headers == NULL || make_url(client) != VARVE_OK) {
         curl_slist_free_all(headers);
-        return request_fail(client, VARVE_NO_MEMORY, "out of memory");
+        return request_no_memory(client);
     }
 
     set_options(&attempt, headers, left_ms);
@@ -482,7 +487,7 @@ enum varve_status request_split_lines(void *context, struct varve_slice part)
 
 static enum varve_status checked(struct varve_client *client, enum varve_status status)
 {
-    return status == VARVE_OK ? VARVE_OK : request_fail(client, status, "out of memory");
+    return status == VARVE_OK ? VARVE_OK : request_no_memory(client);
 }
 
 enum varve_status target_begin(struct varve_client *client, const char *path)

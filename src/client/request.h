@@ -102,6 +102,8 @@ MUST_CHECK enum varve_status request_split_lines(void *context, struct varve_sli
 /* Stores the failure in the client and returns `status`. */
 enum varve_status request_fail(struct varve_client *client, enum varve_status status,
                                const char *format, ...) PRINTF_LIKE(3, 4);
+/* The same with VARVE_NO_MEMORY. */
+enum varve_status request_no_memory(struct varve_client *client);
 
 /*
  * Builds the path and query of a request in client->target. A failure (VARVE_NO_MEMORY) is

@@ -145,7 +145,7 @@ static enum varve_status decode_batch(struct applier *applier, const struct log_
     if (status == VARVE_OK)
         status = varve_batch_decode(batches[index].batch, bytes);
     if (status == VARVE_NO_MEMORY)
-        return grpc_fail(&applier->link.channel, status, "out of memory");
+        return grpc_no_memory(&applier->link.channel);
     return status == VARVE_OK ? status : give_up(applier, entry, status, "decode");
 }
 

@@ -79,7 +79,7 @@ enum varve_status cluster_new(const struct cluster_options *options, struct clus
     struct cluster *cluster = calloc(1, sizeof *cluster);
     uint64_t *hashes = calloc(NODE_HASHES, sizeof *hashes);
     if (cluster == NULL || hashes == NULL)
-        status = error_set(ret_error, VARVE_NO_MEMORY, NULL, STATUS_NO_OFFSET, "out of memory");
+        status = error_no_memory(ret_error);
     else if (getrandom(&cluster->boot, sizeof cluster->boot, 0) != sizeof cluster->boot)
         status = error_set(ret_error, VARVE_IO, NULL, STATUS_NO_OFFSET, "no random numbers: %s",
                            strerror(errno));

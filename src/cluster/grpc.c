@@ -37,7 +37,7 @@ enum varve_status grpc_fail(struct grpc_channel *channel, enum varve_status stat
     return status_raise(status);
 }
 
-static enum varve_status out_of_memory(struct grpc_channel *channel)
+enum varve_status grpc_no_memory(struct grpc_channel *channel)
 {
     return grpc_fail(channel, VARVE_NO_MEMORY, "out of memory");
 }
@@ -198,7 +198,7 @@ static enum varve_status collect_frames(struct grpc_channel *channel)
         if (size == 0)
             break;
         if (buf_append(&channel->out, frames, (size_t)size) != VARVE_OK)
-            return out_of_memory(channel);
+            return grpc_no_memory(channel);
     }
     return VARVE_OK;
 }
@@ -256,7 +256,7 @@ static enum varve_status load_credentials(const struct grpc_tls_files *files,
                                           struct varve_error *ret_error)
 {
     if (gnutls_certificate_allocate_credentials(ret_credentials) < 0)
-        return error_set(ret_error, VARVE_NO_MEMORY, NULL, STATUS_NO_OFFSET, "out of memory");
+        return error_no_memory(ret_error);
     const char *const paths[] = {files->ca, files->cert, files->key};
     for (size_t i = 0; i < ARRAY_COUNT(paths); i++) {
         if (paths[i][0] != '\0' && access(paths[i], R_OK) != 0)
@@ -299,7 +299,7 @@ static enum varve_status tls_handshake(struct grpc_channel *channel,
     /* etcd may name CAs that it accepts; we have one certificate, so we always show it. */
     unsigned flags = GNUTLS_CLIENT | GNUTLS_NONBLOCK | GNUTLS_NO_SIGNAL | GNUTLS_FORCE_CLIENT_CERT;
     if (gnutls_init(&channel->tls, flags) < 0)
-        return out_of_memory(channel);
+        return grpc_no_memory(channel);
     int code =
         gnutls_set_default_priority_append(channel->tls, "-VERS-TLS1.0:-VERS-TLS1.1", NULL, 0);
     if (code == 0)
@@ -375,7 +375,7 @@ enum varve_status grpc_attach(struct grpc_channel *channel, const struct grpc_ad
     nghttp2_option_del(option);
     if (!is_made) {
         close(fd);
-        return out_of_memory(channel);
+        return grpc_no_memory(channel);
     }
     channel->session = session;
     channel->address = address;
@@ -384,7 +384,7 @@ enum varve_status grpc_attach(struct grpc_channel *channel, const struct grpc_ad
         nghttp2_session_set_local_window_size(session, 0, 0, 2 * WINDOW_BYTES) == 0)
         return VARVE_OK;
     grpc_close(channel);
-    return out_of_memory(channel);
+    return grpc_no_memory(channel);
 }
 
 enum varve_status grpc_connect(struct grpc_channel *channel, const struct grpc_address *address,
@@ -451,7 +451,7 @@ enum varve_status grpc_begin(struct grpc_channel *channel, const char *path,
     if (buf_append_zeros(&call->request, PREFIX_BYTES) != VARVE_OK ||
         grpc_message_append(&call->request, request) != VARVE_OK) {
         grpc_end(channel, call);
-        return out_of_memory(channel);
+        return grpc_no_memory(channel);
     }
     fixed32_encode(call->request.data + 1, htonl((uint32_t)(call->request.size - PREFIX_BYTES)));
     /* With `hasleader`, a member without a leader refuses at once, and ends its watches. */
@@ -489,7 +489,7 @@ static enum varve_status take_message(struct grpc_channel *channel, struct grpc_
     if (left - PREFIX_BYTES < size)
         return VARVE_OK;
     if (nghttp2_session_consume_stream(channel->session, call->stream, PREFIX_BYTES + size) != 0)
-        return out_of_memory(channel);
+        return grpc_no_memory(channel);
     *ret_message = protobuf_c_message_unpack(type, NULL, size, prefix + PREFIX_BYTES);
     if (*ret_message == NULL)
         return grpc_fail(channel, VARVE_IO, "cannot decode a %s", type->short_name);

@@ -103,5 +103,6 @@ MUST_CHECK enum varve_status grpc_message_append(struct buf *out, const Protobuf
 /* Sets the channel's `error`, and returns `status`. */
 enum varve_status grpc_fail(struct grpc_channel *channel, enum varve_status status,
                             const char *format, ...) PRINTF_LIKE(3, 4);
+enum varve_status grpc_no_memory(struct grpc_channel *channel); /* the same with VARVE_NO_MEMORY */
 
 #endif

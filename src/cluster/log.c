@@ -198,7 +198,7 @@ static enum varve_status put_origin(struct grpc_channel *channel, const Record__
     Etcd__TxnResponse *response = NULL;
     Etcd__KeyValue *found = NULL;
     if (grpc_message_append(&bytes, &origin->base) != VARVE_OK)
-        return grpc_fail(channel, VARVE_NO_MEMORY, "out of memory");
+        return grpc_no_memory(channel);
     add_put(&writes, ORIGIN_KEY, buf_slice(&bytes));
     enum varve_status status =
         write_if(channel, ORIGIN_KEY, 0, &writes, until_ms, &response, &found);
@@ -423,7 +423,7 @@ static enum varve_status take_part(struct series *series, const Etcd__KeyValue *
     if (kv == NULL || kv->value.len != min_u64(LOG_ENTRY_BYTES, parts->bytes - parts->out->size))
         return grpc_fail(parts->channel, VARVE_CORRUPT, "a part of a large batch is missing");
     if (buf_append_slice(parts->out, slice_of(kv->value)) != VARVE_OK)
-        return grpc_fail(parts->channel, VARVE_NO_MEMORY, "out of memory");
+        return grpc_no_memory(parts->channel);
     return VARVE_OK;
 }
 

@@ -157,8 +157,7 @@ static enum varve_status encode(struct proposer *proposer)
         status = grpc_message_append(&proposer->entry, &entry.base);
     if (status == VARVE_OK)
         status = grpc_message_append(&proposer->record, &record.base);
-    return status == VARVE_OK ? status
-                              : grpc_fail(&proposer->link.channel, status, "out of memory");
+    return status == VARVE_OK ? status : grpc_no_memory(&proposer->link.channel);
 }
 
 /* If all members keep timing out, they are slow rather than gone, and get more time. */

@@ -189,7 +189,7 @@ enum varve_status slot_map_parse(struct varve_slice json, struct slot_map *ret_m
     json_t *root = json_loadb((const char *)json.data, json.size, JSON_REJECT_DUPLICATES, &failure);
     if (root == NULL &&
         (failure.text[0] == 0 || json_error_code(&failure) == json_error_out_of_memory))
-        return error_set(ret_error, VARVE_NO_MEMORY, NULL, STATUS_NO_OFFSET, "out of memory");
+        return error_no_memory(ret_error);
     if (root == NULL)
         return REFUSE("the map is not valid JSON at byte %d", failure.position);
 

@@ -64,7 +64,7 @@ static enum varve_status read_all(int fd, const char *path, size_t bytes_max, st
                              "is larger than %zu bytes", bytes_max);
         enum varve_status status = buf_append(out, piece, (size_t)size);
         if (status != VARVE_OK)
-            return error_set(ret_error, status, path, STATUS_NO_OFFSET, "out of memory");
+            return error_no_memory(ret_error);
     }
 }
 

@@ -200,7 +200,7 @@ enum varve_status backup_read_list(struct env *env, const char *dir, struct back
 
     status = list_path(&path, dir);
     if (status != VARVE_OK)
-        return error_set(ret_error, status, dir, STATUS_NO_OFFSET, "out of memory");
+        return error_no_memory(ret_error);
     const char *name = (const char *)path.data;
     status = env_read_file(env, name, BACKUP_LIST_BYTES_MAX, &text);
     if (status == VARVE_OK)

@@ -42,7 +42,7 @@ static enum varve_status ask(struct varve_client *client, const char *method, co
     enum varve_status status = target_begin(client, ROUTE);
     if (status == VARVE_OK && name != NULL &&
         buf_append_format(&client->target, "/%s", name) != VARVE_OK)
-        return request_fail(client, VARVE_NO_MEMORY, "out of memory");
+        return request_no_memory(client);
     if (status == VARVE_OK)
         status = request_perform(client, &request);
     if (status != VARVE_OK || ret_json == NULL)

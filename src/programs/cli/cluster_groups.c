@@ -52,7 +52,7 @@ enum varve_status cluster_write_map(struct varve_client *client, struct group *g
         snprintf(condition, sizeof condition, "If-Match: \"%" PRIu64 "\"", group->map_revision);
     buf_clear(&client->body);
     if (slot_map_write(group->map, &client->body) != VARVE_OK)
-        return request_fail(client, VARVE_NO_MEMORY, "out of memory");
+        return request_no_memory(client);
     client->nodes = &group->nodes;
     enum varve_status status = target_begin(client, "/admin/cluster/slots");
     if (status == VARVE_OK)
@@ -151,7 +151,7 @@ static enum varve_status give_map(struct varve_client *client, struct group *gro
     if (group->map == NULL)
         group->map = malloc(sizeof *map);
     if (group->map == NULL)
-        return request_fail(client, VARVE_NO_MEMORY, "out of memory");
+        return request_no_memory(client);
     *group->map = *map;
     return cluster_write_map(client, group);
 }
@@ -200,8 +200,7 @@ static enum varve_status plan_slots(struct varve_client *client, struct slot_map
 enum varve_status cluster_shard(struct varve_client *client, int count, char **urls)
 {
     struct slot_map *map = calloc(1, sizeof *map);
-    enum varve_status status =
-        map != NULL ? VARVE_OK : request_fail(client, VARVE_NO_MEMORY, "out of memory");
+    enum varve_status status = map != NULL ? VARVE_OK : request_no_memory(client);
     for (int i = 0; status == VARVE_OK && i < count; i++) {
         struct slot_group listed;
         struct group *group = NULL;
@@ -260,7 +259,7 @@ static enum varve_status publish(struct varve_client *client, const struct group
     struct group *const first = client->groups->at, *const end = first + client->groups->count;
     struct slot_map *map = calloc(1, sizeof *map);
     if (map == NULL)
-        return request_fail(client, VARVE_NO_MEMORY, "out of memory");
+        return request_no_memory(client);
     memset(map->owners, GROUP_UNKNOWN, SLOT_COUNT);
     enum varve_status status = VARVE_OK;
     for (struct group *group = first; status == VARVE_OK && group < end; group++)

@@ -153,7 +153,7 @@ static enum varve_status add_lines(struct mover *mover, const struct page *page,
                                     json_is_next(&cursor, '{') && json_take_value(&cursor, &object);
          mover->line_count++)
         if (add_line(&mover->lines, object, deletes) != VARVE_OK)
-            return request_fail(mover->client, VARVE_NO_MEMORY, "out of memory");
+            return request_no_memory(mover->client);
     return json_take(&cursor, ']') ? VARVE_OK : fail_malformed(mover);
 }
 
@@ -182,7 +182,7 @@ static enum varve_status send_batches(struct mover *mover, struct varve_client *
         size_t count = 0;
         const struct varve_slice batch = first_batch(rest, mover->batch_bytes, &count);
         if (buf_assign(&client->body, batch) != VARVE_OK)
-            return request_fail(client, VARVE_NO_MEMORY, "out of memory");
+            return request_no_memory(client);
         enum varve_status status = target_begin(client, "/kv/batch");
         if (status == VARVE_OK)
             status = send_to(mover, client, group, &request);
@@ -260,7 +260,7 @@ static enum varve_status add_keys(struct mover *mover, struct group *group, bool
         if (status == VARVE_OK)
             status = add_lines(mover, &page, deletes);
         if (status == VARVE_OK && buf_assign(&mover->cursor, page.cursor) != VARVE_OK)
-            status = request_fail(client, VARVE_NO_MEMORY, "out of memory");
+            status = request_no_memory(client);
         *ret_revision = page.revision;
     } while (status == VARVE_OK && mover->cursor.size > 0 && !is_batch_full(mover) &&
              (deletes || *ret_revision == mover->position));

@@ -377,10 +377,9 @@ enum varve_status directory_open(const char *path, const struct varve_options *o
 {
     struct directory *dir = make();
     struct shared *shared = calloc(1, sizeof *shared);
-    enum varve_status status =
-        dir != NULL && shared != NULL
-            ? varve_open(path, options, &shared->db, ret_error)
-            : error_set(ret_error, VARVE_NO_MEMORY, NULL, STATUS_NO_OFFSET, "out of memory");
+    enum varve_status status = dir != NULL && shared != NULL
+                                   ? varve_open(path, options, &shared->db, ret_error)
+                                   : error_no_memory(ret_error);
     if (status != VARVE_OK) {
         free(shared);
         if (dir != NULL)

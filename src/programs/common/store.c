@@ -250,7 +250,7 @@ enum varve_status store_open(const struct varve_client_options *options,
 {
     struct store *store = calloc(1, sizeof *store);
     if (store == NULL)
-        return error_set(ret_error, VARVE_NO_MEMORY, NULL, STATUS_NO_OFFSET, "out of memory");
+        return error_no_memory(ret_error);
 
     enum varve_status status =
         strstr(options->url, "://") != NULL

@@ -442,7 +442,7 @@ static enum varve_status dump_log(struct dump *dump, struct varve_error *ret_err
     uint64_t file_bytes = 0;
     struct wal_reader *reader = calloc(1, sizeof *reader);
     if (reader == NULL)
-        return error_set(ret_error, VARVE_NO_MEMORY, NULL, STATUS_NO_OFFSET, "out of memory");
+        return error_no_memory(ret_error);
     enum varve_status status =
         read_piece(dump->path, WAL_HEADER_SEGMENT, id, sizeof id, &file_bytes, ret_error);
     if (status == VARVE_OK)

@@ -12,7 +12,7 @@ enum varve_status settings_load(const struct service_config *config, struct sett
 {
     struct settings *settings = calloc(1, sizeof *settings);
     if (settings == NULL)
-        return error_set(ret_error, VARVE_NO_MEMORY, NULL, STATUS_NO_OFFSET, "out of memory");
+        return error_no_memory(ret_error);
     atomic_init(&settings->references, 1);
     settings->config = *config;
     enum varve_status status = VARVE_OK;

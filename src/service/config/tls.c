@@ -27,7 +27,7 @@ static enum varve_status read_text(const char *path, enum secret_file_rule rule,
     enum varve_status status =
         secret_file_read(path, rule, LIMIT_CERTIFICATE_FILE_BYTES, text, ret_error);
     if (status == VARVE_OK && buf_append_byte(text, 0) != VARVE_OK)
-        status = error_set(ret_error, VARVE_NO_MEMORY, path, STATUS_NO_OFFSET, "out of memory");
+        status = error_no_memory(ret_error);
     return status;
 }
 
@@ -78,7 +78,7 @@ enum varve_status tls_load(const char *certificate_path, const char *key_path, s
 {
     struct tls *tls = calloc(1, sizeof *tls);
     if (tls == NULL)
-        return error_set(ret_error, VARVE_NO_MEMORY, NULL, STATUS_NO_OFFSET, "out of memory");
+        return error_no_memory(ret_error);
     enum varve_status status =
         read_text(certificate_path, SECRET_FILE_ANY, &tls->certificate, ret_error);
     if (status == VARVE_OK)

@@ -218,7 +218,7 @@ enum varve_status token_list_parse(struct varve_slice text, struct token_list **
 {
     struct token_list *list = calloc(1, sizeof *list);
     if (list == NULL)
-        return error_set(ret_error, VARVE_NO_MEMORY, NULL, STATUS_NO_OFFSET, "out of memory");
+        return error_no_memory(ret_error);
     enum varve_status status = VARVE_OK;
     if (text.size >= strlen(BYTE_ORDER_MARK) &&
         memcmp(text.data, BYTE_ORDER_MARK, strlen(BYTE_ORDER_MARK)) == 0)

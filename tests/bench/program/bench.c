@@ -229,7 +229,7 @@ static enum varve_status tell_stats(struct bench *bench, const struct workload *
     if (status == VARVE_OK)
         status = buf_append_byte(&text, '\0');
     if (status != VARVE_OK) {
-        status = error_set(bench->ret_error, status, NULL, STATUS_NO_OFFSET, "out of memory");
+        status = error_no_memory(bench->ret_error);
         goto out;
     }
     bench->engine->written(bench->store, &written);
@@ -277,7 +277,7 @@ static enum varve_status prepare(struct bench *bench)
     if (status == VARVE_OK && options->verify)
         status = value_sums_init(&bench->sums, options->num);
     if (status != VARVE_OK)
-        return error_set(bench->ret_error, status, NULL, STATUS_NO_OFFSET, "out of memory");
+        return error_no_memory(bench->ret_error);
     if (options->use_existing_db)
         key_set_add_all(&bench->keys);
     return VARVE_OK;
@@ -306,7 +306,7 @@ enum varve_status bench_run(const struct bench_options *options, FILE *out,
 {
     struct bench *bench = calloc(1, sizeof *bench);
     if (bench == NULL)
-        return error_set(ret_error, VARVE_NO_MEMORY, NULL, STATUS_NO_OFFSET, "out of memory");
+        return error_no_memory(ret_error);
     bench->options = options;
     bench->engine = options->engine;
     bench->out = out;

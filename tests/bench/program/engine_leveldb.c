@@ -72,7 +72,7 @@ static enum varve_status leveldb_engine_open(const struct engine_settings *setti
 {
     struct leveldb_store *store = calloc(1, sizeof *store);
     if (store == NULL)
-        return error_set(ret_error, VARVE_NO_MEMORY, NULL, STATUS_NO_OFFSET, "out of memory");
+        return error_no_memory(ret_error);
     store->written_bytes_at_open = process_written_bytes();
     store_set_options(store, settings);
     char *text = NULL;

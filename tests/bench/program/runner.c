@@ -214,7 +214,7 @@ static enum varve_status runner_finish(struct runner *runner, const struct run_c
     ret_result->seconds = (double)(runner->end_ns - runner->begin_ns) / 1e9;
     if ((config->workload->mix != NULL && keys_insert(config, runner) != VARVE_OK) ||
         (config->workload->removes && keys_forget(config, runner) != VARVE_OK))
-        return error_set(ret_error, VARVE_NO_MEMORY, NULL, STATUS_NO_OFFSET, "out of memory");
+        return error_no_memory(ret_error);
     return VARVE_OK;
 }
 

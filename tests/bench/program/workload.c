@@ -449,7 +449,7 @@ enum varve_status task_put(struct task *task, uint64_t number)
     struct varve_slice value = generator_value(&task->generator, number);
     enum varve_status status = value_sums_reserve(task->sums, number);
     if (status != VARVE_OK)
-        return error_set(&task->error, status, NULL, STATUS_NO_OFFSET, "out of memory");
+        return error_no_memory(&task->error);
     status = task->engine->put(task->store, key, value, task->sync, &task->error);
     if (status == VARVE_OK) {
         value_sums_note(task->sums, number, value);
