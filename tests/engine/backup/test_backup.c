@@ -10,15 +10,13 @@
 #include "base/buf.h"
 #include "base/crc32c.h"
 #include "copy_rig.h"
-#include "crash_env.h"
 #include "engine/backup/backup.h"
 #include "engine/backup/staged_dir.h"
 #include "engine/core/file_copy.h"
 #include "engine/recovery/verify.h"
-#include "fault_env.h"
+#include "fixture.h"
 #include "format/backup_list.h"
 #include "must.h"
-#include "store_rig.h"
 #include "suite.h"
 #include "tmpdir.h"
 
@@ -27,7 +25,7 @@
 #define FILES_MAX 64
 #define PATH_MAX_BYTES 64
 
-static void fill(struct copy_fixture *f, unsigned writes)
+static void fill(struct fixture *f, unsigned writes)
 {
     uint8_t value[200];
     char key[32];
@@ -41,13 +39,12 @@ static void fill(struct copy_fixture *f, unsigned writes)
 }
 
 /* Creates a store with tables on two levels and data in the WAL, and backs it up. */
-static void fixture_init(struct copy_fixture *f)
+static void set_up(struct fixture *f)
 {
-    *f = (struct copy_fixture){.crash = crash_env_new(1), .prng = prng_make(3)};
-    f->fault = fault_env_new(crash_env_env(f->crash));
-    f->env = fault_env_env(f->fault);
-    rig_options(&f->options);
-    f->db = rig_open(f->env, &f->options);
+    fixture_prepare(f, 1);
+    fixture_add_faults(f);
+    f->prng = prng_make(3);
+    reopen(f);
     crash_env_set_wall_ms(f->crash, 1700000000000);
     fill(f, 400);
     ck_assert_int_eq(varve_compact(f->db, true), VARVE_OK);
@@ -65,11 +62,11 @@ static void fixture_init(struct copy_fixture *f)
 
 TEST(test_restores_what_was_backed_up)
 {
-    struct copy_fixture f;
+    struct fixture f;
     struct varve_backup_info info = {0}, again = {0};
     struct env_file_info file = {0};
     struct model then = {0};
-    fixture_init(&f);
+    set_up(&f);
     model_clone(&f.model, &then);
     uint64_t revision = f.revision;
     fill(&f, 300);
@@ -92,7 +89,7 @@ TEST(test_restores_what_was_backed_up)
     ck_assert_int_eq(backup_restore(BACKUP, RIG_STORE, f.env, NULL, NULL), VARVE_EXISTS);
     rig_expect_model(f.db, NULL, &f.model, true);
     model_deinit(&then);
-    copy_fixture_deinit(&f);
+    fixture_deinit(&f);
 }
 
 /* The paths of a backup's files. */
@@ -160,10 +157,10 @@ static void file_lengthen(struct env *env, const char *path, uint64_t bytes)
  */
 TEST(test_file_that_shrinks_while_read)
 {
-    struct copy_fixture f;
+    struct fixture f;
     uint32_t crc = 0;
     struct env_file_info info = {0};
-    fixture_init(&f);
+    set_up(&f);
     must_ok(env_info(f.env, BACKUP "/CURRENT", &info));
     ck_assert_int_eq(file_checksum(f.env, BACKUP "/CURRENT", info.size_bytes, NULL, &crc),
                      VARVE_OK);
@@ -172,14 +169,14 @@ TEST(test_file_that_shrinks_while_read)
     ck_assert_int_eq(file_copy(f.env, BACKUP "/CURRENT", "/x", info.size_bytes + 1, NULL, &crc),
                      VARVE_CORRUPT);
     ck_assert_int_eq(file_copy(f.env, BACKUP "/CURRENT", "/x", 1, NULL, &crc), VARVE_EXISTS);
-    copy_fixture_deinit(&f);
+    fixture_deinit(&f);
 }
 
 TEST(test_rejects_a_damaged_file)
 {
-    struct copy_fixture f;
+    struct fixture f;
     struct file_paths files = {0};
-    fixture_init(&f);
+    set_up(&f);
     crash_env_each_file(f.crash, path_gather, &files);
     ck_assert_uint_ge(files.count, 6);
     for (size_t i = 0; i < files.count; i++) {
@@ -210,7 +207,7 @@ TEST(test_rejects_a_damaged_file)
         expect_refused(crash_env_env(image), path);
         crash_env_free(image);
     }
-    copy_fixture_deinit(&f);
+    fixture_deinit(&f);
 }
 
 /*
@@ -218,10 +215,10 @@ TEST(test_rejects_a_damaged_file)
  */
 TEST(test_segment_is_checked_up_to_its_sealed_length)
 {
-    struct copy_fixture f;
+    struct fixture f;
     struct file_paths files = {0};
     unsigned seen = 0;
-    fixture_init(&f);
+    set_up(&f);
     crash_env_each_file(f.crash, path_gather, &files);
     for (size_t i = 0; i < files.count; i++) {
         uint64_t bytes = bytes_that_count(f.env, files.paths[i], files.bytes[i]);
@@ -235,21 +232,21 @@ TEST(test_segment_is_checked_up_to_its_sealed_length)
     ck_assert_int_eq(backup_verify(BACKUP, f.env, NULL, NULL), VARVE_OK);
     ck_assert_int_eq(backup_restore(BACKUP, RESTORED, f.env, NULL, NULL), VARVE_OK);
     copy_expect(f.env, RESTORED, &f.model, f.revision);
-    copy_fixture_deinit(&f);
+    fixture_deinit(&f);
 }
 
 TEST(test_rejects_other_directories)
 {
-    struct copy_fixture f;
+    struct fixture f;
     struct varve_error error = {0};
-    fixture_init(&f);
+    set_up(&f);
     ck_assert_int_eq(varve_checkpoint(f.db, "/checkpoint", NULL), VARVE_OK);
     ck_assert_int_eq(backup_restore("/checkpoint", RESTORED, f.env, NULL, &error), VARVE_CORRUPT);
     ck_assert_str_eq(error.path, "/checkpoint/BACKUP");
     ck_assert_int_eq(backup_restore("/nowhere", RESTORED, f.env, NULL, &error), VARVE_NOT_FOUND);
     ck_assert(!copy_exists(f.env, RESTORED));
 
-    copy_fixture_deinit(&f);
+    fixture_deinit(&f);
 }
 
 /* The target can be a mount point, which exists already and cannot be replaced. After a power cut
@@ -257,11 +254,11 @@ TEST(test_rejects_other_directories)
  * must succeed. */
 TEST(test_restores_into_an_empty_directory)
 {
-    struct copy_fixture f;
+    struct fixture f;
     struct varve_error error = {0};
     struct varve_db *db = NULL;
     struct prng prng = prng_make(3);
-    fixture_init(&f);
+    set_up(&f);
     must_ok(env_make_dir(f.env, "/volume"));
     must_ok(env_make_dir(f.env, "/volume/lost+found"));
     must_ok(env_make_dir(f.env, "/used"));
@@ -295,7 +292,7 @@ TEST(test_restores_into_an_empty_directory)
         crash_env_free(after);
         crash_env_free(image);
     }
-    copy_fixture_deinit(&f);
+    fixture_deinit(&f);
 }
 
 /*
@@ -304,10 +301,10 @@ TEST(test_restores_into_an_empty_directory)
  */
 TEST(test_is_not_opened_as_a_store)
 {
-    struct copy_fixture f;
+    struct fixture f;
     struct varve_error error = {0};
     struct varve_db *opened = NULL;
-    fixture_init(&f);
+    set_up(&f);
     ck_assert_int_eq(db_open(BACKUP, &f.options, f.env, true, &opened, &error), VARVE_INVALID);
     ck_assert(strstr(error.text, "varve-tool restore") != NULL);
     ck_assert_int_eq(db_destroy(BACKUP, f.env, &error), VARVE_INVALID);
@@ -330,16 +327,16 @@ TEST(test_is_not_opened_as_a_store)
     must_ok(env_replace_file(f.env, BACKUP, BACKUP "/BACKUP", varve_slice_str("my notes")));
     ck_assert_int_eq(db_destroy(BACKUP, f.env, NULL), VARVE_OK);
     ck_assert(copy_exists(f.env, BACKUP "/BACKUP"));
-    copy_fixture_deinit(&f);
+    fixture_deinit(&f);
 }
 
 /* Damage in the store is found when the backup is made, not when it is restored. */
 TEST(test_finds_damage_during_the_backup)
 {
-    struct copy_fixture f;
+    struct fixture f;
     struct varve_error error = {0};
     char path[FILENAME_BYTES_MAX];
-    fixture_init(&f);
+    set_up(&f);
     const struct version *version = f.db->versions.manifest.mu.state.version;
     size_t l = 1;
     while (version->levels[l].run_count == 0)
@@ -378,11 +375,11 @@ TEST(test_finds_damage_during_the_backup)
     struct varve_db *restored = NULL;
     must_ok(db_open(RESTORED, &f.options, f.env, true, &restored, &error));
     ck_assert_int_eq(varve_close(restored), VARVE_OK);
-    copy_fixture_deinit(&f);
+    fixture_deinit(&f);
 }
 
 struct cut_check {
-    struct copy_fixture *f;
+    struct fixture *f;
     const char *path;
     bool is_backup;
     struct prng prng;
@@ -412,9 +409,9 @@ static void cut_hook(void *context)
 /* A power cut at any time during backup or restore leaves a complete result or none. */
 TEST(test_power_cuts)
 {
-    struct copy_fixture f;
+    struct fixture f;
     struct varve_backup_info info = {0};
-    fixture_init(&f);
+    set_up(&f);
     fill(&f, 20);
     db_abandon(f.db);
     struct fault_env *fault = fault_env_new(f.env);
@@ -444,7 +441,7 @@ TEST(test_power_cuts)
     f.db = NULL;
     ck_assert_uint_eq(fault_env_handles(fault), 0);
     fault_env_free(fault);
-    copy_fixture_deinit(&f);
+    fixture_deinit(&f);
 }
 
 /*
@@ -453,10 +450,10 @@ TEST(test_power_cuts)
  */
 TEST(test_removal)
 {
-    struct copy_fixture f;
+    struct fixture f;
     struct varve_error error = {0};
     uint64_t count = 0;
-    fixture_init(&f);
+    set_up(&f);
     ck_assert_int_eq(varve_checkpoint(f.db, "/checkpoint", NULL), VARVE_OK);
     ck_assert_int_eq(backup_remove("/checkpoint", f.env, &error), VARVE_CORRUPT);
     struct fault_env *fault = fault_env_new(f.env);
@@ -476,7 +473,7 @@ TEST(test_removal)
     ck_assert_int_eq(staged_dir_sweep(f.env, "/", &count), VARVE_OK);
     ck_assert_uint_eq(count, 0);
     ck_assert_uint_ge(check.found, 2);
-    copy_fixture_deinit(&f);
+    fixture_deinit(&f);
 }
 
 static const char list_text[] = "varve-backup 1 revision=9 time_ms=8 files=4\n"
@@ -549,11 +546,11 @@ TEST(test_rejects_lists_that_are_not_canonical)
 /* The file list is well-formed, but its revision does not match the backup's files. */
 TEST(test_rejects_a_list_of_another_revision)
 {
-    struct copy_fixture f;
+    struct fixture f;
     struct buf text = {0};
     struct backup_list list = {0};
     struct varve_error error = {0};
-    fixture_init(&f);
+    set_up(&f);
     must_ok(env_read_file(f.env, BACKUP "/" BACKUP_LIST_NAME, 1 << 20, &text));
     must_ok(backup_list_decode(buf_slice(&text), &list));
     list.revision++;
@@ -564,7 +561,7 @@ TEST(test_rejects_a_list_of_another_revision)
     ck_assert(strstr(error.text, "revision") != NULL);
     backup_list_deinit(&list);
     buf_deinit(&text);
-    copy_fixture_deinit(&f);
+    fixture_deinit(&f);
 }
 
 #define LOAD_BACKUPS 10

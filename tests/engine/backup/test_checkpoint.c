@@ -9,13 +9,11 @@
 
 #include "budget.h"
 #include "copy_rig.h"
-#include "crash_env.h"
 #include "engine/compaction/flush.h"
 #include "engine/core/core.h"
 #include "engine/recovery/verify.h"
-#include "fault_env.h"
+#include "fixture.h"
 #include "must.h"
-#include "store_rig.h"
 #include "suite.h"
 #include "tmpdir.h"
 
@@ -26,7 +24,7 @@
      FAULT_SYNC_DIR | FAULT_RENAME | FAULT_REMOVE | FAULT_LINK | FAULT_LOCK)
 
 /* Rotates the WAL and makes the active memtable immutable, but does not flush it yet. */
-static void rotate_without_flush(struct copy_fixture *f)
+static void rotate_without_flush(struct fixture *f)
 {
     mutex_lock(&f->db->wal.lock);
     ck_assert_int_eq(write_room_rotate_locked(&f->db->room), VARVE_OK);
@@ -34,7 +32,7 @@ static void rotate_without_flush(struct copy_fixture *f)
 }
 
 /* Puts data in tables on two levels, in two immutable memtables and in the active memtable. */
-static void fill_everywhere(struct copy_fixture *f)
+static void fill_everywhere(struct fixture *f)
 {
     copy_fixture_fill(f, 600);
     ck_assert_int_eq(varve_compact(f->db, true), VARVE_OK);
@@ -50,7 +48,7 @@ static void fill_everywhere(struct copy_fixture *f)
 
 TEST(test_equals_the_store)
 {
-    struct copy_fixture f;
+    struct fixture f;
     struct model then = {0};
     uint64_t revision = 0;
     copy_fixture_init(&f);
@@ -68,24 +66,24 @@ TEST(test_equals_the_store)
     copy_expect(f.env, COPY, &then, revision);
     rig_expect_model(f.db, NULL, &f.model, true);
     model_deinit(&then);
-    copy_fixture_deinit(&f);
+    fixture_deinit(&f);
 }
 
 TEST(test_of_an_empty_store)
 {
-    struct copy_fixture f;
+    struct fixture f;
     uint64_t revision = 1;
     copy_fixture_init(&f);
     ck_assert_int_eq(varve_checkpoint(f.db, COPY "/", &revision), VARVE_OK);
     ck_assert_uint_eq(revision, 0);
     copy_expect(f.env, COPY, &f.model, 0);
-    copy_fixture_deinit(&f);
+    fixture_deinit(&f);
 }
 
 /* Hook that flushes all immutable memtables before the checkpoint selects its files. */
 static void flush_now(void *context)
 {
-    struct copy_fixture *f = context;
+    struct fixture *f = context;
     bool flushed = true;
     while (flushed)
         ck_assert_int_eq(flush_oldest(&f->db->flush, &flushed), VARVE_OK);
@@ -93,7 +91,7 @@ static void flush_now(void *context)
 
 TEST(test_without_a_live_segment)
 {
-    struct copy_fixture f;
+    struct fixture f;
     uint64_t revision = 0;
     copy_fixture_init(&f);
     copy_fixture_fill(&f, 50);
@@ -115,20 +113,20 @@ TEST(test_without_a_live_segment)
     ck_assert_uint_eq(copy_count_files(f.env, COPY, ".wal"), 0);
     ck_assert_int_eq(store_verify(f.env, COPY, NULL, NULL, NULL, NULL), VARVE_OK);
     copy_expect(f.env, COPY, &f.model, revision);
-    copy_fixture_deinit(&f);
+    fixture_deinit(&f);
 }
 
 /* Writes, flushes and compacts until the version contains none of the previous tables. */
 static void replace_all_tables(void *context)
 {
-    struct copy_fixture *f = context;
+    struct fixture *f = context;
     copy_fixture_fill(f, 200);
     ck_assert_int_eq(varve_compact(f->db, true), VARVE_OK);
 }
 
 TEST(test_tables_stay_until_they_are_linked)
 {
-    struct copy_fixture f;
+    struct fixture f;
     struct model then = {0};
     uint64_t revision = 0;
     copy_fixture_init(&f);
@@ -153,12 +151,12 @@ TEST(test_tables_stay_until_they_are_linked)
     ck_assert_uint_eq(copy_count_files(f.env, RIG_STORE, ".sst"), stats.tables);
     rig_expect_model(f.db, NULL, &f.model, true);
     model_deinit(&then);
-    copy_fixture_deinit(&f);
+    fixture_deinit(&f);
 }
 
 TEST(test_is_independent_of_recycled_segments)
 {
-    struct copy_fixture f;
+    struct fixture f;
     struct model then = {0};
     uint64_t revision = 0;
     copy_fixture_init(&f);
@@ -178,13 +176,13 @@ TEST(test_is_independent_of_recycled_segments)
     copy_expect(f.env, COPY, &then, revision);
     rig_expect_model(f.db, NULL, &f.model, true);
     model_deinit(&then);
-    copy_fixture_deinit(&f);
+    fixture_deinit(&f);
 }
 
 /* store_verify distinguishes damage from the traces of a crash, which the next open repairs. */
 TEST(test_verify_distinguishes_a_crash_from_damage)
 {
-    struct copy_fixture f;
+    struct fixture f;
     struct varve_verify_report report = {0};
     struct varve_error error = {0};
     char path[FILENAME_BYTES_MAX];
@@ -223,10 +221,10 @@ TEST(test_verify_distinguishes_a_crash_from_damage)
     ck_assert_int_eq(store_verify(env, RIG_STORE, NULL, NULL, &report, NULL), VARVE_CORRUPT);
     must_ok(env_make_dir(env, "/empty"));
     ck_assert_int_eq(store_verify(env, "/empty", NULL, NULL, NULL, NULL), VARVE_NOT_FOUND);
-    copy_fixture_deinit(&f);
+    fixture_deinit(&f);
 }
 
-static void checkpoint_refused(struct copy_fixture *f, const char *path, enum varve_status expected)
+static void checkpoint_refused(struct fixture *f, const char *path, enum varve_status expected)
 {
     uint64_t revision = 77;
     ck_assert_int_eq(varve_checkpoint(f->db, path, &revision), expected);
@@ -235,7 +233,7 @@ static void checkpoint_refused(struct copy_fixture *f, const char *path, enum va
 
 TEST(test_rejects_an_existing_name)
 {
-    struct copy_fixture f;
+    struct fixture f;
     struct env_lock *lock = NULL;
     struct env_file *file = NULL;
     copy_fixture_init(&f);
@@ -264,12 +262,12 @@ TEST(test_rejects_an_existing_name)
     ck_assert_int_eq(varve_checkpoint(f.db, "/other", NULL), VARVE_OK);
     ck_assert(!copy_exists(f.env, "/other/000007.sst"));
     copy_expect(f.env, "/other", &f.model, f.revision);
-    copy_fixture_deinit(&f);
+    fixture_deinit(&f);
 }
 
 TEST(test_copies_where_it_cannot_link)
 {
-    struct copy_fixture f;
+    struct fixture f;
     struct model then = {0};
     struct env_file_info info = {0};
     uint64_t revision = 0;
@@ -293,7 +291,7 @@ TEST(test_copies_where_it_cannot_link)
     ck_assert_int_eq(store_verify(f.env, COPY, NULL, NULL, NULL, NULL), VARVE_OK);
     copy_expect(f.env, COPY, &then, revision);
     model_deinit(&then);
-    copy_fixture_deinit(&f);
+    fixture_deinit(&f);
 }
 
 /*
@@ -302,7 +300,7 @@ TEST(test_copies_where_it_cannot_link)
  */
 static bool fail_call(uint64_t at, enum varve_status failure)
 {
-    struct copy_fixture f;
+    struct fixture f;
     const struct fault_rule rule = {.operations = CHANGES, .at = at, .status = failure};
     copy_fixture_init(&f);
     fill_everywhere(&f);
@@ -323,7 +321,7 @@ static bool fail_call(uint64_t at, enum varve_status failure)
     db_abandon(f.db);
     f.db = rig_open(f.env, &f.options);
     rig_expect_model(f.db, NULL, &f.model, true);
-    copy_fixture_deinit(&f);
+    fixture_deinit(&f);
     return reached;
 }
 
@@ -339,12 +337,12 @@ TEST_LOOP(test_failure_leaves_no_files, 0, 2)
 
 /* Context of the checks after a power cut. */
 struct cut_check {
-    struct copy_fixture *f;
+    struct fixture *f;
     struct prng prng;
     uint64_t revision, images, found;
 };
 
-static void image_store_expect(struct copy_fixture *f, struct env *env)
+static void image_store_expect(struct fixture *f, struct env *env)
 {
     struct varve_db *db = rig_open(env, &f->options);
     rig_expect_model(db, NULL, &f->model, true);
@@ -365,7 +363,7 @@ static void image_partial_expect(struct cut_check *check, struct env *env)
 
 static void image_check(struct cut_check *check, enum crash_cut mode, bool must_be_there)
 {
-    struct copy_fixture *f = check->f;
+    struct fixture *f = check->f;
     struct crash_env *image = crash_env_cut(f->crash, prng_next(&check->prng), mode);
     struct env *env = crash_env_env(image);
     check->images++;
@@ -400,7 +398,7 @@ static void cut_hook(void *context)
 
 TEST(test_power_cuts)
 {
-    struct copy_fixture f;
+    struct fixture f;
     copy_fixture_init(&f);
     fill_everywhere(&f);
     rig_put(f.db, "last", "durable", VARVE_SYNC_ON);
@@ -419,7 +417,7 @@ TEST(test_power_cuts)
     image_check(&check, CRASH_CUT_RANDOM, true);
     ck_assert_uint_gt(check.images, 100);
     ck_assert_uint_gt(check.found, 2);
-    copy_fixture_deinit(&f);
+    fixture_deinit(&f);
 }
 
 #define LOAD_CHECKPOINTS 10

@@ -5,12 +5,10 @@
 #include <stdio.h>
 
 #include "copy_rig.h"
-#include "crash_env.h"
 #include "engine/backup/staged_dir.h"
 #include "engine/recovery/verify.h"
-#include "fault_env.h"
+#include "fixture.h"
 #include "must.h"
-#include "store_rig.h"
 #include "suite.h"
 
 #define COPY "/copy"
@@ -20,7 +18,7 @@
  * segment. The segment must keep its content even if the store no longer needs it.
  */
 struct copying {
-    struct copy_fixture f;
+    struct fixture f;
     struct model then;
     uint64_t pinned;
 };
@@ -28,7 +26,7 @@ struct copying {
 static void write_while_copied(void *context)
 {
     struct copying *copying = context;
-    struct copy_fixture *f = &copying->f;
+    struct fixture *f = &copying->f;
     const struct wal_pin *pin = f->db->wal.pins.mu.first;
     if (pin == NULL) /* no segment is being copied yet */
         return;
@@ -78,7 +76,7 @@ static void links_do_not_work(void *context)
 TEST(test_writes_continue_while_segments_are_copied)
 {
     struct copying copying = {0};
-    struct copy_fixture *f = &copying.f;
+    struct fixture *f = &copying.f;
     uint64_t revision = 0;
     const struct fault_rule rule = {.operations = FAULT_LINK,
                                     .at = 1,
@@ -101,7 +99,7 @@ TEST(test_writes_continue_while_segments_are_copied)
                     (wal->next.writer.file != NULL);
     ck_assert_uint_eq(copy_count_files(f->env, RIG_STORE, ".wal"), live + wal->spares.mu.count);
     model_deinit(&copying.then);
-    copy_fixture_deinit(f);
+    fixture_deinit(f);
 }
 
 static void make_file(struct env *env, const char *path)
@@ -117,7 +115,7 @@ static void make_file(struct env *env, const char *path)
  */
 TEST(test_removes_interrupted_copies)
 {
-    struct copy_fixture f;
+    struct fixture f;
     struct staged_dir other = {0};
     const char *const foreign[] = {"/letters.partial", "/store.partial", "/friday"};
     copy_fixture_init(&f);
@@ -150,13 +148,13 @@ TEST(test_removes_interrupted_copies)
     ck_assert(!copy_exists(f.env, "/wednesday/" STAGED_DIR_MARK));
     staged_dir_end(&other);
     ck_assert(!copy_exists(f.env, "/tuesday.partial"));
-    copy_fixture_deinit(&f);
+    fixture_deinit(&f);
 }
 
 /* A fault hook that interrupts the checkpoint while it is copying a table file. */
 static void interrupt_copy(void *context)
 {
-    struct copy_fixture *f = context;
+    struct fixture *f = context;
     struct varve_stats stats = rig_stats(f->db);
     ck_assert_uint_eq(stats.copies, 1);
     varve_interrupt(f->db);
@@ -164,7 +162,7 @@ static void interrupt_copy(void *context)
 
 static void watch_copy(void *context)
 {
-    struct copy_fixture *f = context;
+    struct fixture *f = context;
     const struct fault_rule rule = {.operations = FAULT_WRITE,
                                     .pattern = "*.sst",
                                     .at = 2,
@@ -177,7 +175,7 @@ static void watch_copy(void *context)
 TEST(test_interrupt_within_a_file)
 {
     static uint8_t value[5 << 20];
-    struct copy_fixture f;
+    struct fixture f;
     const struct fault_rule no_links = {.operations = FAULT_LINK,
                                         .at = 1,
                                         .status = VARVE_UNSUPPORTED,
@@ -198,5 +196,5 @@ TEST(test_interrupt_within_a_file)
     ck_assert_uint_gt(stats.copied_bytes, 1 << 20);
     ck_assert_uint_lt(stats.copied_bytes, 3 << 20);
     ck_assert(!copy_exists(f.env, COPY ".partial"));
-    copy_fixture_deinit(&f);
+    fixture_deinit(&f);
 }

@@ -2,11 +2,9 @@
 #include <string.h>
 
 #include "copy_rig.h"
-#include "crash_env.h"
 #include "engine/backup/backup.h"
-#include "fault_env.h"
+#include "fixture.h"
 #include "must.h"
-#include "store_rig.h"
 #include "suite.h"
 
 #define RESTORED "/restored"
@@ -37,7 +35,7 @@ static void rule_count_down(void *context)
 
 TEST(salvage_loses_only_the_bad_sector)
 {
-    struct copy_fixture f;
+    struct fixture f;
     struct varve_db *restored = NULL;
     char path[FILENAME_BYTES_MAX];
     copy_fixture_init(&f);
@@ -79,5 +77,5 @@ TEST(salvage_loses_only_the_bad_sector)
     fault_env_set_rule(f.fault, &rule);
     ck_assert_int_eq(varve_backup_create(f.db, "/third", VARVE_BACKUP_SALVAGE, NULL, NULL),
                      VARVE_IO);
-    copy_fixture_deinit(&f);
+    fixture_deinit(&f);
 }

@@ -7,56 +7,46 @@
 #include <stdlib.h>
 
 #include "budget.h"
-#include "crash_env.h"
-#include "fault_env.h"
+#include "fixture.h"
 #include "must.h"
 #include "replica.h"
 #include "suite.h"
 
 #define S(text) varve_slice_str(text)
 
-struct world {
-    struct crash_env *crash;
-    struct fault_env *fault;
-    struct varve_db *db;
-    struct varve_batch *batch;
-};
+static struct varve_batch *batch; /* the next commit */
 
 /* With the default options, so that all stays in one segment. */
-static void world_init(struct world *w, size_t memory_budget_bytes)
+static void set_up(struct fixture *f, size_t memory_budget_bytes)
 {
-    struct varve_options options;
-    varve_options_init(&options);
+    fixture_prepare(f, 1);
+    fixture_add_faults(f);
+    varve_options_init(&f->options);
     if (memory_budget_bytes != 0) {
-        options.memory_budget_bytes = memory_budget_bytes;
-        options.memtable_bytes = memory_budget_bytes / 3;
-        options.block_cache_bytes = 1 << 20;
+        f->options.memory_budget_bytes = memory_budget_bytes;
+        f->options.memtable_bytes = memory_budget_bytes / 3;
+        f->options.block_cache_bytes = 1 << 20;
     }
-    w->crash = crash_env_new(1);
-    w->fault = fault_env_new(crash_env_env(w->crash));
-    w->db = rig_open(fault_env_env(w->fault), &options);
-    must_ok(varve_batch_new(&w->batch));
+    reopen(f);
+    must_ok(varve_batch_new(&batch));
 }
 
-static void world_deinit(struct world *w)
+static void tear_down(struct fixture *f)
 {
-    varve_batch_free(w->batch);
-    ck_ok(varve_close(w->db));
-    ck_assert_uint_eq(fault_env_handles(w->fault), 0);
-    fault_env_free(w->fault);
-    crash_env_free(w->crash);
+    varve_batch_free(batch);
+    fixture_finish(f);
 }
 
-static void batch_write(struct world *w)
+static void batch_write(struct fixture *f)
 {
-    must_ok(varve_write(w->db, w->batch, VARVE_SYNC_OFF, NULL));
-    varve_batch_clear(w->batch);
+    must_ok(varve_write(f->db, batch, VARVE_SYNC_OFF, NULL));
+    varve_batch_clear(batch);
 }
 
-static void sized_put(struct world *w, const char *key, size_t bytes)
+static void sized_put(struct fixture *f, const char *key, size_t bytes)
 {
     void *value = must_calloc(1, bytes);
-    must_ok(varve_put(w->db, S(key), varve_slice_of(value, bytes), VARVE_SYNC_OFF, NULL));
+    must_ok(varve_put(f->db, S(key), varve_slice_of(value, bytes), VARVE_SYNC_OFF, NULL));
     free(value);
 }
 
@@ -65,7 +55,7 @@ static void count(void *context)
     ++*(unsigned *)context;
 }
 
-static struct varve_changes *follow(struct world *w, const char *start, const char *end,
+static struct varve_changes *follow(struct fixture *f, const char *start, const char *end,
                                     unsigned *wakes)
 {
     const struct varve_changes_options options = {.interest = {.start = S(start),
@@ -74,15 +64,15 @@ static struct varve_changes *follow(struct world *w, const char *start, const ch
                                                                .wake = wakes != NULL ? count : NULL,
                                                                .context = wakes}};
     struct varve_changes *changes = NULL;
-    must_ok(varve_changes_open(w->db, &options, &changes));
+    must_ok(varve_changes_open(f->db, &options, &changes));
     return changes;
 }
 
-static struct varve_changes *follow_since(struct world *w, uint64_t since)
+static struct varve_changes *follow_since(struct fixture *f, uint64_t since)
 {
     struct varve_changes *changes = NULL;
     must_ok(varve_changes_open(
-        w->db, &(struct varve_changes_options){.has_since = true, .since = since}, &changes));
+        f->db, &(struct varve_changes_options){.has_since = true, .since = since}, &changes));
     return changes;
 }
 
@@ -114,19 +104,19 @@ static void expect_changes(struct varve_changes *changes, bool cached, const cha
 
 TEST(changes_are_clipped_to_what_is_followed)
 {
-    struct world w;
-    world_init(&w, 0);
-    rig_put(w.db, "b", "old", VARVE_SYNC_ON);
-    struct varve_changes *all[] = {follow(&w, "", "", NULL), follow(&w, "b", "d", NULL),
-                                   follow(&w, "b", NULL, NULL), follow(&w, "c", "", NULL),
-                                   follow(&w, "d", "b", NULL)};
-    must_ok(varve_batch_put(w.batch, S("b"), S("undone")));
-    must_ok(varve_batch_delete_range(w.batch, S("a"), S("c")));
-    must_ok(varve_batch_put(w.batch, S("b1"), S("1")));
-    must_ok(varve_batch_put(w.batch, S("d"), S("")));
-    batch_write(&w);
-    must_ok(varve_delete(w.db, S("c"), VARVE_SYNC_OFF, NULL));
-    must_ok(rig_delete_range(w.db, "", "", VARVE_SYNC_OFF, NULL));
+    struct fixture f;
+    set_up(&f, 0);
+    rig_put(f.db, "b", "old", VARVE_SYNC_ON);
+    struct varve_changes *all[] = {follow(&f, "", "", NULL), follow(&f, "b", "d", NULL),
+                                   follow(&f, "b", NULL, NULL), follow(&f, "c", "", NULL),
+                                   follow(&f, "d", "b", NULL)};
+    must_ok(varve_batch_put(batch, S("b"), S("undone")));
+    must_ok(varve_batch_delete_range(batch, S("a"), S("c")));
+    must_ok(varve_batch_put(batch, S("b1"), S("1")));
+    must_ok(varve_batch_put(batch, S("d"), S("")));
+    batch_write(&f);
+    must_ok(varve_delete(f.db, S("c"), VARVE_SYNC_OFF, NULL));
+    must_ok(rig_delete_range(f.db, "", "", VARVE_SYNC_OFF, NULL));
 
     expect_changes(all[0], false, "[a,c), +b1=1, +d=@2 -c@3 [,)@4 ");
     expect_changes(all[1], false, "[b,c), +b1=1@2 -c@3 [b,d)@4 ");
@@ -137,7 +127,7 @@ TEST(changes_are_clipped_to_what_is_followed)
         ck_assert_uint_eq(varve_changes_position(all[i]), 4);
         varve_changes_close(all[i]);
     }
-    world_deinit(&w);
+    tear_down(&f);
 }
 
 TEST(bad_arguments_are_refused)
@@ -149,100 +139,100 @@ TEST(bad_arguments_are_refused)
         {.one_key = true, .start = varve_slice_of(long_key, VARVE_KEY_BYTES_MAX + 1)},
         {.end = varve_slice_of(long_key, sizeof long_key)},
     };
-    struct world w;
+    struct fixture f;
     struct varve_changes *changes = NULL;
     struct varve_watch *watch = NULL;
 
-    world_init(&w, 0);
+    set_up(&f, 0);
     for (size_t i = 0; i < COUNT_OF(bad); i++) {
         ck_status(
-            varve_changes_open(w.db, &(struct varve_changes_options){.interest = bad[i]}, &changes),
+            varve_changes_open(f.db, &(struct varve_changes_options){.interest = bad[i]}, &changes),
             VARVE_INVALID);
-        ck_status(varve_watch_open(w.db, &bad[i], &watch), VARVE_INVALID);
+        ck_status(varve_watch_open(f.db, &bad[i], &watch), VARVE_INVALID);
     }
-    world_deinit(&w);
+    tear_down(&f);
 }
 
 TEST(a_follower_that_keeps_up_never_waits)
 {
-    struct world w;
+    struct fixture f;
     struct varve_changes *changes = NULL;
     const struct varve_changes_options now = {.must_not_wait = true};
     unsigned wakes = 0;
 
-    world_init(&w, 0);
-    ck_status(varve_changes_open(w.db, &now, &changes), VARVE_WOULD_BLOCK);
-    struct varve_changes *b = follow(&w, "b", "c", &wakes);
-    const uint64_t calls = fault_env_calls(w.fault, FAULT_ANY);
-    ck_ok(varve_changes_open(w.db, &now, &changes));
+    set_up(&f, 0);
+    ck_status(varve_changes_open(f.db, &now, &changes), VARVE_WOULD_BLOCK);
+    struct varve_changes *b = follow(&f, "b", "c", &wakes);
+    const uint64_t calls = fault_env_calls(f.fault, FAULT_ANY);
+    ck_ok(varve_changes_open(f.db, &now, &changes));
     expect_changes(b, true, "");
-    ck_assert_uint_eq(fault_env_calls(w.fault, FAULT_ANY), calls);
+    ck_assert_uint_eq(fault_env_calls(f.fault, FAULT_ANY), calls);
 
-    rig_put(w.db, "a", "1", VARVE_SYNC_ON);
-    rig_put(w.db, "c", "2", VARVE_SYNC_OFF);
-    rig_run_jobs(w.db);
+    rig_put(f.db, "a", "1", VARVE_SYNC_ON);
+    rig_put(f.db, "c", "2", VARVE_SYNC_OFF);
+    rig_run_jobs(f.db);
     ck_assert_uint_eq(wakes, 0);
     ck_assert_uint_eq(varve_changes_position(b), 2);
-    rig_put(w.db, "b", "3", VARVE_SYNC_OFF);
-    rig_put(w.db, "bb", "4", VARVE_SYNC_OFF);
-    rig_run_jobs(w.db);
+    rig_put(f.db, "b", "3", VARVE_SYNC_OFF);
+    rig_put(f.db, "bb", "4", VARVE_SYNC_OFF);
+    rig_run_jobs(f.db);
     ck_assert_uint_eq(wakes, 1);
     ck_assert_uint_eq(varve_changes_position(b), 2);
-    const uint64_t reads = fault_env_calls(w.fault, FAULT_ANY);
+    const uint64_t reads = fault_env_calls(f.fault, FAULT_ANY);
     expect_changes(b, true, "+b=3@3 +bb=4@4 ");
     expect_changes(changes, true, "+a=1@1 +c=2@2 +b=3@3 +bb=4@4 ");
-    ck_assert_uint_eq(fault_env_calls(w.fault, FAULT_ANY), reads);
+    ck_assert_uint_eq(fault_env_calls(f.fault, FAULT_ANY), reads);
 
     /* What was committed before a follower was opened is never left to a later wake-up. */
     struct varve_change change = {0};
-    rig_put(w.db, "b", "5", VARVE_SYNC_OFF);
-    struct varve_changes *late = follow_since(&w, 4);
+    rig_put(f.db, "b", "5", VARVE_SYNC_OFF);
+    struct varve_changes *late = follow_since(&f, 4);
     ck_status(varve_changes_next_cached(late, &change), VARVE_WOULD_BLOCK);
     expect_changes(late, false, "+b=5@5 ");
     varve_changes_close(late);
     varve_changes_close(changes);
     varve_changes_close(b);
-    world_deinit(&w);
+    tear_down(&f);
 }
 
 TEST(a_failed_commit_is_not_shown)
 {
-    struct world w;
-    world_init(&w, 0);
-    struct varve_changes *changes = follow(&w, "", "", NULL);
-    rig_put(w.db, "a", "1", VARVE_SYNC_ON);
-    fault_env_set_rule(w.fault,
+    struct fixture f;
+    set_up(&f, 0);
+    struct varve_changes *changes = follow(&f, "", "", NULL);
+    rig_put(f.db, "a", "1", VARVE_SYNC_ON);
+    fault_env_set_rule(f.fault,
                        &(struct fault_rule){.operations = FAULT_SYNC, .at = 1, .status = VARVE_IO});
-    ck_status(varve_put(w.db, S("b"), S("2"), VARVE_SYNC_ON, NULL), VARVE_OUTCOME_UNKNOWN);
+    ck_status(varve_put(f.db, S("b"), S("2"), VARVE_SYNC_ON, NULL), VARVE_OUTCOME_UNKNOWN);
     expect_changes(changes, false, "+a=1@1 ");
     varve_changes_close(changes);
-    varve_batch_free(w.batch);
-    db_abandon(w.db);
-    fault_env_free(w.fault);
-    crash_env_free(w.crash);
+    varve_batch_free(batch);
+    db_abandon(f.db);
+    fault_env_free(f.fault);
+    crash_env_free(f.crash);
 }
 
 TEST(a_sleeping_follower_costs_writers_nothing)
 {
-    struct world w;
+    struct fixture f;
     unsigned wakes = 0;
 
-    world_init(&w, 0);
-    struct varve_changes *changes = follow(&w, "", "", &wakes);
+    set_up(&f, 0);
+    struct varve_changes *changes = follow(&f, "", "", &wakes);
     expect_changes(changes, true, "");
-    rig_put(w.db, "a", "1", VARVE_SYNC_OFF);
-    rig_run_jobs(w.db);
-    const uint64_t reads = fault_env_calls(w.fault, FAULT_READ),
-                   bytes = rig_stats(w.db).memory_read_bytes;
+    rig_put(f.db, "a", "1", VARVE_SYNC_OFF);
+    rig_run_jobs(f.db);
+    const uint64_t reads = fault_env_calls(f.fault, FAULT_READ),
+                   bytes = rig_stats(f.db).memory_read_bytes;
     for (int i = 0; i < 1000; i++) {
-        sized_put(&w, "a", 100);
-        ck_assert(!db_step(w.db));
+        sized_put(&f, "a", 100);
+        ck_assert(!db_step(f.db));
     }
-    ck_assert_uint_eq(fault_env_calls(w.fault, FAULT_READ), reads);
-    ck_assert_uint_eq(rig_stats(w.db).memory_read_bytes, bytes);
+    ck_assert_uint_eq(fault_env_calls(f.fault, FAULT_READ), reads);
+    ck_assert_uint_eq(rig_stats(f.db).memory_read_bytes, bytes);
     ck_assert_uint_eq(wakes, 1);
     varve_changes_close(changes);
-    world_deinit(&w);
+    tear_down(&f);
 }
 
 /* A position in a long segment is found by reading a small part of it, and a search ends after its
@@ -250,26 +240,26 @@ TEST(a_sleeping_follower_costs_writers_nothing)
 TEST(work_is_bounded_in_a_long_log)
 {
     enum { COMMITS = 8000 };
-    struct world w;
+    struct fixture f;
     struct varve_change change = {0};
     unsigned progress = 0;
 
-    world_init(&w, 0);
-    struct varve_changes *none = follow(&w, "x", "y", NULL);
+    set_up(&f, 0);
+    struct varve_changes *none = follow(&f, "x", "y", NULL);
     for (int i = 0; i < COMMITS; i++) {
-        sized_put(&w, "a", i % 1000 == 500 ? 100000 : 1000);
+        sized_put(&f, "a", i % 1000 == 500 ? 100000 : 1000);
         if (i % 7 == 0) { /* adds a sync marker */
-            must_ok(wal_sync_all(&w.db->wal));
-            commit_idle(&w.db->commit);
+            must_ok(wal_sync_all(&f.db->wal));
+            commit_idle(&f.db->commit);
         }
     }
     for (uint64_t since = 0; since < COMMITS;
          since += since % 1000 / 10 == 49 || since % 1000 / 10 == 50 ? 1 : 10) {
-        const uint64_t before = fault_env_read_bytes(w.fault);
-        struct varve_changes *changes = follow_since(&w, since);
+        const uint64_t before = fault_env_read_bytes(f.fault);
+        struct varve_changes *changes = follow_since(&f, since);
         ck_ok(varve_changes_next(changes, &change));
         ck_assert_uint_eq(change.revision, since + 1);
-        ck_assert_uint_lt(fault_env_read_bytes(w.fault) - before, 3 << 19);
+        ck_assert_uint_lt(fault_env_read_bytes(f.fault) - before, 3 << 19);
         varve_changes_close(changes);
     }
     for (uint64_t last = 0; varve_changes_next(none, &change) == VARVE_OK; last = change.revision) {
@@ -280,32 +270,32 @@ TEST(work_is_bounded_in_a_long_log)
     ck_assert_uint_ge(progress, 7);
     ck_assert_uint_eq(varve_changes_position(none), COMMITS);
     varve_changes_close(none);
-    world_deinit(&w);
+    tear_down(&f);
 }
 
 TEST(large_commits_are_shared_and_limited)
 {
     enum { LARGE = 3 << 20 };
-    struct world w;
+    struct fixture f;
     struct varve_change change = {0};
     struct varve_changes *same[10];
 
-    world_init(&w, 40 << 20); /* followers may hold 5 MiB */
-    sized_put(&w, "a", LARGE);
-    sized_put(&w, "b", LARGE);
-    sized_put(&w, "c", 10);
+    set_up(&f, 40 << 20); /* followers may hold 5 MiB */
+    sized_put(&f, "a", LARGE);
+    sized_put(&f, "b", LARGE);
+    sized_put(&f, "c", 10);
     for (size_t i = 0; i < COUNT_OF(same); i++) {
-        same[i] = follow_since(&w, 0);
+        same[i] = follow_since(&f, 0);
         ck_status(varve_changes_next_cached(same[i], &change), VARVE_WOULD_BLOCK);
         ck_ok(varve_changes_next(same[i], &change));
         ck_assert_uint_eq(change.value.size, LARGE);
     }
-    ck_assert_uint_lt(rig_stats(w.db).memory_read_bytes, 2 * LARGE);
-    struct varve_changes *second = follow_since(&w, 1), *small = follow_since(&w, 2);
+    ck_assert_uint_lt(rig_stats(f.db).memory_read_bytes, 2 * LARGE);
+    struct varve_changes *second = follow_since(&f, 1), *small = follow_since(&f, 2);
     ck_status(varve_changes_next(second, &change), VARVE_BUSY);
-    const uint64_t read_bytes = fault_env_read_bytes(w.fault);
+    const uint64_t read_bytes = fault_env_read_bytes(f.fault);
     ck_status(varve_changes_next(second, &change), VARVE_BUSY);
-    ck_assert_uint_eq(fault_env_read_bytes(w.fault), read_bytes);
+    ck_assert_uint_eq(fault_env_read_bytes(f.fault), read_bytes);
     ck_ok(varve_changes_next(small, &change));
     for (size_t i = 0; i < COUNT_OF(same); i++)
         varve_changes_close(same[i]);
@@ -313,8 +303,8 @@ TEST(large_commits_are_shared_and_limited)
     ck_assert_uint_eq(change.revision, 2);
     varve_changes_close(second);
     varve_changes_close(small);
-    ck_assert_uint_eq(rig_stats(w.db).memory_read_bytes, 0);
-    world_deinit(&w);
+    ck_assert_uint_eq(rig_stats(f.db).memory_read_bytes, 0);
+    tear_down(&f);
 }
 
 /* Each call to the disk fails in turn. Whoever waits is woken, and nothing is skipped. */
@@ -324,31 +314,31 @@ TEST(a_failure_loses_nothing)
     uint64_t chosen = 1;
 
     for (uint64_t k = 0; chosen > 0; k++) {
-        struct world w;
+        struct fixture f;
         struct varve_change change = {0};
         unsigned wakes = 0;
         uint64_t revision = 0;
-        world_init(&w, 0);
-        struct varve_changes *changes = follow(&w, "", "", &wakes);
+        set_up(&f, 0);
+        struct varve_changes *changes = follow(&f, "", "", &wakes);
         expect_changes(changes, true, "");
         for (int i = 0; i < 100; i++)
-            sized_put(&w, "a", 1000);
-        fault_env_set_rule(w.fault,
+            sized_put(&f, "a", 1000);
+        fault_env_set_rule(f.fault,
                            &(struct fault_rule){.operations = FAULT_OPEN | FAULT_READ | FAULT_SIZE,
                                                 .at = k / 2 + 1,
                                                 .status = failures[k % 2]});
-        rig_run_jobs(w.db);
+        rig_run_jobs(f.db);
         ck_assert_uint_eq(wakes, 1);
         for (enum varve_status status;
              (status = varve_changes_next(changes, &change)) != VARVE_END;)
             ck_assert(status == VARVE_OK ? change.revision == ++revision
                                          : status == failures[k % 2]);
         ck_assert_uint_eq(revision, 100);
-        chosen = fault_env_chosen(w.fault);
+        chosen = fault_env_chosen(f.fault);
         ck_assert(chosen > 0 || k > 20);
-        fault_env_set_rule(w.fault, NULL);
+        fault_env_set_rule(f.fault, NULL);
         varve_changes_close(changes);
-        world_deinit(&w);
+        tear_down(&f);
     }
 }
 
@@ -368,7 +358,7 @@ struct watcher {
     bool is_armed;
 };
 
-static void watcher_open(struct world *w, struct prng *prng, struct watcher *watcher)
+static void watcher_open(struct fixture *f, struct prng *prng, struct watcher *watcher)
 {
     const bool one_key = prng_chance(prng, 30);
     varve_watch_close(watcher->watch);
@@ -378,7 +368,7 @@ static void watcher_open(struct world *w, struct prng *prng, struct watcher *wat
                                 .one_key = one_key,
                                 .wake = count,
                                 .context = &watcher->wakes};
-    must_ok(varve_watch_open(w->db, &watcher->interest, &watcher->watch));
+    must_ok(varve_watch_open(f->db, &watcher->interest, &watcher->watch));
     watcher->is_armed = true;
 }
 
@@ -403,23 +393,23 @@ TEST(a_commit_wakes_exactly_the_watches_of_its_keys)
     enum { WATCHERS = 300 };
     struct prng prng = prng_make(budget_number("VARVE_SEED", 1));
     struct watcher *watchers = must_calloc(WATCHERS, sizeof *watchers);
-    struct world w;
+    struct fixture f;
 
-    world_init(&w, 0);
+    set_up(&f, 0);
     for (size_t i = 0; i < WATCHERS; i++)
-        watcher_open(&w, &prng, &watchers[i]);
+        watcher_open(&f, &prng, &watchers[i]);
     for (uint64_t round = budget_choose(300, 1500, 100000); round > 0; round--) {
         char texts[2][2];
         const struct varve_slice key = bound_pick(&prng, texts[0], 0),
                                  end = bound_pick(&prng, texts[1], 10);
         const bool is_range = prng_chance(&prng, 15) && is_within(key, key, end);
-        must_ok(is_range ? varve_batch_delete_range(w.batch, key, end)
-                         : varve_batch_put(w.batch, key, key));
-        batch_write(&w);
+        must_ok(is_range ? varve_batch_delete_range(batch, key, end)
+                         : varve_batch_put(batch, key, key));
+        batch_write(&f);
         /* A watch that is armed now has not missed this commit, although the reader lags. */
         struct watcher *late = &watchers[prng_below(&prng, WATCHERS)];
         varve_watch_arm(late->watch);
-        rig_run_jobs(w.db);
+        rig_run_jobs(f.db);
         for (struct watcher *it = watchers; it < watchers + WATCHERS; it++) {
             const bool wakes = it != late && it->is_armed &&
                                is_concerned(&it->interest, key, is_range ? &end : NULL);
@@ -427,16 +417,16 @@ TEST(a_commit_wakes_exactly_the_watches_of_its_keys)
             it->is_armed = it == late || (it->is_armed && !wakes);
             must(it->wakes == it->expected);
             if (prng_chance(&prng, it->is_armed ? 1 : 30))
-                watcher_open(&w, &prng, it);
+                watcher_open(&f, &prng, it);
         }
         if (prng_chance(&prng, 2))
-            must_ok(varve_flush(w.db, true));
+            must_ok(varve_flush(f.db, true));
     }
-    const struct varve_stats stats = rig_stats(w.db);
+    const struct varve_stats stats = rig_stats(f.db);
     ck_assert(stats.changes_watches == WATCHERS && stats.changes_followers == 0);
     ck_assert(stats.flushes > 0 && stats.changes_kept_bytes == 0 && stats.memory_read_bytes == 0);
     for (size_t i = 0; i < WATCHERS; i++)
         varve_watch_close(watchers[i].watch);
     free(watchers);
-    world_deinit(&w);
+    tear_down(&f);
 }

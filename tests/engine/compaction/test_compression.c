@@ -5,52 +5,21 @@
 #include <stdio.h>
 #include <string.h>
 
-#include "crash_env.h"
-#include "fake_clock.h"
+#include "fixture.h"
 #include "format/sstable.h"
 #include "must.h"
-#include "store_rig.h"
 #include "suite.h"
 
 #define KEYS 400u
 #define LAST (VARVE_LEVELS_MAX - 1)
 #define IDLE_US 5000000u
 
-struct fixture {
-    struct crash_env *crash;
-    struct varve_options options;
-    struct varve_db *db;
-};
-
-static void fixture_init(struct fixture *f)
+static void set_up(struct fixture *f)
 {
-    *f = (struct fixture){.crash = crash_env_new(1)};
-    struct env *env = crash_env_env(f->crash);
-    fake_clock_install(env, 0);
-    clock_us = 1000000;
-    rig_options(&f->options);
+    fixture_prepare(f, 1);
+    fixture_add_clock(f);
     f->options.level0_trigger = 2;
     f->options.memtable_bytes = 1 << 20;
-}
-
-static void fixture_deinit(struct fixture *f)
-{
-    ck_assert_int_eq(varve_close(f->db), VARVE_OK);
-    crash_env_free(f->crash);
-}
-
-/* Flushes one table of highly compressible values to level 0. */
-static void fill(struct fixture *f, char letter)
-{
-    char key[16], value[200];
-    memset(value, letter, sizeof value);
-    for (unsigned i = 0; i < KEYS; i++) {
-        snprintf(key, sizeof key, "%c%07u", letter, i);
-        ck_assert_int_eq(varve_put(f->db, varve_slice_str(key), varve_slice_of(value, sizeof value),
-                                   VARVE_SYNC_OFF, NULL),
-                         VARVE_OK);
-    }
-    ck_assert_int_eq(varve_flush(f->db, true), VARVE_OK);
 }
 
 static void work(struct fixture *f)
@@ -103,34 +72,34 @@ static uint64_t compactions_of(struct fixture *f)
 TEST_LOOP(compression_and_filters_by_level, 0, 2)
 {
     struct fixture f;
-    fixture_init(&f);
+    set_up(&f);
     f.options.compression = _i == 0 ? VARVE_COMPRESSION_NONE : VARVE_COMPRESSION_LZ4;
     f.options.compression_bottom = _i == 0 ? VARVE_COMPRESSION_LZ4 : VARVE_COMPRESSION_ZSTD;
-    f.db = rig_open(crash_env_env(f.crash), &f.options);
-    fill(&f, 'a');
+    reopen(&f);
+    rig_flush_letter(f.db, 'a', KEYS, 1, 200);
     expect_form(&f, 0, _i == 0 ? COMPRESSION_NONE : COMPRESSION_LZ4, 14);
-    fill(&f, 'a');
+    rig_flush_letter(f.db, 'a', KEYS, 1, 200);
     work(&f);
     expect_form(&f, LAST, _i == 0 ? COMPRESSION_LZ4 : COMPRESSION_ZSTD, 10);
     ck_assert_int_eq(varve_close(f.db), VARVE_OK);
-    f.db = rig_open(crash_env_env(f.crash), &f.options);
+    reopen(&f);
     expect_form(&f, LAST, _i == 0 ? COMPRESSION_LZ4 : COMPRESSION_ZSTD, 10);
-    fixture_deinit(&f);
+    fixture_finish(&f);
 }
 
 TEST_LOOP(moved_tables_are_rewritten_when_idle, 0, 2)
 {
     struct fixture f;
-    fixture_init(&f);
-    f.db = rig_open(crash_env_env(f.crash), &f.options);
-    fill(&f, 'a');
-    fill(&f, 'b');
+    set_up(&f);
+    reopen(&f);
+    rig_flush_letter(f.db, 'a', KEYS, 1, 200);
+    rig_flush_letter(f.db, 'b', KEYS, 1, 200);
     work(&f);
     expect_form(&f, LAST, COMPRESSION_NONE, 14);
     ck_assert_uint_eq(compactions_of(&f), 0);
     if (_i == 1) { /* the rewrite must also happen after a reopen */
         ck_assert_int_eq(varve_close(f.db), VARVE_OK);
-        f.db = rig_open(crash_env_env(f.crash), &f.options);
+        reopen(&f);
     }
     clock_us += IDLE_US - 1;
     db_idle(f.db);
@@ -147,17 +116,17 @@ TEST_LOOP(moved_tables_are_rewritten_when_idle, 0, 2)
     work(&f);
     ck_assert_uint_eq(compactions_of(&f), compactions);
     rig_expect(f.db, "a", NULL);
-    fixture_deinit(&f);
+    fixture_finish(&f);
 }
 
 TEST(moved_tables_of_the_same_form_stay)
 {
     struct fixture f;
-    fixture_init(&f);
+    set_up(&f);
     f.options.compression_bottom = VARVE_COMPRESSION_NONE;
-    f.db = rig_open(crash_env_env(f.crash), &f.options);
-    fill(&f, 'a');
-    fill(&f, 'b');
+    reopen(&f);
+    rig_flush_letter(f.db, 'a', KEYS, 1, 200);
+    rig_flush_letter(f.db, 'b', KEYS, 1, 200);
     work(&f);
     clock_us += IDLE_US;
     db_idle(f.db);
@@ -166,5 +135,5 @@ TEST(moved_tables_of_the_same_form_stay)
     /* The tables keep level 0's larger filters: extra filter bits are no reason for a rewrite. */
     expect_form(&f, LAST, COMPRESSION_NONE, 14);
     ck_assert_uint_eq(compactions_of(&f), 0);
-    fixture_deinit(&f);
+    fixture_finish(&f);
 }

@@ -8,25 +8,19 @@
 #include <string.h>
 
 #include "budget.h"
-#include "crash_env.h"
 #include "engine/core/core.h"
 #include "engine/plan/units.h"
-#include "fault_env.h"
+#include "fixture.h"
 #include "must.h"
-#include "store_rig.h"
 #include "suite.h"
 #include "tmpdir.h"
 
 #define KEYS 1500u
 #define FLUSHES 40u
 
-struct fixture {
-    struct crash_env *crash;
-    struct fault_env *fault;
-    struct varve_options options;
-    struct varve_db *db;
-    struct prng prng;
-    struct model model, then;
+struct world {
+    struct fixture store;
+    struct model then;
     const struct varve_snapshot *snapshot; /* its expected content is `then` */
     bool fresh[KEYS];                      /* keys written since the damage */
     unsigned logged;                       /* number of log lines that report found damage */
@@ -35,35 +29,30 @@ struct fixture {
 
 static void log_count(void *context, enum varve_log_level level, const char *line)
 {
-    struct fixture *f = context;
+    struct world *f = context;
     (void)level;
     f->logged += strstr(line, "reads of the affected keys fail") != NULL;
     f->unreadable += strstr(line, "fail until") != NULL;
 }
 
-static void fixture_init(struct fixture *f, uint64_t seed, enum varve_compaction style)
+static void world_init(struct world *f, uint64_t seed, enum varve_compaction style)
 {
-    *f = (struct fixture){.crash = crash_env_new(seed), .prng = prng_make(seed)};
-    f->fault = fault_env_new(crash_env_env(f->crash));
-    rig_options(&f->options);
-    f->options.compaction = style;
-    f->options.level0_stop = 6;
-    f->options.level_multiplier = 3;
-    f->options.log = log_count;
-    f->options.log_context = f;
-    f->db = rig_open(fault_env_env(f->fault), &f->options);
+    *f = (struct world){0};
+    fixture_prepare(&f->store, seed);
+    fixture_add_faults(&f->store);
+    f->store.options.compaction = style;
+    f->store.options.level0_stop = 6;
+    f->store.options.level_multiplier = 3;
+    f->store.options.log = log_count;
+    f->store.options.log_context = f;
+    reopen(&f->store);
 }
 
-static void fixture_deinit(struct fixture *f)
+static void world_deinit(struct world *f)
 {
-    varve_snapshot_release(f->db, f->snapshot);
-    if (f->db != NULL)
-        db_abandon(f->db);
-    ck_assert_uint_eq(fault_env_handles(f->fault), 0);
-    model_deinit(&f->model);
+    varve_snapshot_release(f->store.db, f->snapshot);
     model_deinit(&f->then);
-    fault_env_free(f->fault);
-    crash_env_free(f->crash);
+    fixture_deinit(&f->store);
 }
 
 static struct varve_slice key_of(unsigned number, char key[16])
@@ -73,37 +62,37 @@ static struct varve_slice key_of(unsigned number, char key[16])
 }
 
 /* Writes random keys and flushes. No write may be refused. */
-static void write_and_flush(struct fixture *f, unsigned writes)
+static void write_and_flush(struct world *f, unsigned writes)
 {
     uint8_t value[400];
     char text[16];
     uint64_t revision = 0;
     for (unsigned i = 0; i < writes; i++) {
-        unsigned number = (unsigned)prng_below(&f->prng, KEYS);
+        unsigned number = (unsigned)prng_below(&f->store.prng, KEYS);
         struct varve_slice key = key_of(number, text);
         f->fresh[number] = true;
-        if (prng_chance(&f->prng, 25)) {
-            ck_assert_int_eq(varve_delete(f->db, key, VARVE_SYNC_OFF, &revision), VARVE_OK);
-            (void)model_delete(&f->model, key);
+        if (prng_chance(&f->store.prng, 25)) {
+            ck_assert_int_eq(varve_delete(f->store.db, key, VARVE_SYNC_OFF, &revision), VARVE_OK);
+            (void)model_delete(&f->store.model, key);
             continue;
         }
-        prng_bytes(&f->prng, value, sizeof value);
-        struct varve_slice bytes = varve_slice_of(value, prng_below(&f->prng, sizeof value));
-        ck_assert_int_eq(varve_put(f->db, key, bytes, VARVE_SYNC_OFF, &revision), VARVE_OK);
-        model_put(&f->model, key, bytes, revision);
+        prng_bytes(&f->store.prng, value, sizeof value);
+        struct varve_slice bytes = varve_slice_of(value, prng_below(&f->store.prng, sizeof value));
+        ck_assert_int_eq(varve_put(f->store.db, key, bytes, VARVE_SYNC_OFF, &revision), VARVE_OK);
+        model_put(&f->store.model, key, bytes, revision);
     }
-    ck_assert_int_eq(varve_flush(f->db, true), VARVE_OK);
+    ck_assert_int_eq(varve_flush(f->store.db, true), VARVE_OK);
 }
 
 /* Checks the value of a key. Returns false if the key is damaged. */
-static bool key_is_read(struct fixture *f, unsigned number, const struct varve_snapshot *snapshot,
+static bool key_is_read(struct world *f, unsigned number, const struct varve_snapshot *snapshot,
                         const struct model *model)
 {
     char text[16];
     struct varve_value value = {0};
     struct varve_slice key = key_of(number, text);
     const struct model_entry *entry = model_get(model, key);
-    enum varve_status status = varve_get(f->db, key, snapshot, &value);
+    enum varve_status status = varve_get(f->store.db, key, snapshot, &value);
     if (status == VARVE_CORRUPT || status == VARVE_IO)
         return false;
     ck_assert_msg(status == (entry != NULL ? VARVE_OK : VARVE_NOT_FOUND), "%s gives %s", text,
@@ -117,19 +106,19 @@ static bool key_is_read(struct fixture *f, unsigned number, const struct varve_s
 }
 
 /* A scan that skips damage must return exactly the keys that a get can read. */
-static void expect_salvage(struct fixture *f, bool backward)
+static void expect_salvage(struct world *f, bool backward)
 {
     const struct varve_iterator_options options = {.skip_damaged = true};
     struct varve_iterator *it = NULL;
     char text[16];
     unsigned lost = 0;
-    must_ok(varve_iterator_new(f->db, &options, &it));
+    must_ok(varve_iterator_new(f->store.db, &options, &it));
     enum varve_status status =
         backward ? varve_iterator_seek_last(it) : varve_iterator_seek_first(it);
     for (unsigned k = 0; k < KEYS; k++) {
         struct varve_value value = {0};
         struct varve_slice key = key_of(backward ? KEYS - 1 - k : k, text);
-        enum varve_status got = varve_get(f->db, key, NULL, &value);
+        enum varve_status got = varve_get(f->store.db, key, NULL, &value);
         lost += got != VARVE_OK && got != VARVE_NOT_FOUND;
         if (got != VARVE_OK)
             continue;
@@ -148,99 +137,100 @@ static void expect_salvage(struct fixture *f, bool backward)
  * Checks gets and scans against the model, and returns the number of unreadable keys. Keys written
  * since the damage must be readable.
  */
-static unsigned expect_reads(struct fixture *f)
+static unsigned expect_reads(struct world *f)
 {
     unsigned failed = 0;
     for (unsigned k = 0; k < KEYS; k++) {
-        bool read = key_is_read(f, k, NULL, &f->model);
+        bool read = key_is_read(f, k, NULL, &f->store.model);
         ck_assert_msg(read || !f->fresh[k], "key %u is unreadable", k);
         failed += !read;
         if (f->snapshot != NULL)
             (void)key_is_read(f, k, f->snapshot, &f->then);
     }
     struct model scanned = {0};
-    enum varve_status status = rig_try_read(f->db, NULL, &scanned);
+    enum varve_status status = rig_try_read(f->store.db, NULL, &scanned);
     ck_assert(status == VARVE_OK || status == VARVE_CORRUPT || status == VARVE_IO);
-    ck_assert(status != VARVE_OK || model_equal(&scanned, &f->model, true));
+    ck_assert(status != VARVE_OK || model_equal(&scanned, &f->store.model, true));
     for (size_t i = 0; i < scanned.count; i++)
-        ck_assert_int_eq(varve_slice_compare(scanned.entries[i]->key, f->model.entries[i]->key), 0);
+        ck_assert_int_eq(
+            varve_slice_compare(scanned.entries[i]->key, f->store.model.entries[i]->key), 0);
     model_deinit(&scanned);
     expect_salvage(f, false);
     expect_salvage(f, true);
     return failed;
 }
 
-static size_t quarantined_count(struct fixture *f)
+static size_t quarantined_count(struct world *f)
 {
-    return f->db->versions.manifest.mu.state.version->quarantined_count;
+    return f->store.db->versions.manifest.mu.state.version->quarantined_count;
 }
 
 /* A random table of the current version, of any level or only of level 0. */
-static const struct table *pick_table(struct fixture *f, bool level0)
+static const struct table *pick_table(struct world *f, bool level0)
 {
-    const struct version *version = f->db->versions.manifest.mu.state.version;
+    const struct version *version = f->store.db->versions.manifest.mu.state.version;
     const struct table *picked = NULL;
     uint64_t seen = 0;
     for (size_t l = 0; l < (level0 ? 1 : VARVE_LEVELS_MAX); l++)
         for (size_t r = 0; r < version->levels[l].run_count; r++)
             for (size_t t = 0; t < version->levels[l].runs[r].table_count; t++)
-                if (prng_below(&f->prng, ++seen) == 0)
+                if (prng_below(&f->store.prng, ++seen) == 0)
                     picked = version->levels[l].runs[r].tables[t];
     ck_assert_ptr_nonnull(picked);
     return picked;
 }
 
-static void fill(struct fixture *f)
+static void fill(struct world *f)
 {
-    uint64_t rounds = prng_between(&f->prng, 8, 25);
+    uint64_t rounds = prng_between(&f->store.prng, 8, 25);
     for (uint64_t i = 0; i < rounds; i++)
         write_and_flush(f, 150);
-    must_ok(varve_snapshot_acquire(f->db, &f->snapshot));
-    model_clone(&f->model, &f->then);
+    must_ok(varve_snapshot_acquire(f->store.db, &f->snapshot));
+    model_clone(&f->store.model, &f->then);
     write_and_flush(f, 20);
     memset(f->fresh, 0, sizeof f->fresh);
 }
 
 /* Flushes far more runs than level 0 can hold, and checks that compactions keep up. */
-static void flush_many_times(struct fixture *f)
+static void flush_many_times(struct world *f)
 {
     for (unsigned i = 0; i < FLUSHES; i++)
         write_and_flush(f, 30);
-    rig_run_jobs(f->db);
-    ck_assert_uint_le(atomic_load(&f->db->core.figures.level0_runs),
-                      f->options.level0_trigger + quarantined_count(f));
+    rig_run_jobs(f->store.db);
+    ck_assert_uint_le(atomic_load(&f->store.db->core.figures.level0_runs),
+                      f->store.options.level0_trigger + quarantined_count(f));
 }
 
 /*
  * Abandons the store and opens it again. Returns false if the open fails, as it may if the footer
  * of a table is damaged.
  */
-static bool reopen(struct fixture *f)
+static bool try_reopen(struct world *f)
 {
-    varve_snapshot_release(f->db, f->snapshot);
+    varve_snapshot_release(f->store.db, f->snapshot);
     f->snapshot = NULL;
-    db_abandon(f->db);
-    f->db = NULL;
-    return rig_try_open(fault_env_env(f->fault), &f->options, &f->db, NULL) == VARVE_OK;
+    db_abandon(f->store.db);
+    f->store.db = NULL;
+    return rig_try_open(f->store.env, &f->store.options, &f->store.db, NULL) == VARVE_OK;
 }
 
-static void expect_manual_compaction(struct fixture *f)
+static void expect_manual_compaction(struct world *f)
 {
-    enum varve_status status = varve_compact(f->db, true);
+    enum varve_status status = varve_compact(f->store.db, true);
     ck_assert_int_eq(status, quarantined_count(f) > 0 ? VARVE_CORRUPT : VARVE_OK);
 }
 
 /* Changes a byte of a table or removes its file. */
-static void damage(struct fixture *f)
+static void damage(struct world *f)
 {
     char path[FILENAME_BYTES_MAX];
-    const struct table *table = pick_table(f, prng_chance(&f->prng, 50));
-    uint64_t offset = prng_below(&f->prng, table->meta.file_bytes);
+    const struct table *table = pick_table(f, prng_chance(&f->store.prng, 50));
+    uint64_t offset = prng_below(&f->store.prng, table->meta.file_bytes);
     must_ok(filename_path(path, RIG_STORE, FILE_TABLE, table->meta.file_id));
-    if (prng_chance(&f->prng, 10))
-        (void)!env_remove(crash_env_env(f->crash), path); /* may be removed already */
+    if (prng_chance(&f->store.prng, 10))
+        (void)!env_remove(crash_env_env(f->store.crash), path); /* may be removed already */
     else
-        (void)crash_env_flip_byte(f->crash, path, offset, 4);
+        (void)crash_env_flip_byte(f->store.crash, path, offset, 4);
 }
 
 /*
@@ -249,25 +239,25 @@ static void damage(struct fixture *f)
  */
 static bool live_with_damage(uint64_t seed, enum varve_compaction style)
 {
-    struct fixture f;
-    fixture_init(&f, seed, style);
+    struct world f;
+    world_init(&f, seed, style);
     fill(&f);
-    for (uint64_t count = prng_between(&f.prng, 1, 3); count > 0; count--)
+    for (uint64_t count = prng_between(&f.store.prng, 1, 3); count > 0; count--)
         damage(&f);
     flush_many_times(&f);
     (void)expect_reads(&f);
     bool found = quarantined_count(&f) > 0;
     ck_assert_uint_eq(f.logged, quarantined_count(&f));
-    if (prng_chance(&f.prng, 50))
+    if (prng_chance(&f.store.prng, 50))
         expect_manual_compaction(&f);
-    if (reopen(&f)) {
+    if (try_reopen(&f)) {
         ck_assert(!found || quarantined_count(&f) > 0);
         flush_many_times(&f);
         (void)expect_reads(&f);
         expect_manual_compaction(&f);
         (void)expect_reads(&f);
     }
-    fixture_deinit(&f);
+    world_deinit(&f);
     return found;
 }
 
@@ -286,26 +276,26 @@ TEST_LOOP(test_any_damage, 0, 2)
 /* One block is damaged: its keys cannot be read, all others can. */
 TEST_LOOP(test_one_block, 0, 2)
 {
-    struct fixture f;
+    struct world f;
     char path[FILENAME_BYTES_MAX];
-    fixture_init(&f, 1, styles[_i]);
+    world_init(&f, 1, styles[_i]);
     fill(&f);
     const struct table *table = pick_table(&f, true);
     must_ok(filename_path(path, RIG_STORE, FILE_TABLE, table->meta.file_id));
-    ck_assert(crash_env_flip_byte(f.crash, path, SSTABLE_HEADER_BYTES + 10, 1));
+    ck_assert(crash_env_flip_byte(f.store.crash, path, SSTABLE_HEADER_BYTES + 10, 1));
     flush_many_times(&f);
     ck_assert_uint_eq(quarantined_count(&f), 1);
     ck_assert_uint_lt(expect_reads(&f), 20);
-    fixture_deinit(&f);
+    world_deinit(&f);
 }
 
-static void remove_tables(struct fixture *f)
+static void remove_tables(struct world *f)
 {
     char path[FILENAME_BYTES_MAX];
     (void)expect_reads(f); /* opens all tables */
     for (unsigned i = 0; i < 5; i++) {
         must_ok(filename_path(path, RIG_STORE, FILE_TABLE, pick_table(f, i == 0)->meta.file_id));
-        (void)!env_remove(crash_env_env(f->crash), path); /* may be removed already */
+        (void)!env_remove(crash_env_env(f->store.crash), path); /* may be removed already */
     }
 }
 
@@ -315,47 +305,47 @@ static void remove_tables(struct fixture *f)
  */
 TEST_LOOP(test_removed_tables, 0, 2)
 {
-    struct fixture f;
-    fixture_init(&f, 1, styles[_i]);
+    struct world f;
+    world_init(&f, 1, styles[_i]);
     fill(&f);
     remove_tables(&f);
-    db_idle(f.db);
-    rig_run_jobs(f.db);
+    db_idle(f.store.db);
+    rig_run_jobs(f.store.db);
     ck_assert_uint_eq(quarantined_count(&f), 0);
-    ck_assert(reopen(&f));
+    ck_assert(try_reopen(&f));
     write_and_flush(&f, 20);
     remove_tables(&f);
-    ck_assert_int_eq(varve_close(f.db), VARVE_OK);
-    f.db = rig_open(fault_env_env(f.fault), &f.options);
+    ck_assert_int_eq(varve_close(f.store.db), VARVE_OK);
+    f.store.db = rig_open(f.store.env, &f.store.options);
     ck_assert_uint_eq(expect_reads(&f), 0);
-    fixture_deinit(&f);
+    world_deinit(&f);
 }
 
 /* Reads find damage that no compaction would read. The table is quarantined soon after. */
 static void find_by_reading(enum varve_compaction style, bool scans)
 {
-    struct fixture f;
+    struct world f;
     char path[FILENAME_BYTES_MAX];
     struct model scanned = {0};
-    fixture_init(&f, 1, style);
+    world_init(&f, 1, style);
     fill(&f);
-    ck_assert_int_eq(varve_compact(f.db, true), VARVE_OK);
-    rig_run_jobs(f.db);
+    ck_assert_int_eq(varve_compact(f.store.db, true), VARVE_OK);
+    rig_run_jobs(f.store.db);
     const struct table *table = pick_table(&f, false);
     must_ok(filename_path(path, RIG_STORE, FILE_TABLE, table->meta.file_id));
-    ck_assert(crash_env_flip_byte(f.crash, path, SSTABLE_HEADER_BYTES + 10, 1));
+    ck_assert(crash_env_flip_byte(f.store.crash, path, SSTABLE_HEADER_BYTES + 10, 1));
     if (scans)
-        ck_assert_int_eq(rig_try_read(f.db, NULL, &scanned), VARVE_CORRUPT);
+        ck_assert_int_eq(rig_try_read(f.store.db, NULL, &scanned), VARVE_CORRUPT);
     else
         ck_assert_uint_gt(expect_reads(&f), 0);
-    rig_run_jobs(f.db);
+    rig_run_jobs(f.store.db);
     ck_assert_uint_eq(quarantined_count(&f), 1);
     ck_assert_uint_eq(f.logged, 1);
     (void)expect_reads(&f); /* known damage is not reported again */
-    rig_run_jobs(f.db);
+    rig_run_jobs(f.store.db);
     ck_assert_uint_eq(f.logged, 1);
     model_deinit(&scanned);
-    fixture_deinit(&f);
+    world_deinit(&f);
 }
 
 TEST_LOOP(test_found_by_reads, 0, 2)
@@ -367,44 +357,45 @@ TEST_LOOP(test_found_by_reads, 0, 2)
 /* The filter is damaged: nothing is lost, and the next compaction makes a new one. */
 TEST_LOOP(test_filter, 0, 2)
 {
-    struct fixture f;
+    struct world f;
     char path[FILENAME_BYTES_MAX];
     struct sstable_footer footer = {0};
     struct env_file *file = NULL;
-    fixture_init(&f, 1, styles[_i]);
+    world_init(&f, 1, styles[_i]);
     fill(&f);
     const struct table *table = pick_table(&f, true);
     must_ok(filename_path(path, RIG_STORE, FILE_TABLE, table->meta.file_id));
-    must_ok(env_open(crash_env_env(f.crash), path, ENV_OPEN_READ, &file));
+    must_ok(env_open(crash_env_env(f.store.crash), path, ENV_OPEN_READ, &file));
     must_ok(sstable_footer_read(file, path, table->meta.file_id, table->meta.file_bytes, &footer,
                                 NULL));
     must_ok(env_file_close(file));
-    ck_assert(crash_env_flip_byte(f.crash, path, footer.filter.offset + 3, 1));
+    ck_assert(crash_env_flip_byte(f.store.crash, path, footer.filter.offset + 3, 1));
     ck_assert_uint_eq(expect_reads(&f), 0);
-    ck_assert_int_eq(varve_compact(f.db, true), VARVE_OK);
+    ck_assert_int_eq(varve_compact(f.store.db, true), VARVE_OK);
     ck_assert_uint_eq(quarantined_count(&f), 0);
     ck_assert_uint_eq(expect_reads(&f), 0);
-    fixture_deinit(&f);
+    world_deinit(&f);
 }
 
 /* Reads of a table fail for a while, and then succeed again. */
 TEST_LOOP(test_reads_that_fail_for_a_while, 0, 2)
 {
-    struct fixture f;
+    struct world f;
     char name[32];
-    fixture_init(&f, 1, styles[_i]);
+    world_init(&f, 1, styles[_i]);
     fill(&f);
-    struct table *table = f.db->versions.manifest.mu.state.version->levels[0].runs[0].tables[0];
+    struct table *table =
+        f.store.db->versions.manifest.mu.state.version->levels[0].runs[0].tables[0];
     snprintf(name, sizeof name, "%06" PRIu64 ".sst", table->meta.file_id);
     const struct fault_rule rule = {
         .operations = FAULT_READ, .pattern = name, .at = 1, .for_good = true, .status = VARVE_IO};
-    fault_env_set_rule(f.fault, &rule);
-    ck_assert_int_eq(varve_compact(f.db, true), VARVE_IO);
+    fault_env_set_rule(f.store.fault, &rule);
+    ck_assert_int_eq(varve_compact(f.store.db, true), VARVE_IO);
     ck_assert_uint_eq(f.unreadable, 1);
     ck_assert_uint_eq(quarantined_count(&f), 0);
-    ck_assert_int_eq(core_state(&f.db->core), VARVE_STATE_OK);
-    fault_env_set_rule(f.fault, NULL);
-    ck_assert_int_eq(varve_compact(f.db, true), VARVE_OK);
+    ck_assert_int_eq(core_state(&f.store.db->core), VARVE_STATE_OK);
+    fault_env_set_rule(f.store.fault, NULL);
+    ck_assert_int_eq(varve_compact(f.store.db, true), VARVE_OK);
     ck_assert_uint_eq(expect_reads(&f), 0);
 
     /*
@@ -412,25 +403,25 @@ TEST_LOOP(test_reads_that_fail_for_a_while, 0, 2)
      * failure instead of waiting.
      */
     write_and_flush(&f, 30);
-    table = f.db->versions.manifest.mu.state.version->levels[0].runs[0].tables[0];
+    table = f.store.db->versions.manifest.mu.state.version->levels[0].runs[0].tables[0];
     snprintf(name, sizeof name, "%06" PRIu64 ".sst", table->meta.file_id);
-    fault_env_set_rule(f.fault, &rule);
+    fault_env_set_rule(f.store.fault, &rule);
     atomic_store(&table->unreadable_since_us, 1);
-    ck_assert_int_eq(varve_compact(f.db, true), VARVE_CORRUPT);
+    ck_assert_int_eq(varve_compact(f.store.db, true), VARVE_CORRUPT);
     ck_assert_uint_eq(quarantined_count(&f), 1);
     flush_many_times(&f);
-    ck_assert_int_eq(varve_compact(f.db, true), VARVE_CORRUPT);
-    fault_env_set_rule(f.fault, NULL);
+    ck_assert_int_eq(varve_compact(f.store.db, true), VARVE_CORRUPT);
+    fault_env_set_rule(f.store.fault, NULL);
     ck_assert_uint_eq(expect_reads(&f), 0);
     ck_assert_uint_eq(quarantined_count(&f), 1);
 
     /* Now the table is readable again, and a manual compaction detects that. */
-    ck_assert_int_eq(varve_compact(f.db, true), VARVE_OK);
+    ck_assert_int_eq(varve_compact(f.store.db, true), VARVE_OK);
     ck_assert_uint_eq(quarantined_count(&f), 0);
     ck_assert_uint_eq(expect_reads(&f), 0);
     flush_many_times(&f);
     ck_assert_uint_eq(expect_reads(&f), 0);
-    fixture_deinit(&f);
+    world_deinit(&f);
 }
 
 /* A good file replaces the damaged one by a rename, before or after the quarantine. The cache still
@@ -438,30 +429,30 @@ TEST_LOOP(test_reads_that_fail_for_a_while, 0, 2)
 TEST_LOOP(test_file_put_back_by_rename, 0, 2)
 {
     const bool is_quarantined = _i == 1;
-    struct fixture f;
+    struct world f;
     struct buf good = {0};
     char path[FILENAME_BYTES_MAX];
-    fixture_init(&f, 1, VARVE_COMPACTION_TIERED);
+    world_init(&f, 1, VARVE_COMPACTION_TIERED);
     fill(&f);
-    ck_ok(varve_compact(f.db, true));
+    ck_ok(varve_compact(f.store.db, true));
     must_ok(filename_path(path, RIG_STORE, FILE_TABLE, pick_table(&f, false)->meta.file_id));
-    must_ok(env_read_file(crash_env_env(f.crash), path, 1 << 20, &good));
-    ck_assert(crash_env_flip_byte(f.crash, path, SSTABLE_HEADER_BYTES + 10, 1));
+    must_ok(env_read_file(crash_env_env(f.store.crash), path, 1 << 20, &good));
+    ck_assert(crash_env_flip_byte(f.store.crash, path, SSTABLE_HEADER_BYTES + 10, 1));
     ck_assert_uint_gt(expect_reads(&f), 0);
     if (is_quarantined)
-        rig_run_jobs(f.db);
+        rig_run_jobs(f.store.db);
     ck_assert_uint_eq(quarantined_count(&f), is_quarantined);
 
-    must_ok(env_replace_file(crash_env_env(f.crash), RIG_STORE, path, buf_slice(&good)));
+    must_ok(env_replace_file(crash_env_env(f.store.crash), RIG_STORE, path, buf_slice(&good)));
     if (is_quarantined)
-        ck_ok(varve_compact(f.db, true));
-    rig_run_jobs(f.db);
+        ck_ok(varve_compact(f.store.db, true));
+    rig_run_jobs(f.store.db);
     ck_assert_uint_eq(quarantined_count(&f), 0);
     ck_assert_uint_eq(expect_reads(&f), 0);
     flush_many_times(&f);
-    ck_ok(varve_compact(f.db, true));
+    ck_ok(varve_compact(f.store.db, true));
     buf_deinit(&good);
-    fixture_deinit(&f);
+    world_deinit(&f);
 }
 
 static void loss_sum(void *context, const struct varve_loss *loss)
@@ -474,31 +465,31 @@ static void loss_sum(void *context, const struct varve_loss *loss)
 enum harm { HARM_BLOCK, HARM_INDEX, HARM_FILE, HARMS };
 
 /* Damages a table that overwrites or deletes all keys of an older one, and quarantines it. */
-static uint64_t newer_table_damage(struct fixture *f, enum harm harm)
+static uint64_t newer_table_damage(struct world *f, enum harm harm)
 {
     char path[FILENAME_BYTES_MAX], text[16];
     for (unsigned k = 0; k < 300; k++)
-        rig_put(f->db, (const char *)key_of(k, text).data, "old", VARVE_SYNC_OFF);
-    ck_ok(varve_compact(f->db, true));
+        rig_put(f->store.db, (const char *)key_of(k, text).data, "old", VARVE_SYNC_OFF);
+    ck_ok(varve_compact(f->store.db, true));
     for (unsigned k = 0; k < 300; k++) {
         uint64_t revision = 0;
         const struct varve_slice key = key_of(k, text), value = varve_slice_str("new value");
-        ck_ok(k % 2 == 0 ? varve_put(f->db, key, value, VARVE_SYNC_OFF, &revision)
-                         : varve_delete(f->db, key, VARVE_SYNC_OFF, NULL));
+        ck_ok(k % 2 == 0 ? varve_put(f->store.db, key, value, VARVE_SYNC_OFF, &revision)
+                         : varve_delete(f->store.db, key, VARVE_SYNC_OFF, NULL));
         if (k % 2 == 0)
-            model_put(&f->model, key, value, revision);
+            model_put(&f->store.model, key, value, revision);
     }
-    ck_ok(varve_flush(f->db, true));
+    ck_ok(varve_flush(f->store.db, true));
     const struct table *table = pick_table(f, true);
     const uint64_t id = table->meta.file_id;
     must_ok(filename_path(path, RIG_STORE, FILE_TABLE, id));
     if (harm == HARM_FILE)
-        must_ok(env_remove(crash_env_env(f->crash), path));
+        must_ok(env_remove(crash_env_env(f->store.crash), path));
     else
-        ck_assert(crash_env_flip_byte(f->crash, path,
+        ck_assert(crash_env_flip_byte(f->store.crash, path,
                                       harm == HARM_BLOCK ? 1500 : table->meta.file_bytes - 30, 1));
     (void)expect_reads(f);
-    rig_run_jobs(f->db);
+    rig_run_jobs(f->store.db);
     ck_assert_uint_eq(quarantined_count(f), 1);
     return id;
 }
@@ -506,24 +497,24 @@ static uint64_t newer_table_damage(struct fixture *f, enum harm harm)
 /* Exactly the keys that could not be read are absent, and the report lists them. */
 TEST_LOOP(test_discarding, 0, HARMS)
 {
-    struct fixture f;
+    struct world f;
     struct varve_loss preview = {0}, lost = {0};
     struct buf report = {0};
     char path[FILENAME_BYTES_MAX], text[16];
-    fixture_init(&f, 1, VARVE_COMPACTION_TIERED);
+    world_init(&f, 1, VARVE_COMPACTION_TIERED);
     const uint64_t id = newer_table_damage(&f, (enum harm)_i);
     bool is_lost[300] = {false};
     uint64_t lost_count = 0;
     for (unsigned k = 0; k < 300 && _i != HARM_INDEX; k++) {
-        is_lost[k] = !key_is_read(&f, k, NULL, &f.model);
+        is_lost[k] = !key_is_read(&f, k, NULL, &f.store.model);
         lost_count += is_lost[k];
     }
     ck_assert(_i != HARM_BLOCK || (lost_count > 0 && lost_count < 150));
 
-    const uint64_t operations = crash_env_operations(f.crash);
-    ck_ok(varve_discard_damaged(f.db, false, loss_sum, &preview));
-    ck_assert_uint_eq(crash_env_operations(f.crash), operations);
-    ck_ok(varve_discard_damaged(f.db, true, loss_sum, &lost));
+    const uint64_t operations = crash_env_operations(f.store.crash);
+    ck_ok(varve_discard_damaged(f.store.db, false, loss_sum, &preview));
+    ck_assert_uint_eq(crash_env_operations(f.store.crash), operations);
+    ck_ok(varve_discard_damaged(f.store.db, true, loss_sum, &lost));
     ck_assert_uint_eq(lost.table, _i != HARM_INDEX);
     ck_assert_uint_eq(lost.keys_deleted, lost_count);
     ck_assert_uint_eq(preview.keys_deleted, lost_count);
@@ -531,45 +522,45 @@ TEST_LOOP(test_discarding, 0, HARMS)
 
     snprintf(path, sizeof path, RIG_STORE "/lost/discarded-%06" PRIu64 ".txt", id);
     if (lost_count > 0)
-        must_ok(env_read_file(crash_env_env(f.crash), path, 1 << 20, &report));
+        must_ok(env_read_file(crash_env_env(f.store.crash), path, 1 << 20, &report));
     must_ok(buf_append_byte(&report, 0));
     for (unsigned k = 0; k < 300; k++) {
         snprintf(path, sizeof path, "deleted: \"%s\"", (const char *)key_of(k, text).data);
         ck_assert((strstr((const char *)report.data, path) != NULL) == is_lost[k]);
         if (is_lost[k])
-            (void)model_delete(&f.model, key_of(k, text));
+            (void)model_delete(&f.store.model, key_of(k, text));
     }
-    rig_expect_model(f.db, NULL, &f.model, true);
-    ck_ok(varve_backup_create(f.db, "/backup", 0, NULL, NULL));
-    ck_assert(reopen(&f));
-    ck_ok(varve_compact(f.db, true));
-    rig_expect_model(f.db, NULL, &f.model, true);
+    rig_expect_model(f.store.db, NULL, &f.store.model, true);
+    ck_ok(varve_backup_create(f.store.db, "/backup", 0, NULL, NULL));
+    ck_assert(try_reopen(&f));
+    ck_ok(varve_compact(f.store.db, true));
+    rig_expect_model(f.store.db, NULL, &f.store.model, true);
     buf_deinit(&report);
-    fixture_deinit(&f);
+    world_deinit(&f);
 }
 
 /* The newest entry of a key is in the damaged block, and an older one, which a snapshot has kept,
  * in the next block. */
 TEST(test_discarding_a_key_that_spans_blocks)
 {
-    struct fixture f;
+    struct world f;
     char path[FILENAME_BYTES_MAX], value[2000] = "";
-    fixture_init(&f, 1, VARVE_COMPACTION_TIERED);
+    world_init(&f, 1, VARVE_COMPACTION_TIERED);
     memset(value, 'v', sizeof value - 1);
-    rig_put(f.db, "key", value, VARVE_SYNC_OFF);
-    must_ok(varve_snapshot_acquire(f.db, &f.snapshot));
-    rig_put(f.db, "key", value + 1, VARVE_SYNC_OFF);
-    rig_put(f.db, "later", "value", VARVE_SYNC_OFF);
-    ck_ok(varve_flush(f.db, true));
+    rig_put(f.store.db, "key", value, VARVE_SYNC_OFF);
+    must_ok(varve_snapshot_acquire(f.store.db, &f.snapshot));
+    rig_put(f.store.db, "key", value + 1, VARVE_SYNC_OFF);
+    rig_put(f.store.db, "later", "value", VARVE_SYNC_OFF);
+    ck_ok(varve_flush(f.store.db, true));
     must_ok(filename_path(path, RIG_STORE, FILE_TABLE, pick_table(&f, true)->meta.file_id));
-    ck_assert(crash_env_flip_byte(f.crash, path, SSTABLE_HEADER_BYTES + 10, 1));
-    ck_status(varve_get(f.db, varve_slice_str("key"), NULL, &(struct varve_value){0}),
+    ck_assert(crash_env_flip_byte(f.store.crash, path, SSTABLE_HEADER_BYTES + 10, 1));
+    ck_status(varve_get(f.store.db, varve_slice_str("key"), NULL, &(struct varve_value){0}),
               VARVE_CORRUPT);
-    rig_run_jobs(f.db);
-    ck_ok(varve_discard_damaged(f.db, true, NULL, NULL));
-    rig_expect(f.db, "key", NULL);
-    rig_expect(f.db, "later", "value");
-    fixture_deinit(&f);
+    rig_run_jobs(f.store.db);
+    ck_ok(varve_discard_damaged(f.store.db, true, NULL, NULL));
+    rig_expect(f.store.db, "key", NULL);
+    rig_expect(f.store.db, "later", "value");
+    world_deinit(&f);
 }
 
 /* After a power cut at any step, the table is still in quarantine, or gone with a report. */
@@ -577,16 +568,16 @@ TEST(test_power_cut_while_discarding)
 {
     enum varve_status status = VARVE_IO;
     for (uint64_t k = 0; status != VARVE_OK; k++) {
-        struct fixture f;
+        struct world f;
         struct varve_loss lost = {0};
         struct env_file_info info = {0};
         char path[FILENAME_BYTES_MAX];
-        fixture_init(&f, k, VARVE_COMPACTION_TIERED);
+        world_init(&f, k, VARVE_COMPACTION_TIERED);
         const uint64_t id = newer_table_damage(&f, HARM_BLOCK);
-        crash_env_set_cut_after(f.crash, crash_env_operations(f.crash) + k);
-        status = varve_discard_damaged(f.db, true, loss_sum, &lost);
-        struct crash_env *image = crash_env_cut(f.crash, k, CRASH_CUT_RANDOM);
-        struct varve_db *db = rig_open(crash_env_env(image), &f.options);
+        crash_env_set_cut_after(f.store.crash, crash_env_operations(f.store.crash) + k);
+        status = varve_discard_damaged(f.store.db, true, loss_sum, &lost);
+        struct crash_env *image = crash_env_cut(f.store.crash, k, CRASH_CUT_RANDOM);
+        struct varve_db *db = rig_open(crash_env_env(image), &f.store.options);
         snprintf(path, sizeof path, RIG_STORE "/lost/discarded-%06" PRIu64 ".txt", id);
         ck_assert(rig_stats(db).tables_damaged == 0 || status != VARVE_OK);
         if (rig_stats(db).tables_damaged == 0)
@@ -599,7 +590,7 @@ TEST(test_power_cut_while_discarding)
         model_deinit(&found);
         db_abandon(db);
         crash_env_free(image);
-        fixture_deinit(&f);
+        world_deinit(&f);
     }
 }
 
@@ -610,26 +601,26 @@ TEST(test_power_cut_while_discarding)
 TEST_LOOP(test_opens_that_fail, 0, 2)
 {
     static const enum varve_status failures[] = {VARVE_NO_SPACE, VARVE_NO_FILES, VARVE_NO_MEMORY};
-    struct fixture f;
+    struct world f;
     struct fault_rule rule = {.operations = FAULT_OPEN, .pattern = "*.sst", .at = 1};
-    fixture_init(&f, 1, styles[_i]);
+    world_init(&f, 1, styles[_i]);
     for (size_t i = 0; i < sizeof failures / sizeof failures[0]; i++) {
         rule.status = failures[i];
         rule.at = 1;
         for (bool failed = true; failed; rule.at++) {
             write_and_flush(&f, 30);
             write_and_flush(&f, 30);
-            fault_env_set_rule(f.fault, &rule);
-            enum varve_status status = varve_compact(f.db, true);
-            failed = fault_env_chosen(f.fault) > 0;
+            fault_env_set_rule(f.store.fault, &rule);
+            enum varve_status status = varve_compact(f.store.db, true);
+            failed = fault_env_chosen(f.store.fault) > 0;
             ck_assert(status == VARVE_OK || failed);
-            fault_env_set_rule(f.fault, NULL);
-            ck_assert_int_eq(varve_compact(f.db, true), VARVE_OK);
+            fault_env_set_rule(f.store.fault, NULL);
+            ck_assert_int_eq(varve_compact(f.store.db, true), VARVE_OK);
             ck_assert_uint_eq(expect_reads(&f), 0);
         }
         ck_assert_uint_gt(rule.at, 3);
     }
-    fixture_deinit(&f);
+    world_deinit(&f);
 }
 
 /*

@@ -5,57 +5,33 @@
 #include <stdio.h>
 #include <string.h>
 
-#include "crash_env.h"
-#include "fault_env.h"
+#include "fixture.h"
 #include "must.h"
 #include "os/sync.h"
-#include "store_rig.h"
 #include "suite.h"
 
 #define LETTERS 26
 #define STEPS_MAX 50 /* far more than the number of jobs */
 
-struct world {
-    struct crash_env *crash;
-    struct fault_env *fault;
-    struct varve_options options;
-    struct varve_db *db;
-    size_t max_levels;   /* 0: the default of rig_options */
-    char log_text[1024]; /* concatenated error lines of the log */
-};
+static char log_text[1024]; /* concatenated error lines of the log */
 
 static void keep_errors(void *context, enum varve_log_level level, const char *text)
 {
-    struct world *world = context;
-    size_t used = strlen(world->log_text);
+    size_t used = strlen(log_text);
     if (level == VARVE_LOG_ERROR)
-        snprintf(world->log_text + used, sizeof world->log_text - used, "%s\n", text);
+        snprintf(log_text + used, sizeof log_text - used, "%s\n", text);
 }
 
-static void world_open(struct world *world, enum varve_compaction style, size_t level0_trigger)
+static void set_up(struct fixture *f, enum varve_compaction style, size_t level0_trigger)
 {
-    rig_options(&world->options);
-    world->options.compaction = style;
-    world->options.level0_trigger = level0_trigger;
-    world->options.level0_stop = 64;
-    if (world->max_levels != 0)
-        world->options.max_levels = world->max_levels;
-    world->options.log = keep_errors;
-    world->options.log_context = world;
-    world->db = rig_open(fault_env_env(world->fault), &world->options);
-}
-
-static void world_init(struct world *world)
-{
-    *world = (struct world){.crash = crash_env_new(1)};
-    world->fault = fault_env_new(crash_env_env(world->crash));
-}
-
-static void world_deinit(struct world *world)
-{
-    ck_assert_int_eq(varve_close(world->db), VARVE_OK);
-    fault_env_free(world->fault);
-    crash_env_free(world->crash);
+    log_text[0] = '\0';
+    fixture_prepare(f, 1);
+    fixture_add_faults(f);
+    f->options.compaction = style;
+    f->options.level0_trigger = level0_trigger;
+    f->options.level0_stop = 64;
+    f->options.log = keep_errors;
+    reopen(f);
 }
 
 /* Puts the keys "a" to "z" and flushes. */
@@ -87,17 +63,17 @@ static void expect_rest(struct varve_db *db)
 }
 
 /* Creates three runs in level 0, then reopens the store with a compaction trigger of two. */
-static void world_with_work(struct world *world, struct model *ret_model)
+static void set_up_with_work(struct fixture *f, struct model *ret_model)
 {
-    world_init(world);
-    world_open(world, VARVE_COMPACTION_TIERED, 60);
-    letters_put(world->db, 0);
-    rig_put(world->db, "never overwritten", "v", VARVE_SYNC_OFF);
-    letters_put(world->db, 1);
-    letters_put(world->db, 2);
-    ck_assert_int_eq(rig_try_read(world->db, NULL, ret_model), VARVE_OK);
-    ck_assert_int_eq(varve_close(world->db), VARVE_OK);
-    world_open(world, VARVE_COMPACTION_TIERED, 2);
+    set_up(f, VARVE_COMPACTION_TIERED, 60);
+    letters_put(f->db, 0);
+    rig_put(f->db, "never overwritten", "v", VARVE_SYNC_OFF);
+    letters_put(f->db, 1);
+    letters_put(f->db, 2);
+    ck_assert_int_eq(rig_try_read(f->db, NULL, ret_model), VARVE_OK);
+    ck_assert_int_eq(varve_close(f->db), VARVE_OK);
+    f->options.level0_trigger = 2;
+    reopen(f);
 }
 
 static const struct {
@@ -113,54 +89,53 @@ static const struct {
 /* A failed compaction would fail again at once, so it is retried after a delay. */
 TEST_LOOP(failed_compactions_are_retried_later, 0, COUNT_OF(failures))
 {
-    struct world world;
+    struct fixture f;
     struct model model = {0};
-    world_with_work(&world, &model);
+    set_up_with_work(&f, &model);
     const struct fault_rule rule = {.operations = failures[_i].operations,
                                     .pattern = "*.sst",
                                     .at = 1,
                                     .for_good = true,
                                     .status = failures[_i].status};
-    fault_env_set_rule(world.fault, &rule);
-    expect_rest(world.db);
-    ck_assert_uint_gt(fault_env_chosen(world.fault), 0);
+    fault_env_set_rule(f.fault, &rule);
+    expect_rest(f.db);
+    ck_assert_uint_gt(fault_env_chosen(f.fault), 0);
     /* Even on a full disk the fully overwritten run is removed: that needs no new table. */
-    ck_assert_uint_eq(level0_runs(world.db), failures[_i].status == VARVE_NO_SPACE ? 2 : 3);
-    db_idle(world.db);
-    expect_rest(world.db);
+    ck_assert_uint_eq(level0_runs(f.db), failures[_i].status == VARVE_NO_SPACE ? 2 : 3);
+    db_idle(f.db);
+    expect_rest(f.db);
     if (failures[_i].status == VARVE_CORRUPT)
-        ck_assert_ptr_nonnull(strstr(world.log_text, ".sst"));
-    fault_env_set_rule(world.fault, NULL);
+        ck_assert_ptr_nonnull(strstr(log_text, ".sst"));
+    fault_env_set_rule(f.fault, NULL);
 
-    for (unsigned tries = 0; failures[_i].is_retried && level0_runs(world.db) > 1; tries++) {
+    for (unsigned tries = 0; failures[_i].is_retried && level0_runs(f.db) > 1; tries++) {
         ck_assert_uint_lt(tries, 1000);
         sleep_us(20000);
-        db_idle(world.db);
-        expect_rest(world.db);
+        db_idle(f.db);
+        expect_rest(f.db);
     }
-    rig_expect_model(world.db, NULL, &model, true);
-    world_deinit(&world);
+    rig_expect_model(f.db, NULL, &model, true);
+    fixture_finish(&f);
     model_deinit(&model);
 }
 
 /* A manual compaction ends, even if flushes keep adding runs to level 0 between its steps. */
 TEST_LOOP(manual_compaction_ends_beside_writers, 0, 2)
 {
-    struct world world;
-    world_init(&world);
-    world_open(&world, _i == 0 ? VARVE_COMPACTION_TIERED : VARVE_COMPACTION_LEVELED, 60);
-    letters_put(world.db, 0);
-    letters_put(world.db, 1);
-    ck_assert_int_eq(varve_compact(world.db, false), VARVE_OK);
+    struct fixture f;
+    set_up(&f, _i == 0 ? VARVE_COMPACTION_TIERED : VARVE_COMPACTION_LEVELED, 60);
+    letters_put(f.db, 0);
+    letters_put(f.db, 1);
+    ck_assert_int_eq(varve_compact(f.db, false), VARVE_OK);
     unsigned round = 0;
-    while (round < STEPS_MAX && world.db->background.mu.manual != NULL) {
-        letters_put(world.db, 2 + round++);
-        (void)db_step(world.db); /* the flush checks for more work and finds none */
-        (void)db_step(world.db); /* checks whether a compaction is due */
+    while (round < STEPS_MAX && f.db->background.mu.manual != NULL) {
+        letters_put(f.db, 2 + round++);
+        (void)db_step(f.db); /* the flush checks for more work and finds none */
+        (void)db_step(f.db); /* checks whether a compaction is due */
     }
     ck_assert_uint_lt(round, STEPS_MAX);
-    ck_assert_uint_gt(level0_runs(world.db), 0);
-    world_deinit(&world);
+    ck_assert_uint_gt(level0_runs(f.db), 0);
+    fixture_finish(&f);
 }
 
 /* A manual compaction that nobody waits for includes the memtable, even if its flush fails at
@@ -172,48 +147,46 @@ TEST(manual_compaction_includes_the_memtable)
                                     .at = 1,
                                     .for_good = true,
                                     .status = VARVE_NO_SPACE};
-    struct world world;
-    world_init(&world);
-    world_open(&world, VARVE_COMPACTION_TIERED, 60);
-    rig_put(world.db, "m", "new", VARVE_SYNC_OFF);
-    fault_env_set_rule(world.fault, &rule);
-    ck_assert_int_eq(varve_compact(world.db, false), VARVE_OK);
-    expect_rest(world.db);
-    ck_assert_ptr_nonnull(world.db->background.mu.manual);
-    fault_env_set_rule(world.fault, NULL);
-    for (unsigned tries = 0; world.db->background.mu.manual != NULL; tries++) {
+    struct fixture f;
+    set_up(&f, VARVE_COMPACTION_TIERED, 60);
+    rig_put(f.db, "m", "new", VARVE_SYNC_OFF);
+    fault_env_set_rule(f.fault, &rule);
+    ck_assert_int_eq(varve_compact(f.db, false), VARVE_OK);
+    expect_rest(f.db);
+    ck_assert_ptr_nonnull(f.db->background.mu.manual);
+    fault_env_set_rule(f.fault, NULL);
+    for (unsigned tries = 0; f.db->background.mu.manual != NULL; tries++) {
         ck_assert_uint_lt(tries, 1000);
         sleep_us(20000);
-        db_idle(world.db);
-        expect_rest(world.db);
+        db_idle(f.db);
+        expect_rest(f.db);
     }
-    ck_assert_uint_eq(level0_runs(world.db), 0);
-    rig_expect(world.db, "m", "new");
-    world_deinit(&world);
+    ck_assert_uint_eq(level0_runs(f.db), 0);
+    rig_expect(f.db, "m", "new");
+    fixture_finish(&f);
 }
 
 /* A store that is reopened with a smaller max_levels still compacts into its deepest level. */
 TEST(existing_levels_stay_in_use)
 {
-    struct world world;
-    world_init(&world);
-    world_open(&world, VARVE_COMPACTION_TIERED, 60);
-    letters_put(world.db, 0);
-    ck_assert_int_eq(varve_compact(world.db, true), VARVE_OK);
+    struct fixture f;
+    set_up(&f, VARVE_COMPACTION_TIERED, 60);
+    letters_put(f.db, 0);
+    ck_assert_int_eq(varve_compact(f.db, true), VARVE_OK);
     struct varve_stats before = {0}, after = {0};
-    varve_stats_read(world.db, &before);
+    varve_stats_read(f.db, &before);
     size_t deepest = VARVE_LEVELS_MAX - 1;
     while (before.levels[deepest].tables == 0)
         deepest--;
     ck_assert_uint_gt(deepest, 0);
-    ck_assert_int_eq(varve_close(world.db), VARVE_OK);
+    ck_assert_int_eq(varve_close(f.db), VARVE_OK);
 
-    world.max_levels = deepest > 2 ? deepest - 1 : 2;
-    world_open(&world, world.options.compaction, 60);
-    letters_put(world.db, 1);
-    ck_assert_int_eq(varve_compact(world.db, true), VARVE_OK);
-    varve_stats_read(world.db, &after);
+    f.options.max_levels = deepest > 2 ? deepest - 1 : 2;
+    reopen(&f);
+    letters_put(f.db, 1);
+    ck_assert_int_eq(varve_compact(f.db, true), VARVE_OK);
+    varve_stats_read(f.db, &after);
     ck_assert_uint_eq(after.levels[deepest].entries, LETTERS);
     ck_assert_uint_eq(after.tables, after.levels[deepest].tables);
-    world_deinit(&world);
+    fixture_finish(&f);
 }

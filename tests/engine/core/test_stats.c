@@ -7,51 +7,28 @@
 #include <string.h>
 
 #include "budget.h"
-#include "crash_env.h"
-#include "fake_clock.h"
+#include "fixture.h"
 #include "must.h"
-#include "store_rig.h"
 #include "suite.h"
 
 #define KEYS 200u
 #define MISSING 1000u
 
-struct fixture {
-    struct crash_env *crash;
-    struct varve_options options;
-    struct varve_db *db;
-};
-
 /* Opens a store in which only manual compactions run. */
-static void fixture_init(struct fixture *f, size_t bloom_bits)
+static void set_up(struct fixture *f, size_t bloom_bits)
 {
-    *f = (struct fixture){.crash = crash_env_new(1)};
-    rig_options(&f->options);
+    fixture_prepare(f, 1);
     f->options.level0_trigger = 60;
     f->options.level0_stop = 64;
     f->options.bloom_bits_per_key = bloom_bits;
     f->options.compression_bottom = VARVE_COMPRESSION_NONE;
-    f->db = rig_open(crash_env_env(f->crash), &f->options);
-}
-
-static void fixture_deinit(struct fixture *f)
-{
-    ck_assert_int_eq(varve_close(f->db), VARVE_OK);
-    crash_env_free(f->crash);
+    reopen(f);
 }
 
 /* Puts keys of 8 bytes with values of 100 bytes, and flushes them to one table. */
 static void fill(struct fixture *f, char letter, unsigned count)
 {
-    char key[16], value[100];
-    memset(value, letter, sizeof value);
-    for (unsigned i = 0; i < count; i++) {
-        snprintf(key, sizeof key, "%c%07u", letter, 2 * i);
-        ck_assert_int_eq(varve_put(f->db, varve_slice_str(key), varve_slice_of(value, sizeof value),
-                                   VARVE_SYNC_OFF, NULL),
-                         VARVE_OK);
-    }
-    ck_assert_int_eq(varve_flush(f->db, true), VARVE_OK);
+    rig_flush_letter(f->db, letter, count, 2, 100);
 }
 
 static size_t reason_find(const char *name)
@@ -74,7 +51,7 @@ static uint64_t compaction_count(const struct varve_stats *stats)
 TEST(statistics_of_an_empty_store)
 {
     struct fixture f;
-    fixture_init(&f, 10);
+    set_up(&f, 10);
     struct varve_stats stats = rig_stats(f.db);
     ck_assert_uint_eq(stats.live_bytes_estimate, 0);
     ck_assert_double_eq(stats.amplification.write, 0);
@@ -83,26 +60,26 @@ TEST(statistics_of_an_empty_store)
     ck_assert_double_eq(stats.amplification.blocks_per_get, 0);
     ck_assert_double_eq(stats.amplification.space, 0);
     ck_assert_double_eq(stats.amplification.false_positives, 0);
-    fixture_deinit(&f);
+    fixture_finish(&f);
 }
 
 TEST(sync_of_a_rotation_is_timed)
 {
     struct fixture f;
     struct varve_latency_stats syncs;
-    fixture_init(&f, 10);
+    set_up(&f, 10);
     fill(&f, 'a', KEYS); /* no write asks for a sync */
     varve_latency_read(f.db, VARVE_LATENCY_SYNC, &syncs);
     ck_assert_uint_eq(rig_stats(f.db).wal_syncs, 1);
     ck_assert_uint_eq(syncs.count, 1);
-    fixture_deinit(&f);
+    fixture_finish(&f);
 }
 
 TEST(compactions_by_level_and_reason)
 {
     struct fixture f;
     size_t manual = reason_find("manual");
-    fixture_init(&f, 10);
+    set_up(&f, 10);
     fill(&f, 'a', KEYS);
     fill(&f, 'a', KEYS);
     struct varve_stats before = rig_stats(f.db);
@@ -128,7 +105,7 @@ TEST(compactions_by_level_and_reason)
     ck_assert_double_eq_tol(after.amplification.write, written / in, 1e-9);
     ck_assert_double_eq_tol(after.amplification.write_with_wal,
                             (written + (double)after.wal_bytes) / in, 1e-9);
-    fixture_deinit(&f);
+    fixture_finish(&f);
 }
 
 /* Runs all queued jobs. Returns the number of bytes that the largest compaction among them read. */
@@ -149,9 +126,9 @@ TEST(no_compaction_includes_the_whole_store)
 {
     enum { NUMBERS = 40000, EVERY = 100 };
     const unsigned writes = (unsigned)budget_choose(80000, 200000, 200000);
-    struct fixture f = {.crash = crash_env_new(1)};
-    rig_options(&f.options);
-    f.db = rig_open(crash_env_env(f.crash), &f.options);
+    struct fixture f;
+    fixture_prepare(&f, 1);
+    reopen(&f);
     struct prng prng = prng_make(1);
     uint64_t largest = 0;
     for (unsigned i = 0; i < NUMBERS + writes; i++) {
@@ -170,13 +147,13 @@ TEST(no_compaction_includes_the_whole_store)
     ck_assert_uint_gt(stats.levels[VARVE_LEVELS_MAX - 1].tables, 10);
     ck_assert_msg(largest < stats.table_bytes / 4 * 3,
                   "a compaction of %" PRIu64 " of %" PRIu64 " bytes", largest, stats.table_bytes);
-    fixture_deinit(&f);
+    fixture_finish(&f);
 }
 
 TEST(moves_do_not_count_as_compactions)
 {
     struct fixture f;
-    fixture_init(&f, 10);
+    set_up(&f, 10);
     fill(&f, 'a', KEYS);
     fill(&f, 'b', KEYS);
     struct varve_stats before = rig_stats(f.db);
@@ -187,13 +164,13 @@ TEST(moves_do_not_count_as_compactions)
     ck_assert_uint_eq(compaction_count(&after), 0);
     ck_assert_uint_eq(after.levels[0].tables, 0);
     ck_assert_double_eq(after.amplification.write, before.amplification.write);
-    fixture_deinit(&f);
+    fixture_finish(&f);
 }
 
 TEST(space_amplification)
 {
     struct fixture f;
-    fixture_init(&f, 10);
+    set_up(&f, 10);
     fill(&f, 'a', KEYS);
     ck_assert_double_eq_tol(rig_stats(f.db).amplification.space, 1, 1e-9);
     fill(&f, 'a', KEYS);
@@ -215,7 +192,7 @@ TEST(space_amplification)
     stats = rig_stats(f.db);
     ck_assert_uint_eq(stats.live_bytes_estimate, live);
     ck_assert_double_gt(stats.amplification.space, 1);
-    fixture_deinit(&f);
+    fixture_finish(&f);
 }
 
 static void get_missing(struct fixture *f, unsigned count)
@@ -232,7 +209,7 @@ static void get_missing(struct fixture *f, unsigned count)
 TEST(runs_and_blocks_of_a_get)
 {
     struct fixture f;
-    fixture_init(&f, 0); /* without filters each table is searched */
+    set_up(&f, 0); /* without filters each table is searched */
     fill(&f, 'a', KEYS);
     fill(&f, 'a', KEYS);
     fill(&f, 'a', KEYS);
@@ -250,14 +227,14 @@ TEST(runs_and_blocks_of_a_get)
     varve_value_release(&value);
     ck_assert_uint_eq(rig_stats(f.db).get_runs, 151); /* the newest run contains the key */
     ck_assert_uint_eq(rig_stats(f.db).get_blocks, 151);
-    fixture_deinit(&f);
+    fixture_finish(&f);
 }
 
 TEST_LOOP(filters_avoid_block_reads, 0, 2)
 {
     struct fixture f;
     size_t bits = _i == 0 ? 10 : 1;
-    fixture_init(&f, bits);
+    set_up(&f, bits);
     fill(&f, 'a', KEYS);
     ck_assert_int_eq(varve_compact(f.db, true), VARVE_OK);
     get_missing(&f, MISSING);
@@ -270,50 +247,33 @@ TEST_LOOP(filters_avoid_block_reads, 0, 2)
                             (double)stats.bloom_false_positives / MISSING, 1e-9);
     if (bits == 10)
         ck_assert_double_lt(stats.amplification.false_positives, 0.03);
-    fixture_deinit(&f);
+    fixture_finish(&f);
 }
 
-/* A store for the tests of write stalls. The test controls its clock. */
-struct stall_fixture {
-    enum varve_status (*opens)(struct env *, const char *, unsigned, struct env_file **);
-    struct crash_env *crash;
-    struct env_ops *ops;
-    struct varve_options options;
-    struct varve_db *db;
-    char log_text[512]; /* concatenated log lines about stalls */
-};
+static char log_text[512]; /* concatenated log lines about stalls */
 
 static void note_line(void *context, enum varve_log_level level, const char *text)
 {
-    struct stall_fixture *f = context;
-    size_t used = strlen(f->log_text);
+    size_t used = strlen(log_text);
     (void)level;
     if (strncmp(text, "writes are ", 11) == 0)
-        snprintf(f->log_text + used, sizeof f->log_text - used, "%s\n", text + 11);
+        snprintf(log_text + used, sizeof log_text - used, "%s\n", text + 11);
 }
 
-static void stall_fixture_init(struct stall_fixture *f, size_t trigger, size_t stop)
+/* A store for the tests of write stalls. The test controls its clock. */
+static void stall_fixture_init(struct fixture *f, size_t trigger, size_t stop)
 {
-    *f = (struct stall_fixture){.crash = crash_env_new(1)};
-    struct env *env = crash_env_env(f->crash);
-    f->ops = fake_clock_install(env, 0);
-    clock_us = 1000000;
-    rig_options(&f->options);
+    log_text[0] = '\0';
+    fixture_prepare(f, 1);
+    fixture_add_clock(f);
     f->options.level0_trigger = trigger;
     f->options.level0_stop = stop;
     f->options.log = note_line;
-    f->options.log_context = f;
-    f->db = rig_open(env, &f->options);
+    reopen(f);
 }
 
-static void stall_fixture_deinit(struct stall_fixture *f)
-{
-    ck_assert_int_eq(varve_close(f->db), VARVE_OK);
-    crash_env_free(f->crash);
-}
-
-static void expect_stall(struct stall_fixture *f, enum varve_stall stall,
-                         enum varve_stall_cause cause, unsigned debt_percent)
+static void expect_stall(struct fixture *f, enum varve_stall stall, enum varve_stall_cause cause,
+                         unsigned debt_percent)
 {
     struct varve_stats stats = rig_stats(f->db);
     ck_assert_int_eq(stats.stall, stall);
@@ -322,7 +282,7 @@ static void expect_stall(struct stall_fixture *f, enum varve_stall stall,
 }
 
 /* Adds a run to level 0. It stays there until the test lets a compaction run. */
-static void run_add(struct stall_fixture *f)
+static void run_add(struct fixture *f)
 {
     rig_put(f->db, "key", "value", VARVE_SYNC_OFF);
     ck_assert_int_eq(varve_flush(f->db, true), VARVE_OK);
@@ -330,19 +290,18 @@ static void run_add(struct stall_fixture *f)
 
 TEST(level_0_slows_writes)
 {
-    struct stall_fixture f;
+    struct fixture f;
     stall_fixture_init(&f, 4, 28); /* the slowdown grows from 8 runs to its maximum at 28 */
     for (unsigned i = 0; i < 8; i++)
         run_add(&f);
     expect_stall(&f, VARVE_STALL_NONE, VARVE_STALL_BY_NOTHING, 0);
     run_add(&f);
     expect_stall(&f, VARVE_STALL_SLOWED, VARVE_STALL_BY_LEVEL0, 5);
-    ck_assert_str_eq(f.log_text, ""); /* a slowdown of 5 % is too small to be logged */
+    ck_assert_str_eq(log_text, ""); /* a slowdown of 5 % is too small to be logged */
     run_add(&f);
     run_add(&f);
     expect_stall(&f, VARVE_STALL_SLOWED, VARVE_STALL_BY_LEVEL0, 15);
-    ck_assert_str_eq(f.log_text,
-                     "slowed down: level 0 has too many runs\n"); /* reported only once */
+    ck_assert_str_eq(log_text, "slowed down: level 0 has too many runs\n"); /* reported only once */
 
     /* The stall ends, but starts again so soon that its end is not logged. */
     ck_assert_int_eq(varve_compact(f.db, true), VARVE_OK);
@@ -354,20 +313,21 @@ TEST(level_0_slows_writes)
     expect_stall(&f, VARVE_STALL_SLOWED, VARVE_STALL_BY_LEVEL0, 10);
     clock_us += 60000000;
     db_idle(f.db);
-    ck_assert_str_eq(f.log_text, "slowed down: level 0 has too many runs\n");
+    ck_assert_str_eq(log_text, "slowed down: level 0 has too many runs\n");
 
     ck_assert_int_eq(varve_compact(f.db, true), VARVE_OK);
     clock_us += 5000000;
     db_idle(f.db);
-    ck_assert_str_eq(f.log_text,
+    ck_assert_str_eq(log_text,
                      "slowed down: level 0 has too many runs\n"
                      "no longer stalled: in a period of 64999 ms, they waited 0 ms in total\n");
-    stall_fixture_deinit(&f);
+    fixture_finish(&f);
 }
 
 /* The fixture of the current test, for the callbacks note_waiting and open_or_fail. note_waiting
  * checks its statistics while a stalled writer waits for a job. */
-static struct stall_fixture *waiting;
+static enum varve_status (*disk_open)(struct env *, const char *, unsigned, struct env_file **);
+static struct fixture *waiting;
 
 static void note_waiting(void *context, enum varve_log_level level, const char *text)
 {
@@ -378,22 +338,22 @@ static void note_waiting(void *context, enum varve_log_level level, const char *
 
 TEST(memtables_stop_writes)
 {
-    struct stall_fixture f;
+    struct fixture f;
     static char value[60 << 10];
     stall_fixture_init(&f, 60, 1000);
     ck_assert_int_eq(varve_close(f.db), VARVE_OK);
     f.options.max_memtables = 2;
     f.options.log = note_waiting;
-    f.db = rig_open(crash_env_env(f.crash), &f.options);
+    reopen(&f);
     waiting = &f;
-    while (f.log_text[0] == '\0')
+    while (log_text[0] == '\0')
         ck_assert_int_eq(varve_put(f.db, varve_slice_str("key"),
                                    varve_slice_of(value, sizeof value), VARVE_SYNC_OFF, NULL),
                          VARVE_OK);
-    ck_assert_str_eq(f.log_text, "waiting: memtables are waiting to be flushed\n");
+    ck_assert_str_eq(log_text, "waiting: memtables are waiting to be flushed\n");
     expect_stall(&f, VARVE_STALL_NONE, VARVE_STALL_BY_NOTHING, 0);
     ck_assert_uint_eq(rig_stats(f.db).stalls, 1);
-    stall_fixture_deinit(&f);
+    fixture_finish(&f);
 }
 
 /* Selects the files for which open_or_fail fails or is slow, and records the write wait time that
@@ -410,7 +370,6 @@ static enum varve_status open_or_fail(struct env *env, const char *path, unsigne
                                       struct env_file **ret_file)
 {
     struct varve_stats stats = {0};
-    const struct stall_fixture *f = waiting;
     const char *suffix = strrchr(path, '.');
     bool meant = opening.suffix != NULL && suffix != NULL && strcmp(suffix, opening.suffix) == 0 &&
                  (flags & ENV_OPEN_WRITE) == opening.flags;
@@ -420,10 +379,10 @@ static enum varve_status open_or_fail(struct env *env, const char *path, unsigne
         opening.seen_wait_ms = stats.writes_wait_ms;
     }
     return meant && opening.status != VARVE_OK ? opening.status
-                                               : f->opens(env, path, flags, ret_file);
+                                               : disk_open(env, path, flags, ret_file);
 }
 
-static void expect_writes(struct stall_fixture *f, enum varve_status put, enum varve_status failure)
+static void expect_writes(struct fixture *f, enum varve_status put, enum varve_status failure)
 {
     static char value[60 << 10];
     struct varve_slice bytes = varve_slice_of(value, sizeof value);
@@ -435,11 +394,11 @@ static void expect_writes(struct stall_fixture *f, enum varve_status put, enum v
     ck_assert_uint_eq(stats.writes_wait_ms, 0);
 }
 
-static void opening_fixture_init(struct stall_fixture *f, size_t trigger, size_t stop)
+static void opening_fixture_init(struct fixture *f, size_t trigger, size_t stop)
 {
     memset(&opening, 0, sizeof opening);
     stall_fixture_init(f, trigger, stop);
-    f->opens = f->ops->open;
+    disk_open = f->ops->open;
     f->ops->open = open_or_fail;
     waiting = f;
 }
@@ -452,7 +411,7 @@ static void count_refusals(void *context, enum varve_log_level level, const char
 
 TEST(refused_writes_are_reported)
 {
-    struct stall_fixture f;
+    struct fixture f;
     unsigned logged = 0;
     opening_fixture_init(&f, 2, 4);
     /* No table is readable, so level 0 becomes full, and the statistics say why. */
@@ -494,12 +453,12 @@ TEST(refused_writes_are_reported)
     expect_writes(&f, VARVE_NO_FILES, VARVE_NO_FILES);
     opening.suffix = NULL;
     expect_writes(&f, VARVE_OK, VARVE_OK);
-    stall_fixture_deinit(&f);
+    fixture_finish(&f);
 }
 
 TEST(waiting_writes_are_reported)
 {
-    struct stall_fixture f;
+    struct fixture f;
     opening_fixture_init(&f, 60, 1000);
     opening.suffix = ".wal";
     opening.flags = ENV_OPEN_WRITE;
@@ -508,7 +467,7 @@ TEST(waiting_writes_are_reported)
         expect_writes(&f, VARVE_OK, VARVE_OK);
     ck_assert_uint_eq(opening.seen_wait_ms, 7000);
     opening.looked_at = NULL;
-    stall_fixture_deinit(&f);
+    fixture_finish(&f);
 }
 
 static size_t delivered_count;
@@ -525,14 +484,14 @@ static void count_delivered(struct varve_write_receiver *receiver, struct varve_
 TEST(writes_waiting_in_the_queue_are_reported)
 {
     enum { REQUESTS = 12 };
-    struct stall_fixture f;
+    struct fixture f;
     static char value[60 << 10];
     struct varve_write_receiver receiver = {.deliver = count_delivered};
     struct varve_write_request requests[REQUESTS] = {0};
     opening_fixture_init(&f, 60, 1000);
     ck_assert_int_eq(varve_close(f.db), VARVE_OK);
     f.options.group_bytes = 64 << 10;
-    f.db = rig_open(crash_env_env(f.crash), &f.options);
+    reopen(&f);
     for (size_t i = 0; i < REQUESTS; i++) {
         ck_assert_int_eq(varve_batch_new(&requests[i].batch), VARVE_OK);
         ck_assert_int_eq(varve_batch_put(requests[i].batch, varve_slice_str("key"),
@@ -552,5 +511,5 @@ TEST(writes_waiting_in_the_queue_are_reported)
     for (size_t i = 0; i < REQUESTS; i++)
         varve_batch_free(requests[i].batch);
     expect_writes(&f, VARVE_OK, VARVE_OK);
-    stall_fixture_deinit(&f);
+    fixture_finish(&f);
 }

@@ -14,85 +14,68 @@
 
 #define KEYS 20000u
 
-struct world {
-    struct fixture f;
-    struct model model;
-};
-
-/* Valid until the fourth call after this one. */
-static const char *key_of(unsigned number)
-{
-    static char keys[4][16];
-    static unsigned turn;
-    char *key = keys[turn++ % 4];
-    snprintf(key, sizeof keys[0], "k%06u", number);
-    return key;
-}
-
-static void keys_put(struct world *w, unsigned first, unsigned end)
+static void keys_put(struct fixture *f, unsigned first, unsigned end)
 {
     for (unsigned i = first; i < end; i++) {
         char value[40];
         uint64_t revision = 0;
         snprintf(value, sizeof value, "%u %x", i, i * 2654435761u);
-        must_ok(varve_put(w->f.db, varve_slice_str(key_of(i)), varve_slice_str(value),
-                          VARVE_SYNC_OFF, &revision));
-        model_put(&w->model, varve_slice_str(key_of(i)), varve_slice_str(value), revision);
+        must_ok(
+            varve_put(f->db, rig_key_slice(i), varve_slice_str(value), VARVE_SYNC_OFF, &revision));
+        model_put(&f->model, rig_key_slice(i), varve_slice_str(value), revision);
     }
 }
 
-static enum varve_status keys_delete(struct world *w, unsigned first, unsigned end)
+static enum varve_status keys_delete(struct fixture *f, unsigned first, unsigned end)
 {
-    return rig_delete_range(w->f.db, key_of(first), key_of(end), VARVE_SYNC_OFF, &w->model);
+    return rig_delete_range(f->db, rig_key(first), rig_key(end), VARVE_SYNC_OFF, &f->model);
 }
 
 /* A store with KEYS keys in tables of the last level. */
-static void world_init(struct world *w)
+static void set_up(struct fixture *f)
 {
-    *w = (struct world){0};
-    fixture_init(&w->f);
-    die(&w->f);
-    fake_clock_install(w->f.env, 1);
-    w->f.options.memtable_entries = 4000;
-    w->f.options.memtable_bytes = 1 << 20;
-    reopen(&w->f);
-    keys_put(w, 0, KEYS / 2);
-    keys_put(w, 0, KEYS); /* overlaps, so that tables are rewritten */
-    ck_ok(varve_compact(w->f.db, true));
-    rig_run_jobs(w->f.db);
+    fixture_init(f);
+    die(f);
+    fake_clock_install(f->env, 1);
+    f->options.memtable_entries = 4000;
+    f->options.memtable_bytes = 1 << 20;
+    reopen(f);
+    keys_put(f, 0, KEYS / 2);
+    keys_put(f, 0, KEYS); /* overlaps, so that tables are rewritten */
+    ck_ok(varve_compact(f->db, true));
+    rig_run_jobs(f->db);
 }
 
-static void world_deinit(struct world *w)
+static void tear_down(struct fixture *f)
 {
-    rig_expect_model(w->f.db, NULL, &w->model, true);
-    die(&w->f);
-    ck_ok(store_verify(w->f.env, RIG_STORE, NULL, NULL, NULL, NULL));
-    reopen(&w->f);
-    rig_expect_model(w->f.db, NULL, &w->model, true);
-    model_deinit(&w->model);
-    fixture_deinit(&w->f);
+    rig_expect_model(f->db, NULL, &f->model, true);
+    die(f);
+    ck_ok(store_verify(f->env, RIG_STORE, NULL, NULL, NULL, NULL));
+    reopen(f);
+    rig_expect_model(f->db, NULL, &f->model, true);
+    fixture_deinit(f);
 }
 
-static struct varve_stats flushed(struct world *w)
+static struct varve_stats flushed(struct fixture *f)
 {
-    ck_ok(varve_flush(w->f.db, true));
-    rig_run_jobs(w->f.db);
-    return rig_stats(w->f.db);
+    ck_ok(varve_flush(f->db, true));
+    rig_run_jobs(f->db);
+    return rig_stats(f->db);
 }
 
-static struct varve_stats after_a_quiet_minute(struct world *w)
+static struct varve_stats after_a_quiet_minute(struct fixture *f)
 {
     for (int i = 0; i < 60; i++) {
         clock_us += 1000000;
-        db_idle(w->f.db);
-        rig_run_jobs(w->f.db);
+        db_idle(f->db);
+        rig_run_jobs(f->db);
     }
-    return rig_stats(w->f.db);
+    return rig_stats(f->db);
 }
 
-static const struct run *last_run(const struct world *w)
+static const struct run *last_run(const struct fixture *f)
 {
-    const struct version *version = w->f.db->versions.manifest.mu.state.version;
+    const struct version *version = f->db->versions.manifest.mu.state.version;
     size_t level = VARVE_LEVELS_MAX - 1;
     while (version->levels[level].run_count == 0)
         level--;
@@ -154,13 +137,13 @@ static void deliver(struct varve_write_receiver *receiver, struct varve_write_re
 /* Both conditions are read before the deletion is committed, and all three are queued together. */
 TEST(conditions_see_a_deletion_that_overtakes_their_read)
 {
-    struct world w;
+    struct fixture f;
     struct varve_write_receiver receiver = {deliver};
     struct varve_write_request requests[3] = {{0}};
-    world_init(&w);
-    keys_put(&w, 5, 6);
-    const struct varve_slice key = varve_slice_str(key_of(5));
-    const uint64_t revisions[] = {0, model_get(&w.model, key)->revision, 0};
+    set_up(&f);
+    keys_put(&f, 5, 6);
+    const struct varve_slice key = varve_slice_str(rig_key(5));
+    const uint64_t revisions[] = {0, model_get(&f.model, key)->revision, 0};
     for (size_t i = 0; i < 3; i++) {
         requests[i] = (struct varve_write_request){.receiver = &receiver,
                                                    .next = i < 2 ? &requests[i + 1] : NULL};
@@ -171,205 +154,205 @@ TEST(conditions_see_a_deletion_that_overtakes_their_read)
                                 &(struct varve_check){key, VARVE_CHECK_IS, &revisions[i], 1}));
         ck_ok(varve_batch_delete(requests[i].batch, varve_slice_str("other")));
     }
-    ck_ok(varve_batch_delete_range(requests[0].batch, key, varve_slice_str(key_of(9))));
-    model_delete_range(&w.model, key, varve_slice_str(key_of(9)));
-    varve_write_async_list(w.f.db, requests);
+    ck_ok(varve_batch_delete_range(requests[0].batch, key, varve_slice_str(rig_key(9))));
+    model_delete_range(&f.model, key, varve_slice_str(rig_key(9)));
+    varve_write_async_list(f.db, requests);
     for (size_t i = 0; i < 3; i++) {
         ck_status(requests[i].status, i == 1 ? VARVE_CONFLICT : VARVE_OK);
         varve_batch_free(requests[i].batch);
     }
-    world_deinit(&w);
+    tear_down(&f);
 }
 
 /* A scan that steps over the deleted keys would pause, and read their blocks. */
 TEST_LOOP(scans_seek_over_the_gap, 0, 2)
 {
-    struct world w;
+    struct fixture f;
     struct varve_iterator *it = NULL;
-    world_init(&w);
-    keys_put(&w, 100, 3000);
-    ck_ok(keys_delete(&w, 1, KEYS - 1));
+    set_up(&f);
+    keys_put(&f, 100, 3000);
+    ck_ok(keys_delete(&f, 1, KEYS - 1));
     if (_i == 1)
-        ck_ok(varve_flush(w.f.db, true));
-    const uint64_t lookups = rig_stats(w.f.db).cache_lookups;
-    ck_ok(varve_iterator_new(w.f.db, &(struct varve_iterator_options){.max_hidden = 5}, &it));
+        ck_ok(varve_flush(f.db, true));
+    const uint64_t lookups = rig_stats(f.db).cache_lookups;
+    ck_ok(varve_iterator_new(f.db, &(struct varve_iterator_options){.max_hidden = 5}, &it));
     ck_ok(varve_iterator_seek_first(it));
     ck_ok(varve_iterator_next(it));
-    ck_assert(slice_is(varve_iterator_key(it), key_of(KEYS - 1)));
+    ck_assert(slice_is(varve_iterator_key(it), rig_key(KEYS - 1)));
     ck_ok(varve_iterator_prev(it));
-    ck_assert(slice_is(varve_iterator_key(it), key_of(0)));
+    ck_assert(slice_is(varve_iterator_key(it), rig_key(0)));
     varve_iterator_free(it);
-    ck_assert_uint_lt(rig_stats(w.f.db).cache_lookups - lookups, 20);
-    world_deinit(&w);
+    ck_assert_uint_lt(rig_stats(f.db).cache_lookups - lookups, 20);
+    tear_down(&f);
 }
 
 TEST(a_snapshot_keeps_the_keys_until_it_is_released)
 {
-    struct world w;
+    struct fixture f;
     struct model before = {0};
     const struct varve_snapshot *snapshot = NULL;
-    world_init(&w);
-    ck_ok(varve_snapshot_acquire(w.f.db, &snapshot));
-    model_clone(&w.model, &before);
-    ck_ok(keys_delete(&w, 0, 10));
-    ck_ok(keys_delete(&w, 10, KEYS));
-    ck_ok(varve_compact(w.f.db, true));
-    ck_assert_uint_eq(after_a_quiet_minute(&w).range_tombstones, 1);
-    rig_expect_model(w.f.db, snapshot, &before, true);
-    rig_expect_model(w.f.db, NULL, &w.model, true);
-    varve_snapshot_release(w.f.db, snapshot);
-    const struct varve_stats stats = after_a_quiet_minute(&w);
+    set_up(&f);
+    ck_ok(varve_snapshot_acquire(f.db, &snapshot));
+    model_clone(&f.model, &before);
+    ck_ok(keys_delete(&f, 0, 10));
+    ck_ok(keys_delete(&f, 10, KEYS));
+    ck_ok(varve_compact(f.db, true));
+    ck_assert_uint_eq(after_a_quiet_minute(&f).range_tombstones, 1);
+    rig_expect_model(f.db, snapshot, &before, true);
+    rig_expect_model(f.db, NULL, &f.model, true);
+    varve_snapshot_release(f.db, snapshot);
+    const struct varve_stats stats = after_a_quiet_minute(&f);
     ck_assert_uint_eq(stats.range_tombstones, 0);
     ck_assert_uint_eq(stats.tables, 0);
     model_deinit(&before);
-    world_deinit(&w);
+    tear_down(&f);
 }
 
 TEST(covered_tables_are_removed_unread)
 {
-    struct world w;
-    world_init(&w);
-    const struct varve_stats before = rig_stats(w.f.db);
+    struct fixture f;
+    set_up(&f);
+    const struct varve_stats before = rig_stats(f.db);
     ck_assert_uint_gt(before.tables, 3);
-    ck_ok(rig_delete_range(w.f.db, "", "", VARVE_SYNC_OFF, &w.model));
-    ck_assert_uint_eq(rig_stats(w.f.db).live_bytes_estimate, 0);
-    const struct varve_stats after = after_a_quiet_minute(&w);
+    ck_ok(rig_delete_range(f.db, "", "", VARVE_SYNC_OFF, &f.model));
+    ck_assert_uint_eq(rig_stats(f.db).live_bytes_estimate, 0);
+    const struct varve_stats after = after_a_quiet_minute(&f);
     ck_assert_uint_eq(after.tables, 0);
     ck_assert_uint_eq(after.range_tombstones, 0);
     ck_assert_uint_eq(after.compaction_bytes_read, before.compaction_bytes_read);
-    ck_assert_uint_eq(files_find(&w.f, RIG_STORE, ".sst", NULL), 0);
-    world_deinit(&w);
+    ck_assert_uint_eq(files_find(&f, RIG_STORE, ".sst", NULL), 0);
+    tear_down(&f);
 }
 
 /* The range lies within the first table, and has a tenth or half of its keys. */
 TEST_LOOP(a_quiet_store_rewrites_tables_of_which_a_fifth_is_covered, 0, 2)
 {
-    struct world w;
-    world_init(&w);
-    w.f.db->core.options.memtable_entries = 1000; /* so that a tenth is no small range */
-    const unsigned entries = (unsigned)last_run(&w)->tables[0]->meta.entry_count;
-    const uint64_t written = rig_stats(w.f.db).compaction_bytes_written;
-    ck_ok(keys_delete(&w, 10, 10 + entries / (_i == 0 ? 10 : 2)));
-    ck_assert_uint_eq(flushed(&w).range_tombstones, 1);
-    const struct varve_stats stats = after_a_quiet_minute(&w);
+    struct fixture f;
+    set_up(&f);
+    f.db->core.options.memtable_entries = 1000; /* so that a tenth is no small range */
+    const unsigned entries = (unsigned)last_run(&f)->tables[0]->meta.entry_count;
+    const uint64_t written = rig_stats(f.db).compaction_bytes_written;
+    ck_ok(keys_delete(&f, 10, 10 + entries / (_i == 0 ? 10 : 2)));
+    ck_assert_uint_eq(flushed(&f).range_tombstones, 1);
+    const struct varve_stats stats = after_a_quiet_minute(&f);
     ck_assert_uint_eq(stats.range_tombstones, _i == 0);
     ck_assert_int_eq(stats.compaction_bytes_written == written, _i == 0);
-    ck_ok(varve_compact(w.f.db, true));
-    ck_assert_uint_eq(rig_stats(w.f.db).range_tombstones, 0);
-    ck_assert_uint_eq(last_run(&w)->totals.entries, w.model.count);
-    world_deinit(&w);
+    ck_ok(varve_compact(f.db, true));
+    ck_assert_uint_eq(rig_stats(f.db).range_tombstones, 0);
+    ck_assert_uint_eq(last_run(&f)->totals.entries, f.model.count);
+    tear_down(&f);
 }
 
 /* By a flush, and by a recovery. Overlapping ranges give a key only one point tombstone. */
 TEST_LOOP(small_ranges_become_point_tombstones, 0, 2)
 {
-    struct world w;
-    world_init(&w);
+    struct fixture f;
+    set_up(&f);
     for (unsigned i = 1; i <= 30; i++)
-        ck_ok(keys_delete(&w, 0, 10 * i));
+        ck_ok(keys_delete(&f, 0, 10 * i));
     if (_i == 1) {
-        die(&w.f);
-        reopen(&w.f);
+        die(&f);
+        reopen(&f);
     }
-    const struct varve_stats stats = flushed(&w);
+    const struct varve_stats stats = flushed(&f);
     ck_assert_uint_eq(stats.range_tombstones, 0);
     ck_assert_uint_eq(stats.levels[0].entries, 300);
-    world_deinit(&w);
+    tear_down(&f);
 }
 
 /* Three times what the list holds, in less than a memtable. */
 TEST(small_deletions_are_never_refused)
 {
-    struct world w;
-    world_init(&w);
-    const uint64_t stalls = rig_stats(w.f.db).stalls;
+    struct fixture f;
+    set_up(&f);
+    const uint64_t stalls = rig_stats(f.db).stalls;
     for (unsigned i = 0; i < 3 * RANGE_TOMBSTONES_MAX; i++) {
-        must_ok(keys_delete(&w, 6 * i, 6 * i + 5));
+        must_ok(keys_delete(&f, 6 * i, 6 * i + 5));
         if (i % 50 == 0)
-            rig_run_jobs(w.f.db);
+            rig_run_jobs(f.db);
     }
-    ck_assert_uint_eq(rig_stats(w.f.db).stalls, stalls);
-    world_deinit(&w);
+    ck_assert_uint_eq(rig_stats(f.db).stalls, stalls);
+    tear_down(&f);
 }
 
 TEST(a_full_list_refuses_only_range_deletions_and_drains)
 {
-    struct world w;
+    struct fixture f;
     const struct varve_snapshot *snapshot = NULL;
-    world_init(&w);
-    w.f.db->core.options.memtable_entries = 100; /* a range of 11 keys is not small */
-    ck_ok(varve_snapshot_acquire(w.f.db, &snapshot));
+    set_up(&f);
+    f.db->core.options.memtable_entries = 100; /* a range of 11 keys is not small */
+    ck_ok(varve_snapshot_acquire(f.db, &snapshot));
     for (unsigned i = 0; i < RANGE_TOMBSTONES_MAX; i++)
-        must_ok(keys_delete(&w, 19 * i, 19 * i + 11));
-    ck_assert_uint_eq(flushed(&w).range_tombstones, RANGE_TOMBSTONES_MAX);
-    ck_status(keys_delete(&w, 0, KEYS), VARVE_BUSY);
-    keys_put(&w, 0, 50);
-    ck_ok(rig_stats(w.f.db).writes_failure);
-    rig_run_jobs(w.f.db);
-    rig_expect_model(w.f.db, NULL, &w.model, true);
+        must_ok(keys_delete(&f, 19 * i, 19 * i + 11));
+    ck_assert_uint_eq(flushed(&f).range_tombstones, RANGE_TOMBSTONES_MAX);
+    ck_status(keys_delete(&f, 0, KEYS), VARVE_BUSY);
+    keys_put(&f, 0, 50);
+    ck_ok(rig_stats(f.db).writes_failure);
+    rig_run_jobs(f.db);
+    rig_expect_model(f.db, NULL, &f.model, true);
 
-    varve_snapshot_release(w.f.db, snapshot);
-    ck_status(keys_delete(&w, 0, KEYS), VARVE_BUSY); /* asks for the compactions */
-    rig_run_jobs(w.f.db);
-    ck_assert_uint_lt(rig_stats(w.f.db).range_tombstones, RANGE_TOMBSTONES_MAX / 2);
-    ck_ok(keys_delete(&w, 0, 20));
-    world_deinit(&w);
+    varve_snapshot_release(f.db, snapshot);
+    ck_status(keys_delete(&f, 0, KEYS), VARVE_BUSY); /* asks for the compactions */
+    rig_run_jobs(f.db);
+    ck_assert_uint_lt(rig_stats(f.db).range_tombstones, RANGE_TOMBSTONES_MAX / 2);
+    ck_ok(keys_delete(&f, 0, 20));
+    tear_down(&f);
 }
 
 TEST(deleting_its_keys_gets_rid_of_a_damaged_table)
 {
-    struct world w;
+    struct fixture f;
     struct varve_value value = {0};
     char path[FILENAME_BYTES_MAX];
-    world_init(&w);
-    const struct run *run = last_run(&w);
+    set_up(&f);
+    const struct run *run = last_run(&f);
     const unsigned first = (unsigned)run->tables[0]->meta.entry_count;
     const unsigned end = first + (unsigned)run->tables[1]->meta.entry_count;
     ck_ok(filename_path(path, RIG_STORE, FILE_TABLE, run->tables[1]->meta.file_id));
-    die(&w.f);
-    ck_assert(crash_env_flip_byte(w.f.crash, path, SSTABLE_HEADER_BYTES + 1, 4));
-    reopen(&w.f);
-    ck_status(varve_get(w.f.db, varve_slice_str(key_of(first)), NULL, &value), VARVE_CORRUPT);
-    rig_run_jobs(w.f.db);
+    die(&f);
+    ck_assert(crash_env_flip_byte(f.crash, path, SSTABLE_HEADER_BYTES + 1, 4));
+    reopen(&f);
+    ck_status(varve_get(f.db, varve_slice_str(rig_key(first)), NULL, &value), VARVE_CORRUPT);
+    rig_run_jobs(f.db);
 
-    ck_ok(keys_delete(&w, first, first + 3)); /* small, but cannot be read */
-    ck_ok(varve_flush(w.f.db, true));
-    const struct varve_stats stats = after_a_quiet_minute(&w);
+    ck_ok(keys_delete(&f, first, first + 3)); /* small, but cannot be read */
+    ck_ok(varve_flush(f.db, true));
+    const struct varve_stats stats = after_a_quiet_minute(&f);
     ck_assert_uint_eq(stats.tables_damaged, 1);
     ck_assert_uint_eq(stats.range_tombstones, 1);
-    rig_expect(w.f.db, key_of(first), NULL);
+    rig_expect(f.db, rig_key(first), NULL);
 
-    ck_ok(keys_delete(&w, first + 3, end));
-    rig_expect_model(w.f.db, NULL, &w.model, true);
-    ck_assert_uint_eq(flushed(&w).tables_damaged, 0);
-    ck_assert_uint_eq(rig_stats(w.f.db).range_tombstones, 0);
-    world_deinit(&w);
+    ck_ok(keys_delete(&f, first + 3, end));
+    rig_expect_model(f.db, NULL, &f.model, true);
+    ck_assert_uint_eq(flushed(&f).tables_damaged, 0);
+    ck_assert_uint_eq(rig_stats(f.db).range_tombstones, 0);
+    tear_down(&f);
 }
 
 /* One tombstone is in the manifest, and one in the log. */
 TEST(checkpoints_and_backups_have_the_tombstones)
 {
-    struct world w;
+    struct fixture f;
     struct varve_verify_report report = {0};
     const struct varve_snapshot *snapshot = NULL;
-    world_init(&w);
-    ck_ok(varve_snapshot_acquire(w.f.db, &snapshot));
-    ck_ok(keys_delete(&w, 100, 5000));
-    ck_ok(varve_flush(w.f.db, true));
-    ck_ok(keys_delete(&w, 9000, 15000));
-    ck_ok(varve_checkpoint(w.f.db, "/checkpoint", NULL));
-    ck_ok(varve_backup_create(w.f.db, "/backup", 0, NULL, NULL));
-    varve_snapshot_release(w.f.db, snapshot);
-    ck_ok(backup_restore("/backup", "/restored", w.f.env, NULL, NULL));
+    set_up(&f);
+    ck_ok(varve_snapshot_acquire(f.db, &snapshot));
+    ck_ok(keys_delete(&f, 100, 5000));
+    ck_ok(varve_flush(f.db, true));
+    ck_ok(keys_delete(&f, 9000, 15000));
+    ck_ok(varve_checkpoint(f.db, "/checkpoint", NULL));
+    ck_ok(varve_backup_create(f.db, "/backup", 0, NULL, NULL));
+    varve_snapshot_release(f.db, snapshot);
+    ck_ok(backup_restore("/backup", "/restored", f.env, NULL, NULL));
     for (int i = 0; i < 2; i++) {
         const char *path = i == 0 ? "/checkpoint" : "/restored";
         struct varve_db *copy = NULL;
-        ck_ok(store_verify(w.f.env, path, NULL, NULL, &report, NULL));
+        ck_ok(store_verify(f.env, path, NULL, NULL, &report, NULL));
         ck_assert_uint_ge(report.range_tombstones, 1);
-        ck_ok(db_open(path, &w.f.options, w.f.env, true, &copy, NULL));
-        rig_expect_model(copy, NULL, &w.model, true);
-        ck_assert_uint_eq(files_find(&w.f, path, "LIVE", NULL), 1);
+        ck_ok(db_open(path, &f.options, f.env, true, &copy, NULL));
+        rig_expect_model(copy, NULL, &f.model, true);
+        ck_assert_uint_eq(files_find(&f, path, "LIVE", NULL), 1);
         db_abandon(copy);
     }
-    world_deinit(&w);
+    tear_down(&f);
 }

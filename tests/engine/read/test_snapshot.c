@@ -7,41 +7,18 @@
 #include <stdio.h>
 #include <string.h>
 
-#include "crash_env.h"
-#include "fault_env.h"
+#include "fixture.h"
 #include "must.h"
-#include "store_rig.h"
 #include "suite.h"
 
-struct fixture {
-    struct crash_env *crash;
-    struct fault_env *fault;
-    struct varve_options options;
-    struct varve_db *db;
-};
-
-static void fixture_init_style(struct fixture *f, enum varve_compaction style)
+static void set_up(struct fixture *f, enum varve_compaction style)
 {
-    *f = (struct fixture){.crash = crash_env_new(1)};
-    f->fault = fault_env_new(crash_env_env(f->crash));
-    rig_options(&f->options);
+    fixture_prepare(f, 1);
+    fixture_add_faults(f);
     f->options.compaction = style;
     f->options.level0_trigger = 60; /* only manual compactions run */
     f->options.level0_stop = 64;
-    f->db = rig_open(fault_env_env(f->fault), &f->options);
-}
-
-static void fixture_init(struct fixture *f)
-{
-    fixture_init_style(f, VARVE_COMPACTION_TIERED);
-}
-
-static void fixture_deinit(struct fixture *f)
-{
-    ck_assert_int_eq(varve_close(f->db), VARVE_OK);
-    ck_assert_uint_eq(fault_env_handles(f->fault), 0);
-    fault_env_free(f->fault);
-    crash_env_free(f->crash);
+    reopen(f);
 }
 
 static void flush(struct fixture *f)
@@ -92,7 +69,7 @@ TEST_LOOP(snapshots_do_not_change, 0, 2)
     struct fixture f;
     const struct varve_snapshot *snapshots[5] = {NULL};
     struct model models[5] = {{0}};
-    fixture_init_style(&f, _i == 0 ? VARVE_COMPACTION_TIERED : VARVE_COMPACTION_LEVELED);
+    set_up(&f, _i == 0 ? VARVE_COMPACTION_TIERED : VARVE_COMPACTION_LEVELED);
     for (size_t i = 0; i < 5; i++) {
         turn_over(&f, 3);
         rig_put(f.db, "unflushed", "yes", VARVE_SYNC_OFF);
@@ -111,14 +88,14 @@ TEST_LOOP(snapshots_do_not_change, 0, 2)
     }
     for (size_t i = 0; i < 5; i++)
         model_deinit(&models[i]);
-    fixture_deinit(&f);
+    fixture_finish(&f);
 }
 
 TEST(entries_of_released_snapshots_are_dropped)
 {
     struct fixture f;
     const struct varve_snapshot *snapshot = NULL;
-    fixture_init(&f);
+    set_up(&f, VARVE_COMPACTION_TIERED);
     turn_over(&f, 1);
     ck_assert_int_eq(varve_snapshot_acquire(f.db, &snapshot), VARVE_OK);
     turn_over(&f, 2);
@@ -130,7 +107,7 @@ TEST(entries_of_released_snapshots_are_dropped)
     rig_put(f.db, "key-099", "x", VARVE_SYNC_OFF);
     compact(&f);
     ck_assert_uint_le(entries_of(&f), 100);
-    fixture_deinit(&f);
+    fixture_finish(&f);
 }
 
 /* A snapshot keeps one version of each key, however many are written after it. */
@@ -140,7 +117,7 @@ TEST(versions_between_snapshots_are_dropped)
     struct fixture f;
     const struct varve_snapshot *snapshots[SNAPSHOTS] = {NULL};
     struct model models[SNAPSHOTS] = {{0}};
-    fixture_init(&f);
+    set_up(&f, VARVE_COMPACTION_TIERED);
     turn_over(&f, 1);
     ck_assert_int_eq(varve_snapshot_acquire(f.db, &snapshots[0]), VARVE_OK);
     ck_assert_int_eq(rig_try_read(f.db, NULL, &models[0]), VARVE_OK);
@@ -160,7 +137,7 @@ TEST(versions_between_snapshots_are_dropped)
         varve_snapshot_release(f.db, snapshots[i]);
         model_deinit(&models[i]);
     }
-    fixture_deinit(&f);
+    fixture_finish(&f);
 }
 
 /* An iterator still returns its original content after all its tables were compacted or moved.
@@ -168,7 +145,7 @@ TEST(versions_between_snapshots_are_dropped)
 TEST(iterators_outlive_compactions)
 {
     struct fixture f;
-    fixture_init(&f);
+    set_up(&f, VARVE_COMPACTION_TIERED);
     for (unsigned backwards = 0; backwards < 2; backwards++) {
         struct varve_iterator *it = NULL;
         struct model model = {0};
@@ -200,7 +177,7 @@ TEST(iterators_outlive_compactions)
         ck_assert_uint_eq(fault_env_calls(f.fault, FAULT_REMOVE), files);
         model_deinit(&model);
     }
-    fixture_deinit(&f);
+    fixture_finish(&f);
 }
 
 /* An iterator can still read a table that it has not opened yet, even after that table was moved to
@@ -209,7 +186,7 @@ TEST(moved_table_stays_for_older_iterators)
 {
     struct fixture f;
     struct varve_iterator *it = NULL;
-    fixture_init(&f);
+    set_up(&f, VARVE_COMPACTION_TIERED);
     rig_put(f.db, "a", "1", VARVE_SYNC_OFF);
     flush(&f);
     ck_assert_int_eq(varve_iterator_new(f.db, NULL, &it), VARVE_OK);
@@ -222,14 +199,14 @@ TEST(moved_table_stays_for_older_iterators)
     ck_assert(varve_slice_compare(varve_iterator_value(it), varve_slice_str("1")) == 0);
     varve_iterator_free(it);
     ck_assert_uint_eq(rig_stats(f.db).tables, 1);
-    fixture_deinit(&f);
+    fixture_finish(&f);
 }
 
 TEST(values_stay_valid_after_a_delete)
 {
     struct fixture f;
     struct varve_value in_memory = {0}, in_table = {0};
-    fixture_init(&f);
+    set_up(&f, VARVE_COMPACTION_TIERED);
     rig_put(f.db, "t", "of a table", VARVE_SYNC_OFF);
     flush(&f);
     rig_put(f.db, "m", "of a memtable", VARVE_SYNC_OFF);
@@ -244,7 +221,7 @@ TEST(values_stay_valid_after_a_delete)
     varve_value_release(&in_table);
     varve_value_release(&in_memory);
     rig_expect(f.db, "t", NULL);
-    fixture_deinit(&f);
+    fixture_finish(&f);
 }
 
 /* A tombstone is kept while an older table may contain its key. The tombstone and the older entry
@@ -252,7 +229,7 @@ TEST(values_stay_valid_after_a_delete)
 TEST(tombstones_are_dropped_when_nothing_is_below)
 {
     struct fixture f;
-    fixture_init(&f);
+    set_up(&f, VARVE_COMPACTION_TIERED);
     rig_put(f.db, "a", "1", VARVE_SYNC_OFF);
     rig_put(f.db, "b", "1", VARVE_SYNC_OFF);
     flush(&f);
@@ -269,5 +246,5 @@ TEST(tombstones_are_dropped_when_nothing_is_below)
     ck_assert_uint_eq(entries_of(&f), 0);
     ck_assert_uint_eq(rig_stats(f.db).tables, 0);
     rig_expect(f.db, "b", NULL);
-    fixture_deinit(&f);
+    fixture_finish(&f);
 }

@@ -14,12 +14,8 @@
 
 #include <varve/varve.h>
 
-#include "crash_env.h"
-#include "engine/db.h"
-#include "fault_env.h"
+#include "fixture.h"
 #include "must.h"
-#include "prng.h"
-#include "store_rig.h"
 
 #define LOAD_KEYS 300u /* per thread */
 #define LOAD_BATCH_MAX 4u
@@ -216,28 +212,16 @@ void copy_load_free(struct copy_load *load)
     free(load);
 }
 
-void copy_fixture_init(struct copy_fixture *f)
+void copy_fixture_init(struct fixture *f)
 {
-    *f = (struct copy_fixture){.crash = crash_env_new(1), .prng = prng_make(7)};
-    f->fault = fault_env_new(crash_env_env(f->crash));
-    f->env = fault_env_env(f->fault);
-    rig_options(&f->options);
+    fixture_prepare(f, 1);
+    fixture_add_faults(f);
+    f->prng = prng_make(7);
     f->options.max_memtables = 6;
-    f->db = rig_open(f->env, &f->options);
+    reopen(f);
 }
 
-void copy_fixture_deinit(struct copy_fixture *f)
-{
-    if (f->db != NULL)
-        db_abandon(f->db);
-    ck_assert_uint_eq(fault_env_handles(f->fault), 0);
-    ck_assert_uint_eq(crash_env_handles(f->crash), 0);
-    model_deinit(&f->model);
-    fault_env_free(f->fault);
-    crash_env_free(f->crash);
-}
-
-void copy_fixture_fill(struct copy_fixture *f, unsigned writes)
+void copy_fixture_fill(struct fixture *f, unsigned writes)
 {
     uint8_t value[300];
     char key[32];

@@ -5,31 +5,14 @@
 #ifndef TESTS_ENGINE_RIG_COPY_RIG_H
 #define TESTS_ENGINE_RIG_COPY_RIG_H
 
-#include <stdbool.h>
-#include <stdint.h>
+#include "store_rig.h"
 
-#include <varve/options.h>
+struct fixture; /* see fixture.h */
 
-#include "model.h"
-#include "os/env.h"
-#include "prng.h"
-
-struct varve_db;
-/* A store, and a model of what it contains. */
-struct copy_fixture {
-    struct crash_env *crash;
-    struct fault_env *fault;
-    struct env *env;
-    struct varve_options options;
-    struct varve_db *db;
-    struct model model;
-    struct prng prng;
-    uint64_t revision;
-};
-void copy_fixture_init(struct copy_fixture *f);
-void copy_fixture_deinit(struct copy_fixture *f); /* closes an open store without a flush */
+/* Opens a store with faults, and with room for six memtables. */
+void copy_fixture_init(struct fixture *f);
 /* Writes and deletes random keys. */
-void copy_fixture_fill(struct copy_fixture *f, unsigned writes);
+void copy_fixture_fill(struct fixture *f, unsigned writes);
 
 /* Checks that the directory contains a store that opens in strict mode and has exactly the content
  * and revisions of the model. `revision` is the revision of the copy's newest commit. Then writes

@@ -11,53 +11,6 @@
 
 #define PATH_BYTES 64
 
-void fixture_init(struct fixture *f)
-{
-    *f = (struct fixture){.crash = crash_env_new(1)};
-    f->env = crash_env_env(f->crash);
-    rig_options(&f->options);
-    f->options.wal_segments_spare = 0;
-    f->db = rig_open(f->env, &f->options);
-}
-
-void fixture_deinit(struct fixture *f)
-{
-    if (f->db != NULL)
-        db_abandon(f->db);
-    ck_assert_uint_eq(crash_env_handles(f->crash), 0);
-    crash_env_free(f->crash);
-}
-
-void die(struct fixture *f)
-{
-    db_abandon(f->db);
-    f->db = NULL;
-}
-
-struct fixture fixture_image(const struct fixture *f, enum crash_cut cut)
-{
-    struct crash_env *image = crash_env_cut(f->crash, 1, cut);
-    return (struct fixture){.crash = image, .env = crash_env_env(image), .options = f->options};
-}
-
-void power_cut(struct fixture *f, enum crash_cut cut)
-{
-    struct fixture image = fixture_image(f, cut);
-    fixture_deinit(f);
-    *f = image;
-}
-
-void shut(struct fixture *f)
-{
-    ck_assert_int_eq(varve_close(f->db), VARVE_OK);
-    f->db = NULL;
-}
-
-void reopen(struct fixture *f)
-{
-    f->db = rig_open(f->env, &f->options);
-}
-
 void expect_refused(struct fixture *f, enum varve_status status, const char *name, uint64_t offset)
 {
     for (int i = 0; i < 2; i++) {

@@ -1,35 +1,13 @@
 /*
- * tests/engine/rig/recovery_rig.h: a store in memory whose process dies, whose files are damaged,
- * and that is opened again. Failures fail the test.
+ * tests/engine/rig/recovery_rig.h: finds and damages the files of a fixture's store, and checks
+ * that it is refused. Failures fail the test.
  */
 #ifndef TESTS_ENGINE_RIG_RECOVERY_RIG_H
 #define TESTS_ENGINE_RIG_RECOVERY_RIG_H
 
 #include "base/buf.h"
-#include "crash_env.h"
+#include "fixture.h"
 #include "format/wal_reader.h"
-#include "store_rig.h"
-
-struct fixture {
-    struct crash_env *crash;
-    struct env *env;
-    struct varve_db *db; /* NULL: not open */
-    struct varve_options options;
-};
-void fixture_init(struct fixture *f); /* opens a new store without spare WAL segments */
-void fixture_deinit(struct fixture *f);
-
-void die(struct fixture *f);  /* simulates the death of the process */
-void shut(struct fixture *f); /* closes the store */
-void reopen(struct fixture *f);
-
-/* A second fixture, not open, with the files that a power cut would leave now. */
-struct fixture fixture_image(const struct fixture *f, enum crash_cut cut);
-/*
- * Replaces `f` with fixture_image(f, cut). CRASH_CUT_ALL keeps all unsynced data, as if the process
- * were killed before it runs another job.
- */
-void power_cut(struct fixture *f, enum crash_cut cut);
 
 /*
  * Checks that opening the store fails with `status`. The error must contain `name` in its path or

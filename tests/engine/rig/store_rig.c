@@ -3,6 +3,8 @@
 
 #include <check.h>
 #include <inttypes.h>
+#include <stdio.h>
+#include <string.h>
 
 void rig_options(struct varve_options *options)
 {
@@ -40,6 +42,41 @@ struct varve_db *rig_open(struct env *env, const struct varve_options *options)
         ck_abort_msg("%s: %s (%s at %" PRIu64 ")", varve_status_name(status), error.text,
                      error.path, error.offset);
     return db;
+}
+
+const char *rig_key(unsigned number)
+{
+    static _Thread_local char keys[4][16];
+    static _Thread_local unsigned turn;
+    char *key = keys[turn++ % 4];
+    snprintf(key, sizeof keys[0], "k%06u", number);
+    return key;
+}
+
+struct varve_slice rig_key_slice(unsigned number)
+{
+    return varve_slice_str(rig_key(number));
+}
+
+struct varve_slice rig_letter_key(uint64_t number)
+{
+    static const char letters[] = "abcdefghijklmnopqrstuvwxyz";
+    if (number >= strlen(letters))
+        ck_abort_msg("there is no letter %" PRIu64, number);
+    return varve_slice_of(&letters[number], 1);
+}
+
+void rig_flush_letter(struct varve_db *db, char letter, unsigned count, unsigned step,
+                      size_t value_bytes)
+{
+    char key[16], value[1000] = {0};
+    ck_assert_uint_lt(value_bytes, sizeof value);
+    memset(value, letter, value_bytes);
+    for (unsigned i = 0; i < count; i++) {
+        snprintf(key, sizeof key, "%c%07u", letter, i * step);
+        rig_put(db, key, value, VARVE_SYNC_OFF);
+    }
+    ck_assert_int_eq(varve_flush(db, true), VARVE_OK);
 }
 
 void rig_put(struct varve_db *db, const char *key, const char *value, enum varve_sync sync)

@@ -32,6 +32,18 @@ struct varve_db *rig_open(struct env *env, const struct varve_options *options);
 enum varve_status rig_try_open(struct env *env, const struct varve_options *options,
                                struct varve_db **ret_db, struct varve_error *ret_error);
 
+/* The key `k` with six digits, so that keys sort by number. It is valid until this thread's fourth
+ * call after this one. */
+const char *rig_key(unsigned number);
+struct varve_slice rig_key_slice(unsigned number);
+/* One of the 26 keys `a` to `z`. */
+struct varve_slice rig_letter_key(uint64_t number);
+
+/* Puts `count` keys of 8 bytes: `letter` and the numbers 0, `step`, 2 * `step` and so on. Each
+ * value repeats the letter. Then flushes them. */
+void rig_flush_letter(struct varve_db *db, char letter, unsigned count, unsigned step,
+                      size_t value_bytes);
+
 void rig_put(struct varve_db *db, const char *key, const char *value, enum varve_sync sync);
 /* Commits one range deletion, and applies it to `model` if that succeeds and `model` is not NULL.
  */

@@ -44,12 +44,6 @@ struct adder {
     uint64_t added[COUNTERS], conflicts, failures;
 };
 
-static struct varve_slice key_of(unsigned number)
-{
-    static const char names[] = "abcdefgh";
-    return varve_slice_of(names + number, 1);
-}
-
 static void deliver(struct varve_write_receiver *receiver, struct varve_write_request *list)
 {
     struct adder *adder = (struct adder *)receiver;
@@ -89,7 +83,7 @@ static bool slot_prepare(struct adder *adder, unsigned counter)
     uint64_t number = 0;
     slot->returned = 0;
     slot->request = (struct varve_write_request){.batch = batch, .sync = VARVE_SYNC_OFF};
-    enum varve_status status = varve_get(adder->db, key_of(counter), NULL, &value);
+    enum varve_status status = varve_get(adder->db, rig_letter_key(counter), NULL, &value);
     if (status != VARVE_OK && status != VARVE_NOT_FOUND)
         return false;
     if (status == VARVE_OK)
@@ -97,8 +91,8 @@ static bool slot_prepare(struct adder *adder, unsigned counter)
     number++;
     memcpy(bytes, &number, sizeof number);
     varve_batch_clear(batch);
-    must_ok(varve_batch_put(batch, key_of(counter), varve_slice_of(bytes, sizeof bytes)));
-    must_ok(varve_batch_check(batch, &(struct varve_check){.key = key_of(counter),
+    must_ok(varve_batch_put(batch, rig_letter_key(counter), varve_slice_of(bytes, sizeof bytes)));
+    must_ok(varve_batch_check(batch, &(struct varve_check){.key = rig_letter_key(counter),
                                                            .kind = VARVE_CHECK_IS,
                                                            .revisions = &value.revision,
                                                            .revision_count = 1}));
@@ -228,7 +222,7 @@ static void *keeper_run(void *context)
     struct prng prng = prng_make(budget_number("VARVE_SEED", 7));
     for (unsigned i = 0; !atomic_load(&keeper->stop); i++) {
         char path[32];
-        struct varve_slice from = key_of((unsigned)prng_below(&prng, COUNTERS));
+        struct varve_slice from = rig_letter_key((unsigned)prng_below(&prng, COUNTERS));
         bool wait = prng_chance(&prng, 30);
         enum varve_status status = VARVE_OK;
         switch (prng_below(&prng, 8)) {
@@ -280,7 +274,7 @@ static void counters_check(struct varve_db *db, const struct adder adders[ADDERS
     for (unsigned i = 0; i < COUNTERS; i++) {
         struct varve_value value = {0};
         uint64_t number = 0, added = 0;
-        ck_assert_int_eq(varve_get(db, key_of(i), NULL, &value), VARVE_OK);
+        ck_assert_int_eq(varve_get(db, rig_letter_key(i), NULL, &value), VARVE_OK);
         memcpy(&number, value.data.data, sizeof number);
         varve_value_release(&value);
         for (unsigned a = 0; a < ADDERS; a++)

@@ -77,12 +77,6 @@ static void deliver(struct varve_write_receiver *receiver, struct varve_write_re
     }
 }
 
-static struct varve_slice key_of(unsigned number)
-{
-    static const char names[] = "abcdefgh";
-    return varve_slice_of(names + number, 1);
-}
-
 static void store_open(struct world *world)
 {
     struct varve_options options;
@@ -108,13 +102,13 @@ static void slot_fill(struct world *world, struct slot *slot)
         .number = ++world->number,
     };
     memcpy(value, &slot->number, sizeof slot->number);
-    must_ok(varve_batch_put(batch, key_of(slot->key), varve_slice_of(value, sizeof value)));
+    must_ok(varve_batch_put(batch, rig_letter_key(slot->key), varve_slice_of(value, sizeof value)));
     if (slot->checked == KEYS)
         return;
     slot->expected = world->keys[slot->checked].revision;
     if (prng_chance(&world->prng, 15))
         slot->expected += 1000000; /* a revision that the key never has */
-    must_ok(varve_batch_check(batch, &(struct varve_check){.key = key_of(slot->checked),
+    must_ok(varve_batch_check(batch, &(struct varve_check){.key = rig_letter_key(slot->checked),
                                                            .kind = VARVE_CHECK_IS,
                                                            .revisions = &slot->expected,
                                                            .revision_count = 1}));
@@ -241,7 +235,7 @@ static void keys_check(struct world *world)
     for (unsigned key = 0; key < KEYS; key++) {
         struct varve_value value = {0};
         uint64_t number = 0;
-        enum varve_status status = varve_get(world->db, key_of(key), NULL, &value);
+        enum varve_status status = varve_get(world->db, rig_letter_key(key), NULL, &value);
         if (status != VARVE_OK && status != VARVE_NOT_FOUND) {
             EXPECT(world, fault_env_chosen(world->fault) > 0, "a read returns %s without a fault",
                    varve_status_name(status));
