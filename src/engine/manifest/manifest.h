@@ -24,7 +24,7 @@ struct manifest_state {
     struct manifest_sealed *sealed; /* sealed live segments, sorted by id */
     size_t sealed_count;
     bool clean_shutdown;
-    uint64_t history; /* random id of the revision history; 0: the store predates this field */
+    uint64_t history; /* random id of the revision history; 0 while a store is created */
     bool copy;        /* a checkpoint that has never been opened */
     bool feed_in_use;
     bool replica;

@@ -232,30 +232,6 @@ TEST(revisions_of_lost_commits_are_not_reused)
     crash_env_free(crash);
 }
 
-/* Simulates a store from an older version by removing its history id. The next open assigns one. */
-TEST(old_store_gets_a_history_id)
-{
-    struct crash_env *crash = crash_env_new(1);
-    struct varve_db *db = rig_open(crash_env_env(crash), NULL);
-    uint64_t revision = put(db, "old");
-    mutex_lock(&db->versions.manifest.mu.lock);
-    db->versions.manifest.mu.state.history = 0;
-    must_ok(manifest_rotate_locked(&db->versions.manifest));
-    mutex_unlock(&db->versions.manifest.mu.lock);
-    ck_assert_int_eq(varve_close(db), VARVE_OK);
-
-    db = rig_open(crash_env_env(crash), NULL);
-    uint64_t history = history_of(db);
-    rig_expect(db, "doc", "old");
-    revision = put(db, "new") - revision;
-    ck_assert_uint_ge(revision, (LINEAGE_REVISION_LIMIT >> 12) - WRITES);
-    ck_assert_int_eq(varve_close(db), VARVE_OK);
-    db = rig_open(crash_env_env(crash), NULL);
-    ck_assert_uint_eq(history_of(db), history);
-    ck_assert_int_eq(varve_close(db), VARVE_OK);
-    crash_env_free(crash);
-}
-
 /* However often a store is restored or crashes, it does not run out of revisions, and JavaScript
  * can represent all of them. */
 TEST_LOOP(revisions_do_not_run_out, 0, 3)
