@@ -5,81 +5,60 @@
 #include <pthread.h>
 #include <stdatomic.h>
 
-#include "crash_env.h"
-#include "fault_env.h"
+#include "fixture.h"
 #include "must.h"
-#include "store_rig.h"
 #include "suite.h"
 
 #define START_S 1800000000ull
 #define HOUR_S 3600ull
 #define YEAR_S (365 * 24 * HOUR_S)
 
-struct world {
-    struct crash_env *crash;
-    struct varve_db *db;
-    uint64_t wall_s;
-};
+static uint64_t wall_now_s; /* what the wall clock shows */
 
-static void wall_set(struct world *world, uint64_t wall_s)
+static void wall_set(struct fixture *f, uint64_t wall_s)
 {
-    world->wall_s = wall_s;
-    crash_env_set_wall_ms(world->crash, wall_s * 1000);
+    wall_now_s = wall_s;
+    crash_env_set_wall_ms(f->crash, wall_s * 1000);
 }
 
-static void pass(struct world *world, uint64_t seconds)
+static void pass(struct fixture *f, uint64_t seconds)
 {
-    world->wall_s += seconds;
-    crash_env_pass_ms(world->crash, seconds * 1000);
+    wall_now_s += seconds;
+    crash_env_pass_ms(f->crash, seconds * 1000);
 }
 
 /* Runs the idle work and all queued background jobs. */
-static void settle(struct world *world)
+static void settle(struct fixture *f)
 {
-    db_idle(world->db);
-    rig_run_jobs(world->db);
+    db_idle(f->db);
+    rig_run_jobs(f->db);
 }
 
-static void world_open(struct world *world)
+static void set_up(struct fixture *f, uint64_t wall_s)
 {
-    world->db = rig_open(crash_env_env(world->crash), NULL);
-}
-
-static void world_init(struct world *world, uint64_t wall_s)
-{
-    *world = (struct world){.crash = crash_env_new(1)};
-    wall_set(world, wall_s);
-    world_open(world);
-}
-
-static void world_deinit(struct world *world)
-{
-    ck_assert_int_eq(varve_close(world->db), VARVE_OK);
-    crash_env_free(world->crash);
+    fixture_prepare(f, 1);
+    wall_set(f, wall_s);
+    reopen(f);
 }
 
 /* Closes the store (if `clean`) or cuts the power, then reopens the store `seconds` later. */
-static void machine_off(struct world *world, bool clean, uint64_t seconds)
+static void machine_off(struct fixture *f, bool clean, uint64_t seconds)
 {
     if (clean)
-        ck_assert_int_eq(varve_close(world->db), VARVE_OK);
-    struct crash_env *image = crash_env_cut(world->crash, 1, CRASH_CUT_NONE);
-    if (!clean)
-        db_abandon(world->db);
-    crash_env_free(world->crash);
-    world->crash = image;
-    wall_set(world, world->wall_s + seconds);
-    world_open(world);
+        shut(f);
+    power_cut(f, CRASH_CUT_NONE);
+    wall_set(f, wall_now_s + seconds);
+    reopen(f);
 }
 
-static void put_at(struct world *world, const char *key, uint64_t expires_at)
+static void put_at(struct fixture *f, const char *key, uint64_t expires_at)
 {
     struct varve_batch *batch = NULL;
     ck_assert_int_eq(varve_batch_new(&batch), VARVE_OK);
     ck_assert_int_eq(varve_batch_put_with(batch, varve_slice_str(key), varve_slice_str("v"),
                                           &(struct varve_attributes){.expires_at_ms = expires_at}),
                      VARVE_OK);
-    ck_assert_int_eq(varve_write(world->db, batch, VARVE_SYNC_ON, NULL), VARVE_OK);
+    ck_assert_int_eq(varve_write(f->db, batch, VARVE_SYNC_ON, NULL), VARVE_OK);
     varve_batch_free(batch);
 }
 
@@ -87,26 +66,26 @@ static void put_at(struct world *world, const char *key, uint64_t expires_at)
  * Puts a key that expires in `seconds`. Computes the expiry from the wall clock, like a program
  * that does not know store time.
  */
-static void put_for(struct world *world, const char *key, uint64_t seconds)
+static void put_for(struct fixture *f, const char *key, uint64_t seconds)
 {
-    put_at(world, key, (world->wall_s + seconds) * 1000);
+    put_at(f, key, (wall_now_s + seconds) * 1000);
 }
 
 /* Checks that the key expires in `seconds` by the wall clock, or is absent if `seconds` is 0. */
-static void expect_left(struct world *world, const char *key, uint64_t seconds)
+static void expect_left(struct fixture *f, const char *key, uint64_t seconds)
 {
     struct varve_value value = {0};
     struct varve_iterator *it = NULL;
-    enum varve_status status = varve_get(world->db, varve_slice_str(key), NULL, &value);
+    enum varve_status status = varve_get(f->db, varve_slice_str(key), NULL, &value);
     ck_assert_int_eq(status, seconds > 0 ? VARVE_OK : VARVE_NOT_FOUND);
     ck_assert_uint_eq(value.attributes.expires_at_ms,
-                      seconds > 0 ? (world->wall_s + seconds) * 1000 : 0);
+                      seconds > 0 ? (wall_now_s + seconds) * 1000 : 0);
     varve_value_release(&value);
-    ck_assert_int_eq(varve_iterator_new(world->db, NULL, &it), VARVE_OK);
+    ck_assert_int_eq(varve_iterator_new(f->db, NULL, &it), VARVE_OK);
     status = varve_iterator_seek(it, varve_slice_str(key));
     if (seconds > 0)
         ck_assert_uint_eq(varve_iterator_attributes(it).expires_at_ms,
-                          (world->wall_s + seconds) * 1000);
+                          (wall_now_s + seconds) * 1000);
     else
         ck_assert(status != VARVE_OK ||
                   varve_slice_compare(varve_iterator_key(it), varve_slice_str(key)) != 0);
@@ -114,16 +93,16 @@ static void expect_left(struct world *world, const char *key, uint64_t seconds)
 }
 
 /* A new key lives exactly as long as requested. */
-static void expect_times_hold(struct world *world)
+static void expect_times_hold(struct fixture *f)
 {
-    put_for(world, "new", 2);
-    put_at(world, "new by duration", varve_expiry_after_ms(world->db, 2000));
-    pass(world, 1);
-    expect_left(world, "new", 1);
-    expect_left(world, "new by duration", 1);
-    pass(world, 1);
-    expect_left(world, "new", 0);
-    expect_left(world, "new by duration", 0);
+    put_for(f, "new", 2);
+    put_at(f, "new by duration", varve_expiry_after_ms(f->db, 2000));
+    pass(f, 1);
+    expect_left(f, "new", 1);
+    expect_left(f, "new by duration", 1);
+    pass(f, 1);
+    expect_left(f, "new", 0);
+    expect_left(f, "new by duration", 0);
 }
 
 static const struct {
@@ -142,92 +121,92 @@ static const struct {
 /* The clock is wrong for a second and then right again, while reads and writes continue. */
 TEST_LOOP(clock_step_that_is_corrected, 0, COUNT_OF(steps))
 {
-    struct world world;
+    struct fixture f;
     int64_t by_s = steps[_i].by_s, lost_s = steps[_i].believed ? by_s : 0;
-    world_init(&world, START_S);
-    put_for(&world, "short", 4);
-    put_for(&world, "long", 48 * HOUR_S);
-    wall_set(&world, START_S + (uint64_t)by_s);
-    expect_left(&world, "short", lost_s > 0 ? 0 : 4);
-    put_for(&world, "meanwhile", 10);
-    pass(&world, 1);
-    expect_left(&world, "meanwhile", 9);
-    wall_set(&world, START_S + 1);
-    expect_left(&world, "short", lost_s > 0 ? 0 : 3);
-    expect_left(&world, "long", 48 * HOUR_S - 1 - (uint64_t)lost_s);
-    expect_left(&world, "meanwhile", 9);
-    struct varve_stats stats = rig_stats(world.db);
+    set_up(&f, START_S);
+    put_for(&f, "short", 4);
+    put_for(&f, "long", 48 * HOUR_S);
+    wall_set(&f, START_S + (uint64_t)by_s);
+    expect_left(&f, "short", lost_s > 0 ? 0 : 4);
+    put_for(&f, "meanwhile", 10);
+    pass(&f, 1);
+    expect_left(&f, "meanwhile", 9);
+    wall_set(&f, START_S + 1);
+    expect_left(&f, "short", lost_s > 0 ? 0 : 3);
+    expect_left(&f, "long", 48 * HOUR_S - 1 - (uint64_t)lost_s);
+    expect_left(&f, "meanwhile", 9);
+    struct varve_stats stats = rig_stats(f.db);
     ck_assert_int_eq(stats.clock_offset_ms, lost_s * 1000);
     ck_assert_uint_eq(stats.clock_steps, 2);
-    expect_times_hold(&world);
-    settle(&world);
+    expect_times_hold(&f);
+    settle(&f);
     for (int clean = 0; clean < 2; clean++) {
-        machine_off(&world, clean, 2);
-        expect_left(&world, "short", 0);
-        expect_left(&world, "meanwhile", 9 - (clean ? 8 : 4));
-        expect_left(&world, "long", 48 * HOUR_S - 1 - (uint64_t)lost_s - (clean ? 8 : 4));
-        expect_times_hold(&world);
+        machine_off(&f, clean, 2);
+        expect_left(&f, "short", 0);
+        expect_left(&f, "meanwhile", 9 - (clean ? 8 : 4));
+        expect_left(&f, "long", 48 * HOUR_S - 1 - (uint64_t)lost_s - (clean ? 8 : 4));
+        expect_times_hold(&f);
     }
-    world_deinit(&world);
+    fixture_finish(&f);
 }
 
 /* Expiry is correct even if the write is the first operation after a clock step. */
 TEST_LOOP(first_write_after_a_clock_step, 0, COUNT_OF(steps))
 {
-    struct world world;
-    world_init(&world, START_S);
+    struct fixture f;
+    set_up(&f, START_S);
     for (unsigned i = 0; i < 2; i++) {
-        wall_set(&world, START_S + (i == 0 ? (uint64_t)steps[_i].by_s : 0));
-        put_for(&world, "k", 5);
-        expect_left(&world, "k", 5);
+        wall_set(&f, START_S + (i == 0 ? (uint64_t)steps[_i].by_s : 0));
+        put_for(&f, "k", 5);
+        expect_left(&f, "k", 5);
     }
-    world_deinit(&world);
+    fixture_finish(&f);
 }
 
 /* If the clock keeps jumping an hour forward and back, store time gains that hour only once. */
 TEST(clock_that_jumps_back_and_forth)
 {
-    struct world world;
-    world_init(&world, START_S);
-    put_for(&world, "k", 2 * HOUR_S);
+    struct fixture f;
+    set_up(&f, START_S);
+    put_for(&f, "k", 2 * HOUR_S);
     for (unsigned i = 0; i < 100; i++) {
-        wall_set(&world, START_S + HOUR_S);
-        expect_left(&world, "k", HOUR_S);
-        wall_set(&world, START_S);
-        expect_left(&world, "k", HOUR_S);
+        wall_set(&f, START_S + HOUR_S);
+        expect_left(&f, "k", HOUR_S);
+        wall_set(&f, START_S);
+        expect_left(&f, "k", HOUR_S);
     }
-    pass(&world, HOUR_S - 1);
-    expect_left(&world, "k", 1);
-    pass(&world, 1);
-    expect_left(&world, "k", 0);
-    world_deinit(&world);
+    pass(&f, HOUR_S - 1);
+    expect_left(&f, "k", 1);
+    pass(&f, 1);
+    expect_left(&f, "k", 0);
+    fixture_finish(&f);
 }
 
 /* A device without a clock battery starts in 1970 each time and sets its clock later. */
 TEST(device_without_a_clock_battery)
 {
-    struct world world;
-    world_init(&world, 100);
-    put_for(&world, "first", 2 * HOUR_S);
-    pass(&world, 10);
-    wall_set(&world, START_S);
-    expect_left(&world, "first", 2 * HOUR_S - 10);
-    expect_times_hold(&world);
-    put_for(&world, "second", 2 * HOUR_S);
+    struct fixture f;
+    set_up(&f, 100);
+    put_for(&f, "first", 2 * HOUR_S);
+    pass(&f, 10);
+    wall_set(&f, START_S);
+    expect_left(&f, "first", 2 * HOUR_S - 10);
+    expect_times_hold(&f);
+    put_for(&f, "second", 2 * HOUR_S);
     for (int clean = 0; clean < 2; clean++) {
-        uint64_t off_s = world.wall_s + 60;
-        world.wall_s = 100;
-        machine_off(&world, clean, 0); /* off for a minute, which the store cannot detect */
-        expect_left(&world, "second", 2 * HOUR_S - (clean ? 25 : 1)); /* a crash costs a second */
-        put_for(&world, "third", 30);
-        pass(&world, 20);
-        wall_set(&world, off_s + 20);
-        expect_left(&world, "third", 10);
-        expect_times_hold(&world);
-        expect_left(&world, "second", 2 * HOUR_S - (clean ? 47 : 23));
-        pass(&world, 2);
+        uint64_t off_s = wall_now_s + 60;
+        wall_now_s = 100;
+        machine_off(&f, clean, 0); /* off for a minute, which the store cannot detect */
+        expect_left(&f, "second", 2 * HOUR_S - (clean ? 25 : 1)); /* a crash costs a second */
+        put_for(&f, "third", 30);
+        pass(&f, 20);
+        wall_set(&f, off_s + 20);
+        expect_left(&f, "third", 10);
+        expect_times_hold(&f);
+        expect_left(&f, "second", 2 * HOUR_S - (clean ? 47 : 23));
+        pass(&f, 2);
     }
-    world_deinit(&world);
+    fixture_finish(&f);
 }
 
 /*
@@ -236,82 +215,82 @@ TEST(device_without_a_clock_battery)
  */
 TEST(old_store_with_time_far_ahead)
 {
-    struct world world;
-    world_init(&world, START_S);
-    put_for(&world, "k", 10 * YEAR_S + HOUR_S);
-    mutex_lock(&world.db->versions.manifest.mu.lock);
-    world.db->versions.manifest.mu.state.store_time_ms = (START_S + 10 * YEAR_S) * 1000;
-    world.db->versions.manifest.mu.state.wall_time_ms = (START_S + 10 * YEAR_S) * 1000;
-    must_ok(manifest_rotate_locked(&world.db->versions.manifest));
-    mutex_unlock(&world.db->versions.manifest.mu.lock);
-    machine_off(&world, false, 0);
-    expect_left(&world, "k", HOUR_S - 1);
-    expect_times_hold(&world);
-    machine_off(&world, true, HOUR_S - 4);
-    expect_left(&world, "k", 1);
-    expect_times_hold(&world);
-    expect_left(&world, "k", 0);
-    world_deinit(&world);
+    struct fixture f;
+    set_up(&f, START_S);
+    put_for(&f, "k", 10 * YEAR_S + HOUR_S);
+    mutex_lock(&f.db->versions.manifest.mu.lock);
+    f.db->versions.manifest.mu.state.store_time_ms = (START_S + 10 * YEAR_S) * 1000;
+    f.db->versions.manifest.mu.state.wall_time_ms = (START_S + 10 * YEAR_S) * 1000;
+    must_ok(manifest_rotate_locked(&f.db->versions.manifest));
+    mutex_unlock(&f.db->versions.manifest.mu.lock);
+    machine_off(&f, false, 0);
+    expect_left(&f, "k", HOUR_S - 1);
+    expect_times_hold(&f);
+    machine_off(&f, true, HOUR_S - 4);
+    expect_left(&f, "k", 1);
+    expect_times_hold(&f);
+    expect_left(&f, "k", 0);
+    fixture_finish(&f);
 }
 
 /* A key that expired by a clock step and was read as absent stays absent, even if the process
  * dies without another write and the clock is corrected. */
 TEST(keys_read_as_expired_stay_absent)
 {
-    struct world world;
+    struct fixture f;
     const struct varve_snapshot *snapshot = NULL;
-    world_init(&world, START_S);
-    put_for(&world, "k", 60);
-    ck_assert_int_eq(varve_snapshot_acquire(world.db, &snapshot), VARVE_OK);
-    wall_set(&world, START_S + HOUR_S);
-    expect_left(&world, "k", 0);
+    set_up(&f, START_S);
+    put_for(&f, "k", 60);
+    ck_assert_int_eq(varve_snapshot_acquire(f.db, &snapshot), VARVE_OK);
+    wall_set(&f, START_S + HOUR_S);
+    expect_left(&f, "k", 0);
     struct varve_value value = {0};
-    ck_assert_int_eq(varve_get(world.db, varve_slice_str("k"), snapshot, &value), VARVE_OK);
+    ck_assert_int_eq(varve_get(f.db, varve_slice_str("k"), snapshot, &value), VARVE_OK);
     varve_value_release(&value);
-    varve_snapshot_release(world.db, snapshot);
-    settle(&world);
-    db_abandon(world.db);
-    wall_set(&world, START_S);
-    world_open(&world);
-    expect_left(&world, "k", 0);
-    expect_times_hold(&world);
-    ck_assert_int_eq(varve_compact(world.db, true), VARVE_OK);
-    expect_left(&world, "k", 0);
-    world_deinit(&world);
+    varve_snapshot_release(f.db, snapshot);
+    settle(&f);
+    db_abandon(f.db);
+    wall_set(&f, START_S);
+    reopen(&f);
+    expect_left(&f, "k", 0);
+    expect_times_hold(&f);
+    ck_assert_int_eq(varve_compact(f.db, true), VARVE_OK);
+    expect_left(&f, "k", 0);
+    fixture_finish(&f);
 }
 
 /* Expiry times stay correct across a clock correction, both in a batch that is written again and in
  * one whose expiry was computed before the correction. */
 TEST(expiries_of_batches_in_flight)
 {
-    struct world world;
+    struct fixture f;
     struct varve_batch *batch = NULL;
-    world_init(&world, START_S);
-    wall_set(&world, START_S + 10 * YEAR_S);
-    uint64_t expires_at = varve_expiry_after_ms(world.db, 5000);
-    ck_assert_uint_eq(varve_expiry_unix_ms(world.db, expires_at), (world.wall_s + 5) * 1000);
+    set_up(&f, START_S);
+    wall_set(&f, START_S + 10 * YEAR_S);
+    uint64_t expires_at = varve_expiry_after_ms(f.db, 5000);
+    ck_assert_uint_eq(varve_expiry_unix_ms(f.db, expires_at), (wall_now_s + 5) * 1000);
     ck_assert_int_eq(varve_batch_new(&batch), VARVE_OK);
     ck_assert_int_eq(varve_batch_put_with(
                          batch, varve_slice_str("a"), varve_slice_str("v"),
-                         &(struct varve_attributes){.expires_at_ms = (world.wall_s + 5) * 1000ull}),
+                         &(struct varve_attributes){.expires_at_ms = (wall_now_s + 5) * 1000ull}),
                      VARVE_OK);
-    ck_assert_int_eq(varve_write(world.db, batch, VARVE_SYNC_ON, NULL), VARVE_OK);
-    wall_set(&world, START_S);
-    put_at(&world, "b", expires_at);
+    ck_assert_int_eq(varve_write(f.db, batch, VARVE_SYNC_ON, NULL), VARVE_OK);
+    wall_set(&f, START_S);
+    put_at(&f, "b", expires_at);
     ck_assert_int_eq(varve_batch_put_with(
                          batch, varve_slice_str("c"), varve_slice_str("v"),
-                         &(struct varve_attributes){.expires_at_ms = (world.wall_s + 5) * 1000ull}),
+                         &(struct varve_attributes){.expires_at_ms = (wall_now_s + 5) * 1000ull}),
                      VARVE_OK);
-    ck_assert_int_eq(varve_write(world.db, batch, VARVE_SYNC_ON, NULL), VARVE_OK);
-    ck_assert_int_eq(varve_write(world.db, batch, VARVE_SYNC_ON, NULL), VARVE_OK);
+    ck_assert_int_eq(varve_write(f.db, batch, VARVE_SYNC_ON, NULL), VARVE_OK);
+    ck_assert_int_eq(varve_write(f.db, batch, VARVE_SYNC_ON, NULL), VARVE_OK);
     varve_batch_free(batch);
-    pass(&world, 4);
+    pass(&f, 4);
     for (const char *const *key = (const char *const[]){"a", "b", "c", NULL}; *key != NULL; key++)
-        expect_left(&world, *key, 1);
-    pass(&world, 1);
+        expect_left(&f, *key, 1);
+    pass(&f, 1);
     for (const char *const *key = (const char *const[]){"a", "b", "c", NULL}; *key != NULL; key++)
-        expect_left(&world, *key, 0);
-    world_deinit(&world);
+        expect_left(&f, *key, 0);
+    fixture_finish(&f);
 }
 
 #define READERS 4u

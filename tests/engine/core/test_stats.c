@@ -324,7 +324,7 @@ TEST(level_0_slows_writes)
     fixture_finish(&f);
 }
 
-/* The fixture of the current test, for the callbacks note_waiting and open_or_fail. note_waiting
+/* The fixture of the current test, for the callback note_waiting. note_waiting
  * checks its statistics while a stalled writer waits for a job. */
 static enum varve_status (*disk_open)(struct env *, const char *, unsigned, struct env_file **);
 static struct fixture *waiting;
@@ -400,7 +400,6 @@ static void opening_fixture_init(struct fixture *f, size_t trigger, size_t stop)
     stall_fixture_init(f, trigger, stop);
     disk_open = f->ops->open;
     f->ops->open = open_or_fail;
-    waiting = f;
 }
 
 static void count_refusals(void *context, enum varve_log_level level, const char *text)

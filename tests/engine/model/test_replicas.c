@@ -76,12 +76,6 @@ static uint64_t below(uint64_t n)
     return prng_below(&world.prng, n);
 }
 
-static struct varve_slice key_of(uint64_t number)
-{
-    static const char names[KEYS + 1] = "abcdefghijklmnopqrstuvwxy";
-    return varve_slice_of(&names[number], 1);
-}
-
 static struct varve_slice value_of(uint64_t seed)
 {
     static uint8_t bytes[VALUE_BYTES_MAX];
@@ -102,7 +96,7 @@ static bool condition_add(struct varve_batch *batch, const struct step *step)
     const uint64_t key = below(KEYS), revision = below(3) > 0 ? step->cells[key].revision : 0;
     const bool negated = below(5) == 0;
     ck_ok(varve_batch_check(
-        batch, &(struct varve_check){.key = key_of(key),
+        batch, &(struct varve_check){.key = rig_letter_key(key),
                                      .kind = negated ? VARVE_CHECK_IS_NOT : VARVE_CHECK_IS,
                                      .revisions = &revision,
                                      .revision_count = 1}));
@@ -124,13 +118,13 @@ static void operation_add(struct varve_batch *batch, const struct step *step, st
         }
         if (kind % 4 == 0)
             given.modified_at_ms = cell->modified_ms = 1 + below(wall_ms);
-        ck_ok(varve_batch_put_with(batch, key_of(key), value_of(cell->value), &given));
+        ck_ok(varve_batch_put_with(batch, rig_letter_key(key), value_of(cell->value), &given));
     } else if (kind < 39) {
         *cell = (struct cell){0};
-        ck_ok(varve_batch_delete(batch, key_of(key)));
+        ck_ok(varve_batch_delete(batch, rig_letter_key(key)));
     } else {
         memset(cell, 0, (end - key) * sizeof *cell);
-        ck_ok(varve_batch_delete_range(batch, key_of(key), key_of(end)));
+        ck_ok(varve_batch_delete_range(batch, rig_letter_key(key), rig_letter_key(end)));
     }
 }
 
@@ -201,7 +195,7 @@ static void node_expect(const struct node *node)
         const struct cell *cell = &step->cells[key];
         struct varve_value value = {0};
         const uint64_t revision = revision_at(cell, step->log_ms);
-        ck_status(varve_get(node->db, key_of(key), NULL, &value),
+        ck_status(varve_get(node->db, rig_letter_key(key), NULL, &value),
                   revision != 0 ? VARVE_OK : VARVE_NOT_FOUND);
         if (revision == 0)
             continue;
@@ -428,7 +422,8 @@ static void world_init(uint64_t seed)
     disk_take(first, crash_env_new(seed));
     strcpy(first->path, RIG_STORE);
     node_open(first);
-    ck_ok(varve_put(first->db, key_of(0), value_of(7), VARVE_SYNC_OFF, &world.steps[0].revision));
+    ck_ok(varve_put(first->db, rig_letter_key(0), value_of(7), VARVE_SYNC_OFF,
+                    &world.steps[0].revision));
     ck_ok(varve_replica_begin(first->db));
     world.history = rig_stats(first->db).history;
     world.steps[0].log_ms = position_of(first).time_ms;

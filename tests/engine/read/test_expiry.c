@@ -8,9 +8,8 @@
 #include <stdlib.h>
 #include <string.h>
 
-#include "crash_env.h"
+#include "fixture.h"
 #include "must.h"
-#include "store_rig.h"
 #include "suite.h"
 
 #include "budget.h"
@@ -20,70 +19,53 @@
 #define START_S 1700000000u
 #define MS_AT(second) ((START_S + (uint64_t)(second)) * 1000)
 
-struct world {
-    struct crash_env *crash;
-    struct varve_options options;
-    struct varve_db *db;
-};
-
-static void world_init(struct world *world)
+static void set_up(struct fixture *f)
 {
-    *world = (struct world){.crash = crash_env_new(1)};
-    rig_options(&world->options);
-    crash_env_set_wall_ms(world->crash, START_S * 1000ull);
-    world->db = rig_open(crash_env_env(world->crash), &world->options);
-}
-
-static void world_deinit(struct world *world)
-{
-    ck_assert_int_eq(varve_close(world->db), VARVE_OK);
-    ck_assert_uint_eq(crash_env_handles(world->crash), 0);
-    crash_env_free(world->crash);
+    fixture_prepare(f, 1);
+    crash_env_set_wall_ms(f->crash, START_S * 1000ull);
+    reopen(f);
 }
 
 /* clock_before sets the clock to one millisecond before `second`, and clock_at exactly to it. */
-static void clock_before(struct world *world, uint64_t second)
+static void clock_before(struct fixture *f, uint64_t second)
 {
-    crash_env_set_wall_ms(world->crash, (START_S + second) * 1000 - 1);
+    crash_env_set_wall_ms(f->crash, (START_S + second) * 1000 - 1);
 }
-static void clock_at(struct world *world, uint64_t second)
+static void clock_at(struct fixture *f, uint64_t second)
 {
-    crash_env_set_wall_ms(world->crash, (START_S + second) * 1000);
+    crash_env_set_wall_ms(f->crash, (START_S + second) * 1000);
 }
 
-static void reopen(struct world *world)
+static void restart(struct fixture *f)
 {
-    ck_assert_int_eq(varve_close(world->db), VARVE_OK);
-    world->db = rig_open(crash_env_env(world->crash), &world->options);
+    shut(f);
+    reopen(f);
 }
 
 /* Cuts the power, which loses unsynced data, and reopens the store. */
-static void power_cut(struct world *world)
+static void restart_after_power_cut(struct fixture *f)
 {
-    struct crash_env *image = crash_env_cut(world->crash, 1, CRASH_CUT_NONE);
-    db_abandon(world->db);
-    crash_env_free(world->crash);
-    world->crash = image;
-    world->db = rig_open(crash_env_env(world->crash), &world->options);
+    power_cut(f, CRASH_CUT_NONE);
+    reopen(f);
 }
 
-static void process_dies(struct world *world)
+static void process_dies(struct fixture *f)
 {
-    db_abandon(world->db);
-    world->db = rig_open(crash_env_env(world->crash), &world->options);
+    die(f);
+    reopen(f);
 }
 
-static void flush(struct world *world)
+static void flush(struct fixture *f)
 {
-    ck_assert_int_eq(varve_flush(world->db, true), VARVE_OK);
+    ck_assert_int_eq(varve_flush(f->db, true), VARVE_OK);
 }
 
-static void compact(struct world *world)
+static void compact(struct fixture *f)
 {
-    ck_assert_int_eq(varve_compact(world->db, true), VARVE_OK);
+    ck_assert_int_eq(varve_compact(f->db, true), VARVE_OK);
 }
 
-static void put_until(struct world *world, const char *key, const char *value, uint64_t second)
+static void put_until(struct fixture *f, const char *key, const char *value, uint64_t second)
 {
     struct varve_batch *batch = NULL;
     ck_assert_int_eq(varve_batch_new(&batch), VARVE_OK);
@@ -91,20 +73,20 @@ static void put_until(struct world *world, const char *key, const char *value, u
         varve_batch_put_with(batch, varve_slice_str(key), varve_slice_str(value),
                              &(struct varve_attributes){.expires_at_ms = MS_AT(second)}),
         VARVE_OK);
-    ck_assert_int_eq(varve_write(world->db, batch, VARVE_SYNC_ON, NULL), VARVE_OK);
+    ck_assert_int_eq(varve_write(f->db, batch, VARVE_SYNC_ON, NULL), VARVE_OK);
     varve_batch_free(batch);
 }
 
-static void put(struct world *world, const char *key, const char *value)
+static void put(struct fixture *f, const char *key, const char *value)
 {
-    rig_put(world->db, key, value, VARVE_SYNC_ON);
+    rig_put(f->db, key, value, VARVE_SYNC_ON);
 }
 
 /*
  * Reads the key by get and with every way to position an iterator. The key must have this value and
  * expire at `second` (never, if that is 0). If `value` is NULL, the key must be absent.
  */
-static void expect(struct world *world, const struct varve_snapshot *snapshot, const char *key,
+static void expect(struct fixture *f, const struct varve_snapshot *snapshot, const char *key,
                    const char *value, uint64_t second)
 {
     const struct varve_iterator_options options = {.snapshot = snapshot};
@@ -113,7 +95,7 @@ static void expect(struct world *world, const struct varve_snapshot *snapshot, c
     struct varve_value found = {0};
     struct varve_iterator *it = NULL;
 
-    ck_assert_int_eq(varve_get(world->db, key_slice, snapshot, &found),
+    ck_assert_int_eq(varve_get(f->db, key_slice, snapshot, &found),
                      value != NULL ? VARVE_OK : VARVE_NOT_FOUND);
     if (value != NULL) {
         ck_assert(varve_slice_compare(found.data, varve_slice_str(value)) == 0);
@@ -121,7 +103,7 @@ static void expect(struct world *world, const struct varve_snapshot *snapshot, c
     }
     varve_value_release(&found);
 
-    ck_assert_int_eq(varve_iterator_new(world->db, &options, &it), VARVE_OK);
+    ck_assert_int_eq(varve_iterator_new(f->db, &options, &it), VARVE_OK);
     for (unsigned way = 0; way < 4; way++) {
         enum varve_status status = way == 0   ? varve_iterator_seek(it, key_slice)
                                    : way == 1 ? varve_iterator_seek_for_prev(it, key_slice)
@@ -142,9 +124,9 @@ static void expect(struct world *world, const struct varve_snapshot *snapshot, c
     varve_iterator_free(it);
 }
 
-static const struct version *version_now(const struct world *world)
+static const struct version *version_now(const struct fixture *f)
 {
-    return world->db->versions.read_state.rw.read_state->version;
+    return f->db->versions.read_state.rw.read_state->version;
 }
 
 /* Statistics summed over all tables. counts_read checks that the manifest and the tables agree on
@@ -153,28 +135,28 @@ struct counts {
     uint64_t tables, entries, tombstones, expiring, expiry_min_ms, expiry_max_ms;
 };
 
-static void counts_compare(struct world *world, const struct table *table)
+static void counts_compare(struct fixture *f, const struct table *table)
 {
     struct table_handle *handle = NULL;
-    ck_assert_int_eq(table_cache_acquire(world->db->tables, table, &handle, NULL), VARVE_OK);
+    ck_assert_int_eq(table_cache_acquire(f->db->tables, table, &handle, NULL), VARVE_OK);
     const struct sstable_properties *own = sstable_reader_properties(table_handle_reader(handle));
     ck_assert_uint_eq(own->entry_count, table->meta.entry_count);
     ck_assert_uint_eq(own->tombstone_count, table->meta.tombstone_count);
     ck_assert_uint_eq(own->expiring_count, table->meta.expiring_count);
     ck_assert_uint_eq(own->expiry_min_ms, table->meta.expiry_min_ms);
     ck_assert_uint_eq(own->expiry_max_ms, table->meta.expiry_max_ms);
-    table_cache_release(world->db->tables, handle);
+    table_cache_release(f->db->tables, handle);
 }
 
-static struct counts counts_read(struct world *world)
+static struct counts counts_read(struct fixture *f)
 {
     struct counts counts = {0};
     for (size_t l = 0; l < VARVE_LEVELS_MAX; l++)
-        for (size_t r = 0; r < version_now(world)->levels[l].run_count; r++) {
-            const struct run *run = &version_now(world)->levels[l].runs[r];
+        for (size_t r = 0; r < version_now(f)->levels[l].run_count; r++) {
+            const struct run *run = &version_now(f)->levels[l].runs[r];
             for (size_t t = 0; t < run->table_count; t++) {
                 const struct manifest_table *meta = &run->tables[t]->meta;
-                counts_compare(world, run->tables[t]);
+                counts_compare(f, run->tables[t]);
                 counts.tables++;
                 counts.entries += meta->entry_count;
                 counts.tombstones += meta->tombstone_count;
@@ -189,10 +171,10 @@ static struct counts counts_read(struct world *world)
     return counts;
 }
 
-static void expect_counts(struct world *world, uint64_t tables, uint64_t entries,
-                          uint64_t tombstones, uint64_t expiring)
+static void expect_counts(struct fixture *f, uint64_t tables, uint64_t entries, uint64_t tombstones,
+                          uint64_t expiring)
 {
-    struct counts counts = counts_read(world);
+    struct counts counts = counts_read(f);
     ck_assert_uint_eq(counts.tables, tables);
     ck_assert_uint_eq(counts.entries, entries);
     ck_assert_uint_eq(counts.tombstones, tombstones);
@@ -201,11 +183,11 @@ static void expect_counts(struct world *world, uint64_t tables, uint64_t entries
 
 TEST(batches_with_expiries)
 {
-    struct world world;
+    struct fixture f;
     struct varve_batch *batch = NULL;
     uint8_t key[VARVE_KEY_BYTES_MAX + 1];
     struct varve_slice value = varve_slice_str("value");
-    world_init(&world);
+    set_up(&f);
     memset(key, 'k', sizeof key);
     ck_assert_int_eq(varve_batch_new(&batch), VARVE_OK);
     ck_assert_int_eq(varve_batch_put_with(batch, varve_slice_of(NULL, 0), value,
@@ -237,53 +219,53 @@ TEST(batches_with_expiries)
      * Adds an empty value, and lowers the value size limit to the size of "value". The batch must
      * still be accepted, because the expiry time does not count towards the limit.
      */
-    world.options.max_value_bytes = 5;
-    reopen(&world);
+    f.options.max_value_bytes = 5;
+    restart(&f);
     ck_assert_int_eq(varve_batch_put_with(batch, varve_slice_str("e"), varve_slice_of(NULL, 0),
                                           &(struct varve_attributes){.expires_at_ms = MS_AT(9)}),
                      VARVE_OK);
-    ck_assert_int_eq(varve_write(world.db, batch, VARVE_SYNC_ON, NULL), VARVE_OK);
-    expect(&world, NULL, "a", "value", 9);
-    expect(&world, NULL, "b", "value", 0);
-    expect(&world, NULL, "c", NULL, 0);
-    expect(&world, NULL, "d", "value", 9);
-    expect(&world, NULL, "e", "", 9);
-    clock_at(&world, 9);
-    expect(&world, NULL, "a", NULL, 0);
-    expect(&world, NULL, "b", "value", 0);
-    expect(&world, NULL, "d", NULL, 0);
-    expect(&world, NULL, "e", NULL, 0);
+    ck_assert_int_eq(varve_write(f.db, batch, VARVE_SYNC_ON, NULL), VARVE_OK);
+    expect(&f, NULL, "a", "value", 9);
+    expect(&f, NULL, "b", "value", 0);
+    expect(&f, NULL, "c", NULL, 0);
+    expect(&f, NULL, "d", "value", 9);
+    expect(&f, NULL, "e", "", 9);
+    clock_at(&f, 9);
+    expect(&f, NULL, "a", NULL, 0);
+    expect(&f, NULL, "b", "value", 0);
+    expect(&f, NULL, "d", NULL, 0);
+    expect(&f, NULL, "e", NULL, 0);
     varve_batch_clear(batch);
     ck_assert_int_eq(varve_batch_put_with(batch, varve_slice_str("e"), varve_slice_str("123456"),
                                           &(struct varve_attributes){.expires_at_ms = MS_AT(20)}),
                      VARVE_OK);
-    ck_assert_int_eq(varve_write(world.db, batch, VARVE_SYNC_ON, NULL), VARVE_TOO_LARGE);
+    ck_assert_int_eq(varve_write(f.db, batch, VARVE_SYNC_ON, NULL), VARVE_TOO_LARGE);
     varve_batch_free(batch);
-    world_deinit(&world);
+    fixture_finish(&f);
 }
 
 /* What happens between a write and a read. */
 enum move { STAY, FLUSH, COMPACT, REOPEN, DIE, CUT, MOVES };
-static void move(struct world *world, enum move how)
+static void move(struct fixture *f, enum move how)
 {
     switch (how) {
     case STAY:
     case MOVES:
         break;
     case FLUSH:
-        flush(world);
+        flush(f);
         break;
     case COMPACT:
-        compact(world);
+        compact(f);
         break;
     case REOPEN:
-        reopen(world);
+        restart(f);
         break;
     case DIE:
-        process_dies(world);
+        process_dies(f);
         break;
     case CUT:
-        power_cut(world);
+        restart_after_power_cut(f);
         break;
     }
 }
@@ -294,56 +276,56 @@ static void move(struct world *world, enum move how)
  */
 TEST_LOOP(absent_from_the_expiry_second_on, 0, MOVES)
 {
-    struct world world;
-    world_init(&world);
-    put(&world, "a", "always");
-    put_until(&world, "k", "value", 10);
-    put_until(&world, "past", "value", 0);
-    put_until(&world, "late", "value", UINT64_MAX / 1000 - START_S);
-    put(&world, "z", "always");
-    move(&world, (enum move)_i);
-    clock_before(&world, 10);
-    expect(&world, NULL, "k", "value", 10);
-    expect(&world, NULL, "past", NULL, 0);
-    clock_at(&world, 10);
-    expect(&world, NULL, "k", NULL, 0);
-    expect(&world, NULL, "late", "value", UINT64_MAX / 1000 - START_S);
-    expect(&world, NULL, "a", "always", 0);
-    expect(&world, NULL, "z", "always", 0);
-    world_deinit(&world);
+    struct fixture f;
+    set_up(&f);
+    put(&f, "a", "always");
+    put_until(&f, "k", "value", 10);
+    put_until(&f, "past", "value", 0);
+    put_until(&f, "late", "value", UINT64_MAX / 1000 - START_S);
+    put(&f, "z", "always");
+    move(&f, (enum move)_i);
+    clock_before(&f, 10);
+    expect(&f, NULL, "k", "value", 10);
+    expect(&f, NULL, "past", NULL, 0);
+    clock_at(&f, 10);
+    expect(&f, NULL, "k", NULL, 0);
+    expect(&f, NULL, "late", "value", UINT64_MAX / 1000 - START_S);
+    expect(&f, NULL, "a", "always", 0);
+    expect(&f, NULL, "z", "always", 0);
+    fixture_finish(&f);
 }
 
 TEST(visible_in_older_snapshots)
 {
-    struct world world;
+    struct fixture f;
     const struct varve_snapshot *early = NULL, *late = NULL;
     struct varve_iterator *it = NULL;
-    world_init(&world);
-    put_until(&world, "k", "value", 10);
-    clock_before(&world, 10);
-    ck_assert_int_eq(varve_snapshot_acquire(world.db, &early), VARVE_OK);
-    ck_assert_int_eq(varve_iterator_new(world.db, NULL, &it), VARVE_OK);
-    clock_at(&world, 10);
-    ck_assert_int_eq(varve_snapshot_acquire(world.db, &late), VARVE_OK);
+    set_up(&f);
+    put_until(&f, "k", "value", 10);
+    clock_before(&f, 10);
+    ck_assert_int_eq(varve_snapshot_acquire(f.db, &early), VARVE_OK);
+    ck_assert_int_eq(varve_iterator_new(f.db, NULL, &it), VARVE_OK);
+    clock_at(&f, 10);
+    ck_assert_int_eq(varve_snapshot_acquire(f.db, &late), VARVE_OK);
     for (unsigned i = 0; i < 3; i++) {
-        expect(&world, early, "k", "value", 10);
-        expect(&world, late, "k", NULL, 0);
-        expect(&world, NULL, "k", NULL, 0);
+        expect(&f, early, "k", "value", 10);
+        expect(&f, late, "k", NULL, 0);
+        expect(&f, NULL, "k", NULL, 0);
         ck_assert_int_eq(varve_iterator_seek_first(it), VARVE_OK);
         ck_assert_uint_eq(varve_iterator_attributes(it).expires_at_ms, MS_AT(10));
         if (i == 0)
-            flush(&world);
+            flush(&f);
         else
-            compact(&world);
+            compact(&f);
     }
-    expect_counts(&world, 1, 1, 0, 1);
+    expect_counts(&f, 1, 1, 0, 1);
     varve_iterator_free(it);
-    varve_snapshot_release(world.db, early);
-    compact(&world);
-    expect(&world, late, "k", NULL, 0);
-    expect_counts(&world, 0, 0, 0, 0);
-    varve_snapshot_release(world.db, late);
-    world_deinit(&world);
+    varve_snapshot_release(f.db, early);
+    compact(&f);
+    expect(&f, late, "k", NULL, 0);
+    expect_counts(&f, 0, 0, 0, 0);
+    varve_snapshot_release(f.db, late);
+    fixture_finish(&f);
 }
 
 /*
@@ -352,243 +334,243 @@ TEST(visible_in_older_snapshots)
  */
 TEST(expired_keys_are_dropped_like_tombstones)
 {
-    struct world world;
-    world_init(&world);
-    world.options.level0_trigger = 2;
-    reopen(&world);
-    put(&world, "k", "older");
+    struct fixture f;
+    set_up(&f);
+    f.options.level0_trigger = 2;
+    restart(&f);
+    put(&f, "k", "older");
     for (char key[2] = "a"; key[0] < 'z'; key[0]++)
-        put(&world, key, "much more than the tiers' share of the last level");
-    compact(&world);
-    expect_counts(&world, 1, 25, 0, 0);
-    put_until(&world, "k", "value", 10);
-    flush(&world);
-    expect_counts(&world, 2, 26, 0, 1);
-    clock_at(&world, 10);
-    put(&world, "l", "newer");
-    flush(&world);
-    ck_assert_uint_eq(version_now(&world)->levels[0].run_count, 2);
+        put(&f, key, "much more than the tiers' share of the last level");
+    compact(&f);
+    expect_counts(&f, 1, 25, 0, 0);
+    put_until(&f, "k", "value", 10);
+    flush(&f);
+    expect_counts(&f, 2, 26, 0, 1);
+    clock_at(&f, 10);
+    put(&f, "l", "newer");
+    flush(&f);
+    ck_assert_uint_eq(version_now(&f)->levels[0].run_count, 2);
     /* Compacts level 0 into level 1. The old "k" stays in the last level. */
-    while (version_now(&world)->levels[0].run_count > 0)
-        ck_assert(db_step(world.db));
-    ck_assert_uint_eq(version_now(&world)->levels[1].run_count, 1);
-    expect_counts(&world, 2, 27, 1, 0);
-    expect(&world, NULL, "k", NULL, 0);
-    reopen(&world);
-    expect(&world, NULL, "k", NULL, 0);
-    compact(&world);
-    expect_counts(&world, 1, 24, 0, 0);
-    expect(&world, NULL, "k", NULL, 0);
-    expect(&world, NULL, "l", "newer", 0);
-    world_deinit(&world);
+    while (version_now(&f)->levels[0].run_count > 0)
+        ck_assert(db_step(f.db));
+    ck_assert_uint_eq(version_now(&f)->levels[1].run_count, 1);
+    expect_counts(&f, 2, 27, 1, 0);
+    expect(&f, NULL, "k", NULL, 0);
+    restart(&f);
+    expect(&f, NULL, "k", NULL, 0);
+    compact(&f);
+    expect_counts(&f, 1, 24, 0, 0);
+    expect(&f, NULL, "k", NULL, 0);
+    expect(&f, NULL, "l", "newer", 0);
+    fixture_finish(&f);
 }
 
 /* A flush turns expired entries into tombstones and never drops them. */
 TEST(flush_keeps_a_tombstone)
 {
-    struct world world;
-    world_init(&world);
-    put(&world, "k", "older");
-    compact(&world);
-    put_until(&world, "k", "value", 10);
-    clock_at(&world, 10);
-    flush(&world);
-    expect_counts(&world, 2, 2, 1, 0);
-    expect(&world, NULL, "k", NULL, 0);
-    compact(&world);
-    expect_counts(&world, 0, 0, 0, 0);
-    world_deinit(&world);
+    struct fixture f;
+    set_up(&f);
+    put(&f, "k", "older");
+    compact(&f);
+    put_until(&f, "k", "value", 10);
+    clock_at(&f, 10);
+    flush(&f);
+    expect_counts(&f, 2, 2, 1, 0);
+    expect(&f, NULL, "k", NULL, 0);
+    compact(&f);
+    expect_counts(&f, 0, 0, 0, 0);
+    fixture_finish(&f);
 }
 
 /* Writes 100 keys to the last level. Key number i expires at second i + 1. */
-static void garbage_fill(struct world *world)
+static void garbage_fill(struct fixture *f)
 {
     char key[8];
     for (unsigned i = 0; i < 100; i++) {
         snprintf(key, sizeof key, "k%03u", i);
-        put_until(world, key, "value", i + 1);
+        put_until(f, key, "value", i + 1);
     }
-    compact(world);
-    expect_counts(world, 1, 100, 0, 100);
+    compact(f);
+    expect_counts(f, 1, 100, 0, 100);
 }
 
-static uint64_t garbage_compactions(struct world *world)
+static uint64_t garbage_compactions(struct fixture *f)
 {
     uint64_t count = 0;
     for (size_t l = 0; l < VARVE_LEVELS_MAX; l++)
-        count += world->db->core.counters.compactions[l][COMPACTION_GARBAGE].count;
+        count += f->db->core.counters.compactions[l][COMPACTION_GARBAGE].count;
     return count;
 }
 
 TEST(mostly_expired_tables_are_compacted)
 {
-    struct world world;
+    struct fixture f;
     const struct varve_snapshot *snapshot = NULL;
-    world_init(&world);
-    garbage_fill(&world);
-    clock_at(&world, 49);
-    background_schedule_compaction(&world.db->background);
-    rig_run_jobs(world.db);
-    ck_assert_uint_eq(garbage_compactions(&world), 0);
-    expect_counts(&world, 1, 100, 0, 100);
+    set_up(&f);
+    garbage_fill(&f);
+    clock_at(&f, 49);
+    background_schedule_compaction(&f.db->background);
+    rig_run_jobs(f.db);
+    ck_assert_uint_eq(garbage_compactions(&f), 0);
+    expect_counts(&f, 1, 100, 0, 100);
 
-    ck_assert_int_eq(varve_snapshot_acquire(world.db, &snapshot), VARVE_OK);
-    clock_at(&world, 50);
-    background_schedule_compaction(&world.db->background);
-    rig_run_jobs(world.db);
-    ck_assert_uint_eq(garbage_compactions(&world), 0); /* the snapshot still sees expired keys */
-    expect(&world, snapshot, "k049", "value", 50);
-    varve_snapshot_release(world.db, snapshot);
+    ck_assert_int_eq(varve_snapshot_acquire(f.db, &snapshot), VARVE_OK);
+    clock_at(&f, 50);
+    background_schedule_compaction(&f.db->background);
+    rig_run_jobs(f.db);
+    ck_assert_uint_eq(garbage_compactions(&f), 0); /* the snapshot still sees expired keys */
+    expect(&f, snapshot, "k049", "value", 50);
+    varve_snapshot_release(f.db, snapshot);
 
-    background_schedule_compaction(&world.db->background);
-    rig_run_jobs(world.db);
-    ck_assert_uint_eq(garbage_compactions(&world), 1);
-    expect_counts(&world, 1, 50, 0, 50);
-    ck_assert_uint_eq(counts_read(&world).expiry_min_ms, MS_AT(51));
-    ck_assert_uint_eq(counts_read(&world).expiry_max_ms, MS_AT(100));
-    expect(&world, NULL, "k049", NULL, 0);
-    expect(&world, NULL, "k050", "value", 51);
+    background_schedule_compaction(&f.db->background);
+    rig_run_jobs(f.db);
+    ck_assert_uint_eq(garbage_compactions(&f), 1);
+    expect_counts(&f, 1, 50, 0, 50);
+    ck_assert_uint_eq(counts_read(&f).expiry_min_ms, MS_AT(51));
+    ck_assert_uint_eq(counts_read(&f).expiry_max_ms, MS_AT(100));
+    expect(&f, NULL, "k049", NULL, 0);
+    expect(&f, NULL, "k050", "value", 51);
 
-    clock_at(&world, 100);
-    reopen(&world); /* an open checks whether a compaction is due */
-    rig_run_jobs(world.db);
-    ck_assert_uint_eq(garbage_compactions(&world), 1);
-    expect_counts(&world, 0, 0, 0, 0);
-    world_deinit(&world);
+    clock_at(&f, 100);
+    restart(&f); /* an open checks whether a compaction is due */
+    rig_run_jobs(f.db);
+    ck_assert_uint_eq(garbage_compactions(&f), 1);
+    expect_counts(&f, 0, 0, 0, 0);
+    fixture_finish(&f);
 }
 
 TEST(idle_store_compacts_expired_entries)
 {
-    struct world world;
-    world_init(&world);
-    garbage_fill(&world);
-    rig_run_jobs(world.db);
-    clock_at(&world, 49);
-    db_idle(world.db);
-    rig_run_jobs(world.db);
-    ck_assert_uint_eq(garbage_compactions(&world),
+    struct fixture f;
+    set_up(&f);
+    garbage_fill(&f);
+    rig_run_jobs(f.db);
+    clock_at(&f, 49);
+    db_idle(f.db);
+    rig_run_jobs(f.db);
+    ck_assert_uint_eq(garbage_compactions(&f),
                       0); /* more than half of the table's keys are alive */
-    clock_at(&world, 100);
-    db_idle(world.db);
-    rig_run_jobs(world.db);
-    ck_assert_uint_eq(garbage_compactions(&world), 1);
-    expect_counts(&world, 0, 0, 0, 0);
-    world_deinit(&world);
+    clock_at(&f, 100);
+    db_idle(f.db);
+    rig_run_jobs(f.db);
+    ck_assert_uint_eq(garbage_compactions(&f), 1);
+    expect_counts(&f, 0, 0, 0, 0);
+    fixture_finish(&f);
 }
 
 TEST_LOOP(clock_set_back, 0, 2 * MOVES)
 {
-    struct world world;
+    struct fixture f;
     const struct varve_snapshot *snapshot = NULL;
-    world_init(&world);
-    put(&world, "k", "older");
-    compact(&world);
-    put_until(&world, "k", "value", 10);
-    put_until(&world, "l", "value", 20);
+    set_up(&f);
+    put(&f, "k", "older");
+    compact(&f);
+    put_until(&f, "k", "value", 10);
+    put_until(&f, "l", "value", 20);
     if (_i % 2 == 1)
-        flush(&world);
-    clock_at(&world, 10);
-    expect(&world, NULL, "k", NULL, 0);
-    clock_at(&world, 0);
-    expect(&world, NULL, "k", NULL, 0); /* a key that was read as expired stays absent */
-    ck_assert_int_eq(varve_snapshot_acquire(world.db, &snapshot), VARVE_OK);
-    expect(&world, snapshot, "k", NULL, 0);
-    varve_snapshot_release(world.db, snapshot);
-    put(&world, "other", "value"); /* the frame of this write records the time */
-    move(&world, (enum move)(_i / 2));
-    expect(&world, NULL, "k", NULL, 0);
+        flush(&f);
+    clock_at(&f, 10);
+    expect(&f, NULL, "k", NULL, 0);
+    clock_at(&f, 0);
+    expect(&f, NULL, "k", NULL, 0); /* a key that was read as expired stays absent */
+    ck_assert_int_eq(varve_snapshot_acquire(f.db, &snapshot), VARVE_OK);
+    expect(&f, snapshot, "k", NULL, 0);
+    varve_snapshot_release(f.db, snapshot);
+    put(&f, "other", "value"); /* the frame of this write records the time */
+    move(&f, (enum move)(_i / 2));
+    expect(&f, NULL, "k", NULL, 0);
     /* "l" had 10 seconds left when the clock was set back to 0, so it reports expiry at 10. A crash
      * takes one of them. */
-    const uint64_t lease_s = core_store_time_ms(&world.db->core) / 1000 - (START_S + 10);
+    const uint64_t lease_s = core_store_time_ms(&f.db->core) / 1000 - (START_S + 10);
     ck_assert_uint_le(lease_s, 1);
-    expect(&world, NULL, "l", "value", 10 - lease_s);
-    compact(&world);
-    expect(&world, NULL, "k", NULL, 0);
-    expect_counts(&world, 1, 2, 0, 1);
-    clock_at(&world, 11);
-    expect(&world, NULL, "k", NULL, 0);
-    expect(&world, NULL, "l", "value", 20);
-    world_deinit(&world);
+    expect(&f, NULL, "l", "value", 10 - lease_s);
+    compact(&f);
+    expect(&f, NULL, "k", NULL, 0);
+    expect_counts(&f, 1, 2, 0, 1);
+    clock_at(&f, 11);
+    expect(&f, NULL, "k", NULL, 0);
+    expect(&f, NULL, "l", "value", 20);
+    fixture_finish(&f);
 }
 
 /* Each compaction that evaluates expiry records its time in the manifest, even if nothing is
  * written afterwards. */
 TEST(clock_set_back_after_a_compaction)
 {
-    struct world world;
-    world_init(&world);
-    put_until(&world, "k", "value", 10);
-    put_until(&world, "l", "value", 20);
-    flush(&world);
-    clock_at(&world, 10);
-    compact(&world);
-    expect_counts(&world, 1, 1, 0, 1);
-    clock_at(&world, 0);
-    power_cut(&world);
-    ck_assert_uint_eq(core_store_time_ms(&world.db->core), MS_AT(10) + STORE_CLOCK_LEASE_MS);
-    expect(&world, NULL, "k", NULL, 0);
-    expect(&world, NULL, "l", "value", 9);
-    world_deinit(&world);
+    struct fixture f;
+    set_up(&f);
+    put_until(&f, "k", "value", 10);
+    put_until(&f, "l", "value", 20);
+    flush(&f);
+    clock_at(&f, 10);
+    compact(&f);
+    expect_counts(&f, 1, 1, 0, 1);
+    clock_at(&f, 0);
+    restart_after_power_cut(&f);
+    ck_assert_uint_eq(core_store_time_ms(&f.db->core), MS_AT(10) + STORE_CLOCK_LEASE_MS);
+    expect(&f, NULL, "k", NULL, 0);
+    expect(&f, NULL, "l", "value", 9);
+    fixture_finish(&f);
 }
 
 /* Two writes of a key, with every combination of events between and after them. */
 TEST(overwrites_with_and_without_expiry)
 {
     for (unsigned i = 0; i < MOVES * MOVES; i++) {
-        struct world world;
-        world_init(&world);
-        put_until(&world, "expiring first", "1", 10);
-        put(&world, "expiring last", "1");
-        put_until(&world, "longer", "1", 10);
-        put_until(&world, "shorter", "1", 20);
-        move(&world, (enum move)(i % MOVES));
-        put(&world, "expiring first", "2");
-        put_until(&world, "expiring last", "2", 10);
-        put_until(&world, "longer", "2", 20);
-        put_until(&world, "shorter", "2", 10);
-        move(&world, (enum move)(i / MOVES));
-        expect(&world, NULL, "expiring first", "2", 0);
-        expect(&world, NULL, "expiring last", "2", 10);
-        clock_at(&world, 10);
+        struct fixture f;
+        set_up(&f);
+        put_until(&f, "expiring first", "1", 10);
+        put(&f, "expiring last", "1");
+        put_until(&f, "longer", "1", 10);
+        put_until(&f, "shorter", "1", 20);
+        move(&f, (enum move)(i % MOVES));
+        put(&f, "expiring first", "2");
+        put_until(&f, "expiring last", "2", 10);
+        put_until(&f, "longer", "2", 20);
+        put_until(&f, "shorter", "2", 10);
+        move(&f, (enum move)(i / MOVES));
+        expect(&f, NULL, "expiring first", "2", 0);
+        expect(&f, NULL, "expiring last", "2", 10);
+        clock_at(&f, 10);
         for (unsigned m = 0; m < MOVES; m++) {
-            expect(&world, NULL, "expiring first", "2", 0);
-            expect(&world, NULL, "expiring last", NULL, 0);
-            expect(&world, NULL, "longer", "2", 20);
-            expect(&world, NULL, "shorter", NULL, 0);
-            move(&world, (enum move)m);
+            expect(&f, NULL, "expiring first", "2", 0);
+            expect(&f, NULL, "expiring last", NULL, 0);
+            expect(&f, NULL, "longer", "2", 20);
+            expect(&f, NULL, "shorter", NULL, 0);
+            move(&f, (enum move)m);
         }
-        expect_counts(&world, 1, 2, 0, 1);
-        world_deinit(&world);
+        expect_counts(&f, 1, 2, 0, 1);
+        fixture_finish(&f);
     }
 }
 
 TEST(statistics_of_expiring_entries)
 {
-    struct world world;
-    world_init(&world);
-    put(&world, "a", "value");
-    put_until(&world, "b", "value", 30);
-    put_until(&world, "c", "value", 20);
-    put_until(&world, "d", "value", 40);
-    ck_assert_int_eq(varve_delete(world.db, varve_slice_str("e"), VARVE_SYNC_ON, NULL), VARVE_OK);
-    flush(&world);
+    struct fixture f;
+    set_up(&f);
+    put(&f, "a", "value");
+    put_until(&f, "b", "value", 30);
+    put_until(&f, "c", "value", 20);
+    put_until(&f, "d", "value", 40);
+    ck_assert_int_eq(varve_delete(f.db, varve_slice_str("e"), VARVE_SYNC_ON, NULL), VARVE_OK);
+    flush(&f);
     for (unsigned i = 0; i < 3; i++) {
-        struct counts counts = counts_read(&world);
-        expect_counts(&world, 1, 5, 1, 3);
+        struct counts counts = counts_read(&f);
+        expect_counts(&f, 1, 5, 1, 3);
         ck_assert_uint_eq(counts.expiry_min_ms, MS_AT(20));
         ck_assert_uint_eq(counts.expiry_max_ms, MS_AT(40));
-        move(&world, i == 0 ? REOPEN : CUT);
+        move(&f, i == 0 ? REOPEN : CUT);
     }
-    clock_at(&world, 20);
-    compact(&world);
-    struct counts counts = counts_read(&world);
-    expect_counts(&world, 1, 3, 0, 2);
+    clock_at(&f, 20);
+    compact(&f);
+    struct counts counts = counts_read(&f);
+    expect_counts(&f, 1, 3, 0, 2);
     ck_assert_uint_eq(counts.expiry_min_ms, MS_AT(30));
-    clock_at(&world, 40);
-    compact(&world);
-    expect_counts(&world, 1, 1, 0, 0);
-    ck_assert_uint_eq(counts_read(&world).expiry_max_ms, 0);
-    world_deinit(&world);
+    clock_at(&f, 40);
+    compact(&f);
+    expect_counts(&f, 1, 1, 0, 0);
+    ck_assert_uint_eq(counts_read(&f).expiry_max_ms, 0);
+    fixture_finish(&f);
 }
 
 /*
@@ -598,12 +580,12 @@ TEST(statistics_of_expiring_entries)
 TEST(many_keys)
 {
     uint64_t keys = budget_is_long() ? 1000000 : 20000, alive = 0;
-    struct world world;
+    struct fixture f;
     struct varve_batch *batch = NULL;
     struct varve_stats stats = {0};
     struct varve_iterator *it = NULL;
     char key[16];
-    world_init(&world);
+    set_up(&f);
     ck_assert_int_eq(varve_batch_new(&batch), VARVE_OK);
     for (uint64_t i = 0; i < keys; i++) {
         snprintf(key, sizeof key, "%08" PRIu64, i * 7919 % keys);
@@ -613,23 +595,23 @@ TEST(many_keys)
             VARVE_OK);
         if (varve_batch_count(batch) < 500)
             continue;
-        ck_assert_int_eq(varve_write(world.db, batch, VARVE_SYNC_OFF, NULL), VARVE_OK);
+        ck_assert_int_eq(varve_write(f.db, batch, VARVE_SYNC_OFF, NULL), VARVE_OK);
         varve_batch_clear(batch);
     }
     for (uint64_t second = 0; second <= 100; second += 25) {
-        clock_at(&world, second);
+        clock_at(&f, second);
         for (unsigned merged = 0; merged < 2; merged++) {
             alive = 0;
-            ck_assert_int_eq(varve_iterator_new(world.db, NULL, &it), VARVE_OK);
+            ck_assert_int_eq(varve_iterator_new(f.db, NULL, &it), VARVE_OK);
             enum varve_status status = varve_iterator_seek_first(it);
             for (; status == VARVE_OK; status = varve_iterator_next(it), alive++)
                 ck_assert_uint_gt(varve_iterator_attributes(it).expires_at_ms, MS_AT(second));
             ck_assert_int_eq(status, VARVE_END);
             varve_iterator_free(it);
             ck_assert_uint_eq(alive, keys / 100 * (100 - second));
-            compact(&world);
+            compact(&f);
         }
-        varve_stats_read(world.db, &stats);
+        varve_stats_read(f.db, &stats);
         uint64_t entries = 0;
         for (size_t l = 0; l < VARVE_LEVELS_MAX; l++)
             entries += stats.levels[l].entries;
@@ -637,7 +619,7 @@ TEST(many_keys)
     }
     ck_assert_uint_eq(stats.table_bytes, 0);
     varve_batch_free(batch);
-    world_deinit(&world);
+    fixture_finish(&f);
 }
 
 enum witness { BY_GET, BY_SCAN, BY_REVERSE_SCAN, BY_CONDITION, WITNESSES };
@@ -683,118 +665,118 @@ static void session_put(struct varve_db *db, uint64_t seconds)
 TEST_LOOP(a_key_read_as_expired_stays_so_after_a_crash, 0, 2 * WITNESSES)
 {
     for (uint64_t seconds = 1; seconds <= 3; seconds++) {
-        struct world world;
-        world_init(&world);
-        session_put(world.db, seconds);
+        struct fixture f;
+        set_up(&f);
+        session_put(f.db, seconds);
         if (_i >= WITNESSES)
-            flush(&world);
-        crash_env_pass_ms(world.crash, seconds * 1000);
-        ck_assert(is_seen_as_expired(world.db, (enum witness)(_i % WITNESSES)));
-        crash_env_set_wall_ms(world.crash, (START_S - 3600) * 1000ull);
-        power_cut(&world);
-        power_cut(&world);
-        rig_expect(world.db, "session", NULL);
-        world_deinit(&world);
+            flush(&f);
+        crash_env_pass_ms(f.crash, seconds * 1000);
+        ck_assert(is_seen_as_expired(f.db, (enum witness)(_i % WITNESSES)));
+        crash_env_set_wall_ms(f.crash, (START_S - 3600) * 1000ull);
+        restart_after_power_cut(&f);
+        restart_after_power_cut(&f);
+        rig_expect(f.db, "session", NULL);
+        fixture_finish(&f);
     }
 }
 
 /* Only a read that meets a newly expired key saves the time, and never one that must not wait. */
 TEST(the_time_is_saved_only_when_a_read_depends_on_it)
 {
-    struct world world;
+    struct fixture f;
     struct varve_value value = {0};
-    world_init(&world);
-    session_put(world.db, 60);
-    rig_run_jobs(world.db);
-    const uint64_t operations = crash_env_operations(world.crash);
-    crash_env_pass_ms(world.crash, 59000);
-    rig_expect(world.db, "session", "valid");
-    crash_env_pass_ms(world.crash, 1000);
-    ck_status(varve_get_with(world.db, varve_slice_str("session"), NULL, VARVE_GET_CACHED, &value),
+    set_up(&f);
+    session_put(f.db, 60);
+    rig_run_jobs(f.db);
+    const uint64_t operations = crash_env_operations(f.crash);
+    crash_env_pass_ms(f.crash, 59000);
+    rig_expect(f.db, "session", "valid");
+    crash_env_pass_ms(f.crash, 1000);
+    ck_status(varve_get_with(f.db, varve_slice_str("session"), NULL, VARVE_GET_CACHED, &value),
               VARVE_WOULD_BLOCK);
-    ck_assert_uint_eq(crash_env_operations(world.crash), operations);
-    rig_expect(world.db, "session", NULL);
-    const uint64_t after_saving = crash_env_operations(world.crash);
-    crash_env_pass_ms(world.crash, 60000);
-    ck_status(varve_get_with(world.db, varve_slice_str("session"), NULL, VARVE_GET_CACHED, &value),
+    ck_assert_uint_eq(crash_env_operations(f.crash), operations);
+    rig_expect(f.db, "session", NULL);
+    const uint64_t after_saving = crash_env_operations(f.crash);
+    crash_env_pass_ms(f.crash, 60000);
+    ck_status(varve_get_with(f.db, varve_slice_str("session"), NULL, VARVE_GET_CACHED, &value),
               VARVE_NOT_FOUND);
-    ck_assert_uint_eq(crash_env_operations(world.crash), after_saving);
+    ck_assert_uint_eq(crash_env_operations(f.crash), after_saving);
 
     /* With a clock that is right, a crash costs no key any time. */
-    session_put(world.db, 1);
-    power_cut(&world);
-    rig_expect(world.db, "session", "valid");
-    world_deinit(&world);
+    session_put(f.db, 1);
+    restart_after_power_cut(&f);
+    rig_expect(f.db, "session", "valid");
+    fixture_finish(&f);
 }
 
-static void put_until_ms(struct world *world, const char *key, uint64_t expires_at_ms)
+static void put_until_ms(struct fixture *f, const char *key, uint64_t expires_at_ms)
 {
     struct varve_batch *batch = NULL;
     ck_ok(varve_batch_new(&batch));
     ck_ok(varve_batch_put_with(batch, varve_slice_str(key), varve_slice_str(key),
                                &(struct varve_attributes){.expires_at_ms = expires_at_ms}));
-    ck_ok(varve_write(world->db, batch, VARVE_SYNC_ON, NULL));
+    ck_ok(varve_write(f->db, batch, VARVE_SYNC_ON, NULL));
     varve_batch_free(batch);
 }
 
 /* The milliseconds that the key has left; 0 if it is absent. */
-static uint64_t ms_left(struct world *world, const char *key)
+static uint64_t ms_left(struct fixture *f, const char *key)
 {
     struct varve_value value = {0};
-    if (varve_get(world->db, varve_slice_str(key), NULL, &value) == VARVE_NOT_FOUND)
+    if (varve_get(f->db, varve_slice_str(key), NULL, &value) == VARVE_NOT_FOUND)
         return 0;
     const uint64_t expires_at_ms = value.attributes.expires_at_ms;
     varve_value_release(&value);
-    return expires_at_ms - varve_store_time_ms(world->db);
+    return expires_at_ms - varve_store_time_ms(f->db);
 }
 
 /* In the memtable, in a table, and after a recovery; with a wall clock that was set back or not. */
 TEST_LOOP(milliseconds_are_exact, 0, 6)
 {
-    struct world world;
-    world_init(&world);
-    put(&world, "other", "1");
+    struct fixture f;
+    set_up(&f);
+    put(&f, "other", "1");
     if (_i >= 3)
-        crash_env_set_wall_ms(world.crash, START_S * 1000ull - 12345);
-    put_until_ms(&world, "after", varve_expiry_after_ms(world.db, 1500));
-    put_until_ms(&world, "at", varve_store_time_ms(world.db) + 1500);
-    ck_assert_uint_eq(varve_expiry_unix_ms(world.db, varve_expiry_after_ms(world.db, 7)),
-                      varve_store_time_ms(world.db) + 7);
+        crash_env_set_wall_ms(f.crash, START_S * 1000ull - 12345);
+    put_until_ms(&f, "after", varve_expiry_after_ms(f.db, 1500));
+    put_until_ms(&f, "at", varve_store_time_ms(f.db) + 1500);
+    ck_assert_uint_eq(varve_expiry_unix_ms(f.db, varve_expiry_after_ms(f.db, 7)),
+                      varve_store_time_ms(f.db) + 7);
     if (_i % 3 == 1)
-        compact(&world);
+        compact(&f);
     if (_i % 3 == 2) {
-        flush(&world); /* saves the step of the clock */
-        put_until_ms(&world, "at", varve_store_time_ms(world.db) + 1500);
-        process_dies(&world);
+        flush(&f); /* saves the step of the clock */
+        put_until_ms(&f, "at", varve_store_time_ms(f.db) + 1500);
+        process_dies(&f);
     }
-    crash_env_pass_ms(world.crash, 1499);
-    compact(&world);
-    ck_assert_uint_eq(ms_left(&world, "after"), 1);
-    ck_assert_uint_eq(ms_left(&world, "at"), 1);
-    crash_env_pass_ms(world.crash, 1);
-    expect(&world, NULL, "after", NULL, 0);
-    expect(&world, NULL, "at", NULL, 0);
-    crash_env_pass_ms(world.crash, 1000);
-    compact(&world);
-    ck_assert_uint_eq(rig_stats(world.db).expiring_entries, 0);
-    world_deinit(&world);
+    crash_env_pass_ms(f.crash, 1499);
+    compact(&f);
+    ck_assert_uint_eq(ms_left(&f, "after"), 1);
+    ck_assert_uint_eq(ms_left(&f, "at"), 1);
+    crash_env_pass_ms(f.crash, 1);
+    expect(&f, NULL, "after", NULL, 0);
+    expect(&f, NULL, "at", NULL, 0);
+    crash_env_pass_ms(f.crash, 1000);
+    compact(&f);
+    ck_assert_uint_eq(rig_stats(f.db).expiring_entries, 0);
+    fixture_finish(&f);
 }
 
 /* The step back is too small to count as a step of the clock. The log is so long that recovery
  * writes a table, and so reads the clock, before it has seen the last commit. */
 TEST(a_key_that_expired_before_a_commit_stays_expired_to_the_millisecond)
 {
-    struct world world;
-    world_init(&world);
-    for (size_t i = 0; i <= world.options.memtable_entries; i++)
-        put(&world, "k", "");
-    put_until_ms(&world, "lock", varve_expiry_after_ms(world.db, 40));
-    crash_env_pass_ms(world.crash, 50);
-    ck_assert_uint_eq(ms_left(&world, "lock"), 0);
-    put(&world, "taken over", "1");
-    crash_env_set_wall_ms(world.crash, START_S * 1000ull + 10);
-    power_cut(&world);
-    ck_assert_uint_ge(core_store_time_ms(&world.db->core), START_S * 1000ull + 50);
-    ck_assert_uint_eq(ms_left(&world, "lock"), 0);
-    world_deinit(&world);
+    struct fixture f;
+    set_up(&f);
+    for (size_t i = 0; i <= f.options.memtable_entries; i++)
+        put(&f, "k", "");
+    put_until_ms(&f, "lock", varve_expiry_after_ms(f.db, 40));
+    crash_env_pass_ms(f.crash, 50);
+    ck_assert_uint_eq(ms_left(&f, "lock"), 0);
+    put(&f, "taken over", "1");
+    crash_env_set_wall_ms(f.crash, START_S * 1000ull + 10);
+    restart_after_power_cut(&f);
+    ck_assert_uint_ge(core_store_time_ms(&f.db->core), START_S * 1000ull + 50);
+    ck_assert_uint_eq(ms_left(&f, "lock"), 0);
+    fixture_finish(&f);
 }
