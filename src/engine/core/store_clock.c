@@ -97,6 +97,9 @@ static struct clock_step step_look_locked(struct store_clock *clock)
         time_advance_locked(clock, latest_ms * 1000 - now_us);
         now_us = latest_ms * 1000;
     }
+
+    /* The wall clock has jumped ahead. Up to a day counts as time that has passed, as in a
+     * suspended virtual machine. More does not, nor does a clock that is set for the first time. */
     int64_t ahead_us = (before_ms + base_ms) * 1000 - now_us;
     bool is_set_now = now_us / 1000 - clock_offset_ms < CLOCK_SET_MS && before_ms >= CLOCK_SET_MS;
     if (ahead_us > 0 && ahead_us <= STEP_PASSED_MS_MAX * 1000 && !is_set_now) {
@@ -106,6 +109,7 @@ static struct clock_step step_look_locked(struct store_clock *clock)
     } else if (ahead_us > 0) {
         atomic_store_explicit(&clock->base_ms, now_us / 1000 - before_ms, memory_order_relaxed);
     }
+
     /* When store time was read, the wall clock was between `before_ms` and `after_ms`. */
     int64_t least_ms = now_us / 1000 - after_ms, most_ms = now_us / 1000 - before_ms;
     if (clock_offset_ms < least_ms - STEP_MS_MIN || clock_offset_ms > most_ms + STEP_MS_MIN) {

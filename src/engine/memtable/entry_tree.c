@@ -280,14 +280,20 @@ static void child_refine(struct entry_tree *tree, struct tree_node *parent, size
     const size_t count = node_count(child);
     size_t ties = 0;
     for (size_t i = 1; i < count; i++)
-        ties += node_prefix(child, i) == node_prefix(child, i - 1);
+        if (node_prefix(child, i) == node_prefix(child, i - 1))
+            ties++;
+
+    /* The common bytes of a node at the tree's edge are unknown, since it may get any smaller or
+     * larger key. */
     if (ties < count / 2 || fence == NULL || node_entry(child, 0) == tree->head)
         return;
+
     const size_t skipped =
         user_key_common(node_user_key(child, 0), entry_user_key(tree_entry_key(fence)));
     struct tree_node *copy = skipped > child->skipped ? node_new(tree, child->is_leaf) : NULL;
     if (copy == NULL)
         return;
+
     copy->skipped = (uint16_t)skipped;
     for (size_t i = 0; i < count; i++)
         slot_set(copy, i, user_key_number(node_user_key(child, i), skipped), node_entry(child, i),

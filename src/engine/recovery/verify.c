@@ -90,6 +90,7 @@ static enum varve_status tables_check(struct verify *verify)
                 struct varve_error what = {0};
                 if (verify->salvages && table_is_quarantined(run->tables[t]))
                     continue;
+
                 enum varve_status status =
                     verify->core != NULL ? core_check_interrupted(verify->core) : VARVE_OK;
                 if (status == VARVE_OK)
@@ -100,6 +101,7 @@ static enum varve_status tables_check(struct verify *verify)
                     verify->report.entries += meta->entry_count;
                     verify->report.table_bytes += meta->file_bytes;
                 }
+
                 if (verify->tables != NULL)
                     table_cache_suspect(verify->tables, run->tables[t], status);
                 status = damage_report(verify, status, &what);
@@ -135,12 +137,18 @@ static enum varve_status kept_check(struct verify *verify, const struct manifest
         status =
             wal_reader_open(&reader, verify->files.env, path, segment->id, segment->length, NULL);
     const bool has_header = status == VARVE_OK;
-    while (status == VARVE_OK && (status = wal_reader_next(&reader, &frame)) == VARVE_OK)
-        status = log_frame_check(&frame);
+    while (status == VARVE_OK) {
+        status = wal_reader_next(&reader, &frame);
+        if (status == VARVE_OK)
+            status = log_frame_check(&frame);
+    }
     wal_reader_close(&reader);
-    verify->report.kept_segments += status == VARVE_END;
-    if (status == VARVE_END)
+
+    if (status == VARVE_END) {
+        verify->report.kept_segments++;
         return VARVE_OK;
+    }
+
     (void)error_set(&what, status, path, has_header ? reader.offset : 0,
                     "a flushed segment that is kept for followers: %s; no data is lost",
                     status_reason(status));
@@ -175,13 +183,14 @@ static enum varve_status all_check(struct verify *verify)
                         status == VARVE_NOT_FOUND ? "there is no such directory"
                                                   : "listing failed: %s",
                         status_reason(status));
+
     if (status == VARVE_OK)
         status = manifest_state_init(&verify->state);
     if (status == VARVE_OK)
         status = manifest_check(verify, &what);
     if (status != VARVE_OK)
-        return damage_report(verify, status,
-                             &what); /* nothing can be verified without a manifest */
+        return damage_report(verify, status, &what); /* nothing else can be verified */
+
     verify->report.range_tombstones = range_list_count(verify->state.version->ranges);
     status = tables_check(verify);
     for (size_t i = store_check_kept(files, &verify->state);

@@ -158,6 +158,8 @@ static size_t covered_mark(struct varve_batch *batch, struct sealed_op *ops)
 {
     struct range_tombstone later[VARVE_BATCH_RANGES_MAX];
     size_t later_count = 0, dropped = 0;
+
+    /* Go backwards, so that each operation is compared with the range deletions after it. */
     for (size_t i = batch->count; i-- > 0;) {
         struct sealed_op *op = &ops[i];
         struct varve_slice end = {0};
@@ -167,14 +169,17 @@ static size_t covered_mark(struct varve_batch *batch, struct sealed_op *ops)
                                (size_t)(batch->bytes.data + op->end - op->key.data) - op->key.size);
             (void)slice_take_prefixed(&rest, &end);
         }
+
         for (size_t r = 0; r < later_count && !op->dropped; r++)
             op->dropped = user_key_compare(later[r].start, op->key) <= 0 &&
                           (op->is_range ? range_end_reaches(later[r].end, end)
                                         : range_ends_after(later[r].end, op->key));
-        dropped += op->dropped;
+        if (op->dropped)
+            dropped++;
         if (op->is_range && !op->dropped)
             later[later_count++] = (struct range_tombstone){.start = op->key, .end = end};
     }
+
     batch->ranges = (uint8_t)later_count;
     return dropped;
 }
@@ -307,11 +312,15 @@ enum varve_status batch_assign(struct varve_batch *batch, struct varve_slice enc
     struct batch_sealed sealed = {0};
 
     enum varve_status status = batch_reader_init(&reader, encoded);
-    while (status == VARVE_OK && (status = batch_reader_next(&reader, &op)) == VARVE_OK) {
+    while (status == VARVE_OK) {
+        status = batch_reader_next(&reader, &op);
+        if (status != VARVE_OK)
+            break;
         if (op.kind == ENTRY_DELETE_RANGE && batch->ranges++ == VARVE_BATCH_RANGES_MAX)
             return status_raise(VARVE_CORRUPT);
         batch->puts = batch->puts || (op.kind != ENTRY_DELETE && op.kind != ENTRY_DELETE_RANGE);
     }
+
     if (status == VARVE_END)
         status = buf_assign(&batch->bytes, encoded);
     if (status != VARVE_OK)

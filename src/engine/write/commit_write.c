@@ -161,7 +161,11 @@ static void batch_insert(struct commit_write *write, struct varve_slice bytes, u
     enum varve_status status = batch_reader_init(&reader, bytes);
     assert(status == VARVE_OK);
     reader.commit_wall_ms = write->time.wall_ms;
-    while ((status = batch_reader_next(&reader, &op)) == VARVE_OK) {
+
+    for (;;) {
+        status = batch_reader_next(&reader, &op);
+        if (status != VARVE_OK)
+            break;
         memtable_add(memtable, sequence, &op);
         if (op.kind == ENTRY_DELETE)
             deletes++;
@@ -170,6 +174,7 @@ static void batch_insert(struct commit_write *write, struct varve_slice bytes, u
         user_bytes += op.key.size + op.value.size;
     }
     assert(status == VARVE_END);
+
     leader_count(&counters->puts, puts);
     leader_count(&counters->deletes, deletes);
     leader_count(&counters->user_write_bytes, user_bytes);

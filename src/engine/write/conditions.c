@@ -63,7 +63,8 @@ static enum varve_status key_index_reserve(struct key_index *index, size_t more)
 static void key_index_set(struct key_index *index, struct varve_slice key, struct key_state state)
 {
     struct key_slot *slot = slot_find(index, key);
-    index->used += slot->key.data == NULL;
+    if (slot->key.data == NULL)
+        index->used++;
     *slot = (struct key_slot){.key = key, .state = state};
 }
 
@@ -76,7 +77,10 @@ enum varve_status key_index_set_batch(struct key_index *index, struct varve_slic
     enum varve_status status = batch_reader_init(&reader, batch);
     if (status == VARVE_OK)
         status = key_index_reserve(index, reader.count);
-    while (status == VARVE_OK && (status = batch_reader_next(&reader, &op)) == VARVE_OK) {
+    while (status == VARVE_OK) {
+        status = batch_reader_next(&reader, &op);
+        if (status != VARVE_OK)
+            break;
         const struct key_state state = {.revision = op.kind == ENTRY_DELETE ? 0 : sequence,
                                         .expires_ms = op.attributes.expires_at_ms};
         if (op.kind != ENTRY_DELETE_RANGE)
@@ -147,6 +151,7 @@ enum varve_status conditions_encode(const struct varve_batch *batch, struct buf 
         status = buf_append_byte(out, KIND_LABEL);
     if (status == VARVE_OK && has_label)
         status = buf_append_varint(out, batch->label.required);
+
     for (size_t i = 0; status == VARVE_OK && i < batch->conditions.count; i++) {
         const struct condition *condition = condition_at(batch, i);
         const uint8_t *revisions = batch->conditions.bytes.data + condition->offset;
@@ -337,17 +342,21 @@ static enum varve_status key_state_now(const struct varve_batch *batch,
                                        const struct read_state *read_state,
                                        const struct key_index *pending, struct key_state *ret_state)
 {
+    /* An earlier member of the same commit group has the newest write. */
     struct varve_slice key = condition_key(batch, condition);
     const struct key_state *written = key_index_find(pending, key);
     if (written != NULL) {
         *ret_state = *written;
         return VARVE_OK;
     }
+
+    /* Otherwise start from what was read before the batch was queued, and look for later writes. */
     uint64_t first = 0, last = 0;
     *ret_state = condition->observed;
     memtable_sequences(read_state->active, &first, &last);
     if (first != 0 && last <= batch->conditions.sequence) /* nothing was written since */
         return VARVE_OK;
+
     enum varve_status status =
         lookup_memtables_state(read_state, key, batch->conditions.sequence, ret_state);
     if (range_view_hides(read_state_ranges(read_state, UINT64_MAX), key, ret_state->revision))
