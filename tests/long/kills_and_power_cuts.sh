@@ -19,4 +19,4 @@ VARVE_BUDGET=long "$build/tests/crash/test_power_cut" >"$work/cut.log" 2>&1 || {
     fail "power cuts"
 }
 tail -5 "$work/cut.log"
-shown "$(tail -n 1 "$work/kill.log"); power cuts: $(tail -n 1 "$work/cut.log")"
+shown "$(head -n 1 "$work/kill.log"); power cuts: $(tail -n 1 "$work/cut.log")"
