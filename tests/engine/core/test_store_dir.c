@@ -384,8 +384,10 @@ TEST(stores_share_scarce_descriptors)
         ck_assert_int_eq(varve_compact(stores[i], true), VARVE_OK);
         close_store(stores[i]);
     }
+
+    /* Without threads, because a background job might have the one descriptor just then. */
     for (size_t i = 0; i < 3; i++)
-        stores[i] = open_store(in_dir(names[i]));
+        ck_ok(db_open(in_dir(names[i]), NULL, env_posix(), true, &stores[i], NULL));
     int lowest_free = dup(0);
     must(lowest_free >= 0 && close(lowest_free) == 0);
     must(getrlimit(RLIMIT_NOFILE, &before) == 0);
