@@ -61,11 +61,13 @@ static int kind_rank(enum file_kind kind)
 }
 
 /* True when the files are in order and end with one manifest and CURRENT. */
-static bool files_are_sound(const struct backup_list *list)
+static bool files_are_valid(const struct backup_list *list)
 {
     if (list->count < 2 || list->files[list->count - 1].kind != FILE_CURRENT ||
         list->files[list->count - 2].kind != FILE_MANIFEST)
         return false;
+
+    /* Tables and segments ascend by id. Each other kind occurs once. */
     for (size_t i = 0; i < list->count; i++) {
         const struct backup_file *file = &list->files[i];
         int rank = kind_rank(file->kind);
@@ -90,7 +92,7 @@ static enum varve_status file_encode(const struct backup_file *file, struct buf 
 
 enum varve_status backup_list_encode(const struct backup_list *list, struct buf *out)
 {
-    assert(files_are_sound(list));
+    assert(files_are_valid(list));
     size_t begin = out->size;
     enum varve_status status = buf_append_format(
         out, LIST_BEGIN BACKUP_LIST_VERSION " revision=%" PRIu64 " time_ms=%" PRIu64 " files=%zu\n",
@@ -130,8 +132,10 @@ static char *line_take(char **rest)
 
 static enum varve_status files_decode(char *rest, struct backup_list *list)
 {
-    char *line = NULL;
-    while ((line = line_take(&rest)) != NULL && strncmp(line, CRC_BEGIN, strlen(CRC_BEGIN)) != 0) {
+    for (char *line = line_take(&rest); line != NULL; line = line_take(&rest)) {
+        if (strncmp(line, CRC_BEGIN, strlen(CRC_BEGIN)) == 0)
+            break;
+
         char name[NAME_BYTES_MAX + 1] = {0};
         struct backup_file file = {0};
         if (sscanf(line, "%64s %" SCNu64 " %" SCNx32, name, &file.bytes, &file.crc) != 3 ||
@@ -141,7 +145,7 @@ static enum varve_status files_decode(char *rest, struct backup_list *list)
         if (status != VARVE_OK)
             return status;
     }
-    return files_are_sound(list) ? VARVE_OK : status_raise(VARVE_CORRUPT);
+    return files_are_valid(list) ? VARVE_OK : status_raise(VARVE_CORRUPT);
 }
 
 /* `text` is terminated by a NUL and is split into lines in place. */

@@ -109,9 +109,11 @@ enum varve_status batch_ranges_encode(struct varve_slice batch, uint64_t sequenc
     struct batch_reader reader = {0};
     struct batch_op op = {0};
     enum varve_status status = batch_reader_init(&reader, batch);
-    while (status == VARVE_OK && (status = batch_reader_next(&reader, &op)) == VARVE_OK)
-        if (op.kind == ENTRY_DELETE_RANGE)
+    while (status == VARVE_OK) {
+        status = batch_reader_next(&reader, &op);
+        if (status == VARVE_OK && op.kind == ENTRY_DELETE_RANGE)
             status =
                 range_tombstone_encode(&(struct range_tombstone){op.key, op.value, sequence}, out);
+    }
     return status == VARVE_END ? VARVE_OK : status;
 }

@@ -143,6 +143,7 @@ static inline bool entry_iterator_step(struct entry_iterator *outer)
     struct block_iterator *it = outer->block;
     if (it == NULL)
         return false;
+
     const uint8_t *const end = it->data + it->restarts_offset;
     uint32_t shared = 0, own = 0, value = 0;
     const uint8_t *at = block_entry_sizes(it->data + it->next_at, end, &shared, &own, &value);
@@ -151,9 +152,12 @@ static inline bool entry_iterator_step(struct entry_iterator *outer)
         size > ENTRY_KEY_BYTES_MAX || size + BLOCK_KEY_SLACK_BYTES > it->key.capacity ||
         at[own - ENTRY_TAG_BYTES] > ENTRY_KIND_MAX)
         return false;
+
+    /* Another version of the same key takes the usual way. */
     uint8_t *const key = it->key.data + shared;
     if (at[0] == key[0] && size == it->key.size && memcmp(at, key, own - ENTRY_TAG_BYTES) == 0)
         return false;
+
     block_iterator_prefetch(it);
     block_key_copy(key, at, own, end);
     it->key.size = it->base.key.size = outer->key.size = size;

@@ -225,12 +225,15 @@ bool block_marks_make(struct varve_slice block, struct block_marks *ret_marks)
     if (block.size > UINT16_MAX || block_iterator_init(&it, block) != VARVE_OK ||
         it.restart_count > UINT8_MAX || !restart_key(&it, 0, &first))
         return false;
+
     block_iterator_seek_last(&it);
     if (!it.base.valid)
         return false;
     struct block_marks marks = {
         .restart_count = (uint8_t)it.restart_count,
         .skipped = (uint16_t)user_key_common(entry_user_key(first), entry_user_key(it.base.key))};
+
+    /* Spread the marks evenly over the block, on entries whose numbers ascend. */
     uint32_t before = mark_number(&marks, first), apart = 0;
     for (block_iterator_seek_first(&it); it.base.valid && apart++ < MARKS_APART_MAX;
          next_load(&it)) {
@@ -246,6 +249,7 @@ bool block_marks_make(struct varve_slice block, struct block_marks *ret_marks)
         marks.numbers[marks.count++] = before = number;
         apart = 0;
     }
+
     *ret_marks = marks;
     return !it.base.valid && it.base.status == VARVE_OK;
 }
@@ -270,16 +274,22 @@ void block_iterator_seek_marked(struct block_iterator *it, const struct block_ma
         block_iterator_seek(it, internal_key);
         return;
     }
+
+    /* Find the last mark before the target, and prefetch the entries from there to the next one. */
     const uint32_t number = mark_number(marks, internal_key);
     size_t before = 0;
     for (size_t i = 0; i < marks->count; i++)
-        before += marks->numbers[i] < number;
+        if (marks->numbers[i] < number)
+            before++;
     const uint32_t from = before > 0 ? marks->offsets[before - 1] : 0;
     const uint32_t until = before < marks->count ? marks->offsets[before] : it->restarts_offset;
     __builtin_prefetch(it->data);
     const size_t end = min_u64(until, from + BLOCK_PREFETCHED_BYTES) + 3 * CACHE_LINE_BYTES;
     for (size_t at = from; at < end; at += CACHE_LINE_BYTES)
         __builtin_prefetch((const void *)((uintptr_t)it->data + at));
+
+    /* Rebuild enough of the preceding key to decode the marked entry: the skipped bytes from the
+     * block's first key, and four more from the mark. */
     it->key.size = 0;
     it->base.status = VARVE_OK;
     if (entry_load(it, 0) && before > 0) {

@@ -52,6 +52,7 @@ enum varve_status bloom_build(const uint64_t *hashes, size_t count, size_t bits_
     lines = lines != 0 ? lines : 1;
     if (lines > UINT32_MAX)
         return status_raise(VARVE_TOO_LARGE);
+
     const unsigned probes = probes_for(bits_per_key);
     const size_t start = out->size;
     enum varve_status status =
@@ -73,6 +74,7 @@ enum varve_status bloom_build(const uint64_t *hashes, size_t count, size_t bits_
             line[bit / 8] |= (uint8_t)(1u << bit % 8);
         }
     }
+
     filter[lines * BLOOM_LINE_BYTES] = (uint8_t)probes;
     filter[lines * BLOOM_LINE_BYTES + 1] = LAYOUT;
     return VARVE_OK;

@@ -133,12 +133,15 @@ enum varve_status uncompress_block(uint8_t kind, struct varve_slice bytes, uint8
         return status_raise(VARVE_UNSUPPORTED);
     if (bytes.size <= SIZE_BYTES)
         return status_raise(VARVE_CORRUPT);
+
+    /* The size comes from the disk, so check it before it decides about an allocation. */
     size_t size = fixed32_decode(bytes.data);
     if (size > COMPRESS_BYTES_MAX || size <= bytes.size)
         return status_raise(VARVE_CORRUPT);
     uint8_t *data = buffer_alloc(size);
     if (data == NULL)
         return status_raise(VARVE_NO_MEMORY);
+
     struct varve_slice content = varve_slice_of(bytes.data + SIZE_BYTES, bytes.size - SIZE_BYTES);
     enum varve_status status = VARVE_OK;
     if (kind == COMPRESSION_ZSTD)
@@ -149,6 +152,7 @@ enum varve_status uncompress_block(uint8_t kind, struct varve_slice bytes, uint8
         buffer_free(data);
         return status;
     }
+
     *ret_data = data;
     *ret_size = size;
     return VARVE_OK;

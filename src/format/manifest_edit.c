@@ -298,6 +298,7 @@ static enum varve_status replica_encode(const struct manifest_edit *edit, struct
 
 enum varve_status manifest_edit_encode(const struct manifest_edit *edit, struct buf *out)
 {
+    /* Fields are written in the order of their tags, so that an edit has only one encoding. */
     enum varve_status status = singles_encode(edit, TAG_NEXT_FILE_ID, TAG_LAST_SEGMENT, out);
     if (edit->has_clean_shutdown && status == VARVE_OK)
         status = NUMBERS_ENCODE(out, TAG_CLEAN_SHUTDOWN, edit->clean_shutdown);
@@ -467,6 +468,7 @@ static enum varve_status field_decode(struct varve_slice *in, uint64_t tag,
 {
     uint64_t n[2] = {0};
     switch (tag) {
+    /* Plain numbers. */
     case TAG_NEXT_FILE_ID:
     case TAG_NEXT_RUN_ID:
     case TAG_LAST_SEQUENCE:
@@ -478,14 +480,19 @@ static enum varve_status field_decode(struct varve_slice *in, uint64_t tag,
     case TAG_FIRST_KEPT_SEGMENT:
     case TAG_NEEDED_SEQUENCE:
         return single_decode(in, tag, edit);
+
     case TAG_CLEAN_SHUTDOWN:
         return flag_decode(in, &edit->has_clean_shutdown, &edit->clean_shutdown);
     case TAG_COPY:
         return flag_decode(in, &edit->has_copy, &edit->copy);
+
+    /* 0 stands for a store that has no history yet, and is never written. */
     case TAG_HISTORY:
         if (single_decode(in, tag, edit) != VARVE_OK || edit->history == 0)
             return status_raise(VARVE_CORRUPT);
         return VARVE_OK;
+
+    /* Fields that may be repeated: each adds an item to a list. */
     case TAG_SEALED:
         if (!numbers_take(in, n, 2) || !id_is_valid(n[0]))
             return status_raise(VARVE_CORRUPT);
@@ -500,6 +507,8 @@ static enum varve_status field_decode(struct varve_slice *in, uint64_t tag,
         return range_decode(in, &edit->ranges_added);
     case TAG_RANGE_RETIRED:
         return range_decode(in, &edit->ranges_retired);
+
+    /* The change feed, and replicas. */
     case TAG_FEED_IN_USE:
         return flag_decode(in, &edit->has_feed_in_use, &edit->feed_in_use);
     case TAG_KEPT:
@@ -510,6 +519,8 @@ static enum varve_status field_decode(struct varve_slice *in, uint64_t tag,
         return position_decode(in, edit);
     case TAG_LABEL:
         return label_decode(in, edit);
+
+    /* To ignore a field of a newer version could lose data. */
     default:
         return status_raise(VARVE_UNSUPPORTED);
     }

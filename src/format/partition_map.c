@@ -60,6 +60,8 @@ static enum varve_status index_divide(struct varve_slice index, struct sections 
     enum varve_status status = block_iterator_init(&it, index);
     const uint8_t *at = index.data, *const end = at + it.restarts_offset;
     block_iterator_deinit(&it);
+
+    /* Each round takes entries until the partition has enough of them, and enough bytes. */
     for (uint32_t blocks = 0; status == VARVE_OK && at != end;) {
         const uint8_t *const begin = at;
         const uint32_t blocks_min = blocks + INDEX_ENTRIES_MIN;
@@ -69,6 +71,7 @@ static enum varve_status index_divide(struct varve_slice index, struct sections 
             if (at == NULL)
                 return status_raise(VARVE_CORRUPT);
         }
+
         status = buf_append_slice(&sections->keys, last.separator);
         const size_t ends[END_COUNT] = {(size_t)(at - index.data), blocks, sections->keys.size};
         for (size_t i = 0; status == VARVE_OK && i < END_COUNT; i++)
@@ -150,6 +153,7 @@ enum varve_status partition_map_init(struct partition_map *map,
     if (!slice_take_fixed32(&bytes, &index_count) || !slice_take_byte(&bytes, &probes) ||
         index_count == 0 || (probes != 0 && !bloom_shape_is_valid(filter.size, probes)))
         return status_raise(VARVE_CORRUPT);
+
     const size_t count = index_count + (probes != 0 ? filter_partitions(filter.size) : 0);
     if (!slice_take_bytes(&bytes, index_count * RECORD_BYTES, &records) ||
         !slice_take_bytes(&bytes, count * sizeof(uint32_t), &crcs))
@@ -162,6 +166,7 @@ enum varve_status partition_map_init(struct partition_map *map,
                                        .records = records.data,
                                        .crcs = crcs.data,
                                        .keys = bytes.data};
+
     if (!records_agree(&made, bytes.size, properties))
         return status_raise(VARVE_CORRUPT);
     *map = made;

@@ -130,9 +130,11 @@ static enum varve_status property_take(struct varve_slice *bytes, uint64_t *last
     *last_tag = tag;
     if (tag == SSTABLE_PROPERTY_PARTITION_MAP)
         return buf_assign(&p->partition_map, content);
+
     uint64_t *number = property_number(p, tag);
     struct buf *key = property_key(p, tag);
-    *known += number != NULL || key != NULL;
+    if (number != NULL || key != NULL)
+        (*known)++;
     if (number != NULL) {
         if (content.size != sizeof *number)
             return status_raise(VARVE_CORRUPT);
@@ -150,11 +152,13 @@ enum varve_status sstable_properties_decode(struct varve_slice bytes,
     enum varve_status status = VARVE_OK;
     while (bytes.size != 0 && status == VARVE_OK)
         status = property_take(&bytes, &last_tag, &known, &p);
+
     if (status == VARVE_OK &&
         (entry_key_is_newer(buf_slice(&p.smallest)) || entry_key_is_newer(buf_slice(&p.largest))))
         status = status_raise(VARVE_UNSUPPORTED);
     if (status == VARVE_OK && (known != SSTABLE_PROPERTY_MAX || !properties_agree(&p)))
         status = status_raise(VARVE_CORRUPT);
+
     if (status != VARVE_OK) {
         sstable_properties_deinit(&p);
         return status;

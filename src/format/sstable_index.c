@@ -271,12 +271,15 @@ enum varve_status sstable_index_init(struct sstable_index *index, struct varve_s
         status = sizes_new(&made, count);
     if (status == VARVE_OK)
         offset_set(&made, 0, SSTABLE_HEADER_BYTES);
+
+    /* Decode the block, check it against the properties, and only then pack it for searches. */
     if (status == VARVE_OK)
         status = entries_take(&made, &separators, block);
     if (status == VARVE_OK && !index_agrees(&made, &separators, properties, data_end))
         status = status_raise(VARVE_CORRUPT);
     if (status == VARVE_OK)
         status = index_pack(&made, &separators);
+
     separators_deinit(&separators);
     if (status == VARVE_OK)
         *index = made;

@@ -57,6 +57,8 @@ static size_t plain_size(struct varve_slice bytes, const struct buf *last_key)
     struct varve_slice rest = bytes, key = {0}, value = {0};
     uint64_t key_size = 0, shared = 0, unshared = 0, value_size = 0;
     uint32_t entries = 0, number = 0;
+
+    /* Pass over the entries. The bytes may be anything, so every size is checked. */
     for (; rest.size >= sizeof number && fixed32_decode(rest.data) != 0; entries++) {
         if (bytes.size - rest.size > ENTRY_OFFSET_MAX || !slice_take_varint(&rest, &shared) ||
             shared > key_size || !slice_take_varint(&rest, &unshared) ||
@@ -67,6 +69,8 @@ static size_t plain_size(struct varve_slice bytes, const struct buf *last_key)
             return 0;
         key_size = shared + unshared;
     }
+
+    /* Pass over the restart offsets, up to their count. */
     for (uint32_t count = 0; count <= entries && slice_take_fixed32(&rest, &number); count++)
         if (count > 0 && number == count)
             return bytes.size - rest.size;

@@ -234,10 +234,12 @@ static size_t separator_size(struct varve_slice last, struct varve_slice next, b
         same++;
     if (same + 1 >= last.size)
         return 0;
+
     assert(same < next.size && last.data[same] < next.data[same]);
     *ret_raise = last.data[same] + 1 < next.data[same];
     if (*ret_raise || next.size > same + 1)
         return same + 1;
+
     /* No proper prefix of `next` separates the keys, so increment a later byte of `last`. */
     *ret_raise = true;
     for (size_t i = same + 1; i + 1 < last.size; i++) {

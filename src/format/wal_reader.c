@@ -133,6 +133,7 @@ static enum varve_status window_load(struct wal_reader *reader, uint64_t offset,
     if (offset >= reader->window_offset && offset - reader->window_offset <= window->size &&
         window->size - (size_t)(offset - reader->window_offset) >= size)
         return VARVE_OK;
+
     uint64_t left = reader->file_bytes - offset;
     size_t want = size > reader->readahead_bytes ? size : reader->readahead_bytes;
     if (want > left)
@@ -142,6 +143,7 @@ static enum varve_status window_load(struct wal_reader *reader, uint64_t offset,
     if (status != VARVE_OK)
         return status;
     window->size = want;
+
     if (reader->salvages)
         status =
             env_file_salvage(reader->file, offset, window->data, want, &reader->unreadable_end);
@@ -151,6 +153,7 @@ static enum varve_status window_load(struct wal_reader *reader, uint64_t offset,
         buf_clear(window);
         return status;
     }
+
     reader->window_offset = offset;
     return window->size >= size ? VARVE_OK : status_raise(VARVE_IO); /* the file has shrunk */
 }
@@ -183,12 +186,14 @@ static bool frame_header_decode(const struct wal_reader *reader, const uint8_t *
 {
     if (fixed64_decode(at + WAL_FRAME_SEGMENT) != reader->segment_id)
         return false;
+
     uint32_t payload_bytes = fixed32_decode(at + WAL_FRAME_PAYLOAD_BYTES);
     uint64_t frame_bytes = wal_frame_bytes(payload_bytes);
     const uint32_t count = fixed32_decode(at + WAL_FRAME_BATCH_COUNT);
     const uint32_t position_bytes = (count & WAL_FRAME_HAS_POSITION) != 0 ? WAL_POSITION_BYTES : 0;
     if (frame_bytes > limit - offset || payload_bytes < position_bytes)
         return false;
+
     struct wal_frame frame = {
         .offset = offset,
         .end_offset = offset + frame_bytes,
@@ -449,8 +454,13 @@ enum varve_status wal_reader_open_damaged(struct wal_reader *reader, struct env 
     reader->salvages = true;
     reader->sealed = sealed_length != 0;
     reader->limit = reader->sealed ? sealed_length : reader->file_bytes;
-    if (status == VARVE_OK && (status = header_read(reader, ret_error)) == VARVE_IO)
-        status = error_set(ret_error, VARVE_CORRUPT, path, 0, "the segment header is unreadable");
+    if (status == VARVE_OK) {
+        status = header_read(reader, ret_error);
+        if (status == VARVE_IO)
+            status =
+                error_set(ret_error, VARVE_CORRUPT, path, 0, "the segment header is unreadable");
+    }
+
     /* Replace a salt of all zeros or all ones by a random one. Such a salt can be guessed, so a
      * user's value may contain forged frames that match it. */
     enum varve_status recovered = VARVE_OK;
@@ -458,6 +468,7 @@ enum varve_status wal_reader_open_damaged(struct wal_reader *reader, struct env 
         recovered = env_random(env, &reader->salt, sizeof reader->salt);
     if (status == VARVE_CORRUPT && recovered == VARVE_OK)
         recovered = salt_recover(reader);
+
     status = recovered != VARVE_OK ? recovered : status;
     if (status != VARVE_OK && status != VARVE_CORRUPT)
         wal_reader_close(reader);
@@ -487,6 +498,7 @@ enum varve_status wal_segment_has_frame(struct env *env, const char *path, uint6
     }
     if (status != VARVE_OK)
         return status;
+
     status = wal_reader_next(&reader, &frame);
     bool has = status == VARVE_OK;
     if (status == VARVE_END)
