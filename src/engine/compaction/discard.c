@@ -234,12 +234,14 @@ static enum varve_status gap_add(struct discard *discard, struct varve_slice bef
     const struct gap *earlier = count > 0 ? gap_at(discard, count - 1) : NULL;
     struct gap gap = {.first_tag = before.size > 0 ? entry_key_tag(before) : 0,
                       .keeps_last = after.size > 0 && entry_is_newest(discard, after)};
+
     /* Gaps that share a key become one, unless that key is whole. */
     if (earlier != NULL && !earlier->keeps_last &&
         key_is(&earlier->last_key, entry_user_key(first))) {
         gap_at(discard, count - 1)->keeps_last = gap.keeps_last;
         return buf_assign(&gap_at(discard, count - 1)->last_key, entry_user_key(last));
     }
+
     enum varve_status status = buf_append(&discard->gaps, &gap, sizeof gap);
     if (status == VARVE_OK)
         status = buf_assign(&gap_at(discard, count)->first_key, entry_user_key(first));
@@ -441,6 +443,8 @@ static enum varve_status tombstones_step(struct tombstones *it, bool *ret_found)
         return ++it->gap < gap_count(it->discard)
                    ? tombstones_seek(it, older, buf_slice(&gap[1].first_key))
                    : VARVE_OK;
+
+    /* Only the newest older entry of each key needs a tombstone. */
     const struct varve_slice key = entry_user_key(older->key);
     enum varve_status status = discard_is_cancelled(it->discard) ? VARVE_CANCELLED : VARVE_OK;
     if (status == VARVE_OK &&
@@ -453,6 +457,7 @@ static enum varve_status tombstones_step(struct tombstones *it, bool *ret_found)
     }
     if (status != VARVE_OK)
         return status;
+
     older->ops->next(older);
     return older->status;
 }

@@ -379,8 +379,12 @@ static inline enum varve_status leave_forward(struct varve_iterator *it)
 static enum varve_status leave_backward(struct varve_iterator *it)
 {
     for (size_t steps = 0; merged_is_at_current(it); steps++) {
-        it->hidden += steps > 0;
-        it->hidden_bytes += steps > 0 ? it->merged->value.size : 0;
+        if (steps > 0) {
+            it->hidden++;
+            it->hidden_bytes += it->merged->value.size;
+        }
+
+        /* The key has many versions, so one seek is cheaper than more steps. */
         if (steps == HIDDEN_STEPS_MAX)
             return merged_seek_before(it, buf_slice(&it->current), TAG_BEFORE_ALL);
         it->merged->ops->prev(it->merged);
@@ -428,6 +432,7 @@ static enum varve_status find_forward(struct varve_iterator *it)
             return pause_search(it);
         if (merged_is_newer(it))
             continue;
+
         struct varve_slice user_key = merged_user_key(it);
         uint64_t tag = entry_key_tag(merged->key);
         struct put put;
@@ -439,6 +444,7 @@ static enum varve_status find_forward(struct varve_iterator *it)
         if (status == VARVE_OK)
             return show(it, user_key, tag);
 
+        /* The key is deleted or has expired. Skip its older entries too. */
         const uint64_t hidden = it->hidden++;
         it->hidden_bytes += merged->value.size;
         if (status == VARVE_NOT_FOUND)
@@ -459,7 +465,10 @@ static enum varve_status take_newest_backward(struct varve_iterator *it, uint64_
     struct entry_iterator *merged = it->merged;
     enum varve_status status = VARVE_OK, result = VARVE_NOT_FOUND;
     bool newest = false;
+
+    /* Going backward, a key's entries come oldest first. So each one replaces the candidate. */
     for (size_t steps = 0; !newest && merged_is_at_current(it) && !merged_is_newer(it); steps++) {
+        /* The key has many versions. Seek its newest visible one instead of passing the rest. */
         if (steps == HIDDEN_STEPS_MAX) {
             newest = true;
             /* Avoid merged_seek: a newer read state may lack the key if it is deleted. */
@@ -475,16 +484,20 @@ static enum varve_status take_newest_backward(struct varve_iterator *it, uint64_
             if (!merged_is_at_current(it))
                 return merged->status != VARVE_OK ? merged->status : status_raise(VARVE_CORRUPT);
         }
-        it->hidden_bytes += steps > 0 ? it->candidate.size : 0;
+
+        if (steps > 0) {
+            it->hidden++;
+            it->hidden_bytes += it->candidate.size;
+        }
         status = buf_assign(&it->candidate, merged->value);
         if (status != VARVE_OK)
             return status;
         *ret_tag = entry_key_tag(merged->key);
         result = VARVE_OK;
-        it->hidden += steps > 0;
         if (!newest)
             merged->ops->prev(merged);
     }
+
     if (result == VARVE_OK && is_in_deleted_range(it, buf_slice(&it->current), *ret_tag))
         result = VARVE_NOT_FOUND;
     status = leave_backward(it);
@@ -537,6 +550,7 @@ static enum varve_status find_backward(struct varve_iterator *it)
             break;
         if (is_spent(it))
             return pause_search(it);
+
         uint64_t tag = TAG_BEFORE_ALL; /* of the newest visible entry, if there is one */
         const uint64_t hidden = it->hidden;
         enum varve_status status = buf_assign(&it->current, user_key);
@@ -556,9 +570,10 @@ static enum varve_status find_backward(struct varve_iterator *it)
         if (status != VARVE_OK && status != VARVE_NOT_FOUND)
             return fail(it, status);
 
-        it->hidden += status == VARVE_NOT_FOUND;
-        it->hidden_bytes +=
-            status == VARVE_NOT_FOUND && tag != TAG_BEFORE_ALL ? it->candidate.size : 0;
+        if (status == VARVE_NOT_FOUND)
+            it->hidden++;
+        if (status == VARVE_NOT_FOUND && tag != TAG_BEFORE_ALL)
+            it->hidden_bytes += it->candidate.size;
         garbage_add(it, entry_tag_sequence(tag), it->hidden - hidden);
         if (status == VARVE_OK)
             return show(it, buf_slice(&it->current), tag);
@@ -652,6 +667,9 @@ __attribute__((noinline)) static enum varve_status next_in_any_state(struct varv
     enum varve_status status = check_on_key(it);
     if (status != VARVE_OK)
         return status;
+
+    /* Leave the current key. After a change of direction or of the read state, that takes a
+     * seek. */
     if (!it->backward)
         status = buf_assign(&it->current, it->key);
     const uint64_t hidden = it->hidden;
@@ -661,6 +679,7 @@ __attribute__((noinline)) static enum varve_status next_in_any_state(struct varv
                      : leave_forward(it);
     if (status != VARVE_OK)
         return fail(it, status);
+
     garbage_add(it, it->revision, it->hidden - hidden);
     return find_forward(it);
 }
@@ -673,6 +692,7 @@ enum varve_status varve_iterator_next(struct varve_iterator *it)
     if (!it->on_key || it->backward || it->garbage != 0 || it->process != process_generation() ||
         is_outdated(it) || !entry_iterator_step(merged))
         return next_in_any_state(it);
+
     /* In the block, the tag precedes the value. Its copy in the key may still be on its way. */
     const uint64_t tag = fixed64_decode(merged->value.data - ENTRY_TAG_BYTES);
     if (entry_tag_kind(tag) != ENTRY_PUT || entry_tag_sequence(tag) > it->view.sequence ||

@@ -115,6 +115,7 @@ static enum varve_status children_open(struct state_source *source,
     const struct range_view ranges = read_state_ranges(read_state, source->sequence);
     size_t count = 0;
     enum varve_status status = VARVE_OK;
+
     /* Skip an empty active memtable: later entries are newer than the iterator's snapshot. */
     if (memtable_entry_count(read_state->active) > 0) {
         status = memtable_open(read_state->active, ranges, &children[count]);
@@ -126,6 +127,7 @@ static enum varve_status children_open(struct state_source *source,
         if (status == VARVE_OK)
             count++;
     }
+
     for (size_t l = 0; l < VARVE_LEVELS_MAX; l++) {
         const struct level *level = &read_state->version->levels[l];
         for (size_t r = 0; status == VARVE_OK && r < level->run_count; r++) {
@@ -138,6 +140,7 @@ static enum varve_status children_open(struct state_source *source,
                 run_iterator_skip_ranges(children[count++], ranges);
         }
     }
+
     if (status != VARVE_OK)
         while (count > 0)
             entry_iterator_free(children[--count]);
@@ -403,9 +406,11 @@ static struct entry_iterator *reclaim_one(struct iterators *iterators, bool all,
 
 void iterators_reclaim(struct iterators *iterators, bool all)
 {
-    struct read_state_share *share = NULL;
-    struct entry_iterator *merged = NULL;
-    while ((merged = reclaim_one(iterators, all, &share)) != NULL) {
+    for (;;) {
+        struct read_state_share *share = NULL;
+        struct entry_iterator *merged = reclaim_one(iterators, all, &share);
+        if (merged == NULL)
+            return;
         entry_iterator_free(merged);
         read_state_share_unref(share);
     }

@@ -90,7 +90,9 @@ static enum varve_status lookup_table(struct lookup *lookup, struct sstable_read
     struct block_fetcher *fetcher = lookup_fetcher(lookup);
     bool filtered = sstable_reader_has_filter(reader);
     lookup->runs++;
-    lookup->filters += filtered;
+    if (filtered)
+        lookup->filters++;
+
     enum varve_status status = sstable_reader_probe(reader, fetcher, lookup->hash);
     if (status == VARVE_NOT_FOUND) {
         lookup->filtered_out++;
@@ -100,6 +102,7 @@ static enum varve_status lookup_table(struct lookup *lookup, struct sstable_read
         status = lookup_filter_status(lookup, reader, status);
     if (status != VARVE_OK)
         return status;
+
     lookup->blocks++;
     struct counting_fetcher counting = {
         {.fetch = counting_fetch, .fetch_at = counting_fetch_at, .release = counting_release},
@@ -107,7 +110,8 @@ static enum varve_status lookup_table(struct lookup *lookup, struct sstable_read
         &lookup->read_bytes};
     status = sstable_reader_get(reader, &counting.base, lookup->target, true, &lookup->tag,
                                 &lookup->value, &lookup->ref);
-    lookup->false_positives += filtered && status == VARVE_NOT_FOUND;
+    if (filtered && status == VARVE_NOT_FOUND)
+        lookup->false_positives++;
     return status;
 }
 
@@ -272,13 +276,16 @@ enum varve_status lookup_key_state(const struct lookup_env *env, struct read_sta
         status = entry_state(lookup.tag, lookup.value, ret_state);
     else if (status == VARVE_NOT_FOUND)
         *ret_state = (struct key_state){0};
+
     /* A condition is validated a moment later, so include what is about to expire. */
     if (status == VARVE_OK && ret_state->expires_ms != 0 &&
         ret_state->expires_ms <= core_store_time_ms(env->core) + STORE_CLOCK_LEASE_MS / 4)
         status = core_expiry_seen(env->core, ret_state->expires_ms, !must_not_wait);
+
     const size_t value_bytes = status == VARVE_OK ? lookup.value.size : 0;
     const bool blocks_count = must_not_wait || lookup.read_bytes > LARGE_BLOCK_BYTES;
     *bytes += blocks_count && lookup.read_bytes > value_bytes ? lookup.read_bytes : value_bytes;
+
     struct block_fetcher *fetcher = block_cache_fetcher(env->blocks);
     fetcher->release(fetcher, &lookup.ref);
     return status == VARVE_NOT_FOUND ? VARVE_OK : status;

@@ -106,11 +106,14 @@ enum varve_status repair_merge(struct repair_job *job)
                           .run_id = job->state.next_run_id++};
     if (merge.open == NULL)
         return status_raise(VARVE_NO_MEMORY);
+
     job->tables = (struct manifest_edit){0};
     qsort(inputs.added, inputs.added_count, sizeof *inputs.added, smallest_compare);
     const struct manifest_table *next = inputs.added, *end = next + inputs.added_count;
     enum varve_status status = range_list_apply(NULL, buf_slice(&inputs.ranges_added),
                                                 varve_slice_of(NULL, 0), &merge.ranges);
+
+    /* Open the next table as soon as the merge reaches its first key. */
     while (status == VARVE_OK && (next < end || merge.open_count > 0)) {
         struct input *first = input_first(&merge);
         if (first == NULL ||
@@ -119,6 +122,7 @@ enum varve_status repair_merge(struct repair_job *job)
         else
             status = input_advance(&merge, first);
     }
+
     while (merge.open_count > 0)
         input_close(&merge, merge.open);
     free(merge.open);

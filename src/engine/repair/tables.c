@@ -134,10 +134,15 @@ static enum varve_status blocks_keep(struct salvage *salvage)
 {
     struct varve_slice largest = buf_slice(&salvage->meta.largest);
     enum varve_status status = VARVE_OK;
-    while (status == VARVE_OK && (status = sstable_search_next(&salvage->search)) == VARVE_OK)
-        status = block_keep(salvage);
+    while (status == VARVE_OK) {
+        status = sstable_search_next(&salvage->search);
+        if (status == VARVE_OK)
+            status = block_keep(salvage);
+    }
     if (status == VARVE_END)
         status = repair_write_end(salvage->job, salvage->meta.level, salvage->meta.run_id);
+
+    /* If the table's last key is known, it shows whether the end is there. */
     bool is_complete = largest.size > 0
                            ? varve_slice_compare(buf_slice(&salvage->last_key), largest) == 0
                            : salvage->search.is_complete;
@@ -221,6 +226,7 @@ static enum varve_status table_repair(struct repair_job *job, uint64_t id,
         return loss_report(&salvage, buf_slice(&salvage.meta.largest), "the file is missing");
     if (status != VARVE_OK)
         return status;
+
     status = sstable_reader_open(job->files.env, path, id, info.size_bytes, &reader, &why);
     /* Without a manifest, only the header shows that the footer is the table's own. */
     if (status == VARVE_OK && named == NULL)
@@ -229,10 +235,14 @@ static enum varve_status table_repair(struct repair_job *job, uint64_t id,
         salvage.meta = table_describe(sstable_reader_properties(reader), info.size_bytes);
         repair_saw(job, salvage.meta.sequence_max, salvage.meta.time_max_ms);
     }
+
     bool is_foreign =
         status == VARVE_OK && !table_matches(sstable_reader_properties(reader), &salvage.meta);
     if (status == VARVE_OK)
         status = table_verify(job->files.env, job->files.dir, &salvage.meta, &blocks, &why);
+
+    /* Keep an intact table as it is. One that was in quarantine has no counts in the manifest, so
+     * it is written anew like a damaged one. */
     if (is_foreign)
         status = loss_report(&salvage, buf_slice(&salvage.meta.largest),
                              "the file is a table of another store");
@@ -278,9 +288,12 @@ static enum varve_status missing_report(struct repair_job *job)
 {
     const char *text = "the file is missing, but a compaction may have replaced it";
     const struct id_list *files = &job->files.scan.tables;
-    const struct table_trace *trace = NULL;
     enum varve_status status = VARVE_OK;
-    for (size_t i = 0; status == VARVE_OK && (trace = repair_traces_at(&job->traces, i)); i++) {
+
+    for (size_t i = 0; status == VARVE_OK; i++) {
+        const struct table_trace *trace = repair_traces_at(&job->traces, i);
+        if (trace == NULL)
+            break;
         uint64_t id = trace->file_id;
         if (trace->is_removed || id_list_has(files, id) || live_list_excludes(&job->live, id))
             continue;
@@ -288,6 +301,8 @@ static enum varve_status missing_report(struct repair_job *job)
         status = may_be_replaced(job, trace) ? doubt_report(job, *meta, text)
                                              : table_repair(job, id, meta);
     }
+
+    /* LIVE may list a table whose manifest record is lost, but knows nothing else about it. */
     for (size_t at = 0; status == VARVE_OK && at < job->live.tables.size; at += sizeof(uint64_t)) {
         uint64_t id = fixed64_decode(job->live.tables.data + at);
         if (id > 0 && id <= INT64_MAX && !id_list_has(files, id) &&
@@ -304,6 +319,9 @@ enum varve_status repair_tables(struct repair_job *job)
     enum varve_status status = VARVE_OK;
     for (size_t i = 0; status == VARVE_OK && i < named->count; i++)
         status = table_repair(job, named->tables[i]->meta.file_id, &named->tables[i]->meta);
+
+    /* Adopt the tables that lost records may have added, unless they are known to be obsolete.
+     * Their place in the order of age is unknown, so all tables must be merged. */
     for (size_t i = 0; status == VARVE_OK && job->adopts && i < files->count; i++) {
         uint64_t id = files->ids[i];
         const struct table_trace *trace = repair_traces_find(&job->traces, id);

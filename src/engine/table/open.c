@@ -195,6 +195,7 @@ static enum varve_status pass_run(struct table_pass *pass, struct entry_iterator
         return error_set(pass->error, it->status, pass->path, pass->fetcher->failed_offset,
                          "the block after entry %" PRIu64 " of the table: %s", pass->entries,
                          status_reason(it->status));
+
     bool counted = pass->meta->entry_count != 0; /* quarantined tables have no counts */
     if (counted && (pass->entries != pass->meta->entry_count ||
                     pass->tombstones != pass->meta->tombstone_count ||
@@ -205,6 +206,7 @@ static enum varve_status pass_run(struct table_pass *pass, struct entry_iterator
                          "the manifest says %" PRIu64 " (%" PRIu64 ", %" PRIu64 ")",
                          pass->entries, pass->tombstones, pass->expiring, pass->meta->entry_count,
                          pass->meta->tombstone_count, pass->meta->expiring_count);
+
     if (varve_slice_compare(buf_slice(&pass->last_key), buf_slice(&pass->meta->largest)) != 0)
         return pass_damage(pass, "the last key differs from the largest key in the manifest");
     return VARVE_OK;

@@ -52,6 +52,7 @@ static enum varve_status run_open_table(struct run_iterator *it, size_t at)
 {
     if (it->child != NULL && it->at == at)
         return VARVE_OK;
+
     run_close_table(it);
     it->at = at;
     if (table_is_hidden(it->run->tables[at], it->ranges))
@@ -65,6 +66,7 @@ static enum varve_status run_open_table(struct run_iterator *it, size_t at)
         ++*it->skipped;
         return VARVE_OK;
     }
+
     it->may_leave = run_is_before(it, table_smallest(it->run->tables[at])) ||
                     run_is_behind(it, table_largest(it->run->tables[at]));
     status = sstable_iterator_new(table_handle_reader(it->handle), table_cache_fetcher(it->cache),
@@ -204,6 +206,7 @@ static void run_seek_last(struct entry_iterator *base)
         at = at > 0 ? at - 1 : count;
     if (!run_begin(it, at))
         return;
+
     struct entry_iterator *child = it->child;
     if (child != NULL && is_within)
         child->ops->seek(child, it->end);
