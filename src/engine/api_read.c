@@ -16,8 +16,8 @@
 /* Records what a varve_value pins. Stored in the value's `reserved` field. */
 struct value_pin {
     struct varve_db *db;
-    void *pinned;       /* a block, as in block_ref, or a read state's share */
-    size_t block_bytes; /* 0 if `pinned` is a share */
+    void *pinned;       /* a block, as in block_ref, or a read state's stripe */
+    size_t block_bytes; /* 0 if `pinned` is a stripe */
 };
 _Static_assert(sizeof(struct value_pin) <= sizeof(((struct varve_value *)0)->reserved),
                "the pin must fit into a value's reserved words");
@@ -55,9 +55,9 @@ static struct varve_value value_describe(struct varve_db *db, const struct looku
     };
 }
 
-/* Gives `value` its data. It takes over the lookup's pin of a block, or else *share. */
+/* Gives `value` its data. It takes over the lookup's pin of a block, or else *stripe. */
 static void value_pin(struct varve_db *db, struct lookup *lookup, const struct put *put,
-                      struct read_state_share **share, struct varve_value *value)
+                      struct read_state_stripe **stripe, struct varve_value *value)
 {
     struct value_pin pin = {.db = db};
     if (lookup->ref.pin != NULL) {
@@ -65,8 +65,8 @@ static void value_pin(struct varve_db *db, struct lookup *lookup, const struct p
         pin.block_bytes = lookup->ref.data.size;
         lookup->ref = (struct block_ref){0};
     } else {
-        pin.pinned = *share;
-        *share = NULL;
+        pin.pinned = *stripe;
+        *stripe = NULL;
     }
     memcpy(value->reserved, &pin, sizeof pin);
     value->data = put->value;
@@ -74,7 +74,7 @@ static void value_pin(struct varve_db *db, struct lookup *lookup, const struct p
 
 static void get_account(const struct lookup *lookup, enum varve_status status)
 {
-    struct read_counters *counters = &lookup->env->core->counters.reads[processor_share()];
+    struct read_counters *counters = &lookup->env->core->counters.reads[processor_stripe()];
     if (status == VARVE_WOULD_BLOCK) /* not counted, because the caller repeats the get */
         return;
     COUNT(counters->gets, 1);
@@ -94,17 +94,17 @@ static void get_account(const struct lookup *lookup, enum varve_status status)
 
 /* Also returns a replica's time at that sequence, and 0 for any other store. Log time moves in
  * steps, and a later one could expire an entry that has been replaced in time. */
-static struct read_state_share *
+static struct read_state_stripe *
 read_state_acquire_timed(struct varve_db *db, uint64_t *ret_sequence, uint64_t *ret_time_ms)
 {
     const _Atomic uint64_t *time_ms = &db->core.positions.applied_ms;
     for (;;) {
         *ret_time_ms = atomic_load(time_ms);
-        struct read_state_share *share =
-            read_state_slot_share(&db->versions.read_state, ret_sequence);
+        struct read_state_stripe *stripe =
+            read_state_slot_stripe(&db->versions.read_state, ret_sequence);
         if (*ret_time_ms == atomic_load(time_ms))
-            return share;
-        read_state_share_unref(share);
+            return stripe;
+        read_state_stripe_unref(stripe);
     }
 }
 
@@ -127,8 +127,8 @@ enum varve_status varve_get_with(struct varve_db *db, struct varve_slice key,
                             .user_key = key,
                             .hash = hash_slice(key),
                             .must_not_wait = (flags & VARVE_GET_CACHED) != 0};
-    struct read_state_share *share = read_state_acquire_timed(db, &sequence, &time_ms);
-    lookup.read_state = share->read_state;
+    struct read_state_stripe *stripe = read_state_acquire_timed(db, &sequence, &time_ms);
+    lookup.read_state = stripe->read_state;
     if (snapshot != NULL)
         sequence = snapshot->sequence;
     lookup.target = lookup_target(target, key, sequence);
@@ -142,13 +142,13 @@ enum varve_status varve_get_with(struct varve_db *db, struct varve_slice key,
     if (status == VARVE_OK)
         *ret_value = value_describe(db, &lookup, &put);
     if (status == VARVE_OK && wants_value)
-        value_pin(db, &lookup, &put, &share, ret_value);
+        value_pin(db, &lookup, &put, &stripe, ret_value);
     if (status == VARVE_OK || status == VARVE_NOT_FOUND)
         ret_value->read_bytes = lookup.read_bytes;
 
     struct block_fetcher *fetcher = block_cache_fetcher(db->blocks);
     fetcher->release(fetcher, &lookup.ref);
-    read_state_share_unref(share);
+    read_state_stripe_unref(stripe);
     get_account(&lookup, status);
     return status;
 }
@@ -165,7 +165,7 @@ size_t varve_value_pinned_bytes(const struct varve_value *value)
     memcpy(&pin, value->reserved, sizeof pin);
     if (pin.pinned == NULL || pin.block_bytes > 0)
         return pin.block_bytes;
-    const struct read_state *read_state = ((struct read_state_share *)pin.pinned)->read_state;
+    const struct read_state *read_state = ((struct read_state_stripe *)pin.pinned)->read_state;
     size_t bytes = memtable_used_bytes(read_state->active);
     for (size_t i = 0; i < read_state->waiting_count; i++)
         bytes += memtable_used_bytes(read_state->waiting[i]);
@@ -183,7 +183,7 @@ void varve_value_release(struct varve_value *value)
         struct block_fetcher *fetcher = block_cache_fetcher(pin.db->blocks);
         fetcher->release(fetcher, &(struct block_ref){.pin = pin.pinned});
     } else {
-        read_state_share_unref(pin.pinned);
+        read_state_stripe_unref(pin.pinned);
     }
 }
 

@@ -214,7 +214,7 @@ void sleep_us(uint64_t us)
         ;
 }
 
-unsigned processor_share(void)
+unsigned processor_stripe(void)
 {
-    return (unsigned)sched_getcpu() % PROCESSOR_SHARES;
+    return (unsigned)sched_getcpu() % PROCESSOR_STRIPES;
 }

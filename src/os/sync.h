@@ -60,11 +60,11 @@ void sleep_us(uint64_t us);
 MUST_CHECK enum varve_status thread_start(pthread_t *ret_thread, void *(*run)(void *context),
                                           void *context);
 
-/* What all readers would write to is kept in this many shares, so that processors do not contend
+/* What all readers would write to is kept in this many stripes, so that processors do not contend
  * for a cache line. */
-#define PROCESSOR_SHARES 16u
-/* The share of the processor that runs this thread. Only a hint: it may change at any time, and is
+#define PROCESSOR_STRIPES 16u
+/* The stripe of the processor that runs this thread. Only a hint: it may change at any time, and is
  * arbitrary if the system does not report the processor. */
-unsigned processor_share(void);
+unsigned processor_stripe(void);
 
 #endif

@@ -7,7 +7,8 @@
 
 #include <assert.h>
 
-/* Above this share of the limit, caches are trimmed. The rest is for flushes and compactions. */
+/* Above this percentage of the limit, caches are trimmed. The rest is for flushes and compactions.
+ */
 #define NEAR_PERCENT 90u
 
 static void counter_charge(struct memory_meter *meter, int64_t bytes)

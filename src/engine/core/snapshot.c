@@ -10,7 +10,7 @@
 
 void snapshots_init(struct snapshots *snapshots)
 {
-    for (size_t i = 0; i < PROCESSOR_SHARES; i++) {
+    for (size_t i = 0; i < PROCESSOR_STRIPES; i++) {
         snapshots->lists[i] = (struct snapshot_list){.horizon = UINT64_MAX};
         mutex_init(&snapshots->lists[i].lock);
     }
@@ -18,7 +18,7 @@ void snapshots_init(struct snapshots *snapshots)
 
 void snapshots_deinit(struct snapshots *snapshots)
 {
-    for (size_t i = 0; i < PROCESSOR_SHARES; i++) {
+    for (size_t i = 0; i < PROCESSOR_STRIPES; i++) {
         assert(snapshots->lists[i].oldest == NULL);
         mutex_deinit(&snapshots->lists[i].lock);
     }
@@ -34,8 +34,8 @@ static void oldest_set_locked(struct snapshot_list *list, struct varve_snapshot 
 void snapshots_add(struct snapshots *snapshots, const _Atomic uint64_t *visible, uint64_t time_ms,
                    struct varve_snapshot *snapshot)
 {
-    *snapshot = (struct varve_snapshot){.share = processor_share()};
-    struct snapshot_list *list = &snapshots->lists[snapshot->share];
+    *snapshot = (struct varve_snapshot){.stripe = processor_stripe()};
+    struct snapshot_list *list = &snapshots->lists[snapshot->stripe];
     mutex_lock(&list->lock);
     snapshot->time_ms = list->latest_ms = max_u64(list->latest_ms, time_ms);
     snapshot->sequence = atomic_load_explicit(visible, memory_order_acquire);
@@ -50,13 +50,13 @@ void snapshots_add(struct snapshots *snapshots, const _Atomic uint64_t *visible,
 
 static void all_lock(struct snapshots *snapshots)
 {
-    for (size_t i = 0; i < PROCESSOR_SHARES; i++)
+    for (size_t i = 0; i < PROCESSOR_STRIPES; i++)
         mutex_lock(&snapshots->lists[i].lock);
 }
 
 static void all_raise_and_unlock(struct snapshots *snapshots, uint64_t time_ms)
 {
-    for (size_t i = 0; i < PROCESSOR_SHARES; i++) {
+    for (size_t i = 0; i < PROCESSOR_STRIPES; i++) {
         snapshots->lists[i].latest_ms = max_u64(snapshots->lists[i].latest_ms, time_ms);
         mutex_unlock(&snapshots->lists[i].lock);
     }
@@ -71,7 +71,7 @@ void snapshots_raise_time(struct snapshots *snapshots, uint64_t time_ms)
 bool snapshots_remove(struct snapshots *snapshots, const _Atomic uint64_t *visible,
                       const struct varve_snapshot *snapshot)
 {
-    struct snapshot_list *list = &snapshots->lists[snapshot->share];
+    struct snapshot_list *list = &snapshots->lists[snapshot->stripe];
     mutex_lock(&list->lock);
     if (snapshot->older != NULL)
         snapshot->older->newer = snapshot->newer;
@@ -90,21 +90,21 @@ bool snapshots_remove(struct snapshots *snapshots, const _Atomic uint64_t *visib
 uint64_t snapshots_horizon(const struct snapshots *snapshots)
 {
     uint64_t horizon = UINT64_MAX;
-    for (size_t i = 0; i < PROCESSOR_SHARES; i++)
+    for (size_t i = 0; i < PROCESSOR_STRIPES; i++)
         horizon = min_u64(horizon,
                           atomic_load_explicit(&snapshots->lists[i].horizon, memory_order_relaxed));
     return horizon;
 }
 
 /* Takes the snapshot with the lowest sequence from the fronts of the lists; NULL at their ends. */
-static struct varve_snapshot *oldest_take(struct varve_snapshot *fronts[PROCESSOR_SHARES])
+static struct varve_snapshot *oldest_take(struct varve_snapshot *fronts[PROCESSOR_STRIPES])
 {
     struct varve_snapshot *oldest = NULL;
-    for (size_t i = 0; i < PROCESSOR_SHARES; i++)
+    for (size_t i = 0; i < PROCESSOR_STRIPES; i++)
         if (fronts[i] != NULL && (oldest == NULL || fronts[i]->sequence < oldest->sequence))
             oldest = fronts[i];
     if (oldest != NULL)
-        fronts[oldest->share] = oldest->newer;
+        fronts[oldest->stripe] = oldest->newer;
     return oldest;
 }
 
@@ -112,9 +112,9 @@ struct snapshots_keep snapshots_keep(struct snapshots *snapshots, const _Atomic 
                                      uint64_t now_ms)
 {
     struct snapshots_keep keep = {.time_ms = now_ms};
-    struct varve_snapshot *fronts[PROCESSOR_SHARES];
+    struct varve_snapshot *fronts[PROCESSOR_STRIPES];
     all_lock(snapshots);
-    for (size_t i = 0; i < PROCESSOR_SHARES; i++) {
+    for (size_t i = 0; i < PROCESSOR_STRIPES; i++) {
         fronts[i] = snapshots->lists[i].oldest;
         if (fronts[i] == NULL)
             continue;

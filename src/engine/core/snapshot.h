@@ -16,8 +16,8 @@
 
 struct varve_snapshot {
     struct varve_snapshot *older, *newer;
-    bool held_back; /* it was the GC horizon of a flush, a compaction or their planning */
-    unsigned share; /* the list that it is in */
+    bool held_back;  /* it was the GC horizon of a flush, a compaction or their planning */
+    unsigned stripe; /* the list that it is in */
     uint64_t sequence;
     uint64_t time_ms; /* store time at which it was taken; used for expiry checks */
 };
@@ -30,7 +30,7 @@ struct snapshots {
         _Atomic uint64_t horizon; /* the sequence of `oldest`; UINT64_MAX if there is none */
         struct varve_snapshot *oldest, *newest;
         uint64_t latest_ms; /* the latest time given to a snapshot or a compaction */
-    } lists[PROCESSOR_SHARES];
+    } lists[PROCESSOR_STRIPES];
     struct cache_line_pad pad;
 };
 

@@ -203,7 +203,7 @@ static void compact_for_seeks(struct housekeeping *own)
 {
     struct core *core = own->core;
     uint64_t seeks = 0, sequence = 0;
-    for (size_t i = 0; i < PROCESSOR_SHARES; i++)
+    for (size_t i = 0; i < PROCESSOR_STRIPES; i++)
         seeks += atomic_load(&core->counters.reads[i].iterator_seeks);
 
     struct read_state *read_state = read_state_slot_acquire(&own->versions->read_state, &sequence);

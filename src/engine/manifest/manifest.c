@@ -155,7 +155,7 @@ void manifest_init(struct manifest *manifest, struct env *env, const char *dir,
                    struct table_owner *owner)
 {
     *manifest = (struct manifest){.env = env, .dir = dir, .owner = owner};
-    manifest->mu.share_bytes = UINT64_MAX;
+    manifest->mu.max_file_bytes = UINT64_MAX;
     atomic_init(&manifest->next_file_id, 1);
     mutex_init(&manifest->mu.lock);
 }
@@ -351,7 +351,7 @@ enum varve_status manifest_log_locked(struct manifest *manifest, const struct ma
     enum varve_status status = VARVE_OK;
 
     uint64_t bytes_max = 2 * manifest->mu.begun_bytes;
-    bytes_max = max_u64(bytes_max, min_u64(MANIFEST_FILE_BYTES_LEAST, manifest->mu.share_bytes));
+    bytes_max = max_u64(bytes_max, min_u64(MANIFEST_FILE_BYTES_LEAST, manifest->mu.max_file_bytes));
     *ret_begun = false;
     if (manifest->mu.broken || manifest->mu.writer.offset > bytes_max)
         status = manifest_rotate_locked(manifest);

@@ -73,9 +73,9 @@ struct manifest {
     struct {
         struct mutex lock;
         struct manifest_writer writer;
-        uint64_t begun_bytes; /* size of the initial state in the file */
-        uint64_t share_bytes; /* what the file may take of the disk */
-        bool broken;          /* the file's end is unknown: the next edit begins a new file */
+        uint64_t begun_bytes;    /* size of the initial state in the file */
+        uint64_t max_file_bytes; /* what the file may take of the disk */
+        bool broken;             /* the file's end is unknown: the next edit begins a new file */
         struct manifest_state state;
     } mu;
 };

@@ -87,43 +87,44 @@ void read_state_unref(struct read_state *read_state)
     free(read_state);
 }
 
-void read_state_share_unref(struct read_state_share *share)
+void read_state_stripe_unref(struct read_state_stripe *stripe)
 {
-    if (share != NULL &&
-        atomic_fetch_sub_explicit(&share->references, 1, memory_order_acq_rel) == 1)
-        read_state_unref(share->read_state);
+    if (stripe != NULL &&
+        atomic_fetch_sub_explicit(&stripe->references, 1, memory_order_acq_rel) == 1)
+        read_state_unref(stripe->read_state);
 }
 
 void read_state_slot_init(struct read_state_slot *slot)
 {
     *slot = (struct read_state_slot){0};
     mutex_init(&slot->change);
-    for (size_t i = 0; i < PROCESSOR_SHARES; i++)
-        rwlock_init(&slot->rw.shares[i].lock);
+    for (size_t i = 0; i < PROCESSOR_STRIPES; i++)
+        rwlock_init(&slot->rw.stripes[i].lock);
 }
 
 void read_state_slot_deinit(struct read_state_slot *slot)
 {
     read_state_unref(read_state_slot_replace(slot, NULL));
-    for (size_t i = 0; i < PROCESSOR_SHARES; i++)
-        rwlock_deinit(&slot->rw.shares[i].lock);
+    for (size_t i = 0; i < PROCESSOR_STRIPES; i++)
+        rwlock_deinit(&slot->rw.stripes[i].lock);
     mutex_deinit(&slot->change);
 }
 
-struct read_state_share *read_state_slot_share(struct read_state_slot *slot, uint64_t *ret_sequence)
+struct read_state_stripe *read_state_slot_stripe(struct read_state_slot *slot,
+                                                 uint64_t *ret_sequence)
 {
-    const unsigned own = processor_share();
-    rwlock_read_lock(&slot->rw.shares[own].lock);
-    struct read_state_share *share = &slot->rw.read_state->shares[own];
-    atomic_fetch_add_explicit(&share->references, 1, memory_order_relaxed);
+    const unsigned own = processor_stripe();
+    rwlock_read_lock(&slot->rw.stripes[own].lock);
+    struct read_state_stripe *stripe = &slot->rw.read_state->stripes[own];
+    atomic_fetch_add_explicit(&stripe->references, 1, memory_order_relaxed);
     *ret_sequence = atomic_load_explicit(&slot->visible, memory_order_acquire);
-    rwlock_read_unlock(&slot->rw.shares[own].lock);
-    return share;
+    rwlock_read_unlock(&slot->rw.stripes[own].lock);
+    return stripe;
 }
 
 struct read_state *read_state_slot_acquire(struct read_state_slot *slot, uint64_t *ret_sequence)
 {
-    struct rwlock *lock = &slot->rw.shares[processor_share()].lock;
+    struct rwlock *lock = &slot->rw.stripes[processor_stripe()].lock;
     rwlock_read_lock(lock);
     struct read_state *read_state = slot->rw.read_state;
     read_state_ref(read_state);
@@ -132,24 +133,25 @@ struct read_state *read_state_slot_acquire(struct read_state_slot *slot, uint64_
     return read_state;
 }
 
-/* The slot has a reference to each share of its read state, so that none of them comes back from 0.
+/* The slot has a reference to each stripe of its read state, so that none of them comes back from
+ * 0.
  */
 struct read_state *read_state_slot_replace(struct read_state_slot *slot,
                                            struct read_state *read_state)
 {
-    for (size_t i = 0; read_state != NULL && i < PROCESSOR_SHARES; i++) {
+    for (size_t i = 0; read_state != NULL && i < PROCESSOR_STRIPES; i++) {
         read_state_ref(read_state);
-        read_state->shares[i].read_state = read_state;
-        atomic_init(&read_state->shares[i].references, 1);
+        read_state->stripes[i].read_state = read_state;
+        atomic_init(&read_state->stripes[i].references, 1);
     }
-    for (size_t i = 0; i < PROCESSOR_SHARES; i++)
-        rwlock_write_lock(&slot->rw.shares[i].lock);
+    for (size_t i = 0; i < PROCESSOR_STRIPES; i++)
+        rwlock_write_lock(&slot->rw.stripes[i].lock);
     struct read_state *before = slot->rw.read_state;
     slot->rw.read_state = read_state;
-    for (size_t i = 0; i < PROCESSOR_SHARES; i++)
-        rwlock_write_unlock(&slot->rw.shares[i].lock);
-    for (size_t i = 0; before != NULL && i < PROCESSOR_SHARES; i++)
-        read_state_share_unref(&before->shares[i]);
+    for (size_t i = 0; i < PROCESSOR_STRIPES; i++)
+        rwlock_write_unlock(&slot->rw.stripes[i].lock);
+    for (size_t i = 0; before != NULL && i < PROCESSOR_STRIPES; i++)
+        read_state_stripe_unref(&before->stripes[i]);
     return before;
 }
 

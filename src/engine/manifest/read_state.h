@@ -19,12 +19,12 @@
 
 struct read_state {
     _Atomic uint32_t references;
-    /* Reads count their references by processor. A share that has any holds one of those above. */
-    struct read_state_share {
+    /* Reads count their references by processor. A stripe that has any holds one of those above. */
+    struct read_state_stripe {
         struct cache_line_pad pad;
         _Atomic uint32_t references;
         struct read_state *read_state;
-    } shares[PROCESSOR_SHARES];
+    } stripes[PROCESSOR_STRIPES];
     struct cache_line_pad pad;
     struct memtable *active;
     struct version *version;
@@ -61,7 +61,7 @@ void read_state_ref(struct read_state *read_state);
 void read_state_unref(
     struct read_state *read_state); /* accepts NULL; may remove files, so hold no lock */
 
-/* Holds the current read state and the visible sequence. The read-write lock has a share for each
+/* Holds the current read state and the visible sequence. The read-write lock has a stripe for each
  * processor: a reader takes one in shared mode, a writer takes all. */
 struct read_state_slot {
     struct mutex change; /* held while the next read state is made and published */
@@ -69,7 +69,7 @@ struct read_state_slot {
         struct {
             struct cache_line_pad pad;
             struct rwlock lock;
-        } shares[PROCESSOR_SHARES];
+        } stripes[PROCESSOR_STRIPES];
         struct cache_line_pad pad;
         struct read_state *read_state;
     } rw;
@@ -82,10 +82,10 @@ void read_state_slot_deinit(struct read_state_slot *slot); /* drops the read sta
  * under one lock, so they are consistent. */
 struct read_state *read_state_slot_acquire(struct read_state_slot *slot, uint64_t *ret_sequence);
 
-/* The same for gets and iterators: the reference is one of this processor's share. */
-struct read_state_share *read_state_slot_share(struct read_state_slot *slot,
-                                               uint64_t *ret_sequence);
-void read_state_share_unref(struct read_state_share *share); /* like read_state_unref */
+/* The same for gets and iterators: the reference is one of this processor's stripe. */
+struct read_state_stripe *read_state_slot_stripe(struct read_state_slot *slot,
+                                                 uint64_t *ret_sequence);
+void read_state_stripe_unref(struct read_state_stripe *stripe); /* like read_state_unref */
 
 /* Publishes `read_state` and takes over its reference. `change` must be held. Returns the previous
  * read state (NULL on the first call); the caller must unref it after releasing all locks. */

@@ -256,9 +256,9 @@ enum varve_status version_set_install(struct version_set *versions, struct manif
     struct varve_error refusal = {0};
 
     version_set_stamp(versions, edit);
-    const uint64_t share_bytes = core_space(versions->core).max_table_bytes;
+    const uint64_t max_file_bytes = core_space(versions->core).max_table_bytes;
     mutex_lock(&manifest->mu.lock);
-    manifest->mu.share_bytes = share_bytes;
+    manifest->mu.max_file_bytes = max_file_bytes;
     edit->has_next_file_id = edit->has_next_run_id = true;
     edit->next_file_id = atomic_load_explicit(&manifest->next_file_id, memory_order_relaxed);
     edit->next_run_id = manifest->mu.state.next_run_id;

@@ -22,7 +22,7 @@ struct state_source {
     struct entry_source base;
     struct iterators *iterators;
     struct read_counters *counters;
-    struct read_state_share *share; /* of its read state; NULL whenever base.merged is NULL */
+    struct read_state_stripe *stripe; /* of its read state; NULL whenever base.merged is NULL */
     bool has_active;                /* the active memtable had entries when base.merged was made */
     struct varve_snapshot snapshot; /* unused if the caller supplied a snapshot */
     uint64_t sequence;              /* of the snapshot, whoever supplied it */
@@ -186,9 +186,9 @@ static const _Atomic bool *read_state_outdated(const struct read_state *read_sta
 static void source_drop(struct state_source *source)
 {
     entry_iterator_free(source->base.merged);
-    read_state_share_unref(source->share);
+    read_state_stripe_unref(source->stripe);
     source->base.merged = NULL;
-    source->share = NULL;
+    source->stripe = NULL;
 }
 
 static enum varve_status source_renew(struct entry_source *base)
@@ -196,25 +196,25 @@ static enum varve_status source_renew(struct entry_source *base)
     struct state_source *source = (struct state_source *)base;
     struct entry_iterator *merged = NULL;
     uint64_t sequence = 0;
-    struct read_state_share *share =
-        read_state_slot_share(&source->iterators->versions->read_state, &sequence);
-    const struct read_state *read_state = share->read_state;
+    struct read_state_stripe *stripe =
+        read_state_slot_stripe(&source->iterators->versions->read_state, &sequence);
+    const struct read_state *read_state = stripe->read_state;
     const bool has_active = memtable_entry_count(read_state->active) > 0;
-    if (source->share != NULL && source->share->read_state == read_state &&
+    if (source->stripe != NULL && source->stripe->read_state == read_state &&
         source->has_active == has_active && read_state->range_list_count == 0) {
-        read_state_share_unref(share);
+        read_state_stripe_unref(stripe);
         return VARVE_OK; /* nothing in the merged iterator depends on the sequence */
     }
     enum varve_status status = read_state_merged(source, read_state, &merged);
     if (status != VARVE_OK) {
-        read_state_share_unref(share);
+        read_state_stripe_unref(stripe);
         return status;
     }
     source_drop(source);
     base->merged = merged;
     base->ranges = read_state_ranges(read_state, source->sequence);
     base->outdated = read_state_outdated(read_state);
-    source->share = share;
+    source->stripe = stripe;
     source->has_active = has_active;
     return VARVE_OK;
 }
@@ -235,7 +235,7 @@ static enum varve_status source_advance(struct entry_source *base, struct iterat
     source->is_registered = true;
     source->sequence = source->snapshot.sequence;
     *ret_view = snapshot_view(versions->core, &source->snapshot);
-    struct read_counters *counters = &versions->core->counters.reads[source->snapshot.share];
+    struct read_counters *counters = &versions->core->counters.reads[source->snapshot.stripe];
     COUNT(counters->seeks, 1);
     COUNT(counters->iterator_seeks, base->seeks);
     base->seeks = 0;
@@ -313,7 +313,7 @@ static enum varve_status source_check(struct entry_source *base, struct varve_sl
     struct key_state state = {0};
     size_t bytes = 0;
     enum varve_status status =
-        lookup_key_state(source->iterators->lookups, source->share->read_state, sequence, user_key,
+        lookup_key_state(source->iterators->lookups, source->stripe->read_state, sequence, user_key,
                          false, &state, &bytes);
     *ret_revision = state.revision;
     return status;
@@ -386,7 +386,7 @@ static const struct entry_source_ops source_ops = {
 /* Detaches and returns the merged iterator and read state of one paused iterator. Unless `all` is
  * set, its read state must be outdated. Returns NULL if there is no such iterator. */
 static struct entry_iterator *reclaim_one(struct iterators *iterators, bool all,
-                                          struct read_state_share **ret_share)
+                                          struct read_state_stripe **ret_stripe)
 {
     struct entry_iterator *merged = NULL;
     mutex_lock(&iterators->mu.lock);
@@ -396,9 +396,9 @@ static struct entry_iterator *reclaim_one(struct iterators *iterators, bool all,
     if (source != NULL) {
         unlink_locked(iterators, source);
         merged = source->base.merged;
-        *ret_share = source->share;
+        *ret_stripe = source->stripe;
         source->base.merged = NULL;
-        source->share = NULL;
+        source->stripe = NULL;
     }
     mutex_unlock(&iterators->mu.lock);
     return merged;
@@ -407,12 +407,12 @@ static struct entry_iterator *reclaim_one(struct iterators *iterators, bool all,
 void iterators_reclaim(struct iterators *iterators, bool all)
 {
     for (;;) {
-        struct read_state_share *share = NULL;
-        struct entry_iterator *merged = reclaim_one(iterators, all, &share);
+        struct read_state_stripe *stripe = NULL;
+        struct entry_iterator *merged = reclaim_one(iterators, all, &stripe);
         if (merged == NULL)
             return;
         entry_iterator_free(merged);
-        read_state_share_unref(share);
+        read_state_stripe_unref(stripe);
     }
 }
 
@@ -442,7 +442,7 @@ static enum varve_status source_new(struct iterators *iterators,
     if (source->is_registered)
         snapshot_add(iterators->versions, &source->snapshot);
     source->sequence = (source->is_registered ? &source->snapshot : options->snapshot)->sequence;
-    source->counters = &iterators->versions->core->counters.reads[processor_share()];
+    source->counters = &iterators->versions->core->counters.reads[processor_stripe()];
     COUNT(source->counters->iterators, 1);
     enum varve_status status = bound_append(&source->start, options->start);
     if (status == VARVE_OK)

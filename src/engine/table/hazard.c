@@ -13,8 +13,8 @@ void *hazards_pin(struct hazards *hazards, _Atomic(void *) *hint, bool counts)
     /* No load passes the exchange below, but a prefetch does. */
     __builtin_prefetch(object);
     __builtin_prefetch((const char *)object + CACHE_LINE_BYTES);
-    struct hazard_share *share = &hazards->shares[processor_share()];
-    for (_Atomic uintptr_t *slot = share->slots; slot < share->slots + HAZARD_SLOTS; slot++) {
+    struct hazard_stripe *stripe = &hazards->stripes[processor_stripe()];
+    for (_Atomic uintptr_t *slot = stripe->slots; slot < stripe->slots + HAZARD_SLOTS; slot++) {
         uintptr_t held = atomic_load_explicit(slot, memory_order_relaxed);
         if (held != 0 || !atomic_compare_exchange_strong(slot, &held, (uintptr_t)object))
             continue;
@@ -24,7 +24,7 @@ void *hazards_pin(struct hazards *hazards, _Atomic(void *) *hint, bool counts)
             return NULL;
         }
         if (counts)
-            atomic_fetch_add_explicit(&share->counted, 1, memory_order_relaxed);
+            atomic_fetch_add_explicit(&stripe->counted, 1, memory_order_relaxed);
         return pin;
     }
     return NULL;
@@ -33,8 +33,8 @@ void *hazards_pin(struct hazards *hazards, _Atomic(void *) *hint, bool counts)
 uint64_t hazards_counted(const struct hazards *hazards)
 {
     uint64_t sum = 0;
-    for (size_t i = 0; i < PROCESSOR_SHARES; i++)
-        sum += atomic_load_explicit(&hazards->shares[i].counted, memory_order_relaxed);
+    for (size_t i = 0; i < PROCESSOR_STRIPES; i++)
+        sum += atomic_load_explicit(&hazards->stripes[i].counted, memory_order_relaxed);
     return sum;
 }
 
@@ -50,10 +50,10 @@ static void slot_convert(_Atomic uintptr_t *slot, struct hazard_object *object)
 bool hazards_recall(struct hazards *hazards, struct hazard_object *object)
 {
     hazard_withdraw(object);
-    for (size_t i = 0; object->was_offered && i < PROCESSOR_SHARES; i++)
+    for (size_t i = 0; object->was_offered && i < PROCESSOR_STRIPES; i++)
         for (size_t s = 0; s < HAZARD_SLOTS; s++)
-            if (atomic_load(&hazards->shares[i].slots[s]) == (uintptr_t)object)
-                slot_convert(&hazards->shares[i].slots[s], object);
+            if (atomic_load(&hazards->stripes[i].slots[s]) == (uintptr_t)object)
+                slot_convert(&hazards->stripes[i].slots[s], object);
     object->was_offered = false;
     return atomic_load_explicit(&object->references, memory_order_acquire) > 1;
 }

@@ -26,11 +26,11 @@ struct hazard_object {
 struct hazards {
     /* Called when a pin drops the last reference. */
     void (*free)(struct hazards *hazards, struct hazard_object *object);
-    struct hazard_share {
+    struct hazard_stripe {
         struct cache_line_pad pad;
         _Atomic uint64_t counted;
         _Atomic uintptr_t slots[HAZARD_SLOTS]; /* 0, or an object, perhaps with HAZARD_BIT */
-    } shares[PROCESSOR_SHARES];
+    } stripes[PROCESSOR_STRIPES];
     struct cache_line_pad pad;
 };
 

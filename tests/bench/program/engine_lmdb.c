@@ -25,7 +25,7 @@ struct lmdb_store {
     struct {
         struct cache_line_pad pad;
         _Atomic(MDB_cursor *) cursor; /* NULL, or one whose transaction was reset */
-    } spares[PROCESSOR_SHARES];
+    } spares[PROCESSOR_STRIPES];
 };
 
 static enum varve_status status_of(int error, const char *what, struct varve_error *ret_error)
@@ -87,7 +87,7 @@ static enum varve_status lmdb_open(const struct engine_settings *settings, void 
 static enum varve_status lmdb_close(void *self, struct varve_error *ret_error)
 {
     struct lmdb_store *store = self;
-    for (size_t i = 0; i < PROCESSOR_SHARES; i++)
+    for (size_t i = 0; i < PROCESSOR_STRIPES; i++)
         cursor_free(store->spares[i].cursor);
     mdb_env_close(store->env);
     free(store);
@@ -156,7 +156,7 @@ static enum varve_status lmdb_iterator_new(void *self, void **ret_iterator,
                                            struct varve_error *ret_error)
 {
     struct lmdb_store *store = self;
-    MDB_cursor *cursor = atomic_exchange(&store->spares[processor_share()].cursor, NULL);
+    MDB_cursor *cursor = atomic_exchange(&store->spares[processor_stripe()].cursor, NULL);
     int error = cursor != NULL ? mdb_txn_renew(mdb_cursor_txn(cursor)) : cursor_new(store, &cursor);
     if (error == 0)
         error = mdb_cursor_renew(mdb_cursor_txn(cursor), cursor);
@@ -172,7 +172,7 @@ static void lmdb_iterator_free(void *cursor)
     MDB_txn *txn = mdb_cursor_txn(cursor);
     struct lmdb_store *store = mdb_env_get_userctx(mdb_txn_env(txn));
     mdb_txn_reset(txn);
-    cursor_free(atomic_exchange(&store->spares[processor_share()].cursor, cursor));
+    cursor_free(atomic_exchange(&store->spares[processor_stripe()].cursor, cursor));
 }
 
 static enum varve_status move(MDB_cursor *cursor, MDB_val key, MDB_cursor_op how,

@@ -343,7 +343,7 @@ static void evict_all(struct fixture *f)
 TEST(pins_through_hints_prevent_eviction)
 {
     struct fixture f;
-    struct block_ref refs[PROCESSOR_SHARES * HAZARD_SLOTS + 1];
+    struct block_ref refs[PROCESSOR_STRIPES * HAZARD_SLOTS + 1];
     set_up(&f, ROOMY_BYTES);
     for (size_t i = 0; i < ARRAY_COUNT(refs); i++)
         refs[i] = fetch_by_hint(&f, 0, i);
