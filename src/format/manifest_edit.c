@@ -359,6 +359,8 @@ static bool table_take(struct varve_slice *in, struct manifest_table *ret_table,
     if (!numbers_take(in, n, ARRAY_COUNT(n)) || !slice_take_fixed64(in, &salt) ||
         !slice_take_prefixed(in, ret_smallest) || !slice_take_prefixed(in, ret_largest))
         return false;
+
+    /* Level and compression go into narrower types, so check them first. */
     if (n[0] >= VARVE_LEVELS_MAX || n[13] > COMPRESSION_ZSTD)
         return false;
 
@@ -382,6 +384,7 @@ static bool table_take(struct varve_slice *in, struct manifest_table *ret_table,
                                          .applied = n[17],
                                          .salt = salt};
 
+    /* The engine subtracts these counts and searches by these bounds, without further checks. */
     const struct manifest_table *t = ret_table;
     return id_is_valid(t->file_id) && t->tombstone_count <= t->entry_count &&
            t->expiring_count <= t->entry_count - t->tombstone_count &&
