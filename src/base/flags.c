@@ -139,7 +139,7 @@ void flag_format(const struct flag *flag, uint64_t number, char ret_text[FLAG_TE
 const char *flag_spell(const struct flag *flag, char ret_text[FLAG_TEXT_BYTES])
 {
     snprintf(ret_text, FLAG_TEXT_BYTES, "--%s", flag->name);
-    for (char *at = ret_text; (at = strchr(at, '_')) != NULL;)
+    for (char *at = strchr(ret_text, '_'); at != NULL; at = strchr(at, '_'))
         *at = '-';
     return ret_text;
 }
@@ -252,7 +252,7 @@ static enum varve_status parse_name(struct parser *parser, const char *word)
     const char *equals = strchr(word, '=');
     char name[NAME_BYTES];
     snprintf(name, sizeof name, "%.*s", (int)strcspn(word + 2, "="), word + 2);
-    for (char *at = name; (at = strchr(at, '-')) != NULL;)
+    for (char *at = strchr(name, '-'); at != NULL; at = strchr(at, '-'))
         *at = '_';
     for (size_t i = 0; i < parser->line->flag_count; i++) {
         if (strcmp(parser->line->flags[i].name, name) == 0)

@@ -215,10 +215,15 @@ enum varve_status groups_survey(struct varve_client *client, bool asks_all)
     struct groups *groups = client->groups;
     if (groups == NULL)
         return failure.status;
-    while ((asks_all || find_unclaimed(groups) < SLOT_COUNT) &&
-           (group = find_unasked(groups)) != NULL)
+
+    while (asks_all || find_unclaimed(groups) < SLOT_COUNT) {
+        group = find_unasked(groups);
+        if (group == NULL)
+            break;
         if (group_read(client, group) != VARVE_OK)
             failure = client->failure;
+    }
+
     const unsigned slot = find_unclaimed(groups);
     if (slot < SLOT_COUNT && failure.status != VARVE_OK) {
         client->failure = failure;

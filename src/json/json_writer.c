@@ -162,9 +162,14 @@ static void append_escaped(struct json_writer *writer, struct varve_slice utf8)
     size_t from = 0;
     for (size_t at = 0; at < utf8.size; at++) {
         unsigned code = utf8.data[at];
-        if (!needs_look[code] ||
-            (code >= 0x80 && (code = unicode_line_break(slice_skip(utf8, at))) == 0))
+        if (!needs_look[code])
             continue;
+        if (code >= 0x80) { /* beyond ASCII, only line breaks are escaped */
+            code = unicode_line_break(slice_skip(utf8, at));
+            if (code == 0)
+                continue;
+        }
+
         append(writer, utf8.data + from, at - from);
         append_escape(writer, code);
         from = at + utf8_char_size(slice_skip(utf8, at));

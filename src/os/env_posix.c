@@ -60,8 +60,7 @@ static const struct posix_env *held_env(const struct env *env)
 
 struct posix_name posix_name_of(const struct env *env, const char *path)
 {
-    const struct posix_env *held = NULL;
-    for (; (held = held_env(env)) != NULL; env = held->outer) {
+    for (const struct posix_env *held = held_env(env); held != NULL; held = held_env(held->outer)) {
         const char *rest = path + held->path_size;
         if (strncmp(path, held->path, held->path_size) != 0 || (*rest != '/' && *rest != '\0'))
             continue;

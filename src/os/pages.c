@@ -84,7 +84,8 @@ static struct buffer *spare_take(size_t number)
 void buffer_spares_free(void)
 {
     for (size_t number = 0; number < SPARE_SIZES; number++)
-        for (struct buffer *buffer = NULL; (buffer = spare_take(number)) != NULL;)
+        for (struct buffer *buffer = spare_take(number); buffer != NULL;
+             buffer = spare_take(number))
             pages_free(buffer, buffer->mapped_bytes);
 }
 

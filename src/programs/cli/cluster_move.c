@@ -272,7 +272,8 @@ static enum varve_status delete_keys(struct mover *mover, struct group *group)
     enum varve_status status = VARVE_OK;
     uint64_t revision = 0;
     do {
-        if ((status = add_keys(mover, group, true, &revision)) == VARVE_OK)
+        status = add_keys(mover, group, true, &revision);
+        if (status == VARVE_OK)
             status = send_batches(mover, mover->client, group, buf_slice(&mover->lines));
         mover->lines.size = mover->line_count = 0;
     } while (status == VARVE_OK && mover->cursor.size > 0);
@@ -338,7 +339,8 @@ static enum varve_status catch_up(struct mover *mover)
     for (unsigned round = 0; status == VARVE_OK && round < CATCH_UP_ROUNDS; round++) {
         const uint64_t begun_ms = monotonic_ms();
         struct page now = {0};
-        if ((status = poll_changes(mover, "", &now)) == VARVE_OK)
+        status = poll_changes(mover, "", &now);
+        if (status == VARVE_OK)
             status = copy_changes(mover, now.revision);
         if (monotonic_ms() - begun_ms <= CATCH_UP_MS)
             break;
@@ -485,21 +487,30 @@ static enum varve_status check_taken(struct mover *mover)
                         mover->to->listed.name, mover->from->listed.name, cause.text);
 }
 
-/* Steps 6 and 7. B may have passed the slots on by now, so only the id tells. */
-static enum varve_status finish(struct mover *mover)
+/* Waits until B's map no longer has this move. B may have passed the slots on by now, so only the
+ * id tells. */
+static enum varve_status await_target(struct mover *mover)
 {
     struct varve_client *client = mover->client;
     const uint64_t end_ms = monotonic_ms() + client->timeout_ms;
-    enum varve_status status = VARVE_OK;
-    while ((status = group_read(client, mover->to)) == VARVE_OK && has_move(mover->to) &&
-           strcmp(mover->to->map->move.id, mover->id) == 0) {
+    for (;;) {
+        const enum varve_status status = group_read(client, mover->to);
+        if (status != VARVE_OK || !has_move(mover->to) ||
+            strcmp(mover->to->map->move.id, mover->id) != 0)
+            return status;
+
         if (monotonic_ms() >= end_ms || cli_interrupted)
             return request_fail(client, VARVE_BUSY,
                                 "group %s has not taken the slots; can its nodes reach group %s?",
                                 mover->to->listed.name, mover->from->listed.name);
         sleep_us(POLL_US);
     }
+}
 
+/* Steps 6 and 7. */
+static enum varve_status finish(struct mover *mover)
+{
+    enum varve_status status = await_target(mover);
     if (status == VARVE_OK)
         status = check_taken(mover);
     if (status == VARVE_OK)
@@ -561,10 +572,13 @@ static enum varve_status run_move(const struct cli *cli, struct mover *mover)
     enum varve_status status = read_maps(mover);
 
     /* After the commit, only the same move can be finished. Before it, a new one begins. */
-    if (status == VARVE_OK && is_given(mover))
+    if (status == VARVE_OK && is_given(mover)) {
         memcpy(mover->id, mover->from->map->move.id, sizeof mover->id);
-    else if (status == VARVE_OK && (status = check_start(mover)) == VARVE_OK)
-        status = give(mover);
+    } else if (status == VARVE_OK) {
+        status = check_start(mover);
+        if (status == VARVE_OK)
+            status = give(mover);
+    }
     if (status == VARVE_OK)
         status = finish(mover);
     if (status == VARVE_OK)
@@ -584,7 +598,8 @@ static enum varve_status run_abort(const struct cli *cli, struct mover *mover)
         status = set_phase(mover, mover->from, SLOT_NO_MOVE, 0);
     if (status == VARVE_OK && has_own_move(mover, mover->to)) {
         memcpy(mover->id, mover->to->map->move.id, sizeof mover->id);
-        if ((status = delete_keys(mover, mover->to)) == VARVE_OK)
+        status = delete_keys(mover, mover->to);
+        if (status == VARVE_OK)
             status = set_phase(mover, mover->to, SLOT_NO_MOVE, 0);
     }
     if (status == VARVE_OK)
@@ -636,7 +651,8 @@ enum varve_status cluster_move(struct cli *cli, unsigned first, unsigned last)
     const enum varve_status surveyed = groups_survey(client, true);
     if (client->groups == NULL)
         return surveyed;
-    if ((mover.to = groups_find(client, TEXT_OF(cli, to))) == NULL)
+    mover.to = groups_find(client, TEXT_OF(cli, to));
+    if (mover.to == NULL)
         return request_fail(client, VARVE_INVALID, "the store has no group %s", TEXT_OF(cli, to));
 
     find_source(&mover, GIVEN(cli, abort));
@@ -670,7 +686,8 @@ static enum varve_status clear_moves(const struct cli *cli, struct varve_client 
         const struct slot_move *move = &group->map->move;
         struct mover mover = {client, group_at(client, group, move->from),
                               group_at(client, group, move->to), move->first, move->last};
-        if ((status = read_maps(&mover)) == VARVE_OK)
+        status = read_maps(&mover);
+        if (status == VARVE_OK)
             status = run(cli, mover, !is_given(&mover));
     }
     return status;

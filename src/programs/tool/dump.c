@@ -79,7 +79,9 @@ static void show_damage(struct dump *dump, uint64_t offset, const char *text)
 
 static const char *kind_name(enum entry_kind kind)
 {
-    return kind == ENTRY_DELETE ? "delete" : kind == ENTRY_DELETE_RANGE ? "delete_range" : "put";
+    if (kind == ENTRY_DELETE)
+        return "delete";
+    return kind == ENTRY_DELETE_RANGE ? "delete_range" : "put";
 }
 
 /*
@@ -384,14 +386,20 @@ static void dump_frame(struct dump *dump, const struct wal_frame *frame)
 {
     struct varve_slice rest = frame->payload, batch = {0};
     enum varve_status status = VARVE_OK;
-    for (uint64_t revision = frame->first_sequence;
-         (status = wal_frame_next_batch(&rest, &batch)) == VARVE_OK; revision++) {
+    for (uint64_t revision = frame->first_sequence;; revision++) {
+        status = wal_frame_next_batch(&rest, &batch);
+        if (status != VARVE_OK)
+            break;
+
         struct batch_reader reader = {0};
         struct batch_op op = {0};
         status = batch_reader_init(&reader, batch);
         reader.commit_wall_ms = frame->time.wall_ms;
-        while (status == VARVE_OK && (status = batch_reader_next(&reader, &op)) == VARVE_OK)
-            show_entry(dump, &op, revision);
+        while (status == VARVE_OK) {
+            status = batch_reader_next(&reader, &op);
+            if (status == VARVE_OK)
+                show_entry(dump, &op, revision);
+        }
         if (status != VARVE_END)
             break;
     }
@@ -670,7 +678,9 @@ static int run(char **operands, const struct flag_value *values)
         buf_deinit(&dump.line);
         if (status != VARVE_OK && ferror(stdout) == 0)
             return tool_fail("cannot continue the dump", status, &error);
-        return dump.status != VARVE_OK ? TOOL_CANNOT : dump.problems > 0 ? TOOL_DAMAGED : TOOL_OK;
+        if (dump.status != VARVE_OK)
+            return TOOL_CANNOT;
+        return dump.problems > 0 ? TOOL_DAMAGED : TOOL_OK;
     }
     return tool_refuse(&tool_dump, "unknown kind of file: write sst, wal or manifest before it");
 }
