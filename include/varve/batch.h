@@ -73,7 +73,6 @@ struct varve_check {
  * revision_count exceeds UINT32_MAX. VARVE_NO_MEMORY. A failure leaves the batch unchanged. */
 VARVE_API VARVE_MUST_CHECK enum varve_status varve_batch_check(struct varve_batch *batch,
                                                                const struct varve_check *check);
-VARVE_API size_t varve_batch_check_count(const struct varve_batch *batch);
 
 /* Call it after VARVE_CONFLICT. Returns whether condition `index` held; conditions are numbered in
  * the order they were added. `ret_revision` is the key's revision at the time of the check, or 0 if

@@ -211,11 +211,6 @@ void varve_batch_set_check_fn(struct varve_batch *batch, varve_check_fn may_go_o
     batch->conditions.context = context;
 }
 
-size_t varve_batch_check_count(const struct varve_batch *batch)
-{
-    return batch->conditions.count;
-}
-
 bool varve_batch_check_held(const struct varve_batch *batch, size_t index, uint64_t *ret_revision)
 {
     assert(index < batch->conditions.count);
