@@ -121,7 +121,8 @@ static struct varve_slice file_from(const struct sstable_search *search, size_t 
     return varve_slice_of(search->file.data + offset, search->file.size - offset);
 }
 
-/* Reads a data block with compression `kind` at search->offset. VARVE_CORRUPT if there is none. */
+/* Reads a data block with compression `kind` at search->offset. VARVE_CORRUPT if there is none. The
+ * trailer of a value block has a flag, so it never equals `kind`. */
 static enum varve_status block_take(struct sstable_search *search, enum compression kind)
 {
     const struct varve_slice rest = file_from(search, search->offset);
@@ -214,11 +215,12 @@ enum varve_status sstable_search_read_value(struct sstable_search *search, struc
         return status_raise(VARVE_CORRUPT);
 
     struct varve_slice value = varve_slice_of(stored, (size_t)handle.size);
-    if (stored[handle.size] != COMPRESSION_NONE) {
+    const uint8_t compression = stored_block_compression(stored, value.size);
+    if (compression != COMPRESSION_NONE) {
         buffer_free(search->unpacked_value);
         search->unpacked_value = NULL;
         const enum varve_status status =
-            uncompress_block(stored[handle.size], value, &search->unpacked_value, &value.size);
+            uncompress_block(compression, value, &search->unpacked_value, &value.size);
         if (status != VARVE_OK)
             return status;
         value.data = search->unpacked_value;

@@ -147,9 +147,11 @@ static enum varve_status out_write_if_full(struct sstable_writer *writer)
     return writer->out.size >= WRITE_BYTES ? out_write(writer) : VARVE_OK;
 }
 
-/* Appends a block and its trailer to the output, compressed if that saves enough space. */
+/* Appends a block and its trailer to the output, compressed if that saves enough space. `flags` go
+ * into the trailer. */
 static enum varve_status block_append(struct sstable_writer *writer, struct varve_slice block,
-                                      enum compression compression, struct block_handle *ret_handle)
+                                      enum compression compression, unsigned flags,
+                                      struct block_handle *ret_handle)
 {
     struct buf *out = &writer->out;
     enum varve_status status = buf_reserve(out, block.size + SSTABLE_BLOCK_TRAILER_BYTES);
@@ -167,7 +169,7 @@ static enum varve_status block_append(struct sstable_writer *writer, struct varv
         if (size != 0)
             memcpy(at, block.data, size);
     }
-    at[size] = (uint8_t)compression;
+    at[size] = (uint8_t)(compression | flags);
     uint32_t crc = sstable_block_crc(identity_of(writer), offset, at, size + 1);
     fixed32_encode(at + size + 1, crc32c_mask(crc));
     out->size += size + SSTABLE_BLOCK_TRAILER_BYTES;
@@ -178,7 +180,7 @@ static enum varve_status block_append(struct sstable_writer *writer, struct varv
 static enum varve_status block_store(struct sstable_writer *writer, struct varve_slice block,
                                      enum compression compression, struct block_handle *ret_handle)
 {
-    const enum varve_status status = block_append(writer, block, compression, ret_handle);
+    const enum varve_status status = block_append(writer, block, compression, 0, ret_handle);
     return status == VARVE_OK ? out_write_if_full(writer) : status;
 }
 
@@ -191,7 +193,8 @@ static enum varve_status value_store(struct sstable_writer *writer, struct varve
     struct block_handle block = {0};
     enum varve_status status = buf_append_zeros(&writer->out, VALUE_PREFIX_STORED_BYTES);
     if (status == VARVE_OK)
-        status = block_append(writer, value, writer->options.compression, &block);
+        status = block_append(writer, value, writer->options.compression, SSTABLE_VALUE_BLOCK_FLAG,
+                              &block);
     if (status != VARVE_OK)
         return status;
     value_prefix_encode(writer->out.data + prefix_at, identity_of(writer),

@@ -23,17 +23,18 @@ enum forger {
 /* Each harm includes those before it. */
 enum harm { HARM_BLOCK, HARM_MANIFEST, HARM_HEADER, HARM_FOOTER, HARMS };
 
-/* A stored block with the key root/role. Its checksum is still 0. */
-static void forgery_make(struct buf *out)
+/* A stored block with the key root/role, whose value has `value_bytes`. Its checksum is still 0. */
+static void forgery_make(struct buf *out, size_t value_bytes)
 {
-    static const uint8_t put[] = {0, 'f', 'o', 'r', 'g', 'e', 'd'};
+    static const uint8_t put[10000] = {0, 'f', 'o', 'r', 'g', 'e', 'd'};
     struct block_builder builder;
     struct buf key = {0};
     struct varve_slice block = {0};
     block_builder_init(&builder, 16);
     must_ok(buf_assign(&key, varve_slice_str("root/role")));
     must_ok(buf_append_fixed64(&key, entry_tag(1, ENTRY_PUT)));
-    must_ok(block_builder_add(&builder, buf_slice(&key), varve_slice_of(put, sizeof put)));
+    must_ok(block_builder_add(&builder, buf_slice(&key),
+                              varve_slice_of(put, PUT_FLAGS_BYTES + value_bytes)));
     must_ok(block_builder_finish(&builder, &block));
 
     must_ok(buf_assign(out, block));
@@ -56,14 +57,20 @@ static uint32_t checksum_guess(enum forger forger, struct sstable_identity ident
     return sstable_block_crc(identity, offset, covered.data, covered.size);
 }
 
+static size_t offset_of(const struct buf *table, struct varve_slice part)
+{
+    size_t offset = 0;
+    while (memcmp(table->data + offset, part.data, part.size) != 0)
+        must(++offset + part.size <= table->size);
+    return offset;
+}
+
 /* Gives the forgery in the table its checksum. That also damages the real block around it. */
 static void forgery_seal(struct buf *table, struct varve_slice forgery, enum forger forger)
 {
     struct sstable_identity identity;
     must(sstable_header_decode(buf_slice(table), &identity));
-    size_t offset = 0;
-    while (memcmp(table->data + offset, forgery.data, forgery.size) != 0)
-        must(++offset + forgery.size <= table->size);
+    const size_t offset = offset_of(table, forgery);
 
     const struct varve_slice covered =
         varve_slice_of(forgery.data, forgery.size - sizeof(uint32_t));
@@ -92,7 +99,7 @@ TEST_LOOP(a_value_does_not_become_keys, 0, FORGERS *HARMS)
     struct fixture f;
     struct buf forgery = {0};
     struct search table = {0}, manifest = {0};
-    forgery_make(&forgery);
+    forgery_make(&forgery, strlen("forged"));
     store_make(&f, buf_slice(&forgery));
 
     ck_assert_uint_eq(files_find(&f, RIG_STORE, ".sst", &table), 1);
@@ -119,5 +126,32 @@ TEST_LOOP(a_value_does_not_become_keys, 0, FORGERS *HARMS)
     buf_deinit(&forgery);
     buf_deinit(&table.content);
     buf_deinit(&manifest.content);
+    fixture_deinit(&f);
+}
+
+/* The writer itself gives a large value a valid checksum. Only its prefix is damaged here. */
+TEST(a_value_block_does_not_pass_for_a_data_block)
+{
+    struct fixture f;
+    struct buf forgery = {0};
+    struct search table = {0};
+    forgery_make(&forgery, 9000);
+    forgery.size -= SSTABLE_BLOCK_TRAILER_BYTES;
+    store_make(&f, buf_slice(&forgery));
+
+    ck_assert_uint_eq(files_find(&f, RIG_STORE, ".sst", &table), 1);
+    table.content.data[offset_of(&table.content, buf_slice(&forgery)) - 1]++;
+    file_write(&f, table.path, table.content.data, table.content.size);
+
+    const struct repair_options options = {.mode = REPAIR_LOSSLESS};
+    struct repair_result result;
+    ck_ok(store_repair(f.env, RIG_STORE, &options, &result, NULL));
+    ck_assert_uint_eq(result.losses, 0);
+    reopen(&f);
+    rig_expect(f.db, "root/role", NULL);
+    rig_expect(f.db, "z", "1");
+
+    buf_deinit(&forgery);
+    buf_deinit(&table.content);
     fixture_deinit(&f);
 }
