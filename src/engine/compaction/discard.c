@@ -293,8 +293,11 @@ static enum varve_status reader_open(struct discard *discard, const char *path, 
                                      bool *ret_is_foreign)
 {
     const struct manifest_table *meta = &discard->table->meta;
-    enum varve_status status = sstable_reader_open(discard->all->core->env, path, meta->file_id,
-                                                   bytes, &discard->reader, NULL);
+    struct env *env = discard->all->core->env;
+    enum varve_status status = sstable_ends_check(env, path, NULL);
+    if (status == VARVE_OK)
+        status = sstable_reader_open(env, path, meta->file_id, bytes, &discard->reader, NULL);
+
     *ret_is_foreign =
         status == VARVE_OK && !table_matches(sstable_reader_properties(discard->reader), meta);
     if (status == VARVE_OK && !*ret_is_foreign) {

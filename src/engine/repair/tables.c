@@ -227,10 +227,9 @@ static enum varve_status table_repair(struct repair_job *job, uint64_t id,
     if (status != VARVE_OK)
         return status;
 
-    status = sstable_reader_open(job->files.env, path, id, info.size_bytes, &reader, &why);
-    /* Without a manifest, only the header shows that the footer is the table's own. */
-    if (status == VARVE_OK && named == NULL)
-        status = sstable_reader_verify_header(reader, &why);
+    status = sstable_ends_check(job->files.env, path, &why);
+    if (status == VARVE_OK)
+        status = sstable_reader_open(job->files.env, path, id, info.size_bytes, &reader, &why);
     if (status == VARVE_OK && named == NULL) {
         salvage.meta = table_describe(sstable_reader_properties(reader), info.size_bytes);
         repair_saw(job, salvage.meta.sequence_max, salvage.meta.time_max_ms);

@@ -219,7 +219,13 @@ enum varve_status table_verify(struct env *env, const char *dir, const struct ma
     struct sstable_reader *reader = NULL;
     struct entry_iterator *it = NULL;
 
-    enum varve_status status = table_open(env, dir, meta, &reader, ret_error);
+    /* If the path is too long, table_open says so. */
+    char path[FILENAME_BYTES_MAX];
+    enum varve_status status = VARVE_OK;
+    if (filename_path(path, dir, FILE_TABLE, meta->file_id) == VARVE_OK)
+        status = sstable_ends_check(env, path, ret_error);
+    if (status == VARVE_OK)
+        status = table_open(env, dir, meta, &reader, ret_error);
     if (status != VARVE_OK)
         return status;
     struct table_pass pass = {.path = sstable_reader_path(reader),
@@ -227,9 +233,7 @@ enum varve_status table_verify(struct env *env, const char *dir, const struct ma
                               .reader = reader,
                               .fetcher = &direct,
                               .error = ret_error};
-    status = sstable_reader_verify_header(reader, ret_error);
-    if (status == VARVE_OK)
-        status = sstable_reader_load_filter(reader, true, ret_error);
+    status = sstable_reader_load_filter(reader, true, ret_error);
     if (status == VARVE_OK)
         status = sstable_iterator_new(reader, &direct.base, false, &it);
     if (status == VARVE_OK)

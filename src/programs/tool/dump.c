@@ -359,11 +359,16 @@ static enum varve_status dump_table(struct dump *dump, struct varve_error *ret_e
     if (status != VARVE_OK)
         return status;
     dump->fetcher = direct_fetcher_make();
-    status = sstable_footer_decode(bytes, file_bytes, &footer);
-    if (status != VARVE_OK)
-        status = error_set(&why, status, dump->path, file_bytes - sizeof bytes,
-                           "cannot decode the footer of the table: %s", varve_status_text(status));
-    else
+
+    status = sstable_ends_check(env_posix(), dump->path, &why);
+    if (status == VARVE_OK) {
+        status = sstable_footer_decode(bytes, file_bytes, &footer);
+        if (status != VARVE_OK)
+            status =
+                error_set(&why, status, dump->path, file_bytes - sizeof bytes,
+                          "cannot decode the footer of the table: %s", varve_status_text(status));
+    }
+    if (status == VARVE_OK)
         status = sstable_reader_open(env_posix(), dump->path, footer.identity.file_id, file_bytes,
                                      &reader, &why);
     if (status == VARVE_CORRUPT)

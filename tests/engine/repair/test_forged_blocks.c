@@ -8,6 +8,7 @@
 #include "format/block.h"
 #include "format/compress.h"
 #include "format/sstable.h"
+#include "format/version.h"
 #include "must.h"
 #include "recovery_rig.h"
 #include "suite.h"
@@ -152,6 +153,61 @@ TEST(a_value_block_does_not_pass_for_a_data_block)
     rig_expect(f.db, "z", "1");
 
     buf_deinit(&forgery);
+    buf_deinit(&table.content);
+    fixture_deinit(&f);
+}
+
+/* Replaces what follows the data blocks by what a value there could hold: the end of a table with
+ * another salt, and perhaps of another version. */
+static void end_forge(struct buf *table, bool is_other_version)
+{
+    uint8_t bytes[SSTABLE_FOOTER_BYTES];
+    struct sstable_footer footer = {0};
+    must_ok(sstable_footer_decode(table->data + table->size - sizeof bytes, table->size, &footer));
+    footer.identity.salt++;
+
+    const struct block_handle parts[] = {footer.filter, footer.index, footer.properties};
+    for (size_t i = 0; i < ARRAY_COUNT(parts); i++) {
+        uint8_t *block = table->data + parts[i].offset;
+        const uint32_t crc =
+            sstable_block_crc(footer.identity, parts[i].offset, block, parts[i].size + 1);
+        fixed32_encode(block + parts[i].size + 1, crc32c_mask(crc));
+    }
+
+    sstable_footer_encode(bytes, &footer);
+    if (is_other_version) {
+        fixed32_encode(bytes + 56, FORMAT_VERSION + 1);
+        fixed32_encode(bytes + 84, crc32c_mask(crc32c_extend(0, bytes, 84)));
+    }
+    memcpy(table->data + table->size - sizeof bytes, bytes, sizeof bytes);
+}
+
+/* The header shows that the file is neither a table of another store, nor of a newer version. */
+TEST_LOOP(a_forged_end_does_not_cost_the_intact_blocks, 0, 4)
+{
+    struct fixture f;
+    struct search table = {0};
+    store_make(&f, varve_slice_str("1"));
+    ck_assert_uint_eq(files_find(&f, RIG_STORE, ".sst", &table), 1);
+    end_forge(&table.content, _i % 2);
+    file_write(&f, table.path, table.content.data, table.content.size);
+
+    if (_i / 2 == 0) {
+        const struct repair_options options = {.mode = REPAIR_LOSSLESS};
+        struct repair_result result;
+        ck_ok(store_repair(f.env, RIG_STORE, &options, &result, NULL));
+        reopen(&f);
+    } else {
+        f.options.recovery_mode = VARVE_RECOVERY_MISSING_TABLES;
+        reopen(&f);
+        ck_assert(status_is_damage(
+            varve_get(f.db, varve_slice_str("a"), NULL, &(struct varve_value){0})));
+        rig_run_jobs(f.db);
+        ck_ok(varve_discard_damaged(f.db, true, NULL, NULL));
+    }
+    rig_expect(f.db, "a", "1");
+    rig_expect(f.db, "z", "1");
+
     buf_deinit(&table.content);
     fixture_deinit(&f);
 }

@@ -223,7 +223,7 @@ static enum varve_status table_content(const char *path, uint64_t file_bytes, st
     enum varve_status status =
         sstable_reader_open(env_posix(), path, SMALL_TABLE_ID, file_bytes, &reader, NULL);
     if (status == VARVE_OK)
-        status = sstable_reader_verify_header(reader, NULL);
+        status = sstable_ends_check(env_posix(), path, NULL);
     if (status == VARVE_OK)
         status = sstable_reader_load_filter(reader, true, NULL);
     if (status != VARVE_OK) {
