@@ -40,7 +40,7 @@ struct varve_iterator_options {
      * is damaged, the store's log names the key. See varve_iterator_skipped. */
     bool skip_damaged;
     /* varve_iterator_value is empty. Moves then cost the same for values of any size, and do not
-     * notice that the block of a large value is damaged. */
+     * notice that the block of a large value is damaged. See varve_iterator_read_value. */
     bool keys_only;
 };
 
@@ -92,6 +92,12 @@ VARVE_API size_t
 varve_iterator_value_bytes(const struct varve_iterator *it); /* also with keys_only */
 VARVE_API uint64_t varve_iterator_revision(const struct varve_iterator *it);
 VARVE_API struct varve_attributes varve_iterator_attributes(const struct varve_iterator *it);
+
+/* Like varve_iterator_value, but also with `keys_only`: reads the value now if the move has not.
+ * For a caller that wants only some of the values. A failure ends the scan like that of a move,
+ * except for VARVE_NOT_FOUND: `skip_damaged` is set, and the value cannot be read. */
+VARVE_API VARVE_MUST_CHECK enum varve_status
+varve_iterator_read_value(struct varve_iterator *it, struct varve_slice *ret_value);
 
 /* How many blocks, table files and keys an iterator with `skip_damaged` has found unreadable so
  * far. 0: nothing was skipped. */

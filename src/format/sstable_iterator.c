@@ -49,7 +49,8 @@ struct sstable_iterator {
     struct block_readahead readahead;
     struct block_iterator data;
     struct block_ref value; /* the value block of the current entry, if it was read */
-    size_t next_at;         /* the data block that continues a sequential scan */
+    uint64_t value_offset;
+    size_t next_at; /* the data block that continues a sequential scan */
     struct prefetch data_prefetch, value_prefetch;
 };
 
@@ -317,7 +318,16 @@ static enum varve_status read_value(struct entry_iterator *base, struct put *put
 {
     assert(base->valid);
     struct sstable_iterator *it = of(base);
+
+    /* A slow reader pauses and resumes on the same entry many times. */
+    if (it->value.pin != NULL && it->value_offset == put->reference.block_offset &&
+        it->value.data.size == put->reference.value_bytes) {
+        put->value = it->value.data;
+        return VARVE_OK;
+    }
+
     value_drop(it);
+    it->value_offset = put->reference.block_offset;
     const enum varve_status status = sstable_reader_fetch_value(
         it->index.reader, it->index.fetcher, &put->reference, it->index.fill, &it->value);
     if (status != VARVE_OK)

@@ -68,6 +68,7 @@ struct varve_iterator {
     enum varve_status status; /* a failure remains until the next seek */
     struct varve_slice key, value;
     struct varve_slice stored; /* the put that `value` comes from, with its attributes */
+    size_t unread_bytes;       /* the size of the value while its block is not read; otherwise 0 */
     uint64_t revision;
 
     struct buf current;     /* the user key whose entries are being read */
@@ -336,6 +337,7 @@ static enum varve_status entry_resolve(struct varve_iterator *it, struct varve_s
 
     it->stored = stored;
     it->value = ret_put->value;
+    it->unread_bytes = (size_t)ret_put->reference.value_bytes;
     return it->skips_damage ? newest_check(it, user_key, tag) : VARVE_OK;
 }
 
@@ -349,7 +351,10 @@ static inline bool needs_value_block(const struct varve_iterator *it, const stru
 static enum varve_status value_read(struct varve_iterator *it, struct put *put)
 {
     const enum varve_status status = entry_iterator_read_value(it->merged, put);
-    it->value = put->value;
+    if (status == VARVE_OK) {
+        it->value = put->value;
+        it->unread_bytes = 0;
+    }
     if (!it->skips_damage || !status_is_damage(status))
         return status;
 
@@ -533,10 +538,13 @@ static enum varve_status value_read_backward(struct varve_iterator *it, uint64_t
     if (result != VARVE_OK && result != VARVE_NOT_FOUND)
         return result;
 
-    it->value = buf_slice(&it->large_value);
+    if (result == VARVE_OK)
+        it->value = buf_slice(&it->large_value);
     const enum varve_status status =
         merged_seek_before(it, buf_slice(&it->current), TAG_BEFORE_ALL);
-    return status != VARVE_OK ? status : result;
+    if (status != VARVE_OK)
+        return status;
+    return !it->merged->valid && it->merged->status != VARVE_OK ? it->merged->status : result;
 }
 
 /* Moves to the last visible key at or before the merged iterator's position. The merged iterator
@@ -565,8 +573,6 @@ static enum varve_status find_backward(struct varve_iterator *it)
                 entry_resolve(it, buf_slice(&it->current), tag, buf_slice(&it->candidate), &put);
         if (status == VARVE_OK && needs_value_block(it, &put))
             status = value_read_backward(it, tag);
-        if (status == VARVE_OK && !it->merged->valid)
-            status = it->merged->status;
         if (status != VARVE_OK && status != VARVE_NOT_FOUND)
             return fail(it, status);
 
@@ -700,6 +706,7 @@ enum varve_status varve_iterator_next(struct varve_iterator *it)
         !put_take_plain_value(merged->value, &it->value))
         return find_forward(it);
     it->stored = merged->value;
+    it->unread_bytes = 0;
     return show(it, merged_user_key(it), tag);
 }
 
@@ -797,8 +804,27 @@ static struct put current_put(const struct varve_iterator *it)
 
 size_t varve_iterator_value_bytes(const struct varve_iterator *it)
 {
-    const struct put put = current_put(it);
-    return put_value_bytes(&put);
+    assert(it->on_key);
+    return it->value.size + it->unread_bytes;
+}
+
+enum varve_status varve_iterator_read_value(struct varve_iterator *it,
+                                            struct varve_slice *ret_value)
+{
+    enum varve_status status = check_on_key(it);
+    if (status != VARVE_OK)
+        return status;
+
+    if (it->unread_bytes > 0 && it->backward) {
+        status = value_read_backward(it, entry_tag(it->revision, ENTRY_PUT));
+    } else if (it->unread_bytes > 0) {
+        struct put put = current_put(it);
+        status = value_read(it, &put);
+    }
+
+    if (status == VARVE_OK)
+        *ret_value = it->value;
+    return status == VARVE_OK || status == VARVE_NOT_FOUND ? status : fail(it, status);
 }
 
 struct varve_attributes varve_iterator_attributes(const struct varve_iterator *it)

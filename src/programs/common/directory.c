@@ -206,8 +206,7 @@ enum varve_status directory_range(struct directory *dir, const struct varve_clie
     if (ret_revision != NULL)
         *ret_revision = varve_iterator_view_revision(it);
     status = range->reverse ? varve_iterator_seek_last(it) : varve_iterator_seek_first(it);
-    for (uint64_t count = 0; status == VARVE_OK && (range->limit == 0 || count < range->limit);
-         count++) {
+    for (uint64_t count = 1; status == VARVE_OK; count++) {
         const struct varve_client_item item = {
             .key = varve_iterator_key(it),
             .value = varve_iterator_value(it),
@@ -220,6 +219,10 @@ enum varve_status directory_range(struct directory *dir, const struct varve_clie
             varve_iterator_free(it);
             return fail(dir, taken, NULL);
         }
+
+        /* A further move would read a value that nobody has asked for. */
+        if (count == range->limit)
+            break;
         status = range->reverse ? varve_iterator_prev(it) : varve_iterator_next(it);
     }
     if (range->ret_damaged != NULL)

@@ -114,10 +114,8 @@ enum varve_status follower_begin(struct feed_follower *follower, struct scan *sc
     if (scan != NULL) {
         status = transaction_follow_snapshot(&follower->reader, follower->changes);
         scan->snapshot = follower->reader.snapshot;
-        scan->range = (struct range_query){.start = range->start,
-                                           .end = range->end,
-                                           .none = range->none,
-                                           .keys_only = range->keys_only};
+        scan->range =
+            (struct range_query){.start = range->start, .end = range->end, .none = range->none};
         follower->scan = scan;
         follower->in_commit = true;
     }
@@ -180,21 +178,24 @@ static enum varve_status write_change(struct feed_follower *follower,
 }
 
 /* The callback of scan_visit. */
-static enum varve_status write_present(void *context, const struct varve_iterator *iterator)
+static enum varve_status write_present(void *context, struct varve_iterator *iterator)
 {
     struct feed_follower *follower = context;
-    const struct varve_change change = {
+    struct varve_change change = {
         .kind = VARVE_CHANGE_PUT,
         .revision = varve_iterator_revision(iterator),
         .more = true,
         .key = varve_iterator_key(iterator),
-        .value = varve_iterator_value(iterator),
         .attributes = varve_iterator_attributes(iterator),
     };
     if (follower->out->size >= follower->out_limit)
         return VARVE_PAUSED;
-    enum varve_status status =
-        write_change(follower, &change, varve_iterator_value_bytes(iterator));
+
+    enum varve_status status = VARVE_OK;
+    if (!follower->query.range.keys_only)
+        status = varve_iterator_read_value(iterator, &change.value);
+    if (status == VARVE_OK)
+        status = write_change(follower, &change, varve_iterator_value_bytes(iterator));
     return status == VARVE_OK && follower->in_line ? VARVE_PAUSED : status;
 }
 

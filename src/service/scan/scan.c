@@ -77,7 +77,10 @@ static enum varve_status begin(struct scan *scan, bool is_page)
         .fill_cache = is_page,
         .max_hidden = LIMIT_SCAN_STEP_HIDDEN,
         .skip_damaged = range->skip_damaged,
-        .keys_only = range->keys_only,
+        /* A value is read when its item is written, so not for the key after the last item, nor for
+           a common prefix. Only a salvage needs the moves to read values, to skip the damaged ones.
+         */
+        .keys_only = range->keys_only || !range->skip_damaged,
     };
     struct transaction reader = {.db = scan->db, .work = scan->work};
     enum varve_status status = transaction_iterate(&reader, &options, &scan->iterator);
@@ -126,7 +129,6 @@ static enum varve_status end(struct scan *scan, enum varve_status status)
 
 enum varve_status scan_count(struct scan *scan)
 {
-    scan->range.keys_only = true;
     enum varve_status status = begin_step(scan, false);
     while (status == VARVE_OK && !work_is_spent(scan->work)) {
         scan->count++;
@@ -166,11 +168,12 @@ static struct json_stamp stamp_of(const struct varve_iterator *iterator)
     };
 }
 
-static enum varve_status add_part(struct scan *scan, struct buf *out, size_t room)
+static enum varve_status add_part(struct scan *scan, struct varve_slice value, struct buf *out,
+                                  size_t room)
 {
-    /* Fetch the key and the value again, because a pause may have moved them in memory. */
+    /* Set the key and the value again, because a pause may have moved them in memory. */
     scan->item.key = varve_iterator_key(scan->iterator);
-    scan->item.value = varve_iterator_value(scan->iterator);
+    scan->item.value = value;
     enum varve_status status = json_item_parts_write(&scan->item, out, room);
     scan->in_item = !scan->item.complete;
     return status;
@@ -183,10 +186,14 @@ static enum varve_status add_item(struct scan *scan, struct buf *out, bool *ret_
     const struct range_query *range = &scan->range;
     size_t room = LIMIT_SCAN_CHUNK_BYTES > out->size ? LIMIT_SCAN_CHUNK_BYTES - out->size : 0;
     struct varve_slice key = varve_iterator_key(scan->iterator);
-    struct varve_slice value = varve_iterator_value(scan->iterator);
     struct json_stamp stamp = stamp_of(scan->iterator);
+    struct varve_slice value = {0};
+    enum varve_status status =
+        range->keys_only ? VARVE_OK : varve_iterator_read_value(scan->iterator, &value);
+    if (status != VARVE_OK)
+        return status;
+
     size_t bytes_max = json_response_item_bytes_max(key, value.size, range->encoding);
-    enum varve_status status = VARVE_OK;
     if (!scan->in_item && bytes_max <= room) {
         status =
             range->keys_only
@@ -199,7 +206,7 @@ static enum varve_status add_item(struct scan *scan, struct buf *out, bool *ret_
     } else {
         if (!scan->in_item)
             json_item_parts_init(&scan->item, key, value, range->encoding, stamp);
-        status = add_part(scan, out, room);
+        status = add_part(scan, value, out, room);
         *ret_full = scan->in_item;
     }
     return status == VARVE_OK && !*ret_full ? buf_append_byte(out, '\n') : status;
@@ -295,8 +302,11 @@ static enum varve_status add_page_item(struct scan *scan, struct varve_slice pre
     if (range->keys_only)
         return json_page_add_key(&scan->page, key, varve_iterator_value_bytes(scan->iterator),
                                  stamp);
-    return json_page_add(&scan->page, key, varve_iterator_value(scan->iterator), range->encoding,
-                         stamp);
+
+    struct varve_slice value = {0};
+    const enum varve_status status = varve_iterator_read_value(scan->iterator, &value);
+    return status == VARVE_OK ? json_page_add(&scan->page, key, value, range->encoding, stamp)
+                              : status;
 }
 
 static enum varve_status end_page(struct scan *scan, bool has_more)

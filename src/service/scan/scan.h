@@ -72,7 +72,7 @@ MUST_CHECK enum varve_status scan_fill(struct scan *scan, struct buf *out);
 /* Runs a step that passes the items to `visit`. It has the statuses of scan_count, but VARVE_OK if
  * another step is needed. `visit` returns VARVE_OK to move on, VARVE_PAUSED to get the same item
  * again in the next step, or a failure. */
-typedef enum varve_status scan_visit_fn(void *context, const struct varve_iterator *iterator);
+typedef enum varve_status scan_visit_fn(void *context, struct varve_iterator *iterator);
 MUST_CHECK enum varve_status scan_visit(struct scan *scan, scan_visit_fn *visit, void *context);
 
 #endif

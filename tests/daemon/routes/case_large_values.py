@@ -4,7 +4,7 @@ import json
 import os
 import unittest
 
-from harness import Daemon, free_port
+from harness import Daemon, b64, free_port
 from resp import Resp
 
 VALUE_BYTES = 300000
@@ -50,6 +50,21 @@ class LargeValues(unittest.TestCase):
         count = self.ask(200, "GET", "/kv/range?count_only=true").json()["count"]
         self.assertEqual(count, len(KEYS))
         self.assert_values_read(0)
+
+    def test_a_page_reads_only_the_values_that_it_shows(self):
+        for order in ("", "&reverse=true"):
+            for query, count in (("limit=2", 2), ("delimiter=/", 1)):
+                page = self.ask(200, "GET", "/kv/range?" + query + order).json()
+                self.assertEqual(len(page["items"]), count)
+        self.assert_values_read(4)
+
+    def test_a_stream_reads_each_value_once(self):
+        """Although it pauses within each, because a value is larger than a chunk."""
+        for order in ("", "?reverse=true"):
+            stream = self.ask(200, "GET", "/kv/range" + order,
+                              headers=[("Accept", "application/x-ndjson")])
+            self.assertEqual(json.loads(stream.body.splitlines()[2])["value"], b64(self.value))
+        self.assert_values_read(2 * len(KEYS))
 
     def test_head_has_the_length_of_get(self):
         targets = ["/raw/" + KEYS[0], "/kv/" + KEYS[0]]

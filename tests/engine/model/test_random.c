@@ -437,6 +437,11 @@ static void cursor_compare(struct walk *walk, const struct cursor *cursor)
     const struct varve_slice value = cursor->keys_only ? varve_slice_str("") : entry->value;
     WALK_ASSERT(walk, varve_slice_compare(varve_iterator_value(cursor->it), value) == 0);
     WALK_ASSERT(walk, varve_iterator_value_bytes(cursor->it) == entry->value.size);
+    if (prng_chance(&walk->prng, 50)) {
+        struct varve_slice read = {0};
+        WALK_STATUS(walk, varve_iterator_read_value(cursor->it, &read), VARVE_OK);
+        WALK_ASSERT(walk, varve_slice_compare(read, entry->value) == 0);
+    }
     WALK_ASSERT(walk, varve_iterator_revision(cursor->it) == entry->revision);
     attributes_compare(walk, varve_iterator_attributes(cursor->it), entry);
 }
