@@ -133,6 +133,9 @@ pattern. *ls*, *count*, *watch* and *export* also take it as *--prefix* _PREFIX_
 	Keys that have expired by this machine's clock are left out.
 	Several exports may follow each other; *-* is standard input.
 
+	A line means what it means to *batch*, so it may have "ttl" or "ttl_ms". An unknown member, or an
+	operation other than a put, ends the import with a usage error; keys before it may be written.
+
 	With *--csv* the input has two columns, key and value, and may have the heading *key,value*. Of a
 	_DIRECTORY_, each regular file becomes a value, and its path within the directory the key.
 

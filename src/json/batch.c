@@ -199,8 +199,7 @@ static bool is_stream_end(struct varve_slice line)
            slice_is(name, "\"count\"");
 }
 
-/* Returns whether a trailer can have a member of that name. */
-static bool is_of_stream_end(const char *name)
+bool batch_is_trailer_member(const char *name)
 {
     static const char *const names[] = {"count", "revision", "truncated", "next_cursor", "damaged"};
     for (size_t i = 0; i < ARRAY_COUNT(names); i++) {
@@ -239,7 +238,7 @@ static enum varve_status check_stream_end(struct json_reader *reader, struct var
     for (void *at = json_object_iter(end); at != NULL && !reader->full;
          at = json_object_iter_next(end, at)) {
         const char *name = json_object_iter_key(at);
-        if (!is_of_stream_end(name))
+        if (!batch_is_trailer_member(name))
             json_reader_complain(reader, pointer, name, "the member \"%.64s\" is unknown", name);
     }
     json_decref(end);

@@ -1,11 +1,12 @@
 /*
- * json/batch.h: parses the body of POST /kv/batch, which is also the input of varve batch. It is
- * strict: no duplicate and no unknown members, valid UTF-8, and the limits of json/limits.h. Thread
- * safe.
+ * json/batch.h: parses the body of POST /kv/batch, which is also the input of varve batch and
+ * varve import. It is strict: no duplicate and no unknown members, valid UTF-8, and the limits of
+ * json/limits.h. Thread safe.
  */
 #ifndef JSON_BATCH_H
 #define JSON_BATCH_H
 
+#include <stdbool.h>
 #include <stddef.h>
 
 #include "json/operation.h"
@@ -37,5 +38,8 @@ enum batch_form {
 MUST_CHECK enum varve_status batch_parse(struct varve_slice body, enum batch_form form,
                                          size_t value_bytes_max, struct batch_ops *ret_ops,
                                          struct json_refusal *ret_refusal);
+
+/* Returns whether the trailer of a stream can have a member of that name. */
+bool batch_is_trailer_member(const char *name);
 
 #endif

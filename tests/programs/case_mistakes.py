@@ -258,6 +258,29 @@ class Transfer(Case):
                   b'{"key":"c","value":"x","encoding":"json"}\n{"count":3}\n')
         self.assertEqual(self.contents(*at), {"A": b"\xff", "b": b"\n", "c": b'"x"'})
 
+    def test_import_honours_a_time_to_live(self):
+        """The value of c fits into a request only without base64, so it is sent alone."""
+        lines = [{"key": "a", "value": "", "ttl": 3600},
+                 {"op": "put", "key": "b", "value": "", "ttl_ms": 3600000},
+                 {"key": "c", "value": harness.b64(bytes(4000)), "ttl": 3600}, {"count": 3}]
+        for url in ("./data", self.serve("--max-body-bytes=4K")):
+            at = "varve", "--url", url
+            self.well(*at, "import", given="\n".join(map(json.dumps, lines)).encode())
+            for key in "abc":
+                item = json.loads(self.well(*at, "get", "--json", key))
+                self.assertAlmostEqual(item.get("expires_at", 0), time.time() + 3600, delta=600)
+
+    def test_import_refuses_what_it_does_not_understand(self):
+        at = "varve", "--url", "./data"
+        for line, says in ((b'{"key":"a","value":"","tll":5}', 'the member "tll" is unknown'),
+                           (b'{"key":"a","value":"","count":0}', 'the member "count" is unknown'),
+                           (b'{"key":"a","value":"","ttl":0}', '"ttl" must be'),
+                           (b'{"op":"delete","key":"a","value":""}', '"value" is not a member'),
+                           (b'{"op":"delete","key":"a"}', "import takes only puts"),
+                           (b'{"count":0,"more":true}', 'the member "more" is unknown')):
+            self.refused(*at, "import", given=line + b'\n{"count":1}\n', says="line 1: " + says)
+        self.assertEqual(self.contents(*at), {})
+
     def test_expired_item_leaves_a_live_key(self):
         at = "varve", "--url", "./data"
         self.well(*at, "put", "a", "live")

@@ -319,13 +319,13 @@ static size_t drop_kept(struct varve_client_op *ops, size_t count)
 static enum varve_status write_alone(struct cli *cli, const struct varve_client_op *op)
 {
     const uint64_t now_ms = env_wall_ms(env_posix());
-    const struct varve_client_write how = {
-        .ttl_ms = op->attributes.expires_at_ms != 0
-                      ? max_u64(left_of(op->attributes.expires_at_ms, now_ms), 1)
-                      : 0,
+    struct varve_client_write how = {
+        .ttl_ms = op->ttl_ms,
         .if_absent = GIVEN(cli, if_absent),
         .sync = cli_sync(cli),
     };
+    if (op->attributes.expires_at_ms != 0)
+        how.ttl_ms = max_u64(left_of(op->attributes.expires_at_ms, now_ms), 1);
     return STORE_CALL(cli->store, put, op->key, op->value, &how, NULL);
 }
 

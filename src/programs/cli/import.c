@@ -16,6 +16,7 @@
 #include "os/sync.h"
 #include "programs/cli/command.h"
 #include "programs/cli/output.h"
+#include "json/batch.h"
 #include "json/json_cursor.h"
 
 #define BATCH_KEYS 5000u /* with --if-absent each key takes two operations */
@@ -103,10 +104,11 @@ static enum cli_exit fail_input(const struct import *import, const char *what)
     return cli_fail(CLI_USAGE, "%s: line %" PRIu64 ": %s", import->path, import->line_number, what);
 }
 
-static enum cli_exit add_item(struct import *import, const struct varve_client_item *item)
+/* Copies key and value of `put` into the batch. */
+static enum cli_exit add_put(struct import *import, struct varve_client_op put)
 {
     struct batch *batch = import->batch;
-    struct varve_slice key = item->key;
+    struct varve_slice key = put.key;
     const bool has_check = GIVEN(import->cli, if_absent);
     if (!slice_begins(key, import->strip))
         return fail_input(import, "the key does not begin with the prefix of --strip");
@@ -116,24 +118,32 @@ static enum cli_exit add_item(struct import *import, const struct varve_client_i
     import->items++;
     import->has_end = false;
     /* Writing it would delete a live key of the same name. */
-    if (item->attributes.expires_at_ms != 0 &&
-        item->attributes.expires_at_ms <= env_wall_ms(env_posix())) {
+    if (put.attributes.expires_at_ms != 0 &&
+        put.attributes.expires_at_ms <= env_wall_ms(env_posix())) {
         import->expired++;
         return CLI_OK;
     }
     if (buf_append_slice(&batch->bytes, import->add) != VARVE_OK ||
         buf_append_slice(&batch->bytes, key) != VARVE_OK ||
-        buf_append_slice(&batch->bytes, item->value) != VARVE_OK)
+        buf_append_slice(&batch->bytes, put.value) != VARVE_OK)
         return fail_input(import, "out of memory");
     key.size += import->add.size;
     if (has_check)
         batch->ops[batch->count++] =
             (struct varve_client_op){.kind = VARVE_CLIENT_CHECK, .key = key};
-    batch->ops[batch->count++] = (struct varve_client_op){
-        .kind = VARVE_CLIENT_PUT, .key = key, .value = item->value, .attributes = item->attributes};
+    put.key = key;
+    batch->ops[batch->count++] = put;
     const bool is_full =
         batch->count >= (has_check ? 2 : 1) * BATCH_KEYS || batch->bytes.size >= BATCH_BYTES;
     return is_full ? submit(import) : CLI_OK;
+}
+
+static enum cli_exit add_item(struct import *import, const struct varve_client_item *item)
+{
+    return add_put(import, (struct varve_client_op){.kind = VARVE_CLIENT_PUT,
+                                                    .key = item->key,
+                                                    .value = item->value,
+                                                    .attributes = item->attributes});
 }
 
 /* Exports */
@@ -173,33 +183,70 @@ static enum cli_exit take_end(struct import *import, const struct item_end *end)
     return CLI_OK;
 }
 
+/* Returns whether `object` is the last line of an export, and has no other members. */
+static bool read_end(json_t *object, struct item_end *ret_end)
+{
+    for (void *at = json_object_iter(object); at != NULL; at = json_object_iter_next(object, at)) {
+        if (!batch_is_trailer_member(json_object_iter_key(at)))
+            return false;
+    }
+    return item_read_end(object, ret_end);
+}
+
+/* Takes a line that is no operation: the end of an export, or else a mistake. `refusal` is what the
+ * parser of operations has said about it. */
+static enum cli_exit take_other(struct import *import, struct varve_slice line,
+                                const struct json_refusal *refusal)
+{
+    struct item_end end = {0};
+    json_t *object = json_loadb((const char *)line.data, line.size, ITEM_JSON_FLAGS, NULL);
+    const bool is_json = object != NULL, is_end = is_json && read_end(object, &end);
+    json_decref(object);
+    if (is_end)
+        return take_end(import, &end);
+
+    const char *hint = import->items == 0 ? other_format(line) : NULL;
+    if (hint != NULL)
+        return fail_input(import, hint);
+    if (!is_json && line.data[line.size - 1] != '\n') {
+        import->has_end = false; /* the file is truncated */
+        return CLI_OK;
+    }
+    if (!is_json)
+        return fail_input(import, "expected an export item, such as "
+                                  "{\"key\":\"k\",\"value\":\"v\",\"encoding\":\"utf8\"}");
+    return fail_input(import, refusal->complaint_count > 0 ? refusal->complaints[0].detail
+                                                           : refusal->detail);
+}
+
+/* Reads the line as a batch of its own, so that it means what it would mean to POST /kv/batch. */
+static enum cli_exit take_parsed(struct import *import, struct varve_slice line)
+{
+    struct batch_ops parsed = {0};
+    struct json_refusal refusal = {0};
+    enum cli_exit result = CLI_OK;
+    if (batch_parse(line, BATCH_LINES, VARVE_VALUE_BYTES_MAX, &parsed, &refusal) != VARVE_OK ||
+        parsed.count == 0)
+        result = take_other(import, line, &refusal);
+    else if (parsed.ops[0].kind == VARVE_CLIENT_PUT)
+        result = add_put(import, parsed.ops[0]);
+    else
+        result = fail_input(import, "import takes only puts; for other operations use varve batch");
+    json_refusal_deinit(&refusal);
+    batch_ops_deinit(&parsed);
+    return result;
+}
+
 static enum cli_exit take_line(struct import *import, struct varve_slice line)
 {
     struct varve_client_item item = {0};
-    struct item_end end = {0};
     if (slice_begins(line, varve_slice_str(BYTE_ORDER_MARK)))
         line = slice_skip(line, strlen(BYTE_ORDER_MARK));
+
+    /* The fast path, for a line exactly as an export has it. */
     if (item_read_plain(line, &import->decoded, &item))
         return add_item(import, &item);
-    if (json_is_blank(line))
-        return CLI_OK;
-    const char *hint = import->items == 0 ? other_format(line) : NULL;
-    json_t *object = json_loadb((const char *)line.data, line.size, ITEM_JSON_FLAGS, NULL);
-    enum cli_exit result = CLI_OK;
-    if (object == NULL && hint == NULL && line.data[line.size - 1] != '\n')
-        import->has_end = false; /* the file is truncated */
-    else if (object != NULL && item_read_end(object, &end))
-        result = take_end(import, &end);
-    else if (json_object_get(object, "value") != NULL &&
-             item_read(line, object, &import->decoded, &item) == VARVE_OK)
-        result = add_item(import, &item);
-    else
-        result = fail_input(import, hint != NULL
-                                        ? hint
-                                        : "expected an export item, such as "
-                                          "{\"key\":\"k\",\"value\":\"v\",\"encoding\":\"utf8\"}");
-    json_decref(object);
-    return result;
+    return json_is_blank(line) ? CLI_OK : take_parsed(import, line);
 }
 
 /* CSV, as in RFC 4180 */
@@ -422,7 +469,7 @@ static void print_format(void)
 {
     printf(
         "An export has a line for each key, and then their number. Without \"encoding\", a value\n"
-        "is read as base64.\n"
+        "is read as base64. A line may have a time to live: \"ttl\" in seconds, or \"ttl_ms\".\n"
         "  {\"key\":\"user/1\",\"value\":\"Ada\",\"encoding\":\"utf8\"}\n"
         "  {\"count\":1}\n");
 }
