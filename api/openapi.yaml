@@ -1400,6 +1400,9 @@ paths:
         lists of the deleted keys. A 500 (`corruption`) means that more damage was found: try again.
         A request body is ignored. A node of a cluster refuses with a 400: it fetches a peer's store
         once its directory has been emptied.
+
+        Only tables that a read, a compaction or a backup has found damaged are looked at, so an
+        empty list does not show that the store is sound. Keys that were written again are kept.
       parameters:
         - name: accept_data_loss
           in: query

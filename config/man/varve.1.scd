@@ -186,7 +186,12 @@ pattern. *ls*, *count*, *watch* and *export* also take it as *--prefix* _PREFIX_
 	Give up what cannot be read in damaged tables, so that scans and backups work again. Prints each
 	lost range of keys. Keys that could not be read are absent afterwards; an older value never takes
 	their place. The folder _lost/_ in the store's directory gets the damaged files and lists of the
-	deleted keys. Without *--accept-data-loss* it only prints what would be lost.
+	deleted keys. Without *--accept-data-loss* it only prints what would be lost. A key that has
+	been written again since is kept, even if it is named.
+
+	It looks only at tables that are known to be damaged, so an empty list does not show that the
+	store is sound. The store learns of damage when a read or *backup* meets it. *varve-tool verify*
+	checks all of a closed store, but does not tell the store.
 
 *shell*
 	Read commands from a terminal, with history and completion, or from a pipe. Words are quoted as in

@@ -334,6 +334,11 @@ class Damaged(harness.unittest.TestCase):
                 file.write(bytes(8))
 
     def check(self, url, name):
+        for options in ([], ["--accept-data-loss"]):  # nothing has met the damage yet
+            done = run_varve(url, "discard-damaged", *options)
+            self.assertEqual((done.returncode, done.stdout), (0, b""))
+            self.assertRegex(done.stderr, rb"no table is known to be damaged.*\n.*varve backup")
+
         done = run_varve(url, "backup", name, "--salvage")
         self.assertEqual(done.stderr, b"varve: damaged tables in the backup: 2\n")
         self.assertEqual(done.returncode, 0)
@@ -347,6 +352,7 @@ class Damaged(harness.unittest.TestCase):
 
         done = run_varve(url, "discard-damaged")
         self.assertEqual((done.returncode, done.stdout.count(b"would be lost: ")), (0, 2))
+        self.assertIn(b"written since the damaged table are kept", done.stderr)
         self.assertNotEqual(run_varve(url, "export").returncode, 0)
         done = run_varve(url, "discard-damaged", "--accept-data-loss")
         self.assertEqual(done.returncode, 0)

@@ -182,11 +182,19 @@ static enum cli_exit discard(struct cli *cli, int count, char **operands)
         return cli_fail_store(cli, status, NULL);
     if (losses.status != VARVE_OK)
         return CLI_OTHER;
-    if (!accepts)
-        return cli_fail(CLI_OK, "%s; nothing was changed without --accept-data-loss",
-                        losses.count > 0 ? "this would be lost" : "no data would be lost");
-    return cli_fail(CLI_OK, losses.count > 0 ? "the store's folder lost/ lists the deleted keys"
-                                             : "no data was lost");
+
+    /* The store looks only at tables in quarantine, so an empty report proves nothing. */
+    if (losses.count == 0) {
+        (void)cli_fail(CLI_OK, "no table is known to be damaged in a way that loses data");
+        (void)cli_fail(CLI_OK, "the store learns of damage when a read or varve backup meets it; "
+                               "varve-tool verify checks all of a closed store");
+    } else {
+        (void)cli_fail(CLI_OK, "keys that have been written since the damaged table are kept, even "
+                               "if they are named here");
+        if (accepts)
+            (void)cli_fail(CLI_OK, "the store's folder lost/ lists the deleted keys");
+    }
+    return accepts ? CLI_OK : cli_fail(CLI_OK, "nothing was changed without --accept-data-loss");
 }
 
 const struct command command_discard = {
