@@ -128,11 +128,13 @@ enum varve_client_op_kind {
     /* Both delete any number of keys, also earlier writes of the batch. No bound may be empty. */
     VARVE_CLIENT_DELETE_RANGE,  /* from `key`, inclusive, to `end`, exclusive, which is greater */
     VARVE_CLIENT_DELETE_PREFIX, /* all keys that begin with `key` */
-    /* Adds `by` to a decimal value; an absent key is 0, and only then a time to live applies. The
-     * results are the sum, as text in `value`, and the expiry. */
+    /* Adds `by` to a decimal value; an absent key is 0, and only then `ttl_ms` applies. The
+     * results are the sum, as text in `value`, and the expiry, in `attributes`. */
     VARVE_CLIENT_ADD,
     /* Gives the key the time to live `ttl_ms`, or none if that is 0, and a new revision. Its value
-     * and its time of change stay. If the key is absent, it fails like a check. */
+     * and its time of change stay. If the key is absent, it fails like a check. It costs as much as
+     * a put: the server writes the value again, and followers get it again. The values that one
+     * batch touches may have the server's `max_value_bytes` together. */
     VARVE_CLIENT_TOUCH,
 };
 struct varve_client_op {
@@ -142,9 +144,12 @@ struct varve_client_op {
     struct varve_slice end;   /* of VARVE_CLIENT_DELETE_RANGE */
     int64_t by;               /* of VARVE_CLIENT_ADD */
     uint64_t ttl_ms;          /* milliseconds to live; 0: none are given */
-    /* Input of a put, result of a get. `expires_at_ms` is a Unix time here, and replaces `ttl_ms`.
-     * The key never expires if both are 0. A get of a key that the same batch has written does not
-     * know the commit's time, so its `modified_at_ms` is 0 unless the put gave one. */
+    /* Input of a put: `expires_at_ms` is a Unix time here, and replaces `ttl_ms`. The key never
+     * expires if both are 0.
+     * Result of a get or an add, which ignore what it was before. A get of a key that the same
+     * batch has written does not know the commit's time, so its `modified_at_ms` is 0 unless the
+     * put gave one.
+     * A touch takes only `ttl_ms`: with `expires_at_ms`, the batch fails with VARVE_INVALID. */
     struct varve_attributes attributes;
     /* The revision that a check expects. A get or a failed check sets it to the key's current
      * revision, or to 0 if the key is absent. */

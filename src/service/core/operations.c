@@ -105,6 +105,8 @@ enum varve_status operation_execute(struct transaction *transaction, struct varv
     case VARVE_CLIENT_ADD:
         return add(transaction, op, expires_at_ms, ret_result);
     case VARVE_CLIENT_TOUCH:
+        if (op->attributes.expires_at_ms != 0) /* only a put takes a point in time */
+            break;
         return touch(transaction, op, expires_at_ms, ret_result);
     }
     return status_raise(VARVE_INVALID);

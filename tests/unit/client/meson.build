@@ -1,0 +1,3 @@
+test('unit-client-batch',
+  executable('test_client_batch', 'test_batch.c', dependencies: [client_dep, testlib_dep]),
+  suite: 'unit', env: test_env)

@@ -1,0 +1,39 @@
+/* What the client refuses in a batch before it sends anything. */
+#include <varve/client.h>
+
+#include "suite.h"
+
+/* Nothing listens at the client's address, so a batch that it tries to send is VARVE_UNREACHABLE.
+ */
+static enum varve_status send_with_expiry_time(enum varve_client_op_kind kind)
+{
+    struct varve_client_options options;
+    struct varve_client *client = NULL;
+    struct varve_error error = {0};
+    varve_client_options_init(&options);
+    options.url = "http://127.0.0.1:1";
+    options.retry = false;
+    ck_assert_int_eq(varve_client_open(&options, &client, &error), VARVE_OK);
+
+    struct varve_client_op op = {
+        .kind = kind, .key = varve_slice_str("k"), .attributes.expires_at_ms = 4000000000000};
+    enum varve_status status = varve_client_batch(client, &op, 1, VARVE_CLIENT_SYNC_DEFAULT, NULL);
+    varve_client_close(client);
+    return status;
+}
+
+TEST(a_touch_with_an_expiry_time_is_refused)
+{
+    ck_assert_int_eq(send_with_expiry_time(VARVE_CLIENT_TOUCH), VARVE_INVALID);
+}
+
+TEST(the_result_of_an_earlier_attempt_is_no_mistake)
+{
+    ck_assert_int_eq(send_with_expiry_time(VARVE_CLIENT_GET), VARVE_UNREACHABLE);
+    ck_assert_int_eq(send_with_expiry_time(VARVE_CLIENT_ADD), VARVE_UNREACHABLE);
+}
+
+int main(void)
+{
+    return suite_run(NULL, NULL);
+}
