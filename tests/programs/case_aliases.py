@@ -116,6 +116,17 @@ class Names(harness.unittest.TestCase):
         self.run_line("olive-cli delete k", url=url)
         self.run_line("olive-cli get k", code=1, url=url)
 
+    def test_a_value_may_look_like_an_option(self):
+        for value in ("-5", "--help", "--", "--no-sync"):
+            for line in ("lsm set a %s && lsm get a", "olive-cli put b %s && olive-cli get b",
+                         "echo PUT c %s | lsm-cli >/dev/null && echo GET c | lsm-cli"):
+                with self.subTest(line % value):
+                    self.assertEqual(self.run_line(line % value, url="./data"), value + "\n")
+
+        # Options after the value still count.
+        self.run_line("olive-cli put b v --if-absent", code=5, url="./data")
+        self.run_line("echo PUT c v --if-absent | lsm-cli", code=5, url="./data")
+
     def test_inspection(self):
         """Fills a store, shows log and tables, reads and writes manually, and compacts."""
         self.run_line("lsm-stress")

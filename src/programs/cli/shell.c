@@ -57,7 +57,19 @@ static enum cli_exit run_capital(struct shell *shell, size_t i, int count, char 
     char name[16];
     snprintf(name, sizeof name, "%s", capitals[i].command);
     words[0] = name;
-    enum cli_exit result = run_command(shell, command_find(name), count, words, true);
+    const struct command *command = command_find(name);
+
+    /* In PUT KEY VALUE the value may be anything, even if it looks like an option. */
+    char end_of_options[] = "--";
+    char *with_value[] = {name, NULL, end_of_options, NULL, NULL};
+    if (command->takes_value && count == 3) {
+        with_value[1] = words[1];
+        with_value[3] = words[2];
+        words = with_value;
+        count++;
+    }
+
+    enum cli_exit result = run_command(shell, command, count, words, true);
     if (capitals[i].says_ok && result == CLI_OK)
         printf("OK\n");
     return result;
