@@ -33,7 +33,7 @@ info:
     | field | effect |
     |---|---|
     | `If-Match`, `If-None-Match` | supported for single keys and the map of slots, `If-None-Match` also for pages. Elsewhere a 400 (`unsupported_header`), except `If-None-Match` on reads, which is ignored |
-    | `If-Unmodified-Since`, `If` | 400 on writes, because keys have no modification time: use `If-Match` |
+    | `If-Unmodified-Since`, `If` | 400 on writes, because conditions compare revisions, not times: use `If-Match` |
     | `If-Modified-Since`, `If-Range`, `Range` | ignored on reads: the response is complete. Only `/raw/` has byte ranges |
     | `Content-Range`, `Range`, `Upload-Offset`, `Upload-Complete` | 400 on writes: a value is always written as a whole |
     | `Content-Encoding` | 415 (`unsupported_encoding`), except `identity`, `none` and `utf-8` |

@@ -72,7 +72,7 @@ static const struct refusal refusals[] = {
     {FIELD_IF_NONE_MATCH, FIELD_USE_WRITE, NULL, PROBLEM_UNSUPPORTED_HEADER,
      "only single keys have entity tags; in a batch, use a \"check\" operation"},
     {FIELD_IF_UNMODIFIED_SINCE, WRITES, NULL, PROBLEM_UNSUPPORTED_HEADER,
-     "keys have no modification time; send If-Match with the key's ETag"},
+     "conditions compare revisions, not times; send If-Match with the key's ETag"},
     {FIELD_IF, WRITES, NULL, PROBLEM_UNSUPPORTED_HEADER, "send If-Match with the key's ETag"},
     {FIELD_COPY_SOURCE, WRITES, NULL, PROBLEM_UNSUPPORTED_HEADER,
      "values are not copied by the server; read the source and write the target"},

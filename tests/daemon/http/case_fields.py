@@ -57,6 +57,10 @@ class Fields(Case):
     def test_unsupported_conditions(self):
         date = "Thu, 01 Jan 2026 00:00:00 GMT"
         self.refuses(("If-Unmodified-Since", date), 400, "unsupported_header")
+        with self.connect() as conn:
+            answer = conn.request("DELETE", "/kv/" + self.prefix, None,
+                                  [("If-Unmodified-Since", date)])
+            self.assertIn("compare revisions, not times", answer.json()["detail"])
         self.refuses(("If", '(["1"])'), 400, "unsupported_header")
         for field in ("If-Match", "If-None-Match"):
             self.refuses((field, "*"), 400, "unsupported_header", ("POST",))
