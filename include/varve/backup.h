@@ -87,11 +87,12 @@ VARVE_API VARVE_MUST_CHECK enum varve_status varve_backup_clear(const char *dir,
 
 struct varve_verify_report {
     uint64_t revision; /* the newest commit */
+    /* A damaged table is not counted, except for the blocks before its damage. */
     uint64_t tables, blocks, entries, table_bytes;
     uint64_t segments, frames;
     uint64_t kept_segments;    /* intact flushed segments that are kept for followers */
     uint64_t range_tombstones; /* in the manifest */
-    uint64_t problems;         /* number of damaged places found */
+    uint64_t problems;         /* damaged places found; at most one in a table */
     uint64_t unfinished;       /* torn tails of manifest and log, which the next open truncates */
 };
 /* Called for each finding, which is borrowed until the call returns. What is no damage of the

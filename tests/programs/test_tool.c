@@ -225,6 +225,7 @@ TEST(test_reports_the_damaged_file)
     json_decref(json);
     ck_assert_int_eq(run_tool(&f, "verify", path_of(&f, "store"), NULL), 1);
     expect_output(&f, "DAMAGED");
+    expect_output(&f, "first damage only, and left out of tables, entries and bytes");
     expect_output(&f, "varve-tool repair --dry-run");
     ck_assert_int_eq(run_tool(&f, "backup", path_of(&f, "store"), path_of(&f, "backup")), 1);
     ck_assert(!copy_exists(env_posix(), path_of(&f, "backup")));

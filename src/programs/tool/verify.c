@@ -144,8 +144,12 @@ static int store_run(const char *path, bool json)
     size_t count = ARRAY_COUNT(figures);
     if (json)
         return json_end(&findings, status, figures, count);
-    if (status == VARVE_CORRUPT)
-        print_line(stdout, "restore a backup, or see what varve-tool repair --dry-run finds");
+    if (status == VARVE_CORRUPT) {
+        print_line(stdout, "a damaged table is named with its first damage only, and left out of "
+                           "tables, entries and bytes below, though most of it may be readable");
+        print_line(stdout,
+                   "restore a backup, or see all that is lost with varve-tool repair --dry-run");
+    }
     return text_end(path, status, figures, count);
 }
 
