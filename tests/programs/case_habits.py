@@ -69,6 +69,10 @@ class Directory(Case):
             self.assertEqual(self.said(0, *args), "")
         self.assertEqual(self.varve("ls"), "f/1\ng/1\n")
 
+    def test_time_of_change_in_the_first_second(self):
+        self.varve("batch", given=b'{"key":"k","value":"","modified_at_ms":1}')
+        self.assertEqual(self.varve("ls", "-l").split()[2:], ["1970-01-01T00:00:00Z", "-", "k"])
+
     def test_failed_conditions(self):
         self.varve("put", "k", "v")
         self.assertEqual(self.said(5, "put", "k", "v", "--if-absent"),

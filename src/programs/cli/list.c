@@ -24,13 +24,11 @@ struct listing {
     uint64_t folder_keys;
 };
 
-/* Leaves the text as it is for a time of 0. */
 static void format_time(uint64_t unix_s, char text[COLUMN_BYTES])
 {
     const time_t time = (time_t)unix_s;
     struct tm date;
-    if (unix_s != 0 &&
-        (gmtime_r(&time, &date) == NULL || strftime(text, COLUMN_BYTES, "%FT%TZ", &date) == 0))
+    if (gmtime_r(&time, &date) == NULL || strftime(text, COLUMN_BYTES, "%FT%TZ", &date) == 0)
         snprintf(text, COLUMN_BYTES, "%" PRIu64, unix_s);
 }
 
@@ -43,7 +41,8 @@ static enum varve_status print_long(const struct varve_client_item *item)
         snprintf(size, sizeof size, "%" PRIu64, item->value_size);
         snprintf(revision, sizeof revision, "%" PRIu64, item->revision);
     }
-    format_time(item->attributes.modified_at_ms / 1000, modified);
+    if (item->attributes.modified_at_ms != 0)
+        format_time(item->attributes.modified_at_ms / 1000, modified);
     if (item->attributes.expires_at_ms != 0) /* rounded up, like "expires_at" */
         format_time((item->attributes.expires_at_ms - 1) / 1000 + 1, expiry);
     return output_format(LONG_FORMAT, size, revision, modified, expiry);
