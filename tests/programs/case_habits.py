@@ -73,6 +73,12 @@ class Directory(Case):
         self.varve("batch", given=b'{"key":"k","value":"","modified_at_ms":1}')
         self.assertEqual(self.varve("ls", "-l").split()[2:], ["1970-01-01T00:00:00Z", "-", "k"])
 
+    def test_absent_key(self):
+        self.varve("put", "k", "v")
+        for options in ([], ["--json"]):
+            self.assertEqual(self.said(1, "get", "none", *options),
+                             "varve: none: there is no such key\n")
+
     def test_failed_conditions(self):
         self.varve("put", "k", "v")
         self.assertEqual(self.said(5, "put", "k", "v", "--if-absent"),

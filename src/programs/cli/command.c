@@ -125,6 +125,8 @@ enum cli_exit cli_fail_store(const struct cli *cli, enum varve_status status,
                  failure->revision);
     else if (key != NULL && status == VARVE_CONFLICT && NUMBER_OF(cli, if_revision) != 0)
         snprintf(text, sizeof text, "nothing was written: there is no such key");
+    else if (key != NULL && status == VARVE_NOT_FOUND)
+        snprintf(text, sizeof text, "there is no such key");
     else
         snprintf(text, sizeof text, "%s%s", failure->text, hint);
     return key != NULL ? cli_fail_key(result, *key, text) : cli_fail(result, "%s", text);

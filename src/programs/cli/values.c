@@ -33,7 +33,7 @@ static enum cli_exit get_json(struct cli *cli, struct varve_slice key)
     if (status != VARVE_OK)
         result = cli_fail_store(cli, status, &key);
     else if (line.size == 0)
-        result = cli_fail(CLI_ABSENT, "there is no such key");
+        result = cli_fail_key(CLI_ABSENT, key, "there is no such key");
     else if (output_json(buf_slice(&line)) != VARVE_OK)
         result = CLI_OTHER;
     buf_deinit(&line);

@@ -78,7 +78,7 @@ enum varve_status directory_get(struct directory *dir, struct varve_slice key,
     if (status == VARVE_OK)
         status = transaction_read(&dir->transaction, key, value);
     if (status != VARVE_OK)
-        return fail(dir, status, status == VARVE_NOT_FOUND ? "there is no such key" : NULL);
+        return fail(dir, status, NULL);
     dir->pinned_count = 1;
     *ret_value = value->data;
     if (ret_revision != NULL)
