@@ -288,6 +288,21 @@ static bool read_member(struct varve_slice text, struct json_member *member)
     return member->owned != NULL;
 }
 
+/* Returns advice on an unknown member of a PUT body. It may be a member of an item that the client
+ * has read. Otherwise the body is probably the client's own document. */
+static const char *put_hint(struct varve_slice name)
+{
+    if (slice_is(name, "expires_at") || slice_is(name, "expires_at_ms"))
+        return "; a PUT takes \"ttl\" or \"ttl_ms\"";
+    if (slice_is(name, "modified_at_ms"))
+        return "; only a put in a batch can give the time of change";
+    if (slice_is(name, "revision"))
+        return "; for a condition, send If-Match";
+    if (slice_is(name, "key") || slice_is(name, "key64"))
+        return "; the key belongs in the URL";
+    return "; the data belongs in \"value\"";
+}
+
 static void complain_unknown(struct json_reader *reader, const char *parent,
                              struct varve_slice name)
 {
@@ -296,7 +311,7 @@ static void complain_unknown(struct json_reader *reader, const char *parent,
     memcpy(text, name.data, size);
     text[size] = '\0';
     json_reader_complain(reader, parent, text, "the member \"%.64s\" is unknown%s", text,
-                         parent[0] == '\0' ? "; the data belongs in \"value\"" : "");
+                         parent[0] == '\0' ? put_hint(name) : "");
 }
 
 /* Parses a member whose name was not recognised, either because it is unknown or because it has

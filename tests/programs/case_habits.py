@@ -91,6 +91,16 @@ class Directory(Case):
                           "varve: none: operation 3 expects revision 1, but it is 0 (no such key)"])
 
 
+class Put(harness.Case):
+    def test_members_of_an_item_get_their_own_hints(self):
+        for name, hint in (("expires_at", '"ttl"'), ("expires_at_ms", '"ttl_ms"'),
+                           ("modified_at_ms", "batch"), ("revision", "If-Match"), ("key", "URL"),
+                           ("colour", 'the data belongs in "value"')):
+            answer = self.daemon.request("PUT", "/kv/k", {"value": "", name: 4000000000})
+            self.assertEqual(answer.status, 400)
+            self.assertIn(hint, answer.json()["detail"])
+
+
 class Server(Directory):
     def setUp(self):
         super().setUp()
