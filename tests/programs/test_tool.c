@@ -255,6 +255,7 @@ TEST(test_repair)
     expect_output(&f, "no earlier state of the store is left");
     ck_assert_int_eq(run_tool(&f, "verify", path_of(&f, "store"), NULL), 1);
     ck_assert_int_eq(run_tool(&f, "repair", "--accept-data-loss", path_of(&f, "store")), 0);
+    expect_output(&f, "a key whose value was damaged is absent; where blocks or frames are lost");
     ck_assert_int_eq(run_tool(&f, "check", "--deep", path_of(&f, "store")), 0);
     ck_assert_int_eq(run_tool(&f, "repair", "--force", path_of(&f, "store")), 2);
     ck_assert_int_eq(run_tool(&f, "repair", path_of(&f, "nowhere"), NULL), 3);

@@ -38,8 +38,9 @@ static int dry_run_print(const char *path, const struct repair_result *result)
 static int repaired_print(const char *path, const struct repair_options *options,
                           const struct repair_result *result)
 {
-    const char *how = "with loss: keys in these ranges may be missing, have an older value, or "
-                      "reappear after being deleted";
+    const char *how = "with loss: a key whose value was damaged is absent; where blocks or frames "
+                      "are lost, keys may be missing, have an older value, or reappear after being "
+                      "deleted";
     if (result->was_resumed)
         how = "by finishing an interrupted repair; report.txt says what is or may be lost";
     else if (result->losses == 0)
