@@ -73,6 +73,10 @@ class Directory(Case):
         self.varve("batch", given=b'{"key":"k","value":"","modified_at_ms":1}')
         self.assertEqual(self.varve("ls", "-l").split()[2:], ["1970-01-01T00:00:00Z", "-", "k"])
 
+    def test_top_shows_free_space_only_if_it_is_known(self):
+        self.varve("put", "k", "v")
+        self.assertEqual("MiB free" in self.varve("top"), "://" in self.url)
+
     def test_absent_key(self):
         self.varve("put", "k", "v")
         for options in ([], ["--json"]):

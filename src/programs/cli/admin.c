@@ -249,9 +249,14 @@ static void print_disk(const struct sample *before, const struct sample *now)
     double free_bytes = cli_stats_number(now->stats, "disk.free_bytes");
     double growth =
         rate_of(before, now, "disk.table_bytes") + rate_of(before, now, "disk.wal_bytes");
-    printf("disk      %.1f MiB used, %.1f MiB free", used / MIB, free_bytes / MIB);
-    if (growth > 0)
-        printf(", full in %.1f hours at this rate", free_bytes / growth / 3600);
+    printf("disk      %.1f MiB used", used / MIB);
+
+    /* Only a server measures its file system. */
+    if (cli_stats_number(now->stats, "disk.size_bytes") > 0) {
+        printf(", %.1f MiB free", free_bytes / MIB);
+        if (growth > 0)
+            printf(", full in %.1f hours at this rate", free_bytes / growth / 3600);
+    }
     printf("\n");
 }
 
