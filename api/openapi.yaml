@@ -22,7 +22,8 @@ info:
 
     **Errors.** Every error of a handler is a problem document (RFC 9457) with a stable `code`. A
     method that a path does not support is a 405 (`method_not_allowed`) with `Allow`, an unknown
-    path a 404 (`no_such_path`). Unknown and repeated query parameters are a 400 that names them.
+    path a 404 (`no_such_path`). Unknown and repeated query parameters are a 400 that names them;
+    only under `/raw/` are unknown ones ignored, whatever the method.
     Errors keep the connection open, except 413, 414, 431, `bad_framing`, `too_many_connections` and
     `draining`, and requests that are refused before their body has arrived. The rest of such a
     body is received and dropped for up to a minute, so that the client can read the response.
