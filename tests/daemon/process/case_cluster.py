@@ -352,7 +352,8 @@ class Limits(ClusterCase):
     def test_the_checks_of_a_write_are_limited(self):
         """The values are there before the cluster is, which is much faster. They are small
         enough to lie in the blocks of their keys."""
-        node, plain = self.node("a"), Daemon(["--compression=lz4", "--block-bytes=1MiB"])
+        node = self.node("a", block_bytes="1MiB")
+        plain = Daemon(["--compression=lz4", "--block-bytes=1MiB"])
         self.addCleanup(plain.remove)
         plain.data_dir = node.data_dir
         plain.start()
