@@ -5,7 +5,6 @@
  */
 #include "engine/jobs/housekeeping.h"
 
-#include "base/minmax.h"
 #include "engine/changes/feed.h"
 #include "engine/compaction/manual.h"
 #include "engine/core/background.h"
@@ -30,12 +29,8 @@
 #define ENTRIES_PER_US 10u
 /* The cap on the measured duration of a read-triggered compaction. */
 #define TOOK_US_MAX ((uint64_t)10000000)
-
-/* A compaction merges about this many bytes in the time that a seek spends on one more run. */
-#define SEEK_RUN_BYTES 128u
-/* A memtable of this size slows seeks like a run. No compaction is cheaper than that of this much.
- */
-#define SEEK_RUN_BYTES_MIN ((uint64_t)1 << 20)
+/* Each byte that clients write pays for this many bytes of read-triggered compactions. */
+#define REWRITE_BYTES_PER_BYTE 20u
 
 /* If the memtable has deletions or the log is long, the memtable is flushed after the store has
  * been quiet for this long. */
@@ -149,22 +144,32 @@ static bool memtable_flush_when_quiet(struct housekeeping *own)
     return true;
 }
 
-/* Requests a compaction of the keys from `first` to `last` inclusive; NULL is no bound. Unless
- * `segment_id` is 0, first tries to start a flush of that segment's memtable. */
+/* Requests a compaction of the keys from `first` to `last` inclusive. Unless `segment_id` is 0,
+ * first tries to start a flush of that segment's memtable. */
 static void range_compact(struct housekeeping *own, uint64_t segment_id, struct varve_slice first,
                           struct buf *last)
 {
     if (segment_id != 0)
         memtable_flush(own, segment_id);
     /* The end bound is exclusive, so use the first key after `last`. */
-    enum varve_status status = last != NULL ? buf_append_byte(last, 0) : VARVE_OK;
+    enum varve_status status = buf_append_byte(last, 0);
     if (status == VARVE_OK)
-        status = manual_compact_for_reads(own->manual, first,
-                                          last != NULL ? buf_slice(last) : (struct varve_slice){0},
-                                          segment_id);
+        status = manual_compact_for_reads(own->manual, first, buf_slice(last), segment_id);
     if (status != VARVE_OK)
         log_write(&own->core->log, VARVE_LOG_DEBUG, "compaction for reads postponed: %s",
                   status_reason(status));
+}
+
+/* True if writes have paid for another read-triggered compaction. The budget also has the size of
+ * the tables, for garbage from before the store was opened. */
+static bool rewrite_is_paid_for(const struct core *core)
+{
+    uint64_t spent = 0;
+    for (size_t l = 0; l < VARVE_LEVELS_MAX; l++)
+        spent += atomic_load(&core->counters.compactions[l][COMPACTION_GARBAGE].bytes_written);
+
+    return spent <= atomic_load(&core->figures.tables_bytes) +
+                        REWRITE_BYTES_PER_BYTE * atomic_load(&core->counters.user_write_bytes);
 }
 
 /* Requests compactions, one at a time, of ranges in which iterators skip much garbage. The next one
@@ -184,7 +189,7 @@ static bool compact_for_reads(struct housekeeping *own)
         own->for_reads_us = 0;
     }
     if (atomic_load(&own->iterators->garbage) <= atomic_load(&own->iterators->garbage_tolerated) ||
-        core_state(core) == VARVE_STATE_READ_ONLY)
+        core_state(core) == VARVE_STATE_READ_ONLY || !rewrite_is_paid_for(core))
         return false;
     if (core_state(core) != VARVE_STATE_OK || !core_disk_has_space(core))
         return true;
@@ -195,36 +200,6 @@ static bool compact_for_reads(struct housekeeping *own)
     buf_deinit(&first);
     buf_deinit(&last);
     return true;
-}
-
-/* Compacts a quiet store into one run, once its seeks have lost as much time to the other runs as
- * that takes. Idle compactions leave the last runs, because gets pass them by their filters. */
-static void compact_for_seeks(struct housekeeping *own)
-{
-    struct core *core = own->core;
-    uint64_t seeks = 0, sequence = 0;
-    for (size_t i = 0; i < PROCESSOR_STRIPES; i++)
-        seeks += atomic_load(&core->counters.reads[i].iterator_seeks);
-
-    struct read_state *read_state = read_state_slot_acquire(&own->versions->read_state, &sequence);
-    const struct version *version = read_state->version;
-    const bool flushes = memtable_used_bytes(read_state->active) >= SEEK_RUN_BYTES_MIN;
-    const uint64_t bytes = max_u64(version_bytes(version), SEEK_RUN_BYTES_MIN);
-    const bool is_healthy = version->quarantined_count == 0 && core_state(core) == VARVE_STATE_OK;
-    size_t runs = flushes;
-    for (size_t l = 0; l < VARVE_LEVELS_MAX; l++)
-        runs += version->levels[l].run_count;
-    read_state_unref(read_state);
-
-    /* Seeks count only while a compaction could start. Otherwise the count begins anew. */
-    const bool counts =
-        runs > 1 && is_healthy && core_is_quiet(core) && !background_is_compacting(own->background);
-    if (counts && (seeks - own->seeks_before) * (runs - 1) * SEEK_RUN_BYTES < bytes)
-        return;
-    own->seeks_before = seeks;
-    if (counts && !core_space(core).is_crowded)
-        range_compact(own, flushes ? segment_to_flush(own, true) : 0, (struct varve_slice){0},
-                      NULL);
 }
 
 static void sample_job_run(struct thread_job *job)
@@ -364,7 +339,6 @@ bool housekeeping_run(struct housekeeping *own)
     trickle_measure(own);
     expired_collect(own);
     sampled_garbage_compact(own);
-    compact_for_seeks(own);
     if ((atomic_load(&own->core->clock.unsaved) || feed_is_due(own->feed)) &&
         core_state(own->core) == VARVE_STATE_OK)
         background_schedule_log(own->background);

@@ -51,7 +51,6 @@ struct housekeeping {
         uint64_t commit_us, flushes, us;
         bool requested;
     } idle;
-    uint64_t seeks_before; /* seeks that do not count towards a compaction */
     uint64_t for_reads_us; /* start of the running read-triggered compaction; 0: none */
     /* The last sample of garbage. While `is_running`, the other members belong to its job. */
     struct {

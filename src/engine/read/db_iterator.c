@@ -593,7 +593,6 @@ static enum varve_status begin(struct varve_iterator *it)
     bool renewed = false;
     it->on_key = it->paused = it->is_copied = false;
     it->garbage = 0;
-    it->entries->seeks++;
     it->status = it->process == process_generation() ? entries_resume(it, &renewed)
                                                      : status_raise(VARVE_CLOSED);
     return it->status;

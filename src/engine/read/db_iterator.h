@@ -29,7 +29,6 @@ struct entry_source {
     struct range_view ranges;      /* the range tombstones that belong to `merged` */
     const _Atomic bool *outdated;  /* set when `renew` would free memory */
     uint64_t skipped;              /* blocks, tables and keys that could not be read */
-    uint64_t seeks;                /* by the user; the source may reset it */
     const struct entry_source_ops *ops;
 };
 struct entry_source_ops {

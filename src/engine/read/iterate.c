@@ -235,10 +235,7 @@ static enum varve_status source_advance(struct entry_source *base, struct iterat
     source->is_registered = true;
     source->sequence = source->snapshot.sequence;
     *ret_view = snapshot_view(versions->core, &source->snapshot);
-    struct read_counters *counters = &versions->core->counters.reads[source->snapshot.stripe];
-    COUNT(counters->seeks, 1);
-    COUNT(counters->iterator_seeks, base->seeks);
-    base->seeks = 0;
+    COUNT(versions->core->counters.reads[source->snapshot.stripe].seeks, 1);
     enum varve_status status = source_renew(base);
     if (status != VARVE_OK)
         source_drop(source);
@@ -302,7 +299,6 @@ static void source_free(struct entry_source *base)
     buf_deinit(&source->start);
     buf_deinit(&source->end);
     COUNT(source->counters->iterators, (uint64_t)-1);
-    COUNT(source->counters->iterator_seeks, base->seeks);
     free(source);
 }
 

@@ -464,32 +464,66 @@ static uint64_t runs_of(struct fixture *f)
     return runs;
 }
 
-static void seek_often(struct fixture *f, unsigned seeks)
-{
-    struct varve_iterator *it = NULL;
-    must_ok(varve_iterator_new(f->db, NULL, &it));
-    for (unsigned i = 0; i < seeks; i++)
-        must_ok(varve_iterator_seek(it, rig_key_slice(0)));
-    varve_iterator_free(it);
-    seconds_pass(f, 2);
-}
-
-TEST_LOOP(many_seeks_merge_the_last_runs_of_an_idle_store, 0, 2)
+TEST_LOOP(seeks_cause_no_compaction, 0, 2)
 {
     struct fixture f;
+    struct varve_iterator *it = NULL;
     set_up(&f, _i);
     fill(&f);
     must_ok(varve_compact(f.db, true));
     put(&f, KEYS / 2, 0);
     must_ok(varve_flush(f.db, true));
-    seek_often(&f, 10000); /* it is not idle yet */
     seconds_pass(&f, 10);
-    seek_often(&f, 1000);
     ck_assert_uint_ge(runs_of(&f), 2);
-    seek_often(&f, 8000);
-    ck_assert_uint_eq(runs_of(&f), 1);
+
     const uint64_t compactions = compactions_of(&f);
-    seek_often(&f, 10000);
+    must_ok(varve_iterator_new(f.db, NULL, &it));
+    for (unsigned i = 0; i < 20000; i++)
+        must_ok(varve_iterator_seek(it, rig_key_slice(0)));
+    varve_iterator_free(it);
+    seconds_pass(&f, 10);
     ck_assert_uint_eq(compactions_of(&f), compactions);
+    fixture_finish(&f);
+}
+
+/*
+ * Tiny keys come and go in the middle of one large table, and scans pass their tombstones. Each
+ * compaction for those scans rewrites the table, which is far more than a round writes.
+ */
+TEST_LOOP(writes_pay_for_the_compactions_of_scans, 0, 2)
+{
+    struct fixture f;
+    char key[16];
+    set_up(&f, _i);
+    f.options.table_bytes = (uint64_t)64 << 20;
+    reopen_with_large_memtables(&f);
+    for (unsigned i = 0; i < KEYS; i++)
+        put(&f, i, 0);
+    rig_put(f.db, "z", "", VARVE_SYNC_OFF);
+    must_ok(varve_compact(f.db, true));
+    reopen_with_large_memtables(&f); /* so that the load above pays for nothing */
+    const uint64_t table_bytes = stats_of(&f).table_bytes;
+
+    for (unsigned round = 0; round < 30; round++) {
+        struct varve_iterator *it = NULL;
+        for (unsigned i = 0; i < 1100; i++) {
+            snprintf(key, sizeof key, "q%c%c", '0' + i / 40, '0' + i % 40);
+            must_ok(varve_delete(f.db, varve_slice_str(key), VARVE_SYNC_OFF, NULL));
+        }
+        must_ok(varve_iterator_new(f.db, NULL, &it));
+        must_ok(varve_iterator_seek(it, varve_slice_str("q")));
+        varve_iterator_free(it);
+
+        /* No time passes, so no idle compaction runs, and a compaction seems to cost nothing. */
+        for (unsigned i = 0; i < 2; i++) {
+            db_idle(f.db);
+            rig_run_jobs(f.db);
+        }
+    }
+
+    const struct varve_stats stats = stats_of(&f);
+    ck_assert_uint_gt(stats.compaction_bytes_written, 2 * table_bytes);
+    ck_assert_uint_le(stats.compaction_bytes_written,
+                      2 * table_bytes + 20 * stats.user_write_bytes);
     fixture_finish(&f);
 }
