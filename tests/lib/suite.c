@@ -19,6 +19,7 @@ void suite_register(struct suite_entry *entry)
 int suite_run(SFun setup, SFun teardown)
 {
     must(entries != NULL);
+    must(setenv("VARVE_ABORT_IF_STUCK", "1", 1) == 0); /* see engine/core/background.h */
     Suite *suite = suite_create(entries->test.file);
     for (const struct suite_entry *entry = entries; entry != NULL; entry = entry->next) {
         TCase *tcase = tcase_create(entry->test.name);

@@ -12,9 +12,12 @@
  */
 #include "engine/core/background.h"
 
-#include <assert.h>
+#include <stdlib.h>
 
 #include "engine/core/core.h"
+
+/* If work has no job, the jobs are started after this delay, which also spaces the log lines. */
+#define STUCK_RETRY_US ((uint64_t)1000000)
 
 void background_deinit(struct background *background)
 {
@@ -71,7 +74,7 @@ bool background_manual_is_ready_locked(const struct background *background)
            atomic_load(&background->core->figures.first_live_segment) > merge->segment_id;
 }
 
-static bool search_is_requested_locked(const struct background *background)
+bool background_search_is_requested_locked(const struct background *background)
 {
     bool manual = background->mu.manual_pending && background_manual_is_ready_locked(background);
     return !background->mu.closing && (background->mu.due_pending || manual);
@@ -80,7 +83,7 @@ static bool search_is_requested_locked(const struct background *background)
 struct compaction_slot *background_queue_search_locked(struct background *background)
 {
     struct compaction_slot *idle = NULL;
-    if (!search_is_requested_locked(background))
+    if (!background_search_is_requested_locked(background))
         return NULL;
     for (size_t i = 0; i < background->slot_count; i++) {
         struct compaction_slot *slot = &background->mu.compactions[i];
@@ -131,29 +134,56 @@ bool background_is_compacting_locked(const struct background *background)
     return false;
 }
 
-/* True if no background work is expected, because the store is closing or read-only. */
-static bool nothing_can_progress_locked(const struct background *background)
+/* True if memtables that wait for a flush need no further job: one is on its way, or the store is
+ * closing or read-only. */
+static bool flush_is_provided_locked(const struct background *background)
 {
-    return background->mu.closing || core_state(background->core) == VARVE_STATE_READ_ONLY;
+    return background->mu.flush.queued || background->mu.retry_at_us != 0 ||
+           background->mu.closing || core_state(background->core) == VARVE_STATE_READ_ONLY;
 }
 
-void background_assert_level0_locked(const struct background *background)
+/* The same for a full level 0. A flush requests a search when it ends. So does a sweep, to which a
+ * search may have yielded. */
+static bool compaction_is_provided_locked(const struct background *background)
+{
+    return background_is_compacting_locked(background) || background->mu.sweep.queued ||
+           flush_is_provided_locked(background);
+}
+
+/* Work without a job is a bug, but it endangers no data, and a retry finds the work. */
+static void progress_check(struct background *background, bool with_memtables)
 {
     const struct core *core = background->core;
-    bool progress = background->mu.flush.queued || background_is_compacting_locked(background) ||
-                    background->mu.retry_at_us != 0;
-    assert(progress || nothing_can_progress_locked(background) ||
-           atomic_load(&core->figures.level0_runs) < core->options.level0_stop);
+    const char *stuck = NULL;
+
+    mutex_lock(&background->mu.lock);
+    if (with_memtables && atomic_load(&core->figures.waiting_memtables) > 0 &&
+        !flush_is_provided_locked(background))
+        stuck = "a memtable waits for its flush";
+    else if (atomic_load(&core->figures.level0_runs) >= core->options.level0_stop &&
+             !compaction_is_provided_locked(background))
+        stuck = "level 0 is full";
+    if (stuck != NULL)
+        background_retry_later_locked(background, STUCK_RETRY_US);
+    mutex_unlock(&background->mu.lock);
+    if (stuck == NULL)
+        return;
+
+    log_write(&core->log, VARVE_LOG_ERROR,
+              "%s, but no job is scheduled; scheduling one now. Please report this bug", stuck);
+    if (getenv(BACKGROUND_ABORT_VARIABLE) != NULL)
+        abort();
+    background->core->nudge(background->core);
 }
 
-void background_assert_progress(struct background *background)
+void background_check_level0(struct background *background)
 {
-    mutex_lock(&background->mu.lock);
-    assert(background->mu.flush.queued || background->mu.retry_at_us != 0 ||
-           nothing_can_progress_locked(background) ||
-           atomic_load(&background->core->figures.waiting_memtables) == 0);
-    background_assert_level0_locked(background);
-    mutex_unlock(&background->mu.lock);
+    progress_check(background, false);
+}
+
+void background_check_progress(struct background *background)
+{
+    progress_check(background, true);
 }
 
 void background_retry_later_locked(struct background *background, uint64_t delay_us)
@@ -174,8 +204,9 @@ bool background_retry_due(struct background *background)
         /* Clear the retry time and queue the jobs atomically: a stalled writer must always find
          * either a pending retry or a queued job. */
         background->mu.retry_at_us = 0;
-        flush = background->mu.flush_failure != VARVE_OK && !background->mu.flush.queued &&
-                !background->mu.closing;
+        const bool has_work = background->mu.flush_failure != VARVE_OK ||
+                              atomic_load(&background->core->figures.waiting_memtables) > 0;
+        flush = has_work && !background->mu.flush.queued && !background->mu.closing;
         background->mu.flush.queued = background->mu.flush.queued || flush;
         slot = background_request_search_locked(background);
     }

@@ -93,10 +93,14 @@ void background_request_idle_compactions(struct background *background);
  * held. */
 bool background_retry_due(struct background *background);
 
-/* Asserts that a job or a retry is pending if memtables wait for a flush or level 0 stalls writes.
- * The caller must hold wal.lock, because the assertion can be false between a rotation and the
- * scheduling of its flush. */
-void background_assert_progress(struct background *background);
+/* Checks that a job or a retry is pending if memtables wait for a flush or level 0 stalls writes.
+ * If not, logs an error and schedules a retry. The caller must hold wal.lock, because no job is
+ * pending between a rotation and the scheduling of its flush. */
+void background_check_progress(struct background *background);
+/* The same for level 0 alone. The caller need not hold a lock. */
+void background_check_level0(struct background *background);
+/* If the environment has this variable, a failed check aborts the process. Tests set it. */
+#define BACKGROUND_ABORT_VARIABLE "VARVE_ABORT_IF_STUCK"
 
 /* Waits up to `timeout_ms` for the progress counter to differ from `*seen`, then updates `*seen`
  * (start with 0). This way the caller misses no progress between checking the store and waiting. In
@@ -135,8 +139,8 @@ void background_submit_search(struct background *background, struct compaction_s
  * flushed. False if the queue is empty. */
 bool background_manual_is_ready_locked(const struct background *background);
 bool background_is_compacting_locked(const struct background *background);
-/* Asserts that a flush, compaction or retry is pending whenever level 0 stalls writes. */
-void background_assert_level0_locked(const struct background *background);
+/* True if a search of either kind is pending and may start. */
+bool background_search_is_requested_locked(const struct background *background);
 /* Schedules a retry of failed jobs, unless an earlier one is pending. */
 void background_retry_later_locked(struct background *background, uint64_t delay_us);
 

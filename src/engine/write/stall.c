@@ -241,7 +241,7 @@ enum varve_status stall_wait_locked(struct stall *stall, enum varve_stall_cause 
     if (status != VARVE_OK)
         return status_raise(status == VARVE_NO_SPACE ? status : VARVE_BUSY);
 
-    background_assert_progress(stall->background);
+    background_check_progress(stall->background);
     return stall_wait_for_progress_locked(stall, cause);
 }
 

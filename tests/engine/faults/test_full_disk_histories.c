@@ -8,6 +8,9 @@
  * the free space. The disk and the clocks are simulated and the jobs are stepped, so a seed replays
  * its history: CK_RUN_CASE=random_histories VARVE_SEED=n VARVE_HISTORIES=1, and VARVE_LOG=1 for the
  * store's log.
+ *
+ * Each history runs with one compaction worker and with four. With four, other jobs run while a job
+ * is about to write a table, as if on another thread.
  */
 #include <inttypes.h>
 #include <stdio.h>
@@ -41,6 +44,7 @@ struct habits {
     uint32_t disk_mib;
     uint32_t file_kib; /* memtable_bytes and table_bytes; 0: default options */
     uint32_t value_min, value_max;
+    unsigned workers; /* compaction_workers */
     unsigned put_batch, delete_batch, overwrite_percent;
     unsigned survivor_percent; /* of the keys; the others are deleted or expire */
     bool leveled, two_levels, compressible, random_keys, scattered, expires, by_range;
@@ -71,6 +75,7 @@ struct history {
     const struct varve_snapshot *snapshot;
     struct varve_iterator *iterator;
     bool has_checkpoint;
+    unsigned paused_jobs; /* in table_create */
 };
 
 #define EXPECT(h, condition, what)                                                                 \
@@ -82,9 +87,10 @@ struct history {
 static void history_fail(struct history *h, const char *what)
 {
     const struct varve_stats stats = rig_stats(h->f.db);
-    ck_abort_msg("seed %" PRIu64 ": %s; of %" PRIu64 " KiB, %" PRIu64 " are live, %" PRIu64
-                 " free, %" PRIu64 " in the reserve and %" PRIu64 " in %" PRIu64 " tables (%s)",
-                 h->seed, what, h->disk_bytes >> 10, h->live_bytes >> 10,
+    ck_abort_msg("seed %" PRIu64 ", %u workers: %s; of %" PRIu64 " KiB, %" PRIu64
+                 " are live, %" PRIu64 " free, %" PRIu64 " in the reserve and %" PRIu64
+                 " in %" PRIu64 " tables (%s)",
+                 h->seed, h->habits.workers, what, h->disk_bytes >> 10, h->live_bytes >> 10,
                  crash_env_free_bytes(h->f.crash) >> 10, stats.reserve_bytes >> 10,
                  stats.table_bytes >> 10, stats.tables, stats.state_reason);
 }
@@ -136,6 +142,7 @@ static void options_choose(struct history *h)
         options->level0_stop = 8;
     }
     options->block_cache_bytes = MIB;
+    options->compaction_workers = h->habits.workers;
     options->log = budget_number("VARVE_LOG", 0) ? log_print : NULL;
     options->log_context = h;
     options->compaction = h->habits.leveled ? VARVE_COMPACTION_LEVELED : VARVE_COMPACTION_TIERED;
@@ -145,10 +152,38 @@ static void options_choose(struct history *h)
         options->compression = VARVE_COMPRESSION_LZ4;
 }
 
+static struct history *current;
+static enum varve_status (*disk_open)(struct env *env, const char *path, unsigned flags,
+                                      struct env_file **ret_file);
+
+/* A job that creates a table has registered its plan and holds no lock. It pauses there while the
+ * other workers run. A failed job may be due for its retry meanwhile. */
+static enum varve_status table_create(struct env *env, const char *path, unsigned flags,
+                                      struct env_file **ret_file)
+{
+    struct history *h = current;
+    const bool is_table = (flags & ENV_OPEN_CREATE) != 0 && strstr(path, RIG_STORE) == path &&
+                          strstr(path, ".sst") != NULL;
+    if (is_table && h->f.db != NULL && h->paused_jobs + 1 < h->habits.workers) {
+        struct background *background = &h->f.db->background;
+        h->paused_jobs++;
+        if (background->mu.retry_at_us != 0 && prng_chance(&h->prng, 50))
+            background->mu.retry_at_us = clock_us;
+        (void)background_retry_due(background);
+        for (uint64_t jobs = prng_below(&h->prng, 4); jobs > 0; jobs--)
+            (void)db_step(h->f.db);
+        h->paused_jobs--;
+    }
+    return disk_open(env, path, flags, ret_file);
+}
+
 static void disk_attach(struct history *h)
 {
     h->f.env = crash_env_env(h->f.crash);
-    fake_clock_install(h->f.env, 1);
+    struct env_ops *ops = fake_clock_install(h->f.env, 1);
+    current = h;
+    disk_open = ops->open;
+    ops->open = table_create;
     crash_env_set_capacity(h->f.crash, h->disk_bytes - h->others_bytes);
 }
 
@@ -309,6 +344,7 @@ static void restart(struct history *h)
     switch (prng_below(&h->prng, 3)) {
     case 0:
         (void)varve_close(h->f.db); /* may lack the space to record a clean shutdown */
+        h->f.db = NULL;
         break;
     case 1:
         die(&h->f);
@@ -519,13 +555,16 @@ static void history_run(const struct habits *habits, uint64_t seed)
     history_deinit(&h);
 }
 
-TEST(random_histories)
+static const unsigned worker_counts[] = {1, 4};
+
+TEST_LOOP(random_histories, 0, 2)
 {
     const uint64_t count = budget_number("VARVE_HISTORIES", budget_choose(1, 4, 2000));
     const uint64_t first = budget_number("VARVE_SEED", 1);
     for (uint64_t seed = first; seed < first + count; seed++) {
         struct prng prng = prng_make(seed);
-        const struct habits habits = habits_choose(&prng);
+        struct habits habits = habits_choose(&prng);
+        habits.workers = worker_counts[_i];
         history_run(&habits, seed);
     }
 }
@@ -555,9 +594,10 @@ static const struct habits hard_habits[] = {
      .mishap = SNAPSHOT},
 };
 
-TEST_LOOP(hard_histories, 0, (int)ARRAY_COUNT(hard_habits))
+TEST_LOOP(hard_histories, 0, 2 * (int)ARRAY_COUNT(hard_habits))
 {
-    struct habits habits = hard_habits[_i];
+    struct habits habits = hard_habits[_i / 2];
+    habits.workers = worker_counts[_i % 2];
     if (habits.value_max < budget_choose(1000, 0, 0))
         return; /* too many keys for a slow build */
     habits.put_batch += habits.put_batch == 0;
