@@ -27,7 +27,7 @@ static struct manifest_segment *last_locked(const struct wal_segments *segments)
 
 void wal_segments_init(struct wal_segments *segments)
 {
-    *segments = (struct wal_segments){0};
+    *segments = (struct wal_segments){.mu.dropped_last = UINT64_MAX};
     mutex_init(&segments->mu.lock);
 }
 
@@ -121,11 +121,17 @@ static const struct manifest_segment *find_locked(const struct wal_segments *seg
     return &at_locked(segments, low)->meta;
 }
 
+/* True if commits after `position` are no longer in the list. */
+static bool is_gone_locked(const struct wal_segments *segments, uint64_t position)
+{
+    return position < at_locked(segments, 0)->meta.before && position != segments->mu.dropped_last;
+}
+
 enum varve_status wal_segments_after(struct wal_segments *segments, uint64_t position,
                                      struct manifest_segment *ret_segment)
 {
     mutex_lock(&segments->mu.lock);
-    const bool is_gone = position < at_locked(segments, 0)->meta.before;
+    const bool is_gone = is_gone_locked(segments, position);
     *ret_segment = *find_locked(segments, position + 1);
     mutex_unlock(&segments->mu.lock);
     return is_gone ? status_raise(VARVE_HISTORY_GONE) : VARVE_OK;
@@ -134,11 +140,12 @@ enum varve_status wal_segments_after(struct wal_segments *segments, uint64_t pos
 enum varve_status wal_segments_check(struct wal_segments *segments, uint64_t position)
 {
     mutex_lock(&segments->mu.lock);
-    const bool is_gone = position < at_locked(segments, 0)->meta.before;
+    const bool is_gone = is_gone_locked(segments, position);
     const struct manifest_segment *segment = find_locked(segments, position);
     const bool is_inside = segment->before <= position && position <= segment->last;
+    const bool ends_dropped = position < segment->before && position == segments->mu.dropped_last;
     mutex_unlock(&segments->mu.lock);
-    if (is_inside)
+    if (is_inside || ends_dropped)
         return VARVE_OK;
     return status_raise(is_gone ? VARVE_HISTORY_GONE : VARVE_HISTORY_CHANGED);
 }
@@ -190,6 +197,7 @@ uint64_t wal_segments_drop(struct wal_segments *segments, const struct wal_drop_
         (segments->kept_bytes > rules->max_bytes || first->meta.id <= rules->through_id ||
          (first->meta.time_ms < rules->expired_ms && first[1].meta.before <= rules->position))) {
         id = first->meta.id;
+        segments->mu.dropped_last = first->meta.last;
         segments->kept_bytes -= first->file_bytes;
         segments->mu.kept_count--;
         segments->mu.all.size -= sizeof *first;

@@ -26,6 +26,9 @@ struct wal_segments {
         struct mutex lock; /* a leaf lock */
         struct buf all;    /* array of struct wal_segment; not empty once the store is open */
         size_t kept_count;
+        /* The last revision of the segment that left the list last; UINT64_MAX: none has. Only a
+         * skip of revisions can lie between it and the first segment. */
+        uint64_t dropped_last;
     } mu;
 };
 

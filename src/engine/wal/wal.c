@@ -428,9 +428,17 @@ enum varve_status wal_seal_locked(struct wal_set *wal)
 {
     assert(mutex_is_held(&wal->lock));
     enum varve_status status = wal_seal(wal);
-    if (status == VARVE_OK)
-        wal->must_seal = false;
-    return status;
+    if (status != VARVE_OK)
+        return status;
+    wal->must_seal = false;
+
+    /* The seal has recorded a skip of revisions, so it may be shown now. The active segment is
+     * still empty, because no frame is written while `must_seal` is set. */
+    if (wal->full.last_sequence > wal->last_sequence) {
+        wal->last_sequence = wal->full.last_sequence;
+        wal_segments_skip(&wal->segments, wal->last_sequence, &wal->versions->read_state.visible);
+    }
+    return VARVE_OK;
 }
 
 /* The seal comes first, because later frames of the active segment record its sync. */
@@ -471,7 +479,7 @@ enum varve_status wal_finish(struct wal_set *wal)
 {
     mutex_lock(&wal->lock);
     enum varve_status status =
-        core_state(wal->core) == VARVE_STATE_READ_ONLY ? VARVE_READ_ONLY : wal_seal(wal);
+        core_state(wal->core) == VARVE_STATE_READ_ONLY ? VARVE_READ_ONLY : wal_seal_locked(wal);
     if (status == VARVE_OK)
         status = active_finish_locked(wal);
     mutex_unlock(&wal->lock);
@@ -573,7 +581,8 @@ static enum varve_status full_begin_locked(struct wal_set *wal, struct memtable 
     enum varve_status status = version_set_activate(wal->versions, memtable);
     if (status == VARVE_OK) {
         wal->full.writer = wal->writer;
-        wal->full.last_sequence = wal->last_sequence;
+        wal->full.last_sequence = wal->last_sequence + wal->pending_skip;
+        wal->pending_skip = 0;
         wal->full.position = core_position(wal->core);
         /* A flush can see the full memtable now, and waits only for this lock. */
         wal_segments_begin(&wal->segments, memtable_segment_id(memtable), wal->last_sequence);
@@ -611,7 +620,7 @@ enum varve_status wal_rotate_locked(struct wal_set *wal)
     struct memtable *memtable = NULL;
     uint64_t id = wal->writer.segment_id + 1;
 
-    enum varve_status status = wal_seal(wal);
+    enum varve_status status = wal_seal_locked(wal);
     if (status == VARVE_OK)
         status = wal_segments_reserve(&wal->segments);
     if (status != VARVE_OK)

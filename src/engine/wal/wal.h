@@ -92,13 +92,15 @@ struct wal_set {
     uint64_t last_sequence;    /* of the last frame */
     uint64_t marked_offset;    /* the synced_offset recorded in the last frame */
     uint64_t max_bytes;        /* a segment's share of the disk */
-    bool must_rotate;          /* the active segment is damaged, or cannot grow */
-    bool must_flush;           /* flush now, while the table still fits on the disk */
-    bool must_seal; /* the previous segment (`full`) must be sealed before the next frame */
+    /* Revisions that recovery must skip, but had no space to record. The next seal does. */
+    uint64_t pending_skip;
+    bool must_rotate; /* the active segment is damaged, or cannot grow */
+    bool must_flush;  /* flush now, while the table still fits on the disk */
+    bool must_seal;   /* the previous segment (`full`) must be sealed before the next frame */
     struct {
         struct mutex lock;              /* held while sealing the segment */
         struct wal_writer writer;       /* the previous segment; its file is NULL once sealed */
-        uint64_t last_sequence;         /* of its last frame */
+        uint64_t last_sequence;         /* of its last frame, plus any pending skip */
         struct varve_position position; /* of a replica, at the rotation */
         /* WAL tails that recovery truncated but had no space to save. They are saved before a
          * segment is sealed or created. */
@@ -147,8 +149,8 @@ MUST_CHECK enum varve_status wal_rotate_locked(struct wal_set *wal);
  * rely on that. On failure the segment stays unsealed; the errors are those of
  * wal_rotate_locked. */
 MUST_CHECK enum varve_status wal_seal(struct wal_set *wal);
-/* Like wal_seal, and clears `must_seal`. Call it with wal.lock held, before writing the next
- * frame. */
+/* Like wal_seal, clears `must_seal`, and shows a skip of revisions that the seal has recorded. Call
+ * it with wal.lock held, before writing the next frame. */
 MUST_CHECK enum varve_status wal_seal_locked(struct wal_set *wal);
 
 /* Syncs a segment and records the sync in the statistics. Call it with the lock that guards

@@ -325,6 +325,97 @@ TEST_LOOP(kept_segments_go_before_a_write_is_refused, 0, 2)
     fixture_deinit(&f);
 }
 
+/* Opens the store on a disk without a free byte or a reserve. */
+static void reopen_without_space(struct fixture *f)
+{
+    const uint64_t capacity = 64 << 20;
+    const enum varve_status removed = env_remove(f->env, RIG_STORE "/RESERVE");
+    must(removed == VARVE_OK || removed == VARVE_NOT_FOUND);
+    crash_env_set_capacity(f->crash, capacity);
+    crash_env_set_capacity(f->crash, capacity - crash_env_free_bytes(f->crash));
+    reopen(f);
+    ck_assert_int_eq(rig_stats(f->db).state, VARVE_STATE_NO_SPACE);
+}
+
+/*
+ * An open on a full disk cannot record a skip of revisions. Then the disk gets space, and after
+ * `_i` / 2 steps of work the store is closed or loses power. The follower always resumes.
+ */
+TEST_LOOP(an_open_on_a_full_disk_shows_only_what_the_next_one_keeps, 0, 16)
+{
+    struct fixture f;
+    struct replica replica = {0};
+
+    fixture_init(&f);
+    ck_ok(replica_attach(&replica, f.db));
+    rig_put(f.db, "a", "durable", VARVE_SYNC_ON);
+    rig_put(f.db, "a", "lost", VARVE_SYNC_OFF);
+    const uint64_t lost = rig_stats(f.db).revision;
+    replica_detach(&replica);
+    power_cut(&f, CRASH_CUT_NONE);
+
+    fixture_add_clock(&f);
+    reopen_without_space(&f);
+    ck_status(try_since(f.db, 0, lost), VARVE_HISTORY_CHANGED);
+    ck_ok(replica_attach(&replica, f.db));
+    replica_expect(&replica);
+    if (_i / 2 > 0) {
+        crash_env_set_capacity(f.crash, 0);
+        clock_us += 60000000;
+        db_idle(f.db); /* finds the space, and rotates the WAL */
+        ck_assert_int_eq(rig_stats(f.db).state, VARVE_STATE_OK);
+    }
+    for (int step = 1; step < _i / 2 && step < 6; step++)
+        (void)db_step(f.db);
+    if (_i / 2 == 7) {
+        rig_put(f.db, "b", "first", VARVE_SYNC_ON);
+        ck_assert_uint_gt(rig_stats(f.db).revision, (uint64_t)1 << 32);
+    }
+    replica_expect(&replica);
+    replica_detach(&replica);
+
+    const uint64_t shown = rig_stats(f.db).revision;
+    if (_i % 2 == 0)
+        shut(&f);
+    else
+        power_cut(&f, CRASH_CUT_NONE);
+    crash_env_set_capacity(f.crash, 0);
+    reopen(&f);
+    ck_assert_uint_ge(rig_stats(f.db).revision, shown);
+    rig_put(f.db, "c", "next", VARVE_SYNC_ON);
+    ck_assert_uint_gt(rig_stats(f.db).revision, (uint64_t)1 << 32);
+    ck_ok(try_since(f.db, replica.history, shown));
+    ck_assert(try_since(f.db, 0, lost) != VARVE_OK);
+    replica_deinit(&replica);
+    fixture_deinit(&f);
+}
+
+/* The follower has seen every commit, but not the skip, when the last segment before it goes. */
+TEST(a_position_just_before_a_skip_needs_no_segment)
+{
+    struct fixture f;
+    struct replica replica = {0};
+
+    fixture_init(&f);
+    rig_put(f.db, "a", "1", VARVE_SYNC_ON);
+    die(&f);
+    f.options.changes_keep_bytes = 1;
+    reopen_without_space(&f);
+    ck_ok(replica_attach(&replica, f.db));
+    replica_expect(&replica);
+    replica_detach(&replica);
+
+    crash_env_set_capacity(f.crash, 0);
+    rig_put(f.db, "b", "2", VARVE_SYNC_ON);
+    rig_run_jobs(f.db);
+    ck_assert(!has_segment(&f, 1));
+    ck_ok(replica_attach(&replica, f.db));
+    replica_expect(&replica);
+    ck_status(try_since(f.db, 0, 2), VARVE_HISTORY_GONE);
+    replica_deinit(&replica);
+    fixture_deinit(&f);
+}
+
 /* The disk fills and empties, and the store is killed and opened on it. A replica that keeps up
  * stays equal and never has to begin again; one that lags is told. */
 TEST(a_replica_stays_in_step_on_a_full_disk)
