@@ -46,7 +46,8 @@ VARVE_API VARVE_MUST_CHECK enum varve_status varve_batch_delete(struct varve_bat
  * background. VARVE_INVALID: `start` is not below `end`. VARVE_TOO_LARGE: a bound is longer than
  * VARVE_KEY_BYTES_MAX, or the batch has VARVE_BATCH_RANGES_MAX ranges already. VARVE_NO_MEMORY. A
  * failure leaves the batch unchanged. Writing the batch fails with VARVE_BUSY if the store would
- * have more than 1,024 `range_tombstones` (see varve_stats). */
+ * have more than 1,024 `range_tombstones` (see varve_stats). A range replaces the earlier ones
+ * that it contains, unless a snapshot was taken between them. */
 VARVE_API VARVE_MUST_CHECK enum varve_status varve_batch_delete_range(struct varve_batch *batch,
                                                                       struct varve_slice start,
                                                                       struct varve_slice end);

@@ -33,14 +33,19 @@ static struct merge_job job_make(struct version_set *versions, const struct flus
 static enum varve_status ranges_resolve(struct version_set *versions, struct flush_input *input,
                                         struct manifest_edit *edit, struct range_list **ret_rest)
 {
-    const struct small_ranges job = {.tables = versions->tables,
-                                     .version = input->version,
-                                     .ranges = input->ranges,
-                                     .points_max = versions->core->options.memtable_entries};
+    struct small_ranges job = {.tables = versions->tables,
+                               .version = input->version,
+                               .points_max = versions->core->options.memtable_entries};
     struct buf rest = {0};
-    enum varve_status status = input->ranges != NULL && input->version != NULL
-                                   ? small_ranges_convert(&job, &input->entries, &rest)
-                                   : range_list_encode(input->ranges, &rest);
+    enum varve_status status =
+        range_list_add_pruned(input->ranges, varve_slice_of(NULL, 0), 0, &input->keep, &job.ranges);
+    if (status != VARVE_OK)
+        return status;
+
+    status = job.ranges != NULL && input->version != NULL
+                 ? small_ranges_convert(&job, &input->entries, &rest)
+                 : range_list_encode(job.ranges, &rest);
+    range_list_unref(job.ranges);
     if (status == VARVE_OK)
         status = buf_append_slice(&edit->ranges_added, buf_slice(&rest));
     if (status == VARVE_OK)
@@ -146,14 +151,14 @@ static enum varve_status flush_memtable(const struct flush *flush, struct memtab
     uint64_t sequence = 0;
     uint64_t began_us = env_mono_us(flush->core->env);
     uint64_t segment_id = memtable_segment_id(memtable);
-    struct flush_input input = {.ranges = memtable_ranges(memtable),
-                                .keep = version_set_keep(versions)};
+    struct flush_input input = {.ranges = memtable_ranges(memtable)};
 
     /* Normally small range deletions become point tombstones, which needs the version. Those would
      * take space, so on a full disk the ranges only serve to leave entries out. */
     if (input.ranges != NULL || lacks_space)
         read_state = read_state_slot_acquire(&versions->read_state, &sequence);
-    if (lacks_space) /* point tombstones would need space */
+    input.keep = version_set_keep(versions); /* after the lists; see range/README.md */
+    if (lacks_space)                         /* point tombstones would need space */
         input.all_ranges = read_state_ranges(read_state, input.keep.sequence);
     else if (read_state != NULL)
         input.version = read_state->version;

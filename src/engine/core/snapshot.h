@@ -70,6 +70,8 @@ struct snapshots_keep {
 };
 struct snapshots_keep snapshots_keep(struct snapshots *snapshots, const _Atomic uint64_t *visible,
                                      uint64_t now_ms);
+/* For a store that has no readers yet. */
+#define SNAPSHOTS_KEEP_NONE ((struct snapshots_keep){.sequence = UINT64_MAX, .visible = UINT64_MAX})
 /* True if a reader may see the entry at `sequence`, given that the next newer entry of the same key
  * has the sequence `newer`. */
 bool snapshots_keep_needs(const struct snapshots_keep *keep, uint64_t sequence, uint64_t newer);

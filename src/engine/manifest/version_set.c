@@ -257,6 +257,7 @@ enum varve_status version_set_install(struct version_set *versions, struct manif
 
     version_set_stamp(versions, edit);
     const uint64_t max_file_bytes = core_space(versions->core).max_table_bytes;
+    const struct snapshots_keep keep = version_set_keep(versions);
     mutex_lock(&manifest->mu.lock);
     manifest->mu.max_file_bytes = max_file_bytes;
     edit->has_next_file_id = edit->has_next_run_id = true;
@@ -267,7 +268,7 @@ enum varve_status version_set_install(struct version_set *versions, struct manif
     enum varve_status status =
         manifest_state_prepare(&manifest->mu.state, edit, manifest->owner, &version, &refusal);
     if (status == VARVE_OK && version != manifest->mu.state.version)
-        status = version_retire_ranges(version, edit);
+        status = version_retire_ranges(version, &keep, edit);
     if (status == VARVE_OK)
         status = read_state_new(&read_state);
 

@@ -151,6 +151,65 @@ enum varve_status range_list_apply(struct range_list *base, struct varve_slice a
     return status;
 }
 
+/* Marks the tombstones that the one at `index` covers. They begin within its range. */
+static void covered_mark(const struct range_list *list, size_t index,
+                         const struct snapshots_keep *keep, bool *is_covered)
+{
+    const struct range_tombstone *cover = &list->items[index].tombstone;
+    size_t at = index;
+    while (at > 0 && varve_slice_compare(list->items[at - 1].tombstone.start, cover->start) == 0)
+        at--;
+
+    for (; at < list->count; at++) {
+        const struct range_tombstone *older = &list->items[at].tombstone;
+        if (!range_ends_after(cover->end, older->start))
+            break;
+        if (older->sequence < cover->sequence && range_end_reaches(cover->end, older->end) &&
+            !snapshots_keep_needs(keep, older->sequence, cover->sequence))
+            is_covered[at] = true;
+    }
+}
+
+enum varve_status range_list_covered(const struct range_list *list, uint64_t since,
+                                     const struct snapshots_keep *keep, struct buf *out)
+{
+    if (range_list_count(list) < 2)
+        return VARVE_OK;
+    bool *is_covered = calloc(list->count, sizeof *is_covered);
+    if (is_covered == NULL)
+        return status_raise(VARVE_NO_MEMORY);
+
+    /* Of equal starts, the newest is last. What a covered tombstone covers is marked already. */
+    for (size_t i = list->count; i-- > 0;)
+        if (list->items[i].tombstone.sequence > since && !is_covered[i])
+            covered_mark(list, i, keep, is_covered);
+
+    enum varve_status status = VARVE_OK;
+    for (size_t i = 0; status == VARVE_OK && i < list->count; i++)
+        if (is_covered[i])
+            status = range_tombstone_encode(&list->items[i].tombstone, out);
+    free(is_covered);
+    return status;
+}
+
+enum varve_status range_list_add_pruned(struct range_list *base, struct varve_slice added,
+                                        uint64_t since, const struct snapshots_keep *keep,
+                                        struct range_list **ret_list)
+{
+    const struct varve_slice none = {0};
+    struct range_list *all = NULL;
+    struct buf covered = {0};
+
+    enum varve_status status = range_list_apply(base, added, none, &all);
+    if (status == VARVE_OK)
+        status = range_list_covered(all, since, keep, &covered);
+    if (status == VARVE_OK)
+        status = range_list_apply(all, none, buf_slice(&covered), ret_list);
+    buf_deinit(&covered);
+    range_list_unref(all);
+    return status;
+}
+
 enum varve_status range_list_encode(const struct range_list *list, struct buf *out)
 {
     enum varve_status status = VARVE_OK;

@@ -7,6 +7,7 @@
 
 #include <stdatomic.h>
 
+#include "engine/core/snapshot.h"
 #include "format/range_tombstone.h"
 
 /* Range deletions are refused if a store would have more tombstones than this. */
@@ -32,6 +33,17 @@ struct range_list {
 MUST_CHECK enum varve_status range_list_apply(struct range_list *base, struct varve_slice added,
                                               struct varve_slice retired,
                                               struct range_list **ret_list);
+/* Appends the encodings of the tombstones that no reader needs, because a newer one of the list
+ * covers them; see "Covered tombstones" in README.md. Only tombstones above `since` are tried as
+ * covers. VARVE_NO_MEMORY. */
+MUST_CHECK enum varve_status range_list_covered(const struct range_list *list, uint64_t since,
+                                                const struct snapshots_keep *keep, struct buf *out);
+/* Creates the list that has the tombstones of `base` and `added`, without those that
+ * range_list_covered selects. The caller owns one reference. VARVE_NO_MEMORY. */
+MUST_CHECK enum varve_status range_list_add_pruned(struct range_list *base,
+                                                   struct varve_slice added, uint64_t since,
+                                                   const struct snapshots_keep *keep,
+                                                   struct range_list **ret_list);
 /* Appends the encodings of all tombstones. VARVE_NO_MEMORY. */
 MUST_CHECK enum varve_status range_list_encode(const struct range_list *list, struct buf *out);
 struct range_list *range_list_ref(struct range_list *list); /* returns `list` */

@@ -480,17 +480,25 @@ static bool version_needs(const struct version *version, const struct range_tomb
     return false;
 }
 
-enum varve_status version_retire_ranges(struct version *version, struct manifest_edit *edit)
+enum varve_status version_retire_ranges(struct version *version, const struct snapshots_keep *keep,
+                                        struct manifest_edit *edit)
 {
-    struct range_list *all = version->ranges, *needed = NULL;
-    enum varve_status status = VARVE_OK;
-    assert(edit->ranges_retired.size == 0);
-    for (size_t i = 0; status == VARVE_OK && i < range_list_count(all); i++)
-        if (!version_needs(version, &all->items[i].tombstone))
-            status = range_tombstone_encode(&all->items[i].tombstone, &edit->ranges_retired);
+    const struct varve_slice none = {0};
+    struct range_list *all = version->ranges, *uncovered = NULL, *needed = NULL;
+    struct buf *retired = &edit->ranges_retired;
+    assert(retired->size == 0);
+
+    enum varve_status status = range_list_covered(all, 0, keep, retired);
     if (status == VARVE_OK)
-        status = range_list_apply(all, varve_slice_of(NULL, 0), buf_slice(&edit->ranges_retired),
-                                  &needed);
+        status = range_list_apply(all, none, buf_slice(retired), &uncovered);
+
+    for (size_t i = 0; status == VARVE_OK && i < range_list_count(uncovered); i++)
+        if (!version_needs(version, &uncovered->items[i].tombstone))
+            status = range_tombstone_encode(&uncovered->items[i].tombstone, retired);
+    range_list_unref(uncovered);
+
+    if (status == VARVE_OK)
+        status = range_list_apply(all, none, buf_slice(retired), &needed);
     if (status != VARVE_OK)
         return status;
     version->ranges = needed;

@@ -132,9 +132,10 @@ MUST_CHECK enum varve_status version_apply(const struct version *base,
                                            struct table_owner *owner, struct version **ret_version,
                                            struct varve_error *ret_error);
 
-/* Removes the range tombstones that no table needs, and records that in `edit`. The version must
- * not be published yet. VARVE_NO_MEMORY. */
+/* Removes the range tombstones that no table needs or that others cover, and records that in
+ * `edit`. The version must not be published yet. VARVE_NO_MEMORY. */
 MUST_CHECK enum varve_status version_retire_ranges(struct version *version,
+                                                   const struct snapshots_keep *keep,
                                                    struct manifest_edit *edit);
 /* Adds every table and range tombstone of the version to the edit. */
 MUST_CHECK enum varve_status version_to_edit(const struct version *version,

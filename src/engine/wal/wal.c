@@ -604,6 +604,7 @@ static void active_set_locked(struct wal_set *wal, const struct wal_writer *writ
     wal->must_seal = wal->writer.damaged;
     wal->must_rotate = false;
     wal->must_flush = false;
+    wal->range_deletes = 0;
     wal->writer = *writer;
     wal->memtable = memtable;
     wal->marked_offset = writer->synced_offset;

@@ -91,6 +91,7 @@ struct wal_set {
     _Atomic uint64_t begun_us; /* monotonic time at which the segment became active */
     uint64_t last_sequence;    /* of the last frame */
     uint64_t marked_offset;    /* the synced_offset recorded in the last frame */
+    size_t range_deletes;      /* in the active segment */
     uint64_t max_bytes;        /* a segment's share of the disk */
     /* Revisions that recovery must skip, but had no space to record. The next seal does. */
     uint64_t pending_skip;

@@ -121,9 +121,14 @@ static enum varve_status ranges_prepare(struct commit_write *write,
          r = r->next)
         if (pending_of(r)->verdict == COMMIT_ACCEPTED)
             status = batch_ranges_encode(pending_of(r)->sealed.bytes, ++sequence, &added);
+
+    /* The tombstones of the previous such group are visible by now, so they may cover older ones.
+     */
+    const struct snapshots_keep keep = version_set_keep(write->wal->versions);
     if (status == VARVE_OK)
-        status = range_list_apply(memtable_ranges(write->wal->memtable), buf_slice(&added),
-                                  varve_slice_of(NULL, 0), &write->ranges);
+        status = range_list_add_pruned(memtable_ranges(write->wal->memtable), buf_slice(&added),
+                                       write->ranges_since, &keep, &write->ranges);
+    write->ranges_since = write->wal->last_sequence;
     buf_deinit(&added);
     return status;
 }
@@ -203,6 +208,7 @@ static void group_publish(struct commit_env *env, const struct commit_group *gro
     }
     if (group->size.ranges > 0) {
         version_set_publish_ranges(wal->versions, write->read_state, write->ranges);
+        wal->range_deletes += group->size.ranges;
         leader_count(&counters->range_deletes, group->size.ranges);
     }
     leader_count(&counters->batches, group->size.count);

@@ -28,6 +28,7 @@ struct commit_write {
     struct range_list *ranges;
     struct read_state *read_state;
     struct commit_time time; /* of the last frame; guarded by wal.lock */
+    uint64_t ranges_since;   /* the sequence before the last group that had range deletions */
 };
 
 /* Sets the functions and the lock of `write->env`. The caller has set all other members. */
