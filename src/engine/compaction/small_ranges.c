@@ -16,6 +16,9 @@
 #define SMALL_ENTRIES_MAX 10000u
 #define SMALL_FRACTION 10u
 #define SMALL_BYTES_MAX ((size_t)16 << 20)
+/* A range that overlaps more others than this stays a range. So a flush reads no entry more than a
+ * few times, however its ranges lie. */
+#define SMALL_OVERLAPS_MAX 8u
 /* A flush reads at most this much for all its ranges. */
 #define FLUSH_BYTES_MAX ((size_t)256 << 20)
 
@@ -107,6 +110,19 @@ static enum varve_status source_collect(const struct small_ranges *job,
     return source->status;
 }
 
+static bool overlaps_many(const struct range_list *list, const struct range_tombstone *tombstone)
+{
+    size_t overlaps = 0;
+    for (size_t i = 0; i < list->count && overlaps <= SMALL_OVERLAPS_MAX; i++) {
+        const struct range_tombstone *other = &list->items[i].tombstone;
+        if (!range_ends_after(tombstone->end, other->start))
+            break; /* the list is sorted by start */
+        if (other != tombstone && range_ends_after(other->end, tombstone->start))
+            overlaps++;
+    }
+    return overlaps > SMALL_OVERLAPS_MAX;
+}
+
 /* Collects the keys under the tombstone. Returns false, and collects none, if it remains a range.
  */
 static bool range_collect(const struct small_ranges *job, const struct range_tombstone *tombstone,
@@ -115,7 +131,7 @@ static bool range_collect(const struct small_ranges *job, const struct range_tom
     const size_t count = points->count, key_bytes = points->keys.size;
     struct allowance left = {min_u64(SMALL_ENTRIES_MAX, job->points_max / SMALL_FRACTION),
                              SMALL_BYTES_MAX};
-    if (points->bytes_read > FLUSH_BYTES_MAX)
+    if (points->bytes_read > FLUSH_BYTES_MAX || overlaps_many(job->ranges, tombstone))
         return false;
     enum varve_status status = source_collect(job, tombstone, input, &left, points);
     for (size_t l = 0; l < VARVE_LEVELS_MAX; l++)

@@ -218,8 +218,8 @@ enum varve_status range_list_encode(const struct range_list *list, struct buf *o
     return status;
 }
 
-const struct range_tombstone *range_view_hiding(struct range_view view, struct varve_slice user_key,
-                                                uint64_t sequence)
+const struct range_tombstone *range_view_search(struct range_view view, struct varve_slice user_key,
+                                                uint64_t sequence, bool any)
 {
     const struct range_tombstone *newest = NULL;
     for (size_t l = 0; l < view.count; l++) {
@@ -232,6 +232,8 @@ const struct range_tombstone *range_view_hiding(struct range_view view, struct v
                 at = item->wider;
             } else if (item->tombstone.sequence > sequence &&
                        item->tombstone.sequence <= view.sequence) {
+                if (any)
+                    return &item->tombstone;
                 newest = &item->tombstone;
                 sequence = newest->sequence;
             }

@@ -67,16 +67,24 @@ static inline struct range_view range_view_of(struct range_list *const *list, ui
     return (struct range_view){.lists = list, .count = *list != NULL, .sequence = sequence};
 }
 
-/* Returns the newest tombstone that hides an entry with this user key and sequence, or NULL if the
- * entry is not hidden. All readers, flushes, compactions and repairs decide by this function. */
-const struct range_tombstone *range_view_hiding(struct range_view view, struct varve_slice user_key,
-                                                uint64_t sequence);
+/* Returns a tombstone that hides an entry with this user key and sequence, or NULL if the entry is
+ * not hidden. That is the newest one, unless `any` will do, which saves a walk through all ranges
+ * over the key. All readers, flushes, compactions and repairs decide by this function. */
+const struct range_tombstone *range_view_search(struct range_view view, struct varve_slice user_key,
+                                                uint64_t sequence, bool any);
+
+/* The newest tombstone that hides the entry, or NULL. */
+static inline const struct range_tombstone *
+range_view_hiding(struct range_view view, struct varve_slice user_key, uint64_t sequence)
+{
+    return range_view_search(view, user_key, sequence, false);
+}
 
 /* The same test, for loops over entries: it costs no call if there are no tombstones. */
 static inline bool range_view_hides(struct range_view view, struct varve_slice user_key,
                                     uint64_t sequence)
 {
-    return view.count > 0 && range_view_hiding(view, user_key, sequence) != NULL;
+    return view.count > 0 && range_view_search(view, user_key, sequence, true) != NULL;
 }
 
 /* True if all entries from the user key `first` to `last`, inclusive, with sequences up to

@@ -260,6 +260,25 @@ TEST_LOOP(small_ranges_become_point_tombstones, 0, 2)
     tear_down(&f);
 }
 
+/* Each range is small, and has all keys of the one before it but one. */
+TEST(a_flush_does_not_read_the_same_keys_for_many_ranges)
+{
+    struct fixture f;
+    const struct fault_rule reads = {
+        .operations = FAULT_READ, .pattern = "*.sst", .at = 1, .every = 1, .status = VARVE_OK};
+    set_up(&f);
+    die(&f);
+    fixture_add_faults(&f);
+    reopen(&f);
+    for (unsigned i = 0; i < 400; i++)
+        ck_ok(keys_delete(&f, i, i + 300));
+    fault_env_set_rule(f.fault, &reads);
+    ck_ok(varve_flush(f.db, true));
+    ck_assert_uint_lt(fault_env_chosen(f.fault), 100);
+    fault_env_set_rule(f.fault, NULL);
+    tear_down(&f);
+}
+
 /* Three times what the list holds, in less than a memtable. */
 TEST(small_deletions_are_never_refused)
 {

@@ -97,6 +97,7 @@ TEST(searches_find_the_newest_tombstone)
             const uint64_t sequence = prng_below(&s.prng, TOMBSTONES), over = newest_over(&s, key);
             const struct range_tombstone *found = range_view_hiding(s.view, key_of(key), sequence);
             must((found != NULL ? found->sequence : 0) == (over > sequence ? over : 0));
+            must(range_view_hides(s.view, key_of(key), sequence) == (found != NULL));
             bool all = true;
             for (size_t last = key; last < KEYS; last++) {
                 all = all && newest_over(&s, last) > sequence;
