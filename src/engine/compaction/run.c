@@ -507,7 +507,7 @@ bool compaction_fits(const struct compaction *compaction)
 {
     const struct compaction_plan *plan = &compaction->plan;
     const uint64_t bytes = plan_bytes(plan);
-    return plan->move || plan->recheck || plan->inspect ||
+    return plan->move || plan->drop || plan->recheck || plan->inspect ||
            bytes + bytes / OUTPUT_GROWTH_FRACTION <= core_space(compaction->all->core).free_bytes;
 }
 

@@ -247,12 +247,13 @@ static enum varve_status overlapping_open(struct sweep_job *job, bool older, boo
     return status;
 }
 
-static bool needs_ranges(const struct sweep_job *job)
+/* True if the table needs a tombstone of the view. */
+static bool needs_ranges(const struct sweep_job *job, struct range_view view)
 {
-    for (size_t l = 0; l < job->ranges.count; l++)
-        for (size_t i = 0; i < job->ranges.lists[l]->count; i++) {
-            const struct range_tombstone *tombstone = &job->ranges.lists[l]->items[i].tombstone;
-            if (table_needs(job->table, tombstone) &&
+    for (size_t l = 0; l < view.count; l++)
+        for (size_t i = 0; i < view.lists[l]->count; i++) {
+            const struct range_tombstone *tombstone = &view.lists[l]->items[i].tombstone;
+            if (tombstone->sequence <= view.sequence && table_needs(job->table, tombstone) &&
                 run_under(&job->source.run, tombstone).count > 0)
                 return true;
         }
@@ -277,8 +278,8 @@ static enum varve_status input_open(struct sweep_job *job, struct entry_iterator
     /* Nothing can be dropped if nothing newer overlaps the table, and it has no garbage of its
      * own. */
     enum varve_status status = overlapping_open(job, false, durable, &newer);
-    if (status != VARVE_OK ||
-        (newer == NULL && !has_dead && meta->superseded_count == 0 && !needs_ranges(job)))
+    if (status != VARVE_OK || (newer == NULL && !has_dead && meta->superseded_count == 0 &&
+                               !needs_ranges(job, job->ranges)))
         return status;
 
     /* A tombstone or an expired put must stay if an older run has its key. */
@@ -335,9 +336,17 @@ out:
     return status;
 }
 
-static bool rewrite_pays(const struct manifest_table *meta, const struct merge_size *size,
-                         bool thorough)
+static bool rewrite_pays(const struct sweep_job *job, const struct merge_size *size)
 {
+    const struct manifest_table *meta = &job->table->meta;
+    const bool thorough = job->sweep->last.thorough;
+    struct range_list *const *ranges = &job->read_state->version->ranges;
+
+    /* A full list would refuse the range deletions that can free the disk. So retiring tombstones
+     * is worth a rewrite that frees nothing. */
+    if (range_list_is_long(*ranges) && needs_ranges(job, range_view_of(ranges, job->keep.sequence)))
+        return true;
+
     return size->file_bytes <= meta->file_bytes - meta->file_bytes / SWEEP_GAIN_FRACTION ||
            (thorough && size->entries < meta->entry_count);
 }
@@ -365,8 +374,7 @@ static enum varve_status table_rewrite(struct sweep_job *job, struct entry_itera
     };
     struct merge_size size = {0};
     enum varve_status status = merge_measure(&merge, &size);
-    if (status != VARVE_OK || !rewrite_pays(meta, &size, pass->thorough) ||
-        size.disk_bytes > pass->failed_bytes / 2)
+    if (status != VARVE_OK || !rewrite_pays(job, &size) || size.disk_bytes > pass->failed_bytes / 2)
         return status;
     if (!reserve_make_room(sweep->reserve, size.disk_bytes)) {
         pass->needed_bytes = min_u64(pass->needed_bytes, size.disk_bytes);

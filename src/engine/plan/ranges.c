@@ -107,8 +107,7 @@ enum varve_status plan_range_rewrite(const struct version *version,
                                      const struct compaction_policy *policy,
                                      struct compaction_plan *plan)
 {
-    const bool must = policy->mode == COMPACTION_ON_REQUEST ||
-                      range_list_count(version->ranges) >= RANGE_TOMBSTONES_MAX / 2;
+    const bool must = policy->mode == COMPACTION_ON_REQUEST || range_list_is_long(version->ranges);
     if (!must && policy->mode != COMPACTION_WHEN_IDLE)
         return VARVE_OK;
     enum varve_status status =

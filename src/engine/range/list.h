@@ -54,6 +54,12 @@ static inline size_t range_list_count(const struct range_list *list)
     return list != NULL ? list->count : 0;
 }
 
+/* True if tables must be rewritten to shorten this list of a version. */
+static inline bool range_list_is_long(const struct range_list *list)
+{
+    return range_list_count(list) >= RANGE_TOMBSTONES_MAX / 2;
+}
+
 /* The tombstones of some lists that a reader at `sequence` sees. A zeroed view hides nothing. */
 struct range_view {
     struct range_list *const *lists; /* borrowed; none is empty */

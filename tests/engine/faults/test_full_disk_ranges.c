@@ -1,4 +1,6 @@
 /* One range deletion makes room on a full disk, and a power cut never undoes a part of it. */
+#include <stdio.h>
+
 #include "budget.h"
 #include "fault_env.h"
 #include "full_disk_rig.h"
@@ -69,5 +71,82 @@ TEST_LOOP(a_range_deletion_makes_room, 0, 12)
     rig_expect_model(f.db, NULL, &cuts.after, true);
     model_deinit(&cuts.before);
     model_deinit(&cuts.after);
+    fixture_deinit(&f);
+}
+
+/* Another program takes what is free, except for less than a table. */
+static void disk_crowd(struct fixture *f, uint64_t *capacity)
+{
+    const uint64_t left = 320 << 10, free_bytes = crash_env_free_bytes(f->crash);
+    if (free_bytes > left && rig_stats(f->db).state == VARVE_STATE_OK)
+        *capacity -= free_bytes - left;
+    crash_env_set_capacity(f->crash, *capacity);
+}
+
+/* A crowded disk with a complete reserve, on which no table can be rewritten without that. */
+static void crowded_init(struct fixture *f, struct model *model, uint64_t *capacity)
+{
+    fixture_prepare(f, 1);
+    fixture_add_clock(f);
+    fixture_add_faults(f);
+    f->options.table_bytes = f->options.memtable_bytes = 512 << 10;
+    *capacity = 32 << 20;
+    crash_env_set_capacity(f->crash, *capacity);
+    reopen(f);
+    for (unsigned i = 0; i < (18u << 20) / VALUE_BYTES; i++)
+        must_ok(number_put(f, i, VARVE_SYNC_OFF, model));
+    must_ok(varve_flush(f->db, true));
+    for (int i = 0; i < 5; i++)
+        settle(f);
+    disk_crowd(f, capacity);
+    ck_assert_uint_gt(rig_stats(f->db).reserve_bytes, 1 << 20);
+}
+
+/* All ranges hide the same key, but none covers another. So no rewrite frees space worth naming. */
+TEST(a_full_list_drains_on_a_full_disk)
+{
+    struct fixture f;
+    struct model model = {0};
+    uint64_t capacity = 0;
+    char start[32], end[32];
+    crowded_init(&f, &model, &capacity);
+
+    for (unsigned i = 0; i < 3 * RANGE_TOMBSTONES_MAX; i++) {
+        snprintf(start, sizeof start, "key-000004/%04u", i);
+        snprintf(end, sizeof end, "key-000005/%04u", i);
+        for (int tries = 0; rig_delete_range(f.db, start, end, VARVE_SYNC_OFF, &model) != VARVE_OK;
+             tries++) {
+            ck_assert_msg(tries < 10, "deletion %u stays refused", i);
+            settle(&f);
+        }
+        if (i % 50 == 0) {
+            disk_crowd(&f, &capacity);
+            rig_run_jobs(f.db);
+        }
+    }
+    rig_expect_model(f.db, NULL, &model, true);
+    model_deinit(&model);
+    fixture_deinit(&f);
+}
+
+/* Removing tables needs no space, and no reading. */
+TEST(hidden_tables_are_dropped_on_a_full_disk)
+{
+    struct fixture f;
+    struct model model = {0};
+    const struct fault_rule reads = {
+        .operations = FAULT_READ, .pattern = "*.sst", .at = 1, .every = 1, .status = VARVE_OK};
+    uint64_t capacity = 0;
+    crowded_init(&f, &model, &capacity);
+
+    f.db->core.options.memtable_entries = 1; /* so that the range is not small */
+    ck_ok(rig_delete_range(f.db, "", "", VARVE_SYNC_OFF, &model));
+    ck_ok(varve_flush(f.db, true));
+    must(rig_stats(f.db).tables > 10);
+    fault_env_set_rule(f.fault, &reads);
+    rig_run_jobs(f.db);
+    ck_assert_uint_eq(rig_stats(f.db).tables, 0);
+    ck_assert_uint_eq(fault_env_chosen(f.fault), 0);
+    model_deinit(&model);
     fixture_deinit(&f);
 }
