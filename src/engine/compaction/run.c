@@ -507,8 +507,13 @@ bool compaction_fits(const struct compaction *compaction)
 {
     const struct compaction_plan *plan = &compaction->plan;
     const uint64_t bytes = plan_bytes(plan);
-    return plan->move || plan->drop || plan->recheck || plan->inspect ||
-           bytes + bytes / OUTPUT_GROWTH_FRACTION <= core_space(compaction->all->core).free_bytes;
+    if (plan->move || plan->drop || plan->recheck || plan->inspect)
+        return true;
+    if (bytes + bytes / OUTPUT_GROWTH_FRACTION <= core_space(compaction->all->core).free_bytes)
+        return true;
+
+    /* A table that is covered little is only measured. */
+    return plan->if_covered && is_covered_little(compaction);
 }
 
 static void compaction_free(struct compaction *compaction)

@@ -108,8 +108,6 @@ enum varve_status plan_range_rewrite(const struct version *version,
                                      struct compaction_plan *plan)
 {
     const bool must = policy->mode == COMPACTION_ON_REQUEST || range_list_is_long(version->ranges);
-    if (!must && policy->mode != COMPACTION_WHEN_IDLE)
-        return VARVE_OK;
     enum varve_status status =
         plan_chosen(version, policy, must ? choose_needing : choose_unmeasured, 1, plan);
     plan->in_place = plan->source_count > 0;

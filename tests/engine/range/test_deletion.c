@@ -224,8 +224,9 @@ TEST(covered_tables_are_removed_unread)
     tear_down(&f);
 }
 
-/* The range lies within the first table, and has a tenth or half of its keys. */
-TEST_LOOP(a_quiet_store_rewrites_tables_of_which_a_fifth_is_covered, 0, 2)
+/* The range lies within the first table, and has a tenth or half of its keys. No time passes, so
+ * the store is never quiet. */
+TEST_LOOP(tables_of_which_a_fifth_is_covered_are_rewritten, 0, 2)
 {
     struct fixture f;
     set_up(&f);
@@ -233,10 +234,13 @@ TEST_LOOP(a_quiet_store_rewrites_tables_of_which_a_fifth_is_covered, 0, 2)
     const unsigned entries = (unsigned)last_run(&f)->tables[0]->meta.entry_count;
     const uint64_t written = rig_stats(f.db).compaction_bytes_written;
     ck_ok(keys_delete(&f, 10, 10 + entries / (_i == 0 ? 10 : 2)));
-    ck_assert_uint_eq(flushed(&f).range_tombstones, 1);
-    const struct varve_stats stats = after_a_quiet_minute(&f);
+    ck_ok(varve_flush(f.db, true));
+    const struct varve_stats before = rig_stats(f.db);
+    ck_assert_uint_eq(before.range_tombstones, 1);
+    const struct varve_stats stats = flushed(&f);
     ck_assert_uint_eq(stats.range_tombstones, _i == 0);
-    ck_assert_int_eq(stats.compaction_bytes_written == written, _i == 0);
+    ck_assert_int_eq(stats.live_bytes_estimate < before.live_bytes_estimate, _i == 1);
+    ck_assert_int_eq(after_a_quiet_minute(&f).compaction_bytes_written == written, _i == 0);
     ck_ok(varve_compact(f.db, true));
     ck_assert_uint_eq(rig_stats(f.db).range_tombstones, 0);
     ck_assert_uint_eq(last_run(&f)->totals.entries, f.model.count);
