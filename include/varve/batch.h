@@ -45,9 +45,10 @@ VARVE_API VARVE_MUST_CHECK enum varve_status varve_batch_delete(struct varve_bat
  * the batch's earlier writes in the range, but not its later ones. The disk space is freed in the
  * background. VARVE_INVALID: `start` is not below `end`. VARVE_TOO_LARGE: a bound is longer than
  * VARVE_KEY_BYTES_MAX, or the batch has VARVE_BATCH_RANGES_MAX ranges already. VARVE_NO_MEMORY. A
- * failure leaves the batch unchanged. Writing the batch fails with VARVE_BUSY if the store would
- * have more than 1,024 `range_tombstones` (see varve_stats). A range replaces the earlier ones
- * that it contains, unless a snapshot was taken between them. */
+ * failure leaves the batch unchanged. A store has at most 1,024 `range_tombstones` (see
+ * varve_stats); a range replaces the earlier ones that it contains, unless a snapshot was taken
+ * between them. At that limit, varve_write waits while a flush or a compaction can make room.
+ * Otherwise it fails with VARVE_BUSY, as asynchronous writes do at once. */
 VARVE_API VARVE_MUST_CHECK enum varve_status varve_batch_delete_range(struct varve_batch *batch,
                                                                       struct varve_slice start,
                                                                       struct varve_slice end);

@@ -38,6 +38,27 @@ void varve_write_async_list(struct varve_db *db, struct varve_write_request *lis
         commit_submit_list(&db->commit, list);
 }
 
+/* Other writers may take the room that a range deletion has waited for. It tries this often. */
+#define RANGE_ATTEMPTS_MAX 16u
+
+/* Commits the request and waits for its result. If the list of range tombstones is full, the caller
+ * waits for room outside the commit queue, so that other writes go on. */
+static enum varve_status request_commit(struct varve_db *db, struct varve_write_request *request)
+{
+    for (unsigned attempts = 1;; attempts++) {
+        enum varve_status status = commit_submit(&db->commit, request);
+        if (status == VARVE_OK)
+            status = request->status;
+        if (status != VARVE_BUSY || request->batch->ranges == 0 || attempts == RANGE_ATTEMPTS_MAX)
+            return status;
+
+        status = write_room_await_ranges(&db->room, request->batch->ranges);
+        if (status != VARVE_OK)
+            return status;
+        *request = (struct varve_write_request){.batch = request->batch, .sync = request->sync};
+    }
+}
+
 enum varve_status varve_write(struct varve_db *db, struct varve_batch *batch, enum varve_sync sync,
                               uint64_t *ret_revision)
 {
@@ -53,9 +74,7 @@ enum varve_status varve_write(struct varve_db *db, struct varve_batch *batch, en
         if (status == VARVE_OK && !conditions_hold_observed(batch, core_store_time_ms(&db->core)))
             status = VARVE_CONFLICT;
     } else {
-        status = commit_submit(&db->commit, &request);
-        if (status == VARVE_OK)
-            status = request.status;
+        status = request_commit(db, &request);
         revision = request.revision;
     }
     if (status == VARVE_OK && ret_revision != NULL)

@@ -315,10 +315,50 @@ TEST(a_full_list_refuses_only_range_deletions_and_drains)
     rig_expect_model(f.db, NULL, &f.model, true);
 
     varve_snapshot_release(f.db, snapshot);
-    ck_status(keys_delete(&f, 0, KEYS), VARVE_BUSY); /* asks for the compactions */
+    ck_ok(keys_delete(&f, 0, 20)); /* asks for the compactions, and waits for the first */
     rig_run_jobs(f.db);
     ck_assert_uint_lt(rig_stats(f.db).range_tombstones, RANGE_TOMBSTONES_MAX / 2);
-    ck_ok(keys_delete(&f, 0, 20));
+    tear_down(&f);
+}
+
+/* No job runs unless a write waits for it. A write that must not block is refused instead. */
+TEST(a_range_deletion_waits_for_the_flush_that_makes_room)
+{
+    struct fixture f;
+    struct varve_write_receiver receiver = {deliver};
+    struct varve_write_request request = {.receiver = &receiver};
+    set_up(&f);
+    const uint64_t stalls = rig_stats(f.db).stalls;
+    for (unsigned i = 0; i < RANGE_TOMBSTONES_MAX; i++)
+        must_ok(keys_delete(&f, 6 * i, 6 * i + 5));
+
+    ck_ok(varve_batch_new(&request.batch));
+    ck_ok(varve_batch_delete_range(request.batch, rig_key_slice(0), rig_key_slice(KEYS)));
+    varve_write_async_list(f.db, &request);
+    ck_status(request.status, VARVE_BUSY);
+    varve_batch_free(request.batch);
+    keys_put(&f, 0, 50);
+    ck_assert_uint_eq(rig_stats(f.db).range_tombstones, RANGE_TOMBSTONES_MAX);
+
+    for (unsigned i = RANGE_TOMBSTONES_MAX; i < 3 * RANGE_TOMBSTONES_MAX; i++)
+        must_ok(keys_delete(&f, 6 * i, 6 * i + 5));
+    ck_assert_uint_eq(rig_stats(f.db).stalls, stalls);
+    tear_down(&f);
+}
+
+/* The ranges of the first flush stay, so only that of the active memtable makes room. */
+TEST(a_range_deletion_waits_for_a_second_flush)
+{
+    struct fixture f;
+    const struct varve_snapshot *snapshot = NULL;
+    set_up(&f);
+    ck_ok(varve_snapshot_acquire(f.db, &snapshot));
+    for (unsigned i = 0; i < 300; i++)
+        must_ok(keys_delete(&f, i, i + 1000));
+    ck_ok(varve_flush(f.db, false));
+    for (unsigned i = 300; i <= RANGE_TOMBSTONES_MAX; i++)
+        ck_ok(keys_delete(&f, 6 * i, 6 * i + 2));
+    varve_snapshot_release(f.db, snapshot);
     tear_down(&f);
 }
 
