@@ -85,7 +85,7 @@ info:
     (RFC 6750), even if it is malformed or its path unknown. Tokens have scopes:
     `read` for gets, scans, `/stats` and `/metrics`, `write` for PUT, DELETE and batches that write,
     `admin` for `/admin`. A batch that gets keys, or only checks them, needs `read`. `/token`,
-    `/version` and `/openapi.json` accept any valid token.
+    `/version` and `/openapi.json` accept any valid token. No token without `write` changes a key.
     Without a token file everyone has access. A token is also taken as the password of
     `Authorization: Basic`, with any user, but no 401 offers Basic. Responses to requests with a token
     are `Cache-Control: private`, or `no-store`.
@@ -1407,7 +1407,9 @@ paths:
       parameters:
         - name: accept_data_loss
           in: query
-          description: Without this nothing changes, and the response tells what would be lost.
+          description: |
+            Without this nothing changes, and the response tells what would be lost. With it the
+            token needs the scope `write` as well as `admin`.
           schema: {type: boolean, default: false}
         - $ref: '#/components/parameters/requestId'
       responses:
@@ -1674,7 +1676,8 @@ paths:
       description: |
         This moves no key: a group stops serving the slots that it loses, and serves what it happens
         to hold of those that it gains. `varve cluster shard`, `add` and `move` do it safely. The
-        request needs `If-Match` with the map's ETag, or for the first map `If-None-Match: *`.
+        request needs `If-Match` with the map's ETag, or for the first map `If-None-Match: *`. The
+        token needs the scope `write` as well as `admin`.
       parameters:
         - $ref: '#/components/parameters/ifMatch'
         - $ref: '#/components/parameters/ifNoneMatch'
@@ -1836,7 +1839,8 @@ components:
       name: move
       in: query
       description: |
-        For `varve cluster move`, with the scope `admin`: the id of the move in the group's map. The
+        For `varve cluster move`: the id of the move in the group's map. The token needs the scopes
+        `admin` and `write`, in addition to what the request needs without this parameter. The
         request covers only the moving slots, whether or not they are the group's. A page of a range
         may be short or empty, and still have a cursor.
       x-sharded: true

@@ -187,7 +187,8 @@ pattern. *ls*, *count*, *watch* and *export* also take it as *--prefix* _PREFIX_
 	lost range of keys. Keys that could not be read are absent afterwards; an older value never takes
 	their place. The folder _lost/_ in the store's directory gets the damaged files and lists of the
 	deleted keys. Without *--accept-data-loss* it only prints what would be lost. A key that has
-	been written again since is kept, even if it is named.
+	been written again since is kept, even if it is named. With *--accept-data-loss* the token needs
+	the scope *write* as well as *admin*.
 
 	It looks only at tables that are known to be damaged, so an empty list does not show that the
 	store is sound. The store learns of damage when a read or *backup* meets it. *varve-tool verify*

@@ -255,6 +255,12 @@ static enum varve_status may_read_on(void *context, size_t bytes)
 static enum varve_status add_write(struct transaction *transaction,
                                    const struct transaction_write *write)
 {
+    /* Routes and commands check the scope earlier, with a better message. This check holds even if
+     * one of them declares the wrong scope. */
+    const struct access *access = transaction->work->access;
+    if (access != NULL && (access->scopes & TOKEN_WRITE) == 0)
+        return status_raise(VARVE_DENIED);
+
     if (!write->is_range && write->value.size > transaction->max_value_bytes)
         return VARVE_TOO_LARGE;
     enum varve_status status =

@@ -139,7 +139,8 @@ MUST_CHECK enum varve_status transaction_watch(struct transaction *transaction,
                                                const struct varve_interest *interest,
                                                struct varve_watch **watch);
 
-/* Writing. Keys and values are borrowed until the transaction is sealed. VARVE_NO_MEMORY. */
+/* Writing. Keys and values are borrowed until the transaction is sealed. VARVE_NO_MEMORY.
+ * VARVE_DENIED also if the token lacks the scope write. */
 
 /* `attributes` are as for varve_batch_put_with. VARVE_TOO_LARGE. */
 MUST_CHECK enum varve_status transaction_put(struct transaction *transaction,

@@ -281,10 +281,14 @@ const struct route admin_compact_route = {
 
 /* /admin/discard-damaged */
 
+/* Discarding deletes keys. Without the parameter the request only reports what would be lost. */
 static enum varve_status prepare_discard(struct exchange *exchange)
 {
-    return query_get_bool(&exchange->target.query, "accept_data_loss", &exchange->accepts_data_loss,
-                          &exchange->problem);
+    enum varve_status status = query_get_bool(&exchange->target.query, "accept_data_loss",
+                                              &exchange->accepts_data_loss, &exchange->problem);
+    if (status == VARVE_OK && exchange->accepts_data_loss)
+        status = access_require(&exchange->access, TOKEN_WRITE, &exchange->problem);
+    return status;
 }
 
 static void loss_write(void *context, const struct varve_loss *loss)

@@ -162,6 +162,14 @@ const struct route cluster_slots_route = {
 
 /* PUT /admin/cluster/slots */
 
+/* A map changes keys: it hides those of a slot that the group loses, and shows whatever the store
+ * holds of a slot that it gains. */
+static enum varve_status prepare_put_slots(struct exchange *exchange)
+{
+    enum varve_status status = access_require(&exchange->access, TOKEN_WRITE, &exchange->problem);
+    return status == VARVE_OK ? prepare(exchange) : status;
+}
+
 /* The condition must name one map, or none: `If-Match: *` would overwrite a move unseen. */
 static enum varve_status check_condition(struct exchange *exchange, uint64_t revision)
 {
@@ -238,7 +246,7 @@ const struct route cluster_put_slots_route = {
     .takes_body = true,
     .needs_body = true,
     .params = no_params,
-    .prepare = prepare,
+    .prepare = prepare_put_slots,
     .handle = handle_put_slots,
 };
 

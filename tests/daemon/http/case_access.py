@@ -2,9 +2,12 @@
 
 import hashlib
 import os
+import pathlib
+import re
 
 from case_process import RAW, ProcessCase
-from harness import Case, Daemon, make_request, run_varved
+from harness import Case, Daemon, free_port, make_request, run_varved
+from resp import Resp
 
 TOKENS = {
     "reader": ("read", "reader-secret-0123456789"),
@@ -83,7 +86,6 @@ class Scopes(AccessCase):
         ("POST", "/admin/discard-damaged", None, {"admin"}),
         ("GET", "/cluster", None, {"read"}),
         ("GET", "/cluster/slots", None, {"read", "write", "admin"}),
-        ("PUT", "/admin/cluster/slots", None, {"admin"}),
         ("DELETE", "/admin/cluster/nodes/a", None, {"admin"}),
         ("POST", "/admin/cluster/checkpoint", None, {"admin"}),
         ("GET", "/admin/cluster/checkpoint/a/CURRENT", None, {"admin"}),
@@ -152,6 +154,79 @@ class Scopes(AccessCase):
             for headers in ((), [("Authorization", "Bearer nonsense")]):
                 answer = self.daemon.request(method, target, None, headers)
                 self.assertEqual(answer.status, status, (target, answer))
+
+
+class WithoutWrite(AccessCase):
+    """A token with every other scope changes no key. case_slots.py has the requests of a move."""
+
+    tokens = TOKENS | {"backup": ("read,admin", "backup-secret-0123456789")}
+    backup = [("Authorization", "Bearer " + tokens["backup"][1])]
+    # The routes that are not for GET, and still change no key.
+    harmless = {"/admin/flush", "/admin/compact", "/admin/backup", "/admin/cluster/nodes/",
+                "/admin/cluster/checkpoint"}
+    queries = {"/admin/discard-damaged": "?accept_data_loss=true", "/changes": "?wait=0"}
+
+    def setUp(self):
+        self.resp_port = free_port()
+        self.args = ("--simple-paths", "--resp-listen=127.0.0.1:%d" % self.resp_port)
+        super().setUp()
+        self.assertEqual(self.request("root", "PUT", "/raw/1", b"1").status, 200)
+        self.before = self.content()
+
+    def content(self):
+        """All keys, and the store's revision."""
+        return self.request("root", "GET", "/kv/range").json()
+
+    def assert_needs_write(self, method, target, body=None):
+        with self.subTest(request=method + " " + target, body=body):
+            self.assert_refused(self.daemon.request(method, target, body, self.backup), 403,
+                                "insufficient_scope",
+                                REALM + ', error="insufficient_scope", scope="write"')
+
+    def test_each_path_of_the_router(self):
+        folder = pathlib.Path(__file__).parents[3] / "src/service/routes"
+        table = re.search(r"paths\[\] = \{(.*?)\n\};", (folder / "router.c").read_text(), re.S)[1]
+        names = dict(re.findall(r'#define (\w+) (".*")', (folder / "routes.h").read_text()))
+        rows = re.findall(r"\{(\S+), METHOD_(\w+),", table)
+        self.assertEqual(len(rows), table.count("&"))
+        for name, method in rows:
+            path = names.get(name, name).strip('"')
+            target = path + ("1" if path.endswith("/") else "") + self.queries.get(path, "")
+            if method == "GET" or path in self.harmless:
+                self.assertNotEqual(self.daemon.request(method, target, None, self.backup).status,
+                                    403, target)
+            else:
+                self.assert_needs_write(method, target, b"")
+        self.assertEqual(self.content(), self.before)
+
+    def test_each_method_for_keys(self):
+        """The server itself lists the methods of a target."""
+        for target in ("/kv/1", "/kv?key=1", "/raw/1"):
+            allowed = self.request("root", "PATCH", target).header("Allow").split(", ")
+            self.assertIn("DELETE", allowed)
+            for method in set(allowed) - {"GET", "HEAD"}:
+                self.assert_needs_write(method, target, {"value": ""})
+        self.assert_needs_write("DELETE", "/kv?prefix=1")
+        self.assert_needs_write("POST", "/set", {"key": "1", "value": "2"})
+        for op in ({"op": "put", "key": "1", "value": ""}, {"op": "delete", "key": "1"},
+                   {"op": "add", "key": "1", "by": 1}, {"op": "touch", "key": "1", "ttl": 1},
+                   {"op": "delete_range", "start": "1", "end": "2"},
+                   {"op": "delete_range", "prefix": "1"}):
+            self.assert_needs_write("POST", "/kv/batch", {"ops": [op]})
+        self.assertEqual(self.content(), self.before)
+
+    def test_each_command(self):
+        """Each argument is "1", which serves as a key, a value, a number and a time."""
+        with Resp(self.resp_port) as conn:
+            conn.call("auth", TOKENS["root"][1])
+            commands = conn.call("command")
+        self.assertGreater(len(commands), 50)
+        for name, arity, flags, *_ in commands:
+            with self.subTest(command=name), Resp(self.resp_port) as conn:
+                conn.call("auth", self.tokens["backup"][1])
+                reply, = conn.pipeline([[name] + ["1"] * (abs(arity) - 1)])
+                self.assertEqual(str(reply).startswith("NOPERM"), "write" in flags, reply)
+                self.assertEqual(self.content(), self.before)
 
 
 class Authorization(AccessCase):

@@ -16,7 +16,8 @@ from machines import Site
 from resp import ReplyError, pack
 
 RAW = [("Content-Type", "application/octet-stream")]
-TOKENS = {"all": "read,write,admin", "peer": "admin", "user": "read,write"}
+TOKENS = {"all": "read,write,admin", "peer": "admin", "user": "read,write", "backup": "read,admin",
+          "mover": "write,admin"}
 HALVES = [[0, 8191, "a"], [8192, 16383, "b"]]
 GIVEN = [[0, 999, "b"], [1000, 8191, "a"], [8192, 16383, "b"]]
 MOVE = {"id": "m1", "slots": [0, 999], "from": "a", "to": "b"}
@@ -155,8 +156,9 @@ class Groups(unittest.TestCase):
                  [("If-Match", tag)]),
                 (400, good | {"move": MOVE | {"phase": "importing"}}, [("If-Match", tag)])]:
             self.expect(call(node, "PUT", "/admin/cluster/slots", body, headers), status)
-        self.expect(call(node, "PUT", "/admin/cluster/slots", good, [("If-Match", tag)],
-                         token="user"), 403)
+        for token in ("user", "backup"):
+            self.expect(call(node, "PUT", "/admin/cluster/slots", good, [("If-Match", tag)],
+                             token=token), 403)
         results = self.pool.map(lambda _: call(node, "PUT", "/admin/cluster/slots", good,
                                               [("If-Match", tag)]).status, range(4))
         self.assertEqual(sorted(results), [200, 412, 412, 412])
@@ -263,8 +265,12 @@ class Groups(unittest.TestCase):
 
         self.assertEqual(self.listed(a, "move=m1"), (MOVING, "0-999"))
         self.expect(batch(b, [("put", key) for key in MOVING], "?move=m1"), 200)
-        self.expect(put(b, MOVING[0], "?move=m1", token="peer"), 200)
-        self.expect(put(b, MOVING[0], "?move=m1", token="user"), 403)
+        self.expect(put(b, MOVING[0], "?move=m1", token="mover"), 200)
+        self.expect(call(b, "GET", "/kv/range?move=m1", token="mover"), 403)
+        for token in ("user", "backup", "peer"):
+            for method, path in (("PUT", "/raw/" + MOVING[0]), ("DELETE", "/kv/" + MOVING[0]),
+                                 ("POST", "/kv/batch"), ("GET", "/kv/range")):
+                self.expect(call(b, method, path + "?move=m1", b"", token=token), 403)
         self.expect(put(b, MOVING[0], "?move=m0"), 409, "wrong_move")
         self.expect(put(b, OTHER[0], "?move=m1"), 409, "wrong_move")
         self.assert_wrong_group(call(b, "GET", "/kv/" + MOVING[0]), MOVING[0], "a")
