@@ -32,11 +32,14 @@ wrong usage, so that a shell variable that is not set never means all keys, or t
 *--token-file* _FILE_
 	A file whose first line is the token for the server. It may be a pipe: *<(pass show varve)*, or
 	*/dev/stdin*. No option takes the token itself, because other users can see command lines; see
-	*VARVE_CLIENT_TOKEN*. *varve* warns if your file is open to all (unless it is read-only), and
-	before it sends the token to another machine over *http://*.
+	*VARVE_CLIENT_TOKEN*. *varve* warns if your file is open to all (unless it is read-only).
 
 *--cacert* _FILE_
 	Certificates to trust, in PEM, in place of the system's.
+
+*--insecure*
+	Send the token to another machine even over *http://*, where the network can read it. Without
+	this, *varve* refuses such an address. Unlike in *curl*(1), certificates are still verified.
 
 *--timeout* _TIME_
 	How long to wait for a connection, and then until something comes or goes: *500ms*, *10s* (the
@@ -237,6 +240,9 @@ pattern. *ls*, *count*, *watch* and *export* also take it as *--prefix* _PREFIX_
 
 *VARVE_CLIENT_TOKEN*
 	The token itself, if no token file is named. *varved* ignores it.
+
+*VARVE_CLIENT_INSECURE*
+	*true* stands for *--insecure*. *varved* ignores it.
 
 # FILES
 

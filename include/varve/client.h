@@ -64,6 +64,10 @@ struct varve_client_options {
      * that would exceed timeout_ms. A write whose outcome is unknown is never retried. */
     bool retry;
     const char *token; /* the token itself, in place of token_file; default NULL */
+    /* Whether the token may go to another machine over http://, where the network can read it;
+     * default false. Without it, such a `url` is a bad option, and a call fails if a server names
+     * such a URL for a group. Certificates are verified either way. */
+    bool insecure;
 };
 VARVE_API void varve_client_options_init(struct varve_client_options *options);
 

@@ -62,21 +62,25 @@ static enum varve_status set_up(struct varve_client *client,
                                 const struct varve_client_options *options,
                                 struct varve_error *ret_error)
 {
-    enum varve_status status =
-        nodes_add(&client->named, options->url != NULL ? options->url : URL_DEFAULT, ret_error);
-    if (status != VARVE_OK)
-        return status;
     client->nodes = &client->named;
     client->timeout_ms = options->timeout_ms != 0 ? options->timeout_ms : TIMEOUT_DEFAULT_MS;
     client->retry = options->retry;
+    client->insecure = options->insecure;
     client->ca_file = options->ca_file != NULL ? strdup(options->ca_file) : NULL;
     client->curl = curl_easy_init();
     if (client->curl == NULL || (options->ca_file != NULL && client->ca_file == NULL))
         return error_no_memory(ret_error);
+
+    /* The token comes first, because it decides which URLs are allowed. */
+    enum varve_status status = VARVE_OK;
     if (options->token != NULL)
-        return set_token(client, varve_slice_str(options->token), NULL, ret_error);
-    return options->token_file != NULL ? read_token(client, options->token_file, ret_error)
-                                       : VARVE_OK;
+        status = set_token(client, varve_slice_str(options->token), NULL, ret_error);
+    else if (options->token_file != NULL)
+        status = read_token(client, options->token_file, ret_error);
+    if (status != VARVE_OK)
+        return status;
+    return nodes_add(&client->named, client, options->url != NULL ? options->url : URL_DEFAULT,
+                     ret_error);
 }
 
 enum varve_status varve_client_open(const struct varve_client_options *options,
@@ -102,7 +106,8 @@ enum varve_status client_copy(struct varve_client *client, struct varve_client *
     const struct varve_client_options options = {.url = nodes_url(&client->named),
                                                  .ca_file = client->ca_file,
                                                  .timeout_ms = client->timeout_ms,
-                                                 .retry = client->retry};
+                                                 .retry = client->retry,
+                                                 .insecure = client->insecure};
     struct varve_client *copy = NULL;
     if (varve_client_open(&options, &copy, NULL) != VARVE_OK ||
         buf_assign(&copy->named.urls, buf_slice(&client->named.urls)) != VARVE_OK ||

@@ -53,7 +53,7 @@ static enum varve_status make_nodes(struct varve_client *client, const struct sl
                                 "group %s is at %s, and a client that began with https:// does "
                                 "not go on unencrypted",
                                 listed->name, url);
-        if (nodes_add(nodes, url, &error) != VARVE_OK)
+        if (nodes_add(nodes, client, url, &error) != VARVE_OK)
             return request_fail(client, VARVE_CORRUPT, "group %s: %s", listed->name, error.text);
         first = strcmp(url, named) == 0 ? i : first;
     }

@@ -39,15 +39,25 @@ enum varve_status request_no_memory(struct varve_client *client)
     return request_fail(client, VARVE_NO_MEMORY, "out of memory");
 }
 
+bool url_may_carry_secret(const char *url, bool insecure)
+{
+    return insecure || strncmp(url, "https://", 8) == 0 || host_is_loopback(strstr(url, "//") + 2);
+}
+
 /* Returns what is wrong with a server's address, or NULL. */
-static const char *url_check(const char *url)
+static const char *url_check(const struct varve_client *client, const char *url)
 {
     if (strncmp(url, "http://", 7) != 0 && strncmp(url, "https://", 8) != 0)
         return "a server's address must begin with http:// or https://";
-    return strchr(":/", *(strstr(url, "//") + 2)) != NULL ? "the host is missing" : NULL;
+    if (strchr(":/", *(strstr(url, "//") + 2)) != NULL)
+        return "the host is missing";
+    if (client->authorization.size > 0 && !url_may_carry_secret(url, client->insecure))
+        return "the token would go to another machine unencrypted; use https://, or set insecure";
+    return NULL;
 }
 
-enum varve_status nodes_add(struct nodes *nodes, const char *text, struct varve_error *ret_error)
+enum varve_status nodes_add(struct nodes *nodes, const struct varve_client *client,
+                            const char *text, struct varve_error *ret_error)
 {
     struct buf *urls = &nodes->urls;
     if (strpbrk(text, "?#@") != NULL) /* the text may hold a secret, so the error leaves it out */
@@ -58,7 +68,7 @@ enum varve_status nodes_add(struct nodes *nodes, const char *text, struct varve_
         const size_t from = urls->size;
         if (buf_append_slice(urls, part) != VARVE_OK || buf_append_byte(urls, 0) != VARVE_OK)
             return error_no_memory(ret_error);
-        const char *url = (const char *)urls->data + from, *wrong = url_check(url);
+        const char *url = (const char *)urls->data + from, *wrong = url_check(client, url);
         if (wrong != NULL)
             return error_set(ret_error, VARVE_INVALID, url, STATUS_NO_OFFSET, "%s", wrong);
         while (urls->data[urls->size - 2] == '/')

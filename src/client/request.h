@@ -27,9 +27,15 @@ struct nodes {
     size_t at; /* offset of the URL in use */
 };
 
-/* Adds the URLs in `text`, which commas separate. VARVE_INVALID, VARVE_NO_MEMORY. */
-MUST_CHECK enum varve_status nodes_add(struct nodes *nodes, const char *text,
-                                       struct varve_error *ret_error);
+/* Returns whether a secret may be sent to `url`, which begins with http:// or https://. It may if
+ * that is encrypted, if it stays on this machine, or if the user has set `insecure`. */
+bool url_may_carry_secret(const char *url, bool insecure);
+
+/* Adds the URLs in `text`, which commas separate, for requests of `client`. Every URL that a client
+ * uses passes through here. VARVE_INVALID: one is malformed, or must not get the client's token.
+ * VARVE_NO_MEMORY. */
+MUST_CHECK enum varve_status nodes_add(struct nodes *nodes, const struct varve_client *client,
+                                       const char *text, struct varve_error *ret_error);
 const char *nodes_url(const struct nodes *nodes); /* the one in use */
 /* Turns to the next node, and after the last to the first. */
 void nodes_advance(struct nodes *nodes);
@@ -45,7 +51,7 @@ struct varve_client {
     char *ca_file;
     struct buf authorization; /* the header line with the token; empty: none */
     uint32_t timeout_ms;
-    bool retry;
+    bool retry, insecure;
     bool is_direct;          /* ignores http_proxy and the like, as always for loopback */
     struct buf target, body; /* path with query, and body of the request */
     struct buf response;     /* body of the response; results borrow from it */

@@ -9,9 +9,9 @@
 
 #include "base/minmax.h"
 #include "base/slice.h"
+#include "client/request.h"
 #include "cluster/fetch.h"
 #include "cluster/node.h"
-#include "os/loopback.h"
 #include "os/sync.h"
 
 #define TICK_MS 50u
@@ -35,7 +35,10 @@ static enum varve_status parse_members(const struct cluster_options *options,
         if (!grpc_address_parse(url, member))
             return REFUSE(ret_error, "etcd_endpoints: \"%.*s\" is not like https://HOST:PORT",
                           (int)url.size, (const char *)url.data);
-        if (!member->has_tls && !options->insecure && !host_is_loopback(member->authority))
+
+        char text[sizeof member->authority]; /* grpc_address_parse has checked the size */
+        *slice_copy((uint8_t *)text, url) = '\0';
+        if (!url_may_carry_secret(text, options->insecure))
             return REFUSE(ret_error,
                           "etcd_endpoints: %s is another machine, so use https, or set insecure",
                           member->authority);
@@ -61,6 +64,11 @@ enum varve_status cluster_check(const struct cluster_options *options,
     if (!log_url_is_valid(options->peer_url))
         return REFUSE(ret_error, "a cluster needs a peer_url like https://HOST:PORT, at which "
                                  "other nodes reach this one");
+    if (!url_may_carry_secret(options->peer_url, options->insecure))
+        return REFUSE(ret_error,
+                      "peer_url: other nodes would send their token to %s unencrypted; use "
+                      "https://, or set insecure",
+                      options->peer_url);
     const char *const peer_files[] = {options->peer_ca_file, options->peer_token_file};
     for (size_t i = 0; i < ARRAY_COUNT(peer_files); i++) {
         if (peer_files[i][0] != '\0' && access(peer_files[i], R_OK) != 0)

@@ -84,6 +84,7 @@ static enum varve_status checkpoint_ask(struct job *job)
     options.url = fetch->url;
     options.ca_file = fetch->ca_file[0] != '\0' ? fetch->ca_file : NULL;
     options.token_file = fetch->token_file[0] != '\0' ? fetch->token_file : NULL;
+    options.insecure = fetch->insecure;
     options.retry = false;
     job->download = (struct download){
         .route = ROUTE, .dir = fetch->data_dir, .stops = fetch->stops, .bytes = fetch->bytes};

@@ -17,6 +17,7 @@ struct fetch {
     const atomic_bool *stops; /* ends a call soon, with VARVE_CANCELLED */
     _Atomic uint64_t *bytes;  /* counts what has been downloaded */
     uint32_t wait_ms;         /* 0 at first; grows if peers are slow to make a checkpoint */
+    bool insecure;            /* as in struct varve_client_options */
 };
 
 /* Succeeds if the peer has made a checkpoint. Changes nothing here. */

@@ -245,6 +245,7 @@ bool node_fetch(struct cluster *cluster, bool downloads)
     const struct cluster_options *options = &cluster->options;
     struct fetch fetch = {.ca_file = options->peer_ca_file,
                           .token_file = options->peer_token_file,
+                          .insecure = options->insecure,
                           .data_dir = options->data_dir,
                           .stops = &cluster->stops,
                           .bytes = &cluster->fetched_bytes};

@@ -229,6 +229,7 @@ static enum varve_status get(struct monitor *monitor, unsigned node, const char 
     options.url = monitor->group.nodes[node].url;
     options.ca_file = own->peer_ca_file[0] != '\0' ? own->peer_ca_file : NULL;
     options.token_file = own->peer_token_file[0] != '\0' ? own->peer_token_file : NULL;
+    options.insecure = own->insecure;
     options.timeout_ms = ROUND_MS;
     options.retry = false;
     enum varve_status status =

@@ -143,10 +143,19 @@ class Places(Case):
     def test_token_over_plain_http(self):
         write_private(self.dir + "/token", "secret\n")
         env = {"http_proxy": "http://127.0.0.1:1", "https_proxy": "http://127.0.0.1:1"}
-        for url, warns in (("http://db.example", True), ("https://db.example", False),
-                           ("http://localhost:1", False)):
-            done = self.call("varve", "--url", url, "--token-file", "token", "health", env=env)
-            self.assertEqual(b"unencrypted" in done.stderr, warns, url)
+        token = "--token-file=token"
+        for url, options, insecure, is_refused in (
+                ("http://db.example", [token], "false", True),
+                ("https://db.example,http://db.example", [token], "false", True),
+                ("http://db.example", [token, "--insecure"], "false", False),
+                ("http://db.example", [token], "true", False),
+                ("http://db.example", [], "false", False),
+                ("https://db.example", [token], "false", False),
+                ("http://localhost:1", [token], "false", False)):
+            done = self.call("varve", "--url", url, *options, "health",
+                             env=env | {"VARVE_CLIENT_INSECURE": insecure})
+            self.assertEqual((done.returncode, b"unencrypted" in done.stderr),
+                             (2, True) if is_refused else (3, False), (url, options, done.stderr))
 
 
 class Shell(Case):

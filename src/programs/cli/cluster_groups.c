@@ -93,7 +93,7 @@ static enum varve_status introduce(struct varve_client *client, const char *urls
     struct varve_error error = {0};
     struct nodes nodes = {0};
     json_t *view = NULL;
-    enum varve_status status = nodes_add(&nodes, urls, &error);
+    enum varve_status status = nodes_add(&nodes, client, urls, &error);
     status = status == VARVE_OK ? cluster_read_view(client, &nodes, &view)
                                 : request_fail(client, status, "%s", error.text);
 

@@ -148,6 +148,7 @@ static enum cli_exit cli_open(struct cli *cli, enum cli_needs needs)
     options.url = url != NULL ? url : options.url;
     options.token_file = TEXT_OF(cli, token_file);
     options.ca_file = TEXT_OF(cli, cacert);
+    options.insecure = GIVEN(cli, insecure);
     if (GIVEN(cli, timeout))
         options.timeout_ms = (uint32_t)NUMBER_OF(cli, timeout);
     engine.create_if_missing = needs == NEEDS_WRITER;

@@ -46,8 +46,8 @@ static enum cli_exit help(struct cli *cli, int count, char **operands)
     print_options(WITH_GLOBAL | WITH(version));
     printf("\nvarve help COMMAND lists the options of a command. The variables VARVE_URL,\n"
            "VARVE_CLIENT_TOKEN_FILE and VARVE_CACERT set defaults for --url, --token-file and\n"
-           "--cacert; VARVE_CLIENT_TOKEN holds the token itself. Without a URL varve uses\n"
-           "http://127.0.0.1:7070.\n"
+           "--cacert; VARVE_CLIENT_TOKEN holds the token itself, and VARVE_CLIENT_INSECURE=true\n"
+           "stands for --insecure. Without a URL varve uses http://127.0.0.1:7070.\n"
            "Exit status: 0 success, 1 no such key, 2 wrong usage, 3 unreachable, 4 refused,\n"
            "5 a condition does not hold, 6 a write may or may not have happened, 7 other error.\n");
     return CLI_OK;

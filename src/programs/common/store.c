@@ -14,7 +14,6 @@
 
 #include "client/request.h"
 #include "format/filename.h"
-#include "os/loopback.h"
 #include "programs/common/print_line.h"
 
 #define HINT_BYTES 160u
@@ -190,6 +189,20 @@ static enum varve_status find_token(struct varve_client_options *options,
     return line[0] == '\0' ? read_token_line(options->token_file, line, ret_error) : VARVE_OK;
 }
 
+/* Sets options->insecure if its variable says so. */
+static enum varve_status find_insecure(struct varve_client_options *options,
+                                       struct varve_error *ret_error)
+{
+    const char *text = getenv("VARVE_CLIENT_INSECURE");
+    if (text == NULL || strcmp(text, "false") == 0)
+        return VARVE_OK;
+    if (strcmp(text, "true") != 0)
+        return error_set(ret_error, VARVE_INVALID, NULL, STATUS_NO_OFFSET,
+                         "VARVE_CLIENT_INSECURE must be true or false");
+    options->insecure = true;
+    return VARVE_OK;
+}
+
 static enum varve_status open_server(struct varve_client_options options,
                                      struct varve_client **ret_client,
                                      struct varve_error *ret_error)
@@ -198,18 +211,8 @@ static enum varve_status open_server(struct varve_client_options options,
     if (status == VARVE_OK)
         status = store_read_variable("VARVE_CACERT", &options.ca_file, ret_error);
     if (status == VARVE_OK)
-        status = varve_client_open(&options, ret_client, ret_error);
-    if (status != VARVE_OK || options.token == NULL)
-        return status;
-
-    for (const char *url = strstr(options.url, "http://"); url != NULL;
-         url = strstr(url + 1, "http://")) {
-        char one[HINT_BYTES];
-        snprintf(one, sizeof one, "%.*s", (int)strcspn(url, ","), url);
-        if (!host_is_loopback(one + 7))
-            print_line(stderr, "warning: the token goes to %s unencrypted; use https://", one);
-    }
-    return VARVE_OK;
+        status = find_insecure(&options, ret_error);
+    return status == VARVE_OK ? varve_client_open(&options, ret_client, ret_error) : status;
 }
 
 static bool is_store(const char *directory)

@@ -30,8 +30,8 @@ static inline const struct varve_client_failure *store_failure(const struct stor
 
 /* Opens the server or directory that `options->url` names. A directory is named by a path with a
  * slash, or holds a store. A token file or CA file that is NULL comes from its variable, and
- * without a token file the token itself does. A process reads only one token file. Warns on stderr
- * if a token would travel unencrypted. VARVE_INVALID: a bad name, variable or token. */
+ * without a token file the token itself does. A process reads only one token file. A variable can
+ * also set `insecure`. VARVE_INVALID: a bad name, variable or token. */
 MUST_CHECK enum varve_status store_open(const struct varve_client_options *options,
                                         struct varve_options engine, struct store **ret_store,
                                         struct varve_error *ret_error);

@@ -10,11 +10,12 @@ import tempfile
 import time
 import unittest
 
+from case_access import write_private
 from case_counters import add_at_once
 from case_raw import count_under_lock
 from cluster import Etcd, Node
-from harness import (BUDGET, Daemon, ProtocolError, budget_choose, make_request, percent,
-                     run_varved)
+from harness import (BUDGET, Daemon, ProtocolError, budget_choose, clean_env, make_request,
+                     percent, run_varved)
 from resp import ReplyError
 
 RAW = [("Content-Type", "application/octet-stream")]
@@ -375,8 +376,38 @@ class Settings(unittest.TestCase):
         good = {"cluster": "c", "node-name": "a", "peer-url": "http://127.0.0.1:1"}
         for change in ({}, {"cluster": "none"}, {"node-name": "A"}, {"peer-url": "none"},
                        {"etcd-endpoints": "http://192.0.2.1:2379"},
+                       {"peer-url": "http://192.0.2.1:7070"},
                        {"recovery-mode": "missing-tables"},
                        {"etcd-endpoints": "https://192.0.2.1:2379", "etcd-ca-file": "absent"},
                        {"peer-token-file": "absent"}):
             result = run_varved("--check-config", *("--%s=%s" % p for p in (good | change).items()))
             self.assertEqual(result.returncode, 2 if change else 0, (change, result.stderr))
+
+    def test_insecure_allows_plain_http(self):
+        result = run_varved("--check-config", "--cluster=c", "--node-name=a", "--insecure",
+                            "--peer-url=http://192.0.2.1:7070",
+                            "--etcd-endpoints=http://192.0.2.1:2379")
+        self.assertEqual(result.returncode, 0, result.stderr)
+
+
+class PeerToken(unittest.TestCase):
+    def test_it_does_not_follow_the_map_to_plain_http(self):
+        etcd = Etcd()
+        self.addCleanup(etcd.remove)
+        write_private(etcd.dir + "/token", "secret")
+        node = Node(etcd, "a", peer_token_file=etcd.dir + "/token")
+        self.addCleanup(node.remove)
+        node.start()
+        slots = {"slots": [[0, 16383, "test"]],
+                 "groups": {"test": [{"url": "http://127.0.0.1:%d" % node.port}],
+                            "far": [{"url": "http://192.0.2.1:7070"}]}}
+        answer = node.request("PUT", "/admin/cluster/slots", slots, [("If-None-Match", "*")])
+        self.assertEqual(answer.status, 200, answer)
+        self.assertIn("unencrypted", node.log_lines("cannot get the map of group far")[0])
+
+        # The same holds for a client that learns the address from this node.
+        done = subprocess.run([os.environ["VARVE"], "--url=http://127.0.0.1:%d" % node.port,
+                               "--token-file", etcd.dir + "/token", "count"], env=clean_env(),
+                              capture_output=True, text=True, timeout=60, check=False)
+        self.assertIn("group far: the token would go to another machine unencrypted", done.stderr)
+        node.stop()

@@ -295,7 +295,7 @@ TEST(variables)
     /* Variables of the client are ignored. */
     ck_load(&config, NO_ARGS,
             ENV("VARVE_URL=http://db:7070", "VARVE_CACERT=ca.pem", "VARVE_CLIENT_TOKEN_FILE=t",
-                "VARVE_CLIENT_TOKEN=t"));
+                "VARVE_CLIENT_TOKEN=t", "VARVE_CLIENT_INSECURE=true"));
 
     /* The variables that Kubernetes sets for a Service called varve are ignored. Real mistakes are
      * still reported. */
