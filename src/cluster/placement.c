@@ -169,8 +169,7 @@ enum varve_status routing_check_key(struct routing *routing, struct varve_slice 
     return routing->placement != NULL ? check_slot(routing, slot_of_key(key), writes) : VARVE_OK;
 }
 
-/* Returns a prefix that all keys between the bounds have. */
-static struct varve_slice shared_prefix(struct varve_slice start, struct varve_slice end)
+struct varve_slice range_shared_prefix(struct varve_slice start, struct varve_slice end)
 {
     size_t size = 0;
     while (size < start.size && size < end.size && start.data[size] == end.data[size])
@@ -199,7 +198,7 @@ enum varve_status routing_check_range(struct routing *routing, struct varve_slic
     if (!routing->spans_slots && is_one_key(start, end))
         status = check_slot(routing, slot_of_key(start), false);
     else if (!routing->spans_slots)
-        status = slot_of_prefix(shared_prefix(start, end), &slot)
+        status = slot_of_prefix(range_shared_prefix(start, end), &slot)
                      ? check_slot(routing, slot, false)
                      : refuse(routing, REFUSAL_NEEDS_GROUP);
     /* It would hit the copies of a move too, or escape the copying. */

@@ -93,6 +93,9 @@ struct routing {
 MUST_CHECK enum varve_status routing_begin(struct routing *routing, struct placements *placements,
                                            struct varve_db *db);
 
+/* Returns a prefix that all keys between the bounds have, as a part of `start`. */
+struct varve_slice range_shared_prefix(struct varve_slice start, struct varve_slice end);
+
 /* These fail with VARVE_MOVED and set `refusal`. */
 
 /* Checks only that all keys have one slot. A request with several keys calls it for all of them

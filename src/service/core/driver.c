@@ -232,9 +232,7 @@ static void run_step(struct thread_job *job)
     work_begin(driver->work, WORK_ON_WORKER);
     const enum varve_status status = driver->step(driver);
 
-    const bool has_planned_commit =
-        driver->destination == DRIVER_TO_STORE || driver->destination == DRIVER_TO_STORE_BY_WORKER;
-    if (has_planned_commit)
+    if (driver_is_committing(driver))
         run_commit(job);
     else if (work_has_next_step(driver->work, status))
         driver_hand_over(driver); /* to the end of the same queue, so that jobs take turns */

@@ -123,4 +123,11 @@ void driver_deliver(struct driver *driver, enum varve_status status);
  * a wait VARVE_PAUSED. */
 MUST_CHECK enum varve_status driver_take_back(struct driver *driver);
 
+/* Returns whether a commit is planned, or is in flight and has not been taken back. */
+static inline bool driver_is_committing(const struct driver *driver)
+{
+    return driver->destination == DRIVER_TO_STORE ||
+           driver->destination == DRIVER_TO_STORE_BY_WORKER;
+}
+
 #endif

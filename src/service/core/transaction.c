@@ -285,6 +285,18 @@ enum varve_status transaction_delete(struct transaction *transaction, struct var
     return add_write(transaction, &(struct transaction_write){.key = key, .is_delete = true});
 }
 
+/* Makes `deleted_prefix` cover one more range, which is not in `ranges` yet. */
+static void note_deleted_prefix(struct transaction *transaction, struct varve_slice prefix)
+{
+    struct deleted_prefix *noted = &transaction->deleted_prefix;
+    const bool is_first = transaction_range_count(transaction) == 0;
+    const size_t most = min_u64(prefix.size, is_first ? sizeof noted->data : noted->size);
+    size_t size = 0;
+    for (; size < most && (is_first || noted->data[size] == prefix.data[size]); size++)
+        noted->data[size] = prefix.data[size];
+    noted->size = size;
+}
+
 enum varve_status transaction_delete_range(struct transaction *transaction,
                                            struct varve_slice start, struct varve_slice end)
 {
@@ -296,7 +308,11 @@ enum varve_status transaction_delete_range(struct transaction *transaction,
     enum varve_status status = buf_reserve(&transaction->ranges, sizeof index);
     if (status == VARVE_OK)
         status = add_write(transaction, &write);
-    return status == VARVE_OK ? buf_append(&transaction->ranges, &index, sizeof index) : status;
+    if (status != VARVE_OK)
+        return status;
+
+    note_deleted_prefix(transaction, range_shared_prefix(start, end));
+    return buf_append(&transaction->ranges, &index, sizeof index);
 }
 
 enum varve_status transaction_delete_prefix(struct transaction *transaction,

@@ -29,6 +29,14 @@ struct transaction_index {
     size_t size, count; /* number of entries; number of indexed keys */
 };
 
+/* What the audit log tells of range deletions: a prefix that all deleted keys have, or its first
+ * bytes. The bounds themselves stay out of the log, because a key may be a secret, such as the id
+ * of a session, and the end of a range is often a key that remains. */
+struct deleted_prefix {
+    size_t size;
+    uint8_t data[64];
+};
+
 /* To initialize, zero the struct and set the first four members. */
 struct transaction {
     struct varve_db *db;
@@ -43,6 +51,7 @@ struct transaction {
     struct buf writes;     /* owned: an array of struct transaction_write */
     struct buf ranges;     /* owned: the index in `writes` of each range deletion, as size_t */
     struct buf conditions; /* owned: an array of struct transaction_condition */
+    struct deleted_prefix deleted_prefix; /* of all `ranges`; outlives the borrowed bounds */
     struct transaction_index write_index, condition_index;
     size_t validated;                /* conditions that transaction_seal has evaluated so far */
     size_t bytes;                    /* size of all written keys and values */

@@ -324,6 +324,7 @@ enum exchange_outcome exchange_scan(struct exchange *exchange, exchange_task_fn 
 enum exchange_outcome exchange_commit(struct exchange *exchange, exchange_then_fn *then)
 {
     exchange->then = then;
+    exchange->address = exchange->peer->address;
     driver_plan_commit(&exchange->driver, &exchange->transaction, exchange->sync);
     return hand_over(exchange);
 }

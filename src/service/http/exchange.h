@@ -128,8 +128,9 @@ struct exchange {
     struct transaction transaction;
 
     struct event_loop *loop;
-    struct connection *peer;     /* NULL after the connection has closed */
-    struct exchange *next_spare; /* link in the loop's list of unused exchanges */
+    struct connection *peer;          /* NULL after the connection has closed */
+    union connection_address address; /* of `peer`, from exchange_commit on */
+    struct exchange *next_spare;      /* link in the loop's list of unused exchanges */
     enum exchange_phase phase;
     uint64_t started_us;
 

@@ -259,9 +259,30 @@ static void on_completed(void *context, struct MHD_Connection *connection, void 
     release(done, request_wait_close(loop, &done->wait, has_scan));
 }
 
+/* Audits the range deletions of a commit that has come back. That cannot wait for the response,
+ * because a client that has disconnected gets none. The query is left out: it has the bounds. */
+static void audit_deletion(struct exchange *exchange)
+{
+    const struct transaction *transaction = &exchange->transaction;
+    if (!driver_is_committing(&exchange->driver) || transaction_range_count(transaction) == 0)
+        return;
+    const struct logger_audit line = {
+        .id = varve_slice_of(exchange->id.text, exchange->id.size),
+        .target = exchange->target.path,
+        .method = exchange->method == METHOD_DELETE ? "DELETE" : "POST",
+        .token = exchange->access.name,
+        .ranges = transaction_range_count(transaction),
+        .prefix =
+            varve_slice_of(transaction->deleted_prefix.data, transaction->deleted_prefix.size),
+    };
+    event_loop_audit_deletion(exchange->loop, &exchange->address, exchange->driver.write.status,
+                              line);
+}
+
 static void on_delivered(struct event_loop *loop, struct varve_write_request *request)
 {
     struct exchange *exchange = container_of(request, struct exchange, driver.write);
+    audit_deletion(exchange);
     enum lifecycle_action action =
         request_wait_deliver(loop, &exchange->wait, has_iterator(exchange));
     sleep_on_delivered(exchange);

@@ -226,6 +226,14 @@ void logger_audit(const struct logger *logger, const struct logger_audit *audit)
     }
     line_add(&line, json ? "\",\"status\":" : " status=");
     line_add_uint(&line, audit->status);
+    if (audit->ranges > 0) {
+        line_add(&line, json ? ",\"ranges\":" : " ranges=");
+        line_add_uint(&line, audit->ranges);
+        line_add(&line, json ? ",\"prefix\":\"" : " prefix=");
+        line_add_escaped(&line, audit->prefix, form, LOGGER_LINE_BYTES / 4);
+        if (json)
+            line_add(&line, "\"");
+    }
     line_add(&line, json ? ",\"request_id\":\"" : " request_id=");
     line_add_escaped(&line, audit->id, form, 4);
     if (json)
@@ -289,6 +297,11 @@ bool log_limit_passes(struct log_limit *limit, uint64_t now_ms)
     }
     limit->lines++;
     return true;
+}
+
+bool log_limit_is_idle(const struct log_limit *limit, uint64_t now_ms)
+{
+    return limit->left_out == 0 && (limit->lines == 0 || is_over(limit, now_ms));
 }
 
 uint64_t log_limit_take_left_out(struct log_limit *limit, uint64_t now_ms)

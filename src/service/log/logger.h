@@ -63,7 +63,9 @@ struct logger_audit {
     struct varve_slice id, target; /* a long target is truncated */
     const char *method, *token, *peer, *outcome;
     unsigned status;
-    bool is_refusal; /* a refusal is logged as a warning, anything else as info */
+    bool is_refusal;           /* a refusal is logged as a warning, anything else as info */
+    size_t ranges;             /* the number of ranges that the request has deleted; usually 0 */
+    struct varve_slice prefix; /* that all keys of these ranges have */
 };
 /* Writes one line about a client's access, regardless of the logger's level. */
 void logger_audit(const struct logger *logger, const struct logger_audit *audit);
@@ -93,6 +95,9 @@ struct log_limit {
 
 /* Returns whether a line may be written now. If not, counts the line as suppressed. */
 bool log_limit_passes(struct log_limit *limit, uint64_t now_ms);
+
+/* Returns whether the limit is as good as new: no window is open, and nothing is left to report. */
+bool log_limit_is_idle(const struct log_limit *limit, uint64_t now_ms);
 
 /* Returns the number of suppressed lines and resets it. Returns 0 until the window has ended. */
 uint64_t log_limit_take_left_out(struct log_limit *limit, uint64_t now_ms);

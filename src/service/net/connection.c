@@ -128,10 +128,9 @@ void connection_enter_charged_response(struct connection *connection, uint64_t n
     connection->acked_before = read_tcp_state(connection, 0).acked_bytes + unsent;
 }
 
-void connection_describe(const struct connection *connection,
+void connection_describe(const union connection_address *address,
                          char ret_text[CONNECTION_ADDRESS_BYTES])
 {
-    const union connection_address *address = &connection->address;
     char host[CONNECTION_ADDRESS_BYTES - 16] = "", port[8] = "";
     if (getnameinfo(&address->any, sizeof *address, host, sizeof host, port, sizeof port,
                     NI_NUMERICHOST | NI_NUMERICSERV) != 0)

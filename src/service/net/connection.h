@@ -123,7 +123,7 @@ enum cancel_reason connection_check_work(struct connection *connection,
 
 #define CONNECTION_ADDRESS_BYTES 96u
 /* Writes the client's address and port, or "local". */
-void connection_describe(const struct connection *connection,
+void connection_describe(const union connection_address *address,
                          char ret_text[CONNECTION_ADDRESS_BYTES]);
 
 /* Returns how many bytes have been read from the socket, or a few less; 0 unless it is one of TCP.

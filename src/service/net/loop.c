@@ -295,12 +295,28 @@ static void revoke_tokens(struct event_loop *loop)
     }
 }
 
+/* Auditing. */
+
+static const char *name_in_log(const char *token)
+{
+    return token[0] != '\0' ? token : "-";
+}
+
+static void write_audit(struct event_loop *loop, const union connection_address *address,
+                        struct logger_audit line)
+{
+    char peer[CONNECTION_ADDRESS_BYTES];
+    connection_describe(address, peer);
+    line.peer = peer;
+    line.token = name_in_log(line.token);
+    logger_audit(loop->service->logger, &line);
+}
+
 /* A refused token may be a mistyped password, so no part of it is logged. Any client can cause
  * refusals, so the rate of their lines is limited, separately for each reason. */
 void event_loop_audit(struct event_loop *loop, const struct connection *connection,
                       enum meter_denial denial, bool is_admin, struct logger_audit line)
 {
-    char peer[CONNECTION_ADDRESS_BYTES];
     line.is_refusal = denial != METER_DENIAL_COUNT;
     if (line.is_refusal)
         meter_add(&loop->meter.denials[denial], 1);
@@ -308,11 +324,42 @@ void event_loop_audit(struct event_loop *loop, const struct connection *connecti
         return;
     if (line.is_refusal && !log_limit_passes(&loop->denials[denial], loop->now_ms))
         return;
-    connection_describe(connection, peer);
-    line.peer = peer;
-    if (line.token[0] == '\0')
-        line.token = "-";
-    logger_audit(loop->service->logger, &line);
+    write_audit(loop, &connection->address, line);
+}
+
+/* Returns the token's limit, and takes a free entry if it has none. Returns NULL if there is no
+ * free one, which needs a reload that has brought new names. */
+static struct log_limit *find_deletion_limit(struct event_loop *loop, const char *token)
+{
+    struct deletion_limit *free_entry = NULL;
+    for (size_t i = 0; i < ARRAY_COUNT(loop->deletions); i++) {
+        struct deletion_limit *entry = &loop->deletions[i];
+        if (strcmp(entry->token, token) == 0)
+            return &entry->limit;
+        if (free_entry == NULL && log_limit_is_idle(&entry->limit, loop->now_ms))
+            free_entry = entry;
+    }
+    if (free_entry == NULL)
+        return NULL;
+    snprintf(free_entry->token, sizeof free_entry->token, "%s", token);
+    return &free_entry->limit;
+}
+
+/* A queue deletes thousands of ranges a second. With a line for each, the log's buffer or journald
+ * would drop other lines. Each token has a limit of its own, so that a queue hides no deletion of
+ * another token. */
+void event_loop_audit_deletion(struct event_loop *loop, const union connection_address *address,
+                               enum varve_status status, struct logger_audit line)
+{
+    if (status != VARVE_OK && status != VARVE_OUTCOME_UNKNOWN)
+        return;
+    struct log_limit *limit = find_deletion_limit(loop, name_in_log(line.token));
+    if (limit != NULL && !log_limit_passes(limit, loop->now_ms))
+        return;
+
+    line.outcome = status == VARVE_OK ? "ok" : "outcome_unknown";
+    line.status = status == VARVE_OK ? 200 : 503;
+    write_audit(loop, address, line);
 }
 
 /* Accepting. */
@@ -460,7 +507,7 @@ static void check_connection(struct event_loop *loop, struct connection *connect
         meter_add(&loop->meter.connections_timed_out, 1);
 }
 
-/* Logs the number of suppressed refusal lines for each rate limit window that has ended. */
+/* Logs the number of suppressed audit lines for each rate limit window that has ended. */
 static void report_left_out(struct event_loop *loop, uint64_t now_ms)
 {
     for (int denial = 0; denial < METER_DENIAL_COUNT; denial++) {
@@ -471,6 +518,17 @@ static void report_left_out(struct event_loop *loop, uint64_t now_ms)
         snprintf(text, sizeof text, "%" PRIu64 " more similar refusals were not logged: %s", count,
                  meter_denial_name((enum meter_denial)denial));
         logger_write(loop->service->logger, VARVE_LOG_WARNING, text);
+    }
+
+    for (size_t i = 0; i < ARRAY_COUNT(loop->deletions); i++) {
+        char text[128 + TOKEN_NAME_BYTES];
+        uint64_t count = log_limit_take_left_out(&loop->deletions[i].limit, now_ms);
+        if (count == 0)
+            continue;
+        snprintf(text, sizeof text,
+                 "audit: %" PRIu64 " more requests that deleted ranges were not logged: token=%s",
+                 count, loop->deletions[i].token);
+        logger_write(loop->service->logger, VARVE_LOG_INFO, text);
     }
 }
 

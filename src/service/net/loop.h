@@ -17,6 +17,7 @@
 #include <sys/socket.h>
 
 #include "base/status.h"
+#include "service/config/limits.h"
 #include "service/config/settings.h"
 #include "service/core/mailbox.h"
 #include "service/core/meter.h"
@@ -51,6 +52,12 @@ struct protocol {
     void (*on_alarm)(struct connection *connection);
 };
 
+/* Limits the audit lines about the range deletions of one token. */
+struct deletion_limit {
+    char token[TOKEN_NAME_BYTES]; /* "": the entry is unused */
+    struct log_limit limit;
+};
+
 struct event_loop {
     const struct protocol *protocol;
     struct service *service; /* borrowed */
@@ -80,6 +87,7 @@ struct event_loop {
     int listen_fd; /* owned; -1 after it was closed */
     bool accepts;  /* epoll watches the listener */
     struct log_limit accept_warnings, denials[METER_DENIAL_COUNT];
+    struct deletion_limit deletions[LIMIT_TOKENS];
     struct connection_list connections, half_closed;
     uint64_t ticked_ms;
     uint64_t quiet_ms;       /* when a poll last found no event in `epoll_fd`; 0: it found one */
@@ -145,6 +153,12 @@ void event_loop_forget_token(struct event_loop *loop, struct connection *connect
  * token is only logged for a request that `is_admin`. */
 void event_loop_audit(struct event_loop *loop, const struct connection *connection,
                       enum meter_denial denial, bool is_admin, struct logger_audit line);
+
+/* Call it when the commit of `line.ranges` range deletions has ended with `status`, also if the
+ * client is gone. Unless nothing was written, it adds address and outcome and writes the line. The
+ * rate of these lines is limited for each token. */
+void event_loop_audit_deletion(struct event_loop *loop, const union connection_address *address,
+                               enum varve_status status, struct logger_audit line);
 
 /* Has `on_alarm` called within 20 ms after `at_ms`, or when the connection's token is revoked.
  * Until the protocol clears `connection->alarm_ms`, no time limit applies to the connection's work,

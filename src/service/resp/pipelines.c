@@ -113,6 +113,7 @@ static void end_pipeline(struct pipelines *pipelines, struct session *session,
                          enum varve_status status, bool is_shared)
 {
     struct driver *driver = &session->driver;
+    session_audit_deletion(session, status);
     if (status == VARVE_OK) {
         session_finish_pipeline(session);
         return;

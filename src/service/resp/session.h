@@ -109,6 +109,9 @@ struct session {
     /* the current pipeline */
     bool is_joined;  /* a pipeline is open; its writes are in a transaction */
     bool ends_queue; /* the pipeline is an EXEC */
+    /* The number of its range deletions, and the name of the command that has made them. */
+    size_t deleted_ranges;
+    const char *deleting_command;
     /* Where it begins: offsets in `in` and `reply.out`, and `served` and `reply.errors` then. */
     size_t pipeline_in, pipeline_out;
     size_t pipeline_served, pipeline_errors;
@@ -157,10 +160,12 @@ void session_free(struct session *session);
 /* Discards the MULTI queue, the watched keys, the name and the authentication, as on a new
  * connection. Replies use RESP 2 again. */
 void session_reset(struct session *session);
-/* Writes the audit line of a command (see event_loop_audit). `token` is the name of the token that
- * was used, or "". Call it only on the event loop's thread. */
+/* Writes the audit line of a refused command (see event_loop_audit). `token` is the name of the
+ * token that was used, or "". Call it only on the event loop's thread. */
 void session_audit(struct session *session, enum meter_denial denial, bool is_admin,
                    const char *command, const char *token);
+/* Audits the range deletions of the pipeline, if it has any. Its commit has ended with `status`. */
+void session_audit_deletion(struct session *session, enum varve_status status);
 
 static inline struct varve_slice session_unread(const struct session *session)
 {

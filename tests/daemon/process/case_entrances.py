@@ -1,9 +1,11 @@
 """The rules that hold on both ports: for clients without a token, for shares of the memory budgets,
 for tokens that are revoked, and for audit lines."""
 
+import json
 import re
 import signal
 import socket
+import struct
 
 from case_access import TOKENS, AccessCase, bearer, token_lines, write_private
 from case_process import RAW
@@ -293,3 +295,76 @@ class AuditOfCommands(EntranceCase):
         left_out = sum(map(int, re.findall(r"(\d+) more similar refusals", log)))
         self.assertEqual(log.count(" audit ") + left_out, 100)
         self.assertGreater(left_out, 0)
+
+
+class AuditOfDeletions(EntranceCase):
+    settings = {"log_level": "error", "log_format": "json"}
+
+    def lines(self):
+        """Stops the daemon, so that the log is complete."""
+        self.daemon.stop()
+        return [json.loads(line) for line in self.daemon.log().splitlines()]
+
+    def deletions(self, *names):
+        return [tuple(line[name] for name in names) for line in self.lines() if "ranges" in line]
+
+    def test_each_way_to_delete_a_range(self):
+        def batch(*ops):
+            return self.request("both", "POST", "/kv/batch", {"ops": list(ops)}).status
+
+        self.request("writer", "DELETE", "/kv?prefix=jobs/")
+        self.request("writer", "DELETE", "/kv?start=id/1SECRET&end=id/2SECRET")
+        self.request("writer", "DELETE", "/kv?prefix=%22%0A" + "x" * 62 + "SECRET")
+        self.assertEqual(batch({"op": "delete_range", "prefix": "a/b/"},
+                               {"op": "delete_range", "start": "a/c", "end": "a/d"}), 200)
+        conn = self.resp("root")
+        conn.pipeline([("set", "k", 1), ("flushall",), ("get", "k"), ("set", "k", 2)])
+        conn.pipeline([("multi",), ("flushdb",), ("set", "k", 1), ("flushdb",), ("exec",)])
+
+        # These delete no range.
+        self.request("writer", "DELETE", "/kv/k")
+        self.assertEqual(batch({"op": "check", "key": "k", "revision": 1},
+                               {"op": "delete_range", "prefix": "k"}), 412)
+        conn.pipeline([("multi",), ("flushdb",), ("discard",), ("flushdb", "x"), ("set", "k", 1)])
+
+        self.assertEqual(self.deletions("method", "target", "token", "ranges", "prefix"), [
+            ("DELETE", "/kv", "writer", 1, "jobs/"),
+            ("DELETE", "/kv", "writer", 1, "id/"),
+            ("DELETE", "/kv", "writer", 1, '"\n' + "x" * 62),
+            ("POST", "/kv/batch", "both", 2, "a/"),
+            ("flushall", "resp_listen", "root", 1, ""),
+            ("exec", "resp_listen", "root", 2, "")])
+        self.assertNotIn("SECRET", self.daemon.log())
+
+    def test_a_client_that_disconnects_is_logged(self):
+        """The reset may also arrive before the request is read. Then the key remains."""
+        keys = ["k%d" % number for number in range(10)]
+        for key in keys:
+            self.store(key, 1)
+            with self.daemon.connect() as conn:
+                conn.socket.setsockopt(socket.SOL_SOCKET, socket.SO_LINGER, struct.pack("ii", 1, 0))
+                conn.send(make_request("DELETE", "/kv?prefix=" + key, None, bearer("writer")))
+        logged = self.deletions("prefix")
+        self.daemon.start()
+        self.assertCountEqual(logged, [
+            (key,) for key in keys if self.request("root", "GET", "/kv/" + key).status == 404])
+
+    def test_a_queue_hides_no_other_line(self):
+        turns = 300
+        queue, commands = self.http(), self.resp("root")
+        for number in range(turns):
+            answer = queue.request("DELETE", "/kv?start=q/&end=q/%04d&sync=false" % number, None,
+                                   bearer("writer"))
+            self.assertEqual(answer.status, 204, answer)
+        self.assertEqual(commands.pipeline([("flushdb",)] * turns), ["OK"] * turns)
+        self.request("both", "DELETE", "/kv?prefix=other/")
+        self.request("ops", "POST", "/admin/flush")
+
+        tokens = [line.get("token") for line in self.lines()]
+        self.assertEqual((tokens.count("both"), tokens.count("ops")), (1, 1))
+        for name in ("writer", "root"):
+            left_out = sum(map(int, re.findall(
+                r"(\d+) more requests that deleted ranges were not logged: token=" + name,
+                self.daemon.log())))
+            self.assertGreater(left_out, 0)
+            self.assertEqual(tokens.count(name) + left_out, turns)
