@@ -42,7 +42,10 @@ static void report_certificate(const struct logger *logger, const struct setting
 
 void reload_report_files(const struct logger *logger, const struct settings *settings)
 {
-    if (settings->tokens != NULL)
+    if (settings->tokens != NULL && token_list_count(settings->tokens) == 0)
+        logger_print(logger, VARVE_LOG_WARNING, "%s has no token, so every client is refused",
+                     settings->config.token_file);
+    else if (settings->tokens != NULL)
         logger_print(logger, VARVE_LOG_INFO, "%zu tokens in %s", token_list_count(settings->tokens),
                      settings->config.token_file);
     if (settings->tls != NULL)

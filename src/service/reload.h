@@ -26,8 +26,8 @@ void reload_run(struct service *service, const struct reload_sources *sources,
 /* Logs the settings of the configuration file that a flag or an environment variable overrides. */
 void reload_report_overridden(const struct logger *logger, const struct service_config *config);
 
-/* Logs the number of tokens and the certificate's expiry date. Also warns if backup_interval_ms is
- * very short, or is set without backup_dir. */
+/* Logs the number of tokens and the certificate's expiry date. Also warns if the token file is
+ * empty, and if backup_interval_ms is very short, or is set without backup_dir. */
 void reload_report_files(const struct logger *logger, const struct settings *settings);
 
 #endif

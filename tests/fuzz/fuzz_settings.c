@@ -9,6 +9,7 @@
 #include "fuzz.h"
 #include "must.h"
 #include "service/config/config.h"
+#include "service/config/limits.h"
 #include "service/config/tokens.h"
 
 #define LINE_BYTES_MAX 198
@@ -79,7 +80,7 @@ static void try_tokens(struct varve_slice text)
     struct token_list *list = NULL;
     struct varve_error error = {0};
     if (token_list_parse(text, &list, &error) == VARVE_OK)
-        must(token_list_count(list) > 0);
+        must(token_list_count(list) <= LIMIT_TOKENS);
     else
         must(error.text[0] != 0);
     token_list_free(list);

@@ -171,7 +171,9 @@ def install_stand_ins(work):
     programs = work / 'bin'
     programs.mkdir()
     systemctl = f'#!/bin/sh\nexec {sys.executable} -B {TOP}/tests/readme/systemctl.py "$@"\n'
-    for name, text in (('ssh', SSH), ('systemctl', systemctl), ('apt-get', '#!/bin/sh\n')):
+    # The machines have neither packages nor users of their own.
+    idle = dict.fromkeys(('apt-get', 'groupadd', 'chgrp'), '#!/bin/sh\n')
+    for name, text in {'ssh': SSH, 'systemctl': systemctl, **idle}.items():
         (programs / name).write_text(text, encoding='utf-8')
         (programs / name).chmod(0o755)
     for name in [name for name in os.environ if name.startswith(('VARVE_', 'ETCD'))]:

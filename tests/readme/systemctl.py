@@ -1,7 +1,7 @@
 #!/usr/bin/python3
-"""Stands in for systemctl on the machines of cluster.py. It starts and stops a unit of $UNITS with
-the program, environment, credentials and folders that the unit and its drop-ins name. It knows
-nothing of users, sandboxes and restarts; `cluster.py SYSTEM` has those.
+"""Stands in for systemctl on the machines of cluster.py. It starts, reloads and stops a unit of
+$UNITS with the programs, environment, credentials and folders that the unit and its drop-ins name.
+It knows nothing of users, sandboxes and restarts; `cluster.py SYSTEM` has those.
 """
 
 import collections
@@ -75,6 +75,15 @@ def start(name):
                 sys.exit(f'{name} has ended with status {process.returncode}')
 
 
+def reload(name):
+    """Like systemd, it leaves the credentials as they were at the start."""
+    unit = read_unit(name)
+    for command in unit['ExecReload']:
+        program, *arguments = command.replace('$MAINPID', str(running(name))).split()
+        subprocess.run([shutil.which(os.path.basename(program)), *arguments], check=True,
+                       env=environment_of(unit), stdout=subprocess.DEVNULL)
+
+
 def stop(name):
     if pid := running(name):
         os.kill(pid, signal.SIGTERM)
@@ -86,12 +95,14 @@ def main():
     verb, *names = (word for word in sys.argv[1:] if not word.startswith('--'))
     if verb in ('enable', 'disable') and '--now' in sys.argv:
         verb = 'start' if verb == 'enable' else 'stop'
-    if verb not in ('start', 'stop', 'restart', 'enable', 'disable', 'daemon-reload'):
+    if verb not in ('start', 'stop', 'restart', 'reload', 'enable', 'disable', 'daemon-reload'):
         sys.exit(f'unknown verb {verb}')
     for name in reversed(names) if verb in ('stop', 'restart') else ():
         stop(name)
     for name in names if verb in ('start', 'restart') else ():
         start(name)
+    for name in names if verb == 'reload' else ():
+        reload(name)
 
 
 if __name__ == '__main__':

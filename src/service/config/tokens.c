@@ -229,8 +229,6 @@ enum varve_status token_list_parse(struct varve_slice text, struct token_list **
             status = error_set(ret_error, VARVE_INVALID, NULL, STATUS_NO_OFFSET, "line %u: %s",
                                number, wrong);
     }
-    if (status == VARVE_OK && list->count == 0)
-        status = error_set(ret_error, VARVE_INVALID, NULL, STATUS_NO_OFFSET, "contains no token");
     if (status != VARVE_OK) {
         token_list_free(list);
         return status;

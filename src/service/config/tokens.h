@@ -51,9 +51,10 @@ struct token {
 
 struct token_list;
 
-/* Parses the text of a token file, which must have 1 to LIMIT_TOKENS tokens with unique names and
- * digests. Fails with VARVE_INVALID, with the number of any faulty line in `ret_error`, or
- * VARVE_NO_MEMORY. Caller frees with token_list_free. */
+/* Parses the text of a token file, which may have up to LIMIT_TOKENS tokens with unique names and
+ * digests. An empty list lets nobody in, so that the last token can be revoked. Fails with
+ * VARVE_INVALID, with the number of any faulty line in `ret_error`, or VARVE_NO_MEMORY. Caller
+ * frees with token_list_free. */
 MUST_CHECK enum varve_status token_list_parse(struct varve_slice text, struct token_list **ret_list,
                                               struct varve_error *ret_error);
 

@@ -339,7 +339,7 @@ class TokenFile(AccessCase):
         path = os.path.join(self.daemon.dir, "bad")
         good = token_lines(TOKENS)
         for text, mode, words in ((good, 0o644, "0600"), (good, 0o660, "0600"),
-                                  ("", 0o600, "no token"), (good + "x\n", 0o600, "line 7"),
+                                  (good + "x\n", 0o600, "line 7"),
                                   ("a read plain-text\n", 0o600, "line 1")):
             write_private(path, text, mode)
             result = self.run_with(path)

@@ -266,6 +266,35 @@ class Revocation(EntranceCase):
                          ["OK", "OK"])
 
 
+class LastToken(EntranceCase):
+    def assert_nobody_gets_in(self):
+        for name in (None, "root"):
+            self.assertEqual(self.request(name, "GET", "/kv/a").status, 401)
+            self.assertEqual(self.request(name, "POST", "/admin/flush").status, 401)
+        self.assertRaisesRegex(ReplyError, "^NOAUTH", self.resp().call, "get", "a")
+        self.assertRaisesRegex(ReplyError, "^WRONGPASS", self.resp, "root")
+        self.assertEqual(self.request(None, "GET", "/health").status, 200)
+
+    def test_an_empty_file_lets_nobody_in(self):
+        conn = self.resp("root")
+        write_private(self.token_path, "# none\n")
+        self.daemon.signal(signal.SIGHUP)
+        self.assertIn("has no token, so every client is refused",
+                      self.daemon.log_lines(" warning " + self.token_path)[0])
+        self.daemon.until(lambda: isinstance(conn.pipeline([("get", "a")])[0], ReplyError))
+        self.daemon.until(lambda: self.request("root", "GET", "/kv/a").status == 401)
+        self.assert_nobody_gets_in()
+
+        self.daemon.stop()
+        write_private(self.token_path, "")
+        self.daemon.start()
+        self.assert_nobody_gets_in()
+
+        write_private(self.token_path, token_lines(TOKENS))
+        self.daemon.signal(signal.SIGHUP)
+        self.daemon.until(lambda: self.request("root", "GET", "/kv/a").status == 404)
+
+
 class AuditOfCommands(EntranceCase):
     settings = {"log_level": "error"}
 

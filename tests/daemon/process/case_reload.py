@@ -281,7 +281,7 @@ class Tokens(ReloadCase):
             self.assertEqual(self.status(conn, "new"), 404)
 
     def test_bad_files_leave_the_old_tokens(self):
-        for text, mode, words in (("x", 0o600, "tokens: line 1"), ("", 0o600, "no token"),
+        for text, mode, words in (("x", 0o600, "tokens: line 1"),
                                   (token_lines(TOKENS), 0o644, "0600")):
             write_private(self.path("tokens"), text, mode)
             self.configure(max_body_bytes="2MiB")

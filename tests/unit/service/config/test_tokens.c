@@ -79,13 +79,22 @@ TEST(upper_case_digests_are_accepted)
     token_list_free(list);
 }
 
+TEST(an_empty_list_has_no_token)
+{
+    static const char *const texts[] = {"", "\n\n# none\n"};
+    for (size_t i = 0; i < COUNT_OF(texts); i++) {
+        struct token_list *list = ck_parse(varve_slice_str(texts[i]));
+        ck_assert_uint_eq(token_list_count(list), 0);
+        ck_assert_ptr_null(token_list_find(list, L("")));
+        token_list_free(list);
+    }
+}
+
 TEST(bad_lines_are_named)
 {
     static const struct {
         const char *text, *word;
     } cases[] = {
-        {"", "no token"},
-        {"\n\n# none\n", "no token"},
         {"a", "line 1: a line must"},
         {"\n#\na read", "line 3: a line must"},
         {"a read " ONE " x", "line 1: only prefix="},
@@ -207,7 +216,7 @@ TEST(altered_files)
             free(copy);
         }
     }
-    for (size_t size = 0; size < sizeof good - 1; size++) {
+    for (size_t size = 1; size < sizeof good - 1; size++) {
         struct token_list *list = NULL;
         if (token_list_parse(varve_slice_of(good, size), &list, NULL) == VARVE_OK)
             ck_assert_ptr_nonnull(token_list_find(list, L("one")));
