@@ -134,6 +134,9 @@ TEST_LOOP(the_work_of_a_queue_stays_level, 0, 4)
 {
     const bool has_backlog = _i == 1 || _i == 2, deletes_all = _i == 3;
     const unsigned turns = (deletes_all ? 20000 : 100000) / (unsigned)budget_choose(4, 1, 1);
+    /* Work comes in lumps, a compaction every 8,000 turns or so. Each part must be long enough to
+     * have one, so the short run compares halves instead of tenths. */
+    const unsigned parts = (unsigned)budget_choose(2, 10, 10);
     const struct varve_snapshot *snapshot = NULL;
     uint64_t work[11] = {0}, listed = 0;
     struct fixture f;
@@ -164,11 +167,11 @@ TEST_LOOP(the_work_of_a_queue_stays_level, 0, 4)
             ck_assert_uint_le(tombstones, 4);
             listed += 100 * tombstones;
         }
-        if (turn % (turns / 10) == 0)
-            work[turn / (turns / 10)] = work_of(&f, listed);
+        if (turn % (turns / parts) == 0)
+            work[turn / (turns / parts)] = work_of(&f, listed);
     }
 
-    ck_assert_uint_le(work[10] - work[9], 2 * (work[1] - work[0]));
+    ck_assert_uint_le(work[parts] - work[parts - 1], 2 * (work[1] - work[0]));
     varve_snapshot_release(f.db, snapshot);
     fixture_deinit(&f);
 }
