@@ -1,3 +1,4 @@
+#!/bin/sh
 # shellcheck shell=sh disable=SC2154 # each script sets $folder and $help
 # Read by each script of this folder, with the script's arguments. Answers --help, and puts the
 # varve and varve-tool of the same build or installation first into PATH.
