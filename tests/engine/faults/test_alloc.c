@@ -329,6 +329,9 @@ static void script_run_stopped(struct script *script)
     struct repair_result result;
     uint64_t offset = 0;
 
+    /* Nothing fails before the damage: a retry lets jobs run, which may change the segment. */
+    const uint64_t fail_at = allocations.fail_at;
+    allocations.fail_at = 0;
     TRY(script_open(script));
     for (unsigned i = 0; i < 20; i++) {
         if (i == 10)
@@ -341,6 +344,8 @@ static void script_run_stopped(struct script *script)
     script->db = NULL;
     file_damage(script, FILE_WAL, segment_id, (long)offset + 50);
 
+    allocations.calls = 0;
+    allocations.fail_at = fail_at;
     TRY(store_repair(&script->env, script->path, &options, &result, NULL));
     TRY(script_open(script));
     allocations.fail_at = 0;
