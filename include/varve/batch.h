@@ -39,6 +39,7 @@ VARVE_API VARVE_MUST_CHECK enum varve_status varve_batch_delete(struct varve_bat
                                                                 struct varve_slice key);
 
 #define VARVE_BATCH_RANGES_MAX 100u
+#define VARVE_RANGE_TOMBSTONES_MAX 1024u /* of a store */
 
 /* Deletes all keys from `start` (inclusive) to `end` (exclusive), in a time that does not depend on
  * their number. An empty slice means no bound, so two empty ones delete everything. It also deletes

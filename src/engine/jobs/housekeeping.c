@@ -36,6 +36,9 @@
  * been quiet for this long. */
 #define MEMTABLE_FLUSH_US ((uint64_t)15000000)
 
+/* While the store has many range tombstones, a memtable with this many is flushed. */
+#define FLUSH_RANGES_MIN (RANGE_TOMBSTONES_MAX / 16)
+
 /* The pause between garbage samples: this time plus a multiple of the last sample's duration. */
 #define SAMPLE_PAUSE_US ((uint64_t)25000000)
 #define SAMPLE_PAUSE_FACTOR 50u
@@ -141,6 +144,33 @@ static bool memtable_flush_when_quiet(struct housekeeping *own)
     if (!core_disk_has_space(own->core))
         return true; /* keep using the active segment; see "Disk space" in engine/wal/README.md */
     memtable_flush(own, segment_id);
+    return true;
+}
+
+/* Has range tombstones flushed and retired while there are many. No commit may come to cause that:
+ * a client that waits for room sends none, and the release of a snapshot schedules nothing. Returns
+ * true while there are many. */
+static bool ranges_retire(struct housekeeping *own)
+{
+    uint64_t sequence = 0;
+    struct read_state *read_state = read_state_slot_acquire(&own->versions->read_state, &sequence);
+    const bool are_many = read_state_range_count(read_state) >= RANGE_TOMBSTONES_MANY;
+    const bool flush_pays =
+        range_list_count(memtable_ranges(read_state->active)) >= FLUSH_RANGES_MIN;
+    const bool compaction_pays =
+        range_list_is_long(read_state->version->ranges) &&
+        version_may_retire_ranges(read_state->version,
+                                  snapshots_horizon(&own->versions->snapshots));
+    const uint64_t segment_id = memtable_segment_id(read_state->active);
+    read_state_unref(read_state);
+
+    /* On a full disk the sweeps do this work. */
+    if (!are_many || core_state(own->core) != VARVE_STATE_OK)
+        return are_many;
+    if (flush_pays && core_disk_has_space(own->core))
+        memtable_flush(own, segment_id);
+    if (compaction_pays && !background_is_compacting(own->background))
+        background_schedule_compaction(own->background);
     return true;
 }
 
@@ -345,6 +375,7 @@ bool housekeeping_run(struct housekeeping *own)
 
     /* Each of these says whether it wants to be called again soon. */
     bool later = memtable_flush_when_quiet(own);
+    later = ranges_retire(own) || later;
     later = compact_for_reads(own) || later;
     later = idle_compactions_request(own) || later;
     later = memtables_trim(own) || later;

@@ -7,11 +7,16 @@
 
 #include <stdatomic.h>
 
+#include <varve/batch.h>
+
 #include "engine/core/snapshot.h"
 #include "format/range_tombstone.h"
 
 /* Range deletions are refused if a store would have more tombstones than this. */
-#define RANGE_TOMBSTONES_MAX 1024u
+#define RANGE_TOMBSTONES_MAX VARVE_RANGE_TOMBSTONES_MAX
+/* From here on the store works to shorten its lists. It is well below half, because a server may
+ * give a client only half of the room, and such a client then waits for that work. */
+#define RANGE_TOMBSTONES_MANY (RANGE_TOMBSTONES_MAX / 8 * 3)
 
 struct range_item {
     struct range_tombstone tombstone; /* its bounds point into `bounds` */
@@ -57,7 +62,7 @@ static inline size_t range_list_count(const struct range_list *list)
 /* True if tables must be rewritten to shorten this list of a version. */
 static inline bool range_list_is_long(const struct range_list *list)
 {
-    return range_list_count(list) >= RANGE_TOMBSTONES_MAX / 2;
+    return range_list_count(list) >= RANGE_TOMBSTONES_MANY;
 }
 
 /* The tombstones of some lists that a reader at `sequence` sees. A zeroed view hides nothing. */

@@ -168,4 +168,12 @@ struct table_list run_under(const struct run *run, const struct range_tombstone 
  */
 size_t run_lower_bound(const struct run *run, struct varve_slice internal_key);
 
+/* True if a compaction can retire one of the range tombstones. None retires a tombstone that a
+ * snapshot is below (`horizon` is the oldest), or that a damaged table may need. */
+static inline bool version_may_retire_ranges(const struct version *version, uint64_t horizon)
+{
+    return version->quarantined_count == 0 &&
+           range_view_newest(range_view_of(&version->ranges, horizon)) != 0;
+}
+
 #endif

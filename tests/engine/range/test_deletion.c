@@ -321,6 +321,35 @@ TEST(a_full_list_refuses_only_range_deletions_and_drains)
     tear_down(&f);
 }
 
+/* A server that gives a client half of the list sends no further deletion until it has shrunk. */
+TEST(many_tombstones_are_retired_without_another_write)
+{
+    enum { COUNT = RANGE_TOMBSTONES_MAX / 2 - VARVE_BATCH_RANGES_MAX / 2 };
+    struct fixture f;
+    const struct varve_snapshot *snapshot = NULL;
+    uint64_t revisions[COUNT], sum = 0;
+    set_up(&f);
+    ck_ok(varve_snapshot_acquire(f.db, &snapshot));
+    for (unsigned i = 0; i < COUNT; i++)
+        must_ok(keys_delete(&f, 40 * i, 40 * i + 11));
+
+    const uint64_t before = varve_snapshot_revision(snapshot);
+    ck_assert_uint_eq(varve_range_tombstones_read(f.db, NULL, 0), COUNT);
+    ck_assert_uint_eq(varve_range_tombstones_read(f.db, revisions, COUNT), COUNT);
+    for (unsigned i = 0; i < COUNT; i++)
+        sum += revisions[i] - before;
+    ck_assert_uint_eq(sum, COUNT * (COUNT + 1) / 2);
+
+    /* The clock stands still, so nothing happens because the store is quiet. */
+    db_idle(f.db);
+    rig_run_jobs(f.db);
+    varve_snapshot_release(f.db, snapshot);
+    db_idle(f.db);
+    rig_run_jobs(f.db);
+    ck_assert_uint_lt(rig_stats(f.db).range_tombstones, RANGE_TOMBSTONES_MANY);
+    tear_down(&f);
+}
+
 /* No job runs unless a write waits for it. A write that must not block is refused instead. */
 TEST(a_range_deletion_waits_for_the_flush_that_makes_room)
 {
