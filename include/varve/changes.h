@@ -62,6 +62,12 @@ struct varve_changes_options {
      * varve_changes_next and _next_cached, with `selection`. */
     bool (*selects)(void *selection, struct varve_slice key);
     void *selection;
+    /* May be NULL. A follower keeps the commit that it reads in memory. Those above 32 KiB may take
+     * an eighth of the store's memory budget together; this function replaces that limit. It is
+     * called with the commit's size and `interest.context`, and may refuse it (false), which causes
+     * VARVE_BUSY. A size of 0 says that the follower has let go of it. It is called by the
+     * follower's own calls, with a lock held, and must neither block nor call the store. */
+    bool (*may_hold)(void *context, size_t bytes);
 };
 
 /* The caller frees the follower with varve_changes_close. The first follower after a time without
@@ -110,8 +116,8 @@ struct varve_change {
  * VARVE_END: there is none up to the revision that the store had when the call began. `wake` is now
  * armed: it is called once when there may be more. Each call disarms it.
  * VARVE_HISTORY_CHANGED: a new epoch has begun since the follower was opened (varve/replica.h).
- * VARVE_HISTORY_GONE: the follower has fallen behind what is kept. VARVE_BUSY: other followers hold
- * too many large commits in memory; try again later, for `wake` is not armed. VARVE_IO,
+ * VARVE_HISTORY_GONE: the follower has fallen behind what is kept. VARVE_BUSY: there is no room
+ * for another large commit (see `may_hold`); try again later, for `wake` is not armed. VARVE_IO,
  * VARVE_CORRUPT, VARVE_NO_MEMORY, VARVE_NO_FILES. A failure loses nothing: the call can be
  * repeated. */
 VARVE_API VARVE_MUST_CHECK enum varve_status varve_changes_next(struct varve_changes *changes,

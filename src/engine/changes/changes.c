@@ -126,6 +126,7 @@ enum varve_status changes_open(struct feed *feed, struct iterators *iterators,
     changes->feed = feed;
     changes->iterators = iterators;
     changes->follower.listener = listener_of(&options->interest, changes->bounds);
+    changes->follower.may_hold = options->may_hold;
     changes->one_key = options->interest.one_key;
     changes->opened_revision = store_revision(changes);
     changes->selects = options->selects;

@@ -34,6 +34,7 @@ struct follower {
     struct chunk *chunk;    /* the one that it holds, or NULL */
     struct log_place place; /* the end of its last chunk */
     size_t refused_bytes;   /* the size of its next chunk, after VARVE_BUSY */
+    bool (*may_hold)(void *context, size_t bytes); /* see struct varve_changes_options */
 };
 
 struct feed {
