@@ -78,8 +78,11 @@ info:
     request may also close without a response.
 
     The connection of a client that sends too slowly closes without a response. A response over 64
-    KiB that is read too slowly is cut off, and sooner while other responses wait for memory (503,
-    `busy`).
+    KiB that is read too slowly is cut off, and sooner while other requests wait for its memory.
+
+    A request that needs more memory than its token can have at the moment, or a stream beyond
+    `max_streams`, waits in line. After `request_timeout_ms` it gets a 503 (`busy`) that names the
+    limit. Bodies and responses up to 64 KiB never wait.
 
     **Access.** With a token file every request except those for `/health` and `/ui` needs a token
     (RFC 6750), even if it is malformed or its path unknown. Tokens have scopes:
@@ -364,8 +367,8 @@ paths:
         Their space comes back as tables are compacted.
 
         A bound is never empty or left out, so a variable that is not set deletes nothing. A range
-        cannot be combined with `key`, a condition or a body. The response is a 503 (`busy`) while
-        1,024 earlier deletions of ranges still wait for compaction.
+        cannot be combined with `key`, a condition or a body. The request waits in line while
+        1,024 earlier deletions of ranges, or its token's share of them, still wait for compaction.
       parameters:
         - name: prefix
           in: query
@@ -913,7 +916,7 @@ paths:
         that reaches `limit` or 4 MiB. Ask again with `since=HISTORY.REVISION`.
 
         Followers and waiting reads together get three quarters of `max_connections`, then a 503. One
-        of several tokens gets half of that.
+        of several tokens gets at most half of that.
       parameters:
         - name: key
           in: query
@@ -1061,7 +1064,7 @@ paths:
         '414': {$ref: '#/components/responses/TargetTooLong'}
         '431': {$ref: '#/components/responses/HeaderTooLarge'}
         '503':
-          description: They are not, or writes are not; or there are too many connections.
+          description: They are not, or writes are not.
           headers:
             Retry-After: {$ref: '#/components/headers/RetryAfter'}
             X-Request-Id: {$ref: '#/components/headers/RequestId'}
@@ -1075,17 +1078,6 @@ paths:
                 read_only: {value: {status: read_only, reason: a sync of the log failed}}
                 no_space: {value: {status: no_space, reason: no space for the log}}
                 stalled: {value: {status: stalled, reason: writes have waited for 7 s}}
-            application/problem+json:
-              schema: {$ref: '#/components/schemas/Problem'}
-              examples:
-                too_many_connections: &tooManyConnections
-                  value:
-                    type: /errors/too-many-connections
-                    title: Too many connections
-                    status: 503
-                    detail: the limit of 4096 connections is reached
-                    instance: urn:varve:request:5f0c3a90b7d1e2460001000000000007
-                    code: too_many_connections
   /health/ready:
     get:
       tags: [service]
@@ -1116,7 +1108,6 @@ paths:
         '413': {$ref: '#/components/responses/BodyTooLarge'}
         '414': {$ref: '#/components/responses/TargetTooLong'}
         '431': {$ref: '#/components/responses/HeaderTooLarge'}
-        '503': {$ref: '#/components/responses/TooManyConnections'}
   /stats:
     get:
       tags: [service]
@@ -1288,7 +1279,6 @@ paths:
         '413': {$ref: '#/components/responses/BodyTooLarge'}
         '414': {$ref: '#/components/responses/TargetTooLong'}
         '431': {$ref: '#/components/responses/HeaderTooLarge'}
-        '503': {$ref: '#/components/responses/TooManyConnections'}
   /ui/{file}:
     get:
       tags: [service]
@@ -1318,7 +1308,6 @@ paths:
         '413': {$ref: '#/components/responses/BodyTooLarge'}
         '414': {$ref: '#/components/responses/TargetTooLong'}
         '431': {$ref: '#/components/responses/HeaderTooLarge'}
-        '503': {$ref: '#/components/responses/TooManyConnections'}
   /admin/flush:
     post:
       tags: [admin]
@@ -3370,7 +3359,7 @@ components:
                 instance: urn:varve:request:5f0c3a90b7d1e2460001000000000007
                 code: corruption
     TooManyConnections:
-      description: Over the limit of connections.
+      description: Over the limit of connections, or the token's share of them.
       headers:
         Retry-After: {$ref: '#/components/headers/RetryAfter'}
         Connection: {$ref: '#/components/headers/Close'}
@@ -3379,7 +3368,14 @@ components:
         application/problem+json:
           schema: {$ref: '#/components/schemas/Problem'}
           examples:
-            too_many_connections: *tooManyConnections
+            too_many_connections: &tooManyConnections
+              value:
+                type: /errors/too-many-connections
+                title: Too many connections
+                status: 503
+                detail: the limit of 4096 connections is reached
+                instance: urn:varve:request:5f0c3a90b7d1e2460001000000000007
+                code: too_many_connections
     Unavailable:
       description: |
         Not now: try again after Retry-After.
@@ -3395,7 +3391,7 @@ components:
                 type: /errors/busy
                 title: The store is busy
                 status: 503
-                detail: the memory limit for request bodies is reached (bodies_in_flight_bytes)
+                detail: the memory limit for request bodies (bodies_in_flight_bytes) is reached
                 instance: urn:varve:request:5f0c3a90b7d1e2460001000000000007
                 code: busy
             slot_moving: &slotMoving

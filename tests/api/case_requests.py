@@ -366,7 +366,10 @@ class Documented(RequestCase):
         return self.send(operation, plain._replace(query=plain.query + query), daemon)
 
     def unavailable(self, operation):
-        return self.send(operation, self.plain(operation), self.world(worlds.Crowded))
+        if operation.path.startswith("/health"):  # which no limit keeps out
+            return self.send(operation, self.plain(operation), self.world(worlds.draining))
+        return self.send(operation, self.plain(operation), self.world(worlds.Crowded),
+                         worlds.READER)
 
     def no_space(self, operation):
         daemon = self.world(worlds.full)

@@ -4,6 +4,7 @@ with damage, on a full disk."""
 import glob
 import hashlib
 import os
+import signal
 import subprocess
 import time
 
@@ -36,9 +37,8 @@ def without_console():
     return Daemon(["--console=false"]).start()
 
 
-def guarded():
-    """A daemon with the tokens READER and OPERATOR. OPERATOR has no read access."""
-    daemon = Daemon()
+def give_tokens(daemon):
+    """Gives it the tokens READER and OPERATOR. OPERATOR has no read access."""
     path = os.path.join(daemon.dir, "tokens")
     with open(os.open(path, os.O_WRONLY | os.O_CREAT | os.O_EXCL, 0o600), "w",
               encoding="ascii") as file:
@@ -47,27 +47,28 @@ def guarded():
             file.write("%s %s sha256:%s\n" % (name, scope,
                                               hashlib.sha256(token.encode()).hexdigest()))
     daemon.args += ["--token-file", path]
-    return daemon.start()
+    return daemon
+
+
+def guarded():
+    return give_tokens(Daemon()).start()
+
+
+def draining():
+    daemon = Daemon(env={"VARVE_DRAIN_DELAY_MS": "10m"}).start()
+    daemon.signal(signal.SIGTERM)
+    daemon.until(lambda: not daemon.answers("/health"))
+    return daemon
 
 
 class Crowded(Daemon):
-    """A daemon that accepts one connection, which is in use."""
+    """A daemon that accepts one connection, which READER uses."""
 
     def __init__(self):
         super().__init__(env={"VARVE_MAX_CONNECTIONS": "1", "VARVE_IDLE_TIMEOUT_MS": "60m"})
-        self.start()
-        self.held = self.take_place()
-
-    def take_place(self):
-        """Takes the only connection. The one of the readiness check may still be counted for a
-        moment."""
-        deadline = time.monotonic() + WAIT_TIMEOUT_S
-        while time.monotonic() < deadline:
-            conn = self.connect()
-            if conn.request("GET", "/health/live").status == 200:
-                return conn
-            conn.close()
-        raise AssertionError("the only connection is always in use")
+        give_tokens(self).start()
+        self.held = self.connect()
+        assert self.held.request("GET", "/token", None, READER).status == 200
 
     def remove(self):
         self.held.close()

@@ -29,7 +29,8 @@ if is_variable('varved_exe')
   http_tls_env.set('VARVED_TLS', '1')
   # Tests with many clients or concurrent work also run under ThreadSanitizer.
   http_concurrent = ['linear', 'faults', 'load', 'scan', 'batch', 'admin', 'process', 'reload',
-    'log', 'commands', 'entrances', 'cluster', 'slots', 'changes', 'raw', 'counters', 'touch']
+    'log', 'commands', 'entrances', 'cluster', 'slots', 'changes', 'raw', 'counters', 'touch',
+    'quotas']
   # The tests with the largest values take long and use only one client, so they run on their own.
   http_parts = {
     'batch': ['batch.Batch'],
@@ -37,7 +38,7 @@ if is_variable('varved_exe')
   }
   # These take longest, so they start first.
   http_long = ['limits', 'process', 'protocol', 'scan', 'tls', 'wire', 'batch-largest', 'load',
-    'linear', 'faults', 'values']
+    'linear', 'faults', 'values', 'quotas']
   foreach name : http_concurrent + ['batch-largest', 'range', 'protocol', 'limits', 'checker',
       'browser', 'ui', 'fields', 'flags', 'reads', 'refusals', 'wire', 'keys', 'values',
       'conditional', 'expiry', 'delete_range', 'access', 'prefix', 'backup', 'tls', 'full_disk',

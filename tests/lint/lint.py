@@ -111,6 +111,7 @@ DRIVER_NAMES = [
     (r'service_submit|service_wait_for_barrier|mailbox_gather|has_barrier|barrier_status|'
      r'DRIVER_TO_BARRIER', 'submits commits and barriers'),
     (r'shards_hold|routing_forget_waits|DRIVER_TO_SLOT', 'holds a request for a slot'),
+    (r'quota_wait', 'puts a request in line'),
     (r'thread_pool_submit', 'hands a request to another thread'),
 ]
 

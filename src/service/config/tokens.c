@@ -310,7 +310,6 @@ struct access token_access(const struct token *token)
         return access;
     access.scopes = token->scopes;
     access.prefix = token->prefix;
-    access.account = (token->digest[0] * 256u + token->digest[1]) % TOKEN_ACCOUNTS;
     memcpy(access.name, token->name, sizeof access.name);
     return access;
 }

@@ -80,12 +80,8 @@ const char *token_scopes_text(unsigned scopes);
 struct access {
     unsigned scopes;             /* bit mask of enum token_scope */
     char name[TOKEN_NAME_BYTES]; /* token name; empty if no token file is configured */
-    /* Below TOKEN_ACCOUNTS: under this number the token's use of memory is counted. It is a part of
-     * the digest, so a reload does not change it. Two tokens rarely have the same. */
-    unsigned account;
     struct token_prefix prefix;
 };
-#define TOKEN_ACCOUNTS 4096u
 
 /* Returns the rights that a token gives. NULL stands for a client of a server without tokens. */
 struct access token_access(const struct token *token);

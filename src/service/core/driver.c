@@ -12,6 +12,10 @@ void driver_init(struct driver *driver, struct service *service, struct mailbox 
     driver->work = work;
     driver->step = step;
     driver->write.receiver = &mailbox->receiver;
+    if (work != NULL) {
+        work->quotas = &service->quotas;
+        work->tombstones = &service->tombstones;
+    }
 }
 
 /* Deciding */
@@ -52,6 +56,16 @@ static enum driver_verdict wait_for_slot(struct driver *driver)
     /* The move takes too long. Nobody is known to serve the slot, so the client tries later. */
     routing->refusal = REFUSAL_FROZEN;
     return DRIVER_FINISH;
+}
+
+static enum driver_verdict wait_in_line(struct driver *driver, enum varve_status *status)
+{
+    if (driver->work->has_given_up) {
+        *status = work_is_cancelled(driver->work) ? VARVE_CANCELLED : VARVE_BUSY;
+        return DRIVER_FINISH;
+    }
+    driver->work->waiter.until_ms = 0;
+    return wait_for(driver, DRIVER_TO_LINE);
 }
 
 /* Refuses a request that this node's map does not allow, once that map is known to be right. */
@@ -123,6 +137,10 @@ static enum driver_verdict decide(struct driver *driver, enum retry_reason reaso
     case RETRY_NOT_HERE:
         return confirm_refusal(driver, status);
 
+    /* Others hold what it needs, or its token holds its share. */
+    case RETRY_QUOTA:
+        return wait_in_line(driver, status);
+
     /* What has stopped the last attempt is gone, or may not concern this request. */
     case RETRY_WAIT_IS_OVER:
     case RETRY_MAP_CHANGED:
@@ -192,6 +210,7 @@ void driver_forget_conflicts(struct driver *driver)
 void driver_forget_waits(struct driver *driver)
 {
     driver->work->has_barrier = false;
+    driver->work->has_given_up = false;
     routing_forget_waits(&driver->work->routing);
 }
 
@@ -208,6 +227,13 @@ void driver_plan_commit(struct driver *driver, const struct transaction *transac
     const struct transaction_mark size = transaction_mark(transaction);
     const bool is_large = (size.writes + size.conditions) * WORK_ENTRY_BYTES > WORK_TURN_BYTES;
     driver->destination = is_large ? DRIVER_TO_STORE_BY_WORKER : DRIVER_TO_STORE;
+}
+
+void driver_plan_wait_in_line(struct driver *driver, uint64_t until_ms)
+{
+    driver->reason = RETRY_NONE;
+    driver->destination = DRIVER_TO_LINE;
+    driver->work->waiter.until_ms = until_ms;
 }
 
 void driver_deliver(struct driver *driver, enum varve_status status)
@@ -248,6 +274,16 @@ static void submit_job(struct driver *driver, struct thread_pool *pool,
     thread_pool_submit(pool, &driver->job);
 }
 
+static void join_line(struct driver *driver)
+{
+    struct quota_waiter *waiter = &driver->work->waiter;
+    if (waiter->until_ms == 0)
+        waiter->until_ms = monotonic_ms() + atomic_load(&driver->service->request_timeout_ms);
+    waiter->cancel = &driver->work->cancel;
+    waiter->request = &driver->write;
+    quota_wait(&driver->service->quotas, waiter);
+}
+
 void driver_hand_over(struct driver *driver)
 {
     struct service *service = driver->service;
@@ -276,6 +312,9 @@ void driver_hand_over(struct driver *driver)
     case DRIVER_TO_SLOT:
         shards_hold(service->shards, &driver->work->routing, &driver->write);
         break;
+    case DRIVER_TO_LINE:
+        join_line(driver);
+        break;
     }
 }
 
@@ -289,7 +328,13 @@ enum varve_status driver_take_back(struct driver *driver)
         driver->work->has_barrier = true;
         driver->work->barrier_status = driver->write.status;
     }
-    if (origin == DRIVER_TO_BARRIER || origin == DRIVER_TO_SLOT)
+
+    /* If it has waited in vain, its next attempt is its last. */
+    if (origin == DRIVER_TO_LINE)
+        driver->work->has_given_up = driver->write.status != VARVE_OK;
+
+    if (origin == DRIVER_TO_BARRIER || origin == DRIVER_TO_SLOT ||
+        (origin == DRIVER_TO_LINE && driver->reason == RETRY_QUOTA))
         return work_pause(driver->work, RETRY_WAIT_IS_OVER);
     return driver->write.status;
 }

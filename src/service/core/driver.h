@@ -47,6 +47,7 @@ enum driver_destination {
     DRIVER_TO_STORE_BY_WORKER, /* a commit whose submission is too slow for the loop */
     DRIVER_TO_BARRIER,
     DRIVER_TO_SLOT,
+    DRIVER_TO_LINE, /* its token's line for the resource in `work->waiter` */
 };
 
 struct driver;
@@ -84,7 +85,8 @@ void driver_init(struct driver *driver, struct service *service, struct mailbox 
 
 /* Decides what follows `*status` from a handler or from driver_take_back. Only VARVE_PAUSED,
  * VARVE_MOVED and VARVE_WOULD_BLOCK may let the request run again. With DRIVER_FINISH, VARVE_MOVED
- * is a refusal for the reason in `work->routing`, or is replaced by the failure of a barrier. */
+ * is a refusal for the reason in `work->routing`, or is replaced by the failure of a barrier.
+ * VARVE_BUSY then says that the request has not got the resource in `work->waiter`. */
 MUST_CHECK enum driver_verdict driver_decide(struct driver *driver, enum varve_status *status);
 
 /* Decides what follows a commit that has failed with `*status`: DRIVER_RESTART or DRIVER_FINISH.
@@ -111,6 +113,11 @@ static inline void driver_plan(struct driver *driver, enum driver_destination de
 /* Plans the commit of a sealed transaction, whose batch is borrowed until driver_take_back. */
 void driver_plan_commit(struct driver *driver, const struct transaction *transaction,
                         enum varve_sync sync);
+
+/* Plans a wait in line, for what work_reserve has denied, until `until_ms` of monotonic_ms, or for
+ * request_timeout_ms if that is 0. It is for a request that continues where it is. So
+ * driver_take_back does not restart it, and returns a status of quota_wait. */
+void driver_plan_wait_in_line(struct driver *driver, uint64_t until_ms);
 
 /* Gives the request to its destination. It belongs to that from now on, until `write` arrives in
  * the mailbox, which happens exactly once. */

@@ -134,7 +134,6 @@ void meter_merge(struct meter *into, const struct meter *from)
     counter_merge(&into->streams_started, &from->streams_started);
     counter_merge(&into->stream_items, &from->stream_items);
     counter_merge(&into->changes_sent, &from->changes_sent);
-    counter_merge(&into->waits_refused, &from->waits_refused);
     counter_merge(&into->followers_lost, &from->followers_lost);
     for (int cut = 0; cut < CANCEL_REASON_COUNT; cut++)
         counter_merge(&into->scans_cut[cut], &from->scans_cut[cut]);

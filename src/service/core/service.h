@@ -1,7 +1,8 @@
 /*
  * service/core/service.h: the state that all event loops and handlers share: the store, the
- * settings, the memory budgets. It has no per-request state. The server owns it. Apart from `mu`,
- * `disk_space` and `backups`, fields that are not atomic do not change while an event loop runs.
+ * settings, the quotas. It has no per-request state. The server owns it. Apart from `mu`,
+ * `disk_space`, `backups`, `quotas` and `tombstones`, fields that are not atomic do not change
+ * while an event loop runs.
  */
 #ifndef SERVICE_CORE_SERVICE_H
 #define SERVICE_CORE_SERVICE_H
@@ -75,24 +76,25 @@ struct service {
         _Atomic uint64_t newest_ms; /* wall-clock time of the newest backup; 0: there is none */
     } backups;                      /* for backup_folder.c */
 
-    /* The process's memory limit; 0: unknown. Set it before calling service_set_settings. */
+    /* The process's memory limit; 0: unknown. Set it and `connection_files` before calling
+     * service_set_settings. */
     uint64_t memory_limit;
 
-    _Atomic size_t connections;         /* open connections of all event loops */
-    _Atomic size_t clients;             /* those of them that count towards max_connections */
-    _Atomic size_t scans;               /* running long scans: counts and multi-step pages */
-    _Atomic size_t streams;             /* running streams */
-    _Atomic size_t waiting;             /* followers, long polls and reads that wait */
-    _Atomic size_t body_bytes;          /* bytes reserved for request bodies */
-    _Atomic size_t body_bytes_max;      /* limit for body_bytes, from the settings */
-    _Atomic size_t response_bytes;      /* bytes reserved for large responses */
-    _Atomic size_t response_bytes_max;  /* limit for response_bytes, from the settings */
-    _Atomic uint64_t responses_refused; /* refused because the response budget was used up */
-    _Atomic bool has_several_tokens;
-    /* The parts of body_bytes and response_bytes that each token's account holds. */
-    _Atomic size_t account_body_bytes[TOKEN_ACCOUNTS], account_response_bytes[TOKEN_ACCOUNTS];
-    _Atomic size_t account_waiting[TOKEN_ACCOUNTS]; /* the same for `waiting` */
+    _Atomic size_t connections; /* open sockets of all event loops, also those that are refused */
+    struct quotas quotas;
+    struct tombstones tombstones;
 };
+
+/* For a zeroed struct. service_deinit also releases the settings. */
+void service_init(struct service *service);
+void service_deinit(struct service *service);
+
+/* Publishes the store, once it is open. */
+void service_set_store(struct service *service, struct varve_db *db);
+
+/* Each event loop calls this twice a second. It ends the waits in line that are overdue, or for
+ * which the store has made room. */
+void service_tick(struct service *service, uint64_t now_ms);
 
 /* Replaces the current settings. Takes ownership of the reference. */
 void service_set_settings(struct service *service, struct settings *settings);
@@ -137,41 +139,6 @@ MUST_CHECK static inline enum varve_status service_route(struct service *service
                ? routing_begin(&work->routing, shards_placements(service->shards),
                                service_db(service))
                : VARVE_OK;
-}
-
-/* What one request or session holds of a memory budget. A zeroed one holds nothing. */
-struct reservation {
-    size_t bytes;
-    unsigned account; /* of the token to which they are charged */
-};
-
-/*
- * The memory budgets for request bodies and for responses. Reserving adds `size` bytes to the
- * reservation, and fails (false) if the budget has less left. It also fails if the server has
- * several tokens and that of `access` would hold more than half of the budget, unless this is its
- * only reservation. A response of any size is allowed while there is no other. Releasing empties
- * the reservation. Thread safe.
- */
-bool service_reserve_body(struct service *service, const struct access *access,
-                          struct reservation *reservation, size_t size);
-void service_release_body(struct service *service, struct reservation *reservation);
-bool service_reserve_response(struct service *service, const struct access *access,
-                              struct reservation *reservation, size_t size);
-void service_release_response(struct service *service, struct reservation *reservation);
-
-/* Registers another scan or stream. Returns false if `limit` of them are running already. */
-bool service_begin_scan(struct service *service, bool is_stream, size_t limit);
-void service_end_scan(struct service *service, bool is_stream);
-
-/* Gives a request that waits for a change one of `limit` places, which `reservation` then holds. As
- * with the memory budgets, one of several tokens gets half. Ending accepts an empty reservation. */
-bool service_begin_waiting(struct service *service, const struct access *access,
-                           struct reservation *reservation, size_t limit);
-void service_end_waiting(struct service *service, struct reservation *reservation);
-/* A quarter of the connections is left to others, such as the writers for whom these wait. */
-static inline size_t service_waiting_max(size_t connections_max)
-{
-    return connections_max * 3 / 4;
 }
 
 #endif

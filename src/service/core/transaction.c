@@ -28,6 +28,8 @@
 /* Limits the memory for a transaction's copies. The input size does not bound it, because a short
  * command such as APPEND copies a whole value. */
 #define COPIED_BYTES_MAX (32u << 20) /* in addition to max_value_bytes */
+/* The most that a node reads for one condition: a block, which has no value above this size. */
+#define CONDITION_READ_BYTES (16u << 10)
 
 struct transaction_condition {
     struct varve_check check; /* `revisions` is NULL if `revision` is the only one */
@@ -773,10 +775,30 @@ enum varve_status transaction_fill(const struct transaction *transaction,
     return status;
 }
 
+enum varve_status transaction_reserve(struct transaction *transaction)
+{
+    struct work *work = transaction->work;
+
+    /* Each node validates the conditions on its one applying thread, which can neither wait nor
+     * refuse. So that work is charged here, before the batch enters the log. */
+    size_t bytes = transaction->bytes;
+    if (condition_count(transaction) > 0 && varve_replica_position(transaction->db, NULL, NULL))
+        bytes += condition_count(transaction) * CONDITION_READ_BYTES;
+    const enum varve_status status = work_reserve_bytes(work, RESOURCE_COMMITS, bytes);
+
+    const size_t ranges = transaction_range_count(transaction);
+    if (status != VARVE_OK || ranges == 0 || work->quotas == NULL)
+        return status;
+    tombstones_count(work->tombstones, transaction->db);
+    return work_reserve(work, RESOURCE_RANGE_TOMBSTONES, ranges);
+}
+
 enum varve_status transaction_seal(struct transaction *transaction)
 {
     bool writes = transaction->writes.size > 0;
     enum varve_status status = writes ? admit_conditions(transaction) : validate(transaction);
+    if (writes && status == VARVE_OK)
+        status = transaction_reserve(transaction);
     if (writes && status == VARVE_OK)
         status = transaction_fill(transaction, (struct transaction_mark){0},
                                   transaction_mark(transaction), &transaction->batch);

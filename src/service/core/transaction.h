@@ -212,11 +212,15 @@ void transaction_go_back(struct transaction *transaction, struct transaction_mar
 
 /* Committing */
 
+/* Reserves what the commit will take of the shared resources, and fails like work_reserve. Sealing
+ * does that too; this is for a caller that can no longer pause by then. */
+MUST_CHECK enum varve_status transaction_reserve(struct transaction *transaction);
+
 /*
  * Ends the execution, and releases the snapshot. If there are writes, fills `batch` for
- * transaction_submit, and fails like varve_batch_put. Otherwise there is nothing to commit, so it
- * evaluates the conditions on one snapshot: VARVE_CONFLICT, or a failure of transaction_read. After
- * VARVE_PAUSED, call it again in a new step.
+ * transaction_submit, and fails like transaction_reserve or varve_batch_put. Otherwise there is
+ * nothing to commit, so it evaluates the conditions on one snapshot: VARVE_CONFLICT, or a failure
+ * of transaction_read. After VARVE_PAUSED, call it again in a new step.
  */
 MUST_CHECK enum varve_status transaction_seal(struct transaction *transaction);
 

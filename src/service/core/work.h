@@ -1,8 +1,8 @@
 /*
  * service/core/work.h: the work of one request: for whom it is done, how much of it may be done at
- * once, and whether it has been cancelled. The unit is a byte that is read, unpacked or copied;
- * other work is converted to bytes that take about as long. For the thread that currently executes
- * the request; any thread may set `cancel`.
+ * once, what it holds of the shared resources, and whether it has been cancelled. The unit of work
+ * is a byte that is read, unpacked or copied; other work is converted to bytes that take about as
+ * long. For the thread that currently executes the request; any thread may set `cancel`.
  */
 #ifndef SERVICE_CORE_WORK_H
 #define SERVICE_CORE_WORK_H
@@ -15,13 +15,13 @@
 #include "base/status.h"
 #include "cluster/placement.h"
 #include "service/core/meter.h"
+#include "service/core/quota.h"
+#include "service/core/tombstones.h"
 
 #define WORK_TURN_BYTES (1u << 20)   /* the budget of a connection in one turn of an event loop */
 #define WORK_STEP_BYTES (4u << 20)   /* the budget of one job on a worker or scanner */
 #define WORK_ENTRY_BYTES 256u        /* the cost of a key that is read, written or visited */
 #define WORK_READ_BYTES (256u << 20) /* the values that a request may look up in all its steps */
-
-struct access;
 
 enum work_place {
     WORK_ON_LOOP, /* must not wait for the disk */
@@ -39,7 +39,8 @@ enum retry_reason {
     RETRY_SCAN,         /* it visits many keys */
     RETRY_BUDGET,       /* its turn or step is over */
     RETRY_BARRIER,      /* it reads on a node, and has passed no barrier yet */
-    RETRY_WAIT_IS_OVER, /* it is back from a barrier, or from the wait for a slot */
+    RETRY_QUOTA,        /* it needs more of a shared resource than it can have now */
+    RETRY_WAIT_IS_OVER, /* it is back from a barrier, from its line, or from the wait for a slot */
 
     /* A read or a write has failed with VARVE_MOVED. */
     RETRY_MAP_CHANGED,
@@ -66,6 +67,14 @@ struct work {
     enum varve_status barrier_status; /* with this result */
     struct routing routing;           /* its owner releases `routing.placement` */
     _Atomic int cancel;               /* for cancel_set */
+
+    /* Shared resources; see work_reserve. The owner ends with work_release_from. */
+    struct quotas *quotas;         /* borrowed; NULL: nothing is charged */
+    struct tombstones *tombstones; /* borrowed; set if `quotas` is */
+    struct reservation held[RESOURCE_COUNT];
+    struct quota_waiter waiter; /* what it has last been denied */
+    bool has_given_up;          /* its wait in line has ended without success */
+    bool must_wait_in_line;     /* work_check pauses for `waiter` instead of for the budget */
 };
 
 /* Begins a turn or a step, with a new budget. */
@@ -119,7 +128,40 @@ MUST_CHECK static inline enum varve_status work_check(struct work *work)
 {
     if (work_is_cancelled(work))
         return VARVE_CANCELLED;
-    return work_is_spent(work) ? work_pause(work, RETRY_BUDGET) : VARVE_OK;
+    if (!work_is_spent(work))
+        return VARVE_OK;
+    return work_pause(work, work->must_wait_in_line ? RETRY_QUOTA : RETRY_BUDGET);
 }
+
+/* Shared resources */
+
+/* Makes the request hold at least `amount` of the resource, charged to its token. VARVE_PAUSED: it
+ * has to wait in line for that. It keeps what it holds when it is restarted. */
+MUST_CHECK enum varve_status work_reserve(struct work *work, enum resource resource, size_t amount);
+
+/* The same for memory, of which a small amount needs no reservation. */
+MUST_CHECK static inline enum varve_status work_reserve_bytes(struct work *work,
+                                                              enum resource resource, size_t bytes)
+{
+    return bytes > LIMIT_UNCHARGED_BYTES ? work_reserve(work, resource, bytes) : VARVE_OK;
+}
+
+/* Gives back the memory that the request holds above `bytes`. */
+static inline void work_reduce_bytes(struct work *work, enum resource resource, size_t bytes)
+{
+    quota_reduce(work->quotas, resource, &work->held[resource],
+                 bytes > LIMIT_UNCHARGED_BYTES ? bytes : 0);
+}
+
+static inline void work_release(struct work *work, enum resource resource)
+{
+    quota_reduce(work->quotas, resource, &work->held[resource], 0);
+}
+
+/* Gives back `first` and all resources that follow it in the order of RESOURCE_MAP. */
+void work_release_from(struct work *work, enum resource first);
+
+/* Call it when the request's commit has ended, with its status and revision. */
+void work_end_commit(struct work *work, enum varve_status status, uint64_t revision);
 
 #endif

@@ -20,7 +20,7 @@ void follower_deinit(struct feed_follower *follower)
 }
 
 enum varve_status follower_open(struct feed_follower *follower, void (*wake)(void *context),
-                                void *context)
+                                bool (*may_hold)(void *context, size_t bytes), void *context)
 {
     struct feed_query *query = &follower->query;
     struct varve_history history;
@@ -35,6 +35,7 @@ enum varve_status follower_open(struct feed_follower *follower, void (*wake)(voi
         .has_since = query->since.is_given,
         .since = query->since.revision,
         .history = query->since.history,
+        .may_hold = may_hold,
     };
     if (query->since.has_history && query->since.history == 0) /* no store has that one */
         options.since = UINT64_MAX;
@@ -44,7 +45,7 @@ enum varve_status follower_open(struct feed_follower *follower, void (*wake)(voi
         return status;
     follower->reset = status;
     query->since = (struct feed_position){0};
-    return follower_open(follower, wake, context);
+    return follower_open(follower, wake, may_hold, context);
 }
 
 /* Lines */
@@ -138,8 +139,13 @@ enum varve_status follower_end_stream(struct feed_follower *follower, enum probl
 
 enum varve_status follower_end_poll(struct feed_follower *follower, struct buf *out)
 {
+    const uint64_t position = varve_changes_position(follower->changes);
+
+    /* It may hold a large commit, which must not stay in memory while a slow client reads. */
+    varve_changes_close(follower->changes);
+    follower->changes = NULL;
     return buf_append_format(out, "],\"history\":\"" HISTORY_FORMAT "\",\"revision\":%" PRIu64 "}",
-                             follower->history, varve_changes_position(follower->changes));
+                             follower->history, position);
 }
 
 /* Changes */

@@ -41,10 +41,13 @@ struct feed_follower {
 
 void follower_deinit(struct feed_follower *follower); /* free its scan first */
 
-/* Opens the store's feed, and fails like transaction_follow. `wake` is as in struct varve_interest.
- * An event stream whose position is refused begins as if it had none. */
+/* Opens the store's feed, and fails like transaction_follow. `wake`, `may_hold` and their
+ * `context` are as in struct varve_changes_options. An event stream whose position is refused
+ * begins as if it had none. */
 MUST_CHECK enum varve_status follower_open(struct feed_follower *follower,
-                                           void (*wake)(void *context), void *context);
+                                           void (*wake)(void *context),
+                                           bool (*may_hold)(void *context, size_t bytes),
+                                           void *context);
 
 static inline bool follower_needs_scan(const struct feed_follower *follower)
 {
@@ -60,7 +63,8 @@ MUST_CHECK enum varve_status follower_begin(struct feed_follower *follower, stru
  * next call. Whatever the result, it may have written some lines.
  * VARVE_OK: call again. VARVE_PAUSED: call again on a scanner, with a new budget.
  * VARVE_END: there are no more changes, and `wake` is armed; or a long poll is full.
- * VARVE_BUSY: call again later. Other statuses are those of transaction_next_change and of scans.
+ * VARVE_BUSY: `may_hold` has refused. Other statuses are those of transaction_next_change and of
+ * scans.
  */
 MUST_CHECK enum varve_status follower_fill(struct feed_follower *follower, struct buf *out);
 
@@ -72,7 +76,7 @@ MUST_CHECK enum varve_status follower_progress(struct feed_follower *follower, s
 /* Writes the last line of a stream. Not inside a line. */
 MUST_CHECK enum varve_status follower_end_stream(struct feed_follower *follower,
                                                  enum problem_code code, struct buf *out);
-/* Completes the document of a long poll. Only at a position. */
+/* Completes the document of a long poll, and closes the feed. Only at a position. */
 MUST_CHECK enum varve_status follower_end_poll(struct feed_follower *follower, struct buf *out);
 
 #endif

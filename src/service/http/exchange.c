@@ -77,26 +77,20 @@ enum exchange_outcome exchange_refuse(struct exchange *exchange)
     return EXCHANGE_DONE;
 }
 
+enum varve_status exchange_set_busy(struct exchange *exchange, enum resource resource)
+{
+    return problem_set(&exchange->problem, PROBLEM_BUSY, "%s is reached%s",
+                       resource_limit_text(resource),
+                       exchange->access.name[0] != '\0' ? ", or this token's share of it" : "");
+}
+
 enum exchange_outcome exchange_fail(struct exchange *exchange, enum varve_status status)
 {
-    (void)problem_set_status(&exchange->problem, status);
+    if (status == VARVE_BUSY && exchange->work.has_given_up)
+        (void)exchange_set_busy(exchange, exchange->work.waiter.resource);
+    else
+        (void)problem_set_status(&exchange->problem, status);
     return exchange_refuse(exchange);
-}
-
-enum varve_status exchange_reserve_response(struct exchange *exchange, size_t size)
-{
-    struct reservation *reservation = &exchange->response_reservation;
-    if (size > LIMIT_FREE_RESPONSE_BYTES && size > reservation->bytes &&
-        !service_reserve_response(exchange->loop->service, &exchange->access, reservation,
-                                  size - reservation->bytes))
-        return problem_set(&exchange->problem, PROBLEM_BUSY,
-                           "the memory limit for responses is reached (responses_in_flight_bytes)");
-    return VARVE_OK;
-}
-
-void exchange_release_body(struct exchange *exchange)
-{
-    service_release_body(exchange->loop->service, &exchange->body_reservation);
 }
 
 enum varve_status exchange_admit(struct exchange *exchange, struct varve_slice start,
@@ -109,30 +103,11 @@ enum varve_status exchange_admit(struct exchange *exchange, struct varve_slice s
 enum varve_status exchange_new_scan(struct exchange *exchange)
 {
     enum varve_status status = scan_new(exchange->db, &exchange->work, &exchange->scan);
-    if (status != VARVE_OK)
-        return problem_set_status(&exchange->problem, status);
-    exchange->scan->permits_max = exchange->loop->settings->config.max_streams;
-    return VARVE_OK;
-}
-
-enum varve_status exchange_take_permit(struct exchange *exchange)
-{
-    struct scan *scan = exchange->scan;
-    bool is_stream = exchange->range_form == RANGE_STREAM;
-    if (!scan->has_permit &&
-        !service_begin_scan(exchange->loop->service, is_stream, scan->permits_max))
-        return problem_set(&exchange->problem, PROBLEM_BUSY, "the limit of %zu %s is reached",
-                           scan->permits_max, is_stream ? "streams" : "long scans");
-    scan->has_permit = true;
-    return VARVE_OK;
+    return status == VARVE_OK ? VARVE_OK : problem_set_status(&exchange->problem, status);
 }
 
 void exchange_end_scan(struct exchange *exchange)
 {
-    if (exchange->scan == NULL)
-        return;
-    if (exchange->scan->has_permit)
-        service_end_scan(exchange->loop->service, exchange->range_form == RANGE_STREAM);
     scan_free(exchange->scan);
     exchange->scan = NULL;
 }
@@ -209,6 +184,8 @@ enum exchange_outcome exchange_obey(struct exchange *exchange, enum driver_verdi
         return exchange_handle(exchange);
     case DRIVER_WAIT:
         exchange_forget_attempt(exchange);
+        if (exchange->driver.reason == RETRY_QUOTA) /* it may keep only what comes before */
+            work_release_from(&exchange->work, exchange->work.waiter.resource);
         return hand_over(exchange);
     case DRIVER_OFFLOAD:
         /* The metric counts the requests that would have blocked the loop with their reads. */
@@ -219,7 +196,7 @@ enum exchange_outcome exchange_obey(struct exchange *exchange, enum driver_verdi
     return exchange_fail(exchange, status);
 }
 
-static enum exchange_outcome ask_driver(struct exchange *exchange, enum varve_status status)
+enum exchange_outcome exchange_ask_driver(struct exchange *exchange, enum varve_status status)
 {
     const enum driver_verdict verdict = driver_decide(&exchange->driver, &status);
     return exchange_obey(exchange, verdict, status);
@@ -230,7 +207,7 @@ static enum exchange_outcome ask_driver(struct exchange *exchange, enum varve_st
 static enum exchange_outcome follow_status(struct exchange *exchange, enum varve_status status)
 {
     if (status == VARVE_PAUSED || status == VARVE_WOULD_BLOCK)
-        return ask_driver(exchange, status);
+        return exchange_ask_driver(exchange, status);
     return exchange->then(exchange, status);
 }
 
@@ -268,7 +245,7 @@ enum exchange_outcome exchange_handle(struct exchange *exchange)
     if (status == VARVE_OK && exchange->route->needs_barrier)
         status = transaction_check_barrier(exchange->db, &exchange->work);
     if (status == VARVE_PAUSED)
-        return ask_driver(exchange, status);
+        return exchange_ask_driver(exchange, status);
     return status == VARVE_OK ? exchange->route->handle(exchange) : exchange_fail(exchange, status);
 }
 
@@ -329,6 +306,14 @@ enum exchange_outcome exchange_commit(struct exchange *exchange, exchange_then_f
     return hand_over(exchange);
 }
 
+enum exchange_outcome exchange_wait_in_line(struct exchange *exchange, uint64_t until_ms,
+                                            exchange_then_fn *then)
+{
+    exchange->then = then;
+    driver_plan_wait_in_line(&exchange->driver, until_ms);
+    return hand_over(exchange);
+}
+
 void exchange_submit_scan(struct exchange *exchange, exchange_task_fn *task)
 {
     exchange->task = task;
@@ -386,12 +371,12 @@ static void end_request(struct exchange *exchange)
 {
     varve_watch_close(exchange->sleeper.watch);
     placement_unref(exchange->work.routing.placement);
-    service_end_waiting(exchange->loop->service, &exchange->sleeper.place);
     target_deinit(&exchange->target);
     problem_deinit(&exchange->problem);
     json_results_deinit(&exchange->results);
     if (exchange->state != NULL)
         exchange->free_state(exchange->state);
+    work_release_from(&exchange->work, RESOURCE_CONNECTIONS);
     body_digest_free(exchange->digest);
     for (size_t i = 0; i < 2; i++)
         buf_deinit(&exchange->stream.chunks[i]);
@@ -421,11 +406,11 @@ void exchange_forget_attempt(struct exchange *exchange)
     struct response *response = &exchange->response;
 
     exchange_end_scan(exchange);
-    transaction_clear(&exchange->transaction, SIZE_MAX);
-    buf_clear(&exchange->value);
+    transaction_clear(&exchange->transaction, 2 * KEPT_BUFFER_BYTES);
+    buf_recycle(&exchange->value);
+    json_results_deinit(&exchange->results);
     exchange->work.read_bytes = 0;
 
-    service_release_response(exchange->loop->service, &exchange->response_reservation);
     varve_value_release(&response->pinned);
     buf_recycle(&response->body);
     /* `is_live` was set by the route's `prepare`, which is not called again. */
@@ -438,9 +423,7 @@ void exchange_put_back(struct exchange *exchange)
     struct event_loop *loop = exchange->loop;
     struct http_loop *http = http_loop_of(loop);
     http->exchanges--;
-    exchange_release_body(exchange);
     varve_value_release(&exchange->response.pinned);
-    service_release_response(loop->service, &exchange->response_reservation);
     exchange_end_scan(exchange);
     end_request(exchange);
     if (http->spare_exchange_count >= SPARE_EXCHANGES_MAX) {

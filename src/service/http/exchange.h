@@ -104,8 +104,7 @@ struct stream {
 /* The state of a request that may sleep (service/http/sleep.h). */
 struct sleeper {
     _Atomic int state;
-    struct reservation place; /* among the requests that may wait */
-    bool is_ended;            /* by http_end_waits */
+    bool is_ended; /* by http_end_waits */
     enum problem_code end_code;
     uint64_t until_ms;         /* the end of `wait`, by monotonic_ms; 0: it does not wait */
     uint64_t since_us;         /* when its last sleep began */
@@ -146,11 +145,11 @@ struct exchange {
     struct target target;
     const struct route *route; /* NULL if no route matches */
     struct varve_db *db;       /* set if the route needs the store */
+    bool is_exempt;            /* an administrator's, and not for keys: no limit keeps it out */
 
     /* the request's body: service/http/request.h */
-    size_t body_limit;                   /* maximum size in bytes */
-    struct reservation body_reservation; /* in the budget for bodies, so far */
-    uint64_t body_seen;                  /* bytes received so far */
+    size_t body_limit;  /* maximum size in bytes */
+    uint64_t body_seen; /* bytes received so far */
     bool drops_body;
     struct body_digest *digest; /* owned; NULL: the client sent none */
 
@@ -184,7 +183,6 @@ struct exchange {
     bool has_problem; /* send the problem instead of `response` */
     struct problem problem;
     struct response response;
-    struct reservation response_reservation; /* in the budget for responses */
 };
 
 #define EXCHANGE_KEPT_BYTES offsetof(struct exchange, loop)
@@ -201,7 +199,8 @@ static inline uint64_t exchange_revision(const struct exchange *exchange)
     return exchange->driver.write.revision;
 }
 
-/* Discards the transaction and the response, so that exchange_handle can begin again. */
+/* Discards the transaction and the response, so that exchange_handle can begin again. The
+ * request keeps its reservations. */
 void exchange_forget_attempt(struct exchange *exchange);
 
 /* Sets the response's status and type. Handlers append its body to response.body. */
@@ -225,15 +224,19 @@ MUST_CHECK enum varve_status exchange_read_tags(struct exchange *exchange, enum 
  */
 MUST_CHECK enum varve_status exchange_check_known(struct exchange *exchange, uint64_t number,
                                                   enum entity_form form);
-/*
- * Charges a large response of `size` bytes to the service's memory budget before it is built. Any
- * bytes beyond `size` are charged when it is sent. On failure the problem is set. For the thread
- * that currently uses the exchange.
- */
-MUST_CHECK enum varve_status exchange_reserve_response(struct exchange *exchange, size_t size);
+/* Reserves the memory for a response of `size` bytes before it is built, and fails like
+ * work_reserve. For the thread that currently uses the exchange. */
+MUST_CHECK static inline enum varve_status exchange_reserve_response(struct exchange *exchange,
+                                                                     size_t size)
+{
+    return exchange->is_exempt ? VARVE_OK
+                               : work_reserve_bytes(&exchange->work, RESOURCE_RESPONSES, size);
+}
+/* Sets the problem for a request that cannot have the resource, and returns its status. */
+enum varve_status exchange_set_busy(struct exchange *exchange, enum resource resource);
 /* Sends `exchange->problem` as the error response. The problem must have been set. */
 enum exchange_outcome exchange_refuse(struct exchange *exchange);
-/* Sends the error response that corresponds to `status`, an error from the store. */
+/* Sends the error response that corresponds to `status`, an error from the store or of a wait. */
 enum exchange_outcome exchange_fail(struct exchange *exchange, enum varve_status status);
 
 /* Calls transaction_admit before the request is executed. On failure the problem is set. */
@@ -242,10 +245,7 @@ MUST_CHECK enum varve_status exchange_admit(struct exchange *exchange, struct va
 
 /* Creates the exchange's scan. On failure the problem is set. */
 MUST_CHECK enum varve_status exchange_new_scan(struct exchange *exchange);
-/* Takes one of the permits for long scans or for streams, as `range_form` says. On failure the
- * problem is set. For the thread that currently uses the exchange. */
-MUST_CHECK enum varve_status exchange_take_permit(struct exchange *exchange);
-/* Frees the scan, if there is one, and its permit. It must have no iterator. */
+/* Frees the scan, if there is one. It must have no iterator. */
 void exchange_end_scan(struct exchange *exchange);
 
 /* Reads the query parameter `sync` of a write. On failure the problem is set. */
@@ -277,6 +277,9 @@ enum exchange_outcome exchange_scan(struct exchange *exchange, exchange_task_fn 
                                     exchange_then_fn *then);
 /* Commits the sealed transaction. exchange_revision then returns its revision. */
 enum exchange_outcome exchange_commit(struct exchange *exchange, exchange_then_fn *then);
+/* After work_reserve has paused: waits in line, as driver_plan_wait_in_line says. */
+enum exchange_outcome exchange_wait_in_line(struct exchange *exchange, uint64_t until_ms,
+                                            exchange_then_fn *then);
 /* Waits until somebody calls driver_deliver. */
 void exchange_suspend(struct exchange *exchange, exchange_then_fn *then);
 /* Does nothing. Pass it as `then` if the task itself sets the response or the problem. */
@@ -301,6 +304,8 @@ void exchange_free_spares(struct event_loop *loop);
 
 /* Calls the route's handler. */
 enum exchange_outcome exchange_handle(struct exchange *exchange);
+/* Asks the driver what follows `status`, and does that. */
+enum exchange_outcome exchange_ask_driver(struct exchange *exchange, enum varve_status status);
 /* Does what the driver has decided. With DRIVER_FINISH the request fails with `status`. */
 enum exchange_outcome exchange_obey(struct exchange *exchange, enum driver_verdict verdict,
                                     enum varve_status status);
@@ -311,7 +316,5 @@ enum exchange_outcome exchange_resume(struct exchange *exchange);
  * scanner thread does the work.
  */
 void exchange_close_scan(struct exchange *exchange);
-/* Releases the request body's reservation in the service's memory budget. */
-void exchange_release_body(struct exchange *exchange);
 
 #endif

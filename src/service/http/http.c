@@ -28,10 +28,23 @@
 
 #define FIELD_MEMORY_BYTES 64u /* libmicrohttpd's memory overhead per header field */
 
+/* The size of some responses is known only when they are built, such as that of a page. A GET
+ * without state of its own can drop its response, wait in line, and build it again. */
+static enum exchange_outcome reserve_built(struct exchange *exchange)
+{
+    if (exchange->has_problem || exchange->method != METHOD_GET || exchange->state != NULL)
+        return EXCHANGE_DONE;
+    const enum varve_status status =
+        exchange_reserve_response(exchange, response_bytes(&exchange->response).size);
+    return status == VARVE_OK ? EXCHANGE_DONE : exchange_ask_driver(exchange, status);
+}
+
 static enum MHD_Result follow_outcome(struct exchange *exchange, enum exchange_outcome outcome)
 {
     if (outcome == EXCHANGE_DONE && reroute_is_due(exchange))
         outcome = reroute(exchange);
+    if (outcome == EXCHANGE_DONE)
+        outcome = reserve_built(exchange);
     if (outcome == EXCHANGE_WAITS)
         return MHD_YES;
     if (outcome == EXCHANGE_DROPS)
@@ -82,6 +95,7 @@ static void *on_target(void *context, const char *target, struct MHD_Connection 
     connection_enter(&client->peer, CONNECTION_HEADER, loop->now_ms);
     client->request_read = false;
     client->request = exchange;
+    client->peer.held = exchange->work.held;
     return exchange;
 }
 
@@ -252,6 +266,7 @@ static void on_completed(void *context, struct MHD_Connection *connection, void 
     connection_enter(done->peer, CONNECTION_IDLE, precise_now_us(loop) / 1000);
     http_connection_of(done->peer)->request = NULL;
     done->peer->cancel = NULL;
+    done->peer->held = NULL;
     done->peer = NULL;
     if (done->scan != NULL && reason != MHD_REQUEST_TERMINATED_COMPLETED_OK)
         cancel_scan(done);
@@ -264,7 +279,7 @@ static void on_completed(void *context, struct MHD_Connection *connection, void 
 static void audit_deletion(struct exchange *exchange)
 {
     const struct transaction *transaction = &exchange->transaction;
-    if (!driver_is_committing(&exchange->driver) || transaction_range_count(transaction) == 0)
+    if (transaction_range_count(transaction) == 0)
         return;
     const struct logger_audit line = {
         .id = varve_slice_of(exchange->id.text, exchange->id.size),
@@ -282,9 +297,15 @@ static void audit_deletion(struct exchange *exchange)
 static void on_delivered(struct event_loop *loop, struct varve_write_request *request)
 {
     struct exchange *exchange = container_of(request, struct exchange, driver.write);
-    audit_deletion(exchange);
+    if (driver_is_committing(&exchange->driver) && request->status != VARVE_WOULD_BLOCK) {
+        audit_deletion(exchange);
+        work_end_commit(&exchange->work, request->status, request->revision);
+    }
+
     enum lifecycle_action action =
         request_wait_deliver(loop, &exchange->wait, has_iterator(exchange));
+    if (exchange->phase == EXCHANGE_BODY)
+        request_body_continue(exchange);
     sleep_on_delivered(exchange);
     if (exchange->wait.life.peer != LIFECYCLE_GONE && exchange_streams_scan(exchange))
         stream_on_filled(exchange);

@@ -1,7 +1,7 @@
 /*
  * service/http/request.h: receives a request. It checks the header before the body is sent: route,
- * token, header fields and parameters. It limits the body's size, charges it to the service's
- * memory budget and checks its digest. It does not call libmicrohttpd. For the event loop's thread
+ * token, header fields and parameters. It limits the body's size, charges it to the request's
+ * token and checks its digest. It does not call libmicrohttpd. For the event loop's thread
  * only.
  */
 #ifndef SERVICE_HTTP_REQUEST_H
@@ -16,10 +16,13 @@
  * already have checked the header's syntax. On failure the problem is set. */
 MUST_CHECK enum varve_status request_admit(struct exchange *exchange);
 /* Buffers the next part of the body. Discards it if the request has already been refused or the
- * route takes no body. */
+ * route takes no body. May suspend the connection, to wait in line for the body's memory. */
 void request_body_take(struct exchange *exchange, const char *data, size_t size);
 /* Checks the digest when the body is complete, and that the token is still valid. On failure the
  * problem is set. */
 MUST_CHECK enum varve_status request_body_end(struct exchange *exchange);
+
+/* Call it when a request whose body has waited in line is back at its loop. */
+void request_body_continue(struct exchange *exchange);
 
 #endif

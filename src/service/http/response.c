@@ -375,10 +375,23 @@ static void enter_response(struct exchange *exchange)
     if (exchange->response.streams)
         connection_enter(
             peer, exchange_streams_scan(exchange) ? CONNECTION_STREAM : CONNECTION_FOLLOW, now_ms);
-    else if (exchange->response_reservation.bytes > 0)
+    else if (exchange->work.held[RESOURCE_RESPONSES].amount > 0)
         connection_enter_charged_response(peer, now_ms);
     else
         connection_enter(peer, CONNECTION_RESPONSE, now_ms);
+}
+
+/* A slow client must hold nothing but its response. That exists by now, so it is charged with its
+ * real size even if it does not fit; http.c has sent back the requests that can wait. */
+static void keep_only_response(struct exchange *exchange)
+{
+    struct work *work = &exchange->work;
+    const size_t size = response_bytes(&exchange->response).size;
+    quota_set(work->quotas, RESOURCE_RESPONSES, exchange->access.name,
+              &work->held[RESOURCE_RESPONSES], size > LIMIT_UNCHARGED_BYTES ? size : 0);
+    work_release(work, RESOURCE_STREAMS);
+    work_release(work, RESOURCE_SCANS);
+    work_release_from(work, RESOURCE_COMMITS);
 }
 
 /* Passes the response to libmicrohttpd. MHD_NO closes the connection without a response. */
@@ -387,11 +400,8 @@ static enum MHD_Result queue_response(struct exchange *exchange)
     struct response *response = &exchange->response;
     if (exchange->has_problem && encode_problem(exchange) != VARVE_OK)
         return MHD_NO;
-    if (exchange_reserve_response(exchange, response_bytes(response).size) != VARVE_OK) {
-        exchange->has_problem = true;
-        if (encode_problem(exchange) != VARVE_OK)
-            return MHD_NO;
-    }
+    if (!response->streams)
+        keep_only_response(exchange);
     struct MHD_Response *out = response_make(exchange);
     if (out == NULL)
         return MHD_NO;

@@ -57,16 +57,15 @@ enum exchange_outcome sleep_refuse(struct exchange *exchange, enum problem_code 
 enum varve_status sleep_admit(struct exchange *exchange)
 {
     struct event_loop *loop = exchange->loop;
-    const size_t limit = service_waiting_max(event_loop_connections_max(loop));
-    if (exchange->sleeper.place.bytes > 0)
+    struct reservation *place = &exchange->work.held[RESOURCE_FOLLOWERS];
+    if (place->amount > 0)
         return VARVE_OK;
-    if (!service_begin_waiting(loop->service, &exchange->access, &exchange->sleeper.place, limit)) {
-        meter_add(&loop->meter.waits_refused, 1);
-        return problem_set(&exchange->problem, PROBLEM_BUSY,
-                           "the limit of %zu followers and waiting reads is reached (three "
-                           "quarters of max_connections; one of several tokens gets half)",
-                           limit);
-    }
+
+    /* It cannot wait in line for this, since that would take the connection that is to stay free.
+     */
+    if (!quota_take(&loop->service->quotas, RESOURCE_FOLLOWERS, exchange->access.name, place, 1,
+                    NULL))
+        return exchange_set_busy(exchange, RESOURCE_FOLLOWERS);
     if (!event_loop_watch(loop, exchange->peer, EPOLLRDHUP | EPOLLONESHOT))
         return problem_set_status(&exchange->problem, VARVE_NO_MEMORY);
     return VARVE_OK;
@@ -147,6 +146,7 @@ enum exchange_outcome sleep_or_respond(struct exchange *exchange, bool is_empty,
         until_ms = min_u64(until_ms, monotonic_ms() + min_u64(left_ms, until_ms) + 1);
     }
     exchange_forget_attempt(exchange);
+    work_release_from(&exchange->work, RESOURCE_STREAMS);
     buf_deinit(&exchange->response.body); /* many requests may sleep, and for long */
     driver_forget_waits(&exchange->driver);
     return sleep_until(exchange, until_ms, read_again);

@@ -89,15 +89,23 @@ enum exchange_outcome stream_begin(struct exchange *exchange)
     return stream_begin_bytes(exchange, fill_from_scan);
 }
 
+/* Begins the stream once it has the memory for its chunks. `status` is that of a wait in line. */
+static enum exchange_outcome fill_first(struct exchange *exchange, enum varve_status status)
+{
+    const size_t size = 2 * (LIMIT_SCAN_CHUNK_BYTES + CHUNK_SLACK_BYTES);
+    if (status != VARVE_OK)
+        return exchange_fail(exchange, status);
+    if (exchange_reserve_response(exchange, size) != VARVE_OK)
+        return exchange_wait_in_line(exchange, 0, fill_first);
+    return exchange_scan(exchange, fill_next, finish_first);
+}
+
 enum exchange_outcome stream_begin_bytes(struct exchange *exchange,
                                          enum varve_status (*fill)(struct exchange *exchange,
                                                                    struct buf *chunk))
 {
     exchange->stream.fill = fill;
-    size_t size = 2 * (LIMIT_SCAN_CHUNK_BYTES + CHUNK_SLACK_BYTES);
-    if (exchange_reserve_response(exchange, size) != VARVE_OK)
-        return exchange_refuse(exchange);
-    return exchange_scan(exchange, fill_next, finish_first);
+    return fill_first(exchange, VARVE_OK);
 }
 
 enum exchange_outcome stream_follow(struct exchange *exchange, const char *content_type,

@@ -2,33 +2,26 @@
  * meanwhile. */
 #include <stdlib.h>
 
-#include "service/config/budgets.h"
 #include "service/metrics/metrics.h"
 
 static void collect_server(struct service *service, struct metrics *metrics)
 {
-    const struct service_config *config = &metrics->settings->config;
     metrics->server.started_at = (uint64_t)service->started_at;
     metrics->server.uptime_seconds = (uint64_t)(time(NULL) - service->started_at);
     metrics->server.http_threads = service->loop_count;
     metrics->server.connections = atomic_load(&service->connections);
-    metrics->server.connections_limit =
-        file_budget_served(service->connection_files, config->max_connections);
-    metrics->server.body_bytes_used = atomic_load(&service->body_bytes);
-    metrics->server.response_bytes_used = atomic_load(&service->response_bytes);
-    metrics->server.response_bytes_limit = atomic_load(&service->response_bytes_max);
-    metrics->server.responses_refused = atomic_load(&service->responses_refused);
-    metrics->server.waiting = atomic_load(&service->waiting);
-    metrics->server.waiting_limit = service_waiting_max(metrics->server.connections_limit);
-    metrics->server.streams = atomic_load(&service->streams);
-    metrics->server.scans = atomic_load(&service->scans) + metrics->server.streams;
-    metrics->server.scans_limit = config->max_streams;
     metrics->server.reloads = atomic_load(&service->reloads);
     metrics->server.reloads_failed = atomic_load(&service->reloads_failed);
     metrics->server.log_lines_dropped = logger_dropped(service->logger);
     metrics->server.disk_size_bytes = atomic_load(&service->disk_space.size_bytes);
     metrics->server.disk_free_bytes = atomic_load(&service->disk_space.free_bytes);
     process_info_read(&metrics->process);
+
+    const struct quota_figures *totals = metrics->quotas.totals;
+    quotas_report(&service->quotas, &metrics->quotas);
+    metrics->server.scans = totals[RESOURCE_SCANS].used + totals[RESOURCE_STREAMS].used;
+    for (int resource = 0; resource < RESOURCE_COUNT; resource++)
+        metrics->server.in_line += totals[resource].waiting;
 }
 
 enum varve_status metrics_collect(struct service *service, struct metrics **ret)

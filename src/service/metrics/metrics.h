@@ -23,12 +23,10 @@ struct metrics {
     struct meter meter;        /* sum over all event loops */
     struct process_info process;
     struct { /* copied from the service and its settings */
-        uint64_t started_at, uptime_seconds, http_threads, connections, connections_limit;
-        uint64_t body_bytes_used, response_bytes_used, response_bytes_limit, responses_refused;
-        uint64_t waiting, waiting_limit;
-        uint64_t scans, streams, scans_limit, reloads, reloads_failed, log_lines_dropped;
-        uint64_t disk_size_bytes, disk_free_bytes;
+        uint64_t started_at, uptime_seconds, http_threads, connections, scans, in_line;
+        uint64_t reloads, reloads_failed, log_lines_dropped, disk_size_bytes, disk_free_bytes;
     } server;
+    struct quota_report quotas;
     struct cluster_stats cluster; /* valid in a cluster */
     bool has_store;               /* the remaining members are valid */
     struct varve_stats stats;

@@ -320,6 +320,48 @@ static void add_http(struct text *text, const struct meter *meter)
     add_requests(text, times, meter, add_request_times);
 }
 
+/* Who holds what, and who waits for what. Series that would be 0 are left out, because there is
+ * one for each token and resource. */
+static void add_quotas(struct text *text, const struct quota_report *report)
+{
+    static const struct {
+        const char *name, *type, *help;
+        size_t offset;
+    } fields[] = {
+        {"varve_token_resource_used", GAUGE, "What a token holds of a shared resource.",
+         offsetof(struct quota_figures, used)},
+        {"varve_token_requests_in_line", GAUGE, "Requests of a token that wait for a resource.",
+         offsetof(struct quota_figures, waiting)},
+        {"varve_token_requests_refused_total", COUNTER,
+         "Requests of a token that did not get a resource, at once or in time.",
+         offsetof(struct quota_figures, refused)},
+    };
+    char labels[64 + TOKEN_NAME_BYTES];
+
+    begin_metric(text, "varve_resource_limit", GAUGE, "The limit of a shared resource.");
+    for (int resource = 0; resource < RESOURCE_COUNT; resource++) {
+        snprintf(labels, sizeof labels, "{resource=\"%s\"}",
+                 resource_name((enum resource)resource));
+        add_uint(text, "varve_resource_limit", labels, report->limits[resource]);
+    }
+
+    for (size_t i = 0; i < ARRAY_COUNT(fields); i++) {
+        begin_metric(text, fields[i].name, fields[i].type, fields[i].help);
+        for (unsigned token = 0; token < report->token_count; token++) {
+            for (int resource = 0; resource < RESOURCE_COUNT; resource++) {
+                uint64_t value = 0;
+                memcpy(&value, (const char *)&report->accounts[token][resource] + fields[i].offset,
+                       sizeof value);
+                if (value == 0)
+                    continue;
+                snprintf(labels, sizeof labels, "{token=\"%s\",resource=\"%s\"}",
+                         report->names[token], resource_name((enum resource)resource));
+                add_uint(text, fields[i].name, labels, value);
+            }
+        }
+    }
+}
+
 static void add_service(struct text *text, const struct metrics *metrics)
 {
     struct service *service = metrics->service;
@@ -340,6 +382,7 @@ static void add_service(struct text *text, const struct metrics *metrics)
         add_uint(text, "varve_state", labels, health.state == (enum health_state)state);
     }
     add_http(text, meter);
+    add_quotas(text, &metrics->quotas);
     if (metrics->settings->tls != NULL)
         add_metric(text, "varve_tls_certificate_expiry_timestamp_seconds", GAUGE,
                    "When the certificate expires, in unix seconds.",

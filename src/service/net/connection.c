@@ -79,10 +79,10 @@ void connection_list_skip_pause(struct connection_list *list, uint64_t checked_m
 #define HALF_CLOSED_WORK_MS 1000u
 
 /*
- * Grace period before response_min_rate applies to a response that is charged to the memory budget.
+ * Grace period before response_min_rate applies to a connection that holds what others wait for.
  * For a distant client, TCP needs several round trips to reach full speed.
  */
-#define CHARGED_RESPONSE_GRACE_MS 2000u
+#define SHORTAGE_GRACE_MS 2000u
 
 struct tcp_view {
     bool is_tcp;
@@ -220,11 +220,13 @@ static bool is_too_slow(uint64_t age_ms, uint64_t grace_ms, uint64_t bytes, uint
 }
 
 static enum connection_verdict check_body(struct connection *connection,
-                                          const struct service_config *config, uint64_t age_ms)
+                                          const struct service_config *config, uint64_t age_ms,
+                                          bool is_awaited)
 {
+    const uint64_t bytes = connection->body_bytes;
     if (age_ms > config->request_timeout_ms ||
-        is_too_slow(age_ms, config->header_timeout_ms, connection->body_bytes,
-                    config->body_min_rate))
+        is_too_slow(age_ms, config->header_timeout_ms, bytes, config->body_min_rate) ||
+        (is_awaited && is_too_slow(age_ms, SHORTAGE_GRACE_MS, bytes, config->response_min_rate)))
         return request_overdue_if(connection, true);
     if (!read_tcp_state(connection, age_ms).peer_ended || connection_has_unread(connection))
         return CONNECTION_STAYS;
@@ -240,7 +242,7 @@ static enum connection_verdict check_body(struct connection *connection,
  * keep receiving it at the minimum rate. For a small response only the total time is limited.
  */
 static bool response_is_overdue(struct connection *connection, const struct service_config *config,
-                                uint64_t now_ms, uint64_t age_ms, bool budget_full)
+                                uint64_t now_ms, uint64_t age_ms, bool is_awaited)
 {
     struct tcp_view view = read_tcp_state(connection, age_ms);
     uint64_t bytes = connection->response_bytes;
@@ -249,8 +251,7 @@ static bool response_is_overdue(struct connection *connection, const struct serv
     if (connection->is_charged && view.is_tcp) {
         uint64_t before = connection->acked_before;
         bytes = view.acked_bytes > before ? view.acked_bytes - before : 0;
-        if (budget_full &&
-            is_too_slow(age_ms, CHARGED_RESPONSE_GRACE_MS, bytes, config->response_min_rate))
+        if (is_awaited && is_too_slow(age_ms, SHORTAGE_GRACE_MS, bytes, config->response_min_rate))
             return true;
     }
     return is_too_slow(age_ms, config->idle_timeout_ms, bytes, config->body_min_rate);
@@ -284,7 +285,7 @@ enum connection_verdict connection_check(struct connection *connection,
     case CONNECTION_HEADER:
         return check_header(connection, config, now_ms, age_ms);
     case CONNECTION_BODY:
-        return check_body(connection, config, age_ms);
+        return check_body(connection, config, age_ms, shortage->of_bodies);
     case CONNECTION_WORK:
     case CONNECTION_STREAM:
     case CONNECTION_FOLLOW:
@@ -292,7 +293,7 @@ enum connection_verdict connection_check(struct connection *connection,
         return CONNECTION_STAYS;
     case CONNECTION_RESPONSE:
         return overdue_if(
-            response_is_overdue(connection, config, now_ms, age_ms, shortage->of_memory));
+            response_is_overdue(connection, config, now_ms, age_ms, shortage->of_responses));
     }
     return CONNECTION_STAYS;
 }
@@ -327,10 +328,10 @@ static void follow_lag(int64_t *lag_ms, uint64_t passed_ms, uint64_t taken_bytes
 }
 
 /* A stream pins its snapshot and holds a permit that others may need. So it has a minimum rate,
- * and a higher one while all permits are in use. */
+ * and a higher one while a request waits for that. */
 static enum cancel_reason check_stream(struct connection *connection,
                                        const struct service_config *config, uint64_t now_ms,
-                                       uint64_t age_ms, bool lacks_permits)
+                                       uint64_t age_ms, bool is_awaited)
 {
     struct tcp_view view = read_tcp_state(connection, age_ms);
     if (!view.is_tcp)
@@ -347,24 +348,25 @@ static enum cancel_reason check_stream(struct connection *connection,
     if (response_idle_ms(connection, &view, now_ms) > config->stream_idle_ms)
         return CANCEL_STUCK;
     bool is_slow = connection->lag_ms > (int64_t)config->stream_idle_ms ||
-                   (lacks_permits && connection->busy_lag_ms > (int64_t)CHARGED_RESPONSE_GRACE_MS);
+                   (is_awaited && connection->busy_lag_ms > (int64_t)SHORTAGE_GRACE_MS);
     return is_slow ? CANCEL_SLOW : CANCEL_NONE;
 }
 
-/* A follower only has to read. One that has taken all it was sent costs no system call. */
+/* A follower only has to read, unless it holds what others wait for. One that has taken all it was
+ * sent costs no system call. */
 static enum cancel_reason check_follower(struct connection *connection,
-                                         const struct service_config *config, uint64_t now_ms)
+                                         const struct service_config *config, uint64_t now_ms,
+                                         bool is_awaited)
 {
     if (connection->taken_bytes == connection->response_bytes || unsent_bytes(connection) == 0) {
         connection->taken_bytes = connection->response_bytes;
         connection->acked_ms = 0;
+        connection->lag_ms = connection->busy_lag_ms = 0;
         return CANCEL_NONE;
     }
-    struct tcp_view view = read_tcp_state(connection, 0);
-    if (!view.is_tcp)
-        view.acked_bytes = connection->response_bytes;
-    return response_idle_ms(connection, &view, now_ms) > config->stream_idle_ms ? CANCEL_STUCK
-                                                                                : CANCEL_NONE;
+
+    const enum cancel_reason reason = check_stream(connection, config, now_ms, 0, is_awaited);
+    return reason == CANCEL_SLOW && !is_awaited ? CANCEL_NONE : reason;
 }
 
 enum cancel_reason connection_check_work(struct connection *connection,
@@ -375,7 +377,8 @@ enum cancel_reason connection_check_work(struct connection *connection,
     if (connection->cancel == NULL || connection->phase < CONNECTION_WORK)
         return CANCEL_NONE;
     if (connection->phase == CONNECTION_FOLLOW)
-        return check_follower(connection, config, now_ms);
+        return check_follower(connection, config, now_ms,
+                              shortage->of_feed || shortage->of_streams);
     if (connection->alarm_ms != 0)
         return CANCEL_NONE;
     if (age_ms > config->stream_timeout_ms)

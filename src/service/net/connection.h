@@ -15,6 +15,7 @@
 #include "service/config/config.h"
 #include "service/config/tokens.h"
 #include "service/core/meter.h"
+#include "service/core/quota.h"
 
 enum connection_phase {
     CONNECTION_NEW,         /* before the first request */
@@ -32,7 +33,6 @@ struct connection {
     struct connection *prev, *next;
     int fd;          /* borrowed from the protocol */
     bool is_watched; /* by event_loop_watch */
-    bool is_client;  /* counts towards max_connections (event_loop_admits) */
     bool shut;       /* shut down already; the protocol will close it */
     bool may_idle;   /* its client expects that an idle connection stays open, as with Redis */
     union connection_address {
@@ -49,6 +49,10 @@ struct connection {
     unsigned tries;              /* unauthenticated requests, and those with a wrong token */
     struct token token;          /* the last valid one; zeroed if there is none */
 
+    struct reservation place; /* among max_connections; empty until event_loop_admit */
+    /* Borrowed: what its request or session holds, by enum resource; NULL: it has none. */
+    const struct reservation *held;
+
     _Atomic int *cancel; /* borrowed: the flag of the work that runs for it; NULL: none */
     uint64_t alarm_ms;   /* when its request, which sleeps, wakes at the latest; 0: it is awake */
     enum connection_phase phase;
@@ -64,7 +68,8 @@ struct connection {
     uint64_t taken_bytes; /* FOLLOW: response_bytes when the client last had all of them */
     bool starved;         /* STREAM: there is no data to send yet */
     uint64_t looked_ms;   /* STREAM: when it was last checked; HALF_CLOSED: its last input */
-    /* STREAM: how far the client lags behind body_min_rate and response_min_rate, respectively */
+    /* STREAM, FOLLOW: how far the client lags behind body_min_rate and response_min_rate,
+     * respectively */
     int64_t lag_ms, busy_lag_ms;
 };
 
@@ -105,11 +110,13 @@ enum connection_verdict {
     CONNECTION_OVERDUE, /* the connection has exceeded a time limit */
 };
 
-/* What the service lacks at the moment. Connections that hold it have stricter limits. */
+/* What a connection holds while others lack it. It then has stricter limits. */
 struct shortage {
     bool of_connections; /* unauthenticated and idle connections time out */
-    bool of_memory;      /* responses were refused: charged ones have a higher minimum rate */
-    bool of_streams;     /* streams have a higher minimum rate */
+    bool of_bodies;      /* for these, response_min_rate applies */
+    bool of_responses;
+    bool of_streams;
+    bool of_feed;
 };
 
 /* Checks the time limits of a connection. Also detects that an idle one has begun a request. */

@@ -155,23 +155,20 @@ size_t event_loop_connections_max(const struct event_loop *loop)
                               loop->settings->config.max_connections);
 }
 
-bool event_loop_admits(struct event_loop *loop, struct connection *connection)
+static bool has_place(const struct connection *connection)
 {
-    _Atomic size_t *clients = &loop->service->clients;
-    if (connection->is_client)
-        return true;
-    const size_t limit = event_loop_connections_max(loop);
-    size_t others = atomic_load(clients);
-    while (others < limit && !connection->is_unauthenticated && !connection->is_client)
-        connection->is_client = atomic_compare_exchange_weak(clients, &others, others + 1);
-    return others < limit;
+    return connection->place.amount > 0;
 }
 
-static void uncount_client(struct event_loop *loop, struct connection *connection)
+static bool take_place(struct event_loop *loop, struct connection *connection, const char *token)
 {
-    if (connection->is_client)
-        atomic_fetch_sub(&loop->service->clients, 1);
-    connection->is_client = false;
+    return quota_take(&loop->service->quotas, RESOURCE_CONNECTIONS, token, &connection->place, 1,
+                      NULL);
+}
+
+static void leave_place(struct event_loop *loop, struct connection *connection)
+{
+    quota_reduce(&loop->service->quotas, RESOURCE_CONNECTIONS, &connection->place, 0);
 }
 
 /* Shuts the oldest connection that is unauthenticated, or is over the limit and sends nothing.
@@ -179,7 +176,7 @@ static void uncount_client(struct event_loop *loop, struct connection *connectio
 static bool shut_oldest_unserved(struct event_loop *loop)
 {
     for (struct connection *c = loop->connections.oldest; c != NULL; c = c->next) {
-        if (!c->is_client && !c->shut &&
+        if (!has_place(c) && !c->shut &&
             (c->is_unauthenticated || connection_is_quiet(c, UINT64_MAX))) {
             connection_shut(c);
             return true;
@@ -208,7 +205,8 @@ bool event_loop_add(struct event_loop *loop, struct connection *connection, int 
         !half_closed_end_oldest(loop) && !shut_oldest_unserved(loop) && others >= limit + allowance)
         connection_shut(connection);
     connection_list_add(&loop->connections, connection);
-    const bool is_admitted = !connection->shut && event_loop_admits(loop, connection);
+    const bool is_admitted =
+        !connection->shut && (connection->is_unauthenticated || take_place(loop, connection, ""));
     meter_add(is_admitted ? &loop->meter.connections_accepted : &loop->meter.connections_refused,
               1);
     return is_admitted;
@@ -218,7 +216,7 @@ void event_loop_remove(struct event_loop *loop, struct connection *connection, b
 {
     connection_list_remove(&loop->connections, connection);
     event_loop_unwatch(loop, connection);
-    uncount_client(loop, connection);
+    leave_place(loop, connection);
     if (connection->shut || !may_send || !half_closed_begin(loop, connection->fd))
         uncount_connection(loop);
 }
@@ -249,16 +247,24 @@ static void ring_alarms(struct event_loop *loop)
 /* Tokens. */
 
 bool event_loop_identify(struct event_loop *loop, struct connection *connection,
-                         const struct token *token)
+                         const struct token *token, bool is_exempt)
 {
-    const bool was_unauthenticated = connection->is_unauthenticated;
-    connection->is_unauthenticated = false;
-    if (!event_loop_admits(loop, connection)) {
-        connection->is_unauthenticated = was_unauthenticated;
+    /* A proxy sends the requests of many tokens over one connection. */
+    const char *name = token != NULL ? token->name : "";
+    if (has_place(connection) && strcmp(connection->token.name, name) != 0)
+        leave_place(loop, connection);
+
+    if (!take_place(loop, connection, name) && !is_exempt) {
+        if (token != NULL) /* otherwise event_loop_add has counted it */
+            meter_add(&loop->meter.connections_refused, 1);
+        if (!connection->is_unauthenticated)
+            event_loop_forget_token(loop, connection, loop->settings->config.header_timeout_ms);
         return false;
     }
-    if (was_unauthenticated)
+
+    if (connection->is_unauthenticated)
         connection->tries = 0;
+    connection->is_unauthenticated = false;
     if (token != NULL)
         connection->token = *token;
     return true;
@@ -273,7 +279,7 @@ void event_loop_forget_token(struct event_loop *loop, struct connection *connect
         connection->unauthenticated_ms = loop->now_ms;
     if (connection->phase != CONNECTION_NEW)
         connection->read_before = connection_bytes_read(connection);
-    uncount_client(loop, connection);
+    leave_place(loop, connection);
     connection->is_unauthenticated = true;
     connection->token_due_ms = loop->now_ms + timeout_ms;
     connection->token = (struct token){0};
@@ -483,15 +489,43 @@ static void on_delivered(void *context, struct varve_write_request *request)
 
 /* Deadlines. */
 
+static bool is_awaited(struct event_loop *loop, const struct connection *connection,
+                       enum resource resource)
+{
+    return connection->held != NULL &&
+           quota_is_awaited(&loop->service->quotas, resource, &connection->held[resource]);
+}
+
+/* A token that has taken its connections while there were more free ones gives the idle ones up
+ * when other tokens come. Its place is free at once, so that no more are closed than needed. */
+static void close_if_above_share(struct event_loop *loop, struct connection *connection)
+{
+    if (connection->phase != CONNECTION_IDLE || connection->shut ||
+        !quota_is_above_share(&loop->service->quotas, RESOURCE_CONNECTIONS, &connection->place) ||
+        !connection_is_quiet(connection, loop->now_ms))
+        return;
+    connection_shut(connection);
+    leave_place(loop, connection);
+}
+
+/* `*may_cut_stream` is cleared by a cancellation, because one free permit may be enough. */
 static void check_connection(struct event_loop *loop, struct connection *connection,
-                             struct shortage *shortage)
+                             bool *may_cut_stream)
 {
     const struct service_config *config = &loop->settings->config;
+    const struct shortage shortage = {
+        .of_connections = connection_count(loop) >= event_loop_connections_max(loop),
+        .of_bodies = is_awaited(loop, connection, RESOURCE_BODIES),
+        .of_responses = is_awaited(loop, connection, RESOURCE_RESPONSES),
+        .of_streams = *may_cut_stream && is_awaited(loop, connection, RESOURCE_STREAMS),
+        .of_feed = is_awaited(loop, connection, RESOURCE_FEED),
+    };
+
     const enum cancel_reason reason =
-        connection_check_work(connection, config, loop->now_ms, shortage);
+        connection_check_work(connection, config, loop->now_ms, &shortage);
     if (reason != CANCEL_NONE) {
         cancel_set(connection->cancel, reason);
-        shortage->of_streams = false; /* each tick cancels at most one stream to free a permit */
+        *may_cut_stream = false;
         if (connection->phase == CONNECTION_STREAM || connection->phase == CONNECTION_FOLLOW)
             connection_shut(connection);
     }
@@ -500,7 +534,7 @@ static void check_connection(struct event_loop *loop, struct connection *connect
     if (connection->shut)
         return;
     const enum connection_verdict verdict =
-        connection_check(connection, config, loop->now_ms, shortage);
+        connection_check(connection, config, loop->now_ms, &shortage);
     if (verdict != CONNECTION_STAYS)
         connection_shut(connection);
     if (verdict == CONNECTION_OVERDUE)
@@ -534,23 +568,16 @@ static void report_left_out(struct event_loop *loop, uint64_t now_ms)
 
 static void tick(struct event_loop *loop)
 {
-    struct service *service = loop->service;
-    const uint64_t refused =
-        atomic_load_explicit(&service->responses_refused, memory_order_relaxed);
-    struct shortage shortage = {
-        .of_connections = connection_count(loop) >= event_loop_connections_max(loop),
-        .of_memory = refused != loop->refused_before,
-        .of_streams = atomic_load_explicit(&service->streams, memory_order_relaxed) >=
-                      loop->settings->config.max_streams,
-    };
+    bool may_cut_stream = true;
     connection_list_skip_pause(&loop->connections, loop->ticked_ms, loop->now_ms);
     loop->ticked_ms = loop->now_ms;
-    loop->refused_before = refused;
     for (struct connection *c = loop->connections.oldest; c != NULL; c = c->next) {
-        check_connection(loop, c, &shortage);
+        check_connection(loop, c, &may_cut_stream);
+        close_if_above_share(loop, c);
         if (loop->protocol->on_tick != NULL)
             loop->protocol->on_tick(loop, c);
     }
+    service_tick(loop->service, loop->now_ms);
     half_closed_check(loop);
     watch_listener(loop, true);
     report_left_out(loop, loop->now_ms);

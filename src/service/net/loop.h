@@ -90,9 +90,8 @@ struct event_loop {
     struct deletion_limit deletions[LIMIT_TOKENS];
     struct connection_list connections, half_closed;
     uint64_t ticked_ms;
-    uint64_t quiet_ms;       /* when a poll last found no event in `epoll_fd`; 0: it found one */
-    uint64_t alarm_ms;       /* no connection's alarm is due before */
-    uint64_t refused_before; /* service->responses_refused at the last tick */
+    uint64_t quiet_ms; /* when a poll last found no event in `epoll_fd`; 0: it found one */
+    uint64_t alarm_ms; /* no connection's alarm is due before */
 };
 
 /* Creates an event loop that serves the connections of `listen_fd`, which it owns even on failure.
@@ -117,9 +116,9 @@ void event_loop_join(struct event_loop *loop); /* does nothing if the thread was
 
 /* The functions below are for protocols. */
 
-/* Counts a zeroed connection of the socket `fd`, and watches its deadlines from now on. Returns the
- * result of event_loop_admits. If there is no room even to refuse the client, the connection is
- * shut. */
+/* Counts a zeroed connection of the socket `fd`, and watches its deadlines from now on. Returns
+ * false if it is beyond the limit, as far as that is known without a token. If there is no room
+ * even to refuse the client, the connection is shut. */
 bool event_loop_add(struct event_loop *loop, struct connection *connection, int fd,
                     const struct sockaddr *address);
 /* Forgets a connection, just before the protocol closes its socket. If the client `may_send` more,
@@ -128,20 +127,18 @@ void event_loop_remove(struct event_loop *loop, struct connection *connection, b
 
 /* Returns how many connections all loops together serve at most. */
 size_t event_loop_connections_max(const struct event_loop *loop);
-/* Returns whether the connection may be served, and from then on counts it towards that limit
- * unless it is unauthenticated. One that was not admitted may be later, when others have closed. */
-bool event_loop_admits(struct event_loop *loop, struct connection *connection);
 
 /*
- * Records that the client has shown `token`, which is NULL if the server needs none. Returns the
- * result of event_loop_admits, and changes nothing if that is false.
+ * Records that the client has shown `token`, which is NULL if the server needs none, and charges
+ * the connection to it. Returns false if the token has all the connections that it can have; the
+ * connection then stays unauthenticated. With `is_exempt`, it is let in without a place instead.
  *
  * When a reload removes or changes the token, the loop sets the connection's `cancel` to
  * CANCEL_REVOKED and makes it unauthenticated. One that is amid a request has half a second to end
  * it.
  */
 bool event_loop_identify(struct event_loop *loop, struct connection *connection,
-                         const struct token *token);
+                         const struct token *token, bool is_exempt);
 /* Makes the connection unauthenticated. It has `timeout_ms` to show a token, if the server needs
  * one.
  */

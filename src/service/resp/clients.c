@@ -90,7 +90,7 @@ static bool identify(struct call *call, struct varve_slice user, struct varve_sl
         (void)call_refuse(call, "WRONGPASS the token is unknown");
         return false;
     }
-    if (!event_loop_identify(session->loop, &session->peer, token)) {
+    if (!event_loop_identify(session->loop, &session->peer, token, false)) {
         session->closes = true;
         (void)call_refuse(call, "ERR max number of clients reached");
         return false;

@@ -44,6 +44,9 @@ enum commands_outcome commands_serve(struct session *session, struct transaction
  * transaction. VARVE_OK: it has replied, perhaps with an error. VARVE_PAUSED, VARVE_MOVED. */
 MUST_CHECK enum varve_status commands_run_step(struct session *session);
 
+/* Replies with the error for a command that has waited in line in vain. */
+void commands_reply_busy(struct session *session);
+
 /* Continues a command that has come back to the loop without a reply. `status` is that of
  * driver_take_back. */
 enum commands_outcome commands_resume(struct session *session, enum varve_status status);

@@ -23,29 +23,38 @@ static enum varve_status queue_arguments(struct session_queue *queue, const stru
     return status;
 }
 
-void multi_queue(struct call *call, const struct command *command)
+enum varve_status multi_queue(struct call *call, const struct command *command)
 {
     struct session_queue *queue = &call->session->queue;
-    size_t before = queue->bytes.size;
-    bool fits = session_queue_reserve(call->session, call->session->input.at + call->count * 8);
-    if ((command->flags & (COMMAND_WALKS | COMMAND_NO_MULTI)) != 0 || !fits) {
+    const size_t before = queue->bytes.size;
+    if ((command->flags & (COMMAND_WALKS | COMMAND_NO_MULTI)) != 0) {
         queue->has_errors = true;
-        reply_error(call->reply,
-                    fits ? "ERR '%s' is not supported in transactions"
-                         : "ERR the transaction is too large to queue '%s'",
-                    command->name);
-        return;
+        reply_error(call->reply, "ERR '%s' is not supported in transactions", command->name);
+        return VARVE_OK;
     }
-    if (queue_arguments(queue, call) != VARVE_OK) {
-        queue->bytes.size = before;
-        queue->has_errors = true;
-        reply_status(call->reply, VARVE_NO_MEMORY);
-        return;
+
+    enum varve_status status =
+        session_queue_reserve(call->session, call->session->input.at + call->count * 8);
+    if (status == VARVE_PAUSED)
+        return status;
+    if (status == VARVE_OK)
+        status = queue_arguments(queue, call);
+
+    if (status == VARVE_OK) {
+        work_charge(&call->session->work, queue->bytes.size - before);
+        queue->count++;
+        queue->writes |= (command->flags & COMMAND_WRITES) != 0;
+        reply_simple(call->reply, "QUEUED");
+        return VARVE_OK;
     }
-    work_charge(&call->session->work, queue->bytes.size - before);
-    queue->count++;
-    queue->writes |= (command->flags & COMMAND_WRITES) != 0;
-    reply_simple(call->reply, "QUEUED");
+
+    queue->bytes.size = before;
+    queue->has_errors = true;
+    if (status == VARVE_TOO_LARGE)
+        reply_error(call->reply, "ERR the transaction is too large to queue '%s'", command->name);
+    else
+        reply_status(call->reply, status);
+    return VARVE_OK;
 }
 
 enum varve_status multi_begin(struct call *call)
@@ -112,10 +121,15 @@ enum varve_status multi_watch(struct call *call)
     const size_t watch_bytes = sizeof(struct session_watch);
     if (queue->is_open)
         return call_refuse(call, "ERR WATCH inside MULTI is not allowed");
-    if (session->work.place == WORK_ON_LOOP &&
-        !session_queue_reserve(session, session->input.at + call->count * watch_bytes))
+
+    enum varve_status status = VARVE_OK;
+    if (session->work.place == WORK_ON_LOOP)
+        status = session_queue_reserve(session, session->input.at + call->count * watch_bytes);
+    if (status == VARVE_TOO_LARGE)
         return call_refuse(call, "ERR too many keys are watched");
-    enum varve_status status = call_each_key(call, 1, watch_key);
+
+    if (status == VARVE_OK)
+        status = call_each_key(call, 1, watch_key);
     if (status == VARVE_OK) {
         reply_ok(call->reply);
     } else if (session->progress.count > 0 && !work_has_next_step(&session->work, status)) {

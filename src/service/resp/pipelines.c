@@ -110,10 +110,12 @@ static void clear(struct pipelines *pipelines)
 
 /* Ends one client's pipeline after its commit. `is_shared`: the batch had other pipelines too. */
 static void end_pipeline(struct pipelines *pipelines, struct session *session,
-                         enum varve_status status, bool is_shared)
+                         const struct varve_write_request *commit, bool is_shared)
 {
     struct driver *driver = &session->driver;
+    enum varve_status status = commit->status;
     session_audit_deletion(session, status);
+    work_end_commit(&session->work, status, commit->revision);
     if (status == VARVE_OK) {
         session_finish_pipeline(session);
         return;
@@ -143,11 +145,10 @@ static void finish(struct pipelines *pipelines)
 
     for (size_t i = 0; i < pipelines->part_count; i++) {
         const struct command_part *part = &pipelines->parts[i];
-        const enum varve_status status = part->driver.write.status;
-        if (status == VARVE_CONFLICT)
+        if (part->driver.write.status == VARVE_CONFLICT)
             meter_add(&pipelines->loop->meter.command_conflicts, 1);
         for (size_t member = 0; member < part->member_count; member++) {
-            end_pipeline(pipelines, session, status, part->member_count > 1);
+            end_pipeline(pipelines, session, &part->driver.write, part->member_count > 1);
             session_list_add_ready(pipelines->ready, session);
             session = session->next_waiting;
         }
@@ -242,6 +243,6 @@ enum varve_status pipelines_take_back(struct pipelines *pipelines, struct sessio
     if (!session->is_joined)
         return status;
 
-    end_pipeline(pipelines, session, status, false);
+    end_pipeline(pipelines, session, &driver->write, false);
     return VARVE_OK;
 }

@@ -213,15 +213,16 @@ static bool read_cursor(struct call *call, struct buf *ret_start, enum varve_sta
     return false;
 }
 
-/* Appends the key's size and the key to the walk's results. VARVE_NO_MEMORY: there is no memory, or
- * the budget for responses is used up. */
+/* Appends the key's size and the key to the walk's results. VARVE_NO_MEMORY. VARVE_PAUSED: the
+ * command has to wait in line for the memory, and then begins again. */
 static enum varve_status add_found(struct call *call, struct varve_slice key)
 {
     struct session_walk *walk = &call->session->progress.walk;
     uint32_t size = (uint32_t)key.size;
-    if (!session_reserve_reply(call->session, 2 * (walk->found.size + sizeof size + key.size)))
-        return VARVE_NO_MEMORY;
-    enum varve_status status = buf_append(&walk->found, &size, sizeof size);
+    enum varve_status status =
+        session_reserve_reply(call->session, 2 * (walk->found.size + sizeof size + key.size));
+    if (status == VARVE_OK)
+        status = buf_append(&walk->found, &size, sizeof size);
     return status == VARVE_OK ? buf_append_slice(&walk->found, key) : status;
 }
 

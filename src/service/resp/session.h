@@ -37,11 +37,11 @@ struct session_queue {
     bool has_errors; /* EXEC will be refused */
     bool writes;     /* one of the commands writes */
     size_t count;
-    struct reservation reservation; /* in the budget for bodies */
-    uint64_t since_ms;              /* when the loop first saw the reservation; 0: not yet */
-    struct buf bytes;               /* owned */
-    struct buf watched;             /* owned: an array of struct session_watch */
-    struct buf watched_keys;        /* owned */
+    size_t charged_bytes;    /* its part of the session's memory for bodies */
+    uint64_t since_ms;       /* when the loop first saw that it is large; 0: not yet */
+    struct buf bytes;        /* owned */
+    struct buf watched;      /* owned: an array of struct session_watch */
+    struct buf watched_keys; /* owned */
     /* The session's name at MULTI. It is restored if EXEC fails or has to run again. */
     struct buf name; /* owned */
 };
@@ -55,9 +55,8 @@ struct session_watch {
 struct session_progress {
     bool is_paused;  /* between two steps: reply and transaction have the results so far */
     size_t reply_at; /* where the command's reply begins */
-    struct reservation reservation; /* in the budget for bodies: what it holds meanwhile */
-    size_t done;                    /* for call_each_key */
-    uint64_t count;                 /* for the handler; 0 when it begins */
+    size_t done;     /* for call_each_key */
+    uint64_t count;  /* for the handler; 0 when it begins */
 
     struct { /* EXEC */
         bool has_begun;
@@ -91,7 +90,6 @@ struct session {
     /* input; unparsed commands begin at in_at */
     struct buf in;
     size_t in_at;
-    struct reservation in_reservation; /* in the budget for bodies */
     struct command_input input;
     struct buf arguments; /* an array of struct varve_slice, for the command in `input` */
     bool is_readable;     /* the socket may have more data */
@@ -101,10 +99,10 @@ struct session {
     /* output; unsent replies begin at out_at */
     struct reply reply;
     size_t out_at;
-    struct reservation out_reservation; /* in the budget for responses */
-    bool is_writable; /* session_send has stopped although the socket may take more */
-    bool closes;      /* close the connection after its replies have been sent */
-    size_t served;    /* served commands not yet added to the metrics */
+    bool lacks_reply_memory; /* the next command waits in line once the client has read enough */
+    bool is_writable;        /* session_send has stopped although the socket may take more */
+    bool closes;             /* close the connection after its replies have been sent */
+    size_t served;           /* served commands not yet added to the metrics */
 
     /* the current pipeline */
     bool is_joined;  /* a pipeline is open; its writes are in a transaction */
@@ -125,7 +123,8 @@ struct session {
     struct transaction transaction; /* for a command that is not in the loop's transaction */
 
     struct driver driver;
-    bool is_offloaded; /* the driver has handed the session over, and it is not back yet */
+    bool input_is_in_line; /* it was handed over to wait for the memory of its input */
+    bool is_offloaded;     /* the driver has handed the session over, and it is not back yet */
     /* The connection is broken or being closed. If a worker has the session, it is freed only after
      * the worker returns it. */
     bool is_gone;
@@ -173,9 +172,11 @@ static inline struct varve_slice session_unread(const struct session *session)
 }
 
 /* Reads from the socket, up to a limit. VARVE_END: the client has closed its sending side, or the
- * connection is broken (is_gone). VARVE_BUSY: the memory budget for large requests is used up.
+ * connection is broken (is_gone). VARVE_PAUSED: as for work_reserve.
  * VARVE_NO_MEMORY. */
 MUST_CHECK enum varve_status session_receive(struct session *session);
+/* Gives up the memory of the commands that have been served. No pipeline may be open. */
+void session_pack_input(struct session *session);
 /* Buffers input while commands cannot be served, up to about max_body_bytes, because many clients
  * send a whole pipeline before they read a reply. Returns true if it should be called again. Must
  * not be called while a pipeline is open. */
@@ -184,8 +185,8 @@ bool session_receive_ahead(struct session *session);
 /* Sends the replies that do not wait for a commit, as far as one turn allows. Returns false if some
  * of them are left. */
 bool session_send(struct session *session);
-/* Reserves memory for `size` more bytes of replies. Returns false if the budget is used up. */
-bool session_reserve_reply(struct session *session, size_t size);
+/* Reserves memory for `size` more bytes of replies, and fails like work_reserve. */
+MUST_CHECK enum varve_status session_reserve_reply(struct session *session, size_t size);
 /* Returns whether the unsent replies leave room to serve another command. May reserve memory for
  * them from the response budget. */
 bool session_has_reply_room(struct session *session);
@@ -201,13 +202,16 @@ void session_finish_pipeline(struct session *session);
 void session_refuse_pipeline(struct session *session, enum varve_status status);
 
 /* The commands after MULTI: session_queue_reserve reserves memory for `size` more bytes, and
- * session_queue_clear forgets the commands and the watched keys. */
-bool session_queue_reserve(struct session *session, size_t size);
+ * session_queue_clear forgets the commands and the watched keys. Reserving fails like work_reserve,
+ * and with VARVE_TOO_LARGE beyond max_body_bytes. */
+MUST_CHECK enum varve_status session_queue_reserve(struct session *session, size_t size);
 void session_queue_clear(struct session *session);
 void session_restore_name(struct session *session); /* to the one that it had at MULTI */
 
-/* Reserves the memory that a command holds between two steps. Returns false if it is used up. */
-bool session_pause_command(struct session *session);
+/* Reserves the memory that a command holds between two steps, and fails like work_reserve. */
+MUST_CHECK enum varve_status session_pause_command(struct session *session);
+/* Gives back the memory for bodies that the input and the queue do not need. */
+void session_reduce_input(struct session *session);
 /* Clears `progress`. May wait for the disk if the command has an iterator. */
 void session_end_command(struct session *session);
 

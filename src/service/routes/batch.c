@@ -158,6 +158,13 @@ static enum varve_status execute(struct exchange *exchange)
         if (status == VARVE_OK)
             batch->done++;
     }
+
+    /* The results wait for the next step, or for a commit, after which the response must not fail.
+     * So their memory is reserved now. */
+    if ((status == VARVE_OK || status == VARVE_PAUSED) &&
+        exchange_reserve_response(exchange, json_results_bytes_max(&exchange->results)) != VARVE_OK)
+        return VARVE_PAUSED;
+
     if (status == VARVE_OK)
         status = transaction_seal(transaction);
     if (status == VARVE_CONFLICT || batch->is_refused)
@@ -168,12 +175,7 @@ static enum varve_status execute(struct exchange *exchange)
     /* A commit that depends on nothing is not repeated, so its operations are not needed again. */
     if (status == VARVE_OK && transaction->conditions.size == 0 && transaction->map_revision == 0)
         batch_ops_deinit(&batch->ops);
-
-    /* Reserve now: the results wait for the next step, or for a commit, after which the response
-     * must not fail. */
-    enum varve_status reserved =
-        exchange_reserve_response(exchange, json_results_bytes_max(&exchange->results));
-    return reserved != VARVE_OK ? reserved : status;
+    return status;
 }
 
 static enum exchange_outcome respond(struct exchange *exchange, uint64_t revision)
@@ -266,7 +268,6 @@ static enum exchange_outcome handle_batch_again(struct exchange *exchange)
     struct batch *batch = exchange->state;
     batch->has_begun = false;
     batch->done = 0;
-    json_results_deinit(&exchange->results);
     if (!batch->traits.writes || batch->ops.count > 0)
         return exchange_parse(exchange, execute, commit);
     (void)problem_set(&exchange->problem, PROBLEM_BUSY,

@@ -15,7 +15,9 @@
 #include "service/http/sleep.h"
 #include "service/http/stream.h"
 
-#define BUSY_RETRY_MS 100u /* while the store has no memory for another large commit */
+/* A stream leaves the line after this time, and joins it again. Meanwhile it sends its heartbeat,
+ * and learns of a drain. */
+#define STREAM_IN_LINE_MS 1000u
 /* Heartbeats are sent at multiples of this time, so that idle followers wake the loop together. */
 #define HEARTBEAT_STEP_MS 250u
 
@@ -55,14 +57,14 @@ static void count_lines(struct exchange *exchange)
 static enum exchange_outcome fail(struct exchange *exchange, enum varve_status status)
 {
     struct problem *problem = &exchange->problem;
-    (void)problem_set_status(problem, status);
+    (void)exchange_fail(exchange, status);
     if (status == VARVE_HISTORY_GONE || status == VARVE_HISTORY_CHANGED) {
         struct varve_history history;
         varve_history_read(exchange->db, &history);
         problem->history = history.id;
         problem->oldest_revision = history.oldest_revision;
     }
-    return exchange_refuse(exchange);
+    return EXCHANGE_DONE;
 }
 
 /* Streams */
@@ -99,6 +101,14 @@ static enum exchange_outcome end_stream(struct exchange *exchange, enum problem_
     return EXCHANGE_DONE;
 }
 
+static exchange_then_fn produce;
+
+/* However the wait in line has ended, the stream tries again. */
+static enum exchange_outcome produce_after_line(struct exchange *exchange, enum varve_status status)
+{
+    return produce(exchange, VARVE_OK);
+}
+
 /* Makes the stream's next chunk. `status` is that of a scanner's step, or else VARVE_OK. */
 static enum exchange_outcome produce(struct exchange *exchange, enum varve_status status)
 {
@@ -116,8 +126,10 @@ static enum exchange_outcome produce(struct exchange *exchange, enum varve_statu
     if (status == VARVE_OK && chunk->size == 0 && (!is_ended || follower->in_line))
         status = fill_chunk(exchange, WORK_ON_LOOP);
     count_lines(exchange);
-    if (follower->scan == NULL) /* the initial keys are sent, so their permit is free */
+    if (follower->scan == NULL) { /* the initial keys are sent, so their permit is free */
         exchange_end_scan(exchange);
+        work_release(&exchange->work, RESOURCE_STREAMS);
+    }
     if (status_failed(status) || (is_ended && !follower->in_line))
         return end_stream(exchange, is_ended ? code : problem_code_of(status));
 
@@ -134,19 +146,29 @@ static enum exchange_outcome produce(struct exchange *exchange, enum varve_statu
     if (status != VARVE_END && status != VARVE_BUSY)
         return exchange_scan(exchange, run_fill_chunk, produce);
 
-    /* After VARVE_END the next commit wakes the follower. After VARVE_BUSY nothing would. */
+    /* It waits for the memory to read a large commit, or for the next commit. */
     buf_deinit(chunk);
-    return sleep_until(
-        exchange, status == VARVE_END ? following->heartbeat_ms : now_ms + BUSY_RETRY_MS, produce);
+    if (status == VARVE_BUSY)
+        return exchange_wait_in_line(exchange, now_ms + STREAM_IN_LINE_MS, produce_after_line);
+    return sleep_until(exchange, following->heartbeat_ms, produce);
 }
 
-static enum exchange_outcome begin_stream(struct exchange *exchange)
+/* `waited` is the status of a wait in line, or else VARVE_OK. */
+static enum exchange_outcome begin_stream(struct exchange *exchange, enum varve_status waited)
 {
     struct feed_follower *follower = follower_of(exchange);
+    if (waited != VARVE_OK)
+        return fail(exchange, waited);
+
+    /* While it sends the initial keys, it is a stream like that of a range. */
     exchange->range_form = RANGE_STREAM;
-    if (follower_needs_scan(follower) &&
-        (exchange_new_scan(exchange) != VARVE_OK || exchange_take_permit(exchange) != VARVE_OK))
-        return exchange_refuse(exchange);
+    if (follower_needs_scan(follower)) {
+        if (work_reserve(&exchange->work, RESOURCE_STREAMS, 1) != VARVE_OK)
+            return exchange_wait_in_line(exchange, 0, begin_stream);
+        if (exchange_new_scan(exchange) != VARVE_OK)
+            return exchange_refuse(exchange);
+    }
+
     enum varve_status status = follower_begin(follower, exchange->scan, stream_chunk(exchange));
     if (status != VARVE_OK)
         return fail(exchange, status);
@@ -156,16 +178,17 @@ static enum exchange_outcome begin_stream(struct exchange *exchange)
 
 /* Long polls */
 
-/* Adds changes to the response until the budget of work is spent. If the response budget refuses
- * them, the problem is set. */
+/* Adds changes to the response until the budget of work is spent. VARVE_BUSY: it has to wait in
+ * line, for the memory of its response or of a large commit. */
 static enum varve_status collect(struct exchange *exchange, enum work_place place)
 {
     struct buf *body = &exchange->response.body;
     enum varve_status status = VARVE_OK;
     work_begin(&exchange->work, place);
-    while (status == VARVE_OK && !exchange->has_problem) {
+    while (status == VARVE_OK) {
+        if (exchange_reserve_response(exchange, body->size) != VARVE_OK)
+            return VARVE_BUSY;
         status = follower_fill(follower_of(exchange), body);
-        exchange->has_problem = exchange_reserve_response(exchange, body->size) != VARVE_OK;
     }
     return status;
 }
@@ -184,8 +207,9 @@ static enum exchange_outcome respond_poll(struct exchange *exchange)
                               : fail(exchange, status);
 }
 
-/* Continues a long poll. `status` is that of a scanner's step, or else VARVE_OK. Whole commits
- * that came before a failure are sent; the next poll meets the failure again. */
+/* Continues a long poll. `status` is that of a scanner's step or of a wait in line, or else
+ * VARVE_OK. Whole commits that came before a failure are sent; the next poll meets the failure
+ * again. */
 static enum exchange_outcome poll_on(struct exchange *exchange, enum varve_status status)
 {
     const struct feed_follower *follower = follower_of(exchange);
@@ -201,8 +225,6 @@ static enum exchange_outcome poll_on(struct exchange *exchange, enum varve_statu
 
     if (status == VARVE_OK)
         status = collect(exchange, WORK_ON_LOOP);
-    if (exchange->has_problem)
-        return EXCHANGE_DONE;
 
     /* A response must not end inside a commit. During a drain the poll gets one step on a scanner,
      * and further ones only to reach the end of a commit. */
@@ -212,18 +234,17 @@ static enum exchange_outcome poll_on(struct exchange *exchange, enum varve_statu
 
     if (can_respond && follower->lines > 0)
         return respond_poll(exchange);
-    if (status_failed(status) || (status == VARVE_BUSY && sleep_is_over(exchange)))
+    if (status_failed(status) || (status == VARVE_BUSY && exchange->work.has_given_up))
         return fail(exchange, status);
+    if (status == VARVE_BUSY)
+        return exchange_wait_in_line(exchange, 0, poll_on);
     if (is_ended || sleep_is_over(exchange))
         return respond_poll(exchange);
 
-    /* It has no changes yet. After VARVE_BUSY no commit would wake it, so it tries again soon. */
+    /* It has no changes yet. */
     if (sleep_admit(exchange) != VARVE_OK)
         return exchange_refuse(exchange);
-    return sleep_until(exchange,
-                       status == VARVE_END ? exchange->sleeper.until_ms
-                                           : exchange->loop->now_ms + BUSY_RETRY_MS,
-                       poll_on);
+    return sleep_until(exchange, exchange->sleeper.until_ms, poll_on);
 }
 
 /* The request */
@@ -255,9 +276,17 @@ static enum varve_status prepare_changes(struct exchange *exchange)
     return status;
 }
 
+/* The store calls this on the thread that has the request. */
+static bool may_hold_commit(void *context, size_t bytes)
+{
+    struct work *work = &((struct exchange *)context)->work;
+    quota_reduce(work->quotas, RESOURCE_FEED, &work->held[RESOURCE_FEED], bytes);
+    return work_reserve(work, RESOURCE_FEED, bytes) == VARVE_OK;
+}
+
 static enum varve_status open_follower(struct exchange *exchange)
 {
-    return follower_open(follower_of(exchange), sleep_wake, exchange);
+    return follower_open(follower_of(exchange), sleep_wake, may_hold_commit, exchange);
 }
 
 static enum exchange_outcome begin(struct exchange *exchange, enum varve_status status)
@@ -265,7 +294,7 @@ static enum exchange_outcome begin(struct exchange *exchange, enum varve_status 
     struct feed_follower *follower = follower_of(exchange);
     work_begin(&exchange->work, WORK_ON_LOOP);
     if (status == VARVE_OK && follower->query.form != FEED_POLL)
-        return begin_stream(exchange);
+        return begin_stream(exchange, VARVE_OK);
     if (status == VARVE_OK)
         status = follower_begin(follower, NULL, &exchange->response.body);
     return status == VARVE_OK ? poll_on(exchange, VARVE_OK) : fail(exchange, status);

@@ -65,7 +65,9 @@ static enum varve_status read_lock(struct exchange *exchange, struct lock *lock)
     enum varve_status status =
         transaction_read(&exchange->transaction, buf_slice(&lock->key), &value);
     lock->is_held = status == VARVE_OK;
-    if (lock->is_held || status == VARVE_NOT_FOUND)
+    if (lock->is_held) /* the response may show the value */
+        status = exchange_reserve_response(exchange, value.data.size);
+    if (status == VARVE_OK || status == VARVE_NOT_FOUND)
         status = buf_assign(&lock->value, value.data);
     varve_value_release(&value);
     if (status == VARVE_OK)

@@ -57,13 +57,7 @@ static enum varve_status begin_scan(struct exchange *exchange)
     if (status != VARVE_OK)
         return problem_set_status(&exchange->problem, status);
 
-    if (!range->none)
-        status = sleep_watch(exchange, range->start, &range->end);
-
-    /* A page takes its permit only if it needs a second step (hold_page). */
-    if (status == VARVE_OK && exchange->range_form != RANGE_PAGE)
-        status = exchange_take_permit(exchange);
-    return status;
+    return range->none ? VARVE_OK : sleep_watch(exchange, range->start, &range->end);
 }
 
 static enum varve_status run_count(struct exchange *exchange)
@@ -71,27 +65,16 @@ static enum varve_status run_count(struct exchange *exchange)
     return scan_count(exchange->scan);
 }
 
-/* Prepares a page that needs more than one step: takes a permit and charges its memory. On failure
- * the problem is set. */
-static enum varve_status hold_page(struct exchange *exchange)
-{
-    enum varve_status status = exchange_take_permit(exchange);
-    if (status == VARVE_OK)
-        status = exchange_reserve_response(exchange, exchange->response.body.size);
-    if (status != VARVE_OK) {
-        scan_close(exchange->scan);
-        exchange_refuse(exchange);
-    }
-    return status;
-}
-
+/* A page that needs another step becomes a long scan. If it has to wait in line for that, it gives
+ * up its iterator, and begins again afterwards. */
 static enum varve_status run_page(struct exchange *exchange)
 {
     const enum varve_status status = scan_page(exchange->scan, &exchange->response.body);
-    if (status != VARVE_PAUSED)
-        return status;
-    const enum varve_status held = hold_page(exchange);
-    return held == VARVE_OK ? status : held;
+    if (status == VARVE_PAUSED &&
+        (work_reserve(&exchange->work, RESOURCE_SCANS, 1) != VARVE_OK ||
+         exchange_reserve_response(exchange, exchange->response.body.size) != VARVE_OK))
+        scan_close(exchange->scan);
+    return status;
 }
 
 /* Responds with the page, or with 304 if the client has it already. The ETag is a hash of the
@@ -120,13 +103,6 @@ static enum exchange_outcome finish_scan(struct exchange *exchange, enum varve_s
 {
     struct scan *scan = exchange->scan;
     enum cancel_reason cut = cancel_get(&exchange->work.cancel);
-    if (scan->has_permit) { /* return the permit now; the response has its own budget */
-        service_end_scan(exchange->loop->service, false);
-        scan->has_permit = false;
-    }
-
-    if (exchange->has_problem) /* from hold_page */
-        return EXCHANGE_DONE;
     if (status == VARVE_CANCELLED && cut != CANCEL_NONE)
         meter_add(&exchange->loop->meter.scans_cut[cut], 1);
     if (status == VARVE_CANCELLED && cut == CANCEL_CLIENT_GONE)
@@ -163,9 +139,13 @@ static enum exchange_outcome handle_range(struct exchange *exchange)
         return exchange_scan(exchange, run_page, finish_scan);
     if (exchange->method == METHOD_HEAD)
         return respond_head(exchange);
-    if (exchange->range_form == RANGE_COUNT)
-        return exchange_scan(exchange, run_count, finish_scan);
-    return stream_begin(exchange);
+
+    const bool counts = exchange->range_form == RANGE_COUNT;
+    const enum varve_status status =
+        work_reserve(&exchange->work, counts ? RESOURCE_SCANS : RESOURCE_STREAMS, 1);
+    if (status != VARVE_OK)
+        return exchange_ask_driver(exchange, status);
+    return counts ? exchange_scan(exchange, run_count, finish_scan) : stream_begin(exchange);
 }
 
 const struct route range_route = {

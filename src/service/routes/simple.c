@@ -67,10 +67,11 @@ static enum varve_status get_text(struct exchange *exchange)
     struct varve_value value = {0};
     const struct query_param *key = query_find(&exchange->target.query, "key");
     enum varve_status status = transaction_read(&exchange->transaction, key->value, &value);
+    if (status == VARVE_OK)
+        status = exchange_reserve_response(exchange, value.data.size);
     if (status != VARVE_OK)
         (void)exchange_fail(exchange, status);
-    else if (exchange_reserve_response(exchange, value.data.size) != VARVE_OK ||
-             write_text(exchange, value.data) != VARVE_OK)
+    else if (write_text(exchange, value.data) != VARVE_OK)
         (void)exchange_refuse(exchange);
     else
         (void)exchange_respond(exchange, HTTP_OK, representation_types[REPRESENTATION_JSON]);

@@ -27,8 +27,6 @@ struct scan {
     const struct varve_snapshot *snapshot; /* borrowed; NULL: the state at the first step */
     struct varve_iterator *iterator; /* owned; NULL before the first step and after the last */
     bool paused;                     /* the iterator is paused; the next step must resume it */
-    size_t permits_max;              /* limit on concurrent long scans (max_streams) */
-    bool has_permit;                 /* it is one of those */
     uint64_t revision;               /* the snapshot's revision; set when the iterator is created */
     uint64_t count;                  /* items counted or streamed so far */
     struct buf last_key;             /* owned: last key returned, for the next cursor */

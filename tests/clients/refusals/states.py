@@ -116,9 +116,10 @@ def compression_unknown(server):
 
 def body_budget_used(server):
     server.start("--max-body-bytes=%d" % LARGE_BYTES, "--bodies-in-flight-bytes=%d" % LARGE_BYTES,
-                 "--request-timeout-ms=1h")
+                 "--request-timeout-ms=3s")
+    server.inject("sync_hangs")  # so the body stays, with no time limit
     request = harness.make_request("PUT", "/kv/k", bytes(LARGE_BYTES), USUAL.items())
-    server.enter_context(server.daemon.connect()).send(request[:-1])
+    server.enter_context(server.daemon.connect()).send(request)
     until(lambda: b"body_bytes_in_flight %d\n" % LARGE_BYTES
           in server.ask("GET", "/metrics").body, "the body")
 
@@ -126,7 +127,7 @@ def body_budget_used(server):
 def connections_used(server):
     server.start("--max-connections=1", "--idle-timeout-ms=1h")
     until(lambda: server.enter_context(server.daemon.connect())
-          .request("GET", "/version").status == 200, "the only connection")
+          .request("GET", "/kv/absent").status == 404, "the only connection")
 
 
 def memory_used(server):

@@ -5,10 +5,12 @@ import json
 import os
 import re
 import socket
+import struct
 import time
 
 from case_process import RAW, ProcessCase
 from harness import b64, chunked, free_port, make_request, run_varved
+from nemesis import ALWAYS, Switches
 
 
 class HeaderDeadline(ProcessCase):
@@ -104,37 +106,54 @@ class RequestDeadline(ProcessCase):
         self.assertIsNone(self.get("a"))
 
 
+def in_line(daemon):
+    return daemon.request("GET", "/stats").json()["server"]["requests_in_line"]
+
+
 class BodyBudget(ProcessCase):
     env = {"VARVE_BODIES_IN_FLIGHT_BYTES": "2MiB", "VARVE_MAX_BODY_BYTES": "1MiB",
-           "VARVE_MAX_VALUE_BYTES": "1MiB"}
+           "VARVE_MAX_VALUE_BYTES": "1MiB", "VARVE_RESPONSE_MIN_RATE": "0"}
 
-    def test_bodies_over_the_budget_get_retry_after(self):
-        body = bytes(900000)
-        held = [self.daemon.connect() for _ in range(2)]
-        for number, conn in enumerate(held):
-            conn.send(make_request("PUT", "/kv/%d" % number, None,
-                                   RAW + [("Content-Length", 1000000), ("Expect", "100-continue")]))
-            self.assertEqual(conn.response(interim=True).status, 100)
-            conn.send(body)
-        self.wait_for_bodies(2 * len(body))
-        for request in (
-                make_request("PUT", "/kv/a", None, RAW + [("Content-Length", len(body))]),
-                make_request("PUT", "/kv/a", chunked(body, [50000]),
-                             RAW + [("Transfer-Encoding", "chunked")])):
-            with self.daemon.connect() as conn:
-                conn.send(request)
-                answer = conn.response()
-                self.assertIn(answer.status, (429, 503), answer)
-                self.assertTrue(answer.header("Retry-After"), answer)
-        for small in (b"x", bytes(65536)):  # announced large bodies must not block them
+    def test_bodies_over_the_budget_wait(self):
+        held = [self.announce("/kv/%d" % number, 1000000) for number in range(2)]
+        for conn in held:
+            conn.send(bytes(70000))
+        self.wait_for_bodies(2 * 1000000)  # each is charged in full
+
+        body = os.urandom(100000)
+        waiting = [self.enterContext(self.daemon.connect()) for _ in range(2)]
+        waiting[0].send(make_request("PUT", "/kv/plain", body, RAW))
+        waiting[1].send(make_request("PUT", "/kv/chunked", chunked(body, [700]),
+                                     RAW + [("Transfer-Encoding", "chunked")]))
+        self.daemon.until(lambda: in_line(self.daemon) == 2)
+        for small in (b"x", bytes(65536)):
             self.put("small", small)
             self.assertEqual(self.daemon.request("PUT", "/kv/small", chunked(small, [5000]), RAW + [
                 ("Transfer-Encoding", "chunked")]).status, 200)
+
         for conn in held:
-            conn.send(bytes(100000))
-            self.assertEqual(conn.response().status, 200)
-            conn.close()
-        self.put("a", body)
+            conn.send(bytes(930000))
+        self.assertEqual([conn.response().status for conn in held + waiting], [200] * 4)
+        self.assertEqual([self.get("plain"), self.get("chunked")], [body] * 2)
+
+    def test_body_that_waits_in_vain_is_refused_at_its_end(self):
+        switches = Switches(self.daemon.dir)
+        self.daemon.stop()
+        self.daemon.env = self.env | switches.env() | {"VARVE_REQUEST_TIMEOUT_MS": "2s"}
+        self.daemon.start()
+        switches.set("sync_hangs", ALWAYS)  # so two whole bodies stay, with no time limit
+        held = [self.announce("/kv/%d" % number, 1000000) for number in range(2)]
+        for conn in held:
+            conn.send(bytes(1000000))
+        self.wait_for_bodies(2 * 1000000)
+
+        late = self.announce("/kv/late", 100000)
+        late.send(bytes(100000))
+        answer = late.response()
+        self.assertEqual((answer.status, answer.json()["code"]), (503, "busy"), answer)
+        self.assertTrue(answer.header("Retry-After"), answer)
+        switches.clear()
+        self.assertEqual(late.request("PUT", "/kv/late", bytes(100000), RAW).status, 200)
 
     def wait_for_bodies(self, size):
         deadline = time.monotonic() + 60
@@ -155,21 +174,6 @@ class BodyBudget(ProcessCase):
             conn.send(bytes(1000))
         self.put("a", bytes(900000))
         self.assertIsNone(self.get("held"))
-
-    def test_chunked_body_over_the_budget_is_refused_at_its_end(self):
-        late = self.announce("/kv/late", 1000000)
-        held = [self.announce("/kv/%d" % n, 1000000) for n in range(2)]
-        for conn in held:
-            conn.send(bytes(999999))
-        self.wait_for_bodies(2 * 999999)
-        late.send(bytes(1000000))
-        answer = late.response()
-        self.assertEqual((answer.status, answer.json()["code"]), (503, "busy"), answer)
-        self.assertTrue(answer.header("Retry-After"), answer)
-        for conn in held:
-            conn.send(b"x")
-            self.assertEqual(conn.response().status, 200)
-        self.assertEqual(late.request("PUT", "/kv/late", bytes(1000000), RAW).status, 200)
 
     def test_ignored_body_over_the_limit(self):
         """For a route that has no body."""
@@ -200,12 +204,13 @@ class AnswerBudget(ProcessCase):
         conn.pending = conn.socket.recv(1)
         return conn
 
-    def assert_later(self, target):
+    def assert_waits(self, target):
         with self.daemon.connect() as conn:
-            answer = conn.request("GET", target)
-            self.assertEqual((answer.status, answer.json()["code"]), (503, "busy"), answer)
-            self.assertTrue(answer.header("Retry-After"), answer)
-            self.assertEqual(conn.request("GET", "/kv/small").status, 200)
+            conn.send(make_request("GET", target))
+            self.daemon.until(lambda: in_line(self.daemon) == 1)
+            self.assertEqual(self.get("small"), b"x")
+            conn.socket.setsockopt(socket.SOL_SOCKET, socket.SO_LINGER, struct.pack("ii", 1, 0))
+        self.daemon.until(lambda: in_line(self.daemon) == 0)
 
     def assert_length_costs_nothing(self):
         for query, length in (("?raw", self.size), ("", (self.size + 2) // 3 * 4),
@@ -226,21 +231,18 @@ class AnswerBudget(ProcessCase):
         self.put("text", b"\n" * 1000000)
         self.put("small", b"x")
 
-    def test_one_large_response_is_allowed_and_others_are_refused(self):
+    def test_one_large_response_is_allowed_and_others_wait(self):
         for target, least in (("/kv/big?raw", self.size), ("/kv/big", self.size // 3 * 4),
                               ("/kv/range?prefix=big", self.size // 3 * 4)):
             conn = self.hold(target)
             self.assertGreaterEqual(self.in_flight(), least)
-            for other in ("/kv/big?raw", "/kv/big", "/kv/range?prefix=b"):
-                self.assert_later(other)
+            self.assert_waits(target)
             self.assert_length_costs_nothing()
             self.assertEqual(self.daemon.request("HEAD", "/kv/text?encoding=utf8").status, 200)
             self.assertEqual(conn.response().status, 200)
             self.wait_for_none_in_flight()
             self.assertEqual(len(self.get("big")), self.size)
             self.wait_for_none_in_flight()
-        self.assertGreaterEqual(
-            self.daemon.request("GET", "/stats").json()["server"]["responses_refused"], 9)
         metrics = self.daemon.request("GET", "/metrics").body.decode()
         self.assertIn("\nvarve_http_response_bytes_in_flight 0\n", metrics)
 
@@ -309,17 +311,10 @@ class SlowReadersThatFillTheBudget(LargeValueCase):
     env = {"VARVE_RESPONSES_IN_FLIGHT_BYTES": "24MiB", "VARVE_IDLE_TIMEOUT_MS": "60m"}
 
     def test_slow_readers_release_their_budget(self):
-        peers = [self.read_slowly() for _ in range(60)]
-        deadline = time.monotonic() + 60
-        while True:
-            answer = self.daemon.request("GET", "/kv/big")
-            if answer.status == 200:
-                break
-            self.assertEqual(answer.json()["code"], "busy", answer)
-            self.assertLess(time.monotonic(), deadline)
-            for peer in peers:
-                take_some(peer)
-            time.sleep(0.1)
+        for _ in range(4):
+            self.read_slowly()
+        self.daemon.until(lambda: in_line(self.daemon) + self.timed_out() > 0)
+        answer = self.daemon.request("GET", "/kv/big")
         self.assertEqual(len(answer.json()["value"]), (self.size + 2) // 3 * 4)
         self.assertGreater(self.timed_out(), 0)
 
@@ -416,7 +411,7 @@ class FewDescriptors(ProcessCase):
                 self.assertEqual(answer.status, 200, answer)
             with self.daemon.connect() as late:
                 with contextlib.suppress(ConnectionError):
-                    late.send(make_request("GET", "/health"))
+                    late.send(make_request("GET", "/kv/a"))
                 # Refused, or closed without a response if too many were refused at once.
                 self.assertRegex(late.read_to_end(), rb"\A(HTTP/1.1 503 |\Z)")
         self.daemon.log_lines("the process may open only %d files" % self.descriptors)

@@ -69,7 +69,7 @@ static void store_open(void)
     (void)memory_budget_fit(UINT64_MAX, &config.engine);
     must_ok(db_open(tmpdir_path(&dir, "store"), &config.engine, fault_env_env(cache), false, &db,
                     NULL));
-    atomic_store(&service.db, db);
+    service_set_store(&service, db);
     atomic_store(&service.state, SERVICE_READY);
     put("cold", "ice");
     put("cool", "water");
@@ -85,6 +85,14 @@ static void use_memory_as_disk(void)
         (void)setenv("TMPDIR", "/dev/shm", 0);
 }
 
+size_t resource_used(enum resource resource)
+{
+    mutex_lock(&service.quotas.mu.lock);
+    const size_t used = service.quotas.mu.pools[resource].used;
+    mutex_unlock(&service.quotas.mu.lock);
+    return used;
+}
+
 void service_start(void)
 {
     struct settings *settings = NULL;
@@ -98,7 +106,7 @@ void service_start(void)
     service = (struct service){.config = &config, .logger = &logger};
     service.loop_count = 1;
     service.router = &all_routes;
-    mutex_init(&service.mu.lock);
+    service_init(&service);
     must_ok(settings_load(&config, &settings, NULL));
     service_set_settings(&service, settings);
     must_ok(thread_pool_new(&(struct thread_pool_options){.name = "work"}, &service.workers));
@@ -142,8 +150,7 @@ void service_stop(void)
     thread_pool_free(service.scanners);
     ck_assert_int_eq(varve_close(service_db(&service)), VARVE_OK);
     event_loop_free(loop);
-    settings_unref(service.mu.settings);
-    mutex_deinit(&service.mu.lock);
+    service_deinit(&service);
     fault_env_free(cache);
     fault_env_free(disk);
     tmpdir_remove(&dir);

@@ -62,6 +62,9 @@ void expect_response(int status, const char *part);
 void run_job_of(struct thread_pool *pool);
 void run_job(void);
 
+/* Returns what all requests together hold of the resource. */
+size_t resource_used(enum resource resource);
+
 /* A hook that sets disk_was_accessed and then waits while disk_is_blocked is set. */
 void wait_for_disk(void *context);
 

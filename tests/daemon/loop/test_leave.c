@@ -111,10 +111,9 @@ static void expect_no_resources(void)
     varve_stats_read(service_db(&service), &stats);
     ck_assert_uint_eq(stats.iterators, 0);
     ck_assert_uint_eq(stats.snapshots, 0);
-    ck_assert_uint_eq(atomic_load(&service.scans) + atomic_load(&service.streams), 0);
     ck_assert_uint_eq(atomic_load(&service.connections), 0);
-    ck_assert_uint_eq(atomic_load(&service.body_bytes), 0);
-    ck_assert_uint_eq(atomic_load(&service.response_bytes), 0);
+    for (int resource = 0; resource < RESOURCE_COUNT; resource++)
+        ck_assert_uint_eq(resource_used((enum resource)resource), 0);
     ck_assert_uint_eq(http_loop_of(loop)->exchanges, 0);
 }
 

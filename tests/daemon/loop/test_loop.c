@@ -158,7 +158,7 @@ TEST(queued_batch_ends_when_its_token_is_revoked)
     while (deferred(METER_OP_BATCH) == 0)
         sleep_us(500);
     allow_only(true);
-    while (atomic_load(&service.clients) > 0) /* until the loop has taken up the settings */
+    while (resource_used(RESOURCE_CONNECTIONS) > 0) /* until the loop has taken up the settings */
         sleep_us(500);
     run_job();
     if (http_client_receive(&asker, &response)) /* or the connection has been cut already */
@@ -226,7 +226,7 @@ TEST(page_over_deleted_keys_does_not_block_the_loop)
     run_job_of(service.scanners);
     for (unsigned i = 0; i < HIDDEN_STEPS; i++) {
         ask_for_other(NULL);
-        ck_assert_uint_eq(atomic_load(&service.scans), 1);
+        ck_assert_uint_eq(resource_used(RESOURCE_SCANS), 1);
         ck_assert(thread_pool_step(service.scanners));
     }
     ck_assert_uint_eq(others_answered, HIDDEN_STEPS);
@@ -235,20 +235,29 @@ TEST(page_over_deleted_keys_does_not_block_the_loop)
     expect_response(200, "\"items\":[{\"key\":\"hot\"");
 }
 
-/* A page that takes several steps is charged to the memory budget. The request is refused if the
- * budget or the scan slots are used up. */
-TEST_LOOP(slow_page_needs_memory_budget, 0, 2)
+/* A page that takes several steps is charged as a response and as a long scan. While it waits in
+ * line for either, it has no iterator. */
+TEST_LOOP(slow_page_waits_in_line, 0, 2)
 {
-    put_long("d", LIMIT_FREE_RESPONSE_BYTES);
+    const enum resource resource = _i == 0 ? RESOURCE_RESPONSES : RESOURCE_SCANS;
+    struct reservation others = {0};
+    struct varve_stats stats;
+    put_long("d", LIMIT_UNCHARGED_BYTES);
     delete_many();
-    atomic_store(&service.response_bytes_max, 1);
-    atomic_store(_i == 0 ? &service.response_bytes : &service.scans,
-                 64); /* as if used by other requests */
-    send_request("GET", "/kv/range?start=d", "", NULL);
+    quota_set(&service.quotas, resource, "", &others, quotas_limit(&service.quotas, resource));
+    send_request("GET", "/kv/range?start=d&limit=2", "", NULL);
     run_job_of(service.scanners);
+    while (service.quotas.waiting[resource] == 0)
+        sleep_us(500);
+    varve_stats_read(service_db(&service), &stats);
+    ck_assert_uint_eq(stats.iterators, 0);
     ck_assert(!thread_pool_step(service.scanners));
-    expect_response(503, "busy");
-    atomic_store(_i == 0 ? &service.response_bytes : &service.scans, 0);
+
+    quota_reduce(&service.quotas, resource, &others, 0);
+    run_job_of(service.scanners);
+    while (thread_pool_step(service.scanners)) {
+    }
+    expect_response(200, "\"count\":2");
 }
 
 TEST(shutdown_does_not_wait_for_deleted_keys)

@@ -110,6 +110,7 @@ class Deadline(EntranceCase):
 
 
 class FewConnections(EntranceCase):
+    tokens = {"reader": TOKENS["reader"]}  # one of several would get only half
     settings = {"max_connections": "4", "header_timeout_ms": NEVER, "idle_timeout_ms": NEVER}
 
     def test_unauthenticated_connections_keep_no_client_out(self):
@@ -139,22 +140,6 @@ class Shares(EntranceCase):
     settings = {"responses_in_flight_bytes": "64MiB", "bodies_in_flight_bytes": "8MiB",
                 "max_body_bytes": "8MiB", "response_min_rate": "0", "body_min_rate": "0"}
 
-    def deaf(self, conn):
-        conn.socket.setsockopt(socket.SOL_SOCKET, socket.SO_RCVBUF, 4096)
-        return conn
-
-    def test_unread_responses_of_one_token(self):
-        self.store("big", 7 * MIB)
-        for _ in range(6):
-            for conn, sent in ((self.resp("reader"), pack("get", "big")),
-                               (self.http(), make_request("GET", "/kv/big?raw", None,
-                                                          bearer("reader")))):
-                self.deaf(conn).send(sent)
-                conn.socket.recv(1)
-        self.assertLessEqual(self.figure("response_bytes_in_flight"), 32 * MIB)
-        self.assertEqual(self.request("reader", "GET", "/kv/big?raw").status, 503)
-        self.assertEqual(self.request("both", "GET", "/kv/big?raw").status, 200)
-
     def test_pipeline_waits_for_its_client(self):
         self.store("big", MIB)
         conn = self.resp("reader")
@@ -164,14 +149,16 @@ class Shares(EntranceCase):
             self.assertLessEqual(self.figure("response_bytes_in_flight"), 18 * MIB)
             self.assertEqual(len(conn.reply()), MIB)
 
-    def test_bodies_and_transactions_of_one_token(self):
+    def test_a_transaction_waits_for_the_memory_of_its_commands(self):
         upload = self.http()
-        upload.send(make_request("PUT", "/kv/a", bytes(3 * MIB), RAW + bearer("writer"))[:-1])
-        self.daemon.until(lambda: self.figure("body_bytes_in_flight") == 3 * MIB)
-        replies = self.resp("writer").pipeline([("multi",)] + [("set", "a", bytes(9000))] * 500)
-        self.assertIsInstance(replies[-1], ReplyError)
-        self.assertEqual(self.request("writer", "PUT", "/kv/b", bytes(3 * MIB), RAW).status, 503)
+        upload.send(make_request("PUT", "/kv/a", bytes(5 * MIB), RAW + bearer("writer"))[:-1])
+        self.daemon.until(lambda: self.figure("body_bytes_in_flight") == 5 * MIB)
+        conn = self.resp("writer")
+        conn.send(pack("multi") + pack("set", "a", bytes(9000)) * 8 + pack("exec"))
+        self.daemon.until(lambda: self.figure("requests_in_line") == 1)
         self.assertEqual(self.request("both", "PUT", "/kv/b", bytes(3 * MIB), RAW).status, 200)
+        upload.send(b"x")
+        self.assertEqual([conn.reply() for _ in range(10)], ["OK", *["QUEUED"] * 8, ["OK"] * 8])
 
     def test_begun_command_does_not_keep_a_large_buffer(self):
         conn, ping = self.resp("writer"), pack("ping")

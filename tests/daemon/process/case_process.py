@@ -426,24 +426,25 @@ class Logs(ProcessCase):
 class ConnectionLimit(ProcessCase):
     env = {"VARVE_MAX_CONNECTIONS": "8"}
 
+    def served(self):
+        """The connection of the readiness check may still be counted for a moment."""
+        conn = self.enterContext(self.daemon.connect())
+        return conn if conn.request("GET", "/kv/a").status == 404 else None
+
     def test_one_connection_too_many(self):
-        held = [self.daemon.connect() for _ in range(8)]
-        try:
-            for conn in held:
-                self.assertEqual(conn.request("GET", "/health").status, 200)
-            with self.daemon.connect() as conn:
-                answer = conn.request("GET", "/health")
-                self.assertEqual(answer.status, 503, answer)
-                self.assertTrue(answer.says_close(), answer)
-                self.assertTrue(answer.header("Retry-After"), answer)
-                self.assertTrue(conn.closed())
-            for conn in held:
-                self.assertEqual(conn.request("GET", "/health").status, 200)
-        finally:
-            for conn in held:
-                conn.close()
-        self.daemon.until(lambda: self.daemon.request("GET", "/health").status == 200,
-                          "the limit holds on after the clients left")
+        held = [self.daemon.until(self.served) for _ in range(8)]
+        with self.daemon.connect() as conn:
+            for target in ("/health", "/stats"):
+                self.assertEqual(conn.request("GET", target).status, 200)
+            answer = conn.request("GET", "/kv/a")
+            self.assertEqual(answer.status, 503, answer)
+            self.assertTrue(answer.says_close(), answer)
+            self.assertTrue(answer.header("Retry-After"), answer)
+            self.assertTrue(conn.closed())
+        for conn in held:
+            self.assertEqual(conn.request("GET", "/kv/a").status, 404)
+            conn.close()
+        self.daemon.until(self.served, "the limit holds on after the clients left")
 
 
 class NoFileDescriptors(ProcessCase):

@@ -116,28 +116,31 @@ class Settings(ReloadCase):
             for _ in range(90):
                 conn = self.daemon.connect()
                 held.append(conn)
-                self.assertEqual(conn.request("GET", "/health").status, 200)
+                self.assertEqual(conn.request("GET", "/kv/a").status, 404)
             self.configure(max_connections="8")
             self.reload()
             self.daemon.until(lambda: self.status_over_limit() == 503, "the limit does not change")
             for conn in held:
-                self.assertEqual(conn.request("GET", "/health").status, 200)
+                self.assertEqual(conn.request("GET", "/kv/a").status, 404)
         finally:
             for conn in held:
                 conn.close()
 
     def status_over_limit(self):
         try:
-            return self.daemon.request("GET", "/health").status
+            return self.daemon.request("GET", "/kv/a").status
         except (OSError, ProtocolError):
             return 503  # closed at once, because the limit is far exceeded
 
     def test_flood_over_the_limit_is_closed(self):
         """This many connections get a 503, the others are closed at once."""
-        held = [self.daemon.connect() for _ in range(8)]
+        held = [self.daemon.connect()]
         try:
+            self.daemon.until(
+                lambda: held[0].request("GET", "/stats").json()["server"]["connections"] == 1)
+            held += [self.daemon.connect() for _ in range(7)]
             for conn in held:
-                self.assertEqual(conn.request("GET", "/health").status, 200)
+                self.assertEqual(conn.request("GET", "/kv/a").status, 404)
             flood = [socket.create_connection(("127.0.0.1", self.daemon.port))
                      for _ in range(200)]
             self.daemon.until(

@@ -539,25 +539,30 @@ class NoRoomForReplies(CommandCase):
     env = {"VARVE_RESPONSES_IN_FLIGHT_BYTES": "1KiB", "VARVE_RESPONSE_MIN_RATE": "0"}
 
     def test_command_that_cannot_return_the_value_does_not_change_it(self):
-        conn, size = self.resp(), 16 << 20  # more than the buffers of the sockets hold
-        conn.call("set", "k", bytes(size))
+        size = 16 << 20  # more than the buffers of the sockets hold
+        self.resp().pipeline([("set", "k", bytes(size)), ("set", "small", bytes(1000))])
+        self.daemon.stop()
+        self.daemon.env = self.daemon.env | {"VARVE_REQUEST_TIMEOUT_MS": "2s"}
+        self.daemon.start()
+
+        writes = [("getdel", "k"), ("getset", "k", ""), ("set", "k", "", "get"),
+                  ("getex", "k", "ex", 1000)]
+        pipelines = [[call] for call in writes]
+        pipelines += [[("multi",), ("set", "other", 1), call, ("exec",)] for call in writes]
+        pipelines += [[("mget", *["small"] * 100)], [("ping", bytes(100000))]]
+        pipelines += [[("multi",), *[(name,)] * 500, ("exec",)] for name in ("command", "info")]
         with Connection(self.daemon.port) as stalled:
             stalled.send(b"GET /kv/k HTTP/1.1\r\nHost: localhost\r\n\r\n")
             stalled.socket.recv(1)
-            for call in (("getdel", "k"), ("getset", "k", ""), ("set", "k", "", "get"),
-                         ("getex", "k", "ex", 1000)):
-                self.assertRaisesRegex(ReplyError, "BUSY", conn.call, *call)
-                self.assertEqual((conn.call("strlen", "k"), conn.call("ttl", "k")), (size, -1))
-                replies = conn.pipeline([("multi",), ("set", "other", 1), call, ("exec",)])
-                self.assertRegex(str(replies[-1]), "^BUSY")
-                self.assertEqual(conn.call("exists", "other"), 0)
-            conn.call("set", "small", bytes(1000))
-            self.assertEqual(conn.call("mget", "small", "small"), [bytes(1000)] * 2)
-            self.assertRaisesRegex(ReplyError, "BUSY", conn.call, "mget", *["small"] * 100)
-            self.assertRaisesRegex(ReplyError, "BUSY", conn.call, "ping", bytes(100000))
-            for name in ("command", "info"):
-                replies = conn.pipeline([("multi",), *[(name,)] * 500, ("exec",)])
-                self.assertEqual(str(replies[-1])[:4], "BUSY", name)
+            conns = [self.resp() for _ in pipelines]
+            for conn, calls in zip(conns, pipelines):
+                conn.send(b"".join(pack(*call) for call in calls))
+            for conn, calls in zip(conns, pipelines):
+                replies = [conn.reply(raises=False) for _ in calls]
+                self.assertRegex(str(replies[-1])[:100], "^BUSY", calls[-1][0])
+                self.assertEqual(conn.pipeline([("strlen", "k"), ("ttl", "k"), ("exists", "other"),
+                                                ("mget", "small", "small")]),
+                                 [size, -1, 0, [bytes(1000)] * 2])
 
 
 class HugeReplies(CommandCase):

@@ -145,12 +145,12 @@ class Forms(FeedCase):
                          {"op": "progress", "revision": c})
 
     def test_initial_keys_are_one_snapshot(self):
-        self.start("--max-streams=1")
+        self.start("--max-streams=1", "--response-min-rate=0")
         value = os.urandom(300000)
         old = [self.write(put("k%02d" % i, value)) for i in range(40)]
         stream = self.follow("initial=true", conn=self.slow_connection())
         self.assertEqual(brief(stream.take(1)), [("start", None, old[-1], True)])
-        self.assert_problem(self.request("GET", "/changes?initial=true"), 503, "busy")
+        self.assertEqual(self.stats()["server"]["scans"]["streams_now"], 1)
         new = self.write(put("k39"))
         lines = stream.take(42)
         self.assertEqual(brief(lines), [("put", "k%02d" % i, old[i], True) for i in range(40)] +
@@ -329,14 +329,17 @@ class Ends(FeedCase):
         self.until_waiting(0)
 
     def test_long_poll_is_charged_to_the_response_budget(self):
-        self.start("--responses-in-flight-bytes=1MiB")
+        self.start("--responses-in-flight-bytes=1MiB", "--response-min-rate=0")
         self.poll("")
         self.write(put("k", bytes(12 << 20)))
         with self.slow_connection() as first:
             first.send(make_request("GET", "/changes?since=0&wait=0"))
             first.read_until(b"\r\n\r\n")
-            self.assert_problem(self.request("GET", "/changes?since=0&wait=0"), 503, "busy")
+            second = self.enterContext(self.connect())
+            second.send(make_request("GET", "/changes?since=0&wait=0"))
+            self.daemon.until(lambda: self.stats()["server"]["requests_in_line"] == 1)
             self.assertEqual(self.follow("since=0").take(2)[1]["key"], "k")
+        self.assertEqual(second.response().json()["changes"][0]["key"], "k")
 
 
 class Copies(FeedCase):

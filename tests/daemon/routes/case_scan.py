@@ -153,25 +153,13 @@ class CountOfMany(Case):
         self.assertEqual(metric(self.daemon, "varve_iterators"), 0)
 
     def test_no_more_than_the_limit(self):
-        """So many concurrent counts that some are refused. All others must return the right
-        number."""
-        seen = set()
-
-        def try_it():
-            connections = [self.connect() for _ in range(200)]
-            for conn in connections:
-                conn.send(b"GET /kv/range?count_only=true HTTP/1.1\r\nHost: localhost\r\n\r\n")
-            for conn in connections:
-                answer = conn.response()
-                seen.add(answer.status)
-                if answer.status == 200:
-                    self.assertEqual(answer.json()["count"], self.KEYS)
-                else:
-                    self.assert_problem(answer, 503, "busy")
-                    self.assertEqual(answer.header("Retry-After"), "1")
-                conn.close()
-            return seen == {200, 503}
-        until(try_it)
+        """More counts than the limit take turns."""
+        connections = [self.enterContext(self.connect()) for _ in range(100)]
+        for conn in connections:
+            conn.send(b"GET /kv/range?count_only=true HTTP/1.1\r\nHost: localhost\r\n\r\n")
+        for conn in connections:
+            self.assertLessEqual(metric(self.daemon, "varve_scans"), 48)
+            self.assertEqual(conn.response().json()["count"], self.KEYS)
 
 
 class Stream(Case):
@@ -329,6 +317,13 @@ class StreamOfMany(Case):
         self.assertIn(b"200 OK", head)
         return conn
 
+    def send_waiting(self, daemon):
+        """Asks for a stream, and returns the connection once the request waits in line."""
+        conn = self.enterContext(daemon.connect())
+        conn.send(stream_request())
+        until(lambda: metric(daemon, "varve_requests_in_line") == 1)
+        return conn
+
     def assert_cut_off(self, conn):
         """Checks that the stream ends without a last line and without a last chunk."""
         rest = conn.read_to_end()
@@ -389,14 +384,10 @@ class StreamOfMany(Case):
     def test_no_more_than_the_limit(self):
         daemon = self.begin("--max-streams", "2")
         connections = [self.open_stream(daemon) for _ in range(2)]
-        answer = daemon.request("GET", "/kv/range", headers=NDJSON)
-        self.assert_problem(answer, 503, "busy")
-        self.assertEqual(answer.header("Retry-After"), "1")
+        late = self.send_waiting(daemon)
         self.assertEqual(daemon.request("GET", "/kv/range?count_only=true").status, 200)
         connections[0].close()
-        until(lambda: metric(daemon, "varve_scans") == 1)
-        conn = self.open_stream(daemon)
-        self.assertEqual(len(conn.read_chunks().splitlines()), self.KEYS + 1)
+        self.assertEqual(len(late.response().body.splitlines()), self.KEYS + 1)
         connections[1].close()
         self.assert_all_gone(daemon)
         daemon.stop()
@@ -404,8 +395,8 @@ class StreamOfMany(Case):
     def test_slow_stream_is_closed_for_a_new_one(self):
         daemon = self.begin("--max-streams", "2", "--response-min-rate", "1GiB")
         connections = [self.open_stream(daemon) for _ in range(2)]
-        until(lambda: cut_off(daemon, "slow") > 0)
-        until(lambda: daemon.request("GET", "/kv/range?limit=1", headers=NDJSON).status == 200)
+        self.assertEqual(daemon.request("GET", "/kv/range?limit=1", headers=NDJSON).status, 200)
+        self.assertGreater(cut_off(daemon, "slow"), 0)
         for conn in connections:
             conn.close()
         self.assert_all_gone(daemon)
@@ -423,8 +414,9 @@ class StreamOfMany(Case):
     def test_budget_of_responses(self):
         daemon = self.begin("--responses-in-flight-bytes", "400000")
         conn = self.open_stream(daemon)
-        self.assert_problem(daemon.request("GET", "/kv/range", headers=NDJSON), 503, "busy")
+        late = self.send_waiting(daemon)
         conn.close()
+        self.assertEqual(late.response().status, 200)
         self.assert_all_gone(daemon)
         daemon.stop()
 

@@ -116,15 +116,14 @@ static void service_setup(void)
     config_init(&config);
     logger = (struct logger){.fd = STDERR_FILENO, .level = VARVE_LOG_ERROR};
     service = (struct service){.config = &config, .logger = &logger};
-    mutex_init(&service.mu.lock);
+    service_init(&service);
     must_ok(settings_load(&config, &settings, NULL));
     service_set_settings(&service, settings);
 }
 
 static void service_teardown(void)
 {
-    settings_unref(service.mu.settings);
-    mutex_deinit(&service.mu.lock);
+    service_deinit(&service);
 }
 
 /* Starts a loop and connects to it. */

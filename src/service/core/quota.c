@@ -1,0 +1,361 @@
+/*
+ * One lock guards everything. It is taken for a new connection and for large requests, but not for
+ * a small request. Whenever something is given back, serve_lines_locked passes it on.
+ */
+#include "service/core/quota.h"
+
+#include <stdio.h>
+#include <string.h>
+
+#include "base/minmax.h"
+#include "service/core/meter.h"
+
+static const struct {
+    const char *name, *limit_text;
+} resources[] = {
+#define RESOURCE_ROW(name, label, text) [RESOURCE_##name] = {(label), (text)},
+    RESOURCE_MAP(RESOURCE_ROW)
+#undef RESOURCE_ROW
+};
+
+const char *resource_name(enum resource resource)
+{
+    return resources[resource].name;
+}
+
+const char *resource_limit_text(enum resource resource)
+{
+    return resources[resource].limit_text;
+}
+
+void quotas_init(struct quotas *quotas)
+{
+    mutex_init(&quotas->mu.lock);
+}
+
+void quotas_deinit(struct quotas *quotas)
+{
+    mutex_deinit(&quotas->mu.lock);
+}
+
+/* Accounts */
+
+static bool token_is_idle_locked(const struct quotas *quotas, unsigned token)
+{
+    for (int resource = 0; resource < RESOURCE_COUNT; resource++) {
+        const struct quota_account *account = &quotas->mu.pools[resource].accounts[token];
+        if (account->used > 0 || account->waiting > 0)
+            return false;
+    }
+    return true;
+}
+
+static unsigned token_index_locked(struct quotas *quotas, const char *name)
+{
+    unsigned token = 0;
+    while (token < quotas->mu.token_count && strcmp(quotas->mu.names[token], name) != 0)
+        token++;
+    if (token < quotas->mu.token_count)
+        return token;
+
+    /* Reloads have brought more names than fit, so the new one replaces one that holds nothing. If
+     * there is none, it shares the last entry. */
+    if (token == QUOTA_TOKENS_MAX) {
+        token = 0;
+        while (token < QUOTA_TOKENS_MAX - 1 && !token_is_idle_locked(quotas, token))
+            token++;
+    } else {
+        quotas->mu.token_count++;
+    }
+    snprintf(quotas->mu.names[token], TOKEN_NAME_BYTES, "%s", name);
+    return token;
+}
+
+/* A reservation that holds something stays with its token, even if the client has shown another. */
+static struct quota_account *open_account_locked(struct quotas *quotas, enum resource resource,
+                                                 const char *token, struct reservation *reservation)
+{
+    if (reservation->amount == 0)
+        reservation->token = token_index_locked(quotas, token);
+    return &quotas->mu.pools[resource].accounts[reservation->token];
+}
+
+static void charge_locked(struct quota_pool *pool, struct reservation *reservation, size_t amount)
+{
+    struct quota_account *account = &pool->accounts[reservation->token];
+    account->used = account->used - reservation->amount + amount;
+    pool->used = pool->used - reservation->amount + amount;
+    reservation->amount = amount;
+}
+
+/* The rules. Both look at a request as if it held nothing yet, and asked for all at once. */
+
+static size_t free_for_locked(const struct quota_pool *pool, const struct reservation *reservation)
+{
+    return left_of(pool->limit, pool->used - reservation->amount);
+}
+
+/* A request of any size can be served: it needs at most half of the resource to be free. */
+static bool fits_locked(const struct quota_pool *pool, const struct reservation *reservation,
+                        size_t amount)
+{
+    return min_u64(amount, pool->limit - pool->limit / 2) <= free_for_locked(pool, reservation);
+}
+
+/* A token may hold as much as is free, or one request. So a greedy token gets half, a second one
+ * half of the rest, and something is always left. (Choudhury and Hahne, "Dynamic Queue Length
+ * Thresholds for Shared-Memory Packet Switches", 1998.) */
+static bool is_within_share_locked(const struct quotas *quotas, const struct quota_pool *pool,
+                                   const struct reservation *reservation, size_t amount)
+{
+    const size_t others = pool->accounts[reservation->token].used - reservation->amount;
+    return !quotas->mu.has_several_tokens || others == 0 ||
+           others + amount <= free_for_locked(pool, reservation);
+}
+
+/* Lines */
+
+/* Takes the waiter that follows `before`, or the first, out of the line. It is then the loop's. */
+static void end_wait_locked(struct quotas *quotas, struct quota_account *account,
+                            struct quota_waiter *before, enum varve_status status)
+{
+    struct quota_waiter **link = before != NULL ? &before->next : &account->first;
+    struct quota_waiter *waiter = *link;
+    *link = waiter->next;
+    if (account->last == waiter)
+        account->last = before;
+    account->waiting--;
+    quotas->waiting[waiter->resource]--;
+
+    struct varve_write_request *request = waiter->request;
+    request->status = status;
+    request->next = NULL;
+    request->receiver->deliver(request->receiver, request);
+}
+
+/* Serves the requests that hold a part already, such as a body of unknown length. They stand at the
+ * front of their line. If they all waited until the rest fits, none of them might ever end. So one
+ * continues as soon as the other requests leave any room, which is always so for the one that has
+ * grown last. */
+static void serve_holders_locked(struct quotas *quotas, struct quota_pool *pool,
+                                 struct quota_account *account)
+{
+    struct quota_waiter *before = NULL, *waiter = account->first;
+    while (waiter != NULL && waiter->reservation->amount > 0) {
+        struct quota_waiter *next = waiter->next;
+        if (fits_locked(pool, waiter->reservation, 1) &&
+            is_within_share_locked(quotas, pool, waiter->reservation, 1)) {
+            charge_locked(pool, waiter->reservation, waiter->amount);
+            end_wait_locked(quotas, account, before, VARVE_OK);
+        } else {
+            before = waiter;
+        }
+        waiter = next;
+    }
+}
+
+/* Returns the line that has waited longest for its turn, or NULL. The line of a token that is at
+ * its share is passed over, so it holds up nobody else. */
+static struct quota_account *next_line_locked(const struct quotas *quotas, struct quota_pool *pool)
+{
+    struct quota_account *next = NULL;
+    for (unsigned token = 0; token < quotas->mu.token_count; token++) {
+        struct quota_account *account = &pool->accounts[token];
+        const struct quota_waiter *first = account->first;
+        if (first != NULL && (next == NULL || account->turn < next->turn) &&
+            is_within_share_locked(quotas, pool, first->reservation, first->amount))
+            next = account;
+    }
+    return next;
+}
+
+static void serve_lines_locked(struct quotas *quotas, enum resource resource)
+{
+    struct quota_pool *pool = &quotas->mu.pools[resource];
+    pool->is_blocked = false;
+    if (quotas->waiting[resource] == 0)
+        return;
+
+    for (unsigned token = 0; token < quotas->mu.token_count; token++)
+        serve_holders_locked(quotas, pool, &pool->accounts[token]);
+
+    for (;;) {
+        struct quota_account *account = next_line_locked(quotas, pool);
+        if (account == NULL)
+            return;
+
+        /* Smaller requests must not pass it, or a large one would wait for ever. */
+        const struct quota_waiter *first = account->first;
+        pool->is_blocked = !fits_locked(pool, first->reservation, first->amount);
+        if (pool->is_blocked)
+            return;
+
+        account->turn = ++pool->turns;
+        charge_locked(pool, first->reservation, first->amount);
+        end_wait_locked(quotas, account, NULL, VARVE_OK);
+    }
+}
+
+void quota_wait(struct quotas *quotas, struct quota_waiter *waiter)
+{
+    const enum resource resource = waiter->resource;
+    mutex_lock(&quotas->mu.lock);
+    struct quota_account *account =
+        open_account_locked(quotas, resource, waiter->token, waiter->reservation);
+
+    const bool goes_first = account->first == NULL || waiter->reservation->amount > 0;
+    struct quota_waiter **link = goes_first ? &account->first : &account->last->next;
+    waiter->next = *link;
+    *link = waiter;
+    if (waiter->next == NULL)
+        account->last = waiter;
+    account->waiting++;
+    quotas->waiting[resource]++;
+
+    serve_lines_locked(quotas, resource); /* something may have become free since quota_take */
+    mutex_unlock(&quotas->mu.lock);
+}
+
+static void expire_line_locked(struct quotas *quotas, struct quota_account *account,
+                               uint64_t now_ms)
+{
+    struct quota_waiter *before = NULL, *waiter = account->first;
+    while (waiter != NULL) {
+        struct quota_waiter *next = waiter->next;
+        if (cancel_get(waiter->cancel) != CANCEL_NONE) {
+            end_wait_locked(quotas, account, before, VARVE_CANCELLED);
+        } else if (now_ms >= waiter->until_ms) {
+            account->refused++;
+            end_wait_locked(quotas, account, before, VARVE_BUSY);
+        } else {
+            before = waiter;
+        }
+        waiter = next;
+    }
+}
+
+void quotas_expire(struct quotas *quotas, uint64_t now_ms)
+{
+    for (int resource = 0; resource < RESOURCE_COUNT; resource++) {
+        if (quotas->waiting[resource] == 0)
+            continue;
+        mutex_lock(&quotas->mu.lock);
+        for (unsigned token = 0; token < quotas->mu.token_count; token++)
+            expire_line_locked(quotas, &quotas->mu.pools[resource].accounts[token], now_ms);
+        serve_lines_locked(quotas, (enum resource)resource);
+        mutex_unlock(&quotas->mu.lock);
+    }
+}
+
+/* Taking and giving back */
+
+bool quota_take(struct quotas *quotas, enum resource resource, const char *token,
+                struct reservation *reservation, size_t amount, struct quota_waiter *ret_waiter)
+{
+    struct quota_pool *pool = &quotas->mu.pools[resource];
+    if (amount <= reservation->amount)
+        return true;
+
+    mutex_lock(&quotas->mu.lock);
+    struct quota_account *account = open_account_locked(quotas, resource, token, reservation);
+    const bool is_its_turn =
+        reservation->amount > 0 || (account->first == NULL && !pool->is_blocked);
+    const bool is_granted = is_its_turn && fits_locked(pool, reservation, amount) &&
+                            is_within_share_locked(quotas, pool, reservation, amount);
+    if (is_granted)
+        charge_locked(pool, reservation, amount);
+    else if (ret_waiter == NULL)
+        account->refused++;
+    mutex_unlock(&quotas->mu.lock);
+
+    if (!is_granted && ret_waiter != NULL)
+        *ret_waiter = (struct quota_waiter){
+            .resource = resource, .reservation = reservation, .token = token, .amount = amount};
+    return is_granted;
+}
+
+void quota_set(struct quotas *quotas, enum resource resource, const char *token,
+               struct reservation *reservation, size_t amount)
+{
+    if (amount == reservation->amount)
+        return;
+    mutex_lock(&quotas->mu.lock);
+    (void)open_account_locked(quotas, resource, token, reservation);
+    charge_locked(&quotas->mu.pools[resource], reservation, amount);
+    serve_lines_locked(quotas, resource);
+    mutex_unlock(&quotas->mu.lock);
+}
+
+/* Limits */
+
+void quotas_set_limit(struct quotas *quotas, enum resource resource, size_t limit)
+{
+    mutex_lock(&quotas->mu.lock);
+    quotas->mu.pools[resource].limit = limit;
+    serve_lines_locked(quotas, resource);
+    mutex_unlock(&quotas->mu.lock);
+}
+
+/* The next quotas_expire serves those who have waited only for their share. */
+void quotas_set_shared(struct quotas *quotas, bool has_several_tokens)
+{
+    mutex_lock(&quotas->mu.lock);
+    quotas->mu.has_several_tokens = has_several_tokens;
+    mutex_unlock(&quotas->mu.lock);
+}
+
+size_t quotas_limit(struct quotas *quotas, enum resource resource)
+{
+    mutex_lock(&quotas->mu.lock);
+    const size_t limit = quotas->mu.pools[resource].limit;
+    mutex_unlock(&quotas->mu.lock);
+    return limit;
+}
+
+/* Questions. The reservation may be another thread's, so it is read under the lock. */
+
+bool quota_is_awaited(struct quotas *quotas, enum resource resource,
+                      const struct reservation *reservation)
+{
+    const struct quota_pool *pool = &quotas->mu.pools[resource];
+    if (reservation->amount == 0 || quotas->waiting[resource] == 0)
+        return false;
+
+    mutex_lock(&quotas->mu.lock);
+    const bool is_awaited = pool->is_blocked || pool->accounts[reservation->token].first != NULL;
+    mutex_unlock(&quotas->mu.lock);
+    return is_awaited;
+}
+
+bool quota_is_above_share(struct quotas *quotas, enum resource resource,
+                          const struct reservation *reservation)
+{
+    mutex_lock(&quotas->mu.lock);
+    const bool is_above =
+        reservation->amount > 0 && !is_within_share_locked(quotas, &quotas->mu.pools[resource],
+                                                           reservation, reservation->amount);
+    mutex_unlock(&quotas->mu.lock);
+    return is_above;
+}
+
+void quotas_report(struct quotas *quotas, struct quota_report *report)
+{
+    mutex_lock(&quotas->mu.lock);
+    report->token_count = quotas->mu.token_count;
+    memcpy(report->names, quotas->mu.names, sizeof report->names);
+
+    for (int resource = 0; resource < RESOURCE_COUNT; resource++) {
+        const struct quota_pool *pool = &quotas->mu.pools[resource];
+        struct quota_figures *total = &report->totals[resource];
+        report->limits[resource] = pool->limit;
+        total->used = pool->used;
+        total->waiting = quotas->waiting[resource];
+        for (unsigned token = 0; token < report->token_count; token++) {
+            const struct quota_account *account = &pool->accounts[token];
+            report->accounts[token][resource] =
+                (struct quota_figures){account->used, account->waiting, account->refused};
+            total->refused += account->refused;
+        }
+    }
+    mutex_unlock(&quotas->mu.lock);
+}

@@ -1,0 +1,154 @@
+/*
+ * service/core/quota.h: the resources that all clients share, and what each token may hold of them.
+ * Both ports charge everything here. A request that does not fit waits in its token's line, and
+ * the lines take turns. "Shared resources" in README.md has the argument. Thread safe; a
+ * reservation is changed by one thread at a time.
+ */
+#ifndef SERVICE_CORE_QUOTA_H
+#define SERVICE_CORE_QUOTA_H
+
+#include <stdatomic.h>
+#include <stdbool.h>
+#include <stddef.h>
+#include <stdint.h>
+
+#include <varve/async.h>
+
+#include "base/status.h"
+#include "os/sync.h"
+#include "service/config/limits.h"
+#include "service/config/tokens.h"
+
+/* X(name, label in the metrics, the limit as an error names it). A request takes them in this
+ * order, so two requests never wait for each other. */
+#define RESOURCE_MAP(X)                                                                            \
+    X(CONNECTIONS, "connections", "the limit of connections (max_connections)")                    \
+    X(FOLLOWERS, "followers",                                                                      \
+      "the limit of followers and waiting reads (three quarters of max_connections)")              \
+    X(BODIES, "body_bytes", "the memory limit for request bodies (bodies_in_flight_bytes)")        \
+    X(STREAMS, "streams", "the limit of streams (max_streams)")                                    \
+    X(SCANS, "scans", "the limit of long scans (max_streams)")                                     \
+    X(FEED, "feed_bytes", "the memory limit for large commits that followers read")                \
+    X(RESPONSES, "response_bytes", "the memory limit for responses (responses_in_flight_bytes)")   \
+    X(COMMITS, "commit_bytes", "the limit of large writes that wait for their commit")             \
+    X(RANGE_TOMBSTONES, "range_tombstones",                                                        \
+      "the limit of deleted ranges that compaction has not removed yet")
+
+enum resource {
+#define RESOURCE_ENUM(name, label, text) RESOURCE_##name,
+    RESOURCE_MAP(RESOURCE_ENUM)
+#undef RESOURCE_ENUM
+        RESOURCE_COUNT
+};
+
+/* Both return static text. */
+const char *resource_name(enum resource resource);
+const char *resource_limit_text(enum resource resource);
+
+/* What one token holds of one resource, and its requests that wait for more. */
+struct quota_account {
+    size_t used;
+    struct quota_waiter *first, *last; /* the line; `last` is valid if there is a first */
+    size_t waiting;
+    uint64_t turn;    /* when the line was last served, by quota_pool.turns */
+    uint64_t refused; /* requests that have not got what they asked for */
+};
+
+/* What one request or connection holds of one resource. A zeroed one holds nothing. */
+struct reservation {
+    _Atomic size_t amount; /* any thread may read it */
+    unsigned token;        /* whom `amount` is charged to: an index into quotas.mu.names */
+};
+
+/* A request in a line. */
+struct quota_waiter {
+    /* Set by quota_take, when it fails. All pointers are borrowed. */
+    enum resource resource;
+    struct reservation *reservation;
+    const char *token;
+    size_t amount; /* that the reservation is to hold in all */
+
+    /* Set by the caller of quota_wait. */
+    uint64_t until_ms; /* by monotonic_ms */
+    const _Atomic int *cancel;
+    struct varve_write_request *request;
+
+    struct quota_waiter *next;
+};
+
+/* After a reload, requests of the tokens before it may still run beside those of the new ones. */
+#define QUOTA_TOKENS_MAX (2 * LIMIT_TOKENS + 2)
+
+struct quotas {
+    _Atomic size_t waiting[RESOURCE_COUNT]; /* changed under the lock, and read without it */
+    struct {
+        struct mutex lock;
+        bool has_several_tokens;
+        unsigned token_count;
+        char names[QUOTA_TOKENS_MAX][TOKEN_NAME_BYTES]; /* "": the clients without a token */
+        struct quota_pool {
+            size_t limit, used;
+            bool is_blocked; /* the request whose turn it is does not fit, and none may pass it */
+            uint64_t turns;
+            struct quota_account accounts[QUOTA_TOKENS_MAX];
+        } pools[RESOURCE_COUNT];
+    } mu;
+};
+
+/* For a zeroed struct. All limits are 0 until they are set. */
+void quotas_init(struct quotas *quotas);
+void quotas_deinit(struct quotas *quotas);
+
+/* Nothing is taken away from a request that holds more than the new rules allow. */
+void quotas_set_limit(struct quotas *quotas, enum resource resource, size_t limit);
+void quotas_set_shared(struct quotas *quotas, bool has_several_tokens);
+size_t quotas_limit(struct quotas *quotas, enum resource resource);
+
+/* Raises the reservation to `amount`, for the token of that name. Returns false, and changes
+ * nothing, if that does not fit or is another request's turn. It then fills `ret_waiter` for
+ * quota_wait. Without one, the request counts as refused. */
+MUST_CHECK bool quota_take(struct quotas *quotas, enum resource resource, const char *token,
+                           struct reservation *reservation, size_t amount,
+                           struct quota_waiter *ret_waiter);
+
+/* Changes the reservation to `amount` without asking: to give some back, or to account for what
+ * is in use anyway. `token` is used only if the reservation is empty. */
+void quota_set(struct quotas *quotas, enum resource resource, const char *token,
+               struct reservation *reservation, size_t amount);
+
+/* Gives back what the reservation holds above `amount`. */
+static inline void quota_reduce(struct quotas *quotas, enum resource resource,
+                                struct reservation *reservation, size_t amount)
+{
+    if (atomic_load_explicit(&reservation->amount, memory_order_relaxed) > amount)
+        quota_set(quotas, resource, "", reservation, amount);
+}
+
+/* Puts a request into its token's line. `waiter->request` is delivered exactly once, perhaps before
+ * this returns, and until then the waiter and its reservation belong to the line. VARVE_OK: the
+ * reservation holds the amount. VARVE_BUSY: the time is up. VARVE_CANCELLED. */
+void quota_wait(struct quotas *quotas, struct quota_waiter *waiter);
+/* Ends the waits that are cancelled, or whose time is up. Call it regularly. */
+void quotas_expire(struct quotas *quotas, uint64_t now_ms);
+
+/* Returns whether a request waits because of what the reservation holds: one of the same token, or
+ * one for which the whole resource has no room. */
+bool quota_is_awaited(struct quotas *quotas, enum resource resource,
+                      const struct reservation *reservation);
+/* Returns whether the reservation's token holds more than it could take now. */
+bool quota_is_above_share(struct quotas *quotas, enum resource resource,
+                          const struct reservation *reservation);
+
+/* The figures of all resources at one time. It is large. */
+struct quota_report {
+    struct quota_figures {
+        uint64_t used, waiting, refused;
+    } totals[RESOURCE_COUNT], accounts[QUOTA_TOKENS_MAX][RESOURCE_COUNT];
+    uint64_t limits[RESOURCE_COUNT];
+    unsigned token_count;
+    char names[QUOTA_TOKENS_MAX][TOKEN_NAME_BYTES];
+};
+/* Fills a zeroed report. */
+void quotas_report(struct quotas *quotas, struct quota_report *report);
+
+#endif
