@@ -1434,6 +1434,7 @@ paths:
         response comes when the backup is complete, which takes as long as reading the store. Writes
         wait only for a moment.
       parameters:
+        - $ref: '#/components/parameters/consistency'
         - $ref: '#/components/parameters/requestId'
       requestBody:
         required: true

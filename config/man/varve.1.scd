@@ -118,7 +118,7 @@ pattern. *ls*, *count*, *watch* and *export* also take it as *--prefix* _PREFIX_
 	*{"op":"put","key":"k","value":"text","encoding":"utf8"}*, and so *add*, *touch*, *delete*, *get*,
 	*check* and *delete_range*.
 
-*export* [_PREFIX_] [*--start* _KEY_] [*--end* _KEY_] [*--skip-damaged*]
+*export* [_PREFIX_] [*--start* _KEY_] [*--end* _KEY_] [*--skip-damaged*] [*--stale*]
 	Print keys with values, revisions, times of change and expiry, a line of JSON each, all as of one
 	moment. The last line has their number.
 	*--skip-damaged* leaves out what cannot be read instead of failing, and
@@ -126,6 +126,8 @@ pattern. *ls*, *count*, *watch* and *export* also take it as *--prefix* _PREFIX_
 	reader paused, the export goes on after its last key, except with *--skip-damaged*. If the store
 	has changed meanwhile, it is complete but not of one moment, and the exit status is 7. A
 	_PREFIX_ that no key has and that looks like the name of a file is a usage error.
+	*--stale* is for a node whose cluster has lost its quorum: it takes what that node has, which may
+	lack the last acknowledged writes. In a sharded store, use *backup --stale* instead.
 
 *import* [_FILE_ | _DIRECTORY_] [*--strip* _PREFIX_] [*--add* _PREFIX_] [*--if-absent*] [*--csv*] [*--dry-run*] [*--no-sync*]
 	Write what *export* has printed. *--strip* takes a prefix from each key, *--add* puts one before
@@ -173,11 +175,12 @@ pattern. *ls*, *count*, *watch* and *export* also take it as *--prefix* _PREFIX_
 *flush*, *compact* [*--start* _KEY_] [*--end* _KEY_]
 	Do so, and end when it is done.
 
-*backup* [_NAME_] [*--salvage*]
+*backup* [_NAME_] [*--salvage*] [*--stale*]
 	Make a backup, and print where it is. _NAME_ is a directory in the server's folder for backups; by
 	default it is the time in UTC. Without a server it is a path. The backup of a damaged store fails;
 	*--salvage* copies damaged tables as far as they can be read, and prints their number on standard
 	error. It begins again for each damaged table that the store did not know of.
+	*--stale* backs up a node without quorum, as for *export*.
 
 *backup ls*, *backup get* _NAME_ _DIR_, *backup rm* _NAME_
 	List the server's backups with time, revision and bytes; download one; remove one. _DIR_ is new or

@@ -194,6 +194,9 @@ struct varve_client_range {
      * reads nothing for half a minute. True: reads pages, each from its own snapshot, so the caller
      * may take any time. */
     bool paged;
+    /* In a cluster, reads the node's own state, which needs no quorum but may lack acknowledged
+     * writes. A range over several groups still needs the quorum of each. */
+    bool stale;
     /* If NULL, damage in the store fails the scan. Otherwise the scan skips damaged data, and on
      * success stores the number of unreadable keys, blocks and files here. Cannot be combined with
      * `paged`. */
@@ -303,12 +306,17 @@ struct varve_client_backup {
     uint64_t revision, files, bytes;
     uint64_t tables_damaged; /* 0, unless the backup salvages */
 };
+enum varve_client_backup_flag {
+    /* For a store with damaged tables: see VARVE_BACKUP_SALVAGE in varve/backup.h. */
+    VARVE_CLIENT_BACKUP_SALVAGE = 1 << 0,
+    /* For a node without quorum: see `stale` in struct varve_client_range. */
+    VARVE_CLIENT_BACKUP_STALE = 1 << 1,
+};
 /* Creates a backup in the server's backup folder. The name has 1 to 64 characters from
  * [A-Za-z0-9._:+-], does not begin with a dot, and is not ls, get or rm. VARVE_EXISTS: the name is
- * taken. `salvages` is for a store with damaged tables: see VARVE_BACKUP_SALVAGE in
- * varve/backup.h. */
+ * taken. `flags` is 0 or a mask of enum varve_client_backup_flag. */
 VARVE_API VARVE_MUST_CHECK enum varve_status
-varve_client_backup(struct varve_client *client, const char *name, bool salvages,
+varve_client_backup(struct varve_client *client, const char *name, unsigned flags,
                     struct varve_client_backup *ret_backup);
 
 #ifdef __cplusplus

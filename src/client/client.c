@@ -315,7 +315,7 @@ enum varve_status varve_client_discard_damaged(struct varve_client *client, bool
     return status == VARVE_OK ? VARVE_OK : request_no_memory(client);
 }
 
-enum varve_status varve_client_backup(struct varve_client *client, const char *name, bool salvages,
+enum varve_status varve_client_backup(struct varve_client *client, const char *name, unsigned flags,
                                       struct varve_client_backup *ret_backup)
 {
     struct json_writer writer;
@@ -324,12 +324,14 @@ enum varve_status varve_client_backup(struct varve_client *client, const char *n
     json_writer_init(&writer, &client->body);
     json_write_object_begin(&writer);
     json_member_bytes_lossy(&writer, "name", varve_slice_str(name));
-    if (salvages)
+    if ((flags & VARVE_CLIENT_BACKUP_SALVAGE) != 0)
         json_member_bool(&writer, "salvage", true);
     json_write_object_end(&writer);
     enum varve_status status = json_writer_status(&writer);
     if (status == VARVE_OK)
         status = target_begin(client, "/admin/backup");
+    if (status == VARVE_OK && (flags & VARVE_CLIENT_BACKUP_STALE) != 0)
+        status = target_add_bytes(client, "consistency", varve_slice_str("stale"));
     if (status == VARVE_OK)
         status = run_job(client);
     if (status != VARVE_OK)

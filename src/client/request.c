@@ -517,6 +517,8 @@ enum varve_status target_begin_range(struct varve_client *client, const char *pa
         status = target_add_bytes(client, "prefix", range->prefix);
     if (status == VARVE_OK)
         status = target_add_bytes(client, "start", range->start);
+    if (status == VARVE_OK && range->stale)
+        status = target_add_bytes(client, "consistency", varve_slice_str("stale"));
     return status == VARVE_OK ? target_add_bytes(client, "end", range->end) : status;
 }
 

@@ -119,7 +119,8 @@ enum varve_status request_no_memory(struct varve_client *client);
 /* Starts a new target with `path`, which may contain a query. */
 MUST_CHECK enum varve_status target_begin(struct varve_client *client, const char *path);
 
-/* The same, with the range's prefix or bounds. VARVE_INVALID: it has both. */
+/* The same, with the range's prefix or bounds, and `stale`. VARVE_INVALID: it has both a prefix and
+ * a bound. */
 MUST_CHECK enum varve_status target_begin_range(struct varve_client *client, const char *path,
                                                 const struct varve_client_range *range);
 

@@ -59,7 +59,7 @@ struct backup {
     struct thread_job job;
     struct store *store;
     const char *name;
-    bool salvages;
+    unsigned flags; /* enum varve_client_backup_flag */
     struct varve_client_backup info;
     enum varve_status status;
     atomic_bool is_done;
@@ -68,8 +68,7 @@ struct backup {
 static void run_backup(struct thread_job *job)
 {
     struct backup *backup = (struct backup *)(void *)job;
-    backup->status =
-        STORE_CALL(backup->store, backup, backup->name, backup->salvages, &backup->info);
+    backup->status = STORE_CALL(backup->store, backup, backup->name, backup->flags, &backup->info);
     atomic_store(&backup->is_done, true);
 }
 
@@ -188,17 +187,20 @@ static enum cli_exit make(struct cli *cli, const char *name)
 {
     struct varve_client *client = cli->store->client;
     char now[TIME_BYTES];
-    struct backup made = {.job = {.run = run_backup},
-                          .store = cli->store,
-                          .name = name != NULL ? name : now,
-                          .salvages = GIVEN(cli, salvage)};
+    struct backup made = {
+        .job = {.run = run_backup}, .store = cli->store, .name = name != NULL ? name : now};
+    if (GIVEN(cli, salvage))
+        made.flags |= VARVE_CLIENT_BACKUP_SALVAGE;
+    if (GIVEN(cli, stale))
+        made.flags |= VARVE_CLIENT_BACKUP_STALE;
+
     enum varve_status status = VARVE_EXISTS;
     /* Another backup may have taken this second. */
     for (unsigned tries = 0; status == VARVE_EXISTS && tries < (name != NULL ? 1u : 3u); tries++) {
         sleep_us(tries > 0 ? 1000000 : 0);
         time_format(time(NULL), true, now);
         atomic_store(&made.is_done, false);
-        status = made.salvages ? salvage(&made) : make_backup(&made);
+        status = GIVEN(cli, salvage) ? salvage(&made) : make_backup(&made);
     }
     if (status != VARVE_OK)
         return cli_fail_store(cli, status, NULL);
@@ -463,9 +465,10 @@ static enum cli_exit backup(struct cli *cli, int count, char **operands)
     if (needed == 0 && count <= 1)
         return make(cli, count > 0 ? first : NULL);
 
-    if (count != needed || GIVEN(cli, salvage))
-        return cli_fail(CLI_USAGE,
-                        "usage: varve backup [NAME] [--salvage] | ls | get NAME DIR | rm NAME");
+    if (count != needed || GIVEN(cli, salvage) || GIVEN(cli, stale))
+        return cli_fail(
+            CLI_USAGE,
+            "usage: varve backup [NAME] [--salvage] [--stale] | ls | get NAME DIR | rm NAME");
     if (client == NULL)
         return cli_fail(CLI_USAGE, "varve backup %s is for the backups of a server", first);
     /* The name becomes a part of the URL. */
@@ -486,7 +489,7 @@ const struct command command_backup = {
     .name = "backup",
     .operands = "[NAME]",
     .summary = "make a backup; also backup ls, backup get NAME DIR and backup rm NAME",
-    .options = WITH(salvage),
+    .options = WITH(salvage) | WITH(stale),
     .operands_max = 3,
     .needs = NEEDS_STORE,
     .run = backup,

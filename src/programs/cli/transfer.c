@@ -56,7 +56,7 @@ static enum varve_status export_range(struct store *store, struct varve_client_r
             first_revision = store_failure(store)->revision;
         if (range.prefix.size > 0) {
             key_bound_after_prefix(&end, range.prefix);
-            range = (struct varve_client_range){.end = key_bound_slice(&end)};
+            range = (struct varve_client_range){.end = key_bound_slice(&end), .stale = range.stale};
         }
         start = export->next;
         range.start = key_bound_slice(&start);
@@ -89,7 +89,7 @@ static enum varve_status print_end(struct buf *line, const struct item_end *end)
 static enum cli_exit run_export(struct cli *cli, int count, char **operands)
 {
     struct export export = {0};
-    struct varve_client_range range = {0};
+    struct varve_client_range range = {.stale = GIVEN(cli, stale)};
     struct item_end end = {0};
     enum cli_exit result = cli_read_range(cli, count, operands, &range);
     if (result != CLI_OK)
@@ -137,7 +137,7 @@ const struct command command_export = {
     .name = "export",
     .operands = "[PREFIX]",
     .summary = "print keys and values in the format for import",
-    .options = WITH(prefix) | WITH(start) | WITH(end) | WITH(skip_damaged),
+    .options = WITH(prefix) | WITH(start) | WITH(end) | WITH(skip_damaged) | WITH(stale),
     .operands_max = 1,
     .needs = NEEDS_STORE,
     .run = run_export,

@@ -317,9 +317,10 @@ enum varve_status directory_discard_damaged(struct directory *dir, bool accept_d
     return check(dir, varve_discard_damaged(dir->db, accept_data_loss, each, context));
 }
 
-enum varve_status directory_backup(struct directory *dir, const char *name, bool salvages,
+enum varve_status directory_backup(struct directory *dir, const char *name, unsigned flags,
                                    struct varve_client_backup *ret_backup)
 {
+    const bool salvages = (flags & VARVE_CLIENT_BACKUP_SALVAGE) != 0;
     struct varve_backup_info info = {0};
     struct varve_error error = {0};
     enum varve_status status =

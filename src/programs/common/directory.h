@@ -53,7 +53,7 @@ MUST_CHECK enum varve_status directory_compact(struct directory *dir, struct var
 MUST_CHECK enum varve_status directory_discard_damaged(struct directory *dir, bool accept_data_loss,
                                                        varve_loss_fn each, void *context);
 MUST_CHECK enum varve_status directory_backup(struct directory *dir, const char *name,
-                                              bool salvages,
+                                              unsigned flags,
                                               struct varve_client_backup *ret_backup);
 const struct varve_client_failure *directory_failure(const struct directory *dir);
 

@@ -50,17 +50,17 @@ static enum varve_status path_make(const struct service *service, const char *na
     return buf_append_format(path, "%s/%s", service->config->backup_dir, name);
 }
 
-enum varve_status backup_folder_make(struct service *service, const char *name, bool salvage,
-                                     struct varve_backup_info *ret_info)
+enum varve_status backup_folder_make(struct service *service, const char *name, unsigned flags,
+                                     bool is_stale, struct varve_backup_info *ret_info)
 {
     struct buf path = {0};
     struct varve_error error = {.offset = STATUS_NO_OFFSET};
     enum varve_status status = path_make(service, name, &path);
-    if (status == VARVE_OK)
+    if (status == VARVE_OK && !is_stale)
         status = service_wait_for_barrier(service);
     if (status == VARVE_OK)
-        status = varve_backup_create(service_db(service), (const char *)path.data,
-                                     salvage ? VARVE_BACKUP_SALVAGE : 0, ret_info, &error);
+        status = varve_backup_create(service_db(service), (const char *)path.data, flags, ret_info,
+                                     &error);
     buf_deinit(&path);
     if (status != VARVE_OK) {
         log_failure(service, "backup", name, status, &error);
@@ -246,7 +246,7 @@ static void run_due(struct thread_job *job)
     gmtime_r(&now, &date);
     strftime(name, sizeof name, OWN_NAME, &date);
     enum varve_status status =
-        folder_lock(service) ? backup_folder_make(service, name, false, &info) : VARVE_LOCKED;
+        folder_lock(service) ? backup_folder_make(service, name, 0, false, &info) : VARVE_LOCKED;
     if (status == VARVE_OK) {
         struct settings *settings = service_get_settings(service);
         remove_oldest(service, name, &info, settings->config.backup_keep);

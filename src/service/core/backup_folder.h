@@ -21,10 +21,13 @@ bool backup_name_is_valid(struct varve_slice name);
 /* The same, but refuses the words that `varve backup` takes for its commands. */
 bool backup_name_may_be_new(struct varve_slice name);
 
-/* Makes a backup and logs the result. It reads the whole store, so it may take long. Thread safe.
- * Statuses are those of varve_backup_create. */
+/* Makes a backup and logs the result. `flags` and statuses are those of varve_backup_create. In a
+ * cluster the backup has all acknowledged writes, unless `is_stale` is set: then it has what this
+ * node has applied, and needs no quorum. It reads the whole store, so it may take long. Thread
+ * safe. */
 MUST_CHECK enum varve_status backup_folder_make(struct service *service, const char *name,
-                                                bool salvage, struct varve_backup_info *ret_info);
+                                                unsigned flags, bool is_stale,
+                                                struct varve_backup_info *ret_info);
 
 /* These wait for the folder's disk, and log why they fail. `name` is valid. VARVE_NOT_FOUND: there
  * is no such backup, or no such file in it. Thread safe. */

@@ -97,9 +97,10 @@ static enum exchange_outcome explain(struct exchange *exchange, enum varve_statu
 static enum varve_status run_backup(struct exchange *exchange)
 {
     const char *name = (const char *)exchange->value.data + 1;
-    bool salvage = exchange->value.data[0] != 0;
+    const unsigned flags = exchange->value.data[0] != 0 ? VARVE_BACKUP_SALVAGE : 0;
     struct varve_backup_info info = {0};
-    enum varve_status status = backup_folder_make(exchange->loop->service, name, salvage, &info);
+    enum varve_status status =
+        backup_folder_make(exchange->loop->service, name, flags, exchange->work.reads_stale, &info);
     if (status == VARVE_OK)
         (void)respond_info(exchange, name, &info);
     else
@@ -126,13 +127,15 @@ static enum exchange_outcome handle_backup(struct exchange *exchange)
     return exchange_work(exchange, THREAD_JOB_LOW, run_backup, exchange_is_done);
 }
 
+static const char *const backup_params[] = {"consistency", NULL};
 const struct route backup_route = {
     .meter = METER_ADMIN,
     .scopes = TOKEN_ADMIN,
     .needs_store = true,
+    .may_be_stale = true,
     .takes_body = true,
     .needs_body = true,
-    .params = no_params,
+    .params = backup_params,
     .prepare = prepare_backup,
     .handle = handle_backup,
 };

@@ -11,6 +11,7 @@ import time
 import unittest
 
 from case_access import write_private
+from case_cli import run_varve
 from case_counters import add_at_once
 from case_raw import count_under_lock
 from cluster import Etcd, Node
@@ -236,8 +237,15 @@ class CutOff(ClusterCase):
                 else:
                     self.assertRegex(str(reply), "^" + word, command)
 
+    def assert_can_be_saved(self, node, code):
+        url = "http://127.0.0.1:%d" % node.port
+        self.assert_refused(node.request("POST", "/admin/backup", {"name": "plain"}), code)
+        self.assertIn(b'"key":"k"', run_varve(url, "export", "--stale").stdout)
+        self.assertEqual(run_varve(url, "backup", "saved", "--stale").returncode, 0)
+        self.assertEqual(node.request("DELETE", "/admin/backups/saved").status, 204)
+
     def test_without_etcd(self):
-        node = self.node("a", cluster_timeout_ms="3s").start()
+        node = self.node("a", cluster_timeout_ms="3s", backup_dir=self.etcd.dir).start()
         node.until(lambda: node.request("PUT", "/kv/k", b"text", RAW).status == 200)
         with node.connect() as stream, node.connect() as poll:
             stream.send(make_request("GET", "/changes"))
@@ -248,11 +256,13 @@ class CutOff(ClusterCase):
             self.assert_refused(poll.response(), "no_quorum")
         self.assertEqual(node.request("GET", "/health").json()["status"], "cut_off")
         self.assert_only_stale_reads(node, "no_quorum", "TRYAGAIN")
+        self.assert_can_be_saved(node, "no_quorum")
         node.stop()
 
         node.start(wait=False)
         node.until(lambda: node.state() and "revision" in node.request("GET", "/cluster").json())
         self.assert_only_stale_reads(node, "recovering", "LOADING")
+        self.assert_can_be_saved(node, "recovering")
         empty = self.node("b").start(wait=False)
         empty.until(lambda: empty.state() == "joining")
         empty.stop()
