@@ -93,6 +93,9 @@ info:
     `Authorization: Basic`, with any user, but no 401 offers Basic. Responses to requests with a token
     are `Cache-Control: private`, or `no-store`.
 
+    The scope `backup` is for `varve backup to`. It allows `/changes` and `/offsite`, and to make, read
+    and remove backups whose names begin with `offsite-`. So it can read all data.
+
     A token may be limited to a prefix. Each key of a request, and each range as a whole, must then
     lie inside it, also with a cursor. Anything else is a 403 (`insufficient_scope`), and so are
     `/stats`, `/metrics` and `/admin`. A batch is refused as a whole.
@@ -1450,7 +1453,9 @@ paths:
           content:
             application/json:
               schema: {$ref: '#/components/schemas/Backup'}
-              example: {name: before-upgrade, revision: 4711, files: 12, bytes: 83886080}
+              example:
+                {name: before-upgrade, history: 5f0c3a90b7d1e246, revision: 4711, files: 12,
+                 bytes: 83886080}
         '400': {$ref: '#/components/responses/BadRequest'}
         '401': {$ref: '#/components/responses/Unauthorized'}
         '403': {$ref: '#/components/responses/Forbidden'}
@@ -1586,6 +1591,49 @@ paths:
         '414': {$ref: '#/components/responses/TargetTooLong'}
         '431': {$ref: '#/components/responses/HeaderTooLarge'}
         '500': {$ref: '#/components/responses/Failed'}
+        '503': {$ref: '#/components/responses/Unavailable'}
+  /offsite:
+    post:
+      tags: [admin]
+      operationId: reportOffsite
+      summary: Report how old the copy on another machine is
+      description: |
+        `varve backup to` sends this every few seconds. The server keeps the time in memory, and shows
+        it as `varve_offsite_backup_timestamp_seconds`. It needs the scope `backup` or `admin`.
+      parameters:
+        - name: history
+          in: query
+          required: true
+          description: Of the store that was copied.
+          schema: {type: string}
+          example: 5f0c3a90b7d1e246
+        - name: age_ms
+          in: query
+          required: true
+          description: How long ago the store had the newest state that can be restored from the copy.
+          schema: {type: integer, minimum: 0}
+          example: 4000
+        - $ref: '#/components/parameters/requestId'
+      responses:
+        '200':
+          description: The report is accepted only if `history` is that of this store.
+          headers:
+            X-Request-Id: {$ref: '#/components/headers/RequestId'}
+          content:
+            application/json:
+              schema:
+                type: object
+                required: [accepted]
+                properties:
+                  accepted: {type: boolean}
+                additionalProperties: false
+              example: {accepted: true}
+        '400': {$ref: '#/components/responses/BadRequest'}
+        '401': {$ref: '#/components/responses/Unauthorized'}
+        '403': {$ref: '#/components/responses/Forbidden'}
+        '413': {$ref: '#/components/responses/BodyTooLarge'}
+        '414': {$ref: '#/components/responses/TargetTooLong'}
+        '431': {$ref: '#/components/responses/HeaderTooLarge'}
         '503': {$ref: '#/components/responses/Unavailable'}
   /cluster:
     get:
@@ -2407,7 +2455,7 @@ components:
       properties:
         name: &backupName
           type: string
-          pattern: '^(?!\.)(?!.*\.partial$)(?!(ls|get|rm)$)[A-Za-z0-9._:+-]{1,64}$'
+          pattern: '^(?!\.)(?!.*\.partial$)(?!(ls|get|rm|to)$)[A-Za-z0-9._:+-]{1,64}$'
         salvage:
           type: boolean
           default: false
@@ -2417,9 +2465,10 @@ components:
       additionalProperties: false
     Backup:
       type: object
-      required: [name, revision, files, bytes]
+      required: [name, history, revision, files, bytes]
       properties:
         name: *backupName
+        history: {type: string, pattern: '^[0-9a-f]{16}$'}
         revision:
           type: integer
           minimum: 0
@@ -2479,7 +2528,7 @@ components:
       required: [name, scopes, prefix64]
       properties:
         name: {type: string, description: As in the token file and the log.}
-        scopes: {type: array, items: {enum: [read, write, admin]}}
+        scopes: {type: array, items: {enum: [read, write, admin, backup]}}
         prefix64:
           $ref: '#/components/schemas/Base64UrlOrEmpty'
           description: The token opens only keys that begin with it; empty for all keys.

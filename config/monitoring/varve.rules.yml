@@ -122,6 +122,19 @@ groups:
         annotations:
           summary: '{{ $labels.instance }} has made no backup for two days'
           description: The log says why one failed. The setting backup_interval_ms makes them.
+      # The nodes of a cluster share a history, and one copy protects them all.
+      - alert: VarveOffsiteBackupOld
+        expr: |
+          time() - max by (history) (
+            varve_offsite_backup_timestamp_seconds * on (instance) group_left (history) varve_history_info
+          ) > 5 * 60
+        for: 10m
+        labels: {severity: warning}
+        annotations:
+          summary: The newest writes of the store {{ $labels.history }} have no copy on another machine
+          description: |
+            varve backup to does not run, cannot write to its bucket, or is still sending a base. See
+            journalctl -u varve-backup, and BACKUP.md.
       - alert: VarveTailCut
         expr: varve_recovery_truncated_frames > 0
         labels: {severity: warning}

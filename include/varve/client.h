@@ -305,7 +305,11 @@ varve_client_discard_damaged(struct varve_client *client, bool accept_data_loss,
 struct varve_client_backup {
     uint64_t revision, files, bytes;
     uint64_t tables_damaged; /* 0, unless the backup salvages */
+    uint64_t history;        /* the store's id: see varve/changes.h */
 };
+/* A backup whose name begins with this is on its way to another machine, and is removed afterwards.
+ * The server does not count it as one of its own, and the scope `backup` is enough for it. */
+#define VARVE_CLIENT_OFFSITE_PREFIX "offsite-"
 enum varve_client_backup_flag {
     /* For a store with damaged tables: see VARVE_BACKUP_SALVAGE in varve/backup.h. */
     VARVE_CLIENT_BACKUP_SALVAGE = 1 << 0,
@@ -313,8 +317,8 @@ enum varve_client_backup_flag {
     VARVE_CLIENT_BACKUP_STALE = 1 << 1,
 };
 /* Creates a backup in the server's backup folder. The name has 1 to 64 characters from
- * [A-Za-z0-9._:+-], does not begin with a dot, and is not ls, get or rm. VARVE_EXISTS: the name is
- * taken. `flags` is 0 or a mask of enum varve_client_backup_flag. */
+ * [A-Za-z0-9._:+-], does not begin with a dot, and is not ls, get, rm or to. VARVE_EXISTS: the name
+ * is taken. `flags` is 0 or a mask of enum varve_client_backup_flag. */
 VARVE_API VARVE_MUST_CHECK enum varve_status
 varve_client_backup(struct varve_client *client, const char *name, unsigned flags,
                     struct varve_client_backup *ret_backup);

@@ -320,6 +320,7 @@ enum varve_status varve_client_backup(struct varve_client *client, const char *n
 {
     struct json_writer writer;
     json_int_t revision = 0, files = 0, bytes = 0, damaged = 0;
+    const char *history = NULL;
     buf_clear(&client->body);
     json_writer_init(&writer, &client->body);
     json_write_object_begin(&writer);
@@ -338,15 +339,18 @@ enum varve_status varve_client_backup(struct varve_client *client, const char *n
         return status;
     json_t *response =
         json_loadb((const char *)client->response.data, client->response.size, 0, NULL);
-    bool is_read = response != NULL &&
-                   json_unpack(response, "{s:I, s:I, s:I, s?I}", "revision", &revision, "files",
-                               &files, "bytes", &bytes, "tables_damaged", &damaged) == 0;
+    bool is_read =
+        response != NULL &&
+        json_unpack(response, "{s:I, s:I, s:I, s?I, s:s}", "revision", &revision, "files", &files,
+                    "bytes", &bytes, "tables_damaged", &damaged, "history", &history) == 0;
+    if (is_read)
+        *ret_backup = (struct varve_client_backup){.revision = (uint64_t)revision,
+                                                   .files = (uint64_t)files,
+                                                   .bytes = (uint64_t)bytes,
+                                                   .tables_damaged = (uint64_t)damaged,
+                                                   .history = strtoull(history, NULL, 16)};
     json_decref(response);
     if (!is_read)
         return request_fail(client, VARVE_CORRUPT, "unexpected response; is this server varved?");
-    *ret_backup = (struct varve_client_backup){.revision = (uint64_t)revision,
-                                               .files = (uint64_t)files,
-                                               .bytes = (uint64_t)bytes,
-                                               .tables_damaged = (uint64_t)damaged};
     return VARVE_OK;
 }

@@ -108,13 +108,14 @@ function timeUntilFull() {
 function drawDisk(m) {
   const used = m.table_bytes + m.wal_live_bytes + m.wal_spare_bytes + m.changes_kept_bytes;
   const [free, whole] = [m.disk_free_bytes, m.disk_size_bytes];
-  const backup = m.last_backup_timestamp_seconds;
+  const ago = (time) => time ? `${duration(Math.max(now() - time, 0))} ago` : "none";
   return card("Disk", size(whole),
     gauge(["own", used / whole], ["other", (whole - free - used) / whole]),
     facts(["This store", size(used)],
       ["Free", free < whole / 10 ? badge("warn", size(free)) : size(free)],
       ["Full at this rate", timeUntilFull()],
-      ["Last backup", backup ? `${duration(now() - backup)} ago` : "none"]));
+      ["Last backup", ago(m.last_backup_timestamp_seconds)],
+      ["Offsite backup", ago(m.offsite_backup_timestamp_seconds)]));
 }
 
 function drawWork(m) {

@@ -83,6 +83,9 @@ class Generator:
         names = {parameter["name"] for parameter in operation.parameters}
         query = [(name, value) for name, value in QUERY_KEYS.items()
                  if name in names and operation.path == "/kv"]
+        query += [(parameter["name"], str(parameter["example"]))
+                  for parameter in operation.parameters
+                  if operation.path == "/offsite" and parameter.get("required")]
         path = {parameter["name"]: parameter["example"] for parameter in operation.parameters
                 if parameter["in"] == "path"}
         request = Request("plain", path, query, [])
@@ -100,7 +103,7 @@ class Generator:
         companions = COMPANIONS.get(parameter["name"], {})
         if companions.get("body") in operation.bodies:
             request = self.with_body(operation, request, companions["body"])
-        if parameter["name"] == "consistency" and operation.bodies:  # for a batch without writes
+        if parameter["name"] == "consistency" and operation.path == "/kv/batch":  # no writes
             request = request._replace(body=encode(JSON, {"ops": [{"op": "get", "key": "a"}]}))
         if "accept" in companions:
             request = request._replace(headers=request.headers + [("Accept", companions["accept"])])
@@ -109,7 +112,8 @@ class Generator:
             return request._replace(headers=[(parameter["name"], text)])
         if parameter["in"] == "path":
             return request._replace(path={**request.path, parameter["name"]: text})
-        query = [] if parameter["name"] in ("key", "key64") else list(request.query)
+        query = [] if parameter["name"] in ("key", "key64") else [
+            pair for pair in request.query if pair[0] != parameter["name"]]
         if operation.path == "/kv":
             query = RANGES.get(parameter["name"].removesuffix("64"), query)
         if operation.path == "/changes" and parameter["name"] == "limit":

@@ -30,6 +30,11 @@ tests:
       - {series: 'varve_tls_certificate_expiry_timestamp_seconds{instance="a"}', values: '8000000x30'}
       - {series: 'varve_recovery_truncated_frames{instance="a"}', values: '0x30'}
       - {series: 'varve_last_backup_timestamp_seconds{instance="a"}', values: '-86400x30'}
+      - {series: 'varve_offsite_backup_timestamp_seconds{instance="a"}', values: '0+60x30'}
+      - {series: 'varve_history_info{instance="a", history="1f"}', values: '1x30'}
+      # Another node of the same cluster, which gets no reports.
+      - {series: 'varve_offsite_backup_timestamp_seconds{instance="b"}', values: '0x30'}
+      - {series: 'varve_history_info{instance="b", history="1f"}', values: '1x30'}
     alert_rule_test:
       - {eval_time: 30m, alertname: VarveDown}
       - {eval_time: 30m, alertname: VarveNotReady}
@@ -51,6 +56,7 @@ tests:
       - {eval_time: 30m, alertname: VarveCertificateEnds}
       - {eval_time: 30m, alertname: VarveTailCut}
       - {eval_time: 30m, alertname: VarveBackupOld}
+      - {eval_time: 30m, alertname: VarveOffsiteBackupOld}
 
   - name: a server of which all is wrong
     interval: 1m
@@ -85,6 +91,8 @@ tests:
       - {series: 'varve_tls_certificate_expiry_timestamp_seconds{instance="a"}', values: '88200x30'}
       - {series: 'varve_recovery_truncated_frames{instance="a"}', values: '2x30'}
       - {series: 'varve_last_backup_timestamp_seconds{instance="a"}', values: '-200000x30'}
+      - {series: 'varve_offsite_backup_timestamp_seconds{instance="a"}', values: '0+60x5 300x24'}
+      - {series: 'varve_history_info{instance="a", history="1f"}', values: '1x30'}
     promql_expr_test:
       - expr: count by (alertname) (ALERTS{alertstate="firing"})
         eval_time: 30m
@@ -102,6 +110,7 @@ tests:
           - {labels: '{alertname="VarveCompactionBehind"}', value: 1}
           - {labels: '{alertname="VarveNoSpace"}', value: 1}
           - {labels: '{alertname="VarveNotReady"}', value: 1}
+          - {labels: '{alertname="VarveOffsiteBackupOld"}', value: 1}
           - {labels: '{alertname="VarveReadOnly"}', value: 1}
           - {labels: '{alertname="VarveServerErrors"}', value: 1}
           - {labels: '{alertname="VarveSlowSyncs"}', value: 1}

@@ -330,7 +330,8 @@ enum varve_status directory_backup(struct directory *dir, const char *name, unsi
     *ret_backup = (struct varve_client_backup){.revision = info.revision,
                                                .files = info.files,
                                                .bytes = info.bytes,
-                                               .tables_damaged = info.tables_damaged};
+                                               .tables_damaged = info.tables_damaged,
+                                               .history = info.history};
     return VARVE_OK;
 }
 

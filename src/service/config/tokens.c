@@ -35,6 +35,7 @@ static const struct {
     {"read", TOKEN_READ},
     {"write", TOKEN_WRITE},
     {"admin", TOKEN_ADMIN},
+    {"backup", TOKEN_BACKUP},
 };
 
 static bool is_blank(uint8_t byte)
@@ -112,7 +113,8 @@ static const char *parse_scopes(struct varve_slice field, unsigned *ret_scopes)
         more = name.size < size;
         unsigned scope = scope_find(name);
         if (scope == 0 || (scopes & scope) != 0)
-            return "expected a comma-separated list of different scopes (read, write, admin)";
+            return "expected a comma-separated list of different scopes (read, write, admin, "
+                   "backup)";
         scopes |= scope;
     }
     *ret_scopes = scopes;
@@ -163,8 +165,8 @@ static const char *parse_prefix(struct varve_slice field, struct token *token)
     struct token_prefix *prefix = &token->prefix;
     if (!slice_begins(field, varve_slice_str(PREFIX_NAME)))
         return "only " PREFIX_NAME " may follow the digest";
-    if ((token->scopes & TOKEN_ADMIN) != 0)
-        return "a token with a prefix cannot have the scope admin";
+    if ((token->scopes & (TOKEN_ADMIN | TOKEN_BACKUP)) != 0)
+        return "a token with a prefix cannot have the scope admin or backup";
     size_t at = strlen(PREFIX_NAME);
     for (; at < field.size && prefix->size < TOKEN_PREFIX_BYTES_MAX; at++) {
         int byte = field.data[at];
@@ -297,7 +299,8 @@ const char *token_scopes_text(unsigned scopes)
         [TOKEN_READ | TOKEN_WRITE] = "read write",
         [TOKEN_READ | TOKEN_ADMIN] = "read admin",
         [TOKEN_WRITE | TOKEN_ADMIN] = "write admin",
-        [TOKEN_SCOPES_ALL] = "read write admin",
+        [TOKEN_READ | TOKEN_WRITE | TOKEN_ADMIN] = "read write admin",
+        [TOKEN_BACKUP] = "backup",
     };
     const char *text = texts[scopes & TOKEN_SCOPES_ALL];
     return text != NULL ? text : "";

@@ -4,7 +4,7 @@
  *
  *   # name   scopes       digest of the token, without a line feed
  *   grafana  read         sha256:2cf24dba5fb0a30e26e83b2ac5b9e29e1b161e5c1fa7425e73043362938b9824
- *   backup   read,admin   sha256:486ea46224d1bb4fb680f34f7c9ad96a8f24ec88be73ea8e5a6c65260e9cb8a7
+ *   offsite  backup       sha256:486ea46224d1bb4fb680f34f7c9ad96a8f24ec88be73ea8e5a6c65260e9cb8a7
  *   shop     read,write   sha256:fcde2b2edba56bf408601fb721fe9b5c338d10ee429ea04fae55... prefix=a/
  *
  * A token with a prefix, which is percent-encoded, opens only the keys that begin with it.
@@ -32,8 +32,9 @@ enum token_scope {
     TOKEN_READ = 1 << 0,
     TOKEN_WRITE = 1 << 1,
     TOKEN_ADMIN = 1 << 2,
+    TOKEN_BACKUP = 1 << 3, /* just what `varve backup to` needs */
 };
-#define TOKEN_SCOPES_ALL (TOKEN_READ | TOKEN_WRITE | TOKEN_ADMIN)
+#define TOKEN_SCOPES_ALL (TOKEN_READ | TOKEN_WRITE | TOKEN_ADMIN | TOKEN_BACKUP)
 
 #define TOKEN_PREFIX_BYTES_MAX 256u
 

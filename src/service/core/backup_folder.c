@@ -14,6 +14,7 @@
 #include <time.h>
 #include <unistd.h>
 
+#include <varve/client.h>
 #include <varve/stats.h>
 
 #include "base/buf.h"
@@ -66,7 +67,9 @@ enum varve_status backup_folder_make(struct service *service, const char *name, 
         log_failure(service, "backup", name, status, &error);
         return status;
     }
-    atomic_store(&service->backups.newest_ms, wall_ms());
+    /* One that is about to be removed again must not postpone the next scheduled backup. */
+    if (!backup_name_is_offsite(name))
+        atomic_store(&service->backups.newest_ms, wall_ms());
     logger_print(service->logger, VARVE_LOG_INFO,
                  "backup %s: revision %" PRIu64 ", %" PRIu64 " files, %" PRIu64 " bytes", name,
                  ret_info->revision, ret_info->files, ret_info->bytes);
@@ -106,7 +109,7 @@ static enum varve_status content_add(struct content *content, const char *name,
                                      const struct varve_backup_info *info, const char *last)
 {
     const bool is_foreign = info->history != content->history || info->revision > content->revision;
-    if (!is_foreign && info->store_time_ms > content->newest_ms)
+    if (!is_foreign && !backup_name_is_offsite(name) && info->store_time_ms > content->newest_ms)
         content->newest_ms = info->store_time_ms;
     if (!is_own(name))
         return VARVE_OK;
@@ -433,7 +436,12 @@ enum varve_status backup_folder_open_file(const struct service *service, const c
 bool backup_name_may_be_new(struct varve_slice name)
 {
     return backup_name_is_valid(name) && !slice_is(name, "ls") && !slice_is(name, "get") &&
-           !slice_is(name, "rm");
+           !slice_is(name, "rm") && !slice_is(name, "to");
+}
+
+bool backup_name_is_offsite(const char *name)
+{
+    return slice_begins(varve_slice_str(name), varve_slice_str(VARVE_CLIENT_OFFSITE_PREFIX));
 }
 
 static bool is_name_character(uint8_t c)

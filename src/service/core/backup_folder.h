@@ -20,6 +20,8 @@ struct varve_backup_info;
 bool backup_name_is_valid(struct varve_slice name);
 /* The same, but refuses the words that `varve backup` takes for its commands. */
 bool backup_name_may_be_new(struct varve_slice name);
+/* Whether the name begins with VARVE_CLIENT_OFFSITE_PREFIX. */
+bool backup_name_is_offsite(const char *name);
 
 /* Makes a backup and logs the result. `flags` and statuses are those of varve_backup_create. In a
  * cluster the backup has all acknowledged writes, unless `is_stale` is set: then it has what this

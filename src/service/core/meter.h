@@ -70,6 +70,7 @@ enum request_method {
     X(TOKEN, "/token")                                                                             \
     X(CONSOLE, "/ui")                                                                              \
     X(CLUSTER, "/cluster")                                                                         \
+    X(OFFSITE, "/offsite")                                                                         \
     X(ADMIN, "/admin")                                                                             \
     X(OTHER, "other")
 

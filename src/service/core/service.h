@@ -75,6 +75,9 @@ struct service {
         _Atomic bool is_busy;       /* the job is queued or runs, and owns the fields above */
         _Atomic uint64_t newest_ms; /* wall-clock time of the newest backup; 0: there is none */
     } backups;                      /* for backup_folder.c */
+    /* Wall-clock time of the newest state that `varve backup to` has reported as restorable; 0: no
+     * report since the start. */
+    _Atomic uint64_t offsite_ms;
 
     /* The process's memory limit; 0: unknown. Set it and `connection_files` before calling
      * service_set_settings. */

@@ -91,6 +91,10 @@ enum varve_status access_require(const struct access *access, unsigned scopes,
 {
     if ((access->scopes & scopes) != 0)
         return VARVE_OK;
+
+    /* The scope backup is for one program, so a refusal names the usual scope instead. */
+    if (scopes != TOKEN_BACKUP)
+        scopes &= ~(unsigned)TOKEN_BACKUP;
     char detail[96];
     snprintf(detail, sizeof detail, "this needs a token with the scope %s",
              scopes == (TOKEN_READ | TOKEN_WRITE) ? "read or write" : token_scopes_text(scopes));

@@ -15,6 +15,7 @@ static void collect_server(struct service *service, struct metrics *metrics)
     metrics->server.log_lines_dropped = logger_dropped(service->logger);
     metrics->server.disk_size_bytes = atomic_load(&service->disk_space.size_bytes);
     metrics->server.disk_free_bytes = atomic_load(&service->disk_space.free_bytes);
+    metrics->server.offsite_at = atomic_load(&service->offsite_ms) / 1000;
     process_info_read(&metrics->process);
 
     const struct quota_figures *totals = metrics->quotas.totals;

@@ -387,10 +387,13 @@ static void add_service(struct text *text, const struct metrics *metrics)
         add_metric(text, "varve_tls_certificate_expiry_timestamp_seconds", GAUGE,
                    "When the certificate expires, in unix seconds.",
                    (uint64_t)tls_expires_at(metrics->settings->tls));
-    if (service->config->backup_dir[0] != '\0')
+    /* A server that neither has backups nor schedules them has no age to alert on. */
+    const uint64_t backup_ms = atomic_load(&service->backups.newest_ms);
+    if (service->config->backup_dir[0] != '\0' &&
+        (backup_ms != 0 || metrics->settings->config.backup_interval_ms != 0))
         add_metric(text, "varve_last_backup_timestamp_seconds", GAUGE,
                    "When the newest backup was made, in unix seconds. 0: there is none.",
-                   atomic_load(&service->backups.newest_ms) / 1000);
+                   backup_ms / 1000);
     add_deferred(text, meter);
 }
 

@@ -8,17 +8,24 @@
 #include "service/routes/routes.h"
 
 #include <errno.h>
+#include <stdio.h>
 #include <stdlib.h>
 #include <string.h>
 #include <unistd.h>
 
+#include <varve/changes.h>
+
 #include "base/minmax.h"
+#include "os/env.h"
 #include "service/body/json_body.h"
 #include "service/config/limits.h"
 #include "service/core/backup_folder.h"
 #include "service/http/exchange.h"
 #include "service/http/stream.h"
+#include "service/message/access.h"
 #include "json/json_writer.h"
+
+#define HISTORY_BYTES 17u /* with the NUL */
 
 static const char *const no_params[] = {NULL};
 
@@ -29,6 +36,20 @@ static enum varve_status require_folder(struct exchange *exchange)
                : problem_set(&exchange->problem, PROBLEM_NO_BACKUP_DIR,
                              "no folder for backups is configured: create one, and start varved "
                              "with backup_dir set to it");
+}
+
+/* The scope backup opens only the backups that `varve backup to` makes for itself. */
+static enum varve_status require_access(struct exchange *exchange, const char *name)
+{
+    return backup_name_is_offsite(name)
+               ? VARVE_OK
+               : access_require(&exchange->access, TOKEN_ADMIN, &exchange->problem);
+}
+
+static const char *history_format(uint64_t history, char ret_text[HISTORY_BYTES])
+{
+    snprintf(ret_text, HISTORY_BYTES, "%016" PRIx64, history);
+    return ret_text;
 }
 
 /* POST /admin/backup */
@@ -42,10 +63,12 @@ static enum varve_status prepare_backup(struct exchange *exchange)
 static enum exchange_outcome respond_info(struct exchange *exchange, const char *name,
                                           const struct varve_backup_info *info)
 {
+    char history[HISTORY_BYTES];
     struct json_writer w;
     json_writer_init(&w, &exchange->response.body);
     json_write_object_begin(&w);
     json_member_text(&w, "name", name);
+    json_member_text(&w, "history", history_format(info->history, history));
     json_member_uint(&w, "revision", info->revision);
     json_member_uint(&w, "files", info->files);
     json_member_uint(&w, "bytes", info->bytes);
@@ -116,6 +139,8 @@ static enum exchange_outcome handle_backup(struct exchange *exchange)
     enum varve_status status =
         json_body_parse_backup(buf_slice(&exchange->body), name, &salvage, problem);
     if (status == VARVE_OK)
+        status = require_access(exchange, name);
+    if (status == VARVE_OK)
         status = require_folder(exchange);
     if (status != VARVE_OK)
         return exchange_refuse(exchange);
@@ -130,7 +155,7 @@ static enum exchange_outcome handle_backup(struct exchange *exchange)
 static const char *const backup_params[] = {"consistency", NULL};
 const struct route backup_route = {
     .meter = METER_ADMIN,
-    .scopes = TOKEN_ADMIN,
+    .scopes = TOKEN_ADMIN | TOKEN_BACKUP,
     .needs_store = true,
     .may_be_stale = true,
     .takes_body = true,
@@ -242,7 +267,8 @@ static enum varve_status read_name(struct exchange *exchange)
                                    (const char *)name.data, '\0');
     if (status == VARVE_OK)
         status = buf_append_slice(&exchange->value, file);
-    return status == VARVE_OK ? VARVE_OK : problem_set_status(&exchange->problem, status);
+    return status == VARVE_OK ? require_access(exchange, (const char *)exchange->value.data)
+                              : problem_set_status(&exchange->problem, status);
 }
 
 static enum varve_status run_access(struct exchange *exchange)
@@ -293,7 +319,7 @@ const struct route backup_list_route = {
 
 const struct route backup_named_route = {
     .meter = METER_ADMIN,
-    .scopes = TOKEN_ADMIN,
+    .scopes = TOKEN_ADMIN | TOKEN_BACKUP,
     .params = no_params,
     .prepare = read_name,
     .handle = handle_access,
@@ -301,8 +327,51 @@ const struct route backup_named_route = {
 
 const struct route backup_file_route = {
     .meter = METER_ADMIN,
-    .scopes = TOKEN_ADMIN,
+    .scopes = TOKEN_ADMIN | TOKEN_BACKUP,
     .params = no_params,
     .prepare = read_name,
     .handle = handle_file,
+};
+
+/*
+ * POST /offsite. A report has an age instead of a time, so the clocks of the two machines need not
+ * agree. The path is outside /admin, where each request would leave a line in the audit log.
+ */
+
+static enum exchange_outcome handle_offsite(struct exchange *exchange)
+{
+    const struct query *query = &exchange->target.query;
+    const struct query_param *given = query_find(query, "history");
+    uint64_t age_ms = 0;
+    enum varve_status status =
+        given != NULL && query_find(query, "age_ms") != NULL
+            ? query_get_uint(query, "age_ms", 0, INT64_MAX, &age_ms, &exchange->problem)
+            : problem_set(&exchange->problem, PROBLEM_INVALID_PARAMETER,
+                          "\"history\" and \"age_ms\" are both needed");
+    if (status != VARVE_OK)
+        return exchange_refuse(exchange);
+
+    /* The copy of another store, such as another group, does not protect this one. */
+    char own[HISTORY_BYTES];
+    struct varve_history history;
+    varve_history_read(exchange->db, &history);
+    const bool is_accepted = slice_is(given->value, history_format(history.id, own));
+    if (is_accepted)
+        atomic_store(&exchange->loop->service->offsite_ms,
+                     left_of(env_wall_ms(env_posix()), age_ms));
+
+    status = buf_append_format(&exchange->response.body, "{\"accepted\":%s}",
+                               is_accepted ? "true" : "false");
+    return status == VARVE_OK
+               ? exchange_respond(exchange, HTTP_OK, representation_types[REPRESENTATION_JSON])
+               : exchange_fail(exchange, status);
+}
+
+static const char *const offsite_params[] = {"history", "age_ms", NULL};
+const struct route offsite_route = {
+    .meter = METER_OFFSITE,
+    .scopes = TOKEN_ADMIN | TOKEN_BACKUP,
+    .needs_store = true,
+    .params = offsite_params,
+    .handle = handle_offsite,
 };

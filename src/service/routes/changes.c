@@ -319,7 +319,7 @@ static const char *const changes_params[] = {
 };
 const struct route changes_route = {
     .meter = METER_CHANGES,
-    .scopes = TOKEN_READ,
+    .scopes = TOKEN_READ | TOKEN_BACKUP,
     .needs_store = true,
     .needs_barrier = true,
     .params = changes_params,

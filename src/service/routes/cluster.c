@@ -152,7 +152,7 @@ static enum exchange_outcome handle_slots(struct exchange *exchange)
 
 const struct route cluster_slots_route = {
     .meter = METER_CLUSTER,
-    .scopes = TOKEN_READ | TOKEN_WRITE | TOKEN_ADMIN,
+    .scopes = TOKEN_SCOPES_ALL,
     .needs_store = true,
     .needs_barrier = true,
     .params = no_params,

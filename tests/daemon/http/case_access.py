@@ -163,7 +163,7 @@ class WithoutWrite(AccessCase):
     backup = [("Authorization", "Bearer " + tokens["backup"][1])]
     # The routes that are not for GET, and still change no key.
     harmless = {"/admin/flush", "/admin/compact", "/admin/backup", "/admin/cluster/nodes/",
-                "/admin/cluster/checkpoint"}
+                "/admin/cluster/checkpoint", "/offsite"}
     queries = {"/admin/discard-damaged": "?accept_data_loss=true", "/changes": "?wait=0"}
 
     def setUp(self):

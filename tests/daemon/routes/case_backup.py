@@ -10,11 +10,12 @@ import tempfile
 import time
 import unittest
 
+from case_access import token_lines, write_private
 from harness import Case, Daemon, b64, percent
 
 JSON = [("Content-Type", "application/json")]
 BAD_NAMES = ("", ".", "..", ".hidden", "a/b", "../a", "a b", "a\n", "ä", "a\0", "x" * 65,
-             "a.partial", ".partial", "ls", "get", "rm")
+             "a.partial", ".partial", "ls", "get", "rm", "to")
 
 
 def tool(*args):
@@ -67,7 +68,7 @@ class Backup(Case):
         self.assertEqual(answer.status, 200, answer)
         self.put(self.key("later"), b"v")
         document = answer.json()
-        self.assertEqual(sorted(document), ["bytes", "files", "name", "revision"])
+        self.assertEqual(sorted(document), ["bytes", "files", "history", "name", "revision"])
         self.assertEqual((document["name"], document["revision"]), ("whole-1.0_A", revision))
         path = os.path.join(self.backups, "whole-1.0_A")
         verified = tool("verify", path)
@@ -262,6 +263,62 @@ class Intervals(unittest.TestCase):
             daemon.stop()
 
 
+class Offsite(unittest.TestCase):
+    """What the server does for `varve backup to`."""
+
+    def setUp(self):
+        self.daemon = Daemon()
+        self.addCleanup(self.daemon.remove)
+        tokens = os.path.join(self.daemon.dir, "tokens")
+        write_private(tokens, token_lines({"job": ("backup", "job"), "ops": ("read,admin", "ops")}))
+        self.daemon.args += ["--token-file", tokens, "--backup-dir", self.daemon.dir]
+        self.daemon.start()
+
+    def request(self, token, method, target, body=None):
+        return self.daemon.request(method, target, body, [("Authorization", "Bearer " + token)])
+
+    def metric(self, name):
+        metrics = self.request("ops", "GET", "/metrics").body.decode()
+        found = re.search(r"^%s (\d+)$" % name, metrics, re.M)
+        return found and int(found[1])
+
+    def test_the_scope_backup_allows_no_more_than_is_needed(self):
+        self.assertEqual(self.request("ops", "POST", "/admin/backup", {"name": "mine"}).status, 200)
+        for status, *request in (
+                (200, "GET", "/changes?wait=0"),
+                (200, "POST", "/admin/backup", {"name": "offsite-1"}),
+                (200, "GET", "/admin/backups/offsite-1"),
+                (200, "GET", "/admin/backups/offsite-1/CURRENT"),
+                (204, "DELETE", "/admin/backups/offsite-1"),
+                (200, "POST", "/offsite?history=0&age_ms=0"),
+                (403, "POST", "/admin/backup", {"name": "other"}),
+                (403, "GET", "/admin/backups"), (403, "GET", "/admin/backups/mine"),
+                (403, "GET", "/admin/backups/mine/CURRENT"), (403, "DELETE", "/admin/backups/mine"),
+                (404, "DELETE", "/admin/backups/offsite-1%2F..%2Fmine"),
+                (403, "POST", "/admin/compact"), (403, "GET", "/metrics"), (403, "GET", "/raw/k"),
+                (403, "PUT", "/raw/k", b""), (403, "DELETE", "/kv?prefix=k"),
+                (403, "POST", "/kv/batch", {"ops": [{"op": "delete", "key": "k"}]})):
+            self.assertEqual(self.request("job", *request).status, status, request)
+
+    def test_a_report_counts_only_for_its_own_store(self):
+        name = "varve_offsite_backup_timestamp_seconds"
+        history = self.request("job", "GET", "/changes?wait=0").json()["history"]
+        answer = self.request("job", "POST", "/offsite?history=0123456789abcdef&age_ms=0")
+        self.assertEqual((answer.json(), self.metric(name)), ({"accepted": False}, 0))
+        before = int(time.time())
+        answer = self.request("job", "POST", "/offsite?history=%s&age_ms=3600000" % history)
+        self.assertEqual(answer.json(), {"accepted": True})
+        self.assertTrue(before <= self.metric(name) + 3600 <= time.time())
+        self.assertEqual(self.request("job", "POST", "/offsite?history=" + history).status, 400)
+
+    def test_its_backups_do_not_count_as_those_of_the_server(self):
+        name = "varve_last_backup_timestamp_seconds"
+        self.request("job", "POST", "/admin/backup", {"name": "offsite-1"})
+        self.assertIsNone(self.metric(name))
+        self.request("ops", "POST", "/admin/backup", {"name": "mine"})
+        self.assertGreater(self.metric(name), 0)
+
+
 class Retention(unittest.TestCase):
     DAYS = ["auto-2000010%dT000000Z" % day for day in range(1, 6)]
 
@@ -312,7 +369,7 @@ class Retention(unittest.TestCase):
         for daemon, count in ((first, 1), (second, 2)):
             daemon.args += ["--backup-interval-ms", "24h"]
             daemon.start()
-            daemon.until(lambda: b"backup_timestamp_seconds 0\n"
+            daemon.until(lambda: b"last_backup_timestamp_seconds 0\n"
                          not in daemon.request("GET", "/metrics").body)
             daemon.stop()
             self.assertEqual(len(os.listdir(self.backups)), count)
