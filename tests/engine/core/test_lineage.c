@@ -209,6 +209,30 @@ TEST_LOOP(history_of_a_copy_survives_power_cuts, 0, 2)
  * Readers may have seen commits that a power cut loses, so their revisions are not reused. Two
  * images of the same open store must also continue with different revisions.
  */
+TEST(a_copy_continues_above_a_given_revision)
+{
+    struct crash_env *crash = crash_env_new(1);
+    struct env *env = crash_env_env(crash);
+    struct varve_db *origin = rig_open(env, NULL), *copy = NULL;
+    struct varve_options options;
+    put(origin, "in both");
+    ck_assert_int_eq(varve_checkpoint(origin, "/copy", NULL), VARVE_OK);
+    ck_assert_int_eq(varve_close(origin), VARVE_OK);
+
+    rig_options(&options);
+    options.revisions_above = LINEAGE_REVISION_LIMIT / 4; /* more than any skip of a copy */
+    ck_assert_int_eq(db_open("/copy", &options, env, true, &copy, NULL), VARVE_OK);
+    rig_expect(copy, "doc", "in both");
+    ck_assert_uint_gt(put(copy, "copy"), options.revisions_above + UINT32_MAX);
+
+    /* A store that is no copy ignores the option. */
+    ck_assert_int_eq(db_open(RIG_STORE, &options, env, true, &origin, NULL), VARVE_OK);
+    ck_assert_uint_lt(put(origin, "origin"), WRITES);
+    ck_assert_int_eq(varve_close(copy), VARVE_OK);
+    ck_assert_int_eq(varve_close(origin), VARVE_OK);
+    crash_env_free(crash);
+}
+
 TEST(revisions_of_lost_commits_are_not_reused)
 {
     struct crash_env *crash = crash_env_new(1);
