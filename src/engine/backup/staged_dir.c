@@ -13,6 +13,7 @@
 
 #define PARTIAL_SUFFIX ".partial"
 #define TEMPORARY_SUFFIX ".tmp" /* the suffix that env_replace_file uses */
+#define WORK_NAME "restoring"   /* the subdirectory of staged_dir_build_store */
 
 static bool name_is_ours(const char *name)
 {
@@ -33,11 +34,15 @@ static enum varve_status name_gather(void *context, const char *name)
                : VARVE_OK;
 }
 
-/* Removes the files of a store except LOCK and CURRENT. */
+static enum varve_status work_remove(struct env *env, const char *dir);
+
+/* Removes the files of a store except LOCK and CURRENT, and any store in WORK_NAME. */
 static enum varve_status most_remove(struct env *env, const char *dir)
 {
     struct buf names = {0}, path = {0};
-    enum varve_status status = env_list(env, dir, name_gather, &names);
+    enum varve_status status = work_remove(env, dir);
+    if (status == VARVE_OK)
+        status = env_list(env, dir, name_gather, &names);
     for (size_t at = 0; status == VARVE_OK && at < names.size;
          at += strlen((const char *)names.data + at) + 1) {
         buf_clear(&path);
@@ -63,12 +68,42 @@ static enum varve_status files_remove(struct env *env, const char *dir)
     return status == VARVE_NOT_FOUND ? VARVE_OK : status;
 }
 
+static enum varve_status path_join(char ret_path[FILENAME_BYTES_MAX], const char *dir,
+                                   const char *name)
+{
+    const int size = snprintf(ret_path, FILENAME_BYTES_MAX, "%s/%s", dir, name);
+    return size < FILENAME_BYTES_MAX ? VARVE_OK : status_raise(VARVE_TOO_LARGE);
+}
+
+/* Removes the subdirectory WORK_NAME of `dir`, if there is one. */
+static enum varve_status work_remove(struct env *env, const char *dir)
+{
+    char work[FILENAME_BYTES_MAX], lock[FILENAME_BYTES_MAX];
+    struct env_file_info info = {0};
+    struct env *held = NULL;
+    enum varve_status status = path_join(work, dir, WORK_NAME);
+    if (status == VARVE_OK)
+        status = env_info(env, work, &info);
+    if (status == VARVE_OK)
+        status = env_hold_dir(env, work, ENV_HOLD_NO_LINKS, &held);
+    if (status != VARVE_OK)
+        return status == VARVE_NOT_FOUND ? VARVE_OK : status;
+
+    status = files_remove(held, work);
+    if (status == VARVE_OK)
+        status = filename_path(lock, work, FILE_LOCK, 0);
+    if (status == VARVE_OK)
+        status = env_remove(held, lock);
+    env_release_dir(held);
+    return status == VARVE_OK || status == VARVE_NOT_FOUND ? env_remove_dir(env, work) : status;
+}
+
 /* Returns VARVE_EXISTS unless `name` comes from a new file system or from an earlier attempt. */
 static enum varve_status not_empty_refuse(void *context, const char *name)
 {
     static const char *const ignored[] = {"lost+found", "LOCK", ("CURRENT" TEMPORARY_SUFFIX)};
     const bool *unfinished = context;
-    bool may_stay = *unfinished && name_is_ours(name);
+    bool may_stay = *unfinished && (name_is_ours(name) || strcmp(name, WORK_NAME) == 0);
     for (size_t i = 0; i < ARRAY_COUNT(ignored); i++)
         may_stay = may_stay || strcmp(name, ignored[i]) == 0;
     return may_stay ? VARVE_OK : status_raise(VARVE_EXISTS);
@@ -340,6 +375,68 @@ void staged_dir_end(struct staged_dir *dir)
 
     partial_release(dir);
     *dir = (struct staged_dir){0};
+}
+
+/* Moves the store in `work` up into the directory. Its CURRENT comes last: in a directory that is
+ * filled in place, that is the commit. */
+static enum varve_status work_move_up(const struct staged_dir *dir, const char *work)
+{
+    char from[FILENAME_BYTES_MAX], to[FILENAME_BYTES_MAX];
+    struct buf names = {0};
+    enum varve_status status = env_list(dir->env, work, name_gather, &names);
+    if (status == VARVE_OK)
+        status = buf_append(&names, "CURRENT", sizeof "CURRENT");
+
+    for (size_t at = 0; status == VARVE_OK && at < names.size;) {
+        const char *name = (const char *)names.data + at;
+        at += strlen(name) + 1;
+        status = path_join(from, work, name);
+        if (status == VARVE_OK)
+            status = path_join(to, dir->partial, name);
+        if (status == VARVE_OK && at == names.size) /* the others are durable before CURRENT */
+            status = env_sync_dir(dir->env, dir->partial);
+        if (status == VARVE_OK)
+            status = env_rename(dir->env, from, to);
+    }
+    buf_deinit(&names);
+
+    if (status == VARVE_OK)
+        status = work_remove(dir->env, dir->partial);
+    return status == VARVE_OK ? env_sync_dir(dir->env, dir->partial) : status;
+}
+
+static enum varve_status work_build(const struct staged_dir *dir, staged_dir_build_fn build,
+                                    void *context, struct varve_error *ret_error)
+{
+    char work[FILENAME_BYTES_MAX];
+    enum varve_status status = path_join(work, dir->partial, WORK_NAME);
+    if (status == VARVE_OK)
+        status = env_make_dir(dir->env, work);
+    if (status == VARVE_OK) {
+        status = build(context, work, ret_error);
+        if (status != VARVE_OK)
+            return status;
+        status = work_move_up(dir, work);
+    }
+    if (status != VARVE_OK)
+        return error_set(ret_error, status, dir->partial, STATUS_NO_OFFSET,
+                         "cannot be written to: %s", status_reason(status));
+    return VARVE_OK;
+}
+
+enum varve_status staged_dir_build_store(struct env *env, const char *path,
+                                         staged_dir_build_fn build, void *context,
+                                         struct varve_error *ret_error)
+{
+    struct staged_dir dir = {0};
+    (void)staged_dir_sweep_beside(env, path);
+    enum varve_status status = staged_dir_begin_in(&dir, env, path, ret_error);
+    if (status == VARVE_OK)
+        status = work_build(&dir, build, context, ret_error);
+    if (status == VARVE_OK)
+        status = staged_dir_commit(&dir, ret_error);
+    staged_dir_end(&dir);
+    return status;
 }
 
 /*

@@ -42,6 +42,17 @@ MUST_CHECK enum varve_status staged_dir_begin_in(struct staged_dir *dir, struct 
 MUST_CHECK enum varve_status staged_dir_commit(struct staged_dir *dir,
                                                struct varve_error *ret_error);
 
+/* Makes a closed store in the empty directory `path`, by any means. */
+typedef enum varve_status (*staged_dir_build_fn)(void *context, const char *path,
+                                                 struct varve_error *ret_error);
+
+/* Creates the store `path`, for a caller that has to open it before it is complete. `build` works
+ * in a subdirectory, and the files move to `path` only if it succeeds. Fails like
+ * staged_dir_begin_in, and with the status of `build`. */
+MUST_CHECK enum varve_status staged_dir_build_store(struct env *env, const char *path,
+                                                    staged_dir_build_fn build, void *context,
+                                                    struct varve_error *ret_error);
+
 /* Removes what crashes left in `parent`: every NAME.partial that contains the mark, is not locked,
  * and has no foreign files. Returns how many were removed. VARVE_NOT_FOUND: `parent` does not
  * exist. */

@@ -406,6 +406,17 @@ static void cut_hook(void *context)
     }
 }
 
+/* Calls cut_hook before each operation that changes the disk. */
+static struct fault_rule cut_rule(struct cut_check *check)
+{
+    return (struct fault_rule){.operations = FAULT_ANY & ~(FAULT_READ | FAULT_SIZE | FAULT_INFO),
+                               .at = 1,
+                               .for_good = true,
+                               .status = VARVE_OK,
+                               .hook = cut_hook,
+                               .context = check};
+}
+
 /* A power cut at any time during backup or restore leaves a complete result or none. */
 TEST(test_power_cuts)
 {
@@ -418,13 +429,7 @@ TEST(test_power_cuts)
     struct env *env = fault_env_env(fault);
     f.db = rig_open(env, &f.options);
     struct cut_check check = {.f = &f, .path = "/second", .is_backup = true, .prng = prng_make(1)};
-    const struct fault_rule rule = {.operations =
-                                        FAULT_ANY & ~(FAULT_READ | FAULT_SIZE | FAULT_INFO),
-                                    .at = 1,
-                                    .for_good = true,
-                                    .status = VARVE_OK,
-                                    .hook = cut_hook,
-                                    .context = &check};
+    const struct fault_rule rule = cut_rule(&check);
     fault_env_set_rule(fault, &rule);
     ck_assert_int_eq(varve_backup_create(f.db, "/second", 0, &info, NULL), VARVE_OK);
     check.path = RESTORED;
@@ -444,6 +449,37 @@ TEST(test_power_cuts)
     fixture_deinit(&f);
 }
 
+static enum varve_status build_from_backup(void *env, const char *path,
+                                           struct varve_error *ret_error)
+{
+    return backup_restore(BACKUP, path, env, NULL, ret_error);
+}
+
+/* A store that is built in a subdirectory, too, appears whole or not at all. */
+TEST(test_power_cuts_while_a_store_is_built)
+{
+    struct fixture f;
+    struct varve_backup_info info = {0};
+    set_up(&f);
+    must_ok(backup_verify(BACKUP, f.env, &info, NULL));
+    struct fault_env *fault = fault_env_new(f.env);
+    struct env *env = fault_env_env(fault);
+    struct cut_check check = {.f = &f, .path = RESTORED, .prng = prng_make(1)};
+    const struct fault_rule rule = cut_rule(&check);
+    fault_env_set_rule(fault, &rule);
+    must_ok(staged_dir_build_store(env, RESTORED, build_from_backup, env, NULL));
+    fault_env_set_rule(fault, NULL);
+
+    struct crash_env *image = crash_env_cut(f.crash, 1, CRASH_CUT_NONE);
+    copy_expect(crash_env_env(image), RESTORED, &f.model, info.revision);
+    ck_assert(!copy_exists(crash_env_env(image), RESTORED "/restoring"));
+    crash_env_free(image);
+    ck_assert_uint_ge(check.found, 1);
+    ck_assert_uint_eq(fault_env_handles(fault), 0);
+    fault_env_free(fault);
+    fixture_deinit(&f);
+}
+
 /*
  * After a power cut at any point of a removal, the backup's path either holds the complete backup
  * or does not exist.
@@ -458,13 +494,7 @@ TEST(test_removal)
     ck_assert_int_eq(backup_remove("/checkpoint", f.env, &error), VARVE_CORRUPT);
     struct fault_env *fault = fault_env_new(f.env);
     struct cut_check check = {.f = &f, .path = BACKUP, .is_backup = true, .prng = prng_make(1)};
-    const struct fault_rule rule = {.operations =
-                                        FAULT_ANY & ~(FAULT_READ | FAULT_SIZE | FAULT_INFO),
-                                    .at = 1,
-                                    .for_good = true,
-                                    .status = VARVE_OK,
-                                    .hook = cut_hook,
-                                    .context = &check};
+    const struct fault_rule rule = cut_rule(&check);
     fault_env_set_rule(fault, &rule);
     ck_assert_int_eq(backup_remove(BACKUP, fault_env_env(fault), &error), VARVE_OK);
     fault_env_free(fault);
