@@ -11,6 +11,7 @@
 #include <varve/slice.h>
 
 #include "programs/cli/command.h"
+#include "programs/common/progress.h"
 
 /* These print the exact bytes to a file or pipe. On a terminal, unprintable bytes are escaped as
  * \xNN unless `raw` is set; output_key also escapes line feeds. VARVE_IO: writing failed; see
@@ -30,18 +31,5 @@ bool output_has_failed(void);
 /* Flushes standard output. Returns `result` if all output was written. Otherwise returns
  * CLI_PIPE_CLOSED if the reader has closed the pipe, or prints the error and returns CLI_OTHER. */
 enum cli_exit output_end(enum cli_exit result);
-
-/* A progress line on stderr. It is shown only if stderr is a terminal, and not if the command also
- * prints its output (`has_output`) to a terminal. */
-struct progress {
-    const char *what;     /* such as "keys" */
-    uint64_t done, total; /* total 0: unknown */
-    uint64_t begun_ms, drawn_ms;
-    bool is_shown;
-};
-bool progress_is_wanted(bool has_output);
-void progress_begin(struct progress *progress, const char *what, bool has_output, uint64_t total);
-void progress_set(struct progress *progress, uint64_t done);
-void progress_end(struct progress *progress);
 
 #endif

@@ -1,0 +1,64 @@
+/* The line is drawn again in place, at most every DRAW_MS. */
+#include "programs/common/progress.h"
+
+#include <inttypes.h>
+#include <stdio.h>
+#include <string.h>
+#include <unistd.h>
+
+#include "os/sync.h"
+
+#define DRAW_MS 100u
+#define BAR_WIDTH 30
+
+bool progress_is_wanted(bool has_output)
+{
+    return isatty(STDERR_FILENO) == 1 && !(has_output && isatty(STDOUT_FILENO) == 1);
+}
+
+void progress_begin(struct progress *progress, const char *what, bool has_output, uint64_t total)
+{
+    *progress = (struct progress){
+        .what = what,
+        .total = total,
+        .begun_ms = monotonic_ms(),
+        .is_shown = progress_is_wanted(has_output),
+    };
+}
+
+static void draw(struct progress *progress, uint64_t now_ms)
+{
+    char bar[BAR_WIDTH + 1] = "";
+    uint64_t ms = now_ms - progress->begun_ms + 1;
+    uint64_t percent = progress->total != 0 ? progress->done * 100 / progress->total : 0;
+    if (percent > 100)
+        percent = 100;
+    memset(bar, '.', BAR_WIDTH);
+    memset(bar, '#', percent * BAR_WIDTH / 100);
+    if (progress->total != 0)
+        fprintf(stderr, "\r[%s] %3" PRIu64 " %%  ", bar, percent);
+    else
+        fprintf(stderr, "\r");
+    fprintf(stderr, "%" PRIu64 " %s, %" PRIu64 " per second  ", progress->done, progress->what,
+            (progress->done * 1000 / ms));
+    fflush(stderr);
+    progress->drawn_ms = now_ms;
+}
+
+void progress_set(struct progress *progress, uint64_t done)
+{
+    progress->done = done;
+    if (!progress->is_shown)
+        return;
+    uint64_t now_ms = monotonic_ms();
+    if (now_ms - progress->drawn_ms >= DRAW_MS)
+        draw(progress, now_ms);
+}
+
+void progress_end(struct progress *progress)
+{
+    if (!progress->is_shown)
+        return;
+    draw(progress, monotonic_ms());
+    fputc('\n', stderr);
+}
