@@ -123,7 +123,8 @@ enum varve_status download_list(const struct download *download, const char *met
 
 struct receiver {
     const struct download *download;
-    struct env_file *file;
+    struct env_file *file; /* NULL: the bytes go to `memory` */
+    struct buf *memory;
     uint64_t offset, max_bytes, written_back;
     uint32_t crc;
     enum varve_status disk_status;
@@ -134,10 +135,11 @@ static enum varve_status file_part(void *context, struct varve_slice part)
     struct receiver *to = context;
     if (part.size > to->max_bytes - to->offset)
         return status_raise(VARVE_TOO_LARGE);
-    to->disk_status = env_file_write(to->file, to->offset, part);
+    to->disk_status = to->file != NULL ? env_file_write(to->file, to->offset, part)
+                                       : buf_append_slice(to->memory, part);
     to->offset += part.size;
     to->crc = crc32c_extend(to->crc, part.data, part.size);
-    if (to->offset >= to->written_back + WRITE_BACK_BYTES) {
+    if (to->file != NULL && to->offset >= to->written_back + WRITE_BACK_BYTES) {
         env_file_will_sync(to->file, to->written_back, to->offset - to->written_back);
         to->written_back = to->offset;
     }
@@ -169,6 +171,14 @@ static enum varve_status file_receive(const struct download_list *list,
         return request_fail(client, VARVE_CORRUPT, "%s does not have the listed size and checksum",
                             file->name);
     return status;
+}
+
+enum varve_status download_bytes(const struct download *download, const struct download_list *list,
+                                 const struct download_file *file, struct buf *out)
+{
+    struct receiver to = {.download = download, .memory = out, .max_bytes = file->bytes};
+    buf_clear(out);
+    return file_receive(list, file, &to);
 }
 
 static enum varve_status file_fetch(const struct download *download,

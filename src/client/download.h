@@ -55,4 +55,9 @@ MUST_CHECK enum varve_status download_file(const struct download *download,
                                            const struct download_list *list,
                                            const struct download_file *file, const char *path);
 
+/* Like download_file, but replaces the content of `out`. Ignores `download->dir`. */
+MUST_CHECK enum varve_status download_bytes(const struct download *download,
+                                            const struct download_list *list,
+                                            const struct download_file *file, struct buf *out);
+
 #endif

@@ -48,24 +48,9 @@ static enum varve_status tell(struct follower *follower, struct varve_client_cha
 /* VARVE_INVALID: the line is malformed. */
 static enum varve_status pass_on(struct follower *follower, struct varve_slice line, json_t *object)
 {
-    static const char *const ops[] = {"start",        "put",    "delete",
-                                      "delete_range", "synced", "progress"};
-    struct buf *bytes = &follower->client->bytes;
-    struct varve_client_change change = {.json = line,
-                                         .more = json_is_true(json_object_get(object, "more"))};
-    enum varve_status status = VARVE_OK;
-    while (change.kind < ARRAY_COUNT(ops) && strcmp(ops[change.kind], text_of(object, "op")) != 0)
-        change.kind++;
-    if (change.kind == ARRAY_COUNT(ops) ||
-        !item_read_number(object, "revision", &change.item.revision) ||
-        !item_read_number(object, "time_ms", &change.time_ms) ||
-        (!change.more && json_object_get(object, "revision") == NULL))
-        return status_raise(VARVE_INVALID);
-
-    if (change.kind == VARVE_CLIENT_CHANGE_PUT || change.kind == VARVE_CLIENT_CHANGE_DELETE)
-        status = item_read(line, object, bytes, &change.item);
-    if (change.kind == VARVE_CLIENT_CHANGE_DELETE_RANGE)
-        status = item_read_bounds(object, bytes, &change.item.key, &change.end);
+    struct varve_client_change change;
+    const enum varve_status status =
+        item_read_change(line, object, &follower->client->bytes, &change);
     if (status != VARVE_OK)
         return status;
 

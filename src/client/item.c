@@ -243,14 +243,40 @@ static enum varve_status read_bound(json_t *object, const char *name, struct buf
     return status;
 }
 
-enum varve_status item_read_bounds(json_t *object, struct buf *bytes, struct varve_slice *ret_start,
-                                   struct varve_slice *ret_end)
+/* Reads the members "start" and "end", or their forms in base64url. One that is absent is empty. */
+static enum varve_status read_bounds(json_t *object, struct buf *bytes,
+                                     struct varve_slice *ret_start, struct varve_slice *ret_end)
 {
     buf_clear(bytes);
     enum varve_status status = buf_reserve(bytes, 4 * VARVE_KEY_BYTES_MAX);
     if (status == VARVE_OK)
         status = read_bound(object, "start", bytes, ret_start);
     return status == VARVE_OK ? read_bound(object, "end", bytes, ret_end) : status;
+}
+
+enum varve_status item_read_change(struct varve_slice line, json_t *object, struct buf *bytes,
+                                   struct varve_client_change *ret_change)
+{
+    /* In the order of enum varve_client_change_kind. */
+    static const char *const ops[] = {"start",        "put",    "delete",
+                                      "delete_range", "synced", "progress"};
+    struct varve_client_change change = {.json = line,
+                                         .more = json_is_true(json_object_get(object, "more"))};
+    while (change.kind < ARRAY_COUNT(ops) && !slice_is(text_of(object, "op"), ops[change.kind]))
+        change.kind++;
+    if (change.kind == ARRAY_COUNT(ops) ||
+        !item_read_number(object, "revision", &change.item.revision) ||
+        !item_read_number(object, "time_ms", &change.time_ms) ||
+        (!change.more && json_object_get(object, "revision") == NULL))
+        return status_raise(VARVE_INVALID);
+
+    enum varve_status status = VARVE_OK;
+    if (change.kind == VARVE_CLIENT_CHANGE_PUT || change.kind == VARVE_CLIENT_CHANGE_DELETE)
+        status = item_read(line, object, bytes, &change.item);
+    if (change.kind == VARVE_CLIENT_CHANGE_DELETE_RANGE)
+        status = read_bounds(object, bytes, &change.item.key, &change.end);
+    *ret_change = change;
+    return status;
 }
 
 bool item_read_end(json_t *object, struct item_end *ret_end)

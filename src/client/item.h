@@ -40,11 +40,11 @@ MUST_CHECK enum varve_status item_read(struct varve_slice line, json_t *object, 
 bool item_read_plain(struct varve_slice line, struct buf *bytes,
                      struct varve_client_item *ret_item);
 
-/* Reads the members "start" and "end", or their forms in base64url. A bound that is absent is
- * empty. Borrows and fails like item_read. */
-MUST_CHECK enum varve_status item_read_bounds(json_t *object, struct buf *bytes,
-                                              struct varve_slice *ret_start,
-                                              struct varve_slice *ret_end);
+/* Parses a line of the change feed, except "end". `position` stays NULL. Borrows and fails like
+ * item_read. */
+MUST_CHECK enum varve_status item_read_change(struct varve_slice line, json_t *object,
+                                              struct buf *bytes,
+                                              struct varve_client_change *ret_change);
 
 /* Reads the member `name` into `*ret_number`. Returns false if it is not a whole number from 0 to
  * 2^53 - 1. If the member is absent, returns true and leaves `*ret_number` unchanged. */

@@ -365,6 +365,11 @@ static void set_options(struct attempt *attempt, struct curl_slist *headers, uin
     curl_easy_setopt(curl, CURLOPT_XFERINFODATA, attempt);
     if (client->ca_file != NULL)
         curl_easy_setopt(curl, CURLOPT_CAINFO, client->ca_file);
+    if (client->signing.scope != NULL) {
+        curl_easy_setopt(curl, CURLOPT_AWS_SIGV4, client->signing.scope);
+        curl_easy_setopt(curl, CURLOPT_USERNAME, client->signing.key_id);
+        curl_easy_setopt(curl, CURLOPT_PASSWORD, client->signing.secret);
+    }
     curl_easy_setopt(curl, CURLOPT_PREREQFUNCTION, on_begin);
     curl_easy_setopt(curl, CURLOPT_PREREQDATA, attempt);
     curl_easy_setopt(curl, CURLOPT_WRITEFUNCTION, on_body);
@@ -455,6 +460,8 @@ static enum varve_status try_nodes(struct varve_client *client, struct request *
 enum varve_status request_perform(struct varve_client *client, struct request *request)
 {
     uint64_t end_ms = monotonic_ms() + client->timeout_ms;
+    if (request->stops == NULL)
+        request->stops = client->stops;
     for (;;) {
         uint64_t begun_ms = monotonic_ms(), wait_ms = 0;
         uint64_t left_ms = end_ms > begun_ms ? end_ms - begun_ms : 1;
@@ -464,6 +471,17 @@ enum varve_status request_perform(struct varve_client *client, struct request *r
             return status;
         sleep_us(wait_ms * 1000);
     }
+}
+
+enum varve_status request_perform_in_turn(struct varve_client *client, struct request *request)
+{
+    struct nodes one = client->named;
+    one.count = 1;
+    client->nodes = &one;
+    const enum varve_status status = request_perform(client, request);
+    client->nodes = &client->named;
+    nodes_advance(&client->named);
+    return status;
 }
 
 enum varve_status request_split_lines(void *context, struct varve_slice part)

@@ -52,6 +52,12 @@ struct varve_client {
     struct buf authorization; /* the header line with the token; empty: none */
     uint32_t timeout_ms;
     bool retry, insecure;
+    const atomic_bool *stops; /* for requests without `stops` of their own; may be NULL */
+    /* For a client of S3 instead of varved: libcurl signs each request. Borrowed, or all NULL. */
+    struct {
+        const char *scope; /* as CURLOPT_AWS_SIGV4 takes it */
+        const char *key_id, *secret;
+    } signing;
     bool is_direct;          /* ignores http_proxy and the like, as always for loopback */
     struct buf target, body; /* path with query, and body of the request */
     struct buf response;     /* body of the response; results borrow from it */
@@ -88,6 +94,11 @@ struct request {
 /* Sends client->target to client->nodes. VARVE_OK: the HTTP status is 2xx. Failures are stored in
  * client->failure. */
 MUST_CHECK enum varve_status request_perform(struct varve_client *client, struct request *request);
+
+/* Like request_perform, but tries only the node in use, and then turns to the next. So calling it
+ * client->named.count times reaches each node once. */
+MUST_CHECK enum varve_status request_perform_in_turn(struct varve_client *client,
+                                                     struct request *request);
 
 /* A header field of the last response, or NULL. */
 const char *request_header(const struct varve_client *client, const char *name);

@@ -40,8 +40,7 @@ out:
     return VARVE_OK;
 }
 
-static enum varve_status write_and_sync(struct env *env, const char *path,
-                                        struct varve_slice content)
+enum varve_status env_write_file(struct env *env, const char *path, struct varve_slice content)
 {
     const unsigned flags = ENV_OPEN_WRITE | ENV_OPEN_CREATE | ENV_OPEN_EXCLUSIVE;
     struct env_file *file = NULL;
@@ -68,7 +67,7 @@ enum varve_status env_replace_file(struct env *env, const char *dir, const char 
     if (status != VARVE_OK)
         return status;
     const char *temporary = (const char *)name.data;
-    status = write_and_sync(env, temporary, content);
+    status = env_write_file(env, temporary, content);
     if (status == VARVE_OK)
         status = env_rename(env, temporary, path);
     if (status == VARVE_OK) {

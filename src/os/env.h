@@ -277,6 +277,10 @@ struct buf;
 /* Reads a whole small file into `ret`. VARVE_TOO_LARGE if it is larger than `max_bytes`. */
 MUST_CHECK enum varve_status env_read_file(struct env *env, const char *path, size_t max_bytes,
                                            struct buf *ret);
+/* Creates a file with `content`, and syncs it; the caller syncs the directory. A file that is there
+ * is removed first, never written to. */
+MUST_CHECK enum varve_status env_write_file(struct env *env, const char *path,
+                                            struct varve_slice content);
 /* Replaces a small file atomically: writes `content` to a temporary file, syncs that file, renames
  * it to `path`, and syncs the directory `dir`. */
 MUST_CHECK enum varve_status env_replace_file(struct env *env, const char *dir, const char *path,
