@@ -23,6 +23,28 @@ the most advanced node. It gets a new history and skips revisions, and cannot re
 *restore* gives such a store too, and so does *repair* if it changes anything. *backup*, *verify*,
 *check* and *dump* leave a node's store as it is.
 
+# OPTIONS OF RESTORE AND DRILL
+
+_BACKUP_ is the directory of a backup, or a bucket that *varve backup to* has written: a folder or
+*s3://*_NAME_*/*_PREFIX_, with the *AWS_\** variables of *varve*(1). From a bucket, the restore
+takes the newest base before the wanted moment, and applies the later commits. It prints the
+revision and the time that it has reached. If an object is missing or damaged, it names it, says up
+to when a restore is possible, and leaves no store. In place of a damaged base it uses an older one
+if it can; *drill* then exits with 1.
+
+*--until* _WHEN_
+	Stop before the first commit that is later than this time, or above this revision. A time has
+	its zone: 2026-03-01T14:05Z or 2026-03-01T15:05:10.250+01:00. The default is the end of the bucket.
+
+*--history* _ID_
+	Which store to restore. It is required if the bucket has several, because the newest may be an
+	empty one that has started in place of the lost one.
+
+*--above* _REVISION_
+	Let new revisions continue far above this one, so that fencing tokens keep growing. Give the
+	highest revision that any earlier restore of the same store has reached. From a bucket, they
+	continue above all that it has even without this option.
+
 # THE DRILL
 
 Without _STORE_, *drill* restores to a new directory in *TMPDIR*, or else in _/var/tmp_. That needs

@@ -188,6 +188,20 @@ pattern. *ls*, *count*, *watch* and *export* also take it as *--prefix* _PREFIX_
 	After an interruption the same command keeps the files that are whole. Each node of a cluster has
 	its own backups, so give *--url* only one.
 
+*backup to* _BUCKET_ [*--interval* _TIME_] [*--every* _TIME_] [*--keep* _TIME_]
+	Copy the server's store to _BUCKET_ until SIGINT or SIGTERM: a base every 24 hours (*--every*),
+	and the changes in between every 10 seconds (*--interval*). Any moment of the last 14 days
+	(*--keep*) can then be restored with *varve-tool restore --until*; what is older is removed.
+	_BUCKET_ is a folder or *s3://*_NAME_*/*_PREFIX_. The token needs the scope *backup*, and the
+	server a *backup_dir*. Give *--url* all nodes of one cluster or group. A failure at the start
+	ends the command; later ones are logged, and it tries again. The unit *varve-backup.service* runs
+	it, and _BACKUP.md_ is the guide.
+
+*backup ls* _BUCKET_
+	List the periods that can be restored: the store's history id, the first and last time, the size,
+	and the revisions. It needs no server. It finds missing objects, but only *varve-tool drill* finds
+	altered ones. The exit status is 1 if there is nothing, and 7 if a base is incomplete.
+
 *discard-damaged* [*--accept-data-loss*]
 	Give up what cannot be read in damaged tables, so that scans and backups work again. Prints each
 	lost range of keys. Keys that could not be read are absent afterwards; an older value never takes
@@ -232,6 +246,13 @@ pattern. *ls*, *count*, *watch* and *export* also take it as *--prefix* _PREFIX_
 *7*	another failure
 
 # ENVIRONMENT
+
+*AWS_ACCESS_KEY_ID*, *AWS_SECRET_ACCESS_KEY*, *AWS_SESSION_TOKEN*
+	The keys for a bucket in S3. They are read once, so temporary ones are not renewed.
+
+*AWS_REGION*, *AWS_ENDPOINT_URL*, *AWS_CA_BUNDLE*
+	Its region, by default us-east-1; the URL of a server other than Amazon's; certificates to trust.
+	*AWS_DEFAULT_REGION* and *AWS_ENDPOINT_URL_S3* are understood too.
 
 *http_proxy*, *https_proxy*, *no_proxy*
 	As for *curl*(1), but localhost, its subdomains and loopback addresses are always reached

@@ -16,10 +16,12 @@ import subprocess
 import sys
 
 # Lowest first: a layer may use itself and the layers before it.
-LAYERS = ['base', 'json', 'os', 'client', 'format', 'engine', 'cluster', 'service', 'programs']
+LAYERS = ['base', 'json', 'os', 'client', 'format', 'engine', 'offsite', 'cluster', 'service',
+          'programs']
 # Layers that only the listed layers may use. All other layers are open to all above them.
-USERS = {'json': {'client', 'cluster', 'service', 'programs'},
-         'client': {'cluster', 'programs'}}
+USERS = {'json': {'client', 'offsite', 'cluster', 'service', 'programs'},
+         'client': {'offsite', 'cluster', 'programs'},
+         'offsite': {'programs'}}
 
 # The folders of a layer, lowest first: a folder may use itself and the folders before it. The files
 # directly in the layer stand above all of its folders.
@@ -60,7 +62,7 @@ SYSTEM_HEADERS = [
     (r'pthread\.h', {'os', 'engine', 'cluster', 'service'}),
     (r'threads\.h|semaphore\.h', set()),
     (r'microhttpd\.h|systemd/.*', {'service'}),
-    (r'gnutls/.*', {'cluster', 'service'}),
+    (r'gnutls/.*', {'offsite', 'cluster', 'service'}),
     (r'nghttp2/.*|protobuf-c/.*', {'cluster'}),
     (r'b64/.*', {'json'}),
     (r'jansson\.h', {'json', 'client', 'cluster', 'service', 'programs'}),
@@ -68,7 +70,7 @@ SYSTEM_HEADERS = [
     (r'histedit\.h', {'programs'}),
     (r'xxhash\.h|sys/auxv\.h', {'base'}),
     (r'sys/.*|linux/.*|netinet/.*|arpa/.*|net.*\.h|dirent\.h|fcntl\.h|unistd\.h|poll\.h|signal\.h|'
-     r'sched\.h|time\.h|syslog\.h', {'os', 'cluster', 'service', 'programs'}),
+     r'sched\.h|time\.h|syslog\.h', {'os', 'offsite', 'cluster', 'service', 'programs'}),
 ]
 # What a public header may include.
 PUBLIC_HEADERS = r'varve/.*|stdbool\.h|stddef\.h|stdint\.h|string\.h'
@@ -79,7 +81,7 @@ FILE_LINES, FILE_LINES_MAX = 900, 950
 FUNCTION_LINES, FUNCTION_LINES_MAX = 70, 90
 COLUMNS_MAX = 100
 
-LIBRARY_LAYERS = {'base', 'json', 'os', 'client', 'format', 'engine', 'cluster'}
+LIBRARY_LAYERS = {'base', 'json', 'os', 'client', 'format', 'engine', 'offsite', 'cluster'}
 PRINTING = r'printf|vprintf|fprintf|vfprintf|dprintf|vdprintf|puts|fputs|putchar|putc|fputc|perror'
 UNSAFE = (r'gets|strcpy|stpcpy|strcat|sprintf|vsprintf|strtok|atoi|atol|atoll|atof|alloca|tmpnam|'
           r'mktemp|system|popen')

@@ -13,7 +13,8 @@ title="fuzzing"
 seconds=${1:-60}
 [ $# -eq 0 ] || shift
 [ $# -gt 0 ] ||
-    set -- batch block body commands current headers manifest settings sstable store target wal
+    set -- batch block body bucket commands current headers manifest settings sstable store \
+        target wal
 kept=$root/tests/fuzz/corpus
 kept_bytes=300 # maximum size of an input in tests/fuzz/corpus
 

@@ -92,7 +92,7 @@ class Backups(unittest.TestCase):
         for name in ("other", "notes", "absent"):
             self.backup("rm", name, code=1)
             self.backup("get", name, self.copy, code=1)
-        for args in (["-"], ["rm"], ["get", "first"], ["ls", "first"], ["a", "b"], ["rm", ".."],
+        for args in (["-"], ["rm"], ["get", "first"], ["ls", "a", "b"], ["a", "b"], ["rm", ".."],
                      ["rm", "first/CURRENT"], ["rm", "first?"], ["rm", ""], ["ls", "--salvage"]):
             self.backup(*args, code=2)
         self.assertEqual((len(os.listdir(self.folder)), self.copy.exists()), (5, False))

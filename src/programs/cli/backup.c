@@ -447,28 +447,16 @@ static int count_operands(const char *subcommand)
 {
     if (strcmp(subcommand, "ls") == 0)
         return 1;
-    if (strcmp(subcommand, "rm") == 0)
+    if (strcmp(subcommand, "rm") == 0 || strcmp(subcommand, "to") == 0)
         return 2;
     return strcmp(subcommand, "get") == 0 ? 3 : 0;
 }
 
-static enum cli_exit backup(struct cli *cli, int count, char **operands)
+/* Runs ls, rm or get for the backups of a server. */
+static enum cli_exit manage(struct cli *cli, int count, char **operands)
 {
     struct varve_client *client = cli->store->client;
-    const char *first = count > 0 ? operands[0] : "";
-    const int needed = count_operands(first);
-    if (strcmp(first, "-") == 0)
-        return cli_fail(CLI_USAGE,
-                        "a backup is a directory; varve export writes to standard output");
-
-    /* Any word that is no subcommand is the name of a new backup. */
-    if (needed == 0 && count <= 1)
-        return make(cli, count > 0 ? first : NULL);
-
-    if (count != needed || GIVEN(cli, salvage) || GIVEN(cli, stale))
-        return cli_fail(
-            CLI_USAGE,
-            "usage: varve backup [NAME] [--salvage] [--stale] | ls | get NAME DIR | rm NAME");
+    const char *first = operands[0];
     if (client == NULL)
         return cli_fail(CLI_USAGE, "varve backup %s is for the backups of a server", first);
     /* The name becomes a part of the URL. */
@@ -485,12 +473,62 @@ static enum cli_exit backup(struct cli *cli, int count, char **operands)
     return status == VARVE_OK ? CLI_OK : cli_fail_store(cli, status, NULL);
 }
 
+static enum cli_exit fail_usage(void)
+{
+    return cli_fail(CLI_USAGE,
+                    "usage: varve backup [NAME] [--salvage] [--stale] | ls [BUCKET] | get "
+                    "NAME DIR | rm NAME | to BUCKET [--interval|--every|--keep TIME]");
+}
+
+/* Some options are only for making a backup, and others only for sending to a bucket. */
+static bool options_fit(const struct cli *cli, bool makes, bool sends)
+{
+    const bool has_of_make = GIVEN(cli, salvage) || GIVEN(cli, stale);
+    const bool has_of_send = GIVEN(cli, interval) || GIVEN(cli, every) || GIVEN(cli, keep);
+    return (makes || !has_of_make) && (sends || !has_of_send);
+}
+
+static enum cli_exit backup(struct cli *cli, int count, char **operands)
+{
+    const char *first = count > 0 ? operands[0] : "";
+    const int needed = count_operands(first);
+    if (strcmp(first, "-") == 0)
+        return cli_fail(CLI_USAGE,
+                        "a backup is a directory; varve export writes to standard output");
+
+    /* Any word that is no subcommand is the name of a new backup. */
+    const bool makes = needed == 0 && count <= 1, sends = strcmp(first, "to") == 0;
+    if (!options_fit(cli, makes, sends))
+        return fail_usage();
+    if (makes)
+        return make(cli, count > 0 ? first : NULL);
+
+    if (count == 2 && sends)
+        return cli_backup_to(cli, operands[1]);
+    if (count == 2 && strcmp(first, "ls") == 0)
+        return cli_backup_list_bucket(cli, operands[1]);
+    return count == needed ? manage(cli, count, operands) : fail_usage();
+}
+
+static void print_details(void)
+{
+    printf("  backup [NAME]        make a backup on the server\n"
+           "  backup ls            list the server's backups\n"
+           "  backup get NAME DIR  download one\n"
+           "  backup rm NAME       remove one\n"
+           "  backup to BUCKET     copy the store and all its changes, until interrupted\n"
+           "  backup ls BUCKET     show which moments varve-tool restore can bring back\n\n"
+           "BUCKET is a folder, or s3://NAME/PREFIX. S3 takes its keys from AWS_ACCESS_KEY_ID and\n"
+           "AWS_SECRET_ACCESS_KEY, and its place from AWS_REGION or AWS_ENDPOINT_URL.\n");
+}
+
 const struct command command_backup = {
     .name = "backup",
     .operands = "[NAME]",
-    .summary = "make a backup; also backup ls, backup get NAME DIR and backup rm NAME",
-    .options = WITH(salvage) | WITH(stale),
+    .summary = "make a backup, or keep one in S3 or a folder: backup to BUCKET",
+    .options = WITH(salvage) | WITH(stale) | WITH(interval) | WITH(every) | WITH(keep),
     .operands_max = 3,
     .needs = NEEDS_STORE,
     .run = backup,
+    .print_details = print_details,
 };

@@ -132,6 +132,12 @@ enum cli_exit cli_fail_store(const struct cli *cli, enum varve_status status,
     return key != NULL ? cli_fail_key(result, *key, text) : cli_fail(result, "%s", text);
 }
 
+enum cli_exit cli_fail_error(const struct varve_error *error)
+{
+    return cli_fail(exit_of(error->status, 0), "%s%s%s", error->path,
+                    error->path[0] != '\0' ? ": " : "", error->text);
+}
+
 /* Opens the store that the options name, unless it is already open. */
 static enum cli_exit cli_open(struct cli *cli, enum cli_needs needs)
 {

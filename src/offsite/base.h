@@ -1,0 +1,33 @@
+/*
+ * offsite/base.h: sends a base: the server makes a backup, and the files that the bucket lacks are
+ * copied through this process's memory, one at a time. Not thread safe.
+ */
+#ifndef OFFSITE_BASE_H
+#define OFFSITE_BASE_H
+
+#include "offsite/catalog.h"
+#include "os/log.h"
+
+struct base_request {
+    struct varve_client *client;
+    const struct catalog *catalog;
+    const struct base *previous; /* the newest one in the bucket; may be empty */
+    uint64_t history;            /* which the server must still have */
+    const struct log *log;
+    bool is_made; /* result: the server has done the work of a backup, whatever came of it */
+};
+
+/* Fails like varve_client_backup and bucket_put. VARVE_HISTORY_CHANGED: the server has another
+ * store. */
+MUST_CHECK enum varve_status base_send(struct base_request *request, struct varve_error *ret_error);
+
+/* Removes from each node the backup that an earlier base for this bucket has left. Fails only if a
+ * node refuses for a reason that will not pass: a wrong token, or no folder for backups. */
+MUST_CHECK enum varve_status base_clear(struct varve_client *client, const struct bucket *bucket,
+                                        struct varve_error *ret_error);
+
+/* Like error_set, with the client's last failure. Returns VARVE_OK as it is. */
+enum varve_status server_fail(const struct varve_client *client, enum varve_status status,
+                              struct varve_error *ret_error);
+
+#endif

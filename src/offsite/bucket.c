@@ -1,0 +1,221 @@
+/*
+ * In a folder, an object is written under a random name in tmp/, synced and renamed. So two writers
+ * do not disturb each other, and a kill leaves no half object.
+ */
+#include "offsite/bucket.h"
+
+#include <errno.h>
+#include <stdarg.h>
+#include <stdio.h>
+#include <string.h>
+#include <sys/stat.h>
+
+#include "offsite/objects.h"
+#include "os/env.h"
+
+#define S3_SCHEME "s3://"
+#define PATH_BYTES (BUCKET_ADDRESS_BYTES + OBJECT_NAME_BYTES)
+#define FOLDER_DEPTH_MAX 2u /* of HISTORY/changes/ */
+
+static const char *path_of(const struct bucket *bucket, const char *name, char ret_path[PATH_BYTES])
+{
+    snprintf(ret_path, PATH_BYTES, "%s/%.*s", bucket->address, (int)OBJECT_NAME_BYTES - 1, name);
+    return ret_path;
+}
+
+enum varve_status bucket_fail(const struct bucket *bucket, const char *name,
+                              enum varve_status status, struct varve_error *ret_error,
+                              const char *format, ...)
+{
+    char path[PATH_BYTES], text[sizeof ret_error->text];
+    va_list args;
+    va_start(args, format);
+    vsnprintf(text, sizeof text, format, args);
+    va_end(args);
+    return error_set(ret_error, status,
+                     name != NULL ? path_of(bucket, name, path) : bucket->address, STATUS_NO_OFFSET,
+                     "%s", text);
+}
+
+/* Returns `status`. If that is a failure, explains it: "cannot be `done`". */
+static enum varve_status explain(const struct bucket *bucket, const char *name, const char *done,
+                                 enum varve_status status, struct varve_error *ret_error)
+{
+    if (status == VARVE_OK)
+        return VARVE_OK;
+    return bucket_fail(bucket, name, status, ret_error, "cannot be %s: %s", done,
+                       bucket->s3 != NULL ? s3_reason(bucket->s3)
+                                          : status_reason(env_needed(status)));
+}
+
+bool bucket_is_at(const char *address)
+{
+    static const char *const signs[] = {OBJECT_MARK_NAME, OBJECT_FILE_PREFIX};
+    bool is_bucket = strstr(address, "://") != NULL;
+    for (size_t i = 0; !is_bucket && i < ARRAY_COUNT(signs); i++) {
+        char path[PATH_BYTES];
+        struct env_file_info info;
+        snprintf(path, sizeof path, "%.*s/%s", (int)BUCKET_ADDRESS_BYTES, address, signs[i]);
+        is_bucket = env_info(env_posix(), path, &info) == VARVE_OK;
+    }
+    return is_bucket;
+}
+
+enum varve_status bucket_open(struct bucket *bucket, const char *address, const atomic_bool *stops,
+                              struct varve_error *ret_error)
+{
+    const bool is_s3 = strncmp(address, S3_SCHEME, strlen(S3_SCHEME)) == 0;
+    size_t size = strlen(address);
+    *bucket = (struct bucket){0};
+    if (size == 0 || size >= sizeof bucket->address || (!is_s3 && strstr(address, "://") != NULL))
+        return error_set(ret_error, VARVE_INVALID, NULL, STATUS_NO_OFFSET,
+                         "a bucket is s3://BUCKET/PREFIX or a folder, in at most %u bytes",
+                         BUCKET_ADDRESS_BYTES - 1);
+
+    while (size > (is_s3 ? strlen(S3_SCHEME) : 1) && address[size - 1] == '/')
+        size--;
+    memcpy(bucket->address, address, size);
+    return is_s3 ? s3_open(bucket->address + strlen(S3_SCHEME), stops, &bucket->s3, ret_error)
+                 : VARVE_OK;
+}
+
+void bucket_close(struct bucket *bucket)
+{
+    s3_close(bucket->s3);
+    bucket->s3 = NULL;
+}
+
+/* Creates the directory if it is missing, and makes its name durable. */
+static enum varve_status dir_ensure(const char *path)
+{
+    char parent[FILENAME_BYTES_MAX];
+    const enum varve_status status = env_make_dir(env_posix(), path);
+    filename_parent(parent, path);
+    if (status == VARVE_EXISTS)
+        return VARVE_OK;
+    return status == VARVE_OK ? env_sync_dir(env_posix(), parent) : env_needed(status);
+}
+
+enum varve_status bucket_create(struct bucket *bucket, struct varve_error *ret_error)
+{
+    if (bucket->s3 != NULL)
+        return VARVE_OK;
+    return explain(bucket, NULL, "created", dir_ensure(bucket->address), ret_error);
+}
+
+/* Creates the directories between the bucket and the object `name`. */
+static enum varve_status dirs_ensure(const struct bucket *bucket, const char *name)
+{
+    enum varve_status status = VARVE_OK;
+    for (const char *slash = strchr(name, '/'); status == VARVE_OK && slash != NULL;
+         slash = strchr(slash + 1, '/')) {
+        char path[PATH_BYTES];
+        snprintf(path, sizeof path, "%s/%.*s", bucket->address, (int)(slash - name), name);
+        status = dir_ensure(path);
+    }
+    return status;
+}
+
+static enum varve_status folder_put(const struct bucket *bucket, const char *name,
+                                    struct varve_slice bytes)
+{
+    char temporary[OBJECT_NAME_BYTES], from[PATH_BYTES], to[PATH_BYTES], dir[FILENAME_BYTES_MAX];
+    uint64_t random = 0;
+    enum varve_status status = env_random(env_posix(), &random, sizeof random);
+    snprintf(temporary, sizeof temporary, OBJECT_TEMPORARY_PREFIX "%016" PRIx64, random);
+    if (status == VARVE_OK)
+        status = dirs_ensure(bucket, temporary);
+    if (status == VARVE_OK)
+        status = dirs_ensure(bucket, name);
+    if (status != VARVE_OK)
+        return status;
+
+    status = env_write_file(env_posix(), path_of(bucket, temporary, from), bytes);
+    if (status == VARVE_OK)
+        status = env_rename(env_posix(), from, path_of(bucket, name, to));
+    if (status != VARVE_OK) {
+        (void)remove(from); /* if it stays, it is pruned */
+        return status;
+    }
+    filename_parent(dir, to);
+    return env_sync_dir(env_posix(), dir);
+}
+
+enum varve_status bucket_put(struct bucket *bucket, const char *name, struct varve_slice bytes,
+                             struct varve_error *ret_error)
+{
+    const enum varve_status status =
+        bucket->s3 != NULL ? s3_put(bucket->s3, name, bytes) : folder_put(bucket, name, bytes);
+    return explain(bucket, name, "written", status, ret_error);
+}
+
+enum varve_status bucket_get(struct bucket *bucket, const char *name, size_t max_bytes,
+                             struct buf *out, struct varve_error *ret_error)
+{
+    char path[PATH_BYTES];
+    const enum varve_status status =
+        bucket->s3 != NULL
+            ? s3_get(bucket->s3, name, max_bytes, out)
+            : env_read_file(env_posix(), path_of(bucket, name, path), max_bytes, out);
+    if (status == VARVE_NOT_FOUND)
+        return bucket_fail(bucket, name, VARVE_CORRUPT, ret_error, "is missing");
+    if (status == VARVE_TOO_LARGE)
+        return bucket_fail(bucket, name, VARVE_CORRUPT, ret_error,
+                           "is damaged: it has more than %zu bytes", max_bytes);
+    return explain(bucket, name, "read", status, ret_error);
+}
+
+enum varve_status bucket_remove(struct bucket *bucket, const char *name,
+                                struct varve_error *ret_error)
+{
+    char path[PATH_BYTES];
+    const enum varve_status status = bucket->s3 != NULL
+                                         ? s3_remove(bucket->s3, name)
+                                         : env_remove(env_posix(), path_of(bucket, name, path));
+    return status == VARVE_NOT_FOUND ? VARVE_OK
+                                     : explain(bucket, name, "removed", status, ret_error);
+}
+
+struct walk {
+    const struct bucket *bucket;
+    const char *prefix; /* of the names in this directory: empty, or with a slash at its end */
+    unsigned depth;
+    s3_entry_fn each;
+    void *context;
+};
+
+static enum varve_status walk_entry(void *context, const char *leaf)
+{
+    const struct walk *walk = context;
+    char name[OBJECT_NAME_BYTES], path[PATH_BYTES];
+    struct stat info;
+
+    /* A longer name is none of varve's. One byte stays free for a slash. */
+    const size_t size = (size_t)snprintf(name, sizeof name, "%s%s", walk->prefix, leaf);
+    if (size + 1 >= sizeof name || strcmp(leaf, "lost+found") == 0)
+        return VARVE_OK;
+    if (stat(path_of(walk->bucket, name, path), &info) != 0)
+        return errno == ENOENT ? VARVE_OK : status_of_errno(errno);
+
+    if (S_ISREG(info.st_mode))
+        return walk->each(walk->context, name, (uint64_t)info.st_size,
+                          (uint64_t)info.st_mtime * 1000);
+    if (!S_ISDIR(info.st_mode) || walk->depth == FOLDER_DEPTH_MAX)
+        return VARVE_OK;
+
+    struct walk below = *walk;
+    memcpy(name + size, "/", sizeof "/");
+    below.prefix = name;
+    below.depth++;
+    return env_list(env_posix(), path, walk_entry, &below);
+}
+
+enum varve_status bucket_list(struct bucket *bucket, s3_entry_fn each, void *context,
+                              struct varve_error *ret_error)
+{
+    struct walk walk = {.bucket = bucket, .prefix = "", .each = each, .context = context};
+    const enum varve_status status =
+        bucket->s3 != NULL ? s3_list(bucket->s3, each, context)
+                           : env_list(env_posix(), bucket->address, walk_entry, &walk);
+    return explain(bucket, NULL, "listed", status, ret_error);
+}

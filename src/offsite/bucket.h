@@ -1,0 +1,51 @@
+/*
+ * offsite/bucket.h: a place for named objects, in S3 or in a folder. An object appears whole or not
+ * at all, and is durable when it has been put. It does not know what objects contain. Not thread
+ * safe; each thread opens its own.
+ *
+ * Every failure sets `ret_error`, whose path is the address of the object. The statuses are those
+ * of offsite/s3.h and os/env.h.
+ */
+#ifndef OFFSITE_BUCKET_H
+#define OFFSITE_BUCKET_H
+
+#include "offsite/s3.h"
+
+#define BUCKET_ADDRESS_BYTES 400u
+
+struct bucket {
+    char address[BUCKET_ADDRESS_BYTES]; /* without a slash at its end */
+    struct s3 *s3;                      /* NULL: the address is a folder */
+};
+
+/* Whether `address` is a URL, or a folder that has the objects of a bucket. */
+bool bucket_is_at(const char *address);
+
+/* `address` is s3://BUCKET/PREFIX or a path. `stops` is that of s3_open. This only checks the
+ * settings. VARVE_INVALID. Call bucket_close even after a failure. */
+MUST_CHECK enum varve_status bucket_open(struct bucket *bucket, const char *address,
+                                         const atomic_bool *stops, struct varve_error *ret_error);
+void bucket_close(struct bucket *bucket);
+
+/* Creates a folder if it is missing; its parent must exist. No other call does that, so a disk that
+ * is unmounted later leads to errors, and not to a second copy on the wrong disk. */
+MUST_CHECK enum varve_status bucket_create(struct bucket *bucket, struct varve_error *ret_error);
+
+MUST_CHECK enum varve_status bucket_put(struct bucket *bucket, const char *name,
+                                        struct varve_slice bytes, struct varve_error *ret_error);
+/* Replaces the content of `out`. VARVE_CORRUPT: it is missing, or has more than `max_bytes`. */
+MUST_CHECK enum varve_status bucket_get(struct bucket *bucket, const char *name, size_t max_bytes,
+                                        struct buf *out, struct varve_error *ret_error);
+/* Succeeds also if there is no such object. */
+MUST_CHECK enum varve_status bucket_remove(struct bucket *bucket, const char *name,
+                                           struct varve_error *ret_error);
+/* Lists in any order. An object that is put or removed meanwhile may be left out. */
+MUST_CHECK enum varve_status bucket_list(struct bucket *bucket, s3_entry_fn each, void *context,
+                                         struct varve_error *ret_error);
+
+/* Like error_set, about the object `name`, or with NULL about the bucket. */
+enum varve_status bucket_fail(const struct bucket *bucket, const char *name,
+                              enum varve_status status, struct varve_error *ret_error,
+                              const char *format, ...) PRINTF_LIKE(5, 6);
+
+#endif

@@ -1,0 +1,210 @@
+/* Sorted by name, the objects of a history stand together: first its bases, then its changes. */
+#include "offsite/catalog.h"
+
+#include <stdlib.h>
+#include <string.h>
+
+#include "base/minmax.h"
+
+void catalog_deinit(struct catalog *catalog)
+{
+    free(catalog->objects);
+    free(catalog->histories);
+    *catalog = (struct catalog){0};
+}
+
+static enum varve_status object_add(void *objects, const char *name, uint64_t bytes,
+                                    uint64_t modified_ms)
+{
+    struct object object;
+    if (!object_name_parse(name, &object))
+        return VARVE_OK;
+    object.bytes = bytes;
+    object.modified_ms = modified_ms;
+    return buf_append(objects, &object, sizeof object);
+}
+
+static int name_compare(const void *a, const void *b)
+{
+    return strcmp(a, b);
+}
+
+/* Adds a base or changes to the last of `histories`, or to a new one. */
+static enum varve_status history_add(struct buf *histories, const struct object *object)
+{
+    struct history *last = NULL;
+    if (histories->size > 0)
+        last = (struct history *)(void *)(histories->data + histories->size) - 1;
+    if (last == NULL || last->id != object->history) {
+        const struct history next = {.id = object->history, .bases = object};
+        const enum varve_status status = buf_append(histories, &next, sizeof next);
+        return status == VARVE_OK ? history_add(histories, object) : status;
+    }
+
+    if (object->kind == OBJECT_BASE)
+        last->base_count++;
+    else
+        last->changes_count++;
+    last->changes = last->bases + last->base_count;
+    last->highest = max_u64(last->highest, object->last);
+    return VARVE_OK;
+}
+
+static enum varve_status histories_find(struct catalog *catalog, struct varve_error *ret_error)
+{
+    struct buf histories = {0};
+    enum varve_status status = VARVE_OK;
+    for (size_t i = 0; status == VARVE_OK && i < catalog->count; i++) {
+        const struct object *object = &catalog->objects[i];
+        if (object->kind == OBJECT_MARK && strcmp(object->name, OBJECT_MARK_NAME) != 0)
+            status = bucket_fail(catalog->bucket, object->name, VARVE_UNSUPPORTED, ret_error,
+                                 "another version of varve writes to this bucket; this one knows "
+                                 "only " OBJECT_MARK_NAME);
+        else if (object->history != 0 && history_add(&histories, object) != VARVE_OK)
+            status = error_no_memory(ret_error);
+    }
+    catalog->histories = (void *)histories.data;
+    catalog->history_count = histories.size / sizeof *catalog->histories;
+    return status;
+}
+
+enum varve_status catalog_read(struct catalog *catalog, struct bucket *bucket,
+                               struct varve_error *ret_error)
+{
+    struct buf objects = {0};
+    catalog_deinit(catalog);
+    enum varve_status status = bucket_list(bucket, object_add, &objects, ret_error);
+    *catalog = (struct catalog){.bucket = bucket,
+                                .objects = (void *)objects.data,
+                                .count = objects.size / sizeof *catalog->objects};
+    if (status == VARVE_OK && catalog->count > 0) {
+        qsort(catalog->objects, catalog->count, sizeof *catalog->objects, name_compare);
+        status = histories_find(catalog, ret_error);
+    }
+    if (status != VARVE_OK)
+        catalog_deinit(catalog);
+    return status;
+}
+
+struct object *catalog_find(const struct catalog *catalog, const char *name)
+{
+    if (catalog->count == 0)
+        return NULL;
+    return bsearch(name, catalog->objects, catalog->count, sizeof *catalog->objects, name_compare);
+}
+
+const struct history *catalog_find_history(const struct catalog *catalog, uint64_t id)
+{
+    for (size_t i = 0; i < catalog->history_count; i++)
+        if (catalog->histories[i].id == id)
+            return &catalog->histories[i];
+    return NULL;
+}
+
+enum varve_status catalog_put(struct bucket *bucket, const struct object *object,
+                              struct varve_slice content, struct varve_error *ret_error)
+{
+    struct buf packed = {0};
+    enum varve_status status = object_pack(object->name, content, &packed);
+    if (status == VARVE_OK)
+        status = bucket_put(bucket, object->name, buf_slice(&packed), ret_error);
+    else
+        (void)bucket_fail(bucket, object->name, status, ret_error, "cannot be compressed: %s",
+                          varve_status_text(status));
+    buf_deinit(&packed);
+    return status;
+}
+
+enum varve_status catalog_get(const struct catalog *catalog, const struct object *object,
+                              struct buf *memory, struct varve_slice *ret_content,
+                              struct varve_error *ret_error)
+{
+    struct buf packed = {0};
+    enum varve_status status =
+        bucket_get(catalog->bucket, object->name, OBJECT_BYTES_MAX, &packed, ret_error);
+    if (status == VARVE_OK) {
+        status = object_unpack(object->name, buf_slice(&packed), memory, ret_content);
+        if (status == VARVE_CORRUPT)
+            (void)bucket_fail(catalog->bucket, object->name, status, ret_error,
+                              "is damaged: it is cut, altered or renamed");
+        else if (status != VARVE_OK)
+            (void)error_no_memory(ret_error);
+    }
+    buf_deinit(&packed);
+    return status;
+}
+
+enum varve_status catalog_get_base(const struct catalog *catalog, const struct object *object,
+                                   struct base *base, struct varve_error *ret_error)
+{
+    struct buf memory = {0};
+    struct varve_slice content = {0};
+    base_deinit(base);
+    enum varve_status status = catalog_get(catalog, object, &memory, &content, ret_error);
+    if (status == VARVE_OK) {
+        status = base_decode(content, base);
+        if (status == VARVE_OK && base->list.revision != object->last)
+            status = VARVE_CORRUPT;
+        if (status != VARVE_OK) {
+            base_deinit(base);
+            (void)bucket_fail(catalog->bucket, object->name, status, ret_error,
+                              "its list of files cannot be used: %s", varve_status_text(status));
+        }
+    }
+    buf_deinit(&memory);
+    return status;
+}
+
+enum varve_status catalog_check_base(const struct catalog *catalog, const struct base *base,
+                                     struct varve_error *ret_error)
+{
+    for (size_t i = 0; i < base->list.count; i++) {
+        char name[OBJECT_NAME_BYTES];
+        const struct object *file = catalog_find(catalog, base_file_name(base, i, name));
+        if (file == NULL || file->bytes != base->list.files[i].bytes)
+            return bucket_fail(catalog->bucket, name, VARVE_CORRUPT, ret_error,
+                               "is %s, and the base at revision %" PRIu64 " needs it",
+                               file == NULL ? "missing" : "damaged", base->list.revision);
+    }
+    return VARVE_OK;
+}
+
+enum varve_status catalog_get_complete_base(const struct catalog *catalog,
+                                            const struct object *object, struct base *base,
+                                            struct varve_error *ret_error)
+{
+    const enum varve_status status = catalog_get_base(catalog, object, base, ret_error);
+    return status == VARVE_OK ? catalog_check_base(catalog, base, ret_error) : status;
+}
+
+struct chain chain_begin(const struct history *history, const struct object *base)
+{
+    return (struct chain){.history = history, .revision = base->last, .time_ms = base->time_ms};
+}
+
+const struct object *chain_next(struct chain *chain)
+{
+    const struct history *history = chain->history;
+    const struct object *best = NULL;
+    for (; chain->next < history->changes_count; chain->next++) {
+        const struct object *changes = &history->changes[chain->next];
+        if (changes->since > chain->revision)
+            break;
+        if (changes->last > (best != NULL ? best->last : chain->revision))
+            best = changes;
+    }
+
+    if (best != NULL) {
+        chain->revision = best->last;
+        chain->time_ms = best->time_ms;
+    }
+    return best;
+}
+
+struct chain chain_end(const struct history *history, const struct object *base)
+{
+    struct chain chain = chain_begin(history, base);
+    while (chain_next(&chain) != NULL)
+        continue;
+    return chain;
+}

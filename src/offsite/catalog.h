@@ -1,0 +1,74 @@
+/*
+ * offsite/catalog.h: what a bucket has, from one listing, and which revisions that leads to. The
+ * sender, the pruner and the restore all decide by it. Not thread safe.
+ */
+#ifndef OFFSITE_CATALOG_H
+#define OFFSITE_CATALOG_H
+
+#include "offsite/bucket.h"
+#include "offsite/objects.h"
+
+/* The objects of one store. They are borrowed from the catalog. */
+struct history {
+    uint64_t id;
+    const struct object *bases, *changes; /* by revision, and by `since` */
+    size_t base_count, changes_count;
+    uint64_t highest; /* revision of any of them */
+};
+
+/* A zeroed struct is empty. */
+struct catalog {
+    struct bucket *bucket;  /* borrowed */
+    struct object *objects; /* by name */
+    size_t count;
+    struct history *histories;
+    size_t history_count;
+};
+void catalog_deinit(struct catalog *catalog);
+
+/* Replaces the content of `catalog`; after a failure it is empty. Fails like bucket_list.
+ * VARVE_UNSUPPORTED: the bucket has another version. */
+MUST_CHECK enum varve_status catalog_read(struct catalog *catalog, struct bucket *bucket,
+                                          struct varve_error *ret_error);
+
+/* Both return NULL if there is none. */
+struct object *catalog_find(const struct catalog *catalog, const char *name);
+const struct history *catalog_find_history(const struct catalog *catalog, uint64_t id);
+
+/* Packs and puts a base or changes. Fails like object_pack and bucket_put. */
+MUST_CHECK enum varve_status catalog_put(struct bucket *bucket, const struct object *object,
+                                         struct varve_slice content, struct varve_error *ret_error);
+
+/* Gets and unpacks a base or changes. `ret_content` borrows from `memory`. Fails like bucket_get;
+ * VARVE_CORRUPT also if it is damaged. */
+MUST_CHECK enum varve_status catalog_get(const struct catalog *catalog, const struct object *object,
+                                         struct buf *memory, struct varve_slice *ret_content,
+                                         struct varve_error *ret_error);
+/* Like catalog_get, and replaces `base` by the content; after a failure it is empty. */
+MUST_CHECK enum varve_status catalog_get_base(const struct catalog *catalog,
+                                              const struct object *object, struct base *base,
+                                              struct varve_error *ret_error);
+/* VARVE_CORRUPT: a file of the base is not listed, or not with its size. Reads nothing. */
+MUST_CHECK enum varve_status catalog_check_base(const struct catalog *catalog,
+                                                const struct base *base,
+                                                struct varve_error *ret_error);
+/* Does both of the above. If only a file is missing, `base` has the content. */
+MUST_CHECK enum varve_status catalog_get_complete_base(const struct catalog *catalog,
+                                                       const struct object *object,
+                                                       struct base *base,
+                                                       struct varve_error *ret_error);
+
+/* Walks over the changes that continue a base without a gap. */
+struct chain {
+    const struct history *history;
+    size_t next;                /* index of the first changes that were not looked at */
+    uint64_t revision, time_ms; /* of the state that it has reached */
+};
+struct chain chain_begin(const struct history *history, const struct object *base);
+/* Returns the changes that lead furthest from chain->revision, and moves to their end. They may
+ * begin before that revision. NULL: the chain ends here. */
+const struct object *chain_next(struct chain *chain);
+/* Returns the chain of `base` at its end. */
+struct chain chain_end(const struct history *history, const struct object *base);
+
+#endif

@@ -1,0 +1,58 @@
+/* Threads poll instead of waiting for a condition, because a signal handler sets `stops`. */
+#include "offsite/job.h"
+
+#include "base/minmax.h"
+
+#define PAUSE_MS_MIN 250u
+#define PAUSE_MS_MAX 30000u
+
+struct job_state job_read(struct job *job)
+{
+    mutex_lock(&job->mu.lock);
+    const struct job_state state = job->mu.state;
+    mutex_unlock(&job->mu.lock);
+    return state;
+}
+
+void job_set_span(struct job *job, struct span_id span)
+{
+    mutex_lock(&job->mu.lock);
+    if (!span_id_equals(job->mu.state.span, span))
+        job->mu.state = (struct job_state){.span = span};
+    mutex_unlock(&job->mu.lock);
+}
+
+void job_set_sent(struct job *job, uint64_t sent_ms)
+{
+    mutex_lock(&job->mu.lock);
+    job->mu.state.sent_ms = sent_ms;
+    mutex_unlock(&job->mu.lock);
+}
+
+void job_set_restorable(struct job *job, struct span_id span, bool is_restorable)
+{
+    mutex_lock(&job->mu.lock);
+    if (span_id_equals(job->mu.state.span, span))
+        job->mu.state.is_restorable = is_restorable;
+    mutex_unlock(&job->mu.lock);
+}
+
+bool job_wait(const struct job *job, uint64_t ms)
+{
+    for (uint64_t waited = 0; waited < ms && !atomic_load(job->options->stops);
+         waited += JOB_TICK_MS)
+        sleep_us(JOB_TICK_MS * UINT64_C(1000));
+    return !atomic_load(job->options->stops);
+}
+
+uint64_t job_next_pause_ms(uint64_t pause_ms)
+{
+    return min_u64(max_u64(2 * pause_ms, PAUSE_MS_MIN), PAUSE_MS_MAX);
+}
+
+void job_warn(const struct job *job, const char *what, const struct varve_error *error)
+{
+    if (!atomic_load(job->options->stops))
+        log_write(&job->options->log, VARVE_LOG_WARNING, "%s: %s%s%s", what, error->path,
+                  error->path[0] != '\0' ? ": " : "", error->text);
+}

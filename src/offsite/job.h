@@ -1,0 +1,68 @@
+/*
+ * offsite/job.h: what the three threads of `varve backup to` share. README.md describes them.
+ * Thread safe.
+ */
+#ifndef OFFSITE_JOB_H
+#define OFFSITE_JOB_H
+
+#include <stdatomic.h>
+
+#include "os/log.h"
+#include "os/sync.h"
+
+struct job_options {
+    const char *address;  /* of the bucket */
+    uint64_t interval_ms; /* the longest that a commit waits to be sent */
+    uint64_t every_ms;    /* between two bases */
+    uint64_t keep_ms;     /* how far back a restore stays possible */
+    struct log log;       /* called by all threads */
+    atomic_bool *stops;   /* set it to end the job */
+};
+
+/* Names the span that the follower is extending. */
+struct span_id {
+    uint64_t history; /* 0: nothing is being followed */
+    /* Where it began after a gap; only a base at or above this revision leads into it. 0: it
+     * continues what the bucket had. */
+    uint64_t begin;
+};
+
+struct job_state {
+    struct span_id span; /* from the follower */
+    uint64_t sent_ms;    /* from the follower: time of the newest state that it has sent; 0: none */
+    bool is_restorable;  /* from the keeper: a complete base and changes lead to that state */
+};
+
+struct job {
+    const struct job_options *options;
+    struct {
+        struct mutex lock; /* a leaf; never held during input or output */
+        struct job_state state;
+    } mu;
+};
+
+struct job_state job_read(struct job *job);
+
+/* For the follower. A span that differs from the current one is not restorable yet. */
+void job_set_span(struct job *job, struct span_id span);
+void job_set_sent(struct job *job, uint64_t sent_ms);
+/* For the keeper. Does nothing if the follower has left `span` meanwhile. */
+void job_set_restorable(struct job *job, struct span_id span, bool is_restorable);
+
+static inline bool span_id_equals(struct span_id a, struct span_id b)
+{
+    return a.history == b.history && a.begin == b.begin;
+}
+
+#define JOB_TICK_MS 50u /* how often a waiting thread looks at the shared state */
+
+/* Waits. Returns false as soon as the job is to end. */
+bool job_wait(const struct job *job, uint64_t ms);
+
+/* Returns the pause after one more failure: 250 ms, and then twice the last, up to 30 seconds. */
+uint64_t job_next_pause_ms(uint64_t pause_ms);
+
+/* Logs "WHAT: ERROR", unless the job is ending, which cancels requests. */
+void job_warn(const struct job *job, const char *what, const struct varve_error *error);
+
+#endif

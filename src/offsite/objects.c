@@ -1,0 +1,250 @@
+/*
+ * A name is parsed leniently, written again and compared. So it has one spelling, and since its
+ * numbers have a fixed width, names sort by their revisions.
+ */
+#include "offsite/objects.h"
+
+#include <gnutls/crypto.h>
+#include <stdio.h>
+#include <string.h>
+#include <zstd.h>
+
+#include "base/slice.h"
+#include "client/item.h"
+#include "engine/core/lineage.h"
+#include "json/digits.h"
+
+#define DIGEST_LINE_BYTES (DIGEST_DIGITS + 1)
+#define NAME_LINE "{\"object\":\"%s\"}\n"
+
+void object_name_write(struct object *object)
+{
+    if (object->kind == OBJECT_BASE)
+        snprintf(object->name, sizeof object->name,
+                 HISTORY_FORMAT "/base/%016" PRIu64 "-%013" PRIu64 ".zst", object->history,
+                 object->last, object->time_ms);
+    else
+        snprintf(object->name, sizeof object->name,
+                 HISTORY_FORMAT "/changes/%016" PRIu64 "-%016" PRIu64 "-%013" PRIu64 ".zst",
+                 object->history, object->since, object->last, object->time_ms);
+}
+
+static bool is_hex(const uint8_t *text, size_t size)
+{
+    for (size_t i = 0; i < size; i++)
+        if (hex_digit_value(text[i]) < 0)
+            return false;
+    return true;
+}
+
+/* Whether `name` consists of `prefix` and this many hexadecimal digits. */
+static bool name_is(const char *name, const char *prefix, size_t digits)
+{
+    const size_t size = strlen(prefix);
+    return strlen(name) == size + digits && strncmp(name, prefix, size) == 0 &&
+           is_hex((const uint8_t *)name + size, digits);
+}
+
+static bool numbers_parse(const char *name, struct object *object)
+{
+    if (sscanf(name, "%16" SCNx64 "/base/%16" SCNu64 "-%15" SCNu64, &object->history, &object->last,
+               &object->time_ms) == 3) {
+        object->kind = OBJECT_BASE;
+        object->since = object->last;
+    } else if (sscanf(name, "%16" SCNx64 "/changes/%16" SCNu64 "-%16" SCNu64 "-%15" SCNu64,
+                      &object->history, &object->since, &object->last, &object->time_ms) == 4) {
+        object->kind = OBJECT_CHANGES;
+    } else {
+        return false;
+    }
+
+    object_name_write(object);
+    return strcmp(object->name, name) == 0 && object->history != 0 &&
+           object->since <= object->last && object->last < LINEAGE_REVISION_LIMIT;
+}
+
+bool object_name_parse(const char *name, struct object *ret_object)
+{
+    *ret_object = (struct object){0};
+    if (slice_begins(varve_slice_str(name), varve_slice_str(OBJECT_MARK_PREFIX)))
+        ret_object->kind = OBJECT_MARK;
+    else if (name_is(name, OBJECT_FILE_PREFIX, DIGEST_DIGITS))
+        ret_object->kind = OBJECT_FILE;
+    else if (name_is(name, OBJECT_TEMPORARY_PREFIX, HEX_DIGITS_ALL))
+        ret_object->kind = OBJECT_TEMPORARY;
+    else
+        return numbers_parse(name, ret_object);
+
+    return snprintf(ret_object->name, sizeof ret_object->name, "%s", name) < (int)OBJECT_NAME_BYTES;
+}
+
+enum varve_status object_digest(struct varve_slice bytes, char ret_digits[DIGEST_DIGITS + 1],
+                                struct varve_error *ret_error)
+{
+    uint8_t digest[DIGEST_DIGITS / 2];
+    if (gnutls_hash_fast(GNUTLS_DIG_SHA256, bytes.data, bytes.size, digest) != 0)
+        return error_set(ret_error, VARVE_UNSUPPORTED, NULL, STATUS_NO_OFFSET,
+                         "this system does not allow SHA-256");
+    for (size_t i = 0; i < sizeof digest; i++)
+        snprintf(ret_digits + 2 * i, 3, "%02x", digest[i]);
+    return VARVE_OK;
+}
+
+static enum varve_status compress(struct varve_slice plain, struct buf *out)
+{
+    buf_clear(out);
+    enum varve_status status = buf_reserve(out, ZSTD_compressBound(plain.size));
+    ZSTD_CCtx *zstd = status == VARVE_OK ? ZSTD_createCCtx() : NULL;
+    if (zstd == NULL)
+        return status_raise(VARVE_NO_MEMORY);
+
+    size_t size = ZSTD_CCtx_setParameter(zstd, ZSTD_c_checksumFlag, 1);
+    if (!ZSTD_isError(size))
+        size = ZSTD_compress2(zstd, out->data, out->capacity, plain.data, plain.size);
+    ZSTD_freeCCtx(zstd);
+    if (ZSTD_isError(size)) /* the output has room, so only an allocation can have failed */
+        return status_raise(VARVE_NO_MEMORY);
+    out->size = size;
+    return VARVE_OK;
+}
+
+enum varve_status object_pack(const char *name, struct varve_slice content, struct buf *out)
+{
+    struct buf plain = {0};
+    enum varve_status status = buf_append_format(&plain, NAME_LINE, name);
+    if (ZSTD_compressBound(plain.size + content.size) > OBJECT_BYTES_MAX)
+        status = status_raise(VARVE_TOO_LARGE);
+    if (status == VARVE_OK)
+        status = buf_append_slice(&plain, content);
+    if (status == VARVE_OK)
+        status = compress(buf_slice(&plain), out);
+    buf_deinit(&plain);
+    return status;
+}
+
+enum varve_status object_unpack(const char *name, struct varve_slice packed, struct buf *memory,
+                                struct varve_slice *ret_content)
+{
+    char line[OBJECT_NAME_BYTES + sizeof NAME_LINE];
+    snprintf(line, sizeof line, NAME_LINE, name);
+
+    /* zstd reports an invalid frame, and one without a size, as sizes near the maximum. */
+    const unsigned long long size = ZSTD_getFrameContentSize(packed.data, packed.size);
+    if (size > OBJECT_BYTES_MAX || size < strlen(line))
+        return status_raise(VARVE_CORRUPT);
+    buf_clear(memory);
+    const enum varve_status status = buf_reserve(memory, size);
+    if (status != VARVE_OK)
+        return status;
+
+    if (ZSTD_decompress(memory->data, size, packed.data, packed.size) != size ||
+        memcmp(memory->data, line, strlen(line)) != 0)
+        return status_raise(VARVE_CORRUPT);
+    memory->size = size;
+    *ret_content = slice_skip(buf_slice(memory), strlen(line));
+    return VARVE_OK;
+}
+
+void base_deinit(struct base *base)
+{
+    backup_list_deinit(&base->list);
+    buf_deinit(&base->digests);
+}
+
+enum varve_status base_encode(const struct base *base, struct buf *out)
+{
+    const enum varve_status status = buf_append_slice(out, buf_slice(&base->digests));
+    return status == VARVE_OK ? backup_list_encode(&base->list, out) : status;
+}
+
+enum varve_status base_decode(struct varve_slice content, struct base *base)
+{
+    size_t size = 0;
+    while (content.size - size >= DIGEST_LINE_BYTES && is_hex(content.data + size, DIGEST_DIGITS) &&
+           content.data[size + DIGEST_DIGITS] == '\n')
+        size += DIGEST_LINE_BYTES;
+    if (size == 0)
+        return status_raise(VARVE_CORRUPT);
+
+    const enum varve_status status = backup_list_decode(slice_skip(content, size), &base->list);
+    if (status != VARVE_OK)
+        return status;
+    if (size != base->list.count * DIGEST_LINE_BYTES)
+        return status_raise(VARVE_CORRUPT);
+    return buf_append(&base->digests, content.data, size);
+}
+
+uint64_t base_bytes(const struct base *base)
+{
+    uint64_t bytes = 0;
+    for (size_t i = 0; i < base->list.count; i++)
+        bytes += base->list.files[i].bytes;
+    return bytes;
+}
+
+const char *base_file_name(const struct base *base, size_t index, char ret_name[OBJECT_NAME_BYTES])
+{
+    snprintf(ret_name, OBJECT_NAME_BYTES, OBJECT_FILE_PREFIX "%.*s", (int)DIGEST_DIGITS,
+             (const char *)base->digests.data + index * DIGEST_LINE_BYTES);
+    return ret_name;
+}
+
+struct changes_reader {
+    const struct object *object;
+    varve_client_change_fn each;
+    void *context;
+    struct buf bytes;
+    uint64_t revision; /* of the previous line */
+    bool in_commit;    /* that line has announced more */
+};
+
+static bool change_is_next(const struct changes_reader *reader,
+                           const struct varve_client_change *change)
+{
+    const uint64_t revision = change->item.revision;
+    const bool is_put = change->kind == VARVE_CLIENT_CHANGE_PUT;
+    if (!is_put && change->kind != VARVE_CLIENT_CHANGE_DELETE &&
+        change->kind != VARVE_CLIENT_CHANGE_DELETE_RANGE)
+        return false;
+    if (change->time_ms == 0 || (is_put && change->item.value.data == NULL))
+        return false;
+    return reader->in_commit ? revision == reader->revision
+                             : revision > reader->revision && revision <= reader->object->last;
+}
+
+static enum varve_status line_decode(struct changes_reader *reader, struct varve_slice line)
+{
+    struct varve_client_change change = {0};
+    json_t *json = json_loadb((const char *)line.data, line.size, JSON_ALLOW_NUL, NULL);
+    enum varve_status status = item_read_change(line, json, &reader->bytes, &change);
+    if (status == VARVE_INVALID || (status == VARVE_OK && !change_is_next(reader, &change)))
+        status = status_raise(VARVE_CORRUPT);
+
+    reader->revision = change.item.revision;
+    reader->in_commit = change.more;
+    if (status == VARVE_OK)
+        status = reader->each(reader->context, &change);
+    json_decref(json);
+    return status;
+}
+
+enum varve_status changes_decode(const struct object *object, struct varve_slice content,
+                                 varve_client_change_fn each, void *context)
+{
+    struct changes_reader reader = {
+        .object = object, .each = each, .context = context, .revision = object->since};
+    enum varve_status status = VARVE_OK;
+    while (status == VARVE_OK && content.size > 0) {
+        const uint8_t *feed = memchr(content.data, '\n', content.size);
+        if (feed == NULL)
+            break;
+        const size_t size = (size_t)(feed - content.data);
+        status = line_decode(&reader, varve_slice_of(content.data, size));
+        content = slice_skip(content, size + 1);
+    }
+    buf_deinit(&reader.bytes);
+
+    if (status == VARVE_OK && (content.size > 0 || reader.in_commit))
+        return status_raise(VARVE_CORRUPT);
+    return status;
+}

@@ -1,0 +1,127 @@
+/* Everything is decided before anything is removed. */
+#include "offsite/prune.h"
+
+#include <stdlib.h>
+
+#include "base/minmax.h"
+#include "os/env.h"
+
+struct pruner {
+    const struct catalog *catalog;
+    const struct history *history;
+    uint64_t now_ms;
+    bool *is_named; /* for each object of the catalog: a base that stays names this file */
+    /* The base from which the oldest moment to keep is restored; NULL: all bases stay. */
+    const struct object *anchor;
+    size_t removed;
+    struct varve_error *error;
+};
+
+/* Reads a base that stays, and marks its files. */
+static enum varve_status base_keep(struct pruner *pruner, const struct object *object,
+                                   bool *ret_is_complete)
+{
+    const struct catalog *catalog = pruner->catalog;
+    struct base base = {0};
+    const enum varve_status status = catalog_get_base(catalog, object, &base, pruner->error);
+    for (size_t i = 0; i < base.list.count; i++) {
+        char name[OBJECT_NAME_BYTES];
+        const struct object *file = catalog_find(catalog, base_file_name(&base, i, name));
+        if (file != NULL)
+            pruner->is_named[file - catalog->objects] = true;
+    }
+    *ret_is_complete = status == VARVE_OK && catalog_check_base(catalog, &base, NULL) == VARVE_OK;
+    base_deinit(&base);
+    return status;
+}
+
+/* Returns how many bases, from the oldest on, are from before the retention period. That period
+ * ends with the newest base, so a clock that has jumped ahead here does not empty the bucket. */
+static size_t old_bases_count(const struct pruner *pruner, uint64_t keep_ms)
+{
+    const struct history *history = pruner->history;
+    const uint64_t end_ms =
+        min_u64(pruner->now_ms, history->bases[history->base_count - 1].time_ms);
+    size_t count = 0;
+    while (count < history->base_count && history->bases[count].time_ms <= left_of(end_ms, keep_ms))
+        count++;
+    return count;
+}
+
+/* Keeps the bases of a history from the newest back to the anchor. The first `old_count` may be the
+ * anchor, but only with all their files. */
+static enum varve_status bases_keep(struct pruner *pruner, const struct history *history,
+                                    size_t old_count)
+{
+    for (size_t i = history->base_count; i-- > 0;) {
+        bool is_complete = false;
+        const enum varve_status status = base_keep(pruner, &history->bases[i], &is_complete);
+        if (status != VARVE_OK)
+            return status;
+        if (i < old_count && is_complete) {
+            pruner->anchor = &history->bases[i];
+            break;
+        }
+    }
+    return VARVE_OK;
+}
+
+static bool is_obsolete(const struct pruner *pruner, const struct object *object)
+{
+    const bool may_go = pruner->anchor != NULL && object->history == pruner->history->id;
+    switch (object->kind) {
+    case OBJECT_BASE:
+        return may_go && object < pruner->anchor;
+    case OBJECT_CHANGES: /* those that end at the anchor tell a sender where to continue */
+        return may_go && object->last < pruner->anchor->last;
+    case OBJECT_FILE:
+    case OBJECT_TEMPORARY:
+        return !pruner->is_named[object - pruner->catalog->objects] &&
+               left_of(pruner->now_ms, object->modified_ms) > PRUNE_GRACE_MS;
+    case OBJECT_MARK:
+        break;
+    }
+    return false;
+}
+
+static enum varve_status kind_remove(struct pruner *pruner, enum object_kind kind)
+{
+    const struct catalog *catalog = pruner->catalog;
+    for (size_t i = 0; i < catalog->count; i++) {
+        const struct object *object = &catalog->objects[i];
+        if (object->kind != kind || !is_obsolete(pruner, object))
+            continue;
+        const enum varve_status status =
+            bucket_remove(catalog->bucket, object->name, pruner->error);
+        if (status != VARVE_OK)
+            return status;
+        pruner->removed++;
+    }
+    return VARVE_OK;
+}
+
+enum varve_status prune(const struct catalog *catalog, const struct history *history,
+                        uint64_t keep_ms, size_t *ret_removed, struct varve_error *ret_error)
+{
+    /* Bases go first, so that no base is ever left without its files or its changes. */
+    static const enum object_kind order[] = {OBJECT_BASE, OBJECT_CHANGES, OBJECT_FILE,
+                                             OBJECT_TEMPORARY};
+    struct pruner pruner = {.catalog = catalog,
+                            .history = history,
+                            .now_ms = env_wall_ms(env_posix()),
+                            .is_named = calloc(catalog->count, sizeof(bool)),
+                            .error = ret_error};
+    enum varve_status status = pruner.is_named != NULL ? VARVE_OK : error_no_memory(ret_error);
+
+    /* Another history keeps all that it has: it may be the only copy of a lost store. */
+    for (size_t i = 0; status == VARVE_OK && i < catalog->history_count; i++) {
+        const struct history *each = &catalog->histories[i];
+        status = bases_keep(&pruner, each, each == history ? old_bases_count(&pruner, keep_ms) : 0);
+    }
+    for (size_t i = 0; status == VARVE_OK && i < ARRAY_COUNT(order); i++)
+        status = kind_remove(&pruner, order[i]);
+
+    free(pruner.is_named);
+    *ret_removed = pruner.removed;
+    return status;
+}

@@ -1,0 +1,385 @@
+/*
+ * The files of a base become a store, which is opened, and gets the later changes as ordinary
+ * writes. Nobody sees it before the end, so batches need not follow the commits, and only closing
+ * the store syncs them.
+ */
+#include "offsite/restore.h"
+
+#include <string.h>
+
+#include <varve/stats.h>
+
+#include "base/minmax.h"
+#include "engine/backup/staged_dir.h"
+#include "offsite/utc.h"
+
+#define BATCH_BYTES ((size_t)1 << 20)
+#define SIZE_OF_DAMAGED UINT64_MAX /* in the catalog; no base expects it */
+
+struct restore {
+    const struct restore_request *request;
+    const struct object *base_object;
+    struct base base;
+    bool has_base; /* its files are in place, so a later failure is not one of the base */
+    uint64_t done_bytes, total_bytes;
+    struct buf memory; /* of the object in hand */
+
+    struct varve_db *db;
+    struct varve_batch *batch;
+    unsigned batch_ranges;
+    enum varve_status write_status;
+    bool is_joined; /* the object in hand is known to continue what has been applied */
+    struct restore_result result;
+};
+
+/* Opens a copy for the first time, which chooses its history and its next revision. */
+static enum varve_status store_open(const char *path, uint64_t above, struct varve_db **ret_db,
+                                    struct varve_error *ret_error)
+{
+    struct varve_options options;
+    struct varve_stats stats = {0};
+    varve_options_init(&options);
+    options.create_if_missing = false;
+    options.revisions_above = above;
+    options.sync_writes = false;
+    options.max_value_bytes = VARVE_VALUE_BYTES_MAX;
+    options.max_batch_bytes = VARVE_VALUE_BYTES_MAX + 2 * BATCH_BYTES;
+    const enum varve_status status = varve_open(path, &options, ret_db, ret_error);
+    if (status != VARVE_OK)
+        return status;
+
+    /* On a full disk a store opens without recording that choice. */
+    varve_stats_read(*ret_db, &stats);
+    if (stats.state != VARVE_STATE_OK)
+        return error_set(ret_error, VARVE_NO_SPACE, path, STATUS_NO_OFFSET, "the disk is too full");
+    return VARVE_OK;
+}
+
+static enum varve_status store_fail(const char *path, enum varve_status status,
+                                    struct varve_error *ret_error)
+{
+    return error_set(ret_error, status, path, STATUS_NO_OFFSET, "cannot be written: %s",
+                     status_reason(status));
+}
+
+/* Closes `db`, which may be NULL. Returns `status`, or else the failure of closing. */
+static enum varve_status store_close(const char *path, struct varve_db *db,
+                                     enum varve_status status, struct varve_error *ret_error)
+{
+    const enum varve_status closed = varve_close(db);
+    return status == VARVE_OK && closed != VARVE_OK ? store_fail(path, closed, ret_error) : status;
+}
+
+static bool is_past(const struct restore_request *request, uint64_t revision, uint64_t time_ms)
+{
+    return revision > request->until_revision || time_ms > request->until_ms;
+}
+
+/* Adds to the error up to when a restore is possible. */
+static enum varve_status advise(uint64_t revision, uint64_t time_ms, struct varve_error *error)
+{
+    char time[UTC_TEXT_BYTES];
+    const struct varve_error cause = *error;
+    return error_set(error, cause.status, cause.path, STATUS_NO_OFFSET,
+                     "%.300s. A restore is possible up to revision %" PRIu64 " (%s)", cause.text,
+                     revision, utc_format(time_ms, time));
+}
+
+/* Decides whether a restore may stop where `chain` ends, short of a commit that is past the limit.
+ */
+static enum varve_status end_check(const struct restore_request *request, const struct chain *chain,
+                                   struct varve_error *ret_error)
+{
+    const struct history *history = request->history;
+    const struct bucket *bucket = request->catalog->bucket;
+    if (chain->revision >= request->until_revision)
+        return VARVE_OK;
+
+    if (chain->revision < history->highest)
+        (void)bucket_fail(bucket, NULL, VARVE_CORRUPT, ret_error,
+                          "there is a gap: " HISTORY_FORMAT "/changes/%016" PRIu64
+                          "-* is missing, or was never sent",
+                          history->id, chain->revision);
+    else if (request->until_revision != RESTORE_NO_LIMIT)
+        (void)bucket_fail(bucket, NULL, VARVE_NOT_FOUND, ret_error, "has no revision %" PRIu64,
+                          request->until_revision);
+    else
+        return VARVE_OK;
+    return advise(chain->revision, chain->time_ms, ret_error);
+}
+
+/* Goes through the names of the changes, to find a gap before a large base is downloaded. */
+static enum varve_status plan(struct restore *restore, struct varve_error *ret_error)
+{
+    const struct restore_request *request = restore->request;
+    struct chain chain = chain_begin(request->history, restore->base_object);
+    restore->total_bytes = base_bytes(&restore->base);
+
+    while (chain.revision < request->until_revision && chain.time_ms <= request->until_ms) {
+        const struct object *changes = chain_next(&chain);
+        if (changes == NULL)
+            return end_check(request, &chain, ret_error);
+        restore->total_bytes += changes->bytes;
+    }
+    return VARVE_OK;
+}
+
+static void progress_add(struct restore *restore, uint64_t bytes)
+{
+    const struct restore_request *request = restore->request;
+    restore->done_bytes += bytes;
+    if (request->progress != NULL)
+        request->progress(request->context, restore->done_bytes, restore->total_bytes);
+}
+
+/* Gets the file with this index into restore->memory, and checks it against its name. */
+static enum varve_status file_get(struct restore *restore, size_t index,
+                                  struct varve_error *ret_error)
+{
+    const struct catalog *catalog = restore->request->catalog;
+    char name[OBJECT_NAME_BYTES], digest[DIGEST_DIGITS + 1];
+    enum varve_status status =
+        bucket_get(catalog->bucket, base_file_name(&restore->base, index, name),
+                   restore->base.list.files[index].bytes, &restore->memory, ret_error);
+    if (status == VARVE_OK)
+        status = object_digest(buf_slice(&restore->memory), digest, ret_error);
+    if (status == VARVE_OK && strcmp(digest, name + strlen(OBJECT_FILE_PREFIX)) != 0)
+        status = bucket_fail(catalog->bucket, name, VARVE_CORRUPT, ret_error,
+                             "is damaged: its SHA-256 differs from its name");
+
+    /* Older bases share most files. Those that need this one then fail without a download. */
+    if (status == VARVE_CORRUPT)
+        catalog_find(catalog, name)->bytes = SIZE_OF_DAMAGED;
+    return status;
+}
+
+static enum varve_status files_fetch(struct restore *restore, const char *dir,
+                                     struct varve_error *ret_error)
+{
+    for (size_t i = 0; i < restore->base.list.count; i++) {
+        const struct backup_file *file = &restore->base.list.files[i];
+        char path[FILENAME_BYTES_MAX];
+        enum varve_status status = file_get(restore, i, ret_error);
+        if (status != VARVE_OK)
+            return status;
+
+        status = filename_path(path, dir, file->kind, file->id);
+        if (status == VARVE_OK)
+            status = env_write_file(env_posix(), path, buf_slice(&restore->memory));
+        if (status != VARVE_OK)
+            return store_fail(dir, status, ret_error);
+        progress_add(restore, file->bytes);
+    }
+    return VARVE_OK;
+}
+
+static enum varve_status batch_write(struct restore *restore)
+{
+    if (varve_batch_count(restore->batch) > 0)
+        restore->write_status = varve_write(restore->db, restore->batch, VARVE_SYNC_OFF, NULL);
+    varve_batch_clear(restore->batch);
+    restore->batch_ranges = 0;
+    return restore->write_status;
+}
+
+/* A put that has expired since is written too, because it hides the older value of its key. */
+static enum varve_status batch_add(struct restore *restore,
+                                   const struct varve_client_change *change)
+{
+    const struct varve_client_item *item = &change->item;
+    if (change->kind == VARVE_CLIENT_CHANGE_PUT)
+        return varve_batch_put_with(restore->batch, item->key, item->value, &item->attributes);
+    if (change->kind == VARVE_CLIENT_CHANGE_DELETE)
+        return varve_batch_delete(restore->batch, item->key);
+    restore->batch_ranges++;
+    return varve_batch_delete_range(restore->batch, item->key, change->end);
+}
+
+/* VARVE_END: the change is past the limit. */
+static enum varve_status change_apply(void *context, const struct varve_client_change *change)
+{
+    struct restore *restore = context;
+    struct restore_result *result = &restore->result;
+    const uint64_t revision = change->item.revision;
+
+    /* The base, or an object that overlaps this one, had the commit already. */
+    if (revision <= result->revision) {
+        restore->is_joined = restore->is_joined || revision == result->revision;
+        return VARVE_OK;
+    }
+    if (is_past(restore->request, revision, change->time_ms))
+        return VARVE_END;
+    if (!restore->is_joined)
+        return status_raise(VARVE_HISTORY_CHANGED);
+
+    enum varve_status status = batch_add(restore, change);
+    if (status == VARVE_OK && (varve_batch_bytes(restore->batch) >= BATCH_BYTES ||
+                               restore->batch_ranges == VARVE_BATCH_RANGES_MAX))
+        status = batch_write(restore);
+    if (status == VARVE_OK && !change->more) {
+        result->revision = revision;
+        result->time_ms = change->time_ms;
+    }
+    return status;
+}
+
+/* VARVE_END: the limit is reached. The caller explains a failure of the store. */
+static enum varve_status changes_apply(struct restore *restore, const struct object *object,
+                                       struct varve_error *ret_error)
+{
+    const struct catalog *catalog = restore->request->catalog;
+    const struct restore_result *result = &restore->result;
+    struct varve_slice content = {0};
+
+    /* A power outage can undo commits that one command has sent, while a second command continues
+     * from before them. So an object that overlaps must have the last commit that was applied. The
+     * commits of a base were durable. */
+    restore->is_joined =
+        object->since >= result->revision || result->revision == result->base_revision;
+
+    enum varve_status status = catalog_get(catalog, object, &restore->memory, &content, ret_error);
+    if (status == VARVE_OK) {
+        status = changes_decode(object, content, change_apply, restore);
+        if (status == VARVE_OK && !restore->is_joined)
+            status = VARVE_HISTORY_CHANGED;
+        if (status == VARVE_NO_MEMORY)
+            return error_no_memory(ret_error);
+        if (status_failed(status) && restore->write_status == VARVE_OK)
+            status = bucket_fail(catalog->bucket, object->name, VARVE_CORRUPT, ret_error, "%s",
+                                 status == VARVE_HISTORY_CHANGED
+                                     ? "does not continue the changes before it"
+                                     : "is damaged: a line is no valid change");
+    }
+    progress_add(restore, object->bytes);
+    if (status == VARVE_CORRUPT && restore->write_status == VARVE_OK)
+        return advise(result->revision, result->time_ms, ret_error);
+    return status;
+}
+
+static enum varve_status chain_apply(struct restore *restore, struct varve_error *ret_error)
+{
+    const struct restore_request *request = restore->request;
+    struct chain chain = chain_begin(request->history, restore->base_object);
+    enum varve_status status = VARVE_OK;
+    while (status == VARVE_OK && chain.revision < request->until_revision) {
+        const struct object *changes = chain_next(&chain);
+        if (changes == NULL) {
+            restore->result.is_at_end = true;
+            return end_check(request, &chain, ret_error);
+        }
+        status = changes_apply(restore, changes, ret_error);
+    }
+    return status == VARVE_END ? VARVE_OK : status;
+}
+
+static enum varve_status store_build(void *context, const char *path, struct varve_error *ret_error)
+{
+    struct restore *restore = context;
+    const struct catalog *catalog = restore->request->catalog;
+    uint64_t above = restore->request->above;
+    for (size_t i = 0; i < catalog->history_count; i++)
+        above = max_u64(above, catalog->histories[i].highest);
+
+    enum varve_status status = files_fetch(restore, path, ret_error);
+    restore->has_base = status == VARVE_OK;
+    if (status == VARVE_OK)
+        status = store_open(path, above, &restore->db, ret_error);
+    if (status == VARVE_OK && varve_batch_new(&restore->batch) != VARVE_OK)
+        status = error_no_memory(ret_error);
+    if (status == VARVE_OK)
+        status = chain_apply(restore, ret_error);
+    if (status == VARVE_OK)
+        status = batch_write(restore);
+
+    if (restore->write_status != VARVE_OK)
+        status = store_fail(path, restore->write_status, ret_error);
+    varve_batch_free(restore->batch);
+    return store_close(path, restore->db, status, ret_error);
+}
+
+/* Restores from `object`. Sets `*ret_is_damaged` if the fault lies with that base. */
+static enum varve_status base_try(const struct restore_request *request,
+                                  const struct object *object, const char *store_path,
+                                  struct restore_result *ret_result, bool *ret_is_damaged,
+                                  struct varve_error *ret_error)
+{
+    struct restore restore = {.request = request,
+                              .base_object = object,
+                              .result = {.revision = object->last,
+                                         .time_ms = object->time_ms,
+                                         .base_revision = object->last}};
+    enum varve_status status =
+        catalog_get_complete_base(request->catalog, object, &restore.base, ret_error);
+    *ret_is_damaged = status == VARVE_CORRUPT;
+
+    if (status == VARVE_OK)
+        status = plan(&restore, ret_error);
+    if (status == VARVE_OK) {
+        status = staged_dir_build_store(env_posix(), store_path, store_build, &restore, ret_error);
+        *ret_is_damaged = status == VARVE_CORRUPT && !restore.has_base;
+    }
+    *ret_result = restore.result;
+    base_deinit(&restore.base);
+    buf_deinit(&restore.memory);
+    return status;
+}
+
+enum varve_status restore_from_bucket(const struct restore_request *request, const char *store_path,
+                                      struct restore_result *ret_result,
+                                      struct varve_error *ret_error)
+{
+    const struct history *history = request->history;
+    const struct bucket *bucket = request->catalog->bucket;
+    char time[UTC_TEXT_BYTES];
+
+    /* If the clock has gone back, a base may seem early although one before it is too late. */
+    size_t count = 0;
+    while (count < history->base_count &&
+           !is_past(request, history->bases[count].last, history->bases[count].time_ms))
+        count++;
+    if (history->base_count == 0)
+        return bucket_fail(bucket, NULL, VARVE_NOT_FOUND, ret_error,
+                           "has no base of the history " HISTORY_FORMAT, history->id);
+    if (count == 0)
+        return bucket_fail(bucket, NULL, VARVE_NOT_FOUND, ret_error,
+                           "the oldest state that it has is revision %" PRIu64 " (%s)",
+                           history->bases[0].last, utc_format(history->bases[0].time_ms, time));
+
+    /* An older base leads to the same state, with more changes. */
+    for (size_t damaged = 0; damaged < count; damaged++) {
+        bool is_damaged = false;
+        const enum varve_status status = base_try(request, &history->bases[count - 1 - damaged],
+                                                  store_path, ret_result, &is_damaged, ret_error);
+        ret_result->damaged_bases = damaged;
+        if (!is_damaged)
+            return status;
+        log_write(&request->log, VARVE_LOG_WARNING, "%s: %s", ret_error->path, ret_error->text);
+    }
+    return bucket_fail(
+        bucket, NULL, VARVE_CORRUPT, ret_error,
+        "no restore is possible up to then: each base that is old enough is damaged");
+}
+
+struct plain_restore {
+    const char *backup_path;
+    uint64_t above;
+    struct varve_backup_info *info;
+};
+
+static enum varve_status plain_build(void *context, const char *path, struct varve_error *ret_error)
+{
+    const struct plain_restore *restore = context;
+    struct varve_db *db = NULL;
+    enum varve_status status =
+        varve_backup_restore(restore->backup_path, path, restore->info, ret_error);
+    if (status == VARVE_OK)
+        status = store_open(path, restore->above, &db, ret_error);
+    return store_close(path, db, status, ret_error);
+}
+
+enum varve_status restore_above(const char *backup_path, const char *store_path, uint64_t above,
+                                struct varve_backup_info *ret_info, struct varve_error *ret_error)
+{
+    struct plain_restore restore = {.backup_path = backup_path, .above = above, .info = ret_info};
+    return staged_dir_build_store(env_posix(), store_path, plain_build, &restore, ret_error);
+}

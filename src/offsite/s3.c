@@ -1,0 +1,369 @@
+/*
+ * Requests go through client/request.h, which has the timeouts, and lets libcurl sign them. Before
+ * version 8.3, libcurl signs a URL as it is written. So paths have only characters that need no
+ * encoding, and a query is sorted and encoded here.
+ */
+#include "offsite/s3.h"
+
+#include <gnutls/crypto.h>
+#include <stdio.h>
+#include <stdlib.h>
+#include <string.h>
+
+#include "base/slice.h"
+#include "client/request.h"
+#include "offsite/objects.h"
+#include "offsite/utc.h"
+#include "os/sync.h"
+#include "json/base64.h"
+#include "json/digits.h"
+
+#define NAME_CHARACTERS "abcdefghijklmnopqrstuvwxyzABCDEFGHIJKLMNOPQRSTUVWXYZ0123456789._-"
+#define PLACE_BYTES 400u
+#define REGION_BYTES 64u
+#define TIMEOUT_MS 30000u
+#define TRIES 5u
+#define FIRST_PAUSE_MS 100u
+#define PAGE_BYTES_MAX ((size_t)16 << 20)
+#define PAGES_MAX 100000u /* of up to 1,000 objects; ends a listing that runs in circles */
+#define MD5_BYTES 16u
+
+struct s3 {
+    struct varve_client *client;
+    char root[PLACE_BYTES + 2];   /* the path of the bucket; empty if the host names it */
+    char prefix[PLACE_BYTES + 2]; /* empty, or with a slash at its end */
+    char scope[REGION_BYTES + sizeof "aws:amz::s3"];
+    struct buf session; /* the header line with AWS_SESSION_TOKEN; empty: there is none */
+};
+
+/* Returns the first of two variables that is set and not empty, or NULL. `other` may be NULL. */
+static const char *variable(const char *name, const char *other)
+{
+    const char *text = getenv(name);
+    if (text != NULL && text[0] != '\0')
+        return text;
+    return other != NULL ? variable(other, NULL) : NULL;
+}
+
+static bool consists_of(const char *text, const char *characters, size_t max_bytes)
+{
+    return text[0] != '\0' && strlen(text) < max_bytes && text[strspn(text, characters)] == '\0';
+}
+
+static enum varve_status client_open(struct s3 *s3, const char *place, const char *region,
+                                     struct varve_error *ret_error)
+{
+    char amazon[PLACE_BYTES + REGION_BYTES + sizeof "https://.s3..amazonaws.com"];
+    const int size = (int)strcspn(place, "/");
+    struct varve_client_options options = {.url =
+                                               variable("AWS_ENDPOINT_URL_S3", "AWS_ENDPOINT_URL"),
+                                           .ca_file = variable("AWS_CA_BUNDLE", NULL),
+                                           .timeout_ms = TIMEOUT_MS};
+    if (place[size] != '\0')
+        snprintf(s3->prefix, sizeof s3->prefix, "%s/", place + size + 1);
+
+    /* Amazon prefers the bucket in the host, but its certificate covers no name with a dot there.
+     * Other servers expect the bucket in the path. */
+    if (options.url == NULL && memchr(place, '.', (size_t)size) == NULL) {
+        snprintf(amazon, sizeof amazon, "https://%.*s.s3.%s.amazonaws.com", size, place, region);
+    } else {
+        snprintf(amazon, sizeof amazon, "https://s3.%s.amazonaws.com", region);
+        snprintf(s3->root, sizeof s3->root, "/%.*s", size, place);
+    }
+    if (options.url == NULL)
+        options.url = amazon;
+    return varve_client_open(&options, &s3->client, ret_error);
+}
+
+/* Returns what is wrong with the settings, or NULL. No text repeats what may be a secret. */
+static const char *settings_check(const char *place, const char *region)
+{
+    if (!consists_of(place, NAME_CHARACTERS "/", PLACE_BYTES) || place[0] == '/' ||
+        strstr(place, "//") != NULL || strstr(place, "/.") != NULL)
+        return "write s3://BUCKET/PREFIX, with letters, digits and . _ - /";
+    if (!consists_of(region, NAME_CHARACTERS, REGION_BYTES))
+        return "AWS_REGION is not the name of a region";
+    if (variable("AWS_ACCESS_KEY_ID", NULL) == NULL ||
+        variable("AWS_SECRET_ACCESS_KEY", NULL) == NULL)
+        return "S3 needs the variables AWS_ACCESS_KEY_ID and AWS_SECRET_ACCESS_KEY";
+    return NULL;
+}
+
+enum varve_status s3_open(const char *place, const atomic_bool *stops, struct s3 **ret_s3,
+                          struct varve_error *ret_error)
+{
+    const char *region = variable("AWS_REGION", "AWS_DEFAULT_REGION");
+    const char *session = variable("AWS_SESSION_TOKEN", NULL);
+    if (region == NULL)
+        region = "us-east-1";
+    const char *wrong = settings_check(place, region);
+    if (wrong != NULL)
+        return error_set(ret_error, VARVE_INVALID, NULL, STATUS_NO_OFFSET, "%s", wrong);
+
+    struct s3 *s3 = calloc(1, sizeof *s3);
+    if (s3 == NULL)
+        return error_no_memory(ret_error);
+    enum varve_status status = client_open(s3, place, region, ret_error);
+    if (status == VARVE_OK && session != NULL &&
+        buf_append_format(&s3->session, "x-amz-security-token: %s", session) != VARVE_OK)
+        status = error_no_memory(ret_error);
+    if (status != VARVE_OK) {
+        s3_close(s3);
+        return status;
+    }
+
+    snprintf(s3->scope, sizeof s3->scope, "aws:amz:%s:s3", region);
+    s3->client->signing.scope = s3->scope;
+    s3->client->signing.key_id = getenv("AWS_ACCESS_KEY_ID");
+    s3->client->signing.secret = getenv("AWS_SECRET_ACCESS_KEY");
+    s3->client->stops = stops;
+    *ret_s3 = s3;
+    return VARVE_OK;
+}
+
+void s3_close(struct s3 *s3)
+{
+    if (s3 == NULL)
+        return;
+    varve_client_close(s3->client);
+    buf_deinit(&s3->session);
+    free(s3);
+}
+
+const char *s3_reason(const struct s3 *s3)
+{
+    return s3->client->failure.text;
+}
+
+/* Returns the text between the next <name> and </name>, and skips it in `xml`. The result has no
+ * data if there is no such element. S3's responses need no more of XML. */
+static struct varve_slice take_element(struct varve_slice *xml, const char *name)
+{
+    char open[40], close[40];
+    snprintf(open, sizeof open, "<%s>", name);
+    snprintf(close, sizeof close, "</%s>", name);
+    const uint8_t *begin = xml->size > 0 ? memmem(xml->data, xml->size, open, strlen(open)) : NULL;
+    if (begin == NULL)
+        return (struct varve_slice){0};
+
+    const struct varve_slice rest = slice_skip(*xml, (size_t)(begin - xml->data) + strlen(open));
+    const uint8_t *end = memmem(rest.data, rest.size, close, strlen(close));
+    if (end == NULL)
+        return (struct varve_slice){0};
+    *xml = slice_skip(rest, (size_t)(end - rest.data));
+    return varve_slice_of(rest.data, (size_t)(end - rest.data));
+}
+
+static struct varve_slice find_element(struct varve_slice xml, const char *name)
+{
+    return take_element(&xml, name);
+}
+
+/* Puts the code of an error response into the failure. The rest of that response may repeat the
+ * request, with the id of the key. */
+static enum varve_status explain(struct s3 *s3)
+{
+    struct varve_client *client = s3->client;
+    const int http_status = client->failure.http_status;
+    const struct varve_slice code = find_element(buf_slice(&client->response), "Code");
+    enum varve_status status = http_status >= 500 ? VARVE_IO : VARVE_INVALID;
+    if (http_status == 404 && !slice_is(code, "NoSuchBucket"))
+        status = VARVE_NOT_FOUND;
+
+    const char *hint = "";
+    if (http_status == 401 || http_status == 403)
+        hint = "; check the keys, their rights, and this machine's clock";
+    else if (http_status == 301 || slice_is(code, "AuthorizationHeaderMalformed"))
+        hint = "; check AWS_REGION";
+    return request_fail(client, status, "%s responded with %d %.*s%s", nodes_url(client->nodes),
+                        http_status, code.size < 64 ? (int)code.size : 64,
+                        code.size > 0 ? (const char *)code.data : "", hint);
+}
+
+struct receiver {
+    struct buf *out;
+    size_t max_bytes;
+};
+
+static enum varve_status receive(void *context, struct varve_slice part)
+{
+    struct receiver *to = context;
+    return part.size > to->max_bytes - to->out->size ? status_raise(VARVE_TOO_LARGE)
+                                                     : buf_append_slice(to->out, part);
+}
+
+static bool may_pass(const struct varve_client_failure *failure)
+{
+    return failure->status == VARVE_UNREACHABLE || failure->http_status >= 500 ||
+           failure->http_status == 429 || failure->http_status == 408;
+}
+
+/* Sends client->target. `request` leaves its first header to this function. Repeating it is
+ * harmless, because an object never gets other content. */
+static enum varve_status perform(struct s3 *s3, struct request *request)
+{
+    struct varve_client *client = s3->client;
+    struct receiver *to = request->context;
+    struct varve_error error = {0};
+    char digest[DIGEST_DIGITS + 1], header[sizeof "x-amz-content-sha256: " + DIGEST_DIGITS];
+    enum varve_status status = object_digest(
+        request->has_body ? buf_slice(&client->body) : varve_slice_str(""), digest, &error);
+    if (status != VARVE_OK)
+        return request_fail(client, status, "%s", error.text);
+    snprintf(header, sizeof header, "x-amz-content-sha256: %s", digest);
+    request->headers[0] = header;
+    request->headers[REQUEST_HEADERS_MAX - 1] = (const char *)s3->session.data;
+
+    for (unsigned tries = 1;; tries++) {
+        if (to != NULL)
+            buf_clear(to->out);
+        status = request_perform(client, request);
+        if (status == VARVE_OK || tries == TRIES || !may_pass(&client->failure))
+            break;
+        sleep_us(UINT64_C(1000) * FIRST_PAUSE_MS << (tries - 1));
+    }
+    request->headers[0] = NULL;
+    return status != VARVE_OK && client->failure.http_status != 0 ? explain(s3) : status;
+}
+
+static enum varve_status perform_on(struct s3 *s3, const char *name, struct request *request)
+{
+    buf_clear(&s3->client->target);
+    if (buf_append_format(&s3->client->target, "%s/%s%s", s3->root, s3->prefix, name) != VARVE_OK)
+        return request_no_memory(s3->client);
+    return perform(s3, request);
+}
+
+/* A bucket with an object lock demands this field. A system that forbids MD5 sends none. */
+static enum varve_status md5_header_write(struct varve_slice bytes, struct buf *out)
+{
+    uint8_t md5[MD5_BYTES];
+    if (gnutls_hash_fast(GNUTLS_DIG_MD5, bytes.data, bytes.size, md5) != 0)
+        return VARVE_OK;
+    enum varve_status status = buf_append_format(out, "Content-MD5: ");
+    if (status == VARVE_OK)
+        status = base64_encode(varve_slice_of(md5, sizeof md5), out);
+    return status == VARVE_OK ? buf_append_byte(out, 0) : status;
+}
+
+enum varve_status s3_put(struct s3 *s3, const char *name, struct varve_slice bytes)
+{
+    struct buf md5 = {0};
+    enum varve_status status = md5_header_write(bytes, &md5);
+    if (status == VARVE_OK)
+        status = buf_assign(&s3->client->body, bytes);
+
+    struct request request = {
+        .method = "PUT",
+        .has_body = true,
+        .headers = {NULL, "Content-Type: application/octet-stream", (const char *)md5.data}};
+    status = status == VARVE_OK ? perform_on(s3, name, &request) : request_no_memory(s3->client);
+    buf_deinit(&s3->client->body);
+    buf_deinit(&md5);
+    return status;
+}
+
+enum varve_status s3_get(struct s3 *s3, const char *name, size_t max_bytes, struct buf *out)
+{
+    struct receiver to = {.out = out, .max_bytes = max_bytes};
+    return perform_on(s3, name,
+                      &(struct request){.method = "GET", .part = receive, .context = &to});
+}
+
+enum varve_status s3_remove(struct s3 *s3, const char *name)
+{
+    return perform_on(s3, name, &(struct request){.method = "DELETE"});
+}
+
+static enum varve_status entry_decode(struct varve_slice xml, const char *prefix, s3_entry_fn each,
+                                      void *context)
+{
+    char name[OBJECT_NAME_BYTES];
+    struct varve_slice key = find_element(xml, "Key");
+    int64_t bytes = 0;
+    uint64_t modified_ms = 0;
+    if (key.size == 0 || !digits_read_signed(find_element(xml, "Size"), &bytes) || bytes < 0 ||
+        !utc_parse(find_element(xml, "LastModified"), &modified_ms))
+        return status_raise(VARVE_CORRUPT);
+
+    /* The bucket may have other things, too. */
+    if (!slice_begins(key, varve_slice_str(prefix)) || key.size - strlen(prefix) >= sizeof name)
+        return VARVE_OK;
+    key = slice_skip(key, strlen(prefix));
+    snprintf(name, sizeof name, "%.*s", (int)key.size, (const char *)key.data);
+    return each(context, name, (uint64_t)bytes, modified_ms);
+}
+
+enum varve_status s3_page_decode(struct varve_slice xml, const char *prefix, s3_entry_fn each,
+                                 void *context, struct varve_slice *ret_token)
+{
+    /* A part of a listing must never pass for the whole: it would hide the newest changes. A token
+     * with an entity would have to be decoded, and a wrong token may skip objects. */
+    static const char end[] = "</ListBucketResult>";
+    const struct varve_slice truncated = find_element(xml, "IsTruncated");
+    const struct varve_slice token = find_element(xml, "NextContinuationToken");
+    const bool is_last = slice_is(truncated, "false");
+    const bool has_next =
+        slice_is(truncated, "true") && token.size > 0 && !memchr(token.data, '&', token.size);
+    if ((!is_last && !has_next) || memmem(xml.data, xml.size, end, strlen(end)) == NULL)
+        return status_raise(VARVE_CORRUPT);
+    *ret_token = has_next ? token : (struct varve_slice){0};
+
+    enum varve_status status = VARVE_OK;
+    for (struct varve_slice entry = take_element(&xml, "Contents");
+         status == VARVE_OK && entry.data != NULL; entry = take_element(&xml, "Contents"))
+        status = entry_decode(entry, prefix, each, context);
+    return status;
+}
+
+/* Appends `text`, and then `value` encoded as a signature demands. */
+static enum varve_status query_append(struct buf *out, const char *text, struct varve_slice value)
+{
+    enum varve_status status = buf_append_format(out, "%s", text);
+    for (size_t i = 0; status == VARVE_OK && i < value.size; i++) {
+        const uint8_t byte = value.data[i];
+        const bool is_plain = byte != 0 && strchr(NAME_CHARACTERS "~", byte) != NULL;
+        status = buf_append_format(out, is_plain ? "%c" : "%%%02X", byte);
+    }
+    return status;
+}
+
+static enum varve_status page_get(struct s3 *s3, struct varve_slice token, struct buf *out)
+{
+    struct buf *target = &s3->client->target;
+    struct receiver to = {.out = out, .max_bytes = PAGE_BYTES_MAX};
+    buf_clear(target);
+    enum varve_status status =
+        buf_append_format(target, "%s?", s3->root[0] != '\0' ? s3->root : "/");
+    if (status == VARVE_OK && token.size > 0)
+        status = query_append(target, "continuation-token=", token);
+    if (status == VARVE_OK)
+        status = buf_append_format(target, "%slist-type=2", token.size > 0 ? "&" : "");
+    if (status == VARVE_OK && s3->prefix[0] != '\0')
+        status = query_append(target, "&prefix=", varve_slice_str(s3->prefix));
+    if (status != VARVE_OK)
+        return request_no_memory(s3->client);
+    return perform(s3, &(struct request){.method = "GET", .part = receive, .context = &to});
+}
+
+enum varve_status s3_list(struct s3 *s3, s3_entry_fn each, void *context)
+{
+    struct buf page = {0};
+    struct varve_slice token = {0};
+    enum varve_status status = VARVE_OK;
+    for (unsigned pages = 0; status == VARVE_OK && (pages == 0 || token.size > 0); pages++) {
+        status = page_get(s3, token, &page);
+        if (status != VARVE_OK)
+            break;
+
+        status = pages < PAGES_MAX
+                     ? s3_page_decode(buf_slice(&page), s3->prefix, each, context, &token)
+                     : VARVE_CORRUPT;
+        if (status == VARVE_CORRUPT)
+            status = request_fail(s3->client, VARVE_IO, "the response is no complete listing");
+        else if (status != VARVE_OK)
+            (void)request_fail(s3->client, status, "%s", varve_status_text(status));
+    }
+    buf_deinit(&page);
+    return status;
+}

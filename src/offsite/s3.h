@@ -1,0 +1,48 @@
+/*
+ * offsite/s3.h: the four requests to S3 that a bucket needs. The server is not trusted. Not thread
+ * safe.
+ *
+ * Every request is repeated a few times if the failure may pass. Then it fails with
+ * VARVE_UNREACHABLE (no response), VARVE_INVALID (the server refuses), VARVE_IO (it fails),
+ * VARVE_CANCELLED or VARVE_NO_MEMORY, and s3_reason says why.
+ */
+#ifndef OFFSITE_S3_H
+#define OFFSITE_S3_H
+
+#include <stdatomic.h>
+
+#include "base/buf.h"
+
+struct s3;
+
+/* `place` is BUCKET or BUCKET/PREFIX, without a slash at its end. Endpoint and keys come from the
+ * AWS_* variables. `stops` ends a request when it is set, and may be NULL. Sends nothing. The
+ * caller frees the result with s3_close. VARVE_INVALID: `place` or a variable is wrong. */
+MUST_CHECK enum varve_status s3_open(const char *place, const atomic_bool *stops,
+                                     struct s3 **ret_s3, struct varve_error *ret_error);
+void s3_close(struct s3 *s3); /* accepts NULL */
+
+/* Why the last request has failed. It never contains a key. */
+const char *s3_reason(const struct s3 *s3);
+
+MUST_CHECK enum varve_status s3_put(struct s3 *s3, const char *name, struct varve_slice bytes);
+/* Replaces the content of `out`. VARVE_NOT_FOUND. VARVE_TOO_LARGE: it has more than `max_bytes`. */
+MUST_CHECK enum varve_status s3_get(struct s3 *s3, const char *name, size_t max_bytes,
+                                    struct buf *out);
+/* May fail with VARVE_NOT_FOUND. */
+MUST_CHECK enum varve_status s3_remove(struct s3 *s3, const char *name);
+
+/* Called for each object, with its name after the prefix and its time in Unix milliseconds. Any
+ * status but VARVE_OK ends the listing. */
+typedef enum varve_status (*s3_entry_fn)(void *context, const char *name, uint64_t bytes,
+                                         uint64_t modified_ms);
+/* VARVE_IO also if a response is no complete listing. */
+MUST_CHECK enum varve_status s3_list(struct s3 *s3, s3_entry_fn each, void *context);
+
+/* Parses one page of ListObjectsV2, and skips names without `prefix`. `ret_token` borrows from
+ * `xml` what asks for the next page; it is empty after the last. VARVE_CORRUPT. */
+MUST_CHECK enum varve_status s3_page_decode(struct varve_slice xml, const char *prefix,
+                                            s3_entry_fn each, void *context,
+                                            struct varve_slice *ret_token);
+
+#endif

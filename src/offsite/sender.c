@@ -1,0 +1,399 @@
+/*
+ * The calling thread follows the change feed. It uploads from within the feed's callback, so while
+ * the bucket is down it reads nothing, and holds one object. The keeper and the reporter have a
+ * thread each.
+ */
+#include "offsite/sender.h"
+
+#include <stdio.h>
+#include <string.h>
+
+#include "base/minmax.h"
+#include "base/slice.h"
+#include "client/groups.h"
+#include "offsite/base.h"
+#include "offsite/keeper.h"
+#include "os/env.h"
+
+#define CHANGES_BYTES ((size_t)16 << 20) /* an object ends with the commit that reaches this */
+#define HEARTBEAT_S 1u                   /* so the callback also runs while nobody writes */
+#define REPORT_MS_MAX 10000u
+
+/* The follower */
+
+struct follower {
+    struct job *job;
+    struct varve_client *client;
+    struct bucket bucket;
+    char group[SLOT_NAME_BYTES]; /* empty: the store is not sharded */
+    bool is_retrying;
+    uint64_t refused_history, refused_revision; /* a position that the server cannot continue */
+
+    /* The next object. It is empty while `last` equals `since`. */
+    struct object next;
+    struct buf lines;
+    size_t whole_bytes;  /* of `lines`, up to the end of the last commit */
+    uint64_t begun_ms;   /* when it stopped being empty, by monotonic_ms */
+    uint64_t current_ms; /* the store is known to have been at next.last at this wall-clock time */
+};
+
+/* Puts the next object, and begins the one after it. */
+static enum varve_status changes_put(struct follower *follower, struct varve_error *ret_error)
+{
+    struct object *next = &follower->next;
+    if (follower->whole_bytes == 0) /* there is no commit whose time it could have */
+        next->time_ms = env_wall_ms(env_posix());
+    object_name_write(next);
+    const enum varve_status status =
+        catalog_put(&follower->bucket, next,
+                    varve_slice_of(follower->lines.data, follower->whole_bytes), ret_error);
+    if (status != VARVE_OK)
+        return status;
+
+    next->since = next->last;
+    follower->whole_bytes = 0;
+    buf_deinit(&follower->lines);
+    return VARVE_OK;
+}
+
+/* Sends what has been collected, however long that takes. Fails only if the job ends first. */
+static enum varve_status changes_flush(struct follower *follower, struct varve_error *ret_error)
+{
+    if (follower->next.last == follower->next.since)
+        return VARVE_OK;
+
+    for (uint64_t pause_ms = 0;;) {
+        const enum varve_status status = changes_put(follower, ret_error);
+        if (status == VARVE_OK)
+            break;
+        job_warn(follower->job, "changes are waiting; trying again", ret_error);
+        pause_ms = job_next_pause_ms(pause_ms);
+        if (!job_wait(follower->job, pause_ms))
+            return status;
+    }
+    job_set_sent(follower->job, follower->current_ms);
+    return VARVE_OK;
+}
+
+/* Extends the next object to the position of a whole commit, or of a heartbeat. */
+static void position_take(struct follower *follower, const struct varve_client_change *change)
+{
+    struct object *next = &follower->next;
+    if (next->last == next->since)
+        follower->begun_ms = monotonic_ms();
+    next->last = max_u64(next->last, change->item.revision);
+
+    /* A heartbeat says that there is nothing newer. A commit may come from a long backlog. */
+    follower->current_ms = env_wall_ms(env_posix());
+    if (change->kind != VARVE_CLIENT_CHANGE_PROGRESS) {
+        follower->current_ms = min_u64(follower->current_ms, change->time_ms);
+        follower->whole_bytes = follower->lines.size;
+        next->time_ms = change->time_ms;
+    }
+}
+
+static enum varve_status change_take(void *context, const struct varve_client_change *change)
+{
+    struct follower *follower = context;
+    const struct job_options *options = follower->job->options;
+    struct varve_error error = {0};
+    enum varve_status status = VARVE_OK;
+
+    const bool was_retrying = follower->is_retrying;
+    follower->is_retrying = change->kind == VARVE_CLIENT_CHANGE_RETRY;
+    switch (change->kind) {
+    case VARVE_CLIENT_CHANGE_START:
+    case VARVE_CLIENT_CHANGE_SYNCED:
+        return VARVE_OK;
+    case VARVE_CLIENT_CHANGE_RETRY:
+        /* The server may be lost for good, and then these commits exist only here. */
+        (void)server_fail(follower->client, VARVE_UNREACHABLE, &error);
+        if (!was_retrying)
+            job_warn(follower->job, "the feed is interrupted; trying again", &error);
+        return atomic_load(options->stops) ? VARVE_CANCELLED : changes_flush(follower, &error);
+    case VARVE_CLIENT_CHANGE_PROGRESS:
+        break;
+    case VARVE_CLIENT_CHANGE_PUT:
+    case VARVE_CLIENT_CHANGE_DELETE:
+    case VARVE_CLIENT_CHANGE_DELETE_RANGE:
+        status = buf_append_slice(&follower->lines, change->json);
+        if (status == VARVE_OK)
+            status = buf_append_byte(&follower->lines, '\n');
+        if (status != VARVE_OK || change->more)
+            return status;
+    }
+
+    position_take(follower, change);
+    if (follower->next.last == follower->next.since)
+        job_set_sent(follower->job, follower->current_ms);
+    else if (follower->lines.size >= CHANGES_BYTES ||
+             monotonic_ms() - follower->begun_ms >= options->interval_ms)
+        status = changes_flush(follower, &error);
+    return status;
+}
+
+/* Follows from `since`, or with NULL from now on. */
+static enum varve_status follow(struct follower *follower, const char *since,
+                                varve_client_change_fn each)
+{
+    const struct varve_client_follow what = {.since = since,
+                                             .heartbeat_s = HEARTBEAT_S,
+                                             .group = follower->group[0] != '\0' ? follower->group
+                                                                                 : NULL};
+    return varve_client_follow(follower->client, &what, each, follower);
+}
+
+static enum varve_status start_take(void *context, const struct varve_client_change *change)
+{
+    struct object *next = &((struct follower *)context)->next;
+    if (change->kind != VARVE_CLIENT_CHANGE_START ||
+        sscanf(change->position, "%" SCNx64 ".%" SCNu64, &next->history, &next->last) != 2)
+        return status_raise(VARVE_CORRUPT);
+    next->since = next->last;
+    return VARVE_END;
+}
+
+/* Asks the server for its group, and sets follower->next to its present position. */
+static enum varve_status server_ask(struct follower *follower, struct varve_error *ret_error)
+{
+    struct varve_client *client = follower->client;
+    struct group *group = NULL;
+    enum varve_status status = groups_read(client, &client->named, &group);
+    snprintf(follower->group, sizeof follower->group, "%s",
+             status == VARVE_OK ? group->listed.name : "");
+    if (status == VARVE_OK || client->failure.http_status == 404)
+        status = follow(follower, NULL, start_take);
+    return status == VARVE_END ? VARVE_OK : server_fail(client, status, ret_error);
+}
+
+/* Chooses the position to follow from: the end of the changes in the bucket, if the server can
+ * continue them. Otherwise it stays the server's present position, and the gap shows in the bucket
+ * at once, by an object without commits. */
+static enum varve_status position_choose(struct follower *follower, const struct history *history,
+                                         struct varve_error *ret_error)
+{
+    struct object *next = &follower->next;
+    const size_t count = history != NULL ? history->changes_count : 0;
+    uint64_t end = 0;
+    for (size_t i = 0; i < count; i++)
+        end = max_u64(end, history->changes[i].last);
+
+    const bool is_refused =
+        next->history == follower->refused_history && end <= follower->refused_revision;
+    if (count > 0 && !is_refused) {
+        next->since = next->last = end;
+        job_set_span(follower->job, (struct span_id){.history = next->history});
+        return VARVE_OK;
+    }
+
+    /* Its commits would be sorted in between those that it has lost. */
+    if (next->last < end)
+        return bucket_fail(&follower->bucket, NULL, VARVE_HISTORY_CHANGED, ret_error,
+                           "has revision %" PRIu64 ", but the store has only %" PRIu64
+                           ". Was it rolled back? Then back it up to another place",
+                           end, next->last);
+    const enum varve_status status = changes_put(follower, ret_error);
+    if (status == VARVE_OK)
+        job_set_span(follower->job, (struct span_id){next->history, next->last});
+    return status;
+}
+
+static enum varve_status span_begin(struct follower *follower, struct varve_error *ret_error)
+{
+    struct catalog catalog = {0};
+    follower->whole_bytes = follower->lines.size = 0;
+    enum varve_status status = server_ask(follower, ret_error);
+    if (status == VARVE_OK)
+        status = catalog_read(&catalog, &follower->bucket, ret_error);
+    if (status == VARVE_OK && catalog_find(&catalog, OBJECT_MARK_NAME) == NULL)
+        status = bucket_put(&follower->bucket, OBJECT_MARK_NAME, varve_slice_str(""), ret_error);
+    if (status == VARVE_OK)
+        status = position_choose(follower, catalog_find_history(&catalog, follower->next.history),
+                                 ret_error);
+    catalog_deinit(&catalog);
+    return status;
+}
+
+/* Sends changes until the feed fails for good, or the job ends. Fails only if commits stay unsent.
+ */
+static enum varve_status span_follow(struct follower *follower, struct varve_error *ret_error)
+{
+    const struct object *next = &follower->next;
+    char since[64];
+    snprintf(since, sizeof since, HISTORY_FORMAT ".%" PRIu64, next->history, next->since);
+    log_write(&follower->job->options->log, VARVE_LOG_INFO, "sending the changes after %s to %s",
+              since, follower->bucket.address);
+
+    const enum varve_status status = follow(follower, since, change_take);
+    const bool is_gap = status == VARVE_HISTORY_GONE || status == VARVE_HISTORY_CHANGED;
+    (void)server_fail(follower->client, status, ret_error);
+    job_warn(follower->job,
+             is_gap ? "changes were missed, so a new base is needed" : "the feed has failed",
+             ret_error);
+    if (is_gap) {
+        follower->refused_history = next->history;
+        follower->refused_revision = next->last;
+        job_set_span(follower->job, (struct span_id){0});
+    }
+    return changes_flush(follower, ret_error);
+}
+
+static enum varve_status follower_run(struct follower *follower, struct varve_error *ret_error)
+{
+    enum varve_status status = span_begin(follower, ret_error);
+    if (status != VARVE_OK)
+        return status;
+
+    for (uint64_t pause_ms = 0;;) {
+        const uint64_t begun_ms = monotonic_ms();
+        if (status == VARVE_OK) {
+            status = span_follow(follower, ret_error);
+            if (status != VARVE_OK)
+                return status;
+        } else {
+            job_warn(follower->job, "no changes are sent; trying again", ret_error);
+        }
+
+        /* Failures count as a row only while nothing works in between. */
+        pause_ms = job_next_pause_ms(monotonic_ms() - begun_ms > HEARTBEAT_S * 1000 ? 0 : pause_ms);
+        if (!job_wait(follower->job, pause_ms))
+            return VARVE_OK;
+        status = span_begin(follower, ret_error);
+    }
+}
+
+/* The reporter. It tells every node, so that each one's console knows the age. */
+
+/* Returns whether all nodes that are up have accepted the report. */
+static bool report(struct varve_client *client, const struct job_state *state,
+                   struct varve_error *ret_error)
+{
+    bool is_accepted = true;
+    for (size_t i = 0; i < client->named.count; i++) {
+        char target[96];
+        const char *url = nodes_url(&client->named);
+        snprintf(target, sizeof target, "/offsite?history=" HISTORY_FORMAT "&age_ms=%" PRIu64,
+                 state->span.history, left_of(env_wall_ms(env_posix()), state->sent_ms));
+        enum varve_status status = target_begin(client, target);
+        if (status == VARVE_OK)
+            status = request_perform_in_turn(
+                client,
+                &(struct request){.method = "POST", .has_body = true, .headers = {"Accept: */*"}});
+
+        if (status == VARVE_OK && !slice_is(buf_slice(&client->response), "{\"accepted\":true}"))
+            status = request_fail(client, VARVE_INVALID,
+                                  "it has another store, and each needs a command of its own");
+        if (status == VARVE_INVALID) {
+            is_accepted = false;
+            (void)error_set(ret_error, status, url, STATUS_NO_OFFSET, "%s", client->failure.text);
+        }
+    }
+    return is_accepted;
+}
+
+/* A thread beside the follower. */
+struct helper {
+    struct job *job;
+    struct varve_client *client;
+    struct bucket bucket; /* only the keeper opens it */
+    pthread_t thread;
+    bool is_started;
+};
+
+static void *reporter_main(void *context)
+{
+    struct helper *helper = context;
+    struct job *job = helper->job;
+    bool was_accepted = true;
+    for (uint64_t wait_ms = 0; job_wait(job, wait_ms);) {
+        const struct job_state state = job_read(job);
+        wait_ms = JOB_TICK_MS;
+        if (!state.is_restorable || state.sent_ms == 0)
+            continue;
+
+        struct varve_error error = {0};
+        const bool is_accepted = report(helper->client, &state, &error);
+        if (was_accepted && !is_accepted)
+            job_warn(job, "a node refuses the age of the backup", &error);
+        was_accepted = is_accepted;
+        wait_ms = min_u64(job->options->interval_ms, REPORT_MS_MAX);
+    }
+    return NULL;
+}
+
+static void *keeper_main(void *context)
+{
+    struct helper *helper = context;
+    keeper_run(helper->job, helper->client, &helper->bucket);
+    return NULL;
+}
+
+/* Makes a client for one thread. Each thread has its own pauses, so the client needs none. */
+static enum varve_status client_make(struct varve_client *model, const struct job_options *options,
+                                     struct varve_client **ret_client,
+                                     struct varve_error *ret_error)
+{
+    if (client_copy(model, ret_client) != VARVE_OK)
+        return error_no_memory(ret_error);
+    (*ret_client)->stops = options->stops;
+    (*ret_client)->retry = false;
+    return VARVE_OK;
+}
+
+static enum varve_status helper_start(struct helper *helper, void *(*run)(void *context),
+                                      struct varve_error *ret_error)
+{
+    const enum varve_status status = thread_start(&helper->thread, run, helper);
+    helper->is_started = status == VARVE_OK;
+    if (status != VARVE_OK)
+        return error_set(ret_error, status, NULL, STATUS_NO_OFFSET, "%s", status_reason(status));
+    return VARVE_OK;
+}
+
+static void helper_end(struct helper *helper)
+{
+    if (helper->is_started)
+        pthread_join(helper->thread, NULL);
+    varve_client_close(helper->client);
+    bucket_close(&helper->bucket);
+}
+
+enum varve_status sender_run(struct varve_client *client, const struct job_options *options,
+                             struct varve_error *ret_error)
+{
+    struct job job = {.options = options};
+    struct follower follower = {.job = &job, .next.kind = OBJECT_CHANGES};
+    struct helper keeper = {.job = &job}, reporter = {.job = &job};
+    mutex_init(&job.mu.lock);
+
+    /* The follower's bucket ignores `stops`, because the last commits are sent after that. */
+    enum varve_status status = bucket_open(&follower.bucket, options->address, NULL, ret_error);
+    if (status == VARVE_OK)
+        status = bucket_open(&keeper.bucket, options->address, options->stops, ret_error);
+    if (status == VARVE_OK)
+        status = client_make(client, options, &follower.client, ret_error);
+    if (status == VARVE_OK)
+        status = client_make(client, options, &keeper.client, ret_error);
+    if (status == VARVE_OK)
+        status = client_make(client, options, &reporter.client, ret_error);
+
+    if (status == VARVE_OK)
+        status = base_clear(keeper.client, &keeper.bucket, ret_error);
+    if (status == VARVE_OK)
+        status = bucket_create(&follower.bucket, ret_error);
+    if (status == VARVE_OK)
+        status = helper_start(&keeper, keeper_main, ret_error);
+    if (status == VARVE_OK)
+        status = helper_start(&reporter, reporter_main, ret_error);
+    if (status == VARVE_OK)
+        status = follower_run(&follower, ret_error);
+
+    atomic_store(options->stops, true);
+    helper_end(&keeper);
+    helper_end(&reporter);
+    varve_client_close(follower.client);
+    bucket_close(&follower.bucket);
+    buf_deinit(&follower.lines);
+    mutex_deinit(&job.mu.lock);
+    return status == VARVE_CANCELLED ? VARVE_OK : status;
+}

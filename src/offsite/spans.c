@@ -1,0 +1,79 @@
+/* Each complete base begins a span, unless the changes after an earlier one have reached it. */
+#include "offsite/spans.h"
+
+#include <stdio.h>
+#include <stdlib.h>
+
+#include "base/minmax.h"
+#include "offsite/utc.h"
+
+/* Adds a complete base to the last span, or begins another. `spans` has room for it. */
+static void base_add(struct spans *spans, const struct history *history,
+                     const struct object *object, const struct base *base)
+{
+    struct span *span = spans->count > 0 ? &spans->at[spans->count - 1] : NULL;
+    if (span == NULL || span->history != history->id || span->last_revision < object->last) {
+        const struct chain end = chain_end(history, object);
+        span = &spans->at[spans->count++];
+        *span = (struct span){.history = history->id,
+                              .first_revision = object->last,
+                              .first_ms = object->time_ms,
+                              .last_revision = end.revision,
+                              .last_ms = end.time_ms};
+    }
+    span->last_ms = max_u64(span->last_ms, object->time_ms);
+    span->bytes = base_bytes(base);
+}
+
+static enum varve_status history_add(const struct catalog *catalog, const struct history *history,
+                                     const struct log *log, struct spans *spans,
+                                     struct varve_error *ret_error)
+{
+    struct base base = {0};
+    enum varve_status status = VARVE_OK;
+    for (size_t i = 0; status == VARVE_OK && i < history->base_count; i++) {
+        status = catalog_get_complete_base(catalog, &history->bases[i], &base, ret_error);
+        if (status == VARVE_OK) {
+            base_add(spans, history, &history->bases[i], &base);
+        } else if (status == VARVE_CORRUPT) {
+            log_write(log, VARVE_LOG_WARNING, "%s: %s", ret_error->path, ret_error->text);
+            spans->damaged_bases++;
+            status = VARVE_OK;
+        }
+    }
+    base_deinit(&base);
+    return status;
+}
+
+static int earliest_first(const void *a, const void *b)
+{
+    const uint64_t x = ((const struct span *)a)->first_ms, y = ((const struct span *)b)->first_ms;
+    return (x > y) - (x < y);
+}
+
+enum varve_status spans_find(const struct catalog *catalog, const struct log *log,
+                             struct spans *spans, struct varve_error *ret_error)
+{
+    size_t most = 1; /* calloc may refuse 0 */
+    for (size_t i = 0; i < catalog->history_count; i++)
+        most += catalog->histories[i].base_count;
+    spans->at = calloc(most, sizeof *spans->at);
+    if (spans->at == NULL)
+        return error_no_memory(ret_error);
+
+    enum varve_status status = VARVE_OK;
+    for (size_t i = 0; status == VARVE_OK && i < catalog->history_count; i++)
+        status = history_add(catalog, &catalog->histories[i], log, spans, ret_error);
+    qsort(spans->at, spans->count, sizeof *spans->at, earliest_first);
+    return status;
+}
+
+const char *span_format(const struct span *span, char ret_text[SPAN_TEXT_BYTES])
+{
+    char first[UTC_TEXT_BYTES], last[UTC_TEXT_BYTES];
+    snprintf(ret_text, SPAN_TEXT_BYTES,
+             HISTORY_FORMAT "  %s  %s  %14" PRIu64 "  %" PRIu64 " to %" PRIu64, span->history,
+             utc_format(span->first_ms, first), utc_format(span->last_ms, last), span->bytes,
+             span->first_revision, span->last_revision);
+    return ret_text;
+}

@@ -1,0 +1,92 @@
+/* varve backup to, and varve backup ls for a bucket. The work is done in src/offsite. */
+#include <stdlib.h>
+
+#include "offsite/sender.h"
+#include "offsite/spans.h"
+#include "programs/cli/command.h"
+#include "programs/cli/output.h"
+#include "programs/common/print_line.h"
+
+static atomic_bool stops;
+
+static void on_signal(int number)
+{
+    atomic_store(&stops, true);
+}
+
+static void log_line(void *context, enum varve_log_level level, const char *text)
+{
+    print_line(stderr, "varve: %s%s", level <= VARVE_LOG_WARNING ? "warning: " : "", text);
+}
+
+enum cli_exit cli_backup_to(struct cli *cli, const char *address)
+{
+    const struct job_options options = {.address = address,
+                                        .interval_ms = NUMBER_OF(cli, interval),
+                                        .every_ms = NUMBER_OF(cli, every),
+                                        .keep_ms = NUMBER_OF(cli, keep),
+                                        .log = {.write = log_line},
+                                        .stops = &stops};
+    struct varve_error error = {0};
+    if (cli->store->client == NULL || cli->in_shell)
+        return cli_fail(CLI_USAGE, "varve backup to needs a server, and does not run in the shell");
+
+    /* The first signal lets the last commits be sent, and a second one ends the process. */
+    const struct sigaction action = {.sa_handler = on_signal,
+                                     .sa_flags = SA_RESTART | (int)SA_RESETHAND};
+    sigaction(SIGINT, &action, NULL);
+    sigaction(SIGTERM, &action, NULL);
+
+    const enum varve_status status = sender_run(cli->store->client, &options, &error);
+    return status == VARVE_OK ? CLI_OK : cli_fail_error(&error);
+}
+
+static enum varve_status print_spans(const struct spans *spans)
+{
+    char line[SPAN_TEXT_BYTES];
+    enum varve_status status = output_is_terminal() ? output_text(SPAN_HEADER "\n") : VARVE_OK;
+    for (size_t i = 0; status == VARVE_OK && i < spans->count; i++)
+        status = output_format("%s\n", span_format(&spans->at[i], line));
+    return status;
+}
+
+static enum varve_status print_spans_json(const struct spans *spans)
+{
+    enum varve_status status = output_text("{\"spans\":[");
+    for (size_t i = 0; status == VARVE_OK && i < spans->count; i++) {
+        const struct span *span = &spans->at[i];
+        status = output_format("%s{\"history\":\"" HISTORY_FORMAT "\",\"first_revision\":%" PRIu64
+                               ",\"first_time_ms\":%" PRIu64 ",\"last_revision\":%" PRIu64
+                               ",\"last_time_ms\":%" PRIu64 ",\"bytes\":%" PRIu64 "}",
+                               i > 0 ? "," : "", span->history, span->first_revision,
+                               span->first_ms, span->last_revision, span->last_ms, span->bytes);
+    }
+    return status == VARVE_OK ? output_text("]}\n") : status;
+}
+
+enum cli_exit cli_backup_list_bucket(struct cli *cli, const char *address)
+{
+    struct bucket bucket;
+    struct catalog catalog = {0};
+    struct spans spans = {0};
+    struct varve_error error = {0};
+    enum varve_status status = bucket_open(&bucket, address, NULL, &error);
+    if (status == VARVE_OK)
+        status = catalog_read(&catalog, &bucket, &error);
+    if (status == VARVE_OK)
+        status = spans_find(&catalog, &(struct log){.write = log_line}, &spans, &error);
+
+    enum cli_exit result = CLI_OK;
+    if (status != VARVE_OK)
+        result = cli_fail_error(&error);
+    else if ((GIVEN(cli, json) ? print_spans_json : print_spans)(&spans) != VARVE_OK ||
+             spans.damaged_bases > 0)
+        result = CLI_OTHER;
+    else if (spans.count == 0)
+        result = cli_fail(CLI_ABSENT, "%s has nothing that can be restored", bucket.address);
+
+    free(spans.at);
+    catalog_deinit(&catalog);
+    bucket_close(&bucket);
+    return result;
+}

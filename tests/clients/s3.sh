@@ -1,0 +1,19 @@
+#!/bin/sh
+# The restores of tests/long/offsite.sh, from a real S3 server that checks signatures. At times the
+# link to it is slow, cuts connections and responds with 503.
+#
+#   sh tests/clients/s3.sh [RESTORES [SEED]]
+#
+# It needs etcd, and rclone 1.65 or later for `rclone serve s3`. Debian's is older; conda-forge has
+# one.
+title="backups in S3"
+. "$(dirname "$0")/../lib/script.sh"
+
+command -v etcd >/dev/null || fail "etcd is not installed"
+rclone serve s3 --help 2>&1 | grep -q auth-key || fail "there is no rclone with serve s3"
+prepare
+log=$build/s3.log
+VARVE=$build/src/programs/varve OFFSITE_RCLONE=rclone OFFSITE_RESTORES=${1:-50} VARVE_SEED=${2:-} \
+    python3 -B "$root/tests/daemon/contract.py" offsite_model >"$log" 2>&1 ||
+    fail "the details are in $log"
+shown "$(grep -om1 'seed [0-9]*' "$log"): $(grep -o '[0-9]* restores.*' "$log" | paste -sd ';')"

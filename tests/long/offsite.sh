@@ -1,0 +1,18 @@
+#!/bin/sh
+# Restores from a folder to random moments equal a model in keys, values, expiries and times of
+# change, although the server and `varve backup to` were killed, and the folder failed. On one node,
+# on a cluster that loses nodes, and with two commands that prune the same folder.
+#
+#   tests/long/offsite.sh [RESTORES [SEED]]
+#
+# The default is 50 restores for each of the three, which takes a few minutes. It needs etcd.
+title="restores to any moment"
+. "$(dirname "$0")/../lib/script.sh"
+
+command -v etcd >/dev/null || fail "etcd is not installed"
+prepare
+log=$build/offsite.log
+VARVE=$build/src/programs/varve OFFSITE_RESTORES=${1:-50} VARVE_SEED=${2:-} \
+    python3 -B "$root/tests/daemon/contract.py" offsite_model >"$log" 2>&1 ||
+    fail "the details are in $log"
+shown "$(grep -om1 'seed [0-9]*' "$log"): $(grep -o '[0-9]* restores.*' "$log" | paste -sd ';')"
