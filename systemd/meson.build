@@ -7,6 +7,10 @@ unit = configure_file(input: 'varved.service', output: 'varved.service', capture
 configure_file(input: unit, output: 'varved@.service', capture: true,
   command: ['sed', '-E', '-f', files('instance.sed'), '@INPUT@'],
   install: true, install_dir: units_dir)
+configure_file(input: 'varve-backup.service', output: 'varve-backup.service', capture: true,
+  command: ['sed', '-e', 's#/usr/bin/varve#@0@/varve#'.format(prefix / get_option('bindir')),
+    '-e', 's#/etc/varve#@0@#'.format(settings_dir), '@INPUT@'],
+  install: true, install_dir: units_dir)
 foreach name, place : {'varve-etcd.service': units_dir, 'node.conf': get_option('datadir') / 'varve'}
   configure_file(input: name, output: name, capture: true,
     command: ['sed', 's#/etc/varve#@0@#'.format(settings_dir), '@INPUT@'],

@@ -322,7 +322,7 @@ part_systemd() {
     units=$(mktemp -d) || return 1
     for unit in build-gcc/systemd/*.service "$top"/systemd/*.socket; do
         [ -e "$unit" ] || continue
-        sed "s#^\(Exec[A-Za-z]*=[-@:+!]*\)/[^ ]*/varved#\1$PWD/build-gcc/src/programs/varved#
+        sed "s#^\(Exec[A-Za-z]*=[-@:+!]*\)/[^ ]*/varve#\1$PWD/build-gcc/src/programs/varve#
             s#^ExecStart=/usr/bin/etcd#ExecStart=$(command -v etcd)#" "$unit" >"$units/${unit##*/}"
     done
     for unit in "$units"/*.service; do

@@ -22,6 +22,7 @@ import socket
 import subprocess
 import sys
 import tempfile
+import textwrap
 import time
 import urllib.error
 import urllib.request
@@ -32,7 +33,7 @@ OTHER_ADDRESS = '127.0.0.1:7071'
 BACKUPS = '/var/lib/varve-backups'
 APART = os.path.join(TOP, 'tests/install/apart.sh')
 BUILD = os.path.join(os.environ.get('BUILD_DIR', TOP), 'build')
-PAGES = ('README.md', 'api/tour.md', 'api/library.md', 'config/OPERATE.md')
+PAGES = ('README.md', 'api/tour.md', 'api/library.md', 'config/OPERATE.md', 'config/BACKUP.md')
 INTERPRETERS = {'sh': ['sh', '-e', '-c'], 'python': ['python3', '-c'],
                 'js': ['node', '--no-warnings', '--input-type=module', '-e']}
 QUICKSTART = 'sh config/quickstart.sh'
@@ -41,13 +42,14 @@ README_LINES_MAX = 200
 START_S, STOP_S, BLOCK_S = 300, 60, 120  # a hung command fails after this time
 
 COMMIT_TIME = re.compile(r'("(?:modified_at|time)_ms":)\d{13}\b')
-BLOCK = re.compile(r'^```(\w+)\n(.*?)^```$', re.M | re.S)
+BLOCK = re.compile(r'^ *```(\w+)\n(.*?)^ *```$', re.M | re.S)  # also in a numbered list
 OF_REPOSITORY = re.compile(r'\b(?:config|tests|build)/|\b(?:meson|ninja) ')
 
 
 def read_blocks(text):
     """A list of (line, language, text)."""
-    return [(text.count('\n', 0, m.start()) + 1, m[1], m[2]) for m in BLOCK.finditer(text)]
+    return [(text.count('\n', 0, m.start()) + 1, m[1], textwrap.dedent(m[2]))
+            for m in BLOCK.finditer(text)]
 
 
 def pair_blocks(blocks):
