@@ -26,6 +26,7 @@ struct follower {
     char history[HISTORY_DIGITS + 1];
     char position[HISTORY_DIGITS + sizeof ".18446744073709551615"]; /* empty: none yet */
     uint64_t pause_ms;                                              /* before the next connection */
+    struct change_memory memory; /* of the line that was parsed last */
     /* Of the present connection: */
     struct request_lines lines;
     struct buf held; /* the lines of a commit whose last one is missing */
@@ -45,72 +46,75 @@ static enum varve_status tell(struct follower *follower, struct varve_client_cha
     return follower->stopped = follower->each(follower->context, change);
 }
 
-/* VARVE_INVALID: the line is malformed. */
-static enum varve_status pass_on(struct follower *follower, struct varve_slice line, json_t *object)
+static enum varve_status pass_on(struct follower *follower, struct varve_client_change *change)
 {
-    struct varve_client_change change;
-    const enum varve_status status =
-        item_read_change(line, object, &follower->client->bytes, &change);
-    if (status != VARVE_OK)
-        return status;
-
-    if (!change.more)
+    if (!change->more)
         snprintf(follower->position, sizeof follower->position, "%s.%" PRIu64, follower->history,
-                 change.item.revision);
-    return tell(follower, &change);
+                 change->item.revision);
+    return tell(follower, change);
 }
 
-static enum varve_status take_start(struct follower *follower, struct varve_slice line,
-                                    json_t *object)
+/* VARVE_INVALID: the line is malformed. */
+static enum varve_status take_start(struct follower *follower, struct varve_client_change *change)
 {
-    const char *history = text_of(object, "history");
-    if (strcmp(text_of(object, "op"), "start") != 0 || strlen(history) != HISTORY_DIGITS ||
+    const char *history = text_of(follower->memory.object, "history");
+    if (change->kind != VARVE_CLIENT_CHANGE_START || strlen(history) != HISTORY_DIGITS ||
         strspn(history, "0123456789abcdef") != HISTORY_DIGITS)
         return status_raise(VARVE_INVALID);
     memcpy(follower->history, history, sizeof follower->history);
     follower->has_started = follower->has_connected = true;
-    return follower->position[0] == '\0' ? pass_on(follower, line, object) : VARVE_OK;
+    return follower->position[0] == '\0' ? pass_on(follower, change) : VARVE_OK;
 }
 
-static enum varve_status take_change(struct follower *follower, struct varve_slice line,
-                                     json_t *object)
+static enum varve_status pass_on_held(struct follower *follower)
 {
     struct buf *text = &follower->held;
     enum varve_status status = VARVE_OK;
-    follower->pause_ms = PAUSE_MS_MIN;
-
-    /* Hold back the lines of a commit. Without a position, they are the present keys. */
-    if (json_is_true(json_object_get(object, "more")) && follower->position[0] != '\0') {
-        if (text->size + line.size > 4 * REQUEST_BODY_BYTES_MAX)
-            return status_raise(VARVE_TOO_LARGE);
-        status = buf_append_slice(text, line);
-        return status == VARVE_OK ? buf_append_byte(text, '\n') : status;
-    }
-
-    /* This line completes the commit. */
     for (size_t at = 0; status == VARVE_OK && at < text->size;) {
         const uint8_t *feed = memchr(text->data + at, '\n', text->size - at);
-        const struct varve_slice held =
+        const struct varve_slice line =
             varve_slice_of(text->data + at, (size_t)(feed - text->data) - at);
-        json_t *parsed = json_loadb((const char *)held.data, held.size, JSON_ALLOW_NUL, NULL);
-        status = parsed != NULL ? pass_on(follower, held, parsed) : status_raise(VARVE_NO_MEMORY);
-        json_decref(parsed);
-        at += held.size + 1;
+        struct varve_client_change change;
+        status = item_read_change(line, &follower->memory, &change);
+        if (status == VARVE_OK)
+            status = pass_on(follower, &change);
+        at += line.size + 1;
     }
     buf_clear(text);
-    return status == VARVE_OK ? pass_on(follower, line, object) : status;
+    return status;
+}
+
+static enum varve_status take_change(struct follower *follower, struct varve_client_change *change)
+{
+    struct buf *text = &follower->held;
+    follower->pause_ms = PAUSE_MS_MIN;
+
+    /* Only a commit of several lines is held back. Without a position, these are the present keys.
+     */
+    if (follower->position[0] == '\0' || (!change->more && text->size == 0))
+        return pass_on(follower, change);
+
+    if (text->size + change->json.size > 4 * REQUEST_BODY_BYTES_MAX)
+        return status_raise(VARVE_TOO_LARGE);
+    enum varve_status status = buf_append_slice(text, change->json);
+    if (status == VARVE_OK)
+        status = buf_append_byte(text, '\n');
+    return status == VARVE_OK && !change->more ? pass_on_held(follower) : status;
 }
 
 static enum varve_status take_line(void *context, struct varve_slice line)
 {
     struct follower *follower = context;
-    json_t *object = json_loadb((const char *)line.data, line.size, JSON_ALLOW_NUL, NULL);
-    enum varve_status status = VARVE_OK;
-    if (strcmp(text_of(object, "op"), "end") == 0)
+    struct varve_client_change change;
+    enum varve_status status = item_read_change(line, &follower->memory, &change);
+    json_t *object = follower->memory.object;
+    if (strcmp(text_of(object, "op"), "end") == 0) {
         snprintf(follower->end_code, sizeof follower->end_code, "%s", text_of(object, "code"));
-    else
-        status = (follower->has_started ? take_change : take_start)(follower, line, object);
-    json_decref(object);
+        return VARVE_OK;
+    }
+
+    if (status == VARVE_OK)
+        status = (follower->has_started ? take_change : take_start)(follower, &change);
     return status == VARVE_INVALID ? status_raise(VARVE_CORRUPT) : status;
 }
 
@@ -214,6 +218,7 @@ enum varve_status varve_client_follow(struct varve_client *client,
     groups_enter(client, NULL, NULL);
     buf_deinit(&follower.lines.rest);
     buf_deinit(&follower.held);
+    change_memory_deinit(&follower.memory);
     return follower.stopped != VARVE_OK
                ? request_fail(client, follower.stopped, "%s", varve_status_text(follower.stopped))
                : status;

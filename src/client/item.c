@@ -203,28 +203,56 @@ static bool take_key_and_value(struct json_cursor *cursor, struct members *membe
            (!take_member(cursor, "\"encoding\"") || take_string(cursor, &members->encoding));
 }
 
+/* Takes the members of an item, in the order in which they are written. */
+static bool take_item(struct json_cursor *at, struct members *members)
+{
+    struct varve_client_item *item = &members->item;
+    uint64_t expires_at_s = 0;
+    const bool is_read =
+        take_key_and_value(at, members) && take_optional(at, "\"revision\"", &item->revision) &&
+        take_optional(at, "\"modified_at_ms\"", &item->attributes.modified_at_ms) &&
+        take_optional(at, "\"expires_at\"", &expires_at_s) &&
+        take_optional(at, "\"expires_at_ms\"", &item->attributes.expires_at_ms);
+    complete_expiry(&item->attributes, expires_at_s);
+    return is_read;
+}
+
+/* take_string knows no escapes. Base64 has no backslash, so its decoder refuses them itself. */
+static bool decode_plain(const struct members *members, struct buf *bytes,
+                         struct varve_client_item *ret_item)
+{
+    return is_plain(members->item.key) && !slice_is(members->encoding, "json") &&
+           (!slice_is(members->encoding, "utf8") || is_plain(members->item.value)) &&
+           decode(members, bytes, ret_item) == VARVE_OK;
+}
+
 bool item_read_plain(struct varve_slice line, struct buf *bytes, struct varve_client_item *ret_item)
 {
     struct json_cursor at = json_cursor_of(line);
     struct members members = {0};
-    struct varve_client_item *item = &members.item;
-    uint64_t expires_at_s = 0;
+    return json_take(&at, '{') && take_item(&at, &members) && json_take(&at, '}') &&
+           json_is_at_end(&at) && decode_plain(&members, bytes, ret_item);
+}
 
-    const bool is_read =
-        json_take(&at, '{') && take_key_and_value(&at, &members) &&
-        take_optional(&at, "\"revision\"", &item->revision) &&
-        take_optional(&at, "\"modified_at_ms\"", &item->attributes.modified_at_ms) &&
-        take_optional(&at, "\"expires_at\"", &expires_at_s) &&
-        take_optional(&at, "\"expires_at_ms\"", &item->attributes.expires_at_ms) &&
-        json_take(&at, '}') && json_is_at_end(&at);
-    if (!is_read)
+/* Like item_read_plain, for a put as the feed writes it. */
+static bool read_plain_put(struct varve_slice line, struct buf *bytes,
+                           struct varve_client_change *ret_change)
+{
+    const struct varve_slice begin = varve_slice_str("{\"op\":\"put\",");
+    struct members members = {0};
+    if (!slice_begins(line, begin))
         return false;
-    complete_expiry(&item->attributes, expires_at_s);
 
-    /* take_string knows no escapes. Base64 has no backslash, so its decoder refuses them itself. */
-    return is_plain(item->key) && !slice_is(members.encoding, "json") &&
-           (!slice_is(members.encoding, "utf8") || is_plain(item->value)) &&
-           decode(&members, bytes, ret_item) == VARVE_OK;
+    struct json_cursor at = json_cursor_of(slice_skip(line, begin.size));
+    *ret_change = (struct varve_client_change){.kind = VARVE_CLIENT_CHANGE_PUT, .json = line};
+    if (!take_item(&at, &members) || members.item.revision == 0 ||
+        !take_optional(&at, "\"time_ms\"", &ret_change->time_ms))
+        return false;
+
+    const struct varve_slice end = varve_slice_of(at.at, (size_t)(at.end - at.at));
+    ret_change->more = slice_is(end, ",\"more\":true}");
+    return (ret_change->more || slice_is(end, "}")) &&
+           decode_plain(&members, bytes, &ret_change->item);
 }
 
 /* `bytes` has room for a key already. */
@@ -254,8 +282,8 @@ static enum varve_status read_bounds(json_t *object, struct buf *bytes,
     return status == VARVE_OK ? read_bound(object, "end", bytes, ret_end) : status;
 }
 
-enum varve_status item_read_change(struct varve_slice line, json_t *object, struct buf *bytes,
-                                   struct varve_client_change *ret_change)
+static enum varve_status read_change(struct varve_slice line, json_t *object, struct buf *bytes,
+                                     struct varve_client_change *ret_change)
 {
     /* In the order of enum varve_client_change_kind. */
     static const char *const ops[] = {"start",        "put",    "delete",
@@ -277,6 +305,25 @@ enum varve_status item_read_change(struct varve_slice line, json_t *object, stru
         status = read_bounds(object, bytes, &change.item.key, &change.end);
     *ret_change = change;
     return status;
+}
+
+enum varve_status item_read_change(struct varve_slice line, struct change_memory *memory,
+                                   struct varve_client_change *ret_change)
+{
+    json_decref(memory->object);
+    memory->object = NULL;
+    if (read_plain_put(line, &memory->bytes, ret_change))
+        return VARVE_OK;
+
+    memory->object = json_loadb((const char *)line.data, line.size, JSON_ALLOW_NUL, NULL);
+    return read_change(line, memory->object, &memory->bytes, ret_change);
+}
+
+void change_memory_deinit(struct change_memory *memory)
+{
+    json_decref(memory->object);
+    buf_deinit(&memory->bytes);
+    *memory = (struct change_memory){0};
 }
 
 bool item_read_end(json_t *object, struct item_end *ret_end)

@@ -40,10 +40,16 @@ MUST_CHECK enum varve_status item_read(struct varve_slice line, json_t *object, 
 bool item_read_plain(struct varve_slice line, struct buf *bytes,
                      struct varve_client_item *ret_item);
 
-/* Parses a line of the change feed, except "end". `position` stays NULL. Borrows and fails like
- * item_read. */
-MUST_CHECK enum varve_status item_read_change(struct varve_slice line, json_t *object,
-                                              struct buf *bytes,
+/* What a change borrows from, besides its line. A zeroed struct is empty. */
+struct change_memory {
+    json_t *object; /* NULL if the line has not needed jansson */
+    struct buf bytes;
+};
+void change_memory_deinit(struct change_memory *memory);
+
+/* Parses a line of the change feed, except "end". `position` stays NULL. The change is valid until
+ * the next call with the same `memory`. Fails like item_read. */
+MUST_CHECK enum varve_status item_read_change(struct varve_slice line, struct change_memory *memory,
                                               struct varve_client_change *ret_change);
 
 /* Reads the member `name` into `*ret_number`. Returns false if it is not a whole number from 0 to

@@ -193,7 +193,7 @@ struct changes_reader {
     const struct object *object;
     varve_client_change_fn each;
     void *context;
-    struct buf bytes;
+    struct change_memory memory;
     uint64_t revision; /* of the previous line */
     bool in_commit;    /* that line has announced more */
 };
@@ -215,17 +215,13 @@ static bool change_is_next(const struct changes_reader *reader,
 static enum varve_status line_decode(struct changes_reader *reader, struct varve_slice line)
 {
     struct varve_client_change change = {0};
-    json_t *json = json_loadb((const char *)line.data, line.size, JSON_ALLOW_NUL, NULL);
-    enum varve_status status = item_read_change(line, json, &reader->bytes, &change);
+    enum varve_status status = item_read_change(line, &reader->memory, &change);
     if (status == VARVE_INVALID || (status == VARVE_OK && !change_is_next(reader, &change)))
         status = status_raise(VARVE_CORRUPT);
 
     reader->revision = change.item.revision;
     reader->in_commit = change.more;
-    if (status == VARVE_OK)
-        status = reader->each(reader->context, &change);
-    json_decref(json);
-    return status;
+    return status == VARVE_OK ? reader->each(reader->context, &change) : status;
 }
 
 enum varve_status changes_decode(const struct object *object, struct varve_slice content,
@@ -242,7 +238,7 @@ enum varve_status changes_decode(const struct object *object, struct varve_slice
         status = line_decode(&reader, varve_slice_of(content.data, size));
         content = slice_skip(content, size + 1);
     }
-    buf_deinit(&reader.bytes);
+    change_memory_deinit(&reader.memory);
 
     if (status == VARVE_OK && (content.size > 0 || reader.in_commit))
         return status_raise(VARVE_CORRUPT);
