@@ -118,6 +118,7 @@ class Folder(ServerCase):
         table = max(self.objects("files"), key=os.path.getsize)
         base, = self.objects("base")
         middle, newest = self.objects("changes")[-2:]
+        self.assertTrue(middle.read_bytes()[4] & 4, "the frame has no checksum")
 
         for path in (table, base, middle):
             whole = path.read_bytes()
