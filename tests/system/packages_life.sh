@@ -77,6 +77,30 @@ systemctl restart varved
 varve put user/2 Grace
 [ -e /srv/varve/CURRENT ]
 
+# Tokens, set up as in OPERATE.md. A reload revokes one, and also the last.
+token_line() {
+    echo "$1 read sha256:$(printf %s "$1" | sha256sum | cut -d' ' -f1)"
+}
+is_refused() {
+    ! VARVE_CLIENT_TOKEN=$1 varve get user/2
+}
+groupadd --system varve-tokens
+{ token_line one && token_line two; } >/tokens
+install -m 640 -g varve-tokens /tokens /etc/varve/tokens
+printf '[Service]\nSupplementaryGroups=varve-tokens\n' \
+    >/etc/systemd/system/varved.service.d/tokens.conf
+echo 'token_file = /etc/varve/tokens' >>$settings
+systemctl daemon-reload
+systemctl restart varved
+VARVE_CLIENT_TOKEN=one varve get user/2
+for token in one two; do
+    sed -i "/^$token /d" /etc/varve/tokens
+    systemctl reload varved
+    wait_until is_refused $token
+    [ $token = two ] || VARVE_CLIENT_TOKEN=two varve get user/2
+done
+systemctl is-active varved
+
 echo 'varved varved/remove-data boolean true' | debconf-set-selections
 apt-get -qq purge -y varved
 [ ! -e $data ] && [ ! -e $backups ]
