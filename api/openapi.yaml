@@ -423,6 +423,9 @@ paths:
         Whatever `Accept` says. Under `/raw/` unknown query parameters are ignored. `Range` may name
         one range of bytes. Several ranges, a malformed one, or an `If-Range` that is not the key's
         ETag get the whole value.
+
+        `Last-Modified` is the key's time of change. Only ETags give a 304 or satisfy `If-Range`,
+        because a date cannot tell two writes of one second apart.
       parameters: &rawParameters
         - $ref: '#/components/parameters/consistency'
         - $ref: '#/components/parameters/waitOfRead'
@@ -440,6 +443,8 @@ paths:
             X-Request-Id: {$ref: '#/components/headers/RequestId'}
             Content-Security-Policy: {$ref: '#/components/headers/Sandbox'}
             Accept-Ranges: {required: true, schema: {type: string, const: bytes}}
+            Last-Modified: {required: true, schema: {type: string, pattern: ' GMT$'}}
+            Cache-Control: {required: true, schema: {enum: [no-cache, 'private, no-cache']}}
           content: &rawContent
             application/octet-stream:
               schema: {type: string, format: binary}

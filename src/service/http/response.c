@@ -4,7 +4,9 @@
 #include <stdio.h>
 #include <string.h>
 #include <sys/socket.h>
+#include <time.h>
 
+#include "base/minmax.h"
 #include "os/sync.h"
 #include "service/config/limits.h"
 #include "service/config/settings.h"
@@ -44,6 +46,20 @@ static bool add_revision_headers(struct MHD_Response *out, const struct response
     char text[DIGITS_MAX + 1];
     text[digits_write(response->revision, text)] = '\0';
     return add_header(out, "X-Varve-Revision", text);
+}
+
+/* An imported key may have a time in the future, which RFC 9110 does not allow here. */
+static bool add_last_modified(struct MHD_Response *out, uint64_t modified_at_ms)
+{
+    struct timespec now;
+    clock_gettime(CLOCK_REALTIME, &now);
+    const time_t seconds = (time_t)min_u64(modified_at_ms / 1000, (uint64_t)now.tv_sec);
+
+    struct tm date;
+    char text[sizeof "Thu, 01 Jan 1970 00:00:00 GMT"];
+    return gmtime_r(&seconds, &date) != NULL &&
+           strftime(text, sizeof text, "%a, %d %b %Y %H:%M:%S GMT", &date) > 0 &&
+           add_header(out, "Last-Modified", text);
 }
 
 static bool add_retry_after(struct MHD_Response *out, unsigned seconds)
@@ -140,7 +156,13 @@ static bool add_cache_headers(struct MHD_Response *out, const struct exchange *e
                add_header(out, "X-Accel-Buffering", "no");
 
     /* What a token has read, a shared cache must not show to others. */
-    return exchange->access.name[0] == '\0' || add_header(out, "Cache-Control", "private");
+    const bool is_private = exchange->access.name[0] != '\0';
+    if (exchange->response.modified_at_ms == 0)
+        return !is_private || add_header(out, "Cache-Control", "private");
+
+    /* A browser takes a date as permission to reuse the value for a while without asking. */
+    return add_last_modified(out, exchange->response.modified_at_ms) &&
+           add_header(out, "Cache-Control", is_private ? "private, no-cache" : "no-cache");
 }
 
 /* Tells the client what would be accepted: which methods, credentials or encoding. */
@@ -322,6 +344,7 @@ static enum varve_status encode_problem(struct exchange *exchange)
     response->fields = NULL;
     response->is_length_only = false;
     response->is_stored = false;
+    response->modified_at_ms = 0;
     if (exchange->problem.code != PROBLEM_RANGE_NOT_SATISFIABLE)
         response->range.kind = BYTES_WHOLE;
     if (defers_event_source(exchange)) {

@@ -7,7 +7,7 @@
  * content coding. The following fields are ignored, because that does not change what a request
  * does, or because RFC 9110 allows it:
  *
- *   If-Modified-Since                keys have no dates
+ *   If-Modified-Since                a date cannot tell two writes of one second apart
  *   If-Unmodified-Since              for reads, for the same reason
  *   Range, If-Range                  for reads, except under /raw/
  *   If-None-Match                    for reads whose response has no entity tag

@@ -1,6 +1,7 @@
 """/raw/<key>: values as they are, byte ranges, locks, Basic authentication and raw_ttl."""
 
 import concurrent.futures
+import email.utils
 import hashlib
 import json
 import os
@@ -184,6 +185,37 @@ class Locks(RawCase):
         self.assertEqual(count_under_lock([self.daemon] * 8, self.path, rounds), 8 * rounds)
 
 
+class Dates(Case):
+    DATE = "Sun, 09 Sep 2001 01:46:40 GMT"
+
+    def ask(self, *fields, method="GET"):
+        return self.request(method, "/raw/" + self.prefix + "k", None, fields)
+
+    def write(self, modified_at_ms):
+        return self.batch([self.op("put", "k", value=b64(b"abc"), modified_at_ms=modified_at_ms)])
+
+    def test_the_time_of_change_is_sent(self):
+        tag = '"%d"' % self.write(1000000000999)["revision"]
+        for status, answer in ((200, self.ask()), (200, self.ask(method="HEAD")),
+                               (206, self.ask(("Range", "bytes=1-"))),
+                               (304, self.ask(("If-None-Match", tag)))):
+            self.assertEqual((answer.status, answer.header("Last-Modified"),
+                              answer.header("Cache-Control")), (status, self.DATE, "no-cache"))
+        self.assertIsNone(self.ask(("Range", "bytes=9-")).header("Last-Modified"))
+
+    def test_a_date_is_no_condition(self):
+        self.write(1000000000000)
+        for fields in ([("If-Modified-Since", self.DATE)],
+                       [("If-Range", self.DATE), ("Range", "bytes=1-")]):
+            answer = self.ask(*fields)
+            self.assertEqual((answer.status, answer.body), (200, b"abc"))
+
+    def test_no_date_is_in_the_future(self):
+        self.write(4000000000000)
+        date = email.utils.parsedate_to_datetime(self.ask().header("Last-Modified"))
+        self.assertLessEqual(date.timestamp(), time.time())
+
+
 class Tokens(AccessCase):
     def basic(self, pair, method="GET", target="/raw/k", body=None):
         return self.daemon.request(method, target, body,
@@ -192,9 +224,10 @@ class Tokens(AccessCase):
     def test_the_password_is_the_token(self):
         token = TOKENS["both"][1]
         self.assertEqual(self.basic("ci:" + token, "PUT", body=b"v").status, 200)
-        for answer in (self.basic(":" + token), self.basic("x:" + token, target="/kv/range"),
-                       self.daemon.request("GET", "/raw/k", None, bearer("reader"))):
-            self.assertEqual((answer.status, answer.header("Cache-Control")), (200, "private"))
+        for answer, caching in ((self.basic(":" + token), "private, no-cache"),
+                                (self.basic("x:" + token, target="/kv/range"), "private"),
+                                (self.request("reader", "GET", "/raw/k"), "private, no-cache")):
+            self.assertEqual((answer.status, answer.header("Cache-Control")), (200, caching))
         for pair in (token, token + ":", ":", ""):
             self.assert_refused(self.basic(pair), 401, "unauthorized", REALM)
         for pair in (token + ":x", "a:b:" + token):
