@@ -61,6 +61,7 @@ info:
     421 (`unknown_host`). Without tokens the known hosts are localhost, loopback addresses and those
     in the setting `server_names`; clients that are not browsers may also use names without a dot.
     `/health` and `/ui` also accept any address. A link on any site may open `/ui` as a whole page.
+    Images and links send no `Origin`, so for GET and HEAD under `/raw/` the origin in `Referer` counts.
 
     **The HTTP layer.** Requests that are refused before they reach a handler get at most a short
     text, without a media type and without `X-Request-Id`, and the connection closes:
@@ -90,8 +91,13 @@ info:
     `admin` for `/admin`. A batch that gets keys, or only checks them, needs `read`. `/token`,
     `/version` and `/openapi.json` accept any valid token. No token without `write` changes a key.
     Without a token file everyone has access. A token is also taken as the password of
-    `Authorization: Basic`, with any user, but no 401 offers Basic. Responses to requests with a token
-    are `Cache-Control: private`, or `no-store`.
+    `Authorization: Basic`, with any user. Under `/raw/` a 401 offers Basic, unless `User-Agent` begins
+    with `Mozilla/`. A GET or HEAD may have its token in the query, as `access_token`, if that token's
+    only scope is `read`. Responses to requests with a token are `Cache-Control: private`, or
+    `no-store`.
+
+    The token file may open one prefix to GET and HEAD without a token. Their `Host` must be an
+    address or a known host. Whatever else is asked without a token is a 401.
 
     The scope `backup` is for `varve backup to`. It allows `/changes` and `/offsite`, and to make, read
     and remove backups whose names begin with `offsite-`. So it can read all data.
@@ -105,6 +111,7 @@ servers:
 security:
   - token: []
   - password: []
+  - query: []
 tags:
   - name: keys
     description: Single keys, and their values.
@@ -1860,7 +1867,12 @@ components:
     password:
       type: http
       scheme: basic
-      description: Any user, and a token as the password. Send it without waiting for a challenge.
+      description: Any user, and a token as the password. Only `/raw/` asks for it.
+    query:
+      type: apiKey
+      in: query
+      name: access_token
+      description: For `EventSource` and images. Only for GET and HEAD, and a token that can only read.
   parameters:
     consistency:
       name: consistency
@@ -1990,7 +2002,8 @@ components:
     Challenge:
       description: |
         `Bearer` with a realm, and with `error` where a token was given: `invalid_token`, or
-        `insufficient_scope`, which names the `scope` if that is what is missing.
+        `insufficient_scope`, which names the `scope` if that is what is missing. Under `/raw/` a
+        second field may offer `Basic`.
       required: true
       schema: {type: string, pattern: '^Bearer realm="varve"'}
     RetryAfter:

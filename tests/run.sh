@@ -59,7 +59,7 @@ packages_of() {
     clang) echo check clang python3 ;;
     api)
         echo check python3 python3-jsonschema curl openssl
-        echo ccache wget rclone # clients of /raw/
+        echo ccache wget rclone git # clients of /raw/
         echo chromium # for the console
         echo iproute2 e2fsprogs mount # the links and disks of a cluster's machines
         # Node.js is installed while other parts run, unless somebody else has to install it.

@@ -1,4 +1,4 @@
-"""curl, wget, rclone, ccache and the rate limiter of api/recipes.md, without and with tokens."""
+"""The recipes of api/recipes.md that need no large program, without and with tokens."""
 
 import random
 import sys
@@ -60,3 +60,12 @@ class Open(RecipeCase):
 
 class WithTokens(Open):
     has_tokens = True
+
+    def test_git(self):
+        self.shell("git init -q source && cd source && git -c user.name=a -c user.email=a@a "
+                   "commit -q --allow-empty -m first && git update-server-info")
+        top = self.home / "source/.git"
+        for path in filter(lambda path: path.is_file(), top.rglob("*")):
+            self.request("PUT", "files/project.git/%s" % path.relative_to(top), path.read_bytes())
+        self.shell(self.recipe("git", "files")[0])
+        self.assertEqual(self.shell("git -C project log --format=%s"), "first\n")

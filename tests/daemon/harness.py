@@ -228,11 +228,11 @@ class Response:
         self.body = body
 
     def header(self, name):
-        """The value of a header field, or None. A repeated field is an error."""
+        """The value of a header field, or None. Only challenges may be repeated, and are joined."""
         values = [v for k, v in self.headers if k == name.lower()]
-        if len(values) > 1:
+        if len(values) > 1 and name.lower() != "www-authenticate":
             raise ProtocolError("header %s is repeated: %r" % (name, values))
-        return values[0] if values else None
+        return ", ".join(values) if values else None
 
     def json(self):
         def refuse_repeated(pairs):

@@ -42,7 +42,7 @@ if is_variable('varved_exe')
   foreach name : http_concurrent + ['batch-largest', 'range', 'protocol', 'limits', 'checker',
       'browser', 'ui', 'fields', 'flags', 'reads', 'refusals', 'wire', 'keys', 'values',
       'conditional', 'expiry', 'delete_range', 'access', 'prefix', 'backup', 'tls', 'full_disk',
-      'times', 'large_values']
+      'times', 'large_values', 'public']
     test('daemon-' + name, import('python').find_installation('python3'),
       args: [contract_py] + http_parts.get(name, [name]),
       depends: [varved_exe, varve_tool_exe, counters_exe, lockstep_exe, faults_module],

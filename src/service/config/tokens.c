@@ -20,6 +20,7 @@
 
 #define BYTE_ORDER_MARK "\xef\xbb\xbf" /* some editors put it at the beginning of a file */
 #define DIGEST_PREFIX "sha256:"
+#define ANONYMOUS "anonymous"
 #define PREFIX_NAME "prefix="
 #define FIELDS 4 /* the last one is optional */
 
@@ -149,11 +150,11 @@ static const char *parse_digest(struct varve_slice field, uint8_t ret_digest[TOK
 
 static const char *parse_token(const struct varve_slice fields[FIELDS], struct token *ret_token)
 {
-    struct token token = {0};
+    struct token token = {.is_anonymous = slice_is(fields[2], ANONYMOUS)};
     const char *wrong = parse_name(fields[0], token.name);
     if (wrong == NULL)
         wrong = parse_scopes(fields[1], &token.scopes);
-    if (wrong == NULL)
+    if (wrong == NULL && !token.is_anonymous)
         wrong = parse_digest(fields[2], token.digest);
     if (wrong == NULL)
         *ret_token = token;
@@ -187,6 +188,11 @@ static const char *add_token(struct token_list *list, const struct token *token)
 {
     if (list->count == LIMIT_TOKENS)
         return "there are too many tokens";
+    if (token->is_anonymous && (token->scopes != TOKEN_READ || token->prefix.size == 0))
+        return "an " ANONYMOUS " line must have a prefix, and only the scope read";
+    if (token->is_anonymous && token_list_anonymous(list) != NULL)
+        return "only one line may be " ANONYMOUS;
+
     for (size_t i = 0; i < list->count; i++) {
         if (strcmp(list->tokens[i].name, token->name) == 0)
             return "an earlier token has the same name";
@@ -278,6 +284,15 @@ const struct token *token_list_find(const struct token_list *list, struct varve_
     return found;
 }
 
+const struct token *token_list_anonymous(const struct token_list *list)
+{
+    for (size_t i = 0; i < list->count; i++) {
+        if (list->tokens[i].is_anonymous)
+            return &list->tokens[i];
+    }
+    return NULL;
+}
+
 bool token_list_has(const struct token_list *list, const struct token *token)
 {
     for (size_t i = 0; i < list->count; i++) {
@@ -313,6 +328,7 @@ struct access token_access(const struct token *token)
         return access;
     access.scopes = token->scopes;
     access.prefix = token->prefix;
+    access.is_anonymous = token->is_anonymous;
     memcpy(access.name, token->name, sizeof access.name);
     return access;
 }

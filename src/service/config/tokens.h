@@ -6,8 +6,10 @@
  *   grafana  read         sha256:2cf24dba5fb0a30e26e83b2ac5b9e29e1b161e5c1fa7425e73043362938b9824
  *   offsite  backup       sha256:486ea46224d1bb4fb680f34f7c9ad96a8f24ec88be73ea8e5a6c65260e9cb8a7
  *   shop     read,write   sha256:fcde2b2edba56bf408601fb721fe9b5c338d10ee429ea04fae55... prefix=a/
+ *   public   read         anonymous prefix=images/
  *
- * A token with a prefix, which is percent-encoded, opens only the keys that begin with it.
+ * A token with a prefix, which is percent-encoded, opens only the keys that begin with it. One line
+ * may have `anonymous` in place of the digest. It gives the rights of requests without a token.
  *
  * A name has 1 to TOKEN_NAME_BYTES - 1 characters of A-Z a-z 0-9 . _ - and identifies the token in
  * the log. Fields are separated by blanks; lines that begin with # are comments. A list is
@@ -45,9 +47,10 @@ struct token_prefix {
 
 struct token {
     char name[TOKEN_NAME_BYTES];
-    unsigned scopes; /* enum token_scope, or-ed */
-    uint8_t digest[TOKEN_DIGEST_BYTES];
+    unsigned scopes;                    /* enum token_scope, or-ed */
+    uint8_t digest[TOKEN_DIGEST_BYTES]; /* zeroed if it is anonymous */
     struct token_prefix prefix;
+    bool is_anonymous;
 };
 
 struct token_list;
@@ -71,6 +74,9 @@ size_t token_list_count(const struct token_list *list);
  * digest matched. */
 const struct token *token_list_find(const struct token_list *list, struct varve_slice text);
 
+/* Returns the line for requests without a token, or NULL. */
+const struct token *token_list_anonymous(const struct token_list *list);
+
 /* Returns whether the list contains a token with the same name, scopes, digest and prefix. */
 bool token_list_has(const struct token_list *list, const struct token *token);
 
@@ -82,6 +88,7 @@ struct access {
     unsigned scopes;             /* bit mask of enum token_scope */
     char name[TOKEN_NAME_BYTES]; /* token name; empty if no token file is configured */
     struct token_prefix prefix;
+    bool is_anonymous; /* the request has shown no token */
 };
 
 /* Returns the rights that a token gives. NULL stands for a client of a server without tokens. */

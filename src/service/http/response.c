@@ -156,7 +156,7 @@ static bool add_cache_headers(struct MHD_Response *out, const struct exchange *e
                add_header(out, "X-Accel-Buffering", "no");
 
     /* What a token has read, a shared cache must not show to others. */
-    const bool is_private = exchange->access.name[0] != '\0';
+    const bool is_private = exchange->access.name[0] != '\0' && !exchange->access.is_anonymous;
     if (exchange->response.modified_at_ms == 0)
         return !is_private || add_header(out, "Cache-Control", "private");
 
@@ -166,12 +166,22 @@ static bool add_cache_headers(struct MHD_Response *out, const struct exchange *e
 }
 
 /* Tells the client what would be accepted: which methods, credentials or encoding. */
-static bool add_problem_headers(struct MHD_Response *out, const struct problem *problem)
+static bool add_problem_headers(struct MHD_Response *out, const struct exchange *exchange)
 {
+    const struct problem *problem = &exchange->problem;
     if (problem->allow != NULL && !add_header(out, "Allow", problem->allow))
         return false;
     if (problem->challenge != NULL && !add_header(out, "WWW-Authenticate", problem->challenge))
         return false;
+
+    /* git, Maven and ffmpeg send their password only after this challenge, in a field of its own.
+     */
+    const bool offers_basic = problem_http_status(problem) == MHD_HTTP_UNAUTHORIZED &&
+                              exchange->target.kind == TARGET_RAW &&
+                              access_may_offer_basic(&exchange->fields);
+    if (offers_basic && !add_header(out, "WWW-Authenticate", "Basic realm=\"varve\""))
+        return false;
+
     return problem->code != PROBLEM_UNSUPPORTED_ENCODING ||
            add_header(out, "Accept-Encoding", "identity");
 }
@@ -198,7 +208,7 @@ static bool add_headers(struct MHD_Response *out, const struct exchange *exchang
         return false;
     if (!add_content_range(out, &response->range) || !add_retry_after(out, response->retry_after_s))
         return false;
-    if (exchange->has_problem && !add_problem_headers(out, &exchange->problem))
+    if (exchange->has_problem && !add_problem_headers(out, exchange))
         return false;
     if (exchange->work.routing.placement != NULL && !add_routing(out, exchange))
         return false;
@@ -288,7 +298,7 @@ static void audit(struct exchange *exchange)
         return;
     const struct logger_audit line = {
         .id = varve_slice_of(exchange->id.text, exchange->id.size),
-        .target = buf_slice(&exchange->raw_target),
+        .target = target_for_log(buf_slice(&exchange->raw_target)),
         .method = exchange->method_text,
         .token = exchange->access.name,
         .outcome = exchange->has_problem ? problem_code_text(exchange->problem.code) : "ok",
@@ -379,7 +389,7 @@ void response_record(struct exchange *exchange)
         return;
     struct logger_request request = {
         .id = varve_slice_of(exchange->id.text, exchange->id.size),
-        .target = buf_slice(&exchange->raw_target),
+        .target = target_for_log(buf_slice(&exchange->raw_target)),
         .method = exchange->method_text,
         .status = event.status,
         .bytes_in = event.bytes_in,
@@ -442,6 +452,11 @@ static enum MHD_Result queue_response(struct exchange *exchange)
 
 enum MHD_Result response_send(struct exchange *exchange)
 {
+    /* Programs send their token only after a 401. A 403 would tell them that it is of no use. */
+    if (exchange->has_problem && exchange->problem.code == PROBLEM_INSUFFICIENT_SCOPE &&
+        exchange->access.is_anonymous)
+        (void)access_ask_for_token(&exchange->problem);
+
     count_try(exchange);
     enum MHD_Result result = queue_response(exchange);
     audit(exchange);

@@ -1,8 +1,6 @@
 /*
  * A token comes as Bearer (RFC 6750) or as the password of Basic (RFC 7617); any other scheme
- * counts as a missing token. No challenge offers Basic, because a browser would then remember the
- * token and send it by itself. No part of a token is ever written to an error response or to the
- * log.
+ * counts as a missing token. No part of a token is ever written to an error response or to the log.
  */
 #include "service/message/access.h"
 
@@ -75,9 +73,35 @@ enum varve_status access_identify(const struct token_list *tokens, const struct 
         *ret_token = token_list_find(tokens, text);
     buf_deinit(&pair);
     if (text.size == 0)
-        return refuse(ret_problem, PROBLEM_UNAUTHORIZED, PROBLEM_CHALLENGE,
-                      "send Authorization: Bearer with a token, or Basic with it as the password");
+        return access_ask_for_token(ret_problem);
     return *ret_token != NULL ? VARVE_OK : access_refuse_token(ret_problem);
+}
+
+enum varve_status access_identify_by_query(const struct token_list *tokens, struct varve_slice text,
+                                           const struct token **ret_token,
+                                           struct problem *ret_problem)
+{
+    *ret_token = token_list_find(tokens, text);
+    if (*ret_token == NULL)
+        return access_refuse_token(ret_problem);
+
+    /* URLs end up in the history of browsers and in the logs of proxies. */
+    if ((*ret_token)->scopes != TOKEN_READ)
+        return refuse(ret_problem, PROBLEM_INSUFFICIENT_SCOPE, insufficient_challenge(0),
+                      "a token in the query must have no other scope than read");
+    return VARVE_OK;
+}
+
+enum varve_status access_ask_for_token(struct problem *ret_problem)
+{
+    return refuse(ret_problem, PROBLEM_UNAUTHORIZED, PROBLEM_CHALLENGE,
+                  "send Authorization: Bearer with a token, or Basic with it as the password");
+}
+
+bool access_may_offer_basic(const struct fields *fields)
+{
+    const struct header *agent = fields_find(fields, FIELD_USER_AGENT);
+    return agent == NULL || !slice_begins(agent->value, varve_slice_str("Mozilla/"));
 }
 
 enum varve_status access_refuse_token(struct problem *ret_problem)
@@ -203,6 +227,19 @@ static bool is_own_origin(const struct browser_request *request, struct varve_sl
            authority_equals(&origin.authority, host, origin.default_port);
 }
 
+/* Returns whether Referer names a page whose origin is listed. A page can leave that field out, but
+ * cannot name another origin in it. */
+static bool has_listed_referer(const struct browser_request *request)
+{
+    const struct varve_slice url = field_value(request, FIELD_REFERER);
+    const struct varve_slice host = target_authority(url);
+    if (host.size == 0)
+        return false;
+    const struct varve_slice origin =
+        varve_slice_of(url.data, (size_t)(host.data - url.data) + host.size);
+    return origin_list_has(request->config->cors_origins, origin);
+}
+
 static enum varve_status check_origin(const struct browser_request *request,
                                       const struct authority *host, struct problem *ret_problem)
 {
@@ -216,10 +253,15 @@ static enum varve_status check_origin(const struct browser_request *request,
                                "the setting cors_origins does not list the origin \"%.*s\"",
                                shown(origin), (const char *)origin.data);
     }
+
+    /* Images and links send no Origin. */
+    if (request->may_be_embedded && has_listed_referer(request))
+        return VARVE_OK;
     if (request->may_be_linked &&
         header_value_is(field_value(request, FIELD_SEC_FETCH_MODE), "navigate") &&
         header_value_is(field_value(request, FIELD_SEC_FETCH_DEST), "document"))
         return VARVE_OK;
+
     if (header_value_is(site, "cross-site") || header_value_is(site, "same-site"))
         return problem_set(ret_problem, PROBLEM_FOREIGN_ORIGIN,
                            "the request comes from a web page of another origin; to allow it, add "
@@ -237,4 +279,19 @@ enum varve_status browser_check(const struct browser_request *request, struct pr
         (request->fields->set & (FIELD_BIT(FIELD_ORIGIN) | FIELD_BIT(FIELD_SEC_FETCH_SITE))) != 0)
         status = check_origin(request, &host, ret_problem);
     return status;
+}
+
+enum varve_status browser_check_anonymous(const struct browser_request *request,
+                                          struct problem *ret_problem)
+{
+    struct browser_request without_tokens = *request;
+    without_tokens.has_tokens = false;
+    without_tokens.is_open = true;
+    if (browser_check(&without_tokens, ret_problem) == VARVE_OK)
+        return VARVE_OK;
+
+    /* A program that has a password waits for a 401, whatever name it uses for the server. */
+    return refuse(
+        ret_problem, PROBLEM_UNAUTHORIZED, PROBLEM_CHALLENGE,
+        "send a token; for anonymous reads, the setting server_names must list this Host");
 }

@@ -22,8 +22,20 @@ MUST_CHECK enum varve_status access_identify(const struct token_list *tokens,
                                              const struct fields *fields,
                                              const struct token **ret_token,
                                              struct problem *ret_problem);
+/* The same for the value of the query parameter access_token. `tokens` must not be NULL. Fails with
+ * 403 insufficient_scope if the token can do more than read. */
+MUST_CHECK enum varve_status access_identify_by_query(const struct token_list *tokens,
+                                                      struct varve_slice text,
+                                                      const struct token **ret_token,
+                                                      struct problem *ret_problem);
+/* Fails with 401 unauthorized. */
+enum varve_status access_ask_for_token(struct problem *ret_problem);
 /* Fails with 401 invalid_token. */
 enum varve_status access_refuse_token(struct problem *ret_problem);
+
+/* Returns whether a 401 may offer Basic to this client. A browser would ask its user for the token,
+ * remember it, and from then on send it by itself, also for other pages. */
+bool access_may_offer_basic(const struct fields *fields);
 
 /* Fails with 403 insufficient_scope unless the client has at least one of `scopes`. */
 MUST_CHECK enum varve_status access_require(const struct access *access, unsigned scopes,
@@ -46,11 +58,18 @@ struct browser_request {
     bool has_tokens;      /* a token file is configured */
     bool is_open;         /* the path needs no token, such as /health */
     bool may_be_linked;   /* another site may open it as a whole page, but not in a frame */
+    bool may_be_embedded; /* a page of a listed origin may use it as an image or a link */
     bool is_local_socket; /* a Unix socket, which browsers cannot connect to */
 };
 
 /* Checks the request's Host and origin. On any status other than VARVE_OK `ret_problem` is set. */
 MUST_CHECK enum varve_status browser_check(const struct browser_request *request,
                                            struct problem *ret_problem);
+
+/* For a request that has passed browser_check, and is about to be served without a token. No token
+ * keeps a rebound page from reading then, so Host must be an address or a known name. Fails with
+ * 401 unauthorized. */
+MUST_CHECK enum varve_status browser_check_anonymous(const struct browser_request *request,
+                                                     struct problem *ret_problem);
 
 #endif

@@ -16,7 +16,7 @@
  *   Cache-Control, Pragma, Via, Forwarded, Max-Forwards    for proxies and caches
  *   Trailer                          trailers of a chunked body are ignored
  *   Content-Language, -Location, -Disposition, Expires     are not stored with a value
- *   Cookie, Date, From, Referer      not used
+ *   Cookie, Date, From               not used
  */
 #include "service/message/fields.h"
 

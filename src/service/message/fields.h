@@ -66,7 +66,8 @@ bool header_is_token(struct varve_slice text);
     X(DIGEST, "Digest", false)                                                                     \
     X(LAST_EVENT_ID, "Last-Event-ID", true)                                                        \
     X(CONNECTION, "Connection", false)                                                             \
-    X(USER_AGENT, "User-Agent", false) /* ignored, but sent with most requests */
+    X(REFERER, "Referer", false)                                                                   \
+    X(USER_AGENT, "User-Agent", false)
 
 enum field {
 #define FIELD_ENUM(name, text, once) FIELD_##name,

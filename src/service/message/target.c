@@ -161,8 +161,9 @@ static enum varve_status parse_params(struct query *query, struct varve_slice ra
 static enum varve_status parse_raw(struct target *target, enum request_method method,
                                    struct varve_slice query, struct problem *ret_problem)
 {
-    static const char *const names[] = {"ttl", "ttl_ms", "sync", "wait", "consistency",
-                                        "ID",  "group",  "move", NULL};
+    static const char *const names[] = {
+        "ttl",  "ttl_ms",           "sync", "wait", "consistency", "ID", "group",
+        "move", TARGET_TOKEN_PARAM, NULL};
     target->kind = TARGET_RAW;
     enum varve_status status = decode_key(target, "/raw/", ret_problem);
     if (status == VARVE_OK && method == METHOD_OTHER)
@@ -199,6 +200,24 @@ enum varve_status target_parse(struct target *target, enum request_method method
     if (slice_begins(target->path, varve_slice_str("/kv/")))
         return parse_path_key(target, method, ret_problem);
     return VARVE_OK;
+}
+
+struct varve_slice target_for_log(struct varve_slice raw)
+{
+    size_t name_at = 0; /* 0: this is the path, or a value */
+    for (size_t i = 0; i < raw.size; i++) {
+        if (raw.data[i] == '?' || raw.data[i] == '&')
+            name_at = i + 1;
+        if (raw.data[i] != '=' || name_at == 0)
+            continue;
+
+        /* A name with escapes may be another spelling of the same name. */
+        const struct varve_slice name = varve_slice_of(raw.data + name_at, i - name_at);
+        if (slice_is(name, TARGET_TOKEN_PARAM) || memchr(name.data, '%', name.size) != NULL)
+            return varve_slice_of(raw.data, i + 1);
+        name_at = 0;
+    }
+    return raw;
 }
 
 void target_deinit(struct target *target)

@@ -106,6 +106,11 @@ MUST_CHECK enum varve_status target_parse(struct target *target, enum request_me
                                           struct varve_slice raw, struct problem *ret_problem);
 void target_deinit(struct target *target); /* accepts a zeroed target */
 
+#define TARGET_TOKEN_PARAM "access_token" /* RFC 6750 */
+
+/* Returns a raw target up to where it may have a token. The target may be malformed. */
+struct varve_slice target_for_log(struct varve_slice raw);
+
 /* Sets a 405. `allow` is static. */
 enum varve_status target_refuse_method(struct problem *ret_problem, const char *allow);
 

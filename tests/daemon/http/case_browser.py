@@ -193,6 +193,21 @@ class ListedOrigins(BrowserCase):
         Case.assert_problem(self, answer, 421, "unknown_host")
         self.allowed(answer, APP)  # so that the page can read the reason
 
+    def test_images_and_links(self):
+        def status(method, target, referer, *fields):
+            return self.ask(method, target, ("Sec-Fetch-Site", "cross-site"), ("Referer", referer),
+                            *fields).status
+
+        for referer in (APP, APP + "/", APP + "/page?a=b", "http://localhost:3000/"):
+            self.assertEqual([status(method, "/raw/role", referer) for method in ("GET", "HEAD")],
+                             [200, 200], referer)
+        for referer in ("", EVIL + "/" + APP, EVIL + "?" + APP, APP + ".evil.example/",
+                        APP + "@evil.example/", APP + ":8443/", "http://app.example/"):
+            self.assertEqual(status("GET", "/raw/role", referer), 403, referer)
+        self.assertEqual(status("GET", "/raw/role", APP, ("Origin", EVIL)), 403)
+        self.assertEqual(status("POST", "/raw/role", APP), 403)
+        self.refused("foreign_origin", 403, ("Sec-Fetch-Site", "cross-site"), ("Referer", APP))
+
     def test_options_without_preflight_fields(self):
         answer = self.ask("OPTIONS", "/kv/role", ("Origin", APP))
         self.assertEqual(answer.status, 405, answer)

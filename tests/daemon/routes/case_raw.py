@@ -218,8 +218,20 @@ class Dates(Case):
 
 class Tokens(AccessCase):
     def basic(self, pair, method="GET", target="/raw/k", body=None):
-        return self.daemon.request(method, target, body,
-                                   [("Authorization", "basic " + b64(pair.encode()))])
+        return self.daemon.request(method, target, body, [
+            ("Authorization", "basic " + b64(pair.encode())), ("User-Agent", "Mozilla/5.0")])
+
+    def test_only_programs_are_asked_for_a_password(self):
+        def challenges(name, method, target, agent):
+            answer = self.request(name, method, target, None, [("User-Agent", agent)])
+            return [value.split()[0] for name, value in answer.headers
+                    if name == "www-authenticate"]
+
+        self.assertEqual(challenges(None, "GET", "/raw/k", "git/2"), ["Bearer", "Basic"])
+        self.assertEqual(challenges(None, "PUT", "/raw/k", "Maven"), ["Bearer", "Basic"])
+        self.assertEqual(challenges(None, "GET", "/raw/k", "Mozilla/5.0"), ["Bearer"])
+        self.assertEqual(challenges(None, "GET", "/kv/k", "git/2"), ["Bearer"])
+        self.assertEqual(challenges("writer", "GET", "/raw/k", "git/2"), ["Bearer"])
 
     def test_the_password_is_the_token(self):
         token = TOKENS["both"][1]
