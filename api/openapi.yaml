@@ -813,6 +813,10 @@ paths:
         A put gets the commit's time as its `modified_at_ms`, unless it gives one. That time is not
         known yet when a get of the same batch reads the key, so such a result has none.
 
+        A check with `value` in place of `revision` requires that the key had this value before the
+        batch, and needs the scope `read`. It guards work under a lock, whose revision changes with
+        each renewal. If it fails, `failed_ops` has only this operation.
+
         `delete_range` removes the batch's earlier writes in its range too, but not its later ones. A
         batch has at most 100 of them.
 
@@ -2251,6 +2255,7 @@ components:
               - $ref: '#/components/schemas/DeleteRangeOp'
               - $ref: '#/components/schemas/GetOp'
               - $ref: '#/components/schemas/CheckOp'
+              - $ref: '#/components/schemas/CheckValueOp'
       additionalProperties: false
     PutOp:
       allOf:
@@ -2327,6 +2332,15 @@ components:
       properties:
         op: {const: check}
         revision: {type: integer, minimum: 0, description: 0 is an absent key.}
+      unevaluatedProperties: false
+    CheckValueOp:
+      allOf:
+        - $ref: '#/components/schemas/OneKey'
+        - $ref: '#/components/schemas/EncodedValue'
+      type: object
+      required: [op, value]
+      properties:
+        op: {const: check}
       unevaluatedProperties: false
     BatchResult:
       type: object

@@ -140,11 +140,14 @@ enum varve_client_op_kind {
      * a put: the server writes the value again, and followers get it again. The values that one
      * batch touches may have the server's `max_value_bytes` together. */
     VARVE_CLIENT_TOUCH,
+    /* Requires that the key has `value` before the batch. It guards work under a lock, whose
+     * revision changes with each renewal. If it fails, it is the only operation marked `failed`. */
+    VARVE_CLIENT_CHECK_VALUE,
 };
 struct varve_client_op {
     enum varve_client_op_kind kind;
     struct varve_slice key;
-    struct varve_slice value; /* input of a put, result of a get */
+    struct varve_slice value; /* input of a put or a check by value, result of a get */
     struct varve_slice end;   /* of VARVE_CLIENT_DELETE_RANGE */
     int64_t by;               /* of VARVE_CLIENT_ADD */
     uint64_t ttl_ms;          /* milliseconds to live; 0: none are given */

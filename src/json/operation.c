@@ -13,14 +13,16 @@ static const struct operation_type types[] = {
                               MEMBER_MODIFIED,
                           .writes = true},
     [VARVE_CLIENT_DELETE] = {"delete", MEMBER_KEY, .writes = true},
-    [VARVE_CLIENT_GET] = {"get", MEMBER_KEY | MEMBER_ENCODING, .reads = true,
+    [VARVE_CLIENT_GET] = {"get", MEMBER_KEY | MEMBER_ENCODING, .reads = true, .discloses = true,
                           .result = RESULT_ITEM},
+    /* Each of the next two pairs has one name in JSON, where their members tell them apart. */
     [VARVE_CLIENT_CHECK] = {"check", MEMBER_KEY | MEMBER_REVISION},
-    /* These two have one name in JSON, where their members tell them apart. */
+    [VARVE_CLIENT_CHECK_VALUE] = {"check", MEMBER_KEY | MEMBER_VALUE | MEMBER_ENCODING,
+                                  .reads = true, .discloses = true},
     [VARVE_CLIENT_DELETE_RANGE] = {"delete_range", MEMBER_BOUNDS, .writes = true},
     [VARVE_CLIENT_DELETE_PREFIX] = {"delete_range", MEMBER_PREFIX, .writes = true},
     [VARVE_CLIENT_ADD] = {"add", MEMBER_KEY | MEMBER_BY | MEMBER_TTL, .reads = true, .writes = true,
-                          .result = RESULT_TEXT},
+                          .discloses = true, .result = RESULT_TEXT},
     [VARVE_CLIENT_TOUCH] = {"touch", MEMBER_KEY | MEMBER_TTL, .reads = true, .writes = true},
 };
 
@@ -36,6 +38,7 @@ struct batch_traits batch_traits_of(const struct varve_client_op *ops, size_t co
         const struct operation_type *type = &types[ops[i].kind];
         traits.reads |= type->reads;
         traits.writes |= type->writes;
+        traits.discloses |= type->discloses;
         traits.updates |= type->reads && type->writes;
         traits.has_results |= type->result != RESULT_NOTHING;
     }
@@ -143,7 +146,7 @@ static void complain_of_name(struct json_reader *reader, const char *parent)
     char names[JSON_COMPLAINT_BYTES] = "";
     for (size_t kind = 0; kind < ARRAY_COUNT(types); kind++) {
         const size_t used = strlen(names);
-        if (kind != VARVE_CLIENT_DELETE_PREFIX)
+        if (kind != VARVE_CLIENT_DELETE_PREFIX && kind != VARVE_CLIENT_CHECK_VALUE)
             snprintf(names + used, sizeof names - used, "%s\"%s\"", used > 0 ? ", " : "",
                      types[kind].name);
     }
@@ -171,7 +174,7 @@ static void read_revision(struct json_reader *reader, const char *parent,
                           const struct json_member *revision, uint64_t *ret_revision)
 {
     if (!json_member_is_given(revision))
-        json_reader_complain(reader, parent, NULL, "the member \"revision\" is missing");
+        json_reader_complain(reader, parent, NULL, "a check needs \"revision\" or \"value\"");
     else if (revision->kind != JSON_MEMBER_INTEGER || revision->number < 0)
         json_reader_complain(
             reader, parent, "revision",
@@ -249,6 +252,15 @@ void operation_read(struct json_reader *reader, const char *parent, bool is_line
     ret_op->kind = VARVE_CLIENT_PUT;
     if (!is_item && !read_kind(reader, parent, &members->op, &ret_op->kind))
         return;
+
+    if (ret_op->kind == VARVE_CLIENT_CHECK && json_member_is_given(&members->value)) {
+        if (json_member_is_given(&members->revision)) {
+            json_reader_complain(reader, parent, "value",
+                                 "a check has \"revision\" or \"value\", but not both");
+            return;
+        }
+        ret_op->kind = VARVE_CLIENT_CHECK_VALUE;
+    }
     const struct operation_type *type = &types[ret_op->kind];
 
     /* An exported item has its revision, which is ignored, and may have an expiry time, even one in

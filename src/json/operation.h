@@ -40,6 +40,7 @@ struct operation_type {
     unsigned members; /* a set of enum operation_member */
     bool reads;       /* a value, from the batch's snapshot or its earlier writes */
     bool writes;
+    bool discloses; /* the client learns something about a value, so it needs the scope read */
     enum operation_result_form result;
 };
 
@@ -54,7 +55,7 @@ static inline bool operation_has_range(const struct operation_type *type)
 
 /* What at least one operation of a batch does. */
 struct batch_traits {
-    bool reads, writes;
+    bool reads, writes, discloses;
     bool updates; /* writes the key that it has read, so that it contends with its like */
     bool has_results;
 };

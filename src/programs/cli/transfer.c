@@ -229,7 +229,9 @@ static enum cli_exit fail_checks(const struct batch_ops *batch, const uint64_t *
         char text[160];
         if (!op->failed)
             continue;
-        if (op->kind != VARVE_CLIENT_CHECK)
+        if (op->kind == VARVE_CLIENT_CHECK_VALUE && op->revision != 0)
+            snprintf(text, sizeof text, "operation %zu finds another value", i + 1);
+        else if (op->kind != VARVE_CLIENT_CHECK)
             snprintf(text, sizeof text, "operation %zu finds no such key", i + 1);
         else
             snprintf(text, sizeof text,

@@ -1,5 +1,5 @@
-/* The checks of a batch are the first conditions of its transaction, and the conditions of its
- * reads follow. So after a conflict, the n-th condition belongs to the n-th check. */
+/* A batch's checks of revisions are the first conditions of its transaction, and the conditions of
+ * its reads follow. So after a conflict, the n-th condition belongs to the n-th such check. */
 #include "service/core/operations.h"
 
 #define COPY_SLACK_BYTES (1u << 20) /* for the bookkeeping of copies, and the sums of adds */
@@ -75,6 +75,21 @@ static enum varve_status touch(struct transaction *transaction, struct varve_cli
     return status == VARVE_OK ? transaction_put(transaction, op->key, copy, attributes) : status;
 }
 
+/* A check by value is a read. If the key gets a new revision before the commit, as a lock does by
+ * its renewal, the batch is executed again and compares again. */
+static enum varve_status check_value(struct transaction *transaction, struct varve_client_op *op)
+{
+    struct varve_value found = {0};
+    const enum varve_status status = transaction_read_committed(transaction, op->key, &found);
+    if (status != VARVE_OK && status != VARVE_NOT_FOUND)
+        return status;
+
+    op->failed = status == VARVE_NOT_FOUND || varve_slice_compare(found.data, op->value) != 0;
+    op->revision = found.revision;
+    varve_value_release(&found);
+    return op->failed ? status_raise(VARVE_CONFLICT) : VARVE_OK;
+}
+
 enum varve_status operation_execute(struct transaction *transaction, struct varve_client_op *op,
                                     uint64_t expires_at_ms, struct operation_result *ret_result)
 {
@@ -93,6 +108,8 @@ enum varve_status operation_execute(struct transaction *transaction, struct varv
         return status == VARVE_NOT_FOUND ? VARVE_OK : status;
     case VARVE_CLIENT_CHECK:
         return VARVE_OK; /* operations_begin has made it a condition */
+    case VARVE_CLIENT_CHECK_VALUE:
+        return check_value(transaction, op);
     /* The transaction takes an empty bound as open, but in a batch it is a mistake. */
     case VARVE_CLIENT_DELETE_RANGE:
         if (op->key.size == 0 || varve_slice_compare(op->key, op->end) >= 0)

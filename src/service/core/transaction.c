@@ -472,30 +472,28 @@ static uint64_t read_since(struct transaction *transaction)
     return transaction->read_since;
 }
 
-static enum varve_status read_key(struct transaction *transaction, struct varve_slice key,
-                                  unsigned flags, struct varve_value *ret_value)
+/* Decides whether the request may read `key` now. */
+static enum varve_status begin_read(struct transaction *transaction, struct varve_slice key)
 {
-    struct keys written = {transaction->writes.data, sizeof(struct transaction_write),
-                           transaction_write_count(transaction)};
-    size_t position = 0;
     if (transaction->work->place == WORK_ON_LOOP && work_is_spent(transaction->work))
         return work_pause(transaction->work, RETRY_BUDGET);
-    enum varve_status status = admit(transaction, key, NULL, false);
-    if (status == VARVE_OK)
-        status = transaction_check_barrier(transaction->db, transaction->work);
-    if (status == VARVE_OK && written.count > 0)
-        status = index_find(&transaction->write_index, written, key, &position);
-    if (status != VARVE_OK)
-        return status;
-    position = find_last_write(transaction, key, position);
-    if (position > 0)
-        return read_written(transaction, position - 1, ret_value);
+    const enum varve_status status = admit(transaction, key, NULL, false);
+    return status == VARVE_OK ? transaction_check_barrier(transaction->db, transaction->work)
+                              : status;
+}
+
+/* Reads from the store. In a transaction that writes, what it finds becomes a condition. */
+static enum varve_status read_committed(struct transaction *transaction, struct varve_slice key,
+                                        unsigned flags, struct varve_value *ret_value)
+{
     if (!transaction->will_write)
         return read_store(transaction, key, flags, ret_value);
+
     const uint64_t since = read_since(transaction);
-    status = read_store(transaction, key, flags, ret_value);
+    const enum varve_status status = read_store(transaction, key, flags, ret_value);
     if (status != VARVE_OK && status != VARVE_NOT_FOUND)
         return status;
+
     uint64_t revision = status == VARVE_OK ? ret_value->revision : 0;
     struct transaction_condition condition = {
         .check = {.key = key,
@@ -512,6 +510,31 @@ static enum varve_status read_key(struct transaction *transaction, struct varve_
     if (status == VARVE_OK)
         varve_value_release(ret_value);
     return VARVE_NO_MEMORY;
+}
+
+static enum varve_status read_key(struct transaction *transaction, struct varve_slice key,
+                                  unsigned flags, struct varve_value *ret_value)
+{
+    struct keys written = {transaction->writes.data, sizeof(struct transaction_write),
+                           transaction_write_count(transaction)};
+    size_t position = 0;
+    enum varve_status status = begin_read(transaction, key);
+    if (status == VARVE_OK && written.count > 0)
+        status = index_find(&transaction->write_index, written, key, &position);
+    if (status != VARVE_OK)
+        return status;
+
+    position = find_last_write(transaction, key, position);
+    if (position > 0)
+        return read_written(transaction, position - 1, ret_value);
+    return read_committed(transaction, key, flags, ret_value);
+}
+
+enum varve_status transaction_read_committed(struct transaction *transaction,
+                                             struct varve_slice key, struct varve_value *ret_value)
+{
+    const enum varve_status status = begin_read(transaction, key);
+    return status == VARVE_OK ? read_committed(transaction, key, 0, ret_value) : status;
 }
 
 enum varve_status transaction_read(struct transaction *transaction, struct varve_slice key,

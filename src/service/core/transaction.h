@@ -117,6 +117,11 @@ MUST_CHECK enum varve_status transaction_read_metadata(struct transaction *trans
                                                        struct varve_slice key,
                                                        struct varve_value *ret_value);
 
+/* Like transaction_read, but does not see the transaction's own writes. */
+MUST_CHECK enum varve_status transaction_read_committed(struct transaction *transaction,
+                                                        struct varve_slice key,
+                                                        struct varve_value *ret_value);
+
 /* Like varve_iterator_new, but VARVE_NO_MEMORY stands for VARVE_BUSY. The iterator does not see the
  * transaction's writes, and may outlive it. Not for an event loop. */
 MUST_CHECK enum varve_status transaction_iterate(struct transaction *transaction,

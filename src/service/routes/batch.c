@@ -102,12 +102,12 @@ static enum varve_status parse(struct exchange *exchange, struct batch *batch)
     buf_deinit(&exchange->body); /* free it now, because it may be large */
     batch->traits = batch_traits_of(batch->ops.ops, batch->ops.count);
 
-    /* An empty batch is the import of an empty stream. Conditions need the read scope only in a
-     * batch without writes. */
+    /* An empty batch is the import of an empty stream. Checks of revisions need the read scope
+     * only in a batch without writes. */
     const bool is_write = batch->traits.writes || batch->ops.count == 0;
     if (status == VARVE_OK && is_write)
         status = access_require(&exchange->access, TOKEN_WRITE, &exchange->problem);
-    if (status == VARVE_OK && (batch->traits.has_results || !is_write))
+    if (status == VARVE_OK && (batch->traits.discloses || !is_write))
         status = access_require(&exchange->access, TOKEN_READ, &exchange->problem);
 
     if (status == VARVE_OK && batch->traits.writes && exchange->work.reads_stale)

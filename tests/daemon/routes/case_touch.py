@@ -1,4 +1,4 @@
-"""The batch operation touch."""
+"""The batch operations of a lock's holder: touch, and the check by value."""
 
 import concurrent.futures
 import time
@@ -99,3 +99,59 @@ class Scopes(AccessCase):
                           for name in ("reader", "writer")], [403, 200])
         self.assertEqual(self.request("reader", "POST", "/kv/batch",
                                       {"ops": body["ops"][1:]}).status, 403)
+
+
+class CheckValue(Case):
+    def check(self, name, value):
+        return self.op("check", name, value=b64(value))
+
+    def failed_ops(self, *ops):
+        return self.refused("POST", "/kv/batch", 412, {"ops": ops})["failed_ops"]
+
+    def test_compares_the_bytes(self):
+        revision = self.put(self.key("k"), b"mine")
+        self.put(self.key("empty"), b"")
+        self.batch([self.check("k", b"mine"), self.check("empty", b"")])
+        for name, value, current in (("k", b"min", revision), ("k", b"mine!", revision),
+                                     ("k", b"", revision), ("absent", b"", 0)):
+            self.assertEqual(self.failed_ops(self.put_op("result", b"1"), self.check(name, value)),
+                             [{"index": 1, "current_revision": current}])
+        self.assertIsNone(self.get(self.key("result")))
+
+    def test_sees_the_state_before_the_batch(self):
+        self.put(self.key("k"), b"old")
+        self.failed_ops(self.put_op("k", b"new"), self.check("k", b"new"))
+        self.batch([self.op("delete", "k"), self.check("k", b"old")])
+
+    def test_beside_a_check_of_a_revision(self):
+        revision = self.put(self.key("k"), b"v")
+        self.assertEqual(self.failed_ops(self.check("k", b"v"), self.op("check", "k", revision=0),
+                                         self.put_op("result", b"")),
+                         [{"index": 1, "current_revision": revision}])
+        self.refused("POST", "/kv/batch", 400, names="not both",
+                     body={"ops": [self.op("check", "k", value="", revision=revision)]})
+
+    def test_no_write_follows_the_end_of_the_value(self):
+        def write_while_it_holds():
+            last, ops = 0, [self.check("lock", b"mine"), self.op("add", "count")]
+            with self.connect() as conn:
+                while (answer := conn.request("POST", "/kv/batch", {"ops": ops})).status == 200:
+                    last = answer.json()["revision"]
+            self.assertEqual(answer.status, 412, answer)
+            return last
+
+        self.put(self.key("lock"), b"mine")
+        with concurrent.futures.ThreadPoolExecutor() as pool:
+            writers = [pool.submit(write_while_it_holds) for _ in range(3)]
+            for _ in range(budget_choose(20, 100, 5000)):
+                self.batch([self.check("lock", b"mine"), self.op("touch", "lock", ttl=9000)])
+            self.assertFalse(any(writer.done() for writer in writers))
+            ended = self.put(self.key("lock"), b"yours")
+        self.assertLess(max(writer.result() for writer in writers), ended)
+
+
+class CheckValueScopes(AccessCase):
+    def test_needs_read(self):
+        ops = [{"op": "check", "key": "k", "value": ""}, {"op": "delete", "key": "k"}]
+        self.assertEqual([self.request(name, "POST", "/kv/batch", {"ops": ops}).status
+                          for name in ("writer", "both")], [403, 412])
