@@ -113,6 +113,20 @@ pattern. *ls*, *count*, *watch* and *export* also take it as *--prefix* _PREFIX_
 	each commit, with the lines on standard input and the position after them in *$1*. If it fails,
 	*watch* ends with status 7 and names the position from which to try again.
 
+*lock* _KEY_ [*--ttl* _TIME_] [*--wait* _TIME_] *--* _COMMAND_...
+	Take the lock _KEY_, run _COMMAND_, release the lock, and exit with the command's status. Waiters
+	get the lock in the order in which they came. If somebody else still has it after *--wait*, the
+	command does not run, and the exit status is 5. Without *--wait* there is no limit.
+
+	The lock is renewed while the command runs. If this machine fails, it is free again after
+	*--ttl*, by default 15s. If it cannot be renewed in time, the command's process group is killed
+	with SIGKILL before the lock expires, and the exit status is 6. That also happens if *varve* is
+	killed, or stays stopped. What the command leaves running in its process group is killed when it
+	exits. A process that leaves the group, such as a daemon, is not protected by the lock.
+
+	The command keeps the terminal, and gets the signals that are sent to *varve*. It finds the
+	fencing token in *VARVE_LOCK_REVISION*, and the lock's value in *VARVE_LOCK_ID*.
+
 *batch* [_FILE_] [*--no-sync*]
 	Apply operations, all or none of them. Each line has one, in the form of the server's interface:
 	*{"op":"put","key":"k","value":"text","encoding":"utf8"}*, and so *add*, *touch*, *delete*, *get*,
@@ -268,6 +282,9 @@ pattern. *ls*, *count*, *watch* and *export* also take it as *--prefix* _PREFIX_
 *VARVE_CLIENT_INSECURE*
 	*true* stands for *--insecure*. *varved* ignores it.
 
+*VARVE_LOCK_REVISION*, *VARVE_LOCK_ID*
+	Set by *lock* for its command. *varved* ignores them.
+
 # FILES
 
 _~/.varve_history_
@@ -287,6 +304,10 @@ Copy all settings to another server:
 Do something only if nobody else has done it within the hour:
 
 	varve put done/report "$HOSTNAME" --if-absent --ttl 1h && ./report
+
+Run a job on only one of several machines at a time:
+
+	varve lock locks/report --wait 0 -- ./report
 
 Reload a service whenever its settings change:
 

@@ -21,11 +21,13 @@ volatile sig_atomic_t cli_interrupted;
 const struct flag cli_flags[OPTION_COUNT] = {CLI_OPTION_MAP(OPTION_ROW)};
 
 const struct command *const commands[] = {
-    &command_get,    &command_put,    &command_incr,       &command_touch,   &command_del,
-    &command_ls,     &command_count,  &command_watch,      &command_batch,   &command_export,
-    &command_import, &command_health, &command_stats,      &command_top,     &command_cluster,
-    &command_backup, &command_flush,  &command_compact,    &command_discard, &command_shell,
-    &command_serve,  &command_help,   &command_completion, &command_version, NULL,
+    &command_get,     &command_put,   &command_incr,    &command_touch,
+    &command_del,     &command_ls,    &command_count,   &command_watch,
+    &command_lock,    &command_batch, &command_export,  &command_import,
+    &command_health,  &command_stats, &command_top,     &command_cluster,
+    &command_backup,  &command_flush, &command_compact, &command_discard,
+    &command_shell,   &command_serve, &command_help,    &command_completion,
+    &command_version, NULL,
 };
 
 const struct command_synonym command_synonyms[] = {
@@ -225,7 +227,9 @@ enum cli_exit cli_run(struct cli *cli, const struct command *command, int count,
                         command->operands[0] != '\0' ? " " : "", command->operands);
     for (int i = 0; i < count; i++) {
         /* An empty operand is usually a shell variable that is not set. */
-        if (arguments[i][0] == '\0' && !(i == 1 && command->takes_value))
+        const bool may_be_empty =
+            (i == 1 && command->takes_value) || (i > 1 && command->takes_command);
+        if (arguments[i][0] == '\0' && !may_be_empty)
             return cli_fail(CLI_USAGE, "%s: an argument is empty", command->name);
     }
 

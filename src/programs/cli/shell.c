@@ -84,7 +84,8 @@ static enum cli_exit run_words(struct shell *shell, int count, char **words)
     shell->has_ended = is_end(words[0]);
     if (shell->has_ended)
         return CLI_OK;
-    if (command == NULL || command == &command_shell || command == &command_serve)
+    if (command == NULL || command == &command_shell || command == &command_serve ||
+        command == &command_lock)
         return cli_fail_command(shell->cli, words[0]);
     return run_command(shell, command, count, words, false);
 }

@@ -1,0 +1,55 @@
+/*
+ * client/lock.h: takes, renews and releases a lock. "The lock protocol" in api/tour.md has the
+ * rules, which the clients for Python and JavaScript follow too. Times are those of boottime_ms.
+ * Failures are stored in the client. Not thread safe.
+ */
+#ifndef CLIENT_LOCK_H
+#define CLIENT_LOCK_H
+
+#include "client/request.h"
+
+#define LOCK_ID_BYTES 33u /* 32 hexadecimal digits and a NUL */
+#define LOCK_WAIT_FOREVER UINT64_MAX
+
+/* To initialize, zero the struct and set the first four members. */
+struct lock {
+    struct varve_client *client; /* borrowed */
+    struct varve_slice key;      /* borrowed */
+    uint64_t ttl_ms;
+    const atomic_bool *stops; /* ends lock_acquire when it is set */
+
+    /* While it is held. */
+    char id[LOCK_ID_BYTES]; /* the key's value */
+    uint64_t revision;      /* the fencing token */
+    uint64_t written_ms;    /* when the last acknowledged write of the key was sent */
+
+    /* While it waits. */
+    bool is_doubtful;   /* the key may have been created with `id`, or may still be */
+    struct buf ticket;  /* owned: its key in the queue; empty: it goes without */
+    uint64_t ticket_ms; /* when the ticket was last written; 0: never */
+};
+
+/* Waits until the lock is held. Once the store has been reached, it outlasts failures that may
+ * pass. Call lock_release after a success. VARVE_CONFLICT: another holder still has it after
+ * `wait_ms`, which is rounded up to seconds. VARVE_CANCELLED: by `stops`. */
+MUST_CHECK enum varve_status lock_acquire(struct lock *lock, uint64_t wait_ms);
+
+/* All work under the lock has to end before this time. */
+static inline uint64_t lock_deadline_ms(const struct lock *lock)
+{
+    return lock->written_ms + lock->ttl_ms - lock->ttl_ms / 10;
+}
+
+static inline uint64_t lock_renewal_due_ms(const struct lock *lock)
+{
+    return lock->written_ms + lock->ttl_ms / 3;
+}
+
+/* Moves the deadline. VARVE_CONFLICT: the lock is lost. After any other failure, try again. */
+MUST_CHECK enum varve_status lock_renew(struct lock *lock);
+
+/* Also frees the memory. VARVE_CONFLICT: the lock was lost. After any other failure it expires by
+ * itself. */
+MUST_CHECK enum varve_status lock_release(struct lock *lock);
+
+#endif

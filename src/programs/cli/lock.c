@@ -1,0 +1,130 @@
+/* varve lock: runs a command while it holds a lock. */
+#include "client/lock.h"
+
+#include <stdlib.h>
+#include <string.h>
+
+#include "base/minmax.h"
+#include "os/sync.h"
+#include "programs/cli/command.h"
+#include "programs/cli/supervisor.h"
+
+#define TTL_DEFAULT_MS 15000u
+#define TTL_MIN_MS 1000u
+#define RETRY_PAUSE_MS 100u
+
+/* Until the command runs, a signal ends the wait, so that the ticket leaves the queue. */
+static atomic_bool is_interrupted;
+static volatile sig_atomic_t interruption;
+
+static void interrupt(int number)
+{
+    interruption = number;
+    atomic_store(&is_interrupted, true);
+    (void)signal(number, SIG_DFL); /* a second one does not wait for the server */
+}
+
+static int export_variables(const struct lock *lock)
+{
+    char revision[32];
+    snprintf(revision, sizeof revision, "%" PRIu64, lock->revision);
+    if (setenv("VARVE_LOCK_REVISION", revision, 1) != 0)
+        return -1;
+    return setenv("VARVE_LOCK_ID", lock->id, 1);
+}
+
+/* Renews the lock until the command has exited or was killed, or the lock has another holder.
+ * Returns the status of the last renewal. */
+static enum varve_status keep_renewing(struct lock *lock, struct supervisor *supervisor)
+{
+    enum varve_status status = VARVE_OK;
+    uint64_t due_ms = lock_renewal_due_ms(lock);
+    while (status != VARVE_CONFLICT && supervisor_wait(supervisor, due_ms)) {
+        status = lock_renew(lock);
+        if (status == VARVE_OK)
+            supervisor_extend(supervisor, lock_deadline_ms(lock));
+        due_ms = max_u64(lock_renewal_due_ms(lock), boottime_ms() + RETRY_PAUSE_MS);
+    }
+    return status;
+}
+
+/* Returns the command's exit status, unless the lock was lost while it ran. */
+static enum cli_exit supervise(struct cli *cli, struct lock *lock, char **command,
+                               bool *ret_is_lost)
+{
+    struct supervisor supervisor;
+    if (export_variables(lock) != 0)
+        return cli_fail(CLI_OTHER, "out of memory");
+    const int error = supervisor_start(&supervisor, command, lock_deadline_ms(lock));
+    if (error != 0)
+        return cli_fail(CLI_OTHER, "the command cannot be started: %s", strerror(error));
+
+    int exit_status = 0;
+    const enum varve_status renewal = keep_renewing(lock, &supervisor);
+    *ret_is_lost = !supervisor_end(&supervisor, &exit_status) || renewal == VARVE_CONFLICT;
+    if (*ret_is_lost && renewal != VARVE_OK && renewal != VARVE_CONFLICT)
+        (void)cli_fail_store(cli, renewal, &lock->key);
+    return (enum cli_exit)exit_status;
+}
+
+static enum cli_exit run_as_holder(struct cli *cli, struct lock *lock, char **command)
+{
+    bool is_lost = false;
+    const enum cli_exit result =
+        interruption == 0 ? supervise(cli, lock, command, &is_lost) : CLI_INTERRUPTED;
+
+    const enum varve_status status = lock_release(lock);
+    if (is_lost || status == VARVE_CONFLICT)
+        return cli_fail_key(CLI_UNKNOWN, lock->key, "the lock was lost while the command ran");
+    if (status != VARVE_OK)
+        (void)cli_fail(CLI_OK, "the lock may stay until it expires: %s",
+                       store_failure(cli->store)->text);
+    return result;
+}
+
+static enum cli_exit run_lock(struct cli *cli, int count, char **operands)
+{
+    struct lock lock = {
+        .client = cli->store->client,
+        .ttl_ms = GIVEN(cli, ttl) ? NUMBER_OF(cli, ttl) : TTL_DEFAULT_MS,
+        .stops = &is_interrupted,
+    };
+    if (lock.client == NULL)
+        return cli_fail(CLI_USAGE, "a lock needs a server, not a directory");
+    if (lock.ttl_ms < TTL_MIN_MS)
+        return cli_fail(CLI_USAGE, "--ttl: a lock needs at least 1s");
+    enum cli_exit result = cli_read_key(cli, operands[0], &lock.key);
+    if (result != CLI_OK)
+        return result;
+
+    signal_catch(SIGHUP, interrupt);
+    signal_catch(SIGINT, interrupt);
+    signal_catch(SIGTERM, interrupt);
+    const enum varve_status status =
+        lock_acquire(&lock, GIVEN(cli, wait) ? NUMBER_OF(cli, wait) : LOCK_WAIT_FOREVER);
+
+    if (status == VARVE_OK)
+        result = run_as_holder(cli, &lock, operands + 1);
+    else if (status == VARVE_CONFLICT)
+        result = cli_fail_key(CLI_CONDITION, lock.key, "somebody else has the lock");
+    else if (interruption == 0)
+        result = cli_fail_store(cli, status, &lock.key);
+
+    if (interruption != 0) {
+        (void)signal(interruption, SIG_DFL);
+        (void)raise(interruption);
+    }
+    return result;
+}
+
+const struct command command_lock = {
+    .name = "lock",
+    .operands = "KEY -- COMMAND...",
+    .summary = "run a command while holding a lock",
+    .options = WITH(ttl) | WITH(wait),
+    .operands_min = 2,
+    .operands_max = OPERANDS_MANY,
+    .takes_command = true,
+    .needs = NEEDS_STORE,
+    .run = run_lock,
+};

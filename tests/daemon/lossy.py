@@ -1,0 +1,49 @@
+"""A TCP proxy on loopback that can lose a response after the server has done the request."""
+
+import contextlib
+import socket
+import threading
+
+
+class LossyProxy:
+    def __init__(self, port):
+        self.port, self.mark, self.lost = port, None, 0
+        self.listener = socket.create_server(("127.0.0.1", 0))
+        self.url = "http://127.0.0.1:%d" % self.listener.getsockname()[1]
+        threading.Thread(target=self._accept, daemon=True).start()
+
+    def __enter__(self):
+        return self
+
+    def __exit__(self, *_):
+        self.listener.shutdown(socket.SHUT_RDWR)
+        self.listener.close()
+
+    def lose_next(self, mark):
+        """Closes the connection in place of the response to the next request with these bytes."""
+        self.mark = mark.lower()
+
+    def _accept(self):
+        with contextlib.suppress(OSError):
+            while True:
+                threading.Thread(target=self._serve, args=self.listener.accept()[:1],
+                                 daemon=True).start()
+
+    def _serve(self, client):
+        loses = threading.Event()
+        with contextlib.suppress(OSError), client, \
+                socket.create_connection(("127.0.0.1", self.port)) as server:
+            threading.Thread(target=self._pass_requests, args=(client, server, loses),
+                             daemon=True).start()
+            while (data := server.recv(1 << 16)) and not loses.is_set():
+                client.sendall(data)
+            client.shutdown(socket.SHUT_RDWR)
+
+    def _pass_requests(self, client, server, loses):
+        with contextlib.suppress(OSError):
+            while data := client.recv(1 << 16):
+                if self.mark is not None and self.mark in data.lower():
+                    self.mark, self.lost = None, self.lost + 1
+                    loses.set()
+                server.sendall(data)
+            server.shutdown(socket.SHUT_RDWR)
