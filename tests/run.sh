@@ -61,6 +61,7 @@ packages_of() {
         echo check python3 python3-jsonschema curl openssl
         echo ccache wget rclone git # clients of /raw/
         echo chromium # for the console
+        echo mypy python3-build python3-pip python3-setuptools python3-wheel # for api/clients
         echo iproute2 e2fsprogs mount # the links and disks of a cluster's machines
         # Node.js is installed while other parts run, unless somebody else has to install it.
         has_node || can_be_root || echo nodejs npm
@@ -295,7 +296,7 @@ part_api() {
         launcher="unshare --mount --map-root-user"
     fi
     step api-build build_release &&
-        step api-tools find_programs node spectral redocly newman prometheus promtool &&
+        step api-tools find_programs node spectral redocly newman tsc prometheus promtool &&
         step api-browser find_programs chromium nginx &&
         run_tests api build-gcc --suite api
 }

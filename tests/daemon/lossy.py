@@ -7,7 +7,8 @@ import threading
 
 class LossyProxy:
     def __init__(self, port):
-        self.port, self.mark, self.lost = port, None, 0
+        self.port, self.mark, self.count, self.lost = port, b"", 0, 0
+        self.loses_all, self.streams = False, []
         self.listener = socket.create_server(("127.0.0.1", 0))
         self.url = "http://127.0.0.1:%d" % self.listener.getsockname()[1]
         threading.Thread(target=self._accept, daemon=True).start()
@@ -19,9 +20,17 @@ class LossyProxy:
         self.listener.shutdown(socket.SHUT_RDWR)
         self.listener.close()
 
-    def lose_next(self, mark):
-        """Closes the connection in place of the response to the next request with these bytes."""
-        self.mark = mark.lower()
+    def lose_next(self, mark, count=1):
+        """Closes the connection in place of the response to the next requests with these bytes."""
+        self.mark, self.count = mark.lower(), self.lost + count
+
+    def lose_all(self):
+        self.loses_all = True
+
+    def lose_streams(self):
+        """Closes the connections of those that follow the feed now, in place of their next line."""
+        while self.streams:
+            self.streams.pop().set()
 
     def _accept(self):
         with contextlib.suppress(OSError):
@@ -35,15 +44,17 @@ class LossyProxy:
                 socket.create_connection(("127.0.0.1", self.port)) as server:
             threading.Thread(target=self._pass_requests, args=(client, server, loses),
                              daemon=True).start()
-            while (data := server.recv(1 << 16)) and not loses.is_set():
+            while (data := server.recv(1 << 16)) and not loses.is_set() and not self.loses_all:
                 client.sendall(data)
             client.shutdown(socket.SHUT_RDWR)
 
     def _pass_requests(self, client, server, loses):
         with contextlib.suppress(OSError):
             while data := client.recv(1 << 16):
-                if self.mark is not None and self.mark in data.lower():
-                    self.mark, self.lost = None, self.lost + 1
+                if self.lost < self.count and self.mark in data.lower():
+                    self.lost += 1
                     loses.set()
+                if data.startswith(b"GET /changes"):
+                    self.streams.append(loses)
                 server.sendall(data)
             server.shutdown(socket.SHUT_RDWR)

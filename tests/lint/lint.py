@@ -507,7 +507,8 @@ def check_clang_format(root, sources):
 def find_files(root, folders):
     for folder in folders:
         for path, names, files in os.walk(os.path.join(root, folder)):
-            names[:] = sorted(n for n in names if n not in ('__pycache__', 'data', 'corpus'))
+            names[:] = sorted(n for n in names
+                              if n not in ('__pycache__', 'node_modules', 'data', 'corpus'))
             for name in sorted(files):
                 yield os.path.relpath(os.path.join(path, name), root)
 

@@ -13,6 +13,7 @@ temporary directories for data and backups; it is stopped with Ctrl-C. In the bl
 /var/lib/varve-backups by the temporary directory. PATH contains the programs of the build. Commands
 that run tests/run.sh get --list added, because they would run this program again. /usr/local and
 /etc are private to this program (tests/install/apart.sh), so that blocks can install files there.
+Blocks of Python and JavaScript can import the package varve.
 """
 
 import os
@@ -33,7 +34,8 @@ OTHER_ADDRESS = '127.0.0.1:7071'
 BACKUPS = '/var/lib/varve-backups'
 APART = os.path.join(TOP, 'tests/install/apart.sh')
 BUILD = os.path.join(os.environ.get('BUILD_DIR', TOP), 'build')
-PAGES = ('README.md', 'api/tour.md', 'api/library.md', 'config/OPERATE.md', 'config/BACKUP.md')
+PAGES = ('README.md', 'api/tour.md', 'api/library.md', 'config/OPERATE.md', 'config/BACKUP.md',
+         'api/clients/python/README.md', 'api/clients/js/README.md')
 INTERPRETERS = {'sh': ['sh', '-e', '-c'], 'python': ['python3', '-c'],
                 'js': ['node', '--no-warnings', '--input-type=module', '-e']}
 QUICKSTART = 'sh config/quickstart.sh'
@@ -85,6 +87,10 @@ class Runner:
         self.env = {k: v for k, v in os.environ.items() if not k.startswith('VARVE_')}
         programs = os.path.join(BUILD, 'src/programs')
         self.env['PATH'] = f'{bin_dir}:/usr/local/bin:{programs}:/usr/bin:/bin:/usr/sbin:/sbin'
+        self.env['PYTHONPATH'] = os.path.join(TOP, 'api/clients/python/src')
+        self.env['PYTHONDONTWRITEBYTECODE'] = '1'
+        os.makedirs(os.path.join(work, 'node_modules'))
+        os.symlink(os.path.join(TOP, 'api/clients/js'), os.path.join(work, 'node_modules/varve'))
         self.log = os.path.join(work, 'log')
         self.process = None
 

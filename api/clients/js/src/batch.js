@@ -1,0 +1,118 @@
+import { encodeBounds, encodeKey, encodeTtl, encodeValue } from "./encoding.js";
+
+/** @import { Bounds, Data } from "./encoding.js" */
+/** @import { Reply, Request } from "./transport.js" */
+
+/**
+ * @typedef {object} BatchResult
+ * @property {number} revision That of the commit.
+ * @property {bigint[]} sums The sum of each `add`, in their order.
+ */
+
+/**
+ * Operations of which all happen, or none. Get one from `Client.batch` or `Lock.batch`, chain the
+ * calls, and end with `commit`.
+ */
+export class Batch {
+  #send;
+  #sync;
+  /** @type {string[]} */
+  #lines = [];
+
+  /**
+   * @param {(request: Request) => Promise<Reply>} send
+   * @param {boolean} [sync]
+   */
+  constructor(send, sync) {
+    this.#send = send;
+    this.#sync = sync;
+  }
+
+  /**
+   * Writes a key. Without `ttlMs` it never expires.
+   * @param {Data} key
+   * @param {Data} value
+   * @param {{ ttlMs?: number }} [options]
+   */
+  put(key, value, { ttlMs } = {}) {
+    return this.#append("put", key, { value: encodeValue(value), ...encodeTtl(ttlMs) });
+  }
+
+  /**
+   * Deletes a key, if it is there.
+   * @param {Data} key
+   */
+  delete(key) {
+    return this.#append("delete", key, {});
+  }
+
+  /**
+   * Deletes all keys in a range. No bound may be empty or missing.
+   * @param {Bounds} bounds
+   */
+  deleteRange(bounds) {
+    this.#lines.push(JSON.stringify({ op: "delete_range", ...encodeBounds(bounds) }));
+    return this;
+  }
+
+  /**
+   * Adds to a decimal value. An absent key counts as 0, and only then does `ttlMs` apply.
+   * @param {Data} key
+   * @param {number | bigint} [by]
+   * @param {{ ttlMs?: number }} [options]
+   */
+  add(key, by = 1, { ttlMs } = {}) {
+    // JSON.stringify cannot write a bigint.
+    const others = JSON.stringify({ op: "add", key64: encodeKey(key), ...encodeTtl(ttlMs) });
+    this.#lines.push(`{"by":${BigInt(by)},${others.slice(1)}`);
+    return this;
+  }
+
+  /**
+   * Gives a key a new time to live, or without `ttlMs` none. An absent key fails like a check.
+   * @param {Data} key
+   * @param {{ ttlMs?: number }} options
+   */
+  touch(key, { ttlMs }) {
+    return this.#append("touch", key, encodeTtl(ttlMs));
+  }
+
+  /**
+   * Requires that the key has this revision (0: is absent) or this value before the batch.
+   * @param {Data} key
+   * @param {{ revision: number } | { value: Data }} expected
+   */
+  check(key, expected) {
+    return "value" in expected
+      ? this.#append("check", key, { value: encodeValue(expected.value) })
+      : this.#append("check", key, { revision: expected.revision });
+  }
+
+  /**
+   * Sends the batch. Rejects with a `ConflictError` if a check fails.
+   * @returns {Promise<BatchResult>}
+   */
+  async commit() {
+    const { revision, document } = await this.#send({
+      method: "POST",
+      path: "/kv/batch",
+      params: { sync: this.#sync },
+      headers: { "Content-Type": "application/x-ndjson" },
+      body: this.#lines.join("\n"),
+    });
+    /** @type {{ op: string, value: string }[]} */
+    const results = document.results;
+    const sums = results.filter(({ op }) => op === "add").map(({ value }) => BigInt(value));
+    return { revision, sums };
+  }
+
+  /**
+   * @param {string} op
+   * @param {Data} key
+   * @param {object} members
+   */
+  #append(op, key, members) {
+    this.#lines.push(JSON.stringify({ op, key64: encodeKey(key), ...members }));
+    return this;
+  }
+}

@@ -1,0 +1,96 @@
+// How keys and values look on the wire.
+
+/**
+ * A key or a value. A string stands for its UTF-8.
+ * @typedef {string | Uint8Array} Data
+ */
+
+/**
+ * All keys with `prefix`, or those from `start` up to, but without, `end`.
+ * @typedef {{ prefix?: Data, start?: Data, end?: Data }} Bounds
+ */
+
+const encoder = new TextEncoder();
+const decoder = new TextDecoder("utf-8", { ignoreBOM: true });
+
+/** The most arguments that one call of `String.fromCharCode` gets. */
+const CHUNK_BYTES = 8192;
+
+/**
+ * @param {Data} data
+ * @returns {Uint8Array}
+ */
+export function toBytes(data) {
+  if (typeof data === "string") return encoder.encode(data);
+  if (data instanceof Uint8Array) return data;
+  throw new TypeError("A key or value must be a string or a Uint8Array");
+}
+
+/** @param {Uint8Array} bytes */
+export function toText(bytes) {
+  return decoder.decode(bytes);
+}
+
+/**
+ * Returns a character for each byte. Such strings compare as varve compares keys.
+ * @param {Data} data
+ */
+export function toBinary(data) {
+  const bytes = toBytes(data);
+  let binary = "";
+  for (let at = 0; at < bytes.length; at += CHUNK_BYTES) {
+    binary += String.fromCharCode(...bytes.subarray(at, at + CHUNK_BYTES));
+  }
+  return binary;
+}
+
+/** @param {Data} data */
+export function encodeValue(data) {
+  return btoa(toBinary(data));
+}
+
+/**
+ * @param {string} base64
+ * @returns {Uint8Array}
+ */
+export function decodeValue(base64) {
+  const binary = atob(base64);
+  const bytes = new Uint8Array(binary.length);
+  for (let at = 0; at < bytes.length; at++) bytes[at] = binary.charCodeAt(at);
+  return bytes;
+}
+
+/**
+ * Keys are sent in base64url, which carries any bytes.
+ * @param {Data} key
+ */
+export function encodeKey(key) {
+  return encodeValue(key).replaceAll("+", "-").replaceAll("/", "_").replaceAll("=", "");
+}
+
+/** @param {Bounds} bounds */
+export function encodeBounds(bounds) {
+  // Otherwise `count("user/")` would count all keys.
+  if (typeof bounds !== "object") throw new TypeError("Expected { prefix } or { start, end }");
+  const { prefix, start, end } = bounds;
+  const [prefix64, start64, end64] = [prefix, start, end].map((key) => key && encodeKey(key));
+  return { prefix64, start64, end64 };
+}
+
+/**
+ * Returns no bytes if the document has no such member.
+ * @param {Record<string, any>} document
+ */
+export function decodeKey(document, name = "key") {
+  if (name in document) return toBytes(document[name]);
+  return decodeValue((document[`${name}64`] ?? "").replaceAll("-", "+").replaceAll("_", "/"));
+}
+
+/** @param {number | undefined} ttlMs */
+export function encodeTtl(ttlMs) {
+  if (ttlMs === undefined) return {};
+
+  // JSON has null for NaN, and the key would never expire.
+  if (!Number.isFinite(ttlMs)) throw new RangeError("ttlMs must be a finite number");
+  return { ttl_ms: Math.ceil(ttlMs) };
+}

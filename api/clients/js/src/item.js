@@ -1,0 +1,32 @@
+import { decodeKey, decodeValue, toText } from "./encoding.js";
+
+/** A key with its value. */
+export class Item {
+  /** @param {Record<string, any>} document The item as the server sends it. */
+  constructor(document) {
+    const expiresAtMs = document.expires_at_ms ?? document.expires_at * 1000;
+
+    /** The exact key, for keys that are not UTF-8. @readonly */
+    this.keyBytes = decodeKey(document);
+    /** @readonly */
+    this.key = toText(this.keyBytes);
+    /** @readonly */
+    this.value = decodeValue(document.value);
+    /** That of the commit that wrote the key. @readonly @type {number} */
+    this.revision = document.revision;
+    /** @readonly */
+    this.modifiedAt = new Date(document.modified_at_ms);
+    /** @readonly */
+    this.expiresAt = expiresAtMs ? new Date(expiresAtMs) : null;
+  }
+
+  /** Returns the value, decoded as UTF-8. */
+  text() {
+    return toText(this.value);
+  }
+
+  /** Returns the value, parsed as JSON. */
+  json() {
+    return JSON.parse(this.text());
+  }
+}

@@ -1,0 +1,338 @@
+// Locks, by "The lock protocol" of varve's tour. The other clients follow the same rules.
+
+import { Batch } from "./batch.js";
+import { encodeKey } from "./encoding.js";
+import {
+  ConflictError,
+  LockLostError,
+  LockTimeoutError,
+  OutcomeUnknownError,
+  RefusedError,
+  UnavailableError,
+  VarveError,
+} from "./errors.js";
+import { ignoreNotFound, RETRY_PAUSE_MS, sleep } from "./transport.js";
+
+/** @import { Client } from "./client.js" */
+/** @import { Transport } from "./transport.js" */
+
+/**
+ * @typedef {object} LockOptions
+ * @property {number} [ttlMs] How long the lock outlives a holder that dies. The default is 15,000,
+ *   the minimum 1,000.
+ * @property {number} [timeoutMs] How long to wait, rounded up to seconds. 0 tries once. By default
+ *   there is no limit.
+ * @property {AbortSignal} [signal] Ends the wait. It has no effect once the lock is held.
+ */
+
+const IS_BROWSER = !("process" in globalThis);
+
+/**
+ * Returns a function that tells the milliseconds since this call. The monotonic clock may stand
+ * still while the machine is suspended, and the wall clock may be set back, so the faster counts.
+ */
+function startStopwatch() {
+  const monotonic = performance.now();
+  const wall = Date.now();
+  return () => Math.max(performance.now() - monotonic, Date.now() - wall);
+}
+
+function randomId() {
+  const bytes = new Uint8Array(16);
+
+  // Node 18 has no global `crypto`. An id must be unique, but need not be secret.
+  const random = globalThis.crypto?.getRandomValues(bytes) ?? bytes.map(() => Math.random() * 256);
+  return Array.from(random, (byte) => byte.toString(16).padStart(2, "0")).join("");
+}
+
+/**
+ * Returns a function for `catch` that throws all errors again but those of these classes.
+ * @param {...typeof VarveError} kinds
+ */
+function ignore(...kinds) {
+  return (/** @type {unknown} */ error) => {
+    if (kinds.some((kind) => error instanceof kind)) return undefined;
+    throw error;
+  };
+}
+
+/** The lock's key with one holder id, and the writes that keep it. */
+class Lease {
+  id = randomId();
+  revision = 0;
+  /** Since the last acknowledged write was sent. */
+  ageMs = startStopwatch();
+  #lost = new AbortController();
+  signal = this.#lost.signal;
+
+  /**
+   * @param {Transport} transport
+   * @param {string} key
+   * @param {number} ttlMs
+   */
+  constructor(transport, key, ttlMs) {
+    this.transport = transport;
+    this.key = key;
+    this.ttlMs = ttlMs;
+  }
+
+  /** Looks at the clock, because a timer is late after a pause. */
+  isHeld() {
+    if (this.ageMs() >= 0.9 * this.ttlMs) this.lose();
+    return !this.signal.aborted;
+  }
+
+  lose() {
+    this.#lost.abort(new LockLostError(`The lock "${this.key}" is no longer held`));
+  }
+
+  async renew() {
+    const ageMs = startStopwatch();
+    const { revision } = await this.#asHolder().touch(this.key, { ttlMs: this.ttlMs }).commit();
+    return { revision, ageMs };
+  }
+
+  async keepRenewing() {
+    while (true) {
+      await sleep(Math.max(this.ttlMs / 3 - this.ageMs(), 100), this.signal);
+      if (!this.isHeld()) return;
+      try {
+        const { ageMs } = await this.renew();
+        if (this.isHeld()) this.ageMs = ageMs;
+      } catch (error) {
+        // After any other failure, try again until the deadline.
+        if (error instanceof ConflictError) this.lose();
+      }
+    }
+  }
+
+  /** Aborts the signal at the deadline, also while a renewal hangs. */
+  async watchDeadline() {
+    while (this.isHeld()) await sleep(Math.min(0.9 * this.ttlMs - this.ageMs(), 1000), this.signal);
+  }
+
+  /** Resolves to whether the lock was held until now. If the release fails, the lock expires. */
+  async release() {
+    const wasHeld = this.isHeld();
+    this.lose();
+    return this.#asHolder().delete(this.key).commit().then(
+      () => wasHeld,
+      (error) => wasHeld && !(error instanceof ConflictError),
+    );
+  }
+
+  #asHolder() {
+    // If a node hangs, there must be time left to try another.
+    const timeoutMs = Math.min(this.transport.timeoutMs, this.ttlMs / 4);
+    const batch = new Batch((request) => this.transport.send({ ...request, timeoutMs }), true);
+    return batch.check(this.key, { value: this.id });
+  }
+}
+
+/** A lock that is held. The callback of `Client.lock` gets one. */
+export class Lock {
+  #lease;
+
+  /** @param {Lease} lease */
+  constructor(lease) {
+    this.#lease = lease;
+    /** @readonly */
+    this.key = lease.key;
+    /** The holder's id, which is the key's value. @readonly */
+    this.id = lease.id;
+    /** The fencing token. Each holder has a larger one than the holder before. @readonly */
+    this.revision = lease.revision;
+  }
+
+  /** Aborts as soon as somebody else might get the lock, and after the release. Stop then. */
+  get signal() {
+    this.#lease.isHeld();
+    return this.#lease.signal;
+  }
+
+  /**
+   * Returns a batch that the server applies only while this holder has the lock. Its commit rejects
+   * with a `LockLostError` otherwise.
+   */
+  batch() {
+    const batch = new Batch((request) =>
+      this.#lease.transport.send(request).catch((error) => {
+        // A later operation is one of the caller's own checks.
+        if (error.problem?.failed_ops?.[0].index !== 0) throw error;
+        this.#lease.lose();
+        throw this.signal.reason;
+      })
+    );
+    return batch.check(this.key, { value: this.id });
+  }
+}
+
+/** One attempt to get a lock. Its ticket only decides when to try; the key gives exclusion. */
+class Waiter {
+  /** The key may have been created with its id. @type {Lease | undefined} */
+  #doubtful;
+  /** @type {string | undefined} */
+  #ticket;
+  #ticketAgeMs = () => Infinity;
+
+  /**
+   * @param {Client} client
+   * @param {Transport} transport
+   * @param {string} key
+   * @param {number} ttlMs
+   */
+  constructor(client, transport, key, ttlMs) {
+    this.client = client;
+    this.transport = transport;
+    this.key = key;
+    this.ttlMs = ttlMs;
+    this.queue = `${key}.queue/`;
+    this.ticketTtlMs = Math.min(Math.max(ttlMs, 3000), 15_000);
+  }
+
+  /**
+   * @param {number} timeoutMs
+   * @param {AbortSignal} [signal]
+   */
+  async acquire(timeoutMs, signal) {
+    signal?.throwIfAborted();
+    if (timeoutMs <= 0) return this.#tryToTake();
+
+    const waitedMs = startStopwatch();
+    let hasArrived = false;
+    while (true) {
+      signal?.throwIfAborted();
+      const leftMs = timeoutMs - waitedMs();
+      try {
+        const atOnce = hasArrived ? undefined : await this.#arrive();
+        if (atOnce) return atOnce;
+        hasArrived = true;
+
+        const ahead = await this.#standInLine();
+        const lease = ahead ? undefined : await this.#tryToTake();
+        if (lease || leftMs <= 0) return lease;
+        const waitMs = Math.min(leftMs, this.ticketTtlMs / 3);
+        await this.#waitUntilGone(ahead ?? this.key, waitMs, signal);
+      } catch (error) {
+        const mayPass = error instanceof UnavailableError || error instanceof OutcomeUnknownError;
+        if (!mayPass || leftMs <= 0 || !this.transport.hasResponded) throw error;
+        await sleep(RETRY_PAUSE_MS, signal);
+      }
+    }
+  }
+
+  /** If that fails, the ticket expires. */
+  async leaveQueue() {
+    if (this.#ticket) await this.client.delete(this.#ticket).catch(ignore(VarveError));
+  }
+
+  /** Takes a lock that nobody holds or waits for, or else names a ticket. */
+  async #arrive() {
+    // The range is refused in a sharded store, unless the key has a tag.
+    const last = await this.#findLast(`${this.queue}:`).catch(ignore(RefusedError));
+    if (last === undefined) return undefined;
+    const lease = last === null ? await this.#tryToTake() : undefined;
+    if (lease) return lease;
+
+    const number = BigInt(last?.slice(this.queue.length).match(/^\d{1,16}/)?.[0] ?? 0) + 1n;
+    this.#ticket = `${this.queue}${String(number).padStart(16, "0")}-${randomId()}`;
+    return undefined;
+  }
+
+  async #tryToTake() {
+    // Each attempt has a new id. So a request that arrives late never revives a lost lock.
+    const lease = new Lease(this.transport, this.key, this.ttlMs);
+    try {
+      const options = { ttlMs: this.ttlMs, ifAbsent: true, sync: true };
+      lease.revision = await this.client.put(this.key, lease.id, options);
+      if (lease.ageMs() < this.ttlMs / 3) return lease;
+      this.#doubtful = lease;
+    } catch (error) {
+      if (error instanceof OutcomeUnknownError) this.#doubtful = lease;
+      else if (!(error instanceof ConflictError)) throw error;
+    }
+
+    // A response was lost or has come late. Only a renewal shows whether the key is ours.
+    // A browser may have sent the request twice, so that it has conflicted with itself.
+    for (const candidate of new Set([this.#doubtful, IS_BROWSER ? lease : undefined])) {
+      const renewed = await candidate?.renew().catch(ignore(ConflictError));
+      if (candidate && renewed) return Object.assign(candidate, renewed);
+    }
+    return undefined;
+  }
+
+  /** Writes the ticket if that is due, and returns the one before it. */
+  async #standInLine() {
+    if (!this.#ticket) return null;
+    try {
+      if (this.#ticketAgeMs() >= this.ticketTtlMs / 3) {
+        const ageMs = startStopwatch();
+        await this.client.put(this.#ticket, "", { ttlMs: this.ticketTtlMs });
+        this.#ticketAgeMs = ageMs;
+      }
+      return await this.#findLast(this.#ticket);
+    } catch (error) {
+      if (!(error instanceof RefusedError)) throw error;
+      this.#ticket = undefined; // such as a key that is too long
+      return null;
+    }
+  }
+
+  /** @param {string} end */
+  async #findLast(end) {
+    const keys = this.client.keys({ start: `${this.queue}0`, end, reverse: true, limit: 1 });
+    for await (const key of keys) return key;
+    return null;
+  }
+
+  /**
+   * @param {string} key
+   * @param {number} timeoutMs
+   * @param {AbortSignal} [signal]
+   */
+  async #waitUntilGone(key, timeoutMs, signal) {
+    const wait = Math.ceil(timeoutMs / 1000);
+    await this.transport.send({
+      method: "GET",
+      path: "/kv",
+      params: { key64: encodeKey(key), wait },
+      headers: { "If-None-Match": "*" },
+      waitMs: wait * 1000,
+      signal,
+    }).catch(ignoreNotFound);
+  }
+}
+
+/**
+ * @template T
+ * @param {Client} client
+ * @param {Transport} transport
+ * @param {string} key
+ * @param {(lock: Lock) => T | Promise<T>} work
+ * @param {LockOptions} options
+ * @returns {Promise<T>}
+ */
+export async function hold(client, transport, key, work, options) {
+  const { ttlMs = 15_000, timeoutMs = Infinity, signal } = options;
+  if (!(ttlMs >= 1000)) throw new RangeError("A lock needs a ttlMs of at least 1000");
+
+  // A holder keeps its ticket, so that the next waiter wakes only when the lock is free.
+  const waiter = new Waiter(client, transport, key, ttlMs);
+  try {
+    const lease = await waiter.acquire(timeoutMs, signal);
+    if (!lease) throw new LockTimeoutError(`Somebody else has the lock "${key}"`);
+    void lease.keepRenewing();
+    void lease.watchDeadline();
+
+    let result, wasHeld;
+    try {
+      result = await work(new Lock(lease));
+    } finally {
+      wasHeld = await lease.release();
+    }
+    if (!wasHeld) throw lease.signal.reason;
+    return result;
+  } finally {
+    await waiter.leaveQueue();
+  }
+}

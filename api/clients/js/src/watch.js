@@ -1,0 +1,118 @@
+// The change feed, as whole commits.
+
+import { decodeKey, encodeKey, toBinary, toText } from "./encoding.js";
+import { RefusedError, UnavailableError } from "./errors.js";
+import { Item } from "./item.js";
+import { RETRY_PAUSE_MS, sleep } from "./transport.js";
+
+/** @import { Data } from "./encoding.js" */
+/** @import { Transport } from "./transport.js" */
+
+/**
+ * A deleted key may have been absent before. A bound of a range that is null is open.
+ * @typedef {{ type: "put", key: string, item: Item }
+ *   | { type: "delete", key: string, keyBytes: Uint8Array }
+ *   | { type: "deleteRange", start: string | null, end: string | null, has(key: Data): boolean }
+ * } Change
+ */
+
+/**
+ * Changes that have happened together.
+ * @typedef {object} Commit
+ * @property {Change[]} changes In the order in which to apply them.
+ * @property {number} revision
+ * @property {string} position Pass it to `watch` as `since`, to continue after this commit.
+ * @property {boolean} reset The feed begins here, or begins anew because changes were missed. Drop
+ *   what you know of the keys. With `initial`, `changes` has all present keys.
+ */
+
+/**
+ * @typedef {object} WatchOptions
+ * @property {boolean} [initial] Send the present keys with each `reset`.
+ * @property {string} [since] Continue after the commit with this position.
+ * @property {AbortSignal} [signal] Ends the iteration, without an error.
+ */
+
+const HEARTBEAT_S = 5;
+
+/**
+ * @param {Transport} transport
+ * @param {Data} prefix
+ * @param {WatchOptions} options
+ * @returns {AsyncGenerator<Commit, void, undefined>}
+ */
+export async function* watch(transport, prefix, { initial = false, since, signal }) {
+  const prefix64 = encodeKey(prefix);
+  while (!signal?.aborted) {
+    const isNew = since === undefined;
+    try {
+      const { document: lines } = await transport.send({
+        method: "GET",
+        path: "/changes",
+        params: { prefix64, since, initial: initial && isNew, heartbeat: HEARTBEAT_S },
+        waitMs: HEARTBEAT_S * 1000,
+        streams: true,
+        signal,
+      });
+      for await (const commit of gatherCommits(lines, isNew)) {
+        since = commit.position;
+        if (commit.reset || commit.changes.length > 0) yield commit;
+      }
+    } catch (error) {
+      if (signal?.aborted) return;
+      if (error instanceof RefusedError && error.status === 410) since = undefined;
+      else if (!(error instanceof UnavailableError && transport.hasResponded)) throw error;
+    }
+    await sleep(RETRY_PAUSE_MS, signal);
+  }
+}
+
+/**
+ * Yields a commit for each position. One that the stream ends in the middle of is dropped.
+ * @param {AsyncIterable<any>} lines
+ * @param {boolean} reset
+ * @returns {AsyncGenerator<Commit>}
+ */
+async function* gatherCommits(lines, reset) {
+  let history = "";
+  let changes = [];
+  for await (const line of lines) {
+    if (line.op === "start") history = line.history;
+    const change = decodeChange(line);
+    if (change) changes.push(change);
+
+    if ("revision" in line && !line.more) {
+      yield { changes, revision: line.revision, position: `${history}.${line.revision}`, reset };
+      changes = [];
+      reset = false;
+    }
+  }
+}
+
+/**
+ * @param {Record<string, any>} line
+ * @returns {Change | undefined}
+ */
+function decodeChange(line) {
+  switch (line.op) {
+    case "put": {
+      const item = new Item(line);
+      return { type: "put", key: item.key, item };
+    }
+    case "delete": {
+      const keyBytes = decodeKey(line);
+      return { type: "delete", key: toText(keyBytes), keyBytes };
+    }
+    case "delete_range": {
+      const start = decodeKey(line, "start");
+      const end = decodeKey(line, "end");
+      return {
+        type: "deleteRange",
+        start: toText(start) || null,
+        end: toText(end) || null,
+        has: (key) =>
+          toBinary(key) >= toBinary(start) && (end.length === 0 || toBinary(key) < toBinary(end)),
+      };
+    }
+  }
+}

@@ -1,0 +1,45 @@
+"""A client for varve, the ordered key-value store.
+
+    import varve
+
+    with varve.connect("http://127.0.0.1:7070") as db:
+        db.put("user/1", "Ada")
+        print(db.get("user/1"))
+"""
+
+from ._batch import Batch, BatchResult
+from ._client import Client, connect
+from ._errors import (
+    Conflict,
+    LockLost,
+    LockTimeout,
+    OutcomeUnknown,
+    Refused,
+    Unavailable,
+    VarveError,
+)
+from ._lock import Lock
+from ._models import Change, Commit, Deleted, DeletedRange, Duration, Item, Key, Value
+
+__all__ = [
+    "Batch",
+    "BatchResult",
+    "Change",
+    "Client",
+    "Commit",
+    "Conflict",
+    "Deleted",
+    "DeletedRange",
+    "Duration",
+    "Item",
+    "Key",
+    "Lock",
+    "LockLost",
+    "LockTimeout",
+    "OutcomeUnknown",
+    "Refused",
+    "Unavailable",
+    "Value",
+    "VarveError",
+    "connect",
+]

@@ -1,0 +1,124 @@
+"""What the client returns, and how its arguments look on the wire."""
+
+from __future__ import annotations
+
+import base64
+import json
+import math
+from collections.abc import Mapping
+from dataclasses import dataclass
+from datetime import datetime, timedelta, timezone
+from typing import Any, TypeAlias
+
+Key: TypeAlias = str | bytes
+"""A key comes back as str. Bytes that are not UTF-8 are escaped as in `os.fsdecode`."""
+
+Value: TypeAlias = str | bytes | bytearray | memoryview
+"""A str is stored as UTF-8."""
+
+Duration: TypeAlias = float | timedelta
+"""A number is in seconds."""
+
+_EPOCH = datetime(1970, 1, 1, tzinfo=timezone.utc)
+
+
+@dataclass(frozen=True, slots=True)
+class Item:
+    """A key with its value. `revision` is that of the commit that wrote it."""
+
+    key: str
+    value: bytes
+    revision: int
+    modified_at: datetime
+    expires_at: datetime | None
+
+    @property
+    def text(self) -> str:
+        """The value, decoded as UTF-8."""
+        return self.value.decode()
+
+    def json(self) -> Any:
+        """The value, parsed as JSON."""
+        return json.loads(self.value)
+
+
+@dataclass(frozen=True, slots=True)
+class Deleted:
+    """The deletion of a key, which may have been absent before."""
+
+    key: str
+
+
+@dataclass(frozen=True, slots=True)
+class DeletedRange:
+    """The deletion of all keys from `start` up to, but without, `end`. None is no bound."""
+
+    start: str | None
+    end: str | None
+
+    def __contains__(self, key: Key) -> bool:
+        return (self.start is None or to_bytes(self.start) <= to_bytes(key)) and (
+            self.end is None or to_bytes(key) < to_bytes(self.end)
+        )
+
+
+Change: TypeAlias = Item | Deleted | DeletedRange
+
+
+@dataclass(frozen=True, slots=True)
+class Commit:
+    """Changes that have happened together.
+
+    Attributes:
+        changes: In the order in which to apply them. A put is an Item.
+        position: Pass it to `watch` as `since`, to continue after this commit.
+        reset: The feed begins here, or begins anew because changes were missed. Drop what you
+            know of the keys. With `initial=True`, `changes` has all present keys.
+    """
+
+    changes: tuple[Change, ...]
+    revision: int
+    position: str
+    reset: bool
+
+
+def to_bytes(data: Value) -> bytes:
+    if isinstance(data, str):
+        return data.encode(errors="surrogateescape")
+    return memoryview(data).tobytes()  # bytes(5) would be five zeros, and no TypeError
+
+
+def to_seconds(duration: Duration) -> float:
+    return duration.total_seconds() if isinstance(duration, timedelta) else duration
+
+
+def encode_ttl(ttl: Duration | None) -> dict[str, int]:
+    return {} if ttl is None else {"ttl_ms": math.ceil(to_seconds(ttl) * 1000)}
+
+
+def encode_keys(**keys: Key | None) -> dict[str, str]:
+    """Returns query parameters or JSON members in base64url, which carries any bytes."""
+    return {
+        f"{name}64": base64.urlsafe_b64encode(to_bytes(key)).rstrip(b"=").decode()
+        for name, key in keys.items()
+        if key is not None
+    }
+
+
+def decode_key(document: Mapping[str, Any], name: str = "key") -> str:
+    """Returns an empty string if the document has no such member."""
+    if name in document:
+        return str(document[name])
+    encoded = document.get(f"{name}64", "")
+    return base64.urlsafe_b64decode(encoded + "==").decode(errors="surrogateescape")
+
+
+def decode_item(document: Mapping[str, Any]) -> Item:
+    expires_ms = document.get("expires_at_ms", document.get("expires_at", 0) * 1000)
+    return Item(
+        key=decode_key(document),
+        value=base64.b64decode(document["value"]),
+        revision=document["revision"],
+        modified_at=_EPOCH + timedelta(milliseconds=document["modified_at_ms"]),
+        expires_at=_EPOCH + timedelta(milliseconds=expires_ms) if expires_ms else None,
+    )

@@ -1,0 +1,18 @@
+#!/bin/sh
+# The work of holder.py, as the command of varve lock. If varve is stopped or killed, it goes on
+# until the watchdog kills it.
+key=$1 journal=$2 steps=0
+
+is_left_alone() {
+    ! grep -qs '^State:.[RSD]' "/proc/$PPID/status"
+}
+
+while [ $((steps += 1)) -le 2 ] || is_left_alone; do
+    echo "works $VARVE_LOCK_REVISION $(date +%s.%N) $PPID command" >>"$journal"
+    sleep 0.05
+    "$VARVE" --timeout 2s batch >/dev/null 2>&1 <<END
+{"op":"check","key":"$key","value":"$VARVE_LOCK_ID","encoding":"utf8"}
+{"op":"put","key":"$key/result","value":"$VARVE_LOCK_REVISION $VARVE_LOCK_ID","encoding":"utf8"}
+END
+done
+exit 0
