@@ -1,8 +1,15 @@
 """The recipes of api/recipes.md that need no large program, without and with tokens."""
 
+import os
 import random
+import signal
+import subprocess
 import sys
+import tempfile
 
+from case_cli import varve_path
+from chromium import Browser, Tab
+from clients.drivers import TOP, Site
 from recipes import RecipeCase
 
 PHOTO = random.Random(1).randbytes(3 << 20)
@@ -69,3 +76,69 @@ class WithTokens(Open):
             self.request("PUT", "files/project.git/%s" % path.relative_to(top), path.read_bytes())
         self.shell(self.recipe("git", "files")[0])
         self.assertEqual(self.shell("git -C project log --format=%s"), "first\n")
+
+
+class Applications(RecipeCase):
+    has_tokens = True
+
+    @classmethod
+    def setUpClass(cls):
+        cls.pages = cls.enterClassContext(tempfile.TemporaryDirectory())
+        cls.site = Site(cls.pages)
+        cls.addClassCleanup(cls.site.close)
+        cls.args = ["--cors-origins", cls.site.origin]
+        super().setUpClass()
+
+    def recipe(self, heading, token):
+        self.env |= {"VARVE_URL": "http://127.0.0.1:%d" % self.daemon.port,
+                     "VARVE_CLIENT_TOKEN": token, "PYTHONDONTWRITEBYTECODE": "1",
+                     "PYTHONPATH": str(TOP / "api/clients/python/src"),
+                     "PATH": os.path.dirname(varve_path()) + ":" + os.environ["PATH"]}
+        return super().recipe(heading, token)
+
+    def start(self, *command):
+        process = subprocess.Popen(command, cwd=self.home, env=self.env, text=True,
+                                   stdout=subprocess.PIPE, stderr=subprocess.DEVNULL)
+        self.enterContext(process)
+        self.addCleanup(process.kill)
+        return process
+
+    def count(self, prefix):
+        token = [("Authorization", "Bearer " + prefix.partition("/")[0])]
+        return self.daemon.request("GET", "/kv/range?prefix=" + prefix, None, token).json()["count"]
+
+    def test_leader_election(self):
+        program, command = self.recipe("Leader election", "leader")
+        self.assertLessEqual(len(program.splitlines()), 10)
+        lead = "def lead(lock): print(lock.revision)\n"
+        first = self.start(sys.executable, "-uc", lead + program)
+        token = int(first.stdout.readline())
+
+        self.write("scheduler", "#!/bin/sh\necho $VARVE_LOCK_REVISION\n").chmod(0o755)
+        second = self.start("sh", "-c", command)
+        self.daemon.until(lambda: self.count("leader/scheduler.queue/") == 1)
+        first.send_signal(signal.SIGINT)
+        self.assertGreater(int(second.stdout.readline()), token)
+
+    def test_job_queue(self):
+        """The first worker dies in the middle of a job."""
+        program = self.recipe("A job queue", "jobs")[0].replace("ttl=15", "ttl=2")
+        dies = "for i in range(12): submit(str(i))\nimport os; work(lambda job: os._exit(7))"
+        self.assertEqual(self.start(sys.executable, "-c", program + dies).wait(), 7)
+        for _ in range(2):
+            self.start(sys.executable, "-c", program + "work(str.upper)")
+        self.daemon.until(lambda: self.count("jobs/todo/") == 0)
+        self.assertEqual(self.count("jobs/done/"), 12)
+
+    def test_feature_flags(self):
+        page, command = self.recipe("Feature flags in a browser", "flags")
+        self.write(self.pages + "/index.html", page)
+        os.symlink(TOP / "api/clients/js/src", self.pages + "/varve")
+        browser = Browser()
+        self.addCleanup(browser.close)
+        tab = Tab(browser)
+        tab.open(self.site.origin)
+        for change, is_hidden in ((command, "false"), ("varve del --prefix flags/ --yes", "true"),
+                                  (command, "false")):
+            self.shell(change)
+            tab.until("document.querySelector('button').hidden == " + is_hidden)

@@ -17,12 +17,14 @@ TIMEOUT_S = 280
 class RecipeCase(unittest.TestCase):
     """Each program has a token for its own prefix, which is also the token's text."""
 
-    prefixes = ("files", "ccache", "gradle", "bazel", "nix", "tofu", "rate")
+    prefixes = ("files", "ccache", "gradle", "bazel", "nix", "tofu", "rate", "leader", "jobs",
+                "flags")
     has_tokens = False
+    args = ()
 
     @classmethod
     def setUpClass(cls):
-        cls.daemon = Daemon()
+        cls.daemon = Daemon(cls.args)
         cls.addClassCleanup(cls.daemon.remove)
         if cls.has_tokens:
             write_private(cls.daemon.dir + "/tokens", "".join(
