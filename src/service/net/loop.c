@@ -262,7 +262,8 @@ bool event_loop_identify(struct event_loop *loop, struct connection *connection,
         return false;
     }
 
-    if (connection->is_unauthenticated)
+    /* Anybody can be anonymous, so that earns no new tries. */
+    if (connection->is_unauthenticated && (token == NULL || !token->is_anonymous))
         connection->tries = 0;
     connection->is_unauthenticated = false;
     if (token != NULL)

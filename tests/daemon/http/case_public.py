@@ -88,6 +88,14 @@ class Anonymous(AccessCase):
                                   [("Authorization", "Bearer " + text)])
             self.assertEqual(answer.status, 401, text)
 
+    def test_it_earns_no_more_guesses(self):
+        with self.daemon.connect() as conn:
+            for guess in range(1, 11):
+                answer = conn.request("GET", "/kv/a", None, [("Authorization", "Bearer wrong")])
+                self.assertEqual(answer.says_close(), guess == 10)
+                if guess < 10:
+                    self.assertEqual(conn.request("GET", "/kv/pub/a").status, 200)
+
     def test_a_rebound_page_reads_nothing(self):
         def status(name, host):
             return self.request(name, "GET", "/kv/pub/a", None, [("Host", host)]).status
