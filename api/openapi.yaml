@@ -735,7 +735,7 @@ paths:
                     revision: 57
                 count:
                   summary: With count_only=true
-                  value: {count: 2, revision: 57}
+                  value: {count: 2, bytes: 20, revision: 57}
             application/x-ndjson:
               schema:
                 type: string
@@ -2233,9 +2233,10 @@ components:
     Count:
       type: object
       description: The response with count_only=true.
-      required: [count, revision]
+      required: [count, bytes, revision]
       properties:
         count: {type: integer, minimum: 0}
+        bytes: {type: integer, minimum: 0, description: 'Of the keys and values, uncompressed.'}
         revision: {$ref: '#/components/schemas/Revision'}
       additionalProperties: false
     Batch:

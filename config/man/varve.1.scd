@@ -99,6 +99,10 @@ pattern. *ls*, *count*, *watch* and *export* also take it as *--prefix* _PREFIX_
 *count* [_PREFIX_] [*--start* _KEY_] [*--end* _KEY_]
 	Print how many keys there are.
 
+*du* [_PREFIX_]
+	Print the bytes and the number of keys in each folder under _PREFIX_, and last in all of it. A
+	folder ends at the next slash. The bytes are those of keys and values, before compression.
+
 *watch* [_PREFIX_] [*--start* _KEY_] [*--end* _KEY_] [*--since* _POSITION_|*--initial*] [*--exec* _COMMAND_] [*--group* _NAME_]
 	Print each change on a server as a line of JSON, as *GET /changes* sends it, until interrupted.
 	It begins now, or after _POSITION_: the *history* of the first line, a dot, and the *revision* of

@@ -64,6 +64,19 @@ class Proxy(harness.Case):
             self.assertNotIn(b"127.0.0.1 port 1 ", done.stderr, host)
 
 
+class Usage(harness.Case):
+    def test_folders_and_their_sum(self):
+        for url in ("http://127.0.0.1:%d" % self.daemon.port, self.daemon.dir + "/usage"):
+            for key, size in (("a", 1), ("a/1", 10), ("a/b/2", 100000), ("b", 0), ("c/", 7)):
+                run_varve(url, "put", "du/" + key, given=b"x" * size)
+            self.assertEqual(run_varve(url, "du", "du/").stdout.decode().split(),
+                             "100024 2 du/a/  12 1 du/c/  100045 5 du/".split())
+            self.assertEqual(json.loads(run_varve(url, "du", "du/none", "--json").stdout),
+                             {"prefix": "du/none", "count": 0, "bytes": 0})
+        self.assertEqual(run_varve(url, "du").stdout.decode().split(),
+                         "100045 5 du/  100045 5 (all)".split())
+
+
 class Client(harness.Case):
     """Commands on the server that all tests share."""
 

@@ -1,4 +1,4 @@
-/* varve ls and varve count. */
+/* varve ls, varve count and varve du. */
 #include <string.h>
 #include <time.h>
 
@@ -100,9 +100,16 @@ static enum varve_status print_item(void *context, const struct varve_client_ite
     return status == VARVE_OK && GIVEN(cli, values) ? print_field(cli, item->value, '\n') : status;
 }
 
-/* Prints each folder once. A key's folder is the key up to the first slash after the listing's
- * prefix; a key without such a slash is printed whole. Returns VARVE_END to make list_folders seek
- * past the rest of the folder. */
+/* Returns the key up to the first slash after the prefix, or nothing if there is no such slash. */
+static struct varve_slice folder_of(struct varve_slice key, size_t prefix_size)
+{
+    const size_t from = prefix_size < key.size ? prefix_size : key.size;
+    const uint8_t *slash = memchr(key.data + from, '/', key.size - from);
+    return varve_slice_of(key.data, slash != NULL ? (size_t)(slash - key.data) + 1 : 0);
+}
+
+/* Prints each folder once, and a key without a folder whole. Returns VARVE_END to make list_folders
+ * seek past the rest of the folder. */
 static enum varve_status print_folder(void *context, const struct varve_client_item *item)
 {
     struct listing *listing = context;
@@ -111,17 +118,14 @@ static enum varve_status print_folder(void *context, const struct varve_client_i
     if (folder->size > 0 && key.size >= folder->size &&
         memcmp(key.data, folder->data, folder->size) == 0)
         return ++listing->folder_keys < SKIP_KEYS ? VARVE_OK : VARVE_END;
-    size_t from = listing->prefix_size < key.size ? listing->prefix_size : key.size;
-    const uint8_t *slash = memchr(key.data + from, '/', key.size - from);
-    if (slash != NULL)
-        key.size = (size_t)(slash - key.data) + 1;
-    folder->size = slash != NULL ? key.size : 0;
+    key = folder_of(key, listing->prefix_size);
+    folder->size = key.size;
     listing->folder_keys = 0;
     memcpy(folder->data, key.data, folder->size);
     if (listing->left == 0)
         return VARVE_BUSY; /* the limit is reached */
     listing->left--;
-    return print_item(listing, slash != NULL ? &(struct varve_client_item){.key = key} : item);
+    return print_item(listing, key.size > 0 ? &(struct varve_client_item){.key = key} : item);
 }
 
 static enum varve_status list_folders(struct cli *cli, struct listing *listing,
@@ -207,4 +211,110 @@ const struct command command_count = {
     .operands_max = 1,
     .needs = NEEDS_STORE,
     .run = count_keys,
+};
+
+/* varve du */
+
+struct usage {
+    uint64_t keys, bytes;
+};
+
+struct usage_listing {
+    const struct cli *cli;
+    size_t prefix_size;
+    struct buf folder; /* of the last key; empty: it has none */
+    struct usage of_folder, total;
+};
+
+static enum varve_status print_usage_json(struct varve_slice prefix, struct usage usage)
+{
+    struct buf line = {0};
+    struct json_writer writer;
+    json_writer_init(&writer, &line);
+    json_write_object_begin(&writer);
+    item_write_key(&writer, "prefix", prefix);
+    json_member_uint(&writer, "count", usage.keys);
+    json_member_uint(&writer, "bytes", usage.bytes);
+    json_write_object_end(&writer);
+
+    enum varve_status status = json_writer_status(&writer);
+    if (status == VARVE_OK)
+        status = output_json(buf_slice(&line));
+    buf_deinit(&line);
+    return status;
+}
+
+static enum varve_status print_usage(const struct cli *cli, struct varve_slice prefix,
+                                     struct usage usage)
+{
+    enum varve_status status = VARVE_OK;
+    if (GIVEN(cli, json)) {
+        status = print_usage_json(prefix, usage);
+    } else {
+        status = output_format("%15" PRIu64 " %11" PRIu64 "  ", usage.bytes, usage.keys);
+        if (status == VARVE_OK)
+            status = prefix.size > 0 ? output_key(prefix) : output_text("(all)");
+    }
+    return status == VARVE_OK ? output_text("\n") : status;
+}
+
+/* Prints the folder so far, if there is one, and begins `next`. */
+static enum varve_status change_folder(struct usage_listing *listing, struct varve_slice next)
+{
+    enum varve_status status = VARVE_OK;
+    if (listing->folder.size > 0)
+        status = print_usage(listing->cli, buf_slice(&listing->folder), listing->of_folder);
+    listing->of_folder = (struct usage){0};
+    return status == VARVE_OK ? buf_assign(&listing->folder, next) : status;
+}
+
+static enum varve_status add_usage(void *context, const struct varve_client_item *item)
+{
+    struct usage_listing *listing = context;
+    const struct varve_slice folder = folder_of(item->key, listing->prefix_size);
+    enum varve_status status = cli_interrupted ? VARVE_CANCELLED : VARVE_OK;
+    if (status == VARVE_OK && varve_slice_compare(folder, buf_slice(&listing->folder)) != 0)
+        status = change_folder(listing, folder);
+
+    const uint64_t bytes = item->key.size + item->value_size;
+    listing->of_folder.keys++;
+    listing->of_folder.bytes += bytes;
+    listing->total.keys++;
+    listing->total.bytes += bytes;
+    return status;
+}
+
+static enum cli_exit du(struct cli *cli, int count, char **operands)
+{
+    struct varve_client_range range = {.keys_only = true, .paged = true};
+    enum cli_exit result = cli_read_range(cli, count, operands, &range);
+    if (result != CLI_OK)
+        return result;
+    cli_warn_of_pattern(cli, range.prefix);
+
+    struct usage_listing listing = {.cli = cli, .prefix_size = range.prefix.size};
+    enum varve_status status = VARVE_OK;
+    if (output_is_terminal() && !GIVEN(cli, json))
+        status = output_format("%15s %11s  FOLDER\n", "BYTES", "KEYS");
+    if (status == VARVE_OK)
+        status = STORE_CALL(cli->store, range, &range, add_usage, &listing, NULL);
+    if (status == VARVE_OK)
+        status = change_folder(&listing, (struct varve_slice){0});
+    if (status == VARVE_OK)
+        status = print_usage(cli, range.prefix, listing.total);
+    buf_deinit(&listing.folder);
+
+    if (cli_interrupted)
+        return CLI_INTERRUPTED;
+    return status == VARVE_OK ? CLI_OK : cli_fail_store(cli, status, NULL);
+}
+
+const struct command command_du = {
+    .name = "du",
+    .operands = "[PREFIX]",
+    .summary = "print the bytes and the number of keys in each folder, and in all",
+    .options = WITH(prefix),
+    .operands_max = 1,
+    .needs = NEEDS_STORE,
+    .run = du,
 };

@@ -371,12 +371,14 @@ enum varve_status json_response_stream_end(struct buf *out, uint64_t count, uint
     return json_writer_status(&w);
 }
 
-enum varve_status json_response_count(struct buf *out, uint64_t count, uint64_t revision)
+enum varve_status json_response_count(struct buf *out, uint64_t count, uint64_t bytes,
+                                      uint64_t revision)
 {
     struct json_writer w;
     json_writer_init(&w, out);
     json_write_object_begin(&w);
     json_member_uint(&w, "count", count);
+    json_member_uint(&w, "bytes", bytes);
     write_revision(&w, revision);
     json_write_object_end(&w);
     return json_writer_status(&w);

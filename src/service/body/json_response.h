@@ -104,7 +104,7 @@ MUST_CHECK enum varve_status json_response_stream_end(struct buf *out, uint64_t 
                                                       uint64_t damaged);
 
 /* {"count":…,"revision":…}: the number of keys in a range. */
-MUST_CHECK enum varve_status json_response_count(struct buf *out, uint64_t count,
+MUST_CHECK enum varve_status json_response_count(struct buf *out, uint64_t count, uint64_t bytes,
                                                  uint64_t revision);
 
 /* The results of a batch, in the order of its operations. They are collected before the commit,

@@ -110,7 +110,8 @@ static enum exchange_outcome finish_scan(struct exchange *exchange, enum varve_s
 
     if (status == VARVE_END)
         status = exchange->range_form == RANGE_COUNT
-                     ? json_response_count(&exchange->response.body, scan->count, scan->revision)
+                     ? json_response_count(&exchange->response.body, scan->count,
+                                           scan->counted_bytes, scan->revision)
                      : VARVE_OK;
     if (status == VARVE_OK && exchange->range_form == RANGE_PAGE)
         return respond_page(exchange);

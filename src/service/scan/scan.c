@@ -132,6 +132,8 @@ enum varve_status scan_count(struct scan *scan)
     enum varve_status status = begin_step(scan, false);
     while (status == VARVE_OK && !work_is_spent(scan->work)) {
         scan->count++;
+        scan->counted_bytes +=
+            varve_iterator_key(scan->iterator).size + varve_iterator_value_bytes(scan->iterator);
         status = move_on(scan);
     }
     if (status == VARVE_OK || status == VARVE_BUSY)

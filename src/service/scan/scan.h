@@ -29,6 +29,7 @@ struct scan {
     bool paused;                     /* the iterator is paused; the next step must resume it */
     uint64_t revision;               /* the snapshot's revision; set when the iterator is created */
     uint64_t count;                  /* items counted or streamed so far */
+    uint64_t counted_bytes;          /* of the keys and values that a count has passed */
     struct buf last_key;             /* owned: last key returned, for the next cursor */
     bool is_last_prefix;         /* the last item stands for all keys that begin with last_key */
     struct buf target;           /* owned: seek target that skips the keys with that prefix */

@@ -54,8 +54,14 @@ class Count(Case):
         answer = self.request("GET", "/kv/range?count_only=true&" + query)
         self.assertEqual(answer.status, 200, answer)
         self.assertEqual(answer.header("Content-Type"), "application/json")
-        self.assertEqual(sorted(answer.json()), ["count", "revision"])
+        self.assertEqual(sorted(answer.json()), ["bytes", "count", "revision"])
         return answer.json()["count"]
+
+    def test_bytes(self):
+        self.put(self.key("large"), bytes(100000))
+        answer = self.request("GET", "/kv/range?count_only=true&" + self.below())
+        self.assertEqual(answer.json()["bytes"],
+                         250 * (len(self.key("000")) + 1) + len(self.key("large")) + 100000)
 
     def test_whole_range(self):
         self.assertEqual(self.count(self.below()), 250)
