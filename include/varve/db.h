@@ -87,6 +87,9 @@ struct varve_value {
     size_t value_bytes;      /* data.size, but also set with VARVE_GET_NO_VALUE */
     uint64_t revision;
     struct varve_attributes attributes;
+    /* The `expires_at_ms` for a write to this store that keeps the key's expiry, even if the wall
+     * clock is set meanwhile. It is no Unix time. 0: the key never expires. */
+    uint64_t same_expiry;
     /* The size of the blocks that were read from files and unpacked for this get. It may be large
      * even if the value is small, and is also set with VARVE_NOT_FOUND. */
     size_t read_bytes;
@@ -165,9 +168,10 @@ VARVE_API uint64_t varve_store_time_ms(struct varve_db *db);
 
 /* Returns an `expires_at_ms` for varve_batch_put_with that is exactly `ms` from now. It is no Unix
  * time, and stays correct if the wall clock changes before the batch is written. You may add
- * milliseconds to it. */
+ * milliseconds to it. In a replica, the time counts from when the batch is applied. */
 VARVE_API uint64_t varve_expiry_after_ms(struct varve_db *db, uint64_t ms);
-/* Converts an `expires_at_ms` for a write to the Unix time that a read of the key will return. */
+/* Converts an `expires_at_ms` for a write to the Unix time that a read of the key will return; in a
+ * replica, if the batch were applied now. */
 VARVE_API uint64_t varve_expiry_unix_ms(struct varve_db *db, uint64_t expires_at_ms);
 
 /* The version of the library ("1.2.3"), and of the newest format on disk that it supports. */

@@ -50,13 +50,17 @@ VARVE_API bool varve_replica_position(struct varve_db *db, struct varve_position
 VARVE_API VARVE_MUST_CHECK enum varve_status varve_replica_sync(struct varve_db *db);
 
 /* The node's clock, for new entries: store time that runs by uptime alone from the stored log time,
- * and that varve_apply raises to each entry's time. varve_expiry_after_ms uses it too. Also
- * compares it with the wall clock, so call it only while the node knows the time. The new entry
- * carries both the result and `*ret_clock_offset_ms`. */
+ * and that varve_apply raises to each entry's time. Also compares it with the wall clock, so call
+ * it only while the node knows the time. The new entry carries both the result and
+ * `*ret_clock_offset_ms`. */
 VARVE_API uint64_t varve_replica_clock_ms(struct varve_db *db, int64_t *ret_clock_offset_ms);
-/* Raises the clock by the wall-clock time that has passed since the log time was stored. Call it
- * only if no other node knows the time. */
-VARVE_API void varve_replica_clock_resume(struct varve_db *db);
+
+/* What the store time may be now, for a node that does not know it yet. */
+struct varve_time_estimates {
+    uint64_t by_uptime_ms;     /* if no time has passed while the store was closed */
+    uint64_t by_wall_clock_ms; /* log time, plus what the wall clock says has passed since */
+};
+VARVE_API struct varve_time_estimates varve_replica_estimate_time(struct varve_db *db);
 
 /*
  * The label: a few bytes that are replicated beside the keys, and say which keys belong here. The

@@ -211,24 +211,9 @@ static enum varve_status sync_if_due(struct applier *applier)
                     status_reason(status));
 }
 
-/* The rule is in README.md, under "Time". */
-static void learn_time_locked(struct applier *applier, const Record__Entry *record, bool is_own)
-{
-    struct cluster *cluster = applier->cluster;
-    if (cluster->mu.claim_applied_ms == 0) {
-        cluster->mu.claim_applied_ms = is_own ? applier->progress_ms : 0;
-    } else if (record->time_ms != 0) {
-        cluster->mu.knows_time = true;
-    } else if (is_own && cluster->mu.probe_number != 0 &&
-               record->number >= cluster->mu.probe_number) {
-        varve_replica_clock_resume(applier->db);
-        cluster->mu.knows_time = true;
-    }
-}
-
 /* Tells the other threads and the waiting requests that an entry has been applied. */
 static void publish(struct applier *applier, const struct log_entry *entry,
-                    const Record__Entry *record)
+                    const Record__Entry *record, uint64_t time_before_ms)
 {
     struct cluster *cluster = applier->cluster;
     struct requests finished = {0};
@@ -237,18 +222,20 @@ static void publish(struct applier *applier, const struct log_entry *entry,
         record->boot == cluster->boot && strcmp(record->node, cluster->options.node_name) == 0;
     mutex_lock(&cluster->mu.lock);
     bool had_contender = cluster->mu.queue.contender.until_ms != 0,
-         knew_time = cluster->mu.knows_time;
+         knew_time = cluster->mu.clock.knows_time;
     queue_applied(&cluster->mu.queue, record, is_own, batches_of(applier, &count),
                   applier->progress_ms, &finished);
     if (!knew_time)
-        learn_time_locked(applier, record, is_own);
+        clock_note_applied(&cluster->mu.clock, record, is_own, time_before_ms,
+                           applier->progress_ms);
 
     /* A node is ready once its newest entry, with a time, has come back through the log. */
     if (is_own) {
         cluster->mu.applied.number = record->number;
         cluster->mu.applied.revision = entry->revision;
         cluster->mu.applied.at_ms = applier->progress_ms;
-        if (record->time_ms != 0 && record->number == cluster->mu.queue.in_flight.number)
+        if (clock_time_of_entry(record, time_before_ms) != 0 &&
+            record->number == cluster->mu.queue.in_flight.number)
             node_set_state_locked(cluster, CLUSTER_READY);
     }
 
@@ -274,11 +261,12 @@ static void publish(struct applier *applier, const struct log_entry *entry,
 static enum varve_status apply(struct applier *applier, const struct log_entry *entry,
                                const Record__Entry *record)
 {
+    const uint64_t time_before_ms = applier->position.time_ms;
     for (;;) {
         size_t count = 0;
         struct varve_position position = {.version = entry->version,
                                           .log_revision = entry->revision,
-                                          .time_ms = record->time_ms,
+                                          .time_ms = clock_time_of_entry(record, time_before_ms),
                                           .clock_offset_ms = record->clock_offset_ms,
                                           .entry_hash = hash_slice(entry->bytes)};
         enum varve_status status =
@@ -286,7 +274,7 @@ static enum varve_status apply(struct applier *applier, const struct log_entry *
         if (status == VARVE_OK) {
             applier->position = position;
             applier->progress_ms = monotonic_ms();
-            publish(applier, entry, record);
+            publish(applier, entry, record, time_before_ms);
             return sync_if_due(applier);
         }
         if (!may_pass(status))

@@ -544,7 +544,8 @@ static bool decode_node(const Etcd__KeyValue *kv, struct log_node *ret_node)
                                                  .synced_version = record->synced_version},
                                       .revision = (uint64_t)kv->mod_revision,
                                       .running_hash = record->running_hash,
-                                      .needed_revision = record->needed_revision};
+                                      .needed_revision = record->needed_revision,
+                                      .clock_offset_ms = record->clock_offset_ms};
         slice_copy((uint8_t *)ret_node->listed.name, name);
         slice_copy((uint8_t *)ret_node->listed.url, varve_slice_str(record->url));
         slice_copy((uint8_t *)ret_node->listed.resp, varve_slice_str(record->resp));

@@ -14,7 +14,7 @@
 #include "cluster/grpc.h"
 #include "cluster/record.pb-c.h"
 
-#define LOG_FORMAT 2u
+#define LOG_FORMAT 3u
 #define LOG_ENTRY_BYTES (64u << 10) /* the batches of an entry; a part */
 
 /* Reads the origin. `ret_revision` is that of its put. If there is none, puts `if_absent` first,
@@ -99,6 +99,7 @@ struct log_node {
     struct cluster_node listed; /* without `seen_ms` */
     uint64_t revision;          /* of the record */
     uint64_t running_hash, needed_revision;
+    int64_t clock_offset_ms;
 };
 struct log_nodes {
     struct log_node at[CLUSTER_NODES_MAX]; /* sorted by name */

@@ -9,6 +9,7 @@
 #include <stdatomic.h>
 
 #include "cluster/checkpoints.h"
+#include "cluster/clock.h"
 #include "cluster/queue.h"
 #include "os/sync.h"
 
@@ -54,10 +55,7 @@ struct cluster {
             uint64_t number, revision, at_ms;
         } committed, applied;
 
-        /* Learning the time; see README.md. */
-        uint64_t claim_applied_ms; /* 0: not yet */
-        uint64_t probe_number;     /* the first entry sent long enough after that; 0: none yet */
-        bool knows_time;
+        struct node_clock clock;
 
         uint64_t *hashes; /* owned: the running hash of version v is at v % NODE_HASHES */
         uint64_t first_hashed, last_hashed;

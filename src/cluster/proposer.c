@@ -7,11 +7,11 @@
  */
 #include "base/minmax.h"
 #include "cluster/node.h"
+#include "os/env.h"
 #include "os/sync.h"
 
 #define HEARTBEAT_MS 1000u
 #define STARTING_HEARTBEAT_MS 250u
-#define TIME_PROBE_MS 1500u
 #define TIMEOUTS_BEFORE_DOUBLING 8u
 #define WAIT_MS_MAX 4000u
 #define ORIGIN_POLL_MS 200u
@@ -108,6 +108,30 @@ static enum varve_status find_fence(struct proposer *proposer)
 
 /* Sending */
 
+/* Gives the entry the time, or what a starting node can say about it ("Time" in README.md). */
+static void set_time(struct cluster *cluster, const struct varve_position *applied,
+                     Record__Entry *entry)
+{
+    struct varve_db *db = atomic_load(&cluster->db);
+    mutex_lock(&cluster->mu.lock);
+    const struct node_clock clock = cluster->mu.clock;
+    const bool is_alone = cluster->mu.nodes.count == 1;
+    if (db == NULL)
+        entry->estimate_ms =
+            clock_estimate_without_store(&cluster->mu.nodes, env_wall_ms(env_posix()));
+    mutex_unlock(&cluster->mu.lock);
+
+    if (clock.knows_time) {
+        entry->time_ms = varve_replica_clock_ms(db, &entry->clock_offset_ms);
+    } else if (db != NULL) {
+        const struct varve_time_estimates own = varve_replica_estimate_time(db);
+        entry->estimate_ms = own.by_wall_clock_ms;
+        entry->time_ms = clock_resume_ms(&clock, own, is_alone, monotonic_ms());
+        entry->resumes_from_ms = clock.resumes_from_ms;
+        entry->clock_offset_ms = applied->clock_offset_ms;
+    }
+}
+
 /* Encodes the entry and the node's record, as of now. */
 static enum varve_status encode(struct proposer *proposer)
 {
@@ -121,7 +145,6 @@ static enum varve_status encode(struct proposer *proposer)
     size_t count = cluster->mu.queue.in_flight.write_count == 0
                        ? 0
                        : proposer->payload.batches.size / sizeof(Record__Batch);
-    bool knows_time = cluster->mu.knows_time;
     uint64_t origin_revision = cluster->mu.origin_revision;
     mutex_unlock(&cluster->mu.lock);
 
@@ -139,7 +162,7 @@ static enum varve_status encode(struct proposer *proposer)
     entry.boot = record.boot = cluster->boot;
     entry.number = record.number = proposer->number;
     entry.node = (char *)cluster->options.node_name;
-    entry.time_ms = knows_time ? varve_replica_clock_ms(db, &entry.clock_offset_ms) : 0;
+    set_time(cluster, &applied, &entry);
     entry.batches = (Record__Batch **)(void *)proposer->list.data;
     entry.n_batches = count;
     if (proposer->payload.part.size > 0)
@@ -151,6 +174,7 @@ static enum varve_status encode(struct proposer *proposer)
     record.state = cluster_state(cluster);
     record.version = applied.version;
     record.running_hash = applied.running_hash;
+    record.clock_offset_ms = applied.clock_offset_ms;
     record.synced_version = synced.version;
     record.needed_revision = synced.version > 0 ? synced.log_revision : origin_revision;
     if (status == VARVE_OK)
@@ -228,13 +252,7 @@ static bool take_entry(struct proposer *proposer)
             status = queue_take(&cluster->mu.queue, proposer->number + 1, proposer->sent_ms,
                                 &proposer->payload);
             if (status == VARVE_OK)
-                proposer->number++;
-
-            /* If no time has come by this entry, no node knows it ("Time" in README.md). */
-            if (status == VARVE_OK && cluster->mu.probe_number == 0 &&
-                cluster->mu.claim_applied_ms != 0 &&
-                proposer->sent_ms >= cluster->mu.claim_applied_ms + TIME_PROBE_MS)
-                cluster->mu.probe_number = proposer->number;
+                clock_note_sent(&cluster->mu.clock, ++proposer->number, proposer->sent_ms);
             mutex_unlock(&cluster->mu.lock);
             if (status == VARVE_OK || !node_sleep(cluster, NO_MEMORY_PAUSE_MS))
                 return status == VARVE_OK;
@@ -305,7 +323,7 @@ static uint64_t due_ms_locked(struct proposer *proposer, uint64_t now_ms)
     if (cluster->mu.applied.number != proposer->number)
         return proposer->sent_ms + HEARTBEAT_MS;
     if (cluster_state(cluster) != CLUSTER_READY)
-        return cluster->mu.knows_time ? now_ms : proposer->sent_ms + STARTING_HEARTBEAT_MS;
+        return cluster->mu.clock.knows_time ? now_ms : proposer->sent_ms + STARTING_HEARTBEAT_MS;
     return min_u64(proposer->sent_ms + heartbeat_ms, queue_due_ms(&cluster->mu.queue, now_ms));
 }
 

@@ -116,14 +116,21 @@ uint64_t varve_store_time_ms(struct varve_db *db)
 
 uint64_t varve_expiry_after_ms(struct varve_db *db, uint64_t ms)
 {
-    const uint64_t now_ms = core_clock_ms(&db->core);
+    /* A replica's clock may have stood still, so only the log knows when the time begins. */
+    if (core_is_replica(&db->core))
+        return expiry_mark_duration(ms);
+    const uint64_t now_ms = core_store_time_ms(&db->core);
     return expiry_mark(now_ms + min_u64(ms, UINT64_MAX - now_ms));
 }
 
 uint64_t varve_expiry_unix_ms(struct varve_db *db, uint64_t expires_at_ms)
 {
     const int64_t clock_offset_ms = core_clock_offset_ms(&db->core);
-    return expiry_to_unix(expiry_to_store(expires_at_ms, clock_offset_ms), clock_offset_ms);
+    const uint64_t store_ms =
+        expiry_is_duration(expires_at_ms)
+            ? expiry_end_of_duration(expires_at_ms, core_store_time_ms(&db->core))
+            : expiry_to_store(expires_at_ms, clock_offset_ms);
+    return expiry_to_unix(store_ms, clock_offset_ms);
 }
 
 void varve_interrupt(struct varve_db *db)
@@ -268,10 +275,14 @@ uint64_t varve_replica_clock_ms(struct varve_db *db, int64_t *ret_clock_offset_m
     return replica_clock_ms(&db->core.clock);
 }
 
-void varve_replica_clock_resume(struct varve_db *db)
+struct varve_time_estimates varve_replica_estimate_time(struct varve_db *db)
 {
-    if (replica_check(db) == VARVE_OK)
-        replica_clock_resume(&db->core.clock, core_store_time_ms(&db->core));
+    if (replica_check(db) != VARVE_OK)
+        return (struct varve_time_estimates){0};
+    struct store_clock *clock = &db->core.clock;
+    return (struct varve_time_estimates){
+        .by_uptime_ms = replica_clock_ms(clock),
+        .by_wall_clock_ms = replica_clock_estimate_ms(clock, core_store_time_ms(&db->core))};
 }
 
 uint64_t varve_label_revision(struct varve_db *db)

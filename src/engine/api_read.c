@@ -48,7 +48,9 @@ static enum varve_status lookup_resolve(const struct lookup *lookup, uint64_t no
 static struct varve_value value_describe(struct varve_db *db, const struct lookup *lookup,
                                          const struct put *put)
 {
+    const uint64_t expires_ms = put->attributes.expires_at_ms;
     return (struct varve_value){
+        .same_expiry = expires_ms != 0 ? expiry_mark(expires_ms) : 0,
         .value_bytes = put_value_bytes(put),
         .revision = entry_tag_sequence(lookup->tag),
         .attributes = attributes_to_unix(put->attributes, store_clock_offset_ms(&db->core.clock)),

@@ -39,6 +39,7 @@ enum kind {
     OPEN_FAILS,   /* opening any file fails with EMFILE */
     CLOCK_JUMPS,  /* the wall clock jumps ahead by a minute whenever it is read */
     CLOCK_SET,    /* the wall clock is off by `per_million` seconds, as a signed number */
+    UPTIME_LOST,  /* the uptime is behind by `per_million` milliseconds */
     KINDS,
 };
 
@@ -218,5 +219,11 @@ int clock_gettime(clockid_t id, struct timespec *now)
         now->tv_sec += 60 * (time_t)atomic_load(&switches[CLOCK_JUMPS].count);
     if (result == 0 && id == CLOCK_REALTIME)
         now->tv_sec += (int32_t)atomic_load(&switches[CLOCK_SET].per_million);
+
+    if (result == 0 && id == CLOCK_BOOTTIME) {
+        const int64_t ns = (int64_t)now->tv_sec * 1000000000 + now->tv_nsec -
+                           (int64_t)atomic_load(&switches[UPTIME_LOST].per_million) * 1000000;
+        *now = (struct timespec){.tv_sec = ns / 1000000000, .tv_nsec = ns % 1000000000};
+    }
     return result;
 }

@@ -1,7 +1,8 @@
 #!/bin/sh
 # Three machines keep their promise under faults that overlap: links are cut one way and both,
 # programs are killed and paused, disks fill up, tables are damaged, the power of one or of all
-# fails, clocks are set, fetches are interrupted, machines are replaced and restarted in turn.
+# fails, clocks are set or wrong at a start, fetches are interrupted, and machines are suspended,
+# replaced and restarted in turn.
 #
 #   tests/long/cluster.sh [FAULTS [SEED]]
 #

@@ -186,11 +186,6 @@ uint64_t core_durable_time_ms(struct core *core)
                                  : core_store_time_ms(core);
 }
 
-uint64_t core_clock_ms(struct core *core)
-{
-    return core_is_replica(core) ? replica_clock_ms(&core->clock) : core_store_time_ms(core);
-}
-
 uint64_t core_store_time_ms(struct core *core)
 {
     bool stepped = false;

@@ -23,8 +23,11 @@
 /* A replica's clock offset may be off by this much: entries bring the time with a delay. */
 #define REPLICA_SKEW_MS 500
 
+/* A given expiry is a store time from EXPIRY_MARK on, and a duration from DURATION_MARK on. Each
+ * range is EXPIRY_MARKED_MAX long, and all other values are Unix times. */
+#define EXPIRY_MARKED_MAX ((uint64_t)1 << 61)
 #define EXPIRY_MARK ((uint64_t)1 << 63)
-#define EXPIRY_MARKED_MAX ((uint64_t)1 << 62) /* larger marked values are read as unix time */
+#define DURATION_MARK (EXPIRY_MARK + EXPIRY_MARKED_MAX)
 
 static int64_t clamp_ms(uint64_t time_ms)
 {
@@ -252,13 +255,6 @@ uint64_t replica_clock_ms(struct store_clock *clock)
     return time_give(clock, read_store_us(clock) / 1000);
 }
 
-static void replica_raise_locked(struct store_clock *clock, int64_t time_ms)
-{
-    const int64_t behind_us = time_ms * 1000 - read_store_us(clock);
-    if (behind_us > 0)
-        time_advance_locked(clock, behind_us);
-}
-
 /* True if the clock is about `clock_offset_ms` ahead of the wall clock, however long reading them
  * takes. */
 static bool offset_fits(const struct store_clock *clock, int64_t clock_offset_ms)
@@ -271,7 +267,10 @@ static bool offset_fits(const struct store_clock *clock, int64_t clock_offset_ms
 void replica_clock_follow(struct store_clock *clock, uint64_t time_ms, int64_t clock_offset_ms)
 {
     mutex_lock(&clock->lock);
-    replica_raise_locked(clock, clamp_ms(time_ms));
+    const int64_t behind_us = clamp_ms(time_ms) * 1000 - read_store_us(clock);
+    if (behind_us > 0)
+        time_advance_locked(clock, behind_us);
+
     const int64_t own_ms = store_clock_offset_ms(clock);
     if (clock_offset_ms != own_ms && offset_fits(clock, clock_offset_ms) &&
         (llabs(clock_offset_ms) < llabs(own_ms) || !offset_fits(clock, own_ms)))
@@ -279,12 +278,10 @@ void replica_clock_follow(struct store_clock *clock, uint64_t time_ms, int64_t c
     mutex_unlock(&clock->lock);
 }
 
-void replica_clock_resume(struct store_clock *clock, uint64_t time_ms)
+uint64_t replica_clock_estimate_ms(struct store_clock *clock, uint64_t time_ms)
 {
-    mutex_lock(&clock->lock);
     const int64_t store_ms = clamp_ms(time_ms), then_ms = store_ms - store_clock_offset_ms(clock);
-    replica_raise_locked(clock, time_resumed(store_ms, then_ms, read_wall_ms(clock)));
-    mutex_unlock(&clock->lock);
+    return (uint64_t)clamp_ms((uint64_t)time_resumed(store_ms, then_ms, read_wall_ms(clock)));
 }
 
 int64_t replica_clock_measure(struct store_clock *clock)
@@ -304,6 +301,22 @@ uint64_t expiry_mark(uint64_t store_ms)
     return EXPIRY_MARK | min_u64(store_ms, EXPIRY_MARKED_MAX - 1);
 }
 
+uint64_t expiry_mark_duration(uint64_t duration_ms)
+{
+    return DURATION_MARK + min_u64(duration_ms, EXPIRY_MARKED_MAX - 1);
+}
+
+bool expiry_is_duration(uint64_t given_ms)
+{
+    return given_ms >= DURATION_MARK && given_ms - DURATION_MARK < EXPIRY_MARKED_MAX;
+}
+
+uint64_t expiry_end_of_duration(uint64_t given_ms, uint64_t begin_ms)
+{
+    assert(expiry_is_duration(given_ms));
+    return max_u64(begin_ms + (given_ms - DURATION_MARK), 1);
+}
+
 /* Saturating addition. The lower limit is 1, because a time of 0 means that there is none. */
 static uint64_t time_add(uint64_t time_ms, int64_t by_ms)
 {
@@ -314,8 +327,8 @@ static uint64_t time_add(uint64_t time_ms, int64_t by_ms)
 
 uint64_t expiry_to_store(uint64_t given_ms, int64_t clock_offset_ms)
 {
-    if (given_ms == 0)
-        return 0;
+    if (given_ms == 0 || expiry_is_duration(given_ms))
+        return given_ms;
     if (given_ms >= EXPIRY_MARK && given_ms - EXPIRY_MARK < EXPIRY_MARKED_MAX)
         return max_u64(given_ms - EXPIRY_MARK, 1);
     return time_add(given_ms, clock_offset_ms);

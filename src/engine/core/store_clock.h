@@ -62,18 +62,23 @@ uint64_t replica_clock_ms(struct store_clock *clock);
  * wall clock.
  */
 void replica_clock_follow(struct store_clock *clock, uint64_t time_ms, int64_t clock_offset_ms);
-/* Raises the clock by what the wall clock says has passed since `time_ms`. */
-void replica_clock_resume(struct store_clock *clock, uint64_t time_ms);
+/* Returns `time_ms` plus what the wall clock says has passed since then. Changes nothing. */
+uint64_t replica_clock_estimate_ms(struct store_clock *clock, uint64_t time_ms);
 /* Returns the clock offset, after correcting it if it does not fit the wall clock any more. */
 int64_t replica_clock_measure(struct store_clock *clock);
 
 /*
  * Expiries, in milliseconds. A caller gives one in Unix time or, if flagged by expiry_mark, in
- * store time. Stored entries always contain store time, without the flag. 0 means never, and is not
- * converted.
+ * store time. For a replica it may also be a duration, which counts from the log time of its entry.
+ * Stored entries always contain store time, without a flag. 0 means never, and is not converted.
  */
 
 uint64_t expiry_mark(uint64_t store_ms);
+uint64_t expiry_mark_duration(uint64_t duration_ms);
+bool expiry_is_duration(uint64_t given_ms);
+/* The store time at which a duration ends, if it begins at `begin_ms`. */
+uint64_t expiry_end_of_duration(uint64_t given_ms, uint64_t begin_ms);
+/* Leaves a duration as it is. */
 uint64_t expiry_to_store(uint64_t given_ms, int64_t clock_offset_ms);
 uint64_t expiry_to_unix(uint64_t store_ms, int64_t clock_offset_ms);
 

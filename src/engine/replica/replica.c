@@ -271,6 +271,7 @@ static enum varve_status entry_validate(const struct commit_write *write, struct
         struct varve_write_request *request = &entry->requests[i];
         bool holds = false;
         request->batch = applied->batch;
+        batch_resolve_durations(applied->batch, entry->position.time_ms);
 
         /* A batch that was prepared for another label may have keys that have moved away. */
         status = batch_seal(applied->batch, &pending_of(request)->sealed);

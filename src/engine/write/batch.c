@@ -50,6 +50,7 @@ void varve_batch_clear(struct varve_batch *batch)
     batch->puts = false;
     batch->has_given_expiries = false;
     batch->given_offset = 0;
+    batch->has_durations = false;
     buf_clear(&batch->conditions.bytes);
     buf_clear(&batch->conditions.checks);
     batch->conditions.count = 0;
@@ -266,23 +267,48 @@ enum varve_status batch_check_limits(const struct varve_batch *batch,
     return VARVE_OK;
 }
 
+/* Replaces the expiry of a put that has one. `op` has been read from the batch. */
+static void expiry_replace(struct varve_batch *batch, const struct batch_op *op,
+                           uint64_t expires_ms)
+{
+    const size_t value_offset = (size_t)(op->value.data - batch->bytes.data);
+    put_set_expiry(batch->bytes.data + value_offset - put_header_size(&op->attributes), expires_ms);
+}
+
+static struct batch_reader reader_from(const struct varve_batch *batch, size_t offset)
+{
+    return (struct batch_reader){.rest = slice_skip(buf_slice(&batch->bytes), offset),
+                                 .count = UINT32_MAX};
+}
+
 void batch_resolve_expiries(struct varve_batch *batch, int64_t clock_offset_ms)
 {
-    size_t begin = batch->given_offset != 0 ? batch->given_offset : BATCH_HEADER_BYTES;
-    struct batch_reader reader = {
-        .rest = varve_slice_of(batch->bytes.data + begin, batch->bytes.size - begin),
-        .count = UINT32_MAX};
+    struct batch_reader reader =
+        reader_from(batch, max_u64(batch->given_offset, BATCH_HEADER_BYTES));
     struct batch_op op = {0};
 
     while (reader.rest.size > 0 && batch_reader_next(&reader, &op) == VARVE_OK) {
-        if (op.attributes.expires_at_ms == 0)
-            continue;
-        const size_t value_offset = (size_t)(op.value.data - batch->bytes.data);
-        uint8_t *stored = batch->bytes.data + value_offset - put_header_size(&op.attributes);
-        put_set_expiry(stored, expiry_to_store(op.attributes.expires_at_ms, clock_offset_ms));
+        if (op.attributes.expires_at_ms != 0)
+            expiry_replace(batch, &op,
+                           expiry_to_store(op.attributes.expires_at_ms, clock_offset_ms));
     }
     batch->has_given_expiries = false;
     batch->given_offset = batch->bytes.size;
+}
+
+void batch_resolve_durations(struct varve_batch *batch, uint64_t begin_ms)
+{
+    if (!batch->has_durations)
+        return;
+    struct batch_reader reader = reader_from(batch, BATCH_HEADER_BYTES);
+    struct batch_op op = {0};
+
+    while (reader.rest.size > 0 && batch_reader_next(&reader, &op) == VARVE_OK) {
+        if (expiry_is_duration(op.attributes.expires_at_ms))
+            expiry_replace(batch, &op,
+                           expiry_end_of_duration(op.attributes.expires_at_ms, begin_ms));
+    }
+    batch->has_durations = false;
 }
 
 enum varve_status batch_seal(struct varve_batch *batch, struct batch_sealed *ret_sealed)
@@ -319,6 +345,8 @@ enum varve_status batch_assign(struct varve_batch *batch, struct varve_slice enc
         if (op.kind == ENTRY_DELETE_RANGE && batch->ranges++ == VARVE_BATCH_RANGES_MAX)
             return status_raise(VARVE_CORRUPT);
         batch->puts = batch->puts || (op.kind != ENTRY_DELETE && op.kind != ENTRY_DELETE_RANGE);
+        if (expiry_is_duration(op.attributes.expires_at_ms))
+            batch->has_durations = true;
     }
 
     if (status == VARVE_END)

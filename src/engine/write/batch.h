@@ -20,6 +20,7 @@ struct varve_batch {
     bool puts;               /* a put was added */
     bool has_given_expiries; /* expiries after `given_offset` need conversion to store time */
     size_t given_offset;
+    bool has_durations; /* batch_assign has found expiries that are durations */
     struct {
         struct buf bytes;  /* revisions and keys, in the order of the conditions */
         struct buf checks; /* array of struct condition (conditions.h) */
@@ -52,13 +53,17 @@ struct batch_sealed {
 MUST_CHECK enum varve_status batch_check_limits(const struct varve_batch *batch,
                                                 const struct varve_options *options);
 
-/* Fills an empty batch with a copy of an encoded one, whose expiries are in store time, and seals
- * it. Fails like batch_reader_next, and with VARVE_NO_MEMORY; the batch must then be cleared. */
+/* Fills an empty batch with a copy of an encoded one, whose expiries are in store time or
+ * durations, and seals it. Fails like batch_reader_next, and with VARVE_NO_MEMORY; the batch must
+ * then be cleared. */
 MUST_CHECK enum varve_status batch_assign(struct varve_batch *batch, struct varve_slice encoded);
 
 /* Converts expiries to store time, which is ahead of the wall clock by `clock_offset_ms`. Each is
  * converted only once, so they remain correct if the batch is written again or extended. */
 void batch_resolve_expiries(struct varve_batch *batch, int64_t clock_offset_ms);
+/* For a batch from batch_assign: replaces each duration by the store time at which it ends, if it
+ * begins at `begin_ms`. A second call changes nothing. */
+void batch_resolve_durations(struct varve_batch *batch, uint64_t begin_ms);
 
 /* Drops all but the last operation on each key, and what later range deletions cover, and completes
  * the header. The batch must contain operations, and its expiries must be in store time. On

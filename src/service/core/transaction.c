@@ -441,20 +441,31 @@ static uint64_t unix_expiry_ms(struct varve_db *db, const struct transaction_wri
     return given_ms != 0 ? varve_expiry_unix_ms(db, given_ms) : 0;
 }
 
+/* The wall clock may be set between two of these calls. So the expiry is converted both before and
+ * after the time is read: one of the two then has the same clock offset as that. */
+static bool has_expired(struct varve_db *db, const struct transaction_write *write)
+{
+    const uint64_t expires_ms = unix_expiry_ms(db, write);
+    if (expires_ms == 0)
+        return false;
+    const uint64_t now_ms = varve_store_time_ms(db);
+    return expires_ms <= now_ms && unix_expiry_ms(db, write) <= now_ms;
+}
+
 static enum varve_status read_written(struct transaction *transaction, size_t at,
                                       struct varve_value *ret_value)
 {
     const struct transaction_write *write = &writes_of(transaction)[at];
     if (at < transaction->depends_on)
         transaction->depends_on = at;
-    uint64_t ms = unix_expiry_ms(transaction->db, write);
-    if (write->is_delete || (ms > 0 && ms <= varve_store_time_ms(transaction->db)))
+    if (write->is_delete || has_expired(transaction->db, write))
         return VARVE_NOT_FOUND;
     *ret_value = (struct varve_value){.data = write->value,
                                       .value_bytes = write->value.size,
                                       .revision = TRANSACTION_OWN_REVISION,
-                                      .attributes = write->attributes};
-    ret_value->attributes.expires_at_ms = ms;
+                                      .attributes = write->attributes,
+                                      .same_expiry = write->attributes.expires_at_ms};
+    ret_value->attributes.expires_at_ms = unix_expiry_ms(transaction->db, write);
     work_charge(transaction->work, write->value.size);
     return VARVE_OK;
 }
@@ -600,7 +611,7 @@ enum varve_status transaction_add(struct transaction *transaction, struct varve_
     if (status != VARVE_OK && status != VARVE_NOT_FOUND)
         return status;
     if (status == VARVE_OK) {
-        write.attributes.expires_at_ms = old.attributes.expires_at_ms;
+        write.attributes.expires_at_ms = old.same_expiry;
         if (!digits_read_signed(old.data, &ret_sum->number))
             ret_sum->refusal = SUM_NOT_A_NUMBER;
         else if (amount > 0 ? ret_sum->number > INT64_MAX - amount

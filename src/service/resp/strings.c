@@ -119,7 +119,7 @@ static enum varve_status set_if(struct call *call, struct set_options *options)
         reply_ok(call->reply);
 
     if (options->keeps_ttl)
-        options->expiry.at = old.attributes.expires_at_ms;
+        options->expiry.at = old.same_expiry;
     varve_value_release(&old);
     if (status != VARVE_OK || !writes)
         return status;
@@ -341,7 +341,7 @@ enum varve_status string_setrange(struct call *call)
         return status;
 
     /* A gap before the offset is filled with zeros. An empty part changes nothing, as in Redis. */
-    struct command_expiry expiry = {.at = old.attributes.expires_at_ms};
+    struct command_expiry expiry = {.at = old.same_expiry};
     size_t end = (size_t)at + part.size, size = old.data.size > end ? old.data.size : end;
     uint8_t *text = NULL;
     if (part.size > 0) {
@@ -371,7 +371,7 @@ enum varve_status string_append(struct call *call)
     if (status != VARVE_OK && status != VARVE_NOT_FOUND)
         return status;
     size_t size = old.data.size;
-    struct command_expiry expiry = {.at = old.attributes.expires_at_ms};
+    struct command_expiry expiry = {.at = old.same_expiry};
     uint8_t *text = transaction_allocate(call->transaction, size + more.size);
     if (text != NULL && size > 0)
         memcpy(text, old.data.data, size);

@@ -19,7 +19,7 @@ from harness import SANITIZER_REPORTS, until
 from history import RAW
 from machines import cut_power
 from nemesis import ALWAYS
-from workload import served
+from workload import LASTING_S, served
 
 AT_ONCE = 3
 PATIENCE_S = 4  # a fault that has waited so long for the cluster holds back further ones
@@ -32,7 +32,8 @@ KINDS = {
     "cut_both_ways": (6, ""), "cut_one_way": (6, ""), "cut_one_link": (4, ""),
     "kill_node": (6, "node"), "kill_member": (5, "etcd"), "pause_node": (5, "node"),
     "pause_member": (4, "etcd"), "pause_machine": (2, "node etcd"), "full_disk": (4, "disk"),
-    "failing_disk": (3, "node disk"), "set_clock": (4, "clock"), "power_cut": (5, EVERYTHING),
+    "failing_disk": (3, "node disk"), "set_clock": (4, "all clock"), "power_cut": (5, EVERYTHING),
+    "suspend_machine": (2, "node etcd"), "restart_with_wrong_clock": (2, "all clock node"),
     "power_cut_of_all": (2, "all " + EVERYTHING), "rolling_restart": (1, "all " + EVERYTHING),
     "long_absence": (1, "node disk copies"), "damaged_table": (2, "node disk copies"),
     "kill_during_fetch": (2, "node disk copies"),
@@ -51,6 +52,7 @@ class Mishaps:
         self.errors = []
         self.events = []
         self.victim = self.machines[0]
+        self.uptime_lost_ms = dict.fromkeys(self.machines, 0)
 
     def kinds(self):
         """Those that this site allows."""
@@ -171,10 +173,12 @@ class Mishaps:
         self._last()
         machine.member.start()
 
-    def _pause(self, *programs):
+    def _pause(self, *programs, at_least_s=0, before_resuming=lambda: None):
         for program in programs:
             program.process.send_signal(signal.SIGSTOP)
+        time.sleep(at_least_s)
         self._last()
+        before_resuming()
         for program in programs:
             program.process.send_signal(signal.SIGCONT)
 
@@ -216,21 +220,38 @@ class Mishaps:
 
     # Clocks, disks and power.
 
+    # The keys that Run keeps and counts show whether these expire one early.
+
     def set_clock(self, machine):
-        """That expires nothing, unless a node starts while no other one knows the time."""
-        node, target = machine.node, "/kv/clock/" + machine.name
-        starts = [other.starts for other in self.group.nodes]
-        is_written = self._are_ready(self.machines) and \
-            served(node, "PUT", target + "?ttl=1800", b"", [RAW])
-        node.switches.set("clock_set", self.random.choice((-1, 1)) *
-                          self.random.choice((2, 60, 3600, 3600, 30 * 86400)))
+        machine.node.switches.set("clock_set", self.random.choice((-1, 1)) *
+                                  self.random.choice((2, 60, 3600, 2 * LASTING_S, 30 * 86400)))
         self._last()
-        answer = served(node, "GET", target)
-        node.switches.set("clock_set", 0)
-        if is_written and answer and answer.status == 404 and \
-                starts == [other.starts for other in self.group.nodes]:
-            raise AssertionError("setting a clock has expired a key")
-        self._until(lambda: served(node, "DELETE", target), "the key is deleted")
+        machine.node.switches.set("clock_set", 0)
+
+    def restart_with_wrong_clock(self, machine):
+        """Meanwhile the other nodes are silent, or they restart as well."""
+        others = [other.node for other in self._others(machine)]
+        restarting = [machine.node] + self.random.choice(([], others))
+        self._expect_running(*self.group.nodes)
+        for node in restarting:
+            node.kill()
+        machine.node.switches.set("clock_set", 2 * LASTING_S)
+        for node in restarting:
+            node.start(wait=False)
+        self._pause(*others, at_least_s=2)
+        self._until(lambda: self._expect_running(*others) or self._are_ready(self._others(machine)),
+                    "the other nodes are ready")
+        self._wait_ready(machine)
+        machine.node.switches.set("clock_set", 0)
+
+    def suspend_machine(self, machine):
+        """Like a virtual machine that is migrated: its uptime does not count the pause."""
+        def lose_uptime():
+            self.uptime_lost_ms[machine] += int(1000 * (time.monotonic() - began))
+            machine.node.switches.set("uptime_lost", self.uptime_lost_ms[machine])
+
+        began = time.monotonic()
+        self._pause(*machine.programs, before_resuming=lose_uptime)
 
     def full_disk(self, machine):
         """What the node frees meanwhile is taken as well."""

@@ -25,7 +25,7 @@ from stream import Follower, check_stream
 CLIENTS_PER_NODE = 2
 PAUSE_S = 0.08  # on average
 COUNTERS = 2
-LASTING_S = 5 * 365 * 86400  # a time to live that no setting of clocks uses up
+LASTING_S = 86400  # a time to live that outlasts the test, but not a wrong clock
 BALLAST_KEYS = 60
 REFUSALS = history.REFUSALS | history.FAULT_REFUSALS | {"no_quorum"}
 RESP_REFUSALS = (*history.RESP_REFUSALS, "TRYAGAIN", "ERR no space", "ERR damaged data",
@@ -130,7 +130,8 @@ class Client(history.Client):
 
 def count_by_http(conn, key, adds):
     """Returns the counter's value, REFUSED, or None if the outcome is unknown."""
-    op = {"op": "add", "key": key} if adds else {"op": "get", "key": key, "encoding": "utf8"}
+    op = {"op": "add", "key": key, "ttl": LASTING_S} if adds else \
+        {"op": "get", "key": key, "encoding": "utf8"}
     answer = conn.request("POST", "/kv/batch", {"ops": [op]})
     if answer.json().get("code") in REFUSALS | {"outcome_unknown"}:
         return REFUSED if answer.json()["code"] in REFUSALS else None
@@ -190,7 +191,7 @@ class Run(history.Run):
 
     def _keep(self, node):
         """Writes a key that must stay, or ballast, which makes tables and travels in parts."""
-        ttl = self.random.choice(("", "?ttl=%d" % LASTING_S, "?ttl_ms=%d001" % LASTING_S))
+        ttl = self.random.choice(("", "?ttl=%d" % LASTING_S, "?ttl_ms=%d000" % LASTING_S))
         if self.random.random() < 0.5:
             size = 150000 if self.random.random() < 0.03 else self.random.randrange(8000)
             served(node, "PUT", "/kv/ballast/%d%s" % (self.random.randrange(BALLAST_KEYS), ttl),
@@ -286,6 +287,15 @@ def read_store(node):
     return None
 
 
+def check_expiries(items, kept):
+    """The `kept` keys that expire have one time to live. So a later one must not expire sooner."""
+    expiries = [(items[key].get("expires_at_ms", 1000 * items[key]["expires_at"]), key)
+                for key in sorted(kept, key=kept.get) if "expires_at" in items[key]]
+    for earlier, later in itertools.pairwise(expiries):
+        if later[0] < earlier[0]:
+            raise Violation("a key expires early: %s after %s" % (later, earlier))
+
+
 def check_stores(nodes, kept):
     """Raises Violation unless all stores are equal and have the `kept` keys. Nobody may write.
     After clocks were set, nodes need a moment to agree on the wall-clock time of an expiry."""
@@ -295,12 +305,14 @@ def check_stores(nodes, kept):
         first, *others = (until(lambda node=node: read_store(node), "a scan") for node in nodes)
         lost = [key for key in kept if first.get(key, {}).get("revision") != kept[key]]
         if lost:
-            raise Violation("acknowledged writes are lost: %s" % lost[:10])
+            raise Violation("acknowledged writes are lost, or have expired early: %s" % lost[:10])
         differences[:] = [(first.get(key), other.get(key)) for other in others
                           for key in first.keys() | other.keys()
                           if first.get(key) != other.get(key)]
         if differences:
             time.sleep(1)
+        else:
+            check_expiries(first, kept)
         return not differences
 
     try:

@@ -367,7 +367,6 @@ static void node_disturb(struct node *node)
     case 2:
         crash_env_set_wall_ms(node->crash, BEGIN_MS + below(2000000) - 1000000);
         crash_env_pass_ms(node->crash, below(100000));
-        varve_replica_clock_resume(node->db);
         ck_assert_uint_ge(varve_replica_clock_ms(node->db, &clock_offset_ms),
                           position_of(node).time_ms);
         break;

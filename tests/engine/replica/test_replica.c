@@ -229,9 +229,41 @@ TEST(setting_the_wall_clock_expires_nothing_and_clock_offsets_converge)
     crash_env_pass_ms(f.crash, 5000);
     reopen(&f);
     ck_assert_uint_eq(position().time_ms, stored_ms);
-    varve_replica_clock_resume(f.db);
+    const struct varve_time_estimates estimates = varve_replica_estimate_time(f.db);
+    ck_assert_uint_eq(estimates.by_uptime_ms, stored_ms);
+    ck_assert_uint_eq(estimates.by_wall_clock_ms, stored_ms + 5010);
+    ck_ok(entry_apply(estimates.by_wall_clock_ms, 0, 0));
     ck_assert_uint_eq(varve_replica_clock_ms(f.db, &clock_offset_ms), stored_ms + 5010);
     ck_assert_int_eq(clock_offset_ms, -3599990);
+}
+
+static void expect_expiry_at(const char *key, uint64_t time_ms)
+{
+    ck_ok(entry_apply(time_ms - 1, 0, 0));
+    rig_expect(f.db, key, "v");
+    ck_ok(entry_apply(time_ms, 0, 0));
+    rig_expect(f.db, key, NULL);
+}
+
+TEST(a_time_to_live_counts_from_its_entry)
+{
+    const struct varve_attributes lock = {.expires_at_ms = varve_expiry_after_ms(f.db, 10000)};
+    ck_ok(entry_apply(WALL_MS + 60000, 0, 0)); /* this machine's clock has stood still */
+    ck_ok(varve_batch_put_with(batch, S("lock"), S("v"), &lock));
+    ck_ok(propose());
+    expect_expiry_at("lock", WALL_MS + 70000);
+}
+
+TEST(an_expiry_is_kept_while_the_wall_clock_is_set)
+{
+    struct varve_value old = {0};
+    put("a", 10000);
+    ck_ok(varve_get_with(f.db, S("a"), NULL, VARVE_GET_NO_VALUE, &old));
+    crash_env_set_wall_ms(f.crash, WALL_MS + 3600000);
+    ck_ok(varve_batch_put_with(batch, S("a"), S("v"),
+                               &(struct varve_attributes){.expires_at_ms = old.same_expiry}));
+    ck_ok(propose());
+    expect_expiry_at("a", WALL_MS + 10000);
 }
 
 TEST(a_follower_resumes_after_a_power_cut)
