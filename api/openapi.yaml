@@ -1061,15 +1061,16 @@ paths:
       tags: [service]
       operationId: health
       security: []
-      summary: Whether requests are served
-      description: For people and load balancers.
+      summary: Whether reads and writes are served
+      description: For people and monitoring. If not, `reason` names the cause.
       parameters: &plainParameters
         - $ref: '#/components/parameters/requestId'
       responses: &healthResponses
         '200':
           description: |
             They are. With `damaged` reads of some keys fail, as 500 `corruption`, and all else is
-            served: `reason` names the cure.
+            served: `reason` names the cure. `/health/ready` also has the states in which only
+            writes fail: `read_only`, `no_space` and `stalled`.
           headers:
             X-Request-Id: {$ref: '#/components/headers/RequestId'}
           content:
@@ -1102,8 +1103,10 @@ paths:
       tags: [service]
       operationId: healthReady
       security: []
-      summary: Whether requests are served, for probes
-      description: As `/health`.
+      summary: Whether reads are served, for load balancers
+      description: |
+        Has the body of `/health`, but is 200 as long as reads are served. So a server with a full
+        disk still gets the reads, and the deletes that make room.
       parameters: *plainParameters
       responses: *healthResponses
   /health/live:

@@ -149,7 +149,7 @@ groups:
         labels: {severity: critical}
         annotations:
           summary: '{{ $labels.instance }} cannot reach the log, and serves only stale reads'
-          description: If all nodes say so, etcd has no quorum or raises an alarm. Else see its network.
+          description: Its /health names the cause. If all nodes say so, look at etcd first.
       - alert: VarveNodeMissing
         expr: varve_cluster_nodes - varve_cluster_nodes_ready > 0 and varve_cluster_ready == 1
         for: 5m

@@ -45,8 +45,8 @@ VARVE_API VARVE_MUST_CHECK enum varve_status varve_replica_leave(const char *pat
 VARVE_API bool varve_replica_position(struct varve_db *db, struct varve_position *ret_applied,
                                       struct varve_position *ret_synced);
 
-/* Makes the applied position durable. The store still counts as idle. For the thread that applies.
- * Fails like varve_apply. */
+/* Makes the applied position durable. The store still counts as idle. Entries can be applied
+ * meanwhile. Fails like varve_apply. */
 VARVE_API VARVE_MUST_CHECK enum varve_status varve_replica_sync(struct varve_db *db);
 
 /* The node's clock, for new entries: store time that runs by uptime alone from the stored log time,

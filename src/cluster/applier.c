@@ -4,6 +4,8 @@
  * 2. It starts a watch at the head, reads what lies before that, and follows the watch.
  * 3. If it falls behind, it ends the watch and begins again.
  * There is no queue between etcd and the store: the connection's flow control is one.
+ *
+ * A second thread, the syncer, makes durable what has been applied.
  */
 #include <stdio.h>
 #include <stdlib.h>
@@ -35,10 +37,10 @@ struct applier {
     struct varve_db *db;
     struct varve_position position;
     uint64_t origin_revision;
-    uint64_t progress_ms, synced_ms; /* when it last got on; when it last synced */
-    uint64_t head;                   /* the newest revision that it knows of */
-    struct buf batches;              /* an array of struct varve_applied, which own their batches */
-    enum varve_status event_status;  /* of the last entry that the watch has brought */
+    uint64_t progress_ms;           /* when it last got on */
+    uint64_t head;                  /* the newest revision that it knows of */
+    struct buf batches;             /* an array of struct varve_applied, which own their batches */
+    enum varve_status event_status; /* of the last entry that the watch has brought */
     struct upload uploads[CLUSTER_NODES_MAX];
     size_t upload_count;
     uint64_t part_bytes; /* read since the last entry was published */
@@ -195,20 +197,26 @@ static void free_batches(struct applier *applier, size_t count, size_t bytes)
 
 /* Applying */
 
-static enum varve_status sync_if_due(struct applier *applier)
+static void note_failure(struct cluster *cluster, enum varve_status status)
 {
-    uint64_t now_ms = monotonic_ms();
-    if (now_ms < applier->synced_ms + SYNC_EVERY_MS)
-        return VARVE_OK;
-    applier->synced_ms = now_ms;
-    struct varve_position synced = {0};
-    varve_replica_position(applier->db, NULL, &synced);
-    enum varve_status status =
-        synced.version < applier->position.version ? varve_replica_sync(applier->db) : VARVE_OK;
-    if (status == VARVE_OK || may_pass(status)) /* until it passes, etcd keeps more of the log */
-        return VARVE_OK;
-    return node_end(applier->cluster, VARVE_CORRUPT, "cannot sync the store: %s",
-                    status_reason(status));
+    mutex_lock(&cluster->mu.lock);
+    cluster->mu.apply_failure = status;
+    mutex_unlock(&cluster->mu.lock);
+}
+
+/* A node is ready once its newest entry, with a time, has come back soon enough. */
+static void note_own_entry_locked(struct applier *applier, const struct log_entry *entry,
+                                  const Record__Entry *record, bool has_time)
+{
+    struct cluster *cluster = applier->cluster;
+    cluster->mu.applied.number = record->number;
+    cluster->mu.applied.revision = entry->revision;
+    cluster->mu.applied.sent_ms = record->sent_ms;
+
+    const bool is_prompt =
+        applier->progress_ms <= record->sent_ms + cluster->options.timeout_ms / 2;
+    if (has_time && is_prompt && record->number == cluster->mu.queue.in_flight.number)
+        node_set_state_locked(cluster, CLUSTER_READY);
 }
 
 /* Tells the other threads and the waiting requests that an entry has been applied. */
@@ -229,15 +237,10 @@ static void publish(struct applier *applier, const struct log_entry *entry,
         clock_note_applied(&cluster->mu.clock, record, is_own, time_before_ms,
                            applier->progress_ms);
 
-    /* A node is ready once its newest entry, with a time, has come back through the log. */
-    if (is_own) {
-        cluster->mu.applied.number = record->number;
-        cluster->mu.applied.revision = entry->revision;
-        cluster->mu.applied.at_ms = applier->progress_ms;
-        if (clock_time_of_entry(record, time_before_ms) != 0 &&
-            record->number == cluster->mu.queue.in_flight.number)
-            node_set_state_locked(cluster, CLUSTER_READY);
-    }
+    if (is_own)
+        note_own_entry_locked(applier, entry, record,
+                              clock_time_of_entry(record, time_before_ms) != 0);
+    cluster->mu.apply_failure = VARVE_OK;
 
     /* The next entry may be due now, or writes may no longer have to give way. */
     if (is_own || had_contender || !knew_time)
@@ -275,10 +278,11 @@ static enum varve_status apply(struct applier *applier, const struct log_entry *
             applier->position = position;
             applier->progress_ms = monotonic_ms();
             publish(applier, entry, record, time_before_ms);
-            return sync_if_due(applier);
+            return VARVE_OK;
         }
         if (!may_pass(status))
             return give_up(applier, entry, status, "apply");
+        note_failure(applier->cluster, status);
         node_warn(applier->cluster, "cannot apply entry %" PRIu64 " of the log yet: %s",
                   entry->version, status_reason(status));
         if (!node_sleep(applier->cluster, RETRY_MS))
@@ -368,7 +372,7 @@ static enum varve_status follow_watch(struct applier *applier, struct grpc_call 
         if (status == VARVE_BUSY && applier->event_status == VARVE_OK)
             status = is_watch_silent(applier)
                          ? grpc_fail(channel, VARVE_BUSY, "its watch has fallen silent")
-                         : sync_if_due(applier);
+                         : VARVE_OK;
     }
     return status;
 }
@@ -415,6 +419,7 @@ static void replace_store(struct applier *applier)
     log_write(&cluster->options.log, VARVE_LOG_WARNING,
               "etcd has trimmed the log after entry %" PRIu64 ", so this node needs a peer's store",
               applier->position.version);
+    note_failure(cluster, VARVE_HISTORY_GONE);
     if (node_fetch(cluster, false))
         node_end(cluster, VARVE_HISTORY_GONE, "this node is too far behind to follow the log");
 }
@@ -442,5 +447,22 @@ void *applier_main(void *context)
     free_uploads(&applier, "", UINT64_MAX);
     free_batches(&applier, SIZE_MAX, 0);
     buf_deinit(&applier.batches);
+    return NULL;
+}
+
+void *syncer_main(void *context)
+{
+    struct cluster *cluster = context;
+    struct varve_db *db = atomic_load(&cluster->db);
+    while (node_sleep(cluster, SYNC_EVERY_MS)) {
+        struct varve_position applied = {0}, synced = {0};
+        varve_replica_position(db, &applied, &synced);
+        const enum varve_status status =
+            synced.version < applied.version ? varve_replica_sync(db) : VARVE_OK;
+
+        /* Until a failure passes, etcd keeps more of the log. */
+        if (status != VARVE_OK && !may_pass(status))
+            node_end(cluster, VARVE_CORRUPT, "cannot sync the store: %s", status_reason(status));
+    }
     return NULL;
 }

@@ -127,7 +127,7 @@ static void *timer_main(void *context)
         if (finished.first != NULL)
             cond_signal(&cluster->mu.proposer_wake);
         if (cluster_state(cluster) == CLUSTER_READY &&
-            now_ms > cluster->mu.applied.at_ms + cluster->options.timeout_ms)
+            now_ms > cluster->mu.applied.sent_ms + cluster->options.timeout_ms)
             node_set_state_locked(cluster, CLUSTER_CUT_OFF);
         mutex_unlock(&cluster->mu.lock);
         requests_deliver(&finished);
@@ -142,7 +142,9 @@ static void start_thread(struct cluster *cluster, enum node_thread which)
         const char *name;
     } threads[NODE_THREADS] = {[NODE_PROPOSER] = {proposer_main, "cluster-propose"},
                                [NODE_APPLIER] = {applier_main, "cluster-apply"},
+                               [NODE_SYNCER] = {syncer_main, "cluster-sync"},
                                [NODE_KEEPER] = {keeper_main, "cluster-keep"},
+                               [NODE_RESOLVER] = {resolver_main, "cluster-resolve"},
                                [NODE_TIMER] = {timer_main, "cluster-timer"}};
     if (cluster->thread_runs[which])
         return;
@@ -262,6 +264,7 @@ enum varve_status cluster_open(struct cluster *cluster, const struct varve_optio
                                struct varve_db **ret_db, struct varve_error *ret_error)
 {
     struct varve_db *db = NULL;
+    start_thread(cluster, NODE_RESOLVER);
     enum varve_status status = open_store(cluster, options, false, &db, ret_error);
     if (status == VARVE_NOT_FOUND ||
         (status == VARVE_OK && !varve_replica_position(db, NULL, NULL)))
@@ -305,7 +308,7 @@ static enum varve_status prepare(struct cluster *cluster, struct varve_write_req
         return VARVE_OK;
     enum varve_status status =
         varve_batch_encode(atomic_load(&cluster->db), request->batch, &proposal);
-    if (status == VARVE_OK && proposal.has_puts && atomic_load(&cluster->refuses_puts))
+    if (status == VARVE_OK && proposal.has_puts && cluster_why_no_puts(cluster) != NULL)
         return status_raise(VARVE_NO_SPACE);
     queue_prepare(request, &proposal);
     return status;
@@ -404,7 +407,7 @@ void cluster_stats_read(struct cluster *cluster, struct cluster_stats *ret_stats
         ret_stats->lag_entries =
             max_u64(ret_stats->lag_entries, left_of(nodes[i].version, applied.version));
     }
-    ret_stats->puts_refused = atomic_load(&cluster->refuses_puts);
+    ret_stats->puts_refused = cluster_why_no_puts(cluster) != NULL;
     ret_stats->member_changes = atomic_load(&cluster->member_index);
     ret_stats->fetched_bytes = atomic_load(&cluster->fetched_bytes);
 }

@@ -47,7 +47,7 @@ enum cluster_state {
     CLUSTER_FETCHING,    /* it downloads a peer's store */
     CLUSTER_CATCHING_UP, /* it applies the log, and waits to learn the time */
     CLUSTER_READY,
-    CLUSTER_CUT_OFF, /* it was ready, but has applied no entry of its own for `timeout_ms` */
+    CLUSTER_CUT_OFF, /* it was ready, but its entries do not come back within `timeout_ms` */
     CLUSTER_STATES
 };
 const char *cluster_state_name(enum cluster_state state);
@@ -81,6 +81,10 @@ void cluster_join(struct cluster *cluster);
 void cluster_free(struct cluster *cluster); /* after cluster_join; accepts NULL */
 
 enum cluster_state cluster_state(struct cluster *cluster);
+/* These return a static text with the cause and the operator's next step, or NULL if the node is
+ * ready, or takes puts. */
+const char *cluster_why_not_ready(struct cluster *cluster);
+const char *cluster_why_no_puts(struct cluster *cluster);
 
 /*
  * VARVE_OK while the node continues. Otherwise it has stopped by itself, and `ret_error` says why:

@@ -329,16 +329,17 @@ static enum varve_status tls_handshake(struct grpc_channel *channel,
 }
 
 /* On success the caller owns `channel->fd`. */
-static enum varve_status socket_connect(struct grpc_channel *channel, const struct addrinfo *to,
+static enum varve_status socket_connect(struct grpc_channel *channel, const struct grpc_socket *to,
                                         uint64_t until_ms)
 {
-    channel->fd = socket(to->ai_family, SOCK_STREAM | SOCK_NONBLOCK | SOCK_CLOEXEC, 0);
+    channel->fd = socket(to->address.ss_family, SOCK_STREAM | SOCK_NONBLOCK | SOCK_CLOEXEC, 0);
     if (channel->fd < 0)
         return grpc_fail(channel, VARVE_IO, "cannot create a socket: %s", strerror(errno));
     int one = 1;
     setsockopt(channel->fd, IPPROTO_TCP, TCP_NODELAY, &one, sizeof one); /* only affects speed */
     enum varve_status status = VARVE_OK;
-    int error = connect(channel->fd, to->ai_addr, to->ai_addrlen) == 0 ? 0 : errno;
+    int error =
+        connect(channel->fd, (const struct sockaddr *)&to->address, to->size) == 0 ? 0 : errno;
     socklen_t size = sizeof error;
     if (error == EINPROGRESS)
         status = wait_for_socket(channel, POLLOUT, until_ms);
@@ -387,20 +388,33 @@ enum varve_status grpc_attach(struct grpc_channel *channel, const struct grpc_ad
     return grpc_no_memory(channel);
 }
 
-enum varve_status grpc_connect(struct grpc_channel *channel, const struct grpc_address *address,
-                               const struct grpc_tls_files *files, uint64_t wait_ms)
+const char *grpc_resolve(const struct grpc_address *address, struct grpc_sockets *ret_sockets)
 {
     const struct addrinfo hints = {.ai_socktype = SOCK_STREAM, .ai_flags = AI_NUMERICSERV};
     struct addrinfo *found = NULL;
-    grpc_close(channel);
-    int code = getaddrinfo(address->host, address->port, &hints, &found);
+    const int code = getaddrinfo(address->host, address->port, &hints, &found);
     if (code != 0)
-        return grpc_fail(channel, VARVE_IO, "cannot resolve the name: %s", gai_strerror(code));
-    enum varve_status status = VARVE_IO;
-    for (const struct addrinfo *to = found;
-         to != NULL && (status == VARVE_IO || status == VARVE_BUSY); to = to->ai_next)
-        status = socket_connect(channel, to, monotonic_ms() + wait_ms);
+        return gai_strerror(code);
+
+    ret_sockets->count = 0;
+    for (const struct addrinfo *one = found; one != NULL && ret_sockets->count < GRPC_SOCKETS_MAX;
+         one = one->ai_next) {
+        struct grpc_socket *to = &ret_sockets->at[ret_sockets->count++];
+        to->size = one->ai_addrlen;
+        memcpy(&to->address, one->ai_addr, to->size);
+    }
     freeaddrinfo(found);
+    return NULL;
+}
+
+enum varve_status grpc_connect(struct grpc_channel *channel, const struct grpc_address *address,
+                               const struct grpc_sockets *sockets,
+                               const struct grpc_tls_files *files, uint64_t wait_ms)
+{
+    grpc_close(channel);
+    enum varve_status status = VARVE_IO;
+    for (size_t i = 0; i < sockets->count && (status == VARVE_IO || status == VARVE_BUSY); i++)
+        status = socket_connect(channel, &sockets->at[i], monotonic_ms() + wait_ms);
     if (status == VARVE_OK)
         status = grpc_attach(channel, address, channel->fd);
     if (status == VARVE_OK && address->has_tls)

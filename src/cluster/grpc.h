@@ -13,6 +13,7 @@
 #include <gnutls/gnutls.h>
 #include <nghttp2/nghttp2.h>
 #include <protobuf-c/protobuf-c.h>
+#include <sys/socket.h>
 
 #include "base/buf.h"
 
@@ -29,6 +30,21 @@ struct grpc_address {
 
 /* Parses http://HOST:PORT or https://HOST:PORT. */
 bool grpc_address_parse(struct varve_slice url, struct grpc_address *ret_address);
+
+#define GRPC_SOCKETS_MAX 8u
+
+/* The first socket addresses that a host's name stands for. */
+struct grpc_sockets {
+    size_t count;
+    struct grpc_socket {
+        struct sockaddr_storage address;
+        socklen_t size;
+    } at[GRPC_SOCKETS_MAX];
+};
+
+/* Takes as long as the system's resolver needs. Returns NULL, or a static text that says why it has
+ * failed; `ret_sockets` is then unchanged. Thread safe. */
+const char *grpc_resolve(const struct grpc_address *address, struct grpc_sockets *ret_sockets);
 
 /* Paths of PEM files; "": the system's CAs, and no client certificate. They are read for
  * each connection, so they can be renewed at any time. */
@@ -66,11 +82,11 @@ struct grpc_channel {
 
 /* Deadlines are times of monotonic_ms. */
 
-/* Closes the present connection, if any, and opens a new one. Borrows `address`. Each address of
- * the host gets `wait_ms`, and so does TLS. The name takes as long as the system's resolver needs.
- */
+/* Closes the present connection, if any, and opens a new one. Borrows `address`. Each of `sockets`
+ * gets `wait_ms`, and so does TLS. */
 MUST_CHECK enum varve_status grpc_connect(struct grpc_channel *channel,
                                           const struct grpc_address *address,
+                                          const struct grpc_sockets *sockets,
                                           const struct grpc_tls_files *files, uint64_t wait_ms);
 /* Speaks plain HTTP/2 on a connected, non-blocking socket, which the channel then owns. */
 MUST_CHECK enum varve_status grpc_attach(struct grpc_channel *channel,

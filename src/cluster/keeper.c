@@ -128,18 +128,18 @@ static void check_room(struct keeper *keeper)
     bool is_disk_full =
         env_space(env_posix(), cluster->options.data_dir, &free_bytes, &total_bytes) == VARVE_OK &&
         free_bytes < min_u64(total_bytes / DISK_FULL_DIVISOR, DISK_FULL_BYTES_MAX);
-    bool is_log_full = keeper->log_bytes > log_bytes_limit(cluster);
-    bool refuses = is_disk_full || is_log_full;
-    if (atomic_exchange(&cluster->refuses_puts, refuses) == refuses)
+    enum node_refusal refusal = NODE_TAKES_PUTS;
+    if (is_disk_full)
+        refusal = NODE_DISK_IS_FULL;
+    else if (keeper->log_bytes > log_bytes_limit(cluster))
+        refusal = NODE_LOG_IS_FULL;
+    if (atomic_exchange(&cluster->refusal, refusal) == (int)refusal)
         return;
 
-    const char *news = "accepting puts again";
-    if (is_disk_full)
-        news = "refusing puts: the disk is nearly full";
-    else if (is_log_full)
-        news = "refusing puts: etcd holds over four times etcd_keep_bytes, because fewer than two "
-               "nodes keep up; start or forget the others";
-    log_write(&cluster->options.log, refuses ? VARVE_LOG_WARNING : VARVE_LOG_INFO, "%s", news);
+    if (refusal == NODE_TAKES_PUTS)
+        log_write(&cluster->options.log, VARVE_LOG_INFO, "accepting puts again");
+    else
+        log_write(&cluster->options.log, VARVE_LOG_WARNING, "%s", cluster_why_no_puts(cluster));
 }
 
 /* Moves the node back to the nearest member once that has a quorum again. */

@@ -291,6 +291,11 @@ enum varve_status log_propose(struct grpc_channel *channel, const struct log_pro
     return status;
 }
 
+bool log_is_over_quota(const struct grpc_channel *channel)
+{
+    return strstr(channel->error, "database space exceeded") != NULL;
+}
+
 enum varve_status log_forget(struct grpc_channel *channel, const char *node, uint64_t fence,
                              uint64_t until_ms)
 {

@@ -51,6 +51,9 @@ MUST_CHECK enum varve_status log_propose(struct grpc_channel *channel,
                                          const struct log_proposal *proposal, uint64_t until_ms,
                                          struct log_fence *ret_fence);
 
+/* True if the channel's last call has failed because etcd has reached its quota. */
+bool log_is_over_quota(const struct grpc_channel *channel);
+
 /* Reading */
 
 struct log_entry {

@@ -12,6 +12,8 @@
 #define PAUSE_MS 10u /* for each failure in a row */
 #define PAUSE_MS_MAX 100u
 #define FETCH_PAUSE_MS 200u
+#define RESOLVE_EVERY_MS 30000u
+#define RESOLVE_PAUSE_MS 1000u
 
 const char *cluster_state_name(enum cluster_state state)
 {
@@ -131,6 +133,40 @@ static const struct grpc_address *member_of(const struct link *link)
     return &link->cluster->members[link->member_index % link->cluster->member_count];
 }
 
+/* Looks up a member's name. If that fails, the member keeps its last addresses. */
+static const char *resolve(struct cluster *cluster, size_t member, struct grpc_sockets *ret_sockets)
+{
+    const char *failure = grpc_resolve(&cluster->members[member], ret_sockets);
+    if (failure != NULL)
+        return failure;
+    mutex_lock(&cluster->mu.lock);
+    cluster->mu.sockets[member] = *ret_sockets;
+    mutex_unlock(&cluster->mu.lock);
+    return NULL;
+}
+
+void *resolver_main(void *context)
+{
+    struct cluster *cluster = context;
+    uint64_t member_index = 0, due_ms = 0;
+    do {
+        /* A member that has failed may have a new address. */
+        if (member_index == atomic_load(&cluster->member_index) && monotonic_ms() < due_ms)
+            continue;
+        member_index = atomic_load(&cluster->member_index);
+        due_ms = monotonic_ms() + RESOLVE_EVERY_MS;
+
+        for (size_t i = 0; i < cluster->member_count && !node_stops(cluster); i++) {
+            struct grpc_sockets sockets;
+            const char *failure = resolve(cluster, i, &sockets);
+            if (failure != NULL)
+                node_warn(cluster, "cannot resolve %s, so its last addresses stay in use: %s",
+                          cluster->members[i].host, failure);
+        }
+    } while (node_sleep(cluster, RESOLVE_PAUSE_MS));
+    return NULL;
+}
+
 /* A stray member says nothing about the cluster, so it is passed over like one that is down. If
  * most are strays, the log is gone; to a node that starts, the proposer then says why. */
 enum varve_status link_connect_to(struct link *link, size_t member, uint64_t wait_ms)
@@ -139,9 +175,16 @@ enum varve_status link_connect_to(struct link *link, size_t member, uint64_t wai
     struct grpc_channel *channel = &link->channel;
     mutex_lock(&cluster->mu.lock);
     uint64_t history = cluster->mu.history;
+    struct grpc_sockets sockets = cluster->mu.sockets[member];
     mutex_unlock(&cluster->mu.lock);
+
+    /* A connection waits for the name server only if that has never answered. */
+    const char *failure = sockets.count == 0 ? resolve(cluster, member, &sockets) : NULL;
+    if (failure != NULL)
+        return grpc_fail(channel, VARVE_IO, "cannot resolve the name: %s", failure);
+
     enum varve_status status =
-        grpc_connect(channel, &cluster->members[member], &cluster->tls_files, wait_ms);
+        grpc_connect(channel, &cluster->members[member], &sockets, &cluster->tls_files, wait_ms);
     if (status != VARVE_OK || history == 0)
         return status;
     status = log_check_origin(channel, history, monotonic_ms() + wait_ms);

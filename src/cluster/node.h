@@ -18,7 +18,18 @@
 #define NODE_CALL_MS 2000u /* the deadline of calls that no request waits for */
 #define NODE_WAIT_MS_MIN 250u
 
-enum node_thread { NODE_PROPOSER, NODE_APPLIER, NODE_KEEPER, NODE_TIMER, NODE_THREADS };
+enum node_thread {
+    NODE_PROPOSER,
+    NODE_APPLIER,
+    NODE_SYNCER,
+    NODE_KEEPER,
+    NODE_RESOLVER,
+    NODE_TIMER,
+    NODE_THREADS
+};
+
+/* Why a node refuses puts. */
+enum node_refusal { NODE_TAKES_PUTS, NODE_DISK_IS_FULL, NODE_LOG_IS_FULL };
 
 struct cluster {
     struct cluster_options options;
@@ -32,7 +43,7 @@ struct cluster {
     _Atomic(struct varve_db *) db; /* NULL until the replica is open */
     _Atomic int state;             /* enum cluster_state; written under the lock */
     atomic_bool stops;             /* written under the lock */
-    atomic_bool refuses_puts;
+    _Atomic int refusal;           /* enum node_refusal */
     _Atomic uint64_t member_index; /* only grows; modulo `member_count`, the member in use */
     _Atomic uint64_t wait_ms;      /* how long a member has for an entry */
     _Atomic uint64_t fetched_bytes;
@@ -45,15 +56,22 @@ struct cluster {
         struct queue queue;
         struct varve_error end;
         uint64_t warned_ms;
+        struct grpc_sockets sockets[NODE_MEMBERS_MAX]; /* the last addresses of each member */
+
+        /* What may keep the node from being ready. */
+        bool is_resending;               /* the last attempt to send an entry has failed */
+        bool is_etcd_full;               /* because etcd has reached its quota */
+        enum varve_status apply_failure; /* why the applier is stuck, or VARVE_OK */
 
         uint64_t history;         /* of the store's log, or of the origin; 0: not known yet */
         uint64_t origin_revision; /* 0 until the origin has been checked */
         unsigned strays; /* a bit for each member found without that history since one had it */
-        /* This process's last entry that is known to be in the log; the last one that is applied.
-         */
-        struct {
+        struct {         /* this process's last entry that is known to be in the log */
             uint64_t number, revision, at_ms;
-        } committed, applied;
+        } committed;
+        struct { /* its last entry that is applied */
+            uint64_t number, revision, sent_ms;
+        } applied;
 
         struct node_clock clock;
 
@@ -114,7 +132,9 @@ bool node_fetch(struct cluster *cluster, bool downloads);
 /* The main functions of the threads; `cluster` is a struct cluster. */
 void *proposer_main(void *cluster);
 void *applier_main(void *cluster);
+void *syncer_main(void *cluster);
 void *keeper_main(void *cluster);
+void *resolver_main(void *cluster);
 
 /* The revision up to which the log may be trimmed, by the rule in README.md. `*majority` is what
  * two nodes had synced at the previous call, and is updated. 0: trim nothing. */

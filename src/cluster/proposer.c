@@ -162,6 +162,7 @@ static enum varve_status encode(struct proposer *proposer)
     entry.boot = record.boot = cluster->boot;
     entry.number = record.number = proposer->number;
     entry.node = (char *)cluster->options.node_name;
+    entry.sent_ms = proposer->sent_ms;
     set_time(cluster, &applied, &entry);
     entry.batches = (Record__Batch **)(void *)proposer->list.data;
     entry.n_batches = count;
@@ -187,7 +188,13 @@ static enum varve_status encode(struct proposer *proposer)
 /* If all members keep timing out, they are slow rather than gone, and get more time. */
 static void attempt_failed(struct proposer *proposer, enum varve_status status)
 {
-    _Atomic uint64_t *wait_ms = &proposer->cluster->wait_ms;
+    struct cluster *cluster = proposer->cluster;
+    _Atomic uint64_t *wait_ms = &cluster->wait_ms;
+    mutex_lock(&cluster->mu.lock);
+    cluster->mu.is_resending = true;
+    cluster->mu.is_etcd_full = log_is_over_quota(&proposer->link.channel);
+    mutex_unlock(&cluster->mu.lock);
+
     link_failed(&proposer->link, status);
     if (status == VARVE_BUSY && ++proposer->timeouts >= TIMEOUTS_BEFORE_DOUBLING)
         atomic_store(wait_ms, min_u64(2 * atomic_load(wait_ms), WAIT_MS_MAX));
@@ -278,6 +285,7 @@ static void note_committed(struct proposer *proposer, uint64_t revision)
     cluster->mu.committed.number = proposer->number;
     cluster->mu.committed.revision = revision;
     cluster->mu.committed.at_ms = monotonic_ms();
+    cluster->mu.is_resending = cluster->mu.is_etcd_full = false;
     cluster->mu.stats.entries_proposed++;
     mutex_unlock(&cluster->mu.lock);
 }

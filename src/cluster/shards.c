@@ -13,7 +13,7 @@
 #include "cluster/grpc.h"
 #include "os/sync.h"
 
-#define ROUND_MS 1000u    /* of a monitor, and its time limit for /health */
+#define ROUND_MS 1000u    /* of a monitor, and its time limit for /health/ready */
 #define MAP_WAIT_MS 2000u /* a map comes after a barrier */
 #define IMPORT_ROUND_MS 200u
 #define TICK_MS 100u
@@ -252,7 +252,7 @@ static enum varve_status get(struct monitor *monitor, unsigned node, const char 
 static void check_health(struct monitor *monitor, unsigned node)
 {
     struct shards *shards = monitor->shards;
-    const uint32_t is_down = get(monitor, node, "/health", ROUND_MS) != VARVE_OK;
+    const uint32_t is_down = get(monitor, node, "/health/ready", ROUND_MS) != VARVE_OK;
     mutex_lock(&shards->mu.lock);
     uint32_t *down = &shards->mu.down[monitor->index];
     if (is_same_group(&monitor->group, &shards->mu.placement->map.groups[monitor->index]))

@@ -1,12 +1,15 @@
 """Nodes of a cluster over one etcd, all on loopback. For faults of machines and links, see
 machines/machines.py."""
 
+import os
 import shutil
 import ssl
 import tempfile
+import unittest
 
 from etcd import EtcdProcess, etcd_path
 from harness import Daemon, ProtocolError, b64, free_port, make_certificate
+from nemesis import Switches
 from resp import Resp
 
 
@@ -52,6 +55,20 @@ class Node(Daemon):
                       "--peer-url=http://127.0.0.1:%d" % self.port,
                       "--resp-listen=127.0.0.1:%d" % self.resp_port,
                       "--cluster-create=" + ("true" if name == "a" else "false")]
+
+    def with_faults(self):
+        """Preloads faults.c from the next start on. `switches` then makes system calls fail."""
+        if not os.environ.get("FAULTS"):
+            raise unittest.SkipTest("the environment variable FAULTS names no fault library")
+        self.switches = Switches(self.dir)
+        self.env |= self.switches.env()
+        return self
+
+    def health(self):
+        """(status of /health, status of /health/ready, reason)"""
+        answer = self.request("GET", "/health")
+        return (answer.status, self.request("GET", "/health/ready").status,
+                answer.json().get("reason", ""))
 
     def resp(self):
         return Resp(self.resp_port)

@@ -12,6 +12,7 @@
 #include <dlfcn.h>
 #include <errno.h>
 #include <fcntl.h>
+#include <netdb.h>
 #include <stdarg.h>
 #include <stdatomic.h>
 #include <stdbool.h>
@@ -40,6 +41,7 @@ enum kind {
     CLOCK_JUMPS,  /* the wall clock jumps ahead by a minute whenever it is read */
     CLOCK_SET,    /* the wall clock is off by `per_million` seconds, as a signed number */
     UPTIME_LOST,  /* the uptime is behind by `per_million` milliseconds */
+    NAME_FAILS,   /* getaddrinfo fails with EAI_AGAIN */
     KINDS,
 };
 
@@ -209,6 +211,13 @@ int fstatvfs64(int fd, struct statvfs64 *fs)
 {
     NEXT(fstatvfs64);
     return without_blocks(next(fd, fs), fs);
+}
+
+int getaddrinfo(const char *name, const char *port, const struct addrinfo *hints,
+                struct addrinfo **ret_found)
+{
+    NEXT(getaddrinfo);
+    return strikes(NAME_FAILS, -1) ? EAI_AGAIN : next(name, port, hints, ret_found);
 }
 
 int clock_gettime(clockid_t id, struct timespec *now)

@@ -340,9 +340,11 @@ static enum varve_status label_commit_locked(struct commit_write *write, struct 
     struct core *core = write->env.core;
     struct wal_set *wal = write->wal;
     struct version_set *versions = wal->versions;
-    const struct varve_position before = core_position(core);
+    struct varve_position before = {0};
 
     enum varve_status status = commit_write_position_locked(write, &before);
+    if (status == VARVE_OK && wal_sync_segment(core, &wal->writer) != VARVE_OK)
+        status = status_raise(VARVE_OUTCOME_UNKNOWN);
     if (status == VARVE_OK)
         status = write_room_rotate_locked(write->room);
     if (status == VARVE_OK)
@@ -446,11 +448,13 @@ enum varve_status replica_apply(struct replication *replica, struct varve_positi
 enum varve_status replica_sync(struct replication *replica)
 {
     struct wal_set *wal = replica->write->wal;
-    const struct varve_position position = core_position(replica->core);
-    enum varve_status status = VARVE_OK;
+    struct varve_position position = {0};
+
+    /* The marker needs this seal, and would otherwise wait for it under the lock. */
+    enum varve_status status = wal_seal(wal);
 
     mutex_lock(&wal->lock);
-    if (replica->marked_segment == wal->writer.segment_id &&
+    if (status == VARVE_OK && replica->marked_segment == wal->writer.segment_id &&
         replica->markers >= SEGMENT_MARKERS_MAX)
         status = write_room_rotate_locked(replica->write->room);
     if (status == VARVE_OK)
@@ -459,8 +463,11 @@ enum varve_status replica_sync(struct replication *replica)
         replica->markers =
             replica->marked_segment == wal->writer.segment_id ? replica->markers + 1 : 1;
         replica->marked_segment = wal->writer.segment_id;
-        core_position_synced(replica->core, &position);
+        status = wal_sync_unlocking(wal);
     }
     mutex_unlock(&wal->lock);
+
+    if (status == VARVE_OK)
+        core_position_synced(replica->core, &position);
     return failure_resolve(replica->core, status);
 }

@@ -347,16 +347,55 @@ static enum varve_status failure_resolve(struct wal_set *wal, enum varve_status 
     return status;
 }
 
-enum varve_status wal_sync_segment(struct core *core, struct wal_writer *writer)
+/* Accounts for a sync that has ended with `status`, and returns that. */
+static enum varve_status sync_ended(struct core *core, enum varve_status status, uint64_t began_us)
 {
-    const uint64_t began_us = env_mono_us(core->env);
-    enum varve_status status = wal_writer_sync(writer);
     if (status != VARVE_OK) {
         core_read_only(core, status, "syncing the log");
         return status;
     }
     COUNT(core->counters.wal_syncs, 1);
     histogram_record(&core->latencies[VARVE_LATENCY_SYNC], env_mono_us(core->env) - began_us);
+    return VARVE_OK;
+}
+
+enum varve_status wal_sync_segment(struct core *core, struct wal_writer *writer)
+{
+    const uint64_t began_us = env_mono_us(core->env);
+    return sync_ended(core, wal_writer_sync(writer), began_us);
+}
+
+enum varve_status wal_sync_unlocking(struct wal_set *wal)
+{
+    struct core *core = wal->core;
+    struct wal_writer *writer = &wal->writer;
+    const uint64_t segment_id = writer->segment_id, offset = writer->offset;
+    const uint64_t began_us = env_mono_us(core->env);
+    char path[FILENAME_BYTES_MAX];
+    struct env_file *file = NULL;
+    assert(mutex_is_held(&wal->lock));
+
+    /* A rotation may close the writer's file during the sync, so this opens it once more. */
+    enum varve_status status = filename_path(path, core->dir, FILE_WAL, segment_id);
+    if (status == VARVE_OK)
+        status = env_open(core->env, path, ENV_OPEN_WRITE, &file);
+    if (status == VARVE_NO_FILES || status == VARVE_NO_MEMORY)
+        return status;
+
+    mutex_unlock(&wal->lock);
+    if (status == VARVE_OK) {
+        status = env_file_sync(file);
+        const enum varve_status closed = env_file_close(file);
+        if (status == VARVE_OK)
+            status = closed;
+    }
+    status = sync_ended(core, status, began_us);
+    mutex_lock(&wal->lock);
+
+    if (status != VARVE_OK)
+        return status_raise(VARVE_READ_ONLY);
+    if (writer->segment_id == segment_id)
+        writer->synced_offset = max_u64(writer->synced_offset, offset);
     return VARVE_OK;
 }
 

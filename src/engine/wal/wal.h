@@ -158,6 +158,11 @@ MUST_CHECK enum varve_status wal_seal_locked(struct wal_set *wal);
  * `writer`. A failure makes the store read-only. */
 MUST_CHECK enum varve_status wal_sync_segment(struct core *core, struct wal_writer *writer);
 
+/* Syncs the active segment as far as it is written now. Releases wal.lock during the sync, so that
+ * writes continue. The previous segment must be sealed. VARVE_NO_FILES, VARVE_NO_MEMORY, and
+ * VARVE_READ_ONLY, which a failed sync makes the store. */
+MUST_CHECK enum varve_status wal_sync_unlocking(struct wal_set *wal);
+
 /* Makes all visible entries survive a power failure: seals, and then syncs the active segment. Do
  * not hold wal.lock. Fails like wal_seal, or with the sync's error, which makes the store
  * read-only. */

@@ -262,14 +262,17 @@ static void do_idle_work(struct commit_env *env)
 }
 
 enum varve_status commit_write_position_locked(struct commit_write *write,
-                                               const struct varve_position *position)
+                                               struct varve_position *ret_position)
 {
     const struct commit_group marker = {.size = {.bytes = WAL_POSITION_BYTES, .sync = true},
-                                        .position = position};
-    enum varve_status status = write_room_find_locked(write->room, &marker.size);
-    if (status == VARVE_OK)
-        status = frame_append(write, &marker);
-    return status == VARVE_OK ? frame_sync(write) : status;
+                                        .position = ret_position};
+    const enum varve_status status = write_room_find_locked(write->room, &marker.size);
+    if (status != VARVE_OK)
+        return status;
+
+    /* Only now, because entries may have been applied during a wait for room. */
+    *ret_position = core_position(write->env.core);
+    return frame_append(write, &marker);
 }
 
 void commit_write_init(struct commit_write *write)

@@ -34,9 +34,10 @@ struct commit_write {
 /* Sets the functions and the lock of `write->env`. The caller has set all other members. */
 void commit_write_init(struct commit_write *write);
 
-/* Appends a sync marker with a replica's position, and makes the whole log durable. Call it with
- * wal.lock held. Fails like the `find_room` and `write` of a group of deletes. */
+/* Appends a sync marker with a replica's applied position, and returns that. The previous segment
+ * is sealed then; the caller syncs the active one. Call it with wal.lock held. Fails like the
+ * `find_room` and `write` of a group of deletes. */
 MUST_CHECK enum varve_status commit_write_position_locked(struct commit_write *write,
-                                                          const struct varve_position *position);
+                                                          struct varve_position *ret_position);
 
 #endif

@@ -65,36 +65,48 @@ static void store_read(const struct varve_stats *stats, bool is_node, struct hea
     }
 }
 
-/* Reports a stalled disk. Workers and scanners wait only for the disk and do a bounded amount of
- * work at a time, so a job that runs for HEALTH_WAIT_MS_MAX must be blocked on the disk. */
-static void reads_read(struct service *service, struct health *health)
+/* Reports a stalled disk, and returns true then. Workers and scanners wait only for the disk and do
+ * a bounded amount of work at a time, so a job that runs for HEALTH_WAIT_MS_MAX must be blocked on
+ * the disk. */
+static bool reads_read(struct service *service, struct health *health)
 {
     uint64_t work_ms = thread_pool_busy_ms(service->workers);
     uint64_t scan_ms = thread_pool_busy_ms(service->scanners);
     uint64_t wait_ms = work_ms > scan_ms ? work_ms : scan_ms;
-    if (wait_ms < HEALTH_WAIT_MS_MAX || !health_state_serves(health->state))
-        return;
-    health->state = HEALTH_STALLED;
-    snprintf(health->reason, sizeof health->reason,
-             "a read has waited for the disk for %" PRIu64 " s", wait_ms / 1000);
+    if (wait_ms < HEALTH_WAIT_MS_MAX)
+        return false;
+
+    /* A cause that has been found already says more. */
+    if (health_state_serves(health->state)) {
+        health->state = HEALTH_STALLED;
+        snprintf(health->reason, sizeof health->reason,
+                 "a read has waited for the disk for %" PRIu64 " s", wait_ms / 1000);
+    }
+    return true;
 }
 
 /* Returns false for a single node, and for a node that is ready. */
 static bool node_read(struct service *service, struct health *health)
 {
-    static const char *const reasons[CLUSTER_STATES] = {
-        [CLUSTER_JOINING] = "this node waits for etcd and its cluster",
-        [CLUSTER_FETCHING] = "this node fetches the store of a peer",
-        [CLUSTER_CATCHING_UP] = "this node catches up with the log",
-        [CLUSTER_CUT_OFF] = "this node cannot write to the log or apply it; only stale reads work",
-    };
-    enum cluster_state state =
-        service->cluster != NULL ? cluster_state(service->cluster) : CLUSTER_READY;
-    if (state == CLUSTER_READY)
+    const char *reason = service->cluster != NULL ? cluster_why_not_ready(service->cluster) : NULL;
+    if (reason == NULL)
         return false;
-    health_set(health, state == CLUSTER_CUT_OFF ? HEALTH_CUT_OFF : HEALTH_RECOVERING,
-               reasons[state]);
+    health_set(health, service_is_joining(service) ? HEALTH_RECOVERING : HEALTH_CUT_OFF, reason);
     return true;
+}
+
+/* For a store that is open, on a single node or on one that is ready. */
+static void serving_read(struct service *service, const struct varve_stats *stats,
+                         struct health *health)
+{
+    store_read(stats, service->cluster != NULL, health);
+
+    /* A node refuses puts before its store would. */
+    const char *reason = service->cluster != NULL ? cluster_why_no_puts(service->cluster) : NULL;
+    if (reason != NULL && health_state_serves(health->state))
+        health_set(health, HEALTH_NO_SPACE, reason);
+
+    health->serves_reads = !reads_read(service, health);
 }
 
 void health_read(struct service *service, const struct varve_stats *stats,
@@ -111,8 +123,7 @@ void health_read(struct service *service, const struct varve_stats *stats,
         break;
     case SERVICE_READY:
         if (!node_read(service, ret_health))
-            store_read(stats, service->cluster != NULL, ret_health);
-        reads_read(service, ret_health);
+            serving_read(service, stats, ret_health);
         break;
     }
 }

@@ -34,7 +34,8 @@ bool health_state_serves(enum health_state state);
 
 struct health {
     enum health_state state;
-    char reason[320]; /* empty if the state is HEALTH_OK */
+    bool serves_reads; /* /health/ready responds with 200 */
+    char reason[320];  /* empty if the state is HEALTH_OK */
 };
 
 /* `stats` is read only if the service is ready. */

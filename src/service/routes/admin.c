@@ -43,7 +43,7 @@ static enum exchange_outcome response_status(struct exchange *exchange, unsigned
 
 #define HEALTH_RETRY_S 1u
 
-static enum exchange_outcome handle_health(struct exchange *exchange)
+static enum exchange_outcome respond_health(struct exchange *exchange, bool reads_suffice)
 {
     struct service *service = exchange->loop->service;
     struct varve_stats stats = {0};
@@ -54,9 +54,16 @@ static enum exchange_outcome handle_health(struct exchange *exchange)
     if (health.state == HEALTH_RECOVERING || health.state == HEALTH_DRAINING ||
         health.state == HEALTH_CUT_OFF)
         exchange->response.retry_after_s = HEALTH_RETRY_S;
-    return response_status(
-        exchange, health_state_serves(health.state) ? HTTP_OK : HTTP_SERVICE_UNAVAILABLE,
-        health_state_name(health.state), health.reason[0] != '\0' ? health.reason : NULL);
+
+    const bool serves = reads_suffice ? health.serves_reads : health_state_serves(health.state);
+    return response_status(exchange, serves ? HTTP_OK : HTTP_SERVICE_UNAVAILABLE,
+                           health_state_name(health.state),
+                           health.reason[0] != '\0' ? health.reason : NULL);
+}
+
+static enum exchange_outcome handle_health(struct exchange *exchange)
+{
+    return respond_health(exchange, false);
 }
 
 const struct route admin_health_route = {
@@ -64,6 +71,19 @@ const struct route admin_health_route = {
     .is_open = true,
     .params = no_params,
     .handle = handle_health,
+};
+
+/* A load balancer must not take away the reads, and the deletes, of a server with a full disk. */
+static enum exchange_outcome handle_ready(struct exchange *exchange)
+{
+    return respond_health(exchange, true);
+}
+
+const struct route admin_ready_route = {
+    .meter = METER_HEALTH,
+    .is_open = true,
+    .params = no_params,
+    .handle = handle_ready,
 };
 
 static enum exchange_outcome handle_live(struct exchange *exchange)

@@ -17,6 +17,7 @@ from case_raw import count_under_lock
 from cluster import Etcd, Node
 from harness import (BUDGET, Daemon, ProtocolError, budget_choose, clean_env, make_request,
                      percent, run_varved)
+from nemesis import ALWAYS
 from resp import ReplyError
 
 RAW = [("Content-Type", "application/octet-stream")]
@@ -255,6 +256,8 @@ class CutOff(ClusterCase):
             self.assertIn(b'"no_quorum"', stream.response().body.splitlines()[-1])
             self.assert_refused(poll.response(), "no_quorum")
         self.assertEqual(node.request("GET", "/health").json()["status"], "cut_off")
+        node.until(lambda: "check its network" in node.health()[2])
+        self.assertEqual(node.health()[:2], (503, 503))
         self.assert_only_stale_reads(node, "no_quorum", "TRYAGAIN")
         self.assert_can_be_saved(node, "no_quorum")
         node.stop()
@@ -270,6 +273,54 @@ class CutOff(ClusterCase):
         self.etcd.process.send_signal(signal.SIGCONT)
         node.until(lambda: node.request("GET", "/kv/k?raw").body == b"text")
         node.stop()
+
+
+class Health(ClusterCase):
+    @classmethod
+    def setUpClass(cls):
+        super().setUpClass()
+        cls.a = cls.node("a").with_faults().start()
+
+    def tearDown(self):
+        self.a.switches.clear()
+
+    def test_a_sync_that_hangs_delays_no_request(self):
+        self.put(self.a, "k")
+        injected = self.a.switches.failed()
+        self.a.switches.set("sync_hangs", ALWAYS)
+        self.a.until(lambda: self.a.switches.failed() > injected)
+        synced = self.a.figures()["synced_version"]
+        self.put(self.a, "k", b"new")
+        self.assertEqual(self.a.request("GET", "/kv/k?raw").body, b"new")
+        self.assertEqual(self.a.figures()["synced_version"], synced)
+        self.a.switches.clear()
+        self.a.until(lambda: self.a.figures()["synced_version"] > synced)
+
+    def test_a_node_reconnects_without_the_name_server(self):
+        moves = self.a.figures()["member_changes"]
+        self.a.switches.set("name_fails", ALWAYS)
+        self.etcd.process.send_signal(signal.SIGSTOP)
+        self.a.until(lambda: self.a.figures()["member_changes"] > moves)
+        self.etcd.process.send_signal(signal.SIGCONT)
+        self.put(self.a, "k")
+
+    @unittest.skipIf(BUDGET == "small", "it waits for timeouts")
+    def test_a_node_that_falls_behind_is_not_healthy(self):
+        """It still applies one of its old entries every few seconds."""
+        slow = self.node("slow", cluster_timeout_ms="5s", memtable_entries="1000")
+        slow.with_faults().start().switches.set("sync_slow", ALWAYS)
+        ops = [{"op": "put", "key": "k%d" % i, "value": ""} for i in range(1000)]
+
+        def is_behind():
+            self.assertEqual(self.a.request("POST", "/kv/batch", {"ops": ops}).status, 200)
+            time.sleep(0.15)
+            return "further behind" in slow.health()[2]
+
+        slow.until(is_behind)
+        self.assertEqual(slow.health()[:2], (503, 503))
+        slow.switches.clear()
+        slow.until(lambda: slow.health() == (200, 200, ""))
+        slow.stop()
 
 
 class Trimmed(ClusterCase):

@@ -64,6 +64,8 @@ class FullDisk(unittest.TestCase):
         answer = self.daemon.request("GET", "/health")
         self.assertEqual((answer.status, answer.json()["status"]), (503, "no_space"))
         self.assertIn("File too large", answer.json()["reason"])
+        ready = self.daemon.request("GET", "/health/ready")
+        self.assertEqual((ready.status, ready.json()["status"]), (200, "no_space"))
         self.assertEqual(self.put("refused", b"v"), 507)
         self.limit(resource.RLIM_INFINITY)
         self.wait_for_health(200)

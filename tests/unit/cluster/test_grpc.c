@@ -130,9 +130,11 @@ TEST(a_slow_name_server_and_a_silent_address_leave_time_for_the_next)
     int silent = listen_at(&hosts[0], 0), filler = socket(AF_INET, SOCK_STREAM, 0);
     must(connect(filler, (struct sockaddr *)&hosts[0], sizeof hosts[0]) == 0);
     server = listen_at(&hosts[1], SOMAXCONN);
+    struct grpc_sockets sockets = {0};
+    ck_assert_ptr_null(grpc_resolve(&address, &sockets));
     enum varve_status status = VARVE_BUSY;
     for (int i = 0; i < 50 && status == VARVE_BUSY; i++) /* a busy machine may need longer */
-        status = grpc_connect(&channel, &address, NULL, CONNECT_MS);
+        status = grpc_connect(&channel, &address, &sockets, NULL, CONNECT_MS);
     ck_status(status, VARVE_OK);
     close(filler);
     close(silent);
