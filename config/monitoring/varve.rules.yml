@@ -183,7 +183,15 @@ groups:
         for: 1m
         labels: {severity: critical}
         annotations:
-          summary: '{{ $labels.instance }} refuses puts, because its disk or etcd is nearly full'
+          summary: '{{ $labels.instance }} refuses puts, because disks or etcd are nearly full'
+          description: Its /health says which. Deletes still work.
+      - alert: VarveCannotHeal
+        expr: varve_cluster_needs_healing == 1
+        for: 15m
+        labels: {severity: critical}
+        annotations:
+          summary: '{{ $labels.instance }} needs the store of a peer, and cannot replace its own'
+          description: Its log says why. It needs two other nodes that keep up, and room on its disk.
       - alert: VarveGroupDown
         expr: varve_cluster_groups_down > 0
         for: 1m

@@ -49,6 +49,14 @@ VARVE_API bool varve_replica_position(struct varve_db *db, struct varve_position
  * meanwhile. Fails like varve_apply. */
 VARVE_API VARVE_MUST_CHECK enum varve_status varve_replica_sync(struct varve_db *db);
 
+/* The disk space that further entries may take. It includes what the store frees on demand, and
+ * excludes what it needs to flush its memtables and to keep deletes possible. 0 while it refuses
+ * puts. May wait for the disk. */
+VARVE_API uint64_t varve_replica_room_bytes(struct varve_db *db);
+/* Starts to remove garbage as on a full disk. Call it every second or so while there is too little
+ * room. Fails like varve_flush. */
+VARVE_API VARVE_MUST_CHECK enum varve_status varve_replica_reclaim(struct varve_db *db);
+
 /* The node's clock, for new entries: store time that runs by uptime alone from the stored log time,
  * and that varve_apply raises to each entry's time. Also compares it with the wall clock, so call
  * it only while the node knows the time. The new entry carries both the result and

@@ -226,13 +226,19 @@ static void publish(struct applier *applier, const struct log_entry *entry,
     struct cluster *cluster = applier->cluster;
     struct requests finished = {0};
     size_t count = 0;
+    const struct varve_applied *results = batches_of(applier, &count);
+    uint64_t written_bytes = 0;
+    for (size_t i = 0; i < record->n_batches; i++) {
+        if (results[i].status == VARVE_OK)
+            written_bytes += varve_batch_bytes(results[i].batch);
+    }
+
     bool is_own =
         record->boot == cluster->boot && strcmp(record->node, cluster->options.node_name) == 0;
     mutex_lock(&cluster->mu.lock);
     bool had_contender = cluster->mu.queue.contender.until_ms != 0,
          knew_time = cluster->mu.clock.knows_time;
-    queue_applied(&cluster->mu.queue, record, is_own, batches_of(applier, &count),
-                  applier->progress_ms, &finished);
+    queue_applied(&cluster->mu.queue, record, is_own, results, applier->progress_ms, &finished);
     if (!knew_time)
         clock_note_applied(&cluster->mu.clock, record, is_own, time_before_ms,
                            applier->progress_ms);
@@ -245,6 +251,9 @@ static void publish(struct applier *applier, const struct log_entry *entry,
     /* The next entry may be due now, or writes may no longer have to give way. */
     if (is_own || had_contender || !knew_time)
         cond_signal(&cluster->mu.proposer_wake);
+
+    room_note_applied(&cluster->mu.room, entry->version, written_bytes);
+    node_admit_locked(cluster);
 
     /* The keeper compares these hashes with those of the other nodes. */
     if (cluster->mu.first_hashed == 0)
@@ -280,7 +289,9 @@ static enum varve_status apply(struct applier *applier, const struct log_entry *
             publish(applier, entry, record, time_before_ms);
             return VARVE_OK;
         }
-        if (!may_pass(status))
+
+        /* With a damaged table the node waits for the healer. */
+        if (!may_pass(status) && status != VARVE_CORRUPT)
             return give_up(applier, entry, status, "apply");
         note_failure(applier->cluster, status);
         node_warn(applier->cluster, "cannot apply entry %" PRIu64 " of the log yet: %s",
@@ -412,18 +423,6 @@ static enum varve_status follow(struct applier *applier)
     return status;
 }
 
-/* The store is given up only once a peer has shown that it can replace it. */
-static void replace_store(struct applier *applier)
-{
-    struct cluster *cluster = applier->cluster;
-    log_write(&cluster->options.log, VARVE_LOG_WARNING,
-              "etcd has trimmed the log after entry %" PRIu64 ", so this node needs a peer's store",
-              applier->position.version);
-    note_failure(cluster, VARVE_HISTORY_GONE);
-    if (node_fetch(cluster, false))
-        node_end(cluster, VARVE_HISTORY_GONE, "this node is too far behind to follow the log");
-}
-
 void *applier_main(void *context)
 {
     struct cluster *cluster = context;
@@ -438,9 +437,11 @@ void *applier_main(void *context)
 
     while (!node_stops(cluster)) {
         enum varve_status status = follow(&applier);
-        if (status == VARVE_HISTORY_GONE)
-            replace_store(&applier);
-        else if (status != VARVE_END)
+        if (status == VARVE_HISTORY_GONE) { /* the healer takes over */
+            note_failure(cluster, status);
+            break;
+        }
+        if (status != VARVE_END)
             link_failed(&applier.link, status);
     }
     grpc_close(&applier.link.channel);
@@ -463,6 +464,12 @@ void *syncer_main(void *context)
         /* Until a failure passes, etcd keeps more of the log. */
         if (status != VARVE_OK && !may_pass(status))
             node_end(cluster, VARVE_CORRUPT, "cannot sync the store: %s", status_reason(status));
+
+        /* This may wait for the disk too, so the keeper leaves it to this thread. */
+        const enum varve_status reclaimed =
+            atomic_load(&cluster->reclaims) ? varve_replica_reclaim(db) : VARVE_OK;
+        if (reclaimed != VARVE_OK && !node_stops(cluster))
+            node_warn(cluster, "cannot remove garbage: %s", status_reason(reclaimed));
     }
     return NULL;
 }

@@ -8,7 +8,7 @@
 
 #include <varve/replica.h>
 
-#include "cluster/log.h"
+#include "cluster/etcd/log.h"
 
 #define CLOCK_PROBE_MS 1500u  /* a node that knows the time has sent an entry within this time */
 #define CLOCK_ALONE_MS 15000u /* how long a node waits for a second estimate */

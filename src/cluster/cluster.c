@@ -16,6 +16,8 @@
 
 #define TICK_MS 50u
 #define FORGET_AFTER_MS 10000u
+#define FETCH_PAUSE_MS 200u
+#define FETCH_QUIET_MS 5000u
 
 /* Options */
 
@@ -144,6 +146,7 @@ static void start_thread(struct cluster *cluster, enum node_thread which)
                                [NODE_APPLIER] = {applier_main, "cluster-apply"},
                                [NODE_SYNCER] = {syncer_main, "cluster-sync"},
                                [NODE_KEEPER] = {keeper_main, "cluster-keep"},
+                               [NODE_HEALER] = {healer_main, "cluster-heal"},
                                [NODE_RESOLVER] = {resolver_main, "cluster-resolve"},
                                [NODE_TIMER] = {timer_main, "cluster-timer"}};
     if (cluster->thread_runs[which])
@@ -255,7 +258,14 @@ static enum varve_status fetch_and_open(struct cluster *cluster,
     while (cluster_state(cluster) == CLUSTER_JOINING && !node_stops(cluster))
         cond_wait(&cluster->mu.changed, &cluster->mu.lock);
     mutex_unlock(&cluster->mu.lock);
-    if (node_stops(cluster) || !node_fetch(cluster, true))
+
+    const uint64_t began_ms = monotonic_ms();
+    uint32_t wait_ms = 0;
+    while (!node_stops(cluster) && !node_fetch(cluster, &wait_ms, NULL)) {
+        if (node_sleep(cluster, FETCH_PAUSE_MS) && monotonic_ms() > began_ms + FETCH_QUIET_MS)
+            node_warn(cluster, "waiting for a ready node that can give this one its store");
+    }
+    if (node_stops(cluster))
         return VARVE_CANCELLED;
     return open_store(cluster, options, false, ret_db, ret_error);
 }
@@ -285,6 +295,7 @@ enum varve_status cluster_open(struct cluster *cluster, const struct varve_optio
                   status_reason(status));
 
     atomic_store(&cluster->db, db);
+    keeper_measure_room(cluster);
     mutex_lock(&cluster->mu.lock);
     if (cluster_state(cluster) == CLUSTER_FETCHING)
         node_set_state_locked(cluster, CLUSTER_CATCHING_UP);
@@ -308,8 +319,6 @@ static enum varve_status prepare(struct cluster *cluster, struct varve_write_req
         return VARVE_OK;
     enum varve_status status =
         varve_batch_encode(atomic_load(&cluster->db), request->batch, &proposal);
-    if (status == VARVE_OK && proposal.has_puts && cluster_why_no_puts(cluster) != NULL)
-        return status_raise(VARVE_NO_SPACE);
     queue_prepare(request, &proposal);
     return status;
 }
@@ -334,7 +343,7 @@ void cluster_submit(struct cluster *cluster, struct varve_write_request *list)
         }
         if (request->batch == NULL)
             cluster->mu.stats.barriers++;
-        queue_add(&cluster->mu.queue, request, now_ms);
+        queue_add(&cluster->mu.queue, request, now_ms, &finished);
     }
 
     /* While an entry is awaited, the proposer could not send the next one anyway. */
@@ -395,14 +404,14 @@ void cluster_stats_read(struct cluster *cluster, struct cluster_stats *ret_stats
         varve_replica_position(atomic_load(&cluster->db), &applied, &synced);
     mutex_lock(&cluster->mu.lock);
     *ret_stats = cluster->mu.stats;
+    ret_stats->room_bytes = cluster->mu.space.room_bytes;
     mutex_unlock(&cluster->mu.lock);
     ret_stats->ready = cluster_state(cluster) == CLUSTER_READY;
     ret_stats->version = applied.version;
     ret_stats->synced_version = synced.version;
     ret_stats->nodes = count;
     for (size_t i = 0; i < count; i++) {
-        if (nodes[i].state == CLUSTER_READY &&
-            nodes[i].seen_ms <= cluster->options.timeout_ms + NODE_CALL_MS)
+        if (nodes[i].state == CLUSTER_READY && !node_is_silent(cluster, nodes[i].seen_ms))
             ret_stats->nodes_ready++;
         ret_stats->lag_entries =
             max_u64(ret_stats->lag_entries, left_of(nodes[i].version, applied.version));

@@ -34,6 +34,7 @@ struct cluster_options {
     const char *peer_ca_file, *peer_token_file;
     uint64_t timeout_ms; /* how long a request waits for the log */
     uint64_t keep_bytes; /* how much log is kept for a node that is behind */
+    bool shares_disk;    /* a member of etcd has its data on the disk of `data_dir` */
     struct log log;
     /* Called when cluster_state or cluster_end has changed, on any thread and with locks held. It
      * must be quick and must not call the cluster. May be NULL. */
@@ -89,8 +90,8 @@ const char *cluster_why_no_puts(struct cluster *cluster);
 /*
  * VARVE_OK while the node continues. Otherwise it has stopped by itself, and `ret_error` says why:
  * VARVE_INVALID: its settings or its name do not fit the cluster. VARVE_CORRUPT, VARVE_UNSUPPORTED:
- * it cannot be sure that it has the same data as its peers. VARVE_HISTORY_GONE: it is too far
- * behind, and a peer has a checkpoint; close the store, call fetch_discard_store, and start again.
+ * it cannot be sure that it has the same data as its peers. VARVE_HISTORY_GONE: it cannot go on
+ * with its store, and a peer has one; close the store, call fetch_discard_store, and start again.
  */
 MUST_CHECK enum varve_status cluster_end(struct cluster *cluster, struct varve_error *ret_error);
 
@@ -102,8 +103,9 @@ MUST_CHECK enum varve_status cluster_end(struct cluster *cluster, struct varve_e
  * every write that was acknowledged, by any node, before this call.
  *
  * VARVE_NO_QUORUM: the node is not ready, or the time is up; nothing is written.
- * VARVE_OUTCOME_UNKNOWN: the time is up after the batch was sent. VARVE_NO_SPACE: it has a put, and
- * etcd or this node's disk is nearly full. VARVE_CANCELLED, and the failures of varve_batch_encode.
+ * VARVE_OUTCOME_UNKNOWN: the time is up after the batch was sent. VARVE_NO_SPACE: it has a put, for
+ * which etcd, this node or most nodes lack the room. VARVE_CANCELLED, and the failures of
+ * varve_batch_encode.
  */
 void cluster_submit(struct cluster *cluster, struct varve_write_request *list);
 
@@ -131,7 +133,9 @@ struct cluster_stats {
     uint64_t nodes, nodes_ready;      /* now: listed; seen as ready within `timeout_ms` */
     uint64_t log_bytes;               /* now: in use in etcd */
     uint64_t log_bytes_limit;         /* puts are refused above it */
-    uint64_t puts_refused;            /* now: 1 if etcd or the disk is nearly full */
+    uint64_t puts_refused;            /* now: 1 if etcd or the disks are nearly full */
+    uint64_t room_bytes;              /* now: the disk space that this node has for puts */
+    uint64_t needs_healing;           /* now: 1 if it would replace its store if it could */
     uint64_t entries_proposed, entries_applied, batches_applied, bytes_applied, barriers;
     uint64_t resends, member_changes; /* entries that were sent again; moves to another member */
     uint64_t timeouts;                /* requests that ended without a quorum or an outcome */

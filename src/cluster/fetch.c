@@ -109,10 +109,14 @@ static void job_deinit(struct job *job)
     varve_client_close(job->download.client);
 }
 
-enum varve_status fetch_probe(struct fetch *fetch, struct varve_error *ret_error)
+enum varve_status fetch_probe(struct fetch *fetch, uint64_t *ret_bytes,
+                              struct varve_error *ret_error)
 {
     struct job job = {.fetch = fetch, .error = ret_error};
     enum varve_status status = checkpoint_ask(&job);
+    *ret_bytes = 0;
+    for (size_t i = 0; status == VARVE_OK && i < job.list.count; i++)
+        *ret_bytes += min_u64(job.list.files[i].bytes, UINT64_MAX - *ret_bytes);
     job_deinit(&job);
     return status;
 }

@@ -20,8 +20,9 @@ struct fetch {
     bool insecure;            /* as in struct varve_client_options */
 };
 
-/* Succeeds if the peer has made a checkpoint. Changes nothing here. */
-MUST_CHECK enum varve_status fetch_probe(struct fetch *fetch, struct varve_error *ret_error);
+/* Succeeds if the peer has made a checkpoint. Returns its size, and changes nothing here. */
+MUST_CHECK enum varve_status fetch_probe(struct fetch *fetch, uint64_t *ret_bytes,
+                                         struct varve_error *ret_error);
 
 /* Fills `data_dir`, which holds no store, with a replica. After a failure or a crash it still holds
  * no store, and the next call keeps the files whose checksums match. VARVE_LOCKED, VARVE_INVALID:

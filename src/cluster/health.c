@@ -1,11 +1,16 @@
-/* Each text names a cause, and then the next step. config/CLUSTER.md says more about each. */
+/* Why a node does not serve a request. Each text names a cause, and then the next step.
+ * config/CLUSTER.md says more about each. */
 #include "cluster/node.h"
 
 static const char *why_stuck(enum varve_status failure)
 {
     switch (failure) {
     case VARVE_NO_SPACE:
-        return "this node cannot apply the log, because its disk is full; make room on the disk";
+        return "this node cannot apply the log, because its disk is full; make room on the "
+               "disk, unless its log file says that it heals itself";
+    case VARVE_CORRUPT:
+        return "this node cannot apply the log, because a table is damaged; it heals itself once "
+               "two other nodes are ready";
     case VARVE_HISTORY_GONE:
         return "etcd has trimmed the entries that this node needs, and it waits for a peer's "
                "store; "
@@ -61,9 +66,32 @@ const char *cluster_why_no_puts(struct cluster *cluster)
     case NODE_DISK_IS_FULL:
         return "puts are refused, because this node's disk is nearly full; delete keys, or make "
                "room on the disk";
+    case NODE_PEERS_ARE_FULL:
+        return "puts are refused, because the disks of most nodes are nearly full; delete keys, or "
+               "make room on those disks";
     case NODE_LOG_IS_FULL:
         return "puts are refused, because etcd holds over four times etcd_keep_bytes: fewer than "
                "two nodes keep up; start or forget the others";
     }
     return NULL;
+}
+
+void node_admit_locked(struct cluster *cluster)
+{
+    const uint64_t allowance_bytes = room_allowance(&cluster->mu.room);
+    enum node_refusal refusal = NODE_TAKES_PUTS;
+    if (room_own_allowance(&cluster->mu.room) == 0)
+        refusal = NODE_DISK_IS_FULL;
+    else if (allowance_bytes == 0)
+        refusal = NODE_PEERS_ARE_FULL;
+    else if (cluster->mu.stats.log_bytes > cluster->mu.stats.log_bytes_limit)
+        refusal = NODE_LOG_IS_FULL;
+    cluster->mu.queue.allowance_bytes = refusal == NODE_TAKES_PUTS ? allowance_bytes : 0;
+
+    if (atomic_exchange(&cluster->refusal, refusal) == (int)refusal)
+        return;
+    if (refusal == NODE_TAKES_PUTS)
+        log_write(&cluster->options.log, VARVE_LOG_INFO, "accepting puts again");
+    else
+        log_write(&cluster->options.log, VARVE_LOG_WARNING, "%s", cluster_why_no_puts(cluster));
 }

@@ -1,6 +1,6 @@
 /*
  * The thread that looks after the cluster, once a second: it reads the records of all nodes,
- * compares their hashes with its own, trims the log, and decides whether there is room for puts. No
+ * compares their hashes with its own, trims the log, and measures the room for puts. No
  * request waits for it, so its failures do not move the node to another member.
  */
 #include "base/minmax.h"
@@ -14,8 +14,11 @@
 #define BUSY_TRIM_EVERY_MS 2000u /* while etcd holds over a quarter of keep_bytes */
 #define RETURN_EVERY_MS 10000u
 #define LOG_FULL_FACTOR 4u
-#define DISK_FULL_DIVISOR 20u
-#define DISK_FULL_BYTES_MAX ((uint64_t)1 << 30)
+#define LOG_SPARED_FACTOR 3u /* less, so that a fetch is given up before puts are refused */
+#define MARGIN_DIVISOR 20u
+#define MARGIN_BYTES_MAX ((uint64_t)1 << 30)
+#define REFUSAL_SHOWN_MS 10000u /* long enough for all nodes to see it in this one's record */
+#define RECLAIM_MS 30000u       /* after a shortage, so that it does not return with the next put */
 
 struct keeper {
     struct link link;
@@ -24,6 +27,7 @@ struct keeper {
     uint64_t log_bytes;
     uint64_t trimmed_ms, trimmed_revision, majority;
     uint64_t returned_ms;
+    uint64_t refused_ms, reclaims_until_ms;
 };
 
 /* Compares the records of the previous round, which this node has had time to reach, with its own
@@ -64,6 +68,27 @@ static uint64_t log_bytes_limit(const struct cluster *cluster)
     return LOG_FULL_FACTOR * cluster->options.keep_bytes;
 }
 
+uint64_t keeper_spared_revision(const struct log_nodes *nodes, uint64_t trimmed_revision,
+                                uint64_t log_bytes, uint64_t keep_bytes)
+{
+    uint64_t revision = UINT64_MAX;
+    if (log_bytes > LOG_SPARED_FACTOR * keep_bytes)
+        return revision;
+
+    /* For a node that has been left out before, it is too late. */
+    for (const struct log_node *node = nodes->at; node < nodes->at + nodes->count; node++) {
+        if (node->makes_progress && !node->is_silent && node->needed_revision >= trimmed_revision)
+            revision = min_u64(revision, node->needed_revision);
+    }
+    return revision;
+}
+
+static uint64_t spared_revision(const struct keeper *keeper)
+{
+    return keeper_spared_revision(&keeper->nodes, keeper->trimmed_revision, keeper->log_bytes,
+                                  keeper->cluster->options.keep_bytes);
+}
+
 static void publish_nodes(struct keeper *keeper)
 {
     struct cluster *cluster = keeper->cluster;
@@ -75,11 +100,15 @@ static void publish_nodes(struct keeper *keeper)
             if (cluster->mu.nodes.at[old].revision == keeper->nodes.at[i].revision)
                 seen_at_ms[i] = cluster->mu.seen_at_ms[old];
         }
+        keeper->nodes.at[i].is_silent = node_is_silent(cluster, monotonic_ms() - seen_at_ms[i]);
     }
     cluster->mu.nodes = keeper->nodes;
     memcpy(cluster->mu.seen_at_ms, seen_at_ms, sizeof seen_at_ms);
     cluster->mu.stats.log_bytes = keeper->log_bytes;
     cluster->mu.stats.log_bytes_limit = log_bytes_limit(cluster);
+    room_set_nodes(&cluster->mu.room, &keeper->nodes);
+    cluster->mu.queue.is_slowed =
+        keeper->log_bytes > cluster->options.keep_bytes && spared_revision(keeper) != UINT64_MAX;
     mutex_unlock(&cluster->mu.lock);
 }
 
@@ -108,6 +137,7 @@ static enum varve_status trim_if_due(struct keeper *keeper)
     keeper->trimmed_ms = now_ms;
     uint64_t revision =
         keeper_trim_revision(&keeper->nodes, keeper->log_bytes > keep_bytes, &keeper->majority);
+    revision = min_u64(revision, spared_revision(keeper));
     if (revision <= keeper->trimmed_revision)
         return VARVE_OK;
     enum varve_status status = log_trim(&keeper->link.channel, revision, now_ms + NODE_CALL_MS);
@@ -120,26 +150,67 @@ static enum varve_status trim_if_due(struct keeper *keeper)
     return VARVE_OK;
 }
 
-/* An entry in the log cannot be refused any more, so puts are refused before room runs out. */
+/* The part of the disk that is left for what the figures of the nodes do not show yet. */
+static uint64_t margin_bytes(const struct cluster *cluster)
+{
+    uint64_t free_bytes = 0, total_bytes = 0;
+    if (env_space(env_posix(), cluster->options.data_dir, &free_bytes, &total_bytes) != VARVE_OK)
+        return MARGIN_BYTES_MAX;
+    return min_u64(total_bytes / MARGIN_DIVISOR, MARGIN_BYTES_MAX);
+}
+
+void keeper_measure_room(struct cluster *cluster)
+{
+    struct varve_db *db = atomic_load(&cluster->db);
+    struct varve_position position = {0};
+
+    /* The position comes first. An entry that is applied in between then counts twice, not never.
+     */
+    varve_replica_position(db, &position, NULL);
+    uint64_t bytes = left_of(varve_replica_room_bytes(db), margin_bytes(cluster));
+
+    mutex_lock(&cluster->mu.lock);
+    if (cluster->options.shares_disk)
+        bytes = left_of(bytes, left_of(log_bytes_limit(cluster), cluster->mu.stats.log_bytes));
+    cluster->mu.space.room_bytes = bytes;
+    cluster->mu.space.room_version = position.version;
+    room_set_own(&cluster->mu.room, position.version, bytes);
+    node_admit_locked(cluster);
+    mutex_unlock(&cluster->mu.lock);
+}
+
+/* Measures the room, and has garbage removed if there is too little. */
 static void check_room(struct keeper *keeper)
 {
     struct cluster *cluster = keeper->cluster;
-    uint64_t free_bytes = 0, total_bytes = 0;
-    bool is_disk_full =
-        env_space(env_posix(), cluster->options.data_dir, &free_bytes, &total_bytes) == VARVE_OK &&
-        free_bytes < min_u64(total_bytes / DISK_FULL_DIVISOR, DISK_FULL_BYTES_MAX);
-    enum node_refusal refusal = NODE_TAKES_PUTS;
-    if (is_disk_full)
-        refusal = NODE_DISK_IS_FULL;
-    else if (keeper->log_bytes > log_bytes_limit(cluster))
-        refusal = NODE_LOG_IS_FULL;
-    if (atomic_exchange(&cluster->refusal, refusal) == (int)refusal)
-        return;
+    struct requests finished = {0};
+    const uint64_t now_ms = monotonic_ms();
+    keeper_measure_room(cluster);
 
-    if (refusal == NODE_TAKES_PUTS)
-        log_write(&cluster->options.log, VARVE_LOG_INFO, "accepting puts again");
-    else
-        log_write(&cluster->options.log, VARVE_LOG_WARNING, "%s", cluster_why_no_puts(cluster));
+    mutex_lock(&cluster->mu.lock);
+    queue_refuse_puts(&cluster->mu.queue, &finished);
+    if (cluster->mu.queue.refused_bytes > 0)
+        keeper->refused_ms = now_ms;
+    if (cluster->mu.queue.refused_bytes > 0 || now_ms > keeper->refused_ms + REFUSAL_SHOWN_MS)
+        cluster->mu.space.refused_bytes = cluster->mu.queue.refused_bytes;
+    cluster->mu.queue.refused_bytes = 0;
+    const uint64_t allowance_bytes = room_own_allowance(&cluster->mu.room);
+    const uint64_t room_bytes = cluster->mu.space.room_bytes;
+    cond_signal(&cluster->mu.proposer_wake); /* the allowance may have grown */
+    mutex_unlock(&cluster->mu.lock);
+    requests_deliver(&finished);
+
+    /* Another node may have refused a put because of this one's disk. */
+    bool is_short = allowance_bytes == 0;
+    for (size_t i = 0; i < keeper->nodes.count; i++) {
+        const struct log_node *node = &keeper->nodes.at[i];
+        if (!node->is_silent && node->refused_bytes > allowance_bytes)
+            is_short = true;
+    }
+    if (is_short)
+        keeper->reclaims_until_ms = now_ms + RECLAIM_MS;
+    atomic_store(&cluster->reclaims, is_short || (now_ms < keeper->reclaims_until_ms &&
+                                                  room_bytes < margin_bytes(cluster)));
 }
 
 /* Moves the node back to the nearest member once that has a quorum again. */
@@ -193,7 +264,8 @@ void *keeper_main(void *context)
             grpc_close(&keeper.link.channel);
         if (status != VARVE_OK && status != VARVE_CANCELLED)
             node_warn(cluster, "cannot read or trim etcd: %s", keeper.link.channel.error);
-        check_room(&keeper);
+        if (atomic_load(&cluster->db) != NULL)
+            check_room(&keeper);
         checkpoints_tend(&cluster->checkpoints, monotonic_ms());
     } while (
         node_sleep(cluster, cluster_state(cluster) < CLUSTER_READY ? STARTING_ROUND_MS : ROUND_MS));

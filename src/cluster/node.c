@@ -4,6 +4,7 @@
 #include <stdarg.h>
 #include <stdio.h>
 
+#include "base/hash.h"
 #include "base/minmax.h"
 #include "cluster/fetch.h"
 #include "os/sync.h"
@@ -11,7 +12,6 @@
 #define WARN_EVERY_MS 5000u
 #define PAUSE_MS 10u /* for each failure in a row */
 #define PAUSE_MS_MAX 100u
-#define FETCH_PAUSE_MS 200u
 #define RESOLVE_EVERY_MS 30000u
 #define RESOLVE_PAUSE_MS 1000u
 
@@ -283,7 +283,19 @@ size_t cluster_nodes(struct cluster *cluster, struct cluster_node ret_nodes[CLUS
     return count;
 }
 
-bool node_fetch(struct cluster *cluster, bool downloads)
+static enum varve_status fetch_from(struct cluster *cluster, struct fetch *fetch,
+                                    uint64_t *ret_bytes, struct varve_error *ret_error)
+{
+    /* The peer makes its checkpoint after a barrier, so that has all which is in the log by now. */
+    mutex_lock(&cluster->mu.lock);
+    fetch->history = cluster->mu.history;
+    cluster->mu.fetch_revision = cluster->mu.committed.revision;
+    mutex_unlock(&cluster->mu.lock);
+    return ret_bytes != NULL ? fetch_probe(fetch, ret_bytes, ret_error)
+                             : fetch_store(fetch, ret_error);
+}
+
+bool node_fetch(struct cluster *cluster, uint32_t *wait_ms, uint64_t *ret_bytes)
 {
     const struct cluster_options *options = &cluster->options;
     struct fetch fetch = {.ca_file = options->peer_ca_file,
@@ -291,40 +303,33 @@ bool node_fetch(struct cluster *cluster, bool downloads)
                           .insecure = options->insecure,
                           .data_dir = options->data_dir,
                           .stops = &cluster->stops,
-                          .bytes = &cluster->fetched_bytes};
-    mutex_lock(&cluster->mu.lock);
-    fetch.history = cluster->mu.history;
-    mutex_unlock(&cluster->mu.lock);
+                          .bytes = &cluster->fetched_bytes,
+                          .wait_ms = *wait_ms};
+    struct cluster_node nodes[CLUSTER_NODES_MAX];
+    const size_t count = cluster_nodes(cluster, nodes);
 
-    uint64_t began_ms = monotonic_ms();
-    do {
-        struct cluster_node nodes[CLUSTER_NODES_MAX];
-        size_t count = cluster_nodes(cluster, nodes);
-        for (size_t i = 0; i < count; i++) {
-            /* Nodes begin with different peers. */
-            const struct cluster_node *peer = &nodes[(cluster->boot % count + i) % count];
-            if (peer->state != CLUSTER_READY ||
-                peer->seen_ms > options->timeout_ms + NODE_CALL_MS ||
-                strcmp(peer->name, options->node_name) == 0)
-                continue;
+    /* Nodes begin with different peers, and each with the same one every time: the files that it
+     * has fetched before match only that peer's. */
+    const uint64_t first = hash_slice(varve_slice_str(options->node_name));
+    for (size_t i = 0; i < count; i++) {
+        const struct cluster_node *peer = &nodes[(first % count + i) % count];
+        if (peer->state != CLUSTER_READY || node_is_silent(cluster, peer->seen_ms) ||
+            strcmp(peer->name, options->node_name) == 0)
+            continue;
 
-            struct varve_error error = {0};
-            fetch.url = peer->url;
-            enum varve_status status =
-                downloads ? fetch_store(&fetch, &error) : fetch_probe(&fetch, &error);
-            if (status == VARVE_OK)
-                return true;
+        struct varve_error error = {0};
+        fetch.url = peer->url;
+        const enum varve_status status = fetch_from(cluster, &fetch, ret_bytes, &error);
+        *wait_ms = fetch.wait_ms;
+        if (status == VARVE_OK)
+            return true;
 
-            /* These two concern this node's directory, so another peer would not help. */
-            if (status == VARVE_LOCKED || status == VARVE_INVALID)
-                node_end(cluster, status, "cannot fetch into %s: %s", options->data_dir,
-                         error.text);
-            if (node_stops(cluster))
-                return false;
-            node_warn(cluster, "cannot fetch from %s at %s: %s", peer->name, peer->url, error.text);
-        }
-        if (monotonic_ms() > began_ms + WARN_EVERY_MS)
-            node_warn(cluster, "waiting for a ready node that can give this one its store");
-    } while (node_sleep(cluster, FETCH_PAUSE_MS));
+        /* These two concern this node's directory, so another peer would not help. */
+        if (status == VARVE_LOCKED || status == VARVE_INVALID)
+            node_end(cluster, status, "cannot fetch into %s: %s", options->data_dir, error.text);
+        if (node_stops(cluster))
+            return false;
+        node_warn(cluster, "cannot fetch from %s at %s: %s", peer->name, peer->url, error.text);
+    }
     return false;
 }

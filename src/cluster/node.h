@@ -11,6 +11,7 @@
 #include "cluster/checkpoints.h"
 #include "cluster/clock.h"
 #include "cluster/queue.h"
+#include "cluster/room.h"
 #include "os/sync.h"
 
 #define NODE_MEMBERS_MAX 16u
@@ -23,13 +24,14 @@ enum node_thread {
     NODE_APPLIER,
     NODE_SYNCER,
     NODE_KEEPER,
+    NODE_HEALER,
     NODE_RESOLVER,
     NODE_TIMER,
     NODE_THREADS
 };
 
 /* Why a node refuses puts. */
-enum node_refusal { NODE_TAKES_PUTS, NODE_DISK_IS_FULL, NODE_LOG_IS_FULL };
+enum node_refusal { NODE_TAKES_PUTS, NODE_DISK_IS_FULL, NODE_PEERS_ARE_FULL, NODE_LOG_IS_FULL };
 
 struct cluster {
     struct cluster_options options;
@@ -47,6 +49,7 @@ struct cluster {
     _Atomic uint64_t member_index; /* only grows; modulo `member_count`, the member in use */
     _Atomic uint64_t wait_ms;      /* how long a member has for an entry */
     _Atomic uint64_t fetched_bytes;
+    atomic_bool reclaims; /* the keeper asks the syncer to have garbage removed */
     struct checkpoints checkpoints;
 
     struct {
@@ -75,6 +78,12 @@ struct cluster {
 
         struct node_clock clock;
 
+        struct room room;
+        struct { /* the keeper's figures for this node's record; see record.proto */
+            uint64_t room_bytes, room_version, refused_bytes;
+        } space;
+        uint64_t fetch_revision; /* a checkpoint that it asks for is at least here; 0: none yet */
+
         uint64_t *hashes; /* owned: the running hash of version v is at v % NODE_HASHES */
         uint64_t first_hashed, last_hashed;
 
@@ -90,6 +99,15 @@ static inline bool node_stops(struct cluster *cluster)
 }
 
 void node_set_state_locked(struct cluster *cluster, enum cluster_state state);
+
+/* Sets the queue's allowance and `refusal`, after the room or the size of the log has changed. */
+void node_admit_locked(struct cluster *cluster);
+
+/* True if a node whose record has not changed for `seen_ms` is probably down or cut off. */
+static inline bool node_is_silent(const struct cluster *cluster, uint64_t seen_ms)
+{
+    return seen_ms > cluster->options.timeout_ms + NODE_CALL_MS;
+}
 
 /* Sleeps. Returns false, possibly early, if the node stops. */
 bool node_sleep(struct cluster *cluster, uint64_t ms);
@@ -125,19 +143,30 @@ void link_failed(struct link *link, enum varve_status status);
 MUST_CHECK enum varve_status link_read_origin(struct link *link, uint64_t history,
                                               uint64_t *ret_history, uint64_t *ret_revision);
 
-/* Asks the ready peers in turn, until one has made a checkpoint. With `downloads`, also fetches it.
- * Returns false if the node stops. */
-bool node_fetch(struct cluster *cluster, bool downloads);
+/* Asks each ready peer, until one has made a checkpoint. With `ret_bytes`, returns its size and
+ * changes nothing; otherwise downloads it. `*wait_ms` is as in struct fetch. Returns false if no
+ * peer has. */
+bool node_fetch(struct cluster *cluster, uint32_t *wait_ms, uint64_t *ret_bytes);
 
 /* The main functions of the threads; `cluster` is a struct cluster. */
 void *proposer_main(void *cluster);
 void *applier_main(void *cluster);
 void *syncer_main(void *cluster);
 void *keeper_main(void *cluster);
+void *healer_main(void *cluster);
 void *resolver_main(void *cluster);
+
+/* Measures this node's room. The keeper does that each round. Needs the store. */
+void keeper_measure_room(struct cluster *cluster);
 
 /* The revision up to which the log may be trimmed, by the rule in README.md. `*majority` is what
  * two nodes had synced at the previous call, and is updated. 0: trim nothing. */
 uint64_t keeper_trim_revision(const struct log_nodes *nodes, bool is_too_large, uint64_t *majority);
+/* The oldest revision that is kept for a node which fetches or catches up; UINT64_MAX: none. */
+uint64_t keeper_spared_revision(const struct log_nodes *nodes, uint64_t trimmed_revision,
+                                uint64_t log_bytes, uint64_t keep_bytes);
+
+/* True if two nodes other than `own_name` have synced the log up to `revision`. */
+bool healer_has_witnesses(const struct log_nodes *nodes, const char *own_name, uint64_t revision);
 
 #endif

@@ -13,6 +13,7 @@
 #define HEARTBEAT_MS 1000u
 #define STARTING_HEARTBEAT_MS 250u
 #define TIMEOUTS_BEFORE_DOUBLING 8u
+#define PROGRESS_MS 60000u /* a peer may take that long to make a checkpoint */
 #define WAIT_MS_MAX 4000u
 #define ORIGIN_POLL_MS 200u
 #define NO_MEMORY_PAUSE_MS 100u
@@ -20,10 +21,11 @@
 struct proposer {
     struct link link;
     struct cluster *cluster;
-    uint64_t fence;    /* the revision of this node's record */
-    uint64_t number;   /* of the present entry */
-    uint64_t sent_ms;  /* when that was first sent */
-    unsigned timeouts; /* since the last response */
+    uint64_t fence;                 /* the revision of this node's record */
+    uint64_t number;                /* of the present entry */
+    uint64_t sent_ms;               /* when that was first sent */
+    unsigned timeouts;              /* since the last response */
+    uint64_t progress, progress_ms; /* grows as the node fetches and applies; when it last has */
     struct payload payload;
     struct buf list, entry, record; /* for encoding */
     struct log_nodes nodes;
@@ -132,57 +134,99 @@ static void set_time(struct cluster *cluster, const struct varve_position *appli
     }
 }
 
-/* Encodes the entry and the node's record, as of now. */
-static enum varve_status encode(struct proposer *proposer)
+/* True while the node fetches or catches up, unless it has been stuck for long. */
+static bool makes_progress(struct proposer *proposer, uint64_t version)
+{
+    const enum cluster_state state = cluster_state(proposer->cluster);
+    const uint64_t progress = version + atomic_load(&proposer->cluster->fetched_bytes);
+    if (progress != proposer->progress || proposer->progress_ms == 0) {
+        proposer->progress = progress;
+        proposer->progress_ms = monotonic_ms();
+    }
+    return (state == CLUSTER_FETCHING || state == CLUSTER_CATCHING_UP) &&
+           monotonic_ms() < proposer->progress_ms + PROGRESS_MS;
+}
+
+static enum varve_status encode_record(struct proposer *proposer,
+                                       const struct varve_position *applied,
+                                       const struct varve_position *synced)
 {
     struct cluster *cluster = proposer->cluster;
-    struct varve_db *db = atomic_load(&cluster->db);
-    struct varve_position applied = {0}, synced = {0};
-    if (db != NULL)
-        varve_replica_position(db, &applied, &synced);
+    Record__Node record = RECORD__NODE__INIT;
+    record.format = LOG_FORMAT;
+    record.boot = cluster->boot;
+    record.number = proposer->number;
+    record.url = (char *)cluster->options.peer_url;
+    if (cluster->options.resp != NULL)
+        record.resp = (char *)cluster->options.resp;
+    record.state = cluster_state(cluster);
+    record.makes_progress = makes_progress(proposer, applied->version);
+
+    record.version = applied->version;
+    record.running_hash = applied->running_hash;
+    record.clock_offset_ms = applied->clock_offset_ms;
+    record.synced_version = synced->version;
+    record.needed_revision = synced->log_revision;
+
     mutex_lock(&cluster->mu.lock);
+    if (synced->version == 0)
+        record.needed_revision = max_u64(cluster->mu.origin_revision, cluster->mu.fetch_revision);
+    record.room_bytes = cluster->mu.space.room_bytes;
+    record.room_version = cluster->mu.space.room_version;
+    record.refused_bytes = cluster->mu.space.refused_bytes;
+    mutex_unlock(&cluster->mu.lock);
+
+    buf_clear(&proposer->record);
+    return grpc_message_append(&proposer->record, &record.base);
+}
+
+static enum varve_status encode_entry(struct proposer *proposer,
+                                      const struct varve_position *applied)
+{
+    struct cluster *cluster = proposer->cluster;
+
     /* Batches for which nobody waits any more stay out of further copies of the entry. */
+    mutex_lock(&cluster->mu.lock);
     size_t count = cluster->mu.queue.in_flight.write_count == 0
                        ? 0
                        : proposer->payload.batches.size / sizeof(Record__Batch);
-    uint64_t origin_revision = cluster->mu.origin_revision;
     mutex_unlock(&cluster->mu.lock);
 
     buf_clear(&proposer->list);
-    buf_clear(&proposer->entry);
-    buf_clear(&proposer->record);
     enum varve_status status = VARVE_OK;
     for (size_t i = 0; status == VARVE_OK && i < count; i++) {
         Record__Batch *batch = (Record__Batch *)(void *)proposer->payload.batches.data + i;
         status = buf_append(&proposer->list, &batch, sizeof batch);
     }
+
     Record__Entry entry = RECORD__ENTRY__INIT;
-    Record__Node record = RECORD__NODE__INIT;
-    entry.format = record.format = LOG_FORMAT;
-    entry.boot = record.boot = cluster->boot;
-    entry.number = record.number = proposer->number;
+    entry.format = LOG_FORMAT;
+    entry.boot = cluster->boot;
+    entry.number = proposer->number;
     entry.node = (char *)cluster->options.node_name;
     entry.sent_ms = proposer->sent_ms;
-    set_time(cluster, &applied, &entry);
+    set_time(cluster, applied, &entry);
     entry.batches = (Record__Batch **)(void *)proposer->list.data;
     entry.n_batches = count;
     if (proposer->payload.part.size > 0)
         entry.parts_bytes =
             proposer->payload.part_index * LOG_ENTRY_BYTES + proposer->payload.part.size;
-    record.url = (char *)cluster->options.peer_url;
-    if (cluster->options.resp != NULL)
-        record.resp = (char *)cluster->options.resp;
-    record.state = cluster_state(cluster);
-    record.version = applied.version;
-    record.running_hash = applied.running_hash;
-    record.clock_offset_ms = applied.clock_offset_ms;
-    record.synced_version = synced.version;
-    record.needed_revision = synced.version > 0 ? synced.log_revision : origin_revision;
-    if (status == VARVE_OK)
-        status = grpc_message_append(&proposer->entry, &entry.base);
-    if (status == VARVE_OK)
-        status = grpc_message_append(&proposer->record, &record.base);
-    return status == VARVE_OK ? status : grpc_no_memory(&proposer->link.channel);
+
+    buf_clear(&proposer->entry);
+    return status == VARVE_OK ? grpc_message_append(&proposer->entry, &entry.base) : status;
+}
+
+/* Encodes the entry and the node's record, as of now. */
+static enum varve_status encode(struct proposer *proposer)
+{
+    struct varve_db *db = atomic_load(&proposer->cluster->db);
+    struct varve_position applied = {0}, synced = {0};
+    if (db != NULL)
+        varve_replica_position(db, &applied, &synced);
+    if (encode_entry(proposer, &applied) != VARVE_OK ||
+        encode_record(proposer, &applied, &synced) != VARVE_OK)
+        return grpc_no_memory(&proposer->link.channel);
+    return VARVE_OK;
 }
 
 /* If all members keep timing out, they are slow rather than gone, and get more time. */

@@ -79,11 +79,32 @@ void queue_prepare(struct varve_write_request *request, const struct varve_propo
     waiting_of(request)->proposal = *proposal;
 }
 
-void queue_add(struct queue *queue, struct varve_write_request *request, uint64_t now_ms)
+static uint64_t put_bytes_of(struct varve_write_request *request)
+{
+    const struct varve_proposal *proposal = &waiting_of(request)->proposal;
+    return proposal->has_puts ? proposal->bytes.size : 0;
+}
+
+static bool exceeds_allowance(const struct queue *queue, struct varve_write_request *request)
+{
+    return put_bytes_of(request) > queue->allowance_bytes;
+}
+
+static void refuse(struct queue *queue, struct varve_write_request *request,
+                   struct requests *finished)
+{
+    queue->refused_bytes = max_u64(queue->refused_bytes, put_bytes_of(request));
+    requests_finish(finished, request, status_raise(VARVE_NO_SPACE));
+}
+
+void queue_add(struct queue *queue, struct varve_write_request *request, uint64_t now_ms,
+               struct requests *finished)
 {
     waiting_of(request)->until_ms = now_ms + queue->timeout_ms;
     if (request->batch == NULL) {
         push(&queue->barriers, request);
+    } else if (exceeds_allowance(queue, request)) {
+        refuse(queue, request, finished);
     } else if (waiting_of(request)->proposal.bytes.size <= LOG_ENTRY_BYTES) {
         push(&queue->writes, request);
     } else {
@@ -109,15 +130,37 @@ static bool gives_way(const struct queue *queue, const struct varve_write_reques
                        queue->node);
 }
 
+static bool fits_allowance(const struct queue *queue, struct varve_write_request *request)
+{
+    const uint64_t bytes = put_bytes_of(request);
+    return bytes == 0 || queue->in_flight.put_bytes + bytes <= queue->allowance_bytes;
+}
+
+/* When writes may be taken: `now_ms`, or in a queue that is slowed, the start of the next period.
+ */
+static uint64_t writes_due_ms(const struct queue *queue, uint64_t now_ms)
+{
+    const uint64_t into_ms = now_ms % QUEUE_SLOW_PERIOD_MS;
+    const bool pauses = queue->is_slowed && into_ms >= QUEUE_SLOW_PERIOD_MS / 2;
+    return pauses ? now_ms - into_ms + QUEUE_SLOW_PERIOD_MS : now_ms;
+}
+
 uint64_t queue_due_ms(const struct queue *queue, uint64_t now_ms)
 {
-    if (queue->barriers.first != NULL || queue->large.requests.first != NULL)
+    if (queue->barriers.first != NULL)
         return now_ms;
-    for (const struct varve_write_request *r = queue->writes.first; r != NULL; r = r->next) {
-        if (!gives_way(queue, r, now_ms))
-            return now_ms;
+    struct varve_write_request *large = queue->large.requests.first;
+    if (large != NULL && !exceeds_allowance(queue, large))
+        return writes_due_ms(queue, now_ms);
+
+    uint64_t due_ms = UINT64_MAX;
+    for (struct varve_write_request *r = queue->writes.first; r != NULL; r = r->next) {
+        if (gives_way(queue, r, now_ms))
+            due_ms = queue->contender.until_ms;
+        else if (!exceeds_allowance(queue, r))
+            return writes_due_ms(queue, now_ms);
     }
-    return queue->writes.first != NULL ? queue->contender.until_ms : UINT64_MAX;
+    return due_ms;
 }
 
 static struct varve_write_request **in_flight_writes(struct queue *queue, size_t *ret_count)
@@ -138,6 +181,7 @@ static Record__Batch *add_to_entry(struct queue *queue, struct payload *payload,
     size_t count = 0;
     in_flight_writes(queue, &count)[queue->in_flight.write_count++] = request;
     queue->in_flight.writes.size += sizeof request;
+    queue->in_flight.put_bytes += put_bytes_of(request);
     return batch;
 }
 
@@ -177,7 +221,8 @@ static void take_writes(struct queue *queue, uint64_t now_ms, struct payload *pa
     bool is_full = false;
     for (size_t used = 0; !is_full && queue->writes.first != NULL;) {
         const struct varve_proposal *proposal = &waiting_of(queue->writes.first)->proposal;
-        if (gives_way(queue, queue->writes.first, now_ms)) {
+        if (gives_way(queue, queue->writes.first, now_ms) ||
+            !fits_allowance(queue, queue->writes.first)) {
             push(&held, pop(&queue->writes));
             continue;
         }
@@ -217,7 +262,13 @@ enum varve_status queue_take(struct queue *queue, uint64_t number, uint64_t now_
     queue->in_flight.number = number;
     queue->in_flight.barriers = queue->barriers;
     queue->barriers = (struct requests){0};
-    if (queue->large.requests.first == NULL || !take_large(queue, now_ms, payload))
+    queue->in_flight.put_bytes = 0;
+
+    struct varve_write_request *large = queue->large.requests.first;
+    bool is_full = writes_due_ms(queue, now_ms) > now_ms;
+    if (!is_full && large != NULL && fits_allowance(queue, large))
+        is_full = take_large(queue, now_ms, payload);
+    if (!is_full)
         take_writes(queue, now_ms, payload);
 
     /* etcd does not allow one transaction to put a part and to delete the parts. */
@@ -264,6 +315,23 @@ void queue_applied(struct queue *queue, const Record__Entry *entry, bool is_own,
     }
     while (queue->in_flight.barriers.first != NULL)
         requests_finish(finished, pop(&queue->in_flight.barriers), VARVE_OK);
+}
+
+void queue_refuse_puts(struct queue *queue, struct requests *finished)
+{
+    struct requests kept = {0};
+    while (queue->writes.first != NULL) {
+        struct varve_write_request *request = pop(&queue->writes);
+        if (exceeds_allowance(queue, request))
+            refuse(queue, request, finished);
+        else
+            push(&kept, request);
+    }
+    queue->writes = kept;
+
+    while (queue->large.requests.first != NULL &&
+           exceeds_allowance(queue, queue->large.requests.first))
+        refuse(queue, large_pop(queue), finished);
 }
 
 size_t queue_expire(struct queue *queue, uint64_t now_ms, enum varve_status status,

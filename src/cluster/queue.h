@@ -10,10 +10,13 @@
 #include <varve/replica.h>
 
 #include "base/buf.h"
-#include "cluster/log.h"
+#include "cluster/etcd/log.h"
 
 #define QUEUE_CONFLICTS_MAX 3u /* after this many, other nodes give way to a batch */
 #define QUEUE_GIVE_WAY_MS 100u
+#define QUEUE_SLOW_PERIOD_MS                                                                       \
+    40u /* a queue that is slowed takes writes in the first half of each                           \
+         */
 
 /* Linked by `next`. A zeroed list is empty. */
 struct requests {
@@ -34,11 +37,15 @@ struct payload {
 };
 void payload_deinit(struct payload *payload);
 
-/* Zero it, and set the first two members. */
+/* Zero it, and set the first four members. The last two of them may change at any time. */
 struct queue {
     const char *node;
     uint64_t timeout_ms;
+    uint64_t allowance_bytes; /* for puts that are sent and not yet applied */
+    bool is_slowed;
 
+    uint64_t
+        refused_bytes; /* the largest put that has exceeded the allowance; the caller resets it */
     struct requests writes, barriers; /* in the order of their deadlines */
     struct {
         struct requests requests; /* the first one is being sent */
@@ -51,6 +58,7 @@ struct queue {
         struct buf writes;  /* a request for each batch of the entry; NULL once it has ended */
         size_t write_count; /* of those that still wait */
         struct requests barriers;
+        uint64_t put_bytes;
     } in_flight;
     struct {
         char node[CLUSTER_NAME_BYTES];
@@ -62,8 +70,12 @@ void queue_deinit(struct queue *queue); /* it must hold no requests */
 
 /* Stores the encoded batch in the request, for queue_add. Needs no lock. */
 void queue_prepare(struct varve_write_request *request, const struct varve_proposal *proposal);
-/* Adds a prepared request, or a barrier. */
-void queue_add(struct queue *queue, struct varve_write_request *request, uint64_t now_ms);
+/* Adds a prepared request, or a barrier. Finishes it with VARVE_NO_SPACE if its puts exceed the
+ * allowance. */
+void queue_add(struct queue *queue, struct varve_write_request *request, uint64_t now_ms,
+               struct requests *finished);
+/* Does the same to waiting requests, after the allowance has shrunk. */
+void queue_refuse_puts(struct queue *queue, struct requests *finished);
 
 /* When an entry would have something to carry: `now_ms`, a later time, or UINT64_MAX. */
 uint64_t queue_due_ms(const struct queue *queue, uint64_t now_ms);

@@ -10,7 +10,7 @@
 
 #include "base/slice.h"
 #include "client/request.h"
-#include "cluster/grpc.h"
+#include "cluster/etcd/grpc.h"
 #include "os/sync.h"
 
 #define ROUND_MS 1000u    /* of a monitor, and its time limit for /health/ready */

@@ -266,6 +266,17 @@ enum varve_status varve_replica_sync(struct varve_db *db)
     return status == VARVE_OK ? replica_sync(&db->replica) : status;
 }
 
+uint64_t varve_replica_room_bytes(struct varve_db *db)
+{
+    return replica_check(db) == VARVE_OK ? write_space_room_bytes(&db->space) : 0;
+}
+
+enum varve_status varve_replica_reclaim(struct varve_db *db)
+{
+    enum varve_status status = replica_check(db);
+    return status == VARVE_OK ? replica_reclaim(&db->replica) : status;
+}
+
 uint64_t varve_replica_clock_ms(struct varve_db *db, int64_t *ret_clock_offset_ms)
 {
     *ret_clock_offset_ms = 0;

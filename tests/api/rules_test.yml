@@ -140,6 +140,7 @@ tests:
       - {series: 'varve_cluster_log_bytes{instance="a"}', values: '300x90'}
       - {series: 'varve_cluster_log_bytes_limit{instance="a"}', values: '1024x90'}
       - {series: 'varve_cluster_puts_refused{instance="a"}', values: '0x90'}
+      - {series: 'varve_cluster_needs_healing{instance="a"}', values: '0x60 1x30'}
       - {series: 'varve_cluster_groups_down{instance="a"}', values: '0x90'}
       - {series: 'varve_cluster_slots_moving{instance="a"}', values: '0x30 100x60'}
     alert_rule_test:
@@ -149,6 +150,7 @@ tests:
       - {eval_time: 70m, alertname: VarveFetchingLong}
       - {eval_time: 70m, alertname: VarveLogNotTrimmed}
       - {eval_time: 70m, alertname: VarvePutsRefused}
+      - {eval_time: 70m, alertname: VarveCannotHeal}
       - {eval_time: 70m, alertname: VarveGroupDown}
       - {eval_time: 70m, alertname: VarveMoveUnfinished}
 
@@ -161,6 +163,7 @@ tests:
       - {series: 'varve_cluster_log_bytes{instance="a"}', values: '1100x90'}
       - {series: 'varve_cluster_log_bytes_limit{instance="a"}', values: '1024x90'}
       - {series: 'varve_cluster_puts_refused{instance="a"}', values: '1x90'}
+      - {series: 'varve_cluster_needs_healing{instance="a"}', values: '1x90'}
       - {series: 'varve_cluster_groups_down{instance="a"}', values: '1x90'}
       - {series: 'varve_cluster_slots_moving{instance="a"}', values: '100x90'}
       - {series: 'varve_state{instance="b", state="cut_off"}', values: '1x90'}
@@ -179,5 +182,6 @@ tests:
           - {labels: '{alertname="VarveFetchingLong"}', value: 1}
           - {labels: '{alertname="VarveLogNotTrimmed"}', value: 1}
           - {labels: '{alertname="VarvePutsRefused"}', value: 1}
+          - {labels: '{alertname="VarveCannotHeal"}', value: 1}
           - {labels: '{alertname="VarveGroupDown"}', value: 1}
           - {labels: '{alertname="VarveMoveUnfinished"}', value: 1}

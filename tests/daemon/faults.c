@@ -42,6 +42,7 @@ enum kind {
     CLOCK_SET,    /* the wall clock is off by `per_million` seconds, as a signed number */
     UPTIME_LOST,  /* the uptime is behind by `per_million` milliseconds */
     NAME_FAILS,   /* getaddrinfo fails with EAI_AGAIN */
+    FREE_MIB,     /* statvfs shows `per_million` MiB as free */
     KINDS,
 };
 
@@ -196,6 +197,9 @@ static int without_blocks(int result, struct statvfs64 *fs)
 {
     if (result == 0 && strikes(DISK_FULL, -1))
         fs->f_bfree = fs->f_bavail = 0;
+    const uint64_t free_mib = atomic_load(&switches[FREE_MIB].per_million);
+    if (result == 0 && free_mib != 0)
+        fs->f_bfree = fs->f_bavail = (free_mib << 20) / fs->f_frsize;
     return result;
 }
 

@@ -2,7 +2,7 @@
  * is all that the server sends, or the message in a well-formed response. */
 #include "../unit/cluster/script.h"
 #include "base/slice.h"
-#include "cluster/log.h"
+#include "cluster/etcd/log.h"
 #include "fuzz.h"
 
 enum call { ORIGIN, PROPOSE, READ, PARTS, FOLLOW, SIZE, NODES, CALLS };

@@ -13,6 +13,7 @@
 #include "engine/compaction/manual.h"
 #include "engine/core/background.h"
 #include "engine/manifest/version_set.h"
+#include "engine/wal/reserve.h"
 #include "engine/wal/wal.h"
 #include "engine/write/commit_write.h"
 #include "engine/write/conditions.h"
@@ -306,6 +307,18 @@ static enum varve_status failure_resolve(const struct core *core, enum varve_sta
     return core_lacks_space(core, status) ? VARVE_NO_SPACE : status;
 }
 
+/* A plain store refuses puts once it needs its reserve. Here the deletes that would make room come
+ * behind them in the log, so the puts are treated like deletes while the reserve can spare that. */
+static enum varve_status entry_find_room_locked(struct commit_write *write, struct write_size size)
+{
+    struct commit_env *env = &write->env;
+    const enum varve_status status = env->find_room(env, &size);
+    if (status != VARVE_NO_SPACE || !size.puts || !reserve_can_spare(write->reserve, size.bytes))
+        return status;
+    size.puts = false;
+    return env->find_room(env, &size);
+}
+
 static enum varve_status entry_commit_locked(struct commit_write *write, struct entry *entry)
 {
     struct commit_env *env = &write->env;
@@ -319,7 +332,7 @@ static enum varve_status entry_commit_locked(struct commit_write *write, struct 
         atomic_store(&env->core->figures.last_commit_us, group->began_us);
         group->position = &entry->position;
         group->size.bytes += WAL_POSITION_BYTES;
-        status = env->find_room(env, &group->size);
+        status = entry_find_room_locked(write, group->size);
     }
     if (writes && status == VARVE_OK)
         status = env->write(env, group);
@@ -470,4 +483,17 @@ enum varve_status replica_sync(struct replication *replica)
     if (status == VARVE_OK)
         core_position_synced(replica->core, &position);
     return failure_resolve(replica->core, status);
+}
+
+enum varve_status replica_reclaim(struct replication *replica)
+{
+    struct core *core = replica->core;
+    background_schedule_sweep(replica->write->wal->background);
+
+    /* Only a flush frees the garbage in the WAL. It is worth one if it is as large as a table. */
+    const bool is_long =
+        atomic_load(&core->figures.active_bytes) >= core_space(core).max_table_bytes;
+    return is_long && atomic_load(&core->figures.waiting_memtables) == 0
+               ? manual_flush(replica->manual, false)
+               : VARVE_OK;
 }

@@ -33,5 +33,6 @@ MUST_CHECK enum varve_status replica_apply(struct replication *replica,
                                            struct varve_position *position,
                                            struct varve_applied *batches, size_t count);
 MUST_CHECK enum varve_status replica_sync(struct replication *replica);
+MUST_CHECK enum varve_status replica_reclaim(struct replication *replica);
 
 #endif

@@ -155,6 +155,13 @@ uint64_t reserve_available_bytes(struct reserve *reserve)
            atomic_load(&reserve->wal->segments.kept_bytes);
 }
 
+uint64_t reserve_final_bytes(const struct reserve *reserve)
+{
+    struct core_space space = core_space(reserve->core);
+    space.is_crowded = true;
+    return max_u64(reserve_wanted(reserve, &space), atomic_load(&reserve->bytes));
+}
+
 bool reserve_make_room(struct reserve *reserve, uint64_t bytes)
 {
     if (reserve_available_bytes(reserve) < bytes)
@@ -188,6 +195,14 @@ bool reserve_is_low(struct reserve *reserve)
     if (bytes / RESERVE_FLOOR_FRACTION > atomic_load(&reserve->floor_bytes))
         shares_set(reserve, bytes);
     return available < atomic_load(&reserve->floor_bytes);
+}
+
+bool reserve_can_spare(struct reserve *reserve, uint64_t bytes)
+{
+    const uint64_t floor_bytes = atomic_load(&reserve->released)
+                                     ? atomic_load(&reserve->floor_bytes)
+                                     : atomic_load(&reserve->bytes) / RESERVE_FLOOR_FRACTION;
+    return reserve_available_bytes(reserve) >= floor_bytes + 2 * bytes;
 }
 
 void reserve_lower_floor(struct reserve *reserve)

@@ -42,6 +42,8 @@ bool reserve_free_space(struct reserve *reserve);
 
 /* The free space, with the reserve and the kept and spare segments. */
 uint64_t reserve_available_bytes(struct reserve *reserve);
+/* The size to which the reserve grows before the disk is full. */
+uint64_t reserve_final_bytes(const struct reserve *reserve);
 /* Frees space until `bytes` are free. If that is impossible, frees nothing and returns false. */
 bool reserve_make_room(struct reserve *reserve, uint64_t bytes);
 
@@ -52,7 +54,9 @@ void reserve_job_end(struct reserve *reserve);
 
 /* True if the reserve is released, and what is left of it is needed for sweeps. */
 bool reserve_is_low(struct reserve *reserve);
-/* Leaves half of that rest to deletes. For when a sweep finds nothing to free. */
+/* True if `bytes` of WAL, and their table, would leave that part of the reserve alone. */
+bool reserve_can_spare(struct reserve *reserve, uint64_t bytes);
+/* Leaves half of what is left to deletes. For when a sweep finds nothing to free. */
 void reserve_lower_floor(struct reserve *reserve);
 
 /* Restores the reserve, or else sets the store's state to NO_SPACE. Call it after an operation that

@@ -1,6 +1,7 @@
 /* The functions stand in the order in which a commit group meets them. */
 #include "engine/write/space.h"
 
+#include "base/minmax.h"
 #include "engine/core/background.h"
 #include "engine/core/core.h"
 #include "engine/manifest/read_state.h"
@@ -27,6 +28,24 @@
 static uint64_t frame_bytes(const struct write_size *size)
 {
     return wal_frame_bytes(size->bytes + size->count * WAL_BATCH_PREFIX_BYTES);
+}
+
+/* A flush needs about the size of its WAL, plus the table's index and filter. */
+static uint64_t flush_bytes_of(uint64_t wal_bytes)
+{
+    return wal_bytes + wal_bytes / 4;
+}
+
+uint64_t write_space_room_bytes(const struct write_space *space)
+{
+    const struct figures *figures = &space->core->figures;
+    if (core_state(space->core) != VARVE_STATE_OK)
+        return 0;
+    const uint64_t wal_bytes = atomic_load(&figures->sealed_bytes) +
+                               atomic_load(&figures->full_bytes) +
+                               atomic_load(&figures->active_bytes);
+    return left_of(reserve_available_bytes(space->reserve),
+                   reserve_final_bytes(space->reserve) + flush_bytes_of(wal_bytes));
 }
 
 /* True if the last flush failed because the disk is full, and still would fail. The free space is
@@ -95,8 +114,8 @@ bool write_space_deletes_are_due(const struct write_space *space, const struct w
            space->wal->writer.offset >= WAL_HEADER_BLOCK_BYTES + atomic_load(&reserve->log_bytes);
 }
 
-/* Called when the active segment has grown. A flush needs about the segment's size on disk, plus
- * the table's index and filter. Requests a rotation while that much space is still free. */
+/* Called when the active segment has grown. Requests a rotation while the space for its flush is
+ * still free. */
 static void flush_space_check_locked(struct write_space *space)
 {
     struct wal_set *wal = space->wal;
@@ -105,7 +124,8 @@ static void flush_space_check_locked(struct write_space *space)
     const uint64_t free_bytes = disk.free_bytes, bytes = wal->writer.written_until;
     uint64_t step_bytes = wal_zero_step_bytes(wal, free_bytes);
     wal->writer.zero_step_bytes = step_bytes;
-    const uint64_t flush_bytes = bytes + bytes / 4, reserved = atomic_load(&space->reserve->bytes);
+    const uint64_t flush_bytes = flush_bytes_of(bytes),
+                   reserved = atomic_load(&space->reserve->bytes);
     const bool is_small = bytes < core->options.memtable_bytes / SEGMENT_FRACTION_MIN &&
                           (reserved == 0 || flush_bytes < reserved);
     wal->must_flush = !is_small && free_bytes < flush_bytes + 2 * step_bytes;

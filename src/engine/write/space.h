@@ -3,12 +3,14 @@
  * still takes. Puts are refused first, so that deletes, which lead to free space, remain possible.
  * See "Disk space" in wal/README.md.
  *
- * All functions need wal.lock. Those that wait for background jobs release it meanwhile.
+ * The functions need wal.lock, except where noted. Those that wait for background jobs release it
+ * meanwhile.
  */
 #ifndef ENGINE_WRITE_SPACE_H
 #define ENGINE_WRITE_SPACE_H
 
 #include <stdbool.h>
+#include <stdint.h>
 
 #include "base/status.h"
 
@@ -28,6 +30,9 @@ struct write_space {
     struct stall *stall;
     struct reserve *reserve;
 };
+
+/* As varve_replica_room_bytes. Needs no lock. */
+uint64_t write_space_room_bytes(const struct write_space *space);
 
 /* Refuses puts with VARVE_NO_SPACE while the reserve is in use or a memtable cannot be flushed. */
 MUST_CHECK enum varve_status write_space_admit_puts_locked(struct write_space *space);

@@ -55,7 +55,8 @@ struct cluster_options settings_of_cluster(const struct service_config *config)
                                     .peer_ca_file = config->peer_ca_file,
                                     .peer_token_file = config->peer_token_file,
                                     .timeout_ms = config->cluster_timeout_ms,
-                                    .keep_bytes = config->etcd_keep_bytes};
+                                    .keep_bytes = config->etcd_keep_bytes,
+                                    .shares_disk = config->etcd_shares_disk};
 }
 
 static enum varve_status check_cluster(struct service_config *seen, struct varve_error *ret_error)

@@ -55,13 +55,14 @@ static void store_read(const struct varve_stats *stats, bool is_node, struct hea
                  stopped ? metrics_stall_cause_name(stats->stall_cause) : "");
     } else if (stats->tables_damaged > 0) {
         health->state = HEALTH_DAMAGED;
-        snprintf(health->reason, sizeof health->reason,
-                 "damaged tables: %" PRIu64
-                 "; reads of some keys fail, everything else works, and the "
-                 "log names the files; %s",
-                 stats->tables_damaged,
-                 is_node ? CLUSTER_DAMAGE_ADVICE
-                         : "restore a backup, or see what varve discard-damaged would lose");
+        snprintf(
+            health->reason, sizeof health->reason,
+            "damaged tables: %" PRIu64 "; reads of some keys fail, everything else works, and the "
+            "log names the files; %s",
+            stats->tables_damaged,
+            is_node
+                ? "the node heals itself while two others are ready; else, " CLUSTER_DAMAGE_ADVICE
+                : "restore a backup, or see what varve discard-damaged would lose");
     }
 }
 

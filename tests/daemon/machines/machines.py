@@ -109,6 +109,12 @@ class Disk:
                 if error.errno != errno.ENOSPC:
                     raise
 
+    def leave_free(self, size):
+        """Takes all space but `size` bytes."""
+        space = os.statvfs(self.path)
+        with open(self.path + "/filler", "ab") as file:
+            os.posix_fallocate(file.fileno(), 0, space.f_bavail * space.f_frsize - size)
+
     def free(self):
         with contextlib.suppress(FileNotFoundError):
             os.remove(self.path + "/filler")

@@ -7,6 +7,7 @@ the same process or disk. Only one at a time may destroy a store or a member.
 No program may end unless its fault allows that.
 """
 
+import concurrent.futures
 import contextlib
 import glob
 import math
@@ -25,6 +26,7 @@ AT_ONCE = 3
 PATIENCE_S = 4  # a fault that has waited so long for the cluster holds back further ones
 EXIT_FAILURE, EXIT_DAMAGED = 1, 4
 SLOW_SYNC_S = 0.1  # as in faults.c
+BULK_FREE_BYTES, BULK_VALUE_BYTES = 20 << 20, 200000  # 12.8 MiB of the former are the margin
 EVERYTHING = "node etcd disk"
 
 # Kind: (relative frequency, what it holds of its machine; of all, if that begins with "all").
@@ -33,6 +35,7 @@ KINDS = {
     "kill_node": (6, "node"), "kill_member": (5, "etcd"), "pause_node": (5, "node"),
     "pause_member": (4, "etcd"), "pause_machine": (2, "node etcd"), "full_disk": (4, "disk"),
     "failing_disk": (3, "node disk"), "set_clock": (4, "all clock"), "power_cut": (5, EVERYTHING),
+    "all_disks_fill_up": (1, "all node disk"),
     "suspend_machine": (2, "node etcd"), "restart_with_wrong_clock": (2, "all clock node"),
     "power_cut_of_all": (2, "all " + EVERYTHING), "rolling_restart": (1, "all " + EVERYTHING),
     "long_absence": (1, "node disk copies"), "damaged_table": (2, "node disk copies"),
@@ -56,7 +59,9 @@ class Mishaps:
 
     def kinds(self):
         """Those that this site allows."""
-        return [kind for kind in KINDS if self.site.has_links or not kind.startswith("cut")]
+        return [kind for kind in KINDS
+                if (self.site.has_links or not kind.startswith("cut")) and
+                (self.site.has_disks or kind != "all_disks_fill_up")]
 
     def strike(self, kind):
         """Starts a fault as soon as it may. Mostly it hits the machine that the previous one has
@@ -261,6 +266,34 @@ class Mishaps:
             time.sleep(0.1)
         machine.node.free_disk()
 
+    def all_disks_fill_up(self, _):
+        """Clients fill them, at all nodes at once. A delete must pass, and make room for puts."""
+        def put(node):
+            key = "/kv/bulk/%016x" % self.random.getrandbits(64)
+            return served(node, "PUT", key, os.urandom(BULK_VALUE_BYTES), [RAW])
+
+        def is_full():
+            self._expect_running(*nodes)
+            with concurrent.futures.ThreadPoolExecutor(2 * len(nodes)) as pool:
+                list(pool.map(put, 2 * nodes))
+            return any((answer := served(node, "GET", "/stats")) and
+                       answer.json()["cluster"]["room_bytes"] < 6 * BULK_VALUE_BYTES
+                       for node in nodes)
+
+        nodes = self.group.nodes
+        self._wait_for_copies()
+        for node in nodes:
+            node.disk.leave_free(BULK_FREE_BYTES)
+        self._until(is_full, "the disks are full")
+        self._until(lambda: served(self.random.choice(nodes), "DELETE", "/kv?prefix=bulk/"),
+                    "a delete passes")
+        for node in nodes:
+            self._until(lambda node=node: put(node), "a put passes again")
+        for node in nodes:
+            node.free_disk()
+        self._until(lambda: served(self.random.choice(nodes), "DELETE", "/kv?prefix=bulk/"),
+                    "the rest is deleted")
+
     def failing_disk(self, machine):
         """The node may end, but its store must be sound afterwards, also after a power cut."""
         node = machine.node
@@ -303,7 +336,7 @@ class Mishaps:
         machine.node.start(wait=False)
 
     def damaged_table(self, machine):
-        """The node reports the damage, or ends. It never serves it, to clients or to peers."""
+        """The node reports the damage, heals, or ends. It never serves it, to clients or peers."""
         node = machine.node
         self._wait_for_copies()
         self._until(lambda: served(node, "POST", "/admin/flush?wait=true"), "a flush")

@@ -15,8 +15,8 @@ from case_cli import run_varve
 from case_counters import add_at_once
 from case_raw import count_under_lock
 from cluster import Etcd, Node
-from harness import (BUDGET, Daemon, ProtocolError, budget_choose, clean_env, make_request,
-                     percent, run_varved)
+from harness import (BUDGET, Daemon, ProtocolError, b64, budget_choose, clean_env,
+                     make_request, percent, run_varved)
 from nemesis import ALWAYS
 from resp import ReplyError
 
@@ -64,6 +64,14 @@ class ClusterCase(unittest.TestCase):
         answer = node.request("PUT", "/kv/" + key, value, RAW)
         self.assertEqual(answer.status, 200, answer)
         return answer
+
+    def damage_a_table(self, node):
+        self.put(node, "k")
+        self.assertEqual(node.request("POST", "/admin/flush?wait=true").status, 200)
+        with open(max(glob.glob(node.data_dir + "/*.sst")), "r+b") as file:
+            file.seek(32)  # the first block, behind the header
+            file.write(b"\xff")
+        self.assertEqual(node.request("POST", "/admin/compact?wait=true").status, 500)
 
     def assert_refused(self, answer, code):
         self.assertEqual(answer.status, 503, answer)
@@ -386,16 +394,56 @@ class Differs(ClusterCase):
         self.assertIn("differs from those of 2 other nodes", node.log())
 
 
+class Space(ClusterCase):
+    @classmethod
+    def setUpClass(cls):
+        super().setUpClass()
+        cls.nodes = cls.a, cls.b, cls.c = [cls.node(name).with_faults().start(wait=False)
+                                           for name in "abc"]
+        for node in cls.nodes:
+            node.wait_ready()
+
+    def test_puts_need_room_on_this_node_and_on_a_majority(self):
+        def put_at(node):
+            return node.request("PUT", "/kv/k", b"", RAW).status
+
+        self.c.switches.set("free_mib", 1)
+        self.c.until(lambda: "this node's disk" in self.c.health()[2])
+        self.assertEqual((put_at(self.a), put_at(self.c)), (200, 507))
+
+        self.b.switches.set("free_mib", 1)
+        self.a.until(lambda: "most nodes" in self.a.health()[2])
+        self.assertEqual((put_at(self.a), self.a.health()[:2]), (507, (503, 200)))
+        self.assertEqual(self.a.request("DELETE", "/kv/k").status, 204)
+
+        for node in self.nodes:
+            node.switches.clear()
+        for node in self.nodes:
+            node.until(lambda node=node: put_at(node) == 200)
+
+    @unittest.skipIf(BUDGET == "small", "it waits for several syncs")
+    def test_one_node_at_a_time_heals_itself(self):
+        def holder():
+            return self.etcd.request("kv/range", key=b64(b"varve/healing")).get("kvs")
+
+        self.etcd.forge_node("x", 0)
+        self.etcd.request("kv/put", key=b64(b"varve/healing"), value=b64(b"x"))
+        self.damage_a_table(self.a)
+        self.a.log_lines("another node is healing")
+        self.assertEqual(self.a.figures()["needs_healing"], 1)
+
+        self.etcd.request("kv/deleterange", key=b64(b"varve/nodes/x"))
+        self.a.log_lines("discards its store")
+        self.a.until(lambda: not holder())
+        self.assertEqual(self.a.request("GET", "/kv/k?raw").body, b"text")
+        self.assertEqual(self.a.health(), (200, 200, ""))
+
+
 class Damaged(ClusterCase):
     def test_a_node_advises_neither_repair_nor_restore(self):
         node = self.node("a").start()
-        self.put(node, "k")
-        self.assertEqual(node.request("POST", "/admin/flush?wait=true").status, 200)
-        table, = glob.glob(node.data_dir + "/*.sst")
-        with open(table, "r+b") as file:
-            file.seek(32)  # the first block, behind the header
-            file.write(b"\xff")
-        self.assertEqual(node.request("POST", "/admin/compact?wait=true").status, 500)
+        self.damage_a_table(node)
+        node.log_lines("fewer than two other nodes")
         node.until(lambda: "empty directory" in node.request("GET", "/health").json().get(
             "reason", ""))
         node.stop()

@@ -166,23 +166,54 @@ TEST(an_idle_replica_collects_expired_keys_and_keeps_its_log_short)
     ck_assert_uint_lt(f.db->wal.writer.offset, 200 * 1000);
 }
 
-TEST(deletes_pass_on_a_full_disk)
+static enum varve_status put_numbered(unsigned number)
 {
     char key[32], value[VALUE_BYTES + 1];
+    key_make(key, number);
+    value_make(value, number);
+    ck_ok(varve_batch_put(batch, S(key), S(value)));
+    return propose();
+}
+
+TEST(deletes_pass_on_a_full_disk)
+{
+    char key[32];
     enum varve_status status = VARVE_OK;
     crash_env_set_capacity(f.crash, DISK_BYTES);
-    for (unsigned i = 0; status == VARVE_OK; i++) {
-        key_make(key, i);
-        value_make(value, i);
-        ck_ok(varve_batch_put(batch, S(key), S(value)));
-        status = propose();
-    }
+    for (unsigned i = 0; status == VARVE_OK; i++)
+        status = put_numbered(i);
     ck_status(status, VARVE_NO_SPACE);
     key_make(key, 0);
     ck_ok(varve_batch_delete(batch, S(key)));
     ck_ok(propose());
     ck_ok(varve_replica_sync(f.db));
     rig_expect(f.db, key, NULL);
+}
+
+TEST(puts_within_the_room_fit_and_reclaiming_brings_it_back)
+{
+    unsigned count = 0;
+    crash_env_set_capacity(f.crash, DISK_BYTES);
+    while (varve_replica_room_bytes(f.db) > DISK_BYTES / 20)
+        ck_ok(put_numbered(count++));
+    ck_assert_uint_gt((uint64_t)count * VALUE_BYTES, DISK_BYTES / 4);
+
+    ck_ok(varve_batch_delete_range(batch, S(""), S("")));
+    ck_ok(propose());
+    for (unsigned i = 0; i < 20; i++) {
+        ck_ok(varve_replica_reclaim(f.db));
+        rig_run_jobs(f.db);
+    }
+    ck_assert_uint_gt(varve_replica_room_bytes(f.db), DISK_BYTES / 2);
+}
+
+TEST(an_admitted_put_may_use_the_reserve)
+{
+    unsigned count = 0;
+    crash_env_set_capacity(f.crash, DISK_BYTES);
+    while (rig_stats(f.db).state == VARVE_STATE_OK)
+        ck_ok(put_numbered(count++));
+    ck_assert_uint_eq(varve_replica_room_bytes(f.db), 0);
 }
 
 TEST(the_limit_on_range_tombstones_applies_before_proposing)

@@ -5,7 +5,7 @@
 #include <sys/socket.h>
 #include <unistd.h>
 
-#include "cluster/grpc.h"
+#include "cluster/etcd/grpc.h"
 #include "must.h"
 
 static inline void script_frame(struct buf *out, uint8_t type, uint8_t flags, uint8_t stream,

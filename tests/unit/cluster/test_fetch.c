@@ -158,7 +158,7 @@ static enum varve_status table_damage(void *context, const char *name)
 TEST(the_tables_of_a_discarded_store_are_kept_if_they_match)
 {
     struct varve_db *db = NULL;
-    ck_ok(fetch_probe(&peer.fetch, NULL));
+    ck_ok(fetch_probe(&peer.fetch, &(uint64_t){0}, NULL));
     ck_assert(fetch_and_check());
     ck_ok(fetch_discard_store(peer.new_dir, NULL));
     ck_status(varve_open(peer.new_dir, NULL, &db, NULL), VARVE_INVALID);

@@ -2,7 +2,7 @@
 #include <netdb.h>
 #include <poll.h>
 
-#include "cluster/log.h"
+#include "cluster/etcd/log.h"
 #include "os/sync.h"
 #include "script.h"
 #include "suite.h"

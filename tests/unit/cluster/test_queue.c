@@ -30,16 +30,19 @@ static enum varve_status status_of(const struct varve_write_request *request)
     return request->receiver != NULL ? WAITS : request->status;
 }
 
-/* With 0 bytes, adds a barrier. */
+/* With 0 bytes, adds a barrier; with `ends_entry`, a range deletion; otherwise a put. */
 static struct varve_write_request *add(size_t bytes, uint32_t tries, bool ends_entry)
 {
     struct varve_write_request *request = &requests[request_count++];
     *request = (struct varve_write_request){.batch = bytes > 0 ? batch : NULL,
                                             .receiver = &receivers[request_count % 2],
                                             .tries = tries};
-    queue_prepare(request, &(struct varve_proposal){varve_slice_of(batch_bytes, bytes),
-                                                    .ends_entry = ends_entry});
-    queue_add(&queue, request, now_ms);
+    queue_prepare(request,
+                  &(struct varve_proposal){varve_slice_of(batch_bytes, bytes),
+                                           .has_puts = !ends_entry, .ends_entry = ends_entry});
+    struct requests finished = {0};
+    queue_add(&queue, request, now_ms, &finished);
+    requests_deliver(&finished);
     return request;
 }
 
@@ -216,9 +219,41 @@ TEST_LOOP(retried_batches_give_way_to_one_that_keeps_losing, 0, 2)
     ck_assert_uint_eq(held->revision, 1);
 }
 
+TEST(puts_stay_within_the_allowance_and_deletes_pass)
+{
+    queue.allowance_bytes = 100;
+    ck_status(status_of(add(101, 0, false)), VARVE_NO_SPACE);
+    add(60, 0, false);
+    struct varve_write_request *waits = add(60, 0, false);
+    add(500, 0, true);
+    ck_assert_uint_eq(commit(), 2);
+
+    queue.allowance_bytes = 50;
+    ck_assert_uint_eq(queue_due_ms(&queue, now_ms), UINT64_MAX);
+    struct requests finished = {0};
+    queue_refuse_puts(&queue, &finished);
+    requests_deliver(&finished);
+    ck_status(status_of(waits), VARVE_NO_SPACE);
+    ck_assert_uint_eq(queue.refused_bytes, 101);
+}
+
+TEST(a_slowed_queue_takes_writes_half_of_the_time_and_barriers_always)
+{
+    size_t taken = 0;
+    queue.is_slowed = true;
+    for (unsigned ms = 0; ms < QUEUE_SLOW_PERIOD_MS; ms++, pass(1)) {
+        struct varve_write_request *write = add(10, 0, false), *barrier = add(0, 0, false);
+        commit();
+        ck_ok(status_of(barrier));
+        if (status_of(write) == VARVE_OK)
+            taken++;
+    }
+    ck_assert_uint_eq(taken, QUEUE_SLOW_PERIOD_MS / 2);
+}
+
 static void setup(void)
 {
-    queue = (struct queue){"m", TIMEOUT_MS};
+    queue = (struct queue){"m", TIMEOUT_MS, UINT64_MAX};
     request_count = 0;
     now_ms = 1;
     must_ok(varve_batch_new(&batch));

@@ -58,3 +58,15 @@ TEST(a_node_that_syncs_a_moment_later_is_not_left_out)
         ck_assert_uint_eq(keeper_trim_revision(&nodes, true, &majority), head - 500);
     }
 }
+
+TEST(the_log_is_kept_for_a_fetch_until_puts_would_be_refused)
+{
+    static struct log_nodes nodes = {
+        .at = {{.needed_revision = 5}, {.needed_revision = 20, .makes_progress = true}},
+        .count = 2};
+    ck_assert_uint_eq(keeper_spared_revision(&nodes, 20, 3000, 1000), 20);
+    ck_assert_uint_eq(keeper_spared_revision(&nodes, 20, 3001, 1000), UINT64_MAX);
+    ck_assert_uint_eq(keeper_spared_revision(&nodes, 21, 2000, 1000), UINT64_MAX);
+    nodes.at[1].is_silent = true;
+    ck_assert_uint_eq(keeper_spared_revision(&nodes, 20, 2000, 1000), UINT64_MAX);
+}

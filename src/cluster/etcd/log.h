@@ -1,17 +1,17 @@
 /*
- * cluster/log.h: the replicated log, as one member of etcd serves it: propose, follow, read and
- * trim, and the records of origin and nodes beside it. Only log.c knows etcd's keys and calls.
+ * cluster/etcd/log.h: the replicated log, as one member of etcd serves it: propose, follow, read
+ * and trim, and the records of origin and nodes beside it. Only log.c knows etcd's keys and calls.
  * For one thread at a time.
  *
  * All functions fail like those of grpc.h; the caller then closes the channel. Also:
  * VARVE_HISTORY_GONE: the revision has been trimmed away. VARVE_CORRUPT: etcd holds something that
  * no node writes. Revisions are etcd's.
  */
-#ifndef CLUSTER_LOG_H
-#define CLUSTER_LOG_H
+#ifndef CLUSTER_ETCD_LOG_H
+#define CLUSTER_ETCD_LOG_H
 
 #include "cluster/cluster.h"
-#include "cluster/grpc.h"
+#include "cluster/etcd/grpc.h"
 #include "cluster/record.pb-c.h"
 
 #define LOG_FORMAT 3u
@@ -103,6 +103,9 @@ struct log_node {
     uint64_t revision;          /* of the record */
     uint64_t running_hash, needed_revision;
     int64_t clock_offset_ms;
+    uint64_t room_bytes, room_version, refused_bytes; /* as in record.proto */
+    bool makes_progress;
+    bool is_silent; /* set by the keeper: the record has not changed for long */
 };
 struct log_nodes {
     struct log_node at[CLUSTER_NODES_MAX]; /* sorted by name */
@@ -115,6 +118,14 @@ MUST_CHECK enum varve_status log_read_nodes(struct grpc_channel *channel, uint64
 /* Deletes a node's record and parts. VARVE_CONFLICT: the record is not at `fence` any more. */
 MUST_CHECK enum varve_status log_forget(struct grpc_channel *channel, const char *node,
                                         uint64_t fence, uint64_t until_ms);
+
+/* Makes `node` the one that may discard its store. VARVE_CONFLICT: another node is that, unless it
+ * is missing from `listed` because it has been forgotten. */
+MUST_CHECK enum varve_status log_begin_healing(struct grpc_channel *channel, const char *node,
+                                               const struct log_nodes *listed, uint64_t until_ms);
+/* Undoes that. Does nothing if `node` is not that one. */
+MUST_CHECK enum varve_status log_end_healing(struct grpc_channel *channel, const char *node,
+                                             uint64_t until_ms);
 
 /* True if `name` may name a cluster or a node. */
 bool log_name_is_valid(struct varve_slice name);

@@ -3,7 +3,7 @@
  * flow-control window opens only as its messages are taken, so a fast peer cannot fill the memory
  * of a slow reader. The framing is that of "gRPC over HTTP2" in the gRPC documentation.
  */
-#include "cluster/grpc.h"
+#include "cluster/etcd/grpc.h"
 
 #include <errno.h>
 #include <netdb.h>

@@ -1,5 +1,5 @@
 /*
- * cluster/grpc.h: a blocking gRPC client: one HTTP/2 connection, plain or with TLS, on which
+ * cluster/etcd/grpc.h: a blocking gRPC client: one HTTP/2 connection, plain or with TLS, on which
  * several calls can be under way. It knows nothing of etcd. The peer is not trusted: memory is
  * bounded by the limits of the calls, and time by deadlines. For one thread at a time.
  *
@@ -7,8 +7,8 @@
  * interrupted, and with VARVE_IO if the connection or the call has failed; or with VARVE_NO_MEMORY.
  * `error` of the channel then says why.
  */
-#ifndef CLUSTER_GRPC_H
-#define CLUSTER_GRPC_H
+#ifndef CLUSTER_ETCD_GRPC_H
+#define CLUSTER_ETCD_GRPC_H
 
 #include <gnutls/gnutls.h>
 #include <nghttp2/nghttp2.h>

@@ -1,5 +1,5 @@
 /* The log in etcd. Each put of one key is an entry, and the key's version numbers them. */
-#include "cluster/log.h"
+#include "cluster/etcd/log.h"
 
 #include <stdio.h>
 
@@ -11,6 +11,7 @@
 
 #define ORIGIN_KEY "varve/origin"
 #define LOG_KEY "varve/log"
+#define HEALING_KEY "varve/healing"
 #define NODES_PREFIX "varve/nodes/"
 #define NODES_END "varve/nodes0"
 #define PARTS_PREFIX "varve/parts/"
@@ -550,7 +551,11 @@ static bool decode_node(const Etcd__KeyValue *kv, struct log_node *ret_node)
                                       .revision = (uint64_t)kv->mod_revision,
                                       .running_hash = record->running_hash,
                                       .needed_revision = record->needed_revision,
-                                      .clock_offset_ms = record->clock_offset_ms};
+                                      .clock_offset_ms = record->clock_offset_ms,
+                                      .room_bytes = min_u64(record->room_bytes, INT64_MAX),
+                                      .room_version = record->room_version,
+                                      .refused_bytes = record->refused_bytes,
+                                      .makes_progress = record->makes_progress};
         slice_copy((uint8_t *)ret_node->listed.name, name);
         slice_copy((uint8_t *)ret_node->listed.url, varve_slice_str(record->url));
         slice_copy((uint8_t *)ret_node->listed.resp, varve_slice_str(record->resp));
@@ -580,4 +585,82 @@ enum varve_status log_read_nodes(struct grpc_channel *channel, uint64_t until_ms
     }
     grpc_message_free(range);
     return status;
+}
+
+/* Healing */
+
+struct holder {
+    char name[CLUSTER_NAME_BYTES];
+    uint64_t revision; /* 0: nobody holds the key */
+};
+
+static enum varve_status read_holder(struct grpc_channel *channel, uint64_t until_ms,
+                                     struct holder *ret_holder)
+{
+    Etcd__RangeRequest request = ETCD__RANGE_REQUEST__INIT;
+    Etcd__RangeResponse *range = NULL;
+    request.key = text(HEALING_KEY);
+    *ret_holder = (struct holder){0};
+    enum varve_status status = read_range(channel, &request, until_ms, &range);
+    if (status == VARVE_OK && range->n_kvs > 0) {
+        const struct varve_slice name = slice_of(range->kvs[0]->value);
+        ret_holder->revision = (uint64_t)range->kvs[0]->mod_revision;
+        if (log_name_is_valid(name))
+            slice_copy((uint8_t *)ret_holder->name, name);
+        else
+            status = grpc_fail(channel, VARVE_CORRUPT, "cannot decode " HEALING_KEY);
+    }
+    grpc_message_free(range);
+    return status;
+}
+
+/* VARVE_CONFLICT: the key has changed since `holder` was read. */
+static enum varve_status replace_holder(struct grpc_channel *channel, const struct holder *holder,
+                                        struct writes *writes, uint64_t until_ms)
+{
+    Etcd__TxnResponse *response = NULL;
+    Etcd__KeyValue *found = NULL;
+    enum varve_status status =
+        write_if(channel, HEALING_KEY, holder->revision, writes, until_ms, &response, &found);
+    if (status == VARVE_OK && !response->succeeded)
+        status = VARVE_CONFLICT;
+    grpc_message_free(response);
+    return status;
+}
+
+static bool is_forgotten(const struct holder *holder, const struct log_nodes *listed)
+{
+    for (size_t i = 0; i < listed->count; i++) {
+        if (strcmp(listed->at[i].listed.name, holder->name) == 0)
+            return false;
+    }
+    return listed->revision >= holder->revision; /* an older list may not have it yet */
+}
+
+enum varve_status log_begin_healing(struct grpc_channel *channel, const char *node,
+                                    const struct log_nodes *listed, uint64_t until_ms)
+{
+    struct holder holder;
+    struct writes writes = {0};
+    const enum varve_status status = read_holder(channel, until_ms, &holder);
+    if (status != VARVE_OK)
+        return status;
+    if (holder.revision != 0 && strcmp(holder.name, node) != 0 && !is_forgotten(&holder, listed))
+        return VARVE_CONFLICT;
+
+    add_put(&writes, HEALING_KEY, varve_slice_str(node));
+    return replace_holder(channel, &holder, &writes, until_ms);
+}
+
+enum varve_status log_end_healing(struct grpc_channel *channel, const char *node, uint64_t until_ms)
+{
+    struct holder holder;
+    struct writes writes = {0};
+    enum varve_status status = read_holder(channel, until_ms, &holder);
+    if (status != VARVE_OK || strcmp(holder.name, node) != 0)
+        return status;
+
+    add_delete(&writes, HEALING_KEY, "");
+    status = replace_holder(channel, &holder, &writes, until_ms);
+    return status == VARVE_CONFLICT ? VARVE_OK : status;
 }

@@ -1,0 +1,193 @@
+/*
+ * The thread that gives up a store which the node cannot go on with; "Fetching" in README.md has
+ * the argument. It only decides: it ends the node, and the server then discards the store and
+ * starts again. A peer may take minutes for its checkpoint, so the keeper cannot do this.
+ */
+#include "base/minmax.h"
+#include "cluster/node.h"
+#include "os/env.h"
+
+#define ROUND_MS 250u
+#define NO_SPACE_MS 10000u        /* sweeps and compactions often end a shortage sooner */
+#define TOO_LARGE_PAUSE_MS 60000u /* each checkpoint makes a peer read its whole store */
+#define RELEASE_EVERY_MS 10000u
+#define SPARE_DIVISOR 16u /* a store needs this part of its size again, for its reserve */
+
+enum fault { FAULT_NONE, FAULT_TRIMMED, FAULT_DAMAGED, FAULT_NO_SPACE };
+
+struct healer {
+    struct link link;
+    struct cluster *cluster;
+    struct log_nodes nodes;
+    uint64_t no_space_ms; /* since when the applier has had no space; 0: it has */
+
+    /* Of the present fault. */
+    uint64_t fault_number;   /* the first entry of this node that is sent after it; 0: no fault */
+    uint64_t fault_revision; /* of such an entry; 0: none is in the log yet */
+    uint64_t attempt_ms;     /* when the next attempt is due */
+    uint32_t checkpoint_wait_ms;
+
+    uint64_t release_ms; /* when it next makes sure that it does not hold the key `healing` */
+};
+
+static const char *fault_text(enum fault fault)
+{
+    if (fault == FAULT_TRIMMED)
+        return "this node is too far behind to follow the log";
+    return fault == FAULT_DAMAGED ? "this node has a damaged table"
+                                  : "this node has no space to apply the log";
+}
+
+static enum fault find_fault(struct healer *healer, struct varve_stats *ret_stats)
+{
+    struct cluster *cluster = healer->cluster;
+    const uint64_t now_ms = monotonic_ms();
+    varve_stats_read(atomic_load(&cluster->db), ret_stats);
+    mutex_lock(&cluster->mu.lock);
+    const enum varve_status failure = cluster->mu.apply_failure;
+    mutex_unlock(&cluster->mu.lock);
+
+    if (failure != VARVE_NO_SPACE)
+        healer->no_space_ms = 0;
+    else if (healer->no_space_ms == 0)
+        healer->no_space_ms = now_ms;
+
+    if (failure == VARVE_HISTORY_GONE)
+        return FAULT_TRIMMED;
+    if (failure == VARVE_CORRUPT || ret_stats->tables_damaged > 0)
+        return FAULT_DAMAGED;
+    if (failure == VARVE_NO_SPACE && now_ms >= healer->no_space_ms + NO_SPACE_MS)
+        return FAULT_NO_SPACE;
+    return FAULT_NONE;
+}
+
+/* Finds an entry that is sent after the fault, and publishes that there is one. */
+static void note_fault(struct healer *healer, enum fault fault)
+{
+    struct cluster *cluster = healer->cluster;
+    mutex_lock(&cluster->mu.lock);
+    cluster->mu.stats.needs_healing = fault != FAULT_NONE;
+    if (fault == FAULT_NONE)
+        healer->fault_number = healer->fault_revision = 0;
+    else if (healer->fault_number == 0)
+        healer->fault_number = cluster->mu.queue.in_flight.number + 1;
+    else if (healer->fault_revision == 0 && cluster->mu.committed.number >= healer->fault_number)
+        healer->fault_revision = cluster->mu.committed.revision;
+    if (fault != FAULT_NONE)
+        healer->nodes = cluster->mu.nodes;
+    mutex_unlock(&cluster->mu.lock);
+}
+
+bool healer_has_witnesses(const struct log_nodes *nodes, const char *own_name, uint64_t revision)
+{
+    size_t witnesses = 0;
+    for (const struct log_node *node = nodes->at; node < nodes->at + nodes->count; node++) {
+        const bool has_synced =
+            node->listed.synced_version > 0 && node->needed_revision >= revision;
+        if (has_synced && !node->is_silent && strcmp(node->listed.name, own_name) != 0)
+            witnesses++;
+    }
+    return revision != 0 && witnesses >= 2;
+}
+
+/* The next three functions return NULL, or why the node keeps its store for now. */
+
+static const char *check_witnesses(const struct healer *healer)
+{
+    return healer_has_witnesses(&healer->nodes, healer->cluster->options.node_name,
+                                healer->fault_revision)
+               ? NULL
+               : "fewer than two other nodes are known to have all its data";
+}
+
+static const char *take_key(struct healer *healer)
+{
+    struct grpc_channel *channel = &healer->link.channel;
+    enum varve_status status = link_connect(&healer->link, NODE_CALL_MS);
+    if (status == VARVE_OK)
+        status = log_begin_healing(channel, healer->cluster->options.node_name, &healer->nodes,
+                                   monotonic_ms() + NODE_CALL_MS);
+    grpc_close(channel);
+    if (status == VARVE_CONFLICT)
+        return "another node is healing";
+    return status == VARVE_OK ? NULL : channel->error;
+}
+
+static const char *check_replacement(struct healer *healer, const struct varve_stats *stats)
+{
+    struct cluster *cluster = healer->cluster;
+    uint64_t bytes = 0, free_bytes = 0, total_bytes = 0;
+    if (!node_fetch(cluster, &healer->checkpoint_wait_ms, &bytes))
+        return "no ready node has made a checkpoint";
+    if (env_space(env_posix(), cluster->options.data_dir, &free_bytes, &total_bytes) != VARVE_OK)
+        return "the free space of its disk cannot be read";
+
+    const uint64_t own_bytes = stats->table_bytes + stats->wal_live_bytes + stats->wal_spare_bytes +
+                               stats->changes_kept_bytes + stats->reserve_bytes;
+    if (left_of(free_bytes + own_bytes, bytes / SPARE_DIVISOR) >= bytes)
+        return NULL;
+    healer->attempt_ms = monotonic_ms() + TOO_LARGE_PAUSE_MS;
+    return "a peer's store would not fit on its disk";
+}
+
+/* An attempt that has timed out may still put the key, so this is repeated from time to time. */
+static void release_key(struct healer *healer)
+{
+    struct grpc_channel *channel = &healer->link.channel;
+    enum varve_status status = link_connect(&healer->link, NODE_CALL_MS);
+    if (status == VARVE_OK)
+        status = log_end_healing(channel, healer->cluster->options.node_name,
+                                 monotonic_ms() + NODE_CALL_MS);
+    grpc_close(channel);
+    healer->release_ms = monotonic_ms() + (status == VARVE_OK ? RELEASE_EVERY_MS : NODE_CALL_MS);
+}
+
+static void try_to_heal(struct healer *healer, enum fault fault, struct varve_stats *stats)
+{
+    struct cluster *cluster = healer->cluster;
+
+    /* What has been trimmed away is on other disks already. */
+    const bool needs_key = fault != FAULT_TRIMMED;
+    const char *obstacle = needs_key ? check_witnesses(healer) : NULL;
+    const bool asks_for_key = needs_key && obstacle == NULL;
+    if (asks_for_key)
+        obstacle = take_key(healer);
+    if (obstacle == NULL)
+        obstacle = check_replacement(healer, stats);
+
+    /* The checkpoint may have taken long. The fault may be gone by now, or a witness. */
+    if (obstacle == NULL && needs_key) {
+        const enum fault present = find_fault(healer, stats);
+        note_fault(healer, present);
+        obstacle = present == fault ? check_witnesses(healer) : "the fault has changed";
+    }
+
+    if (obstacle == NULL) {
+        node_end(cluster, VARVE_HISTORY_GONE, "%s", fault_text(fault));
+        return;
+    }
+    if (!node_stops(cluster))
+        node_warn(cluster, "%s; it cannot heal itself yet, because %s", fault_text(fault),
+                  obstacle);
+    if (asks_for_key)
+        release_key(healer);
+}
+
+void *healer_main(void *context)
+{
+    struct cluster *cluster = context;
+    struct healer healer = {.cluster = cluster};
+    link_init(&healer.link, cluster);
+    while (node_sleep(cluster, ROUND_MS)) {
+        struct varve_stats stats;
+        const enum fault fault = find_fault(&healer, &stats);
+        note_fault(&healer, fault);
+
+        const uint64_t now_ms = monotonic_ms();
+        if (fault != FAULT_NONE && now_ms >= healer.attempt_ms)
+            try_to_heal(&healer, fault, &stats);
+        else if (cluster_state(cluster) == CLUSTER_READY && now_ms >= healer.release_ms)
+            release_key(&healer);
+    }
+    return NULL;
+}
