@@ -137,4 +137,10 @@ static inline bool driver_is_committing(const struct driver *driver)
            driver->destination == DRIVER_TO_STORE_BY_WORKER;
 }
 
+/* True for a commit or a barrier that no worker has to touch. */
+static inline bool driver_submits_on_loop(const struct driver *driver)
+{
+    return driver->destination == DRIVER_TO_STORE || driver->destination == DRIVER_TO_BARRIER;
+}
+
 #endif

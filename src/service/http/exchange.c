@@ -144,6 +144,8 @@ enum varve_status exchange_put(struct exchange *exchange, struct varve_slice key
 
 /* Waiting */
 
+#define NODE_LINGERS_ABOVE_CONNECTIONS 500u
+
 static void begin_wait(struct exchange *exchange)
 {
     if (exchange->phase != EXCHANGE_RESPONDING)
@@ -158,12 +160,22 @@ void exchange_suspend(struct exchange *exchange, exchange_then_fn *then)
     request_wait_suspend(&exchange->wait);
 }
 
+/* A store commits soon. A cluster takes longer than a connection usually lingers, so there it only
+ * pays beside many connections: to resume one, libmicrohttpd walks all suspended ones, such as idle
+ * followers. */
+static bool lingering_pays(const struct exchange *exchange)
+{
+    if (exchange->loop->service->cluster == NULL)
+        return exchange->driver.destination == DRIVER_TO_STORE;
+    return driver_submits_on_loop(&exchange->driver) &&
+           exchange->loop->connections.count > NODE_LINGERS_ABOVE_CONNECTIONS;
+}
+
 /* Suspends the request, and gives it to the driver's destination. */
 static enum exchange_outcome hand_over(struct exchange *exchange)
 {
     begin_wait(exchange);
-    /* A store commits soon; a cluster takes longer than a connection lingers. */
-    if (exchange->driver.destination == DRIVER_TO_STORE && exchange->loop->service->cluster == NULL)
+    if (lingering_pays(exchange))
         request_wait_linger(exchange->loop, &exchange->wait);
     else
         request_wait_suspend(&exchange->wait);

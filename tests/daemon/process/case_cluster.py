@@ -331,6 +331,28 @@ class Health(ClusterCase):
         slow.stop()
 
 
+class Crowded(ClusterCase):
+    def test_requests_linger_beside_many_connections(self):
+        """Also those whose clients leave meanwhile."""
+        node = self.node("a", http_threads="1").start()
+        for _ in range(600):
+            self.enterContext(node.connect())
+        self.put(node, "k")
+
+        barriers = node.figures()["barriers"]
+        self.etcd.process.send_signal(signal.SIGSTOP)
+        with node.connect() as stays:
+            with node.connect() as reader, node.connect() as writer:
+                writer.send(make_request("PUT", "/kv/other", b"", RAW))
+                for conn in (reader, stays):
+                    conn.send(make_request("GET", "/kv/k?raw"))
+                node.until(lambda: node.figures()["barriers"] == barriers + 2)
+            self.etcd.process.send_signal(signal.SIGCONT)
+            self.assertEqual(stays.response().body, b"text")
+        self.assertEqual(node.request("GET", "/kv/k?raw").body, b"text")
+        node.stop()
+
+
 class Trimmed(ClusterCase):
     def test_a_node_that_is_too_far_behind_fetches_again(self):
         a, b, c = (self.node(name, etcd_keep_bytes="64KiB").start(wait=False) for name in "abc")
