@@ -11,7 +11,7 @@
 /* The objects of one store. They are borrowed from the catalog. */
 struct history {
     uint64_t id;
-    const struct object *bases, *changes; /* by revision, and by `since` */
+    const struct object *bases, *changes; /* adjacent; by revision, and by `since` */
     size_t base_count, changes_count;
     uint64_t highest; /* revision of any of them */
 };

@@ -30,7 +30,7 @@ struct span_id {
 struct job_state {
     struct span_id span; /* from the follower */
     uint64_t sent_ms;    /* from the follower: time of the newest state that it has sent; 0: none */
-    bool is_restorable;  /* from the keeper: a complete base and changes lead to that state */
+    bool is_restorable;  /* from the maintainer: a complete base and changes lead to that state */
 };
 
 struct job {
@@ -46,7 +46,7 @@ struct job_state job_read(struct job *job);
 /* For the follower. A span that differs from the current one is not restorable yet. */
 void job_set_span(struct job *job, struct span_id span);
 void job_set_sent(struct job *job, uint64_t sent_ms);
-/* For the keeper. Does nothing if the follower has left `span` meanwhile. */
+/* For the maintainer. Does nothing if the follower has left `span` meanwhile. */
 void job_set_restorable(struct job *job, struct span_id span, bool is_restorable);
 
 static inline bool span_id_equals(struct span_id a, struct span_id b)

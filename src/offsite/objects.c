@@ -206,7 +206,8 @@ static bool change_is_next(const struct changes_reader *reader,
     if (!is_put && change->kind != VARVE_CLIENT_CHANGE_DELETE &&
         change->kind != VARVE_CLIENT_CHANGE_DELETE_RANGE)
         return false;
-    if (change->time_ms == 0 || (is_put && change->item.value.data == NULL))
+    if (change->time_ms == 0 || change->time_ms > reader->object->time_ms ||
+        (is_put && change->item.value.data == NULL))
         return false;
     return reader->in_commit ? revision == reader->revision
                              : revision > reader->revision && revision <= reader->object->last;

@@ -37,7 +37,7 @@ struct object {
 
     /* Changes have the commits after `since` up to `last`. For a base, both are its revision. */
     uint64_t history, since, last;
-    uint64_t time_ms; /* of the state at `last`, in Unix milliseconds */
+    uint64_t time_ms; /* in Unix milliseconds; of changes, the latest of any commit */
 
     uint64_t bytes, modified_ms; /* as the bucket lists it */
 };
@@ -79,7 +79,8 @@ const char *base_file_name(const struct base *base, size_t index, char ret_name[
 
 /* Calls `each` for every put, delete and range deletion in the content of `object`, and returns the
  * first status that is not VARVE_OK. VARVE_CORRUPT: a line is malformed, a revision is out of order
- * or outside the object's range, or the last commit is not whole. VARVE_NO_MEMORY. */
+ * or outside the object's range, a time is later than the object's, or the last commit is not
+ * whole. VARVE_NO_MEMORY. */
 MUST_CHECK enum varve_status changes_decode(const struct object *object, struct varve_slice content,
                                             varve_client_change_fn each, void *context);
 

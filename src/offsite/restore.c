@@ -324,6 +324,64 @@ static enum varve_status base_try(const struct restore_request *request,
     return status;
 }
 
+struct late_search {
+    uint64_t until_ms;
+    uint64_t revision; /* result; RESTORE_NO_LIMIT: no commit is later */
+};
+
+static enum varve_status late_take(void *context, const struct varve_client_change *change)
+{
+    struct late_search *search = context;
+    if (change->time_ms <= search->until_ms)
+        return VARVE_OK;
+    search->revision = change->item.revision;
+    return VARVE_END;
+}
+
+/* Finds the first commit that is later than the limit. No base may contain it, and the time of a
+ * base does not prove that: the clock may have been set back, or be that of another node. */
+static enum varve_status late_find(const struct restore_request *request, uint64_t *ret_revision,
+                                   struct varve_error *ret_error)
+{
+    const struct history *history = request->history;
+    struct late_search search = {.until_ms = request->until_ms, .revision = RESTORE_NO_LIMIT};
+    struct buf memory = {0};
+    enum varve_status status = VARVE_OK;
+    for (size_t i = 0; status == VARVE_OK && i < history->changes_count; i++) {
+        const struct object *changes = &history->changes[i];
+        struct varve_slice content = {0};
+        if (changes->time_ms <= request->until_ms || changes->since == changes->last)
+            continue;
+
+        status = catalog_get(request->catalog, changes, &memory, &content, ret_error);
+        if (status == VARVE_OK)
+            status = changes_decode(changes, content, late_take, &search);
+
+        /* Any of its commits may be the one. A restore that gets there reports the damage. */
+        if (status == VARVE_CORRUPT) {
+            search.revision = changes->since + 1;
+            status = VARVE_END;
+        }
+    }
+    buf_deinit(&memory);
+    *ret_revision = search.revision;
+    if (status == VARVE_NO_MEMORY)
+        return error_no_memory(ret_error);
+    return status == VARVE_END ? VARVE_OK : status;
+}
+
+/* Whether anything from the revision `late` on has a time that is within the limit. */
+static bool is_ambiguous(const struct restore_request *request, uint64_t late)
+{
+    const struct history *history = request->history;
+    for (size_t i = 0; i < history->base_count + history->changes_count; i++) {
+        const struct object *object = &history->bases[i]; /* the changes follow the bases */
+        if (object->since >= late && object->time_ms <= request->until_ms)
+            return true;
+    }
+    return false;
+}
+
 enum varve_status restore_from_bucket(const struct restore_request *request, const char *store_path,
                                       struct restore_result *ret_result,
                                       struct varve_error *ret_error)
@@ -332,9 +390,14 @@ enum varve_status restore_from_bucket(const struct restore_request *request, con
     const struct bucket *bucket = request->catalog->bucket;
     char time[UTC_TEXT_BYTES];
 
-    /* If the clock has gone back, a base may seem early although one before it is too late. */
+    uint64_t late = RESTORE_NO_LIMIT;
+    enum varve_status status = late_find(request, &late, ret_error);
+    if (status != VARVE_OK)
+        return status;
+
+    /* These bases are not past the limit. */
     size_t count = 0;
-    while (count < history->base_count &&
+    while (count < history->base_count && history->bases[count].last < late &&
            !is_past(request, history->bases[count].last, history->bases[count].time_ms))
         count++;
     if (history->base_count == 0)
@@ -348,9 +411,10 @@ enum varve_status restore_from_bucket(const struct restore_request *request, con
     /* An older base leads to the same state, with more changes. */
     for (size_t damaged = 0; damaged < count; damaged++) {
         bool is_damaged = false;
-        const enum varve_status status = base_try(request, &history->bases[count - 1 - damaged],
-                                                  store_path, ret_result, &is_damaged, ret_error);
+        status = base_try(request, &history->bases[count - 1 - damaged], store_path, ret_result,
+                          &is_damaged, ret_error);
         ret_result->damaged_bases = damaged;
+        ret_result->is_ambiguous = is_ambiguous(request, late);
         if (!is_damaged)
             return status;
         log_write(&request->log, VARVE_LOG_WARNING, "%s: %s", ret_error->path, ret_error->text);

@@ -29,6 +29,7 @@ struct restore_result {
     uint64_t revision, time_ms; /* of the last commit that was applied, or else of the base */
     uint64_t base_revision;
     bool is_at_end;       /* the bucket has no later commit */
+    bool is_ambiguous;    /* a clock has gone back: after the limit, the bucket has earlier times */
     size_t damaged_bases; /* newer ones that could not be used */
 };
 

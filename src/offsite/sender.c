@@ -1,6 +1,6 @@
 /*
  * The calling thread follows the change feed. It uploads from within the feed's callback, so while
- * the bucket is down it reads nothing, and holds one object. The keeper and the reporter have a
+ * the bucket is down it reads nothing, and holds one object. The maintainer and the reporter have a
  * thread each.
  */
 #include "offsite/sender.h"
@@ -12,7 +12,7 @@
 #include "base/slice.h"
 #include "client/groups.h"
 #include "offsite/base.h"
-#include "offsite/keeper.h"
+#include "offsite/maintainer.h"
 #include "os/env.h"
 
 #define CHANGES_BYTES ((size_t)16 << 20) /* an object ends with the commit that reaches this */
@@ -87,8 +87,8 @@ static void position_take(struct follower *follower, const struct varve_client_c
     follower->current_ms = env_wall_ms(env_posix());
     if (change->kind != VARVE_CLIENT_CHANGE_PROGRESS) {
         follower->current_ms = min_u64(follower->current_ms, change->time_ms);
+        next->time_ms = max_u64(follower->whole_bytes > 0 ? next->time_ms : 0, change->time_ms);
         follower->whole_bytes = follower->lines.size;
-        next->time_ms = change->time_ms;
     }
 }
 
@@ -106,7 +106,7 @@ static enum varve_status change_take(void *context, const struct varve_client_ch
     case VARVE_CLIENT_CHANGE_SYNCED:
         return VARVE_OK;
     case VARVE_CLIENT_CHANGE_RETRY:
-        /* The server may be lost for good, and then these commits exist only here. */
+        /* The server may be lost permanently, and then these commits exist only here. */
         (void)server_fail(follower->client, VARVE_UNREACHABLE, &error);
         if (!was_retrying)
             job_warn(follower->job, "the feed is interrupted; trying again", &error);
@@ -214,7 +214,8 @@ static enum varve_status span_begin(struct follower *follower, struct varve_erro
     return status;
 }
 
-/* Sends changes until the feed fails for good, or the job ends. Fails only if commits stay unsent.
+/* Sends changes until the feed cannot be resumed, or the job ends. Fails only if commits stay
+ * unsent.
  */
 static enum varve_status span_follow(struct follower *follower, struct varve_error *ret_error)
 {
@@ -295,7 +296,7 @@ static bool report(struct varve_client *client, const struct job_state *state,
 struct helper {
     struct job *job;
     struct varve_client *client;
-    struct bucket bucket; /* only the keeper opens it */
+    struct bucket bucket; /* only the maintainer opens it */
     pthread_t thread;
     bool is_started;
 };
@@ -321,10 +322,10 @@ static void *reporter_main(void *context)
     return NULL;
 }
 
-static void *keeper_main(void *context)
+static void *maintainer_main(void *context)
 {
     struct helper *helper = context;
-    keeper_run(helper->job, helper->client, &helper->bucket);
+    maintainer_run(helper->job, helper->client, &helper->bucket);
     return NULL;
 }
 
@@ -363,33 +364,33 @@ enum varve_status sender_run(struct varve_client *client, const struct job_optio
 {
     struct job job = {.options = options};
     struct follower follower = {.job = &job, .next.kind = OBJECT_CHANGES};
-    struct helper keeper = {.job = &job}, reporter = {.job = &job};
+    struct helper maintainer = {.job = &job}, reporter = {.job = &job};
     mutex_init(&job.mu.lock);
 
     /* The follower's bucket ignores `stops`, because the last commits are sent after that. */
     enum varve_status status = bucket_open(&follower.bucket, options->address, NULL, ret_error);
     if (status == VARVE_OK)
-        status = bucket_open(&keeper.bucket, options->address, options->stops, ret_error);
+        status = bucket_open(&maintainer.bucket, options->address, options->stops, ret_error);
     if (status == VARVE_OK)
         status = client_make(client, options, &follower.client, ret_error);
     if (status == VARVE_OK)
-        status = client_make(client, options, &keeper.client, ret_error);
+        status = client_make(client, options, &maintainer.client, ret_error);
     if (status == VARVE_OK)
         status = client_make(client, options, &reporter.client, ret_error);
 
     if (status == VARVE_OK)
-        status = base_clear(keeper.client, &keeper.bucket, ret_error);
+        status = base_clear(maintainer.client, &maintainer.bucket, ret_error);
     if (status == VARVE_OK)
         status = bucket_create(&follower.bucket, ret_error);
     if (status == VARVE_OK)
-        status = helper_start(&keeper, keeper_main, ret_error);
+        status = helper_start(&maintainer, maintainer_main, ret_error);
     if (status == VARVE_OK)
         status = helper_start(&reporter, reporter_main, ret_error);
     if (status == VARVE_OK)
         status = follower_run(&follower, ret_error);
 
     atomic_store(options->stops, true);
-    helper_end(&keeper);
+    helper_end(&maintainer);
     helper_end(&reporter);
     varve_client_close(follower.client);
     bucket_close(&follower.bucket);

@@ -12,7 +12,7 @@ import time
 import harness
 from buckets import BucketCase, FolderAsS3, age_files, export, url_of, utc
 from case_access import token_lines, write_private
-from case_cli import run_varve
+from case_cli import fault_switches, run_varve
 from cluster import Etcd, Node, shard
 
 
@@ -359,6 +359,53 @@ class S3(ServerCase):
         self.assertEqual(self.restored("--until", revision), states[revision])
 
 
+class Clocks(ServerCase):
+    """A base must never bring in a commit that is later than the time of a restore."""
+
+    def with_clock(self, daemon):
+        """Starts the daemon. Returns a function that shifts its wall clock by some seconds."""
+        switches = fault_switches(daemon.dir)
+        daemon.env = (daemon.env or {}) | switches.env()
+        daemon.start()
+        return lambda seconds: switches.set("clock_set", seconds)
+
+    def assert_mistake_is_left_out(self, writer, set_clock):
+        """The mistake goes to `writer`. Then the clock is set, and self.daemon makes a base."""
+        self.put("key", b"good", writer)
+        good = export(url_of(writer))
+        good_ms = good[b"key"][1]
+
+        def is_later():
+            self.put("tick", b"", writer)
+            return export(url_of(writer))[b"tick"][1] > good_ms + 1
+        harness.until(is_later)
+        self.put("key", b"mistake", writer)
+        set_clock()
+        self.send_base()
+        self.assertEqual(self.restored("--until", utc(good_ms))[b"key"], good[b"key"])
+        self.assertEqual(self.restored()[b"key"][0], b"mistake")
+        return self.tool("drill", self.dir / "drill", "--until", utc(good_ms))
+
+    def test_one_node(self):
+        self.daemon.stop()
+        shift = self.with_clock(self.daemon)
+        shift(-7200)
+        self.send_base()
+        self.assertNotIn("clock", self.assert_mistake_is_left_out(self.daemon, lambda: None))
+        self.assert_mistake_is_left_out(self.daemon, lambda: shift(-3600))
+        self.assertIn("clock", self.assert_mistake_is_left_out(self.daemon, lambda: shift(-5400)))
+
+    def test_a_node_whose_clock_is_behind_makes_the_base(self):
+        etcd = Etcd()
+        self.addCleanup(etcd.remove)
+        writer = self.adopt(Node(etcd, "a")).start()
+        self.daemon = self.adopt(Node(etcd, "b"))
+        shift = self.with_clock(self.daemon)
+        self.send_base()
+        self.assert_mistake_is_left_out(writer, lambda: None)
+        self.assert_mistake_is_left_out(writer, lambda: shift(-3600))
+
+
 class Shards(ServerCase):
     def test_each_group_has_a_command_of_its_own(self):
         groups = {}
@@ -372,12 +419,17 @@ class Shards(ServerCase):
             senders[name] = self.send([node])
             senders[name].until(lambda: self.reported_at(node))
 
-        # Sharding changes the keys of a store, so each command has to send a new base.
+        # Sharding and a move change the keys of a group, so each command has to send new bases.
         shard(**groups)
         keys = ["k%d" % number for number in range(20)]
         for key in keys:
             self.assertEqual(run_varve(url_of(groups["east"]), "put", key, "v").returncode, 0)
+        moved = run_varve(url_of(groups["east"]), "cluster", "move", "0-4095", "--to", "west")
+        self.assertEqual(moved.returncode, 0, moved.stderr)
+        for key in keys:
+            self.assertEqual(run_varve(url_of(groups["east"]), "put", key, "w").returncode, 0)
 
+        # A group may still have old values of keys that it has given away, so west comes last.
         content = {}
         for name, node in groups.items():
             self.bucket = self.dir / name

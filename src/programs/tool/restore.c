@@ -128,6 +128,10 @@ static int restore_history(struct restoration *job, const struct restore_request
     job->has_damage = result.damaged_bases > 0;
     snprintf(job->summary, sizeof job->summary, "revision %" PRIu64 " of %s", result.revision,
              utc_format(result.time_ms, time));
+    if (result.is_ambiguous)
+        print_line(stderr,
+                   "varve-tool: warning: a clock has gone back, so the store has passed that "
+                   "time twice. This is the first time; for the second, give a revision");
     if (result.is_at_end && request->until_ms != RESTORE_NO_LIMIT)
         print_line(
             stderr,

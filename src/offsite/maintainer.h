@@ -1,0 +1,17 @@
+/*
+ * offsite/maintainer.h: the thread that keeps a bucket restorable. It checks the bucket, sends a
+ * base when one is due or needed, and prunes.
+ */
+#ifndef OFFSITE_MAINTAINER_H
+#define OFFSITE_MAINTAINER_H
+
+#include <varve/client.h>
+
+#include "offsite/bucket.h"
+#include "offsite/job.h"
+
+/* Runs until the job ends. It logs failures, and tries again. No other thread uses `client` and
+ * `bucket` meanwhile. */
+void maintainer_run(struct job *job, struct varve_client *client, struct bucket *bucket);
+
+#endif
