@@ -508,7 +508,7 @@ paths:
       summary: Write the body as the value
       description: |
         Whatever `Content-Type` says; otherwise as under `/kv/{key}`. Without `ttl` and `ttl_ms` the
-        setting `raw_ttl` decides how long the key lives.
+        setting `cache` decides how long the key lives.
 
         This path has two more methods, which OpenAPI cannot describe. They need the scopes `read`
         and `write`, and act on the key's lock: the key with `.lock` appended.

@@ -395,6 +395,11 @@ struct checkpoints *cluster_checkpoints(struct cluster *cluster)
     return &cluster->checkpoints;
 }
 
+bool cluster_node_is_ready(const struct cluster *cluster, const struct cluster_node *node)
+{
+    return node->state == CLUSTER_READY && !node_is_silent(cluster, node->seen_ms);
+}
+
 void cluster_stats_read(struct cluster *cluster, struct cluster_stats *ret_stats)
 {
     struct cluster_node nodes[CLUSTER_NODES_MAX];
@@ -411,7 +416,7 @@ void cluster_stats_read(struct cluster *cluster, struct cluster_stats *ret_stats
     ret_stats->synced_version = synced.version;
     ret_stats->nodes = count;
     for (size_t i = 0; i < count; i++) {
-        if (nodes[i].state == CLUSTER_READY && !node_is_silent(cluster, nodes[i].seen_ms))
+        if (cluster_node_is_ready(cluster, &nodes[i]))
             ret_stats->nodes_ready++;
         ret_stats->lag_entries =
             max_u64(ret_stats->lag_entries, left_of(nodes[i].version, applied.version));

@@ -149,6 +149,9 @@ void cluster_stats_read(struct cluster *cluster, struct cluster_stats *ret_stats
 /* Copies the nodes, sorted by name, from memory. Returns their number. */
 size_t cluster_nodes(struct cluster *cluster, struct cluster_node ret_nodes[CLUSTER_NODES_MAX]);
 
+/* Returns whether one of those nodes has been seen as ready within `timeout_ms`. */
+bool cluster_node_is_ready(const struct cluster *cluster, const struct cluster_node *node);
+
 /* Removes a node from the list, so that no log is kept for it. Waits for etcd. VARVE_NOT_FOUND.
  * VARVE_EXISTS: it was seen within 10 s. VARVE_NO_QUORUM: it may or may not be removed. */
 MUST_CHECK enum varve_status cluster_forget(struct cluster *cluster, struct varve_slice name);

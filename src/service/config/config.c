@@ -13,6 +13,7 @@
 #include "base/flags.h"
 #include "base/slice.h"
 #include "service/config/authority.h"
+#include "service/config/cache_rules.h"
 #include "service/config/limits.h"
 #include "service/config/value.h"
 
@@ -160,56 +161,10 @@ static bool set_origins(char *ret_value, const char *text, char *ret_reason)
     return set_optional_text(ret_value, text, ret_reason);
 }
 
-/* Parses prefix=duration. The prefix may contain "=", too. */
-static bool read_ttl(struct varve_slice entry, struct varve_slice *ret_prefix, uint64_t *ret_ms,
-                     char *ret_reason)
+static bool set_caches(char *ret_value, const char *text, char *ret_reason)
 {
-    static const struct flag times = {"raw_ttl", FLAG_DURATION, .least = 1, .most = LIMIT_TTL_MS};
-    char text[CONFIG_TEXT_BYTES];
-    snprintf(text, sizeof text, "%.*s", (int)entry.size, (const char *)entry.data);
-    const char *equals = strrchr(text, '=');
-    if (equals == NULL || equals == text)
-        return refuse(ret_reason, "\"%.64s\" is not prefix=duration, such as ccache/=14d", text);
-    *ret_prefix = slice_trim(varve_slice_of(entry.data, (size_t)(equals - text)));
-    return flag_read(&times, equals + 1 + strspn(equals + 1, " "), ret_ms, ret_reason);
-}
-
-static uint64_t find_ttl(const char *list, struct varve_slice key)
-{
-    struct varve_slice rest = varve_slice_str(list), entry = {0}, prefix = {0};
-    char reason[CONFIG_REASON_BYTES];
-    uint64_t found_ms = 0, ms = 0;
-    size_t longest = 0;
-    while (rest.size > 0 && slice_take_part(&rest, ',', &entry)) {
-        if (read_ttl(entry, &prefix, &ms, reason) && prefix.size > longest &&
-            slice_begins(key, prefix)) {
-            longest = prefix.size;
-            found_ms = ms;
-        }
-    }
-    return found_ms;
-}
-
-uint64_t config_raw_ttl_ms(const struct service_config *config, struct varve_slice key)
-{
-    return find_ttl(config->raw_ttl, key);
-}
-
-static bool set_ttls(char *ret_value, const char *text, char *ret_reason)
-{
-    struct varve_slice rest = varve_slice_str(text), entry = {0}, prefix = {0};
-    uint64_t ms = 0;
-    char list[CONFIG_TEXT_BYTES];
-    if (!set_optional_text(list, text, ret_reason))
-        return false;
-    while (list[0] != '\0' && slice_take_part(&rest, ',', &entry)) {
-        if (!read_ttl(entry, &prefix, &ms, ret_reason))
-            return false;
-        if (find_ttl(list, prefix) != ms)
-            return refuse(ret_reason, "it has two times for the prefix \"%.*s\"", (int)prefix.size,
-                          (const char *)prefix.data);
-    }
-    return set_optional_text(ret_value, text, ret_reason);
+    return (strcmp(text, NO_TEXT) == 0 || cache_rules_check(text, ret_reason)) &&
+           set_optional_text(ret_value, text, ret_reason);
 }
 
 static bool is_numeric_host(const char *host, bool bracketed)
@@ -271,8 +226,8 @@ bool config_field_set(const struct config_field *field, struct service_config *c
         return set_hosts(member, text, ret_reason);
     case CONFIG_ORIGINS:
         return set_origins(member, text, ret_reason);
-    case CONFIG_TTLS:
-        return set_ttls(member, text, ret_reason);
+    case CONFIG_CACHES:
+        return set_caches(member, text, ret_reason);
     case CONFIG_TEXT:
         return set_text(member, text, ret_reason);
     default:
@@ -293,7 +248,7 @@ void config_field_format(const struct config_field *field, const struct service_
     case CONFIG_OPTIONAL_TEXT:
     case CONFIG_HOSTS:
     case CONFIG_ORIGINS:
-    case CONFIG_TTLS:
+    case CONFIG_CACHES:
         snprintf(ret_text, CONFIG_TEXT_BYTES, "%s",
                  *(const char *)member != '\0' ? (const char *)member : NO_TEXT);
         return;

@@ -15,6 +15,7 @@ void driver_init(struct driver *driver, struct service *service, struct mailbox 
     if (work != NULL) {
         work->quotas = &service->quotas;
         work->tombstones = &service->tombstones;
+        work->caches = &service->caches;
     }
 }
 
@@ -129,6 +130,10 @@ static enum driver_verdict decide(struct driver *driver, enum retry_reason reaso
             return DRIVER_RESTART;
         return offload_reader(driver, DRIVER_TO_WORKER);
 
+    /* Writers have outrun the evictor. */
+    case RETRY_CACHE_FULL:
+        return wait_for(driver, DRIVER_TO_CACHE);
+
     /* This node may not have all acknowledged writes yet, or may not serve the key just now. */
     case RETRY_BARRIER:
         return wait_for(driver, DRIVER_TO_BARRIER);
@@ -212,6 +217,7 @@ void driver_forget_waits(struct driver *driver)
     driver->work->has_barrier = false;
     driver->work->has_given_up = false;
     routing_forget_waits(&driver->work->routing);
+    driver->work->cache_waiter.outcome = CACHE_NOT_WAITED;
 }
 
 /* Handing over */
@@ -284,6 +290,15 @@ static void join_line(struct driver *driver)
     quota_wait(&driver->service->quotas, waiter);
 }
 
+static void hold_for_cache(struct driver *driver)
+{
+    struct cache_waiter *waiter = &driver->work->cache_waiter;
+    waiter->until_ms = monotonic_ms() + atomic_load(&driver->service->request_timeout_ms);
+    waiter->cancel = &driver->work->cancel;
+    waiter->request = &driver->write;
+    caches_hold(driver->work->caches, waiter);
+}
+
 void driver_hand_over(struct driver *driver)
 {
     struct service *service = driver->service;
@@ -304,6 +319,9 @@ void driver_hand_over(struct driver *driver)
         break;
     case DRIVER_TO_STORE_BY_WORKER:
         submit_job(driver, service->workers, THREAD_JOB_HIGH, run_commit);
+        break;
+    case DRIVER_TO_CACHE:
+        hold_for_cache(driver);
         break;
     case DRIVER_TO_BARRIER:
         driver->write.batch = NULL; /* a barrier is a write without a batch */
@@ -333,7 +351,7 @@ enum varve_status driver_take_back(struct driver *driver)
     if (origin == DRIVER_TO_LINE)
         driver->work->has_given_up = driver->write.status != VARVE_OK;
 
-    if (origin == DRIVER_TO_BARRIER || origin == DRIVER_TO_SLOT ||
+    if (origin == DRIVER_TO_BARRIER || origin == DRIVER_TO_CACHE || origin == DRIVER_TO_SLOT ||
         (origin == DRIVER_TO_LINE && driver->reason == RETRY_QUOTA))
         return work_pause(driver->work, RETRY_WAIT_IS_OVER);
     return driver->write.status;

@@ -45,6 +45,7 @@ enum driver_destination {
     DRIVER_TO_SCANNER,
     DRIVER_TO_STORE,           /* a commit, with the other writes of the loop's iteration */
     DRIVER_TO_STORE_BY_WORKER, /* a commit whose submission is too slow for the loop */
+    DRIVER_TO_CACHE,           /* until the cache of its put has room */
     DRIVER_TO_BARRIER,
     DRIVER_TO_SLOT,
     DRIVER_TO_LINE, /* its token's line for the resource in `work->waiter` */

@@ -65,6 +65,8 @@ struct service {
     _Atomic(struct varve_db *) db; /* NULL until the store is open; outlives the event loops */
     _Atomic int state;             /* enum service_state */
 
+    struct caches caches;
+
     _Atomic uint64_t reloads, reloads_failed;
     struct disk_space disk_space; /* the main thread refreshes it every few seconds */
 

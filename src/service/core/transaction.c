@@ -254,6 +254,14 @@ static enum varve_status may_read_on(void *context, size_t bytes)
 
 /* Writing */
 
+static enum varve_status admit_to_cache(struct work *work, struct varve_slice key)
+{
+    if (work->caches == NULL)
+        return VARVE_OK;
+    const enum varve_status status = caches_admit_put(work->caches, key, &work->cache_waiter);
+    return status == VARVE_PAUSED ? work_pause(work, RETRY_CACHE_FULL) : status;
+}
+
 static enum varve_status add_write(struct transaction *transaction,
                                    const struct transaction_write *write)
 {
@@ -267,6 +275,8 @@ static enum varve_status add_write(struct transaction *transaction,
         return VARVE_TOO_LARGE;
     enum varve_status status =
         admit(transaction, write->key, write->is_range ? &write->value : NULL, true);
+    if (status == VARVE_OK && !write->is_delete)
+        status = admit_to_cache(transaction->work, write->key);
     if (status == VARVE_OK)
         status = buf_append(&transaction->writes, write, sizeof *write);
     if (status == VARVE_OK)
@@ -405,6 +415,8 @@ static enum varve_status read_store(struct transaction *transaction, struct varv
     if (work->place == WORK_ON_LOOP)
         flags |= VARVE_GET_CACHED;
     status = varve_get_with(transaction->db, key, transaction->snapshot, flags, ret_value);
+    if (status == VARVE_OK && work->caches != NULL)
+        caches_note_read(work->caches, key);
 
     /* A value that is not wanted still counts if it had to be read with its key's block. */
     const size_t unwanted_bytes = min_u64(ret_value->value_bytes, ret_value->read_bytes);

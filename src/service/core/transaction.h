@@ -156,7 +156,8 @@ MUST_CHECK enum varve_status transaction_watch(struct transaction *transaction,
 /* Writing. Keys and values are borrowed until the transaction is sealed. VARVE_NO_MEMORY.
  * VARVE_DENIED also if the token lacks the scope write. */
 
-/* `attributes` are as for varve_batch_put_with. VARVE_TOO_LARGE. */
+/* `attributes` are as for varve_batch_put_with. VARVE_TOO_LARGE. VARVE_PAUSED: the key's cache is
+ * overfull. VARVE_NO_SPACE: it still is after the wait. */
 MUST_CHECK enum varve_status transaction_put(struct transaction *transaction,
                                              struct varve_slice key, struct varve_slice value,
                                              struct varve_attributes attributes);

@@ -14,6 +14,7 @@
 
 #include "base/status.h"
 #include "cluster/placement.h"
+#include "service/core/caches.h"
 #include "service/core/meter.h"
 #include "service/core/quota.h"
 #include "service/core/tombstones.h"
@@ -37,6 +38,7 @@ enum retry_reason {
     RETRY_DISK,         /* a read on an event loop would wait for the disk */
     RETRY_LONG_WORK,    /* something that cannot be divided takes too long for an event loop */
     RETRY_SCAN,         /* it visits many keys */
+    RETRY_CACHE_FULL,   /* it puts a key into a cache that is overfull */
     RETRY_BUDGET,       /* its turn or step is over */
     RETRY_BARRIER,      /* it reads on a node, and has passed no barrier yet */
     RETRY_QUOTA,        /* it needs more of a shared resource than it can have now */
@@ -61,6 +63,8 @@ struct work {
     size_t read_bytes;        /* counted against WORK_READ_BYTES */
     bool shares_turn;         /* earlier requests of its connection have used a part of this turn */
     enum retry_reason reason; /* of the last VARVE_PAUSED */
+    struct caches *caches;    /* borrowed; NULL: no prefix has a size */
+    struct cache_waiter cache_waiter;
     /* In a cluster; see transaction_check_barrier. */
     bool reads_stale;                 /* the client has asked for this node's own state */
     bool has_barrier;                 /* one that was sent after the request arrived is back, */

@@ -16,6 +16,8 @@ static void collect_server(struct service *service, struct metrics *metrics)
     metrics->server.disk_size_bytes = atomic_load(&service->disk_space.size_bytes);
     metrics->server.disk_free_bytes = atomic_load(&service->disk_space.free_bytes);
     metrics->server.offsite_at = atomic_load(&service->offsite_ms) / 1000;
+    metrics->server.keys_evicted = atomic_load(&service->caches.keys_evicted);
+    metrics->server.cache_puts_held = atomic_load(&service->caches.puts_held);
     process_info_read(&metrics->process);
 
     const struct quota_figures *totals = metrics->quotas.totals;

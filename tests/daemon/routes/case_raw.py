@@ -1,4 +1,4 @@
-"""/raw/<key>: values as they are, byte ranges, locks, Basic authentication and raw_ttl."""
+"""/raw/<key>: values as they are, byte ranges, locks, Basic authentication, lifetimes."""
 
 import concurrent.futures
 import email.utils
@@ -259,13 +259,13 @@ class Lifetimes(unittest.TestCase):
     def setUpClass(cls):
         cls.daemon = Daemon()
         cls.addClassCleanup(cls.daemon.remove)
-        cls.daemon.args += ["--config", cls.configure("c/=1d, c/a=b/ = 3d,c/a=2d")]
+        cls.daemon.args += ["--config", cls.configure("c/ 1d, c/a=b/  3d,c/a 2d, c/x 1GiB")]
         cls.daemon.start()
 
     @classmethod
     def configure(cls, text):
         with open(cls.daemon.dir + "/conf", "w", encoding="utf-8") as file:
-            file.write("raw_ttl = %s\n" % text)
+            file.write("cache = %s\n" % text)
         return file.name
 
     def days(self, target):
@@ -276,14 +276,16 @@ class Lifetimes(unittest.TestCase):
 
     def test_the_longest_prefix_decides(self):
         expected = {"/raw/c/": 1, "/raw/c/ab": 2, "/raw/c/a=b/c": 3, "/raw/c": None,
-                    "/raw/c/x?ttl=864000": 10, "/kv/c/y": None}
+                    "/raw/c/x?ttl=864000": 10, "/raw/c/xy": 1, "/kv/c/y": None}
         self.assertEqual({target: self.days(target) for target in expected}, expected)
-        self.configure("c=5d")
+        self.configure("c 5d")
         self.daemon.signal(signal.SIGHUP)
         self.daemon.until(lambda: self.days("/raw/c/") == 5)
 
     def test_mistakes(self):
-        for text in ("14d", "c/=", "c/=14", "c/=0", "a=1d,=1d", "a=1d,,b=1d", "a=1d,a=2d"):
-            done = run_varved("--raw-ttl", text, "--check-config")
+        for text in ("14d", "c/", "c/ 14", "c/ 0", "a 1d, 1d", "a 1d,,b 1d", "a 1d,a 2d", "a 1d 2d",
+                     "a 1G 2G", "a 1K", "a 1G,ab 1G", "ab 1G,a 1G 1d", "1G", "1G 1d,", "1GiB 14d",
+                     ",".join("%02d 1G" % i for i in range(33))):
+            done = run_varved("--cache", text, "--check-config")
             self.assertNotEqual(done.returncode, 0, text)
-            self.assertRegex(done.stderr, "raw.ttl")
+            self.assertRegex(done.stderr, "cache")

@@ -1,0 +1,106 @@
+/* The list stays a text, like all settings, and is parsed where it is used. */
+#include "service/config/cache_rules.h"
+
+#include <stdio.h>
+#include <string.h>
+
+#include "base/flags.h"
+#include "base/slice.h"
+#include "service/config/limits.h"
+#include "service/config/value.h"
+
+/* A smaller size is a number whose unit was forgotten. */
+#define SIZE_BYTES_MIN (1u << 20)
+
+static bool read_amount(struct varve_slice word, struct cache_rule *rule)
+{
+    static const struct flag sizes = {"size", FLAG_SIZE, .least = SIZE_BYTES_MIN,
+                                      .most = INT64_MAX};
+    static const struct flag times = {"ttl", FLAG_DURATION, .least = 1, .most = LIMIT_TTL_MS};
+    char text[CONFIG_TEXT_BYTES], reason[FLAG_TEXT_BYTES];
+    uint64_t number = 0, *member = NULL;
+    snprintf(text, sizeof text, "%.*s", (int)word.size, (const char *)word.data);
+
+    if (flag_read(&sizes, text, &number, reason))
+        member = &rule->size_bytes;
+    else if (flag_read(&times, text, &number, reason))
+        member = &rule->ttl_ms;
+    if (member == NULL || *member != 0)
+        return false;
+    *member = number;
+    return true;
+}
+
+static bool read_rule(struct varve_slice text, struct cache_rule *ret_rule)
+{
+    struct varve_slice word = {0};
+    *ret_rule = (struct cache_rule){0};
+    if (!slice_take_part(&text, ' ', &ret_rule->prefix))
+        return false;
+
+    /* In "20GiB 14d" the prefix was forgotten. */
+    if (read_amount(ret_rule->prefix, &(struct cache_rule){0}))
+        return false;
+
+    while (slice_take_part(&text, ' ', &word)) {
+        if (word.size > 0 && !read_amount(word, ret_rule))
+            return false;
+    }
+    return ret_rule->size_bytes != 0 || ret_rule->ttl_ms != 0;
+}
+
+bool cache_rules_take(struct varve_slice *rest, struct cache_rule *ret_rule)
+{
+    struct varve_slice text = {0};
+    return rest->size > 0 && slice_take_part(rest, ',', &text) && read_rule(text, ret_rule);
+}
+
+/* Returns why `rule` does not fit one of the rules in `earlier`, or NULL. */
+static const char *find_clash(const struct cache_rule *rule, struct varve_slice earlier)
+{
+    struct cache_rule other;
+    unsigned sizes = 0;
+    while (cache_rules_take(&earlier, &other)) {
+        if (varve_slice_compare(rule->prefix, other.prefix) == 0)
+            return "repeats a prefix";
+        if (rule->size_bytes == 0 || other.size_bytes == 0)
+            continue;
+        if (slice_begins(rule->prefix, other.prefix) || slice_begins(other.prefix, rule->prefix))
+            return "has keys in common with another prefix that has a size";
+        sizes++;
+    }
+    return sizes < CACHES_MAX ? NULL : "is one prefix with a size too many";
+}
+
+bool cache_rules_check(const char *list, char *ret_reason)
+{
+    struct varve_slice rest = varve_slice_str(list), text = {0};
+    size_t checked = 0;
+    while (slice_take_part(&rest, ',', &text)) {
+        struct cache_rule rule;
+        const char *wrong =
+            "is not a prefix with a size of at least 1MiB, a time to live, or both, "
+            "such as ccache/ 20GiB 14d";
+        if (read_rule(text, &rule))
+            wrong = find_clash(&rule, varve_slice_of(list, checked));
+        if (wrong != NULL) {
+            snprintf(ret_reason, CONFIG_REASON_BYTES, "\"%.*s\" %s",
+                     (int)(text.size < 64 ? text.size : 64), (const char *)text.data, wrong);
+            return false;
+        }
+        checked = strlen(list) - rest.size;
+    }
+    return true;
+}
+
+uint64_t cache_rules_ttl_ms(const char *list, struct varve_slice key)
+{
+    struct varve_slice rest = varve_slice_str(list);
+    struct cache_rule rule, found = {0};
+    while (cache_rules_take(&rest, &rule)) {
+        if (rule.ttl_ms != 0 && rule.prefix.size > found.prefix.size &&
+            slice_begins(key, rule.prefix))
+            found = rule;
+    }
+    return found.ttl_ms;
+}

@@ -1,0 +1,144 @@
+/*
+ * The times of reads are in a hash table without chains: a word has a part of the key's hash, and
+ * the time. A read of another key may replace it. So the table forgets, but needs no lock and has a
+ * fixed size.
+ */
+#include "service/core/caches.h"
+
+#include <stdio.h>
+#include <stdlib.h>
+
+#include "base/hash.h"
+#include "base/slice.h"
+#include "os/env.h"
+#include "service/core/meter.h"
+
+#define READ_WORDS (1u << 20)
+#define TIME_MASK ((UINT64_C(1) << 44) - 1) /* milliseconds, until the year 2527 */
+
+_Static_assert(CACHES_MAX <= 32, "`overfull` needs a bit for each cache");
+
+void caches_init(struct caches *caches)
+{
+    rwlock_init(&caches->rw.lock);
+    mutex_init(&caches->mu.lock);
+}
+
+void caches_deinit(struct caches *caches)
+{
+    free(caches->rw.reads);
+    rwlock_deinit(&caches->rw.lock);
+    mutex_deinit(&caches->mu.lock);
+}
+
+/* The rules */
+
+enum varve_status caches_set_rules(struct caches *caches, const char *text)
+{
+    _Atomic uint64_t *reads = caches->rw.reads;
+    if (reads == NULL)
+        reads = calloc(READ_WORDS, sizeof *reads);
+    if (reads == NULL)
+        return status_raise(VARVE_NO_MEMORY);
+
+    rwlock_write_lock(&caches->rw.lock);
+    caches->rw.reads = reads;
+    caches->rw.count = 0;
+    snprintf(caches->rw.text, sizeof caches->rw.text, "%s", text);
+    struct varve_slice rest = varve_slice_str(caches->rw.text);
+    for (struct cache_rule rule; cache_rules_take(&rest, &rule);) {
+        if (rule.size_bytes != 0)
+            caches->rw.rules[caches->rw.count++] = rule;
+    }
+    atomic_store(&caches->are_set, caches->rw.count > 0);
+    rwlock_write_unlock(&caches->rw.lock);
+    return VARVE_OK;
+}
+
+/* Returns false if `key` is in no cache. */
+static bool find_cache_locked(const struct caches *caches, struct varve_slice key,
+                              unsigned *ret_index)
+{
+    for (*ret_index = 0; *ret_index < caches->rw.count; ++*ret_index) {
+        if (slice_begins(key, caches->rw.rules[*ret_index].prefix))
+            return true;
+    }
+    return false;
+}
+
+/* Reads */
+
+void caches_note_read(struct caches *caches, struct varve_slice key)
+{
+    if (!atomic_load_explicit(&caches->are_set, memory_order_relaxed))
+        return;
+
+    unsigned index = 0;
+    rwlock_read_lock(&caches->rw.lock);
+    if (find_cache_locked(caches, key, &index)) {
+        const uint64_t hash = hash_for_table(key);
+        const uint64_t word = (hash & ~TIME_MASK) | (env_wall_ms(env_posix()) & TIME_MASK);
+        atomic_store_explicit(&caches->rw.reads[hash % READ_WORDS], word, memory_order_relaxed);
+    }
+    rwlock_read_unlock(&caches->rw.lock);
+}
+
+uint64_t caches_last_read_ms(const struct caches *caches, struct varve_slice key)
+{
+    const uint64_t hash = hash_for_table(key);
+    const uint64_t word =
+        atomic_load_explicit(&caches->rw.reads[hash % READ_WORDS], memory_order_relaxed);
+    return (word & ~TIME_MASK) == (hash & ~TIME_MASK) ? word & TIME_MASK : 0;
+}
+
+/* Puts */
+
+enum varve_status caches_admit_put(struct caches *caches, struct varve_slice key,
+                                   struct cache_waiter *waiter)
+{
+    /* A request waits only once, so that newer ones cannot starve it. */
+    const uint32_t overfull = atomic_load_explicit(&caches->overfull, memory_order_relaxed);
+    if (overfull == 0 || waiter->outcome == CACHE_ADMITTED)
+        return VARVE_OK;
+
+    rwlock_read_lock(&caches->rw.lock);
+    const bool is_in_cache = find_cache_locked(caches, key, &waiter->cache);
+    rwlock_read_unlock(&caches->rw.lock);
+    if (!is_in_cache || (overfull >> waiter->cache & 1) == 0)
+        return VARVE_OK;
+    return waiter->outcome == CACHE_OVERDUE ? status_raise(VARVE_NO_SPACE) : VARVE_PAUSED;
+}
+
+void caches_hold(struct caches *caches, struct cache_waiter *waiter)
+{
+    atomic_fetch_add_explicit(&caches->puts_held, 1, memory_order_relaxed);
+    mutex_lock(&caches->mu.lock);
+    waiter->next = caches->mu.waiters;
+    caches->mu.waiters = waiter;
+    mutex_unlock(&caches->mu.lock);
+}
+
+void caches_set_overfull(struct caches *caches, uint32_t overfull)
+{
+    const uint64_t now_ms = monotonic_ms();
+    atomic_store_explicit(&caches->overfull, overfull, memory_order_relaxed);
+
+    mutex_lock(&caches->mu.lock);
+    for (struct cache_waiter **link = &caches->mu.waiters; *link != NULL;) {
+        struct cache_waiter *waiter = *link;
+        const bool has_room = (overfull >> waiter->cache & 1) == 0;
+        if (!has_room && now_ms < waiter->until_ms && cancel_get(waiter->cancel) == CANCEL_NONE) {
+            link = &waiter->next;
+            continue;
+        }
+
+        /* After the delivery the waiter belongs to its event loop. */
+        struct varve_write_request *request = waiter->request;
+        *link = waiter->next;
+        waiter->outcome = has_room ? CACHE_ADMITTED : CACHE_OVERDUE;
+        request->status = VARVE_OK;
+        request->next = NULL;
+        request->receiver->deliver(request->receiver, request);
+    }
+    mutex_unlock(&caches->mu.lock);
+}

@@ -1,0 +1,78 @@
+/*
+ * service/core/caches.h: what requests have to do with the prefixes that have a size: their reads
+ * are remembered, and their puts wait while a cache is overfull. The evictor (eviction.h) decides
+ * when that is. "Caches" in README.md has the argument. Thread safe.
+ */
+#ifndef SERVICE_CORE_CACHES_H
+#define SERVICE_CORE_CACHES_H
+
+#include <stdatomic.h>
+#include <stdbool.h>
+#include <stdint.h>
+
+#include <varve/async.h>
+
+#include "base/status.h"
+#include "os/sync.h"
+#include "service/config/cache_rules.h"
+#include "service/config/value.h"
+
+/* A request's wait for room in a cache. A zeroed one has not waited. */
+struct cache_waiter {
+    enum { CACHE_NOT_WAITED, CACHE_ADMITTED, CACHE_OVERDUE } outcome;
+    unsigned cache; /* an index into `rules` */
+    uint64_t until_ms;
+    const _Atomic int *cancel;
+    struct varve_write_request *request;
+    struct cache_waiter *next;
+};
+
+struct caches {
+    _Atomic bool are_set;      /* there are rules, so that requests have to look at them */
+    _Atomic uint32_t overfull; /* a bit for each rule */
+    _Atomic uint64_t keys_evicted, puts_held;
+
+    /* Only the evictor changes these, so it reads them without the lock. */
+    struct {
+        struct rwlock lock;
+        char text[CONFIG_TEXT_BYTES];
+        struct cache_rule rules[CACHES_MAX]; /* those with a size; they borrow from `text` */
+        unsigned count;
+        _Atomic uint64_t *reads; /* owned; NULL until there has been a rule */
+    } rw;
+
+    struct {
+        struct mutex lock;
+        struct cache_waiter *waiters;
+    } mu;
+};
+
+void caches_init(struct caches *caches); /* for a zeroed struct */
+void caches_deinit(struct caches *caches);
+
+/* For requests */
+
+/* Remembers the time of the read, if `key` is in a cache. */
+void caches_note_read(struct caches *caches, struct varve_slice key);
+
+/* Decides whether a put of `key` may go ahead. VARVE_PAUSED: it has to wait, with caches_hold.
+ * VARVE_NO_SPACE: it has waited in vain. */
+MUST_CHECK enum varve_status caches_admit_put(struct caches *caches, struct varve_slice key,
+                                              struct cache_waiter *waiter);
+
+/* Holds a request whose put has paused. The caller has set `until_ms` (of monotonic_ms), `cancel`
+ * and `request`. The request is delivered once, with VARVE_OK, when `outcome` has been set. */
+void caches_hold(struct caches *caches, struct cache_waiter *waiter);
+
+/* For the evictor */
+
+/* Takes the rules from the text of the setting. VARVE_NO_MEMORY: nothing has changed. */
+MUST_CHECK enum varve_status caches_set_rules(struct caches *caches, const char *text);
+
+/* Returns the Unix time of the key's last read, in milliseconds; 0: none is remembered. */
+uint64_t caches_last_read_ms(const struct caches *caches, struct varve_slice key);
+
+/* Replaces `overfull`, and ends the waits that may end. Call it regularly. */
+void caches_set_overfull(struct caches *caches, uint32_t overfull);
+
+#endif
