@@ -107,17 +107,33 @@ struct varve_relabel {
 VARVE_API VARVE_MUST_CHECK enum varve_status
 varve_batch_relabel(struct varve_batch *batch, const struct varve_relabel *relabel);
 
+/*
+ * Makes the batch a sum. It must have exactly one put, and no checks. When it is applied, the put's
+ * value is replaced by the key's decimal value plus `amount`, and the key keeps its expiry. An
+ * absent key counts as 0, and gets the put's expiry. Only a replica takes such a batch.
+ */
+VARVE_API void varve_batch_make_sum(struct varve_batch *batch, int64_t amount);
+
+enum varve_sum_outcome { VARVE_SUM_WRITTEN, VARVE_SUM_NOT_A_NUMBER, VARVE_SUM_OVERFLOWS };
+struct varve_sum {
+    enum varve_sum_outcome outcome; /* the others follow only if it is written */
+    int64_t number;
+    uint64_t same_expiry; /* as in struct varve_value */
+};
+/* The result of a sum that was applied with VARVE_OK, or refused with VARVE_CONFLICT. */
+VARVE_API struct varve_sum varve_batch_sum(const struct varve_batch *batch);
+
 /* A batch with its conditions, as it travels in an entry. */
 struct varve_proposal {
     struct varve_slice bytes; /* borrowed until the batch changes or is freed */
-    bool has_puts;
+    bool has_puts, is_sum;
     bool ends_entry;   /* no batch may follow it in its entry */
     bool begins_entry; /* no batch may precede it there */
 };
 
 /* Checks the batch against this node's limits, converts its expiries, and encodes it. Never waits
- * for the disk. VARVE_INVALID (no operations), VARVE_TOO_LARGE, VARVE_BUSY (the list of range
- * tombstones is full), VARVE_NO_MEMORY. */
+ * for the disk. VARVE_INVALID (no operations, or too many for a sum), VARVE_TOO_LARGE, VARVE_BUSY
+ * (the list of range tombstones is full), VARVE_NO_MEMORY. */
 VARVE_API VARVE_MUST_CHECK enum varve_status
 varve_batch_encode(struct varve_db *db, struct varve_batch *batch,
                    struct varve_proposal *ret_proposal);
@@ -127,7 +143,8 @@ varve_batch_encode(struct varve_db *db, struct varve_batch *batch,
 VARVE_API VARVE_MUST_CHECK enum varve_status varve_batch_decode(struct varve_batch *batch,
                                                                 struct varve_slice bytes);
 
-/* Makes varve_batch_check_held say of `batch` what it says of `applied`, its decoded copy. */
+/* Makes varve_batch_check_held and varve_batch_sum say of `batch` what they say of `applied`, its
+ * decoded copy. */
 VARVE_API void varve_batch_copy_results(struct varve_batch *batch,
                                         const struct varve_batch *applied);
 

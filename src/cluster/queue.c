@@ -122,12 +122,15 @@ static bool ranks_above(uint32_t conflicts, const char *node, uint32_t other_con
                                         : strcmp(node, other_node) < 0;
 }
 
-static bool gives_way(const struct queue *queue, const struct varve_write_request *request,
+static bool gives_way(const struct queue *queue, struct varve_write_request *request,
                       uint64_t now_ms)
 {
-    return request->tries > 0 && now_ms < queue->contender.until_ms &&
-           ranks_above(queue->contender.conflicts, queue->contender.node, request->tries - 1,
-                       queue->node);
+    if (now_ms >= queue->contender.until_ms)
+        return false;
+    if (waiting_of(request)->proposal.is_sum) /* it never loses */
+        return true;
+    return request->tries > 0 && ranks_above(queue->contender.conflicts, queue->contender.node,
+                                             request->tries - 1, queue->node);
 }
 
 static bool fits_allowance(const struct queue *queue, struct varve_write_request *request)
@@ -296,7 +299,7 @@ static void note_contender(struct queue *queue, const char *node, uint32_t tries
 void queue_applied(struct queue *queue, const Record__Entry *entry, bool is_own,
                    const struct varve_applied *results, uint64_t now_ms, struct requests *finished)
 {
-    for (size_t i = 0; !is_own && i < entry->n_batches; i++)
+    for (size_t i = 0; i < entry->n_batches; i++)
         note_contender(queue, entry->node, entry->batches[i]->tries, results[i].status, now_ms);
     if (!is_own || entry->number != queue->in_flight.number)
         return;
@@ -306,7 +309,7 @@ void queue_applied(struct queue *queue, const Record__Entry *entry, bool is_own,
     for (size_t i = 0; count == entry->n_batches && i < count; i++) {
         if (writes[i] == NULL)
             continue;
-        if (results[i].status == VARVE_CONFLICT)
+        if (results[i].status == VARVE_CONFLICT || waiting_of(writes[i])->proposal.is_sum)
             varve_batch_copy_results(writes[i]->batch, results[i].batch);
         requests_finish(finished, writes[i], results[i].status);
         writes[i]->revision = results[i].revision;

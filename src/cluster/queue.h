@@ -12,7 +12,7 @@
 #include "base/buf.h"
 #include "cluster/etcd/log.h"
 
-#define QUEUE_CONFLICTS_MAX 3u /* after this many, other nodes give way to a batch */
+#define QUEUE_CONFLICTS_MAX 3u /* after this many, other batches give way to one */
 #define QUEUE_GIVE_WAY_MS 100u
 #define QUEUE_SLOW_PERIOD_MS                                                                       \
     40u /* a queue that is slowed takes writes in the first half of each                           \
@@ -64,7 +64,7 @@ struct queue {
         char node[CLUSTER_NAME_BYTES];
         uint32_t conflicts;
         uint64_t until_ms;
-    } contender; /* another node's batch that keeps losing */
+    } contender; /* a batch of any node that keeps losing */
 };
 void queue_deinit(struct queue *queue); /* it must hold no requests */
 

@@ -44,7 +44,7 @@ static void node_deinit(struct node *node)
 
 bool fuzz_seed(unsigned which, struct buf *out)
 {
-    if (which >= 3)
+    if (which >= 4)
         return false;
     const uint64_t revisions[] = {0, 1};
     struct node node = {0};
@@ -64,6 +64,11 @@ bool fuzz_seed(unsigned which, struct buf *out)
         varve_batch_clear(batch);
         must_ok(varve_batch_relabel(batch, &(struct varve_relabel){S("label"), 1 << 20, true}));
     }
+    if (which == 3) {
+        varve_batch_clear(batch);
+        must_ok(varve_batch_put(batch, S("a"), S("")));
+        varve_batch_make_sum(batch, 7);
+    }
     must_ok(varve_batch_encode(node.db, batch, &proposal));
 
     Record__Batch encoded = RECORD__BATCH__INIT, *batches[] = {&encoded, &encoded};
@@ -73,7 +78,7 @@ bool fuzz_seed(unsigned which, struct buf *out)
     entry.time_ms = varve_replica_clock_ms(node.db, &entry.clock_offset_ms);
     entry.clock_offset_ms -= 1000;
     entry.batches = batches;
-    entry.n_batches = which == 0 ? 2 : 1;
+    entry.n_batches = which == 0 || which == 3 ? 2 : 1;
     must_ok(buf_reserve(out, record__entry__get_packed_size(&entry)));
     out->size += record__entry__pack(&entry, out->data + out->size);
     varve_batch_free(batch);

@@ -13,6 +13,7 @@
 #include "engine/compaction/manual.h"
 #include "engine/core/background.h"
 #include "engine/manifest/version_set.h"
+#include "engine/replica/sum.h"
 #include "engine/wal/reserve.h"
 #include "engine/wal/wal.h"
 #include "engine/write/commit_write.h"
@@ -154,6 +155,8 @@ enum varve_status replica_encode(struct replication *replica, struct varve_batch
                                  struct varve_proposal *ret_proposal)
 {
     struct batch_sealed sealed = {0};
+    if (!sum_is_valid(batch))
+        return status_raise(VARVE_INVALID);
     if (relabels(batch))
         return relabel_encode(batch, ret_proposal);
 
@@ -178,6 +181,7 @@ enum varve_status replica_encode(struct replication *replica, struct varve_batch
     if (status == VARVE_OK)
         *ret_proposal = (struct varve_proposal){.bytes = buf_slice(&batch->scratch),
                                                 .has_puts = sealed.puts,
+                                                .is_sum = batch->sum.is_set,
                                                 .ends_entry = sealed.ranges > 0};
     return status;
 }
@@ -192,6 +196,8 @@ enum varve_status varve_batch_decode(struct varve_batch *batch, struct varve_sli
         status = bytes.size >= BATCH_HEADER_BYTES && fixed32_decode(bytes.data) == 0
                      ? relabel_decode(batch, slice_skip(bytes, BATCH_HEADER_BYTES))
                      : batch_assign(batch, bytes);
+    if (status == VARVE_OK && !sum_is_valid(batch))
+        status = status_raise(VARVE_CORRUPT);
     if (status != VARVE_OK)
         varve_batch_clear(batch);
     return status;
@@ -199,6 +205,7 @@ enum varve_status varve_batch_decode(struct varve_batch *batch, struct varve_sli
 
 void varve_batch_copy_results(struct varve_batch *batch, const struct varve_batch *applied)
 {
+    batch->sum.result = applied->sum.result;
     for (size_t i = 0; i < min_u64(batch->conditions.count, applied->conditions.count); i++) {
         condition_at(batch, i)->held = condition_at(applied, i)->held;
         condition_at(batch, i)->current = condition_at(applied, i)->current;
@@ -227,6 +234,18 @@ static bool has_label(const struct commit_write *write, const struct varve_batch
     return batch->label.required == atomic_load(&write->wal->versions->label.revision);
 }
 
+static enum varve_status sum_validate(const struct commit_write *write, struct entry *entry,
+                                      struct varve_batch *batch, const struct key_index *pending,
+                                      bool *ret_hold)
+{
+    const enum varve_status status =
+        sum_evaluate(write->lookups, batch, pending, entry->position.time_ms);
+    hash_add(entry, batch->sum.result.outcome);
+    hash_add(entry, (uint64_t)batch->sum.result.number);
+    *ret_hold = batch->sum.result.outcome == VARVE_SUM_WRITTEN;
+    return status;
+}
+
 /* Validates a batch as if those in `pending` were committed. */
 static enum varve_status batch_validate(const struct commit_write *write, struct entry *entry,
                                         struct varve_batch *batch, const struct key_index *pending,
@@ -234,6 +253,8 @@ static enum varve_status batch_validate(const struct commit_write *write, struct
 {
     uint64_t sequence = 0;
     *ret_hold = true;
+    if (batch->sum.is_set)
+        return sum_validate(write, entry, batch, pending, ret_hold);
     if (batch->conditions.count == 0)
         return VARVE_OK;
     enum varve_status status = conditions_observe(write->lookups, batch, false);
@@ -261,7 +282,7 @@ static enum varve_status entry_validate(const struct commit_write *write, struct
         if (batch->count == 0 || batch->has_given_expiries ||
             (batch->ranges > 0 && i + 1 < entry->count))
             return status_raise(VARVE_INVALID);
-        if (batch->conditions.count > 0)
+        if (batch->conditions.count > 0 || batch->sum.is_set)
             last_conditional = i;
     }
 
@@ -275,10 +296,11 @@ static enum varve_status entry_validate(const struct commit_write *write, struct
         batch_resolve_durations(applied->batch, entry->position.time_ms);
 
         /* A batch that was prepared for another label may have keys that have moved away. */
-        status = batch_seal(applied->batch, &pending_of(request)->sealed);
         const bool belongs = has_label(write, applied->batch);
-        if (status == VARVE_OK && belongs)
+        if (belongs)
             status = batch_validate(write, entry, applied->batch, &pending, &holds);
+        if (status == VARVE_OK)
+            status = batch_seal(applied->batch, &pending_of(request)->sealed);
 
         if (holds)
             applied->status = VARVE_OK;
@@ -292,7 +314,7 @@ static enum varve_status entry_validate(const struct commit_write *write, struct
         request_take(request);
         request_list_push(&entry->group.requests, request);
         commit_group_count(&entry->group, request, false);
-        /* The conditions of later batches must see what this one writes. */
+        /* The conditions and sums of later batches must see what this one writes. */
         if (i < last_conditional)
             status = key_index_set_batch(&pending, pending_of(request)->sealed.bytes, revision);
     }

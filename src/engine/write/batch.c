@@ -57,6 +57,7 @@ void varve_batch_clear(struct varve_batch *batch)
     batch->conditions.may_go_on = NULL;
     batch->label.required = 0;
     buf_clear(&batch->label.bytes);
+    batch->sum.is_set = false;
 }
 
 size_t varve_batch_count(const struct varve_batch *batch)

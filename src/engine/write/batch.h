@@ -6,6 +6,7 @@
 
 #include <varve/batch.h>
 #include <varve/options.h>
+#include <varve/replica.h>
 
 #include "base/buf.h"
 
@@ -36,6 +37,11 @@ struct varve_batch {
         uint64_t above;
         bool begins_epoch;
     } label;
+    struct { /* for a replica */
+        bool is_set;
+        int64_t amount;
+        struct varve_sum result;
+    } sum;
     struct buf scratch; /* space for batch_seal and varve_batch_encode, kept for reuse */
 };
 

@@ -23,6 +23,7 @@
 struct key_slot {
     struct varve_slice key; /* key.data is NULL in a free slot */
     struct key_state state;
+    struct varve_slice value; /* only from key_index_set_batch */
 };
 
 void key_index_deinit(struct key_index *index)
@@ -60,12 +61,12 @@ static enum varve_status key_index_reserve(struct key_index *index, size_t more)
     return VARVE_OK;
 }
 
-static void key_index_set(struct key_index *index, struct varve_slice key, struct key_state state)
+static void key_index_set(struct key_index *index, struct key_slot content)
 {
-    struct key_slot *slot = slot_find(index, key);
+    struct key_slot *slot = slot_find(index, content.key);
     if (slot->key.data == NULL)
         index->used++;
-    *slot = (struct key_slot){.key = key, .state = state};
+    *slot = content;
 }
 
 enum varve_status key_index_set_batch(struct key_index *index, struct varve_slice batch,
@@ -84,17 +85,21 @@ enum varve_status key_index_set_batch(struct key_index *index, struct varve_slic
         const struct key_state state = {.revision = op.kind == ENTRY_DELETE ? 0 : sequence,
                                         .expires_ms = op.attributes.expires_at_ms};
         if (op.kind != ENTRY_DELETE_RANGE)
-            key_index_set(index, op.key, state);
+            key_index_set(index, (struct key_slot){op.key, state, op.value});
     }
     return status == VARVE_END ? VARVE_OK : status;
 }
 
-/* Returns the key's state, or NULL if the key is not in the index. The pointer is valid until the
- * index changes. */
-static const struct key_state *key_index_find(const struct key_index *index, struct varve_slice key)
+bool key_index_get(const struct key_index *index, struct varve_slice key,
+                   struct key_state *ret_state, struct varve_slice *ret_value)
 {
     const struct key_slot *slot = index->slot_count > 0 ? slot_find(index, key) : NULL;
-    return slot != NULL && slot->key.data != NULL ? &slot->state : NULL;
+    if (slot == NULL || slot->key.data == NULL)
+        return false;
+    *ret_state = slot->state;
+    if (ret_value != NULL)
+        *ret_value = slot->value;
+    return true;
 }
 
 /*
@@ -105,7 +110,9 @@ static const struct key_state *key_index_find(const struct key_index *index, str
  * because decompressing more takes too long. */
 #define NON_BLOCKING_BYTES_MAX (1u << 20)
 
-#define KIND_LABEL 2u /* of an encoded condition */
+/* Kinds of an encoded condition, beside 0 and 1. */
+#define KIND_LABEL 2u
+#define KIND_SUM 3u
 
 static struct varve_slice condition_key(const struct varve_batch *batch,
                                         const struct condition *condition)
@@ -146,7 +153,12 @@ enum varve_status varve_batch_check(struct varve_batch *batch, const struct varv
 enum varve_status conditions_encode(const struct varve_batch *batch, struct buf *out)
 {
     const bool has_label = batch->label.required != 0;
-    enum varve_status status = buf_append_varint(out, batch->conditions.count + has_label);
+    enum varve_status status =
+        buf_append_varint(out, batch->conditions.count + has_label + batch->sum.is_set);
+    if (status == VARVE_OK && batch->sum.is_set)
+        status = buf_append_byte(out, KIND_SUM);
+    if (status == VARVE_OK && batch->sum.is_set)
+        status = buf_append_fixed64(out, (uint64_t)batch->sum.amount);
     if (status == VARVE_OK && has_label)
         status = buf_append_byte(out, KIND_LABEL);
     if (status == VARVE_OK && has_label)
@@ -166,6 +178,16 @@ enum varve_status conditions_encode(const struct varve_batch *batch, struct buf 
     return status;
 }
 
+static enum varve_status amount_decode(struct varve_batch *batch, struct varve_slice *in)
+{
+    uint64_t amount = 0;
+    if (batch->sum.is_set || !slice_take_fixed64(in, &amount))
+        return status_raise(VARVE_CORRUPT);
+    batch->sum.is_set = true;
+    batch->sum.amount = (int64_t)amount;
+    return VARVE_OK;
+}
+
 static enum varve_status condition_decode(struct varve_batch *batch, struct varve_slice *in)
 {
     struct buf *revisions = &batch->scratch;
@@ -173,8 +195,10 @@ static enum varve_status condition_decode(struct varve_batch *batch, struct varv
     uint64_t count = 0, revision = 0;
     uint8_t kind = 0;
 
-    if (slice_take_byte(in, &kind) && kind > KIND_LABEL)
+    if (slice_take_byte(in, &kind) && kind > KIND_SUM)
         return status_raise(VARVE_UNSUPPORTED);
+    if (kind == KIND_SUM)
+        return amount_decode(batch, in);
     if (kind == KIND_LABEL)
         return batch->label.required == 0 && slice_take_varint(in, &batch->label.required) &&
                        batch->label.required != 0
@@ -260,17 +284,14 @@ static enum varve_status observe_all(const struct lookup_env *env, struct varve_
     for (size_t i = 0; status == VARVE_OK && i < batch->conditions.count; i++) {
         struct condition *condition = condition_at(batch, i);
         struct varve_slice key = condition_key(batch, condition);
-        const struct key_state *state = key_index_find(seen, key);
-        if (state != NULL) {
-            condition->observed = *state;
+        if (key_index_get(seen, key, &condition->observed, NULL))
             continue;
-        }
         status = may_read_on(batch, bytes, must_not_wait);
         if (status == VARVE_OK)
             status = lookup_key_state(env, read_state, batch->conditions.sequence, key,
                                       must_not_wait, &condition->observed, &bytes);
         if (status == VARVE_OK && seen->slot_count > 0)
-            key_index_set(seen, key, condition->observed);
+            key_index_set(seen, (struct key_slot){.key = key, .state = condition->observed});
     }
     return status;
 }
@@ -339,11 +360,8 @@ static enum varve_status key_state_now(const struct varve_batch *batch,
 {
     /* An earlier member of the same commit group has the newest write. */
     struct varve_slice key = condition_key(batch, condition);
-    const struct key_state *written = key_index_find(pending, key);
-    if (written != NULL) {
-        *ret_state = *written;
+    if (key_index_get(pending, key, ret_state, NULL))
         return VARVE_OK;
-    }
 
     /* Otherwise start from what was read before the batch was queued, and look for later writes. */
     uint64_t first = 0, last = 0;

@@ -36,6 +36,10 @@ void key_index_deinit(struct key_index *index);
 MUST_CHECK enum varve_status key_index_set_batch(struct key_index *index, struct varve_slice batch,
                                                  uint64_t sequence);
 
+/* False if the key is not in the index. `ret_value` may be NULL; it is borrowed from its batch. */
+bool key_index_get(const struct key_index *index, struct varve_slice key,
+                   struct key_state *ret_state, struct varve_slice *ret_value);
+
 /*
  * Conditions.
  */

@@ -28,16 +28,20 @@ enum varve_status operations_begin(struct transaction *transaction, struct varve
     return status;
 }
 
+const char *operation_refusal_of_sum(enum varve_sum_outcome outcome)
+{
+    if (outcome == VARVE_SUM_WRITTEN)
+        return NULL;
+    return outcome == VARVE_SUM_OVERFLOWS ? "the sum would overflow"
+                                          : "the key's value is not a decimal integer";
+}
+
 static enum varve_status add(struct transaction *transaction, const struct varve_client_op *op,
                              uint64_t if_absent_ms, struct operation_result *result)
 {
     struct transaction_sum sum;
     enum varve_status status = transaction_add(transaction, op->key, op->by, if_absent_ms, &sum);
-    if (sum.refusal == SUM_OVERFLOWS)
-        result->refusal = "the sum would overflow";
-    else if (sum.refusal == SUM_NOT_A_NUMBER)
-        result->refusal = "the key's value is not a decimal integer";
-
+    result->refusal = operation_refusal_of_sum(sum.outcome);
     result->value.data = sum.text;
     result->value.revision = TRANSACTION_OWN_REVISION;
     result->value.attributes.expires_at_ms = sum.expires_at_ms;

@@ -27,6 +27,9 @@ struct operation_result {
     const char *refusal;
 };
 
+/* The `refusal` of an add with this outcome. */
+const char *operation_refusal_of_sum(enum varve_sum_outcome outcome);
+
 /* `expires_at_ms` is what the operation's time to live or expiry time comes to. Fails like the
  * functions of the transaction. */
 MUST_CHECK enum varve_status operation_execute(struct transaction *transaction,

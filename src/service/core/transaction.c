@@ -625,13 +625,13 @@ enum varve_status transaction_add(struct transaction *transaction, struct varve_
     if (status == VARVE_OK) {
         write.attributes.expires_at_ms = old.same_expiry;
         if (!digits_read_signed(old.data, &ret_sum->number))
-            ret_sum->refusal = SUM_NOT_A_NUMBER;
+            ret_sum->outcome = VARVE_SUM_NOT_A_NUMBER;
         else if (amount > 0 ? ret_sum->number > INT64_MAX - amount
                             : ret_sum->number < INT64_MIN - amount)
-            ret_sum->refusal = SUM_OVERFLOWS;
+            ret_sum->outcome = VARVE_SUM_OVERFLOWS;
         varve_value_release(&old);
     }
-    if (ret_sum->refusal != SUM_WRITTEN)
+    if (ret_sum->outcome != VARVE_SUM_WRITTEN)
         return VARVE_INVALID;
     ret_sum->number += amount;
     status = transaction_copy(transaction,
@@ -640,6 +640,23 @@ enum varve_status transaction_add(struct transaction *transaction, struct varve_
     ret_sum->text = write.value;
     ret_sum->expires_at_ms = unix_expiry_ms(transaction->db, &write);
     return status == VARVE_OK ? add_write(transaction, &write) : status;
+}
+
+enum varve_status transaction_seal_sum(struct transaction *transaction, struct varve_slice key,
+                                       int64_t amount, uint64_t if_absent_ms)
+{
+    const struct transaction_write write = {.key = key, .attributes.expires_at_ms = if_absent_ms};
+    enum varve_status status = add_write(transaction, &write);
+
+    /* Every node reads the key, so the sum is charged like a condition. */
+    if (status == VARVE_OK)
+        status = work_reserve_bytes(transaction->work, RESOURCE_COMMITS,
+                                    transaction->bytes + CONDITION_READ_BYTES);
+    if (status == VARVE_OK)
+        status = transaction_seal(transaction);
+    if (status == VARVE_OK)
+        varve_batch_make_sum(transaction->batch, amount);
+    return status;
 }
 
 /* Following */

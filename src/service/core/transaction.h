@@ -18,6 +18,7 @@
 #include <varve/async.h>
 #include <varve/changes.h>
 #include <varve/iterator.h>
+#include <varve/replica.h>
 
 #include "base/buf.h"
 #include "base/status.h"
@@ -165,18 +166,25 @@ MUST_CHECK enum varve_status transaction_delete(struct transaction *transaction,
                                                 struct varve_slice key);
 
 struct transaction_sum {
-    enum { SUM_WRITTEN, SUM_NOT_A_NUMBER, SUM_OVERFLOWS } refusal;
+    enum varve_sum_outcome outcome;
     int64_t number;
     struct varve_slice text; /* the new value; valid until the transaction is cleared */
     uint64_t expires_at_ms;  /* as a read shows it */
 };
 /* Adds to the decimal value of `key`, which keeps its expiry. An absent key counts as 0, and gets
- * the expiry `if_absent_ms`. Fails like transaction_read, and with VARVE_INVALID if `refusal` is
- * set. */
+ * the expiry `if_absent_ms`. Fails like transaction_read, and with VARVE_INVALID if `outcome`
+ * says so. */
 MUST_CHECK enum varve_status transaction_add(struct transaction *transaction,
                                              struct varve_slice key, int64_t amount,
                                              uint64_t if_absent_ms,
                                              struct transaction_sum *ret_sum);
+
+/* The same for a replica, which makes the sum when it applies the batch. So this reads nothing, and
+ * the commit cannot conflict. It seals the transaction, which must be empty. varve_batch_sum has
+ * the result after the commit. Fails like transaction_put and transaction_reserve. */
+MUST_CHECK enum varve_status transaction_seal_sum(struct transaction *transaction,
+                                                  struct varve_slice key, int64_t amount,
+                                                  uint64_t if_absent_ms);
 
 /* Like varve_batch_delete_range: an empty bound is open, and `start` is less than any other `end`.
  * VARVE_TOO_LARGE: the transaction has VARVE_BATCH_RANGES_MAX ranges already. */

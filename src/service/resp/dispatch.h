@@ -51,4 +51,7 @@ void commands_reply_busy(struct session *session);
  * driver_take_back. */
 enum commands_outcome commands_resume(struct session *session, enum varve_status status);
 
+/* Ends the command of a session that `awaits_sum`, when its write has been delivered. */
+void commands_end_sum(struct session *session);
+
 #endif

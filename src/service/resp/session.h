@@ -124,6 +124,7 @@ struct session {
 
     struct driver driver;
     bool input_is_in_line; /* it was handed over to wait for the memory of its input */
+    bool awaits_sum;       /* the driver's write is the sum of the current command */
     bool is_offloaded;     /* the driver has handed the session over, and it is not back yet */
     /* The connection is broken or being closed. If a worker has the session, it is freed only after
      * the worker returns it. */

@@ -384,18 +384,28 @@ enum varve_status string_append(struct call *call)
     return call_put(call, call_argument(call, 1), varve_slice_of(text, size + more.size), &expiry);
 }
 
+void string_reply_sum(struct call *call, enum varve_sum_outcome outcome, int64_t number)
+{
+    if (outcome == VARVE_SUM_NOT_A_NUMBER)
+        (void)call_refuse_integer(call);
+    else if (outcome == VARVE_SUM_OVERFLOWS)
+        (void)call_refuse(call, "ERR increment or decrement would overflow");
+    else
+        reply_integer(call->reply, number);
+}
+
 static enum varve_status add(struct call *call, int64_t amount)
 {
+    const struct varve_slice key = call_argument(call, 1);
+    if (call->seals_sum)
+        return transaction_seal_sum(call->transaction, key, amount, 0);
+
     struct transaction_sum sum;
-    enum varve_status status =
-        transaction_add(call->transaction, call_argument(call, 1), amount, 0, &sum);
-    if (sum.refusal == SUM_NOT_A_NUMBER)
-        return call_refuse_integer(call);
-    if (sum.refusal == SUM_OVERFLOWS)
-        return call_refuse(call, "ERR increment or decrement would overflow");
-    if (status == VARVE_OK)
-        reply_integer(call->reply, sum.number);
-    return status;
+    const enum varve_status status = transaction_add(call->transaction, key, amount, 0, &sum);
+    if (status != VARVE_OK && sum.outcome == VARVE_SUM_WRITTEN)
+        return status;
+    string_reply_sum(call, sum.outcome, sum.number);
+    return VARVE_OK;
 }
 
 enum varve_status string_incr(struct call *call)

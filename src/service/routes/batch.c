@@ -15,6 +15,7 @@
 
 #include <varve/db.h>
 
+#include "base/decimal.h"
 #include "service/body/json_body.h"
 #include "service/body/json_response.h"
 #include "service/config/limits.h"
@@ -136,6 +137,22 @@ static enum varve_status explain(struct exchange *exchange, enum varve_status st
     return status;
 }
 
+/* In a cluster, an add that is alone in its batch is made by the applier. It then needs no barrier,
+ * and cannot conflict. */
+static bool is_sum(const struct exchange *exchange, const struct batch *batch)
+{
+    return exchange->loop->service->cluster != NULL && batch->ops.count == 1 &&
+           batch->ops.ops[0].kind == VARVE_CLIENT_ADD;
+}
+
+static enum varve_status seal_sum(struct exchange *exchange, const struct varve_client_op *op)
+{
+    const struct lifetime lifetime = {op->ttl_ms, op->attributes.expires_at_ms};
+    const enum varve_status status = transaction_seal_sum(&exchange->transaction, op->key, op->by,
+                                                          exchange_expiry(exchange, &lifetime));
+    return status == VARVE_OK || status == VARVE_PAUSED ? status : explain(exchange, status);
+}
+
 /* Does everything that comes before the commit. On a failure other than VARVE_CONFLICT the problem
  * is set. */
 static enum varve_status execute(struct exchange *exchange)
@@ -146,6 +163,8 @@ static enum varve_status execute(struct exchange *exchange)
     batch->is_parsed = true;
     if (status != VARVE_OK)
         return status;
+    if (is_sum(exchange, batch))
+        return seal_sum(exchange, &batch->ops.ops[0]);
 
     /* After a pause this continues at the operation where it has stopped. */
     if (!batch->has_begun)
@@ -226,8 +245,28 @@ static enum exchange_outcome handle_conflict(struct exchange *exchange)
     return exchange_after_conflict(exchange, batch->traits.updates);
 }
 
+static enum exchange_outcome finish_sum(struct exchange *exchange)
+{
+    const struct varve_sum sum = varve_batch_sum(exchange->transaction.batch);
+    if (sum.outcome != VARVE_SUM_WRITTEN) {
+        (void)problem_set(&exchange->problem, PROBLEM_NOT_A_NUMBER,
+                          "/ops/0: %s; nothing was applied", operation_refusal_of_sum(sum.outcome));
+        return exchange_refuse(exchange);
+    }
+
+    char text[DIGITS_MAX + 1];
+    const enum varve_status status =
+        json_results_add_text(&exchange->results, operation_type_of(VARVE_CLIENT_ADD)->name,
+                              varve_slice_of(text, digits_write_signed(sum.number, text)),
+                              varve_expiry_unix_ms(exchange->db, sum.same_expiry));
+    return status == VARVE_OK ? respond(exchange, exchange_revision(exchange))
+                              : exchange_fail(exchange, VARVE_OUTCOME_UNKNOWN);
+}
+
 static enum exchange_outcome finish_batch(struct exchange *exchange, enum varve_status status)
 {
+    if (is_sum(exchange, exchange->state) && (status == VARVE_OK || status == VARVE_CONFLICT))
+        return finish_sum(exchange);
     if (status == VARVE_CONFLICT)
         return handle_conflict(exchange);
     if (status == VARVE_OK)

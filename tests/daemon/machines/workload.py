@@ -140,10 +140,15 @@ def count_by_http(conn, key, adds):
 
 
 def count_by_resp(conn, key, adds):
-    reply, = conn.pipeline([("incr" if adds else "get", key)])
+    """A lone INCR is a sum, which the applier makes. After MULTI it is a read and a write."""
+    if adds and random.random() < 0.3:
+        reply = conn.pipeline([("multi",), ("incr", key), ("exec",)])[-1]
+        reply = reply[0] if isinstance(reply, list) else reply
+    else:
+        reply, = conn.pipeline([("incr" if adds else "get", key)])
     if str(reply) == RESP_UNKNOWN:
         return None
-    return REFUSED if str(reply).startswith(RESP_REFUSALS) else int(reply or 0)
+    return REFUSED if str(reply).startswith((*RESP_REFUSALS, "EXECABORT")) else int(reply or 0)
 
 
 class Run(history.Run):

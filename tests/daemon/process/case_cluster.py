@@ -34,12 +34,12 @@ STALE_READS = [("GET", "/kv/k", None, []), ("HEAD", "/kv/absent", None, []),
 READS = STALE_READS + [("POST", "/kv/batch", {"ops": [PUT, GET]}, []),
                        ("GET", "/changes?wait=0", None, []), ("UNLOCK", "/raw/k", None, []),
                        ("POST", "/raw/k?ID=a", b"", []),
-                       ("POST", "/kv/batch", {"ops": [{"op": "add", "key": "k"}]}, []),
+                       ("POST", "/kv/batch", {"ops": [{"op": "add", "key": "k"}, PUT]}, []),
                        ("POST", "/admin/cluster/checkpoint", None, [])]
 READING_COMMANDS = ["get k", "mget k absent", "exists k", "ttl k", "scan 0", "keys *", "dbsize",
                     "randomkey", "watch k"]
 # These write nothing, or fail, because of what they read.
-WRITING_COMMANDS = ["set k 1 nx", "set absent 1 xx", "setnx k 1", "del absent", "incr k",
+WRITING_COMMANDS = ["set k 1 nx", "set absent 1 xx", "setnx k 1", "del absent", "getset k text",
                     "persist k", "expire absent 1", "getdel absent", "msetnx k 1 other 1"]
 
 
@@ -162,6 +162,45 @@ class Three(ClusterCase):
         with concurrent.futures.ThreadPoolExecutor(6) as pool:
             seen = sum(pool.map(increment, [self.resp(node) for node in 2 * self.nodes]), [])
         self.assertEqual(sorted(seen), list(range(1, 6 * count + 1)))
+
+    def test_a_lone_sum_needs_no_barrier(self):
+        def add(**op):
+            ops = [{"op": "add", "key": "lone", **op}]
+            return self.b.request("POST", "/kv/batch", {"ops": ops})
+
+        conn, barriers = self.resp(self.b), self.b.figures()["barriers"]
+        first, = add(by=5, ttl=9000).json()["results"]
+        self.assertEqual([conn.call("decrby", "lone", 2), conn.call("decr", "lone")], [3, 2])
+        self.assertEqual(add(ttl=1).json()["results"], [first | {"value": "3"}])
+        self.assertIn("overflow", add(by=2**63 - 1).json()["detail"])
+        self.assertIn("overflow", str(conn.pipeline([["incrby", "lone", 2**63 - 1]])))
+        self.assertIn("not an integer", str(conn.pipeline([["incrby", "lone", "x"]])))
+        self.put(self.a, "lone")
+        self.assertEqual(add().json()["code"], "not_a_number")
+        self.assertIn("not an integer", str(conn.pipeline([["incr", "lone"]])))
+        self.assertEqual(self.b.figures()["barriers"], barriers)
+
+    def test_transactions_do_not_starve_beside_sums(self):
+        def sums(conn):
+            seen = []
+            while not is_over:
+                seen.append(conn.call("incr", "mixed"))
+            return seen
+
+        conn, seen, is_over = self.resp(self.a), [], False
+        with concurrent.futures.ThreadPoolExecutor(6) as pool:
+            jobs = [pool.submit(sums, self.resp(node)) for node in 2 * self.nodes]
+            try:
+                for _ in range(budget_choose(3, 10, 300)):
+                    seen += conn.pipeline([["incr", "mixed"]] * 2)
+                    seen += conn.pipeline([["multi"], ["incr", "mixed"], ["exec"]])[-1]
+                    answer = self.c.request("POST", "/kv/batch",
+                                            {"ops": [{"op": "add", "key": "mixed"}, PUT]})
+                    seen.append(int(answer.json()["results"][0]["value"]))
+            finally:
+                is_over = True
+        seen += sum((job.result() for job in jobs), [])
+        self.assertEqual(sorted(seen), list(range(1, len(seen) + 1)))
 
     def test_each_read_passes_a_barrier_and_plain_writes_do_not(self):
         def barriers_of(call, *arguments):

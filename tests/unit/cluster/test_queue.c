@@ -219,6 +219,20 @@ TEST_LOOP(retried_batches_give_way_to_one_that_keeps_losing, 0, 2)
     ck_assert_uint_eq(held->revision, 1);
 }
 
+TEST(sums_give_way_to_a_transaction_of_their_own_node)
+{
+    add(10, QUEUE_CONFLICTS_MAX, false);
+    take();
+    apply(queue.node, number, 1, QUEUE_CONFLICTS_MAX, VARVE_CONFLICT);
+    struct varve_write_request *sum = add(10, 0, false);
+    queue_prepare(sum, &(struct varve_proposal){varve_slice_of(batch_bytes, 10), .is_sum = true});
+    add(10, QUEUE_CONFLICTS_MAX + 1, false);
+    ck_assert_uint_eq(take(), 1);
+    apply(queue.node, number, 1, QUEUE_CONFLICTS_MAX + 1, VARVE_OK);
+    ck_status(status_of(sum), WAITS);
+    ck_assert_uint_eq(commit(), 1);
+}
+
 TEST(puts_stay_within_the_allowance_and_deletes_pass)
 {
     queue.allowance_bytes = 100;

@@ -1,0 +1,57 @@
+/*
+ * base/decimal.h: formats and parses decimal numbers, much faster than printf. Thread safe.
+ */
+#ifndef BASE_DECIMAL_H
+#define BASE_DECIMAL_H
+
+#include <stdbool.h>
+#include <stddef.h>
+#include <stdint.h>
+#include <string.h>
+
+#include <varve/slice.h>
+
+#define DIGITS_MAX 20u /* decimal digits of 2^64 - 1 */
+
+/* Writes the number in decimal, without a NUL. Returns the number of digits. */
+static inline size_t digits_write(uint64_t number, char ret_digits[DIGITS_MAX])
+{
+    char digits[DIGITS_MAX];
+    size_t at = sizeof digits;
+    do {
+        digits[--at] = (char)('0' + number % 10);
+        number /= 10;
+    } while (number != 0);
+    memcpy(ret_digits, digits + at, sizeof digits - at);
+    return sizeof digits - at;
+}
+
+/* The same with a sign, if the number is negative. */
+static inline size_t digits_write_signed(int64_t number, char ret_text[DIGITS_MAX + 1])
+{
+    const bool is_negative = number < 0;
+    ret_text[0] = '-';
+    return is_negative + digits_write(is_negative ? 0 - (uint64_t)number : (uint64_t)number,
+                                      ret_text + is_negative);
+}
+
+/* Accepts only what digits_write_signed writes: no blanks, no plus sign, no leading zeros. */
+static inline bool digits_read_signed(struct varve_slice text, int64_t *ret_number)
+{
+    bool is_negative = text.size > 0 && text.data[0] == '-';
+    size_t at = is_negative ? 1 : 0;
+    int64_t number = 0;
+    if (text.size == at || text.size > 20 || (text.data[at] == '0' && text.size > 1))
+        return false;
+    for (; at < text.size; at++) {
+        int digit = text.data[at] - '0';
+        if (digit < 0 || digit > 9 || __builtin_mul_overflow(number, 10, &number) ||
+            (is_negative ? __builtin_sub_overflow(number, digit, &number)
+                         : __builtin_add_overflow(number, digit, &number)))
+            return false;
+    }
+    *ret_number = number;
+    return true;
+}
+
+#endif

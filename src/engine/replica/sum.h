@@ -1,0 +1,18 @@
+/*
+ * engine/replica/sum.h: the batches whose value the applier computes. See "Sums" in README.md.
+ */
+#ifndef ENGINE_REPLICA_SUM_H
+#define ENGINE_REPLICA_SUM_H
+
+#include "engine/write/conditions.h"
+
+/* False if the batch is marked as a sum, but has anything else than one put. */
+bool sum_is_valid(const struct varve_batch *batch);
+
+/* Sets the result of a valid and sealed sum at log time `now_ms`, as if the batches in `pending`
+ * were committed. If it is written, makes the batch the put of it; seal that again. Repeating this
+ * in the same state changes nothing. Fails like lookup_find. */
+MUST_CHECK enum varve_status sum_evaluate(const struct lookup_env *env, struct varve_batch *batch,
+                                          const struct key_index *pending, uint64_t now_ms);
+
+#endif
