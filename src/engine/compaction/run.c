@@ -19,6 +19,9 @@
 
 /* Outputs can be a little larger than their inputs, because each file takes whole blocks. */
 #define OUTPUT_GROWTH_FRACTION 16u
+/* Writes go on beside a compaction, about as fast. It leaves them as much as it takes, up to this.
+ */
+#define WRITES_BESIDE_BYTES_MAX ((uint64_t)1 << 30)
 
 struct compaction {
     struct compactions *all;
@@ -509,7 +512,9 @@ bool compaction_fits(const struct compaction *compaction)
     const uint64_t bytes = plan_bytes(plan);
     if (plan->move || plan->drop || plan->recheck || plan->inspect)
         return true;
-    if (bytes + bytes / OUTPUT_GROWTH_FRACTION <= core_space(compaction->all->core).free_bytes)
+    const uint64_t needed_bytes =
+        bytes + bytes / OUTPUT_GROWTH_FRACTION + min_u64(bytes, WRITES_BESIDE_BYTES_MAX);
+    if (needed_bytes <= core_space(compaction->all->core).free_bytes)
         return true;
 
     /* A table that is covered little is only measured. */

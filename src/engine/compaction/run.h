@@ -29,7 +29,8 @@ MUST_CHECK enum varve_status compaction_begin(struct compactions *compactions,
                                               struct compaction **ret_compaction, bool *ret_alone);
 
 bool compaction_takes_level0(const struct compaction *compaction);
-/* True if the disk has space for the outputs even if nothing can be dropped. */
+/* True if the disk has space for the outputs even if nothing can be dropped, and for the writes
+ * that arrive meanwhile. */
 bool compaction_fits(const struct compaction *compaction);
 
 /* Executes the plan. On failure the inputs remain and the outputs are removed. VARVE_NO_SPACE: it
