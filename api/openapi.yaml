@@ -2421,6 +2421,10 @@ components:
               synced_version: {type: integer, description: The last one that is on its disk.}
               seen_ms: {type: integer, description: How long ago this node last saw a sign of it.}
             additionalProperties: false
+        groups_down:
+          type: array
+          items: {type: string}
+          description: In a sharded store, the groups in which this node finds no healthy node.
       additionalProperties: false
     SlotMap:
       type: object

@@ -1,8 +1,9 @@
-// Requests to the public API. The token lives only here: no cookie, storage or address has it.
+// Requests to the public API. The token lives as long as the tab; no cookie or address has it.
 
 import {from64, to64, toBytes} from "./text.js";
 
 const BASE = new URL("..", import.meta.url);
+const TOKEN_NAME = `varve token ${BASE.pathname}`; // behind a proxy, stores may share an origin
 
 // What the token allows, and in a sharded store the group whose keys this node lists.
 export const session = {name: "", scopes: [], prefix: "", group: undefined};
@@ -59,4 +60,18 @@ export async function signIn(text) {
   token = toBytes(text.trim());
   const {name, scopes, prefix64} = await json(request("token"));
   Object.assign(session, {name, scopes, prefix: from64(prefix64)});
+  keepToken(text);
 }
+
+// A browser that blocks cookies also refuses this storage. The token then ends with the page.
+function useStorage(use) {
+  try {
+    return use(sessionStorage);
+  } catch {
+    return undefined;
+  }
+}
+
+export const keptToken = () => useStorage((storage) => storage.getItem(TOKEN_NAME)) ?? "";
+export const keepToken = (text) => useStorage((storage) =>
+  text ? storage.setItem(TOKEN_NAME, text) : storage.removeItem(TOKEN_NAME));

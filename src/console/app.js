@@ -1,6 +1,6 @@
 // Shows the screen that the fragment names. Leaving a screen aborts its signal.
 
-import {may, session, signIn} from "./api.js";
+import {keepToken, keptToken, may, session, signIn} from "./api.js";
 import {showKeys} from "./keys.js";
 import {showLive} from "./live.js";
 import {$, action, address, ask, button, el, empty, fill, readAddress, report} from "./page.js";
@@ -47,18 +47,23 @@ async function enter(token) {
 
 // A draft outlives a revoked token.
 function askForToken() {
+  keepToken("");
   if (!$(".draft")) {
     visit.abort();
     fill(main, empty("This store needs a token", button("Sign in", askForToken, "primary")));
   }
   const input = el("input", {type: "password", required: true, ariaLabel: "Token"});
-  ask("Sign in", [el("p", "Paste a token. It stays in this tab until you reload it."), input],
+  const advice = el("p", "Paste a token. It stays in this tab until you sign out or close it.");
+  ask("Sign in", [advice, input],
     el("button.primary", "Sign in"), () => enter(input.value).catch((error) => {
       throw error.status === 401 ? new Error("This token is unknown.") : error;
     }));
 }
 
-$("#who").onclick = action(() => location.reload());
+$("#who").onclick = action(() => {
+  keepToken("");
+  location.reload();
+});
 addEventListener("hashchange", ({oldURL}) => {
   if ($(".draft") && !confirm("Discard your changes?")) return history.pushState(null, "", oldURL);
   main.focus({preventScroll: true});
@@ -67,4 +72,4 @@ addEventListener("hashchange", ({oldURL}) => {
 });
 addEventListener("beforeunload", (event) => $(".draft") && event.preventDefault());
 addEventListener("unauthorized", askForToken);
-enter("").catch(report);
+enter(keptToken()).catch(report);

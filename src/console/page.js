@@ -31,6 +31,8 @@ export const table = (kind, names, rows) => el("table." + kind,
   el("thead", el("tr", names.map((name) => el("th", name)))), el("tbody", rows));
 export const empty = (title, ...more) => el("div.empty", el("h2", title), ...more);
 export const expiry = (item) => item.expires_at && `in ${duration(item.expires_at - now())}`;
+export const changed = ({modified_at_ms: ms}) => el("time",
+  {title: new Date(ms).toLocaleString()}, `${duration(now() - ms / 1000)} ago`);
 export const groupNote = () => session.group && el("p.notice",
   `The store is sharded. This shows only the keys of this node's group, ${session.group}.`);
 

@@ -1,25 +1,13 @@
 // Status: /health, and the differences between samples of /metrics.
 
 import {json, may, now, request, session} from "./api.js";
+import {SLOTS, STATES, drawHeadline, findTroubles} from "./headline.js";
 import {drawLayers} from "./layers.js";
 import {consoleLink, el, fill, report, rest, row, svg, table} from "./page.js";
 import {duration, latency, number, plural, size} from "./text.js";
 
 const WINDOW_S = 300;
 const SILENT_MS = 10000;
-const SLOTS = 16384;
-
-// The states of /health: tone, title and cure.
-const STATES = {
-  ok: ["good", "Ready", "Reads and writes are served."],
-  recovering: ["warn", "Starting", "This ends by itself."],
-  draining: ["warn", "Shutting down", "Requests in flight are being finished."],
-  damaged: ["warn", "Damaged", "See “A damaged store” in OPERATE.md."],
-  stalled: ["bad", "Stalled", "Write less, or look at the disk and at compaction_workers."],
-  cut_off: ["bad", "Cut off", "Look at etcd, and at the network between it and this node."],
-  read_only: ["bad", "Read-only", "Look at the disk (dmesg), then restart varved."],
-  no_space: ["bad", "Disk full", "Delete keys or make room; writes resume by themselves."],
-};
 
 // They outlive a visit to another screen.
 let samples = [];
@@ -118,12 +106,21 @@ function drawDisk(m) {
       ["Offsite backup", ago(m.offsite_backup_timestamp_seconds)]));
 }
 
-function drawWork(m) {
+function drawWrites(m, {status}) {
+  if (status === "stalled") return badge("bad", "stalled");
+  if (status === "no_space" || (status === "ok" && m.cluster_puts_refused)) {
+    return badge("bad", "only deletes");
+  }
+  if (["cut_off", "read_only", "recovering"].includes(status)) return badge("bad", "refused");
   const stall = ["slowed", "stopped"].find((state) => m[`write_stall{state="${state}"}`]);
+  return stall ? badge("warn", stall) : "flowing";
+}
+
+function drawWork(m, health) {
   const left = m.tls_certificate_expiry_timestamp_seconds - now();
   const ends = left > 0 ? `ends in ${duration(left)}` : "has ended";
   return card("Work", m.compactions_running > 0 && "compacting", facts(
-    ["Writes", stall ? badge("warn", stall) : "flowing"],
+    ["Writes", drawWrites(m, health)],
     ["Write stalls", number(m.stalls_total)],
     ["Compaction debt", `${number(100 * m.debt_ratio)} %`],
     ["Connections", number(m.http_connections)],
@@ -131,7 +128,7 @@ function drawWork(m) {
     !isNaN(left) && ["Certificate", left < 14 * 86400 ? badge("warn", ends) : ends]));
 }
 
-function drawStore(m) {
+function drawStore(m, health) {
   const levels = [];
   for (let level = 0; `level_bytes{level="${level}"}` in m; level++) {
     const [bytes, entries, tables] =
@@ -142,7 +139,7 @@ function drawStore(m) {
     : "no level has settled yet; writes are in memory and in the log";
   const memory = {bytes: m.memtable_entries && m.memtable_bytes, entries: m.memtable_entries};
   return el("div.store", card("Layers", note, drawLayers(memory, levels)), drawDisk(m),
-    drawWork(m));
+    drawWork(m, health));
 }
 
 // A node that is not ready itself does not hear from its peers.
@@ -166,7 +163,7 @@ function drawNodes({cluster, node}, nodes) {
       peer.seen_ms < 2000 ? "just now" : `${duration(peer.seen_ms / 1000)} ago`))));
 }
 
-function drawGroups({groups, slots, move}, own, down) {
+function drawGroups({groups, slots, move}, {cluster: own, groups_down: down}) {
   const names = Object.keys(groups);
   const colour = (name) => `shard${names.indexOf(name) % 4}`;
   const rangesOf = (name) => slots.filter((range) => range[2] === name);
@@ -174,17 +171,12 @@ function drawGroups({groups, slots, move}, own, down) {
     ? `slots ${move.slots.join("–")} move from ${move.from} to ${move.to}: ${move.phase}`
     : `${number(SLOTS)} slots`;
   return card("Groups", note,
-    down > 0 && el("p.notice.bad", `No healthy node is found in ${plural(down, "group")}.`),
     gauge(...slots.map(([first, last, name]) => [colour(name), (last + 1 - first) / SLOTS])),
     table("groups", ["Group", "Slots", "Nodes"], names.map((name) => row(
-      [badge(colour(name), name), name === own && el("small", " this one")],
+      [badge(colour(name), name), name === own && el("small", " this one"),
+        name !== own && down?.includes(name) && el("b.bad", " down")],
       rangesOf(name).map(([first, last]) => `${first}–${last}`).join(", ") || "none",
       groups[name].flatMap(({url}) => [consoleLink(url, url), " "])))));
-}
-
-function drawState([tone, title, cure], reason, note) {
-  const why = reason && `${reason[0].toUpperCase()}${reason.slice(1)}. `;
-  return [el("h1.badge." + tone, title), el("div.bar.muted", el("p", why, cure), el("p", note))];
 }
 
 export async function showStatus(main, view, signal) {
@@ -198,22 +190,15 @@ export async function showStatus(main, view, signal) {
   async function refresh() {
     const health = await json(get("health")).catch((error) =>
       error.body?.status in STATES ? error.body : Promise.reject(error));
-    let state = STATES[health.status];
     if (!may("read") || session.prefix) {
-      fill(head, drawState(state, health.reason));
-      return fill(body, el("p.notice", "Figures need a token that may read all keys."));
+      fill(head, drawHeadline(findTroubles({health})));
+      return fill(body, el("p.notice", "Figures need a token that may read all keys. ",
+        "So does the state of other nodes and groups."));
     }
     const text = await (await get("metrics")).text();
     const m = readMetrics(text);
     const cluster = "cluster_nodes" in m && await json(get("cluster"));
     const nodes = cluster ? readNodes(cluster) : [];
-    const missing = nodes.filter((peer) => peer.state !== "ready").map((peer) => peer.name);
-    if (health.status === "ok" && missing.length) {
-      state = ["warn", `Ready, without node ${missing.join(", ")}`, state[2]];
-    }
-    if (health.status === "damaged" && cluster) {
-      state = [state[0], state[1], "See “Replace a machine” in CLUSTER.md."];
-    }
     // The map needs a quorum, so the screen hardly waits for it. Without shards it is a 404.
     if (cluster.state === "ready") {
       await Promise.any([rest(300), json(get("cluster/slots")).then((got) => map = got, () => {})]);
@@ -221,19 +206,20 @@ export async function showStatus(main, view, signal) {
     addSample(m);
     const [, version] = text.match(/build_info\{version="(.*?)"/);
     const uptime = duration(now() - m.process_start_time_seconds);
-    fill(head, drawState(state, health.reason, `Version ${version} · up for ${uptime}`));
+    const troubles = findTroubles({health, m, cluster, nodes, map});
+    fill(head, drawHeadline(troubles, `Version ${version} · up for ${uptime}`));
     // A link keeps the keyboard's focus.
     const focused = [...body.querySelectorAll("a")].indexOf(document.activeElement);
     fill(body, cluster && drawNodes(cluster, nodes),
-      map && drawGroups(map, cluster.cluster, m.cluster_groups_down),
-      drawTraffic(), "revision" in m && drawStore(m));
+      map && drawGroups(map, cluster),
+      drawTraffic(), "revision" in m && drawStore(m, health));
     body.querySelectorAll("a")[focused]?.focus({preventScroll: true});
   }
 
   function greyOut(error) {
     const age = answered && `These figures are ${duration((Date.now() - answered) / 1000)} old.`;
     body.classList.add("stale");
-    fill(head, drawState(["bad", "No response", age], error?.code && error.message));
+    fill(head, drawHeadline([["bad", "No response", age]], error?.code && error.message));
   }
 
   for (; !signal.aborted; await rest(2000)) {

@@ -106,3 +106,12 @@ export function duration(seconds) {
   const [value, unit] = scale(Math.max(seconds, 0), ["s", 60], ["min", 60], ["h", 24], ["d"]);
   return `${number(Math.round(value))} ${unit}`;
 }
+
+const UNIT_MS = {ms: 1, s: 1e3, m: 60e3, h: 3600e3, d: 86400e3, w: 604800e3};
+
+// Returns the milliseconds of a text such as 1h30m, as `varve put --ttl` takes it; else NaN.
+export function readDuration(text) {
+  const parts = /(\d+)\s*(ms|[smhdw])\s*/g;
+  if (text.trim().replace(parts, "")) return NaN;
+  return [...text.matchAll(parts)].reduce((sum, [, count, unit]) => sum + count * UNIT_MS[unit], 0);
+}

@@ -1,8 +1,9 @@
 // Value: shows, edits and deletes one key. Every write checks the revision that was seen.
 
 import {bytesOf, json, may, readRange, request} from "./api.js";
-import {action, address, ask, button, crumbs, el, empty, expiry, fill, keyInput} from "./page.js";
-import {asHex, asJson, asText, decode, readKey, showKey, size, to64} from "./text.js";
+import {action, address, ask, button, changed, crumbs, el, empty, expiry, fill, keyInput,
+  report} from "./page.js";
+import {asHex, asJson, asText, decode, readDuration, readKey, showKey, size, to64} from "./text.js";
 
 const VIEW_BYTES = 64 << 10;
 const EDIT_BYTES = 1 << 20;
@@ -11,6 +12,15 @@ const PIECE_BYTES = 3 << 18;
 const COLOURED_PARTS = 3000;
 const BOM = "\ufeff";
 const ABSENT = {revision: "0"};
+const LIFETIMES_MS = {Never: 0, "In a minute": 60e3, "In an hour": 3600e3, "In a day": 86400e3};
+
+// By their first bytes. SVG and HTML can hold scripts, so they are only ever shown as text.
+const IMAGES = {
+  "image/png": /^\x89PNG\r\n\x1a\n/,
+  "image/jpeg": /^\xff\xd8\xff/,
+  "image/gif": /^GIF8[79]a/,
+  "image/webp": /^RIFF[^]{4}WEBP/,
+};
 
 // Reads at most `limit` bytes of a value. `text` is undefined unless they are UTF-8.
 async function read(key, limit, signal) {
@@ -47,9 +57,9 @@ async function toBase64(blob) {
 }
 
 // A PUT could not keep the exact expiry; an item in a batch can.
-async function write(key, content, {revision, expires_at, expires_at_ms}, ttl) {
-  const lifetime = ttl === "keep" ? {expires_at, expires_at_ms}
-    : {op: "put", ttl: Number(ttl) || undefined};
+async function write(key, content, {revision, expires_at, expires_at_ms}, ttlMs) {
+  const lifetime = ttlMs === "keep" ? {expires_at, expires_at_ms}
+    : {op: "put", ttl_ms: Number(ttlMs) || undefined};
   const item = JSON.stringify({key64: to64(key), ...lifetime}).slice(0, -1);
   const body = new Blob([`{"op":"check","key64":"${to64(key)}","revision":${revision}}\n`,
     `${item},"value":"`, ...await toBase64(new Blob([content])), '"}']);
@@ -72,32 +82,68 @@ function isJson({text, cut}) {
   }
 }
 
+// Returns why the text is not JSON, if it seems meant to be.
+function findJsonMistake(key, base, text) {
+  const isMeant = base === ABSENT ? key.endsWith(".json") || /^\s*{/.test(text) : isJson(base);
+  try {
+    if (isMeant) JSON.parse(text);
+  } catch (error) {
+    return error.message;
+  }
+}
+
+function imageType({bytes}) {
+  const beginning = String.fromCharCode(...bytes.subarray(0, 12));
+  return Object.keys(IMAGES).find((type) => IMAGES[type].test(beginning));
+}
+
+// Calls `giveUp` if the value only begins like an image.
+function drawImage(value, giveUp) {
+  const image = el("img", {alt: "The value as an image"});
+  const load = async () => {
+    const query = {key64: bytesOf(value, "key")};
+    const bytes = value.cut ? await (await request("kv?raw", query)).blob() : value.bytes;
+    image.src = URL.createObjectURL(new Blob([bytes], {type: imageType(value)}));
+    await image.decode().catch(giveUp);
+    URL.revokeObjectURL(image.src);
+  };
+  load().catch(report);
+  return image;
+}
+
 function drawContent(value) {
   const views = {
+    Image: imageType(value),
     JSON: isJson(value) && (() => asJson(value.text)),
     Text: value.text !== undefined && (() => asText(value.text)),
     Hex: () => asHex(value.bytes),
   };
   const pre = el("pre", {tabIndex: 0});
-  const choose = (name) => {
+  const showText = (name) => {
     const parts = views[name]();
     const plain = parts.splice(COLOURED_PARTS).map(([text]) => text).join("");
     // Blocks that are out of sight need no layout.
     const [next, ...blocks] = plain.match(/(?:[^\n]*\n?){1,200}/g);
     fill(pre, parts.map(([text, kind]) => kind ? el("span." + kind, text) : text), next,
       blocks.map((block) => block && el("div", block)));
+  };
+  const choose = (name) => {
+    if (name === "Image") fill(pre, drawImage(value, () => choose("Hex")));
+    else showText(name);
     pre.className = name.toLowerCase();
+    note.hidden = !value.cut || name === "Image";
     for (const tab of tabs) tab.ariaPressed = tab.textContent === name;
   };
   const tabs = Object.keys(views).filter((name) => views[name])
     .map((name) => button(name, () => choose(name)));
+  const note = el("small", `the first ${size(VIEW_BYTES)}; a download has all`);
   choose(tabs[0].textContent);
-  const note = value.cut && el("small", `the first ${size(VIEW_BYTES)}; a download has all`);
   return el("section.card.list", el("div.tabs", tabs, note), pre);
 }
 
 const drawFacts = (value) => el("p.muted", el("b", size(value.size)),
-  ` · revision ${value.revision} · `, value.expires_at ? `expires ${expiry(value)}` : "no expiry");
+  ` · revision ${value.revision} · changed `, changed(value), " · ",
+  value.expires_at ? `expires ${expiry(value)}` : "no expiry");
 
 // `name` gives the key. `base` is the value that the draft replaces.
 function drawEditor(name, base, done, cancel) {
@@ -112,22 +158,42 @@ function drawEditor(name, base, done, cancel) {
       : `Only a file can replace this value, because it is ${obstacle}.`});
   const file = el("input", {type: "file", ariaLabel: "File", required: !editable});
   file.onchange = () => area.disabled = !editable || file.files.length > 0;
-  const lifetimes = {Never: 0, "In a minute": 60, "In an hour": 3600, "In a day": 86400};
   const keep = new Option("", "keep");
   const nameExpiry = () => keep.text = `As it is: ${expiry(base) || "never"}`;
   const ttl = el("select", keep,
-    Object.entries(lifetimes).map(([label, seconds]) => new Option(label, seconds)));
+    Object.entries(LIFETIMES_MS).map(([label, ms]) => new Option(label, ms)),
+    new Option("After…", "other"));
+  const otherTtl =
+    el("input.ttl", {ariaLabel: "Time to live", placeholder: "90s, 1h30m, 2w", hidden: true});
+  ttl.onchange = () => {
+    otherTtl.hidden = ttl.value !== "other";
+    otherTtl.focus();
+  };
   const submit = el("button.primary", "Save");
   const conflict = el("div");
-  let baseKey = name();
+  let baseKey = name(), warnedOf;
   nameExpiry();
   if (base === ABSENT) keep.remove();
 
   async function save() {
     const [key, upload] = [name(), file.files[0]];
     if (upload?.size > UPLOAD_BYTES) throw new Error(`The file is over ${size(UPLOAD_BYTES)}.`);
+    const ttlMs = ttl.value === "other" ? readDuration(otherTtl.value) : ttl.value;
+    if (ttl.value === "other" && !(ttlMs > 0 && Number.isSafeInteger(ttlMs))) {
+      throw new Error("Give the time to live with units, such as 90s, 1h30m or 2w.");
+    }
+
+    const mistake = !upload && area.value !== warnedOf && findJsonMistake(key, base, area.value);
+    if (mistake) {
+      warnedOf = area.value;
+      fill(submit, "Save anyway");
+      area.addEventListener("input", () => fill(submit, "Save"), {once: true});
+      return fill(conflict, el("p.notice.warn", {role: "alert"},
+        "Not saved, because this is not valid JSON: ", mistake));
+    }
+
     try {
-      await write(key, upload ?? bom + area.value, key === baseKey ? base : ABSENT, ttl.value);
+      await write(key, upload ?? bom + area.value, key === baseKey ? base : ABSENT, ttlMs);
     } catch (error) {
       if (error.status !== 412) throw error;
       if (!may("read")) throw new Error("Not saved: this key exists already.");
@@ -149,7 +215,7 @@ function drawEditor(name, base, done, cancel) {
   }
 
   const form = el("form", {onsubmit: action(save), oninput: () => form.className = "draft"}, area,
-    el("div.bar", el("label", "Expires", ttl), file,
+    el("div.bar", el("label", "Expires", ttl), otherTtl, file,
       el("div.group", button("Cancel", () => leave(cancel)), submit)), conflict);
   return form;
 }

@@ -12,7 +12,7 @@ if is_variable('varved_exe')
   endforeach
   test('api-console', import('python').find_installation('python3'),
     args: [contract_py, 'console'],
-    depends: [varved_exe, varve_tool_exe],
+    depends: [varved_exe, varve_tool_exe, faults_module],
     env: http_env,
     suite: 'api',
     timeout: 300)

@@ -98,6 +98,26 @@ static void write_nodes(struct json_writer *w, struct cluster *cluster)
     json_write_array_end(w);
 }
 
+/* Names the groups in which this node finds no healthy node. Without a map there are none. */
+static enum varve_status write_groups_down(struct json_writer *w, struct shards *shards)
+{
+    struct survey *survey = malloc(sizeof *survey);
+    if (survey == NULL)
+        return status_raise(VARVE_NO_MEMORY);
+    const enum varve_status status = shards_survey(shards, survey);
+    if (status == VARVE_OK) {
+        json_write_name(w, "groups_down");
+        json_write_array_begin(w);
+        for (unsigned i = 0; i < survey->map.group_count; i++) {
+            if (survey->healthy_counts[i] == 0)
+                json_write_text(w, survey->map.groups[i].name);
+        }
+        json_write_array_end(w);
+    }
+    free(survey);
+    return status == VARVE_NOT_FOUND ? VARVE_OK : status;
+}
+
 static enum exchange_outcome handle_cluster(struct exchange *exchange)
 {
     struct service *service = exchange->loop->service;
@@ -112,8 +132,10 @@ static enum exchange_outcome handle_cluster(struct exchange *exchange)
     if (service_db(service) != NULL)
         write_store(&w, service_db(service));
     write_nodes(&w, service->cluster);
+    const enum varve_status status =
+        service_db(service) != NULL ? write_groups_down(&w, service->shards) : VARVE_OK;
     json_write_object_end(&w);
-    return respond_json(exchange, json_writer_status(&w));
+    return respond_json(exchange, status == VARVE_OK ? json_writer_status(&w) : status);
 }
 
 const struct route cluster_route = {

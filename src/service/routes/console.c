@@ -14,7 +14,7 @@ static const char *const no_params[] = {NULL};
 /* Only these files run in the page, no string becomes markup, and no other page may frame it. */
 static const struct response_field file_fields[] = {
     {"Content-Security-Policy",
-     "default-src 'none'; script-src 'self'; style-src 'self'; img-src 'self'; "
+     "default-src 'none'; script-src 'self'; style-src 'self'; img-src 'self' blob:; "
      "connect-src 'self'; base-uri 'none'; form-action 'none'; frame-ancestors 'none'; "
      "require-trusted-types-for 'script'; trusted-types 'none'"},
     {"Referrer-Policy", "no-referrer"},

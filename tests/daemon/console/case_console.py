@@ -1,6 +1,7 @@
 """The console in a real Chromium. All tests share one tab. Each fails on an exception in the page,
 a violation of its policy, or a request to another server."""
 
+import base64
 import contextlib
 import http.server
 import json
@@ -10,12 +11,15 @@ import shutil
 import signal
 import subprocess
 import threading
+import time
 import unittest
 
 from case_access import digest, write_private
+from case_cli import fault_switches
 from chromium import Browser, Tab
 from cluster import Etcd, Node, shard
 from harness import Case, Daemon, free_port, percent
+from nemesis import ALWAYS
 
 RAW = [("Content-Type", "application/octet-stream")]
 ROOT = [("Authorization", "Bearer root-secret")]
@@ -156,6 +160,33 @@ class Keys(ConsoleCase):
         tab.click("b:", "td a")
         self.wait_for(ROWS, ["1", "2"])
 
+    def test_times_of_change_and_folder_sizes(self):
+        self.batch([self.put_op("a/1", bytes(3000)), self.put_op("a/b/2", bytes(100000)),
+                    {**self.put_op("k", b""), "modified_at_ms": int(time.time() - 259200) * 1000}])
+        self.open("#keys?prefix=" + self.prefix)
+        self.wait_for("tbody time", ["3 d ago"])
+        self.assertFalse([url for _, url in tab.requests if "count_only" in url])
+        tab.click("Folder sizes")
+        self.wait_for("tbody td:nth-child(2)", ["101 KiB2 keys", "0 B"])
+        tab.click("Count")
+        tab.see("3 keys · 101 KiB")
+        self.show(self.key("k"))
+        self.assertIn("changed 3 d ago", tab.text("main p"))
+
+    def test_the_filter_says_how_far_it_has_searched(self):
+        for first in range(0, 21000, 7000):
+            self.batch([self.put_op("%05d" % i, b"") for i in range(first, first + 7000)])
+        self.batch([self.put_op("z/deep/Needle.txt", b"")])
+        self.open("#keys?prefix=" + self.prefix)
+        tab.type("[aria-label=Filter]", "needle")
+        tab.see("No match so far")
+        tab.see("20,000 keys searched; more follow")
+        tab.click("Next page")
+        self.wait_for(ROWS, ["z/deep/Needle.txt"])
+        self.assertNotIn("Delete", tab.text("main"))
+        tab.type("[aria-label=Filter]", "1234")
+        self.wait_for(ROWS, ["01234", "11234", *map(str, range(12340, 12350))])
+
     def test_deleting_a_folder_wants_its_prefix(self):
         self.batch([self.put_op(name, b"") for name in ("a", "a/1", "a/b/2", "a0")])
         self.open("#keys?prefix=" + self.prefix + "a/")
@@ -272,6 +303,56 @@ class Values(ConsoleCase):
         with open(browser.dir + "/big", "rb") as file:
             self.assertEqual(file.read(), content)
 
+    def test_a_warning_before_broken_json(self):
+        self.put(self.key(), b'{"on": true}')
+        self.open()
+        self.edit(self.key())
+        for text in ('{"on": true,}', '{"on": tru}'):
+            tab.type("textarea", text)
+            tab.run("document.querySelector('[role=alert].warn')?.remove()")
+            tab.click("Save")
+            tab.see("not valid JSON")
+        self.assertEqual(self.writes(), [])
+        self.save()
+        self.assertEqual(self.get(self.key()), b'{"on": tru}')
+
+    def test_any_time_to_live(self):
+        self.open("#new?prefix=" + self.prefix)
+        tab.until("((e) => (e.value = 'other', e.onchange(), true))"
+                  "(document.querySelector('select'))")
+        for text in ("", "90", "0s", "1h x"):
+            tab.type(".ttl", text or " ")
+            tab.click("Save")
+            tab.see("with units", "#problem")
+        self.assertEqual(self.writes(), [])
+        tab.type(".ttl", "2w 36h")
+        self.save()
+        self.assertAlmostEqual(self.item(self.key())["expires_at"], time.time() + 15.5 * 86400,
+                               delta=600)
+
+    def test_images(self):
+        self.open()
+        images = {kind: base64.b64decode(tab.run(
+            "((canvas) => (canvas.getContext('2d'), canvas.toDataURL('image/%s')))(Object.assign("
+            "document.createElement('canvas'), {width: 7}))" % kind).partition(",")[2])
+            for kind in ("png", "jpeg", "webp")}
+        images["gif"] = b"GIF89a\7\0\1\0\x80\0\0\0\0\0\0\0\0,\0\0\0\0\1\0\1\0\0\2\2D\1\0;"
+        # With two long comments, the picture begins after the part that is shown as text.
+        comment = b"\xff\xfe\xff\xff" + bytes(65533)
+        images["large"] = b"\xff\xd8" + comment * 2 + images["jpeg"][2:]
+        for name, image in images.items():
+            self.put(self.key(name), image)
+            self.show(self.key(name))
+            tab.until("document.querySelector('pre img')?.naturalWidth == 7")
+
+        self.put(self.key("a.svg"),
+                 b'<svg xmlns="http://www.w3.org/2000/svg" onload="attacked=1"/>')
+        self.put(self.key("a.gif"), b"GIF89a<script>window.attacked = 1</script>")
+        for name, text in (("a.svg", "<svg"), ("a.gif", "47 49 46")):
+            self.show(self.key(name))
+            tab.see(text, "pre")
+            self.assertEqual(tab.texts("main img"), [])
+
     def test_two_editors(self):
         key = self.key("k")
         self.put(key, b"first")
@@ -337,7 +418,7 @@ class Tokens(ConsoleCase):
         tab.press("Enter")
         tab.see(name, "#who")
 
-    def test_it_is_kept_nowhere_and_limits_what_is_offered(self):
+    def test_it_is_kept_for_the_tab_and_limits_what_is_offered(self):
         self.open("#value?key=other")
         tab.type("dialog input", "wrong")
         tab.press("Enter")
@@ -349,10 +430,16 @@ class Tokens(ConsoleCase):
         self.wait_for("main .button, main button", ["Count", "Follow"])
         self.assertEqual(tab.run("[document.cookie, localStorage.length, sessionStorage.length, "
                                  "document.querySelectorAll('[type=password]').length]"),
-                         ["", 0, 0, 0])
+                         ["", 0, 1, 0])
         self.assertNotIn("secret", repr(tab.requests) + tab.run("location.href"))
 
+        tab.run("window.isOld = true")
+        tab.call("Page.reload")
+        tab.until("!window.isOld")
+        self.wait_for(ROWS, ["a"])
         tab.click("Sign out")
+        tab.see("Paste a token")
+        self.assertEqual(tab.run("sessionStorage.length"), 0)
         self.sign_in("writer")
         self.wait_for("nav a", ["Status", "New key"])
         tab.click("New key")
@@ -489,6 +576,27 @@ class Status(ConsoleCase):
         tab.see("Ready", "h1")
         tab.until("!document.querySelector('.stale')")
 
+    def test_a_full_disk(self):
+        switches = fault_switches(self.own_daemon().dir)
+        self.daemon.env = switches.env()
+        self.daemon.start()
+        switches.set("disk_full", ALWAYS)
+        self.daemon.until(lambda: self.request("PUT", "/raw/k", bytes(1 << 20)).status == 507)
+        self.open()
+        tab.see("Disk full", "h1.bad")
+        tab.see("only deletes", "dd")
+
+    def test_the_worst_trouble_comes_first(self):
+        self.open()
+        titles = tab.run("""import("/ui/headline.js").then(({findTroubles}) => findTroubles({
+            health: {status: "ok"},
+            m: {disk_free_bytes: 5, disk_size_bytes: 100},
+            cluster: {cluster: "x", node: "a", state: "ready", groups_down: ["y", "z"]},
+            nodes: [{name: "a", state: "ready"}, {name: "b", state: "fetching"}],
+        }).map(([, title]) => title))""")
+        self.assertEqual(titles, ["Groups y, z are down", "Ready, with little disk space on node a",
+                                  "Ready, without node b"])
+
     def test_traffic_is_the_difference_of_samples(self):
         """The page gets metrics whose counts are known."""
         def metrics(fast, slow, failed):
@@ -525,7 +633,8 @@ class Clusters(ConsoleCase):
         self.wait_for(".nodes .badge", ["ready", "ready"])
         peer.kill()
         self.wait_for(".nodes .badge", ["ready", "silent"])
-        tab.see("Ready, without node b", "h1")
+        tab.see("Ready, without node b", "h1.warn")
+        tab.see("Start varved there")
         self.assertEqual(tab.texts(".groups"), [])
 
         shard(east=self.daemon, west=foreign)
@@ -553,7 +662,21 @@ class Clusters(ConsoleCase):
         tab.see("far", "pre")
         self.daemon.kill()
         tab.click("Status")
-        tab.see("No healthy node is found in 1 group")
+        tab.see("Group east is down", "h1.bad")
+        tab.see("About 50 % of the keys")
+        self.assertEqual(tab.texts(".groups td:first-child"), ["east down", "west this one"])
+
+    def test_without_a_quorum(self):
+        etcd = Etcd()
+        self.addCleanup(etcd.remove)
+        self.daemon = Node(etcd, "a", cluster_timeout_ms="2s")
+        self.addCleanup(self.daemon.remove)
+        self.daemon.start()
+        etcd.kill()
+        self.open()
+        tab.see("No quorum on node a", "h1.bad")
+        self.assertIn("refused", tab.texts("dd"))
+        self.assertNotIn("flowing", tab.text("main"))
 
 
 class Surroundings(ConsoleCase):

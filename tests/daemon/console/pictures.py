@@ -2,12 +2,14 @@
 
 Usage: pictures.py status FILE    the status of a lively store: config/console.png
        pictures.py all FOLDER     each screen: light, dark and narrow, for a look after a change
+       pictures.py keys FOLDER, pictures.py troubles FOLDER    two parts of these
 
 The environment variable VARVED names the daemon's program. `status` needs Debian's packages
-pngquant and fonts-inter.
+pngquant and fonts-inter. The full disk needs root.
 """
 
 import contextlib
+import functools
 import hashlib
 import json
 import math
@@ -98,15 +100,40 @@ def take_status(tab, path):
                    check=True)
 
 
-def take_all(tab, folder):
-    def take(name, text):
-        tab.see(text)
-        for look, settings in LOOKS.items():
-            tab.look(*settings)
-            time.sleep(0.5)
-            tab.save_picture("%s/%s-%s.png" % (folder, name, look))
-
+def take_looks(tab, folder, name, text):
     os.makedirs(folder, exist_ok=True)
+    tab.see(text)
+    for look, settings in LOOKS.items():
+        tab.look(*settings)
+        time.sleep(0.5)
+        tab.save_picture("%s/%s-%s.png" % (folder, name, look))
+
+
+def take_keys(tab, folder):
+    take = functools.partial(take_looks, tab, folder)
+    daemon = Daemon().start()
+    fill(daemon, 30000, 100)
+    with open(os.path.dirname(__file__) + "/../../../config/console.png", "rb") as file:
+        daemon.request("PUT", "/kv/config/console.png", file.read(), RAW)
+    tab.open(url_of(daemon) + "#keys")
+    tab.click("Folder sizes")
+    take("sizes", "30,000 keys")
+    tab.type("[aria-label=Filter]", "1234")
+    take("filter", "more follow")
+    tab.go("#value?key=config/console.png")
+    take("image", "Image")
+    tab.go("#value?key=config/shop.json")
+    tab.click("Edit")
+    tab.type("textarea", '{"open": true,}')
+    tab.run("((e) => (e.value = 'other', e.onchange()))(document.querySelector('select'))")
+    tab.type(".ttl", "1h30m")
+    tab.click("Save")
+    take("broken-json", "not valid JSON")
+    tab.click("Cancel")
+
+
+def take_all(tab, folder):
+    take = functools.partial(take_looks, tab, folder)
     tab.open(url_of(Daemon().start()))
     take("empty-status", "Layers")
     tab.go("#keys")
@@ -150,8 +177,25 @@ def take_all(tab, folder):
     tab.see("Layers")
     daemon.kill()
     take("silent", "No response")
+    take_keys(tab, folder)
+    take_troubles(tab, folder)
 
+
+def take_troubles(tab, folder):
+    take = functools.partial(take_looks, tab, folder)
     with contextlib.ExitStack() as stack:
+        daemon = Daemon()
+        os.mkdir(daemon.data_dir)
+        if os.geteuid() == 0:
+            subprocess.run(["mount", "-t", "tmpfs", "-o", "size=32m", "varve", daemon.data_dir],
+                           check=True)
+            stack.callback(subprocess.run, ["umount", daemon.data_dir])
+            stack.callback(daemon.start().kill)
+            while daemon.request("PUT", "/raw/%f" % time.time(), os.urandom(99999)).status == 200:
+                pass
+            tab.open(url_of(daemon))
+            take("disk-full", "Disk full")
+
         etcds = [Etcd(), Etcd()]
         for etcd in etcds:
             stack.callback(etcd.remove)
@@ -161,19 +205,22 @@ def take_all(tab, folder):
         nodes[0].request("POST", "/admin/flush?wait=true")
         tab.open(url_of(nodes[0]))
         take("cluster", "silent")
-        shard(east=nodes[0], west=Node(etcds[1], "a", "west").start())
+        west = Node(etcds[1], "a", "west").start()
+        shard(east=nodes[0], west=west)
         take("groups", "Groups")
         tab.go("#keys")
         take("group-keys", "order/")
         tab.go("#value?key=foo")
         take("foreign-key", "Open it")
         tab.go("#status")
+        west.kill()
+        take("group-down", "Group west is down")
         etcds[0].process.kill()
-        take("cut-off", "Cut off")
+        take("cut-off", "No quorum")
 
 
 if __name__ == "__main__":
-    TAKE = {"status": take_status, "all": take_all}
+    TAKE = {"status": take_status, "all": take_all, "keys": take_keys, "troubles": take_troubles}
     if len(sys.argv) != 3 or sys.argv[1] not in TAKE:
         sys.exit(__doc__)
     with contextlib.closing(Browser()) as browser:

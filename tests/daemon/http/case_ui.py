@@ -11,7 +11,7 @@ from case_access import digest, write_private
 from harness import Case, Daemon, url64
 
 FOLDER = os.path.join(os.path.dirname(__file__), "../../../src/console")
-POLICY = ("default-src 'none'; script-src 'self'; style-src 'self'; img-src 'self'; "
+POLICY = ("default-src 'none'; script-src 'self'; style-src 'self'; img-src 'self' blob:; "
           "connect-src 'self'; base-uri 'none'; form-action 'none'; frame-ancestors 'none'; "
           "require-trusted-types-for 'script'; trusted-types 'none'")
 
@@ -46,8 +46,8 @@ class Files(Case):
 
     def test_they_stay_small(self):
         everything = b"".join(data for _, data in sources())
-        self.assertLessEqual(everything.count(b"\n"), 1500)
-        self.assertLessEqual(len(everything), 60000)
+        self.assertLessEqual(everything.count(b"\n"), 1700)
+        self.assertLessEqual(len(everything), 72000)
 
     def test_both_paths_of_the_page_lead_to_its_files(self):
         for page in ("/ui", "/ui/"):

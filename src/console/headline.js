@@ -1,0 +1,78 @@
+// The headline of the status: the worst that is known of this node, its cluster and all groups.
+
+import {el} from "./page.js";
+import {number, size} from "./text.js";
+
+export const SLOTS = 16384;
+
+// The states of /health: tone, title and next step.
+export const STATES = {
+  ok: ["good", "Ready", "Reads and writes are served."],
+  recovering: ["warn", "Starting", "This ends by itself."],
+  draining: ["warn", "Shutting down", "Requests in flight are being finished."],
+  damaged: ["warn", "Damaged", "See “A damaged store” in OPERATE.md."],
+  stalled: ["bad", "Stalled", "Write less, or look at the disk and at compaction_workers."],
+  cut_off: ["bad", "No quorum", "Look at etcd, and at the network between it and this node."],
+  read_only: ["bad", "Read-only", "Look at the disk (dmesg), then restart varved."],
+  no_space: ["bad", "Disk full", "Delete keys or make room; writes resume by themselves."],
+};
+
+const sentence = (text) => `${text[0].toUpperCase()}${text.slice(1)}. `;
+const listed = (noun, names) => `${noun}${names.length > 1 ? "s" : ""} ${names.join(", ")}`;
+
+// Each of these returns [tone, title, text], or nothing if it finds no trouble.
+
+function troubleOfNode({health, cluster, m}) {
+  const where = cluster ? ` on node ${cluster.node}` : "";
+  if (health.status !== "ok") {
+    let [tone, title, step] = STATES[health.status];
+    if (health.status === "damaged" && cluster) step = "See “Replace a machine” in CLUSTER.md.";
+    return [tone, title + where, (health.reason ? sentence(health.reason) : "") + step];
+  }
+  if (m?.cluster_puts_refused) {
+    return ["bad", "Puts are refused" + where, "A disk is nearly full, or too few nodes keep up. " +
+      "Delete keys, or start the other nodes; the log says which."];
+  }
+  if (m?.disk_free_bytes < m?.disk_size_bytes / 10) {
+    return ["warn", "Ready, with little disk space" + where,
+      `${size(m.disk_free_bytes)} are free. Delete keys or make room, before writes are refused.`];
+  }
+}
+
+// The node's own group is down only if the node is not ready, which says more.
+function troubleOfGroups({cluster, map}) {
+  const down = cluster?.groups_down?.filter((name) => name !== cluster.cluster);
+  if (!down?.length) return;
+  const slots = map?.slots.filter(([, , owner]) => down.includes(owner))
+    .reduce((sum, [first, last]) => sum + last + 1 - first, 0);
+  const step = `Start the nodes of ${down.join(", ")}, or look at their etcd.`;
+  if (slots === 0) return ["warn", `Ready, without ${listed("group", down)}`, step];
+  const keys = slots ? `About ${number((100 * slots) / SLOTS)} % of the keys` : "Some keys";
+  const title = down.length > 1 ? `Groups ${down.join(", ")} are down` : `Group ${down} is down`;
+  return ["bad", title, `${keys} can be neither read nor written. ${step}`];
+}
+
+// A node that is not ready itself knows nothing of its peers.
+function troubleOfPeers({cluster, nodes}) {
+  const missing = cluster?.state === "ready" && nodes.filter((peer) => peer.state !== "ready");
+  if (!missing?.length) return;
+  const states = missing.map((peer) => `${peer.name} is ${peer.state}`).join(", ");
+  const step = missing.some((peer) => peer.state === "silent")
+    ? "Start varved there, or see “Replace a machine” in CLUSTER.md."
+    : "If that lasts, its log says why.";
+  return ["warn", `Ready, without ${listed("node", missing.map((peer) => peer.name))}`,
+    `Node ${states}. ${step}`];
+}
+
+// `known` has `health`, and as far as there are any: `m`, `cluster`, its `nodes`, and `map`.
+export function findTroubles(known) {
+  const found = [troubleOfNode, troubleOfGroups, troubleOfPeers].map((find) => find(known));
+  const all = ["bad", "warn"].flatMap((tone) => found.filter((one) => one?.[0] === tone));
+  return all.length ? all : [STATES.ok];
+}
+
+// The first trouble is the worst.
+export function drawHeadline([[tone, title, text], ...others], note) {
+  return [el("h1.badge." + tone, title), el("div.bar.muted", el("p", text), el("p", note)),
+    ...others.map(([kind, name, more]) => el("p.notice." + kind, el("b", `${name}. `), more))];
+}
