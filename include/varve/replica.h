@@ -126,14 +126,15 @@ VARVE_API struct varve_sum varve_batch_sum(const struct varve_batch *batch);
 /* A batch with its conditions, as it travels in an entry. */
 struct varve_proposal {
     struct varve_slice bytes; /* borrowed until the batch changes or is freed */
+    size_t unpacked_bytes;    /* their size before they were compressed */
     bool has_puts, is_sum;
     bool ends_entry;   /* no batch may follow it in its entry */
     bool begins_entry; /* no batch may precede it there */
 };
 
-/* Checks the batch against this node's limits, converts its expiries, and encodes it. Never waits
- * for the disk. VARVE_INVALID (no operations, or too many for a sum), VARVE_TOO_LARGE, VARVE_BUSY
- * (the list of range tombstones is full), VARVE_NO_MEMORY. */
+/* Checks the batch against this node's limits, converts its expiries, and encodes and compresses
+ * it. Never waits for the disk. VARVE_INVALID (no operations, or too many for a sum),
+ * VARVE_TOO_LARGE, VARVE_BUSY (the list of range tombstones is full), VARVE_NO_MEMORY. */
 VARVE_API VARVE_MUST_CHECK enum varve_status
 varve_batch_encode(struct varve_db *db, struct varve_batch *batch,
                    struct varve_proposal *ret_proposal);

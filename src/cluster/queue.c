@@ -82,7 +82,7 @@ void queue_prepare(struct varve_write_request *request, const struct varve_propo
 static uint64_t put_bytes_of(struct varve_write_request *request)
 {
     const struct varve_proposal *proposal = &waiting_of(request)->proposal;
-    return proposal->has_puts ? proposal->bytes.size : 0;
+    return proposal->has_puts ? proposal->unpacked_bytes : 0;
 }
 
 static bool exceeds_allowance(const struct queue *queue, struct varve_write_request *request)
@@ -222,7 +222,7 @@ static void take_writes(struct queue *queue, uint64_t now_ms, struct payload *pa
 {
     struct requests held = {0};
     bool is_full = false;
-    for (size_t used = 0; !is_full && queue->writes.first != NULL;) {
+    for (size_t used = 0, unpacked = 0; !is_full && queue->writes.first != NULL;) {
         const struct varve_proposal *proposal = &waiting_of(queue->writes.first)->proposal;
         if (gives_way(queue, queue->writes.first, now_ms) ||
             !fits_allowance(queue, queue->writes.first)) {
@@ -230,8 +230,10 @@ static void take_writes(struct queue *queue, uint64_t now_ms, struct payload *pa
             continue;
         }
         if (used + proposal->bytes.size > LOG_ENTRY_BYTES ||
+            (used > 0 && unpacked + proposal->unpacked_bytes > QUEUE_UNPACKED_BYTES_MAX) ||
             (proposal->begins_entry && payload->batches.size > 0))
             break;
+        unpacked += proposal->unpacked_bytes;
         uint8_t *copy = payload->bytes.data + payload->bytes.size;
         slice_copy(copy, proposal->bytes);
         payload->bytes.size += proposal->bytes.size;

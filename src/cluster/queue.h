@@ -14,6 +14,7 @@
 
 #define QUEUE_CONFLICTS_MAX 3u /* after this many, other batches give way to one */
 #define QUEUE_GIVE_WAY_MS 100u
+#define QUEUE_UNPACKED_BYTES_MAX (4u << 20) /* of an entry with several batches */
 #define QUEUE_SLOW_PERIOD_MS                                                                       \
     40u /* a queue that is slowed takes writes in the first half of each                           \
          */

@@ -57,7 +57,8 @@ bool fuzz_seed(unsigned which, struct buf *out)
     must_ok(varve_batch_put_with(
         batch, S("b"), S("2"),
         &(struct varve_attributes){.expires_at_ms = varve_expiry_after_ms(node.db, 9)}));
-    must_ok(varve_batch_put(batch, S("c"), S("3")));
+    static const uint8_t compressible[2000];
+    must_ok(varve_batch_put(batch, S("c"), varve_slice_of(compressible, which == 1 ? 2000 : 1)));
     must_ok(which == 0 ? varve_batch_delete(batch, S("a"))
                        : varve_batch_delete_range(batch, S("a"), S("b")));
     if (which == 2) {

@@ -21,9 +21,13 @@
 #include "engine/write/room.h"
 #include "engine/write/stall.h"
 #include "format/batch_codec.h"
+#include "format/compress.h"
+#include "os/pages.h"
 
 /* Of a batch with its conditions. No setting allows as much. */
 #define ENCODED_BYTES_MAX ((size_t)1 << 31)
+
+#define COMPRESSED_FROM_BYTES 1024u
 
 /* Revisions stay below 2^53, and the store needs room for its own. */
 #define ABOVE_END ((uint64_t)1 << 52)
@@ -104,6 +108,14 @@ static bool relabels(const struct varve_batch *batch)
     return batch->label.bytes.size > 0;
 }
 
+/* Writes what precedes the operations into the batch's `scratch`. */
+static enum varve_status encoding_begin(struct varve_batch *batch)
+{
+    buf_clear(&batch->scratch);
+    const enum varve_status status = buf_append_byte(&batch->scratch, COMPRESSION_NONE);
+    return status == VARVE_OK ? conditions_encode(batch, &batch->scratch) : status;
+}
+
 /* What stands in place of the operations begins with a count of 0, which no batch has. */
 static enum varve_status relabel_encode(struct varve_batch *batch,
                                         struct varve_proposal *ret_proposal)
@@ -111,8 +123,7 @@ static enum varve_status relabel_encode(struct varve_batch *batch,
     struct buf *out = &batch->scratch;
     if (batch->count > 0 || batch->conditions.count > 0)
         return status_raise(VARVE_INVALID);
-    buf_clear(out);
-    enum varve_status status = conditions_encode(batch, out);
+    enum varve_status status = encoding_begin(batch);
     if (status == VARVE_OK)
         status = buf_append_zeros(out, BATCH_HEADER_BYTES);
     if (status == VARVE_OK)
@@ -121,8 +132,7 @@ static enum varve_status relabel_encode(struct varve_batch *batch,
         status = buf_append_varint(out, batch->label.above);
     if (status == VARVE_OK)
         status = buf_append_slice(out, buf_slice(&batch->label.bytes));
-    *ret_proposal =
-        (struct varve_proposal){.bytes = buf_slice(out), .ends_entry = true, .begins_entry = true};
+    *ret_proposal = (struct varve_proposal){.ends_entry = true, .begins_entry = true};
     return status;
 }
 
@@ -151,17 +161,12 @@ static enum varve_status ranges_admit(const struct wal_set *wal, size_t ranges)
     return status_raise(VARVE_BUSY);
 }
 
-enum varve_status replica_encode(struct replication *replica, struct varve_batch *batch,
-                                 struct varve_proposal *ret_proposal)
+static enum varve_status writes_encode(struct replication *replica, struct varve_batch *batch,
+                                       struct varve_proposal *ret_proposal)
 {
-    struct batch_sealed sealed = {0};
-    if (!sum_is_valid(batch))
-        return status_raise(VARVE_INVALID);
-    if (relabels(batch))
-        return relabel_encode(batch, ret_proposal);
-
     /* Check the limits here, before the batch is proposed. Once it is in the log, every replica
      * must apply it, whatever its own limits are. */
+    struct batch_sealed sealed = {0};
     enum varve_status status = batch_check_limits(batch, &replica->core->options);
     if (status == VARVE_OK && batch->has_given_expiries)
         batch_resolve_expiries(batch, replica_clock_measure(&replica->core->clock));
@@ -172,23 +177,58 @@ enum varve_status replica_encode(struct replication *replica, struct varve_batch
     if (status != VARVE_OK)
         return status;
 
-    buf_clear(&batch->scratch);
-    status = conditions_encode(batch, &batch->scratch);
+    status = encoding_begin(batch);
     if (status == VARVE_OK && batch->scratch.size + sealed.bytes.size > ENCODED_BYTES_MAX)
         status = status_raise(VARVE_TOO_LARGE);
     if (status == VARVE_OK)
         status = buf_append_slice(&batch->scratch, sealed.bytes);
-    if (status == VARVE_OK)
-        *ret_proposal = (struct varve_proposal){.bytes = buf_slice(&batch->scratch),
-                                                .has_puts = sealed.puts,
-                                                .is_sum = batch->sum.is_set,
-                                                .ends_entry = sealed.ranges > 0};
+    *ret_proposal = (struct varve_proposal){
+        .has_puts = sealed.puts, .is_sum = batch->sum.is_set, .ends_entry = sealed.ranges > 0};
     return status;
 }
 
-enum varve_status varve_batch_decode(struct varve_batch *batch, struct varve_slice bytes)
+/* Compresses what follows the first byte in place, if that pays. */
+static enum varve_status encoding_compress(struct buf *encoded)
 {
-    varve_batch_clear(batch);
+    const struct varve_slice raw = slice_skip(buf_slice(encoded), 1);
+    if (raw.size < COMPRESSED_FROM_BYTES)
+        return VARVE_OK;
+    uint8_t *block = malloc(raw.size);
+    if (block == NULL)
+        return status_raise(VARVE_NO_MEMORY);
+
+    struct compressor compressor = {0};
+    size_t size = 0;
+    const enum varve_status status =
+        compress_block(&compressor, COMPRESSION_LZ4, raw, block, &size);
+    if (status == VARVE_OK && size > 0) {
+        encoded->data[0] = COMPRESSION_LZ4;
+        memcpy(encoded->data + 1, block, size);
+        encoded->size = 1 + size;
+    }
+    compressor_deinit(&compressor);
+    free(block);
+    return status;
+}
+
+enum varve_status replica_encode(struct replication *replica, struct varve_batch *batch,
+                                 struct varve_proposal *ret_proposal)
+{
+    if (!sum_is_valid(batch))
+        return status_raise(VARVE_INVALID);
+    enum varve_status status = relabels(batch) ? relabel_encode(batch, ret_proposal)
+                                               : writes_encode(replica, batch, ret_proposal);
+    if (status != VARVE_OK)
+        return status;
+
+    ret_proposal->unpacked_bytes = batch->scratch.size;
+    status = encoding_compress(&batch->scratch);
+    ret_proposal->bytes = buf_slice(&batch->scratch);
+    return status;
+}
+
+static enum varve_status unpacked_decode(struct varve_batch *batch, struct varve_slice bytes)
+{
     enum varve_status status = bytes.size <= ENCODED_BYTES_MAX ? conditions_decode(batch, &bytes)
                                                                : status_raise(VARVE_CORRUPT);
     /* A batch without operations carries a new label. */
@@ -198,8 +238,26 @@ enum varve_status varve_batch_decode(struct varve_batch *batch, struct varve_sli
                      : batch_assign(batch, bytes);
     if (status == VARVE_OK && !sum_is_valid(batch))
         status = status_raise(VARVE_CORRUPT);
+    return status;
+}
+
+enum varve_status varve_batch_decode(struct varve_batch *batch, struct varve_slice bytes)
+{
+    uint8_t compression = COMPRESSION_NONE, *unpacked = NULL;
+    enum varve_status status =
+        slice_take_byte(&bytes, &compression) ? VARVE_OK : status_raise(VARVE_CORRUPT);
+    if (status == VARVE_OK && compression != COMPRESSION_NONE) {
+        size_t size = 0;
+        status = uncompress_block(compression, bytes, &unpacked, &size);
+        bytes = varve_slice_of(unpacked, size);
+    }
+
+    varve_batch_clear(batch);
+    if (status == VARVE_OK)
+        status = unpacked_decode(batch, bytes);
     if (status != VARVE_OK)
         varve_batch_clear(batch);
+    buffer_free(unpacked);
     return status;
 }
 

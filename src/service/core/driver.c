@@ -315,7 +315,12 @@ void driver_hand_over(struct driver *driver)
         submit_job(driver, service->scanners, THREAD_JOB_HIGH, run_step);
         break;
     case DRIVER_TO_STORE:
-        mailbox_gather(driver->mailbox, &driver->write);
+        /* A node compresses a batch when it is submitted, which may take longer than a turn. */
+        if (service->cluster != NULL &&
+            varve_batch_bytes(driver->write.batch) > WORK_TURN_BYTES / 4)
+            submit_job(driver, service->workers, THREAD_JOB_HIGH, run_commit);
+        else
+            mailbox_gather(driver->mailbox, &driver->write);
         break;
     case DRIVER_TO_STORE_BY_WORKER:
         submit_job(driver, service->workers, THREAD_JOB_HIGH, run_commit);

@@ -215,7 +215,7 @@ class Mishaps:
                                "etcd responds")["revision"]
 
         def is_trimmed():
-            served(other.node, "PUT", "/kv/ballast/0", bytes(50000), [RAW])
+            served(other.node, "PUT", "/kv/ballast/0", os.urandom(50000), [RAW])
             time.sleep(0.3)
             return "compacted" in str(other.member.ask("kv/range", key="AA==", revision=revision))
 

@@ -93,7 +93,7 @@ class Three(ClusterCase):
 
     def test_a_write_is_seen_on_all_nodes(self):
         conn = self.resp(self.c)
-        for value in [b"%d" % i for i in range(20)] + [os.urandom(1 << 20)]:
+        for value in [b"%d" % i for i in range(20)] + [os.urandom(1 << 20), b"text" * 99999]:
             tag = self.put(self.a, "seen", value).header("ETag")
             answer = self.b.request("GET", "/kv/seen?raw")
             self.assertEqual((answer.body, answer.header("ETag")), (value, tag))
@@ -224,7 +224,7 @@ class Three(ClusterCase):
         sender = self.node("sender").start()
         read, sent = self.b.figures()["bytes_applied"], sender.figures()["entries_proposed"]
         with sender.connect() as conn:
-            conn.send(make_request("PUT", "/kv/large", bytes(16 << 20), RAW))
+            conn.send(make_request("PUT", "/kv/large", os.urandom(16 << 20), RAW))
             sender.until(lambda: sender.figures()["entries_proposed"] > sent + 80)
             sender.kill()
         self.b.until(lambda: self.b.figures()["bytes_applied"] > read + (1 << 20))

@@ -105,6 +105,18 @@ TEST(only_the_log_changes_a_replica)
     expect_refused(&f, VARVE_INVALID, "varve-tool cluster leave", 0);
 }
 
+TEST(a_batch_travels_compressed)
+{
+    static char value[5000];
+    struct varve_proposal proposal = {0};
+    memset(value, 'v', sizeof value - 1);
+    ck_ok(varve_batch_put(batch, S("a"), S(value)));
+    ck_ok(varve_batch_encode(f.db, batch, &proposal));
+    ck_assert(proposal.bytes.size < 100 && proposal.unpacked_bytes > sizeof value);
+    ck_ok(propose());
+    rig_expect(f.db, "a", value);
+}
+
 TEST(copies_are_plain_stores)
 {
     put("a", 0);

@@ -37,9 +37,9 @@ static struct varve_write_request *add(size_t bytes, uint32_t tries, bool ends_e
     *request = (struct varve_write_request){.batch = bytes > 0 ? batch : NULL,
                                             .receiver = &receivers[request_count % 2],
                                             .tries = tries};
-    queue_prepare(request,
-                  &(struct varve_proposal){varve_slice_of(batch_bytes, bytes),
-                                           .has_puts = !ends_entry, .ends_entry = ends_entry});
+    queue_prepare(request, &(struct varve_proposal){
+                               varve_slice_of(batch_bytes, bytes), .unpacked_bytes = bytes,
+                               .has_puts = !ends_entry, .ends_entry = ends_entry});
     struct requests finished = {0};
     queue_add(&queue, request, now_ms, &finished);
     requests_deliver(&finished);
@@ -129,6 +129,17 @@ TEST(an_entry_is_bounded_in_bytes_and_in_batches)
     size_t count = commit();
     ck_assert(count > 1000 && count < COUNT_OF(requests) - 1);
     ck_assert_uint_eq(count + commit(), COUNT_OF(requests) - 1);
+}
+
+TEST(an_entry_is_bounded_in_unpacked_bytes)
+{
+    const size_t unpacked[] = {2 * QUEUE_UNPACKED_BYTES_MAX, QUEUE_UNPACKED_BYTES_MAX / 2,
+                               QUEUE_UNPACKED_BYTES_MAX / 2};
+    for (size_t i = 0; i < COUNT_OF(unpacked); i++)
+        queue_prepare(add(10, 0, false),
+                      &(struct varve_proposal){varve_slice_of(batch_bytes, 10), unpacked[i]});
+    ck_assert_uint_eq(commit(), 1);
+    ck_assert_uint_eq(commit(), 2);
 }
 
 TEST(a_range_deletion_ends_its_entry)
@@ -238,7 +249,9 @@ TEST(puts_stay_within_the_allowance_and_deletes_pass)
     queue.allowance_bytes = 100;
     ck_status(status_of(add(101, 0, false)), VARVE_NO_SPACE);
     add(60, 0, false);
-    struct varve_write_request *waits = add(60, 0, false);
+    struct varve_write_request *waits = add(10, 0, false);
+    queue_prepare(waits, &(struct varve_proposal){varve_slice_of(batch_bytes, 10),
+                                                  .unpacked_bytes = 60, .has_puts = true});
     add(500, 0, true);
     ck_assert_uint_eq(commit(), 2);
 
