@@ -181,7 +181,7 @@ MUST_CHECK enum varve_status transaction_add(struct transaction *transaction,
 
 /* The same for a replica, which makes the sum when it applies the batch. So this reads nothing, and
  * the commit cannot conflict. It seals the transaction, which must be empty. varve_batch_sum has
- * the result after the commit. Fails like transaction_put and transaction_reserve. */
+ * the result after the commit. Fails like transaction_put. */
 MUST_CHECK enum varve_status transaction_seal_sum(struct transaction *transaction,
                                                   struct varve_slice key, int64_t amount,
                                                   uint64_t if_absent_ms);

@@ -133,10 +133,10 @@ TEST(an_entry_that_is_applied_again_adds_once)
 {
     propose_sum(1, 0);
     propose_sum(1, 0);
-    crash_env_set_capacity(f.crash, 1);
-    ck_status(try_apply(0), VARVE_NO_SPACE);
-    crash_env_set_capacity(f.crash, 0);
-    clock_us += 1000000;
+    ck_ok(try_apply(0));
+    power_cut(&f, CRASH_CUT_NONE);
+    reopen(&f);
+    ck_assert_uint_eq(position().version, 0);
     apply(0);
     rig_expect(f.db, "n", "2");
 }
