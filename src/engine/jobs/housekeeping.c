@@ -155,8 +155,13 @@ static bool ranges_retire(struct housekeeping *own)
     uint64_t sequence = 0;
     struct read_state *read_state = read_state_slot_acquire(&own->versions->read_state, &sequence);
     const bool are_many = read_state_range_count(read_state) >= RANGE_TOMBSTONES_MANY;
+
+    /* A commit may replace and free the memtable's list at any time, but not under this lock. */
+    mutex_lock(&own->versions->read_state.change);
     const bool flush_pays =
         range_list_count(memtable_ranges(read_state->active)) >= FLUSH_RANGES_MIN;
+    mutex_unlock(&own->versions->read_state.change);
+
     const bool compaction_pays =
         range_list_is_long(read_state->version->ranges) &&
         version_may_retire_ranges(read_state->version,
