@@ -22,13 +22,14 @@
 #define RETRY_MS 100u
 #define KEPT_BATCH_BYTES 4096u /* larger decoded batches are freed after use */
 #define LARGE_BATCH_BYTES_MAX ((uint64_t)1 << 32)
-#define UPLOAD_IDLE_MS 60000u /* then its node has probably ended */
+#define ARRIVALS_MAX 64u
+#define ARRIVAL_IDLE_MS 60000u /* then it is probably abandoned */
 
-/* What has arrived of a node's large batch. */
-struct upload {
-    char node[CLUSTER_NAME_BYTES];
+/* What has arrived of a large batch. */
+struct arrival {
+    uint64_t boot, id; /* of its sender, and of its parts */
     struct buf bytes;
-    uint64_t used_ms;
+    uint64_t used_ms; /* 0: this place is free */
 };
 
 struct applier {
@@ -41,8 +42,7 @@ struct applier {
     uint64_t head;                  /* the newest revision that it knows of */
     struct buf batches;             /* an array of struct varve_applied, which own their batches */
     enum varve_status event_status; /* of the last entry that the watch has brought */
-    struct upload uploads[CLUSTER_NODES_MAX];
-    size_t upload_count;
+    struct arrival arrivals[ARRIVALS_MAX];
     uint64_t part_bytes; /* read since the last entry was published */
 };
 
@@ -67,68 +67,87 @@ static enum varve_status give_up(struct applier *applier, const struct log_entry
                     status_reason(status));
 }
 
-/* Large batches. Each part is read when the entry beside it is applied, so that the last entry does
- * not hold up all nodes. That is only a cache: what an upload lacks is read from etcd. */
+/* Large batches. Their parts are read as the entries beside them are applied, so that the last
+ * entry does not hold up all nodes. That is only a cache: what an arrival lacks is read from etcd.
+ */
 
-static struct upload *upload_of(struct applier *applier, const char *node)
+static void free_arrival(struct arrival *arrival)
 {
-    size_t at = 0;
-    while (at < applier->upload_count && strcmp(applier->uploads[at].node, node) != 0)
-        at++;
-    if (at == ARRAY_COUNT(applier->uploads))
-        buf_deinit(&applier->uploads[--at].bytes);
-    applier->upload_count = max_u64(applier->upload_count, at + 1);
-    struct upload *upload = &applier->uploads[at];
-    snprintf(upload->node, sizeof upload->node, "%s", node);
-    upload->used_ms = monotonic_ms();
-    return upload;
+    buf_deinit(&arrival->bytes);
+    *arrival = (struct arrival){0};
 }
 
-/* Frees the upload of `node`, and those that were last used before `before_ms`. */
-static void free_uploads(struct applier *applier, const char *node, uint64_t before_ms)
+/* Frees those that were last used before `before_ms`. */
+static void free_arrivals(struct applier *applier, uint64_t before_ms)
 {
-    for (size_t i = applier->upload_count; i-- > 0;) {
-        struct upload *upload = &applier->uploads[i];
-        if (upload->used_ms >= before_ms && strcmp(upload->node, node) != 0)
-            continue;
-        buf_deinit(&upload->bytes);
-        *upload = applier->uploads[--applier->upload_count];
-        applier->uploads[applier->upload_count] = (struct upload){0};
+    for (size_t i = 0; i < ARRIVALS_MAX; i++) {
+        if (applier->arrivals[i].used_ms != 0 && applier->arrivals[i].used_ms < before_ms)
+            free_arrival(&applier->arrivals[i]);
     }
 }
 
-/* Returns the first `bytes` of the node's parts as of `revision`, borrowed from its upload. */
-static enum varve_status read_parts(struct applier *applier, const struct log_entry *entry,
-                                    const char *node, uint64_t revision, uint64_t bytes,
-                                    struct varve_slice *ret_bytes)
+/* Finds the arrival of these parts, or begins it in the place that has been unused for longest. */
+static struct arrival *arrival_of(struct applier *applier, uint64_t boot, uint64_t id)
 {
-    if (bytes > LARGE_BATCH_BYTES_MAX)
-        return give_up(applier, entry, VARVE_TOO_LARGE, "decode");
-    struct buf *out = &upload_of(applier, node)->bytes;
-    if (bytes <= LOG_ENTRY_BYTES || bytes < out->size) /* another batch begins */
-        buf_clear(out);
+    struct arrival *found = NULL, *oldest = applier->arrivals;
+    for (struct arrival *one = applier->arrivals; one < applier->arrivals + ARRIVALS_MAX; one++) {
+        if (one->boot == boot && one->id == id)
+            found = one;
+        if (one->used_ms < oldest->used_ms)
+            oldest = one;
+    }
+    if (found == NULL) {
+        found = oldest;
+        free_arrival(found);
+    }
+    *found = (struct arrival){boot, id, found->bytes, monotonic_ms()};
+    return found;
+}
+
+/* Makes `out` these parts of the entry's node, as of `revision`. */
+static enum varve_status read_parts(struct applier *applier, const struct log_entry *entry,
+                                    const char *node, const Record__Parts *parts, uint64_t revision,
+                                    struct buf *out)
+{
+    if (parts->part_bytes == 0 ||
+        (uint64_t)parts->part_bytes * parts->count > LARGE_BATCH_BYTES_MAX)
+        return give_up(applier, entry, VARVE_CORRUPT, "decode");
     const size_t before = out->size;
-    enum varve_status status =
-        log_read_parts(&applier->link.channel, node, revision, bytes, NODE_CALL_MS, out);
-    applier->part_bytes += out->size - before;
-    *ret_bytes = buf_slice(out);
+    const enum varve_status status =
+        log_read_parts(&applier->link.channel, node, parts, revision, NODE_CALL_MS, out);
+    applier->part_bytes += left_of(out->size, before);
     return status;
 }
 
-/* The entry of a large batch has deleted its parts, so they are read as of before. */
-static enum varve_status read_large(struct applier *applier, const struct log_entry *entry,
-                                    const char *node, const Record__Batch *batch,
-                                    struct varve_slice *ret_bytes)
+static enum varve_status read_ahead(struct applier *applier, const struct log_entry *entry,
+                                    const Record__Entry *record)
 {
-    enum varve_status status =
-        read_parts(applier, entry, node, entry->revision - 1, batch->parts_bytes, ret_bytes);
+    /* Entries of different lanes may pass each other, so an earlier one may have named more. */
+    const Record__Parts *parts = record->parts;
+    struct buf *bytes = &arrival_of(applier, record->boot, parts->id)->bytes;
+    if ((uint64_t)parts->part_bytes * parts->count <= bytes->size)
+        return VARVE_OK;
+    return read_parts(applier, entry, record->node, parts, entry->revision, bytes);
+}
+
+/* Makes `out` the whole batch. Its entry has deleted the parts, so they are read as of before. */
+static enum varve_status assemble(struct applier *applier, const struct log_entry *entry,
+                                  const char *node, const Record__Batch *batch, struct buf *out)
+{
+    const Record__Parts *parts = batch->parts;
+    const enum varve_status status =
+        read_parts(applier, entry, node, parts, entry->revision - 1, out);
+    if (status != VARVE_OK)
+        return status;
+
     uint64_t hash = 0;
-    for (size_t at = 0; status == VARVE_OK && at < ret_bytes->size; at += LOG_ENTRY_BYTES)
-        hash = log_hash_part(hash, varve_slice_of(ret_bytes->data + at,
-                                                  min_u64(LOG_ENTRY_BYTES, ret_bytes->size - at)));
-    if (status == VARVE_OK && hash != batch->parts_hash)
+    for (size_t at = 0; at < out->size; at += parts->part_bytes)
+        hash = log_hash_part(hash, varve_slice_of(out->data + at, parts->part_bytes));
+    if (hash != parts->hash)
         return give_up(applier, entry, VARVE_CORRUPT, "assemble");
-    return status;
+    if (buf_append(out, batch->encoded.data, batch->encoded.len) != VARVE_OK)
+        return grpc_no_memory(&applier->link.channel);
+    return VARVE_OK;
 }
 
 /* Decoding */
@@ -151,6 +170,19 @@ static enum varve_status decode_batch(struct applier *applier, const struct log_
     return status == VARVE_OK ? status : give_up(applier, entry, status, "decode");
 }
 
+static enum varve_status decode_large(struct applier *applier, const struct log_entry *entry,
+                                      const Record__Entry *record, size_t index)
+{
+    const Record__Batch *batch = record->batches[index];
+    struct arrival *arrival = arrival_of(applier, record->boot, batch->parts->id);
+    enum varve_status status = assemble(applier, entry, record->node, batch, &arrival->bytes);
+    if (status == VARVE_OK)
+        status = decode_batch(applier, entry, index, buf_slice(&arrival->bytes));
+    if (status == VARVE_OK)
+        free_arrival(arrival);
+    return status;
+}
+
 static enum varve_status decode_batches(struct applier *applier, const struct log_entry *entry,
                                         const Record__Entry *record)
 {
@@ -160,25 +192,19 @@ static enum varve_status decode_batches(struct applier *applier, const struct lo
     if (record->format != LOG_FORMAT)
         return give_up(applier, entry, VARVE_UNSUPPORTED, "decode");
 
-    /* Only the first batch of an entry can be one that has come in parts. */
     enum varve_status status = VARVE_OK;
     for (size_t i = 0; status == VARVE_OK && i < record->n_batches; i++) {
         const Record__Batch *batch = record->batches[i];
-        struct varve_slice bytes = varve_slice_of(batch->encoded.data, batch->encoded.len);
-        if (i == 0 && batch->parts_bytes > 0)
-            status = read_large(applier, entry, record->node, batch, &bytes);
-        if (status == VARVE_OK)
-            status = decode_batch(applier, entry, i, bytes);
+        if (batch->parts != NULL)
+            status = decode_large(applier, entry, record, i);
+        else
+            status = decode_batch(applier, entry, i,
+                                  varve_slice_of(batch->encoded.data, batch->encoded.len));
     }
 
-    /* If a part has come beside this entry, read it now, so that the last entry does not take long.
-     */
-    struct varve_slice parts = {0};
-    if (status == VARVE_OK && record->parts_bytes > 0)
-        return read_parts(applier, entry, record->node, entry->revision, record->parts_bytes,
-                          &parts);
-    if (status == VARVE_OK)
-        free_uploads(applier, record->node, left_of(applier->progress_ms, UPLOAD_IDLE_MS));
+    if (status == VARVE_OK && record->parts != NULL)
+        status = read_ahead(applier, entry, record);
+    free_arrivals(applier, left_of(applier->progress_ms, ARRIVAL_IDLE_MS));
     return status;
 }
 
@@ -205,17 +231,15 @@ static void note_failure(struct cluster *cluster, enum varve_status status)
 }
 
 /* A node is ready once its newest entry, with a time, has come back soon enough. */
-static void note_own_entry_locked(struct applier *applier, const struct log_entry *entry,
-                                  const Record__Entry *record, bool has_time)
+static void note_own_entry_locked(struct applier *applier, const Record__Entry *record,
+                                  bool has_time)
 {
     struct cluster *cluster = applier->cluster;
-    cluster->mu.applied.number = record->number;
-    cluster->mu.applied.revision = entry->revision;
-    cluster->mu.applied.sent_ms = record->sent_ms;
+    cluster->mu.applied_sent_ms = max_u64(cluster->mu.applied_sent_ms, record->sent_ms);
 
     const bool is_prompt =
         applier->progress_ms <= record->sent_ms + cluster->options.timeout_ms / 2;
-    if (has_time && is_prompt && record->number == cluster->mu.queue.in_flight.number)
+    if (has_time && is_prompt && record->number == cluster->mu.queue.last_number)
         node_set_state_locked(cluster, CLUSTER_READY);
 }
 
@@ -236,24 +260,25 @@ static void publish(struct applier *applier, const struct log_entry *entry,
     bool is_own =
         record->boot == cluster->boot && strcmp(record->node, cluster->options.node_name) == 0;
     mutex_lock(&cluster->mu.lock);
-    bool had_contender = cluster->mu.queue.contender.until_ms != 0,
-         knew_time = cluster->mu.clock.knows_time;
-    queue_applied(&cluster->mu.queue, record, is_own, results, applier->progress_ms, &finished);
+    const bool knew_time = cluster->mu.clock.knows_time;
+    queue_applied(&cluster->mu.queue, record, is_own ? entry->revision : 0, results,
+                  applier->progress_ms, &finished);
     if (!knew_time)
         clock_note_applied(&cluster->mu.clock, record, is_own, time_before_ms,
                            applier->progress_ms);
 
     if (is_own)
-        note_own_entry_locked(applier, entry, record,
-                              clock_time_of_entry(record, time_before_ms) != 0);
+        note_own_entry_locked(applier, record, clock_time_of_entry(record, time_before_ms) != 0);
     cluster->mu.apply_failure = VARVE_OK;
-
-    /* The next entry may be due now, or writes may no longer have to give way. */
-    if (is_own || had_contender || !knew_time)
-        cond_signal(&cluster->mu.proposer_wake);
 
     room_note_applied(&cluster->mu.room, entry->version, written_bytes);
     node_admit_locked(cluster);
+
+    /* A lane may be free now, or writes may no longer have to give way. Lane 0 also sends by
+     * itself. */
+    node_wake_lane_locked(cluster);
+    if (is_own || !knew_time)
+        cond_signal(&cluster->mu.lanes[0].wake);
 
     /* The keeper compares these hashes with those of the other nodes. */
     if (cluster->mu.first_hashed == 0)
@@ -445,7 +470,7 @@ void *applier_main(void *context)
             link_failed(&applier.link, status);
     }
     grpc_close(&applier.link.channel);
-    free_uploads(&applier, "", UINT64_MAX);
+    free_arrivals(&applier, UINT64_MAX);
     free_batches(&applier, SIZE_MAX, 0);
     buf_deinit(&applier.batches);
     return NULL;

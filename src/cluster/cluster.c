@@ -105,9 +105,11 @@ enum varve_status cluster_new(const struct cluster_options *options, struct clus
         (struct grpc_tls_files){options->ca_file, options->cert_file, options->key_file};
     cluster->wait_ms = NODE_WAIT_MS_MIN;
     mutex_init(&cluster->mu.lock);
-    cond_init(&cluster->mu.proposer_wake);
+    for (size_t i = 0; i < LOG_LANES; i++)
+        cond_init(&cluster->mu.lanes[i].wake);
     cond_init(&cluster->mu.changed);
-    cluster->mu.queue = (struct queue){options->node_name, options->timeout_ms};
+    cluster->mu.queue =
+        (struct queue){options->node_name, options->timeout_ms, options->entry_bytes};
     cluster->mu.hashes = hashes;
     checkpoints_init(&cluster->checkpoints, options->data_dir, &cluster->options.log);
     *ret_cluster = cluster;
@@ -126,10 +128,9 @@ static void *timer_main(void *context)
         uint64_t now_ms = monotonic_ms();
         cluster->mu.stats.timeouts +=
             queue_expire(&cluster->mu.queue, now_ms, VARVE_NO_QUORUM, &finished);
-        if (finished.first != NULL)
-            cond_signal(&cluster->mu.proposer_wake);
+        node_wake_lane_locked(cluster);
         if (cluster_state(cluster) == CLUSTER_READY &&
-            now_ms > cluster->mu.applied.sent_ms + cluster->options.timeout_ms)
+            now_ms > cluster->mu.applied_sent_ms + cluster->options.timeout_ms)
             node_set_state_locked(cluster, CLUSTER_CUT_OFF);
         mutex_unlock(&cluster->mu.lock);
         requests_deliver(&finished);
@@ -142,22 +143,24 @@ static void start_thread(struct cluster *cluster, enum node_thread which)
     static const struct {
         void *(*main)(void *cluster);
         const char *name;
-    } threads[NODE_THREADS] = {[NODE_PROPOSER] = {proposer_main, "cluster-propose"},
-                               [NODE_APPLIER] = {applier_main, "cluster-apply"},
-                               [NODE_SYNCER] = {syncer_main, "cluster-sync"},
-                               [NODE_KEEPER] = {keeper_main, "cluster-keep"},
-                               [NODE_HEALER] = {healer_main, "cluster-heal"},
-                               [NODE_RESOLVER] = {resolver_main, "cluster-resolve"},
-                               [NODE_TIMER] = {timer_main, "cluster-timer"}};
+    } threads[NODE_LANE + 1] = {[NODE_PROPOSER] = {proposer_main, "cluster-propose"},
+                                [NODE_APPLIER] = {applier_main, "cluster-apply"},
+                                [NODE_SYNCER] = {syncer_main, "cluster-sync"},
+                                [NODE_KEEPER] = {keeper_main, "cluster-keep"},
+                                [NODE_HEALER] = {healer_main, "cluster-heal"},
+                                [NODE_RESOLVER] = {resolver_main, "cluster-resolve"},
+                                [NODE_TIMER] = {timer_main, "cluster-timer"},
+                                [NODE_LANE] = {lane_main, "cluster-propose"}};
+    const size_t kind = min_u64(which, NODE_LANE);
     if (cluster->thread_runs[which])
         return;
-    enum varve_status status = thread_start(&cluster->threads[which], threads[which].main, cluster);
+    enum varve_status status = thread_start(&cluster->threads[which], threads[kind].main, cluster);
     if (status != VARVE_OK) {
         node_end(cluster, status, "%s", status_reason(status));
         return;
     }
     cluster->thread_runs[which] = true;
-    pthread_setname_np(cluster->threads[which], threads[which].name);
+    pthread_setname_np(cluster->threads[which], threads[kind].name);
 }
 
 void cluster_join(struct cluster *cluster)
@@ -177,7 +180,8 @@ void cluster_free(struct cluster *cluster)
         return;
     checkpoints_deinit(&cluster->checkpoints);
     queue_deinit(&cluster->mu.queue);
-    cond_deinit(&cluster->mu.proposer_wake);
+    for (size_t i = 0; i < LOG_LANES; i++)
+        cond_deinit(&cluster->mu.lanes[i].wake);
     cond_deinit(&cluster->mu.changed);
     mutex_deinit(&cluster->mu.lock);
     free(cluster->mu.hashes);
@@ -346,9 +350,7 @@ void cluster_submit(struct cluster *cluster, struct varve_write_request *list)
         queue_add(&cluster->mu.queue, request, now_ms, &finished);
     }
 
-    /* While an entry is awaited, the proposer could not send the next one anyway. */
-    if (!queue_entry_is_awaited(&cluster->mu.queue))
-        cond_signal(&cluster->mu.proposer_wake);
+    node_wake_lane_locked(cluster);
     mutex_unlock(&cluster->mu.lock);
     requests_deliver(&finished);
 }

@@ -34,6 +34,7 @@ struct cluster_options {
     const char *peer_ca_file, *peer_token_file;
     uint64_t timeout_ms; /* how long a request waits for the log */
     uint64_t keep_bytes; /* how much log is kept for a node that is behind */
+    size_t entry_bytes;  /* of the batches in one entry; 64 to 256 KiB */
     bool shares_disk;    /* a member of etcd has its data on the disk of `data_dir` */
     struct log log;
     /* Called when cluster_state or cluster_end has changed, on any thread and with locks held. It
@@ -90,7 +91,7 @@ const char *cluster_why_no_puts(struct cluster *cluster);
 /*
  * VARVE_OK while the node continues. Otherwise it has stopped by itself, and `ret_error` says why:
  * VARVE_INVALID: its settings or its name do not fit the cluster. VARVE_CORRUPT, VARVE_UNSUPPORTED:
- * it cannot be sure that it has the same data as its peers. VARVE_HISTORY_GONE: it cannot go on
+ * it cannot be sure that it has the same data as its peers. VARVE_HISTORY_GONE: it cannot continue
  * with its store, and a peer has one; close the store, call fetch_discard_store, and start again.
  */
 MUST_CHECK enum varve_status cluster_end(struct cluster *cluster, struct varve_error *ret_error);

@@ -1,5 +1,5 @@
 /*
- * The thread that gives up a store which the node cannot go on with; "Fetching" in README.md has
+ * The thread that gives up a store which the node cannot continue with; "Fetching" in README.md has
  * the argument. It only decides: it ends the node, and the server then discards the store and
  * starts again. A peer may take minutes for its checkpoint, so the keeper cannot do this.
  */
@@ -70,7 +70,7 @@ static void note_fault(struct healer *healer, enum fault fault)
     if (fault == FAULT_NONE)
         healer->fault_number = healer->fault_revision = 0;
     else if (healer->fault_number == 0)
-        healer->fault_number = cluster->mu.queue.in_flight.number + 1;
+        healer->fault_number = cluster->mu.queue.last_number + 1;
     else if (healer->fault_revision == 0 && cluster->mu.committed.number >= healer->fault_number)
         healer->fault_revision = cluster->mu.committed.revision;
     if (fault != FAULT_NONE)

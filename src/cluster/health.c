@@ -13,8 +13,7 @@ static const char *why_stuck(enum varve_status failure)
                "two other nodes are ready";
     case VARVE_HISTORY_GONE:
         return "etcd has trimmed the entries that this node needs, and it waits for a peer's "
-               "store; "
-               "see that another node is ready";
+               "store; see that another node is ready";
     default:
         return "this node cannot apply the log, because it lacks memory or file descriptors; see "
                "its log file, and raise the limit";

@@ -196,7 +196,6 @@ static void check_room(struct keeper *keeper)
     cluster->mu.queue.refused_bytes = 0;
     const uint64_t allowance_bytes = room_own_allowance(&cluster->mu.room);
     const uint64_t room_bytes = cluster->mu.space.room_bytes;
-    cond_signal(&cluster->mu.proposer_wake); /* the allowance may have grown */
     mutex_unlock(&cluster->mu.lock);
     requests_deliver(&finished);
 

@@ -30,7 +30,8 @@ enum cluster_state cluster_state(struct cluster *cluster)
 static void announce_locked(struct cluster *cluster)
 {
     cond_broadcast(&cluster->mu.changed);
-    cond_signal(&cluster->mu.proposer_wake);
+    for (size_t i = 0; i < LOG_LANES; i++)
+        cond_signal(&cluster->mu.lanes[i].wake);
     if (cluster->options.changed != NULL)
         cluster->options.changed(cluster->options.context);
 }
@@ -44,6 +45,14 @@ void node_set_state_locked(struct cluster *cluster, enum cluster_state state)
               "node %s of cluster %s: %s", cluster->options.node_name, cluster->options.name,
               cluster_state_name(state));
     announce_locked(cluster);
+}
+
+void node_wake_lane_locked(struct cluster *cluster)
+{
+    const size_t lane = queue_next_lane(&cluster->mu.queue);
+    if (lane < LOG_LANES &&
+        queue_due_ms(&cluster->mu.queue, monotonic_ms()) < cluster->mu.lanes[lane].wakes_ms)
+        cond_signal(&cluster->mu.lanes[lane].wake);
 }
 
 bool node_sleep(struct cluster *cluster, uint64_t ms)

@@ -27,7 +27,8 @@ enum node_thread {
     NODE_HEALER,
     NODE_RESOLVER,
     NODE_TIMER,
-    NODE_THREADS
+    NODE_LANE, /* and the following ones: the lanes from 1 on */
+    NODE_THREADS = NODE_LANE + LOG_LANES - 1
 };
 
 /* Why a node refuses puts. */
@@ -49,13 +50,17 @@ struct cluster {
     _Atomic uint64_t member_index; /* only grows; modulo `member_count`, the member in use */
     _Atomic uint64_t wait_ms;      /* how long a member has for an entry */
     _Atomic uint64_t fetched_bytes;
-    atomic_bool reclaims; /* the keeper asks the syncer to have garbage removed */
+    atomic_size_t started_lanes; /* beside lane 0 */
+    atomic_bool reclaims;        /* the keeper asks the syncer to have garbage removed */
     struct checkpoints checkpoints;
 
     struct {
         struct mutex lock;
-        struct cond proposer_wake; /* there is something to send, or its entry is applied */
-        struct cond changed;       /* the state has changed, or the node stops */
+        struct {
+            struct cond wake;  /* there may be something to send */
+            uint64_t wakes_ms; /* when its thread wakes by itself; 0: it is not waiting */
+        } lanes[LOG_LANES];
+        struct cond changed; /* the state has changed, or the node stops */
         struct queue queue;
         struct varve_error end;
         uint64_t warned_ms;
@@ -69,12 +74,16 @@ struct cluster {
         uint64_t history;         /* of the store's log, or of the origin; 0: not known yet */
         uint64_t origin_revision; /* 0 until the origin has been checked */
         unsigned strays; /* a bit for each member found without that history since one had it */
-        struct {         /* this process's last entry that is known to be in the log */
+
+        unsigned timeouts;        /* members that have timed out since the last response */
+        uint64_t timed_out_index; /* the `member_index` of the last one, plus 1 */
+
+        uint64_t claim_revision; /* the first fence of all lanes */
+        /* This process's latest entry that is known to be in the log. */
+        struct {
             uint64_t number, revision, at_ms;
         } committed;
-        struct { /* its last entry that is applied */
-            uint64_t number, revision, sent_ms;
-        } applied;
+        uint64_t applied_sent_ms; /* when its newest applied entry was sent */
 
         struct node_clock clock;
 
@@ -99,6 +108,10 @@ static inline bool node_stops(struct cluster *cluster)
 }
 
 void node_set_state_locked(struct cluster *cluster, enum cluster_state state);
+
+/* Call it after a change of the queue. Wakes the lane whose turn it is, if it has work sooner than
+ * it would wake by itself. */
+void node_wake_lane_locked(struct cluster *cluster);
 
 /* Sets the queue's allowance and `refusal`, after the room or the size of the log has changed. */
 void node_admit_locked(struct cluster *cluster);
@@ -150,6 +163,7 @@ bool node_fetch(struct cluster *cluster, uint32_t *wait_ms, uint64_t *ret_bytes)
 
 /* The main functions of the threads; `cluster` is a struct cluster. */
 void *proposer_main(void *cluster);
+void *lane_main(void *cluster);
 void *applier_main(void *cluster);
 void *syncer_main(void *cluster);
 void *keeper_main(void *cluster);

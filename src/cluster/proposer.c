@@ -1,9 +1,10 @@
 /*
- * The thread that writes to the log:
+ * The threads that write to the log, one for each lane. That of lane 0 begins:
  * 1. It checks that etcd holds this store's cluster, or creates that.
  * 2. It claims the node's name, which fences the previous process.
- * 3. It sends one entry at a time, to one member after the other, until that is in the log, and
- *    waits until the node has applied it.
+ * Then each lane sends one entry at a time, to one member after the other, until that is in the
+ * log. The queue says when it is a lane's turn. Lane 0 also sends the heartbeats, and the node's
+ * record.
  */
 #include "base/minmax.h"
 #include "cluster/node.h"
@@ -15,17 +16,21 @@
 #define TIMEOUTS_BEFORE_DOUBLING 8u
 #define PROGRESS_MS 60000u /* a peer may take that long to make a checkpoint */
 #define WAIT_MS_MAX 4000u
+#define IDLE_MS 60000u /* after this, etcd or a router may have dropped a lane's connection */
 #define ORIGIN_POLL_MS 200u
 #define NO_MEMORY_PAUSE_MS 100u
 
 struct proposer {
     struct link link;
     struct cluster *cluster;
-    uint64_t fence;                 /* the revision of this node's record */
-    uint64_t number;                /* of the present entry */
-    uint64_t sent_ms;               /* when that was first sent */
-    unsigned timeouts;              /* since the last response */
-    uint64_t progress, progress_ms; /* grows as the node fetches and applies; when it last has */
+    size_t lane;
+    bool claims;
+    uint64_t fence;   /* the revision of the lane's record */
+    uint64_t number;  /* of the present entry */
+    uint64_t sent_ms; /* when that was first sent */
+    uint64_t used_ms; /* when the lane last needed its connection */
+    /* A figure that grows as the node fetches and applies, and when it last has. */
+    uint64_t progress, progress_ms;
     struct payload payload;
     struct buf list, entry, record; /* for encoding */
     struct log_nodes nodes;
@@ -156,6 +161,10 @@ static enum varve_status encode_record(struct proposer *proposer,
     record.format = LOG_FORMAT;
     record.boot = cluster->boot;
     record.number = proposer->number;
+    buf_clear(&proposer->record);
+    if (proposer->lane > 0)
+        return grpc_message_append(&proposer->record, &record.base);
+
     record.url = (char *)cluster->options.peer_url;
     if (cluster->options.resp != NULL)
         record.resp = (char *)cluster->options.resp;
@@ -176,7 +185,6 @@ static enum varve_status encode_record(struct proposer *proposer,
     record.refused_bytes = cluster->mu.space.refused_bytes;
     mutex_unlock(&cluster->mu.lock);
 
-    buf_clear(&proposer->record);
     return grpc_message_append(&proposer->record, &record.base);
 }
 
@@ -187,7 +195,7 @@ static enum varve_status encode_entry(struct proposer *proposer,
 
     /* Batches for which nobody waits any more stay out of further copies of the entry. */
     mutex_lock(&cluster->mu.lock);
-    size_t count = cluster->mu.queue.in_flight.write_count == 0
+    size_t count = cluster->mu.queue.lanes[proposer->lane].write_count == 0
                        ? 0
                        : proposer->payload.batches.size / sizeof(Record__Batch);
     mutex_unlock(&cluster->mu.lock);
@@ -209,14 +217,13 @@ static enum varve_status encode_entry(struct proposer *proposer,
     entry.batches = (Record__Batch **)(void *)proposer->list.data;
     entry.n_batches = count;
     if (proposer->payload.part.size > 0)
-        entry.parts_bytes =
-            proposer->payload.part_index * LOG_ENTRY_BYTES + proposer->payload.part.size;
+        entry.parts = &proposer->payload.parts;
 
     buf_clear(&proposer->entry);
     return status == VARVE_OK ? grpc_message_append(&proposer->entry, &entry.base) : status;
 }
 
-/* Encodes the entry and the node's record, as of now. */
+/* Encodes the entry and the lane's record, as of now. */
 static enum varve_status encode(struct proposer *proposer)
 {
     struct varve_db *db = atomic_load(&proposer->cluster->db);
@@ -229,19 +236,46 @@ static enum varve_status encode(struct proposer *proposer)
     return VARVE_OK;
 }
 
-/* If all members keep timing out, they are slow rather than gone, and get more time. */
-static void attempt_failed(struct proposer *proposer, enum varve_status status)
+static void double_wait(struct cluster *cluster, uint64_t wait_ms)
+{
+    atomic_store(&cluster->wait_ms, min_u64(2 * wait_ms, WAIT_MS_MAX));
+}
+
+/* `wait_ms` is what the attempt had. */
+static void attempt_failed(struct proposer *proposer, enum varve_status status, uint64_t wait_ms)
 {
     struct cluster *cluster = proposer->cluster;
-    _Atomic uint64_t *wait_ms = &cluster->wait_ms;
     mutex_lock(&cluster->mu.lock);
+    queue_failed(&cluster->mu.queue);
     cluster->mu.is_resending = true;
-    cluster->mu.is_etcd_full = log_is_over_quota(&proposer->link.channel);
-    mutex_unlock(&cluster->mu.lock);
+    if (status != VARVE_CANCELLED)
+        cluster->mu.is_etcd_full = log_is_over_quota(&proposer->link.channel);
 
+    /* If all members keep timing out, they are slow rather than gone, and get more time. Lanes that
+     * time out together count once. */
+    const bool is_first = proposer->link.member_index + 1 != cluster->mu.timed_out_index;
+    if (status == VARVE_BUSY && is_first) {
+        cluster->mu.timed_out_index = proposer->link.member_index + 1;
+        if (++cluster->mu.timeouts >= TIMEOUTS_BEFORE_DOUBLING)
+            double_wait(cluster, wait_ms);
+    }
+    mutex_unlock(&cluster->mu.lock);
     link_failed(&proposer->link, status);
-    if (status == VARVE_BUSY && ++proposer->timeouts >= TIMEOUTS_BEFORE_DOUBLING)
-        atomic_store(wait_ms, min_u64(2 * atomic_load(wait_ms), WAIT_MS_MAX));
+}
+
+/* The wait follows the distance, which only an entry shows that has queued behind no other. */
+static void attempt_succeeded(struct proposer *proposer, uint64_t took_ms, uint64_t wait_ms)
+{
+    struct cluster *cluster = proposer->cluster;
+    proposer->link.failures = 0;
+    mutex_lock(&cluster->mu.lock);
+    cluster->mu.timeouts = 0;
+    queue_responded(&cluster->mu.queue, proposer->lane, took_ms, wait_ms);
+    if (took_ms > wait_ms / 4 && cluster->mu.queue.lanes[proposer->lane].is_alone)
+        double_wait(cluster, wait_ms);
+    else if (took_ms < wait_ms / 8)
+        atomic_store(&cluster->wait_ms, max_u64(wait_ms / 2, NODE_WAIT_MS_MIN));
+    mutex_unlock(&cluster->mu.lock);
 }
 
 /* A failed attempt may have taken effect. It has if the node has applied the entry. */
@@ -249,12 +283,27 @@ static bool find_applied(struct proposer *proposer, struct log_fence *ret_fence)
 {
     struct cluster *cluster = proposer->cluster;
     mutex_lock(&cluster->mu.lock);
-    bool is_applied = cluster->mu.applied.number == proposer->number;
-    *ret_fence = (struct log_fence){cluster->mu.applied.revision, .is_new = true};
-    if (!is_applied)
+    const uint64_t revision = cluster->mu.queue.lanes[proposer->lane].applied_revision;
+    if (revision == 0)
         cluster->mu.stats.resends++;
     mutex_unlock(&cluster->mu.lock);
-    return is_applied;
+    *ret_fence = (struct log_fence){revision, .is_new = true};
+    return revision != 0;
+}
+
+static struct log_proposal proposal_of(const struct proposer *proposer)
+{
+    const struct payload *payload = &proposer->payload;
+    return (struct log_proposal){.node = proposer->cluster->options.node_name,
+                                 .lane = proposer->lane,
+                                 .fence = proposer->fence,
+                                 .entry = buf_slice(&proposer->entry),
+                                 .record = buf_slice(&proposer->record),
+                                 .claims = proposer->claims,
+                                 .part = payload->part,
+                                 .part_id = payload->parts.id,
+                                 .part_index = payload->part_index,
+                                 .dropped_id = payload->dropped_id};
 }
 
 /* Sends the present entry until a member says what has become of it. False: the node stops. */
@@ -263,120 +312,52 @@ static bool send_entry(struct proposer *proposer, struct log_fence *ret_fence)
     struct cluster *cluster = proposer->cluster;
     struct link *link = &proposer->link;
     while (!node_stops(cluster)) {
-        uint64_t wait_ms = atomic_load(&cluster->wait_ms), began_ms = monotonic_ms();
+        const uint64_t wait_ms = atomic_load(&cluster->wait_ms);
         enum varve_status status = link_connect(link, wait_ms);
         if (status == VARVE_OK)
             status = encode(proposer);
-        const struct log_proposal proposal = {.node = cluster->options.node_name,
-                                              .fence = proposer->fence,
-                                              .entry = buf_slice(&proposer->entry),
-                                              .record = buf_slice(&proposer->record),
-                                              .part = buf_slice(&proposer->payload.part),
-                                              .part_index = proposer->payload.part_index,
-                                              .drops_parts = proposer->payload.drops_parts};
+
+        const struct log_proposal proposal = proposal_of(proposer);
+        const uint64_t began_ms = monotonic_ms();
         if (status == VARVE_OK)
-            status = log_propose(&link->channel, &proposal, monotonic_ms() + wait_ms, ret_fence);
+            status = log_propose(&link->channel, &proposal, began_ms + wait_ms, ret_fence);
         if (status == VARVE_OK) {
-            link->failures = proposer->timeouts = 0;
-            if (monotonic_ms() - began_ms < wait_ms / 4)
-                atomic_store(&cluster->wait_ms, max_u64(wait_ms / 2, NODE_WAIT_MS_MIN));
+            attempt_succeeded(proposer, monotonic_ms() - began_ms, wait_ms);
             return true;
         }
-        attempt_failed(proposer, status);
+
+        attempt_failed(proposer, status, wait_ms);
         if (find_applied(proposer, ret_fence))
             return true;
     }
     return false;
 }
 
-/* Starts the next entry with what waits for it. False: the node stops. */
-static bool take_entry(struct proposer *proposer)
+/* When lane 0 sends an entry even without requests. One that is not applied in time holds up only
+ * its requests, so that the other nodes still learn how this one is. */
+static uint64_t heartbeat_due_ms_locked(const struct proposer *proposer, uint64_t now_ms)
 {
     struct cluster *cluster = proposer->cluster;
-    for (;;) {
-        /* Requests count as sent once they are taken, so they stay queued until a member is
-         * reached: if none is, their clients learn that nothing was written. */
-        enum varve_status status = link_connect(&proposer->link, atomic_load(&cluster->wait_ms));
-        if (status == VARVE_OK) {
-            mutex_lock(&cluster->mu.lock);
-            proposer->sent_ms = monotonic_ms();
-            status = queue_take(&cluster->mu.queue, proposer->number + 1, proposer->sent_ms,
-                                &proposer->payload);
-            if (status == VARVE_OK)
-                clock_note_sent(&cluster->mu.clock, ++proposer->number, proposer->sent_ms);
-            mutex_unlock(&cluster->mu.lock);
-            if (status == VARVE_OK || !node_sleep(cluster, NO_MEMORY_PAUSE_MS))
-                return status == VARVE_OK;
-            continue;
-        }
-        attempt_failed(proposer, status);
-        if (node_stops(cluster))
-            return false;
-    }
-}
-
-static bool has_taken_effect(const struct proposer *proposer, const struct log_fence *fence)
-{
-    return fence->is_new || (fence->revision != 0 && fence->boot == proposer->cluster->boot &&
-                             fence->number == proposer->number);
-}
-
-static void note_committed(struct proposer *proposer, uint64_t revision)
-{
-    struct cluster *cluster = proposer->cluster;
-    proposer->fence = revision;
-    mutex_lock(&cluster->mu.lock);
-    cluster->mu.committed.number = proposer->number;
-    cluster->mu.committed.revision = revision;
-    cluster->mu.committed.at_ms = monotonic_ms();
-    cluster->mu.is_resending = cluster->mu.is_etcd_full = false;
-    cluster->mu.stats.entries_proposed++;
-    mutex_unlock(&cluster->mu.lock);
-}
-
-static bool claim(struct proposer *proposer)
-{
-    struct cluster *cluster = proposer->cluster;
-    struct varve_db *db = atomic_load(&cluster->db);
-    struct varve_position position = {0};
-    struct log_fence fence = {.revision = proposer->fence};
-    if (db != NULL)
-        varve_replica_position(db, &position, NULL);
-    do { /* an entry of the previous process may still arrive, and move the fence */
-        proposer->fence = fence.revision;
-        if (!take_entry(proposer))
-            return false;
-        proposer->payload.drops_parts = true;
-        if (!send_entry(proposer, &fence))
-            return false;
-    } while (!has_taken_effect(proposer, &fence));
-    if (fence.revision <= position.log_revision) {
-        node_end(cluster, VARVE_CORRUPT,
-                 "etcd is at revision %" PRIu64 ", but this store has applied revision %" PRIu64
-                 "; was etcd restored from a snapshot?",
-                 fence.revision, position.log_revision);
-        return false;
-    }
-    note_committed(proposer, fence.revision);
-    mutex_lock(&cluster->mu.lock);
-    node_set_state_locked(cluster, db != NULL ? CLUSTER_CATCHING_UP : CLUSTER_FETCHING);
-    mutex_unlock(&cluster->mu.lock);
-    return true;
-}
-
-/* When the next entry is due. An entry that is not applied in time holds up only its requests, so
- * that the others still learn how this node is. */
-static uint64_t due_ms_locked(struct proposer *proposer, uint64_t now_ms)
-{
-    struct cluster *cluster = proposer->cluster;
-    uint64_t heartbeat_ms = min_u64(HEARTBEAT_MS, cluster->options.timeout_ms / 3);
-    if (queue_entry_is_awaited(&cluster->mu.queue))
-        return now_ms + heartbeat_ms; /* the applier or the timer wakes the proposer */
-    if (cluster->mu.applied.number != proposer->number)
+    const struct lane *lane = &cluster->mu.queue.lanes[0];
+    const uint64_t heartbeat_ms = min_u64(HEARTBEAT_MS, cluster->options.timeout_ms / 3);
+    if (lane_is_awaited(lane))
+        return now_ms + heartbeat_ms; /* look again then */
+    if (lane->applied_revision == 0)
         return proposer->sent_ms + HEARTBEAT_MS;
     if (cluster_state(cluster) != CLUSTER_READY)
         return cluster->mu.clock.knows_time ? now_ms : proposer->sent_ms + STARTING_HEARTBEAT_MS;
-    return min_u64(proposer->sent_ms + heartbeat_ms, queue_due_ms(&cluster->mu.queue, now_ms));
+    return proposer->sent_ms + heartbeat_ms;
+}
+
+static uint64_t due_ms_locked(const struct proposer *proposer, uint64_t now_ms)
+{
+    const struct queue *queue = &proposer->cluster->mu.queue;
+    if (proposer->claims)
+        return now_ms;
+    const uint64_t due_ms =
+        proposer->lane == 0 ? heartbeat_due_ms_locked(proposer, now_ms) : now_ms + IDLE_MS;
+    return queue_next_lane(queue) == proposer->lane ? min_u64(due_ms, queue_due_ms(queue, now_ms))
+                                                    : due_ms;
 }
 
 static bool wait_until_due(struct proposer *proposer)
@@ -388,10 +369,121 @@ static bool wait_until_due(struct proposer *proposer)
         const uint64_t due_ms = due_ms_locked(proposer, now_ms);
         if (due_ms <= now_ms)
             break;
-        cond_wait_for(&cluster->mu.proposer_wake, &cluster->mu.lock, due_ms - now_ms);
+        cluster->mu.lanes[proposer->lane].wakes_ms = due_ms;
+        cond_wait_for(&cluster->mu.lanes[proposer->lane].wake, &cluster->mu.lock, due_ms - now_ms);
     }
+    cluster->mu.lanes[proposer->lane].wakes_ms = 0;
     mutex_unlock(&cluster->mu.lock);
     return !node_stops(cluster);
+}
+
+/* VARVE_END: another lane has taken the requests meanwhile. VARVE_NO_MEMORY. */
+static enum varve_status take_if_due(struct proposer *proposer)
+{
+    struct cluster *cluster = proposer->cluster;
+    struct queue *queue = &cluster->mu.queue;
+    mutex_lock(&cluster->mu.lock);
+    const uint64_t now_ms = monotonic_ms();
+    const enum varve_status status =
+        due_ms_locked(proposer, now_ms) <= now_ms
+            ? queue_take(queue, proposer->lane, now_ms, &proposer->payload)
+            : VARVE_END;
+    if (status == VARVE_OK) {
+        proposer->number = queue->last_number;
+        proposer->sent_ms = now_ms;
+        proposer->fence = max_u64(proposer->fence, cluster->mu.claim_revision);
+        clock_note_sent(&cluster->mu.clock, proposer->number, now_ms);
+        node_wake_lane_locked(cluster);
+    }
+    mutex_unlock(&cluster->mu.lock);
+    return status;
+}
+
+/* Waits for the lane's turn, and starts its next entry. False: the node stops. */
+static bool take_entry(struct proposer *proposer)
+{
+    struct cluster *cluster = proposer->cluster;
+    while (wait_until_due(proposer)) {
+        const uint64_t now_ms = monotonic_ms();
+        if (now_ms > proposer->used_ms + IDLE_MS)
+            grpc_close(&proposer->link.channel);
+        proposer->used_ms = now_ms;
+
+        /* Requests count as sent once they are taken, so they stay queued until a member is
+         * reached: if none is, their clients learn that nothing was written. */
+        const uint64_t wait_ms = atomic_load(&cluster->wait_ms);
+        enum varve_status status = link_connect(&proposer->link, wait_ms);
+        if (status != VARVE_OK) {
+            attempt_failed(proposer, status, wait_ms);
+            continue;
+        }
+
+        status = take_if_due(proposer);
+        if (status == VARVE_OK)
+            return true;
+        if (status == VARVE_NO_MEMORY)
+            node_sleep(cluster, NO_MEMORY_PAUSE_MS);
+    }
+    return false;
+}
+
+static bool has_taken_effect(const struct proposer *proposer, const struct log_fence *fence)
+{
+    return fence->is_new || (fence->revision != 0 && fence->boot == proposer->cluster->boot &&
+                             fence->number == proposer->number);
+}
+
+/* Frees the lane. `revision` is that of its entry, or 0 if that can never get into the log. */
+static void note_settled(struct proposer *proposer, uint64_t revision)
+{
+    struct cluster *cluster = proposer->cluster;
+    mutex_lock(&cluster->mu.lock);
+    if (revision > cluster->mu.committed.revision) {
+        cluster->mu.committed.number = proposer->number;
+        cluster->mu.committed.revision = revision;
+        cluster->mu.committed.at_ms = monotonic_ms();
+    }
+    if (revision != 0)
+        cluster->mu.stats.entries_proposed++;
+    cluster->mu.is_resending = cluster->mu.is_etcd_full = false;
+
+    queue_settled(&cluster->mu.queue, proposer->lane);
+    node_wake_lane_locked(cluster);
+    mutex_unlock(&cluster->mu.lock);
+}
+
+static bool claim(struct proposer *proposer)
+{
+    struct cluster *cluster = proposer->cluster;
+    struct varve_db *db = atomic_load(&cluster->db);
+    struct varve_position position = {0};
+    if (db != NULL)
+        varve_replica_position(db, &position, NULL);
+
+    /* An entry of the previous process may still arrive, and move the fence. */
+    proposer->claims = true;
+    while (proposer->claims) {
+        struct log_fence fence;
+        if (!take_entry(proposer) || !send_entry(proposer, &fence))
+            return false;
+        proposer->fence = fence.revision;
+        proposer->claims = !has_taken_effect(proposer, &fence);
+        note_settled(proposer, proposer->claims ? 0 : fence.revision);
+    }
+
+    if (proposer->fence <= position.log_revision) {
+        node_end(cluster, VARVE_CORRUPT,
+                 "etcd is at revision %" PRIu64 ", but this store has applied revision %" PRIu64
+                 "; was etcd restored from a snapshot?",
+                 proposer->fence, position.log_revision);
+        return false;
+    }
+
+    mutex_lock(&cluster->mu.lock);
+    cluster->mu.claim_revision = proposer->fence;
+    node_set_state_locked(cluster, db != NULL ? CLUSTER_CATCHING_UP : CLUSTER_FETCHING);
+    mutex_unlock(&cluster->mu.lock);
+    return true;
 }
 
 static void propose(struct proposer *proposer)
@@ -399,29 +491,47 @@ static void propose(struct proposer *proposer)
     struct cluster *cluster = proposer->cluster;
     const char *name = cluster->options.node_name;
     struct log_fence fence;
-    while (wait_until_due(proposer) && take_entry(proposer) && send_entry(proposer, &fence)) {
-        if (has_taken_effect(proposer, &fence) && fence.revision > proposer->fence)
-            note_committed(proposer, fence.revision);
-        else if (fence.revision == 0)
+    while (take_entry(proposer) && send_entry(proposer, &fence)) {
+        if (has_taken_effect(proposer, &fence) && fence.revision > proposer->fence) {
+            proposer->fence = fence.revision;
+            note_settled(proposer, fence.revision);
+        } else if (fence.revision == 0) {
             node_end(cluster, VARVE_INVALID, "the cluster has forgotten the node %s", name);
-        else if (!fence.is_new && fence.boot != cluster->boot && fence.revision > proposer->fence)
+        } else if (!fence.is_new && fence.boot != cluster->boot &&
+                   fence.revision > proposer->fence) {
             node_end(cluster, VARVE_INVALID, "another process has claimed the node_name %s", name);
-        else
+        } else {
             node_end(cluster, VARVE_CORRUPT, "etcd has lost entries that it had confirmed");
+        }
     }
 }
 
-void *proposer_main(void *cluster)
+static void run_lane(struct cluster *cluster, size_t lane)
 {
-    struct proposer proposer = {.cluster = cluster};
+    struct proposer proposer = {.cluster = cluster, .lane = lane};
     link_init(&proposer.link, cluster);
-    if (check_origin(&proposer) == VARVE_OK && find_fence(&proposer) == VARVE_OK &&
-        claim(&proposer))
+
+    /* The other lanes send only requests, and a node takes none before its claim. */
+    if (lane > 0 || (check_origin(&proposer) == VARVE_OK && find_fence(&proposer) == VARVE_OK &&
+                     claim(&proposer)))
         propose(&proposer);
+
     grpc_close(&proposer.link.channel);
     payload_deinit(&proposer.payload);
     buf_deinit(&proposer.list);
     buf_deinit(&proposer.entry);
     buf_deinit(&proposer.record);
+}
+
+void *proposer_main(void *cluster)
+{
+    run_lane(cluster, 0);
+    return NULL;
+}
+
+void *lane_main(void *context)
+{
+    struct cluster *cluster = context;
+    run_lane(cluster, atomic_fetch_add(&cluster->started_lanes, 1) + 1);
     return NULL;
 }

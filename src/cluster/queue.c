@@ -1,8 +1,7 @@
 /*
- * An entry takes all waiting barriers, and writes in their order up to LOG_ENTRY_BYTES. Two kinds
- * of writes let others pass: a large batch, which travels in parts beside the entries, and a batch
- * that gives way to a contender. Waiting writes are concurrent, so any order of them is
- * linearizable.
+ * An entry takes all waiting barriers, a part or the end of a large batch, and the writes that fit,
+ * in their order. A write lets others pass if it does not fit the entry or the allowance, or gives
+ * way to a contender. Waiting writes are concurrent, so any order of them is linearizable.
  */
 #include "cluster/queue.h"
 
@@ -13,7 +12,9 @@
 #include "base/slice.h"
 
 #define BATCH_OVERHEAD_BYTES 16u /* at least what an entry adds to a batch */
-#define BATCHES_MAX (LOG_ENTRY_BYTES / BATCH_OVERHEAD_BYTES + 1)
+#define BATCHES_MAX 4096u
+#define PASSED_MAX 256u      /* bounds the search for writes that still fit */
+#define SLOW_RESPONSE_MS 10u /* beyond twice the fastest */
 
 /* The queue's data in the reserved words of a request. */
 struct waiting {
@@ -65,18 +66,27 @@ void payload_deinit(struct payload *payload)
 {
     buf_deinit(&payload->batches);
     buf_deinit(&payload->bytes);
-    buf_deinit(&payload->part);
 }
 
 void queue_deinit(struct queue *queue)
 {
-    assert(!queue_entry_is_awaited(queue) && queue->writes.first == NULL);
-    buf_deinit(&queue->in_flight.writes);
+    assert(queue->writes.first == NULL);
+    for (struct lane *lane = queue->lanes; lane < queue->lanes + LOG_LANES; lane++) {
+        assert(!lane_is_awaited(lane));
+        buf_deinit(&lane->writes);
+    }
 }
+
+/* Adding */
 
 void queue_prepare(struct varve_write_request *request, const struct varve_proposal *proposal)
 {
     waiting_of(request)->proposal = *proposal;
+}
+
+static struct varve_slice bytes_of(struct varve_write_request *request)
+{
+    return waiting_of(request)->proposal.bytes;
 }
 
 static uint64_t put_bytes_of(struct varve_write_request *request)
@@ -97,22 +107,49 @@ static void refuse(struct queue *queue, struct varve_write_request *request,
     requests_finish(finished, request, status_raise(VARVE_NO_SPACE));
 }
 
+static void add_write(struct queue *queue, struct varve_write_request *request,
+                      struct requests *finished)
+{
+    if (exceeds_allowance(queue, request)) {
+        refuse(queue, request, finished);
+    } else if (bytes_of(request).size > queue->entry_bytes) {
+        push(&queue->large, request);
+    } else {
+        push(&queue->writes, request);
+        queue->writes_bytes += bytes_of(request).size;
+    }
+}
+
 void queue_add(struct queue *queue, struct varve_write_request *request, uint64_t now_ms,
                struct requests *finished)
 {
     waiting_of(request)->until_ms = now_ms + queue->timeout_ms;
-    if (request->batch == NULL) {
+    if (request->batch == NULL)
         push(&queue->barriers, request);
-    } else if (exceeds_allowance(queue, request)) {
-        refuse(queue, request, finished);
-    } else if (waiting_of(request)->proposal.bytes.size <= LOG_ENTRY_BYTES) {
-        push(&queue->writes, request);
-    } else {
-        if (queue->large.requests.first == NULL)
-            queue->large.until_ms = now_ms + queue->timeout_ms;
-        push(&queue->large.requests, request);
+    else
+        add_write(queue, request, finished);
+}
+
+void queue_refuse_puts(struct queue *queue, struct requests *finished)
+{
+    struct requests lists[] = {queue->writes, queue->large};
+    queue->writes = queue->large = (struct requests){0};
+    queue->writes_bytes = 0;
+    for (size_t i = 0; i < ARRAY_COUNT(lists); i++) {
+        while (lists[i].first != NULL)
+            add_write(queue, pop(&lists[i]), finished);
+    }
+
+    for (size_t i = 0; i < QUEUE_UPLOADS_MAX; i++) {
+        struct upload *upload = &queue->uploads[i];
+        if (upload->request != NULL && exceeds_allowance(queue, upload->request)) {
+            refuse(queue, upload->request, finished);
+            upload->request = NULL;
+        }
     }
 }
+
+/* What may go */
 
 /* All nodes rank batches alike, so two nodes never give way to each other. */
 static bool ranks_above(uint32_t conflicts, const char *node, uint32_t other_conflicts,
@@ -133,10 +170,22 @@ static bool gives_way(const struct queue *queue, struct varve_write_request *req
                                              request->tries - 1, queue->node);
 }
 
-static bool fits_allowance(const struct queue *queue, struct varve_write_request *request)
+/* What is left of the allowance. */
+static uint64_t spare_bytes(const struct queue *queue)
 {
-    const uint64_t bytes = put_bytes_of(request);
-    return bytes == 0 || queue->in_flight.put_bytes + bytes <= queue->allowance_bytes;
+    uint64_t in_flight_bytes = 0;
+    for (size_t i = 0; i < LOG_LANES; i++)
+        in_flight_bytes += queue->lanes[i].put_bytes;
+    return left_of(queue->allowance_bytes, in_flight_bytes);
+}
+
+static bool is_in_doubt(const struct queue *queue)
+{
+    for (size_t i = 0; i < LOG_LANES; i++) {
+        if (queue->lanes[i].is_in_doubt)
+            return true;
+    }
+    return false;
 }
 
 /* When writes may be taken: `now_ms`, or in a queue that is slowed, the start of the next period.
@@ -148,138 +197,306 @@ static uint64_t writes_due_ms(const struct queue *queue, uint64_t now_ms)
     return pauses ? now_ms - into_ms + QUEUE_SLOW_PERIOD_MS : now_ms;
 }
 
-uint64_t queue_due_ms(const struct queue *queue, uint64_t now_ms)
+/* How many of an upload's first parts are known to be in etcd. */
+static size_t settled_parts(const struct queue *queue, const struct upload *upload)
 {
-    if (queue->barriers.first != NULL)
-        return now_ms;
-    struct varve_write_request *large = queue->large.requests.first;
-    if (large != NULL && !exceeds_allowance(queue, large))
-        return writes_due_ms(queue, now_ms);
+    size_t count = upload->taken_parts;
+    for (const struct lane *lane = queue->lanes; lane < queue->lanes + LOG_LANES; lane++) {
+        if (lane->is_unsettled && lane->part_id == upload->id)
+            count = min_u64(count, lane->part_index);
+    }
+    return count;
+}
 
+/* The place of the upload that the next entry would work on; QUEUE_UPLOADS_MAX: none. That is one
+ * which can end, else the one that has parts left, else a free place for the next large batch. */
+static size_t next_upload(const struct queue *queue)
+{
+    size_t unfinished = QUEUE_UPLOADS_MAX, free = QUEUE_UPLOADS_MAX;
+    for (size_t i = 0; i < QUEUE_UPLOADS_MAX; i++) {
+        const struct upload *upload = &queue->uploads[i];
+        if (upload->id == 0)
+            free = i;
+        if (upload->request == NULL)
+            continue;
+
+        if (upload->taken_parts < upload->part_count)
+            unfinished = i;
+        else if (settled_parts(queue, upload) == upload->part_count &&
+                 put_bytes_of(upload->request) <= spare_bytes(queue))
+            return i;
+    }
+    return unfinished == QUEUE_UPLOADS_MAX && queue->large.first != NULL ? free : unfinished;
+}
+
+static bool lane_is_busy(const struct lane *lane)
+{
+    return lane->is_unsettled || lane->is_unapplied || lane_is_awaited(lane);
+}
+
+size_t queue_next_lane(const struct queue *queue)
+{
+    for (size_t i = 0; i <= queue->last_open_lane; i++) {
+        if (!lane_is_busy(&queue->lanes[i]))
+            return i;
+    }
+    return LOG_LANES;
+}
+
+/* When one of the writes that fit an entry may go; UINT64_MAX: not by waiting alone. */
+static uint64_t small_writes_due_ms(const struct queue *queue, uint64_t now_ms)
+{
+    const uint64_t spare = spare_bytes(queue);
     uint64_t due_ms = UINT64_MAX;
     for (struct varve_write_request *r = queue->writes.first; r != NULL; r = r->next) {
         if (gives_way(queue, r, now_ms))
             due_ms = queue->contender.until_ms;
-        else if (!exceeds_allowance(queue, r))
+        else if (put_bytes_of(r) <= spare)
             return writes_due_ms(queue, now_ms);
     }
     return due_ms;
 }
 
-static struct varve_write_request **in_flight_writes(struct queue *queue, size_t *ret_count)
+uint64_t queue_due_ms(const struct queue *queue, uint64_t now_ms)
 {
-    *ret_count = queue->in_flight.writes.size / sizeof(struct varve_write_request *);
-    return (struct varve_write_request **)(void *)queue->in_flight.writes.data;
+    const size_t lane = queue_next_lane(queue);
+    if (lane == LOG_LANES || is_in_doubt(queue))
+        return UINT64_MAX;
+
+    uint64_t due_ms = queue->barriers.first != NULL ? now_ms : small_writes_due_ms(queue, now_ms);
+
+    /* Beside another entry, one that is not full gathers requests for a moment. */
+    if (lane > 0 && queue->writes_bytes < queue->entry_bytes)
+        due_ms = max_u64(due_ms, queue->taken_ms + QUEUE_GATHER_MS);
+
+    if (next_upload(queue) < QUEUE_UPLOADS_MAX)
+        due_ms = min_u64(due_ms, writes_due_ms(queue, now_ms));
+    return due_ms;
 }
 
-/* Adds a write to the in-flight entry, and returns its place there. queue_take has reserved both.
- */
-static Record__Batch *add_to_entry(struct queue *queue, struct payload *payload,
-                                   struct varve_write_request *request)
+/* Taking */
+
+/* An entry that is being filled. queue_take has reserved all its memory. */
+struct filling {
+    struct queue *queue;
+    struct lane *lane;
+    struct payload *payload;
+    size_t used_bytes, unpacked_bytes;
+    bool is_closed; /* no further batch may follow */
+};
+
+static struct varve_write_request **writes_of(struct lane *lane, size_t *ret_count)
 {
-    Record__Batch *batch = (Record__Batch *)(void *)(payload->batches.data + payload->batches.size);
-    payload->batches.size += sizeof *batch;
+    *ret_count = lane->writes.size / sizeof(struct varve_write_request *);
+    return (struct varve_write_request **)(void *)lane->writes.data;
+}
+
+static struct varve_slice copy_bytes(struct filling *entry, struct varve_slice bytes)
+{
+    struct buf *to = &entry->payload->bytes;
+    const struct varve_slice copy = varve_slice_of(to->data + to->size, bytes.size);
+    slice_copy(to->data + to->size, bytes);
+    to->size += bytes.size;
+    entry->used_bytes += bytes.size + BATCH_OVERHEAD_BYTES;
+    return copy;
+}
+
+/* Adds a write to the entry. `bytes` are those of its batch that are not in parts. */
+static Record__Batch *add_batch(struct filling *entry, struct varve_write_request *request,
+                                struct varve_slice bytes)
+{
+    const struct varve_proposal *proposal = &waiting_of(request)->proposal;
+    struct buf *batches = &entry->payload->batches;
+    Record__Batch *batch = (Record__Batch *)(void *)(batches->data + batches->size);
+    batches->size += sizeof *batch;
     record__batch__init(batch);
     batch->tries = request->tries;
+    batch->encoded.len = bytes.size;
+    batch->encoded.data = (uint8_t *)copy_bytes(entry, bytes).data;
+
+    struct lane *lane = entry->lane;
     size_t count = 0;
-    in_flight_writes(queue, &count)[queue->in_flight.write_count++] = request;
-    queue->in_flight.writes.size += sizeof request;
-    queue->in_flight.put_bytes += put_bytes_of(request);
+    writes_of(lane, &count)[lane->write_count++] = request;
+    lane->writes.size += sizeof request;
+    lane->put_bytes += put_bytes_of(request);
+
+    entry->unpacked_bytes += proposal->unpacked_bytes;
+    entry->is_closed = proposal->ends_entry || lane->write_count == BATCHES_MAX;
     return batch;
 }
 
-static struct varve_write_request *large_pop(struct queue *queue)
+/* Takes the next part of a large batch, or the rest of it once etcd has all its parts. */
+static void take_upload(struct filling *entry, struct upload *upload, uint64_t now_ms)
 {
-    queue->large.has_left_parts |= queue->large.sent_bytes > 0;
-    queue->large.sent_bytes = 0;
-    queue->large.hash = 0;
-    return pop(&queue->large.requests);
-}
-
-/* Takes the next part of the first large batch, or the batch itself once etcd has all its parts.
- * Returns true if that ends the entry. */
-static bool take_large(struct queue *queue, uint64_t now_ms, struct payload *payload)
-{
-    struct waiting *waiting = waiting_of(queue->large.requests.first);
-    struct varve_slice rest = slice_skip(waiting->proposal.bytes, queue->large.sent_bytes);
-    queue->large.until_ms = waiting->until_ms = now_ms + queue->timeout_ms;
-    if (rest.size == 0) {
-        Record__Batch *batch = add_to_entry(queue, payload, queue->large.requests.first);
-        batch->parts_bytes = queue->large.sent_bytes;
-        batch->parts_hash = queue->large.hash;
-        large_pop(queue);
-        return waiting->proposal.ends_entry;
+    struct queue *queue = entry->queue;
+    struct payload *payload = entry->payload;
+    const size_t part_bytes = queue->entry_bytes - queue->entry_bytes / 8;
+    if (upload->id == 0) {
+        *upload = (struct upload){.id = entry->lane->number, .request = pop(&queue->large)};
+        upload->part_count = (bytes_of(upload->request).size - 1) / part_bytes;
     }
-    rest.size = payload->part.size = min_u64(rest.size, LOG_ENTRY_BYTES);
-    slice_copy(payload->part.data, rest);
-    payload->part_index = queue->large.sent_bytes / LOG_ENTRY_BYTES;
-    queue->large.hash = log_hash_part(queue->large.hash, rest);
-    queue->large.sent_bytes += rest.size;
-    return false;
-}
+    queue->upload_ms = now_ms;
 
-static void take_writes(struct queue *queue, uint64_t now_ms, struct payload *payload)
-{
-    struct requests held = {0};
-    bool is_full = false;
-    for (size_t used = 0, unpacked = 0; !is_full && queue->writes.first != NULL;) {
-        const struct varve_proposal *proposal = &waiting_of(queue->writes.first)->proposal;
-        if (gives_way(queue, queue->writes.first, now_ms) ||
-            !fits_allowance(queue, queue->writes.first)) {
-            push(&held, pop(&queue->writes));
-            continue;
-        }
-        if (used + proposal->bytes.size > LOG_ENTRY_BYTES ||
-            (used > 0 && unpacked + proposal->unpacked_bytes > QUEUE_UNPACKED_BYTES_MAX) ||
-            (proposal->begins_entry && payload->batches.size > 0))
-            break;
-        unpacked += proposal->unpacked_bytes;
-        uint8_t *copy = payload->bytes.data + payload->bytes.size;
-        slice_copy(copy, proposal->bytes);
-        payload->bytes.size += proposal->bytes.size;
-        used += proposal->bytes.size + BATCH_OVERHEAD_BYTES;
-        is_full = proposal->ends_entry;
-        add_to_entry(queue, payload, pop(&queue->writes))->encoded =
-            (ProtobufCBinaryData){.len = proposal->bytes.size, .data = copy};
-    }
+    const struct varve_slice rest =
+        slice_skip(bytes_of(upload->request), upload->taken_parts * part_bytes);
+    record__parts__init(&payload->parts);
+    payload->parts.id = upload->id;
+    payload->parts.part_bytes = (uint32_t)part_bytes;
+    payload->parts.count = (uint32_t)settled_parts(queue, upload);
 
-    /* Those that have given way keep their place at the front. */
-    if (held.first == NULL)
+    if (upload->taken_parts == upload->part_count) {
+        waiting_of(upload->request)->until_ms = now_ms + queue->timeout_ms;
+        add_batch(entry, upload->request, rest)->parts = &payload->parts;
+        payload->parts.hash = upload->hash;
+        payload->dropped_id = upload->id;
+        *upload = (struct upload){0};
         return;
-    held.last->next = queue->writes.first;
-    queue->writes = (struct requests){held.first, held.last->next ? queue->writes.last : held.last};
+    }
+
+    /* This part arrives together with its entry, so it counts if none before it is in flight. */
+    if (payload->parts.count == upload->taken_parts)
+        payload->parts.count++;
+    payload->part = copy_bytes(entry, varve_slice_of(rest.data, part_bytes));
+    payload->part_index = entry->lane->part_index = upload->taken_parts++;
+    entry->lane->part_id = upload->id;
+    upload->hash = log_hash_part(upload->hash, payload->part);
 }
 
-enum varve_status queue_take(struct queue *queue, uint64_t number, uint64_t now_ms,
+static bool fits(const struct filling *entry, const struct varve_proposal *proposal)
+{
+    if (entry->used_bytes + proposal->bytes.size > entry->queue->entry_bytes)
+        return false;
+    return entry->lane->write_count == 0 ||
+           (!proposal->begins_entry &&
+            entry->unpacked_bytes + proposal->unpacked_bytes <= QUEUE_UNPACKED_BYTES_MAX);
+}
+
+/* Returns true if it has left out a write for lack of space in the entry. */
+static bool take_writes(struct filling *entry, uint64_t now_ms)
+{
+    struct queue *queue = entry->queue;
+    struct requests held = {0};
+    uint64_t spare = spare_bytes(queue);
+    size_t passed = 0;
+    while (!entry->is_closed && passed < PASSED_MAX && queue->writes.first != NULL) {
+        struct varve_write_request *request = pop(&queue->writes);
+        if (gives_way(queue, request, now_ms) || put_bytes_of(request) > spare) {
+            push(&held, request);
+        } else if (!fits(entry, &waiting_of(request)->proposal)) {
+            push(&held, request);
+            passed++;
+        } else {
+            spare -= put_bytes_of(request);
+            queue->writes_bytes -= bytes_of(request).size;
+            add_batch(entry, request, bytes_of(request));
+        }
+    }
+    const bool has_left_out = passed > 0 || queue->writes.first != NULL;
+
+    /* Those that were held keep their place at the front. */
+    if (held.first != NULL) {
+        held.last->next = queue->writes.first;
+        if (queue->writes.first == NULL)
+            queue->writes.last = held.last;
+        queue->writes.first = held.first;
+    }
+    return has_left_out;
+}
+
+/* Large batches and the writes that do not fit beside them take turns. */
+static void take_batches(struct filling *entry, uint64_t now_ms)
+{
+    struct queue *queue = entry->queue;
+    const size_t upload = queue->writes_go_first ? QUEUE_UPLOADS_MAX : next_upload(queue);
+    if (upload < QUEUE_UPLOADS_MAX)
+        take_upload(entry, &queue->uploads[upload], now_ms);
+    const bool has_left_out = take_writes(entry, now_ms);
+    queue->writes_go_first = upload < QUEUE_UPLOADS_MAX && has_left_out;
+}
+
+/* Returns the id of an abandoned upload and forgets it, or 0. A part that is still in flight would
+ * arrive after the deletion, and stay. */
+static uint64_t take_abandoned(struct queue *queue)
+{
+    for (size_t i = 0; i < QUEUE_UPLOADS_MAX; i++) {
+        const struct upload upload = queue->uploads[i];
+        if (upload.id != 0 && upload.request == NULL &&
+            settled_parts(queue, &upload) == upload.taken_parts) {
+            queue->uploads[i] = (struct upload){0};
+            return upload.id;
+        }
+    }
+    return 0;
+}
+
+enum varve_status queue_take(struct queue *queue, size_t index, uint64_t now_ms,
                              struct payload *payload)
 {
-    assert(!queue_entry_is_awaited(queue));
+    struct lane *lane = &queue->lanes[index];
+    assert(!lane->is_unsettled && !lane_is_awaited(lane));
+    *payload = (struct payload){.bytes = payload->bytes, .batches = payload->batches};
     buf_clear(&payload->batches);
     buf_clear(&payload->bytes);
-    buf_clear(&payload->part);
-    buf_clear(&queue->in_flight.writes);
+    buf_clear(&lane->writes);
     if (buf_reserve(&payload->batches, BATCHES_MAX * sizeof(Record__Batch)) != VARVE_OK ||
-        buf_reserve(&payload->bytes, LOG_ENTRY_BYTES) != VARVE_OK ||
-        buf_reserve(&payload->part, LOG_ENTRY_BYTES) != VARVE_OK ||
-        buf_reserve(&queue->in_flight.writes, BATCHES_MAX * sizeof(void *)) != VARVE_OK)
+        buf_reserve(&payload->bytes, queue->entry_bytes) != VARVE_OK ||
+        buf_reserve(&lane->writes, BATCHES_MAX * sizeof(void *)) != VARVE_OK)
         return VARVE_NO_MEMORY;
 
-    queue->in_flight.number = number;
-    queue->in_flight.barriers = queue->barriers;
-    queue->barriers = (struct requests){0};
-    queue->in_flight.put_bytes = 0;
+    *lane = (struct lane){.number = ++queue->last_number,
+                          .taken_ms = now_ms,
+                          .is_unapplied = true,
+                          .is_alone = true,
+                          .writes = lane->writes};
+    for (struct lane *other = queue->lanes; other < queue->lanes + LOG_LANES; other++) {
+        if (other->is_unsettled)
+            lane->is_alone = other->is_alone = false;
+    }
+    lane->is_unsettled = true;
 
-    struct varve_write_request *large = queue->large.requests.first;
-    bool is_full = writes_due_ms(queue, now_ms) > now_ms;
-    if (!is_full && large != NULL && fits_allowance(queue, large))
-        is_full = take_large(queue, now_ms, payload);
-    if (!is_full)
-        take_writes(queue, now_ms, payload);
-
-    /* etcd does not allow one transaction to put a part and to delete the parts. */
-    payload->drops_parts = queue->large.has_left_parts && payload->part.size == 0;
-    queue->large.has_left_parts &= !payload->drops_parts;
+    /* In doubt the entry stays empty. It could overtake the one whose outcome is unknown. */
+    if (!is_in_doubt(queue)) {
+        lane->barriers = queue->barriers;
+        queue->barriers = (struct requests){0};
+        if (writes_due_ms(queue, now_ms) == now_ms)
+            take_batches(&(struct filling){queue, lane, payload}, now_ms);
+    }
+    if (lane_is_awaited(lane))
+        queue->taken_ms = now_ms;
+    if (payload->dropped_id == 0)
+        payload->dropped_id = take_abandoned(queue);
     return VARVE_OK;
+}
+
+/* Pace */
+
+void queue_responded(struct queue *queue, size_t lane, uint64_t took_ms, uint64_t wait_ms)
+{
+    /* A lone entry has waited for no other. If it is slow, etcd's leader may be further away now.
+     */
+    if (queue->fastest_ms == 0 || took_ms <= queue->fastest_ms)
+        queue->fastest_ms = max_u64(took_ms, 1);
+    else if (queue->lanes[lane].is_alone)
+        queue->fastest_ms += 1 + (took_ms - queue->fastest_ms) / 8;
+
+    const bool is_slow = took_ms > min_u64(2 * queue->fastest_ms + SLOW_RESPONSE_MS, wait_ms / 2);
+    if (is_slow && queue->last_open_lane > 0)
+        queue->last_open_lane--;
+    else if (!is_slow && lane == queue->last_open_lane && lane + 1 < LOG_LANES)
+        queue->last_open_lane++;
+}
+
+void queue_failed(struct queue *queue)
+{
+    queue->last_open_lane = 0;
+    queue->fastest_ms = 0;
+}
+
+/* Ending */
+
+void queue_settled(struct queue *queue, size_t lane)
+{
+    queue->lanes[lane].is_unsettled = queue->lanes[lane].is_in_doubt = false;
 }
 
 static void note_contender(struct queue *queue, const char *node, uint32_t tries,
@@ -294,21 +511,20 @@ static void note_contender(struct queue *queue, const char *node, uint32_t tries
                 ranks_above(tries, node, queue->contender.conflicts, queue->contender.node))) {
         snprintf(queue->contender.node, sizeof queue->contender.node, "%s", node);
         queue->contender.conflicts = tries;
-        queue->contender.until_ms = now_ms + QUEUE_GIVE_WAY_MS;
+
+        /* It needs a barrier and a commit, perhaps from twice as far away. */
+        queue->contender.until_ms = now_ms + QUEUE_GIVE_WAY_MS + 4 * queue->fastest_ms;
     }
 }
 
-void queue_applied(struct queue *queue, const Record__Entry *entry, bool is_own,
-                   const struct varve_applied *results, uint64_t now_ms, struct requests *finished)
+static void finish_lane(struct lane *lane, size_t batch_count, const struct varve_applied *results,
+                        struct requests *finished)
 {
-    for (size_t i = 0; i < entry->n_batches; i++)
-        note_contender(queue, entry->node, entry->batches[i]->tries, results[i].status, now_ms);
-    if (!is_own || entry->number != queue->in_flight.number)
-        return;
     size_t count = 0;
-    struct varve_write_request **writes = in_flight_writes(queue, &count);
+    struct varve_write_request **writes = writes_of(lane, &count);
+
     /* An entry with other batches than the in-flight one leaves their outcome unknown. */
-    for (size_t i = 0; count == entry->n_batches && i < count; i++) {
+    for (size_t i = 0; count == batch_count && i < count; i++) {
         if (writes[i] == NULL)
             continue;
         if (results[i].status == VARVE_CONFLICT || waiting_of(writes[i])->proposal.is_sum)
@@ -316,49 +532,83 @@ void queue_applied(struct queue *queue, const Record__Entry *entry, bool is_own,
         requests_finish(finished, writes[i], results[i].status);
         writes[i]->revision = results[i].revision;
         writes[i] = NULL;
-        queue->in_flight.write_count--;
+        lane->write_count--;
     }
-    while (queue->in_flight.barriers.first != NULL)
-        requests_finish(finished, pop(&queue->in_flight.barriers), VARVE_OK);
+    while (lane->barriers.first != NULL)
+        requests_finish(finished, pop(&lane->barriers), VARVE_OK);
 }
 
-void queue_refuse_puts(struct queue *queue, struct requests *finished)
+void queue_applied(struct queue *queue, const Record__Entry *entry, uint64_t own_revision,
+                   const struct varve_applied *results, uint64_t now_ms, struct requests *finished)
 {
-    struct requests kept = {0};
-    while (queue->writes.first != NULL) {
-        struct varve_write_request *request = pop(&queue->writes);
-        if (exceeds_allowance(queue, request))
-            refuse(queue, request, finished);
-        else
-            push(&kept, request);
-    }
-    queue->writes = kept;
+    for (size_t i = 0; i < entry->n_batches; i++)
+        note_contender(queue, entry->node, entry->batches[i]->tries, results[i].status, now_ms);
 
-    while (queue->large.requests.first != NULL &&
-           exceeds_allowance(queue, queue->large.requests.first))
-        refuse(queue, large_pop(queue), finished);
+    for (struct lane *lane = queue->lanes; lane < queue->lanes + LOG_LANES; lane++) {
+        if (own_revision == 0 || entry->number != lane->number)
+            continue;
+        lane->applied_revision = own_revision;
+        lane->is_unapplied = false;
+        lane->put_bytes = 0;
+        finish_lane(lane, entry->n_batches, results, finished);
+    }
+}
+
+static bool first_is_overdue(const struct requests *list, uint64_t now_ms)
+{
+    return list->first != NULL && waiting_of(list->first)->until_ms <= now_ms;
+}
+
+static void expire_lane(struct lane *lane, uint64_t now_ms, enum varve_status status,
+                        struct requests *expired)
+{
+    if (now_ms >= lane->taken_ms + QUEUE_APPLY_MS)
+        lane->is_unapplied = false;
+    while (first_is_overdue(&lane->barriers, now_ms))
+        requests_finish(expired, pop(&lane->barriers), status);
+
+    size_t count = 0;
+    struct varve_write_request **writes = writes_of(lane, &count);
+    for (size_t i = 0; i < count; i++) {
+        if (writes[i] == NULL || waiting_of(writes[i])->until_ms > now_ms)
+            continue;
+        requests_finish(expired, writes[i], VARVE_OUTCOME_UNKNOWN);
+        writes[i] = NULL;
+        lane->write_count--;
+        lane->is_in_doubt = lane->is_unsettled;
+    }
+}
+
+static void expire_large(struct queue *queue, uint64_t now_ms, enum varve_status status,
+                         struct requests *expired)
+{
+    if (now_ms < queue->upload_ms + queue->timeout_ms)
+        return;
+    while (first_is_overdue(&queue->large, now_ms))
+        requests_finish(expired, pop(&queue->large), status);
+    for (size_t i = 0; i < QUEUE_UPLOADS_MAX; i++) {
+        if (queue->uploads[i].request != NULL)
+            requests_finish(expired, queue->uploads[i].request, status);
+        queue->uploads[i].request = NULL;
+    }
 }
 
 size_t queue_expire(struct queue *queue, uint64_t now_ms, enum varve_status status,
                     struct requests *finished)
 {
-    struct requests *const lists[] = {&queue->in_flight.barriers, &queue->barriers, &queue->writes};
-    size_t expired = 0, count = 0;
-    for (size_t i = 0; i < ARRAY_COUNT(lists); i++) {
-        for (; lists[i]->first != NULL && waiting_of(lists[i]->first)->until_ms <= now_ms;
-             expired++)
-            requests_finish(finished, pop(lists[i]), status);
+    struct requests expired = {0};
+    while (first_is_overdue(&queue->barriers, now_ms))
+        requests_finish(&expired, pop(&queue->barriers), status);
+    while (first_is_overdue(&queue->writes, now_ms)) {
+        queue->writes_bytes -= bytes_of(queue->writes.first).size;
+        requests_finish(&expired, pop(&queue->writes), status);
     }
-    for (; queue->large.requests.first != NULL && queue->large.until_ms <= now_ms; expired++)
-        requests_finish(finished, large_pop(queue), status);
-    struct varve_write_request **writes = in_flight_writes(queue, &count);
-    for (size_t i = 0; i < count; i++) {
-        if (writes[i] == NULL || waiting_of(writes[i])->until_ms > now_ms)
-            continue;
-        requests_finish(finished, writes[i], VARVE_OUTCOME_UNKNOWN);
-        writes[i] = NULL;
-        queue->in_flight.write_count--;
-        expired++;
-    }
-    return expired;
+    expire_large(queue, now_ms, status, &expired);
+    for (size_t i = 0; i < LOG_LANES; i++)
+        expire_lane(&queue->lanes[i], now_ms, status, &expired);
+
+    size_t count = 0;
+    for (; expired.first != NULL; count++)
+        push(finished, pop(&expired));
+    return count;
 }

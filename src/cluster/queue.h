@@ -1,8 +1,8 @@
 /*
- * cluster/queue.h: the requests that wait for the log, and which of them the next entry takes. It
- * has no lock, thread or clock: the caller provides these. A request is in exactly one place: in a
- * list of the queue, in the in-flight entry, or in a list of finished requests that the caller
- * delivers.
+ * cluster/queue.h: the requests that wait for the log, which of them the next entry takes, and in
+ * which lane. It has no lock, thread or clock: the caller provides these. A request is in exactly
+ * one place: in a list of the queue, in an upload, in a lane, or in a list of finished requests
+ * that the caller delivers.
  */
 #ifndef CLUSTER_QUEUE_H
 #define CLUSTER_QUEUE_H
@@ -15,9 +15,11 @@
 #define QUEUE_CONFLICTS_MAX 3u /* after this many, other batches give way to one */
 #define QUEUE_GIVE_WAY_MS 100u
 #define QUEUE_UNPACKED_BYTES_MAX (4u << 20) /* of an entry with several batches */
-#define QUEUE_SLOW_PERIOD_MS                                                                       \
-    40u /* a queue that is slowed takes writes in the first half of each                           \
-         */
+#define QUEUE_UPLOADS_MAX (2 * LOG_LANES)
+#define QUEUE_GATHER_MS 4u   /* how long a further lane waits for its entry to fill */
+#define QUEUE_APPLY_MS 1000u /* how long a lane waits for an entry that no request awaits */
+/* A queue that is slowed takes writes only in the first half of each such period. */
+#define QUEUE_SLOW_PERIOD_MS 40u
 
 /* Linked by `next`. A zeroed list is empty. */
 struct requests {
@@ -30,37 +32,63 @@ void requests_deliver(struct requests *finished);
 
 /* What an entry carries. It owns copies, so it outlives requests whose time is up. */
 struct payload {
-    struct buf batches; /* an array of Record__Batch, which point into `bytes` */
     struct buf bytes;
-    struct buf part; /* of a large batch; empty: none */
+    struct buf batches;      /* an array of Record__Batch, which point into `bytes` */
+    struct varve_slice part; /* of a large batch, in `bytes`; empty: none */
     size_t part_index;
-    bool drops_parts;
+    Record__Parts parts; /* for the entry if there is a part; else perhaps for its first batch */
+    uint64_t dropped_id; /* of a large batch whose parts are to be deleted; 0: none */
 };
 void payload_deinit(struct payload *payload);
 
-/* Zero it, and set the first four members. The last two of them may change at any time. */
+/* The last entry that a lane has taken. */
+struct lane {
+    uint64_t number, taken_ms;
+    bool is_unsettled;         /* it is not known to be in the log yet */
+    bool is_in_doubt;          /* and a client has been told that its outcome is unknown */
+    bool is_unapplied;         /* for at most QUEUE_APPLY_MS; the lane waits for that */
+    bool is_alone;             /* no other entry has been unsettled since it was taken */
+    uint64_t applied_revision; /* 0: it is not applied */
+
+    struct buf writes;  /* a request for each batch of the entry; NULL once it has ended */
+    size_t write_count; /* of those that still wait */
+    struct requests barriers;
+    uint64_t put_bytes; /* until it is applied */
+    uint64_t part_id;   /* 0: it has no part */
+    size_t part_index;
+};
+
+/* A large batch of which etcd may have parts. */
+struct upload {
+    uint64_t id;                         /* 0: this place is free */
+    struct varve_write_request *request; /* NULL: it is abandoned */
+    size_t part_count, taken_parts;
+    uint64_t hash; /* of the parts taken */
+};
+
+/* Zero it, and set the first five members. The last two of them may change at any time. */
 struct queue {
     const char *node;
     uint64_t timeout_ms;
+    size_t entry_bytes;       /* of the batches and the part of one entry */
     uint64_t allowance_bytes; /* for puts that are sent and not yet applied */
     bool is_slowed;
 
-    uint64_t
-        refused_bytes; /* the largest put that has exceeded the allowance; the caller resets it */
-    struct requests writes, barriers; /* in the order of their deadlines */
-    struct {
-        struct requests requests; /* the first one is being sent */
-        size_t sent_bytes;
-        uint64_t hash, until_ms; /* the deadline of all of them restarts with each part */
-        bool has_left_parts;     /* etcd holds parts that nobody needs */
-    } large;
-    struct {
-        uint64_t number;    /* of the entry */
-        struct buf writes;  /* a request for each batch of the entry; NULL once it has ended */
-        size_t write_count; /* of those that still wait */
-        struct requests barriers;
-        uint64_t put_bytes;
-    } in_flight;
+    /* The largest put that has exceeded the allowance. The caller resets it. */
+    uint64_t refused_bytes;
+
+    struct requests writes, barriers, large; /* each in the order of their deadlines */
+    size_t writes_bytes;
+    bool writes_go_first; /* a large batch has kept some out of the last entry */
+    struct upload uploads[QUEUE_UPLOADS_MAX];
+    uint64_t upload_ms; /* when one last advanced. That restarts the time of all large batches. */
+
+    struct lane lanes[LOG_LANES];
+    uint64_t last_number; /* of the entry that was taken last */
+    uint64_t taken_ms;    /* when an entry last took requests */
+    size_t last_open_lane;
+    uint64_t fastest_ms; /* about the shortest time that etcd has needed lately; 0: not known */
+
     struct {
         char node[CLUSTER_NAME_BYTES];
         uint32_t conflicts;
@@ -78,22 +106,33 @@ void queue_add(struct queue *queue, struct varve_write_request *request, uint64_
 /* Does the same to waiting requests, after the allowance has shrunk. */
 void queue_refuse_puts(struct queue *queue, struct requests *finished);
 
-/* When an entry would have something to carry: `now_ms`, a later time, or UINT64_MAX. */
+/* The lane whose turn it is to take requests; LOG_LANES: none. */
+size_t queue_next_lane(const struct queue *queue);
+/* When that lane would have something to carry: `now_ms`, a later time, or UINT64_MAX. */
 uint64_t queue_due_ms(const struct queue *queue, uint64_t now_ms);
 
-static inline bool queue_entry_is_awaited(const struct queue *queue)
+static inline bool lane_is_awaited(const struct lane *lane)
 {
-    return queue->in_flight.write_count > 0 || queue->in_flight.barriers.first != NULL;
+    return lane->write_count > 0 || lane->barriers.first != NULL;
 }
 
-/* Moves waiting requests into entry `number`; they count as sent from now on. The previous entry
- * must be in the log, and nobody may await it. VARVE_NO_MEMORY changes nothing. */
-MUST_CHECK enum varve_status queue_take(struct queue *queue, uint64_t number, uint64_t now_ms,
+/* Starts the lane's next entry, and moves the requests into it that may go now. They count as sent
+ * from now on. The lane's previous entry must be settled, and nobody may await it. VARVE_NO_MEMORY
+ * changes nothing. */
+MUST_CHECK enum varve_status queue_take(struct queue *queue, size_t lane, uint64_t now_ms,
                                         struct payload *payload);
 
-/* Notes that an entry has been applied with these results, and finishes its requests if `is_own`
- * and they still wait. */
-void queue_applied(struct queue *queue, const Record__Entry *entry, bool is_own,
+/* Notes that etcd has responded to a lane after `took_ms` of the `wait_ms` that it had, or that an
+ * attempt has failed. These open and close lanes. */
+void queue_responded(struct queue *queue, size_t lane, uint64_t took_ms, uint64_t wait_ms);
+void queue_failed(struct queue *queue);
+
+/* Notes that the lane's entry is in the log, or can never get there. */
+void queue_settled(struct queue *queue, size_t lane);
+
+/* Notes that an entry has been applied with these results. `own_revision` is its revision if it is
+ * this process's, and otherwise 0. Finishes its requests if they still wait. */
+void queue_applied(struct queue *queue, const Record__Entry *entry, uint64_t own_revision,
                    const struct varve_applied *results, uint64_t now_ms, struct requests *finished);
 
 /* Finishes the requests whose deadline is not after `now_ms`: writes that were sent with

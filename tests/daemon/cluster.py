@@ -33,6 +33,13 @@ class Etcd(EtcdProcess):
         """The response to a read as of this revision, by default the newest."""
         return self.request("kv/range", key="AA==", revision=revision)
 
+    def revisions(self, folder):
+        """Those of the keys under varve/FOLDER, which ends with a slash."""
+        start = b"varve/" + folder.encode()
+        found = self.request("kv/range", key=b64(start), range_end=b64(start[:-1] + b"0"),
+                             keys_only=True)
+        return [int(pair["mod_revision"]) for pair in found.get("kvs", [])]
+
     def forge_node(self, name, version):
         """Lists a node that has the running hash 0 at this version; see record.proto."""
         url, varint = b"http://127.0.0.1:1", bytes([version & 127 | 128, version >> 7])

@@ -70,7 +70,8 @@ static enum varve_status perform(struct grpc_channel *channel, enum call call, s
     case READ:
         return log_read(channel, 7, 7, never, check_entry, NULL);
     case PARTS:
-        return log_read_parts(channel, "a", 7, 14, never, out);
+        return log_read_parts(channel, "a", &(Record__Parts){.part_bytes = 14, .count = 1}, 7,
+                              never, out);
     case FOLLOW:
         status = log_follow(channel, never, &watch, &number);
         return status == VARVE_OK ? log_next(channel, watch, never, check_entry, NULL) : status;
@@ -92,6 +93,7 @@ int LLVMFuzzerTestOneInput(const uint8_t *data, size_t size)
         respond(&script, data[0], rest);
     int server = script_attach(&channel, data[0] < CALLS ? buf_slice(&script) : rest);
     must(shutdown(server, SHUT_WR) == 0);
+    buf_clear(&script);
     enum varve_status status = perform(&channel, data[0] % CALLS, &script);
     /* The seeds are valid, or mutations of them would reach little. */
     if (fuzz_seed(data[0], &seed) && seed.size == size && memcmp(seed.data, data, size) == 0)

@@ -14,6 +14,7 @@
 #define HEALING_KEY "varve/healing"
 #define NODES_PREFIX "varve/nodes/"
 #define NODES_END "varve/nodes0"
+#define LANES_PREFIX "varve/lanes/"
 #define PARTS_PREFIX "varve/parts/"
 #define KEY_BYTES 96u
 #define READS_AT_ONCE 32u /* entries, and the parts of one of them */
@@ -113,46 +114,78 @@ static enum varve_status read_range(struct grpc_channel *channel, const Etcd__Ra
 
 /* Transactions */
 
-/* The puts and deletes of a transaction. Slices are borrowed. */
+#define WRITES_MAX (LOG_LANES + 4) /* the lanes, the entry, a part, and deletions of parts */
+
+/* The puts and deletes of a transaction. Keys are copied, and values borrowed. */
 struct writes {
     size_t count;
-    Etcd__RequestOp ops[3], *list[3];
-    Etcd__PutRequest puts[3];
-    Etcd__DeleteRangeRequest deletes[3];
-    char parts_start[KEY_BYTES], parts_end[KEY_BYTES];
+    Etcd__RequestOp *list[WRITES_MAX];
+    struct write {
+        Etcd__RequestOp op;
+        Etcd__PutRequest put;
+        Etcd__DeleteRangeRequest delete;
+        char key[KEY_BYTES], end[KEY_BYTES];
+    } at[WRITES_MAX];
 };
 
-static Etcd__RequestOp *add_op(struct writes *writes)
+static struct write *add_write(struct writes *writes, const char *key)
 {
-    size_t at = writes->count++;
-    etcd__request_op__init(&writes->ops[at]);
-    return writes->list[at] = &writes->ops[at];
+    struct write *write = &writes->at[writes->count];
+    etcd__request_op__init(&write->op);
+    snprintf(write->key, KEY_BYTES, "%s", key);
+    writes->list[writes->count++] = &write->op;
+    return write;
 }
 
 static void add_put(struct writes *writes, const char *key, struct varve_slice value)
 {
-    Etcd__PutRequest *put = &writes->puts[writes->count];
-    etcd__put_request__init(put);
-    put->key = text(key);
-    put->value = binary(value);
-    add_op(writes)->put = put;
+    struct write *write = add_write(writes, key);
+    etcd__put_request__init(&write->put);
+    write->put.key = text(write->key);
+    write->put.value = binary(value);
+    write->op.put = &write->put;
 }
 
-/* With an empty `end`, deletes one key. */
-static void add_delete(struct writes *writes, const char *start, const char *end)
+/* If `key` ends with a slash, deletes all keys that begin with it. */
+static void add_delete(struct writes *writes, const char *key)
 {
-    Etcd__DeleteRangeRequest *delete = &writes->deletes[writes->count];
-    etcd__delete_range_request__init(delete);
-    delete->key = text(start);
-    delete->range_end = text(end);
-    add_op(writes)->delete_range = delete;
+    struct write *write = add_write(writes, key);
+    etcd__delete_range_request__init(&write->delete);
+    write->delete.key = text(write->key);
+    write->op.delete_range = &write->delete;
+
+    const size_t last = strlen(write->key) - 1;
+    if (write->key[last] == '/') {
+        memcpy(write->end, write->key, KEY_BYTES);
+        write->end[last]++;
+        write->delete.range_end = text(write->end);
+    }
 }
 
-static void add_delete_parts(struct writes *writes, const char *node)
+static const char *lane_key(char ret_key[KEY_BYTES], const char *node, size_t lane)
 {
-    snprintf(writes->parts_start, KEY_BYTES, PARTS_PREFIX "%s/", node);
-    snprintf(writes->parts_end, KEY_BYTES, PARTS_PREFIX "%s0", node);
-    add_delete(writes, writes->parts_start, writes->parts_end);
+    if (lane == 0)
+        snprintf(ret_key, KEY_BYTES, NODES_PREFIX "%s", node);
+    else
+        snprintf(ret_key, KEY_BYTES, LANES_PREFIX "%s/%zu", node, lane);
+    return ret_key;
+}
+
+static const char *part_key(char ret_key[KEY_BYTES], const char *node, uint64_t id, uint64_t index)
+{
+    snprintf(ret_key, KEY_BYTES, PARTS_PREFIX "%s/%" PRIu64 "/%" PRIu64, node, id, index);
+    return ret_key;
+}
+
+/* Deletes the parts with this id; with 0, all parts of the node. */
+static void add_delete_parts(struct writes *writes, const char *node, uint64_t id)
+{
+    char prefix[KEY_BYTES];
+    if (id == 0)
+        snprintf(prefix, KEY_BYTES, PARTS_PREFIX "%s/", node);
+    else
+        snprintf(prefix, KEY_BYTES, PARTS_PREFIX "%s/%" PRIu64 "/", node, id);
+    add_delete(writes, prefix);
 }
 
 /* Makes the writes if `key` is at `revision`, and otherwise reads it: `*ret_found` then points into
@@ -254,39 +287,50 @@ enum varve_status log_check_origin(struct grpc_channel *channel, uint64_t histor
     return status;
 }
 
+static void add_proposal(struct writes *writes, const struct log_proposal *proposal)
+{
+    char key[KEY_BYTES];
+    const char *node = proposal->node;
+    add_put(writes, LOG_KEY, proposal->entry);
+    add_put(writes, lane_key(key, node, proposal->lane), proposal->record);
+    if (proposal->claims) {
+        for (size_t lane = 1; lane < LOG_LANES; lane++)
+            add_put(writes, lane_key(key, node, lane), proposal->record);
+        add_delete_parts(writes, node, 0);
+    }
+
+    if (proposal->part.size > 0)
+        add_put(writes, part_key(key, node, proposal->part_id, proposal->part_index),
+                proposal->part);
+    if (proposal->dropped_id != 0)
+        add_delete_parts(writes, node, proposal->dropped_id);
+}
+
 enum varve_status log_propose(struct grpc_channel *channel, const struct log_proposal *proposal,
                               uint64_t until_ms, struct log_fence *ret_fence)
 {
-    char node_key[KEY_BYTES], part_key[KEY_BYTES];
+    char key[KEY_BYTES];
     struct writes writes = {0};
-    snprintf(node_key, sizeof node_key, NODES_PREFIX "%s", proposal->node);
-    add_put(&writes, LOG_KEY, proposal->entry);
-    add_put(&writes, node_key, proposal->record);
-    if (proposal->part.size > 0) {
-        snprintf(part_key, sizeof part_key, PARTS_PREFIX "%s/%zu", proposal->node,
-                 proposal->part_index);
-        add_put(&writes, part_key, proposal->part);
-    } else if (proposal->drops_parts) {
-        add_delete_parts(&writes, proposal->node);
-    }
+    lane_key(key, proposal->node, proposal->lane);
+    add_proposal(&writes, proposal);
 
     Etcd__TxnResponse *response = NULL;
     Etcd__KeyValue *found = NULL;
     Record__Node *record = NULL;
     *ret_fence = (struct log_fence){0};
     enum varve_status status =
-        write_if(channel, node_key, proposal->fence, &writes, until_ms, &response, &found);
+        write_if(channel, key, proposal->fence, &writes, until_ms, &response, &found);
     if (status == VARVE_OK && response->succeeded)
         *ret_fence = (struct log_fence){(uint64_t)response->header->revision, .is_new = true};
 
-    /* The fence has not held. The node's record says who has written last. */
+    /* The fence has not held. The lane's record says who has written last. */
     if (found != NULL)
         record = record__node__unpack(NULL, found->value.len, found->value.data);
     if (record != NULL)
         *ret_fence = (struct log_fence){(uint64_t)found->mod_revision, .boot = record->boot,
                                         .number = record->number};
     else if (found != NULL)
-        status = grpc_fail(channel, VARVE_CORRUPT, "cannot decode %s", node_key);
+        status = grpc_fail(channel, VARVE_CORRUPT, "cannot decode %s", key);
     grpc_message_free(record);
     grpc_message_free(response);
     return status;
@@ -304,9 +348,10 @@ enum varve_status log_forget(struct grpc_channel *channel, const char *node, uin
     struct writes writes = {0};
     Etcd__TxnResponse *response = NULL;
     Etcd__KeyValue *found = NULL;
-    snprintf(key, sizeof key, NODES_PREFIX "%s", node);
-    add_delete(&writes, key, "");
-    add_delete_parts(&writes, node);
+    snprintf(key, sizeof key, LANES_PREFIX "%s/", node);
+    add_delete(&writes, key);
+    add_delete(&writes, lane_key(key, node, 0));
+    add_delete_parts(&writes, node, 0);
     enum varve_status status = write_if(channel, key, fence, &writes, until_ms, &response, &found);
     if (found != NULL)
         status = VARVE_CONFLICT;
@@ -411,39 +456,42 @@ struct parts {
     struct series series;
     struct grpc_channel *channel;
     const char *node;
+    const Record__Parts *wanted;
     uint64_t revision, first;
-    size_t bytes;
     struct buf *out;
 };
 
 static uint64_t locate_part(struct series *series, uint64_t index, char ret_key[KEY_BYTES])
 {
     struct parts *parts = container_of(series, struct parts, series);
-    snprintf(ret_key, KEY_BYTES, PARTS_PREFIX "%s/%" PRIu64, parts->node, parts->first + index);
+    part_key(ret_key, parts->node, parts->wanted->id, parts->first + index);
     return parts->revision;
 }
 
 static enum varve_status take_part(struct series *series, const Etcd__KeyValue *kv)
 {
     struct parts *parts = container_of(series, struct parts, series);
-    if (kv == NULL || kv->value.len != min_u64(LOG_ENTRY_BYTES, parts->bytes - parts->out->size))
+    if (kv == NULL || kv->value.len != parts->wanted->part_bytes)
         return grpc_fail(parts->channel, VARVE_CORRUPT, "a part of a large batch is missing");
     if (buf_append_slice(parts->out, slice_of(kv->value)) != VARVE_OK)
         return grpc_no_memory(parts->channel);
     return VARVE_OK;
 }
 
-enum varve_status log_read_parts(struct grpc_channel *channel, const char *node, uint64_t revision,
-                                 size_t bytes, uint64_t wait_ms, struct buf *out)
+enum varve_status log_read_parts(struct grpc_channel *channel, const char *node,
+                                 const Record__Parts *parts, uint64_t revision, uint64_t wait_ms,
+                                 struct buf *out)
 {
-    if (out->size == bytes)
-        return VARVE_OK;
-    uint64_t first = min_u64(out->size, bytes) / LOG_ENTRY_BYTES;
-    uint64_t count = bytes / LOG_ENTRY_BYTES + (bytes % LOG_ENTRY_BYTES != 0) - first;
-    struct parts parts = {
-        {count, wait_ms, locate_part, take_part}, channel, node, revision, first, bytes, out};
-    out->size = first * LOG_ENTRY_BYTES;
-    return read_series(channel, &parts.series);
+    const uint64_t first = min_u64(out->size / parts->part_bytes, parts->count);
+    struct parts reading = {.series = {parts->count - first, wait_ms, locate_part, take_part},
+                            .channel = channel,
+                            .node = node,
+                            .wanted = parts,
+                            .revision = revision,
+                            .first = first,
+                            .out = out};
+    out->size = first * parts->part_bytes;
+    return read_series(channel, &reading.series);
 }
 
 uint64_t log_hash_part(uint64_t hash, struct varve_slice part)
@@ -660,7 +708,7 @@ enum varve_status log_end_healing(struct grpc_channel *channel, const char *node
     if (status != VARVE_OK || strcmp(holder.name, node) != 0)
         return status;
 
-    add_delete(&writes, HEALING_KEY, "");
+    add_delete(&writes, HEALING_KEY);
     status = replace_holder(channel, &holder, &writes, until_ms);
     return status == VARVE_CONFLICT ? VARVE_OK : status;
 }

@@ -15,7 +15,7 @@
 #include "cluster/record.pb-c.h"
 
 #define LOG_FORMAT 3u
-#define LOG_ENTRY_BYTES (64u << 10) /* the batches of an entry; a part */
+#define LOG_LANES 8u
 
 /* Reads the origin. `ret_revision` is that of its put. If there is none, puts `if_absent` first,
  * unless that is NULL: VARVE_NOT_FOUND. Caller frees `ret_origin` with grpc_message_free. */
@@ -31,21 +31,24 @@ MUST_CHECK enum varve_status log_check_origin(struct grpc_channel *channel, uint
 
 struct log_proposal {
     const char *node;
-    uint64_t fence; /* the revision of the node's record; 0: it has none */
+    size_t lane;
+    uint64_t fence; /* the revision of the lane's record; 0: it has none */
     struct varve_slice entry, record;
+    bool claims; /* from lane 0: puts the records of all lanes, and deletes all parts of the node */
     struct varve_slice part; /* empty: none */
+    uint64_t part_id;
     size_t part_index;
-    bool drops_parts; /* deletes all parts of the node; not together with `part` */
+    uint64_t dropped_id; /* the parts with this id are deleted; 0: none. Not `part_id`. */
 };
 
-/* The node's record after a proposal. All zero: it has none. */
+/* The lane's record after a proposal. All zero: it has none. */
 struct log_fence {
     uint64_t revision;
     bool is_new;           /* this call has written it; otherwise: */
     uint64_t boot, number; /* who has */
 };
 
-/* Appends the entry and replaces the node's record, both only if that is at `fence`. So a proposal
+/* Appends the entry and replaces the lane's record, both only if that is at `fence`. So a proposal
  * takes effect at most once, however often it is sent. */
 MUST_CHECK enum varve_status log_propose(struct grpc_channel *channel,
                                          const struct log_proposal *proposal, uint64_t until_ms,
@@ -72,11 +75,11 @@ MUST_CHECK enum varve_status log_head(struct grpc_channel *channel, uint64_t unt
 MUST_CHECK enum varve_status log_read(struct grpc_channel *channel, uint64_t first, uint64_t last,
                                       uint64_t wait_ms, log_entry_fn each, void *context);
 
-/* Makes `out` the first `bytes` of the node's parts, as of `revision`. Reads only what follows the
- * parts that are in it already. */
+/* Makes `out` the node's `parts`, as of `revision`. Reads only those that are not in it already.
+ * The size of a part must not be 0. */
 MUST_CHECK enum varve_status log_read_parts(struct grpc_channel *channel, const char *node,
-                                            uint64_t revision, size_t bytes, uint64_t wait_ms,
-                                            struct buf *out);
+                                            const Record__Parts *parts, uint64_t revision,
+                                            uint64_t wait_ms, struct buf *out);
 /* Extends a hash over all parts, which starts as 0, by the next part. */
 uint64_t log_hash_part(uint64_t hash, struct varve_slice part);
 
@@ -115,7 +118,8 @@ struct log_nodes {
 MUST_CHECK enum varve_status log_read_nodes(struct grpc_channel *channel, uint64_t until_ms,
                                             struct log_nodes *ret_nodes);
 
-/* Deletes a node's record and parts. VARVE_CONFLICT: the record is not at `fence` any more. */
+/* Deletes a node's record, lanes and parts. VARVE_CONFLICT: the record is not at `fence` any more.
+ */
 MUST_CHECK enum varve_status log_forget(struct grpc_channel *channel, const char *node,
                                         uint64_t fence, uint64_t until_ms);
 

@@ -25,7 +25,7 @@ FAULTS = int(os.environ.get("MACHINES_FAULTS") or budget_choose(0, 0, 500))
 FAULTS_PER_HISTORY = 20
 # Flushes, compactions and trimming happen all the time, and short faults outlast a request.
 SETTINGS = {"memtable_bytes": "128KiB", "table_bytes": "256KiB", "block_cache_bytes": "1MiB",
-            "etcd_keep_bytes": "768KiB", "cluster_timeout_ms": "1500ms", "http_threads": 1}
+            "etcd_keep_bytes": "4MiB", "cluster_timeout_ms": "1500ms", "http_threads": 1}
 
 
 class Histories(unittest.TestCase):
@@ -38,6 +38,7 @@ class Histories(unittest.TestCase):
         self.random = random.Random(self.seed)
         self.group = self.site.group("m", **SETTINGS)
         self.group.nodes[1].settings |= {"compaction": "leveled", "memtable_bytes": "64KiB"}
+        self.group.nodes[2].settings["etcd_entry_bytes"] = "128KiB"
         self.mishaps = Mishaps(self.group, self.random, 3 if FAULTS else 1)
         self.order, self.kept, self.figures = Order(), {}, collections.Counter()
 

@@ -1,8 +1,8 @@
 """Records a history at the nodes of a cluster, and checks it.
 
 The clients of history.py send their requests to both ports, two clients at each node. Here they
-also write values that expire. Further clients increment counters, and write keys that must stay.
-A follower moves from node to node. All of them pause between requests.
+also write values that expire. Further clients increment counters, write keys that must stay, and
+write large values. A follower moves from node to node. All of them pause between requests.
 
 A write of unknown outcome may take effect until its node has completed a later request.
 """
@@ -10,6 +10,7 @@ A write of unknown outcome may take effect until its node has completed a later 
 import bisect
 import collections
 import contextlib
+import hashlib
 import itertools
 import random
 import threading
@@ -27,6 +28,7 @@ PAUSE_S = 0.08  # on average
 COUNTERS = 2
 LASTING_S = 86400  # a time to live that outlasts the test, but not a wrong clock
 BALLAST_KEYS = 60
+LARGE_KEYS, LARGE_BYTES = 3, (60000, 300000)
 REFUSALS = history.REFUSALS | history.FAULT_REFUSALS | {"no_quorum"}
 RESP_REFUSALS = (*history.RESP_REFUSALS, "TRYAGAIN", "ERR no space", "ERR damaged data",
                  "ERR the store is closed", "ERR the command was cancelled", "ERR input/output",
@@ -165,6 +167,7 @@ class Run(history.Run):
                  for number in range(CLIENTS_PER_NODE * len(nodes))]
         works += [lambda node=node: self._repeat(self._count, node, 2) for node in nodes]
         works += [lambda node=node: self._repeat(self._keep, node, 3) for node in nodes]
+        works += [lambda node=node: self._repeat(self._upload, node, 12) for node in 2 * nodes]
         self.threads = [threading.Thread(target=work, daemon=True) for work in works]
         for thread in self.threads:
             thread.start()
@@ -195,16 +198,27 @@ class Run(history.Run):
             self.counts[key].append(Count(begin, time.monotonic_ns(), adds, value))
 
     def _keep(self, node):
-        """Writes a key that must stay, or ballast, which makes tables and travels in parts."""
+        """Writes a key that must stay, or ballast, which makes tables."""
         ttl = self.random.choice(("", "?ttl=%d" % LASTING_S, "?ttl_ms=%d000" % LASTING_S))
         if self.random.random() < 0.5:
-            size = 150000 if self.random.random() < 0.03 else self.random.randrange(8000)
+            size = self.random.randrange(8000)
             served(node, "PUT", "/kv/ballast/%d%s" % (self.random.randrange(BALLAST_KEYS), ttl),
                    self.random.randbytes(size), [RAW])
             return
         key = "kept/%s/%016x" % (self.name, self.random.getrandbits(64))
         if answer := served(node, "PUT", "/kv/" + key + ttl, b"", [RAW]):
             self.kept[key] = read_put(answer)[1]
+
+    def _upload(self, node):
+        """Writes a value that travels in parts, and reads one. Each ends with its own hash."""
+        data = self.random.randbytes(self.random.randrange(*LARGE_BYTES))
+        data += self.random.choice((b"", bytes(len(data))))  # half of them are compressed
+        served(node, "PUT", "/kv/large/%d" % self.random.randrange(LARGE_KEYS),
+               data + hashlib.sha256(data).digest(), [RAW])
+        answer = served(node, "GET", "/raw/large/%d" % self.random.randrange(LARGE_KEYS))
+        if answer and answer.status == 200 and \
+                hashlib.sha256(answer.body[:-32]).digest() != answer.body[-32:]:
+            raise Violation("a large value was put together wrongly")
 
     def stop(self):
         self.count = 0

@@ -234,6 +234,27 @@ class Three(ClusterCase):
         self.assertEqual(self.b.request("DELETE", "/kv/large").status, 204)
         sender.stop()
 
+    def test_large_values_share_the_lanes_and_leave_no_parts(self):
+        wide = self.node("wide", etcd_entry_bytes="256KiB").start()
+        sizes = (57343, 65536, 114688, 229376, 262144, 700000)
+        values = {"lanes/%d" % i: os.urandom(size) for i, size in enumerate(2 * sizes)}
+        with concurrent.futures.ThreadPoolExecutor(len(values)) as pool:
+            list(pool.map(self.put, [self.a] * len(sizes) + [wide] * len(sizes), values,
+                          values.values()))
+        for key, value in values.items():
+            self.assertEqual(self.c.request("GET", "/kv/%s?raw" % key).body, value, key)
+        self.assertEqual([self.etcd.revisions("parts/%s/" % name) for name in ("a", "wide")],
+                         [[], []])
+        wide.stop()
+
+    def test_a_claim_fences_all_lanes(self):
+        node = self.node("again").start()
+        node.stop()
+        before = int(self.etcd.read()["header"]["revision"])
+        node.start().stop()
+        self.assertEqual([revision > before for revision in self.etcd.revisions("lanes/again/")],
+                         [True] * 7)
+
     def test_names_in_paths_are_decoded(self):
         self.a.until(lambda: self.a.request("GET", "/cluster").json()["nodes"])
         self.assertEqual([self.a.request("DELETE", "/admin/cluster/nodes/" + name).status

@@ -6,13 +6,15 @@
 #include "suite.h"
 
 #define TIMEOUT_MS 1000u
+#define ENTRY_BYTES (64u << 10)
+#define PART_BYTES (56u << 10)
 #define WAITS VARVE_WOULD_BLOCK /* the status of a request that has not been delivered */
 
 static struct queue queue;
 static struct payload payload;
 static struct varve_write_request requests[5000];
 static size_t request_count;
-static uint8_t batch_bytes[3 * LOG_ENTRY_BYTES];
+static uint8_t batch_bytes[3 * ENTRY_BYTES];
 static struct varve_batch *batch;
 static uint64_t now_ms, number;
 
@@ -51,11 +53,20 @@ static Record__Batch *payload_batch(size_t index)
     return (Record__Batch *)(void *)payload.batches.data + index;
 }
 
-/* Starts the next entry, and returns the number of its batches. */
+/* Starts the next entry in this lane, and returns the number of its batches. */
+static size_t take_in(size_t lane)
+{
+    ck_ok(queue_take(&queue, lane, now_ms, &payload));
+    number = queue.last_number;
+    return payload.batches.size / sizeof(Record__Batch);
+}
+
+/* The same in lane 0, for an entry that is in the log at once. */
 static size_t take(void)
 {
-    ck_ok(queue_take(&queue, ++number, now_ms, &payload));
-    return payload.batches.size / sizeof(Record__Batch);
+    const size_t count = take_in(0);
+    queue_settled(&queue, 0);
+    return count;
 }
 
 /* Applies an entry of `count` batches, which get the revisions from 1. */
@@ -72,7 +83,8 @@ static void apply(const char *node, uint64_t entry_number, size_t count, uint32_
     Record__Entry entry = {
         .node = (char *)node, .number = entry_number, .n_batches = count, .batches = list};
     struct requests finished = {0};
-    queue_applied(&queue, &entry, strcmp(node, queue.node) == 0, results, now_ms, &finished);
+    queue_applied(&queue, &entry, strcmp(node, queue.node) == 0 ? 1 : 0, results, now_ms,
+                  &finished);
     requests_deliver(&finished);
 }
 
@@ -122,7 +134,7 @@ TEST(a_barrier_waits_for_an_entry_that_is_sent_after_it)
 
 TEST(an_entry_is_bounded_in_bytes_and_in_batches)
 {
-    add(LOG_ENTRY_BYTES, 0, false);
+    add(ENTRY_BYTES, 0, false);
     for (size_t i = 1; i < COUNT_OF(requests); i++)
         add(1, 0, false);
     ck_assert_uint_eq(commit(), 1);
@@ -171,41 +183,150 @@ TEST(only_a_write_that_was_sent_has_an_unknown_outcome)
 
 TEST(a_large_batch_travels_in_parts_beside_small_ones)
 {
-    struct varve_write_request *large = add(2 * LOG_ENTRY_BYTES + 1, 0, false);
-    struct buf parts = {0};
+    struct varve_write_request *large = add(3 * PART_BYTES + 1, 0, false);
+    struct buf whole = {0};
     uint64_t hash = 0;
     for (size_t index = 0; index < 3; index++) {
         add(10, 0, false);
         ck_assert_uint_eq(commit(), 1);
-        ck_assert(payload.part_index == index && !payload.drops_parts);
-        must_ok(buf_append_slice(&parts, buf_slice(&payload.part)));
-        hash = log_hash_part(hash, buf_slice(&payload.part));
+        ck_assert(payload.part_index == index && payload.parts.count == index + 1);
+        ck_assert_uint_eq(payload.dropped_id, 0);
+        must_ok(buf_append_slice(&whole, payload.part));
+        hash = log_hash_part(hash, payload.part);
         pass(TIMEOUT_MS - 1); /* each part restarts the timeout */
         ck_status(status_of(large), WAITS);
     }
+
     ck_assert_uint_eq(commit(), 1);
-    ck_assert(payload.part.size == 0 && payload.drops_parts);
-    ck_assert_uint_eq(payload_batch(0)->parts_bytes, parts.size);
-    ck_assert_uint_eq(payload_batch(0)->parts_hash, hash);
-    ck_assert_mem_eq(parts.data, batch_bytes, 2 * LOG_ENTRY_BYTES + 1);
+    const Record__Parts *parts = payload_batch(0)->parts;
+    ck_assert(payload.part.size == 0 && payload.dropped_id == parts->id);
+    ck_assert(parts->count == 3 && parts->part_bytes == PART_BYTES && parts->hash == hash);
+    must_ok(buf_append(&whole, payload_batch(0)->encoded.data, payload_batch(0)->encoded.len));
+    ck_assert_uint_eq(whole.size, 3 * PART_BYTES + 1);
+    ck_assert_mem_eq(whole.data, batch_bytes, whole.size);
     ck_ok(status_of(large));
-    buf_deinit(&parts);
+    buf_deinit(&whole);
 }
 
-TEST(the_parts_of_a_batch_whose_time_is_up_are_dropped)
+TEST(a_large_batch_ends_only_when_etcd_has_all_its_parts)
 {
-    struct varve_write_request *large = add(2 * LOG_ENTRY_BYTES, 0, false);
+    struct varve_write_request *large = add(3 * PART_BYTES + 1, 0, false);
+    take_in(1);
+    take_in(2);
+    ck_assert(payload.part_index == 1 && payload.parts.count == 0);
+    queue_settled(&queue, 1);
     commit();
+    ck_assert(payload.part_index == 2 && payload.parts.count == 1);
+
+    ck_assert_uint_eq(queue_due_ms(&queue, now_ms), UINT64_MAX);
+    ck_assert_uint_eq(commit(), 0);
+    queue_settled(&queue, 2);
+    ck_assert_uint_eq(commit(), 1);
+    ck_ok(status_of(large));
+}
+
+TEST(abandoned_parts_are_dropped_once_none_is_in_flight)
+{
+    struct varve_write_request *large = add(2 * ENTRY_BYTES, 0, false);
+    take_in(1);
+    const uint64_t id = payload.parts.id;
     pass(TIMEOUT_MS);
     ck_status(status_of(large), VARVE_NO_QUORUM);
-    add(LOG_ENTRY_BYTES + 1, 0, false);
     commit();
-    ck_assert(payload.part_index == 0 && !payload.drops_parts); /* etcd forbids both in one Txn */
+    ck_assert_uint_eq(payload.dropped_id, 0);
+
+    queue_settled(&queue, 1);
+    commit();
+    ck_assert_uint_eq(payload.dropped_id, id);
+    commit();
+    ck_assert_uint_eq(payload.dropped_id, 0);
+}
+
+TEST(small_writes_pass_one_that_does_not_fit_and_that_is_first_in_the_next)
+{
+    add(3 * PART_BYTES, 0, false);
+    struct varve_write_request *medium = add(ENTRY_BYTES / 2, 0, false), *small = add(10, 0, false);
+    ck_assert_uint_eq(commit(), 1);
+    ck_ok(status_of(small));
+    ck_assert_uint_le(payload.bytes.size, ENTRY_BYTES);
+    ck_assert_uint_eq(commit(), 1);
+    ck_ok(status_of(medium));
+    commit();
+    ck_assert_uint_eq(payload.part_index, 1);
     pass(TIMEOUT_MS);
+}
+
+TEST(each_lane_gets_the_results_of_its_own_entry)
+{
+    struct varve_write_request *first = add(10, 0, false);
+    take_in(0);
+    struct varve_write_request *second = add(10, 0, false), *barrier = add(0, 0, false);
+    take_in(1);
+    apply(queue.node, number - 1, 1, 0, VARVE_CONFLICT);
+    ck_status(status_of(first), VARVE_CONFLICT);
+    ck_assert(status_of(second) == WAITS && status_of(barrier) == WAITS);
+    apply(queue.node, number, 1, 0, VARVE_OK);
+    ck_assert(status_of(second) == VARVE_OK && status_of(barrier) == VARVE_OK);
+}
+
+TEST(no_request_can_overtake_a_write_of_unknown_outcome)
+{
+    struct varve_write_request *lost = add(10, 0, false);
+    take_in(1);
+    pass(TIMEOUT_MS);
+    ck_status(status_of(lost), VARVE_OUTCOME_UNKNOWN);
+
+    struct varve_write_request *write = add(10, 0, false), *barrier = add(0, 0, false);
+    ck_assert_uint_eq(queue_due_ms(&queue, now_ms), UINT64_MAX);
+    commit(); /* a heartbeat */
+    ck_assert(status_of(write) == WAITS && status_of(barrier) == WAITS);
+
+    queue_settled(&queue, 1);
     commit();
-    ck_assert(payload.drops_parts);
-    commit();
-    ck_assert(!payload.drops_parts);
+    ck_assert(status_of(write) == VARVE_OK && status_of(barrier) == VARVE_OK);
+}
+
+TEST(a_further_lane_waits_for_a_full_entry_or_a_moment)
+{
+    queue.last_open_lane = 1;
+    add(10, 0, false);
+    take_in(0);
+    add(10, 0, false);
+    ck_assert_uint_eq(queue_next_lane(&queue), 1);
+    ck_assert_uint_eq(queue_due_ms(&queue, now_ms), now_ms + QUEUE_GATHER_MS);
+    add(ENTRY_BYTES, 0, false);
+    ck_assert_uint_eq(queue_due_ms(&queue, now_ms), now_ms);
+    take_in(1);
+    ck_assert_uint_eq(queue_due_ms(&queue, now_ms), UINT64_MAX);
+    pass(TIMEOUT_MS);
+}
+
+TEST(fast_responses_open_lanes_and_slow_ones_close_them)
+{
+    for (size_t i = 0; i < 2 * LOG_LANES; i++)
+        queue_responded(&queue, 0, 30, 250);
+    ck_assert_uint_eq(queue.last_open_lane, 1);
+    for (size_t i = 0; i < 2 * LOG_LANES; i++)
+        queue_responded(&queue, queue.last_open_lane, 70, 250);
+    ck_assert_uint_eq(queue.last_open_lane, LOG_LANES - 1);
+
+    queue_responded(&queue, 0, 71, 250);
+    queue_responded(&queue, 0, 60, 100);
+    ck_assert_uint_eq(queue.last_open_lane, LOG_LANES - 3);
+    queue_failed(&queue);
+    ck_assert_uint_eq(queue.last_open_lane, 0);
+}
+
+TEST(the_allowance_is_for_all_lanes_together)
+{
+    queue.allowance_bytes = 100;
+    add(60, 0, false);
+    take_in(1);
+    const uint64_t first = number;
+    add(60, 0, false);
+    ck_assert_uint_eq(commit(), 0);
+    apply(queue.node, first, 1, 0, VARVE_OK);
+    ck_assert_uint_eq(commit(), 1);
 }
 
 TEST_LOOP(retried_batches_give_way_to_one_that_keeps_losing, 0, 2)
@@ -280,7 +401,7 @@ TEST(a_slowed_queue_takes_writes_half_of_the_time_and_barriers_always)
 
 static void setup(void)
 {
-    queue = (struct queue){"m", TIMEOUT_MS, UINT64_MAX};
+    queue = (struct queue){"m", TIMEOUT_MS, ENTRY_BYTES, UINT64_MAX};
     request_count = 0;
     now_ms = 1;
     must_ok(varve_batch_new(&batch));
