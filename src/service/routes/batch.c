@@ -150,7 +150,7 @@ static enum varve_status seal_sum(struct exchange *exchange, const struct varve_
     const struct lifetime lifetime = {op->ttl_ms, op->attributes.expires_at_ms};
     const enum varve_status status = transaction_seal_sum(&exchange->transaction, op->key, op->by,
                                                           exchange_expiry(exchange, &lifetime));
-    return status == VARVE_OK ? status : explain(exchange, status);
+    return status == VARVE_OK || status == VARVE_PAUSED ? status : explain(exchange, status);
 }
 
 /* Does everything that comes before the commit. On a failure other than VARVE_CONFLICT the problem
