@@ -2,7 +2,10 @@
 
 import concurrent.futures
 import contextlib
+import json
 import os
+import queue
+import random
 import re
 import signal
 import socket
@@ -25,6 +28,11 @@ FAILOVERS = 5
 DISTANCE_S = 0.005
 VALUE_BYTES = 16 << 10
 REQUESTS = os.path.join(os.path.dirname(os.path.abspath(__file__)), "requests.lua")
+VALUES = os.path.join(os.path.dirname(REQUESTS), "values.lua")
+ENTRY_BYTES = os.environ.get("ENTRY_BYTES") or "256KiB"
+# (clients, bytes of a value, kind of its content)
+DISTANT_PUTS = ((32, 100, ""), (32, 16000, ""), (16, 100000, ""), (16, 100000, " of JSON"),
+                (1, 1000000, ""))
 MIB = 1 << 20
 
 
@@ -39,7 +47,7 @@ def run(*command):
 
 
 def new_group(site):
-    return site.group("bench", http_threads="auto")
+    return site.group("bench", http_threads="auto", etcd_entry_bytes=ENTRY_BYTES)
 
 
 def leader_of(group):
@@ -101,45 +109,125 @@ def failover(site):
         until(lambda: "header" in leader.member.ask("kv/range", key="AA=="), "the member is back")
 
 
-def delayed(url):
-    """The URL of a proxy that delays each direction by half of DISTANCE_S."""
-    def pump(source, target):
+def delayed(url, round_trip_s=DISTANCE_S):
+    """The URL of a proxy that delays the bytes of each direction, but passes as many as come."""
+    def receive(source, under_way):
         with contextlib.suppress(OSError):
             while data := source.recv(MIB):
-                time.sleep(DISTANCE_S / 2)
+                under_way.put((time.monotonic() + round_trip_s / 2, data))
+        under_way.put((0, b""))
+
+    def deliver(under_way, target):
+        with contextlib.suppress(OSError):
+            for due, data in iter(under_way.get, (0, b"")):
+                time.sleep(max(0, due - time.monotonic()))
                 target.sendall(data)
-        target.close()
+            target.shutdown(socket.SHUT_RDWR)
 
     def serve():
         while True:
-            near = listener.accept()[0]
+            client = listener.accept()[0]
             with contextlib.suppress(OSError):
-                far = socket.create_connection(("127.0.0.1", int(url.split(":")[2])))
-                for ends in ((near, far), (far, near)):
-                    ends[0].setsockopt(socket.IPPROTO_TCP, socket.TCP_NODELAY, 1)
-                    threading.Thread(target=pump, args=ends, daemon=True).start()
+                server = socket.create_connection(("127.0.0.1", int(url.split(":")[2])))
+                for source, target in ((client, server), (server, client)):
+                    source.setsockopt(socket.IPPROTO_TCP, socket.TCP_NODELAY, 1)
+                    under_way = queue.SimpleQueue()
+                    threading.Thread(target=receive, args=(source, under_way), daemon=True).start()
+                    threading.Thread(target=deliver, args=(under_way, target), daemon=True).start()
 
     listener = socket.create_server(("127.0.0.1", 0))
     threading.Thread(target=serve, daemon=True).start()
     return "http://127.0.0.1:%d" % listener.getsockname()[1]
 
 
-def counter(site):
+def increments(nodes, seconds):
+    """Lets a client at each of these nodes send INCR of one key. Returns the waits of each."""
     def increment(node):
         conn, waits = node.resp(), []
         while (begin := time.monotonic()) < end:
-            conn.call("incr", "counter")
+            conn.call("incr", key)
             waits.append(time.monotonic() - begin)
         return waits
 
+    key, end = os.urandom(8).hex(), time.monotonic() + seconds
+    with concurrent.futures.ThreadPoolExecutor(len(nodes)) as pool:
+        waits = list(pool.map(increment, nodes))
+    assert int(nodes[0].resp().call("get", key)) == sum(map(len, waits))
+    return waits
+
+
+def json_lines(size):
+    """Records with recurring names, of which lz4 leaves about a third."""
+    states = "new", "paid", "shipped", "returned"
+    return "".join(json.dumps({"order": random.randrange(10**7), "state": random.choice(states),
+                               "customer": "customer-%d" % random.randrange(10**5),
+                               "total": random.randrange(10**5) / 100}) + "\n"
+                   for _ in range(size // 60)).encode()[:size]
+
+
+def varved_puts(site, node, clients, source, size):
+    """Puts per second, of values that are cut from `source`."""
+    with open(site.dir + "/values", "wb") as file:
+        file.write(source)
+    found = run("wrk", "-t1", "-c%d" % clients, "-d%ds" % SECONDS, "--timeout=60s", "-s", VALUES,
+                node.url, "--", file.name, size, os.urandom(4).hex())
+    rate, errors = re.search(r"^RESULT (.*)", found, re.M)[1].split()
+    assert errors == "0", found
+    node.request("PUT", "/raw/last", b"")  # so that nothing is left to slow the next measurement
+    return float(rate)
+
+
+def etcd_puts(site, member, clients, value):
+    """Puts per second. Compacts afterwards, as varve does."""
+    def revision():
+        return int(member.request("kv/range", key="AA==")["header"]["revision"])
+
+    length = bytes(len(value) >> shift & 127 | (128 if shift < 21 else 0)
+                   for shift in (0, 7, 14, 21))
+    before = revision()
+    puts = h2load(site, member, clients, "Put", b"\x0a\x01k\x12" + length + value)
+    assert revision() >= before + puts
+    member.request("kv/compaction", revision=revision(), physical=True)
+    return puts / SECONDS
+
+
+def compare_at_distance(site, round_trip_ms):
+    """Plain etcd has no counter, so it gets as many clients with small puts."""
+    ours, plain = new_group(site), site.group("plain")
+    for machine in ours.machines + plain.machines:
+        member = machine.member
+        member.flags = ["--listen-peer-urls", member.peer_url]
+        member.peer_url = delayed(member.peer_url, round_trip_ms / 1000)
+    ours.start()
+    for machine in plain.machines:
+        machine.member.start()
+
+    sources = {"": os.urandom(4 * MIB), " of JSON": json_lines(4 * MIB)}
+    for _ in range(ROUNDS):
+        node, member = leader_of(ours).node, leader_of(plain).member
+        for clients, size, kind in DISTANT_PUTS:
+            row = "%g ms: put %d B%s, %d clients" % (round_trip_ms, size, kind, clients)
+            note("rates", row, "varved", varved_puts(site, node, clients, sources[kind], size))
+            note("rates", row, "etcd", etcd_puts(site, member, clients, sources[kind][:size]))
+        for nodes, who in (([node], "1 client"), (2 * ours.nodes, "2 clients at each node")):
+            row = "%g ms: INCR, %s" % (round_trip_ms, who)
+            note("rates", row, "varved", sum(map(len, increments(nodes, SECONDS))) / SECONDS)
+            note("rates", row, "etcd", etcd_puts(site, member, len(nodes), bytes(8)))
+
+
+def near(site):
+    compare_at_distance(site, 1)
+
+
+def far(site):
+    compare_at_distance(site, 30)
+
+
+def counter(site):
     group = new_group(site)
-    far = group.nodes[2].settings
-    far["etcd_endpoints"] = ",".join(map(delayed, far["etcd_endpoints"].split(",")))
-    group.start()
-    end = time.monotonic() + 3 * SECONDS
-    with concurrent.futures.ThreadPoolExecutor(6) as pool:
-        waits = list(pool.map(increment, 2 * group.nodes))
-    assert int(group.nodes[0].resp().call("get", "counter")) == sum(map(len, waits))
+    settings = group.nodes[2].settings
+    settings["etcd_endpoints"] = ",".join(map(delayed, settings["etcd_endpoints"].split(",")))
+    waits = increments(2 * group.start().nodes, 3 * SECONDS)
     note("figures", "INCR, per second", "varved", sum(map(len, waits)) / (3 * SECONDS))
     note("figures", "INCR at the far node, median ms", "varved", 1000 * statistics.median(waits[2]))
     note("figures", "INCR, longest wait, ms", "varved", 1000 * max(map(max, waits)))
@@ -195,7 +283,7 @@ def load(site):
 
 
 def main():
-    measurements = {one.__name__: one for one in (rates, failover, counter, load)}
+    measurements = {one.__name__: one for one in (rates, near, far, failover, counter, load)}
     machines.ETCD_ENV.clear()
     for name in sys.argv[2:] or measurements:
         with contextlib.closing(Site(isolates=False)) as site:

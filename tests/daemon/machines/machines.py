@@ -136,10 +136,12 @@ class Member(EtcdProcess):
                          self.disk.path + "/data",
                          "%s/%s-etcd.log" % (machine.site.dir, machine.name))
         self.joins = False  # it replaces a member
+        self.flags = []  # override the others
 
     def start(self):
         self.machine.site.expect_open()
         self.launch(*ETCD_FLAGS, "--initial-cluster-state", "existing" if self.joins else "new",
+                    *self.flags,
                     members=[one.member for one in self.machine.group.machines if one.member],
                     launcher=self.machine.launcher, env=ETCD_ENV)
 
