@@ -10,6 +10,7 @@
 #define ROUND_MS 250u
 #define NO_SPACE_MS 10000u        /* sweeps and compactions often end a shortage sooner */
 #define TOO_LARGE_PAUSE_MS 60000u /* each checkpoint makes a peer read its whole store */
+#define KEY_PAUSE_MS 2000u        /* another node may hold the key for hours */
 #define RELEASE_EVERY_MS 10000u
 #define SPARE_DIVISOR 16u /* a store needs this part of its size again, for its reserve */
 
@@ -169,8 +170,10 @@ static void try_to_heal(struct healer *healer, enum fault fault, struct varve_st
     if (!node_stops(cluster))
         node_warn(cluster, "%s; it cannot heal itself yet, because %s", fault_text(fault),
                   obstacle);
-    if (asks_for_key)
+    if (asks_for_key) {
         release_key(healer);
+        healer->attempt_ms = max_u64(healer->attempt_ms, monotonic_ms() + KEY_PAUSE_MS);
+    }
 }
 
 void *healer_main(void *context)
