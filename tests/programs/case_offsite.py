@@ -122,7 +122,7 @@ class Folder(ServerCase):
 
         for path in (table, base, middle):
             whole = path.read_bytes()
-            altered = whole[:-20] + bytes([whole[-20] ^ 1]) + whole[-19:]
+            altered = whole[:-1] + bytes([whole[-1] ^ 1])  # elsewhere zstd has unused bits
             for content in (None, b"", whole[:-1], altered, whole + b"x", newest.read_bytes()):
                 with self.subTest(path=path.name, size=content and len(content)):
                     path.unlink()
