@@ -1,7 +1,7 @@
 #!/bin/sh
 # Tests the Debian packages in a new system that runs systemd: build, installation, upgrade with
-# edited settings, automatic backup, restore drill, restore, a second store, another directory,
-# purge.
+# edited settings, automatic backup, restore drill, restore, the unit varve-backup, a second store,
+# another directory, purge.
 #
 #   tests/system/packages.sh [RELEASE]     default: bookworm
 #

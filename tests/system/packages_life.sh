@@ -49,6 +49,28 @@ varve-tool restore "$backup" $data
 systemctl start varved
 has_value Ada
 
+# The unit that sends backups, with the drop-in for a folder from BACKUP.md. Then the disk is lost.
+[ "$(systemctl is-enabled varve-backup)" = disabled ]
+install -d -o backup /mnt/safe
+printf 'BACKUP_TO=/mnt/safe/shop\nBACKUP_OPTIONS="--every 24h --keep 14d"\n' >/etc/varve/backup.env
+chmod 600 /etc/varve/backup.env
+mkdir /etc/systemd/system/varve-backup.service.d
+sed -n '/^DynamicUser=no$/,/^```$/p' /srv/sources/config/BACKUP.md | sed '$d; 1i [Service]' \
+    >/etc/systemd/system/varve-backup.service.d/override.conf
+systemctl daemon-reload
+systemctl enable --now varve-backup
+wait_until varve backup ls /mnt/safe/shop
+varve put user/3 Barbara
+revision=$(curl -s http://127.0.0.1:7070/metrics | sed -n 's/^varve_revision //p')
+wait_until sh -c "varve backup ls /mnt/safe/shop | grep ' to $revision$'"
+systemctl disable --now varve-backup
+[ "$(systemctl show -P Result varve-backup)" = success ]
+systemctl stop varved
+rm -r $data
+varve-tool restore /mnt/safe/shop $data
+systemctl start varved
+[ "$(varve get user/3)" = Barbara ]
+
 # A second store on the same machine.
 echo 'listen = 127.0.0.1:7071' >/etc/varve/orders.conf
 systemctl start varved@orders
