@@ -7,6 +7,7 @@ no namespace is used. MACHINES_LOGS names a directory that gets the logs.
 """
 
 import collections
+import contextlib
 import glob
 import os
 import random
@@ -14,12 +15,12 @@ import shutil
 import time
 import unittest
 
-from harness import budget_choose
+from harness import budget_choose, until
 from linear import Violation
 from machines import Site
 from mishaps import KINDS, Mishaps
 from order import Order
-from workload import Count, Run, check_counter, check_stores
+from workload import Count, Run, check_counter, check_stores, served
 
 FAULTS = int(os.environ.get("MACHINES_FAULTS") or budget_choose(0, 0, 500))
 FAULTS_PER_HISTORY = 20
@@ -94,6 +95,28 @@ class Histories(unittest.TestCase):
 
 
 class Disks(unittest.TestCase):
+    def test_a_node_that_cannot_apply_a_put_heals_once_the_keys_are_deleted(self):
+        """The delete is behind that put in the log, so only a peer's store can help."""
+        site = Site()
+        self.addCleanup(site.close)
+        if not site.has_disks:
+            self.skipTest("it needs the right to mount")
+        first, second, small = site.group("d", members=1).start().nodes
+        small.disk.leave_free(16 << 20)
+        for number in range(24):
+            until(lambda key="/raw/bulk/%d" % number:
+                  served(first, "PUT", key, os.urandom(1 << 20)), "a put")
+        until(lambda: served(first, "PUT", "/raw/kept", b"value"), "a put")
+        until(lambda: served(first, "DELETE", "/kv?prefix=bulk/"), "a delete")
+        for node in (first, second):
+            node.request("POST", "/admin/compact?wait=true")
+
+        # If it has asked for a checkpoint before the delete, it waits a minute for its next one.
+        with contextlib.suppress(AssertionError):
+            small.log_lines("it discards its store")
+        self.assertIn("no space to apply the log", small.log_lines("it discards its store")[0])
+        self.assertEqual(until(lambda: served(small, "GET", "/raw/kept")).body, b"value")
+
     def test_a_power_cut_drops_what_was_not_synced(self):
         site = Site()
         self.addCleanup(site.close)
