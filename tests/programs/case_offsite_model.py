@@ -122,7 +122,9 @@ class ModelCase(BucketCase):
     def start_rclone(self, program):
         port = harness.free_port()
         self.folder = self.dir / "s3/bucket/shop"
-        self.folder.parent.mkdir(parents=True)
+        (self.folder / "0").mkdir(parents=True)
+        for number in range(1001):  # so varve's objects are on the second page of a listing
+            (self.folder / "0" / ("other %d" % number)).touch()
         rclone = subprocess.Popen([program, "serve", "s3", "--quiet", "--addr=127.0.0.1:%d" % port,
                                    "--auth-key", ",".join(KEYS.values()), self.dir / "s3"],
                                   stderr=subprocess.DEVNULL)
