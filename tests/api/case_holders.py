@@ -79,7 +79,8 @@ class Holders(unittest.TestCase):
 
     def strike(self, kind, number):
         """Sends a signal to a holder and to a waiter. Returns when somebody else has the lock."""
-        pid = self.await_holder([kind]).pid
+        # In a long queue, the wait for a certain kind would take most of the time.
+        pid = self.await_holder([kind] if HOLDERS < 10 else KINDS).pid
         processes = list(self.processes.values())
         struck = [one for one in processes if one.pid == pid] + [random.choice(processes)]
         for process in struck:
