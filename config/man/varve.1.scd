@@ -43,7 +43,8 @@ wrong usage, so that a shell variable that is not set never means all keys, or t
 
 *--timeout* _TIME_
 	How long to wait for a connection, and then until something comes or goes: *500ms*, *10s* (the
-	default) or *1m*. What takes as long as the store is large has no limit while the server is there.
+	default) or *1m*. For slow links it grows by a second for each 32 KB that were sent. What takes as
+	long as the store is large has no limit while the server is there.
 
 *--json*
 	Print JSON, for programs.

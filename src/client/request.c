@@ -110,6 +110,9 @@ static int on_begin(void *context, char *to_ip, char *from_ip, int to_port, int 
     return CURL_PREREQFUNC_ABORT;
 }
 
+#define SLOW_LINK_BYTES_PER_MS 32u
+#define BUFFERED_BYTES_MAX (8u << 20)
+
 /* Aborts a request that has transferred no data for client->timeout_ms, unless `may_take_long` is
  * set. A fixed limit for the whole request would be too short for large values. */
 static int on_progress(void *context, curl_off_t down_total, curl_off_t down, curl_off_t up_total,
@@ -123,7 +126,14 @@ static int on_progress(void *context, curl_off_t down_total, curl_off_t down, cu
         attempt->moved_ms = monotonic_ms();
     }
     const struct request *request = attempt->request;
-    const uint32_t timeout_ms = request->wait_ms != 0 ? request->wait_ms : client->timeout_ms;
+    uint32_t timeout_ms = request->wait_ms != 0 ? request->wait_ms : client->timeout_ms;
+
+    /* What counts as sent may still be in the buffers of a slow link, where no progress shows. */
+    if (down == 0)
+        timeout_ms = (uint32_t)min_u64(timeout_ms + min_u64((uint64_t)up, BUFFERED_BYTES_MAX) /
+                                                        SLOW_LINK_BYTES_PER_MS,
+                                       UINT32_MAX);
+
     if (request->stops != NULL && atomic_load(request->stops))
         return 1;
     if (request->may_take_long || monotonic_ms() - attempt->moved_ms < timeout_ms)

@@ -2,6 +2,7 @@
 
 import binascii
 import concurrent.futures
+import contextlib
 import signal
 import threading
 import time
@@ -282,6 +283,19 @@ class OneNode(Scenarios):
         self.assertEqual(failure.code, "value_too_large")
         self.call("connect", self.urls, token="wrong")
         self.assertEqual(self.fails("Refused", "get", self.p).code, "invalid_token")
+
+    def test_a_slow_link(self):
+        """Each way takes longer than the timeout. A busy machine may need several tries."""
+        def arrives(*call):
+            with contextlib.suppress(Failure):
+                return self.call(*call)
+
+        proxy = self.lossy()
+        proxy.bytes_per_second = 400_000
+        self.connect([proxy.url], timeout=1)
+        value = "x" * 600_000
+        until(lambda: arrives("put", self.p, value))
+        self.assertEqual(until(lambda: arrives("get", self.p))["value"], value)
 
     def test_a_restart(self):
         self.call("watch", self.p)

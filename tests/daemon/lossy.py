@@ -1,14 +1,17 @@
-"""A TCP proxy on loopback that can lose a response after the server has done the request."""
+"""A TCP proxy on loopback that can lose a response after the server has done the request, or
+be a slow link with large buffers."""
 
 import contextlib
 import socket
 import threading
+import time
 
 
 class LossyProxy:
     def __init__(self, port):
         self.port, self.mark, self.count, self.lost = port, b"", 0, 0
         self.loses_all, self.streams = False, []
+        self.bytes_per_second = None
         self.listener = socket.create_server(("127.0.0.1", 0))
         self.url = "http://127.0.0.1:%d" % self.listener.getsockname()[1]
         threading.Thread(target=self._accept, daemon=True).start()
@@ -32,6 +35,11 @@ class LossyProxy:
         while self.streams:
             self.streams.pop().set()
 
+    def _send(self, to, data):
+        if self.bytes_per_second:
+            time.sleep(len(data) / self.bytes_per_second)
+        to.sendall(data)
+
     def _accept(self):
         with contextlib.suppress(OSError):
             while True:
@@ -45,7 +53,7 @@ class LossyProxy:
             threading.Thread(target=self._pass_requests, args=(client, server, loses),
                              daemon=True).start()
             while (data := server.recv(1 << 16)) and not loses.is_set() and not self.loses_all:
-                client.sendall(data)
+                self._send(client, data)
             client.shutdown(socket.SHUT_RDWR)
 
     def _pass_requests(self, client, server, loses):
@@ -56,5 +64,5 @@ class LossyProxy:
                     loses.set()
                 if data.startswith(b"GET /changes"):
                     self.streams.append(loses)
-                server.sendall(data)
+                self._send(server, data)
             server.shutdown(socket.SHUT_RDWR)

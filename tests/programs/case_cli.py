@@ -512,6 +512,12 @@ class Outcomes(harness.Case):
         self.assertEqual(code, 3, said)
         self.assertIn("no data was transferred for 1000 ms", said)
 
+    def test_time_limit_of_a_large_write(self):
+        """The body is sent at once, and may be in the buffers of a slow link for 2 seconds."""
+        late = [*[b""] * 10, b"HTTP/1.1 204 No Content\r\nX-Varve-Revision: 1\r\n\r\n"]
+        self.assertEqual(self.with_answers([late], "--timeout", "500ms", "put", "k",
+                                           given=b"x" * 500_000)[0], 0)
+
     def test_truncated_stream(self):
         line = b'{"key":"a","value":"","encoding":"base64","revision":1}\n'
         end = b'{"count":%d,"revision":1,"truncated":false}\n'

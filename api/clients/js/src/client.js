@@ -12,8 +12,8 @@ import { watch } from "./watch.js";
 /**
  * @typedef {object} ConnectOptions
  * @property {string} [token] In Node, by default `$VARVE_CLIENT_TOKEN`.
- * @property {number} [timeoutMs] How long a node may take to respond, and how long a busy one is
- *   asked again. The default is 10,000.
+ * @property {number} [timeoutMs] How long a node may be silent, and how long a busy one is asked
+ *   again. The default is 10,000. For slow links it grows by 1,000 for each 32 KB that are sent.
  * @property {boolean} [insecure] Allow the token to go to another machine over http://.
  * @property {typeof fetch} [fetch] In place of the global one.
  */

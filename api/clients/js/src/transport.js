@@ -28,6 +28,7 @@ import {
  */
 
 export const RETRY_PAUSE_MS = 200;
+const SLOW_LINK_BYTES_PER_MS = 32;
 
 /** Failures of Node's `fetch` before anything is sent. A browser tells no such reason. */
 const NOT_SENT = /^(getaddrinfo|connect|ECONNREFUSED|UND_ERR_CONNECT_TIMEOUT)$|CERT/;
@@ -73,9 +74,24 @@ class Guard {
    * @template T
    * @param {Promise<T>} step
    */
-  async limit(step) {
-    const timer = setTimeout(this.#abort, this.#timeoutMs);
+  async limit(step, extraMs = 0) {
+    const timer = setTimeout(this.#abort, this.#timeoutMs + extraMs);
     return step.finally(() => clearTimeout(timer));
+  }
+
+  /**
+   * Reads a whole body, for as long as bytes keep coming.
+   * @param {ReadableStream | null} body
+   */
+  async readText(body) {
+    const reader = body?.pipeThrough(new TextDecoderStream()).getReader();
+    let text = "";
+    while (reader) {
+      const { done, value } = await this.limit(reader.read());
+      if (done) break;
+      text += value;
+    }
+    return text;
   }
 
   release() {
@@ -196,12 +212,15 @@ export class Transport {
         cache: "no-store",
         signal: guard.signal,
       });
-      response = await guard.limit(this.#fetch(`${url}${request.path}?${query}`, init));
+
+      // `fetch` shows no progress while a slow link carries the body.
+      const sendingMs = (request.body?.length ?? 0) / SLOW_LINK_BYTES_PER_MS;
+      response = await guard.limit(this.#fetch(`${url}${request.path}?${query}`, init), sendingMs);
       this.hasResponded = true;
       if (request.streams && response.ok && response.body) {
         return { revision: 0, document: this.#readLines(url, response.body, guard) };
       }
-      text = await guard.limit(response.text());
+      text = await guard.readText(response.body);
     } catch (cause) {
       guard.release();
       request.signal?.throwIfAborted();

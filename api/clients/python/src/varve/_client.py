@@ -38,6 +38,7 @@ def connect(
             By default $VARVE_URL, or http://127.0.0.1:7070.
         token: By default the first line of $VARVE_CLIENT_TOKEN_FILE, or $VARVE_CLIENT_TOKEN.
         timeout: How long a node may be silent, and how long a busy one is asked again.
+            For slow links it grows by a second for each 32 KB that are sent.
         ssl_context: By default the CAs in $VARVE_CACERT are trusted, or else the system's.
         insecure: Allow the token to go to another machine over http://.
     """
@@ -54,7 +55,9 @@ def connect(
         raise ValueError("the token is empty, or has blanks or other characters than ASCII")
 
     if ssl_context is None and "VARVE_CACERT" in os.environ:
-        ssl_context = ssl.create_default_context(cafile=os.environ["VARVE_CACERT"])
+        ssl_context = ssl.create_default_context(
+            cadata=Path(os.environ["VARVE_CACERT"]).read_text("ascii", errors="ignore")
+        )
     nodes = urls.split(",") if isinstance(urls, str) else urls
     return Client(Transport(nodes, token, to_seconds(timeout), ssl_context, insecure))
 

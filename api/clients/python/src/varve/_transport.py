@@ -25,6 +25,7 @@ from ._errors import Conflict, OutcomeUnknown, Refused, Unavailable, VarveError
 
 RETRY_PAUSE = 0.2
 _IDLE_CONNECTIONS = 16  # for each node
+_SLOW_LINK_BYTES_PER_SECOND = 32_000
 _NETWORK_ERRORS = (OSError, http.client.HTTPException)
 
 
@@ -42,6 +43,11 @@ class Request:
     @property
     def writes(self) -> bool:
         return self.method != "GET"
+
+    @property
+    def sending_time(self) -> float:
+        """How long a slow link may carry the body, without any sign of progress."""
+        return len(self.body or b"") / _SLOW_LINK_BYTES_PER_SECOND
 
     @property
     def target(self) -> str:
@@ -125,7 +131,7 @@ class Transport:
         for url in sorted(urls, key=lambda url: self._failed_at.get(url, 0)):
             try:
                 connection = self._take_idle(url) or self._connect(url, timeout / len(urls))
-                connection.sock.settimeout(timeout + request.wait)
+                connection.sock.settimeout(timeout + request.wait + request.sending_time)
                 return self._exchange(url, connection, request)
             except OutcomeUnknown:
                 self._failed_at[url] = time.monotonic()
