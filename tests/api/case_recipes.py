@@ -103,15 +103,27 @@ class Applications(RecipeCase):
         self.addCleanup(process.kill)
         return process
 
+    def start_in_outage(self, program):
+        """The server starts only when the program has failed to reach it, and sleeps."""
+        says_so = ("import time; sleep = time.sleep\n"
+                   "def first(seconds): print('sleeps'); time.sleep = sleep\n"
+                   "time.sleep = first\n")
+        self.daemon.stop()
+        process = self.start(sys.executable, "-uc", says_so + program)
+        said = process.stdout.readline()
+        self.daemon.start()
+        self.assertEqual(said, "sleeps\n")
+        return process
+
     def count(self, prefix):
         token = [("Authorization", "Bearer " + prefix.partition("/")[0])]
         return self.daemon.request("GET", "/kv/range?prefix=" + prefix, None, token).json()["count"]
 
     def test_leader_election(self):
         program, command = self.recipe("Leader election", "leader")
-        self.assertLessEqual(len(program.splitlines()), 10)
+        self.assertLessEqual(len([line for line in program.splitlines() if line]), 10)
         lead = "def lead(lock): print(lock.revision)\n"
-        first = self.start(sys.executable, "-uc", lead + program)
+        first = self.start_in_outage(lead + program)
         token = int(first.stdout.readline())
 
         self.write("scheduler", "#!/bin/sh\necho $VARVE_LOCK_REVISION\n").chmod(0o755)
@@ -126,7 +138,7 @@ class Applications(RecipeCase):
         dies = "for i in range(12): submit(str(i))\nimport os; work(lambda job: os._exit(7))"
         self.assertEqual(self.start(sys.executable, "-c", program + dies).wait(), 7)
         for _ in range(2):
-            self.start(sys.executable, "-c", program + "work(str.upper)")
+            self.start_in_outage(program + "work(str.upper)")
         self.daemon.until(lambda: self.count("jobs/todo/") == 0)
         self.assertEqual(self.count("jobs/done/"), 12)
 
