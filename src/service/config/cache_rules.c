@@ -4,6 +4,7 @@
 #include <stdio.h>
 #include <string.h>
 
+#include "base/decimal.h"
 #include "base/flags.h"
 #include "base/slice.h"
 #include "service/config/limits.h"
@@ -55,6 +56,15 @@ bool cache_rules_take(struct varve_slice *rest, struct cache_rule *ret_rule)
     return rest->size > 0 && slice_take_part(rest, ',', &text) && read_rule(text, ret_rule);
 }
 
+/* Other programs read "500m" as a size. Taken for minutes, it would let the cache fill the disk. */
+static bool may_lack_its_size(struct varve_slice text, const struct cache_rule *rule)
+{
+    const struct varve_slice amount = slice_trim(slice_skip(slice_trim(text), rule->prefix.size));
+    int64_t number = 0;
+    return amount.data[amount.size - 1] == 'm' &&
+           digits_read_signed(varve_slice_of(amount.data, amount.size - 1), &number);
+}
+
 /* Returns why `rule` does not fit one of the rules in `earlier`, or NULL. */
 static const char *find_clash(const struct cache_rule *rule, struct varve_slice earlier)
 {
@@ -82,7 +92,9 @@ bool cache_rules_check(const char *list, char *ret_reason)
             "is not a prefix with a size of at least 1MiB, a time to live, or both, "
             "such as ccache/ 20GiB 14d";
         if (read_rule(text, &rule))
-            wrong = find_clash(&rule, varve_slice_of(list, checked));
+            wrong = may_lack_its_size(text, &rule)
+                        ? "could mean a size or minutes; write it like 500MiB, or like 0h30m"
+                        : find_clash(&rule, varve_slice_of(list, checked));
         if (wrong != NULL) {
             snprintf(ret_reason, CONFIG_REASON_BYTES, "\"%.*s\" %s",
                      (int)(text.size < 64 ? text.size : 64), (const char *)text.data, wrong);

@@ -285,7 +285,7 @@ class Lifetimes(unittest.TestCase):
     def test_mistakes(self):
         for text in ("14d", "c/", "c/ 14", "c/ 0", "a 1d, 1d", "a 1d,,b 1d", "a 1d,a 2d", "a 1d 2d",
                      "a 1G 2G", "a 1K", "a 1G,ab 1G", "ab 1G,a 1G 1d", "1G", "1G 1d,", "1GiB 14d",
-                     ",".join("%02d 1G" % i for i in range(33))):
+                     "a 500m", "a 1d, b  2m", ",".join("%02d 1G" % i for i in range(33))):
             done = run_varved("--cache", text, "--check-config")
             self.assertNotEqual(done.returncode, 0, text)
             self.assertRegex(done.stderr, "cache")
