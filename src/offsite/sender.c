@@ -207,16 +207,21 @@ static enum varve_status span_begin(struct follower *follower, struct varve_erro
         status = catalog_read(&catalog, &follower->bucket, ret_error);
     if (status == VARVE_OK && catalog_find(&catalog, OBJECT_MARK_NAME) == NULL)
         status = bucket_put(&follower->bucket, OBJECT_MARK_NAME, varve_slice_str(""), ret_error);
+
+    const struct history *history = catalog_find_history(&catalog, follower->next.history);
+    if (status == VARVE_OK && history == NULL && catalog.history_count > 0)
+        log_write(&follower->job->options->log, VARVE_LOG_WARNING,
+                  "the server has another store than the bucket, with the history " HISTORY_FORMAT
+                  ". Unless you have restored or replaced it, it has lost its data",
+                  follower->next.history);
     if (status == VARVE_OK)
-        status = position_choose(follower, catalog_find_history(&catalog, follower->next.history),
-                                 ret_error);
+        status = position_choose(follower, history, ret_error);
     catalog_deinit(&catalog);
     return status;
 }
 
 /* Sends changes until the feed cannot be resumed, or the job ends. Fails only if commits stay
- * unsent.
- */
+ * unsent. */
 static enum varve_status span_follow(struct follower *follower, struct varve_error *ret_error)
 {
     const struct object *next = &follower->next;
@@ -228,6 +233,8 @@ static enum varve_status span_follow(struct follower *follower, struct varve_err
     const enum varve_status status = follow(follower, since, change_take);
     const bool is_gap = status == VARVE_HISTORY_GONE || status == VARVE_HISTORY_CHANGED;
     (void)server_fail(follower->client, status, ret_error);
+    if (is_gap) /* the server's advice is for a follower that keeps a copy */
+        snprintf(ret_error->text, sizeof ret_error->text, "it cannot continue after %s", since);
     job_warn(follower->job,
              is_gap ? "changes were missed, so a new base is needed" : "the feed has failed",
              ret_error);

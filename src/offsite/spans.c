@@ -22,7 +22,14 @@ static void base_add(struct spans *spans, const struct history *history,
                               .last_ms = end.time_ms};
     }
     span->last_ms = max_u64(span->last_ms, object->time_ms);
+
+    /* A store that was empty at its base has all its data in the changes. */
     span->bytes = base_bytes(base);
+    for (size_t i = 0; i < history->changes_count; i++) {
+        const struct object *changes = &history->changes[i];
+        if (changes->last > object->last && changes->last <= span->last_revision)
+            span->bytes += changes->bytes;
+    }
 }
 
 static enum varve_status history_add(const struct catalog *catalog, const struct history *history,

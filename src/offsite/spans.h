@@ -11,7 +11,7 @@
 struct span {
     uint64_t history;
     uint64_t first_revision, first_ms, last_revision, last_ms;
-    uint64_t bytes; /* of its newest base: about the size of the store */
+    uint64_t bytes; /* of its newest base, and of the changes after that */
 };
 
 /* A zeroed struct is empty. */

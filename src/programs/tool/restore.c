@@ -8,6 +8,8 @@
 #include <string.h>
 #include <unistd.h>
 
+#include <varve/iterator.h>
+
 #include "engine/core/store_dir.h"
 #include "offsite/restore.h"
 #include "offsite/spans.h"
@@ -192,27 +194,41 @@ static int run_restore(char **operands, const struct flag_value *values)
 }
 
 /* Verifies the restored store, then opens it with the default options and closes it. */
-static enum varve_status try_store(const char *path, struct varve_verify_report *ret_report,
+static enum varve_status try_store(const char *path, uint64_t *ret_keys,
                                    struct varve_error *ret_error)
 {
     struct varve_db *db = NULL;
-    enum varve_status status = varve_verify(path, NULL, NULL, ret_report, ret_error);
+    struct varve_verify_report report = {0};
+    enum varve_status status = varve_verify(path, NULL, NULL, &report, ret_error);
     if (status == VARVE_OK)
         status = varve_open(path, NULL, &db, ret_error);
-    return status == VARVE_OK ? varve_close(db) : status;
+    if (status != VARVE_OK)
+        return status;
+
+    /* The number shows at a glance whether this is the store that was meant. */
+    struct varve_iterator *iterator = NULL;
+    status = varve_iterator_new(db, &(struct varve_iterator_options){.keys_only = true}, &iterator);
+    if (status == VARVE_OK)
+        status = varve_iterator_seek_first(iterator);
+    for (*ret_keys = 0; status == VARVE_OK; status = varve_iterator_next(iterator))
+        ++*ret_keys;
+    varve_iterator_free(iterator);
+
+    const enum varve_status closed = varve_close(db);
+    return status == VARVE_END ? closed : status;
 }
 
 static int drill(const char *source, const char *store, const struct flag_value *values)
 {
     struct restoration job = {&tool_drill, source, store, values};
     struct varve_error error = {0}, left = {0};
-    struct varve_verify_report report = {0};
+    uint64_t keys = 0;
     const bool existed = access(store, F_OK) == 0;
 
     const int result = restore(&job);
     if (result != TOOL_OK)
         return result;
-    enum varve_status status = try_store(store, &report, &error);
+    enum varve_status status = try_store(store, &keys, &error);
     enum varve_status removed = store_dir_destroy(store, env_posix(), existed, &left);
     if (status != VARVE_OK)
         return tool_fail("the restored store cannot be used", status, &error);
@@ -220,8 +236,8 @@ static int drill(const char *source, const char *store, const struct flag_value 
         return tool_fail("the restored store cannot be removed", removed, &left);
 
     /* A drill is there to find damage while it is still harmless. */
-    print_line(stdout, "%s can be restored%s: %s, %" PRIu64 " entries in tables", source,
-               job.has_damage ? ", but only from an older base" : "", job.summary, report.entries);
+    print_line(stdout, "%s can be restored%s: %s, %" PRIu64 " keys", source,
+               job.has_damage ? ", but only from an older base" : "", job.summary, keys);
     return job.has_damage ? TOOL_DAMAGED : TOOL_OK;
 }
 
