@@ -8,5 +8,8 @@ scrape_configs:
   - job_name: varve
     # With a token file, a token with the scope read:
     # authorization: {credentials_file: /etc/prometheus/varve.token}
+    # With TLS:
+    # scheme: https
+    # tls_config: {ca_file: /etc/prometheus/varve-ca.pem}
     static_configs:
       - targets: ['127.0.0.1:7070']

@@ -1,6 +1,7 @@
 /* varve lock: runs a command while it holds a lock. */
 #include "client/lock.h"
 
+#include <stdio.h>
 #include <stdlib.h>
 #include <string.h>
 
@@ -117,6 +118,13 @@ static enum cli_exit run_lock(struct cli *cli, int count, char **operands)
     return result;
 }
 
+static void print_details(void)
+{
+    printf("The lock is renewed while COMMAND runs, and outlives a crash by --ttl (15s).\n"
+           "If it is lost, COMMAND is killed. COMMAND finds its fencing token in\n"
+           "VARVE_LOCK_REVISION, and the lock's value in VARVE_LOCK_ID.\n");
+}
+
 const struct command command_lock = {
     .name = "lock",
     .operands = "KEY -- COMMAND...",
@@ -127,4 +135,5 @@ const struct command command_lock = {
     .takes_command = true,
     .needs = NEEDS_STORE,
     .run = run_lock,
+    .print_details = print_details,
 };

@@ -116,6 +116,11 @@ enum varve_status access_require(const struct access *access, unsigned scopes,
     if ((access->scopes & scopes) != 0)
         return VARVE_OK;
 
+    /* Nobody should hand out the scope admin just for backups. */
+    if (scopes == (TOKEN_ADMIN | TOKEN_BACKUP))
+        return refuse(ret_problem, PROBLEM_INSUFFICIENT_SCOPE, insufficient_challenge(TOKEN_ADMIN),
+                      "this needs a token with the scope backup, or the scope admin");
+
     /* The scope backup is for one program, so a refusal names the usual scope instead. */
     if (scopes != TOKEN_BACKUP)
         scopes &= ~(unsigned)TOKEN_BACKUP;
