@@ -284,6 +284,12 @@ class OneNode(Scenarios):
         self.call("connect", self.urls, token="wrong")
         self.assertEqual(self.fails("Refused", "get", self.p).code, "invalid_token")
 
+    def test_a_time_of_change_after_the_year_9999(self):
+        put = {"op": "put", "key": self.p + "k", "value": "dg==", "modified_at_ms": 2**48 - 1}
+        token = [("Authorization", "Bearer " + self.token)]
+        self.owner.request("POST", "/kv/batch", {"ops": [put]}, token)
+        self.assertEqual(self.value("k"), "v")
+
     def test_a_slow_link(self):
         """Each way takes longer than the timeout. A busy machine may need several tries."""
         def arrives(*call):

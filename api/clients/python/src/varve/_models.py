@@ -20,6 +20,7 @@ Duration: TypeAlias = float | timedelta
 """A number is in seconds."""
 
 _EPOCH = datetime(1970, 1, 1, tzinfo=timezone.utc)
+_LAST_MS = 253_402_300_799_999  # of the year 9999, where datetime ends
 
 
 @dataclass(frozen=True, slots=True)
@@ -113,12 +114,16 @@ def decode_key(document: Mapping[str, Any], name: str = "key") -> str:
     return base64.urlsafe_b64decode(encoded + "==").decode(errors="surrogateescape")
 
 
+def _decode_time(ms: int) -> datetime:
+    return _EPOCH + timedelta(milliseconds=min(ms, _LAST_MS))
+
+
 def decode_item(document: Mapping[str, Any]) -> Item:
     expires_ms = document.get("expires_at_ms", document.get("expires_at", 0) * 1000)
     return Item(
         key=decode_key(document),
         value=base64.b64decode(document["value"]),
         revision=document["revision"],
-        modified_at=_EPOCH + timedelta(milliseconds=document["modified_at_ms"]),
-        expires_at=_EPOCH + timedelta(milliseconds=expires_ms) if expires_ms else None,
+        modified_at=_decode_time(document["modified_at_ms"]),
+        expires_at=_decode_time(expires_ms) if expires_ms else None,
     )
