@@ -31,6 +31,8 @@ const char *resource_limit_text(enum resource resource)
 void quotas_init(struct quotas *quotas)
 {
     mutex_init(&quotas->mu.lock);
+    for (int resource = 0; resource < RESOURCE_COUNT; resource++)
+        quotas->mu.pools[resource].is_memory = strstr(resources[resource].name, "_bytes") != NULL;
 }
 
 void quotas_deinit(struct quotas *quotas)
@@ -92,7 +94,15 @@ static void charge_locked(struct quota_pool *pool, struct reservation *reservati
 
 static size_t free_for_locked(const struct quota_pool *pool, const struct reservation *reservation)
 {
-    return left_of(pool->limit, pool->used - reservation->amount);
+    size_t used = pool->used - reservation->amount;
+
+    /* One large request can give a token all of the memory. The others still get a quarter. */
+    const size_t most = pool->limit - pool->limit / 4;
+    for (unsigned token = 0; pool->is_memory && used > most && token < QUOTA_TOKENS_MAX; token++) {
+        if (token != reservation->token)
+            used -= left_of(pool->accounts[token].used, most);
+    }
+    return left_of(pool->limit, used);
 }
 
 /* A request of any size can be served: it needs at most half of the resource to be free. */

@@ -88,6 +88,7 @@ struct quotas {
         char names[QUOTA_TOKENS_MAX][TOKEN_NAME_BYTES]; /* "": the clients without a token */
         struct quota_pool {
             size_t limit, used;
+            bool is_memory;  /* so it may be exceeded; a number of places may not */
             bool is_blocked; /* the request whose turn it is does not fit, and none may pass it */
             uint64_t turns;
             struct quota_account accounts[QUOTA_TOKENS_MAX];
@@ -135,6 +136,11 @@ void quotas_expire(struct quotas *quotas, uint64_t now_ms);
  * one for which the whole resource has no room. */
 bool quota_is_awaited(struct quotas *quotas, enum resource resource,
                       const struct reservation *reservation);
+/* Returns whether any request waits for the resource. It takes no lock. */
+static inline bool quota_has_waiters(const struct quotas *quotas, enum resource resource)
+{
+    return quotas->waiting[resource] > 0;
+}
 /* Returns whether the reservation's token holds more than it could take now. */
 bool quota_is_above_share(struct quotas *quotas, enum resource resource,
                           const struct reservation *reservation);

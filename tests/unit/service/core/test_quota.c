@@ -103,6 +103,16 @@ TEST(a_request_of_any_size_needs_half_to_be_free)
     ck_assert(!half->is_in_line);
 }
 
+TEST(a_huge_request_leaves_a_quarter_to_the_other_tokens)
+{
+    begin(true);
+    ck_assert(!ask("a", 10 * LIMIT)->is_in_line);
+    ck_assert(ask("a", 1)->is_in_line);
+    ck_assert_uint_eq(take_all("b"), 13);
+    ck_assert(!ask("c", 12)->is_in_line);
+    ck_assert(ask("d", 1)->is_in_line);
+}
+
 TEST(small_requests_do_not_pass_a_large_one)
 {
     begin(false);
