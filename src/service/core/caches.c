@@ -94,19 +94,28 @@ uint64_t caches_last_read_ms(const struct caches *caches, struct varve_slice key
 /* Puts */
 
 enum varve_status caches_admit_put(struct caches *caches, struct varve_slice key,
-                                   struct cache_waiter *waiter)
+                                   size_t value_bytes, struct cache_waiter *waiter)
 {
-    /* A request waits only once, so that newer ones cannot starve it. */
-    const uint32_t overfull = atomic_load_explicit(&caches->overfull, memory_order_relaxed);
-    if (overfull == 0 || waiter->outcome == CACHE_ADMITTED)
+    if (!atomic_load_explicit(&caches->are_set, memory_order_relaxed))
         return VARVE_OK;
 
+    unsigned index = 0;
     rwlock_read_lock(&caches->rw.lock);
-    const bool is_in_cache = find_cache_locked(caches, key, &waiter->cache);
+    const bool is_in_cache = find_cache_locked(caches, key, &index);
     rwlock_read_unlock(&caches->rw.lock);
-    if (!is_in_cache || (overfull >> waiter->cache & 1) == 0)
+    if (!is_in_cache)
         return VARVE_OK;
-    return waiter->outcome == CACHE_OVERDUE ? status_raise(VARVE_NO_SPACE) : VARVE_PAUSED;
+
+    /* A request waits only once, so that newer ones cannot starve it. */
+    const uint32_t overfull = atomic_load_explicit(&caches->overfull, memory_order_relaxed);
+    if ((overfull >> index & 1) != 0 && waiter->outcome != CACHE_ADMITTED) {
+        waiter->cache = index;
+        return waiter->outcome == CACHE_OVERDUE ? status_raise(VARVE_NO_SPACE) : VARVE_PAUSED;
+    }
+
+    atomic_fetch_add_explicit(&caches->put_bytes[index], key.size + value_bytes,
+                              memory_order_relaxed);
+    return VARVE_OK;
 }
 
 void caches_hold(struct caches *caches, struct cache_waiter *waiter)

@@ -31,6 +31,7 @@ struct caches {
     _Atomic bool are_set;      /* there are rules, so that requests have to look at them */
     _Atomic uint32_t overfull; /* a bit for each rule */
     _Atomic uint64_t keys_evicted, puts_held;
+    _Atomic uint64_t put_bytes[CACHES_MAX]; /* of all puts that were admitted to each rule */
 
     /* Only the evictor changes these, so it reads them without the lock. */
     struct {
@@ -55,10 +56,10 @@ void caches_deinit(struct caches *caches);
 /* Remembers the time of the read, if `key` is in a cache. */
 void caches_note_read(struct caches *caches, struct varve_slice key);
 
-/* Decides whether a put of `key` may go ahead. VARVE_PAUSED: it has to wait, with caches_hold.
- * VARVE_NO_SPACE: it has waited in vain. */
+/* Decides whether a put of `key` may go ahead, and counts its bytes. VARVE_PAUSED: it has to wait,
+ * with caches_hold. VARVE_NO_SPACE: it has waited in vain. */
 MUST_CHECK enum varve_status caches_admit_put(struct caches *caches, struct varve_slice key,
-                                              struct cache_waiter *waiter);
+                                              size_t value_bytes, struct cache_waiter *waiter);
 
 /* Holds a request whose put has paused. The caller has set `until_ms` (of monotonic_ms), `cancel`
  * and `request`. The request is delivered once, with VARVE_OK, when `outcome` has been set. */

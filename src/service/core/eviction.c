@@ -33,6 +33,7 @@ struct estimate {
     bool is_measured;
     uint64_t bytes;         /* by the last pass */
     uint64_t written_bytes; /* the store's count when that began */
+    uint64_t put_bytes;     /* and that of this node's puts into the cache */
     uint64_t rest_until_ms; /* no pass before this time, */
     uint64_t calm_until_ms; /* and only an urgent one before this */
     enum varve_status status;
@@ -61,6 +62,7 @@ struct pass {
     struct evictor *evictor;
     const struct cache_rule *rule;
     struct estimate *estimate;
+    const _Atomic uint64_t *put_bytes;
     uint64_t now_ms; /* the Unix time from which ages count */
     struct work work;
     struct transaction transaction;
@@ -84,7 +86,9 @@ static bool is_overfull(const struct evictor *evictor, unsigned index)
 {
     const struct estimate *estimate = &evictor->estimates[index];
     const uint64_t size = evictor->caches->rw.rules[index].size_bytes;
-    return estimate->is_measured && bytes_at_most(evictor, estimate) > size + size / 5;
+    const uint64_t put_since =
+        atomic_load(&evictor->caches->put_bytes[index]) - estimate->put_bytes;
+    return estimate->is_measured && estimate->bytes + put_since > size + size / 5;
 }
 
 /* Tells the requests which caches are overfull now. */
@@ -126,9 +130,13 @@ static bool needs_pass(const struct evictor *evictor, unsigned index)
     if (!estimate->is_measured)
         return true;
 
+    /* Also if its puts have failed, because only a pass ends that. */
+    if (is_overfull(evictor, index))
+        return true;
+
     /* Writes of other keys must not have a cache that is almost full scanned all the time. */
     const uint64_t bytes = bytes_at_most(evictor, estimate);
-    const bool is_urgent = bytes - estimate->bytes > size / 20 || is_overfull(evictor, index);
+    const bool is_urgent = bytes - estimate->bytes > size / 20;
     return bytes > size && (is_urgent || now_ms >= estimate->calm_until_ms);
 }
 
@@ -251,9 +259,19 @@ static uint64_t bytes_of(const struct varve_iterator *item)
     return varve_iterator_key(item).size + varve_iterator_value_bytes(item);
 }
 
+/* What is left after a pass. */
+static uint64_t target_bytes(const struct pass *pass)
+{
+    return pass->rule->size_bytes / 10 * 9;
+}
+
 /* A key's age is the time since its last write or read. Older keys have higher classes. */
 static unsigned class_of(const struct pass *pass, const struct varve_iterator *item)
 {
+    /* A value that cannot stay goes first, or all older ones would go before it. */
+    if (bytes_of(item) > target_bytes(pass))
+        return AGE_CLASSES - 1;
+
     const uint64_t used_ms =
         max_u64(varve_iterator_attributes(item).modified_at_ms,
                 caches_last_read_ms(pass->evictor->caches, varve_iterator_key(item)));
@@ -271,10 +289,10 @@ static enum varve_status measure(struct pass *pass, const struct varve_iterator 
     return VARVE_OK;
 }
 
-/* Decides which keys go, so that nine tenths of the size are left. */
+/* Decides which keys go. */
 static void choose_age(struct pass *pass)
 {
-    uint64_t excess = pass->bytes - pass->rule->size_bytes / 10 * 9;
+    uint64_t excess = pass->bytes - target_bytes(pass);
     unsigned age_class = AGE_CLASSES - 1;
     for (; pass->bytes_of_class[age_class] < excess; age_class--)
         excess -= pass->bytes_of_class[age_class];
@@ -305,6 +323,7 @@ static enum varve_status measure_and_evict(struct pass *pass)
     struct evictor *evictor = pass->evictor;
     tick(evictor);
     const uint64_t written_bytes = evictor->written_bytes;
+    const uint64_t put_bytes = atomic_load(pass->put_bytes);
     const enum varve_status status = scan(pass, measure);
     if (status != VARVE_OK)
         return status;
@@ -312,6 +331,7 @@ static enum varve_status measure_and_evict(struct pass *pass)
     pass->estimate->is_measured = true;
     pass->estimate->bytes = pass->bytes;
     pass->estimate->written_bytes = written_bytes;
+    pass->estimate->put_bytes = put_bytes;
     if (pass->bytes <= pass->rule->size_bytes || !is_in_charge(evictor->service))
         return VARVE_OK;
 
@@ -329,6 +349,7 @@ static void run_pass(struct evictor *evictor, unsigned index)
         .evictor = evictor,
         .rule = &evictor->caches->rw.rules[index],
         .estimate = estimate,
+        .put_bytes = &evictor->caches->put_bytes[index],
         .now_ms = env_wall_ms(env_posix()),
         .work = {.place = WORK_UNBOUNDED, .reads_stale = true, .routing.spans_slots = true},
         .transaction = {.db = service_db(evictor->service), .work = &pass.work},

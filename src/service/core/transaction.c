@@ -254,11 +254,12 @@ static enum varve_status may_read_on(void *context, size_t bytes)
 
 /* Writing */
 
-static enum varve_status admit_to_cache(struct work *work, struct varve_slice key)
+static enum varve_status admit_to_cache(struct work *work, const struct transaction_write *put)
 {
     if (work->caches == NULL)
         return VARVE_OK;
-    const enum varve_status status = caches_admit_put(work->caches, key, &work->cache_waiter);
+    const enum varve_status status =
+        caches_admit_put(work->caches, put->key, put->value.size, &work->cache_waiter);
     return status == VARVE_PAUSED ? work_pause(work, RETRY_CACHE_FULL) : status;
 }
 
@@ -276,7 +277,7 @@ static enum varve_status add_write(struct transaction *transaction,
     enum varve_status status =
         admit(transaction, write->key, write->is_range ? &write->value : NULL, true);
     if (status == VARVE_OK && !write->is_delete)
-        status = admit_to_cache(transaction->work, write->key);
+        status = admit_to_cache(transaction->work, write);
     if (status == VARVE_OK)
         status = buf_append(&transaction->writes, write, sizeof *write);
     if (status == VARVE_OK)

@@ -81,6 +81,26 @@ class Eviction(CacheCase):
         self.daemon.until(lambda: figure(self.daemon, "keys_evicted") == 10)
         self.daemon.stop()
 
+    def test_a_value_that_cannot_stay_takes_no_others_along(self):
+        keys = ["c/%d" % i for i in range(5)]
+        write_aged(self.daemon, keys)
+        self.daemon.request("PUT", "/raw/c/huge", bytes(3 * MIB))
+        self.configure("c/ 2MiB")
+        self.daemon.until(lambda: "c/huge" not in self.keys())
+        self.assertEqual(self.keys(), keys)
+
+    def test_writes_of_other_keys_hold_up_no_put(self):
+        write_aged(self.daemon, ["c/%d" % i for i in range(11)])
+        self.configure("c/ 1MiB")
+        self.daemon.until(lambda: figure(self.daemon, "keys_evicted") > 0)
+        for start in range(0, 10000, 5000):  # so that a scan takes a while
+            ops = [{"op": "put", "key": "c/%d." % (start + i), "value": ""} for i in range(5000)]
+            self.daemon.request("POST", "/kv/batch", {"ops": ops})
+        for _ in range(100):
+            self.daemon.request("PUT", "/raw/other?sync=false", bytes(MIB))
+            self.assertEqual(self.daemon.request("PUT", "/raw/c/k?sync=false", b"").status, 200)
+        self.assertEqual(figure(self.daemon, "puts_held_for_eviction"), 0)
+
     def test_many_small_keys_of_one_commit(self):
         self.configure("c/ 1MiB")
         ops = [{"op": "put", "key": "c/%04d" % i, "value": b64(bytes(194))} for i in range(9000)]
