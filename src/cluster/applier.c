@@ -228,6 +228,8 @@ static void note_failure(struct cluster *cluster, enum varve_status status)
     mutex_lock(&cluster->mu.lock);
     cluster->mu.apply_failure = status;
     mutex_unlock(&cluster->mu.lock);
+    if (status == VARVE_NO_SPACE && atomic_load(&cluster->out_of_space_ms) == 0)
+        atomic_store(&cluster->out_of_space_ms, monotonic_ms());
 }
 
 /* A node is ready once its newest entry, with a time, has come back soon enough. */
@@ -270,6 +272,7 @@ static void publish(struct applier *applier, const struct log_entry *entry,
     if (is_own)
         note_own_entry_locked(applier, record, clock_time_of_entry(record, time_before_ms) != 0);
     cluster->mu.apply_failure = VARVE_OK;
+    atomic_store_explicit(&cluster->out_of_space_ms, 0, memory_order_relaxed);
 
     room_note_applied(&cluster->mu.room, entry->version, written_bytes);
     node_admit_locked(cluster);

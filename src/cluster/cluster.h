@@ -87,6 +87,8 @@ enum cluster_state cluster_state(struct cluster *cluster);
  * ready, or takes puts. */
 const char *cluster_why_not_ready(struct cluster *cluster);
 const char *cluster_why_no_puts(struct cluster *cluster);
+/* Since when, by monotonic_ms, a full disk keeps the node from applying the log; 0: it does not. */
+uint64_t cluster_out_of_space_ms(struct cluster *cluster);
 
 /*
  * VARVE_OK while the node continues. Otherwise it has stopped by itself, and `ret_error` says why:

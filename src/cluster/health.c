@@ -75,6 +75,11 @@ const char *cluster_why_no_puts(struct cluster *cluster)
     return NULL;
 }
 
+uint64_t cluster_out_of_space_ms(struct cluster *cluster)
+{
+    return atomic_load_explicit(&cluster->out_of_space_ms, memory_order_relaxed);
+}
+
 void node_admit_locked(struct cluster *cluster)
 {
     const uint64_t allowance_bytes = room_allowance(&cluster->mu.room);

@@ -50,8 +50,9 @@ struct cluster {
     _Atomic uint64_t member_index; /* only grows; modulo `member_count`, the member in use */
     _Atomic uint64_t wait_ms;      /* how long a member has for an entry */
     _Atomic uint64_t fetched_bytes;
-    atomic_size_t started_lanes; /* beside lane 0 */
-    atomic_bool reclaims;        /* the keeper asks the syncer to have garbage removed */
+    _Atomic uint64_t out_of_space_ms; /* for cluster_out_of_space_ms; the applier writes it */
+    atomic_size_t started_lanes;      /* beside lane 0 */
+    atomic_bool reclaims;             /* the keeper asks the syncer to have garbage removed */
     struct checkpoints checkpoints;
 
     struct {

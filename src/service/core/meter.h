@@ -18,6 +18,7 @@
     X(TIMED_OUT, "timeout")                                                                        \
     X(STUCK, "idle")                                                                               \
     X(SLOW, "slow")                                                                                \
+    X(NO_SPACE, "no_space")                                                                        \
     X(DRAINED, "drain")                                                                            \
     X(REVOKED, "revoked")                                                                          \
     X(FAILED, "error")

@@ -383,9 +383,16 @@ enum cancel_reason connection_check_work(struct connection *connection,
         return CANCEL_NONE;
     if (age_ms > config->stream_timeout_ms)
         return CANCEL_TIMED_OUT;
-    if (connection->phase == CONNECTION_STREAM)
-        return check_stream(connection, config, now_ms, age_ms, shortage->of_streams);
-    return peer_has_gone(connection, age_ms) ? CANCEL_CLIENT_GONE : CANCEL_NONE;
+    if (connection->phase != CONNECTION_STREAM)
+        return peer_has_gone(connection, age_ms) ? CANCEL_CLIENT_GONE : CANCEL_NONE;
+
+    /* A stream keeps deleted data on the disk, and a node that lacks that space serves nobody. A
+     * stream that has begun since then saves what the node has, so it only has to hurry. */
+    const bool lacks_space = shortage->of_space_ms != 0;
+    if (lacks_space && now_ms - age_ms <= shortage->of_space_ms)
+        return CANCEL_NO_SPACE;
+    return check_stream(connection, config, now_ms, age_ms,
+                        shortage->of_streams || shortage->of_tombstones || lacks_space);
 }
 
 void connection_shut(struct connection *connection)

@@ -117,6 +117,8 @@ struct shortage {
     bool of_responses;
     bool of_streams;
     bool of_feed;
+    bool of_tombstones;   /* the snapshot of any stream keeps them */
+    uint64_t of_space_ms; /* since when the node cannot apply its log for lack of space; or 0 */
 };
 
 /* Checks the time limits of a connection. Also detects that an idle one has begun a request. */

@@ -514,12 +514,15 @@ static void check_connection(struct event_loop *loop, struct connection *connect
                              bool *may_cut_stream)
 {
     const struct service_config *config = &loop->settings->config;
+    struct cluster *cluster = loop->service->cluster;
     const struct shortage shortage = {
         .of_connections = connection_count(loop) >= event_loop_connections_max(loop),
         .of_bodies = is_awaited(loop, connection, RESOURCE_BODIES),
         .of_responses = is_awaited(loop, connection, RESOURCE_RESPONSES),
         .of_streams = *may_cut_stream && is_awaited(loop, connection, RESOURCE_STREAMS),
         .of_feed = is_awaited(loop, connection, RESOURCE_FEED),
+        .of_tombstones = quota_has_waiters(&loop->service->quotas, RESOURCE_RANGE_TOMBSTONES),
+        .of_space_ms = cluster != NULL ? cluster_out_of_space_ms(cluster) : 0,
     };
 
     const enum cancel_reason reason =

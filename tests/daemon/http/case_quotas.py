@@ -385,6 +385,38 @@ class EndOfAWait(QuotaCase):
         self.request("greedy", "GET", "/changes?prefix=g/&since=0&wait=0")
         self.assertLess(len(slow.read_to_end()), 8 * MIB)
 
+    def export(self):
+        self.request("other", "PUT", "/raw/o/big", bytes(BIG))
+        self.request("other", "PUT", "/raw/o/big2", bytes(BIG))
+        conn = self.send("GET", "/kv/range?prefix=o/", None, NDJSON, token="other")
+        conn.read_until(b"\r\n")
+        return conn
+
+    def test_a_slow_export_is_cut_off_for_the_range_deletions_of_another_token(self):
+        self.daemon = single_node(self, response_min_rate="1GiB").start()
+        self.request("greedy", "POST", "/kv/batch", {"ops": [
+            {"op": "put", "key": "g/k%05d" % n, "value": ""} for n in range(10000)]})
+        slow = self.export()
+        for first in range(0, 600, 100):
+            self.assertEqual(self.delete_ranges(range(first, first + 100)).response().status, 200)
+        self.assertLess(len(slow.read_to_end()), 2 * BIG)
+
+    def test_a_node_without_space_cuts_its_exports(self):
+        etcd = Etcd()
+        self.addCleanup(etcd.remove)
+        self.daemon = Node(etcd, "a", **SETTINGS)
+        self.addCleanup(self.daemon.remove)
+        switches = Switches(self.daemon.dir)
+        self.daemon.env |= switches.env()
+        use_tokens(self.daemon)
+        self.daemon.start()
+
+        self.export()
+        switches.set("disk_full", ALWAYS)
+        self.send("DELETE", "/raw/g/k")
+        self.daemon.until(lambda: b'varve_scans_cut_off_total{reason="no_space"} 1'
+                          in self.request("root", "GET", "/metrics").body)
+
     def test_a_revoked_token_leaves_the_line(self):
         self.begin()
         self.hold()
