@@ -26,8 +26,11 @@ class Etcd(EtcdProcess):
                           "--etcd-cert-file", certificate, "--etcd-key-file", key]
         self.tls = ssl.create_default_context(cafile=certificate)
         self.tls.load_cert_chain(certificate, key)
+
+        # As in the unit. By default etcd keeps 100,000 entries in memory, however large they are.
         self.launch("--client-cert-auth", "--cert-file", certificate, "--key-file", key,
-                    "--trusted-ca-file", certificate)
+                    "--trusted-ca-file", certificate, "--snapshot-count=1000",
+                    env={"ETCD_EXPERIMENTAL_SNAPSHOT_CATCHUP_ENTRIES": "500"})
 
     def read(self, revision=0):
         """The response to a read as of this revision, by default the newest."""

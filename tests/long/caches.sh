@@ -4,7 +4,7 @@
 #
 #   tests/long/caches.sh [MIB]
 #
-# It needs etcd, 8 GiB of space for temporary files, and root for the loop devices.
+# It needs etcd, 5 GiB of memory, 10 GiB of disk for temporary files, and root for the loop devices.
 title="caches with a size"
 . "$(dirname "$0")/../lib/script.sh"
 

@@ -232,4 +232,5 @@ class Churn(CacheCase):
 
     def test_three_nodes(self):
         etcd = self.etcd()
-        self.churn([self.start(Node(etcd, name, cache="c/ %d" % self.size)) for name in "abc"])
+        settings = {"cache": "c/ %d" % self.size, "etcd_entry_bytes": "256KiB"}
+        self.churn([self.start(Node(etcd, name, **settings)) for name in "abc"])
