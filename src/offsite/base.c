@@ -211,6 +211,12 @@ enum varve_status base_send(struct base_request *request, struct varve_error *re
                            nodes_url(&client->named));
     if (status == VARVE_OK)
         status = lists_fetch(&upload, path);
+
+    /* Only changes can be compared with a server later, so no base may be ahead of them. */
+    if (status == VARVE_OK &&
+        !job_wait_sent(request->job, request->connection, upload.base.list.revision))
+        status = error_set(ret_error, VARVE_UNREACHABLE, NULL, STATUS_NO_OFFSET,
+                           "the feed was interrupted while the server made the base");
     if (status == VARVE_OK)
         status = files_send(&upload);
     if (status == VARVE_OK)

@@ -6,6 +6,7 @@
 #define OFFSITE_BASE_H
 
 #include "offsite/catalog.h"
+#include "offsite/job.h"
 #include "os/log.h"
 
 struct base_request {
@@ -14,11 +15,14 @@ struct base_request {
     const struct base *previous; /* the newest one in the bucket; may be empty */
     uint64_t history;            /* which the server must still have */
     const struct log *log;
-    bool is_made; /* result: the server has done the work of a backup, whatever came of it */
+    struct job *job;
+    uint64_t connection; /* the follower's; it is open before the base is made */
+    bool is_made;        /* result: the server has done the work of a backup, whatever came of it */
 };
 
 /* Fails like varve_client_backup and bucket_put. VARVE_HISTORY_CHANGED: the server has another
- * store. */
+ * store. VARVE_UNREACHABLE also if the follower's connection ends before it has sent the changes up
+ * to the base. */
 MUST_CHECK enum varve_status base_send(struct base_request *request, struct varve_error *ret_error);
 
 /* Removes from each node the backup that an earlier base for this bucket has left. Fails only if a

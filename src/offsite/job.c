@@ -22,9 +22,18 @@ void job_set_span(struct job *job, struct span_id span)
     mutex_unlock(&job->mu.lock);
 }
 
-void job_set_sent(struct job *job, uint64_t sent_ms)
+void job_set_connection(struct job *job, uint64_t connection)
 {
     mutex_lock(&job->mu.lock);
+    job->mu.state.connection = connection;
+    mutex_unlock(&job->mu.lock);
+}
+
+void job_set_sent(struct job *job, uint64_t revision, uint64_t sent_ms)
+{
+    mutex_lock(&job->mu.lock);
+    job->mu.state.sent_connection = job->mu.state.connection;
+    job->mu.state.sent_revision = revision;
     job->mu.state.sent_ms = sent_ms;
     mutex_unlock(&job->mu.lock);
 }
@@ -43,6 +52,18 @@ bool job_wait(const struct job *job, uint64_t ms)
          waited += JOB_TICK_MS)
         sleep_us(JOB_TICK_MS * UINT64_C(1000));
     return !atomic_load(job->options->stops);
+}
+
+bool job_wait_sent(struct job *job, uint64_t connection, uint64_t revision)
+{
+    do {
+        const struct job_state state = job_read(job);
+        if (state.connection != connection)
+            return false;
+        if (state.sent_connection == connection && state.sent_revision >= revision)
+            return true;
+    } while (job_wait(job, JOB_TICK_MS));
+    return false;
 }
 
 uint64_t job_next_pause_ms(uint64_t pause_ms)

@@ -31,6 +31,10 @@ struct job_state {
     struct span_id span; /* from the follower */
     uint64_t sent_ms;    /* from the follower: time of the newest state that it has sent; 0: none */
     bool is_restorable;  /* from the maintainer: a complete base and changes lead to that state */
+
+    /* From the follower: the number of its open connection to the feed, or 0. The revision of the
+     * state that it has sent counts only if it was sent on that connection. */
+    uint64_t connection, sent_connection, sent_revision;
 };
 
 struct job {
@@ -45,7 +49,8 @@ struct job_state job_read(struct job *job);
 
 /* For the follower. A span that differs from the current one is not restorable yet. */
 void job_set_span(struct job *job, struct span_id span);
-void job_set_sent(struct job *job, uint64_t sent_ms);
+void job_set_connection(struct job *job, uint64_t connection);
+void job_set_sent(struct job *job, uint64_t revision, uint64_t sent_ms);
 /* For the maintainer. Does nothing if the follower has left `span` meanwhile. */
 void job_set_restorable(struct job *job, struct span_id span, bool is_restorable);
 
@@ -58,6 +63,10 @@ static inline bool span_id_equals(struct span_id a, struct span_id b)
 
 /* Waits. Returns false as soon as the job is to end. */
 bool job_wait(const struct job *job, uint64_t ms);
+
+/* Waits until the follower has sent `revision` on this connection. Returns false if the connection
+ * or the job ends first. */
+bool job_wait_sent(struct job *job, uint64_t connection, uint64_t revision);
 
 /* Returns the pause after one more failure: 250 ms, and then twice the last, up to 30 seconds. */
 uint64_t job_next_pause_ms(uint64_t pause_ms);

@@ -17,6 +17,7 @@ struct maintainer {
     struct varve_client *client;
     struct bucket *bucket;
     struct span_id span; /* of this round */
+    uint64_t connection; /* the follower's, when this round began */
 
     /* What the last inspection has found. */
     struct catalog catalog;
@@ -92,6 +93,8 @@ static enum varve_status base_renew(struct maintainer *maintainer, struct varve_
                                    .catalog = &maintainer->catalog,
                                    .previous = &maintainer->newest,
                                    .history = maintainer->span.history,
+                                   .job = maintainer->job,
+                                   .connection = maintainer->connection,
                                    .log = log};
     if (maintainer->is_restorable)
         log_write(log, VARVE_LOG_INFO, "making a base, because it is due");
@@ -140,11 +143,12 @@ void maintainer_run(struct job *job, struct varve_client *client, struct bucket 
     uint64_t next_round_ms = 0, pause_ms = 0;
     while (job_wait(job, JOB_TICK_MS)) {
         /* A base is of use only if changes are sent from before it, so the follower comes first. */
-        const struct span_id span = job_read(job).span;
-        const bool is_known = span_id_equals(span, maintainer.span);
-        maintainer.span = span;
-        if (span.history == 0 || (is_known && monotonic_ms() < next_round_ms))
+        const struct job_state state = job_read(job);
+        const bool is_known = state.connection == maintainer.connection;
+        if (state.connection == 0 || (is_known && monotonic_ms() < next_round_ms))
             continue;
+        maintainer.span = state.span;
+        maintainer.connection = state.connection;
 
         struct varve_error error = {0};
         const enum varve_status status = round_run(&maintainer, &error);

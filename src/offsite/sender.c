@@ -13,6 +13,7 @@
 #include "client/groups.h"
 #include "offsite/base.h"
 #include "offsite/maintainer.h"
+#include "offsite/overlap.h"
 #include "os/env.h"
 
 #define CHANGES_BYTES ((size_t)16 << 20) /* an object ends with the commit that reaches this */
@@ -25,8 +26,9 @@ struct follower {
     struct job *job;
     struct varve_client *client;
     struct bucket bucket;
-    char group[SLOT_NAME_BYTES]; /* empty: the store is not sharded */
-    bool is_retrying;
+    char group[SLOT_NAME_BYTES];                /* empty: the store is not sharded */
+    uint64_t connections;                       /* to the feed, so far */
+    struct overlap overlap;                     /* of the present connection */
     uint64_t refused_history, refused_revision; /* a position that the server cannot continue */
 
     /* The next object. It is empty while `last` equals `since`. */
@@ -71,7 +73,7 @@ static enum varve_status changes_flush(struct follower *follower, struct varve_e
         if (!job_wait(follower->job, pause_ms))
             return status;
     }
-    job_set_sent(follower->job, follower->current_ms);
+    job_set_sent(follower->job, follower->next.last, follower->current_ms);
     return VARVE_OK;
 }
 
@@ -99,23 +101,28 @@ static enum varve_status change_take(void *context, const struct varve_client_ch
     struct varve_error error = {0};
     enum varve_status status = VARVE_OK;
 
-    const bool was_retrying = follower->is_retrying;
-    follower->is_retrying = change->kind == VARVE_CLIENT_CHANGE_RETRY;
-    switch (change->kind) {
-    case VARVE_CLIENT_CHANGE_START:
-    case VARVE_CLIENT_CHANGE_SYNCED:
+    if (change->kind == VARVE_CLIENT_CHANGE_START) {
+        job_set_connection(follower->job, ++follower->connections);
         return VARVE_OK;
-    case VARVE_CLIENT_CHANGE_RETRY:
-        /* The server may be lost permanently, and then these commits exist only here. */
+    }
+    /* The client must not resume by itself: the server may come back with other commits. */
+    if (change->kind == VARVE_CLIENT_CHANGE_RETRY) {
         (void)server_fail(follower->client, VARVE_UNREACHABLE, &error);
-        if (!was_retrying)
-            job_warn(follower->job, "the feed is interrupted; trying again", &error);
-        return atomic_load(options->stops) ? VARVE_CANCELLED : changes_flush(follower, &error);
-    case VARVE_CLIENT_CHANGE_PROGRESS:
-        break;
-    case VARVE_CLIENT_CHANGE_PUT:
-    case VARVE_CLIENT_CHANGE_DELETE:
-    case VARVE_CLIENT_CHANGE_DELETE_RANGE:
+        job_warn(follower->job, "the feed is interrupted; trying again", &error);
+        return VARVE_END;
+    }
+
+    struct overlap *overlap = &follower->overlap;
+    if (overlap->state == OVERLAP_COMPARING)
+        overlap_compare(overlap, change);
+    if (overlap->state == OVERLAP_COMPARING)
+        return VARVE_OK;
+    if (overlap->state == OVERLAP_DIFFERS)
+        return VARVE_HISTORY_CHANGED;
+
+    if (change->kind != VARVE_CLIENT_CHANGE_PROGRESS) {
+        if (overlap->state == OVERLAP_NONE)
+            return VARVE_HISTORY_GONE;
         status = buf_append_slice(&follower->lines, change->json);
         if (status == VARVE_OK)
             status = buf_append_byte(&follower->lines, '\n');
@@ -125,7 +132,7 @@ static enum varve_status change_take(void *context, const struct varve_client_ch
 
     position_take(follower, change);
     if (follower->next.last == follower->next.since)
-        job_set_sent(follower->job, follower->current_ms);
+        job_set_sent(follower->job, follower->next.last, follower->current_ms);
     else if (follower->lines.size >= CHANGES_BYTES ||
              monotonic_ms() - follower->begun_ms >= options->interval_ms)
         status = changes_flush(follower, &error);
@@ -169,29 +176,29 @@ static enum varve_status server_ask(struct follower *follower, struct varve_erro
 /* Chooses the position to follow from: the end of the changes in the bucket, if the server can
  * continue them. Otherwise it stays the server's present position, and the gap shows in the bucket
  * at once, by an object without commits. */
-static enum varve_status position_choose(struct follower *follower, const struct history *history,
+static enum varve_status position_choose(struct follower *follower, const struct catalog *catalog,
+                                         const struct history *history,
                                          struct varve_error *ret_error)
 {
     struct object *next = &follower->next;
-    const size_t count = history != NULL ? history->changes_count : 0;
-    uint64_t end = 0;
-    for (size_t i = 0; i < count; i++)
-        end = max_u64(end, history->changes[i].last);
+    const uint64_t end = history != NULL ? history->highest : 0;
 
     const bool is_refused =
         next->history == follower->refused_history && end <= follower->refused_revision;
-    if (count > 0 && !is_refused) {
+    if (history != NULL && !is_refused) {
         next->since = next->last = end;
         job_set_span(follower->job, (struct span_id){.history = next->history});
-        return VARVE_OK;
+        return overlap_read(catalog, history, end, &follower->overlap, ret_error);
     }
 
-    /* Its commits would be sorted in between those that it has lost. */
-    if (next->last < end)
+    /* Its commits would be sorted in between those that it has lost, or seem to continue them. */
+    if (history != NULL && next->last <= end)
         return bucket_fail(&follower->bucket, NULL, VARVE_HISTORY_CHANGED, ret_error,
-                           "has revision %" PRIu64 ", but the store has only %" PRIu64
-                           ". Was it rolled back? Then back it up to another place",
+                           "has commits up to revision %" PRIu64
+                           " that the store, at revision %" PRIu64
+                           ", lacks. Was it rolled back? Then back it up to another place",
                            end, next->last);
+    follower->overlap = (struct overlap){.state = OVERLAP_PASSED}; /* nothing is continued */
     const enum varve_status status = changes_put(follower, ret_error);
     if (status == VARVE_OK)
         job_set_span(follower->job, (struct span_id){next->history, next->last});
@@ -215,34 +222,61 @@ static enum varve_status span_begin(struct follower *follower, struct varve_erro
                   ". Unless you have restored or replaced it, it has lost its data",
                   follower->next.history);
     if (status == VARVE_OK)
-        status = position_choose(follower, history, ret_error);
+        status = position_choose(follower, &catalog, history, ret_error);
     catalog_deinit(&catalog);
     return status;
 }
 
-/* Sends changes until the feed cannot be resumed, or the job ends. Fails only if commits stay
- * unsent. */
+/* Follows one connection to its end. VARVE_END: it was interrupted. */
+static enum varve_status connection_follow(struct follower *follower, uint64_t revision)
+{
+    char since[64];
+    snprintf(since, sizeof since, HISTORY_FORMAT ".%" PRIu64, follower->next.history, revision);
+    const enum varve_status status = follow(follower, since, change_take);
+    job_set_connection(follower->job, 0);
+    return status;
+}
+
+static bool is_gap(enum varve_status status)
+{
+    return status == VARVE_HISTORY_GONE || status == VARVE_HISTORY_CHANGED;
+}
+
+/* Sends changes until the connection or the job ends. Fails only if commits stay unsent. */
 static enum varve_status span_follow(struct follower *follower, struct varve_error *ret_error)
 {
     const struct object *next = &follower->next;
-    char since[64];
-    snprintf(since, sizeof since, HISTORY_FORMAT ".%" PRIu64, next->history, next->since);
-    log_write(&follower->job->options->log, VARVE_LOG_INFO, "sending the changes after %s to %s",
-              since, follower->bucket.address);
+    struct overlap *overlap = &follower->overlap;
+    log_write(&follower->job->options->log, VARVE_LOG_INFO,
+              "sending the changes after " HISTORY_FORMAT ".%" PRIu64 " to %s", next->history,
+              next->since, follower->bucket.address);
 
-    const enum varve_status status = follow(follower, since, change_take);
-    const bool is_gap = status == VARVE_HISTORY_GONE || status == VARVE_HISTORY_CHANGED;
-    (void)server_fail(follower->client, status, ret_error);
-    if (is_gap) /* the server's advice is for a follower that keeps a copy */
-        snprintf(ret_error->text, sizeof ret_error->text, "it cannot continue after %s", since);
-    job_warn(follower->job,
-             is_gap ? "changes were missed, so a new base is needed" : "the feed has failed",
-             ret_error);
-    if (is_gap) {
+    enum varve_status status = connection_follow(
+        follower, overlap->state == OVERLAP_COMPARING ? overlap->since : next->since);
+
+    /* The server does not have the commit to compare. Until the next one, no gap is needed. */
+    if (is_gap(status) && overlap->state == OVERLAP_COMPARING) {
+        overlap->state = OVERLAP_NONE;
+        status = connection_follow(follower, next->since);
+    }
+
+    if (is_gap(status)) {
+        /* The server's own advice is for a follower that keeps a copy. */
+        (void)error_set(ret_error, status, NULL, STATUS_NO_OFFSET, "%s " HISTORY_FORMAT ".%" PRIu64,
+                        overlap->state == OVERLAP_DIFFERS
+                            ? "the store was rolled back, and has other commits up to"
+                            : "it cannot continue after",
+                        next->history, next->last);
+        job_warn(follower->job, "changes were missed, so a new base is needed", ret_error);
         follower->refused_history = next->history;
         follower->refused_revision = next->last;
         job_set_span(follower->job, (struct span_id){0});
+    } else if (status != VARVE_END) {
+        (void)server_fail(follower->client, status, ret_error);
+        job_warn(follower->job, "the feed has failed", ret_error);
     }
+
+    /* The server may be lost permanently, and then these commits exist only here. */
     return changes_flush(follower, ret_error);
 }
 

@@ -2,8 +2,11 @@
 
 import json
 import os
+import pathlib
 import random
 import re
+import shutil
+import signal
 import struct
 import subprocess
 import threading
@@ -50,8 +53,10 @@ class ServerCase(BucketCase):
 
     def send_base(self):
         """Runs the command until it has added a base and the changes up to it."""
-        count, revision = len(self.objects("base")), self.put("base")
+        count = len(self.objects("base"))
         sender = self.send([self.daemon], "--every=1s")
+        sender.until(lambda: "sending the changes" in sender.log())
+        revision = self.put("base")  # a later run can continue only after a commit
         sender.until(lambda: len(self.objects("base")) > count and
                      int(self.objects("changes")[-1].name.split("-")[1]) >= revision)
         sender.stop()
@@ -194,6 +199,7 @@ class Folder(ServerCase):
         sender = self.send([self.daemon], "--every=1s", "--keep=1s")
         sender.until(lambda: "pruned" in sender.log())
         sender.stop()
+        self.assertEqual(sender.log().count("the server has another store"), 1, sender.log())
 
         for args in ([], ["--history=0123"]):
             self.assertIn(lost["history"], self.refused(*args, code=2))
@@ -251,6 +257,94 @@ class Folder(ServerCase):
         self.daemon.start()
         self.env = {"VARVE_CLIENT_TOKEN": "job"}
         self.send_until(revision).until(self.reported_at)
+
+
+class Rollback(ServerCase):
+    """The server's disk is reset to a snapshot at revision 1, and revisions are used again."""
+
+    def setUp(self):
+        super().setUp()
+        self.put("first")
+        self.daemon.stop()
+        data = pathlib.Path(self.daemon.data_dir)
+        self.snapshot = {path.name: path.read_bytes() for path in data.iterdir()}
+        # The links keep the inodes. By their creation times, the store would recognize a copy.
+        self.links = shutil.copytree(data, pathlib.Path(self.daemon.dir, "links"),
+                                     copy_function=os.link)
+        self.daemon.start()
+
+    def roll_back(self, keys):
+        self.daemon.stop()
+        shutil.rmtree(self.daemon.data_dir)
+        for name, content in self.snapshot.items():
+            (self.links / name).write_bytes(content)
+        self.links.rename(self.daemon.data_dir)
+        self.daemon.start()
+        self.assertEqual([self.put(key) for key in keys], list(range(2, 2 + len(keys))))
+
+    def send_commits(self):
+        sender = self.send_until(1)
+        self.put("undone")
+        revision = self.put("same")
+        sender.until(lambda: self.has(revision))
+        return sender
+
+    def assert_not_joined(self, sender):
+        """The bucket had the revisions up to 3, and the server is at 5."""
+        sender.until(lambda: self.has(5))
+        self.assertEqual(self.restored(), export(url_of(self.daemon)))
+        self.assertEqual(list(self.restored("--until=3")), [b"first", b"same", b"undone"])
+        self.assertIn("gap", self.refused("--until=4"))
+
+    def test_while_the_command_runs(self):
+        sender = self.send_commits()
+        sender.process.send_signal(signal.SIGSTOP)
+        self.roll_back(["new", "same", "x", "y"])
+        sender.process.send_signal(signal.SIGCONT)
+        self.assert_not_joined(sender)
+        self.assertIn("the store was rolled back", sender.log())
+
+    def test_up_to_the_same_revision(self):
+        self.send_commits().stop()
+        self.roll_back(["new", "same"])
+        sender = self.send([self.daemon])
+        sender.until(lambda: "Was it rolled back?" in sender.log())
+        self.assertEqual(self.reported_at(), 0)
+        sender.stop()
+        self.put("x")
+        self.put("y")
+        self.assert_not_joined(sender.start())
+
+    def test_the_bucket_has_only_a_base(self):
+        self.put("undone")
+        self.send_until(self.put("same")).stop()
+        self.roll_back(["new", "same", "x", "y"])
+        self.assert_not_joined(self.send([self.daemon]))
+
+    def test_the_server_no_longer_has_the_commit(self):
+        self.send_commits().stop()
+        self.daemon.args += ["--changes-keep-bytes=0"]
+        self.roll_back(["new", "same"])
+        self.daemon.request("POST", "/admin/flush?wait=true")
+        harness.until(lambda: self.daemon.request("GET", "/changes?wait=0&since=2").status == 410)
+        self.put("x")
+        self.put("y")
+        self.assert_not_joined(self.send([self.daemon]))
+
+    def test_no_base_is_ahead_of_the_changes(self):
+        sender = self.send_until(1, "--every=1s", "--interval=1h")
+        revision = self.put("undone")
+        time.sleep(3)  # a base that does not wait for the changes is sent meanwhile
+        self.assertFalse(self.has(revision), sender.log())
+
+    def test_a_restart_alone_leaves_no_gap(self):
+        sender = self.send_commits()
+        self.daemon.stop()
+        self.daemon.start()
+        revision = self.put("later")
+        sender.until(lambda: self.has(revision))
+        self.assertEqual(len(self.spans()), 1)
+        self.assertNotIn("missed", sender.log())
 
 
 class S3(ServerCase):

@@ -1,0 +1,34 @@
+/*
+ * offsite/overlap.h: checks that a server continues the changes in a bucket, by asking it again for
+ * their last commit. "A store that was rolled back" in README.md has the argument. Not thread safe.
+ */
+#ifndef OFFSITE_OVERLAP_H
+#define OFFSITE_OVERLAP_H
+
+#include "offsite/catalog.h"
+
+enum overlap_state {
+    OVERLAP_NONE,      /* there is no commit to compare, so no later commit may be sent */
+    OVERLAP_COMPARING, /* the feed repeats what the bucket has */
+    OVERLAP_PASSED,    /* later commits may be sent */
+    OVERLAP_DIFFERS,   /* the store was rolled back */
+};
+
+struct overlap {
+    enum overlap_state state;
+    uint64_t since, end;     /* the feed repeats the commits after `since`, up to `end` */
+    uint64_t expected, seen; /* hashes of those commits, in the bucket and in the feed */
+};
+
+/* Finds the last commit of the changes that end at the revision `end`. The state is then
+ * OVERLAP_COMPARING, or OVERLAP_NONE if there is none, or it is damaged. Fails like bucket_get. */
+MUST_CHECK enum varve_status overlap_read(const struct catalog *catalog,
+                                          const struct history *history, uint64_t end,
+                                          struct overlap *ret_overlap,
+                                          struct varve_error *ret_error);
+
+/* Takes a part of a commit, or a heartbeat, while the state is OVERLAP_COMPARING. The first one
+ * that is no repetition changes the state. */
+void overlap_compare(struct overlap *overlap, const struct varve_client_change *change);
+
+#endif
