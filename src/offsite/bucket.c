@@ -144,6 +144,15 @@ static enum varve_status folder_put(const struct bucket *bucket, const char *nam
 enum varve_status bucket_put(struct bucket *bucket, const char *name, struct varve_slice bytes,
                              struct varve_error *ret_error)
 {
+    /* An unmounted disk leaves its mount point behind, as an empty folder on another disk. */
+    char path[PATH_BYTES];
+    struct env_file_info info;
+    if (bucket->s3 == NULL && strcmp(name, OBJECT_MARK_NAME) != 0 &&
+        env_info(env_posix(), path_of(bucket, OBJECT_MARK_NAME, path), &info) == VARVE_NOT_FOUND)
+        return bucket_fail(bucket, OBJECT_MARK_NAME, VARVE_IO, ret_error,
+                           "is missing. Is the disk mounted? If the folder was emptied, start the "
+                           "command again");
+
     const enum varve_status status =
         bucket->s3 != NULL ? s3_put(bucket->s3, name, bytes) : folder_put(bucket, name, bytes);
     return explain(bucket, name, "written", status, ret_error);

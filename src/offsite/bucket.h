@@ -31,6 +31,7 @@ void bucket_close(struct bucket *bucket);
  * is unmounted later leads to errors, and not to a second copy on the wrong disk. */
 MUST_CHECK enum varve_status bucket_create(struct bucket *bucket, struct varve_error *ret_error);
 
+/* VARVE_IO also for a folder that lacks OBJECT_MARK_NAME, so put that first. */
 MUST_CHECK enum varve_status bucket_put(struct bucket *bucket, const char *name,
                                         struct varve_slice bytes, struct varve_error *ret_error);
 /* Replaces the content of `out`. VARVE_CORRUPT: it is missing, or has more than `max_bytes`. */

@@ -190,6 +190,8 @@ const struct object *chain_next(struct chain *chain)
         const struct object *changes = &history->changes[chain->next];
         if (changes->since > chain->revision)
             break;
+        if (changes->bytes < OBJECT_BYTES_MIN) /* cut, so as good as missing */
+            continue;
         if (changes->last > (best != NULL ? best->last : chain->revision))
             best = changes;
     }

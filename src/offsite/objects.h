@@ -17,6 +17,8 @@
 #define OBJECT_FILE_PREFIX "files/"
 #define OBJECT_TEMPORARY_PREFIX "tmp/"
 #define OBJECT_NAME_BYTES 96u /* with the NUL */
+/* Of a base or of changes: zstd's frame takes 9 bytes, and the name has 8 random ones. */
+#define OBJECT_BYTES_MIN 16u
 /* Of a base or of changes, compressed or not. A single commit may have 1 GiB of lines. */
 #define OBJECT_BYTES_MAX ((size_t)1280 << 20)
 

@@ -98,7 +98,7 @@ static enum varve_status end_check(const struct restore_request *request, const 
     if (chain->revision < history->highest)
         (void)bucket_fail(bucket, NULL, VARVE_CORRUPT, ret_error,
                           "there is a gap: " HISTORY_FORMAT "/changes/%016" PRIu64
-                          "-* is missing, or was never sent",
+                          "-* is missing or cut, or was never sent",
                           history->id, chain->revision);
     else if (request->until_revision != RESTORE_NO_LIMIT)
         (void)bucket_fail(bucket, NULL, VARVE_NOT_FOUND, ret_error, "has no revision %" PRIu64,

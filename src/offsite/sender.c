@@ -205,14 +205,17 @@ static enum varve_status position_choose(struct follower *follower, const struct
     return status;
 }
 
-static enum varve_status span_begin(struct follower *follower, struct varve_error *ret_error)
+static enum varve_status span_begin(struct follower *follower, bool is_first,
+                                    struct varve_error *ret_error)
 {
     struct catalog catalog = {0};
     follower->whole_bytes = follower->lines.size = 0;
     enum varve_status status = server_ask(follower, ret_error);
     if (status == VARVE_OK)
         status = catalog_read(&catalog, &follower->bucket, ret_error);
-    if (status == VARVE_OK && catalog_find(&catalog, OBJECT_MARK_NAME) == NULL)
+
+    /* Only at the start: a folder that loses its mark later is no longer the same folder. */
+    if (status == VARVE_OK && is_first && catalog_find(&catalog, OBJECT_MARK_NAME) == NULL)
         status = bucket_put(&follower->bucket, OBJECT_MARK_NAME, varve_slice_str(""), ret_error);
 
     const struct history *history = catalog_find_history(&catalog, follower->next.history);
@@ -282,7 +285,7 @@ static enum varve_status span_follow(struct follower *follower, struct varve_err
 
 static enum varve_status follower_run(struct follower *follower, struct varve_error *ret_error)
 {
-    enum varve_status status = span_begin(follower, ret_error);
+    enum varve_status status = span_begin(follower, true, ret_error);
     if (status != VARVE_OK)
         return status;
 
@@ -300,7 +303,7 @@ static enum varve_status follower_run(struct follower *follower, struct varve_er
         pause_ms = job_next_pause_ms(monotonic_ms() - begun_ms > HEARTBEAT_S * 1000 ? 0 : pause_ms);
         if (!job_wait(follower->job, pause_ms))
             return VARVE_OK;
-        status = span_begin(follower, ret_error);
+        status = span_begin(follower, false, ret_error);
     }
 }
 

@@ -144,6 +144,29 @@ class Folder(ServerCase):
         middle.unlink()
         self.assertEqual(list(self.restored("--until=2")), [b"a", b"b"])
 
+    def test_emptied_changes_end_the_period_and_lead_to_a_base(self):
+        sender = self.send_until(self.put("a"))
+        for key in "bc":
+            revision = self.put(key)
+            sender.until(lambda: self.has(revision))
+        sender.stop()
+        self.objects("changes")[-2].write_bytes(b"")
+        self.assertEqual([span["last_revision"] for span in self.spans()], [1])
+        self.send_until(revision)
+        self.assertEqual(list(self.restored()), [b"a", b"b", b"c"])
+
+    def test_nothing_is_written_to_a_bare_mount_point(self):
+        sender = self.send_until(self.put("a"))
+        self.folder.rename(self.dir / "away")
+        self.folder.mkdir()
+        revision, written = self.put("b"), time.time()
+        sender.until(lambda: sender.log().count("Is the disk mounted?") > 3)
+        self.assertLessEqual(self.reported_at(), written + 1)
+
+        (self.dir / "away").rename(self.folder)  # this fails unless the folder is still empty
+        sender.until(lambda: self.has(revision))
+        self.assertEqual(len(self.spans()), 1)
+
     def test_an_older_base_replaces_a_damaged_one(self):
         self.send_base()
         self.put_table("a")
