@@ -282,6 +282,23 @@ class Folder(ServerCase):
         self.send_until(revision).until(self.reported_at)
 
 
+class Snapshot:
+    """Of a directory, like one of its disk. Links keep the inodes: by the creation times of its
+    files, a store would recognize a copy."""
+
+    def __init__(self, path):
+        self.path = path
+        self.links = pathlib.Path(shutil.copytree(path, path + ".links", copy_function=os.link))
+        self.contents = {file: file.read_bytes() for file in self.links.rglob("*")
+                         if file.is_file()}
+
+    def reset(self):
+        shutil.rmtree(self.path)
+        for file, content in self.contents.items():
+            file.write_bytes(content)
+        self.links.rename(self.path)
+
+
 class Rollback(ServerCase):
     """The server's disk is reset to a snapshot at revision 1, and revisions are used again."""
 
@@ -289,19 +306,12 @@ class Rollback(ServerCase):
         super().setUp()
         self.put("first")
         self.daemon.stop()
-        data = pathlib.Path(self.daemon.data_dir)
-        self.snapshot = {path.name: path.read_bytes() for path in data.iterdir()}
-        # The links keep the inodes. By their creation times, the store would recognize a copy.
-        self.links = shutil.copytree(data, pathlib.Path(self.daemon.dir, "links"),
-                                     copy_function=os.link)
+        self.snapshot = Snapshot(self.daemon.data_dir)
         self.daemon.start()
 
     def roll_back(self, keys):
         self.daemon.stop()
-        shutil.rmtree(self.daemon.data_dir)
-        for name, content in self.snapshot.items():
-            (self.links / name).write_bytes(content)
-        self.links.rename(self.daemon.data_dir)
+        self.snapshot.reset()
         self.daemon.start()
         self.assertEqual([self.put(key) for key in keys], list(range(2, 2 + len(keys))))
 
@@ -353,6 +363,31 @@ class Rollback(ServerCase):
         self.put("x")
         self.put("y")
         self.assert_not_joined(self.send([self.daemon]))
+
+    def test_a_whole_cluster(self):
+        etcd = Etcd()
+        self.addCleanup(etcd.remove)
+        self.daemon = self.adopt(Node(etcd, "a")).start()
+
+        def while_stopped(act):
+            self.daemon.stop()
+            etcd.kill()
+            result = act()
+            etcd.process = subprocess.Popen(etcd.process.args, stderr=subprocess.DEVNULL,
+                                            env={"PATH": os.environ["PATH"]})
+            self.daemon.start()
+            return result
+        first = self.put("first")
+        snapshots = while_stopped(lambda: [Snapshot(etcd.data_dir), Snapshot(self.daemon.data_dir)])
+        sender = self.send_until(first)
+        undone = self.put("undone")
+        sender.until(lambda: self.has(undone))
+        sender.stop()
+
+        while_stopped(lambda: [snapshot.reset() for snapshot in snapshots])
+        revision = max(self.put("new%d" % number) for number in range(20))
+        self.send_until(revision)
+        self.assertEqual(self.restored(), export(url_of(self.daemon)))
 
     def test_no_base_is_ahead_of_the_changes(self):
         sender = self.send_until(1, "--every=1s", "--interval=1h")
