@@ -48,11 +48,15 @@ info:
 
     **Several groups.** In a sharded store (`/cluster/slots`) a key belongs to the slot CRC16/XMODEM
     modulo 16,384, as in Redis Cluster. If there are bytes between its first `{` and the next `}`, only
-    this tag is hashed. A node serves only the slots of its group, names that in `X-Varve-Group`, and
-    forwards nothing: another slot is a 421 (`wrong_group`). The keys of a request must have one slot
-    (`cross_slot`), and a range must lie within one tag (`needs_group`), unless the request has
-    `group`. A write to a slot that is being moved waits up to `cluster_timeout_ms`, and then gets a
-    503 (`slot_moving`); so does, at once, a range deletion in a group that takes part in a move.
+    this tag is hashed. A node forwards a request for another group's slot, and `X-Varve-Group` names
+    the group that has responded. It merges a range or a count from all groups, and sends a range
+    deletion to all. If a group that is needed does not serve, the response is a 503
+    (`group_unavailable`), never a part. With `X-Varve-Forward: no` a node serves only its own group:
+    another slot is a 421 (`wrong_group`), and a range must lie within one tag (`needs_group`). That
+    always holds for `/changes`, and for a range with `wait` or in a batch. The keys of a batch must
+    have one slot (`cross_slot`). A request with `group` concerns all slots of that group instead. A
+    write to a slot that is being moved waits up to `cluster_timeout_ms`, and then gets a 503
+    (`slot_moving`). During a move, a range can be deleted only within a tag whose slot stays.
     Revisions and positions belong to one group. When its slots change, earlier positions get a 410.
 
     **Web pages.** A request from a web page of another origin (`Origin`, `Sec-Fetch-Site`) is a 403
@@ -1893,7 +1897,7 @@ components:
       name: group
       in: query
       description: |
-        In a sharded store, the name of the node's own group. A batch may then mix that group's slots.
+        In a sharded store, the group that is to serve the request. A batch may then mix its slots.
         Ranges, range deletions and changes then need no tag, and cover only these slots.
       x-sharded: true
       schema: {type: string, pattern: '^[a-z0-9-]{1,32}$'}
@@ -2784,6 +2788,7 @@ components:
             - recovering
             - no_quorum
             - slot_moving
+            - group_unavailable
             - draining
             - read_only
             - outcome_unknown
@@ -2793,6 +2798,10 @@ components:
         actual: {type: integer, description: What went over the limit.}
         allow: {type: string, description: With a 405; also the Allow field.}
         slot: {type: integer, minimum: 0, maximum: 16383, description: 'Of a 421, if it is for a key.'}
+        committed:
+          description: Of a range deletion that has reached only some groups, those that have done it.
+          type: array
+          items: {type: string}
         group: {type: string, description: 'Of a 421: where to go. Of `needs_group`: this group.'}
         urls:
           description: Of a 421, the nodes of that group; healthy ones first.
@@ -3025,7 +3034,9 @@ components:
                 instance: urn:varve:request:5f0c3a90b7d1e2460001000000000007
                 code: wrong_move
     WrongGroup:
-      description: The slot, or `group`, is that of another group. Nothing was written.
+      description: |
+        The slot is that of another group, and the request has `X-Varve-Forward: no` or names a group.
+        Nothing was written.
       x-sharded: true
       headers:
         X-Request-Id: {$ref: '#/components/headers/RequestId'}

@@ -249,7 +249,8 @@ pattern. *ls*, *count*, *watch* and *export* also take it as *--prefix* _PREFIX_
 # SHARDED STORES
 
 *--url* may name nodes of any group: *varve* finds the group of each key. *ls*, *count*, *export*,
-*import* and *del --prefix* cover all groups, with a snapshot or a commit in each. The keys of a
+*import* and *del --prefix* cover all groups, with a snapshot or a commit in each, and fail if one is
+down. With *--group* _NAME_, *ls*, *count* and *export* read only that group. The keys of a
 *batch* must share a tag, such as *{user1}*. *watch* needs a _PREFIX_ with a tag, or *--group*.
 *backup*, *flush*, *compact*, *health*, *stats* and *top* concern only the node and its group.
 

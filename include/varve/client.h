@@ -16,9 +16,11 @@
  *         fprintf(stderr, "%s\n", varve_client_failure(client)->text);
  *     varve_client_close(client);
  *
- * In a sharded store any node will do: the client finds the group of each key. Atomicity, snapshots
- * and revisions then hold within a group. Where a call concerns all groups, its revision is the sum
- * of theirs. The calls for status and administration concern only the node in use, and its group.
+ * In a sharded store any node will do. The client sends each key straight to its group if it can
+ * reach that, and otherwise lets the node forward it. Atomicity, snapshots and revisions hold
+ * within a group. Where a call concerns all groups, its revision is the sum of theirs, and it fails
+ * with VARVE_BUSY if one is down. The calls for status and administration concern only the node in
+ * use, and its group.
  *
  * Every call that talks to the server may also return:
  * VARVE_UNREACHABLE: there is no server, or it did not respond in time. No write was sent.
@@ -199,12 +201,15 @@ struct varve_client_range {
      * may take any time. */
     bool paged;
     /* In a cluster, reads the node's own state, which needs no quorum but may lack acknowledged
-     * writes. A range over several groups still needs the quorum of each. */
+     * writes. */
     bool stale;
     /* If NULL, damage in the store fails the scan. Otherwise the scan skips damaged data, and on
      * success stores the number of unreadable keys, blocks and files here. Cannot be combined with
      * `paged`. */
     uint64_t *ret_damaged;
+    /* In a sharded store, only the keys of this group; NULL: of all. A paged range then fails with
+     * VARVE_HISTORY_CHANGED if the group's slots move in its middle. */
+    const char *group;
 };
 /* Called for each item, which is borrowed until the callback returns. The callback must not use the
  * client. Any status but VARVE_OK ends the scan, and varve_client_range returns that status. */
@@ -212,13 +217,12 @@ typedef enum varve_status (*varve_client_item_fn)(void *context,
                                                   const struct varve_client_item *item);
 /* VARVE_OK: `each` received the whole range, up to its limit. VARVE_UNREACHABLE: the response was
  * cut off. `ret_revision` (may be NULL) receives the revision of the last snapshot that was read.
- * The groups of a sharded store are read by a thread each, and merged; `each` runs on the caller's
- * thread. VARVE_BUSY: slots have moved in the middle of a paged range. */
+ */
 VARVE_API VARVE_MUST_CHECK enum varve_status
 varve_client_range(struct varve_client *client, const struct varve_client_range *range,
                    varve_client_item_fn each, void *context, uint64_t *ret_revision);
 
-/* Counts the keys in the range. Only its `prefix`, `start` and `end` are used. */
+/* Counts the keys in the range. Only its `prefix`, `start`, `end` and `group` are used. */
 VARVE_API VARVE_MUST_CHECK enum varve_status
 varve_client_count(struct varve_client *client, const struct varve_client_range *range,
                    uint64_t *ret_count);

@@ -6,9 +6,8 @@
 #include "base/slice.h"
 
 /* The polynomial is x^16 + x^12 + x^5 + 1. It is so sparse that a byte needs no table. */
-static unsigned crc16(struct varve_slice bytes)
+static unsigned crc16(unsigned crc, struct varve_slice bytes)
 {
-    unsigned crc = 0;
     for (size_t i = 0; i < bytes.size; i++) {
         unsigned x = (crc >> 8) ^ bytes.data[i];
         x ^= x >> 4;
@@ -26,20 +25,38 @@ bool slot_of_prefix(struct varve_slice prefix, unsigned *ret_slot)
     const uint8_t *close = memchr(rest.data, '}', rest.size);
     if (close == NULL || close == rest.data)
         return false;
-    *ret_slot = crc16(varve_slice_of(rest.data, (size_t)(close - rest.data))) % SLOT_COUNT;
+    *ret_slot = crc16(0, varve_slice_of(rest.data, (size_t)(close - rest.data))) % SLOT_COUNT;
     return true;
 }
 
 unsigned slot_of_key(struct varve_slice key)
 {
     unsigned slot;
-    return slot_of_prefix(key, &slot) ? slot : crc16(key) % SLOT_COUNT;
+    return slot_of_prefix(key, &slot) ? slot : crc16(0, key) % SLOT_COUNT;
+}
+
+/* A CRC is linear, so the prefix only permutes the slots that the suffixes reach. */
+void slot_find_suffix(struct varve_slice prefix, unsigned slot, uint8_t ret[SLOT_SUFFIX_BYTES])
+{
+    static const char digits[] = "0123456789abcdefghijklmnopqrstuvwxyz";
+    const unsigned base = sizeof digits - 1, crc = crc16(0, prefix);
+    unsigned number = 0;
+    do {
+        for (unsigned i = SLOT_SUFFIX_BYTES, rest = number++; i > 0; i--, rest /= base)
+            ret[i - 1] = (uint8_t)digits[rest % base];
+    } while (crc16(crc, varve_slice_of(ret, SLOT_SUFFIX_BYTES)) % SLOT_COUNT != slot);
 }
 
 void slot_set_add(struct slot_set *set, unsigned first, unsigned last)
 {
     for (unsigned slot = first; slot <= last; slot++)
         set->words[slot / 64] |= (uint64_t)1 << slot % 64;
+}
+
+void slot_set_unite(struct slot_set *set, const struct slot_set *other)
+{
+    for (size_t i = 0; i < ARRAY_COUNT(set->words); i++)
+        set->words[i] |= other->words[i];
 }
 
 unsigned slot_set_count(const struct slot_set *set)

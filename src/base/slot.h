@@ -20,6 +20,11 @@ unsigned slot_of_key(struct varve_slice key);
 /* Whether the prefix holds a whole tag, so that all keys that begin with it have one slot. */
 bool slot_of_prefix(struct varve_slice prefix, unsigned *ret_slot);
 
+#define SLOT_SUFFIX_BYTES 4u
+/* For a prefix without a tag. Finds the first four characters of 0-9a-z with which it becomes a key
+ * of `slot`. There always are such. */
+void slot_find_suffix(struct varve_slice prefix, unsigned slot, uint8_t ret[SLOT_SUFFIX_BYTES]);
+
 /* A zeroed struct is the empty set. */
 struct slot_set {
     uint64_t words[SLOT_COUNT / 64];
@@ -32,6 +37,8 @@ static inline bool slot_set_has(const struct slot_set *set, unsigned slot)
 
 /* Adds the slots from `first` to `last`, both included. `last` is below SLOT_COUNT. */
 void slot_set_add(struct slot_set *set, unsigned first, unsigned last);
+/* Adds all slots of `other`. */
+void slot_set_unite(struct slot_set *set, const struct slot_set *other);
 unsigned slot_set_count(const struct slot_set *set);
 /* Finds the next range of slots at or after `from`. Returns false if there is none.
  * To visit all ranges, continue at `last` + 1. */

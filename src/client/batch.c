@@ -7,6 +7,7 @@
 #include "base/slice.h"
 #include "client/groups.h"
 #include "client/item.h"
+#include "os/sync.h"
 #include "json/base64.h"
 #include "json/digits.h"
 #include "json/json_cursor.h"
@@ -180,28 +181,42 @@ enum varve_status varve_client_batch(struct varve_client *client, struct varve_c
     return status;
 }
 
-struct spread {
-    struct varve_client_op *ops, *others; /* `others` has room for all */
-    size_t count, sent;
-    enum varve_client_sync sync;
-};
-
-static enum varve_status send_first_group(struct varve_client *client, void *context,
-                                          bool *ret_is_final)
+/* Moves the operations of the first key's group to the front, and returns their number. `others`
+ * has room for all. */
+static size_t gather_first_group(const uint8_t *owners, struct varve_client_op *ops, size_t count,
+                                 struct varve_client_op *others)
 {
-    struct spread *spread = context;
-    const uint8_t *owners = client->groups->owners, owner = owners[slot_of_key(spread->ops[0].key)];
-    size_t other_count = 0;
-    spread->sent = 0;
-    for (size_t i = 0; i < spread->count; i++) {
-        if (owners[slot_of_key(spread->ops[i].key)] == owner)
-            spread->ops[spread->sent++] = spread->ops[i];
+    const uint8_t owner = owners[slot_of_key(ops[0].key)];
+    size_t gathered = 0, other_count = 0;
+    for (size_t i = 0; i < count; i++) {
+        if (owners[slot_of_key(ops[i].key)] == owner)
+            ops[gathered++] = ops[i];
         else
-            spread->others[other_count++] = spread->ops[i];
+            others[other_count++] = ops[i];
     }
-    memcpy(spread->ops + spread->sent, spread->others, other_count * sizeof *spread->others);
-    groups_enter(client, &client->groups->at[owner], NULL);
-    return varve_client_batch(client, spread->ops, spread->sent, spread->sync, NULL);
+    memcpy(ops + gathered, others, other_count * sizeof *others);
+    return gathered;
+}
+
+/* A group refuses a batch that has another's slot. The keys are then divided anew. */
+static enum varve_status send_first_group(struct varve_client *client, struct varve_client_op *ops,
+                                          size_t count, struct varve_client_op *others,
+                                          enum varve_client_sync sync, size_t *ret_count)
+{
+    const uint64_t end_ms = monotonic_ms() + client->timeout_ms;
+    for (unsigned hops = 0;; hops++) {
+        struct group *group = NULL;
+        enum varve_status status = groups_find_owner(client, ops[0].key, &group);
+        if (status != VARVE_OK)
+            return status;
+
+        *ret_count = gather_first_group(client->groups->owners, ops, count, others);
+        groups_enter(client, group);
+        status = varve_client_batch(client, ops, *ret_count, sync, NULL);
+        groups_enter(client, NULL);
+        if (!groups_may_try_again(client, &status, group, hops, end_ms))
+            return status;
+    }
 }
 
 enum varve_status varve_client_batch_some(struct varve_client *client, struct varve_client_op *ops,
@@ -220,76 +235,29 @@ enum varve_status varve_client_batch_some(struct varve_client *client, struct va
         if (status == VARVE_OK || !request_failed_with(client, "cross_slot"))
             return status;
     }
-    struct spread spread = {ops, calloc(count, sizeof *ops), count, count, sync};
-    if (spread.others == NULL)
+    struct varve_client_op *others = calloc(count, sizeof *ops);
+    if (others == NULL)
         return request_no_memory(client);
-    enum varve_status status = groups_run(client, send_first_group, &spread);
-    free(spread.others);
-    *ret_count = spread.sent;
+    const enum varve_status status = send_first_group(client, ops, count, others, sync, ret_count);
+    free(others);
     return status;
-}
-
-struct spread_deletion {
-    const struct varve_client_range *range;
-    enum varve_client_sync sync;
-    uint64_t revision;
-};
-
-/* A group that takes part in a move would refuse, so no group begins then. */
-static enum varve_status delete_in_groups(struct varve_client *client, void *context,
-                                          bool *ret_is_final)
-{
-    struct spread_deletion *deletion = context;
-    struct group *const first = client->groups->at, *const end = first + client->groups->count;
-    for (struct group *group = first; group < end; group++) {
-        if (group->is_read && group->map->move.phase != SLOT_NO_MOVE) {
-            snprintf(client->failure.code, sizeof client->failure.code, "slot_moving");
-            return request_fail(client, VARVE_BUSY,
-                                "no range can be deleted while group %s takes part in a move",
-                                group->listed.name);
-        }
-    }
-    for (struct group *group = first; group < end; group++) {
-        struct request request = {.method = "DELETE", .writes = true, .headers = {"Accept: */*"}};
-        if (slot_set_count(&group->slots) == 0)
-            continue;
-        groups_enter(client, group, &group->slots);
-        enum varve_status status = target_begin_range(client, "/kv", deletion->range);
-        if (status == VARVE_OK)
-            status = target_add_sync(client, deletion->sync);
-        if (status == VARVE_OK)
-            status = request_perform(client, &request);
-        *ret_is_final |= client->failure.http_status / 100 == 2;
-        const struct varve_client_failure cause = client->failure;
-        if (status != VARVE_OK && *ret_is_final)
-            return request_fail(client, VARVE_OUTCOME_UNKNOWN,
-                                "the range is deleted in only some groups: %s", cause.text);
-        if (status != VARVE_OK)
-            return status;
-        deletion->revision += request.revision;
-    }
-    return VARVE_OK;
 }
 
 enum varve_status varve_client_delete_range(struct varve_client *client,
                                             const struct varve_client_range *range,
                                             enum varve_client_sync sync, uint64_t *ret_revision)
 {
-    struct varve_client_op op = {
-        .kind = VARVE_CLIENT_DELETE_RANGE, .key = range->start, .end = range->end};
-    if (range->prefix.size > 0 && (range->start.size > 0 || range->end.size > 0))
-        return request_fail(client, VARVE_INVALID,
-                            "a range can have a prefix or bounds, but not both");
-    if (range->prefix.size > 0)
-        op = (struct varve_client_op){.kind = VARVE_CLIENT_DELETE_PREFIX, .key = range->prefix};
-    enum varve_status status = varve_client_batch(client, &op, 1, sync, ret_revision);
-    if (status == VARVE_OK || !request_failed_with(client, "needs_group"))
-        return status;
-    struct spread_deletion deletion = {.range = range, .sync = sync};
-    if (client->groups != NULL)
-        client->groups->is_surveyed = false; /* only new maps show a move */
-    status = groups_run(client, delete_in_groups, &deletion);
+    const struct varve_client_range bounds = {range->prefix, range->start, range->end};
+    struct request request = {.method = "DELETE", .writes = true, .headers = {"Accept: */*"}};
+    if (bounds.prefix.size == 0 && (bounds.start.size == 0 || bounds.end.size == 0))
+        return request_fail(client, VARVE_INVALID, "a deletion needs a prefix, or both bounds");
+
+    enum varve_status status = target_begin_range(client, "/kv", &bounds);
+    if (status == VARVE_OK)
+        status = target_add_sync(client, sync);
+    if (status == VARVE_OK)
+        status = request_perform(client, &request);
     if (status == VARVE_OK && ret_revision != NULL)
-        *ret_revision = deletion.revision;
+        *ret_revision = request.revision;
     return status;
 }

@@ -8,8 +8,8 @@
 #include <string.h>
 
 #include "base/minmax.h"
-#include "client/groups.h"
 #include "client/item.h"
+#include "client/request.h"
 #include "os/sync.h"
 
 #define HISTORY_DIGITS 16u
@@ -140,8 +140,10 @@ static enum varve_status read_feed(struct follower *follower,
                                    const struct varve_client_follow *follow)
 {
     struct varve_client *client = follower->client;
-    const struct varve_client_range range = {
-        .prefix = follow->prefix, .start = follow->start, .end = follow->end};
+    const struct varve_client_range range = {.prefix = follow->prefix,
+                                             .start = follow->start,
+                                             .end = follow->end,
+                                             .group = follow->group};
     const uint32_t heartbeat_s =
         follow->heartbeat_s != 0 ? follow->heartbeat_s : HEARTBEAT_DEFAULT_S;
     const bool resumes = follower->position[0] != '\0';
@@ -168,7 +170,7 @@ static enum varve_status read_feed(struct follower *follower,
     if (status == VARVE_OK && follow->keys_only)
         status = target_add_bytes(client, "keys_only", varve_slice_str("true"));
     if (status == VARVE_OK)
-        status = groups_perform(client, &request, follow->prefix);
+        status = request_perform(client, &request);
     return status == VARVE_OK ? explain_end(follower) : status;
 }
 
@@ -176,20 +178,6 @@ static bool may_pass(const struct varve_client_failure *failure)
 {
     return failure->status == VARVE_UNREACHABLE || failure->status == VARVE_BUSY ||
            failure->http_status == 502 || failure->http_status == 504;
-}
-
-static enum varve_status enter_group(struct varve_client *client, const char *name)
-{
-    struct group *group = NULL;
-    enum varve_status status = groups_read(client, &client->named, &group);
-    if (status != VARVE_OK)
-        return status;
-
-    group = groups_find(client, name);
-    if (group == NULL)
-        return request_fail(client, VARVE_INVALID, "the store has no group %s", name);
-    groups_enter(client, group, NULL);
-    return VARVE_OK;
 }
 
 enum varve_status varve_client_follow(struct varve_client *client,
@@ -201,10 +189,7 @@ enum varve_status varve_client_follow(struct varve_client *client,
     follower.lines = (struct request_lines){.each = take_line, .context = &follower};
     if (follow->since != NULL && follow->since[0] == '\0')
         return request_fail(client, VARVE_INVALID, "the position is empty");
-    enum varve_status status =
-        follow->group != NULL ? enter_group(client, follow->group) : VARVE_OK;
-    if (status == VARVE_OK)
-        status = read_feed(&follower, follow);
+    enum varve_status status = read_feed(&follower, follow);
 
     /* A server that was never reached is a failure: its address may be wrong. */
     while (follower.stopped == VARVE_OK && follower.has_connected && may_pass(&client->failure) &&
@@ -215,7 +200,6 @@ enum varve_status varve_client_follow(struct varve_client *client,
         status = read_feed(&follower, follow);
     }
 
-    groups_enter(client, NULL, NULL);
     buf_deinit(&follower.lines.rest);
     buf_deinit(&follower.held);
     change_memory_deinit(&follower.memory);

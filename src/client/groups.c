@@ -1,8 +1,7 @@
 /*
- * A group's map is the truth about its own slots, and a hint about the others. A request for one
- * key needs no truth: it follows the hints, and a group refuses what is not its own. A request for
- * many keys needs a survey, in which each slot is claimed by its owner, and each response must then
- * cover just the slots that the survey has found.
+ * A group's map is the truth about its own slots, and a hint about the others. A request needs no
+ * truth: it follows the hints, and a group refuses what is not its own. A survey, in which each
+ * slot is claimed by its owner, is for those who change the maps.
  */
 #include "client/groups.h"
 
@@ -21,7 +20,6 @@ void groups_free(struct groups *groups)
     for (unsigned i = 0; groups != NULL && i < groups->count; i++) {
         buf_deinit(&groups->at[i].nodes.urls);
         free(groups->at[i].map);
-        varve_client_close(groups->at[i].reader);
     }
     free(groups);
 }
@@ -122,7 +120,6 @@ static enum varve_status request_map(struct varve_client *client, struct nodes *
     struct request request = {.method = "GET", .headers = {"Accept: application/json"}};
     const struct buf waiting = client->target;
     client->target = (struct buf){0};
-    groups_enter(client, NULL, NULL);
     client->nodes = nodes;
     enum varve_status status = target_begin(client, "/cluster/slots");
     if (status == VARVE_OK)
@@ -242,11 +239,23 @@ enum varve_status groups_survey(struct varve_client *client, bool asks_all)
     return VARVE_OK;
 }
 
-void groups_enter(struct varve_client *client, struct group *group, const struct slot_set *slots)
+void groups_enter(struct varve_client *client, struct group *group)
 {
-    client->nodes = group != NULL ? &group->nodes : &client->named;
+    client->nodes = group != NULL && !client->needs_forwarding ? &group->nodes : &client->named;
     client->group = group != NULL ? group->listed.name : NULL;
-    client->slots = slots;
+}
+
+enum varve_status groups_find_owner(struct varve_client *client, struct varve_slice key,
+                                    struct group **ret_group)
+{
+    const unsigned slot = slot_of_key(key);
+    if (client->groups == NULL || client->groups->owners[slot] == GROUP_UNKNOWN) {
+        const enum varve_status status = groups_read(client, &client->named, ret_group);
+        if (status != VARVE_OK)
+            return status;
+    }
+    *ret_group = &client->groups->at[client->groups->owners[slot]];
+    return VARVE_OK;
 }
 
 /* Reads the problem of a 421. Returns false if it is malformed. */
@@ -270,22 +279,31 @@ static bool read_hint(struct varve_slice text, unsigned *ret_slot, struct slot_g
 }
 
 /* The new owner's map saves a 421 for each of its other slots. */
-static enum varve_status follow_hint(struct varve_client *client, unsigned *ret_slot)
+static enum varve_status follow_hint(struct varve_client *client)
 {
     struct slot_group listed = {0};
-    struct group *group = NULL;
-    if (!read_hint(buf_slice(&client->response), ret_slot, &listed))
+    struct group *group = NULL, *found = NULL;
+    unsigned slot = 0;
+    if (!read_hint(buf_slice(&client->response), &slot, &listed))
         return request_fail(client, VARVE_CORRUPT, "the server names no group for the key");
     enum varve_status status = groups_set(client, &listed, &group);
     if (status != VARVE_OK)
         return status;
-    status = group_read(client, group);
-    client->groups->owners[*ret_slot] = index_of(client, group);
-    client->groups->is_surveyed = false;
+
+    /* Behind a load balancer, the groups' own addresses may be out of reach. */
+    if (!client->needs_forwarding) {
+        status = group_read(client, group);
+        client->needs_forwarding = status == VARVE_UNREACHABLE;
+    }
+    if (client->needs_forwarding) {
+        groups_enter(client, group);
+        status = groups_read(client, &client->named, &found);
+        groups_enter(client, NULL);
+    }
+    client->groups->owners[slot] = index_of(client, group);
     return status;
 }
 
-/* A group that is gone may have given its slots away, or have other addresses now. */
 static void forget(struct groups *groups, uint8_t index)
 {
     for (unsigned slot = 0; slot < SLOT_COUNT; slot++)
@@ -294,62 +312,45 @@ static void forget(struct groups *groups, uint8_t index)
     groups->is_surveyed = false;
 }
 
+bool groups_may_try_again(struct varve_client *client, enum varve_status *status,
+                          struct group *group, unsigned hops, uint64_t end_ms)
+{
+    /* The group may have been removed, have other addresses now, or be out of this client's reach.
+     * The node that the user has named knows better. */
+    if (*status == VARVE_UNREACHABLE && group != NULL && !client->needs_forwarding) {
+        forget(client->groups, index_of(client, group));
+        client->needs_forwarding = hops > 0;
+        return true;
+    }
+
+    if (*status == VARVE_OK || !request_failed_with(client, "wrong_group") ||
+        (hops >= HOPS_WITHOUT_PAUSE && monotonic_ms() >= end_ms))
+        return false;
+    if (hops >= HOPS_WITHOUT_PAUSE) /* during a hand-over, two groups point at each other */
+        sleep_us(PAUSE_US);
+    *status = follow_hint(client);
+    return *status == VARVE_OK;
+}
+
 enum varve_status groups_perform(struct varve_client *client, struct request *request,
                                  struct varve_slice key)
 {
     if (client->group != NULL)
         return request_perform(client, request);
-    const uint64_t end_ms = monotonic_ms() + client->timeout_ms;
-    unsigned slot = client->groups != NULL ? slot_of_key(key) : 0;
-    for (unsigned hops = 0;; hops++) {
-        const uint8_t owner = client->groups != NULL ? client->groups->owners[slot] : GROUP_UNKNOWN;
-        if (owner != GROUP_UNKNOWN)
-            client->nodes = &client->groups->at[owner].nodes;
-        enum varve_status status = request_perform(client, request);
-        client->nodes = &client->named;
 
-        /* The group may have been removed. Any node knows who has the slot now. */
-        if (status == VARVE_UNREACHABLE && owner != GROUP_UNKNOWN && hops == 0 &&
-            !request->has_part) {
-            forget(client->groups, owner);
-            continue;
+    const uint64_t end_ms = monotonic_ms() + client->timeout_ms;
+    for (unsigned hops = 0;; hops++) {
+        struct group *group = NULL;
+        request->wants_hint = !client->needs_forwarding;
+        if (request->wants_hint && client->groups != NULL) {
+            const uint8_t owner = client->groups->owners[slot_of_key(key)];
+            group = owner != GROUP_UNKNOWN ? &client->groups->at[owner] : NULL;
         }
 
-        if (!request_failed_with(client, "wrong_group") ||
-            (hops >= HOPS_WITHOUT_PAUSE && monotonic_ms() >= end_ms))
+        client->nodes = group != NULL ? &group->nodes : &client->named;
+        enum varve_status status = request_perform(client, request);
+        client->nodes = &client->named;
+        if (!groups_may_try_again(client, &status, group, hops, end_ms))
             return status;
-
-        status = follow_hint(client, &slot);
-        if (status != VARVE_OK)
-            return status;
-        if (hops >= HOPS_WITHOUT_PAUSE) /* during a hand-over, two groups point at each other */
-            sleep_us(PAUSE_US);
-    }
-}
-
-bool groups_are_spanned(const struct varve_client *client, struct varve_slice prefix)
-{
-    unsigned slot;
-    return client->groups != NULL && !slot_of_prefix(prefix, &slot);
-}
-
-enum varve_status groups_run(struct varve_client *client, groups_work_fn work, void *context)
-{
-    const uint64_t end_ms = monotonic_ms() + client->timeout_ms;
-    for (bool is_final = false;;) {
-        const bool is_cached = client->groups != NULL && client->groups->is_surveyed;
-        enum varve_status status = is_cached ? VARVE_OK : groups_survey(client, false);
-        if (status == VARVE_OK)
-            status = work(client, context, &is_final);
-        groups_enter(client, NULL, NULL);
-        if (status == VARVE_OK || !(request_failed_with(client, "wrong_group") ||
-                                    (status == VARVE_UNREACHABLE && is_cached)))
-            return status;
-        if (client->groups != NULL)
-            client->groups->is_surveyed = false;
-        if (is_final || (!is_cached && monotonic_ms() >= end_ms))
-            return status;
-        if (!is_cached)
-            sleep_us(PAUSE_US);
     }
 }

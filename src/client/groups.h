@@ -21,14 +21,13 @@ struct group {
     struct slot_map *map;
     unsigned self;
     uint64_t map_revision;
-    struct varve_client *reader; /* for a thread that reads a range of it; NULL: none yet */
 };
 
 struct groups {
     unsigned count;
     struct group at[SLOT_GROUPS_MAX];
     uint8_t owners[SLOT_COUNT]; /* indexes into `at`, or GROUP_UNKNOWN */
-    bool is_surveyed;           /* and no response has contradicted the survey */
+    bool is_surveyed;           /* and no map has been read since */
 };
 void groups_free(struct groups *groups); /* accepts NULL */
 
@@ -47,22 +46,21 @@ MUST_CHECK enum varve_status group_read(struct varve_client *client, struct grou
  * the other groups too, as far as they respond. VARVE_BUSY: a slot is on its way to a new owner. */
 MUST_CHECK enum varve_status groups_survey(struct varve_client *client, bool asks_all);
 
-/* Sends all further requests to this group, with its name. If `slots` is not NULL, a response that
- * covers others fails with VARVE_BUSY. NULL for the group ends that. */
-void groups_enter(struct varve_client *client, struct group *group, const struct slot_set *slots);
+/* Sends all further requests to this group, with its name. NULL for the group ends that. */
+void groups_enter(struct varve_client *client, struct group *group);
+
+/* Finds the group that is believed to have `key`, in a store that is known to be sharded. */
+MUST_CHECK enum varve_status groups_find_owner(struct varve_client *client, struct varve_slice key,
+                                               struct group **ret_group);
+
+/* Call it after a request to `group`, which may be NULL, has ended with `*status`. Returns true if
+ * nothing was done, and the client has learned something that may help. `hops` counts the earlier
+ * tries, and `end_ms` limits them. */
+bool groups_may_try_again(struct varve_client *client, enum varve_status *status,
+                          struct group *group, unsigned hops, uint64_t end_ms);
 
 /* Like request_perform, at the group that has `key`, or at the one that was entered. */
 MUST_CHECK enum varve_status groups_perform(struct varve_client *client, struct request *request,
                                             struct varve_slice key);
-
-/* Whether a request for keys with this prefix is known to concern several groups. */
-bool groups_are_spanned(const struct varve_client *client, struct varve_slice prefix);
-
-/* Works with the result of a survey. It sets `*ret_is_final` once it cannot be repeated. */
-typedef enum varve_status (*groups_work_fn)(struct varve_client *client, void *context,
-                                            bool *ret_is_final);
-/* Calls `work`, and again after a new survey if the last one proves to be out of date. */
-MUST_CHECK enum varve_status groups_run(struct varve_client *client, groups_work_fn work,
-                                        void *context);
 
 #endif

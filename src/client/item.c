@@ -53,21 +53,6 @@ bool item_read_attributes(json_t *object, struct varve_attributes *ret_attribute
     return true;
 }
 
-/* Returns the raw JSON text of the object's member "value", or an empty slice if it has none. */
-static struct varve_slice document_of(struct varve_slice object)
-{
-    struct json_cursor cursor = json_cursor_of(object);
-    struct varve_slice name, value;
-    (void)json_take(&cursor, '{');
-    while (json_take_value(&cursor, &name) && json_take(&cursor, ':') &&
-           json_take_value(&cursor, &value)) {
-        if (slice_is(name, "\"value\""))
-            return value;
-        (void)json_take(&cursor, ',');
-    }
-    return (struct varve_slice){0};
-}
-
 /* The members of an item, before key and value are decoded. */
 struct members {
     struct varve_client_item item;
@@ -122,7 +107,8 @@ enum varve_status item_read(struct varve_slice line, json_t *object, struct buf 
                               .key64 = text_of(object, "key64"),
                               .encoding = text_of(object, "encoding")};
     struct varve_client_item *item = &members.item;
-    item->value = slice_is(members.encoding, "json") ? document_of(line) : text_of(object, "value");
+    item->value = slice_is(members.encoding, "json") ? json_find_member(line, "value")
+                                                     : text_of(object, "value");
     if (!item_read_number(object, "revision", &item->revision) ||
         !item_read_attributes(object, &item->attributes) ||
         !item_read_number(object, "size", &item->value_size) ||

@@ -94,7 +94,6 @@ struct attempt {
     unsigned begun_count;
     curl_off_t moved; /* bytes transferred in both directions, and when that number last changed */
     uint64_t moved_ms;
-    bool has_other_slots;
     char own_error[64]; /* why a callback has ended the request */
     char error[CURL_ERROR_SIZE];
 };
@@ -151,23 +150,6 @@ const char *request_header(const struct varve_client *client, const char *name)
                : NULL;
 }
 
-static bool covers_other_slots(const struct varve_client *client)
-{
-    struct slot_set covered;
-    if (client->slots == NULL)
-        return false;
-    const char *text = request_header(client, "X-Varve-Slots");
-    return text == NULL || !slot_set_parse(varve_slice_str(text), &covered) ||
-           memcmp(&covered, client->slots, sizeof covered) != 0;
-}
-
-static enum varve_status fail_other_slots(struct varve_client *client)
-{
-    snprintf(client->failure.code, sizeof client->failure.code, "wrong_group");
-    return request_fail(client, VARVE_BUSY, "slots of group %s have moved meanwhile; try again",
-                        client->group);
-}
-
 static size_t on_body(char *data, size_t one, size_t size, void *context)
 {
     struct attempt *attempt = context;
@@ -176,9 +158,6 @@ static size_t on_body(char *data, size_t one, size_t size, void *context)
     long http_status = 0;
     (void)one;
     curl_easy_getinfo(attempt->client->curl, CURLINFO_RESPONSE_CODE, &http_status);
-    if (http_status == 200 && !request->has_part && response->size == 0 &&
-        (attempt->has_other_slots = covers_other_slots(attempt->client)))
-        return 0;
     request->has_part = request->part != NULL && http_status == 200;
     if (request->has_part)
         request->part_status = request->part(request->context, varve_slice_of(data, size));
@@ -261,7 +240,7 @@ static enum varve_status read_response(struct varve_client *client, struct reque
     failure->http_status = (int)http_status;
     request->revision = revision != NULL ? strtoull(revision, NULL, 10) : 0;
     if (http_status >= 200 && http_status < 300)
-        return covers_other_slots(client) ? fail_other_slots(client) : VARVE_OK;
+        return VARVE_OK;
 
     snprintf(failure->text, sizeof failure->text, "the server responded with HTTP status %ld",
              http_status);
@@ -302,8 +281,6 @@ static enum varve_status explain_end(struct attempt *attempt, CURLcode result)
     const char *reason = reason_of(attempt, result);
 
     /* The client itself has ended the request, or could not begin it. */
-    if (attempt->has_other_slots)
-        return fail_other_slots(client);
     if (request->part_status != VARVE_OK)
         return request_fail(client, request->part_status, "%s",
                             varve_status_text(request->part_status));
@@ -337,10 +314,14 @@ static enum varve_status explain_end(struct attempt *attempt, CURLcode result)
 static struct curl_slist *make_headers(struct varve_client *client, const struct request *request)
 {
     struct curl_slist *list = NULL;
-    const char *authorization =
-        client->authorization.size > 0 ? (const char *)client->authorization.data : NULL;
-    for (size_t i = 0; i <= REQUEST_HEADERS_MAX; i++) {
-        const char *line = i < REQUEST_HEADERS_MAX ? request->headers[i] : authorization;
+    const char *lines[REQUEST_HEADERS_MAX + 2] = {
+        client->authorization.size > 0 ? (const char *)client->authorization.data : NULL,
+        request->wants_hint ? "X-Varve-Forward: no" : NULL,
+    };
+    memcpy(lines + 2, request->headers, sizeof request->headers);
+
+    for (size_t i = 0; i < ARRAY_COUNT(lines); i++) {
+        const char *line = lines[i];
         struct curl_slist *longer = line != NULL ? curl_slist_append(list, line) : list;
         if (line != NULL && longer == NULL) {
             curl_slist_free_all(list);
@@ -545,6 +526,10 @@ enum varve_status target_begin_range(struct varve_client *client, const char *pa
         status = target_add_bytes(client, "prefix", range->prefix);
     if (status == VARVE_OK)
         status = target_add_bytes(client, "start", range->start);
+    if (status == VARVE_OK && range->group != NULL)
+        status = range->group[0] != '\0'
+                     ? target_add_bytes(client, "group", varve_slice_str(range->group))
+                     : request_fail(client, VARVE_INVALID, "the group's name is empty");
     if (status == VARVE_OK && range->stale)
         status = target_add_bytes(client, "consistency", varve_slice_str("stale"));
     return status == VARVE_OK ? target_add_bytes(client, "end", range->end) : status;

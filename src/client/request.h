@@ -14,7 +14,6 @@
 #include <varve/client.h>
 
 #include "base/buf.h"
-#include "base/slot.h"
 #include "base/status.h"
 
 #define REQUEST_HEADERS_MAX 4u
@@ -42,12 +41,12 @@ void nodes_advance(struct nodes *nodes);
 
 struct varve_client {
     CURL *curl;
-    struct nodes named;           /* those of the options */
-    struct nodes *nodes;          /* those that get the next request */
-    struct buf url;               /* of the last attempt, with the target */
-    struct groups *groups;        /* NULL until the store proves to be sharded; see groups.h */
-    const char *group;            /* if not NULL, each request names this group */
-    const struct slot_set *slots; /* if not NULL, each response must cover exactly these */
+    struct nodes named;    /* those of the options */
+    struct nodes *nodes;   /* those that get the next request */
+    struct buf url;        /* of the last attempt, with the target */
+    struct groups *groups; /* NULL until the store proves to be sharded; see groups.h */
+    const char *group;     /* if not NULL, each request names this group */
+    bool needs_forwarding; /* it cannot reach all groups, so `named` gets all requests */
     char *ca_file;
     struct buf authorization; /* the header line with the token; empty: none */
     uint32_t timeout_ms;
@@ -77,6 +76,7 @@ typedef enum varve_status (*request_part_fn)(void *context, struct varve_slice p
 struct request {
     const char *method;
     bool writes;                              /* libcurl must not resend the request */
+    bool wants_hint;                          /* a 421, instead of being forwarded */
     bool may_take_long;                       /* the timeout applies only to connecting */
     uint32_t wait_ms;                         /* if not 0, replaces the timeout after connecting */
     const atomic_bool *stops;                 /* if not NULL, ends the request when set */
@@ -130,8 +130,8 @@ enum varve_status request_no_memory(struct varve_client *client);
 /* Starts a new target with `path`, which may contain a query. */
 MUST_CHECK enum varve_status target_begin(struct varve_client *client, const char *path);
 
-/* The same, with the range's prefix or bounds, and `stale`. VARVE_INVALID: it has both a prefix and
- * a bound. */
+/* The same, with the range's prefix or bounds, `stale` and `group`. VARVE_INVALID: it has both a
+ * prefix and a bound. */
 MUST_CHECK enum varve_status target_begin_range(struct varve_client *client, const char *path,
                                                 const struct varve_client_range *range);
 

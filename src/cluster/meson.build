@@ -10,7 +10,8 @@ endforeach
 # Lowest first: a file uses only files that are listed before it.
 cluster_sources = files('etcd/grpc.c', 'etcd/log.c', 'queue.c', 'clock.c', 'room.c',
   'served_files.c', 'checkpoints.c', 'fetch.c', 'node.c', 'health.c', 'proposer.c', 'applier.c',
-  'keeper.c', 'healer.c', 'cluster.c', 'placement.c', 'shards.c')
+  'keeper.c', 'healer.c', 'cluster.c',
+  'shards/placement.c', 'shards/shards.c', 'shards/peer_call.c')
 
 cluster_deps = [engine_dep, client_dep, dependency('libnghttp2'), dependency('gnutls'),
   dependency('libprotobuf-c'), threads_dep]

@@ -4,6 +4,8 @@
 
 #include <string.h>
 
+#include "base/slice.h"
+
 const uint8_t *json_string_end(const uint8_t *at, const uint8_t *end)
 {
     const uint8_t *from = at;
@@ -64,4 +66,16 @@ bool json_take_value(struct json_cursor *cursor, struct varve_slice *ret_text)
     cursor->at = to;
     *ret_text = varve_slice_of(from, (size_t)(to - from));
     return true;
+}
+
+struct varve_slice json_find_member(struct varve_slice object, const char *name)
+{
+    if (object.size == 0)
+        return object;
+    struct json_cursor cursor = json_cursor_of(object);
+    for (struct varve_slice found, value; json_take_member(&cursor, &found, &value);) {
+        if (slice_is(json_string_content(found), name))
+            return value;
+    }
+    return (struct varve_slice){0};
 }

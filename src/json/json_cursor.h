@@ -61,6 +61,26 @@ static inline bool json_is_blank(struct varve_slice text)
  * incomplete. */
 bool json_take_value(struct json_cursor *cursor, struct varve_slice *ret_text);
 
+/* Takes the next member of an object, with the brace or comma before it. The name has its quotes.
+ * Returns false if there is none or if it is incomplete. */
+static inline bool json_take_member(struct json_cursor *cursor, struct varve_slice *ret_name,
+                                    struct varve_slice *ret_value)
+{
+    return (json_take(cursor, '{') || json_take(cursor, ',')) &&
+           json_take_value(cursor, ret_name) && json_take(cursor, ':') &&
+           json_take_value(cursor, ret_value);
+}
+
+/* Returns the text of the member `name` of an object, or an empty slice. */
+struct varve_slice json_find_member(struct varve_slice object, const char *name);
+
+/* Returns what is between the quotes of a string, with its escapes. Any other value is empty. */
+static inline struct varve_slice json_string_content(struct varve_slice value)
+{
+    return value.size > 2 && value.data[0] == '"' ? varve_slice_of(value.data + 1, value.size - 2)
+                                                  : varve_slice_str("");
+}
+
 /* Returns the closing quote of the string whose content begins at `at`; `end` if there is none. */
 const uint8_t *json_string_end(const uint8_t *at, const uint8_t *end);
 

@@ -2,6 +2,6 @@
 json_deps = [base_dep, cc.find_library('b64'), dependency('jansson')]
 json_lib = static_library('varve-json',
   files('base64.c', 'json_cursor.c', 'json_writer.c', 'json_reader.c', 'operation.c', 'batch.c',
-    'slot_map.c'),
+    'item_key.c', 'slot_map.c'),
   include_directories: lib_inc, dependencies: json_deps, pic: true)
 json_dep = declare_dependency(link_with: json_lib, dependencies: json_deps)

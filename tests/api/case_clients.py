@@ -397,8 +397,9 @@ class Shards(Scenarios):
         for key in keys:
             self.call("put", key, key)
         self.assertEqual([self.call("get", key)["value"] for key in keys], keys)
-        for name in ("range", "count", "delete_range"):
-            self.assertEqual(self.fails("Refused", name, "k").code, "needs_group")
+        self.assertEqual([item["key"] for item in self.call("range", "k")], keys)
+        self.call("delete_range", "k")
+        self.assertEqual(self.call("count", "k"), 0)
         self.assertEqual(self.fails("Refused", "batch", [op("delete", key) for key in keys]).code,
                          "cross_slot")
 

@@ -461,7 +461,8 @@ class OfCluster(RequestCase):
                 continue
             plain = self.generator.plain(operation)
             for status, parameter in (421, ("group", "other")), (409, ("move", "none")):
-                request = plain._replace(query=plain.query + [parameter])
+                request = plain._replace(query=plain.query + [parameter],
+                                         headers=[*plain.headers, ("X-Varve-Forward", "no")])
                 answer = self.send(operation, request, node)
                 Checker(self, self.api, operation).check(answer)
                 self.assertEqual(answer.status, status, (operation.id, answer))

@@ -29,7 +29,8 @@ if is_variable('varved_exe')
   http_tls_env.set('VARVED_TLS', '1')
   # Tests with many clients or concurrent work also run under ThreadSanitizer.
   http_concurrent = ['linear', 'faults', 'load', 'scan', 'batch', 'admin', 'process', 'reload',
-    'log', 'commands', 'entrances', 'cluster', 'slots', 'changes', 'raw', 'counters', 'touch',
+    'log', 'commands', 'entrances', 'cluster', 'slots', 'forward',
+    'changes', 'raw', 'counters', 'touch',
     'caches',
     'quotas']
   # The tests with the largest values take long and use only one client, so they run on their own.

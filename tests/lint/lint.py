@@ -66,7 +66,7 @@ SYSTEM_HEADERS = [
     (r'nghttp2/.*|protobuf-c/.*', {'cluster'}),
     (r'b64/.*', {'json'}),
     (r'jansson\.h', {'json', 'client', 'cluster', 'service', 'programs'}),
-    (r'curl/.*', {'client'}),
+    (r'curl/.*', {'client', 'cluster'}),
     (r'histedit\.h', {'programs'}),
     (r'xxhash\.h|sys/auxv\.h', {'base'}),
     (r'sys/.*|linux/.*|netinet/.*|arpa/.*|net.*\.h|dirent\.h|fcntl\.h|unistd\.h|poll\.h|signal\.h|'

@@ -117,47 +117,21 @@ class Failover(Case):
 class Groups(Case):
     """What real groups do is in case_groups.py."""
 
-    SHARES = {"a": "0-99", "b": "100-16383"}
+    def test_a_group_out_of_reach_is_left_to_the_nodes(self):
+        groups = {"a": [{"url": "http://127.0.0.1:1"}], "b": [{"url": "http://127.0.0.1:1"}]}
+        slots = json.dumps({"groups": groups, "slots": [[0, 16383, "b"]]}).encode()
+        url, asked = self.scripted(
+            problem("wrong_group", 421, slot=1, group="b", urls=["http://127.0.0.1:1"]),
+            (200, slots, ("ETag", '"1"'), ("X-Varve-Group", "b")), (200, b"forwarded"))
+        self.assertEqual(self.varve([url], "get", "k"), b"forwarded")
+        self.assertEqual(asked, ["/kv?key=k", "/cluster/slots?group=b", "/kv?key=k"])
 
-    def stream(self, name, keys, slots=None, is_whole=True):
-        items = [{"key": key, "value": "QQ==", "encoding": "base64", "revision": 1} for key in keys]
-        end = [{"count": len(keys), "revision": 5}] if is_whole else []
-        return 200, lines_of(*items, *end), ("X-Varve-Slots", slots or self.SHARES[name])
-
-    def store(self, of_a, of_b):
-        def slots_of(name):
-            text = json.dumps({"groups": {one: [{"url": url}] for one, url in urls.items()},
-                               "slots": [[0, 99, "a"], [100, 16383, "b"]]})
-            return 200, text.encode(), ("ETag", '"1"'), ("X-Varve-Group", name)
-
-        urls = {"a": self.scripted(problem("needs_group", 400), *of_a,
-                                   slots=lambda: slots_of("a"))[0],
-                "b": self.scripted(*of_b, slots=lambda: slots_of("b"))[0]}
-        return [urls["a"]]
-
-    def test_streams_are_merged_once_all_cover_their_slots(self):
-        keys = ["k%05d" % i for i in range(9000)]
-        few, many = keys[::3], [key for i, key in enumerate(keys) if i % 3]
-        urls = self.store([self.stream("a", few)],
-                          [self.stream("b", keys, "0-16383"), self.stream("b", many)])
-        *items, _ = map(json.loads, self.varve(urls, "export").splitlines())
-        self.assertEqual([item["key"] for item in items], keys)
-
-    def test_a_group_that_fails_ends_the_range(self):
-        keys = ["k%05d" % i for i in range(9000)]
-        for failure, code in ((problem("corruption", 500), 7),
-                              (self.stream("b", keys, is_whole=False), 3)):
-            urls = self.store([self.stream("a", keys)], [failure])
-            self.assertNotIn(b'"count"', self.varve(urls, "export", code=code))
-
-    def test_malformed_hints_and_maps_are_refused(self):
+    def test_malformed_hints_are_refused(self):
         good = {"slot": 1, "group": "b", "urls": ["http://127.0.0.1:%d" % self.daemon.port]}
         for change in ({"slot": 16384}, {"slot": -1}, {"group": "x" * 99}, {"urls": []},
                        {"urls": [1]}, {"urls": ["file:///etc/passwd"]}, {"urls": ["http://" * 99]}):
             url, _ = self.scripted(problem("wrong_group", 421, **good | change))
             self.varve([url], "get", "k", code=7)
-        url, _ = self.scripted(problem("needs_group", 400), slots=lambda: (200, b"{}"))
-        self.varve([url], "count", code=7)
 
 
 class Status(Case):

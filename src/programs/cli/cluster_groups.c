@@ -130,17 +130,13 @@ static enum varve_status inspect(struct varve_client *client, struct group *grou
                                  bool *ret_has_keys)
 {
     const struct varve_client_range first = {.limit = 1, .keys_only = true, .paged = true};
-    struct groups *groups = client->groups;
     *ret_has_keys = false;
     enum varve_status status = group_read(client, group);
     if (status == VARVE_OK || client->failure.http_status != 404)
         return status;
     group->map_revision = 0;
-    client->groups = NULL; /* this group is a store of its own */
     client->nodes = &group->nodes;
     status = varve_client_range(client, &first, note_key, ret_has_keys, NULL);
-    groups_free(client->groups);
-    client->groups = groups;
     client->nodes = &client->named;
     return status;
 }

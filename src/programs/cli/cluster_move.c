@@ -61,14 +61,6 @@ struct page {
     uint64_t revision;
 };
 
-static bool take_member(struct json_cursor *cursor, struct varve_slice *ret_name,
-                        struct varve_slice *ret_value)
-{
-    return (json_take(cursor, '{') || json_take(cursor, ',')) &&
-           json_take_value(cursor, ret_name) && json_take(cursor, ':') &&
-           json_take_value(cursor, ret_value);
-}
-
 static struct varve_slice unquote(struct varve_slice text)
 {
     return text.size > 2 ? varve_slice_of(text.data + 1, text.size - 2) : (struct varve_slice){0};
@@ -104,7 +96,7 @@ static enum varve_status read_page(struct mover *mover, struct group *group, str
         return fail_malformed(mover);
     struct json_cursor cursor = json_cursor_of(buf_slice(&mover->client->response));
     *ret_page = (struct page){0};
-    for (struct varve_slice name, value; take_member(&cursor, &name, &value);) {
+    for (struct varve_slice name, value; json_take_member(&cursor, &name, &value);) {
         if (slice_is(name, "\"items\"") || slice_is(name, "\"changes\""))
             ret_page->list = value;
         else if (slice_is(name, "\"next_cursor\""))
@@ -131,7 +123,7 @@ static enum varve_status add_line(struct buf *lines, struct varve_slice object, 
     end = slice_copy(end, varve_slice_str(deletes ? "{\"op\":\"delete\"," : "{"));
 
     /* A delete needs only the key. Otherwise leave out what the receiving group must not get. */
-    for (struct varve_slice name, value; take_member(&cursor, &name, &value);) {
+    for (struct varve_slice name, value; json_take_member(&cursor, &name, &value);) {
         if (deletes ? !slice_begins(name, varve_slice_str("\"key"))
                     : slice_is(name, "\"revision\"") || slice_is(name, "\"more\"") ||
                           slice_is(name, "\"time_ms\"") ||

@@ -270,6 +270,9 @@ enum cli_exit cli_read_range(struct cli *cli, int count, char **operands,
         return cli_fail(CLI_USAGE, "--prefix: it is empty");
     if ((count > 0) + GIVEN(cli, prefix) + (GIVEN(cli, start) || GIVEN(cli, end)) > 1)
         return cli_fail(CLI_USAGE, "use one prefix, or --start and --end, but not both");
+    ret_range->group = TEXT_OF(cli, group);
+    if (ret_range->group != NULL && cli->store->client == NULL)
+        return cli_fail(CLI_USAGE, "--group: a directory has no groups");
     if (prefix != NULL)
         result = cli_read_key(cli, prefix, &ret_range->prefix);
     if (result == CLI_OK && GIVEN(cli, start))

@@ -183,7 +183,7 @@ const struct command command_ls = {
     .operands = "[PREFIX]",
     .summary = "print keys in order, one per line; with -v also their values",
     .options = WITH(prefix) | WITH(start) | WITH(end) | WITH(reverse) | WITH(limit) | WITH(long) |
-               WITH(values) | WITH(dirs) | WITH(null),
+               WITH(values) | WITH(dirs) | WITH(null) | WITH(group),
     .operands_max = 1,
     .needs = NEEDS_STORE,
     .run = ls,
@@ -207,7 +207,7 @@ const struct command command_count = {
     .name = "count",
     .operands = "[PREFIX]",
     .summary = "print the number of keys",
-    .options = WITH(prefix) | WITH(start) | WITH(end),
+    .options = WITH(prefix) | WITH(start) | WITH(end) | WITH(group),
     .operands_max = 1,
     .needs = NEEDS_STORE,
     .run = count_keys,

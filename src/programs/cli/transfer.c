@@ -137,7 +137,8 @@ const struct command command_export = {
     .name = "export",
     .operands = "[PREFIX]",
     .summary = "print keys and values in the format for import",
-    .options = WITH(prefix) | WITH(start) | WITH(end) | WITH(skip_damaged) | WITH(stale),
+    .options =
+        WITH(prefix) | WITH(start) | WITH(end) | WITH(skip_damaged) | WITH(stale) | WITH(group),
     .operands_max = 1,
     .needs = NEEDS_STORE,
     .run = run_export,

@@ -126,7 +126,7 @@ static enum cli_exit run_watch(struct cli *cli, int count, char **operands)
         .prefix = range.prefix,
         .start = range.start,
         .end = range.end,
-        .group = TEXT_OF(cli, group),
+        .group = range.group,
         .since = TEXT_OF(cli, since),
         .initial = GIVEN(cli, initial),
         .heartbeat_s = cli->in_shell ? 1 : 0, /* the shell's Ctrl-C is noticed at the next line */

@@ -250,6 +250,15 @@ enum varve_status json_page_add_prefix(struct json_page *page, struct varve_slic
     return finish_item(page, &w, from);
 }
 
+enum varve_status json_page_add_text(struct json_page *page, struct varve_slice item)
+{
+    size_t from = page->out->size;
+    struct json_writer w;
+    json_writer_resume(&w, page->out, page->count > 0);
+    json_write_raw(&w, item);
+    return finish_item(page, &w, from);
+}
+
 enum varve_status json_page_end(struct json_page *page, struct varve_slice next_cursor,
                                 uint64_t revision)
 {

@@ -66,6 +66,8 @@ MUST_CHECK enum varve_status json_page_add_key(struct json_page *page, struct va
  * the prefix is not text. */
 MUST_CHECK enum varve_status json_page_add_prefix(struct json_page *page,
                                                   struct varve_slice prefix);
+/* Adds an item that is JSON already. */
+MUST_CHECK enum varve_status json_page_add_text(struct json_page *page, struct varve_slice item);
 /* `next_cursor` is text. If it is empty, the range has no more items, and "truncated" is false. */
 MUST_CHECK enum varve_status json_page_end(struct json_page *page, struct varve_slice next_cursor,
                                            uint64_t revision);

@@ -74,6 +74,10 @@ static enum driver_verdict confirm_refusal(struct driver *driver, enum varve_sta
 {
     const struct routing *routing = &driver->work->routing;
 
+    /* The group that gets a forwarded request checks it, so a first try needs no certainty. */
+    if (routing_is_forwarded(routing) && !routing->doubts_hints)
+        return DRIVER_FINISH;
+
     /* This node may be behind. After a barrier its map is the group's present one. */
     const enum varve_status barrier = check_barrier(driver);
     if (barrier == VARVE_PAUSED)

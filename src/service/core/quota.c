@@ -119,8 +119,9 @@ static bool is_within_share_locked(const struct quotas *quotas, const struct quo
                                    const struct reservation *reservation, size_t amount)
 {
     const size_t others = pool->accounts[reservation->token].used - reservation->amount;
-    return !quotas->mu.has_several_tokens || others == 0 ||
-           others + amount <= free_for_locked(pool, reservation);
+    const bool is_shared =
+        quotas->mu.has_several_tokens || pool == &quotas->mu.pools[RESOURCE_FORWARDS];
+    return !is_shared || others == 0 || others + amount <= free_for_locked(pool, reservation);
 }
 
 /* Lines */

@@ -18,6 +18,7 @@
 #include "os/sync.h"
 #include "service/config/limits.h"
 #include "service/config/tokens.h"
+#include "json/slot_map.h"
 
 /* X(name, label in the metrics, the limit as an error names it). A request takes them in this
  * order, so two requests never wait for each other. */
@@ -25,6 +26,10 @@
     X(CONNECTIONS, "connections", "the limit of connections (max_connections)")                    \
     X(FOLLOWERS, "followers",                                                                      \
       "the limit of followers and waiting reads (three quarters of max_connections)")              \
+    X(FORWARDS, "forwards",                                                                        \
+      "the limit of requests that wait for one group (a sixth of max_connections)")                \
+    X(FORWARDED, "forwarded_bytes",                                                                \
+      "the memory limit for requests to other groups (bodies_in_flight_bytes)")                    \
     X(BODIES, "body_bytes", "the memory limit for request bodies (bodies_in_flight_bytes)")        \
     X(STREAMS, "streams", "the limit of streams (max_streams)")                                    \
     X(SCANS, "scans", "the limit of long scans (max_streams)")                                     \
@@ -76,8 +81,9 @@ struct quota_waiter {
     struct quota_waiter *next;
 };
 
-/* After a reload, requests of the tokens before it may still run beside those of the new ones. */
-#define QUOTA_TOKENS_MAX (2 * LIMIT_TOKENS + 2)
+/* After a reload, requests of the tokens before it may still run beside those of the new ones. The
+ * accounts of RESOURCE_FORWARDS are not tokens, but the groups that are waited for. */
+#define QUOTA_TOKENS_MAX (2 * LIMIT_TOKENS + 2 + SLOT_GROUPS_MAX)
 
 struct quotas {
     _Atomic size_t waiting[RESOURCE_COUNT]; /* changed under the lock, and read without it */

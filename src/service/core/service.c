@@ -81,10 +81,15 @@ static void set_limits(struct service *service, const struct settings *settings)
     quotas_set_limit(quotas, RESOURCE_STREAMS, config->max_streams);
     quotas_set_limit(quotas, RESOURCE_SCANS, config->max_streams);
 
+    /* A forwarded request has two connections. One group gets half of this limit, and so a third of
+     * all connections. */
+    quotas_set_limit(quotas, RESOURCE_FORWARDS, connections / 3);
+
     const uint64_t memory = service->memory_limit != 0 ? service->memory_limit : UINT64_MAX;
-    quotas_set_limit(
-        quotas, RESOURCE_BODIES,
-        memory_budget_in_flight(memory, config->bodies_in_flight_bytes, config->max_body_bytes));
+    const size_t bodies =
+        memory_budget_in_flight(memory, config->bodies_in_flight_bytes, config->max_body_bytes);
+    quotas_set_limit(quotas, RESOURCE_FORWARDED, bodies);
+    quotas_set_limit(quotas, RESOURCE_BODIES, bodies);
     quotas_set_limit(quotas, RESOURCE_RESPONSES,
                      memory_budget_in_flight(memory, config->responses_in_flight_bytes, 0));
 }

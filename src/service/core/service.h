@@ -14,7 +14,7 @@
 #include <time.h>
 
 #include "cluster/cluster.h"
-#include "cluster/shards.h"
+#include "cluster/shards/shards.h"
 #include "os/sync.h"
 #include "os/thread_pool.h"
 #include "service/config/config.h"

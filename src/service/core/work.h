@@ -13,7 +13,7 @@
 #include <varve/iterator.h>
 
 #include "base/status.h"
-#include "cluster/placement.h"
+#include "cluster/shards/placement.h"
 #include "service/core/caches.h"
 #include "service/core/meter.h"
 #include "service/core/quota.h"

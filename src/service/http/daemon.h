@@ -18,6 +18,7 @@
 #include "service/net/loop.h"
 
 struct exchange;
+struct peer_calls;
 
 /* libmicrohttpd's callbacks for a request, with the event loop as context. on_target runs when the
  * request line has been received. on_request runs when more of the request has been received, or
@@ -51,6 +52,7 @@ struct http_loop {
     size_t exchanges;      /* number of exchanges in use; 0 when the loop has ended */
     struct exchange *spare_exchanges;
     size_t spare_exchange_count;
+    struct peer_calls *peer_calls; /* owned; NULL until a request is forwarded */
     _Atomic int end_of_waits; /* any thread: 1 + the code of http_end_waits; 0: none is pending */
 };
 

@@ -32,6 +32,7 @@
 #include "json/json_reader.h"
 
 struct body_digest;
+struct forward;
 
 enum exchange_phase {
     EXCHANGE_NEW,        /* the request line has been received */
@@ -78,6 +79,9 @@ struct response {
     bool is_live;            /* a proxy must neither keep it nor hold it back */
     unsigned retry_after_s;  /* 0: none */
     const struct response_field *fields; /* static, up to one without a name; may be NULL */
+    /* Borrowed: the fields of another node's response, as in struct peer_call. They replace those
+     * that the members above would give. */
+    struct varve_slice relayed_fields;
 };
 
 static inline struct varve_slice response_bytes(const struct response *response)
@@ -105,7 +109,8 @@ struct stream {
 /* The state of a request that may sleep (service/http/sleep.h). */
 struct sleeper {
     _Atomic int state;
-    bool is_ended; /* by http_end_waits */
+    bool is_asleep; /* the request's next delivery ends a sleep */
+    bool is_ended;  /* by http_end_waits */
     enum problem_code end_code;
     uint64_t until_ms;         /* the end of `wait`, by monotonic_ms; 0: it does not wait */
     uint64_t since_us;         /* when its last sleep began */
@@ -152,7 +157,8 @@ struct exchange {
     size_t body_limit;  /* maximum size in bytes */
     uint64_t body_seen; /* bytes received so far */
     bool drops_body;
-    struct body_digest *digest; /* owned; NULL: the client sent none */
+    enum resource body_resource; /* what a large one is charged to */
+    struct body_digest *digest;  /* owned; NULL: the client sent none */
 
     /* set by handlers */
     enum representation representation; /* format of a write's body or a read's response */
@@ -178,6 +184,7 @@ struct exchange {
     struct work work;
     struct driver driver;
     struct sleeper sleeper;
+    struct forward *forward; /* owned (service/http/forward.h); NULL: it has not been forwarded */
 
     /* the response */
     bool varies_by_accept;

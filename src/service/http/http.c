@@ -19,6 +19,7 @@
 #include "base/minmax.h"
 #include "service/config/limits.h"
 #include "service/http/exchange.h"
+#include "service/http/forward.h"
 #include "service/http/request.h"
 #include "service/http/reroute.h"
 #include "service/http/response.h"
@@ -32,7 +33,8 @@
  * without state of its own can drop its response, wait in line, and build it again. */
 static enum exchange_outcome reserve_built(struct exchange *exchange)
 {
-    if (exchange->has_problem || exchange->method != METHOD_GET || exchange->state != NULL)
+    if (exchange->has_problem || exchange->method != METHOD_GET || exchange->state != NULL ||
+        exchange->response.relayed_fields.size > 0)
         return EXCHANGE_DONE;
     const enum varve_status status =
         exchange_reserve_response(exchange, response_bytes(&exchange->response).size);
@@ -236,10 +238,12 @@ static bool has_iterator(const struct exchange *exchange)
 /* Closes the scan or releases the exchange, if `action` asks for that. */
 static void release(struct exchange *exchange, enum lifecycle_action action)
 {
-    if (action == LIFECYCLE_CLOSE_SCAN)
+    if (action == LIFECYCLE_CLOSE_SCAN) {
         exchange_close_scan(exchange);
-    else if (action == LIFECYCLE_RELEASE)
+    } else if (action == LIFECYCLE_RELEASE) {
+        forward_end(exchange);
         exchange_put_back(exchange);
+    }
 }
 
 /* Cancels the scan of a request whose connection closed before the end of the response. */
@@ -319,6 +323,14 @@ static void on_alarm(struct connection *peer)
     sleep_wake(http_connection_of(peer)->request);
 }
 
+/* A forwarded request looks for itself whether it has to end. */
+static void on_tick(struct event_loop *loop, struct connection *peer)
+{
+    struct exchange *exchange = http_connection_of(peer)->request;
+    if (exchange != NULL && exchange->forward != NULL)
+        sleep_wake(exchange);
+}
+
 /* A socket is watched during its handshake, and for the end of a client whose request may sleep. */
 static void on_event(struct event_loop *loop, struct connection *peer, uint32_t events)
 {
@@ -356,7 +368,11 @@ static bool serve(struct event_loop *loop)
     _Atomic int *end = &http_loop_of(loop)->end_of_waits;
     if (atomic_load_explicit(end, memory_order_relaxed) != 0)
         end_waits(loop, (enum problem_code)(atomic_exchange(end, 0) - 1));
-    return daemon_run(loop);
+
+    /* The calls run last, so that those which the daemon has just begun or continued go out now. */
+    const bool has_more = daemon_run(loop);
+    struct peer_calls *peer_calls = http_loop_of(loop)->peer_calls;
+    return (peer_calls != NULL && peer_calls_run(peer_calls)) || has_more;
 }
 
 static enum varve_status init(struct event_loop *loop)
@@ -371,6 +387,7 @@ static void deinit(struct event_loop *loop)
     daemon_stop(loop);
     assert(http_loop_of(loop)->exchanges == 0);
     exchange_free_spares(loop);
+    peer_calls_free(http_loop_of(loop)->peer_calls);
 }
 
 const struct protocol http_protocol = {
@@ -382,5 +399,6 @@ const struct protocol http_protocol = {
     .on_event = on_event,
     .on_delivered = on_delivered,
     .serve = serve,
+    .on_tick = on_tick,
     .on_alarm = on_alarm,
 };

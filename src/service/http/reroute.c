@@ -1,6 +1,7 @@
-/* The driver decides whether a request is refused; this file finds the words. */
+/* The driver decides that this group does not serve a request; this file what follows. */
 #include "service/http/reroute.h"
 
+#include "service/http/forward.h"
 #include "json/json_writer.h"
 
 /* Sets the problem that names another group: the one in the query, or that of the slot. */
@@ -46,8 +47,10 @@ static enum exchange_outcome refuse(struct exchange *exchange)
         [REFUSAL_WRONG_MOVE] = {PROBLEM_WRONG_MOVE, "the group's map has no move with this id"},
         [REFUSAL_OUTSIDE_MOVE] = {PROBLEM_WRONG_MOVE, "a key's slot is not part of this move"},
         [REFUSAL_FROZEN] = {PROBLEM_SLOT_MOVING, "the move takes long; nothing was written"},
-        [REFUSAL_RANGE_IN_MOVE] = {PROBLEM_SLOT_MOVING,
-                                   "no range can be deleted while the group takes part in a move"},
+        [REFUSAL_RANGE_IN_MOVE] =
+            {PROBLEM_SLOT_MOVING,
+             "while the group takes part in a move, a range can be deleted only "
+             "within a tag whose slot stays"},
     };
     const enum refusal refusal = exchange->work.routing.refusal;
     enum varve_status status = VARVE_OK;
@@ -64,6 +67,19 @@ static enum exchange_outcome refuse(struct exchange *exchange)
     return status == VARVE_OK ? exchange_refuse(exchange) : exchange_fail(exchange, status);
 }
 
+static enum exchange_outcome forward_or_refuse(struct exchange *exchange)
+{
+    const struct routing *routing = &exchange->work.routing;
+    if (routing_is_forwarded(routing))
+        return forward_to_owner(exchange);
+
+    /* Nobody can wait for a change in all groups at once. */
+    if (routing->refusal == REFUSAL_NEEDS_GROUP && routing->may_forward &&
+        exchange->route->span_groups != NULL && exchange->sleeper.until_ms == 0)
+        return exchange->route->span_groups(exchange);
+    return refuse(exchange);
+}
+
 enum exchange_outcome reroute(struct exchange *exchange)
 {
     enum exchange_outcome outcome = EXCHANGE_DONE;
@@ -73,7 +89,7 @@ enum exchange_outcome reroute(struct exchange *exchange)
         enum varve_status status = VARVE_MOVED;
         const enum driver_verdict verdict = driver_decide(&exchange->driver, &status);
         if (verdict == DRIVER_FINISH && status == VARVE_MOVED)
-            return refuse(exchange);
+            return forward_or_refuse(exchange);
         outcome = exchange_obey(exchange, verdict, status);
     }
     return outcome;

@@ -1,7 +1,7 @@
 /*
  * service/http/reroute.h: what becomes of a request that has got VARVE_MOVED. Handlers treat that
  * status like any failure. Before its problem is sent, the driver may restart the request or let it
- * wait. For the event loop's thread only.
+ * wait, and then it may be forwarded. For the event loop's thread only.
  */
 #ifndef SERVICE_HTTP_REROUTE_H
 #define SERVICE_HTTP_REROUTE_H
@@ -14,7 +14,7 @@ static inline bool reroute_is_due(const struct exchange *exchange)
     return exchange->has_problem && exchange->problem.code == PROBLEM_SLOT_MOVING;
 }
 
-/* Asks the driver, and words the refusal if that is its verdict. */
+/* Asks the driver. If this group does not serve the request, forwards or refuses it. */
 enum exchange_outcome reroute(struct exchange *exchange);
 
 #endif

@@ -11,6 +11,7 @@
 #include "service/config/limits.h"
 #include "service/config/settings.h"
 #include "service/http/cors.h"
+#include "service/http/forward.h"
 #include "service/http/stream.h"
 #include "json/digits.h"
 
@@ -121,6 +122,8 @@ static bool add_stored_headers(struct MHD_Response *out, const struct exchange *
 static bool add_routing(struct MHD_Response *out, const struct exchange *exchange)
 {
     const struct routing *routing = &exchange->work.routing;
+    if (exchange->forward != NULL && exchange->forward->count > 0) /* other groups have responded */
+        return true;
     if (!add_header(out, "X-Varve-Group", exchange->loop->service->config->cluster))
         return false;
     if (!routing->has_range || exchange->has_problem)
@@ -195,12 +198,26 @@ static bool add_connection_headers(struct MHD_Response *out, const struct exchan
     return closes ? add_header(out, "Connection", "close") : add_keep_alive(out, exchange);
 }
 
-/* Returns false if libmicrohttpd has no memory for a field. */
-static bool add_headers(struct MHD_Response *out, const struct exchange *exchange)
+/* Passes on the fields of another node's response, except those that each node writes itself. */
+static bool add_relayed_headers(struct MHD_Response *out, struct varve_slice fields)
+{
+    static const char own[] =
+        "Connection,Keep-Alive,Content-Length,Transfer-Encoding,Date,Vary,X-Request-Id";
+    const char *name = (const char *)fields.data, *end = name + fields.size;
+    while (name < end) {
+        const char *value = name + strlen(name) + 1;
+        if (!header_value_is_among(varve_slice_str(name), own) &&
+            !add_header(out, name, value[0] != '\0' ? value : " "))
+            return false;
+        name = value + strlen(value) + 1;
+    }
+    return true;
+}
+
+static bool add_own_headers(struct MHD_Response *out, const struct exchange *exchange)
 {
     const struct response *response = &exchange->response;
-    if (!add_header(out, "X-Request-Id", exchange->id.text) ||
-        !add_content_headers(out, response) || !add_fields(out, response->fields) ||
+    if (!add_content_headers(out, response) || !add_fields(out, response->fields) ||
         !add_cache_headers(out, exchange))
         return false;
 
@@ -210,10 +227,17 @@ static bool add_headers(struct MHD_Response *out, const struct exchange *exchang
         return false;
     if (exchange->has_problem && !add_problem_headers(out, exchange))
         return false;
-    if (exchange->work.routing.placement != NULL && !add_routing(out, exchange))
-        return false;
+    return exchange->work.routing.placement == NULL || add_routing(out, exchange);
+}
 
-    return add_vary(out, exchange) && cors_add_headers(out, exchange) &&
+/* Returns false if libmicrohttpd has no memory for a field. */
+static bool add_headers(struct MHD_Response *out, const struct exchange *exchange)
+{
+    const struct varve_slice relayed = exchange->response.relayed_fields;
+    return add_header(out, "X-Request-Id", exchange->id.text) &&
+           (relayed.size > 0 ? add_relayed_headers(out, relayed)
+                             : add_own_headers(out, exchange)) &&
+           add_vary(out, exchange) && cors_add_headers(out, exchange) &&
            add_connection_headers(out, exchange);
 }
 
@@ -248,9 +272,10 @@ static ssize_t read_stream(void *context, uint64_t position, char *buffer, size_
 static struct MHD_Response *make_body(struct exchange *exchange)
 {
     const struct response *response = &exchange->response;
+    const bool has_length = response->length != 0 && response->length != RESPONSE_LENGTH_UNKNOWN;
     if (response->streams)
-        return MHD_create_response_from_callback(MHD_SIZE_UNKNOWN, STREAM_BLOCK_BYTES, read_stream,
-                                                 exchange, NULL);
+        return MHD_create_response_from_callback(has_length ? response->length : MHD_SIZE_UNKNOWN,
+                                                 STREAM_BLOCK_BYTES, read_stream, exchange, NULL);
     if (response->is_length_only)
         return make_length(response->length);
     struct varve_slice body = response_bytes(response);
@@ -336,7 +361,8 @@ static bool defers_event_source(const struct exchange *exchange)
 {
     const enum problem_code code = exchange->problem.code;
     const struct header *accept = fields_find(&exchange->fields, FIELD_ACCEPT);
-    return (code == PROBLEM_RECOVERING || code == PROBLEM_DRAINING || code == PROBLEM_NO_QUORUM) &&
+    return (code == PROBLEM_RECOVERING || code == PROBLEM_DRAINING || code == PROBLEM_NO_QUORUM ||
+            code == PROBLEM_GROUP_UNAVAILABLE) &&
            exchange->route != NULL && exchange->route->meter == METER_CHANGES && accept != NULL &&
            slice_is(accept->value, "text/event-stream");
 }

@@ -76,7 +76,9 @@ enum exchange_outcome sleep_until(struct exchange *exchange, uint64_t until_ms,
 {
     int state = AWAKE;
     exchange->sleeper.since_us = monotonic_us();
-    event_loop_set_alarm(exchange->loop, exchange->peer, until_ms);
+    exchange->sleeper.is_asleep = true;
+    if (until_ms != 0)
+        event_loop_set_alarm(exchange->loop, exchange->peer, until_ms);
     exchange_suspend(exchange, then);
     if (!atomic_compare_exchange_strong(&exchange->sleeper.state, &state, ASLEEP))
         driver_deliver(&exchange->driver, VARVE_OK);
@@ -90,16 +92,20 @@ void sleep_wake(void *context)
         driver_deliver(&exchange->driver, VARVE_OK);
 }
 
-/* The time of the sleep counts neither as latency nor towards a deadline. */
 void sleep_on_delivered(struct exchange *exchange)
 {
     struct connection *peer = exchange->peer;
-    if (peer == NULL || peer->alarm_ms == 0)
+    if (peer == NULL || !exchange->sleeper.is_asleep)
         return;
+    exchange->sleeper.is_asleep = false;
+    (void)atomic_exchange(&exchange->sleeper.state, AWAKE);
+    if (peer->alarm_ms == 0)
+        return;
+
+    /* The time of a sleep with an alarm counts neither as latency nor towards a deadline. */
     peer->alarm_ms = 0;
     peer->since_ms = exchange->loop->now_ms;
     exchange->started_us += left_of(exchange->loop->now_us, exchange->sleeper.since_us);
-    (void)atomic_exchange(&exchange->sleeper.state, AWAKE);
 }
 
 /* Waiting reads */

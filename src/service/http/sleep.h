@@ -30,7 +30,8 @@ MUST_CHECK enum varve_status sleep_admit(struct exchange *exchange);
 
 /* Suspends an admitted request until sleep_wake, `until_ms` (of monotonic_ms), or the
  * cancelling of its work, and then calls `then` with VARVE_OK. It may wake without a reason. A call
- * of sleep_wake since its last sleep counts too. */
+ * of sleep_wake since its last sleep counts too. With 0 as `until_ms` there is no alarm, and the
+ * request is treated like one that works: it needs no admission, and has the usual time limits. */
 enum exchange_outcome sleep_until(struct exchange *exchange, uint64_t until_ms,
                                   exchange_then_fn *then);
 /* Takes a struct exchange, and suits struct varve_interest. Any thread, at any time. */

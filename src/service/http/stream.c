@@ -149,6 +149,8 @@ static ssize_t read_followed(struct exchange *exchange, char *buffer, size_t siz
     }
     if (outcome != EXCHANGE_DONE)
         return outcome == EXCHANGE_WAITS ? 0 : STREAM_CUT;
+    if (stream->ended && stream_chunk(exchange)->size == 0)
+        return STREAM_END;
     const ssize_t bytes = take_bytes(exchange, buffer, size);
     meter_add(&exchange->loop->meter.bytes_out, (uint64_t)bytes);
     return bytes;

@@ -21,7 +21,8 @@ enum exchange_outcome stream_begin_bytes(struct exchange *exchange,
 /* Responds with a stream that has no time limit, and begins with the text in stream_chunk. Whenever
  * that has been sent, it is emptied and `produce` is called with VARVE_OK. It puts at least a byte
  * there (EXCHANGE_DONE), waits as a handler does, or cuts the stream (EXCHANGE_DROPS). With the
- * last chunk it sets `stream.ended`. */
+ * last chunk, which may be empty, it sets `stream.ended`. If `response.length` is set, the stream
+ * has that many bytes. */
 enum exchange_outcome stream_follow(struct exchange *exchange, const char *content_type,
                                     exchange_then_fn *produce);
 

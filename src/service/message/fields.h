@@ -65,6 +65,8 @@ bool header_is_token(struct varve_slice text);
     X(REPR_DIGEST, "Repr-Digest", false)                                                           \
     X(DIGEST, "Digest", false)                                                                     \
     X(LAST_EVENT_ID, "Last-Event-ID", true)                                                        \
+    X(FORWARD, "X-Varve-Forward", true)                                                            \
+    X(GROUP, "X-Varve-Group", true)                                                                \
     X(CONNECTION, "Connection", false)                                                             \
     X(REFERER, "Referer", false)                                                                   \
     X(USER_AGENT, "User-Agent", false)

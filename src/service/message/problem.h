@@ -73,6 +73,7 @@
     X(RECOVERING, "recovering", 503, false, 1, "The store is being recovered")                     \
     X(NO_QUORUM, "no_quorum", 503, false, 1, "The node cannot reach its cluster")                  \
     X(SLOT_MOVING, "slot_moving", 503, false, 1, "The slot is being moved")                        \
+    X(GROUP_UNAVAILABLE, "group_unavailable", 503, false, 1, "A group does not serve its keys")    \
     X(DRAINING, "draining", 503, true, 1, "The server is shutting down")                           \
     X(READ_ONLY, "read_only", 503, false, 0, "The store is read-only")                             \
     X(OUTCOME_UNKNOWN, "outcome_unknown", 503, false, 0, "The write may or may not have happened") \

@@ -431,7 +431,8 @@ static void close_listener(struct event_loop *loop)
 static int wait_for_events(struct event_loop *loop, int timeout_ms, struct epoll_event *ret_events)
 {
     struct pollfd polled[] = {{.fd = loop->epoll_fd, .events = POLLIN},
-                              {.fd = loop->library_fd, .events = POLLIN}};
+                              {.fd = loop->library_fd, .events = POLLIN},
+                              {.fd = loop->peer_fd, .events = POLLIN}};
     if (loop->awaits_delivery && timeout_ms > 0) {
         struct pollfd mailbox = {.fd = loop->mailbox.wake_fd, .events = POLLIN};
         if (mailbox_clear_signal(&loop->mailbox))
@@ -515,10 +516,11 @@ static void check_connection(struct event_loop *loop, struct connection *connect
 {
     const struct service_config *config = &loop->settings->config;
     struct cluster *cluster = loop->service->cluster;
+    const bool lacks_forwarded = is_awaited(loop, connection, RESOURCE_FORWARDED);
     const struct shortage shortage = {
         .of_connections = connection_count(loop) >= event_loop_connections_max(loop),
-        .of_bodies = is_awaited(loop, connection, RESOURCE_BODIES),
-        .of_responses = is_awaited(loop, connection, RESOURCE_RESPONSES),
+        .of_bodies = lacks_forwarded || is_awaited(loop, connection, RESOURCE_BODIES),
+        .of_responses = lacks_forwarded || is_awaited(loop, connection, RESOURCE_RESPONSES),
         .of_streams = *may_cut_stream && is_awaited(loop, connection, RESOURCE_STREAMS),
         .of_feed = is_awaited(loop, connection, RESOURCE_FEED),
         .of_tombstones = quota_has_waiters(&loop->service->quotas, RESOURCE_RANGE_TOMBSTONES),
@@ -670,7 +672,7 @@ enum varve_status event_loop_new(const struct protocol *protocol, struct service
     loop->service = service;
     loop->index = index;
     loop->listen_fd = listen_fd;
-    loop->library_fd = loop->epoll_fd = loop->mailbox.wake_fd = -1;
+    loop->library_fd = loop->peer_fd = loop->epoll_fd = loop->mailbox.wake_fd = -1;
     refresh(loop);
     loop->ticked_ms = loop->now_ms;
     enum varve_status status = protocol->init(loop);

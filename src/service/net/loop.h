@@ -76,6 +76,7 @@ struct event_loop {
 
     /* for the protocol to write */
     int library_fd;   /* borrowed: a library's own epoll descriptor, to wait for too; -1: none */
+    int peer_fd;      /* borrowed: the same, for requests to other nodes */
     size_t offloaded; /* requests that other threads will deliver; the loop waits for them */
     /* Set by `serve`: input can wait for the next delivery, though at most a millisecond. */
     bool awaits_delivery;

@@ -100,7 +100,10 @@ static enum varve_status parse(struct exchange *exchange, struct batch *batch)
     enum varve_status status = json_body_parse_batch(buf_slice(&exchange->body), form,
                                                      exchange->transaction.max_value_bytes,
                                                      &batch->ops, &exchange->problem);
-    buf_deinit(&exchange->body); /* free it now, because it may be large */
+
+    /* Free the body now, because it may be large; unless another group may need it. */
+    if (!exchange->work.routing.may_forward || exchange->work.routing.placement == NULL)
+        buf_deinit(&exchange->body);
     batch->traits = batch_traits_of(batch->ops.ops, batch->ops.count);
 
     /* An empty batch is the import of an empty stream. Checks of revisions need the read scope
@@ -307,6 +310,10 @@ static enum exchange_outcome handle_batch_again(struct exchange *exchange)
     struct batch *batch = exchange->state;
     batch->has_begun = false;
     batch->done = 0;
+
+    /* Nor has it kept its body, so it cannot be forwarded. */
+    if (exchange->body.size == 0)
+        exchange->work.routing.may_forward = false;
     if (!batch->traits.writes || batch->ops.count > 0)
         return exchange_parse(exchange, execute, commit);
     (void)problem_set(&exchange->problem, PROBLEM_BUSY,

@@ -177,6 +177,7 @@ const struct route cluster_slots_route = {
     .scopes = TOKEN_SCOPES_ALL,
     .needs_store = true,
     .needs_barrier = true,
+    .has_group = true,
     .params = no_params,
     .prepare = prepare_node,
     .handle = handle_slots,

@@ -2,6 +2,9 @@
  * Locks, as Terraform's HTTP backend uses them. The lock of the key K is the key K.lock, and its
  * holder is the member "ID" of that value. Each request reads the lock, so its commit fails if the
  * lock has changed meanwhile, and it is executed again. Workers do this, because it parses JSON.
+ *
+ * In a sharded store a lock must have the slot of its key. A tag sees to that. Without one, the
+ * lock is K.lock- and the four characters that give it that slot.
  */
 #include "service/routes/routes.h"
 
@@ -34,27 +37,45 @@ static void free_lock(void *state)
     free(lock);
 }
 
+static enum varve_status name_lock(struct varve_slice key, bool needs_slot, struct buf *ret_name)
+{
+    uint8_t suffix[SLOT_SUFFIX_BYTES];
+    enum varve_status status = buf_append_slice(ret_name, key);
+    if (status == VARVE_OK)
+        status =
+            buf_append_slice(ret_name, varve_slice_str(needs_slot ? LOCK_SUFFIX "-" : LOCK_SUFFIX));
+    if (status != VARVE_OK || !needs_slot)
+        return status;
+
+    slot_find_suffix(buf_slice(ret_name), slot_of_key(key), suffix);
+    return buf_append(ret_name, suffix, sizeof suffix);
+}
+
 /* On failure the problem is set. */
 static enum varve_status new_lock(struct exchange *exchange)
 {
     const struct varve_slice key = exchange->target.key;
-    const size_t key_bytes_max = VARVE_KEY_BYTES_MAX - strlen(LOCK_SUFFIX);
+    struct routing *routing = &exchange->work.routing;
+    unsigned slot = 0;
+    const bool needs_slot = routing->placement != NULL && !slot_of_prefix(key, &slot);
+    const size_t key_bytes_max =
+        VARVE_KEY_BYTES_MAX - strlen(LOCK_SUFFIX) - (needs_slot ? 1 + SLOT_SUFFIX_BYTES : 0);
     if (key.size > key_bytes_max)
         return problem_set_limit(&exchange->problem, PROBLEM_INVALID_KEY, key_bytes_max, key.size,
                                  "the key is too long to have a lock");
+
+    /* The group that has the key names the lock. */
+    enum varve_status status = routing_check_key(routing, key, false);
+    if (status != VARVE_OK)
+        return problem_set_status(&exchange->problem, status);
+
     if (exchange->state != NULL) /* the request has been restarted */
         free_lock(exchange->state);
     struct lock *lock = calloc(1, sizeof *lock);
     exchange->state = lock;
     exchange->free_state = free_lock;
     exchange->transaction.will_write = true;
-    if (lock == NULL || buf_append_slice(&lock->key, key) != VARVE_OK ||
-        buf_append_slice(&lock->key, varve_slice_str(LOCK_SUFFIX)) != VARVE_OK)
-        return problem_set_status(&exchange->problem, status_raise(VARVE_NO_MEMORY));
-    /* A lock in another slot than its key could be taken, but never be used. */
-    enum varve_status status = routing_note_key(&exchange->work.routing, key);
-    if (status == VARVE_OK)
-        status = routing_note_key(&exchange->work.routing, buf_slice(&lock->key));
+    status = lock != NULL ? name_lock(key, needs_slot, &lock->key) : status_raise(VARVE_NO_MEMORY);
     return status == VARVE_OK ? VARVE_OK : problem_set_status(&exchange->problem, status);
 }
 

@@ -15,6 +15,7 @@
 #include "service/http/sleep.h"
 #include "service/http/stream.h"
 #include "service/message/headers.h"
+#include "service/routes/merge.h"
 #include "service/scan/range_query.h"
 #include "service/scan/scan.h"
 
@@ -38,6 +39,20 @@ static enum varve_status prepare_range(struct exchange *exchange)
     return status;
 }
 
+/* Pages of one group from before and after a move would leave out the keys that have moved. So the
+ * cursor of a request with `group` holds only for as long as that group keeps its slots. */
+static enum varve_status check_epoch(struct exchange *exchange, struct range_query *range)
+{
+    const struct routing *routing = &exchange->work.routing;
+    const uint64_t of_cursor = range->epoch;
+    range->epoch = routing->group.data != NULL ? routing->placement->label->epoch : 0;
+    if (of_cursor == 0 || range->epoch == 0 || of_cursor == range->epoch)
+        return VARVE_OK;
+    return problem_set(&exchange->problem, PROBLEM_HISTORY_CHANGED,
+                       "the group's slots have moved since this cursor; begin again, or leave out "
+                       "\"group\"");
+}
+
 /* Creates the exchange's scan. On failure the problem is set. */
 static enum varve_status begin_scan(struct exchange *exchange)
 {
@@ -51,6 +66,8 @@ static enum varve_status begin_scan(struct exchange *exchange)
     /* The iterator would check rights and slots too, but HEAD may end without one. */
     if (status == VARVE_OK)
         status = exchange_admit(exchange, range->start, &range->end);
+    if (status == VARVE_OK)
+        status = check_epoch(exchange, range);
     if (status != VARVE_OK)
         return status;
     status = routing_check_range(&exchange->work.routing, range->start, range->end, false);
@@ -149,6 +166,15 @@ static enum exchange_outcome handle_range(struct exchange *exchange)
     return counts ? exchange_scan(exchange, run_count, finish_scan) : stream_begin(exchange);
 }
 
+static enum exchange_outcome span_groups(struct exchange *exchange)
+{
+    if (exchange->range_form == RANGE_PAGE || exchange->method != METHOD_HEAD)
+        return merge_range(exchange, finish_scan);
+    exchange_forget_attempt(exchange);
+    exchange->work.routing.has_range = false; /* no group has covered any slots */
+    return respond_head(exchange);
+}
+
 const struct route range_route = {
     .meter = METER_RANGE,
     .scopes = TOKEN_READ,
@@ -157,4 +183,5 @@ const struct route range_route = {
     .may_be_stale = true,
     .prepare = prepare_range,
     .handle = handle_range,
+    .span_groups = span_groups,
 };

@@ -184,6 +184,7 @@ static enum varve_status apply_cursor(struct range_query *range, struct varve_sl
 
     range->reverse = cursor.reverse;
     range->behind_hash = cursor.behind_hash;
+    range->epoch = cursor.epoch;
     /* The bound behind the cursor still holds, even if the cursor is forged. */
     if (cursor.reverse) {
         range->start = cursor.ahead;
@@ -319,6 +320,7 @@ enum varve_status range_query_next_cursor(const struct range_query *range,
         .last_key = last_key,
         .ahead = range->reverse ? range->start : range->end,
         .behind_hash = range->behind_hash,
+        .epoch = range->epoch,
     };
     return cursor_encode(&cursor, out);
 }
@@ -331,6 +333,7 @@ enum varve_status range_query_next_cursor(const struct range_query *range,
  *     varint   length of the last key, then the key
  *     varint   length of the bound that the scan moves towards, then the bound
  *     fixed64  hash of the other bound
+ *     fixed64  the epoch, unless that is 0
  *     fixed32  crc32c of all preceding bytes
  *
  * The checksum detects every change of up to 32 adjacent bits, and only canonical base64url without
@@ -361,6 +364,8 @@ static enum varve_status append_payload(const struct cursor *cursor, struct buf 
         status = buf_append_prefixed(bytes, cursor->ahead);
     if (status == VARVE_OK)
         status = buf_append_fixed64(bytes, cursor->behind_hash);
+    if (status == VARVE_OK && cursor->epoch != 0)
+        status = buf_append_fixed64(bytes, cursor->epoch);
     if (status == VARVE_OK)
         status = buf_append_fixed32(bytes, crc32c_extend(0, bytes->data, bytes->size));
     return status;
@@ -385,7 +390,10 @@ static bool parse_payload(struct varve_slice payload, struct cursor *ret_cursor)
         flags > (FLAG_REVERSE | FLAG_PREFIX | FLAG_DELIMITER) ||
         !slice_take_prefixed(&payload, &cursor.last_key) ||
         !slice_take_prefixed(&payload, &cursor.ahead) ||
-        !slice_take_fixed64(&payload, &cursor.behind_hash) || payload.size != 0)
+        !slice_take_fixed64(&payload, &cursor.behind_hash))
+        return false;
+    if (payload.size > 0 &&
+        (!slice_take_fixed64(&payload, &cursor.epoch) || cursor.epoch == 0 || payload.size != 0))
         return false;
     if (cursor.last_key.size == 0 || cursor.last_key.size > VARVE_KEY_BYTES_MAX ||
         cursor.ahead.size > VARVE_KEY_BYTES_MAX)

@@ -36,7 +36,8 @@ struct range_query {
     struct varve_slice delimiter; /* pages only; empty: none */
     size_t level;                 /* length of the prefix; delimiters within it are ignored */
     uint64_t limit;
-    uint64_t behind_hash;                  /* for cursors: hash of the bound where the scan began */
+    uint64_t behind_hash; /* for cursors: hash of the bound where the scan began */
+    uint64_t epoch;       /* for cursors: of the group's slots, if the scan is of one group; or 0 */
     struct buf bound, after, cursor_bytes; /* owned: memory that the slices may point to */
 };
 
@@ -78,8 +79,8 @@ MUST_CHECK enum varve_status range_query_next_cursor(const struct range_query *r
  * Thread safe.
  */
 
-/* The longest cursor: two keys, version, flags, lengths, hash and checksum, as base64url. */
-#define CURSOR_TEXT_BYTES_MAX 10947u
+/* The longest cursor: two keys, version, flags, lengths, hash, epoch and checksum, as base64url. */
+#define CURSOR_TEXT_BYTES_MAX 10958u
 
 struct cursor {
     bool reverse;
@@ -88,6 +89,7 @@ struct cursor {
     struct varve_slice last_key; /* the next page begins after it */
     struct varve_slice ahead;    /* the scan's `end`, or `start` if reverse; empty: no bound */
     uint64_t behind_hash;        /* cursor_bound_hash of `start`, or of `end` if reverse */
+    uint64_t epoch;              /* as in struct range_query */
 };
 
 uint64_t cursor_bound_hash(struct varve_slice bound);

@@ -231,13 +231,14 @@ static enum varve_status next_cursor(const struct scan *scan, struct buf *out)
                                    out);
 }
 
-static enum varve_status end_stream(const struct scan *scan, bool has_more, struct buf *out)
+enum varve_status scan_end_stream(const struct scan *scan, bool has_more, uint64_t damaged,
+                                  struct buf *out)
 {
     struct buf cursor = {0};
     enum varve_status status = has_more ? next_cursor(scan, &cursor) : VARVE_OK;
     if (status == VARVE_OK)
-        status = json_response_stream_end(out, scan->count, scan->revision, buf_slice(&cursor),
-                                          varve_iterator_skipped(scan->iterator));
+        status =
+            json_response_stream_end(out, scan->count, scan->revision, buf_slice(&cursor), damaged);
     if (status == VARVE_OK)
         status = buf_append_byte(out, '\n');
     buf_deinit(&cursor);
@@ -269,7 +270,7 @@ enum varve_status scan_fill(struct scan *scan, struct buf *out)
         return work_pause(scan->work, RETRY_BUDGET);
 
     if (status == VARVE_END || has_more)
-        status = end_stream(scan, has_more, out);
+        status = scan_end_stream(scan, has_more, varve_iterator_skipped(scan->iterator), out);
     return status == VARVE_OK ? status : end(scan, status);
 }
 
@@ -311,7 +312,7 @@ static enum varve_status add_page_item(struct scan *scan, struct varve_slice pre
                               : status;
 }
 
-static enum varve_status end_page(struct scan *scan, bool has_more)
+enum varve_status scan_end_page(struct scan *scan, bool has_more)
 {
     struct buf cursor = {0};
     enum varve_status status = has_more ? next_cursor(scan, &cursor) : VARVE_OK;
@@ -375,11 +376,11 @@ enum varve_status scan_page(struct scan *scan, struct buf *out)
      * budget is spent. The page of a move ends there, as soon as it has a key for its cursor. */
     if (status == VARVE_BUSY || (status == VARVE_OK && !has_more)) {
         if (is_page_of_move(scan) && scan->last_key.size > 0)
-            return end(scan, end_page(scan, true));
+            return end(scan, scan_end_page(scan, true));
         return work_pause(scan->work, RETRY_BUDGET);
     }
 
     if (status == VARVE_OK || status == VARVE_END)
-        status = end_page(scan, has_more);
+        status = scan_end_page(scan, has_more);
     return end(scan, status);
 }

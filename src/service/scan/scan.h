@@ -68,6 +68,12 @@ MUST_CHECK enum varve_status scan_page(struct scan *scan, struct buf *out);
  * VARVE_CANCELLED: the scan was cancelled. Other statuses are failures. */
 MUST_CHECK enum varve_status scan_fill(struct scan *scan, struct buf *out);
 
+/* These complete a page or a stream whose last item is `last_key`, and return VARVE_END. They are
+ * for a scan whose items have come from other groups. VARVE_NO_MEMORY. */
+MUST_CHECK enum varve_status scan_end_page(struct scan *scan, bool has_more);
+MUST_CHECK enum varve_status scan_end_stream(const struct scan *scan, bool has_more,
+                                             uint64_t damaged, struct buf *out);
+
 /* Runs a step that passes the items to `visit`. It has the statuses of scan_count, but VARVE_OK if
  * another step is needed. `visit` returns VARVE_OK to move on, VARVE_PAUSED to get the same item
  * again in the next step, or a failure. */

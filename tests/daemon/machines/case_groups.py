@@ -122,10 +122,9 @@ class Life(unittest.TestCase):
                 start_varve(self.url, "export") as stream:
             first = stream.stdout.readline(), listing.stdout.readline()
             self.assertEqual(self.rebalance(), [5461, 5461, 5462])
-            # Pages from before and after a move would leave keys out. A stream has its snapshot.
+            # A cursor holds after a move, and a stream has its snapshots.
             listed = (first[1] + listing.stdout.read()).split()
-            self.assertIn("have moved", listing.stderr.read())
-            self.assertEqual((listing.wait(), listed), (4, self.keys[:len(listed)]))
+            self.assertEqual((listing.wait(), listed), (0, self.keys))
             *items, _ = map(json.loads, (first[0], *stream.stdout))
             self.assertEqual(contents(items), contents(self.items))
         self.assertEqual(self.cluster("rebalance"), "")

@@ -117,7 +117,8 @@ class Client:
         code = answer.json()["code"]
         if code == "wrong_group":
             self.owners[key] = self.groups[answer.json()["group"]]
-        elif code not in REFUSALS | {"not_found", "outcome_unknown", "slot_moving"}:
+        elif code not in REFUSALS | {"not_found", "outcome_unknown", "slot_moving",
+                                      "group_unavailable"}:
             raise AssertionError(answer)
         return {"not_found": None, "outcome_unknown": UNKNOWN}.get(code, REFUSED)
 

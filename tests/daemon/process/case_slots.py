@@ -39,12 +39,14 @@ def secret(token):
     return token * 20
 
 
-AUTHORIZATION = [("Authorization", "Bearer " + secret("all"))]
+# What a node forwards is in case_forward.py.
+DIRECT = ("X-Varve-Forward", "no")
+AUTHORIZATION = [("Authorization", "Bearer " + secret("all")), DIRECT]
 
 
 def call(node, method, target, body=None, headers=(), token="all"):
     return node.request(method, target, body,
-                        [("Authorization", "Bearer " + secret(token)), *headers])
+                        [("Authorization", "Bearer " + secret(token)), DIRECT, *headers])
 
 
 def put(node, key, query="", **options):
@@ -179,7 +181,6 @@ class Groups(unittest.TestCase):
             self.assert_wrong_group(answer, key, "b")
         for keys in STAYING, [key, STAYING[0]], [STAYING[0], key]:
             self.expect(batch(node, [("put", key) for key in keys]), 400, "cross_slot")
-        self.expect(call(node, "LOCK", "/raw/" + STAYING[0], b"{}"), 400, "cross_slot")
         for method, target in [("GET", "/kv/range"), ("GET", "/kv/range?prefix=%7Bk"),
                                ("GET", "/kv/range?prefix=%7B%7Dk%7D"), ("GET", "/changes"),
                                ("GET", "/kv/range?start=%7Ba%7D&end=%7Bb%7D"),
@@ -189,6 +190,14 @@ class Groups(unittest.TestCase):
         self.assertEqual(self.expect(put(node, key, "?group=b"), 421).json()["group"], "b")
         self.expect(put(node, key, "?group="), 400, "invalid_parameter")
         self.assertEqual(call(node, "GET", "/cluster").json()["revision"], revision)
+
+    def test_forwarding_uses_the_clients_token(self):
+        for token, status in ("user", 200), ("backup", 403):
+            answer = self.a[0].request("POST", "/kv/batch", {"ops": [
+                {"op": "delete", "key": OTHER[0]}]}, [("Authorization", "Bearer " + secret(token))])
+            self.expect(answer, status)
+        self.expect(call(self.a[0], "GET", "/kv/" + STAYING[0], None, [("X-Varve-Group", "b")]),
+                    503, "group_unavailable")
 
     def test_tags_and_the_groups_name_allow_several_keys(self):
         node, slot = self.a[0], slot_of(STAYING[0])
@@ -259,6 +268,8 @@ class Groups(unittest.TestCase):
         a, b = self.a[0], self.b[0]
         self.expect(batch(a, [("put", key) for key in MOVING + STAYING], "?group=a"), 200)
         self.expect(put(b, OTHER[0]), 200)
+        self.set_map(a, HALVES, "copying")
+        self.expect(call(a, "DELETE", "/kv?prefix=%%7B%s%%7D" % STAYING[0]), 204)
         position = self.set_map(a, HALVES, "copying")
         above = max(position, call(b, "GET", "/cluster").json()["revision"]) + 2**32
         self.assertGreaterEqual(self.set_map(b, HALVES, "importing", above=above), above)
@@ -278,6 +289,7 @@ class Groups(unittest.TestCase):
         for name, node in ("a", a), ("b", b):
             self.expect(call(node, "DELETE", "/kv?prefix=k&group=" + name), 503, "slot_moving")
             self.assertRaisesRegex(ReplyError, "^TRYAGAIN ", self.resp(node).call, "flushdb")
+        self.expect(call(a, "DELETE", "/kv?prefix=%%7B%s%%7D" % MOVING[0]), 503, "slot_moving")
         self.expect(batch(a, [("delete", MOVING[1]), ("put", STAYING[1])], "?group=a"), 200)
 
         frozen = self.set_map(a, HALVES, "frozen")

@@ -9,6 +9,16 @@
 static struct slot_map map;
 
 /* The numbers are those of CLUSTER KEYSLOT in Redis. */
+/* The prefix only permutes the slots, so one that reaches all of them stands for any. */
+TEST(a_suffix_reaches_every_slot)
+{
+    for (unsigned slot = 0; slot < SLOT_COUNT; slot++) {
+        uint8_t key[] = "k.lock-....";
+        slot_find_suffix(varve_slice_of(key, 7), slot, key + 7);
+        ck_assert_uint_eq(slot_of_key(varve_slice_of(key, 11)), slot);
+    }
+}
+
 TEST(keys_have_the_slots_of_redis_cluster)
 {
     unsigned slot = 0;

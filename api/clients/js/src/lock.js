@@ -228,7 +228,7 @@ class Waiter {
 
   /** Takes a lock that nobody holds or waits for, or else names a ticket. */
   async #arrive() {
-    // The range is refused in a sharded store, unless the key has a tag.
+    // The range is refused if the queue's keys would be too long, for example.
     const last = await this.#findLast(`${this.queue}:`).catch(ignore(RefusedError));
     if (last === undefined) return undefined;
     const lease = last === null ? await this.#tryToTake() : undefined;

@@ -128,19 +128,14 @@ export class Transport {
   async send(request) {
     const timeoutMs = request.timeoutMs ?? this.timeoutMs;
     const deadline = performance.now() + timeoutMs;
-    let urls = this.#urls;
     while (true) {
       try {
-        return await this.#tryNodes(urls, request, timeoutMs);
+        return await this.#tryNodes(request, timeoutMs);
       } catch (error) {
         // Without any response, nothing suggests that waiting would help.
         if (!(error instanceof UnavailableError) || error.status === undefined) throw error;
         if (performance.now() + RETRY_PAUSE_MS >= deadline) throw error;
-
-        // Follow a first hint at once. While a slot moves, two groups name each other.
-        const isHint = error.code === "wrong_group";
-        if (!isHint || urls !== this.#urls) await sleep(RETRY_PAUSE_MS, request.signal);
-        if (isHint) urls = error.problem.urls.map(this.#checkUrl, this);
+        await sleep(RETRY_PAUSE_MS, request.signal);
       }
     }
   }
@@ -162,18 +157,17 @@ export class Transport {
 
   /**
    * Tries each node once, beginning with the one that has not failed for longest.
-   * @param {string[]} urls
    * @param {Request} request
    * @param {number} timeoutMs
    */
-  async #tryNodes(urls, request, timeoutMs) {
+  async #tryNodes(request, timeoutMs) {
     const failedAt = (/** @type {string} */ url) => this.#failedAt.get(url) ?? 0;
     const errors = [];
-    for (const url of [...urls].sort((a, b) => failedAt(a) - failedAt(b))) {
+    for (const url of [...this.#urls].sort((a, b) => failedAt(a) - failedAt(b))) {
       try {
         return await this.#exchange(url, request, timeoutMs);
       } catch (error) {
-        if (!(error instanceof VarveError) || error.code === "wrong_group") throw error;
+        if (!(error instanceof VarveError)) throw error;
 
         // A node that has joined late lacks changes that the others may still have.
         const mayGoOn = error instanceof UnavailableError || error.code === "history_gone";
@@ -279,7 +273,7 @@ function errorOf(request, { status, headers }, text) {
     Kind = request.method === "GET" ? UnavailableError : OutcomeUnknownError;
   } else if (problem.code === "outcome_unknown") {
     Kind = OutcomeUnknownError;
-  } else if (problem.code === "wrong_group" || headers.has("Retry-After")) {
+  } else if (headers.has("Retry-After")) {
     Kind = UnavailableError;
   } else if (status === 412) {
     Kind = ConflictError;

@@ -47,7 +47,8 @@ TEST(longest_keys)
 {
     uint8_t key[VARVE_KEY_BYTES_MAX + 1];
     memset(key, 0xff, sizeof key);
-    struct cursor cursor = {.last_key = varve_slice_of(key, VARVE_KEY_BYTES_MAX),
+    struct cursor cursor = {.epoch = 1,
+                            .last_key = varve_slice_of(key, VARVE_KEY_BYTES_MAX),
                             .ahead = varve_slice_of(key, VARVE_KEY_BYTES_MAX),
                             .behind_hash = UINT64_MAX};
     struct buf text = {0}, storage = {0};

@@ -181,7 +181,7 @@ class _Waiter:
         """Takes a lock that nobody holds or waits for, or else names a ticket."""
         try:
             last = self._find_last(before=self._queue + b":")
-        except Refused:  # in a sharded store, unless the key has a tag
+        except Refused:  # for example, because the queue's keys would be too long
             return None
         if last is None and (lock := self._try_to_take()):
             return lock

@@ -99,21 +99,14 @@ class Transport:
     def send(self, request: Request) -> Response:
         timeout = request.timeout or self.timeout
         deadline = time.monotonic() + timeout
-        urls = self._urls
         while True:
             try:
-                return self._try_nodes(urls, request, timeout)
+                return self._try_nodes(request, timeout)
             except Unavailable as error:
                 # Without any response, nothing suggests that waiting would help.
                 if error.status is None or time.monotonic() + RETRY_PAUSE >= deadline:
                     raise
-
-                # Follow a first hint at once. While a slot moves, two groups name each other.
-                is_hint = error.code == "wrong_group"
-                if not is_hint or urls is not self._urls:
-                    time.sleep(RETRY_PAUSE)
-                if is_hint:
-                    urls = [self._check_url(url) for url in error.problem["urls"]]
+                time.sleep(RETRY_PAUSE)
 
     def _check_url(self, url: str) -> str:
         parts = urlsplit(url.strip())
@@ -125,12 +118,12 @@ class Transport:
             raise ValueError(f"the token would go to {url} unencrypted; use https, or insecure")
         return parts.geturl().rstrip("/")
 
-    def _try_nodes(self, urls: Sequence[str], request: Request, timeout: float) -> Response:
+    def _try_nodes(self, request: Request, timeout: float) -> Response:
         """Tries each node once, beginning with the one that has not failed for longest."""
         errors: list[VarveError] = []
-        for url in sorted(urls, key=lambda url: self._failed_at.get(url, 0)):
+        for url in sorted(self._urls, key=lambda url: self._failed_at.get(url, 0)):
             try:
-                connection = self._take_idle(url) or self._connect(url, timeout / len(urls))
+                connection = self._take_idle(url) or self._connect(url, timeout / len(self._urls))
                 connection.sock.settimeout(timeout + request.wait + request.sending_time)
                 return self._exchange(url, connection, request)
             except OutcomeUnknown:
@@ -139,7 +132,7 @@ class Transport:
             except VarveError as error:
                 # A node that has joined late lacks changes that the others may still have.
                 is_of_node = isinstance(error, Unavailable) or error.code == "history_gone"
-                if not is_of_node or error.code == "wrong_group":
+                if not is_of_node:
                     raise
                 self._failed_at[url] = time.monotonic()
                 errors.append(error)
@@ -231,7 +224,7 @@ def _error_of(request: Request, response: http.client.HTTPResponse, body: bytes)
         kind = OutcomeUnknown if request.writes else Unavailable
     elif code == "outcome_unknown":
         kind = OutcomeUnknown
-    elif code == "wrong_group" or response.getheader("Retry-After"):
+    elif response.getheader("Retry-After"):
         kind = Unavailable
     elif status == 412:
         kind = Conflict

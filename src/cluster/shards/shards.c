@@ -4,7 +4,7 @@
  * slots once they are given, and the monitor of this group thaws them. One more thread, the
  * supervisor, delivers the held requests and starts the monitors; it never waits for the network.
  */
-#include "cluster/shards.h"
+#include "cluster/shards/shards.h"
 
 #include <stdlib.h>
 
@@ -42,7 +42,7 @@ struct shards {
     struct placements placements;
     _Atomic(struct varve_db *) db;
     atomic_bool stops; /* written under the lock */
-    _Atomic uint64_t redirects, holds;
+    _Atomic uint64_t redirects, forwards, holds;
     bool has_supervisor;
     pthread_t supervisor;
     struct monitor *monitors[SLOT_GROUPS_MAX]; /* the supervisor's, until it has ended */
@@ -54,6 +54,7 @@ struct shards {
         struct placement *placement;      /* to which the next two refer */
         uint8_t owners[SLOT_COUNT];       /* its owners, with newer claims */
         uint32_t down[SLOT_GROUPS_MAX];   /* a bit for each node that is not healthy */
+        bool is_moving[SLOT_GROUPS_MAX];  /* the group's own map had a move when it was last read */
         struct varve_write_request *held; /* a list */
         /* Requests for the map of a move's source are numbered. */
         uint64_t ask_wanted, ask_begun, ask_done;
@@ -119,6 +120,8 @@ static void note_claims(struct shards *shards, const char *name, const struct sl
     const struct placement *placement = shards->mu.placement;
     const int there = slot_map_find(seen, varve_slice_str(name));
     const int here = slot_map_find(&placement->map, varve_slice_str(name));
+    if (here >= 0)
+        shards->mu.is_moving[here] = seen->move.phase != SLOT_NO_MOVE;
     for (unsigned slot = 0; here >= 0 && slot < SLOT_COUNT; slot++) {
         if (seen->owners[slot] == there && !slot_set_has(&placement->own, slot))
             shards->mu.owners[slot] = (uint8_t)here;
@@ -162,6 +165,32 @@ enum varve_status shards_find(struct shards *shards, struct varve_slice name,
     return status == VARVE_OK && index < 0 ? VARVE_NOT_FOUND : status;
 }
 
+static bool is_down_locked(const struct shards *shards, unsigned index)
+{
+    return (unsigned)__builtin_popcount(shards->mu.down[index]) ==
+           shards->mu.placement->map.groups[index].node_count;
+}
+
+enum varve_status shards_list_owners(struct shards *shards, struct shard_names *ret_owners)
+{
+    *ret_owners = (struct shard_names){0};
+    mutex_lock(&shards->mu.lock);
+    const enum varve_status status = follow_locked(shards);
+    const struct placement *placement = shards->mu.placement;
+    for (unsigned i = 0; status == VARVE_OK && i < placement->map.group_count; i++) {
+        if (memchr(shards->mu.owners, (int)i, SLOT_COUNT) == NULL)
+            continue;
+        memcpy(ret_owners->names[ret_owners->count++], placement->map.groups[i].name,
+               SLOT_NAME_BYTES);
+        ret_owners->has_group_down |= is_down_locked(shards, i);
+        ret_owners->has_move |= (int)i == placement->self
+                                    ? placement->map.move.phase != SLOT_NO_MOVE
+                                    : shards->mu.is_moving[i];
+    }
+    mutex_unlock(&shards->mu.lock);
+    return status;
+}
+
 enum varve_status shards_survey(struct shards *shards, struct survey *ret_survey)
 {
     struct slot_map *map = &ret_survey->map;
@@ -184,9 +213,15 @@ void shards_count_redirect(struct shards *shards)
     atomic_fetch_add_explicit(&shards->redirects, 1, memory_order_relaxed);
 }
 
+void shards_count_forward(struct shards *shards)
+{
+    atomic_fetch_add_explicit(&shards->forwards, 1, memory_order_relaxed);
+}
+
 void shards_stats_read(struct shards *shards, struct cluster_stats *stats)
 {
     stats->redirects = atomic_load(&shards->redirects);
+    stats->forwards = atomic_load(&shards->forwards);
     stats->holds = atomic_load(&shards->holds);
     mutex_lock(&shards->mu.lock);
     if (follow_locked(shards) == VARVE_OK) {
@@ -195,8 +230,7 @@ void shards_stats_read(struct shards *shards, struct cluster_stats *stats)
         stats->slots = slot_set_count(&placement->own);
         stats->slots_moving = slot_set_count(&placement->moving);
         for (unsigned i = 0; i < placement->map.group_count; i++) {
-            if ((unsigned)__builtin_popcount(shards->mu.down[i]) ==
-                placement->map.groups[i].node_count)
+            if (is_down_locked(shards, i))
                 stats->groups_down++;
         }
     }
@@ -249,10 +283,10 @@ static enum varve_status get(struct monitor *monitor, unsigned node, const char 
     return status;
 }
 
-static void check_health(struct monitor *monitor, unsigned node)
+static void note_health(struct monitor *monitor, unsigned node, bool is_healthy)
 {
     struct shards *shards = monitor->shards;
-    const uint32_t is_down = get(monitor, node, "/health/ready", ROUND_MS) != VARVE_OK;
+    const uint32_t is_down = !is_healthy;
     mutex_lock(&shards->mu.lock);
     uint32_t *down = &shards->mu.down[monitor->index];
     if (is_same_group(&monitor->group, &shards->mu.placement->map.groups[monitor->index]))
@@ -323,6 +357,10 @@ static enum varve_status read_map(struct monitor *monitor)
             monitor->has_warned = false;
             return status;
         }
+
+        /* In a group that hangs, the health checks come round only slowly. */
+        if (status == VARVE_UNREACHABLE)
+            note_health(monitor, monitor->informant, false);
         monitor->informant = (monitor->informant + 1) % monitor->group.node_count;
     }
     if (!monitor->has_warned && !atomic_load(&monitor->shards->stops))
@@ -382,7 +420,7 @@ static bool monitor_step(struct monitor *monitor, unsigned *node)
     if (*node == 0 && now_ms < monitor->health_ms + ROUND_MS)
         return is_due;
     monitor->health_ms = *node == 0 ? now_ms : monitor->health_ms;
-    check_health(monitor, *node);
+    note_health(monitor, *node, get(monitor, *node, "/health/ready", ROUND_MS) == VARVE_OK);
     *node = (*node + 1) % monitor->group.node_count;
     return true;
 }

@@ -1,6 +1,6 @@
 /* A request is checked against one map from its first key to its commit. If that map is replaced
  * meanwhile, the request begins again. */
-#include "cluster/placement.h"
+#include "cluster/shards/placement.h"
 
 #include <stdlib.h>
 
@@ -201,10 +201,15 @@ enum varve_status routing_check_range(struct routing *routing, struct varve_slic
         status = slot_of_prefix(range_shared_prefix(start, end), &slot)
                      ? check_slot(routing, slot, false)
                      : refuse(routing, REFUSAL_NEEDS_GROUP);
-    /* It would hit the copies of a move too, or escape the copying. */
-    if (status == VARVE_OK && deletes && routing->placement->map.move.phase != SLOT_NO_MOVE)
-        return refuse(routing, REFUSAL_RANGE_IN_MOVE);
-    return status;
+    if (status != VARVE_OK || !deletes)
+        return status;
+
+    /* A deletion would hit the copies of a move, or escape the copying. One within a slot that
+     * stays concerns neither. */
+    const struct placement *placement = routing->placement;
+    const bool meets_move = routing->spans_slots ? placement->map.move.phase != SLOT_NO_MOVE
+                                                 : slot_set_has(&placement->moving, routing->slot);
+    return meets_move ? refuse(routing, REFUSAL_RANGE_IN_MOVE) : VARVE_OK;
 }
 
 enum varve_status routing_confirm(struct routing *routing, struct varve_db *db)

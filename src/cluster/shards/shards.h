@@ -1,16 +1,16 @@
 /*
- * cluster/shards.h: what a node of a sharded store does by itself: it learns which nodes are
+ * cluster/shards/shards.h: what a node of a sharded store does by itself: it learns which nodes are
  * healthy and which slots the other groups claim, holds requests for moving slots, and ends or
- * completes a move whose command is gone. "Several groups" in README.md has the argument. Thread
+ * completes a move whose command is gone. README.md has the argument. Thread
  * safe.
  */
-#ifndef CLUSTER_SHARDS_H
-#define CLUSTER_SHARDS_H
+#ifndef CLUSTER_SHARDS_SHARDS_H
+#define CLUSTER_SHARDS_SHARDS_H
 
 #include <varve/async.h>
 
 #include "cluster/cluster.h"
-#include "cluster/placement.h"
+#include "cluster/shards/placement.h"
 
 #define SHARDS_THAW_MS 10000u
 
@@ -41,7 +41,7 @@ struct shard {
     unsigned healthy_count;
 };
 
-/* The next three fail like placement_follow, and with VARVE_NOT_FOUND if there is no map. */
+/* The next four fail like placement_follow, and with VARVE_NOT_FOUND if there is no map. */
 
 /* The group that has `slot`, by the newest claim. */
 MUST_CHECK enum varve_status shards_locate(struct shards *shards, unsigned slot,
@@ -49,6 +49,15 @@ MUST_CHECK enum varve_status shards_locate(struct shards *shards, unsigned slot,
 /* The group of this name; VARVE_NOT_FOUND if the map has none. */
 MUST_CHECK enum varve_status shards_find(struct shards *shards, struct varve_slice name,
                                          struct shard *ret_shard);
+
+struct shard_names {
+    unsigned count;
+    char names[SLOT_GROUPS_MAX][SLOT_NAME_BYTES];
+    bool has_move, has_group_down; /* one of them takes part in a move; has no healthy node */
+};
+/* The groups that have slots, by the newest claims. */
+MUST_CHECK enum varve_status shards_list_owners(struct shards *shards,
+                                                struct shard_names *ret_owners);
 
 /* The map with the newest claims, and with the nodes ordered as in struct shard. */
 struct survey {
@@ -60,6 +69,8 @@ MUST_CHECK enum varve_status shards_survey(struct shards *shards, struct survey 
 
 /* Counts a request that is refused with a hint at another group. */
 void shards_count_redirect(struct shards *shards);
+/* Counts a request that is sent on to other groups. */
+void shards_count_forward(struct shards *shards);
 /* Fills the figures of `stats` that concern slots. */
 void shards_stats_read(struct shards *shards, struct cluster_stats *stats);
 

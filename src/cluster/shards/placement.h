@@ -1,10 +1,10 @@
 /*
- * cluster/placement.h: which keys this group serves, by the map in its store's label, and the rules
- * by which a request is refused. "Several groups" in README.md has the argument. This file waits
- * for nothing, and uses no network.
+ * cluster/shards/placement.h: which keys this group serves, by the map in its store's label, and
+ * the rules by which a request is refused. README.md has the argument. This file waits for nothing,
+ * and uses no network.
  */
-#ifndef CLUSTER_PLACEMENT_H
-#define CLUSTER_PLACEMENT_H
+#ifndef CLUSTER_SHARDS_PLACEMENT_H
+#define CLUSTER_SHARDS_PLACEMENT_H
 
 #include <stdatomic.h>
 
@@ -76,7 +76,9 @@ struct routing {
 
     /* Set by the protocol. The names are borrowed, and have no data if they were not given. */
     struct varve_slice group, move;
-    bool spans_slots; /* it may use all slots of the group, or of `move` */
+    bool spans_slots;  /* it may use all slots of the group, or of `move` */
+    bool may_forward;  /* to other groups, instead of refusing it */
+    bool doubts_hints; /* another group has sent it back */
 
     bool has_slot, has_range; /* it has named a key or a tag; a range */
     unsigned slot;            /* of its last key */
@@ -115,6 +117,15 @@ static inline const struct slot_set *routing_cover(const struct routing *routing
     if (routing->placement == NULL || !routing->spans_slots)
         return NULL;
     return routing->move.data != NULL ? &routing->placement->moving : &routing->placement->own;
+}
+
+/* Whether a refused request goes on to the one group that is meant. One that names this group gets
+ * the refusal: its client has to learn where the slot is. */
+static inline bool routing_is_forwarded(const struct routing *routing)
+{
+    return routing->may_forward &&
+           (routing->refusal == REFUSAL_OTHER_GROUP ||
+            (routing->refusal == REFUSAL_WRONG_GROUP && routing->group.data == NULL));
 }
 
 /* Whether `slot` is coming to this group. */

@@ -1,0 +1,551 @@
+/*
+ * A forwarded request sleeps (sleep.h) while its parts run. Their news wakes it, and so does the
+ * loop's tick, at which it looks whether a silent node is still worth waiting for.
+ *
+ * An attempt that has done nothing is followed by a restart of the whole request. So the next one
+ * goes by the newest map and hints, and is served here if the slot has arrived meanwhile.
+ */
+#include "service/http/forward.h"
+
+#include <stdio.h>
+#include <stdlib.h>
+
+#include "base/minmax.h"
+#include "service/config/settings.h"
+#include "service/http/sleep.h"
+#include "service/http/stream.h"
+#include "json/json_cursor.h"
+
+#define PAUSE_STEP_MS 20u /* the pause between two attempts grows by this */
+#define PAUSE_MS_MAX 200u
+#define SILENT_MS 1000u /* a part is never given up before */
+#define IDLE_CONNECTIONS_FRACTION 8u
+
+static struct shards *shards_of(const struct exchange *exchange)
+{
+    return exchange->loop->service->shards;
+}
+
+static uint64_t timeout_ms_of(const struct exchange *exchange)
+{
+    return exchange->loop->service->config->cluster_timeout_ms;
+}
+
+static void end_attempt(struct exchange *exchange)
+{
+    struct forward *forward = exchange->forward;
+    for (size_t i = 0; i < forward->count; i++) {
+        peer_call_deinit(&forward->parts[i].call);
+        quota_reduce(exchange->work.quotas, forward->resource, &forward->parts[i].place, 0);
+    }
+    work_release(&exchange->work, RESOURCE_CONNECTIONS);
+    free(forward->parts);
+    forward->parts = NULL;
+    forward->count = 0;
+}
+
+void forward_end(struct exchange *exchange)
+{
+    if (exchange->forward != NULL)
+        end_attempt(exchange);
+    free(exchange->forward);
+    exchange->forward = NULL;
+}
+
+/* What has become of a part */
+
+static bool has_failed(const struct forward_part *part)
+{
+    return part->call.state == PEER_CALL_FAILED || part->call.http_status >= 400;
+}
+
+/* A short response is awaited to its end, so that it can still be dropped for another attempt. */
+static bool is_ready(const struct forward_part *part)
+{
+    return part->call.state != PEER_CALL_RUNS ||
+           (part->call.http_status != 0 && part->call.length > LIMIT_UNCHARGED_BYTES);
+}
+
+struct forward_part *forward_find_failure(const struct forward *forward)
+{
+    for (size_t i = 0; i < forward->count; i++) {
+        if (is_ready(&forward->parts[i]) && has_failed(&forward->parts[i]))
+            return &forward->parts[i];
+    }
+    return NULL;
+}
+
+/* Returns a member of the problem that the part has got, or nothing. */
+static struct varve_slice problem_member(const struct forward_part *part, const char *name)
+{
+    if (part->call.state != PEER_CALL_DONE || part->call.http_status < 400)
+        return (struct varve_slice){0};
+    return json_string_content(json_find_member(buf_slice(&part->call.body), name));
+}
+
+static bool has_code(const struct forward_part *part, enum problem_code code)
+{
+    /* The 423 and 409 of a lock have a stored value as their body, which may look like anything. */
+    const struct problem wanted = {.code = code};
+    return (int)part->call.http_status == problem_http_status(&wanted) &&
+           slice_is(problem_member(part, "code"), problem_code_text(code));
+}
+
+bool forward_is_in_doubt(const struct forward *forward, const struct forward_part *part)
+{
+    if (part->call.state != PEER_CALL_DONE)
+        return forward->writes && part->call.is_sent;
+    return has_code(part, PROBLEM_OUTCOME_UNKNOWN);
+}
+
+/* Returns whether the node has done nothing, and another node or a later attempt may do better. */
+static bool is_refused_for_now(const struct forward_part *part)
+{
+    static const enum problem_code codes[] = {
+        PROBLEM_SLOT_MOVING, PROBLEM_RECOVERING,           PROBLEM_NO_QUORUM,
+        PROBLEM_DRAINING,    PROBLEM_TOO_MANY_CONNECTIONS, PROBLEM_GROUP_UNAVAILABLE,
+    };
+    for (size_t i = 0; i < ARRAY_COUNT(codes); i++) {
+        if (has_code(part, codes[i]))
+            return true;
+    }
+    return false;
+}
+
+/* Waiting */
+
+/* A count or a waiting read may be silent for long, and only the other node knows whether that is
+ * right. So a part is awaited for as long as its node passes its health checks. */
+static bool is_hopeless(struct exchange *exchange, const struct forward_part *part)
+{
+    const struct peer_call *call = &part->call;
+    const uint64_t silent_ms = left_of(exchange->loop->now_ms, call->heard_ms);
+    struct shard shard = {0};
+    if (call->state != PEER_CALL_RUNS || call->is_paused || silent_ms < SILENT_MS)
+        return false;
+
+    if (shards_find(shards_of(exchange), varve_slice_str(part->group), &shard) != VARVE_OK)
+        shard.healthy_count = 0;
+    for (unsigned i = 0; i < shard.healthy_count; i++) {
+        if (strcmp(shard.group.nodes[i].url, part->url) == 0)
+            return false;
+    }
+
+    /* It gets less time if another node can serve it, or if it holds up other requests. */
+    const bool can_go_elsewhere = shard.healthy_count > 0 && call->http_status == 0 &&
+                                  !forward_is_in_doubt(exchange->forward, part);
+    return silent_ms >= timeout_ms_of(exchange) || can_go_elsewhere ||
+           quota_is_awaited(exchange->work.quotas, RESOURCE_FORWARDED,
+                            &exchange->work.held[RESOURCE_FORWARDED]);
+}
+
+static bool must_end(struct exchange *exchange)
+{
+    enum problem_code code;
+    return work_is_cancelled(&exchange->work) ||
+           (exchange->forward->sleeps && sleep_is_ended(exchange, &code));
+}
+
+static enum exchange_outcome wake_up(struct exchange *exchange, enum varve_status status)
+{
+    struct forward *forward = exchange->forward;
+    for (size_t i = 0; i < forward->count; i++) {
+        if (is_hopeless(exchange, &forward->parts[i]))
+            peer_call_give_up(&forward->parts[i].call, "the node does not respond");
+    }
+    return forward->then(exchange, must_end(exchange) ? VARVE_CANCELLED : VARVE_OK);
+}
+
+enum exchange_outcome forward_wait(struct exchange *exchange, exchange_then_fn *then)
+{
+    /* An alarm exempts a request from the time limit for work, as befits one with `wait`. */
+    struct forward *forward = exchange->forward;
+    forward->then = then;
+    return sleep_until(exchange, forward->sleeps ? exchange->loop->now_ms + SILENT_MS : 0, wake_up);
+}
+
+enum exchange_outcome forward_cancel(struct exchange *exchange)
+{
+    /* A write may have been sent, so no refusal would be true. */
+    enum problem_code code;
+    if (exchange->forward->writes || !sleep_is_ended(exchange, &code))
+        return EXCHANGE_DROPS;
+    return sleep_refuse(exchange, code);
+}
+
+/* Relaying */
+
+/* Moves what has arrived into the stream's chunk. */
+static enum exchange_outcome produce(struct exchange *exchange, enum varve_status status)
+{
+    struct peer_call *call = &exchange->forward->relayed->call;
+    if (status != VARVE_OK || must_end(exchange))
+        return EXCHANGE_DROPS;
+
+    const struct buf empty = *stream_chunk(exchange);
+    *stream_chunk(exchange) = call->body;
+    call->body = empty;
+    exchange->stream.ended = call->state == PEER_CALL_DONE;
+    peer_call_take(call, 0);
+
+    if (stream_chunk(exchange)->size > 0 || exchange->stream.ended)
+        return EXCHANGE_DONE;
+    return call->state == PEER_CALL_FAILED ? EXCHANGE_DROPS : forward_wait(exchange, produce);
+}
+
+static enum exchange_outcome relay(struct exchange *exchange, struct forward_part *part)
+{
+    struct response *response = &exchange->response;
+    struct peer_call *call = &part->call;
+    exchange->forward->relayed = part;
+    response->relayed_fields = buf_slice(&call->fields);
+
+    /* A 204 has neither a length nor a body. */
+    const size_t length = call->http_status == HTTP_NO_CONTENT ? 0 : call->length;
+    response->length = length != PEER_CALL_LENGTH_UNKNOWN ? length : RESPONSE_LENGTH_UNKNOWN;
+    if (exchange->method == METHOD_HEAD || call->http_status == HTTP_NOT_MODIFIED) {
+        response->is_length_only = true;
+    } else if (call->body.size == length) {
+        buf_deinit(&response->body);
+        response->body = call->body;
+        call->body = (struct buf){0};
+    } else {
+        (void)stream_follow(exchange, NULL, produce);
+    }
+
+    /* The other node has the request's body by now, or does not want it. */
+    if (call->state == PEER_CALL_DONE) {
+        buf_deinit(&exchange->body);
+        work_release(&exchange->work, RESOURCE_FORWARDED);
+    }
+    return exchange_respond(exchange, call->http_status, NULL);
+}
+
+/* Trying again */
+
+/* A tick, or the news of the last attempt, may end a sleep early. */
+static enum exchange_outcome pause_on(struct exchange *exchange, enum varve_status status)
+{
+    const uint64_t until_ms = exchange->forward->pause_until_ms;
+    if (must_end(exchange))
+        return forward_cancel(exchange);
+    if (exchange->loop->now_ms < until_ms)
+        return sleep_until(exchange, until_ms, pause_on);
+    return exchange_handle(exchange);
+}
+
+static bool is_out_of_time(const struct exchange *exchange)
+{
+    return exchange->loop->now_ms >= exchange->forward->until_ms;
+}
+
+enum exchange_outcome forward_try_again(struct exchange *exchange)
+{
+    struct forward *forward = exchange->forward;
+    if (is_out_of_time(exchange))
+        return exchange_refuse(exchange);
+
+    end_attempt(exchange);
+    exchange_forget_attempt(exchange);
+    driver_forget_waits(&exchange->driver);
+    forward->pause_until_ms =
+        exchange->loop->now_ms + min_u64(forward->attempts * PAUSE_STEP_MS, PAUSE_MS_MAX);
+    forward->attempts++;
+    return sleep_until(exchange, forward->pause_until_ms, pause_on);
+}
+
+enum exchange_outcome forward_fail(struct exchange *exchange, struct forward_part *part)
+{
+    struct forward *forward = exchange->forward;
+    struct routing *routing = &exchange->work.routing;
+    const bool is_lost = part->call.state == PEER_CALL_FAILED;
+    if (is_lost && forward_is_in_doubt(forward, part)) {
+        (void)problem_set(&exchange->problem, PROBLEM_OUTCOME_UNKNOWN,
+                          "the write was sent to group %s, but there was no response: %s",
+                          part->group, part->call.failure);
+        return exchange_refuse(exchange);
+    }
+
+    /* A request that has slept for long gets its time anew. */
+    if (forward->sleeps && exchange->loop->now_ms >= forward->begun_ms + timeout_ms_of(exchange))
+        forward->until_ms = exchange->loop->now_ms + timeout_ms_of(exchange);
+
+    /* The hint was wrong, so this node's map may be behind too. A client that has named the group
+     * itself has to learn that. */
+    if (has_code(part, PROBLEM_WRONG_GROUP) && routing->group.data == NULL) {
+        const struct varve_slice hint = problem_member(part, "group");
+        snprintf(forward->hint, sizeof forward->hint, "%.*s", (int)hint.size, hint.data);
+        routing->doubts_hints = true;
+        (void)problem_set(&exchange->problem, PROBLEM_GROUP_UNAVAILABLE,
+                          "no group serves the key's slot; see varve cluster status");
+        return forward_try_again(exchange);
+    }
+
+    if (!is_lost && (!is_refused_for_now(part) || is_out_of_time(exchange)))
+        return relay(exchange, part);
+    (void)problem_set(&exchange->problem, PROBLEM_GROUP_UNAVAILABLE, "group %s: %s", part->group,
+                      part->call.failure);
+    return forward_try_again(exchange);
+}
+
+/* Sending */
+
+static enum varve_status add_field(struct buf *out, const char *name, struct varve_slice value)
+{
+    /* libcurl leaves out a field without a value, unless it ends with a semicolon. */
+    const enum varve_status status =
+        value.size > 0 ? buf_append_format(out, "%s: %.*s", name, (int)value.size, value.data)
+                       : buf_append_format(out, "%s;", name);
+    return status == VARVE_OK ? buf_append_byte(out, '\0') : status;
+}
+
+/* This node has checked origin, framing and digests. The other one gets what decides the response,
+ * and the client's own token, so forwarding grants nothing. */
+static enum varve_status write_fields(const struct exchange *exchange, const char *group,
+                                      bool is_one_of_many, struct buf *out)
+{
+    static const struct {
+        const char *name;
+        enum field field;
+        bool is_for_whole; /* it concerns the whole response, not a group's part of it */
+    } passed[] = {
+        {"Authorization", FIELD_AUTHORIZATION}, {"Accept", FIELD_ACCEPT},
+        {"Content-Type", FIELD_CONTENT_TYPE},   {"Last-Event-ID", FIELD_LAST_EVENT_ID},
+        {"If-Match", FIELD_IF_MATCH, true},     {"If-None-Match", FIELD_IF_NONE_MATCH, true},
+        {"Range", FIELD_RANGE, true},           {"If-Range", FIELD_IF_RANGE, true},
+    };
+    static const char always[] = "X-Varve-Forward: no\0Expect:";
+    static const char no_type[] = "Content-Type:"; /* or libcurl would add one of its own */
+    const struct fields *fields = &exchange->fields;
+
+    enum varve_status status = buf_append(out, always, sizeof always);
+    if (status == VARVE_OK && fields_find(fields, FIELD_CONTENT_TYPE) == NULL)
+        status = buf_append(out, no_type, sizeof no_type);
+    if (status == VARVE_OK)
+        status = add_field(out, "X-Varve-Group", varve_slice_str(group));
+    if (status == VARVE_OK)
+        status = add_field(out, "X-Request-Id", varve_slice_str(exchange->id.text));
+
+    for (size_t i = 0; i < ARRAY_COUNT(passed); i++) {
+        if (is_one_of_many && passed[i].is_for_whole)
+            continue;
+        for (const struct header *header = fields_find(fields, passed[i].field);
+             status == VARVE_OK && header != NULL;
+             header = fields_next(fields, passed[i].field, header))
+            status = add_field(out, passed[i].name, slice_trim(header->value));
+    }
+    return status;
+}
+
+/* The target as the client has sent it, without scheme and host. */
+static enum varve_status write_target(const struct exchange *exchange, const char *added_group,
+                                      struct buf *out)
+{
+    const struct varve_slice raw = buf_slice(&exchange->raw_target), path = exchange->target.path;
+    const struct varve_slice target = slice_skip(raw, (size_t)(path.data - raw.data));
+    const enum varve_status status = buf_append_slice(out, target);
+    if (status != VARVE_OK || added_group == NULL)
+        return status;
+    return buf_append_format(out, "%cgroup=%s", target.size > path.size ? '&' : '?', added_group);
+}
+
+/* Each node keeps to one healthy node of a group, so that few connections are needed. Further
+ * attempts go to the other healthy nodes, and then to the rest. */
+static const char *choose_node(const struct exchange *exchange, const struct shard *shard)
+{
+    uint64_t index = exchange->forward->attempts % shard->group.node_count;
+    if (index < shard->healthy_count)
+        index = (index + exchange->loop->service->random % SLOT_NODES_MAX) % shard->healthy_count;
+    return shard->group.nodes[index].url;
+}
+
+/* A part takes one of its token's connections, and a place among the requests for its group. It
+ * cannot wait for either, since it would keep its client's connection meanwhile. */
+static enum varve_status admit_part(struct exchange *exchange, struct forward_part *part)
+{
+    struct work *work = &exchange->work;
+    const struct forward *forward = exchange->forward;
+    char account[TOKEN_NAME_BYTES];
+    if (forward->sleeps)
+        snprintf(account, sizeof account, "%s", exchange->access.name);
+    else
+        snprintf(account, sizeof account, "group:%s", part->group);
+
+    if (!quota_take(work->quotas, forward->resource, account, &part->place, 1, NULL))
+        return exchange_set_busy(exchange, forward->resource);
+    if (!quota_take(work->quotas, RESOURCE_CONNECTIONS, exchange->access.name,
+                    &work->held[RESOURCE_CONNECTIONS], forward->count, NULL))
+        return exchange_set_busy(exchange, RESOURCE_CONNECTIONS);
+    return VARVE_OK;
+}
+
+/* On failure the problem is set. */
+static enum varve_status add_part(struct exchange *exchange, const struct shard *shard,
+                                  bool is_one_of_many)
+{
+    struct forward *forward = exchange->forward;
+    struct forward_part *part = &forward->parts[forward->count++];
+    snprintf(part->group, sizeof part->group, "%s", shard->group.name);
+    snprintf(part->url, sizeof part->url, "%s", choose_node(exchange, shard));
+    part->call = (struct peer_call){sleep_wake, exchange, .body_limit = LIMIT_UNCHARGED_BYTES};
+    enum varve_status status = admit_part(exchange, part);
+    if (status != VARVE_OK)
+        return status;
+
+    struct buf target = {0}, fields = {0};
+    status = write_target(exchange, is_one_of_many ? part->group : NULL, &target);
+    if (status == VARVE_OK)
+        status = write_fields(exchange, part->group, is_one_of_many, &fields);
+
+    struct peer_request request = {
+        .method = is_one_of_many && !forward->writes ? "GET" : exchange->method_text,
+        .url = part->url,
+        .target = buf_slice(&target),
+        .fields = buf_slice(&fields),
+        .writes = forward->writes,
+    };
+    if (exchange->route->takes_body)
+        request.body = exchange->body.size > 0 ? buf_slice(&exchange->body) : varve_slice_str("");
+    if (status == VARVE_OK)
+        peer_call_start(http_loop_of(exchange->loop)->peer_calls, &request, &part->call);
+
+    buf_deinit(&target);
+    buf_deinit(&fields);
+    return status == VARVE_OK ? VARVE_OK : problem_set_status(&exchange->problem, status);
+}
+
+static enum varve_status open_peer_calls(struct event_loop *loop)
+{
+    struct http_loop *http = http_loop_of(loop);
+    const struct service *service = loop->service;
+    if (http->peer_calls != NULL)
+        return VARVE_OK;
+
+    /* A write on a connection that the other node is just closing would have an unknown outcome. */
+    const struct peer_calls_options options = {
+        .ca_file = service->config->peer_ca_file,
+        .insecure = service->config->insecure,
+        .idle_max =
+            event_loop_connections_max(loop) / IDLE_CONNECTIONS_FRACTION / service->loop_count + 1,
+        .idle_ms = loop->settings->config.idle_timeout_ms / 2,
+    };
+    const enum varve_status status = peer_calls_new(&options, &http->peer_calls);
+    if (status == VARVE_OK)
+        loop->peer_fd = peer_calls_fd(http->peer_calls);
+    return status;
+}
+
+static struct forward *forward_new(struct exchange *exchange)
+{
+    struct forward *forward = calloc(1, sizeof *forward);
+    if (forward == NULL)
+        return NULL;
+    forward->writes = exchange->method != METHOD_GET && exchange->method != METHOD_HEAD;
+    forward->sleeps = exchange->sleeper.until_ms != 0 || exchange->route->meter == METER_CHANGES;
+    forward->resource = forward->sleeps ? RESOURCE_FOLLOWERS : RESOURCE_FORWARDS;
+    forward->until_ms = exchange->loop->now_ms + timeout_ms_of(exchange);
+    shards_count_forward(shards_of(exchange));
+    return forward;
+}
+
+/* Prepares an attempt with up to `count` parts. On failure the problem is set. */
+static enum varve_status begin_attempt(struct exchange *exchange, size_t count)
+{
+    struct work *work = &exchange->work;
+    enum varve_status status = open_peer_calls(exchange->loop);
+    if (exchange->forward == NULL)
+        exchange->forward = forward_new(exchange);
+    struct forward *forward = exchange->forward;
+    if (forward != NULL) {
+        forward->parts = calloc(max_u64(count, 1), sizeof *forward->parts);
+        forward->begun_ms = exchange->loop->now_ms;
+    }
+    if (forward == NULL || forward->parts == NULL)
+        status = status_raise(VARVE_NO_MEMORY);
+    if (status != VARVE_OK)
+        return problem_set_status(&exchange->problem, status);
+
+    /* It must hold nothing that the other nodes' requests to this one may wait for. Its body is
+     * charged as forwarded already, unless the slot has moved while that was received. */
+    const size_t size = exchange->body.size;
+    exchange_forget_attempt(exchange);
+    quota_set(work->quotas, RESOURCE_FORWARDED, exchange->access.name,
+              &work->held[RESOURCE_FORWARDED], size > LIMIT_UNCHARGED_BYTES ? size : 0);
+    work_release_from(work, RESOURCE_BODIES);
+    return forward->sleeps ? sleep_admit(exchange) : VARVE_OK;
+}
+
+static enum exchange_outcome await_parts(struct exchange *exchange, enum varve_status status)
+{
+    const struct forward *forward = exchange->forward;
+    if (status != VARVE_OK)
+        return forward_cancel(exchange);
+
+    /* One failure decides a read. Of a write, the client has to learn what each group has done. */
+    const bool is_decided = !forward->writes && forward_find_failure(forward) != NULL;
+    for (size_t i = 0; !is_decided && i < forward->count; i++) {
+        if (!is_ready(&forward->parts[i]))
+            return forward_wait(exchange, await_parts);
+    }
+    return forward->when_ready(exchange, VARVE_OK);
+}
+
+enum exchange_outcome forward_to_each(struct exchange *exchange, const struct shard_names *groups,
+                                      exchange_then_fn *then)
+{
+    enum varve_status status = begin_attempt(exchange, groups->count);
+    for (unsigned i = 0; status == VARVE_OK && i < groups->count; i++) {
+        struct shard shard;
+        status = shards_find(shards_of(exchange), varve_slice_str(groups->names[i]), &shard);
+        if (status == VARVE_OK)
+            status = add_part(exchange, &shard, true);
+        else /* the map has just changed */
+            (void)problem_set_status(&exchange->problem, VARVE_BUSY);
+    }
+
+    /* No part is sent before the loop runs the calls, so this refusal is true. */
+    if (status != VARVE_OK) {
+        forward_end(exchange);
+        return exchange_refuse(exchange);
+    }
+    exchange->forward->when_ready = then;
+    return await_parts(exchange, VARVE_OK);
+}
+
+static enum exchange_outcome respond(struct exchange *exchange, enum varve_status status)
+{
+    struct forward_part *part = &exchange->forward->parts[0];
+    return has_failed(part) ? forward_fail(exchange, part) : relay(exchange, part);
+}
+
+static enum varve_status find_owner(struct exchange *exchange, struct shard *ret_shard)
+{
+    const struct routing *routing = &exchange->work.routing;
+    char *hint = exchange->forward->hint;
+    if (routing->refusal == REFUSAL_OTHER_GROUP)
+        return shards_find(shards_of(exchange), routing->group, ret_shard);
+
+    const bool has_hint =
+        strcmp(hint, exchange->loop->service->config->cluster) != 0 &&
+        shards_find(shards_of(exchange), varve_slice_str(hint), ret_shard) == VARVE_OK;
+    hint[0] = '\0';
+    return has_hint ? VARVE_OK : shards_locate(shards_of(exchange), routing->slot, ret_shard);
+}
+
+enum exchange_outcome forward_to_owner(struct exchange *exchange)
+{
+    struct shard shard;
+    if (begin_attempt(exchange, 1) != VARVE_OK)
+        return exchange_refuse(exchange);
+    if (find_owner(exchange, &shard) != VARVE_OK) {
+        (void)problem_set(&exchange->problem, PROBLEM_GROUP_UNAVAILABLE,
+                          "this node knows no group that serves the slot; see /health");
+        return forward_try_again(exchange);
+    }
+    if (add_part(exchange, &shard, false) != VARVE_OK) {
+        forward_end(exchange);
+        return exchange_refuse(exchange);
+    }
+    exchange->forward->when_ready = respond;
+    return await_parts(exchange, VARVE_OK);
+}

@@ -1,0 +1,441 @@
+/*
+ * Each group that has slots gets the client's request, with its own name as `group`. That includes
+ * this node's group, so all parts are alike. Items pass through as text: only their keys are read.
+ */
+#include "service/routes/merge.h"
+
+#include <stdlib.h>
+
+#include "service/http/forward.h"
+#include "service/http/stream.h"
+#include "service/message/headers.h"
+#include "json/item_key.h"
+#include "json/json_cursor.h"
+#include "json/json_writer.h"
+
+/* The items of one group. */
+struct source {
+    struct peer_call *call;
+    struct json_cursor list; /* of a page: its items that have not been read */
+    struct varve_slice item; /* of a page: the text of the next one */
+    size_t taken;            /* of a stream: the bytes in the call's body that have been used */
+    struct buf key;          /* of the next item */
+    bool has_item, is_prefix;
+    bool has_ended, is_truncated;
+};
+
+struct merge {
+    exchange_then_fn *then;
+    struct source *copied; /* of a stream: the source whose line is being copied; NULL: none */
+    uint64_t damaged;
+    size_t count;
+    struct source sources[SLOT_GROUPS_MAX];
+};
+
+static void merge_free(void *state)
+{
+    struct merge *merge = state;
+    for (size_t i = 0; i < merge->count; i++)
+        buf_deinit(&merge->sources[i].key);
+    free(merge);
+}
+
+/* Coverage */
+
+/* Returns whether each slot is in the X-Varve-Slots of exactly one part. */
+static bool covers_all_slots(const struct forward *forward)
+{
+    struct slot_set all = {0}, own;
+    unsigned count = 0;
+    for (size_t i = 0; i < forward->count; i++) {
+        const char *text = peer_call_field(&forward->parts[i].call, "X-Varve-Slots");
+        if (text == NULL || !slot_set_parse(varve_slice_str(text), &own))
+            return false;
+        count += slot_set_count(&own);
+        slot_set_unite(&all, &own);
+    }
+    return count == SLOT_COUNT && slot_set_count(&all) == SLOT_COUNT;
+}
+
+static uint64_t number_of(struct varve_slice text)
+{
+    uint64_t number = 0;
+    return decimal_parse(text, &number) ? number : 0;
+}
+
+/* Revisions of different groups cannot be compared, but their sum grows with each commit. */
+static uint64_t sum_of_revisions(const struct forward *forward)
+{
+    uint64_t sum = 0;
+    for (size_t i = 0; i < forward->count; i++) {
+        const char *text = peer_call_field(&forward->parts[i].call, "X-Varve-Revision");
+        sum += text != NULL ? number_of(varve_slice_str(text)) : 0;
+    }
+    return sum;
+}
+
+/* Merging */
+
+/* Returns the source whose item comes next, or NULL if none has one. */
+static struct source *find_next(struct merge *merge, bool reverse)
+{
+    struct source *next = NULL;
+    for (struct source *source = merge->sources; source < merge->sources + merge->count; source++) {
+        if (!source->has_item)
+            continue;
+        if (next == NULL ||
+            (varve_slice_compare(buf_slice(&source->key), buf_slice(&next->key)) > 0) == reverse)
+            next = source;
+    }
+    return next;
+}
+
+static bool has_more(const struct merge *merge)
+{
+    for (size_t i = 0; i < merge->count; i++) {
+        if (merge->sources[i].has_item || merge->sources[i].is_truncated)
+            return true;
+    }
+    return false;
+}
+
+static bool says_truncated(struct varve_slice object)
+{
+    return slice_is(json_find_member(object, "truncated"), "true");
+}
+
+/* Pages and counts */
+
+static enum varve_status read_page_item(struct source *source)
+{
+    source->has_item = (json_take(&source->list, '[') || json_take(&source->list, ',')) &&
+                       json_is_next(&source->list, '{') &&
+                       json_take_value(&source->list, &source->item);
+    if (!source->has_item)
+        return json_take(&source->list, ']') ? VARVE_OK : status_raise(VARVE_CORRUPT);
+    const enum varve_status status = item_key_read(source->item, &source->key, &source->is_prefix);
+    return status == VARVE_OK || status == VARVE_NO_MEMORY ? status : status_raise(VARVE_CORRUPT);
+}
+
+static enum varve_status open_page(struct source *source)
+{
+    const struct varve_slice page = buf_slice(&source->call->body);
+    const struct varve_slice items = json_find_member(page, "items");
+    if (items.size == 0)
+        return status_raise(VARVE_CORRUPT);
+    source->list = json_cursor_of(items);
+    source->is_truncated = says_truncated(page);
+    return read_page_item(source);
+}
+
+/* Moves on in each source that is on the scan's last key: several groups may have the same folder.
+ * VARVE_END: a truncated page is used up, so nobody knows which key of that group comes next. */
+static enum varve_status pass_last_key(struct merge *merge, const struct scan *scan)
+{
+    bool is_used_up = false;
+    for (struct source *source = merge->sources; source < merge->sources + merge->count; source++) {
+        if (!source->has_item ||
+            varve_slice_compare(buf_slice(&source->key), buf_slice(&scan->last_key)) != 0)
+            continue;
+        const enum varve_status status = read_page_item(source);
+        if (status != VARVE_OK)
+            return status;
+        is_used_up |= !source->has_item && source->is_truncated;
+    }
+    return is_used_up ? VARVE_END : VARVE_OK;
+}
+
+static enum varve_status merge_pages(struct exchange *exchange)
+{
+    struct merge *merge = exchange->state;
+    struct scan *scan = exchange->scan;
+    enum varve_status status = json_page_begin(&scan->page, &exchange->response.body);
+    for (size_t i = 0; status == VARVE_OK && i < merge->count; i++)
+        status = open_page(&merge->sources[i]);
+
+    while (status == VARVE_OK && scan->page.count < scan->range.limit) {
+        const struct source *next = find_next(merge, scan->range.reverse);
+        status = next != NULL ? json_page_add_text(&scan->page, next->item) : VARVE_END;
+        if (status != VARVE_OK)
+            break;
+        scan->is_last_prefix = next->is_prefix;
+        status = buf_assign(&scan->last_key, buf_slice(&next->key));
+        if (status == VARVE_OK)
+            status = pass_last_key(merge, scan);
+    }
+    return status_failed(status) ? status : scan_end_page(scan, has_more(merge));
+}
+
+static enum varve_status add_counts(struct exchange *exchange)
+{
+    struct merge *merge = exchange->state;
+    struct scan *scan = exchange->scan;
+    for (size_t i = 0; i < merge->count; i++) {
+        const struct varve_slice object = buf_slice(&merge->sources[i].call->body);
+        uint64_t count = 0;
+        if (!decimal_parse(json_find_member(object, "count"), &count))
+            return status_raise(VARVE_CORRUPT);
+        scan->count += count;
+        scan->counted_bytes += number_of(json_find_member(object, "bytes"));
+        scan->revision += number_of(json_find_member(object, "revision"));
+    }
+    return VARVE_END;
+}
+
+static size_t length_of_parts(const struct forward *forward)
+{
+    size_t length = 0;
+    for (size_t i = 0; i < forward->count; i++)
+        length += forward->parts[i].call.length;
+    return length;
+}
+
+static enum exchange_outcome await_bodies(struct exchange *exchange, enum varve_status status)
+{
+    struct forward *forward = exchange->forward;
+    const struct merge *merge = exchange->state;
+    if (status != VARVE_OK)
+        return forward_cancel(exchange);
+    if (forward_find_failure(forward) != NULL)
+        return forward_fail(exchange, forward_find_failure(forward));
+    for (size_t i = 0; i < forward->count; i++) {
+        if (forward->parts[i].call.state == PEER_CALL_RUNS)
+            return forward_wait(exchange, await_bodies);
+    }
+
+    if (exchange->range_form == RANGE_COUNT)
+        return merge->then(exchange, add_counts(exchange));
+    exchange->scan->revision = sum_of_revisions(forward);
+    if (length_of_parts(forward) > LIMIT_INLINE_JSON_BYTES)
+        return exchange_work(exchange, THREAD_JOB_HIGH, merge_pages, merge->then);
+    return merge->then(exchange, merge_pages(exchange));
+}
+
+/* The parts pause until there is memory for all of their bodies, and for the merged page. `status`
+ * is that of a wait in line. */
+static enum exchange_outcome receive_bodies(struct exchange *exchange, enum varve_status status)
+{
+    struct forward *forward = exchange->forward;
+    for (size_t i = 0; status == VARVE_OK && i < forward->count; i++) {
+        if (forward->parts[i].call.length > UINT32_MAX) /* or unknown */
+            status = status_raise(VARVE_CORRUPT);
+    }
+    if (status != VARVE_OK)
+        return exchange_fail(exchange, status);
+    if (work_reserve_bytes(&exchange->work, RESOURCE_FORWARDED, 2 * length_of_parts(forward)) !=
+        VARVE_OK)
+        return exchange_wait_in_line(exchange, 0, receive_bodies);
+
+    for (size_t i = 0; i < forward->count; i++) {
+        struct peer_call *call = &forward->parts[i].call;
+        call->body_limit = call->length + 1;
+        peer_call_take(call, 0);
+    }
+    return await_bodies(exchange, VARVE_OK);
+}
+
+/* Streams. A line is copied as it arrives, so a value of any size needs no more memory. The next
+ * three functions return VARVE_PAUSED if they need more bytes of a source. */
+
+static struct varve_slice unread_text(const struct source *source)
+{
+    const struct buf *body = &source->call->body;
+    return body->size > 0 ? slice_skip(buf_slice(body), source->taken) : (struct varve_slice){0};
+}
+
+static enum varve_status ask_for_more(const struct source *source)
+{
+    const struct peer_call *call = source->call;
+    if (call->state != PEER_CALL_RUNS)
+        return status_raise(VARVE_UNREACHABLE);
+    return unread_text(source).size < call->body_limit ? VARVE_PAUSED : status_raise(VARVE_CORRUPT);
+}
+
+/* Reads the key of the source's next line, or its last line. */
+static enum varve_status read_line_head(struct merge *merge, struct source *source)
+{
+    const struct varve_slice text = unread_text(source);
+    if (source->has_item || source->has_ended)
+        return VARVE_OK;
+    const enum varve_status status = item_key_read(text, &source->key, &source->is_prefix);
+    source->has_item = status == VARVE_OK;
+    if (status != VARVE_END && status != VARVE_NOT_FOUND)
+        return status;
+    if (status == VARVE_END || memchr(text.data, '\n', text.size) == NULL)
+        return ask_for_more(source);
+
+    source->has_ended = true;
+    source->is_truncated = says_truncated(text);
+    merge->damaged += number_of(json_find_member(text, "damaged"));
+    return json_find_member(text, "count").size > 0 ? VARVE_OK : status_raise(VARVE_CORRUPT);
+}
+
+static enum varve_status copy_line(struct merge *merge, struct buf *out)
+{
+    struct source *source = merge->copied;
+    struct varve_slice text = unread_text(source);
+    if (text.size == 0)
+        return ask_for_more(source);
+
+    const uint8_t *feed = memchr(text.data, '\n', text.size);
+    if (feed != NULL) {
+        text.size = (size_t)(feed - text.data) + 1;
+        source->has_item = false;
+        merge->copied = NULL;
+    }
+    source->taken += text.size;
+    return buf_append_slice(out, text);
+}
+
+/* Chooses the next line. VARVE_END: it has written the last one instead. */
+static enum varve_status choose_line(struct merge *merge, struct scan *scan, struct buf *out)
+{
+    for (size_t i = 0; i < merge->count; i++) {
+        const enum varve_status status = read_line_head(merge, &merge->sources[i]);
+        if (status != VARVE_OK)
+            return status;
+    }
+
+    struct source *next = find_next(merge, scan->range.reverse);
+    if (next == NULL || scan->count == scan->range.limit)
+        return scan_end_stream(scan, has_more(merge), merge->damaged, out);
+    merge->copied = next;
+    scan->count++;
+    return buf_assign(&scan->last_key, buf_slice(&next->key));
+}
+
+/* If one group's stream breaks, this one is cut, and so lacks its last line. */
+static enum exchange_outcome produce(struct exchange *exchange, enum varve_status status)
+{
+    struct merge *merge = exchange->state;
+    struct buf *chunk = stream_chunk(exchange);
+    if (work_is_cancelled(&exchange->work))
+        status = VARVE_CANCELLED;
+    while (status == VARVE_OK && chunk->size < LIMIT_FEED_CHUNK_BYTES)
+        status = merge->copied != NULL ? copy_line(merge, chunk)
+                                       : choose_line(merge, exchange->scan, chunk);
+    if (status != VARVE_OK && status != VARVE_END && status != VARVE_PAUSED)
+        return EXCHANGE_DROPS;
+
+    for (size_t i = 0; i < merge->count; i++) {
+        peer_call_take(merge->sources[i].call, merge->sources[i].taken);
+        merge->sources[i].taken = 0;
+    }
+    exchange->stream.ended = status == VARVE_END;
+    return chunk->size > 0 ? EXCHANGE_DONE : forward_wait(exchange, produce);
+}
+
+/* Ranges */
+
+static enum exchange_outcome begin_merging(struct exchange *exchange, enum varve_status status)
+{
+    struct forward *forward = exchange->forward;
+    struct merge *merge = exchange->state;
+    if (forward_find_failure(forward) != NULL)
+        return forward_fail(exchange, forward_find_failure(forward));
+    if (!covers_all_slots(forward)) {
+        (void)problem_set(&exchange->problem, PROBLEM_GROUP_UNAVAILABLE,
+                          "some slots have two owners or none; see varve cluster status");
+        return forward_try_again(exchange);
+    }
+
+    if (exchange_new_scan(exchange) != VARVE_OK ||
+        range_query_parse(&exchange->scan->range, &exchange->target.query, exchange->range_form,
+                          &exchange->problem) != VARVE_OK)
+        return exchange_refuse(exchange);
+    for (merge->count = 0; merge->count < forward->count; merge->count++)
+        merge->sources[merge->count].call = &forward->parts[merge->count].call;
+    if (exchange->range_form != RANGE_STREAM)
+        return receive_bodies(exchange, VARVE_OK);
+
+    exchange->response.has_revision = true;
+    exchange->response.revision = exchange->scan->revision = sum_of_revisions(forward);
+    return stream_follow(exchange, representation_types[REPRESENTATION_NDJSON], produce);
+}
+
+enum exchange_outcome merge_range(struct exchange *exchange, exchange_then_fn *then)
+{
+    struct shard_names owners;
+    enum varve_status status = shards_list_owners(exchange->loop->service->shards, &owners);
+    if (status == VARVE_OK && exchange->state == NULL) {
+        exchange->state = calloc(1, sizeof(struct merge));
+        exchange->free_state = merge_free;
+        status = exchange->state != NULL ? VARVE_OK : status_raise(VARVE_NO_MEMORY);
+    }
+    if (status != VARVE_OK)
+        return exchange_fail(exchange, status);
+
+    ((struct merge *)exchange->state)->then = then;
+    return forward_to_each(exchange, &owners, begin_merging);
+}
+
+/* Range deletions */
+
+static bool has_committed(const struct forward_part *part)
+{
+    return part->call.http_status == HTTP_NO_CONTENT;
+}
+
+static enum exchange_outcome refuse_partial_deletion(struct exchange *exchange)
+{
+    const struct forward *forward = exchange->forward;
+    const struct forward_part *failed = forward_find_failure(forward);
+    struct json_writer members;
+    if (failed != NULL)
+        (void)problem_set(&exchange->problem, PROBLEM_OUTCOME_UNKNOWN,
+                          "the range may be deleted only in part, because group %s has failed",
+                          failed->group);
+    else
+        (void)problem_set(&exchange->problem, PROBLEM_OUTCOME_UNKNOWN,
+                          "the range may be deleted only in part, because slots have moved");
+
+    json_writer_init(&members, &exchange->problem.members);
+    json_write_name(&members, "committed");
+    json_write_array_begin(&members);
+    for (size_t i = 0; i < forward->count; i++) {
+        if (has_committed(&forward->parts[i]))
+            json_write_text(&members, forward->parts[i].group);
+    }
+    json_write_array_end(&members);
+    return json_writer_status(&members) == VARVE_OK
+               ? exchange_refuse(exchange)
+               : exchange_fail(exchange, VARVE_OUTCOME_UNKNOWN);
+}
+
+static enum exchange_outcome finish_deletion(struct exchange *exchange, enum varve_status status)
+{
+    struct forward *forward = exchange->forward;
+    struct forward_part *failed = forward_find_failure(forward);
+    if (failed == NULL && covers_all_slots(forward)) {
+        exchange->response.has_revision = true;
+        exchange->response.revision = sum_of_revisions(forward);
+        return exchange_respond(exchange, HTTP_NO_CONTENT, NULL);
+    }
+
+    /* A second deletion in the same group could hit keys that were written in between. */
+    bool may_have_written = failed == NULL;
+    for (size_t i = 0; i < forward->count; i++)
+        may_have_written |=
+            has_committed(&forward->parts[i]) || forward_is_in_doubt(forward, &forward->parts[i]);
+    return may_have_written ? refuse_partial_deletion(exchange) : forward_fail(exchange, failed);
+}
+
+static enum exchange_outcome put_off_deletion(struct exchange *exchange, enum varve_status status)
+{
+    (void)problem_set(&exchange->problem, PROBLEM_GROUP_UNAVAILABLE,
+                      "a group is down or takes part in a move, so nothing was deleted");
+    return forward_try_again(exchange);
+}
+
+enum exchange_outcome merge_deletion(struct exchange *exchange)
+{
+    struct shard_names owners;
+    const enum varve_status status = shards_list_owners(exchange->loop->service->shards, &owners);
+    if (status != VARVE_OK)
+        return exchange_fail(exchange, status);
+
+    /* If a group is known to refuse, none begins. */
+    if (owners.has_move || owners.has_group_down)
+        return forward_to_each(exchange, &(struct shard_names){0}, put_off_deletion);
+    return forward_to_each(exchange, &owners, finish_deletion);
+}
