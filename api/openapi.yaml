@@ -106,6 +106,9 @@ info:
     The scope `backup` is for `varve backup to`. It allows `/changes` and `/offsite`, and to make, read
     and remove backups whose names begin with `offsite-`. So it can read all data.
 
+    The scope `peer` is for the nodes of a cluster. It allows `/cluster`, checkpoints, changes of the
+    map of slots, and the reads of a move.
+
     A token may be limited to a prefix. Each key of a request, and each range as a whole, must then
     lie inside it, also with a cursor. Anything else is a 403 (`insufficient_scope`), and so are
     `/stats`, `/metrics` and `/admin`. A batch is refused as a whole.
@@ -160,7 +163,6 @@ paths:
         - $ref: '#/components/parameters/ifMatchOfGet'
         - $ref: '#/components/parameters/ifNoneMatchOfGet'
         - $ref: '#/components/parameters/group'
-        - $ref: '#/components/parameters/move'
         - $ref: '#/components/parameters/requestId'
       responses: &getResponses
         '200':
@@ -200,7 +202,6 @@ paths:
         '403': {$ref: '#/components/responses/Forbidden'}
         '404': {$ref: '#/components/responses/NotFound'}
         '406': {$ref: '#/components/responses/NotAcceptable'}
-        '409': {$ref: '#/components/responses/WrongMove'}
         '412': {$ref: '#/components/responses/PreconditionFailed'}
         '413': {$ref: '#/components/responses/BodyTooLarge'}
         '414': {$ref: '#/components/responses/TargetTooLong'}
@@ -230,7 +231,6 @@ paths:
         '403': {$ref: '#/components/responses/Forbidden'}
         '404': {$ref: '#/components/responses/NotFound'}
         '406': {$ref: '#/components/responses/NotAcceptable'}
-        '409': {$ref: '#/components/responses/WrongMove'}
         '412': {$ref: '#/components/responses/PreconditionFailed'}
         '413': {$ref: '#/components/responses/BodyTooLarge'}
         '414': {$ref: '#/components/responses/TargetTooLong'}
@@ -260,7 +260,6 @@ paths:
         - $ref: '#/components/parameters/ifMatch'
         - $ref: '#/components/parameters/ifNoneMatch'
         - $ref: '#/components/parameters/group'
-        - $ref: '#/components/parameters/move'
         - $ref: '#/components/parameters/requestId'
       requestBody: &putBody
         required: true
@@ -296,7 +295,6 @@ paths:
         '400': {$ref: '#/components/responses/BadRequest'}
         '401': {$ref: '#/components/responses/Unauthorized'}
         '403': {$ref: '#/components/responses/Forbidden'}
-        '409': {$ref: '#/components/responses/WrongMove'}
         '411': {$ref: '#/components/responses/LengthRequired'}
         '412': {$ref: '#/components/responses/PreconditionFailed'}
         '413': {$ref: '#/components/responses/ValueTooLarge'}
@@ -317,7 +315,6 @@ paths:
         - $ref: '#/components/parameters/ifMatch'
         - $ref: '#/components/parameters/ifNoneMatch'
         - $ref: '#/components/parameters/group'
-        - $ref: '#/components/parameters/move'
         - $ref: '#/components/parameters/requestId'
       responses: &deleteResponses
         '204':
@@ -329,7 +326,6 @@ paths:
         '400': {$ref: '#/components/responses/BadRequest'}
         '401': {$ref: '#/components/responses/Unauthorized'}
         '403': {$ref: '#/components/responses/Forbidden'}
-        '409': {$ref: '#/components/responses/WrongMove'}
         '412': {$ref: '#/components/responses/PreconditionFailed'}
         '413': {$ref: '#/components/responses/BodyTooLarge'}
         '414': {$ref: '#/components/responses/TargetTooLong'}
@@ -415,7 +411,6 @@ paths:
         - $ref: '#/components/parameters/ifMatch'
         - $ref: '#/components/parameters/ifNoneMatch'
         - $ref: '#/components/parameters/group'
-        - $ref: '#/components/parameters/move'
         - $ref: '#/components/parameters/requestId'
       responses: *deleteResponses
   /raw/{key}:
@@ -443,7 +438,6 @@ paths:
         - $ref: '#/components/parameters/ifMatchOfGet'
         - $ref: '#/components/parameters/ifNoneMatchOfGet'
         - $ref: '#/components/parameters/group'
-        - $ref: '#/components/parameters/move'
         - $ref: '#/components/parameters/requestId'
       responses:
         '200':
@@ -474,7 +468,6 @@ paths:
         '401': {$ref: '#/components/responses/Unauthorized'}
         '403': {$ref: '#/components/responses/Forbidden'}
         '404': {$ref: '#/components/responses/NotFound'}
-        '409': {$ref: '#/components/responses/WrongMove'}
         '412': {$ref: '#/components/responses/PreconditionFailed'}
         '413': {$ref: '#/components/responses/BodyTooLarge'}
         '414': {$ref: '#/components/responses/TargetTooLong'}
@@ -498,7 +491,6 @@ paths:
         '401': {$ref: '#/components/responses/Unauthorized'}
         '403': {$ref: '#/components/responses/Forbidden'}
         '404': {$ref: '#/components/responses/NotFound'}
-        '409': {$ref: '#/components/responses/WrongMove'}
         '412': {$ref: '#/components/responses/PreconditionFailed'}
         '413': {$ref: '#/components/responses/BodyTooLarge'}
         '414': {$ref: '#/components/responses/TargetTooLong'}
@@ -532,7 +524,6 @@ paths:
         - $ref: '#/components/parameters/ifMatch'
         - $ref: '#/components/parameters/ifNoneMatch'
         - $ref: '#/components/parameters/group'
-        - $ref: '#/components/parameters/move'
         - $ref: '#/components/parameters/requestId'
       requestBody: &rawBody
         required: true
@@ -576,7 +567,6 @@ paths:
         - $ref: '#/components/parameters/ifMatch'
         - $ref: '#/components/parameters/ifNoneMatch'
         - $ref: '#/components/parameters/group'
-        - $ref: '#/components/parameters/move'
         - $ref: '#/components/parameters/requestId'
       responses:
         '200':
@@ -587,7 +577,6 @@ paths:
         '400': {$ref: '#/components/responses/BadRequest'}
         '401': {$ref: '#/components/responses/Unauthorized'}
         '403': {$ref: '#/components/responses/Forbidden'}
-        '409': {$ref: '#/components/responses/WrongMove'}
         '412': {$ref: '#/components/responses/PreconditionFailed'}
         '413': {$ref: '#/components/responses/BodyTooLarge'}
         '414': {$ref: '#/components/responses/TargetTooLong'}
@@ -838,7 +827,6 @@ paths:
         - $ref: '#/components/parameters/sync'
         - $ref: '#/components/parameters/consistency'
         - $ref: '#/components/parameters/group'
-        - $ref: '#/components/parameters/move'
         - $ref: '#/components/parameters/requestId'
       requestBody:
         required: true
@@ -1738,7 +1726,7 @@ paths:
         This moves no key: a group stops serving the slots that it loses, and serves what it happens
         to hold of those that it gains. `varve cluster shard`, `add` and `move` do it safely. The
         request needs `If-Match` with the map's ETag, or for the first map `If-None-Match: *`. The
-        token needs the scope `write` as well as `admin`.
+        token needs the scope `write` as well as `admin`, or the scope `peer`.
       parameters:
         - $ref: '#/components/parameters/ifMatch'
         - $ref: '#/components/parameters/ifNoneMatch'
@@ -1905,9 +1893,9 @@ components:
       name: move
       in: query
       description: |
-        For `varve cluster move`: the id of the move in the group's map. The token needs the scopes
-        `admin` and `write`, in addition to what the request needs without this parameter. The
-        request covers only the moving slots, whether or not they are the group's. A page of a range
+        For the nodes that run a move: its id in the group's map. The token needs the scope `peer`.
+        The request covers only the moving slots, whether or not they are the group's. The
+        `next_cursor` of such a range is a key for `after64`. A page
         may be short or empty, and still have a cursor.
       x-sharded: true
       schema: {type: string, pattern: '^[a-z0-9-]{1,64}$'}
@@ -2460,6 +2448,21 @@ components:
           type: object
           required: [id, slots, from, to, phase]
           properties:
+            progress:
+              description: Written by the node of this group that does the work.
+              type: object
+              required: [driver, keys, bytes]
+              properties:
+                driver: {type: string, description: The name of that node.}
+                keys: {type: integer, minimum: 0, description: Copied so far.}
+                bytes: {type: integer, minimum: 0, description: Copied so far.}
+                problem: {type: string, description: Why the move does not get on.}
+                resume:
+                  description: Where the next node continues. Only for a token with the scope `peer`.
+                  type: object
+                  properties:
+                    position: {type: string}
+                    after64: {type: string}
             id: {type: string, pattern: '^[a-z0-9-]{1,64}$'}
             slots: {type: array, minItems: 2, maxItems: 2, items: {type: integer}}
             from: {type: string}
@@ -2572,7 +2575,7 @@ components:
       required: [name, scopes, prefix64]
       properties:
         name: {type: string, description: As in the token file and the log.}
-        scopes: {type: array, items: {enum: [read, write, admin, backup]}}
+        scopes: {type: array, items: {enum: [read, write, admin, backup, peer]}}
         prefix64:
           $ref: '#/components/schemas/Base64UrlOrEmpty'
           description: The token opens only keys that begin with it; empty for all keys.
@@ -3017,7 +3020,7 @@ components:
                 instance: urn:varve:request:5f0c3a90b7d1e2460001000000000007
                 code: not_acceptable
     WrongMove:
-      description: The group's map has no move with this id, or a key is not part of it.
+      description: The group's map has no move with this id.
       x-sharded: true
       headers:
         X-Request-Id: {$ref: '#/components/headers/RequestId'}
@@ -3025,7 +3028,7 @@ components:
         application/problem+json:
           schema: {$ref: '#/components/schemas/Problem'}
           examples:
-            wrong_move: &wrongMove
+            wrong_move:
               value:
                 type: /errors/wrong-move
                 title: The request is not part of this group's move
@@ -3087,7 +3090,6 @@ components:
                 detail: the key is not locked with this ID; nothing was written
                 instance: urn:varve:request:5f0c3a90b7d1e2460001000000000007
                 code: lock_not_held
-            wrong_move: *wrongMove
     OutsideValue:
       description: The range begins at or behind the end of the value.
       headers:
@@ -3121,7 +3123,6 @@ components:
                 detail: '/ops/0: the sum would overflow; nothing was applied'
                 instance: urn:varve:request:5f0c3a90b7d1e2460001000000000007
                 code: not_a_number
-            wrong_move: *wrongMove
     NoBackup:
       description: There is no such backup, or no such file in it.
       headers:

@@ -184,12 +184,13 @@ pattern. *ls*, *count*, *watch* and *export* also take it as *--prefix* _PREFIX_
 
 *cluster move* _FIRST_-_LAST_ *--to* _GROUP_ [*--abort*]
 	Move slots that have one owner, while they are used. Writes to them wait only for the last steps.
-	After a failure or a kill, run it again. *--abort* undoes it instead, unless the slots have been
-	given away. A move reads all keys of its source twice, so move many slots at once.
+	The nodes do the work, and go on if the command ends; run it again to wait for them. *--abort*
+	undoes the move, unless the slots have been given away. A move reads all keys of its source twice,
+	so move many slots at once.
 
 *cluster rebalance* [*--empty* _GROUP_,...] [*--dry-run*]
-	Move slots until all groups have even shares, and those of *--empty* have none. It first finishes
-	or aborts every move that it finds, so it can be run again after a failure.
+	Move slots until all groups have even shares, and those of *--empty* have none. It first waits
+	for every move that it finds, so it can be run again after a failure.
 
 *flush*, *compact* [*--start* _KEY_] [*--end* _KEY_]
 	Do so, and end when it is done.

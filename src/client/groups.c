@@ -14,6 +14,7 @@
 
 #define HOPS_WITHOUT_PAUSE 4u
 #define PAUSE_US 50000u
+#define HEADER_BYTES 48u
 
 void groups_free(struct groups *groups)
 {
@@ -174,14 +175,42 @@ enum varve_status group_read(struct varve_client *client, struct group *group)
     return status;
 }
 
+enum varve_status group_write(struct varve_client *client, struct group *group)
+{
+    char condition[HEADER_BYTES] = "If-None-Match: *";
+    struct request request = {.method = "PUT",
+                              .writes = true,
+                              .has_body = true,
+                              .headers = {"Content-Type: application/json", condition}};
+    if (group->map_revision != 0)
+        snprintf(condition, sizeof condition, "If-Match: \"%" PRIu64 "\"", group->map_revision);
+    buf_clear(&client->body);
+    if (slot_map_write(group->map, &client->body) != VARVE_OK)
+        return request_no_memory(client);
+    client->nodes = &group->nodes;
+    enum varve_status status = target_begin(client, "/admin/cluster/slots");
+    if (status == VARVE_OK)
+        status = request_perform(client, &request);
+    client->nodes = &client->named;
+    if (status == VARVE_CONFLICT)
+        return request_fail(client, status, "the map of group %s has changed meanwhile",
+                            group->listed.name);
+    if (status != VARVE_OK)
+        return status;
+    const char *tag = request_header(client, "ETag");
+    group->map_revision = tag != NULL && tag[0] == '"' ? strtoull(tag + 1, NULL, 10) : 0;
+    return group->map_revision != 0
+               ? VARVE_OK
+               : request_fail(client, VARVE_CORRUPT, "unexpected response; is this server varved?");
+}
+
 /* Returns the first slot that its owner has not claimed in this survey, or SLOT_COUNT. */
 static unsigned find_unclaimed(const struct groups *groups)
 {
     for (unsigned slot = 0; slot < SLOT_COUNT; slot++) {
         if (groups->owners[slot] == GROUP_UNKNOWN)
             return slot;
-        const struct group *owner = &groups->at[groups->owners[slot]];
-        if (!owner->is_read || owner->map->owners[slot] != owner->self)
+        if (!group_claims_slot(&groups->at[groups->owners[slot]], slot))
             return slot;
     }
     return SLOT_COUNT;

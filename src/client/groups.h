@@ -23,6 +23,11 @@ struct group {
     uint64_t map_revision;
 };
 
+static inline bool group_claims_slot(const struct group *group, unsigned slot)
+{
+    return group->is_read && group->map->owners[slot] == group->self;
+}
+
 struct groups {
     unsigned count;
     struct group at[SLOT_GROUPS_MAX];
@@ -42,6 +47,9 @@ MUST_CHECK enum varve_status groups_read(struct varve_client *client, struct nod
                                          struct group **ret_group);
 /* Like groups_read for a known group. VARVE_CORRUPT: another group responds at its address. */
 MUST_CHECK enum varve_status group_read(struct varve_client *client, struct group *group);
+/* Replaces the group's map by group->map, if it still has group->map_revision, or with 0 if there
+ * is none. Updates that revision. VARVE_CONFLICT: it has changed. */
+MUST_CHECK enum varve_status group_write(struct varve_client *client, struct group *group);
 /* Reads the groups' maps until each slot has been claimed by its owner; with `asks_all`, those of
  * the other groups too, as far as they respond. VARVE_BUSY: a slot is on its way to a new owner. */
 MUST_CHECK enum varve_status groups_survey(struct varve_client *client, bool asks_all);

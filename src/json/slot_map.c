@@ -2,6 +2,7 @@
 #include "json/slot_map.h"
 
 #include <jansson.h>
+#include <stdio.h>
 #include <stdlib.h>
 #include <string.h>
 
@@ -12,7 +13,8 @@
 /* Revisions stay below 2^53, and the target of a move needs room for its own. */
 #define ABOVE_END ((json_int_t)1 << 52)
 #define NAME_CHARACTERS "abcdefghijklmnopqrstuvwxyz0123456789-"
-#define HOST_CHARACTERS NAME_CHARACTERS "ABCDEFGHIJKLMNOPQRSTUVWXYZ._:[]%"
+#define BASE64_CHARACTERS NAME_CHARACTERS "ABCDEFGHIJKLMNOPQRSTUVWXYZ_"
+#define HOST_CHARACTERS BASE64_CHARACTERS ".:[]%"
 
 #define REFUSE(...) error_set(ret_error, VARVE_INVALID, NULL, STATUS_NO_OFFSET, __VA_ARGS__)
 
@@ -47,6 +49,12 @@ void slot_map_slots_of(const struct slot_map *map, unsigned group, struct slot_s
         if (map->owners[slot] == group)
             slot_set_add(ret_set, slot, slot);
     }
+}
+
+void slot_map_give(struct slot_map *map)
+{
+    const struct slot_move *move = &map->move;
+    memset(map->owners + move->first, (int)move->to, move->last - move->first + 1);
 }
 
 /* Copies a text that is not empty, fits into `size` bytes, and has only these characters. */
@@ -137,18 +145,48 @@ static enum varve_status read_slots(json_t *ranges, struct slot_map *map,
     return gap != NULL ? REFUSE("slot %u has no owner", (unsigned)(gap - map->owners)) : VARVE_OK;
 }
 
+static bool read_resume(json_t *object, struct slot_resume *ret_resume)
+{
+    const char *position, *after64 = NULL;
+    return json_unpack(object, "{s:s, s?s !}", "position", &position, "after64", &after64) == 0 &&
+           copy_text(ret_resume->position, sizeof ret_resume->position, position,
+                     "0123456789abcdef.") &&
+           (after64 == NULL ||
+            copy_text(ret_resume->after64, SLOT_KEY64_BYTES, after64, BASE64_CHARACTERS));
+}
+
+static bool read_progress(json_t *object, struct slot_move *move)
+{
+    const char *driver, *problem = "";
+    json_int_t keys, bytes;
+    json_t *resume = NULL;
+    if (json_unpack(object, "{s:s, s:I, s:I, s?s, s?o !}", "driver", &driver, "keys", &keys,
+                    "bytes", &bytes, "problem", &problem, "resume", &resume) != 0 ||
+        keys < 0 || bytes < 0)
+        return false;
+
+    move->keys = (uint64_t)keys;
+    move->bytes = (uint64_t)bytes;
+    snprintf(move->problem, sizeof move->problem, "%s", problem);
+    return copy_text(move->driver, sizeof move->driver, driver, HOST_CHARACTERS) &&
+           (resume == NULL || read_resume(resume, &move->resume));
+}
+
 static enum varve_status read_move(json_t *object, struct slot_map *map,
                                    struct varve_error *ret_error)
 {
     struct slot_move *move = &map->move;
     const char *id, *from_name, *to_name, *phase;
     json_int_t first, last, above = 0;
-    if (json_unpack(object, "{s:s, s:[I, I !], s:s, s:s, s:s, s?I !}", "id", &id, "slots", &first,
-                    &last, "from", &from_name, "to", &to_name, "phase", &phase, "above",
-                    &above) != 0 ||
+    json_t *progress = NULL;
+    if (json_unpack(object, "{s:s, s:[I, I !], s:s, s:s, s:s, s?I, s?o !}", "id", &id, "slots",
+                    &first, &last, "from", &from_name, "to", &to_name, "phase", &phase, "above",
+                    &above, "progress", &progress) != 0 ||
         !is_range(first, last))
         return REFUSE("\"move\" must have \"id\", \"slots\" as [first, last], \"from\", \"to\" and "
-                      "\"phase\", and may have \"above\"");
+                      "\"phase\", and may have \"above\" and \"progress\"");
+    if (progress != NULL && !read_progress(progress, move))
+        return REFUSE("a move's \"progress\" is not as the nodes write it");
     if (!copy_text(move->id, sizeof move->id, id, NAME_CHARACTERS))
         return REFUSE("a move's id must be 1 to %u of a-z0-9-", SLOT_ID_BYTES - 1);
     int from = slot_map_find(map, varve_slice_str(from_name));
@@ -223,7 +261,29 @@ static void write_group(struct json_writer *w, const struct slot_group *group)
     json_write_array_end(w);
 }
 
-static void write_move(struct json_writer *w, const struct slot_map *map)
+static void write_progress(struct json_writer *w, const struct slot_move *move, bool is_public)
+{
+    json_write_name(w, "progress");
+    json_write_object_begin(w);
+    json_member_text(w, "driver", move->driver);
+    json_member_uint(w, "keys", move->keys);
+    json_member_uint(w, "bytes", move->bytes);
+    if (move->problem[0] != '\0')
+        json_member_bytes_lossy(w, "problem", varve_slice_str(move->problem));
+
+    /* A map that comes back without `resume` costs a new copy. Half of it would lose keys. */
+    if (!is_public && move->resume.position[0] != '\0') {
+        json_write_name(w, "resume");
+        json_write_object_begin(w);
+        json_member_text(w, "position", move->resume.position);
+        if (move->resume.after64[0] != '\0')
+            json_member_text(w, "after64", move->resume.after64);
+        json_write_object_end(w);
+    }
+    json_write_object_end(w);
+}
+
+static void write_move(struct json_writer *w, const struct slot_map *map, bool is_public)
 {
     const struct slot_move *move = &map->move;
     json_write_name(w, "move");
@@ -239,10 +299,12 @@ static void write_move(struct json_writer *w, const struct slot_map *map)
     json_member_text(w, "phase", phase_names[move->phase]);
     if (move->above != 0)
         json_member_uint(w, "above", move->above);
+    if (move->driver[0] != '\0')
+        write_progress(w, move, is_public);
     json_write_object_end(w);
 }
 
-enum varve_status slot_map_write(const struct slot_map *map, struct buf *out)
+static enum varve_status write_map(const struct slot_map *map, bool is_public, struct buf *out)
 {
     struct json_writer w;
     json_writer_init(&w, out);
@@ -264,7 +326,17 @@ enum varve_status slot_map_write(const struct slot_map *map, struct buf *out)
     }
     json_write_array_end(&w);
     if (map->move.phase != SLOT_NO_MOVE)
-        write_move(&w, map);
+        write_move(&w, map, is_public);
     json_write_object_end(&w);
     return json_writer_status(&w);
+}
+
+enum varve_status slot_map_write(const struct slot_map *map, struct buf *out)
+{
+    return write_map(map, false, out);
+}
+
+enum varve_status slot_map_write_public(const struct slot_map *map, struct buf *out)
+{
+    return write_map(map, true, out);
 }

@@ -20,6 +20,7 @@
 #define SLOT_NAME_BYTES 33u
 #define SLOT_ID_BYTES 65u
 #define SLOT_ADDRESS_BYTES 160u
+#define SLOT_KEY64_BYTES 5465u /* the longest key, in base64url */
 
 struct slot_node {
     char url[SLOT_ADDRESS_BYTES];  /* http://… or https://… */
@@ -35,12 +36,24 @@ struct slot_group {
 /* The target of a move is in phase SLOT_IMPORTING; the source goes through the others. */
 enum slot_phase { SLOT_NO_MOVE, SLOT_COPYING, SLOT_IMPORTING, SLOT_FROZEN, SLOT_GIVEN };
 
+/* Where the next driver of a move continues. */
+struct slot_resume {
+    char position[48];              /* in the source's changes; empty: it begins from nothing */
+    char after64[SLOT_KEY64_BYTES]; /* the pages are copied up to this key; empty: all of them */
+};
+
 struct slot_move {
     enum slot_phase phase;
     char id[SLOT_ID_BYTES]; /* of a-z0-9- */
     unsigned first, last;   /* the slots, both included */
     unsigned from, to;      /* indexes into `groups` */
     uint64_t above;         /* the target's revision is raised to at least this; 0: not set */
+
+    /* The nodes write these. The texts may be empty. */
+    char driver[SLOT_NAME_BYTES]; /* the node of this group that does the work */
+    uint64_t keys, bytes;         /* copied so far */
+    char problem[256];            /* why it does not get on */
+    struct slot_resume resume;
 };
 
 struct slot_map {
@@ -57,6 +70,11 @@ MUST_CHECK enum varve_status slot_map_parse(struct varve_slice json, struct slot
                                             struct varve_error *ret_error);
 /* Appends the map as JSON. */
 MUST_CHECK enum varve_status slot_map_write(const struct slot_map *map, struct buf *out);
+/* The same without the move's `resume`, which has a key. */
+MUST_CHECK enum varve_status slot_map_write_public(const struct slot_map *map, struct buf *out);
+
+/* Makes the move's target the owner of its slots. */
+void slot_map_give(struct slot_map *map);
 
 /* Returns the index of the group with this name, or -1. */
 int slot_map_find(const struct slot_map *map, struct varve_slice name);

@@ -460,7 +460,9 @@ class OfCluster(RequestCase):
             if 421 not in operation.responses:
                 continue
             plain = self.generator.plain(operation)
-            for status, parameter in (421, ("group", "other")), (409, ("move", "none")):
+            cases = [(421, ("group", "other"))]
+            cases += [(409, ("move", "none"))] * (operation.path in ("/kv/range", "/changes"))
+            for status, parameter in cases:
                 request = plain._replace(query=plain.query + [parameter],
                                          headers=[*plain.headers, ("X-Varve-Forward", "no")])
                 answer = self.send(operation, request, node)

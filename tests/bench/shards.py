@@ -54,7 +54,7 @@ def shard(groups):
     varve(urls_of(groups[0]), "cluster", "shard", *map(urls_of, groups))
 
 
-def load(groups, number):
+def load(groups, number, entrance):
     """Returns how many PUTs the group has taken."""
     keys = ['"k%d"' % i for i in range(10000 * len(groups))
             if slot_of("k%d" % i) * len(groups) // SLOTS == number]
@@ -62,7 +62,7 @@ def load(groups, number):
     with open(path, "w", encoding="ascii") as file:
         file.write(SCRIPT % ",".join(keys))
     text = subprocess.run(["wrk", "-t1", "-c32", "-d%d" % SECONDS, "-s", path,
-                           groups[number].nodes[0].url],
+                           entrance.nodes[0].url],
                           capture_output=True, text=True, check=True).stdout
     if "Non-2xx" in text:
         raise AssertionError(text)
@@ -74,20 +74,29 @@ def measure_writes(row, groups):
     programs = {"varved": [machine.node for machine in machines],
                 "etcd": [machine.member for machine in machines]}
     before = {name: processor_seconds(some) for name, some in programs.items()}
-    count = sum(load(groups, number) for number in range(len(groups)))
+    count = sum(load(groups, number, group) for number, group in enumerate(groups))
     note("writes", row, "PUTs per second of a group", count / SECONDS / len(groups))
     for name, some in programs.items():
         note("writes", row, "us of %s for each, on a machine" % name,
              (processor_seconds(some) - before[name]) * 1e6 / count / NODES)
 
 
+def measure_forwarding(groups):
+    """What the node spends that passes the requests on."""
+    before = processor_seconds(groups[0].nodes[:1])
+    count = load(groups, 1, groups[0])
+    note("writes", "forwarded", "PUTs per second of a group", count / SECONDS)
+    note("writes", "forwarded", "us of varved for each, on a machine",
+         (processor_seconds(groups[0].nodes[:1]) - before) * 1e6 / count)
+
+
 def longest_wait(groups, command):
-    """Writes one key, at whichever group has it, until the command has ended."""
-    longest, at = 0, 0
+    """Writes one key until the command has ended."""
+    longest = 0
     while not command.done():
         begin = time.monotonic()
-        while (status := groups[at].nodes[0].request("PUT", "/kv/busy", b"v", [RAW]).status) != 200:
-            at ^= status == 421
+        while groups[0].nodes[0].request("PUT", "/kv/busy", b"v", [RAW]).status != 200:
+            pass
         longest = max(longest, time.monotonic() - begin)
         time.sleep(0.005)
     return longest
@@ -107,7 +116,6 @@ def measure_moves(groups, value_bytes):
             note("moves", row, "longest wait of a write, ms", longest_wait(groups, command) * 1000)
         move = json.loads(command.result())
         note("moves", row, "MB per second, from start to end", MEGABYTES * 1000 / move["ms"])
-        note("moves", row, "frozen, ms", move["frozen_ms"])
 
 
 def main():
@@ -118,6 +126,7 @@ def main():
         for _ in range(ROUNDS):
             for row, groups in (("no map", [plain]), ("1 group", [one]), ("3 groups", three)):
                 measure_writes(row, groups)
+            measure_forwarding(three)
     for value_bytes in (1000, 100000):
         with contextlib.closing(Site(isolates=False)) as site:
             measure_moves(start(site, "ab"), value_bytes)

@@ -148,9 +148,7 @@ static enum varve_status check_slot(struct routing *routing, unsigned slot, bool
     const enum varve_status status = note_slot(routing, slot);
     if (status != VARVE_OK)
         return status;
-    if (routing->move.data != NULL && !is_moving)
-        return refuse(routing, REFUSAL_OUTSIDE_MOVE);
-    if (routing->move.data == NULL && !slot_set_has(&placement->own, slot))
+    if (!slot_set_has(&placement->own, slot))
         return refuse(routing, REFUSAL_WRONG_GROUP);
     if (writes && is_moving && placement->map.move.phase == SLOT_FROZEN)
         return refuse(routing, REFUSAL_FROZEN);

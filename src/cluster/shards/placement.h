@@ -63,9 +63,8 @@ enum refusal {
     REFUSAL_UNKNOWN_GROUP, /* `group` is not in the map, or there is no map */
     REFUSAL_CROSS_SLOT,
     REFUSAL_NEEDS_GROUP,
-    REFUSAL_WRONG_MOVE,   /* the map has no move with that id */
-    REFUSAL_OUTSIDE_MOVE, /* `slot` is not part of that move */
-    REFUSAL_FROZEN,       /* `slot` takes no writes, or nobody knows whose it is */
+    REFUSAL_WRONG_MOVE, /* the map has no move with that id */
+    REFUSAL_FROZEN,     /* `slot` takes no writes, or nobody knows whose it is */
     REFUSAL_RANGE_IN_MOVE,
 };
 

@@ -2,7 +2,8 @@
  * Each group of the map has a thread, a monitor, so a silent group delays no news of another. Each
  * second it gets that group's map and its nodes' health. The monitor of a move's source takes the
  * slots once they are given, and the monitor of this group thaws them. One more thread, the
- * supervisor, delivers the held requests and starts the monitors; it never waits for the network.
+ * supervisor, delivers the held requests and starts the monitors and the mover; it never waits for
+ * the network.
  */
 #include "cluster/shards/shards.h"
 
@@ -11,6 +12,7 @@
 #include "base/slice.h"
 #include "client/request.h"
 #include "cluster/etcd/grpc.h"
+#include "cluster/shards/mover.h"
 #include "os/sync.h"
 
 #define ROUND_MS 1000u    /* of a monitor, and its time limit for /health/ready */
@@ -47,6 +49,8 @@ struct shards {
     pthread_t supervisor;
     struct monitor *monitors[SLOT_GROUPS_MAX]; /* the supervisor's, until it has ended */
     unsigned monitor_count;
+    struct mover *mover;    /* the same */
+    struct group_node node; /* set by shards_start */
 
     struct {
         struct mutex lock;
@@ -252,25 +256,15 @@ static void close_clients(struct monitor *monitor)
 static enum varve_status get(struct monitor *monitor, unsigned node, const char *path,
                              uint32_t wait_ms)
 {
-    const struct cluster_options *own = &monitor->shards->options;
     struct varve_client **client = &monitor->clients[node];
-    struct request request = {.method = "GET",
-                              .wait_ms = wait_ms,
-                              .stops = &monitor->shards->stops,
-                              .headers = {"Accept: application/json"}};
-    struct varve_client_options options;
-    varve_client_options_init(&options);
-    options.url = monitor->group.nodes[node].url;
-    options.ca_file = own->peer_ca_file[0] != '\0' ? own->peer_ca_file : NULL;
-    options.token_file = own->peer_token_file[0] != '\0' ? own->peer_token_file : NULL;
-    options.insecure = own->insecure;
-    options.timeout_ms = ROUND_MS;
-    options.retry = false;
-    enum varve_status status =
-        *client == NULL ? varve_client_open(&options, client, &monitor->failure) : VARVE_OK;
+    struct request request = {
+        .method = "GET", .wait_ms = wait_ms, .headers = {"Accept: application/json"}};
+    enum varve_status status = VARVE_OK;
+    if (*client == NULL)
+        status = group_node_connect(&monitor->shards->node, monitor->group.nodes[node].url,
+                                    ROUND_MS, client, &monitor->failure);
     if (status != VARVE_OK)
         return status;
-    (*client)->is_direct = true;
     status = target_begin(*client, path);
     if (status == VARVE_OK)
         status = request_perform(*client, &request);
@@ -294,35 +288,28 @@ static void note_health(struct monitor *monitor, unsigned node, bool is_healthy)
     mutex_unlock(&shards->mu.lock);
 }
 
-/* Replaces the monitor's placement by the same map without its move. With `takes`, this group gets
- * the slots. If the map has changed meanwhile, nothing happens. */
-static void end_move(struct monitor *monitor, bool takes)
+/* Takes the slots of the move, or thaws them. If the map has changed meanwhile, nothing happens. */
+static void advance_move(struct monitor *monitor)
 {
-    struct shards *shards = monitor->shards;
+    const struct log *log = &monitor->shards->options.log;
     const struct slot_move *move = &monitor->placement->map.move;
+    const bool takes = move->phase == SLOT_IMPORTING;
     struct slot_map *map = &monitor->seen;
-    struct varve_write_request write = {0};
     *map = monitor->placement->map;
-    map->move = (struct slot_move){0};
+    map->move.phase = takes ? SLOT_NO_MOVE : SLOT_COPYING;
     if (takes)
-        memset(map->owners + move->first, (int)move->to, move->last - move->first + 1);
-    enum varve_status status = varve_batch_new(&write.batch);
-    if (status == VARVE_OK)
-        status =
-            placement_propose(monitor->placement, shards->options.name, map, write.batch, NULL);
-    if (status == VARVE_OK)
-        status = cluster_submit_and_wait(shards->cluster, &write);
-    varve_batch_free(write.batch);
+        slot_map_give(map);
+
+    const enum varve_status status =
+        group_node_commit(&monitor->shards->node, monitor->placement, map, NULL);
     if (status == VARVE_OK && takes)
-        log_write(&shards->options.log, VARVE_LOG_INFO, "took the slots %u-%u from group %s",
-                  move->first, move->last, map->groups[move->from].name);
+        log_write(log, VARVE_LOG_INFO, "took the slots %u-%u from group %s", move->first,
+                  move->last, map->groups[move->from].name);
     else if (status == VARVE_OK)
-        log_write(&shards->options.log, VARVE_LOG_WARNING,
-                  "ended the move of the slots %u-%u, which were frozen for %u s", move->first,
-                  move->last, SHARDS_THAW_MS / 1000);
+        log_write(log, VARVE_LOG_WARNING, "thawed the slots %u-%u, which were frozen for %u s",
+                  move->first, move->last, SHARDS_THAW_MS / 1000);
     else if (status != VARVE_MOVED && status != VARVE_NO_QUORUM && status != VARVE_CANCELLED)
-        log_write(&shards->options.log, VARVE_LOG_WARNING, "cannot end the move yet: %s",
-                  status_reason(status));
+        log_write(log, VARVE_LOG_WARNING, "cannot change the map yet: %s", status_reason(status));
 }
 
 static void thaw_if_due(struct monitor *monitor)
@@ -334,7 +321,7 @@ static void thaw_if_due(struct monitor *monitor)
         monitor->frozen_ms = monotonic_ms();
     }
     if (monotonic_ms() >= monitor->frozen_ms + SHARDS_THAW_MS)
-        end_move(monitor, false);
+        advance_move(monitor);
 }
 
 static bool is_at_source(const struct monitor *monitor, const struct placement *placement)
@@ -383,7 +370,7 @@ static void check_map(struct monitor *monitor, uint64_t ask)
         return;
     const bool has_id = strcmp(theirs->id, monitor->placement->map.move.id) == 0;
     if (has_id && theirs->phase == SLOT_GIVEN) {
-        end_move(monitor, true);
+        advance_move(monitor);
         return;
     }
     /* The source may have ended the move because another node has taken the slots. */
@@ -552,6 +539,8 @@ static void *supervisor_main(void *context)
 
         while (status == VARVE_OK && shards->monitor_count < groups)
             status = start_monitor(shards);
+        if (status == VARVE_OK && shards->mover == NULL)
+            status = mover_start(&shards->node, &shards->mover);
         if (status_failed(status) && status != reported)
             log_write(&shards->options.log, VARVE_LOG_WARNING, "cannot follow the map of slots: %s",
                       status_reason(status));
@@ -580,6 +569,8 @@ enum varve_status shards_new(struct cluster *cluster, const struct cluster_optio
 
 enum varve_status shards_start(struct shards *shards, struct varve_db *db)
 {
+    shards->node = (struct group_node){shards->cluster, &shards->options, &shards->placements, db,
+                                       &shards->stops};
     atomic_store(&shards->db, db);
     const enum varve_status status = thread_start(&shards->supervisor, supervisor_main, shards);
     shards->has_supervisor = status == VARVE_OK;
@@ -600,6 +591,8 @@ void shards_join(struct shards *shards)
     if (shards->has_supervisor)
         pthread_join(shards->supervisor, NULL);
     shards->has_supervisor = false;
+    mover_join(shards->mover);
+    shards->mover = NULL;
     while (shards->monitor_count > 0) {
         pthread_join(shards->monitors[--shards->monitor_count]->thread, NULL);
         free(shards->monitors[shards->monitor_count]);

@@ -1,7 +1,7 @@
 /*
  * cluster/shards/shards.h: what a node of a sharded store does by itself: it learns which nodes are
- * healthy and which slots the other groups claim, holds requests for moving slots, and ends or
- * completes a move whose command is gone. README.md has the argument. Thread
+ * healthy and which slots the other groups claim, holds requests for moving slots, and runs the
+ * moves (mover.h). README.md has the argument. Thread
  * safe.
  */
 #ifndef CLUSTER_SHARDS_SHARDS_H

@@ -76,6 +76,11 @@ static enum varve_status print_slots(const struct group *group, const struct slo
         printf("  moving %u-%u from %s to %s: %s\n", move->first, move->last,
                group->map->groups[move->from].name, group->map->groups[move->to].name,
                slot_phase_name(move->phase));
+    if (move->phase == SLOT_IMPORTING && move->driver[0] != '\0')
+        print_line(stdout, "  node %s has copied %" PRIu64 " keys, %" PRIu64 " MB", move->driver,
+                   move->keys, move->bytes / 1000000);
+    if (move->problem[0] != '\0')
+        print_line(stdout, "  the move does not get on: %s", move->problem);
     buf_deinit(&text);
     return status;
 }
@@ -93,9 +98,11 @@ static enum varve_status add_slots(json_t *view, const struct group *group,
     if (!failed && move->phase != SLOT_NO_MOVE)
         failed = json_object_set_new(
             view, "move",
-            json_pack("{s:[i, i], s:s, s:s, s:s}", "slots", move->first, move->last, "from",
-                      group->map->groups[move->from].name, "to", group->map->groups[move->to].name,
-                      "phase", slot_phase_name(move->phase)));
+            json_pack("{s:[i, i], s:s, s:s, s:s, s:I, s:I, s:o*}", "slots", move->first, move->last,
+                      "from", group->map->groups[move->from].name, "to",
+                      group->map->groups[move->to].name, "phase", slot_phase_name(move->phase),
+                      "keys", (json_int_t)move->keys, "bytes", (json_int_t)move->bytes, "problem",
+                      move->problem[0] != '\0' ? json_string(move->problem) : NULL));
     return failed ? VARVE_NO_MEMORY : VARVE_OK;
 }
 

@@ -21,9 +21,6 @@ static inline const char *member_text(json_t *object, const char *name)
  * The caller releases `*ret_view`, also after a failure. */
 MUST_CHECK enum varve_status cluster_read_view(struct varve_client *client, struct nodes *nodes,
                                                json_t **ret_view);
-/* Replaces the group's map by group->map, if it still has group->map_revision, or with 0 if there
- * is none. Updates that revision. VARVE_CONFLICT: it has changed. */
-MUST_CHECK enum varve_status cluster_write_map(struct varve_client *client, struct group *group);
 /* Reads the maps of all groups. Fails unless each slot has an owner and all groups respond, except
  * perhaps the one named `spared`. */
 MUST_CHECK enum varve_status cluster_read_maps(struct varve_client *client, const char *spared);
@@ -35,7 +32,7 @@ MUST_CHECK enum varve_status cluster_remove(struct varve_client *client, const c
 
 /* cluster_move.c: which slots they have. These print what they have done. */
 
-/* Moves the slots, or with --abort undoes their move. */
+/* Starts the move and waits for its end, or with --abort undoes it. */
 MUST_CHECK enum varve_status cluster_move(struct cli *cli, unsigned first, unsigned last);
 MUST_CHECK enum varve_status cluster_rebalance(struct cli *cli);
 

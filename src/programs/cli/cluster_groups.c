@@ -7,8 +7,6 @@
 #include <stdlib.h>
 #include <string.h>
 
-#define HEADER_BYTES 48u
-
 enum varve_status cluster_read_view(struct varve_client *client, struct nodes *nodes,
                                     json_t **ret_view)
 {
@@ -38,35 +36,6 @@ enum varve_status cluster_read_view(struct varve_client *client, struct nodes *n
         return VARVE_OK;
     return status != VARVE_OK
                ? status
-               : request_fail(client, VARVE_CORRUPT, "unexpected response; is this server varved?");
-}
-
-enum varve_status cluster_write_map(struct varve_client *client, struct group *group)
-{
-    char condition[HEADER_BYTES] = "If-None-Match: *";
-    struct request request = {.method = "PUT",
-                              .writes = true,
-                              .has_body = true,
-                              .headers = {"Content-Type: application/json", condition}};
-    if (group->map_revision != 0)
-        snprintf(condition, sizeof condition, "If-Match: \"%" PRIu64 "\"", group->map_revision);
-    buf_clear(&client->body);
-    if (slot_map_write(group->map, &client->body) != VARVE_OK)
-        return request_no_memory(client);
-    client->nodes = &group->nodes;
-    enum varve_status status = target_begin(client, "/admin/cluster/slots");
-    if (status == VARVE_OK)
-        status = request_perform(client, &request);
-    client->nodes = &client->named;
-    if (status == VARVE_CONFLICT)
-        return request_fail(client, status, "the map of group %s has changed meanwhile",
-                            group->listed.name);
-    if (status != VARVE_OK)
-        return status;
-    const char *tag = request_header(client, "ETag");
-    group->map_revision = tag != NULL && tag[0] == '"' ? strtoull(tag + 1, NULL, 10) : 0;
-    return group->map_revision != 0
-               ? VARVE_OK
                : request_fail(client, VARVE_CORRUPT, "unexpected response; is this server varved?");
 }
 
@@ -149,7 +118,7 @@ static enum varve_status give_map(struct varve_client *client, struct group *gro
     if (group->map == NULL)
         return request_no_memory(client);
     *group->map = *map;
-    return cluster_write_map(client, group);
+    return group_write(client, group);
 }
 
 /* varve cluster shard */

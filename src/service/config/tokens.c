@@ -33,10 +33,8 @@ static const struct {
     const char *name;
     enum token_scope scope;
 } scope_names[] = {
-    {"read", TOKEN_READ},
-    {"write", TOKEN_WRITE},
-    {"admin", TOKEN_ADMIN},
-    {"backup", TOKEN_BACKUP},
+    {"read", TOKEN_READ},     {"write", TOKEN_WRITE}, {"admin", TOKEN_ADMIN},
+    {"backup", TOKEN_BACKUP}, {"peer", TOKEN_PEER},
 };
 
 static bool is_blank(uint8_t byte)
@@ -115,7 +113,7 @@ static const char *parse_scopes(struct varve_slice field, unsigned *ret_scopes)
         unsigned scope = scope_find(name);
         if (scope == 0 || (scopes & scope) != 0)
             return "expected a comma-separated list of different scopes (read, write, admin, "
-                   "backup)";
+                   "backup, peer)";
         scopes |= scope;
     }
     *ret_scopes = scopes;
@@ -166,8 +164,8 @@ static const char *parse_prefix(struct varve_slice field, struct token *token)
     struct token_prefix *prefix = &token->prefix;
     if (!slice_begins(field, varve_slice_str(PREFIX_NAME)))
         return "only " PREFIX_NAME " may follow the digest";
-    if ((token->scopes & (TOKEN_ADMIN | TOKEN_BACKUP)) != 0)
-        return "a token with a prefix cannot have the scope admin or backup";
+    if ((token->scopes & (TOKEN_ADMIN | TOKEN_BACKUP | TOKEN_PEER)) != 0)
+        return "a token with a prefix cannot have the scope admin, backup or peer";
     size_t at = strlen(PREFIX_NAME);
     for (; at < field.size && prefix->size < TOKEN_PREFIX_BYTES_MAX; at++) {
         int byte = field.data[at];
@@ -316,6 +314,7 @@ const char *token_scopes_text(unsigned scopes)
         [TOKEN_WRITE | TOKEN_ADMIN] = "write admin",
         [TOKEN_READ | TOKEN_WRITE | TOKEN_ADMIN] = "read write admin",
         [TOKEN_BACKUP] = "backup",
+        [TOKEN_PEER] = "peer",
     };
     const char *text = texts[scopes & TOKEN_SCOPES_ALL];
     return text != NULL ? text : "";

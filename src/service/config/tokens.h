@@ -35,8 +35,9 @@ enum token_scope {
     TOKEN_WRITE = 1 << 1,
     TOKEN_ADMIN = 1 << 2,
     TOKEN_BACKUP = 1 << 3, /* just what `varve backup to` needs */
+    TOKEN_PEER = 1 << 4,   /* just what nodes need of each other */
 };
-#define TOKEN_SCOPES_ALL (TOKEN_READ | TOKEN_WRITE | TOKEN_ADMIN | TOKEN_BACKUP)
+#define TOKEN_SCOPES_ALL (TOKEN_READ | TOKEN_WRITE | TOKEN_ADMIN | TOKEN_BACKUP | TOKEN_PEER)
 
 #define TOKEN_PREFIX_BYTES_MAX 256u
 

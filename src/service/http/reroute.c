@@ -45,7 +45,6 @@ static enum exchange_outcome refuse(struct exchange *exchange)
                                  "use a prefix with a whole tag, as in {user1}/, or ask each group "
                                  "with group=NAME"},
         [REFUSAL_WRONG_MOVE] = {PROBLEM_WRONG_MOVE, "the group's map has no move with this id"},
-        [REFUSAL_OUTSIDE_MOVE] = {PROBLEM_WRONG_MOVE, "a key's slot is not part of this move"},
         [REFUSAL_FROZEN] = {PROBLEM_SLOT_MOVING, "the move takes long; nothing was written"},
         [REFUSAL_RANGE_IN_MOVE] =
             {PROBLEM_SLOT_MOVING,

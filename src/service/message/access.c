@@ -121,9 +121,10 @@ enum varve_status access_require(const struct access *access, unsigned scopes,
         return refuse(ret_problem, PROBLEM_INSUFFICIENT_SCOPE, insufficient_challenge(TOKEN_ADMIN),
                       "this needs a token with the scope backup, or the scope admin");
 
-    /* The scope backup is for one program, so a refusal names the usual scope instead. */
-    if (scopes != TOKEN_BACKUP)
-        scopes &= ~(unsigned)TOKEN_BACKUP;
+    /* The scopes backup and peer are each for one program, so a refusal names the usual one. */
+    const unsigned usual = scopes & ~(unsigned)(TOKEN_BACKUP | TOKEN_PEER);
+    if (usual != 0)
+        scopes = usual;
     char detail[96];
     snprintf(detail, sizeof detail, "this needs a token with the scope %s",
              scopes == (TOKEN_READ | TOKEN_WRITE) ? "read or write" : token_scopes_text(scopes));

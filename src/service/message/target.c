@@ -162,8 +162,7 @@ static enum varve_status parse_raw(struct target *target, enum request_method me
                                    struct varve_slice query, struct problem *ret_problem)
 {
     static const char *const names[] = {
-        "ttl",  "ttl_ms",           "sync", "wait", "consistency", "ID", "group",
-        "move", TARGET_TOKEN_PARAM, NULL};
+        "ttl", "ttl_ms", "sync", "wait", "consistency", "ID", "group", TARGET_TOKEN_PARAM, NULL};
     target->kind = TARGET_RAW;
     enum varve_status status = decode_key(target, "/raw/", ret_problem);
     if (status == VARVE_OK && method == METHOD_OTHER)

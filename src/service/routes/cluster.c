@@ -168,8 +168,12 @@ static enum exchange_outcome handle_slots(struct exchange *exchange)
         return exchange_respond(exchange, HTTP_NOT_MODIFIED, NULL);
     if (status != VARVE_OK)
         return exchange_refuse(exchange);
-    return respond_json(exchange,
-                        buf_append_slice(&exchange->response.body, placement->label->bytes));
+
+    /* Any token may read the map, but not the key at which a move stands. */
+    struct buf *body = &exchange->response.body;
+    const bool is_peer = (exchange->access.scopes & TOKEN_PEER) != 0;
+    return respond_json(exchange, is_peer ? slot_map_write(&placement->map, body)
+                                          : slot_map_write_public(&placement->map, body));
 }
 
 const struct route cluster_slots_route = {
@@ -186,10 +190,11 @@ const struct route cluster_slots_route = {
 /* PUT /admin/cluster/slots */
 
 /* A map changes keys: it hides those of a slot that the group loses, and shows whatever the store
- * holds of a slot that it gains. */
+ * holds of a slot that it gains. So an administrator needs `write` too. */
 static enum varve_status prepare_put_slots(struct exchange *exchange)
 {
-    enum varve_status status = access_require(&exchange->access, TOKEN_WRITE, &exchange->problem);
+    enum varve_status status =
+        access_require(&exchange->access, TOKEN_WRITE | TOKEN_PEER, &exchange->problem);
     return status == VARVE_OK ? prepare(exchange) : status;
 }
 
@@ -262,7 +267,7 @@ static enum exchange_outcome handle_put_slots(struct exchange *exchange)
 
 const struct route cluster_put_slots_route = {
     .meter = METER_ADMIN,
-    .scopes = TOKEN_ADMIN,
+    .scopes = TOKEN_ADMIN | TOKEN_PEER,
     .needs_store = true,
     .needs_barrier = true,
     .is_conditional = true,
@@ -331,7 +336,7 @@ static enum exchange_outcome handle_checkpoint(struct exchange *exchange)
 
 const struct route cluster_checkpoint_route = {
     .meter = METER_ADMIN,
-    .scopes = TOKEN_ADMIN,
+    .scopes = TOKEN_ADMIN | TOKEN_PEER,
     .needs_store = true,
     .needs_barrier = true,
     .params = no_params,
@@ -361,7 +366,7 @@ static enum exchange_outcome handle_file(struct exchange *exchange)
 
 const struct route cluster_file_route = {
     .meter = METER_ADMIN,
-    .scopes = TOKEN_ADMIN,
+    .scopes = TOKEN_ADMIN | TOKEN_PEER,
     .needs_store = true,
     .params = no_params,
     .prepare = prepare_file,

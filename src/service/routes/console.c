@@ -70,7 +70,7 @@ static enum exchange_outcome handle_token(struct exchange *exchange)
     json_member_text(&w, "name", access->name);
     json_write_name(&w, "scopes");
     json_write_array_begin(&w);
-    for (unsigned scope = TOKEN_READ; scope <= TOKEN_BACKUP; scope <<= 1) {
+    for (unsigned scope = TOKEN_READ; scope <= TOKEN_PEER; scope <<= 1) {
         if ((access->scopes & scope) != 0)
             json_write_text(&w, token_scopes_text(scope));
     }

@@ -7,7 +7,8 @@
  * first item that is left out. So the key of the last item is copied before the iterator moves on.
  *
  * A move of slots may want few keys of a large group, or none. So its pages end after one step, and
- * their cursor may name a key that was passed over. Only an admin can ask for them.
+ * their cursor may name a key that was passed over. It is just that key, for `after64`, because the
+ * driver has to know it. Only a peer can ask for them.
  */
 #include "service/scan/scan.h"
 
@@ -16,6 +17,7 @@
 #include "base/hash.h"
 #include "service/config/limits.h"
 #include "service/core/transaction.h"
+#include "json/base64.h"
 
 #define SEEK_BYTES (16u << 10) /* the work of a seek: it reads a block of each run */
 
@@ -227,6 +229,8 @@ static enum varve_status leave_item(struct scan *scan)
 /* Appends the cursor with which a client continues after last_key. */
 static enum varve_status next_cursor(const struct scan *scan, struct buf *out)
 {
+    if (is_page_of_move(scan))
+        return base64url_encode(buf_slice(&scan->last_key), out);
     return range_query_next_cursor(&scan->range, buf_slice(&scan->last_key), scan->is_last_prefix,
                                    out);
 }

@@ -9,7 +9,7 @@ import unittest
 
 from groups import (SLOTS, export, read_map, settled_claims, slot_of, start_groups, start_varve,
                     urls_of, varve)
-from harness import b64
+from harness import b64, until
 from machines import Site, call
 
 KEYS = 12000
@@ -107,7 +107,8 @@ class Life(unittest.TestCase):
 
     def rebalance(self, *args):
         moves = map(json.loads, self.cluster("rebalance", "--json", *args).splitlines())
-        self.assertAlmostEqual(sum(move["keys"] for move in moves) / KEYS, 1 / 3, delta=0.02)
+        self.assertAlmostEqual(sum(move["slots"][1] - move["slots"][0] + 1 for move in moves),
+                               SLOTS / 3, delta=1)
         self.assertEqual(contents(export(self.url)), contents(self.items))
         return sorted(map(len, settled_claims(self.groups).values()))
 
@@ -173,8 +174,10 @@ class Life(unittest.TestCase):
         set_map(before | {
             "slots": [[first, last, "b"] if other is run else other for other in before["slots"]],
             "move": {"id": "m", "slots": [first, last], "from": "a", "to": "b", "phase": "given"}})
-        self.assertIn("keeps their keys",
-                      self.cluster("move", "%d-%d" % (first, last), "--to=b", code=4))
+        until(lambda: "keeps their keys" in read_map(self.a)["move"].get("progress", {}).get(
+            "problem", ""), "the source refuses to delete")
+        self.assertIn("keeps their keys", self.cluster(
+            "move", "%d-%d" % (first, last), "--to=b", "--timeout=1s", code=4))
         set_map(before)
         self.assertEqual(contents(export(self.url)), contents(self.items))
 

@@ -1,29 +1,33 @@
-"""Slots move while clients use them, whatever happens to the command and to the nodes.
+"""Slots move while clients use them, whatever happens to the nodes, the etcds and the command.
 
-The maps name a relay in front of each node, which sees each request of `varve cluster move` before
-the node does. So a fault strikes at an exact step. At each step the test also writes and deletes
-*quiet* keys in the moving slots, which nobody else touches, and an export must show just those.
-Meanwhile clients use a few *busy* keys on both ports, and the history of each must be linearizable.
+The maps name a relay in front of each node, which sees each request of a move before the node does.
+So a fault strikes at an exact step. At each step the test also writes and deletes *quiet* keys in
+the moving slots, which nobody else touches, and an export must show just those. Meanwhile clients
+use a few *busy* keys through any node and on both ports, and the history of each must be
+linearizable.
 
-By default the command and the nodes are struck in each phase. MOVES or VARVE_BUDGET=long asks for a
-number of moves with random faults.
+By default each phase is struck twice. MOVES or VARVE_BUDGET=long asks for a number of moves with
+random faults. MEGABYTES is the size of the large move.
 """
 
 import collections
+import concurrent.futures
 import contextlib
 import itertools
 import json
 import os
 import random
 import re
+import signal
 import socket
 import socketserver
+import subprocess
 import threading
 import time
 import unittest
 
 from groups import (COMMAND_TIMEOUT_S, claims_of, export, read_map, settled_claims, slot_of,
-                    start_groups, start_varve, urls_of)
+                    start_groups, start_varve, urls_of, varve)
 from harness import ProtocolError, b64, budget_choose, until
 from history import RAW
 from linear import ABSENT, INFINITE, Op, Violation, check, expires
@@ -35,12 +39,14 @@ from workload import (LASTING_S, REFUSALS, RESP_REFUSALS, RESP_UNKNOWN, Count, c
 MOVES = int(os.environ.get("MOVES") or budget_choose(0, 0, 100))
 MOVES_PER_HISTORY = 10
 CLIENTS, BUSY_KEYS, PAUSE_S = 6, 4, 0.03
-# The command's requests, by the phase that the source is in when they arrive.
-STEPS = {"copying": ["map importing", "list", "page", "changes", "batch", "map frozen"],
-         "frozen": ["frozen changes", "frozen batch", "map given"],
-         "given": ["given list", "given batch", "map none"], "none": ["map copying"]}
-COMMAND_FAULTS = ["kill", "lose_response", "deliver_late", "overtake", "abort_meanwhile"]
-NODE_FAULTS = ["kill_source_node", "kill_target_node", "kill_source", "kill_target"]
+MEGABYTES = int(os.environ.get("MEGABYTES") or budget_choose(30, 30, 1000))
+# The requests of a move, by the phase that the source is in when they arrive.
+STEPS = {"none": ["map copying"], "copying": ["map importing", "page", "changes", "map frozen"],
+         "frozen": ["frozen changes", "map given"], "given": ["given"]}
+REQUEST_FAULTS = ["kill_command", "lose_response", "deliver_late", "abort_meanwhile"]
+KILLS = ["kill_driver", "kill_source_node", "kill_target_node", "kill_source", "kill_target"]
+SLOW_FAULTS = ["pause_driver", "pause_driver", "pause_source_node", "kill_etcd", "pause_etcd"]
+PAUSES_S = 0.5, 3, 7  # the last one is enough for another node to take over
 KINDS = ["get"] * 5 + ["put", "put", "delete", "brief", "incr"]
 REFUSED, UNKNOWN = object(), object()
 
@@ -52,7 +58,7 @@ class Relay(socketserver.ThreadingTCPServer):
 
     def __init__(self, node, sees):
         super().__init__(("127.0.0.1", 0), None)
-        self.node, self.sees = node, sees
+        self.node, self.sees, self.response_bytes = node, sees, 0
         node.settings["peer_url"] = "http://127.0.0.1:%d" % self.server_address[1]
         threading.Thread(target=self.serve_forever, args=(0.1,), daemon=True).start()
 
@@ -70,7 +76,8 @@ class Relay(socketserver.ThreadingTCPServer):
 
     def respond(self, source, target):
         with contextlib.suppress(OSError):
-            while piece := source.recv(1 << 16):
+            while piece := source.recv(1 << 20):
+                self.response_bytes += len(piece)
                 target.sendall(piece)
         self.hang_up(target)
 
@@ -81,17 +88,18 @@ class Relay(socketserver.ThreadingTCPServer):
 
 
 class Client:
-    """Sends each request to any node of the group that was last named for its key."""
+    """Sends HTTP requests to any node, and commands to the group that MOVED has last named."""
 
     def __init__(self, groups, seed):
-        self.groups, self.random = {group.name: group for group in groups}, random.Random(seed)
+        self.nodes = [node for group in groups for node in group.nodes]
+        self.random = random.Random(seed)
         self.by_port = {node.resp_port: group for group in groups for node in group.nodes}
         self.owners = collections.defaultdict(lambda: groups[0])
         self.revisions = collections.Counter()
 
-    def _call(self, key, connect, send):
+    def _call(self, nodes, connect, send):
         try:
-            conn = connect(self.random.choice(self.owners[key].nodes))
+            conn = connect(self.random.choice(nodes))
         except OSError:
             return REFUSED
         try:
@@ -104,7 +112,7 @@ class Client:
         """Returns REFUSED, UNKNOWN, or for a GET the value or None."""
         target = "/kv/%s?%s" % (key.replace("{", "%7B").replace("}", "%7D"),
                                 "raw" if method == "GET" else query)
-        answer = self._call(key, lambda node: node.connect(), lambda conn: conn.request(
+        answer = self._call(self.nodes, lambda node: node.connect(), lambda conn: conn.request(
             method, target, value, [RAW] if value else []))
         if answer in (REFUSED, UNKNOWN):
             return answer
@@ -115,15 +123,13 @@ class Client:
             self.revisions[key] = max(self.revisions[key], revision)
             return answer.body.decode() if method == "GET" else None
         code = answer.json()["code"]
-        if code == "wrong_group":
-            self.owners[key] = self.groups[answer.json()["group"]]
-        elif code not in REFUSALS | {"not_found", "outcome_unknown", "slot_moving",
-                                      "group_unavailable"}:
+        if code not in REFUSALS | {"not_found", "outcome_unknown", "slot_moving",
+                                   "group_unavailable"}:
             raise AssertionError(answer)
         return {"not_found": None, "outcome_unknown": UNKNOWN}.get(code, REFUSED)
 
     def resp(self, name, key, *more):
-        reply = self._call(key, lambda node: node.resp(),
+        reply = self._call(self.owners[key].nodes, lambda node: node.resp(),
                            lambda conn: conn.pipeline([(name, key, *more)])[0])
         if not isinstance(reply, ReplyError):
             return reply.decode() if isinstance(reply, bytes) else reply
@@ -215,6 +221,20 @@ class History:
         return {"requests": len(self.ops) + len(self.counts), "unknown": len(self.unknown)}
 
 
+def add_relays(test, nodes, sees):
+    relays = [Relay(node, sees) for node in nodes]
+    for relay in relays:
+        test.addCleanup(relay.server_close)
+        test.addCleanup(relay.shutdown)
+    return relays
+
+
+def driver_of(group):
+    name = (read_map(group) or {}).get("move", {}).get("progress", {}).get("driver")
+    return next((node for node in group.nodes if node.settings["node_name"] == name),
+                group.nodes[0])
+
+
 class Moves(unittest.TestCase):
     def setUp(self):
         self.seed = int(os.environ.get("VARVE_SEED") or random.SystemRandom().getrandbits(32))
@@ -225,10 +245,7 @@ class Moves(unittest.TestCase):
                                   cluster_timeout_ms="2s", memtable_bytes="64KiB")
                        for name in ("abc" if MOVES else "ab")]
         self.nodes = [node for group in self.groups for node in group.nodes]
-        for node in self.nodes:
-            relay = Relay(node, self.sees)
-            self.addCleanup(relay.server_close)
-            self.addCleanup(relay.shutdown)
+        add_relays(self, self.nodes, self.sees)
         self.url = ",".join(map(urls_of, self.groups))
         self.lock = threading.Lock()
         self.is_watching, self.errors, self.events, self.late = False, [], [], []
@@ -237,7 +254,8 @@ class Moves(unittest.TestCase):
         self.writer = Client(self.groups, self.random.random())
         # Of the present move:
         self.source = self.target = self.arguments = self.command = self.tag = self.phase = None
-        self.faults, self.pool = [], []
+        self.faults, self.pool, self.pauses = [], [], []
+        self.addCleanup(self.end_pauses)
 
     # Quiet keys
 
@@ -271,18 +289,20 @@ class Moves(unittest.TestCase):
 
     def name_step(self, head, body):
         line = head.partition(b"\r\n")[0].decode()
-        if line.startswith("PUT /admin/cluster/slots"):
-            ending = {"phase": "thawed" if self.phase == "frozen" else "none"}
-            self.phase = json.loads(body).get("move", ending)["phase"]
+        if line.startswith("PUT"):
+            self.phase = json.loads(body).get("move", {"phase": "none"})["phase"]
             return "map " + self.phase
         if "move=" not in line:
-            return None
-        kind = ("batch" if "/batch" in line else "changes" if "/changes" in line else
-                "list" if "keys_only" in line else "page")
-        return "%s %s" % (self.phase, kind) if self.phase in ("frozen", "given") else kind
+            return "given"
+        if "/changes" not in line:
+            return "page"
+        return "frozen changes" if self.phase == "frozen" else "changes"
 
     def sees(self, node, head, body, hang_up):
-        if not self.is_watching or not (b"move=" in head or head.startswith(b"PUT")):
+        # After the commit, all that the groups do is to read each other's maps.
+        ends = self.phase == "given" and any(step == "given" for step, _ in self.faults[:1])
+        if not self.is_watching or not (b"move=" in head or head.startswith(b"PUT /admin") or
+                                        (ends and head.startswith(b"GET /cluster/slots"))):
             return True
         with self.lock:
             try:
@@ -297,12 +317,9 @@ class Moves(unittest.TestCase):
         if all(maps) and claims_of(self.target, maps[0]) & claims_of(self.source, maps[1]):
             raise Violation("two owners at %s: %s" % (step, maps))
         phase = maps[1] and maps[1].get("move", {}).get("phase")
-        if maps[1] and phase in (None, "copying"):
+        if maps[1] and phase in (None, "copying") and step != "given":
             self.add_quiet()
             self.write_quiet(self.pool.pop(0), None)
-        if step == "map none" and phase == "given":
-            left = served(request[0], "GET", "/kv/range?move=" + maps[1]["move"]["id"])
-            self.assertFalse(left and left.json()["items"], "the source keeps keys")
         if self.late and self.random.random() < 0.2:
             self.deliver(self.late.pop())
         if not self.faults or self.faults[0][0] != step:
@@ -310,15 +327,16 @@ class Moves(unittest.TestCase):
         fault = self.faults.pop(0)[1]
         self.events.append("%s at %s" % (fault, step))
         self.figures["faults"] += 1
-        if all(maps) and all(node.state() == "ready" for node in self.nodes):
+        if step != "given" and not self.pauses and all(maps) and all(
+                node.state() == "ready" for node in self.nodes):
             self.check_quiet()
         return getattr(self, fault)(request)
 
     # Faults. Each returns whether the request goes on to its node.
 
-    def kill(self, _):
+    def kill_command(self, _):
         self.command.kill()
-        return False
+        return True
 
     @staticmethod
     def deliver(request):
@@ -336,16 +354,45 @@ class Moves(unittest.TestCase):
         request[2]()
         return False
 
-    def overtake(self, _, *more):
-        """Another command runs from start to end, while the first one stands still."""
+    def abort_meanwhile(self, _):
+        """The sender of the request stands still meanwhile."""
         self.is_watching = False
-        with start_varve(self.url, *self.arguments, *more) as other:
+        with start_varve(self.url, *self.arguments, "--abort", "--timeout=1s") as other:
             other.communicate(timeout=COMMAND_TIMEOUT_S)
         self.is_watching = True
         return True
 
-    def abort_meanwhile(self, request):
-        return self.overtake(request, "--abort")
+    def pause(self, program):
+        program.signal(signal.SIGSTOP)
+        self.pauses.append(threading.Timer(self.random.choice(PAUSES_S),
+                                           program.process.send_signal, [signal.SIGCONT]))
+        self.pauses[-1].start()
+        return True
+
+    def end_pauses(self):
+        while self.pauses:
+            self.pauses.pop().join()
+
+    def pause_driver(self, _):
+        return self.pause(driver_of(self.source if self.phase == "given" else self.target))
+
+    def pause_source_node(self, _):
+        return self.pause(self.random.choice(self.source.nodes))
+
+    def choose_etcd(self):
+        return self.random.choice((self.source, self.target)).machines[0].member
+
+    def pause_etcd(self, _):
+        return self.pause(self.choose_etcd())
+
+    def kill_etcd(self, _):
+        member = self.choose_etcd()
+        member.kill()
+        member.start()
+        return True
+
+    def kill_driver(self, _):
+        return self.restart([driver_of(self.source if self.phase == "given" else self.target)])
 
     def restart(self, nodes):
         for node in nodes:
@@ -381,15 +428,13 @@ class Moves(unittest.TestCase):
 
     def run_command(self, *more):
         with self.lock:
-            self.phase, self.is_watching = None, not more
+            self.is_watching = True
             self.command = start_varve(self.url, *self.arguments, *more)
         with self.command:
             try:
                 _, errors = self.command.communicate(timeout=COMMAND_TIMEOUT_S)
             finally:
                 self.command.kill()
-        with self.lock:
-            self.is_watching = False
         self.events.append("%s: %d %s" % (" ".join((*self.arguments, *more)),
                                           self.command.returncode, errors.strip()))
         if self.errors:
@@ -399,7 +444,7 @@ class Moves(unittest.TestCase):
 
     def move(self, history, faults, may_abort):
         self.choose_slots(history)
-        self.faults, self.pool = list(faults), []
+        self.faults, self.pool, self.phase = list(faults), [], None
         for _ in range(20):
             self.add_quiet()
         before = max((self.writer.revisions[key] for key in self.pool), default=0)
@@ -407,9 +452,11 @@ class Moves(unittest.TestCase):
             if self.run_command():
                 break
             self.assertLess(attempt, 50, "the move does not end")
-            history.settle(self.nodes)
             if may_abort and self.random.random() < 0.3 and self.run_command("--abort"):
                 self.figures["aborts"] += 1
+        with self.lock:
+            self.is_watching = False
+        self.end_pauses()
         while self.late:
             self.deliver(self.late.pop())
         history.settle(self.nodes)
@@ -423,13 +470,13 @@ class Moves(unittest.TestCase):
         """A list for each move."""
         choose, steps = self.random.choice, sum(STEPS.values(), [])
         if MOVES:
-            return [[(step, choose(choose((COMMAND_FAULTS, NODE_FAULTS))))
+            return [[(step, choose(choose((REQUEST_FAULTS, KILLS, SLOW_FAULTS))))
                      for step in sorted(self.random.sample(steps, 2), key=steps.index)]
                     for _ in range(MOVES)]
         # The first move begins anew with a full copy in its target.
-        return [[("map frozen", "kill")]] + [
+        return [[("map frozen", "kill_driver")]] + [
             [(choose(STEPS[phase]), choose(faults))] for phase in ("copying", "frozen", "given")
-            for faults in (COMMAND_FAULTS, NODE_FAULTS)]
+            for faults in (REQUEST_FAULTS, KILLS)]
 
     def test_moves_under_faults_lose_nothing(self):
         print("seed %d" % self.seed, flush=True)
@@ -453,3 +500,93 @@ class Moves(unittest.TestCase):
         with start_varve(self.url, *args) as command:
             self.events.append(command.communicate(timeout=COMMAND_TIMEOUT_S)[1])
         return command.returncode == 0
+
+
+class Large(unittest.TestCase):
+    """All slots move from a to b."""
+
+    VALUE_BYTES = 50000
+
+    def setUp(self):
+        site = Site(isolates=False)
+        self.addCleanup(site.close)
+        self.a, self.b = self.groups = [site.group(name, nodes=nodes, members=1, http_threads=1)
+                                        for name, nodes in (("a", 1), ("b", 2))]
+        self.url, self.on_page = urls_of(self.a), lambda: None
+        self.relay, = add_relays(self, self.a.nodes, self.sees)
+        start_groups(self.groups)
+
+    def sees(self, _, head, *__):
+        if head.startswith(b"GET /kv/range") and b"move=" in head:
+            self.on_page()
+        return True
+
+    def fill(self, megabytes):
+        """Returns the keys, in order."""
+        keys = ["k%06d" % i for i in range(megabytes * 1000000 // self.VALUE_BYTES)]
+        with start_varve(self.url, "import", stdin=subprocess.PIPE) as command:
+            for key in keys:
+                command.stdin.write('{"key":"%s","value":"%s"}\n' % (
+                    key, b64(random.randbytes(self.VALUE_BYTES))))
+            errors = command.communicate('{"count":%d}\n' % len(keys))[1]
+        self.assertEqual(command.returncode, 0, errors)
+        varve(self.url, "cluster", "shard", self.url, urls_of(self.b))
+        return keys
+
+    def move(self):
+        with start_varve(self.url, "cluster", "move", "0-16383", "--to=b") as command:
+            output, errors = command.communicate()
+        self.assertEqual(command.returncode, 0, errors)
+        self.assertFalse(settled_claims(self.groups)["a"])
+        return output.strip()
+
+    def test_the_next_driver_continues(self):
+        keys, kills = self.fill(MEGABYTES), min(10, MEGABYTES // 30)
+        size, struck = MEGABYTES * 1000000, []
+
+        def sent():
+            return self.relay.response_bytes * 3 // 4  # values travel in base64
+
+        def strike():
+            """A key that has been copied is deleted while nobody drives."""
+            if len(struck) < kills and sent() > size * (len(struck) + 1.2) / (kills + 1):
+                driver = driver_of(self.b)
+                struck.append(keys.pop(0))
+                driver.kill()
+                varve(self.url, "del", struck[-1])
+                driver.start(wait=False)
+
+        self.on_page = strike
+        print("%s; %d kills; %d of %d MB sent" % (self.move(), len(struck), sent() // 1000000,
+                                                  MEGABYTES))
+        self.assertEqual(len(struck), kills)
+        self.assertEqual(varve(self.url, "ls").split(), keys)
+        self.assertLess(sent(), size + kills * 18000000)
+
+    @unittest.skipIf(budget_choose(True, True, False) and not MOVES, "takes all processors")
+    def test_it_ends_while_writers_saturate_the_slots(self):
+        keys, last, is_over = self.fill(MEGABYTES // 10), {}, threading.Event()
+
+        def write(own):
+            padding = random.randbytes(self.VALUE_BYTES)
+            with self.a.nodes[0].connect() as conn:
+                for count in itertools.count():
+                    key = own[count % len(own)]
+                    answer = conn.request("PUT", "/raw/" + key, b"%d " % count + padding, [RAW])
+                    if answer.status == 200:
+                        last[key] = count
+                    elif answer.json()["code"] != "slot_moving":
+                        last.pop(key, None)
+                    if is_over.is_set():
+                        return count
+
+        with concurrent.futures.ThreadPoolExecutor(16) as pool:
+            writers = [pool.submit(write, keys[i::16]) for i in range(16)]
+            try:
+                result = self.move()
+            finally:
+                is_over.set()
+        print("%s; %d writes meanwhile" % (result, sum(writer.result() for writer in writers)))
+        for key, count in last.items():
+            self.assertTrue(self.b.nodes[0].request("GET", "/raw/" + key).body.startswith(
+                b"%d " % count), key)

@@ -1,5 +1,5 @@
-"""Two groups: the map, what each refuses on both ports, and the nodes' part of a move, whose steps
-these tests take by hand."""
+"""Two groups: the map, what each refuses on both ports, and the phases of a move. These tests set
+them by hand: the nodes' token lacks the scope `peer`, so they cannot drive a move."""
 
 import binascii
 import concurrent.futures
@@ -17,7 +17,7 @@ from resp import ReplyError, pack
 
 RAW = [("Content-Type", "application/octet-stream")]
 TOKENS = {"all": "read,write,admin", "peer": "admin", "user": "read,write", "backup": "read,admin",
-          "mover": "write,admin"}
+          "mover": "peer"}
 HALVES = [[0, 8191, "a"], [8192, 16383, "b"]]
 GIVEN = [[0, 999, "b"], [1000, 8191, "a"], [8192, 16383, "b"]]
 MOVE = {"id": "m1", "slots": [0, 999], "from": "a", "to": "b"}
@@ -90,7 +90,8 @@ class Groups(unittest.TestCase):
         cls.groups = {group.name: [{"url": node.url, "resp": node.settings["resp_listen"]}
                                    for node in group.nodes] for group in groups}
         cls.unsharded = [call(cls.a[0], "GET", target).status for target in (
-            "/cluster/slots", "/kv/range", "/kv/range?group=a", "/kv/range?move=m1")]
+            "/cluster/slots", "/kv/range", "/kv/range?group=a")]
+        cls.unsharded.append(call(cls.a[0], "GET", "/kv/range?move=m1", token="mover").status)
         cls.pool = concurrent.futures.ThreadPoolExecutor(4)
         cls.addClassCleanup(cls.pool.shutdown)
 
@@ -111,10 +112,10 @@ class Groups(unittest.TestCase):
         return answer
 
     def set_map(self, node, slots, /, phase=None, **move):
-        """Returns the revision. Tries again if a node has just ended the move."""
+        """Returns the revision. Tries again if a node has just changed the map."""
         body = {"groups": self.groups, "slots": slots}
         body |= {"move": MOVE | {"phase": phase} | move} if phase else {}
-        for _ in range(2):
+        for _ in range(5):
             tag = call(node, "GET", "/cluster/slots").header("ETag")
             answer = call(node, "PUT", "/admin/cluster/slots", body,
                           [("If-Match", tag) if tag else ("If-None-Match", "*")])
@@ -128,8 +129,11 @@ class Groups(unittest.TestCase):
         conn.call("auth", secret("all"))
         return conn
 
-    def listed(self, node, query):
-        answer = self.expect(call(node, "GET", "/kv/range?" + query), 200)
+    def map_of(self, node):
+        return self.expect(call(node, "GET", "/cluster/slots"), 200).json()
+
+    def listed(self, node, query, **options):
+        answer = self.expect(call(node, "GET", "/kv/range?" + query, **options), 200)
         return [item["key"] for item in answer.json()["items"]], answer.header("X-Varve-Slots")
 
     def assert_moved(self, reply, key, group):
@@ -268,22 +272,23 @@ class Groups(unittest.TestCase):
         a, b = self.a[0], self.b[0]
         self.expect(batch(a, [("put", key) for key in MOVING + STAYING], "?group=a"), 200)
         self.expect(put(b, OTHER[0]), 200)
+        self.set_map(b, GIVEN)
+        self.expect(put(b, MOVING[0]), 200)  # stands for a copy
         self.set_map(a, HALVES, "copying")
         self.expect(call(a, "DELETE", "/kv?prefix=%%7B%s%%7D" % STAYING[0]), 204)
         position = self.set_map(a, HALVES, "copying")
         above = max(position, call(b, "GET", "/cluster").json()["revision"]) + 2**32
         self.assertGreaterEqual(self.set_map(b, HALVES, "importing", above=above), above)
 
-        self.assertEqual(self.listed(a, "move=m1"), (MOVING, "0-999"))
-        self.expect(batch(b, [("put", key) for key in MOVING], "?move=m1"), 200)
-        self.expect(put(b, MOVING[0], "?move=m1", token="mover"), 200)
-        self.expect(call(b, "GET", "/kv/range?move=m1", token="mover"), 403)
+        self.assertEqual(self.listed(a, "move=m1", token="mover"), (MOVING, "0-999"))
         for token in ("user", "backup", "peer"):
-            for method, path in (("PUT", "/raw/" + MOVING[0]), ("DELETE", "/kv/" + MOVING[0]),
-                                 ("POST", "/kv/batch"), ("GET", "/kv/range")):
-                self.expect(call(b, method, path + "?move=m1", b"", token=token), 403)
-        self.expect(put(b, MOVING[0], "?move=m0"), 409, "wrong_move")
-        self.expect(put(b, OTHER[0], "?move=m1"), 409, "wrong_move")
+            self.expect(call(a, "GET", "/kv/range?move=m1", token=token), 403)
+        self.expect(call(a, "GET", "/kv/range?group=a", token="mover"), 403)
+        self.expect(put(a, STAYING[0], token="mover"), 403)
+        self.expect(put(b, MOVING[0], "?move=m1"), 400)
+        self.expect(call(a, "GET", "/kv/range?move=m0", token="mover"), 409, "wrong_move")
+        until(lambda: "scope" in self.map_of(b)["move"].get("progress", {}).get("problem", ""),
+              "the map says why the move does not get on")
         self.assert_wrong_group(call(b, "GET", "/kv/" + MOVING[0]), MOVING[0], "a")
         self.assert_only(b, "b", OTHER[:1])
         for name, node in ("a", a), ("b", b):
@@ -293,7 +298,7 @@ class Groups(unittest.TestCase):
         self.expect(batch(a, [("delete", MOVING[1]), ("put", STAYING[1])], "?group=a"), 200)
 
         frozen = self.set_map(a, HALVES, "frozen")
-        poll = call(a, "GET", "/changes?wait=0&move=m1&since=%d" % position).json()
+        poll = call(a, "GET", "/changes?wait=0&move=m1&since=%d" % position, token="mover").json()
         self.assertEqual([(change["op"], change["key"], change.get("more", False))
                           for change in poll["changes"]], [("delete", MOVING[1], False)])
         self.assertEqual(poll["revision"], frozen)
@@ -310,8 +315,7 @@ class Groups(unittest.TestCase):
             self.assertIn(b"X-Varve-Slots: 0-8191\r\n", conn.read_until(b'"start"'))
             given = self.set_map(a, GIVEN, "given")
             conn.read_until(b'{"op":"end","code":"history_changed"}')
-        self.assertGreater(self.expect(call(b, "GET", "/kv/" + MOVING[0]), 200).json()["revision"],
-                           above)
+        self.expect(call(b, "GET", "/kv/" + MOVING[0]), 200)
         self.assertEqual(call(b, "GET", "/cluster/slots").json(),
                          {"groups": self.groups, "slots": GIVEN})
         self.assert_wrong_group(held[0].result(), MOVING[0], "b")
@@ -320,10 +324,11 @@ class Groups(unittest.TestCase):
         self.assert_wrong_group(held[2].result(), MOVING[1], "b")
         gone = call(a, "GET", "/changes?wait=0&group=a&since=%d" % (given - 1))
         self.assertEqual(self.expect(gone, 410, "history_changed").json()["oldest_revision"], given)
-        self.expect(put(b, MOVING[0], "?move=m1"), 409, "wrong_move")
         self.assert_only(a, "a", STAYING)
-        self.expect(batch(a, [("delete", MOVING[0])], "?move=m1"), 200)
+        until(lambda: "move" not in self.map_of(a), "a has deleted its keys")
         self.expect(call(a, "GET", "/changes?wait=0&group=a&since=%d" % given), 200)
+        self.set_map(a, HALVES)
+        self.assert_only(a, "a", STAYING)
 
     def assert_only(self, node, group, keys):
         """Every way to list the group's keys shows these."""
@@ -353,13 +358,13 @@ class Groups(unittest.TestCase):
     def assert_pages_of_a_move_end_early(self, node):
         """Otherwise one page could read a whole group, for longer than any client waits."""
         self.set_map(node, HALVES, "copying", slots=[1000, 8191])
-        for order, keys in ("false", STAYING), ("true", STAYING[::-1]):
-            target, pages = "/kv/range?move=m1&reverse=" + order, []
-            while not pages or pages[-1]["truncated"]:
-                more = "&cursor=" + pages[-1]["next_cursor"] if pages else ""
-                pages.append(self.expect(call(node, "GET", target + more), 200).json())
-            self.assertGreater(len(pages), 1)
-            self.assertEqual([item["key"] for page in pages for item in page["items"]], keys)
+        pages = []
+        while not pages or pages[-1]["truncated"]:
+            more = "&after64=" + pages[-1]["next_cursor"] if pages else ""
+            pages.append(self.expect(call(node, "GET", "/kv/range?move=m1" + more, token="mover"),
+                                     200).json())
+        self.assertGreater(len(pages), 1)
+        self.assertEqual([item["key"] for page in pages for item in page["items"]], STAYING)
 
     def test_a_write_is_checked_against_the_map_of_its_commit(self):
         """The map changes under the writers, and no write lands after their slot has gone."""
@@ -407,7 +412,8 @@ class Groups(unittest.TestCase):
             for _ in range(5):  # it takes the node some syncs to catch up
                 self.set_map(a, HALVES)
             self.set_map(a, GIVEN, "given")
-            self.expect(batch(a, [("delete", key)], "?move=m1"), 200)
+            self.set_map(self.b[0], GIVEN)
+            until(lambda: "move" not in self.map_of(a), "a has deleted its keys")
             for conn, request in zip(conns, requests):
                 self.addCleanup(conn.close)
                 conn.send(make_request(*request, AUTHORIZATION))
@@ -433,8 +439,11 @@ class Groups(unittest.TestCase):
         self.set_map(self.a[0], GIVEN, "given", id="m0")
         self.set_map(self.b[0], HALVES, "importing")
         self.assert_wrong_group(put(self.b[0], MOVING[0]), MOVING[0], "a")
+        until(lambda: "move" not in self.map_of(self.b[0]), "b drops its move")
+        self.assertEqual(self.map_of(self.b[0])["slots"], HALVES)
         self.set_map(self.a[0], GIVEN, "given")
-        until(lambda: "move" not in call(self.b[0], "GET", "/cluster/slots").json(), "b takes them")
+        self.set_map(self.b[0], HALVES, "importing")
+        until(lambda: self.map_of(self.b[0])["slots"] == GIVEN, "b takes them")
 
     @unittest.skipIf(budget_choose(True, False, False), "waits for timeouts")
     def test_waits_end(self):
@@ -450,7 +459,7 @@ class Groups(unittest.TestCase):
 
         until(lambda: is_refused(self.a[1], True), "a write to a frozen slot is refused")
         self.expect(put(self.a[0], MOVING[0]), 200)
-        self.assertNotIn("move", call(self.a[0], "GET", "/cluster/slots").json())
+        self.assertEqual(self.map_of(self.a[0])["move"]["phase"], "copying")
 
         self.set_map(self.b[0], HALVES, "importing")
         for node in self.a:

@@ -1,0 +1,43 @@
+/*
+ * cluster/shards/mover.h: the thread of a node that drives a move of slots into its group, and
+ * deletes the keys that its group has given away. "Moves" in README.md has the argument.
+ */
+#ifndef CLUSTER_SHARDS_MOVER_H
+#define CLUSTER_SHARDS_MOVER_H
+
+#include <varve/client.h>
+
+#include "cluster/cluster.h"
+#include "cluster/shards/placement.h"
+
+/* What the threads of this folder know of their node. All is borrowed. */
+struct group_node {
+    struct cluster *cluster;
+    const struct cluster_options *options;
+    struct placements *placements;
+    struct varve_db *db;
+    const atomic_bool *stops;
+};
+
+/* Opens a client with the node's own token, which it reads from its file. Fails like
+ * varve_client_open. */
+MUST_CHECK enum varve_status group_node_connect(const struct group_node *node, const char *url,
+                                                uint64_t timeout_ms,
+                                                struct varve_client **ret_client,
+                                                struct varve_error *ret_error);
+
+/* Replaces the group's map `current` by `map`, and waits for that. `ret_revision` may be NULL.
+ * VARVE_MOVED: the group has another map by now. Fails like placement_propose and cluster_submit.
+ */
+MUST_CHECK enum varve_status group_node_commit(const struct group_node *node,
+                                               const struct placement *current,
+                                               const struct slot_map *map, uint64_t *ret_revision);
+
+struct mover;
+
+/* Starts the thread. VARVE_NO_MEMORY, VARVE_NO_THREADS. */
+MUST_CHECK enum varve_status mover_start(const struct group_node *node, struct mover **ret_mover);
+/* Waits for the thread, and frees it. Call it after `stops` is set. Accepts NULL. */
+void mover_join(struct mover *mover);
+
+#endif
