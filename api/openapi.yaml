@@ -2386,6 +2386,9 @@ components:
       properties:
         status: {enum: [ok, damaged, recovering, cut_off, draining, read_only, no_space, stalled]}
         reason: {type: string, minLength: 1, description: Not with ok.}
+        slots:
+          type: string
+          description: In a sharded store, which slots have two owners or none, or are not confirmed.
       additionalProperties: false
     NodeState:
       enum: [joining, fetching, catching_up, ready, cut_off]
@@ -2443,6 +2446,11 @@ components:
           type: array
           maxItems: 1024
           items: {type: array, minItems: 3, maxItems: 3, items: {type: [integer, string]}}
+        unconfirmed:
+          description: |
+            The slots, as in `0-99,200-299`, that this group claims by a restored map. It does not serve
+            them until it knows that no other group has them.
+          type: string
         move:
           description: The move in which this group takes part.
           type: object

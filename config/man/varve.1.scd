@@ -192,6 +192,11 @@ pattern. *ls*, *count*, *watch* and *export* also take it as *--prefix* _PREFIX_
 	Move slots until all groups have even shares, and those of *--empty* have none. It first waits
 	for every move that it finds, so it can be run again after a failure.
 
+*cluster confirm* _GROUP_ [*--drop*]
+	A group that was restored serves its slots only when all other groups have said that they do not
+	have them. This does without the groups that do not respond. *--drop* also gives up the slots that
+	others claim.
+
 *flush*, *compact* [*--start* _KEY_] [*--end* _KEY_]
 	Do so, and end when it is done.
 

@@ -199,6 +199,13 @@ groups:
         annotations:
           summary: '{{ $labels.instance }} finds no healthy node in {{ $value }} groups'
           description: The keys of their slots cannot be reached. varve cluster status names them.
+      - alert: VarveSlotsDisputed
+        expr: varve_cluster_slots_disputed > 0
+        for: 1m
+        labels: {severity: critical}
+        annotations:
+          summary: '{{ $labels.instance }} finds {{ $value }} slots without exactly one owner'
+          description: A group was restored. /health names the slots, and SHARDS.md says what to do.
       - alert: VarveMoveUnfinished
         expr: varve_cluster_slots_moving > 0
         for: 1h

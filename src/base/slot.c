@@ -59,6 +59,12 @@ void slot_set_unite(struct slot_set *set, const struct slot_set *other)
         set->words[i] |= other->words[i];
 }
 
+void slot_set_subtract(struct slot_set *set, const struct slot_set *other)
+{
+    for (size_t i = 0; i < ARRAY_COUNT(set->words); i++)
+        set->words[i] &= ~other->words[i];
+}
+
 unsigned slot_set_count(const struct slot_set *set)
 {
     unsigned count = 0;

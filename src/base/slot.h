@@ -39,6 +39,8 @@ static inline bool slot_set_has(const struct slot_set *set, unsigned slot)
 void slot_set_add(struct slot_set *set, unsigned first, unsigned last);
 /* Adds all slots of `other`. */
 void slot_set_unite(struct slot_set *set, const struct slot_set *other);
+/* Removes all slots of `other`. */
+void slot_set_subtract(struct slot_set *set, const struct slot_set *other);
 unsigned slot_set_count(const struct slot_set *set);
 /* Finds the next range of slots at or after `from`. Returns false if there is none.
  * To visit all ranges, continue at `last` + 1. */

@@ -268,6 +268,22 @@ enum varve_status groups_survey(struct varve_client *client, bool asks_all)
     return VARVE_OK;
 }
 
+const struct group *groups_find_contender(const struct groups *groups, const struct group *group,
+                                          unsigned slot)
+{
+    const struct group *moving = NULL;
+    for (const struct group *other = groups->at; other < groups->at + groups->count; other++) {
+        if (other == group || !other->is_read)
+            continue;
+        if (group_claims_slot(other, slot))
+            return other;
+        const struct slot_move *move = &other->map->move;
+        if (move->phase != SLOT_NO_MOVE && slot >= move->first && slot <= move->last)
+            moving = other;
+    }
+    return moving;
+}
+
 void groups_enter(struct varve_client *client, struct group *group)
 {
     client->nodes = group != NULL && !client->needs_forwarding ? &group->nodes : &client->named;

@@ -54,6 +54,11 @@ MUST_CHECK enum varve_status group_write(struct varve_client *client, struct gro
  * the other groups too, as far as they respond. VARVE_BUSY: a slot is on its way to a new owner. */
 MUST_CHECK enum varve_status groups_survey(struct varve_client *client, bool asks_all);
 
+/* After a survey: returns another group that claims the slot, or else one that is moving it, or
+ * NULL. */
+const struct group *groups_find_contender(const struct groups *groups, const struct group *group,
+                                          unsigned slot);
+
 /* Sends all further requests to this group, with its name. NULL for the group ends that. */
 void groups_enter(struct varve_client *client, struct group *group);
 

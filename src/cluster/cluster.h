@@ -144,7 +144,7 @@ struct cluster_stats {
     uint64_t timeouts;                /* requests that ended without a quorum or an outcome */
     uint64_t trims, fetched_bytes;
     /* Of shards_stats_read. */
-    uint64_t groups, groups_down, slots, slots_moving; /* now */
+    uint64_t groups, groups_down, slots, slots_moving, slots_disputed; /* now */
     uint64_t redirects, forwards, holds;
 };
 void cluster_stats_read(struct cluster *cluster, struct cluster_stats *ret_stats);

@@ -12,7 +12,7 @@ cluster_sources = files('etcd/grpc.c', 'etcd/log.c', 'queue.c', 'clock.c', 'room
   'served_files.c', 'checkpoints.c', 'fetch.c', 'node.c', 'health.c', 'proposer.c', 'applier.c',
   'keeper.c', 'healer.c', 'cluster.c',
   'shards/placement.c', 'shards/copier.c', 'shards/mover.c', 'shards/shards.c',
-  'shards/peer_call.c')
+  'shards/peer_call.c', 'shards/claims.c')
 
 cluster_deps = [engine_dep, client_dep, dependency('libnghttp2'), dependency('gnutls'),
   dependency('libprotobuf-c'), threads_dep]

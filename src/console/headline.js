@@ -52,6 +52,11 @@ function troubleOfGroups({cluster, map}) {
   return ["bad", title, `${keys} can be neither read nor written. ${step}`];
 }
 
+function troubleOfSlots({health}) {
+  if (!health.slots) return;
+  return ["bad", "Slots are disputed", sentence(health.slots) + "See “Two owners” in SHARDS.md."];
+}
+
 // A node that is not ready itself knows nothing of its peers.
 function troubleOfPeers({cluster, nodes}) {
   const missing = cluster?.state === "ready" && nodes.filter((peer) => peer.state !== "ready");
@@ -66,7 +71,8 @@ function troubleOfPeers({cluster, nodes}) {
 
 // `known` has `health`, and as far as there are any: `m`, `cluster`, its `nodes`, and `map`.
 export function findTroubles(known) {
-  const found = [troubleOfNode, troubleOfGroups, troubleOfPeers].map((find) => find(known));
+  const found = [troubleOfNode, troubleOfSlots, troubleOfGroups, troubleOfPeers]
+    .map((find) => find(known));
   const all = ["bad", "warn"].flatMap((tone) => found.filter((one) => one?.[0] === tone));
   return all.length ? all : [STATES.ok];
 }

@@ -1,6 +1,7 @@
 /* Maps come from clients, peers and the disk, so all of their content is checked. */
 #include "json/slot_map.h"
 
+#include <inttypes.h>
 #include <jansson.h>
 #include <stdio.h>
 #include <stdlib.h>
@@ -217,6 +218,15 @@ static enum varve_status read_move(json_t *object, struct slot_map *map,
     return VARVE_OK;
 }
 
+static enum varve_status read_confirmation(const char *unconfirmed, const char *history,
+                                           struct slot_map *map, struct varve_error *ret_error)
+{
+    map->history = strtoull(history, NULL, 16);
+    if (!slot_set_parse(varve_slice_str(unconfirmed), &map->unconfirmed))
+        return REFUSE("\"unconfirmed\" must be a text such as 0-99,200-299");
+    return VARVE_OK;
+}
+
 enum varve_status slot_map_parse(struct varve_slice json, struct slot_map *ret_map,
                                  struct varve_error *ret_error)
 {
@@ -234,11 +244,15 @@ enum varve_status slot_map_parse(struct varve_slice json, struct slot_map *ret_m
     ret_map->group_count = 0;
     ret_map->move = (struct slot_move){0};
     json_t *groups, *ranges, *move = json_null();
+    const char *unconfirmed = "", *history = "";
     enum varve_status status =
-        json_unpack(root, "{s:o, s:o, s?o !}", "groups", &groups, "slots", &ranges, "move",
-                    &move) == 0
+        json_unpack(root, "{s:o, s:o, s?o, s?s, s?s !}", "groups", &groups, "slots", &ranges,
+                    "move", &move, "unconfirmed", &unconfirmed, "history", &history) == 0
             ? read_groups(groups, ret_map, ret_error)
-            : REFUSE("a map must have \"groups\" and \"slots\", and may have \"move\"");
+            : REFUSE("a map must have \"groups\" and \"slots\", and may have \"move\" and "
+                     "\"unconfirmed\"");
+    if (status == VARVE_OK)
+        status = read_confirmation(unconfirmed, history, ret_map, ret_error);
     if (status == VARVE_OK)
         status = read_slots(ranges, ret_map, ret_error);
     if (status == VARVE_OK && !json_is_null(move))
@@ -304,6 +318,22 @@ static void write_move(struct json_writer *w, const struct slot_map *map, bool i
     json_write_object_end(w);
 }
 
+static enum varve_status write_confirmation(struct json_writer *w, const struct slot_map *map,
+                                            bool is_public)
+{
+    char history[17];
+    snprintf(history, sizeof history, "%016" PRIx64, map->history);
+    if (map->history != 0 && !is_public)
+        json_member_text(w, "history", history);
+
+    struct buf slots = {0};
+    const enum varve_status status = slot_set_format(&map->unconfirmed, &slots);
+    if (status == VARVE_OK && slots.size > 0)
+        json_member_bytes_lossy(w, "unconfirmed", buf_slice(&slots));
+    buf_deinit(&slots);
+    return status;
+}
+
 static enum varve_status write_map(const struct slot_map *map, bool is_public, struct buf *out)
 {
     struct json_writer w;
@@ -327,8 +357,9 @@ static enum varve_status write_map(const struct slot_map *map, bool is_public, s
     json_write_array_end(&w);
     if (map->move.phase != SLOT_NO_MOVE)
         write_move(&w, map, is_public);
+    const enum varve_status status = write_confirmation(&w, map, is_public);
     json_write_object_end(&w);
-    return json_writer_status(&w);
+    return status == VARVE_OK ? json_writer_status(&w) : status;
 }
 
 enum varve_status slot_map_write(const struct slot_map *map, struct buf *out)

@@ -60,6 +60,8 @@ struct slot_map {
     unsigned group_count;
     uint8_t owners[SLOT_COUNT]; /* indexes into `groups` */
     struct slot_move move;
+    struct slot_set unconfirmed; /* of the keeper's own slots: it does not serve them */
+    uint64_t history;            /* of the store that the map was written to; 0: not set */
     struct slot_group groups[SLOT_GROUPS_MAX];
 };
 
@@ -70,7 +72,7 @@ MUST_CHECK enum varve_status slot_map_parse(struct varve_slice json, struct slot
                                             struct varve_error *ret_error);
 /* Appends the map as JSON. */
 MUST_CHECK enum varve_status slot_map_write(const struct slot_map *map, struct buf *out);
-/* The same without the move's `resume`, which has a key. */
+/* The same without `history`, and without the move's `resume`, which has a key. */
 MUST_CHECK enum varve_status slot_map_write_public(const struct slot_map *map, struct buf *out);
 
 /* Makes the move's target the owner of its slots. */

@@ -142,6 +142,7 @@ tests:
       - {series: 'varve_cluster_puts_refused{instance="a"}', values: '0x90'}
       - {series: 'varve_cluster_needs_healing{instance="a"}', values: '0x60 1x30'}
       - {series: 'varve_cluster_groups_down{instance="a"}', values: '0x90'}
+      - {series: 'varve_cluster_slots_disputed{instance="a"}', values: '0x90'}
       - {series: 'varve_cluster_slots_moving{instance="a"}', values: '0x30 100x60'}
     alert_rule_test:
       - {eval_time: 70m, alertname: VarveNoQuorum}
@@ -152,6 +153,7 @@ tests:
       - {eval_time: 70m, alertname: VarvePutsRefused}
       - {eval_time: 70m, alertname: VarveCannotHeal}
       - {eval_time: 70m, alertname: VarveGroupDown}
+      - {eval_time: 70m, alertname: VarveSlotsDisputed}
       - {eval_time: 70m, alertname: VarveMoveUnfinished}
 
   - name: a cluster in trouble
@@ -165,6 +167,7 @@ tests:
       - {series: 'varve_cluster_puts_refused{instance="a"}', values: '1x90'}
       - {series: 'varve_cluster_needs_healing{instance="a"}', values: '1x90'}
       - {series: 'varve_cluster_groups_down{instance="a"}', values: '1x90'}
+      - {series: 'varve_cluster_slots_disputed{instance="a"}', values: '1x90'}
       - {series: 'varve_cluster_slots_moving{instance="a"}', values: '100x90'}
       - {series: 'varve_state{instance="b", state="cut_off"}', values: '1x90'}
       - {series: 'varve_cluster_ready{instance="b"}', values: '0x90'}
@@ -184,4 +187,5 @@ tests:
           - {labels: '{alertname="VarvePutsRefused"}', value: 1}
           - {labels: '{alertname="VarveCannotHeal"}', value: 1}
           - {labels: '{alertname="VarveGroupDown"}', value: 1}
+          - {labels: '{alertname="VarveSlotsDisputed"}', value: 1}
           - {labels: '{alertname="VarveMoveUnfinished"}', value: 1}

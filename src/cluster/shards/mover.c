@@ -16,9 +16,11 @@
 #include <stdlib.h>
 
 #include "base/minmax.h"
+#include "cluster/shards/claims.h"
 #include "cluster/shards/copier.h"
 
 #define TICK_MS 50u
+#define CONFIRM_MS 1000u
 #define SAVE_MS 10000u
 #define SAVE_BYTES (12u << 20) /* bounds what is copied twice after a failure */
 #define SILENT_MS 4000u        /* a node renews its record each second */
@@ -41,6 +43,7 @@ struct mover {
     uint64_t seen_revision, seen_ms; /* of the last map that has shown a driver at work */
     char seen_driver[SLOT_NAME_BYTES];
     unsigned failures;
+    uint64_t confirm_ms;    /* when it next asks about unconfirmed slots */
     enum varve_status told; /* the failure that it has last written into the map */
 
     /* Of an attempt */
@@ -71,12 +74,12 @@ enum varve_status group_node_connect(const struct group_node *node, const char *
 }
 
 enum varve_status group_node_commit(const struct group_node *node, const struct placement *current,
-                                    const struct slot_map *map, uint64_t *ret_revision)
+                                    struct slot_map *map, uint64_t *ret_revision)
 {
     struct varve_write_request write = {0};
     enum varve_status status = varve_batch_new(&write.batch);
     if (status == VARVE_OK)
-        status = placement_propose(current, node->options->name, map, write.batch, NULL);
+        status = placement_propose(current, node->options->name, node->db, map, write.batch, NULL);
     if (status == VARVE_OK)
         status = cluster_submit_and_wait(node->cluster, &write);
     varve_batch_free(write.batch);
@@ -367,7 +370,8 @@ static bool claims_all(const struct groups *groups, const struct slot_move *move
 {
     for (unsigned slot = move->first; slot <= move->last; slot++) {
         const struct group *owner = groups->at;
-        while (owner < groups->at + groups->count && !group_claims_slot(owner, slot))
+        while (owner < groups->at + groups->count &&
+               (!group_claims_slot(owner, slot) || slot_set_has(&owner->map->unconfirmed, slot)))
             owner++;
         if (owner == groups->at + groups->count)
             return false;
@@ -506,11 +510,22 @@ static bool has_work(struct mover *mover)
     return is_own_turn(mover);
 }
 
+static void confirm_if_due(struct mover *mover)
+{
+    if (follow_map(mover) != VARVE_OK || !mover->placement->has_unconfirmed ||
+        monotonic_ms() < mover->confirm_ms || cluster_state(mover->node.cluster) != CLUSTER_READY)
+        return;
+    claims_confirm(&mover->node, mover->placement);
+    mover->confirm_ms = monotonic_ms() + CONFIRM_MS;
+}
+
 static void *mover_main(void *context)
 {
     struct mover *mover = context;
     struct varve_write_request barrier = {0};
     for (uint64_t next_ms = 0; !atomic_load(mover->node.stops); sleep_us(TICK_MS * 1000)) {
+        confirm_if_due(mover);
+
         /* With an old map, a takeover would only disturb the driver that there is. */
         if (monotonic_ms() < next_ms || !has_work(mover) ||
             cluster_submit_and_wait(mover->node.cluster, &barrier) != VARVE_OK || !has_work(mover))

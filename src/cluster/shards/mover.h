@@ -31,7 +31,7 @@ MUST_CHECK enum varve_status group_node_connect(const struct group_node *node, c
  */
 MUST_CHECK enum varve_status group_node_commit(const struct group_node *node,
                                                const struct placement *current,
-                                               const struct slot_map *map, uint64_t *ret_revision);
+                                               struct slot_map *map, uint64_t *ret_revision);
 
 struct mover;
 

@@ -4,6 +4,8 @@
 
 #include <stdlib.h>
 
+#include <varve/changes.h>
+
 #include "base/slice.h"
 
 void placement_unref(struct placement *placement)
@@ -13,6 +15,33 @@ void placement_unref(struct placement *placement)
         return;
     varve_label_release(placement->label);
     free(placement);
+}
+
+static uint64_t history_of(struct varve_db *db)
+{
+    struct varve_history history;
+    varve_history_read(db, &history);
+    return history.id;
+}
+
+/* A map that has come with a copy of a store may be older than moves. Its own move may have half of
+ * its keys, so that is dropped, unless it is past its commit. */
+static void find_confirmed(struct placement *placement, uint64_t history)
+{
+    struct slot_map *map = &placement->map;
+    slot_map_slots_of(map, (unsigned)placement->self, &placement->own);
+    const struct slot_set claimed = placement->own;
+    if (map->history != history) {
+        map->unconfirmed = claimed;
+        if (map->move.phase != SLOT_GIVEN)
+            map->move = (struct slot_move){0};
+    }
+
+    slot_set_subtract(&placement->own, &map->unconfirmed);
+    map->unconfirmed = claimed;
+    slot_set_subtract(&map->unconfirmed, &placement->own);
+    placement->has_unconfirmed = slot_set_count(&map->unconfirmed) > 0;
+    map->history = 0; /* it stands only in the label */
 }
 
 static enum varve_status placement_read(struct varve_db *db, const char *group,
@@ -30,7 +59,8 @@ static enum varve_status placement_read(struct varve_db *db, const char *group,
         return status == VARVE_NO_MEMORY ? status : status_raise(VARVE_CORRUPT);
     }
     placement->self = slot_map_find(map, varve_slice_str(group));
-    slot_map_slots_of(map, (unsigned)placement->self, &placement->own);
+    find_confirmed(placement, history_of(db));
+
     /* A store that was restored under another name takes no part in the move. */
     if (placement->self != (int)(map->move.phase == SLOT_IMPORTING ? map->move.to : map->move.from))
         map->move = (struct slot_move){0};
@@ -74,8 +104,8 @@ enum varve_status placement_follow(struct placements *placements, struct varve_d
 #define REFUSE_MAP(...) error_set(ret_error, VARVE_INVALID, NULL, STATUS_NO_OFFSET, __VA_ARGS__)
 
 enum varve_status placement_propose(const struct placement *current, const char *group,
-                                    const struct slot_map *map, struct varve_batch *batch,
-                                    struct varve_error *ret_error)
+                                    struct varve_db *db, struct slot_map *map,
+                                    struct varve_batch *batch, struct varve_error *ret_error)
 {
     const struct slot_move *move = &map->move;
     const bool imports = move->phase == SLOT_IMPORTING;
@@ -88,6 +118,8 @@ enum varve_status placement_propose(const struct placement *current, const char 
     struct slot_set own;
     struct buf json = {0};
     slot_map_slots_of(map, (unsigned)self, &own);
+    slot_set_subtract(&own, &map->unconfirmed);
+    map->history = history_of(db);
     enum varve_status status = slot_map_write(map, &json);
     const struct varve_relabel relabel = {
         .bytes = buf_slice(&json),
@@ -192,6 +224,8 @@ enum varve_status routing_check_range(struct routing *routing, struct varve_slic
     /* A cursor may leave no key at all, and then no tag either. */
     if (!routing->spans_slots && end.size > 0 && varve_slice_compare(start, end) >= 0)
         return status;
+    if (routing->spans_slots && routing->placement->has_unconfirmed)
+        return refuse(routing, REFUSAL_UNCONFIRMED);
     routing->has_range = true;
     if (!routing->spans_slots && is_one_key(start, end))
         status = check_slot(routing, slot_of_key(start), false);

@@ -18,7 +18,8 @@ struct placement {
     _Atomic uint32_t references;
     const struct varve_label *label; /* owned: the map as JSON, and its revision */
     int self;                        /* this group's index; -1 if the map is another group's */
-    struct slot_set own, moving;
+    struct slot_set own, moving;     /* `own` lacks the slots that are not confirmed */
+    bool has_unconfirmed;
     struct slot_map map;
 };
 void placement_unref(struct placement *placement); /* accepts NULL */
@@ -44,10 +45,11 @@ void placements_deinit(struct placements *placements);
 MUST_CHECK enum varve_status placement_follow(struct placements *placements, struct varve_db *db,
                                               struct placement **held);
 
-/* Fills an empty batch so that it replaces `current`, which may be NULL, by `map`. VARVE_INVALID,
+/* Fills an empty batch so that it replaces `current`, which may be NULL, by `map`, which gets
+ * the store's history. VARVE_INVALID,
  * with the reason in `ret_error`: the map does not suit this group. VARVE_NO_MEMORY. */
 MUST_CHECK enum varve_status placement_propose(const struct placement *current, const char *group,
-                                               const struct slot_map *map,
+                                               struct varve_db *db, struct slot_map *map,
                                                struct varve_batch *batch,
                                                struct varve_error *ret_error);
 
@@ -66,6 +68,7 @@ enum refusal {
     REFUSAL_WRONG_MOVE, /* the map has no move with that id */
     REFUSAL_FROZEN,     /* `slot` takes no writes, or nobody knows whose it is */
     REFUSAL_RANGE_IN_MOVE,
+    REFUSAL_UNCONFIRMED, /* a range of the group would lack the keys of such slots */
 };
 
 /* A zeroed struct belongs to a single node, which serves every key. */

@@ -12,6 +12,7 @@
 #include "base/slice.h"
 #include "client/request.h"
 #include "cluster/etcd/grpc.h"
+#include "cluster/shards/claims.h"
 #include "cluster/shards/mover.h"
 #include "os/sync.h"
 
@@ -55,10 +56,11 @@ struct shards {
     struct {
         struct mutex lock;
         struct cond supervisor_wake, monitors_wake;
-        struct placement *placement;      /* to which the next two refer */
-        uint8_t owners[SLOT_COUNT];       /* its owners, with newer claims */
-        uint32_t down[SLOT_GROUPS_MAX];   /* a bit for each node that is not healthy */
-        bool is_moving[SLOT_GROUPS_MAX];  /* the group's own map had a move when it was last read */
+        struct placement *placement;     /* to which the next two refer */
+        uint8_t owners[SLOT_COUNT];      /* its owners, with newer claims */
+        uint32_t down[SLOT_GROUPS_MAX];  /* a bit for each node that is not healthy */
+        bool is_moving[SLOT_GROUPS_MAX]; /* the group's own map had a move when it was last read */
+        struct claims claims;
         struct varve_write_request *held; /* a list */
         /* Requests for the map of a move's source are numbered. */
         uint64_t ask_wanted, ask_begun, ask_done;
@@ -104,12 +106,16 @@ static enum varve_status follow_locked(struct shards *shards)
             shards->mu.down[i] = 0;
     }
 
+    for (unsigned i = 0; i < SLOT_GROUPS_MAX; i++)
+        shards->mu.claims.of[i].is_known &= has_same_names;
+
     /* Until this group has taken the slots of a move, clients are sent to its source. */
     const struct slot_move *move = &next->map.move;
     for (unsigned slot = 0; slot < SLOT_COUNT; slot++) {
         if (move->phase == SLOT_IMPORTING && slot_set_has(&next->moving, slot))
             shards->mu.owners[slot] = (uint8_t)move->from;
-        else if (!has_same_names || old->map.owners[slot] != next->map.owners[slot])
+        else if (!has_same_names || old->map.owners[slot] != next->map.owners[slot] ||
+                 slot_set_has(&next->own, slot))
             shards->mu.owners[slot] = next->map.owners[slot];
     }
 
@@ -118,17 +124,23 @@ static enum varve_status follow_locked(struct shards *shards)
     return VARVE_OK;
 }
 
+/* `seen` is NULL if the group has not responded. */
 static void note_claims(struct shards *shards, const char *name, const struct slot_map *seen)
 {
     mutex_lock(&shards->mu.lock);
     const struct placement *placement = shards->mu.placement;
-    const int there = slot_map_find(seen, varve_slice_str(name));
     const int here = slot_map_find(&placement->map, varve_slice_str(name));
     if (here >= 0)
+        shards->mu.claims.of[here].is_known = false;
+    if (here >= 0 && seen != NULL) {
+        struct claim *claim = &shards->mu.claims.of[here];
+        claim_set(claim, seen, slot_map_find(seen, varve_slice_str(name)));
+        for (unsigned slot = 0; slot < SLOT_COUNT; slot++) {
+            if (slot_set_has(&claim->slots, slot) && !slot_set_has(&seen->unconfirmed, slot) &&
+                !slot_set_has(&placement->own, slot))
+                shards->mu.owners[slot] = (uint8_t)here;
+        }
         shards->mu.is_moving[here] = seen->move.phase != SLOT_NO_MOVE;
-    for (unsigned slot = 0; here >= 0 && slot < SLOT_COUNT; slot++) {
-        if (seen->owners[slot] == there && !slot_set_has(&placement->own, slot))
-            shards->mu.owners[slot] = (uint8_t)here;
     }
     mutex_unlock(&shards->mu.lock);
 }
@@ -149,7 +161,11 @@ static unsigned copy_group_locked(const struct shards *shards, unsigned index,
 enum varve_status shards_locate(struct shards *shards, unsigned slot, struct shard *ret_shard)
 {
     mutex_lock(&shards->mu.lock);
-    const enum varve_status status = follow_locked(shards);
+    enum varve_status status = follow_locked(shards);
+    const struct placement *placement = shards->mu.placement;
+    if (status == VARVE_OK && shards->mu.owners[slot] == placement->self &&
+        slot_set_has(&placement->map.unconfirmed, slot))
+        status = status_raise(VARVE_BUSY);
     if (status == VARVE_OK)
         ret_shard->healthy_count =
             copy_group_locked(shards, shards->mu.owners[slot], &ret_shard->group);
@@ -212,6 +228,17 @@ enum varve_status shards_survey(struct shards *shards, struct survey *ret_survey
     return status;
 }
 
+unsigned shards_describe_dispute(struct shards *shards, char ret_text[SHARDS_DISPUTE_BYTES])
+{
+    unsigned count = 0;
+    mutex_lock(&shards->mu.lock);
+    if (follow_locked(shards) == VARVE_OK)
+        count = claims_describe(&shards->mu.claims, shards->mu.placement, ret_text,
+                                SHARDS_DISPUTE_BYTES);
+    mutex_unlock(&shards->mu.lock);
+    return count;
+}
+
 void shards_count_redirect(struct shards *shards)
 {
     atomic_fetch_add_explicit(&shards->redirects, 1, memory_order_relaxed);
@@ -227,6 +254,7 @@ void shards_stats_read(struct shards *shards, struct cluster_stats *stats)
     stats->redirects = atomic_load(&shards->redirects);
     stats->forwards = atomic_load(&shards->forwards);
     stats->holds = atomic_load(&shards->holds);
+    stats->slots_disputed = shards_describe_dispute(shards, (char[SHARDS_DISPUTE_BYTES]){0});
     mutex_lock(&shards->mu.lock);
     if (follow_locked(shards) == VARVE_OK) {
         const struct placement *placement = shards->mu.placement;
@@ -363,10 +391,9 @@ static void check_map(struct monitor *monitor, uint64_t ask)
     struct shards *shards = monitor->shards;
     const struct slot_move *theirs = &monitor->seen.move;
     monitor->map_ms = monotonic_ms();
-    if (read_map(monitor) != VARVE_OK)
-        return;
-    note_claims(shards, monitor->group.name, &monitor->seen);
-    if (ask == 0)
+    const bool is_read = read_map(monitor) == VARVE_OK;
+    note_claims(shards, monitor->group.name, is_read ? &monitor->seen : NULL);
+    if (!is_read || ask == 0)
         return;
     const bool has_id = strcmp(theirs->id, monitor->placement->map.move.id) == 0;
     if (has_id && theirs->phase == SLOT_GIVEN) {
@@ -527,6 +554,8 @@ static void *supervisor_main(void *context)
         stops = atomic_load(&shards->stops);
         enum varve_status status = follow_locked(shards);
         const unsigned groups = status == VARVE_OK ? shards->mu.placement->map.group_count : 0;
+        if (status == VARVE_OK)
+            claims_compare(&shards->mu.claims, shards->mu.placement);
         struct varve_write_request *released = release_locked(shards);
         mutex_unlock(&shards->mu.lock);
 

@@ -1,8 +1,7 @@
 /*
  * cluster/shards/shards.h: what a node of a sharded store does by itself: it learns which nodes are
  * healthy and which slots the other groups claim, holds requests for moving slots, and runs the
- * moves (mover.h). README.md has the argument. Thread
- * safe.
+ * moves (mover.h). README.md has the argument. Thread safe.
  */
 #ifndef CLUSTER_SHARDS_SHARDS_H
 #define CLUSTER_SHARDS_SHARDS_H
@@ -43,7 +42,8 @@ struct shard {
 
 /* The next four fail like placement_follow, and with VARVE_NOT_FOUND if there is no map. */
 
-/* The group that has `slot`, by the newest claim. */
+/* The group that has `slot`, by the newest claim. VARVE_BUSY: that is this group's, and it is not
+ * confirmed. */
 MUST_CHECK enum varve_status shards_locate(struct shards *shards, unsigned slot,
                                            struct shard *ret_shard);
 /* The group of this name; VARVE_NOT_FOUND if the map has none. */
@@ -66,6 +66,11 @@ struct survey {
     struct slot_map map;
 };
 MUST_CHECK enum varve_status shards_survey(struct shards *shards, struct survey *ret_survey);
+
+#define SHARDS_DISPUTE_BYTES 200u
+/* Returns how many slots have two owners or none, or are this group's and not confirmed. If there
+ * are any, `ret_text` names them. */
+unsigned shards_describe_dispute(struct shards *shards, char ret_text[SHARDS_DISPUTE_BYTES]);
 
 /* Counts a request that is refused with a hint at another group. */
 void shards_count_redirect(struct shards *shards);

@@ -106,6 +106,40 @@ static enum varve_status add_slots(json_t *view, const struct group *group,
     return failed ? VARVE_NO_MEMORY : VARVE_OK;
 }
 
+/* Says which slots of the group another one claims too, and whether some are not confirmed. */
+static bool report_dispute(const struct groups *groups, const struct group *group)
+{
+    const unsigned unconfirmed = slot_set_count(&group->map->unconfirmed);
+    const struct group *before = NULL; /* the contender for the slots from `first` on */
+    bool has_contender = false;
+    for (unsigned slot = 0, first = 0; slot <= SLOT_COUNT; slot++) {
+        const bool is_own = slot < SLOT_COUNT && group_claims_slot(group, slot);
+        const struct group *contender = is_own ? groups_find_contender(groups, group, slot) : NULL;
+
+        /* The maps were read one after the other, and a move may have ended between them. */
+        const bool is_contender = contender != NULL && group_claims_slot(contender, slot) &&
+                                  group->map->move.phase == SLOT_NO_MOVE &&
+                                  contender->map->move.phase == SLOT_NO_MOVE;
+        if (!is_contender)
+            contender = NULL;
+        if (contender == before)
+            continue;
+        if (before != NULL)
+            (void)cli_fail(CLI_OK, "the slots %u-%u have two owners, %s and %s", first, slot - 1,
+                           group->listed.name, before->listed.name);
+        before = contender;
+        has_contender = true;
+        first = slot;
+    }
+
+    if (unconfirmed > 0)
+        (void)cli_fail(CLI_OK,
+                       "group %s was restored, and does not serve %u slots that are not confirmed; "
+                       "see varve cluster confirm",
+                       group->listed.name, unconfirmed);
+    return has_contender || unconfirmed > 0;
+}
+
 /* Prints the group, or with --json adds it to `views`. Only a group itself knows its slots. */
 static enum cli_exit show_group(struct cli *cli, struct group *group, json_t *views)
 {
@@ -123,12 +157,8 @@ static enum cli_exit show_group(struct cli *cli, struct group *group, json_t *vi
         print_view(view, "group");
     if (group->is_read) {
         slot_map_slots_of(group->map, group->self, &slots);
-        if (client->groups->is_surveyed && group->map->move.phase == SLOT_NO_MOVE &&
-            memcmp(&slots, &group->slots, sizeof slots) != 0)
-            result = cli_fail(CLI_REFUSED,
-                              "group %s claims slots of another; was it restored from a backup "
-                              "that is older than a move?",
-                              group->listed.name);
+        if (report_dispute(client->groups, group))
+            result = CLI_REFUSED;
         if ((GIVEN(cli, json) ? add_slots(view, group, &slots) : print_slots(group, &slots)) !=
             VARVE_OK)
             result = CLI_OTHER;
@@ -200,9 +230,9 @@ static bool read_slot_range(const char *text, unsigned *ret_first, unsigned *ret
            slot_set_count(&slots) == *ret_last - *ret_first + 1;
 }
 
-#define OPTIONS (WITH(to) | WITH(abort) | WITH(empty) | WITH(dry_run))
+#define OPTIONS (WITH(to) | WITH(abort) | WITH(empty) | WITH(dry_run) | WITH(drop))
 
-enum subcommand { STATUS, SHARD, ADD, REMOVE, MOVE, REBALANCE };
+enum subcommand { STATUS, SHARD, ADD, REMOVE, MOVE, REBALANCE, CONFIRM };
 static const struct {
     const char *name, *usage;
     int operands_min, operands_max;
@@ -216,6 +246,7 @@ static const struct {
               WITH(to) | WITH(abort) | WITH(json)},
     [REBALANCE] = {"rebalance", " [--empty GROUP] [--dry-run] [--json]", 0, 0,
                    WITH(empty) | WITH(dry_run) | WITH(json)},
+    [CONFIRM] = {"confirm", " GROUP [--drop]", 1, 1, WITH(drop)},
 };
 
 static enum cli_exit fail_usage(size_t which)
@@ -278,6 +309,9 @@ static enum cli_exit run_cluster(struct cli *cli, int count, char **operands)
     case REMOVE:
         status = cluster_remove(client, operands[1]);
         break;
+    case CONFIRM:
+        status = cluster_confirm(client, operands[1], GIVEN(cli, drop));
+        break;
     case MOVE:
         status = cluster_move(cli, first, last);
         break;
@@ -297,7 +331,7 @@ static void print_subcommands(void)
 const struct command command_cluster = {
     .name = "cluster",
     .operands = "SUBCOMMAND ...",
-    .summary = "status, shard, add, remove, move or rebalance: nodes, groups and slots",
+    .summary = "status, shard, add, remove, move, rebalance or confirm: groups and slots",
     .options = OPTIONS,
     .operands_max = OPERANDS_MANY,
     .needs = NEEDS_SERVER,

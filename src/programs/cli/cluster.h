@@ -29,6 +29,10 @@ MUST_CHECK enum varve_status cluster_read_maps(struct varve_client *client, cons
 MUST_CHECK enum varve_status cluster_shard(struct varve_client *client, int count, char **urls);
 MUST_CHECK enum varve_status cluster_add(struct varve_client *client, const char *urls);
 MUST_CHECK enum varve_status cluster_remove(struct varve_client *client, const char *name);
+/* Confirms the group's slots that no group claims which responds. With `drops` it gives up the
+ * rest. */
+MUST_CHECK enum varve_status cluster_confirm(struct varve_client *client, const char *name,
+                                             bool drops);
 
 /* cluster_move.c: which slots they have. These print what they have done. */
 

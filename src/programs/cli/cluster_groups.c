@@ -1,6 +1,6 @@
 /*
- * varve cluster shard, add and remove. They change no group's own slots once it has a map, and each
- * can be run again after it has failed halfway.
+ * varve cluster shard, add, remove and confirm. Only the last changes a group's own slots once it
+ * has a map. Each can be run again after it has failed halfway.
  */
 #include "programs/cli/cluster.h"
 
@@ -117,7 +117,9 @@ static enum varve_status give_map(struct varve_client *client, struct group *gro
         group->map = malloc(sizeof *map);
     if (group->map == NULL)
         return request_no_memory(client);
+    const struct slot_set unconfirmed = group->is_read ? group->map->unconfirmed : map->unconfirmed;
     *group->map = *map;
+    group->map->unconfirmed = unconfirmed;
     return group_write(client, group);
 }
 
@@ -282,4 +284,61 @@ enum varve_status cluster_remove(struct varve_client *client, const char *name)
                             "group %s is in use; run varve cluster rebalance --empty %s", name,
                             name);
     return publish(client, group);
+}
+
+/* varve cluster confirm */
+
+/* The contender may have been added after the backup was made. Returns false if the map is full. */
+static bool give_up(struct slot_map *map, unsigned slot, const struct group *contender)
+{
+    if (slot_map_find(map, varve_slice_str(contender->listed.name)) < 0) {
+        if (map->group_count == SLOT_GROUPS_MAX)
+            return false;
+        map->groups[map->group_count++] = contender->listed;
+    }
+    map->owners[slot] = (uint8_t)slot_map_find(map, varve_slice_str(contender->listed.name));
+    return true;
+}
+
+enum varve_status cluster_confirm(struct varve_client *client, const char *name, bool drops)
+{
+    enum varve_status status = groups_survey(client, true);
+    struct group *group = groups_find(client, name);
+    if (client->groups == NULL)
+        return status;
+    if (group == NULL)
+        return request_fail(client, VARVE_INVALID, "the store has no group %s", name);
+    status = group_read(client, group);
+    if (status != VARVE_OK)
+        return status;
+
+    struct slot_set left = {0};
+    unsigned confirmed = 0, dropped = 0;
+    for (unsigned slot = 0; slot < SLOT_COUNT; slot++) {
+        if (!slot_set_has(&group->map->unconfirmed, slot))
+            continue;
+        const struct group *contender = groups_find_contender(client->groups, group, slot);
+        const bool is_claimed = contender != NULL && group_claims_slot(contender, slot);
+
+        /* A group that has given the slot to this one only waits to delete its keys. */
+        if (contender == NULL ||
+            (!is_claimed &&
+             strcmp(contender->map->groups[contender->map->owners[slot]].name, name) == 0 &&
+             contender->map->move.phase == SLOT_GIVEN))
+            confirmed++;
+        else if (drops && is_claimed && give_up(group->map, slot, contender))
+            dropped++;
+        else
+            slot_set_add(&left, slot, slot);
+    }
+
+    group->map->unconfirmed = left;
+    status = confirmed + dropped > 0 ? group_write(client, group) : VARVE_OK;
+    if (status == VARVE_OK)
+        printf("group %s has confirmed %u slots, and given up %u\n", name, confirmed, dropped);
+    if (status == VARVE_OK && slot_set_count(&left) > 0)
+        return request_fail(client, VARVE_BUSY,
+                            "other groups claim or move %u more; --drop gives up what they claim",
+                            slot_set_count(&left));
+    return status;
 }

@@ -90,6 +90,11 @@ static enum varve_status check_start(struct mover *mover)
     const struct group *groups[] = {mover->from, mover->to};
     for (size_t i = 0; i < ARRAY_COUNT(groups); i++) {
         const struct slot_map *map = groups[i]->map;
+        if (slot_set_count(&map->unconfirmed) > 0)
+            return request_fail(
+                mover->client, VARVE_BUSY,
+                "group %s has slots that are not confirmed; see varve cluster status",
+                groups[i]->listed.name);
         if (has_move(groups[i]) && !has_own_move(mover, groups[i]))
             return request_fail(mover->client, VARVE_BUSY,
                                 "group %s takes part in another move; first run or --abort it: "

@@ -99,6 +99,8 @@ void slots_reply_refusal(struct call *call)
         reply_error(call->reply, "TRYAGAIN slot %u is being moved", routing->slot);
     else if (routing->refusal == REFUSAL_RANGE_IN_MOVE)
         reply_error(call->reply, "TRYAGAIN the group takes part in a move of slots");
+    else if (routing->refusal == REFUSAL_UNCONFIRMED)
+        reply_error(call->reply, "CLUSTERDOWN the group has slots that are not confirmed");
     else
         reply_error(call->reply, "CROSSSLOT Keys in request don't hash to the same slot");
 }

@@ -11,6 +11,7 @@
 #include <varve/stats.h>
 
 #include "base/slice.h"
+#include "cluster/shards/shards.h"
 #include "service/http/exchange.h"
 #include "service/http/wire.h"
 #include "service/message/headers.h"
@@ -25,9 +26,10 @@ static const char *json_media_type(void)
     return representation_types[REPRESENTATION_JSON];
 }
 
-/* Sets the response to {"status":…,"reason":…}; `reason` may be NULL. */
+/* Sets the response to {"status":…,"reason":…,"slots":…}; the last two may be NULL. */
 static enum exchange_outcome response_status(struct exchange *exchange, unsigned code,
-                                             const char *status, const char *reason)
+                                             const char *status, const char *reason,
+                                             const char *slots)
 {
     struct json_writer w;
     json_writer_init(&w, &exchange->response.body);
@@ -35,6 +37,8 @@ static enum exchange_outcome response_status(struct exchange *exchange, unsigned
     json_member_text(&w, "status", status);
     if (reason != NULL)
         json_member_bytes_lossy(&w, "reason", varve_slice_str(reason));
+    if (slots != NULL)
+        json_member_text(&w, "slots", slots);
     json_write_object_end(&w);
     enum varve_status written = json_writer_status(&w);
     return written == VARVE_OK ? exchange_respond(exchange, code, json_media_type())
@@ -55,10 +59,14 @@ static enum exchange_outcome respond_health(struct exchange *exchange, bool read
         health.state == HEALTH_CUT_OFF)
         exchange->response.retry_after_s = HEALTH_RETRY_S;
 
+    /* The node still serves all other slots, so a dispute changes no status. */
+    char slots[SHARDS_DISPUTE_BYTES];
+    const bool has_dispute =
+        service->shards != NULL && shards_describe_dispute(service->shards, slots) > 0;
     const bool serves = reads_suffice ? health.serves_reads : health_state_serves(health.state);
-    return response_status(exchange, serves ? HTTP_OK : HTTP_SERVICE_UNAVAILABLE,
-                           health_state_name(health.state),
-                           health.reason[0] != '\0' ? health.reason : NULL);
+    return response_status(
+        exchange, serves ? HTTP_OK : HTTP_SERVICE_UNAVAILABLE, health_state_name(health.state),
+        health.reason[0] != '\0' ? health.reason : NULL, has_dispute ? slots : NULL);
 }
 
 static enum exchange_outcome handle_health(struct exchange *exchange)
@@ -88,7 +96,7 @@ const struct route admin_ready_route = {
 
 static enum exchange_outcome handle_live(struct exchange *exchange)
 {
-    return response_status(exchange, HTTP_OK, "ok", NULL);
+    return response_status(exchange, HTTP_OK, "ok", NULL, NULL);
 }
 
 const struct route admin_live_route = {
@@ -259,8 +267,8 @@ static enum exchange_outcome finish_job(struct exchange *exchange, enum varve_st
     if (status != VARVE_OK)
         return exchange_fail(exchange, status);
     if (exchange->waits_for_job)
-        return response_status(exchange, HTTP_OK, "done", NULL);
-    return response_status(exchange, HTTP_ACCEPTED, "started", NULL);
+        return response_status(exchange, HTTP_OK, "done", NULL, NULL);
+    return response_status(exchange, HTTP_ACCEPTED, "started", NULL, NULL);
 }
 
 static enum exchange_outcome start_job(struct exchange *exchange, exchange_task_fn *run)

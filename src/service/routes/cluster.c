@@ -233,7 +233,8 @@ static enum varve_status run_parse_slots(struct exchange *exchange)
         status = varve_batch_new(batch);
     if (status == VARVE_OK)
         status = placement_propose(exchange->work.routing.placement,
-                                   exchange->loop->service->config->cluster, map, *batch, &error);
+                                   exchange->loop->service->config->cluster, exchange->db, map,
+                                   *batch, &error);
     free(map);
     if (status == VARVE_INVALID)
         (void)problem_set(&exchange->problem, PROBLEM_INVALID_BODY, "%s", error.text);

@@ -50,7 +50,7 @@ class Life(unittest.TestCase):
     def test_life(self):
         for stage in (self.shard, self.follow_the_map, self.refuse_what_spans_groups, self.grow,
                       self.shrink, self.refuse_a_namesake, self.restore, self.keep_the_last_copy,
-                      self.delete_ranges):
+                      self.restore_what_is_older_than_a_move, self.delete_ranges):
             stage()
 
     def shard(self):
@@ -181,11 +181,8 @@ class Life(unittest.TestCase):
         set_map(before)
         self.assertEqual(contents(export(self.url)), contents(self.items))
 
-    def restore(self):
+    def restore_b(self):
         machine = self.b.machines[0]
-        varve(machine.node.url, "backup", "monday")
-        varve(self.url, "put", next(key for key in map("lost{}".format, range(100))
-                                    if slot_of(key) in settled_claims([self.a, self.b])["b"]), "")
         machine.node.kill()
         machine.member.kill()
         for folder in (machine.node.data_dir, machine.member.data_dir):
@@ -193,7 +190,47 @@ class Life(unittest.TestCase):
         call(os.environ["VARVE_TOOL"], "restore", self.backups + "/monday", machine.node.data_dir)
         machine.node.settings["cluster_create"] = "true"
         start_groups([self.b])
-        self.cluster("add", machine.node.url)
+
+    def restore(self):
+        varve(urls_of(self.b), "backup", "monday")
+        varve(self.url, "put", next(key for key in map("lost{}".format, range(100))
+                                    if slot_of(key) in settled_claims([self.a, self.b])["b"]), "")
+        self.restore_b()
+        until(lambda: "unconfirmed" not in read_map(self.b), "b confirms its slots")
+        self.cluster("add", urls_of(self.b))
+        self.assertEqual(contents(export(self.url)), contents(self.items))
+
+    def restore_what_is_older_than_a_move(self):
+        a, b = self.a.nodes[0], self.b.nodes[0]
+        claims = settled_claims([self.a, self.b])["b"]
+        moved, kept = [key for key in self.keys if slot_of(key) in claims][:2]
+        slots = "%d-%d" % (slot_of(moved), slot_of(moved))
+        self.cluster("move", slots, "--to=a")
+        varve(self.url, "put", moved, "new")
+
+        a.kill()
+        self.restore_b()
+        self.assertIn("not confirmed", b.request("GET", "/health").json()["slots"])
+        for target in "/kv/" + kept, "/kv/" + moved, "/kv/range?group=b":
+            answer = b.request("GET", target, None, [("X-Varve-Forward", "no")])
+            self.assertEqual(answer.status, 503, answer)
+        a.start()
+        until(lambda: read_map(self.b)["unconfirmed"] == slots, "b confirms the others")
+        for node in a, b:
+            until(lambda node=node: slots + " have two owners" in node.request(
+                "GET", "/health").json().get("slots", ""), "the slot is named")
+            self.assertEqual(node.request("GET", "/stats").json()["cluster"]["slots_disputed"], 1)
+            self.assertEqual(node.request("GET", "/raw/" + moved).body, b"new")
+            self.assertEqual(node.request("GET", "/raw/" + kept).status, 200)
+        self.assertIn(slots + " have two owners, a and b", self.cluster("status", code=4))
+        self.assertIn("not confirmed", self.cluster("move", str(slot_of(kept)), "--to=a", code=4))
+
+        self.assertIn("--drop", self.cluster("confirm", "b", code=4))
+        self.assertIn("given up 1", self.cluster("confirm", "b", "--drop"))
+        until(lambda: all("slots" not in node.request("GET", "/health").json() for node in (a, b)),
+              "the dispute is over")
+        varve(self.url, "import", given=lines_of([self.items[self.keys.index(moved)],
+                                                  {"count": 1}]))
         self.assertEqual(contents(export(self.url)), contents(self.items))
 
     def delete_ranges(self):
