@@ -125,7 +125,12 @@ static enum varve_status open_page(struct source *source)
         return status_raise(VARVE_CORRUPT);
     source->list = json_cursor_of(items);
     source->is_truncated = says_truncated(page);
-    return read_page_item(source);
+
+    /* Only a page of a move can be truncated before its first item. It would bound no key. */
+    const enum varve_status status = read_page_item(source);
+    if (status == VARVE_OK && source->is_truncated && !source->has_item)
+        return status_raise(VARVE_CORRUPT);
+    return status;
 }
 
 /* Moves on in each source that is on the scan's last key: several groups may have the same folder.

@@ -589,7 +589,7 @@ class PeerToken(unittest.TestCase):
         node = Node(etcd, "a", peer_token_file=etcd.dir + "/token")
         self.addCleanup(node.remove)
         node.start()
-        slots = {"slots": [[0, 16383, "test"]],
+        slots = {"slots": [[0, 16383, "far"]],
                  "groups": {"test": [{"url": "http://127.0.0.1:%d" % node.port}],
                             "far": [{"url": "http://192.0.2.1:7070"}]}}
         answer = node.request("PUT", "/admin/cluster/slots", slots, [("If-None-Match", "*")])
@@ -598,7 +598,7 @@ class PeerToken(unittest.TestCase):
 
         # The same holds for a client that learns the address from this node.
         done = subprocess.run([os.environ["VARVE"], "--url=http://127.0.0.1:%d" % node.port,
-                               "--token-file", etcd.dir + "/token", "count"], env=clean_env(),
+                               "--token-file", etcd.dir + "/token", "get", "k"], env=clean_env(),
                               capture_output=True, text=True, timeout=60, check=False)
         self.assertIn("group far: the token would go to another machine unencrypted", done.stderr)
         node.stop()
