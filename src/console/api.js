@@ -5,8 +5,8 @@ import {from64, to64, toBytes} from "./text.js";
 const BASE = new URL("..", import.meta.url);
 const TOKEN_NAME = `varve token ${BASE.pathname}`; // behind a proxy, stores may share an origin
 
-// What the token allows, and in a sharded store the group whose keys this node lists.
-export const session = {name: "", scopes: [], prefix: "", group: undefined};
+// What the token allows.
+export const session = {name: "", scopes: [], prefix: ""};
 export const may = (scope) => session.scopes.includes(scope);
 
 let token = "";
@@ -45,16 +45,6 @@ export async function request(path, query = {}, {headers, ...options} = {}) {
 }
 
 export const json = async (response) => parse(await (await response).text());
-
-// Reads a range or the feed. In a sharded store these cover one group: that of this node.
-export async function readRange(path, query, signal) {
-  const read = () => request(path, {...query, group: session.group}, {signal});
-  return read().catch(async (error) => {
-    if (error.code !== "needs_group") throw error;
-    session.group = error.group ?? (await json(request("cluster", {}, {signal}))).cluster;
-    return read();
-  });
-}
 
 export async function signIn(text) {
   token = toBytes(text.trim());

@@ -1,8 +1,8 @@
 // Keys: a page of a range. The server lists and searches, so no key seems absent that is not.
 
-import {bytesOf, json, may, readRange, request, session} from "./api.js";
-import {$, action, address, ask, button, changed, crumbs, el, empty, expiry, fill, groupNote,
-  keyInput, keyLink, report, row, table} from "./page.js";
+import {bytesOf, json, may, request} from "./api.js";
+import {$, action, address, ask, button, changed, crumbs, el, empty, expiry, fill, keyInput,
+  keyLink, report, row, table} from "./page.js";
 import {plural, readKey, showKey, size} from "./text.js";
 
 const COLUMNS = ["Key", "Size", "Revision", "Changed", "Expires"];
@@ -24,7 +24,7 @@ export async function showKeys(main, {prefix, by, has, cursor}, signal) {
 
   const here = (changes) => address("keys", {prefix, by, has, ...changes});
   const read = (query, stop = signal) =>
-    json(readRange("kv/range", {prefix64: prefix, ...query}, stop));
+    json(request("kv/range", {prefix64: prefix, ...query}, {signal: stop}));
   const count = (prefix64, stop) => read({prefix64, count_only: true}, stop);
 
   function drawItem(item) {
@@ -56,10 +56,9 @@ export async function showKeys(main, {prefix, by, has, cursor}, signal) {
     const submit = el("button.danger", {disabled: true}, `Delete ${keys}`);
     typed.oninput = () => submit.disabled = readKey(typed.value) !== doomed;
     const question = el("p", "All keys that begin with ", el("code", showKey(doomed)),
-      session.group && ` in group ${session.group}`,
       " will be deleted for good. Type this prefix to confirm.");
     ask(`Delete ${keys}?`, [question, typed], submit, async () => {
-      await request("kv", {prefix64: doomed, group: session.group}, {method: "DELETE"});
+      await request("kv", {prefix64: doomed}, {method: "DELETE"});
       search();
     });
   }
@@ -83,11 +82,7 @@ export async function showKeys(main, {prefix, by, has, cursor}, signal) {
 
   async function readPage(stop) {
     const query = {delimiter: by !== "none" && (by ?? "/"), keys_only: true, limit: PAGE_KEYS};
-    let page = {next_cursor: cursor};
-    // In a sharded store a page can be empty although more keys follow.
-    do page = await read({...query, cursor: page.next_cursor}, stop);
-    while (page.truncated && !page.count);
-    return page;
+    return read({...query, cursor}, stop);
   }
 
   // The server finds only beginnings, so the page reads names, in all folders, and compares them.
@@ -118,7 +113,7 @@ export async function showKeys(main, {prefix, by, has, cursor}, signal) {
       : rows.length > 0 && drawTools(hasFolders && (() => showSizes(page.items, rows, stop)));
     const head = el("div.tabs", crumbs(prefix, by), tools);
     const body = rows.length ? table("keys", COLUMNS, rows) : drawNothing(page);
-    fill(list, groupNote(), el("section.card.list", head, body), el("div.bar.end",
+    fill(list, el("section.card.list", head, body), el("div.bar.end",
       cursor && el("a.button", {href: here()}, "First page"),
       page.truncated && el("a.button", {href: here({cursor: page.next_cursor})}, "Next page")));
     list.classList.remove("stale");

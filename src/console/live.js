@@ -1,7 +1,7 @@
 // Live: the change feed. Only a click starts it, because followers make the store keep its log.
 
-import {bytesOf, parse, readRange} from "./api.js";
-import {action, address, el, empty, fill, groupNote, keyInput, keyLink, report, rest, row, table}
+import {bytesOf, parse, request} from "./api.js";
+import {action, address, el, empty, fill, keyInput, keyLink, report, rest, row, table}
   from "./page.js";
 import {plural, readKey, showKey, size} from "./text.js";
 
@@ -29,7 +29,7 @@ export async function showLive(main, {prefix}, signal) {
   const feed = table("changes", ["Seen", "Change", "Key", "Size", "Revision"], []);
   let fresh = [];
   let count = 0;
-  let since, drawing, running;
+  let since, group, drawing, running;
 
   const tell = (tone, text) => fill(state, el("span.badge." + tone, text));
 
@@ -48,12 +48,23 @@ export async function showLive(main, {prefix}, signal) {
     drawing ??= setTimeout(draw, DRAW_MS);
   }
 
+  // In a sharded store, a feed without a tag covers one group: that of this node.
+  async function openStream(stop) {
+    const query = {prefix64: prefix, since, group, keys_only: true};
+    return request("changes", query, {signal: stop}).catch((error) => {
+      if (error.code !== "needs_group" || group) throw error;
+      group = error.group;
+      fill(note, el("p.notice", "The store is sharded. Without a {tag} in the prefix, " +
+        `this shows only the keys of this node's group, ${group}.`));
+      return openStream(stop);
+    });
+  }
+
   // Shows whole commits only: a stream that is cut off resumes after the last of them.
   async function readStream(stop) {
-    const response = await readRange("changes", {prefix64: prefix, since, keys_only: true}, stop);
+    const response = await openStream(stop);
     const reader = response.body.pipeThrough(new TextDecoderStream()).getReader();
     let [unfinished, commit, store] = ["", [], ""];
-    fill(note, groupNote());
     for (let chunk; (chunk = (await reader.read()).value) && !stop.aborted;) {
       const lines = (unfinished + chunk).split("\n");
       unfinished = lines.pop();

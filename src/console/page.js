@@ -33,8 +33,6 @@ export const empty = (title, ...more) => el("div.empty", el("h2", title), ...mor
 export const expiry = (item) => item.expires_at && `in ${duration(item.expires_at - now())}`;
 export const changed = ({modified_at_ms: ms}) => el("time",
   {title: new Date(ms).toLocaleString()}, `${duration(now() - ms / 1000)} ago`);
-export const groupNote = () => session.group && el("p.notice",
-  `The store is sharded. This shows only the keys of this node's group, ${session.group}.`);
 
 // The view is in the fragment: #keys?prefix=user/
 export function address(screen, view = {}) {
@@ -51,8 +49,8 @@ export function readAddress() {
 
 export const keyLink = (key, from = 0, by) =>
   el("a", {href: address("value", {key, by})}, showKey(key.slice(from) || key, 200));
-export const consoleLink = (url, text, hash = "") =>
-  /^https?:\/\//.test(url) ? el("a", {href: `${url}/ui${hash}`}, text) : text;
+export const consoleLink = (url, text) =>
+  /^https?:\/\//.test(url) ? el("a", {href: `${url}/ui`}, text) : text;
 export const keyInput = (label, key, placeholder) => el("input.key",
   {value: showKey(key), ariaLabel: label, placeholder, spellcheck: false, autocapitalize: "off"});
 
@@ -71,9 +69,7 @@ export function crumbs(key, by) {
 export function report(error) {
   if (error.name === "AbortError") return;
   if (error.status === 401) return dispatchEvent(new Event("unauthorized"));
-  const url = error.urls?.[0];
-  const link = url && consoleLink(url, `Open it in group ${error.group}`, location.hash);
-  fill($("#problem"), link ? "Another group holds this. " : error.message, link).hidden = false;
+  fill($("#problem"), error.message).hidden = false;
 }
 
 // Makes an event handler that shows its failure, and ignores events while it runs.

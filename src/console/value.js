@@ -1,6 +1,6 @@
 // Value: shows, edits and deletes one key. Every write checks the revision that was seen.
 
-import {bytesOf, json, may, readRange, request} from "./api.js";
+import {bytesOf, json, may, request} from "./api.js";
 import {action, address, ask, button, changed, crumbs, el, empty, expiry, fill, keyInput,
   report} from "./page.js";
 import {asHex, asJson, asText, decode, readDuration, readKey, showKey, size, to64} from "./text.js";
@@ -37,7 +37,7 @@ async function read(key, limit, signal) {
   const bytes = new Uint8Array(await new Blob(chunks).slice(0, limit).arrayBuffer());
   // Only a listing has the expiry. If it is of a later revision, a save fails its check anyway.
   const query = {prefix64: key, limit: 1, keys_only: true};
-  const [item] = (await json(readRange("kv/range", query, signal))).items;
+  const [item] = (await json(request("kv/range", query, {signal}))).items;
   if (!item || bytesOf(item, "key") !== key) return ABSENT;
   const cut = length > limit;
   return {...item, bytes, cut, text: decode(bytes, cut), size: cut ? item.size : length,

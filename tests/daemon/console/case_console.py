@@ -589,12 +589,13 @@ class Status(ConsoleCase):
     def test_the_worst_trouble_comes_first(self):
         self.open()
         titles = tab.run("""import("/ui/headline.js").then(({findTroubles}) => findTroubles({
-            health: {status: "ok"},
+            health: {status: "ok", slots: "the slots 0-99 have two owners"},
             m: {disk_free_bytes: 5, disk_size_bytes: 100},
             cluster: {cluster: "x", node: "a", state: "ready", groups_down: ["y", "z"]},
             nodes: [{name: "a", state: "ready"}, {name: "b", state: "fetching"}],
         }).map(([, title]) => title))""")
-        self.assertEqual(titles, ["Groups y, z are down", "Ready, with little disk space on node a",
+        self.assertEqual(titles, ["Slots are disputed", "Groups y, z are down",
+                                  "Ready, with little disk space on node a",
                                   "Ready, without node b"])
 
     def test_traffic_is_the_difference_of_samples(self):
@@ -650,16 +651,15 @@ class Clusters(ConsoleCase):
         self.edit(own)
         self.save()
         tab.go("#keys?prefix=x/")
-        self.wait_for(ROWS, ["{bar}"])
-        tab.see("only the keys of this node's group, east")
+        self.wait_for(ROWS, ["{bar}", "{foo}"])
+        tab.go("#value?key=" + percent(other))
+        tab.see("far", "pre")
+        tab.go("#keys?prefix=x/")
         tab.click("Delete all")
         tab.type("dialog input", "x/")
-        tab.click("Delete 1 key", "dialog button")
+        tab.click("Delete 2 keys", "dialog button")
         tab.see("No key begins")
-        tab.go("#value?key=" + percent(other))
-        self.origins.append(origin_of(foreign.port))
-        tab.click("Open it in group west")
-        tab.see("far", "pre")
+        self.open(port=foreign.port)
         self.daemon.kill()
         tab.click("Status")
         tab.see("Group east is down", "h1.bad")

@@ -210,8 +210,6 @@ def take_troubles(tab, folder):
         take("groups", "Groups")
         tab.go("#keys")
         take("group-keys", "order/")
-        tab.go("#value?key=foo")
-        take("foreign-key", "Open it")
         tab.go("#status")
         west.kill()
         take("group-down", "Group west is down")
