@@ -118,7 +118,8 @@ export class Client {
    * @param {Bounds} bounds
    */
   async deleteRange(bounds) {
-    return (await this.batch().deleteRange(bounds).commit()).revision;
+    const params = encodeBounds(bounds);
+    return (await this.#transport.send({ method: "DELETE", path: "/kv", params })).revision;
   }
 
   /**

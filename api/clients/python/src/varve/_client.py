@@ -121,7 +121,8 @@ class Client:
         self, prefix: Key | None = None, *, start: Key | None = None, end: Key | None = None
     ) -> int:
         """Delete all keys with `prefix`, or from `start` up to `end`. None of them may be empty."""
-        return self.batch().delete_range(prefix, start=start, end=end).commit().revision
+        params = encode_keys(prefix=prefix, start=start, end=end)
+        return self._transport.send(Request("DELETE", "/kv", params)).revision
 
     def add(self, key: Key, by: int = 1, *, ttl: Duration | None = None) -> int:
         """Add to a counter, and return the sum. `ttl` applies only to a new counter."""
