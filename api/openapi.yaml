@@ -2464,7 +2464,7 @@ components:
                 driver: {type: string, description: The name of that node.}
                 keys: {type: integer, minimum: 0, description: Copied so far.}
                 bytes: {type: integer, minimum: 0, description: Copied so far.}
-                problem: {type: string, description: Why the move does not get on.}
+                problem: {type: string, description: Why the move is stuck.}
                 resume:
                   description: Where the next node continues. Only for a token with the scope `peer`.
                   type: object
@@ -3512,6 +3512,14 @@ components:
                 detail: the move takes long; nothing was written
                 instance: urn:varve:request:5f0c3a90b7d1e2460001000000000007
                 code: slot_moving
+            group_unavailable:
+              value:
+                type: /errors/group-unavailable
+                title: A group does not serve its keys
+                status: 503
+                detail: this node knows no group that serves the slot; see /health
+                instance: urn:varve:request:5f0c3a90b7d1e2460001000000000007
+                code: group_unavailable
             out_of_memory: &outOfMemory
               value:
                 type: /errors/out-of-memory

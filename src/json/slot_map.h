@@ -52,7 +52,7 @@ struct slot_move {
     /* The nodes write these. The texts may be empty. */
     char driver[SLOT_NAME_BYTES]; /* the node of this group that does the work */
     uint64_t keys, bytes;         /* copied so far */
-    char problem[256];            /* why it does not get on */
+    char problem[256];            /* why it is stuck */
     struct slot_resume resume;
 };
 

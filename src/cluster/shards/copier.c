@@ -18,8 +18,8 @@
 #include "json/json_cursor.h"
 
 #define BATCH_BYTES ((size_t)1 << 20)
-#define OPERATION_BYTES                                                                            \
-    128u /* added for each one, so that a batch of small keys has not too many */
+/* Added for each operation, so that a batch of small keys has not too many. */
+#define OPERATION_BYTES 128u
 #define DELETE_STEP_KEYS 20000u
 
 static enum varve_status fail(struct copier *copier, const char *what, enum varve_status status)

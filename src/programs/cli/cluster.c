@@ -80,7 +80,7 @@ static enum varve_status print_slots(const struct group *group, const struct slo
         print_line(stdout, "  node %s has copied %" PRIu64 " keys, %" PRIu64 " MB", move->driver,
                    move->keys, move->bytes / 1000000);
     if (move->problem[0] != '\0')
-        print_line(stdout, "  the move does not get on: %s", move->problem);
+        print_line(stdout, "  the move is stuck: %s", move->problem);
     buf_deinit(&text);
     return status;
 }

@@ -12,8 +12,8 @@
 #include "os/sync.h"
 #include "programs/common/progress.h"
 
-#define REVISION_GAP                                                                               \
-    (UINT64_C(1) << 32) /* the target's revisions begin so far above the source's */
+/* The target's revisions begin so far above the source's. */
+#define REVISION_GAP (UINT64_C(1) << 32)
 #define POLL_US 100000u
 #define CONFLICTS_MAX 10u /* the nodes rewrite the maps too */
 
@@ -172,7 +172,7 @@ static enum varve_status change_maps(struct mover *mover,
     return status;
 }
 
-/* Reads both maps, and fails if they say that the move does not get on. */
+/* Reads both maps, and fails if they say that the move is stuck. */
 static enum varve_status check_progress(struct mover *mover)
 {
     const enum varve_status status = read_maps(mover);

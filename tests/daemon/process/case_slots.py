@@ -288,7 +288,7 @@ class Groups(unittest.TestCase):
         self.expect(put(b, MOVING[0], "?move=m1"), 400)
         self.expect(call(a, "GET", "/kv/range?move=m0", token="mover"), 409, "wrong_move")
         until(lambda: "scope" in self.map_of(b)["move"].get("progress", {}).get("problem", ""),
-              "the map says why the move does not get on")
+              "the map says why the move is stuck")
         self.assert_wrong_group(call(b, "GET", "/kv/" + MOVING[0]), MOVING[0], "a")
         self.assert_only(b, "b", OTHER[:1])
         for name, node in ("a", a), ("b", b):
