@@ -33,8 +33,8 @@ RECIPES = ["case_recipes.WithTokens.test_curl", "case_recipes.WithTokens.test_cc
 # All that is different. config/SHARDS.md tells users of it.
 #
 # - The keys of a contract test get a tag, because its batches and revisions span several keys.
-# - A test may be tried again if slots have moved meanwhile: a moved key gets a new revision, and
-#   followers and range deletions are refused.
+# - A test that fails is tried again between two moves. Each step of a move is a commit, a moved key
+#   gets a new revision, and followers and range deletions are refused.
 # - Tests that start a daemon of their own, or stop the shared one, do not concern the groups.
 # - The slot of the collection's keys stays, since its requests pass ETags on to each other.
 # - The test of OpenTofu looks at a lock, which has four more characters here.
@@ -42,8 +42,11 @@ RECIPES = ["case_recipes.WithTokens.test_curl", "case_recipes.WithTokens.test_cc
 EXCEPTIONS = {
     "Batch that only reads|Range / First page": "each step of a move is a commit",
     "See what discarding damage would lose": "a node of any cluster fetches a store instead",
+    "reading_batch_commits_nothing|checks_without_a_write|each_form_of_the_bounds":
+        "the revision of a range without a tag is the sum of the groups'",
+    "test_the_time_of_change_is_sent": "with a token, a response is private",
+    "Batch.test_body_over_its_limit": "HAProxy keeps the client's connection open",
 }
-TRIES = 3
 MOVED_SLOTS = 1024
 
 HAPROXY = """
@@ -102,7 +105,7 @@ class Balancer(Daemon):
             self.process = subprocess.Popen(["haproxy", "-db", "-f", self.dir + "/haproxy.cfg"],
                                             stdout=log, stderr=log)
         self.wait_ready()
-        self.moves, self.is_over = 0, threading.Event()
+        self.moves, self.is_over, self.at_rest = 0, threading.Event(), threading.Lock()
 
     def cluster(self, *args):
         return varve(self.nodes[0].url, "--cacert", self.certificate, "--token-file",
@@ -119,7 +122,7 @@ class Balancer(Daemon):
             first = random.randrange(first, last + 1) // MOVED_SLOTS * MOVED_SLOTS
             if first <= slot_of("demo") < first + MOVED_SLOTS:
                 continue
-            with contextlib.suppress(AssertionError):  # the map was only a hint
+            with self.at_rest, contextlib.suppress(AssertionError):  # the map was only a hint
                 self.cluster("move", "%d-%d" % (first, first + MOVED_SLOTS - 1), "--to",
                              random.choice("abc".replace(owner, "")))
                 self.moves += 1
@@ -195,11 +198,12 @@ def main(parts):
             if is_excepted(name):
                 figures["excepted"] += 1
                 continue
-            for tries in range(TRIES):
-                if not (failure := run()):
-                    break
+            failure = run()
+            if failure:
+                figures["of them tried again"] += 1
+                with balancer.at_rest:
+                    failure = run()
             figures["failed" if failure else "passed"] += 1
-            figures["of them tried again"] += tries > 0
             print(name, failure or "ok", flush=True)
         balancer.is_over.set()
         mover.join()
