@@ -363,7 +363,7 @@ class Moves(unittest.TestCase):
         return True
 
     def pause(self, program):
-        program.signal(signal.SIGSTOP)
+        program.process.send_signal(signal.SIGSTOP)
         self.pauses.append(threading.Timer(self.random.choice(PAUSES_S),
                                            program.process.send_signal, [signal.SIGCONT]))
         self.pauses[-1].start()
