@@ -44,6 +44,8 @@ EXCEPTIONS = {
     "See what discarding damage would lose": "a node of any cluster fetches a store instead",
     "reading_batch_commits_nothing|checks_without_a_write|each_form_of_the_bounds":
         "the revision of a range without a tag is the sum of the groups'",
+    "Milliseconds.test_each_way_to_read":
+        "in any cluster, a batch that reads its own put shows an expiry that is 1 or 2 ms early",
     "test_the_time_of_change_is_sent": "with a token, a response is private",
     "Batch.test_body_over_its_limit": "HAProxy keeps the client's connection open",
 }
