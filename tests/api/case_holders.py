@@ -146,6 +146,7 @@ class Holders(unittest.TestCase):
 
         last_revision = db.put(KEY + "/end", "")
         writes = self.check_guarded_writes(db.watch(KEY, since=beginning), last_revision)
+        self.assertGreater(writes, 0)
         kinds = collections.Counter(kind for _, kind in {(s.token, s.kind) for s in steps})
         print("%d holders, %d faults, %.0f s: acquisitions %s; guarded writes: %d accepted, "
               "%d refused" % (HOLDERS, FAULTS, time.monotonic() - began, dict(kinds), writes,
