@@ -310,7 +310,8 @@ static bool peer_has_gone(const struct connection *connection, uint64_t age_ms)
 /*
  * Updates how many milliseconds a client lags behind a stream's minimum rate. The lag grows while
  * data is waiting to be sent, and shrinks as the client receives bytes. A burst can put the client
- * at most `most_ms` ahead.
+ * at most `most_ms` ahead. Only the result is limited, not what the bytes earn: after a late check,
+ * they have to make up for any time that has passed.
  */
 static void follow_lag(int64_t *lag_ms, uint64_t passed_ms, uint64_t taken_bytes,
                        uint64_t bytes_per_s, uint64_t most_ms)
@@ -320,8 +321,7 @@ static void follow_lag(int64_t *lag_ms, uint64_t passed_ms, uint64_t taken_bytes
     int64_t most = (int64_t)most_ms;
     uint64_t earned_ms =
         taken_bytes / bytes_per_s * 1000 + taken_bytes % bytes_per_s * 1000 / bytes_per_s;
-    int64_t earned = earned_ms > 2 * most_ms ? 2 * most : (int64_t)earned_ms;
-    int64_t lag = *lag_ms + (int64_t)passed_ms - earned;
+    int64_t lag = *lag_ms + (int64_t)passed_ms - (int64_t)earned_ms;
     if (lag > 2 * most)
         lag = 2 * most;
     *lag_ms = lag < -most ? -most : lag;

@@ -357,7 +357,8 @@ class StreamOfMany(Case):
         daemon.stop()
 
     def test_client_that_does_not_read(self):
-        daemon = self.begin("--stream-idle-ms", "200")
+        # With a minimum rate, a few bytes that the client's kernel takes late would count as slow.
+        daemon = self.begin("--stream-idle-ms", "200", "--body-min-rate", "0")
         conn = self.open_stream(daemon)
         until(lambda: cut_off(daemon, "idle") == 1)
         self.assert_cut_off(conn)

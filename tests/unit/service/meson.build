@@ -7,7 +7,7 @@ service_tests = {
     'memory_budget', 'tokens'],
   'log': ['log_writer', 'logger'],
   'core': ['driver', 'quota'],
-  'net': ['event_loop', 'transport'],
+  'net': ['connection', 'event_loop', 'transport'],
   'message': ['browser', 'entity_tag', 'fields', 'headers', 'problem', 'query', 'target'],
   'body': ['batch_body', 'json_body', 'json_response'],
   'scan': ['cursor', 'range_query', 'scan'],

@@ -1,0 +1,56 @@
+/*
+ * Tests when a stream is cancelled, with times that the test chooses. The connection has no socket,
+ * so its client counts as having received all of `response_bytes`.
+ */
+#include "service/net/connection.h"
+
+#include "support.h"
+
+#define IDLE_MS 200u
+#define MIN_RATE 1000u /* one byte per millisecond */
+
+static const struct service_config config = {
+    .stream_timeout_ms = 3600000,
+    .stream_idle_ms = IDLE_MS,
+    .body_min_rate = MIN_RATE,
+};
+static struct connection connection;
+static uint64_t now_ms;
+
+/* Lets time pass, in which the client receives bytes, and checks the stream. */
+static enum cancel_reason check_after(uint64_t passed_ms, uint64_t bytes)
+{
+    now_ms += passed_ms;
+    connection.response_bytes += bytes;
+    return connection_check_work(&connection, &config, now_ms, &(struct shortage){0});
+}
+
+static void begin_stream(void)
+{
+    static _Atomic int cancel;
+    connection = (struct connection){.fd = -1, .cancel = &cancel};
+    connection_enter(&connection, CONNECTION_STREAM, now_ms);
+    ck_assert_int_eq(check_after(1, 0), CANCEL_NONE);
+}
+
+TEST(client_at_the_minimum_rate_stays_however_late_the_checks_are)
+{
+    const uint64_t intervals_ms[] = {IDLE_MS / 2, CONNECTION_CHECK_MS, 100 * IDLE_MS};
+    for (size_t i = 0; i < COUNT_OF(intervals_ms); i++) {
+        begin_stream();
+        for (int check = 0; check < 10; check++)
+            ck_assert_int_eq(check_after(intervals_ms[i], intervals_ms[i]), CANCEL_NONE);
+        ck_assert_int_eq(check_after(IDLE_MS + 1, 0), CANCEL_STUCK);
+    }
+}
+
+TEST(burst_puts_a_slow_client_ahead_by_at_most_the_idle_time)
+{
+    begin_stream();
+    ck_assert_int_eq(check_after(1, 1u << 30), CANCEL_NONE);
+
+    /* Each check adds half the idle time to the lag. */
+    for (int check = 0; check < 4; check++)
+        ck_assert_int_eq(check_after(IDLE_MS / 2 + 1, 1), CANCEL_NONE);
+    ck_assert_int_eq(check_after(IDLE_MS / 2 + 1, 1), CANCEL_SLOW);
+}
