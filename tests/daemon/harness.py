@@ -17,6 +17,7 @@ import socket
 import ssl
 import subprocess
 import tempfile
+import threading
 import time
 import unittest
 
@@ -27,6 +28,7 @@ LOG_TAIL_BYTES = 8000
 # A daemon ends at once, and has several loops on any machine.
 DEFAULTS = {"VARVE_DRAIN_DELAY_MS": "0", "VARVE_HTTP_THREADS": "2"}
 PORT_LOWEST, PORT_HIGHEST = 10000, 32000  # below the kernel's range of ephemeral ports
+PORTS_PER_BLOCK = 50
 
 BUDGET = os.environ.get("VARVE_BUDGET")  # as in tests/lib/budget.h
 
@@ -52,28 +54,55 @@ def clean_env(extra=None):
     return {k: v for k, v in env.items() if v is not None}
 
 
-def free_port():
+def can_bind(unbound, port):
+    try:
+        unbound.bind(("127.0.0.1", port))
+        return True
+    except OSError:
+        return False
+
+
+def own_ports():
+    """Yields ports from blocks that no other test uses. A process owns a block by keeping a socket
+    bound to its first port."""
     source = random.SystemRandom()
     while True:
-        port = source.randint(PORT_LOWEST, PORT_HIGHEST)
-        with socket.socket() as probe:
-            try:
-                probe.bind(("127.0.0.1", port))
-                return port
-            except OSError:
-                continue
+        claim = socket.socket()
+        atexit.register(claim.close)
+        first = source.randrange(PORT_LOWEST, PORT_HIGHEST, PORTS_PER_BLOCK)
+        if can_bind(claim, first):
+            yield from range(first + 1, first + PORTS_PER_BLOCK)
+
+
+OWN_PORTS, OWN_PORTS_LOCK = own_ports(), threading.Lock()
+
+
+def free_port():
+    """No other test gets this port, not even before its server has started or while it is down."""
+    with OWN_PORTS_LOCK:
+        for port in OWN_PORTS:
+            with socket.socket() as probe:
+                if can_bind(probe, port):
+                    return port
+
+
+def pause(process):
+    """Sends SIGSTOP, and returns when all threads have stopped. They go on for a while after the
+    signal was sent, until one of them gets a processor to act on it."""
+    process.send_signal(signal.SIGSTOP)
+    os.waitid(os.P_PID, process.pid, os.WSTOPPED | os.WEXITED | os.WNOWAIT)
 
 
 def until(holds, what="the condition never holds"):
     """Polls until `holds()` returns a true value, and returns it. Else fails with `what`, which may
     be a function that returns the text."""
-    deadline, pause = time.monotonic() + WAIT_TIMEOUT_S, 0.005
+    deadline, pause_s = time.monotonic() + WAIT_TIMEOUT_S, 0.005
     while not (result := holds()):
         if time.monotonic() > deadline:
             raise AssertionError("not within %d s: %s"
                                  % (WAIT_TIMEOUT_S, what() if callable(what) else what))
-        time.sleep(pause)
-        pause = min(pause * 1.2, 0.05)
+        time.sleep(pause_s)
+        pause_s = min(pause_s * 1.2, 0.05)
     return result
 
 
@@ -150,7 +179,10 @@ class Daemon:
         self.until(lambda: self.answers("/health/ready"), "varved is ready")
 
     def signal(self, number):
-        self.process.send_signal(number)
+        if number == signal.SIGSTOP:
+            pause(self.process)
+        else:
+            self.process.send_signal(number)
 
     def wait_end(self):
         try:

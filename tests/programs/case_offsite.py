@@ -331,7 +331,7 @@ class Rollback(ServerCase):
 
     def test_while_the_command_runs(self):
         sender = self.send_commits()
-        sender.process.send_signal(signal.SIGSTOP)
+        harness.pause(sender.process)
         self.roll_back(["new", "same", "x", "y"])
         sender.process.send_signal(signal.SIGCONT)
         self.assert_not_joined(sender)

@@ -10,7 +10,7 @@ import unittest
 
 from case_access import digest, write_private
 from cluster import Etcd, Node
-from harness import Daemon, ProtocolError, budget_choose, chunked, free_port, make_request
+from harness import Daemon, ProtocolError, budget_choose, chunked, free_port, make_request, pause
 from nemesis import ALWAYS, Switches
 from resp import ReplyError, Resp, pack
 
@@ -324,7 +324,7 @@ class ThreeNodes(EachResource, QuotaCase):
 
     def hold_commits(self):
         self.addCleanup(self.release_commits)
-        self.etcd.process.send_signal(signal.SIGSTOP)
+        pause(self.etcd.process)
 
     def release_commits(self):
         self.etcd.process.send_signal(signal.SIGCONT)

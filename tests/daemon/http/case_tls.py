@@ -129,7 +129,6 @@ class RecordsThatArriveTogether(BothPortsCase):
             request = b"GET /health HTTP/1.1\r\nHost: localhost\r\n\r\n"
             tell(request, b"200 OK")
             self.daemon.signal(signal.SIGSTOP)
-            os.waitid(os.P_PID, self.daemon.process.pid, os.WSTOPPED)
             for _ in range(3):
                 tell(b"k\n", b"KeyUpdate")
             tell(request, b"InnerContent")

@@ -218,10 +218,7 @@ class Machine:
         self.programs = [program for program in (self.member, self.node) if program]
 
     def free_url(self):
-        while (port := free_port()) in self.site.ports:
-            pass
-        self.site.ports.add(port)
-        return "http://%s:%d" % (self.address, port)
+        return "http://%s:%d" % (self.address, free_port())
 
     def start(self):
         if self.member:
@@ -272,7 +269,7 @@ class Site:
     def __init__(self, isolates=True):
         varved_path()
         etcd_path()
-        self.groups, self.hosts, self.ports = [], [], set()
+        self.groups, self.hosts = [], []
         self.undo, self.is_closed = contextlib.ExitStack(), False
         self.dir = self.undo.enter_context(tempfile.TemporaryDirectory(prefix="varve-site-"))
         self.has_links = isolates and self._attempt(self._become_router)

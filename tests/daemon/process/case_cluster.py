@@ -16,7 +16,7 @@ from case_counters import add_at_once
 from case_raw import count_under_lock
 from cluster import Etcd, Node
 from harness import (BUDGET, Daemon, ProtocolError, b64, budget_choose, clean_env,
-                     make_request, percent, run_varved)
+                     make_request, pause, percent, run_varved)
 from nemesis import ALWAYS
 from resp import ReplyError
 
@@ -320,7 +320,7 @@ class CutOff(ClusterCase):
             stream.send(make_request("GET", "/changes"))
             poll.send(make_request("GET", "/changes?wait=50"))
             node.until(lambda: node.request("GET", "/stats").json()["changes"]["followers"] == 2)
-            self.etcd.process.send_signal(signal.SIGSTOP)
+            pause(self.etcd.process)
             self.assertIn(b'"no_quorum"', stream.response().body.splitlines()[-1])
             self.assert_refused(poll.response(), "no_quorum")
         self.assertEqual(node.request("GET", "/health").json()["status"], "cut_off")
@@ -367,7 +367,7 @@ class Health(ClusterCase):
     def test_a_node_reconnects_without_the_name_server(self):
         moves = self.a.figures()["member_changes"]
         self.a.switches.set("name_fails", ALWAYS)
-        self.etcd.process.send_signal(signal.SIGSTOP)
+        pause(self.etcd.process)
         self.a.until(lambda: self.a.figures()["member_changes"] > moves)
         self.etcd.process.send_signal(signal.SIGCONT)
         self.put(self.a, "k")
@@ -400,7 +400,7 @@ class Crowded(ClusterCase):
         self.put(node, "k")
 
         barriers = node.figures()["barriers"]
-        self.etcd.process.send_signal(signal.SIGSTOP)
+        pause(self.etcd.process)
         with node.connect() as stays:
             with node.connect() as reader, node.connect() as writer:
                 writer.send(make_request("PUT", "/kv/other", b"", RAW))
@@ -445,7 +445,7 @@ class Stray(ClusterCase):
             node.start()
 
         restart(stray, self.etcd)
-        self.etcd.process.send_signal(signal.SIGSTOP)
+        pause(self.etcd.process)
         moves = node.figures()["member_changes"]
         node.until(lambda: node.figures()["member_changes"] > moves + 2)
         other = Node(stray, "a")
@@ -456,7 +456,7 @@ class Stray(ClusterCase):
         self.etcd.process.send_signal(signal.SIGCONT)
         node.until(lambda: node.request("GET", "/kv/k?raw").body == b"text")
 
-        stray.process.send_signal(signal.SIGSTOP)
+        pause(stray.process)
         restart(self.etcd, stray, stray)
         self.etcd.process.kill()
         stray.process.send_signal(signal.SIGCONT)

@@ -732,7 +732,6 @@ class Paused(CommandCase):
             http.send(b"GET /health HTTP/1.1\r\n")
             time.sleep(0.005)
             self.daemon.signal(signal.SIGSTOP)
-            os.waitid(os.P_PID, self.daemon.process.pid, os.WSTOPPED)
             time.sleep(4.2)
             self.daemon.signal(signal.SIGCONT)
             time.sleep(0.3)  # the rest of a large upload can only be sent after the pause
