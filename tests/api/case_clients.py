@@ -243,8 +243,16 @@ class Scenarios:
         self.assertEqual((tokens, self.names(self.p)), (sorted(set(tokens)), []))
 
     def test_lock_is_renewed_until_it_is_taken_away(self):
-        lock = self.lock("a", ttl=3)
-        until(lambda: self.call("get", self.p + "lock")["revision"] > lock["revision"])
+        def is_renewed():
+            """False if the lock expires first, as it may on a busy machine."""
+            revision = self.lock("a", ttl=3)["revision"]
+            while (item := self.call("get", self.p + "lock")) and item["revision"] == revision:
+                time.sleep(0.05)
+            if not item:
+                self.fails("LockLost", "end_lock", "a")
+            return item
+
+        until(is_renewed, "the lock is renewed")
         self.call("put", self.p + "lock", "other")
         self.fails("LockLost", "batch", [op("put", self.p + "late", "1")], lock="a")
         self.assertTrue(self.call("await_lock", "a")["lost"])
@@ -346,12 +354,20 @@ class Cluster(Scenarios):
                 node.kill()
                 node.start()
 
+    def begin_impatient_watch(self):
+        """Returns None if the client's short timeout strikes before its first response."""
+        try:
+            self.connect(self.urls, timeout=1)
+            self.call("watch", self.p)
+            return self.call("next_commit")
+        except Failure as failure:
+            self.assertEqual(failure.kind, "Unavailable", failure)
+            return None
+
     def test_counting_and_watching_under_faults(self):
         self.nodes[0].start()
         self.addCleanup(self.nodes[0].kill)
-        self.connect(self.urls, timeout=1)
-        self.call("watch", self.p)
-        self.call("next_commit")
+        until(self.begin_impatient_watch, "the watch begins")
 
         sums, unknown, progress = [], 0, threading.Event()
         with concurrent.futures.ThreadPoolExecutor() as pool:

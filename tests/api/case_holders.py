@@ -3,6 +3,7 @@ Holders and waiters are killed and paused. HOLDERS and HOLDERS_FAULTS give their
 
 import collections
 import concurrent.futures
+import contextlib
 import itertools
 import os
 import pathlib
@@ -144,7 +145,11 @@ class Holders(unittest.TestCase):
         self.assertEqual(len({step.token for step in steps}),
                          len({(step.token, step.pid) for step in steps}))
 
-        last_revision = db.put(KEY + "/end", "")
+        def mark_end():
+            with contextlib.suppress(varve.Unavailable, varve.OutcomeUnknown):  # an election
+                return db.put(KEY + "/end", "")
+
+        last_revision = until(mark_end, "the last write")
         writes = self.check_guarded_writes(db.watch(KEY, since=beginning), last_revision)
         self.assertGreater(writes, 0)
         kinds = collections.Counter(kind for _, kind in {(s.token, s.kind) for s in steps})

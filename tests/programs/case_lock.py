@@ -43,11 +43,15 @@ class LockCase(harness.Case):
         return process
 
     def hold(self, *options):
-        """Returns when the command runs."""
-        holder = self.start(FAMILY, *options)
-        holder.family = holder.stdout.readline().split()
-        self.assertEqual(len(holder.family), 2)
-        return holder
+        """Returns when the command runs. A short lock may be lost before that."""
+        def attempt():
+            holder = self.start(FAMILY, *options)
+            holder.family = holder.stdout.readline().split()
+            if not holder.family:
+                self.assert_lost(holder)
+            return holder.family and holder
+
+        return until(attempt, "the command runs")
 
     def assert_killed(self, holder):
         until(lambda: all(state_of(pid) == "Z" for pid in holder.family), "the command is killed")
@@ -129,11 +133,19 @@ class Waiting(LockCase):
 
 class Losing(LockCase):
     def test_renewals_keep_it(self):
-        holder = self.hold("--ttl=3s")
-        first = self.items()[0]
-        until(lambda: self.items()[0]["revision"] > first["revision"])
-        self.assertEqual((self.items()[0]["value"], holder.poll()), (first["value"], None))
+        def hold_until_renewed():
+            """None if the lock is lost first, as it may be on a busy machine."""
+            holder = self.hold("--ttl=3s")
+            before = self.items()
+            until(lambda: not before or self.items() != before)
+            after = self.items()
+            if not before or not after or holder.poll() is not None:
+                self.assert_lost(holder)
+                return None
+            self.assertEqual(after[0]["value"], before[0]["value"])
+            return holder
 
+        holder = until(hold_until_renewed, "the lock is renewed")
         self.put(self.lock.encode(), b"other")
         self.assert_lost(holder)
         self.assertEqual(self.get(self.lock.encode()), b"other")

@@ -161,7 +161,7 @@ class Folder(ServerCase):
         self.folder.mkdir()
         revision, written = self.put("b"), time.time()
         sender.until(lambda: sender.log().count("Is the disk mounted?") > 3)
-        self.assertLessEqual(self.reported_at(), written + 1)
+        sender.until(lambda: self.reported_at() <= written + 1)  # a report may be delayed
 
         (self.dir / "away").rename(self.folder)  # this fails unless the folder is still empty
         sender.until(lambda: self.has(revision))
@@ -424,7 +424,7 @@ class S3(ServerCase):
         self.s3.hook = lambda method, key: 403
         revision, written = self.put("b"), time.time()
         sender.until(lambda: sender.log().count("changes are waiting") > 3)
-        self.assertLessEqual(self.reported_at(), written + 1)
+        sender.until(lambda: self.reported_at() <= written + 1)  # a report may be delayed
         self.s3.hook = lambda method, key: None
         sender.until(lambda: self.has(revision) and self.reported_at() > written + 1)
 

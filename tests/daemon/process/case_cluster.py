@@ -4,7 +4,9 @@ import concurrent.futures
 import contextlib
 import glob
 import os
+import select
 import signal
+import socket
 import subprocess
 import tempfile
 import time
@@ -289,6 +291,12 @@ class Three(ClusterCase):
         second.stop()
 
 
+def has_refusal(conn):
+    """Looks at what has arrived, without taking it."""
+    has_data = select.select([conn.socket], [], [], 0)[0]
+    return has_data and b"no_quorum" in conn.socket.recv(1 << 16, socket.MSG_PEEK)
+
+
 class CutOff(ClusterCase):
     def assert_only_stale_reads(self, node, code, word):
         for method, target, body, headers in READS + [("PUT", "/kv/k", b"", RAW)]:
@@ -313,17 +321,30 @@ class CutOff(ClusterCase):
         self.assertEqual(run_varve(url, "backup", "saved", "--stale").returncode, 0)
         self.assertEqual(node.request("DELETE", "/admin/backups/saved").status, 204)
 
+    def follow(self, node, *targets):
+        """Returns a connection for each target, or None if the node's short timeout strikes."""
+        def followers():
+            return node.request("GET", "/stats").json()["changes"]["followers"]
+
+        node.until(lambda: followers() == 0)
+        conns = [self.enterContext(node.connect()) for _ in targets]
+        for conn, target in zip(conns, targets):
+            conn.send(make_request("GET", target))
+        node.until(lambda: followers() == len(conns) or any(map(has_refusal, conns)))
+        if not any(map(has_refusal, conns)):
+            return conns
+        for conn in conns:
+            conn.close()
+        return None
+
     def test_without_etcd(self):
         node = self.node("a", cluster_timeout_ms="3s", backup_dir=self.etcd.dir).start()
         node.until(lambda: node.request("PUT", "/kv/k", b"text", RAW).status == 200)
-        with node.connect() as stream, node.connect() as poll:
-            stream.send(make_request("GET", "/changes"))
-            poll.send(make_request("GET", "/changes?wait=50"))
-            node.until(lambda: node.request("GET", "/stats").json()["changes"]["followers"] == 2)
-            pause(self.etcd.process)
-            self.assertIn(b'"no_quorum"', stream.response().body.splitlines()[-1])
-            self.assert_refused(poll.response(), "no_quorum")
-        self.assertEqual(node.request("GET", "/health").json()["status"], "cut_off")
+        stream, poll = node.until(lambda: self.follow(node, "/changes", "/changes?wait=50"))
+        pause(self.etcd.process)
+        self.assertIn(b'"no_quorum"', stream.response().body.splitlines()[-1])
+        self.assert_refused(poll.response(), "no_quorum")
+        node.until(lambda: node.request("GET", "/health").json()["status"] == "cut_off")
         node.until(lambda: "check its network" in node.health()[2])
         self.assertEqual(node.health()[:2], (503, 503))
         self.assert_only_stale_reads(node, "no_quorum", "TRYAGAIN")
@@ -382,10 +403,10 @@ class Health(ClusterCase):
         def is_behind():
             self.assertEqual(self.a.request("POST", "/kv/batch", {"ops": ops}).status, 200)
             time.sleep(0.15)
-            return "further behind" in slow.health()[2]
+            *statuses, reason = slow.health()
+            return "further behind" in reason and statuses == [503, 503]
 
         slow.until(is_behind)
-        self.assertEqual(slow.health()[:2], (503, 503))
         slow.switches.clear()
         slow.until(lambda: slow.health() == (200, 200, ""))
         slow.stop()

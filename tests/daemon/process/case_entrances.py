@@ -41,7 +41,13 @@ class EntranceCase(AccessCase):
         return self.request("root", "GET", "/stats").json()["server"][name]
 
     def store(self, key, size):
-        self.assertEqual(self.request("root", "PUT", "/kv/" + key, bytes(size), RAW).status, 200)
+        """Tries again if the upload has taken longer than a short request timeout."""
+        def attempt():
+            try:
+                return self.request("root", "PUT", "/kv/" + key, bytes(size), RAW)
+            except GONE:
+                return None
+        self.assertEqual(self.daemon.until(attempt, "the value is stored").status, 200)
 
     def until_refused(self, attempt, what):
         """Repeats `attempt` until it fails because the server has closed the connection."""

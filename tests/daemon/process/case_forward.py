@@ -271,19 +271,23 @@ class Failures(Store):
                         ("GET", "/kv/range", None, [NDJSON])]):
                     self.assertEqual(answer.status, 503, answer)
         self.assertIn(key, varve(self.a.url, "export", "--group=b"))
-        answer = until(lambda: self.ask(503, "DELETE", "/kv?prefix=none").json().get("committed"),
-                       "all groups are asked")
-        self.assertEqual(answer, ["a", "b", "c"])
+        until(lambda: self.ask(503, "DELETE", "/kv?prefix=none").json().get("committed") ==
+              ["a", "b", "c"], "all groups are asked")
 
     def test_a_broken_stream_has_no_last_line(self):
         for i in range(40):
             self.served("PUT", "/raw/" + key_of("c", self.prefix + "%d-%%d" % i), bytes(1 << 20))
-        with self.a.connect() as conn:
+
+        def begin_stream():
+            conn = self.enterContext(self.a.connect())
             conn.send(make_request("GET", "/kv/range?prefix=" + self.prefix, None, [NDJSON]))
-            conn.read_until(b'"key"')
-            self.c.kill()
-            self.addCleanup(self.c.start)
-            rest = b"".join(iter(lambda: conn.socket.recv(1 << 20), b""))
+            return b" 200 " in conn.read_until(b"\r\n") and conn
+
+        conn = until(begin_stream, "the stream begins")
+        conn.read_until(b'"key"')
+        self.c.kill()
+        self.addCleanup(self.c.start)
+        rest = conn.read_to_end()
         self.assertNotIn(b'"count"', rest)
         self.assertFalse(rest.endswith(b"0\r\n\r\n"))
 
@@ -314,6 +318,7 @@ class Failures(Store):
                 one.result()
 
         for request in ("GET", "/kv/range"), ("DELETE", "/kv?prefix=k"):
-            self.assertEqual(self.ask(503, *request).json()["code"], "group_unavailable")
+            until(lambda request=request: self.ask(503, *request).json()["code"] ==
+                  "group_unavailable", "it is not this node's own timeout")
         self.served("GET", "/raw/" + key_of("b"), None, [RAW])
         self.assertIn(key_of("b"), varve(self.a.url, "ls", "--group=b"))

@@ -4,6 +4,7 @@ import concurrent.futures
 import itertools
 import os
 import random
+import select
 import signal
 import threading
 import time
@@ -12,7 +13,7 @@ import unittest
 from cluster import Etcd, Node, shard
 from harness import Daemon, b64, make_request, until
 from machines import Disk, call
-from resp import ReplyError
+from resp import ReplyError, pack
 
 KIB, MIB = 1 << 10, 1 << 20
 NEIGHBOURS = ("c", "c.", "c0", "b/1", "d/1", "tofu/state")  # of the prefix c/
@@ -125,16 +126,28 @@ class Clusters(CacheCase):
             self.assertIsNone(client.call("GET", "lost"))
         self.assertEqual(figure(b, "keys_evicted"), 0)
 
-        b.stop()
+        def are_held_and_then_served():
+            """False if a put comes before b has measured the cache, or meets its short timeout."""
+            b.stop()
+            write_aged(a if a.alive() else a.start(), ["c/%d" % i for i in range(20)])
+            b.start()
+            with b.connect() as conn, b.resp() as client:
+                def has_response():
+                    return select.select([conn.socket, client.socket], [], [], 0)[0]
+
+                conn.send(make_request("PUT", "/raw/c/new", b"1"))
+                client.send(pack("set", "c/too", 1))
+                b.until(lambda: figure(b, "puts_held_for_eviction") == 2 or has_response())
+                if has_response():
+                    return False
+                a.kill()
+                status = conn.response().status
+                self.assertIn(status, (200, 503))
+                return (status, client.reply(raises=False)) == (200, "OK")
+
         b.env |= {"VARVE_REQUEST_TIMEOUT_MS": "50s", "VARVE_CLUSTER_TIMEOUT_MS": "2s"}
-        b.start()
-        with b.connect() as conn, b.resp() as client:
-            conn.send(make_request("PUT", "/raw/c/new", b"1"))
-            client.send(b"*3\r\n$3\r\nSET\r\n$5\r\nc/too\r\n$1\r\n1\r\n")
-            b.until(lambda: figure(b, "puts_held_for_eviction") == 2)
-            a.kill()
-            self.assertEqual((conn.response().status, client.reply()), (200, "OK"))
-        b.until(lambda: usage(b) <= MIB)
+        b.until(are_held_and_then_served)
+        b.until(lambda: usage(b, more="&consistency=stale") <= MIB)
         b.stop()
 
     def test_each_group_has_the_size(self):

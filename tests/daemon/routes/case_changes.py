@@ -246,11 +246,11 @@ class WaitingReads(FeedCase):
         stream, page = self.follow(), self.hold("/kv/range?wait=3")
         self.assertEqual(self.request("GET", "/kv/k?wait=3").status, 404)
         self.assertEqual(page.response().json()["items"], [])
-        self.write(put("k"))
-        self.assertEqual(stream.take(2)[1]["key"], "k")
         sums = re.findall(r'^varve_http_request_duration_seconds_sum\{.*"/kv.*\} (\S+)$',
                           self.request("GET", "/metrics").body.decode(), re.M)
         self.assertLess(sum(map(float, sums)), 3)  # of six seconds
+        self.write(put("k"))
+        self.assertEqual(stream.take(2)[1]["key"], "k")
 
 
 class Ends(FeedCase):

@@ -100,9 +100,9 @@ class Expiry(Case):
     def test_expired_key_is_absent_everywhere(self):
         self.put(self.key("z"), b"stays")
         last = time.time() + 0.999  # the store rounds its clock down to milliseconds
-        self.put_ttl("a", 1)
-        self.put_ttl("b", 1, raw=True)
-        revision = self.item("a")["revision"] if time.time() < last - 0.5 else 1
+        revision = self.request("PUT", "/kv/" + percent(self.key("a")),
+                                {"value": b64(b"v"), "ttl": 1}).json()["revision"]
+        self.put(self.key("b"), b"v", "?ttl=1")
         while any(self.get(self.key(name)) is not None for name in "ab"):
             self.assertLess(time.time(), last + 30, "it lives too long")
             time.sleep(0.05)

@@ -1,7 +1,6 @@
 """Range pages: bounds, limits, both directions, cursors."""
 
 import random
-import time
 
 from harness import RECENT_MS, Case, Daemon, b64, percent, url64
 
@@ -224,13 +223,22 @@ class Range(RangeCase):
             answer = self.request("GET", target, headers=headers)
             return answer.status, answer.header("ETag")
         write("a/1")
-        write("b", "?ttl=2")
+        write("b")
         _, tag = poll()
         self.put(self.key("elsewhere"), b"v")
         write("a/2")
         self.assertEqual(poll(tag), (304, tag))
-        time.sleep(3)
-        for change in (lambda: None, lambda: write("c"), lambda: write("d"), lambda: write("c")):
+
+        def tag_before_expiry():
+            write("b", "?ttl_ms=300")
+            answer = self.request("GET", target)
+            return answer.json()["count"] == 2 and answer.header("ETag")
+
+        def await_expiry():
+            self.daemon.until(lambda: self.get((folder + "b").encode()) is None)
+
+        tag = self.daemon.until(tag_before_expiry)
+        for change in (await_expiry, lambda: write("c"), lambda: write("d"), lambda: write("c")):
             change()
             status, new = poll(tag)
             self.assertEqual(status, 200)
