@@ -1,6 +1,7 @@
 """What the tests of `varve backup to` share: the running command, and servers in place of S3."""
 
 import base64
+import contextlib
 import datetime
 import hashlib
 import http.server
@@ -103,6 +104,7 @@ class BucketCase(unittest.TestCase):
         self.dir = pathlib.Path(directory.name)
         self.bucket = self.folder = self.dir / "shop"
         self.env = {}
+        self.listed = None, []  # what `has` has last seen: the objects and their spans
 
     def adopt(self, daemon):
         """Gives a daemon a folder for backups, and removes it at the end."""
@@ -123,10 +125,20 @@ class BucketCase(unittest.TestCase):
         return json.loads(done.stdout)["spans"] if done.stdout else []
 
     def has(self, revision):
-        """Whether the bucket can restore this revision. It pauses, since it starts a program."""
-        time.sleep(0.1)
+        """Whether the bucket can restore this revision. Tests poll this, so it starts the program
+        again only when the objects have changed."""
+        objects = self.bucket, self.object_sizes()
+        if objects != self.listed[0] or not self.listed[1]:
+            time.sleep(0.1)
+            self.listed = objects, self.spans()
         return any(span["first_revision"] <= revision <= span["last_revision"]
-                   for span in self.spans())
+                   for span in self.listed[1])
+
+    def object_sizes(self):
+        """Of the bases and changes in all buckets."""
+        while True:
+            with contextlib.suppress(FileNotFoundError):  # one is being pruned
+                return {path: path.stat().st_size for path in self.dir.rglob("*.zst")}
 
     def tool_command(self, command, *args):
         return [os.path.join(os.path.dirname(varve_path()), "varve-tool"), command,

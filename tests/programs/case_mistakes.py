@@ -72,9 +72,12 @@ class Empty(Case):
                 count += 1
                 if option == "--prefix":
                     line = [*line, "--url", "http://127.0.0.1:1"]
-                for rest in ([option, ""], [option + "="], [option, "--no-sync"], [option]):
-                    if line == ["varved"] and rest != [option + "="] and option != "--data-dir":
-                        continue  # a switch needs no value
+                forms = [[option, ""], [option + "="], [option, "--no-sync"], [option]]
+                if line == ["varved"] and option != "--data-dir":
+                    forms = [[option + "="]]  # a switch needs no value
+                if harness.BUDGET == "small":
+                    forms = [forms[count % len(forms)]]
+                for rest in forms:
                     self.refused(*line, *rest, says=option)
         self.assertGreater(count, 90)
         self.assertEqual(os.listdir(self.dir), [])

@@ -6,6 +6,7 @@ import re
 import signal
 import socket
 import threading
+import time
 import unittest
 
 from case_access import digest, write_private
@@ -269,6 +270,7 @@ class EachResource:
         conns = [self.command("expire", "g/value", 9000) for _ in range(4)]
         while any(conn.sender.is_alive() for conn in conns) or self.used("commit_bytes") > 0:
             self.assertLessEqual(self.used("commit_bytes"), 10 * MIB)
+            time.sleep(0.01)
         self.assertEqual([conn.reply() for conn in conns], [1] * 4)
 
     def test_range_tombstones(self):

@@ -436,15 +436,19 @@ class Crowded(ClusterCase):
 
 class Trimmed(ClusterCase):
     def test_a_node_that_is_too_far_behind_fetches_again(self):
-        a, b, c = (self.node(name, etcd_keep_bytes="64KiB").start(wait=False) for name in "abc")
+        # The others keep the log for c until it has been silent for their timeout.
+        a, b = (self.node(name, etcd_keep_bytes="64KiB", cluster_timeout_ms="2s") for name in "ab")
+        c = self.node("c", etcd_keep_bytes="64KiB")
+        for node in (a, b, c):
+            node.start(wait=False)
         for node in (a, b, c):
             node.wait_ready()
         c.stop()
         stopped_at = self.etcd.read()["header"]["revision"]
         value = os.urandom(100 << 10)  # keeps the log too large until it is trimmed away
-        self.put(a, "late", value)
-        a.until(lambda: "compacted" in self.etcd.read(stopped_at).get("message", ""))
+        a.until(lambda: a.request("PUT", "/kv/late", value, RAW).status == 200)
         a.until(lambda: a.figures()["trims"] + b.figures()["trims"] > 0)
+        a.until(lambda: "compacted" in self.etcd.read(stopped_at).get("message", ""))
         c.start()
         self.assertEqual(c.request("GET", "/kv/late?raw").body, value)
         self.assertIn("discards its store", c.log())

@@ -14,7 +14,7 @@ import unittest
 from urllib.parse import quote
 
 from groups import slot_of, start_groups, varve
-from harness import b64, make_request, until
+from harness import b64, budget_choose, make_request, until
 from history import RAW
 from machines import Site
 
@@ -207,7 +207,7 @@ class Forwarding(Store):
 
     def test_ranges_are_merged(self):
         keys = sorted(self.prefix + "%s%d" % (folder, i) for folder in ("", "d/", 'e"\\/', "é")
-                      for i in range(30))
+                      for i in range(budget_choose(5, 30, 30)))
         self.fill([key.encode() for key in keys] + [self.prefix.encode() + b"\xff"])
         names = lambda items: [item.get("key", item.get("prefix")) for item in items]
         folders = sorted({re.sub(r"(/[^/]*/).*", r"\1", key) for key in keys}) + [None]
@@ -224,7 +224,8 @@ class Forwarding(Store):
         target = "/kv/range?prefix=" + self.prefix
         count = self.ask(200, "GET", target + "&count_only=true").json()
         self.assertEqual((count["count"], count["bytes"]),
-                         (121, sum(len(key.encode()) + 10 for key in keys) + len(self.prefix) + 11))
+                         (len(keys) + 1,
+                          sum(len(key.encode()) + 10 for key in keys) + len(self.prefix) + 11))
         tag = self.ask(200, "HEAD", target).header("ETag")
         self.ask(304, "GET", target, None, [("If-None-Match", tag)], self.b)
         self.ask(204, "DELETE", "/kv?prefix=" + self.prefix)

@@ -11,7 +11,7 @@ import time
 import unittest
 
 from cluster import Etcd, Node, shard
-from harness import Daemon, b64, make_request, until
+from harness import Daemon, b64, budget_choose, make_request, until
 from machines import Disk, call
 from resp import ReplyError, pack
 
@@ -97,7 +97,7 @@ class Eviction(CacheCase):
         for start in range(0, 10000, 5000):  # so that a scan takes a while
             ops = [{"op": "put", "key": "c/%d." % (start + i), "value": ""} for i in range(5000)]
             self.daemon.request("POST", "/kv/batch", {"ops": ops})
-        for _ in range(100):
+        for _ in range(budget_choose(20, 100, 100)):
             self.daemon.request("PUT", "/raw/other?sync=false", bytes(MIB))
             self.assertEqual(self.daemon.request("PUT", "/raw/c/k?sync=false", b"").status, 200)
         self.assertEqual(figure(self.daemon, "puts_held_for_eviction"), 0)
@@ -164,10 +164,11 @@ class Clusters(CacheCase):
 
 
 class Churn(CacheCase):
-    """Writes ten times a cache's size, while one key is read and another prefix is written.
+    """Writes several times a cache's size, while one key is read and another prefix is written.
     CACHE_MIB gives the size; with it, each node gets a disk of twice as much, which needs root."""
 
-    size = int(os.environ.get("CACHE_MIB", 4)) * MIB
+    size = int(os.environ.get("CACHE_MIB", budget_choose(2, 4, 4))) * MIB
+    total_bytes = budget_choose(3, 10, 10) * size
     value_bytes_max = min(2 * MIB, size // 16)
 
     def start(self, daemon):
@@ -219,7 +220,7 @@ class Churn(CacheCase):
         before = [nodes[0].request("GET", "/kv/" + key).json() for key in NEIGHBOURS]
         with concurrent.futures.ThreadPoolExecutor(4) as pool:
             onlooker = pool.submit(self.look_on, nodes)
-            writers = [pool.submit(self.write, nodes, nodes[i % len(nodes)], 10 * self.size / 3)
+            writers = [pool.submit(self.write, nodes, nodes[i % len(nodes)], self.total_bytes / 3)
                        for i in range(3)]
             concurrent.futures.wait(writers, return_when=concurrent.futures.FIRST_EXCEPTION)
             self.ends.set()
@@ -234,7 +235,7 @@ class Churn(CacheCase):
                          [node is nodes[0] for node in nodes])
         print("%d node(s): %d MiB in %.0f s, at most %.0f %% of the size, %d puts held, the "
               "slowest took %.1f s" % (
-                  len(nodes), 10 * self.size / MIB, time.monotonic() - began,
+                  len(nodes), self.total_bytes / MIB, time.monotonic() - began,
                   100 * largest / self.size,
                   sum(figure(node, "puts_held_for_eviction") for node in nodes), longest))
         for node in nodes:

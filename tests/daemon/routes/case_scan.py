@@ -437,7 +437,7 @@ class StreamOfMany(Case):
 
         def read():
             with daemon.connect() as conn:
-                for _ in range(3):
+                for _ in range(budget_choose(2, 3, 3)):
                     answer = conn.request("GET", "/kv/range?" + query, headers=NDJSON)
                     if answer.body != expected:
                         wrong.append(answer)
@@ -500,7 +500,7 @@ class StreamOfMany(Case):
         daemon.request("POST", "/admin/flush?wait=true")  # so streams start with a slow read
         source = random.Random(9)
         files = metric(daemon, "process_open_fds")
-        for turn in range(60 * len(self.RESET)):
+        for turn in range(budget_choose(15, 60, 60) * len(self.RESET)):
             which = turn % len(self.RESET)
             conn = daemon.connect()
             conn.send(self.RESET[which])

@@ -557,15 +557,26 @@ static void history_run(const struct habits *habits, uint64_t seed)
 
 static const unsigned worker_counts[] = {1, 4};
 
+/* How many keys fill the disk. A history with some 100,000 can take minutes. */
+static uint64_t keys_needed(const struct habits *habits)
+{
+    return habits->disk_mib * MIB / (ENTRY_BYTES + (habits->value_min + habits->value_max) / 2);
+}
+
+/* Seeds with too many keys for the budget are passed over, unless VARVE_HISTORIES is set. */
 TEST_LOOP(random_histories, 0, 2)
 {
-    const uint64_t count = budget_number("VARVE_HISTORIES", budget_choose(1, 4, 2000));
-    const uint64_t first = budget_number("VARVE_SEED", 1);
-    for (uint64_t seed = first; seed < first + count; seed++) {
+    const bool takes_any = budget_number("VARVE_HISTORIES", 0) > 0;
+    const uint64_t keys_max = takes_any ? KEYS_MAX : budget_choose(5000, 35000, KEYS_MAX);
+    uint64_t left = budget_number("VARVE_HISTORIES", budget_choose(1, 4, 2000));
+    for (uint64_t seed = budget_number("VARVE_SEED", 1); left > 0; seed++) {
         struct prng prng = prng_make(seed);
         struct habits habits = habits_choose(&prng);
+        if (keys_needed(&habits) > keys_max)
+            continue;
         habits.workers = worker_counts[_i];
         history_run(&habits, seed);
+        left--;
     }
 }
 

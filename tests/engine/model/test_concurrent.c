@@ -226,9 +226,11 @@ static void *async_writer(void *context)
     return NULL;
 }
 
+/* On a busy machine the writers may be done before another thread has had its turn. */
 static bool goes_on(struct storm *storm)
 {
-    return atomic_load(&storm->writers_left) > 0;
+    return atomic_load(&storm->writers_left) > 0 || atomic_load(&storm->scans) == 0 ||
+           atomic_load(&storm->snapshots) == 0;
 }
 
 /* Returns the number stored in the key's value, or 0 if the key is absent. */
@@ -502,7 +504,7 @@ static void storm_run(uint64_t writes, enum varve_compaction style, bool is_cram
 
 TEST_LOOP(concurrent_operations, 0, 2)
 {
-    storm_run(budget_is_long() ? 200000 : 5000,
+    storm_run(budget_choose(1500, 5000, 200000),
               _i == 1 ? VARVE_COMPACTION_LEVELED : VARVE_COMPACTION_TIERED,
               (uint64_t)_i == budget_offset(2));
 }

@@ -291,6 +291,14 @@ static void file_cut(struct bytes *bytes, const struct file *file, uint64_t stri
     }
 }
 
+static uint64_t stride_of(const struct file *file, uint64_t stride)
+{
+    /* The reserve is larger than all other files together, and has only filler. */
+    if (strstr(file->path, "RESERVE") != NULL && !budget_is_long())
+        return 25 * stride;
+    return file->used < 300 ? (stride + 3) / 4 : stride;
+}
+
 static void bytes_try_all(struct bytes *bytes)
 {
     struct files files = {0};
@@ -299,12 +307,10 @@ static void bytes_try_all(struct bytes *bytes)
     for (size_t i = 0; i < files.count; i++)
         total += files.at[i].used;
     uint64_t stride = budget_choose(20, 4, 1);
-    uint64_t small_stride = (stride + 3) / 4;
     for (size_t i = 0; i < files.count; i++) {
         struct bytes before = *bytes;
-        bool is_small = files.at[i].used < 300;
-        file_flip(bytes, &files.at[i], is_small ? small_stride : stride);
-        file_cut(bytes, &files.at[i], is_small ? small_stride : stride);
+        file_flip(bytes, &files.at[i], stride_of(&files.at[i], stride));
+        file_cut(bytes, &files.at[i], stride_of(&files.at[i], stride));
         printf("%-24s %6" PRIu64 " bytes: %6" PRIu64 " images, %6" PRIu64 " refused, %6" PRIu64
                " failed reads, %5" PRIu64 " correct, %5" PRIu64 " truncated\n",
                files.at[i].path, files.at[i].used, bytes->images - before.images,

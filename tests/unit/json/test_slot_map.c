@@ -1,6 +1,7 @@
 /* The slots of keys, sets of them, and the map. */
 #include <stdio.h>
 
+#include "budget.h"
 #include "suite.h"
 #include "json/slot_map.h"
 
@@ -12,7 +13,8 @@ static struct slot_map map;
 /* The prefix only permutes the slots, so one that reaches all of them stands for any. */
 TEST(a_suffix_reaches_every_slot)
 {
-    for (unsigned slot = 0; slot < SLOT_COUNT; slot++) {
+    const unsigned stride = (unsigned)budget_choose(16, 1, 1);
+    for (unsigned slot = (unsigned)budget_offset(stride); slot < SLOT_COUNT; slot += stride) {
         uint8_t key[] = "k.lock-....";
         slot_find_suffix(varve_slice_of(key, 7), slot, key + 7);
         ck_assert_uint_eq(slot_of_key(varve_slice_of(key, 11)), slot);
