@@ -30,7 +30,7 @@ PATH=$PWD/build-tools:$PWD/build-tools/npm/node_modules/.bin:/usr/sbin:/usr/bin:
 CK_FORK=no
 LC_ALL=C.UTF-8
 export PATH CK_FORK LC_ALL
-unset CFLAGS CPPFLAGS LDFLAGS DESTDIR PKG_CONFIG_PATH PKG_CONFIG_LIBDIR LD_LIBRARY_PATH
+unset CFLAGS CPPFLAGS LDFLAGS DESTDIR PKG_CONFIG_PATH PKG_CONFIG_LIBDIR LD_LIBRARY_PATH TSAN_OPTIONS
 
 parts="lint gcc clang asan tsan api install readme systemd"
 budget_of() {

@@ -46,6 +46,12 @@ def budget_choose(small, standard, large):
     return {"small": small, "long": large}.get(BUDGET, standard)
 
 
+def not_under_tsan(why):
+    """Marks a slow test in which ThreadSanitizer would see nothing that it does not see in others.
+    tests/run.sh sets TSAN_OPTIONS only for that build."""
+    return unittest.skipIf("TSAN_OPTIONS" in os.environ, why)
+
+
 def clean_env(extra=None):
     """The environment without settings of varve and of the clients' allocator, so that only the
     settings of a test apply."""

@@ -24,6 +24,15 @@
 
 #define TEST(name) TEST_LOOP(name, 0, 1)
 
+/* A slow test that has only one thread, in a program of the suite `concurrent`. ThreadSanitizer
+ * could find nothing in it, so there it does not run. */
+#ifdef __SANITIZE_THREAD__
+#define SERIAL_TEST_LOOP(name, first, end) TEST_LOOP(name, first, first)
+#else
+#define SERIAL_TEST_LOOP(name, first, end) TEST_LOOP(name, first, end)
+#endif
+#define SERIAL_TEST(name) SERIAL_TEST_LOOP(name, 0, 1)
+
 #define COUNT_OF(array) (sizeof(array) / sizeof((array)[0]))
 
 #define ck_status(call, expected) ck_assert_int_eq((int)(call), (int)(expected))

@@ -219,6 +219,7 @@ class ModelCase(BucketCase):
         return daemon, crash
 
 
+@harness.not_under_tsan("Pruning does the same with two commands")
 class OneNode(ModelCase):
     def test_restores_equal_the_model(self):
         daemon, crash = self.single_node()

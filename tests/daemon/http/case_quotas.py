@@ -11,7 +11,8 @@ import unittest
 
 from case_access import digest, write_private
 from cluster import Etcd, Node
-from harness import Daemon, ProtocolError, budget_choose, chunked, free_port, make_request, pause
+from harness import (Daemon, ProtocolError, budget_choose, chunked, free_port, make_request,
+                     not_under_tsan, pause)
 from nemesis import ALWAYS, Switches
 from resp import ReplyError, Resp, pack
 
@@ -336,6 +337,12 @@ class ThreeNodes(EachResource, QuotaCase):
         for node in self.nodes[1:]:
             self.assertEqual(node.request("DELETE", "/kv?prefix=o/", None, by("other")).status, 204)
 
+    as_on_one_node = not_under_tsan("it takes the same path as on one node")
+    test_bodies = as_on_one_node(EachResource.test_bodies)
+    test_responses = as_on_one_node(EachResource.test_responses)
+    test_streams = as_on_one_node(EachResource.test_streams)
+    test_large_commits_in_the_feed = as_on_one_node(EachResource.test_large_commits_in_the_feed)
+
     def test_conditions_are_charged_before_they_enter_the_log(self):
         ops = [{"op": "check", "key": "g/%d" % n, "revision": 0} for n in range(12)]
         self.hold_commits()
@@ -454,6 +461,7 @@ class EndOfAWait(QuotaCase):
         self.request("root", "GET", "/raw/k", status=503)
 
 
+@not_under_tsan("it has one client")
 class Queue(QuotaCase):
     """Range deletions that follow each other are never refused, and do not get dearer."""
 

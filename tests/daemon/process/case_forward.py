@@ -14,7 +14,7 @@ import unittest
 from urllib.parse import quote
 
 from groups import slot_of, start_groups, varve
-from harness import b64, budget_choose, make_request, until
+from harness import b64, budget_choose, make_request, not_under_tsan, until
 from history import RAW
 from machines import Site
 
@@ -231,6 +231,7 @@ class Forwarding(Store):
         self.ask(204, "DELETE", "/kv?prefix=" + self.prefix)
         self.assertEqual(self.pages("limit=5"), [])
 
+    @not_under_tsan("only its size differs")
     def test_a_page_ends_where_a_groups_page_does(self):
         """The large values are all in one group, whose pages are cut by their size."""
         large = [key_of("b", self.prefix + "%d-%%d" % i) for i in range(4)]

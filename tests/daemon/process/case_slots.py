@@ -11,7 +11,7 @@ import os
 import signal
 import unittest
 
-from harness import ClosedError, budget_choose, make_request, until
+from harness import ClosedError, budget_choose, make_request, not_under_tsan, until
 from machines import Site
 from resp import ReplyError, pack
 
@@ -344,6 +344,7 @@ class Groups(unittest.TestCase):
                          [wanted, [b"0", wanted], len(keys)])
         self.assertLessEqual(set(conn.pipeline([("randomkey",)] * 20)), set(wanted))
 
+    @not_under_tsan("only its size differs")
     def test_many_foreign_keys_take_several_slices(self):
         node, tag = self.a[0], MOVING[0]
         for part in range(3):

@@ -12,7 +12,8 @@ import time
 import unittest
 
 from case_access import TOKENS, token_lines, write_private
-from harness import Case, Connection, Daemon, ProtocolError, free_port, percent, run_varved
+from harness import (Case, Connection, Daemon, ProtocolError, free_port, not_under_tsan, percent,
+                     run_varved)
 from nemesis import Switches
 from resp import ReplyError, Resp, pack
 
@@ -140,6 +141,7 @@ class Grammar(CommandCase):
         for _ in range(count):
             self.assertEqual(len(conn.reply()), 100)
 
+    @not_under_tsan("it has one client")
     def test_pipeline_is_received_while_replies_wait(self):
         conn, value = self.resp(), b"x" * (1 << 20)
         conn.call("set", "wide", value)
@@ -265,6 +267,7 @@ class Commands(CommandCase):
         self.assertEqual(one.pipeline([("multi",), ("set", "t", "3"), ("discard",),
                                        ("get", "t")])[3], b"2x")
 
+    @not_under_tsan("it has one client")
     def test_short_commands_do_not_copy_values_without_limit(self):
         conn, calls = self.resp(), [("setrange", "wide%d" % n, 13 << 20, "x") for n in range(4)]
         self.assertRegex(str(conn.pipeline([("multi",), *calls, ("exec",)])[-1]), r"\AOOM")
@@ -368,6 +371,7 @@ class Commands(CommandCase):
         self.assertEqual(conn.call("flushdb"), "OK")
         self.assertEqual((conn.call("dbsize"), conn.call("randomkey")), (0, None))
 
+    @not_under_tsan("it has one client")
     def test_fast_scan_does_not_end_a_slow_one(self):
         conn, options = self.resp(), ("match", "pace/*", "count", "1")
         conn.pipeline([("set", "pace/%02d" % n, "") for n in range(86)])

@@ -12,7 +12,8 @@ import socket
 import threading
 
 from case_access import digest, write_private
-from harness import RECENT_MS, Case, Daemon, Response, b64, budget_choose, make_request, parse_head
+from harness import (RECENT_MS, Case, Daemon, Response, b64, budget_choose, make_request,
+                     not_under_tsan, parse_head)
 
 EVENTS = [("Accept", "text/event-stream")]
 OTHER_HISTORY = "0123456789abcdef"
@@ -328,6 +329,7 @@ class Ends(FeedCase):
         self.write(put("k", bytes(1 << 20)))
         self.until_waiting(0)
 
+    @not_under_tsan("case_quotas.py has the same wait")
     def test_long_poll_is_charged_to_the_response_budget(self):
         self.start("--responses-in-flight-bytes=1MiB", "--response-min-rate=0")
         self.poll("")

@@ -325,7 +325,7 @@ static bool fail_call(uint64_t at, enum varve_status failure)
     return reached;
 }
 
-TEST_LOOP(test_failure_leaves_no_files, 0, 2)
+SERIAL_TEST_LOOP(test_failure_leaves_no_files, 0, 2)
 {
     const enum varve_status failures[] = {VARVE_IO, VARVE_NO_SPACE};
     const uint64_t stride = budget_choose(6, 1, 1);
@@ -396,7 +396,7 @@ static void cut_hook(void *context)
         image_check(check, CRASH_CUT_RANDOM, false);
 }
 
-TEST(test_power_cuts)
+SERIAL_TEST(test_power_cuts)
 {
     struct fixture f;
     copy_fixture_init(&f);

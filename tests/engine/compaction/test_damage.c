@@ -263,7 +263,7 @@ static bool live_with_damage(uint64_t seed, enum varve_compaction style)
 
 static const enum varve_compaction styles[] = {VARVE_COMPACTION_TIERED, VARVE_COMPACTION_LEVELED};
 
-TEST_LOOP(test_any_damage, 0, 2)
+SERIAL_TEST_LOOP(test_any_damage, 0, 2)
 {
     uint64_t seed = budget_number("VARVE_SEED", 5), count = budget_choose(3, 12, 3000);
     unsigned found = 0;
@@ -274,7 +274,7 @@ TEST_LOOP(test_any_damage, 0, 2)
 }
 
 /* One block is damaged: its keys cannot be read, all others can. */
-TEST_LOOP(test_one_block, 0, 2)
+SERIAL_TEST_LOOP(test_one_block, 0, 2)
 {
     struct world f;
     char path[FILENAME_BYTES_MAX];
@@ -303,7 +303,7 @@ static void remove_tables(struct world *f)
  * Table files are deleted from under an open store. The store rewrites them from its open
  * descriptors, at the latest when it closes.
  */
-TEST_LOOP(test_removed_tables, 0, 2)
+SERIAL_TEST_LOOP(test_removed_tables, 0, 2)
 {
     struct world f;
     world_init(&f, 1, styles[_i]);
@@ -348,14 +348,14 @@ static void find_by_reading(enum varve_compaction style, bool scans)
     world_deinit(&f);
 }
 
-TEST_LOOP(test_found_by_reads, 0, 2)
+SERIAL_TEST_LOOP(test_found_by_reads, 0, 2)
 {
     find_by_reading(styles[_i], false);
     find_by_reading(styles[_i], true);
 }
 
 /* The filter is damaged: nothing is lost, and the next compaction makes a new one. */
-TEST_LOOP(test_filter, 0, 2)
+SERIAL_TEST_LOOP(test_filter, 0, 2)
 {
     struct world f;
     char path[FILENAME_BYTES_MAX];
@@ -378,7 +378,7 @@ TEST_LOOP(test_filter, 0, 2)
 }
 
 /* Reads of a table fail for a while, and then succeed again. */
-TEST_LOOP(test_reads_that_fail_for_a_while, 0, 2)
+SERIAL_TEST_LOOP(test_reads_that_fail_for_a_while, 0, 2)
 {
     struct world f;
     char name[32];
@@ -426,7 +426,7 @@ TEST_LOOP(test_reads_that_fail_for_a_while, 0, 2)
 
 /* A good file replaces the damaged one by a rename, before or after the quarantine. The cache still
  * has the damaged file open. */
-TEST_LOOP(test_file_put_back_by_rename, 0, 2)
+SERIAL_TEST_LOOP(test_file_put_back_by_rename, 0, 2)
 {
     const bool is_quarantined = _i == 1;
     struct world f;
@@ -495,7 +495,7 @@ static uint64_t newer_table_damage(struct world *f, enum harm harm)
 }
 
 /* Exactly the keys that could not be read are absent, and the report lists them. */
-TEST_LOOP(test_discarding, 0, HARMS)
+SERIAL_TEST_LOOP(test_discarding, 0, HARMS)
 {
     struct world f;
     struct varve_loss preview = {0}, lost = {0};
@@ -541,7 +541,7 @@ TEST_LOOP(test_discarding, 0, HARMS)
 
 /* The newest entry of a key is in the damaged block, and an older one, which a snapshot has kept,
  * in the next block. */
-TEST(test_discarding_a_key_that_spans_blocks)
+SERIAL_TEST(test_discarding_a_key_that_spans_blocks)
 {
     struct world f;
     char path[FILENAME_BYTES_MAX], value[2000] = "";
@@ -564,7 +564,7 @@ TEST(test_discarding_a_key_that_spans_blocks)
 }
 
 /* After a power cut at any step, the table is still in quarantine, or gone with a report. */
-TEST(test_power_cut_while_discarding)
+SERIAL_TEST(test_power_cut_while_discarding)
 {
     enum varve_status status = VARVE_IO;
     for (uint64_t k = 0; status != VARVE_OK; k++) {
@@ -598,7 +598,7 @@ TEST(test_power_cut_while_discarding)
  * Fails each open of an input or output table during a compaction, one at a time. The inputs are
  * kept, and the next compaction succeeds without duplicate entries.
  */
-TEST_LOOP(test_opens_that_fail, 0, 2)
+SERIAL_TEST_LOOP(test_opens_that_fail, 0, 2)
 {
     static const enum varve_status failures[] = {VARVE_NO_SPACE, VARVE_NO_FILES, VARVE_NO_MEMORY};
     struct world f;
@@ -647,7 +647,7 @@ static void make_small_store(const struct tmpdir *dir, const char *name, const c
  * A table file is replaced by one from another store, with the same file number and size. Both
  * varve_verify and a get must report damage.
  */
-TEST(test_table_of_another_store)
+SERIAL_TEST(test_table_of_another_store)
 {
     struct tmpdir dir;
     char ours[FILENAME_BYTES_MAX], theirs[FILENAME_BYTES_MAX];

@@ -706,7 +706,7 @@ static uint64_t seed_first(void)
     return budget_number("VARVE_SEED", 20240701);
 }
 
-TEST(random_walks_without_threads)
+SERIAL_TEST(random_walks_without_threads)
 {
     uint64_t walks = budget_choose(1, 2, 60), operations = budget_choose(10000, 20000, 30000);
     for (uint64_t i = 0; i < walks; i++)

@@ -218,7 +218,7 @@ static bool order_from_environment(const struct style *style)
     return true;
 }
 
-TEST_LOOP(every_sequence_of_steps, 0, COUNT_OF(styles))
+SERIAL_TEST_LOOP(every_sequence_of_steps, 0, COUNT_OF(styles))
 {
     const struct style *style = &styles[_i];
     if (order_from_environment(style))
