@@ -59,7 +59,7 @@ packages_of() {
     clang) echo check clang python3 ;;
     api)
         echo check python3 python3-jsonschema curl openssl
-        echo ccache wget rclone git # clients of /raw/
+        echo wget rclone git # clients of /raw/
         echo chromium # for the console
         echo mypy python3-build python3-pip python3-setuptools python3-wheel # for api/clients
         echo iproute2 e2fsprogs mount # the links and disks of a cluster's machines
@@ -76,6 +76,7 @@ packages_of() {
     # varve-bench is tested with its peers, and resp_listen with clients of Redis.
     if [ "$suite" != quick ]; then
         echo libleveldb-dev librocksdb-dev liblmdb-dev redis-tools python3-redis
+        echo ccache # for share_objects, and as a client of /raw/
     fi
 }
 
@@ -165,27 +166,33 @@ set_up() {
 }
 
 # gold links faster than the default linker. In Debian 13 it is in a separate package.
-link_args() {
+linker() {
     if command -v ld.gold >/dev/null; then
-        echo "-D$1=-fuse-ld=gold"
+        echo -fuse-ld=gold
     fi
 }
 
-# The release build. The tests are only optimised as much as exact warnings about lengths require.
-build_release() {
-    # shellcheck disable=SC2046 # one argument or none
-    build build-gcc gcc -Dbuildtype=release -Dwerror=true \
-        -Dtest_args=-O1,-finline-small-functions,-ftree-vrp,-fipa-cp,-fipa-vrp \
-        $(link_args test_link_args)
+# The parts gcc and readme compile the same sources with the same options, but for -Werror. With
+# ccache as their compiler, that is done only once.
+share_objects() {
+    export CCACHE_DIR="$PWD/build-tools/objects" CCACHE_DEPEND=1 CCACHE_IGNOREOPTIONS=-Werror
 }
+
+# The release build. The tests are only optimised as much as exact warnings about lengths require.
+# It has its own shell, because the part api tests ccache with other settings.
+build_release() (
+    share_objects
+    build build-gcc "ccache gcc" -Dbuildtype=release -Dwerror=true \
+        -Dtest_args=-O1,-finline-small-functions,-ftree-vrp,-fipa-cp,-fipa-vrp \
+        "-Dtest_link_args=$(linker)"
+)
 
 # The release as users build it, with the machine's own compiler, whose new warnings are no errors.
 # Builds only what the tests of $suites need.
 build_quick() {
-    # shellcheck disable=SC2046 # one argument or none
     set_up build-quick "${CC:-gcc}" -Dbuildtype=release -Dtest_args=-O0,-w \
         -Dbench_leveldb=disabled -Dbench_rocksdb=disabled -Dbench_lmdb=disabled \
-        $(link_args test_link_args) || return 1
+        "-Dtest_link_args=$(linker)" || return 1
     build_needed
 }
 
@@ -197,11 +204,11 @@ build_needed() {
 # Builds only what the tests of $suites need. Debug information is limited to line numbers, and the
 # sources of the tests are not optimised, which minimises the total time for building and testing.
 # gcc's warnings are off, because they are not exact in instrumented code, and the part gcc has
-# them.
+# them. Checks that never return compile faster, and with a static runtime a program starts faster.
 build_sanitized() {
-    # shellcheck disable=SC2046 # one argument or none
-    set_up "$1" gcc -Dbuildtype=debugoptimized -Doptimization=1 '-Dc_args=-g1 -w' -Dtest_args=-O0 \
-        $(link_args c_link_args) "-Db_sanitize=$2" || return 1
+    set_up "$1" gcc -Dbuildtype=debugoptimized -Doptimization=1 -Dtest_args=-O0 "-Db_sanitize=$2" \
+        '-Dc_args=-g1 -w -fno-sanitize-recover=all' \
+        "-Dc_link_args=-static-libasan -static-libubsan -static-libtsan $(linker)" || return 1
     build_needed
 }
 
@@ -237,6 +244,7 @@ part_gcc() {
             run_tests gcc build-quick $suites
         return
     fi
+    share_objects # seeded bugs are compiled too
     step gcc-build build_release &&
         run_tests gcc build-gcc --no-suite api
 }
@@ -313,7 +321,8 @@ part_install() {
 }
 
 part_readme() {
-    python3 "$top/tests/readme/run.py"
+    share_objects
+    CC="ccache gcc" python3 "$top/tests/readme/run.py"
 }
 
 # The units contain the path of an installed program. It is replaced by the program that was just

@@ -40,7 +40,7 @@ if is_variable('varved_exe')
   }
   # These take longest, so they start first.
   http_long = ['limits', 'process', 'protocol', 'scan', 'tls', 'wire', 'batch-largest', 'load',
-    'linear', 'faults', 'values', 'quotas']
+    'linear', 'faults', 'quotas', 'cluster', 'forward', 'caches', 'commands']
   foreach name : http_concurrent + ['batch-largest', 'range', 'protocol', 'limits', 'checker',
       'browser', 'ui', 'fields', 'flags', 'reads', 'refusals', 'wire', 'keys', 'values',
       'conditional', 'expiry', 'delete_range', 'access', 'prefix', 'backup', 'tls', 'full_disk',
@@ -99,5 +99,5 @@ foreach name : ['loop', 'commit_wait', 'leave', 'work']
       dependencies: [service_dep, engine_dep, testlib_dep, check_dep, threads_dep],
       link_args: wrap_args),
     suite: name == 'work' ? 'daemon' : ['daemon', 'concurrent'],
-    env: test_env, timeout: 300)
+    env: test_env, timeout: 300, priority: 1)
 endforeach
