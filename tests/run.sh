@@ -222,8 +222,12 @@ run_tests() {
     else
         set -- "$@" --timeout-multiplier 4 # so that a busy machine does not cause a timeout
     fi
-    # Many tests wait more than they compute.
-    $launcher meson test -C "$directory" --no-rebuild --num-processes $(($(nproc) + 3)) "$@" \
+    # Many tests wait more than they compute, especially the small variants without a sanitizer.
+    processes=$(($(nproc) + 3))
+    if [ "$suite" = quick ]; then
+        processes=$((processes + 3))
+    fi
+    $launcher meson test -C "$directory" --no-rebuild --num-processes "$processes" "$@" \
         >"$step_log" 2>&1
     rm "$step_log"
     python3 "$top/tests/tools/count.py" "$name" "$directory"

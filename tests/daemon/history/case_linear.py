@@ -6,7 +6,7 @@ import os
 import random
 import unittest
 
-from harness import Daemon, free_port, varved_path
+from harness import Daemon, budget_choose, free_port, varved_path
 from history import record
 from linear import Violation, check
 from order import Order
@@ -16,7 +16,7 @@ from stream import check_stream
 BUDGETS = {"small": (2, 600, 2), "": (4, 2000, 3), "long": (50, 2000, 4)}
 # Small memtables, so that kills also interrupt WAL rotations, flushes and compactions.
 ENV = {"VARVE_MEMTABLE_ENTRIES": "1000"}
-MUTANTS = 8
+MUTANTS = budget_choose(2, 3, 8)  # per history; each costs half as much as its check
 
 
 class Histories(unittest.TestCase):

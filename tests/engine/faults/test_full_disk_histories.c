@@ -557,22 +557,22 @@ static void history_run(const struct habits *habits, uint64_t seed)
 
 static const unsigned worker_counts[] = {1, 4};
 
-/* How many keys fill the disk. A history with some 100,000 can take minutes. */
-static uint64_t keys_needed(const struct habits *habits)
+/* Most histories take a second or two. Those with many keys in random order can take minutes. */
+static bool fits_the_budget(const struct habits *habits)
 {
-    return habits->disk_mib * MIB / (ENTRY_BYTES + (habits->value_min + habits->value_max) / 2);
+    const uint64_t least_bytes = budget_choose(100000, habits->random_keys ? 10000 : 0, 0);
+    return habits->value_max >= least_bytes;
 }
 
-/* Seeds with too many keys for the budget are passed over, unless VARVE_HISTORIES is set. */
+/* Seeds that are too slow for the budget are passed over, unless VARVE_HISTORIES is set. */
 TEST_LOOP(random_histories, 0, 2)
 {
     const bool takes_any = budget_number("VARVE_HISTORIES", 0) > 0;
-    const uint64_t keys_max = takes_any ? KEYS_MAX : budget_choose(5000, 35000, KEYS_MAX);
     uint64_t left = budget_number("VARVE_HISTORIES", budget_choose(1, 4, 2000));
     for (uint64_t seed = budget_number("VARVE_SEED", 1); left > 0; seed++) {
         struct prng prng = prng_make(seed);
         struct habits habits = habits_choose(&prng);
-        if (keys_needed(&habits) > keys_max)
+        if (!takes_any && !fits_the_budget(&habits))
             continue;
         habits.workers = worker_counts[_i];
         history_run(&habits, seed);
@@ -609,7 +609,7 @@ TEST_LOOP(hard_histories, 0, 2 * (int)ARRAY_COUNT(hard_habits))
 {
     struct habits habits = hard_habits[_i / 2];
     habits.workers = worker_counts[_i % 2];
-    if (habits.value_max < budget_choose(1000, 0, 0))
+    if (habits.value_max < budget_choose(10000, 0, 0))
         return; /* too many keys for a slow build */
     habits.put_batch += habits.put_batch == 0;
     habits.value_min = habits.value_max;
