@@ -11,6 +11,7 @@
 #define NO_SPACE_MS 10000u        /* sweeps and compactions often end a shortage sooner */
 #define TOO_LARGE_PAUSE_MS 60000u /* each checkpoint makes a peer read its whole store */
 #define KEY_PAUSE_MS 2000u        /* another node may hold the key for hours */
+#define WITNESS_MS 10000u         /* an entry, its sync and the news of that take a second each */
 #define RELEASE_EVERY_MS 10000u
 #define SPARE_DIVISOR 16u /* a store needs this part of its size again, for its reserve */
 
@@ -21,11 +22,7 @@ struct healer {
     struct cluster *cluster;
     struct log_nodes nodes;
     uint64_t no_space_ms; /* since when the applier has had no space; 0: it has */
-
-    /* Of the present fault. */
-    uint64_t fault_number;   /* the first entry of this node that is sent after it; 0: no fault */
-    uint64_t fault_revision; /* of such an entry; 0: none is in the log yet */
-    uint64_t attempt_ms;     /* when the next attempt is due */
+    uint64_t attempt_ms;  /* when the next attempt is due */
     uint32_t checkpoint_wait_ms;
 
     uint64_t release_ms; /* when it next makes sure that it does not hold the key `healing` */
@@ -62,20 +59,10 @@ static enum fault find_fault(struct healer *healer, struct varve_stats *ret_stat
     return FAULT_NONE;
 }
 
-/* Finds an entry that is sent after the fault, and publishes that there is one. */
-static void note_fault(struct healer *healer, enum fault fault)
+static void publish_fault(struct cluster *cluster, enum fault fault)
 {
-    struct cluster *cluster = healer->cluster;
     mutex_lock(&cluster->mu.lock);
     cluster->mu.stats.needs_healing = fault != FAULT_NONE;
-    if (fault == FAULT_NONE)
-        healer->fault_number = healer->fault_revision = 0;
-    else if (healer->fault_number == 0)
-        healer->fault_number = cluster->mu.queue.last_number + 1;
-    else if (healer->fault_revision == 0 && cluster->mu.committed.number >= healer->fault_number)
-        healer->fault_revision = cluster->mu.committed.revision;
-    if (fault != FAULT_NONE)
-        healer->nodes = cluster->mu.nodes;
     mutex_unlock(&cluster->mu.lock);
 }
 
@@ -93,12 +80,31 @@ bool healer_has_witnesses(const struct log_nodes *nodes, const char *own_name, u
 
 /* The next three functions return NULL, or why the node keeps its store for now. */
 
-static const char *check_witnesses(const struct healer *healer)
+/* Waits until two other nodes have synced an entry that is sent from now on. An older one would
+ * prove too little, because a node with a damaged table may have applied much since. */
+static const char *await_witnesses(struct healer *healer)
 {
-    return healer_has_witnesses(&healer->nodes, healer->cluster->options.node_name,
-                                healer->fault_revision)
-               ? NULL
-               : "fewer than two other nodes are known to have all its data";
+    struct cluster *cluster = healer->cluster;
+    const char *name = cluster->options.node_name;
+    const uint64_t until_ms = monotonic_ms() + WITNESS_MS;
+    uint64_t revision = 0;
+    mutex_lock(&cluster->mu.lock);
+    const uint64_t last_number = cluster->mu.queue.last_number;
+    mutex_unlock(&cluster->mu.lock);
+
+    do {
+        mutex_lock(&cluster->mu.lock);
+        if (revision == 0 && cluster->mu.committed.number > last_number)
+            revision = cluster->mu.committed.revision;
+        healer->nodes = cluster->mu.nodes;
+        mutex_unlock(&cluster->mu.lock);
+
+        if (healer_has_witnesses(&healer->nodes, name, revision))
+            return NULL;
+        if (!healer_has_witnesses(&healer->nodes, name, 1)) /* there is nobody to wait for */
+            break;
+    } while (monotonic_ms() < until_ms && node_sleep(cluster, ROUND_MS));
+    return "fewer than two other nodes are known to have all its data";
 }
 
 static const char *take_key(struct healer *healer)
@@ -149,19 +155,19 @@ static void try_to_heal(struct healer *healer, enum fault fault, struct varve_st
 
     /* What has been trimmed away is on other disks already. */
     const bool needs_key = fault != FAULT_TRIMMED;
-    const char *obstacle = needs_key ? check_witnesses(healer) : NULL;
+    const char *obstacle = needs_key ? await_witnesses(healer) : NULL;
     const bool asks_for_key = needs_key && obstacle == NULL;
     if (asks_for_key)
         obstacle = take_key(healer);
     if (obstacle == NULL)
         obstacle = check_replacement(healer, stats);
 
-    /* The checkpoint may have taken long. The fault may be gone by now, or a witness. */
-    if (obstacle == NULL && needs_key) {
-        const enum fault present = find_fault(healer, stats);
-        note_fault(healer, present);
-        obstacle = present == fault ? check_witnesses(healer) : "the fault has changed";
-    }
+    /* The checkpoint may have taken long. A witness may be gone or behind by now, and the fault may
+     * have passed. */
+    if (obstacle == NULL && needs_key)
+        obstacle = await_witnesses(healer);
+    if (obstacle == NULL && find_fault(healer, stats) != fault)
+        obstacle = "the fault has changed";
 
     if (obstacle == NULL) {
         node_end(cluster, VARVE_HISTORY_GONE, "%s", fault_text(fault));
@@ -184,7 +190,7 @@ void *healer_main(void *context)
     while (node_sleep(cluster, ROUND_MS)) {
         struct varve_stats stats;
         const enum fault fault = find_fault(&healer, &stats);
-        note_fault(&healer, fault);
+        publish_fault(cluster, fault);
 
         const uint64_t now_ms = monotonic_ms();
         if (fault != FAULT_NONE && now_ms >= healer.attempt_ms)

@@ -545,6 +545,31 @@ class Space(ClusterCase):
         self.assertEqual(self.a.request("GET", "/kv/k?raw").body, b"text")
         self.assertEqual(self.a.health(), (200, 200, ""))
 
+    @unittest.skipIf(BUDGET == "small", "it waits for a witness in vain")
+    def test_a_witness_must_have_what_was_written_after_the_fault(self):
+        def count(text):
+            return self.b.log().count(text)
+
+        self.etcd.forge_node("y", 0)
+        self.etcd.request("kv/put", key=b64(b"varve/healing"), value=b64(b"y"))
+        self.damage_a_table(self.b)
+        self.b.log_lines("another node is healing")
+
+        # The node c has synced the fault's entry, but will not have this write on its disk.
+        injected = self.c.switches.failed()
+        self.c.switches.set("sync_hangs", ALWAYS)
+        self.addCleanup(self.c.switches.clear)
+        self.c.until(lambda: self.c.switches.failed() > injected)
+        self.put(self.b, "later")
+        refusals = count("fewer than two other nodes")
+        self.etcd.request("kv/deleterange", key=b64(b"varve/nodes/y"))
+        self.b.until(lambda: count("fewer than two other nodes") > refusals or count("discards"))
+        self.assertEqual(count("discards its store"), 0)
+
+        self.c.switches.clear()
+        self.b.log_lines("discards its store")
+        self.b.until(lambda: self.b.state() == "ready" and not self.b.figures()["needs_healing"])
+
 
 class Damaged(ClusterCase):
     def test_a_node_advises_neither_repair_nor_restore(self):
