@@ -62,6 +62,9 @@ VARVE_API VARVE_MUST_CHECK enum varve_status varve_replica_reclaim(struct varve_
  * it only while the node knows the time. The new entry carries both the result and
  * `*ret_clock_offset_ms`. */
 VARVE_API uint64_t varve_replica_clock_ms(struct varve_db *db, int64_t *ret_clock_offset_ms);
+/* Sets that clock, also back: the log may have resumed at an earlier time than it shows. Log time
+ * does not change. */
+VARVE_API void varve_replica_set_clock(struct varve_db *db, uint64_t time_ms);
 
 /* What the store time may be now, for a node that does not know it yet. */
 struct varve_time_estimates {

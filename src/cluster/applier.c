@@ -232,16 +232,16 @@ static void note_failure(struct cluster *cluster, enum varve_status status)
         atomic_store(&cluster->out_of_space_ms, monotonic_ms());
 }
 
-/* A node is ready once its newest entry, with a time, has come back soon enough. */
-static void note_own_entry_locked(struct applier *applier, const Record__Entry *record,
-                                  bool has_time)
+/* A node is ready once it knows the time, and its newest entry has come back soon enough. */
+static void note_own_entry_locked(struct applier *applier, const Record__Entry *record)
 {
     struct cluster *cluster = applier->cluster;
     cluster->mu.applied_sent_ms = max_u64(cluster->mu.applied_sent_ms, record->sent_ms);
 
     const bool is_prompt =
         applier->progress_ms <= record->sent_ms + cluster->options.timeout_ms / 2;
-    if (has_time && is_prompt && record->number == cluster->mu.queue.last_number)
+    if (cluster->mu.clock.knows_time && is_prompt &&
+        record->number == cluster->mu.queue.last_number)
         node_set_state_locked(cluster, CLUSTER_READY);
 }
 
@@ -270,7 +270,7 @@ static void publish(struct applier *applier, const struct log_entry *entry,
                            applier->progress_ms);
 
     if (is_own)
-        note_own_entry_locked(applier, record, clock_time_of_entry(record, time_before_ms) != 0);
+        note_own_entry_locked(applier, record);
     cluster->mu.apply_failure = VARVE_OK;
     atomic_store_explicit(&cluster->out_of_space_ms, 0, memory_order_relaxed);
 
@@ -302,6 +302,11 @@ static enum varve_status apply(struct applier *applier, const struct log_entry *
                                const Record__Entry *record)
 {
     const uint64_t time_before_ms = applier->position.time_ms;
+
+    /* This comes first, so that a lane which sees the new position also sees the new clock. */
+    if (clock_is_resumed_by(record, time_before_ms))
+        varve_replica_set_clock(applier->db, record->time_ms);
+
     for (;;) {
         size_t count = 0;
         struct varve_position position = {.version = entry->version,

@@ -10,6 +10,18 @@ uint64_t clock_time_of_entry(const Record__Entry *entry, uint64_t log_time_ms)
     return is_outdated ? 0 : entry->time_ms;
 }
 
+bool clock_is_resumed_by(const Record__Entry *entry, uint64_t log_time_ms)
+{
+    return entry->estimate_ms != 0 && clock_time_of_entry(entry, log_time_ms) != 0;
+}
+
+/* The node takes requests for one timeout, and they wait for another. Their entries must bring the
+ * time, or a time to live would count from the past. */
+bool clock_may_be_outdated(uint64_t applied_sent_ms, uint64_t timeout_ms, uint64_t now_ms)
+{
+    return now_ms > applied_sent_ms + 2 * timeout_ms;
+}
+
 void clock_note_sent(struct node_clock *clock, uint64_t number, uint64_t now_ms)
 {
     if (clock->probe_number == 0 && clock->claim_applied_ms != 0 &&

@@ -25,6 +25,12 @@ struct node_clock {
 
 /* The time that an entry brings to a log which is at `log_time_ms`; 0: none. */
 uint64_t clock_time_of_entry(const Record__Entry *entry, uint64_t log_time_ms);
+/* True if a starting node resumes the time with this entry. All clocks are then set to its time. */
+bool clock_is_resumed_by(const Record__Entry *entry, uint64_t log_time_ms);
+
+/* True if the time may have been resumed without the node's knowledge. `applied_sent_ms` is when
+ * the newest entry was sent that it has applied of its own. */
+bool clock_may_be_outdated(uint64_t applied_sent_ms, uint64_t timeout_ms, uint64_t now_ms);
 
 /* Notes that the node sends its entry `number` for the first time. */
 void clock_note_sent(struct node_clock *clock, uint64_t number, uint64_t now_ms);

@@ -123,6 +123,8 @@ static void set_time(struct cluster *cluster, const struct varve_position *appli
     mutex_lock(&cluster->mu.lock);
     const struct node_clock clock = cluster->mu.clock;
     const bool is_alone = cluster->mu.nodes.count == 1;
+    const bool may_be_outdated = clock_may_be_outdated(cluster->mu.applied_sent_ms,
+                                                       cluster->options.timeout_ms, monotonic_ms());
     if (db == NULL)
         entry->estimate_ms =
             clock_estimate_without_store(&cluster->mu.nodes, env_wall_ms(env_posix()));
@@ -130,6 +132,8 @@ static void set_time(struct cluster *cluster, const struct varve_position *appli
 
     if (clock.knows_time) {
         entry->time_ms = varve_replica_clock_ms(db, &entry->clock_offset_ms);
+        if (may_be_outdated)
+            entry->resumes_from_ms = applied->time_ms;
     } else if (db != NULL) {
         const struct varve_time_estimates own = varve_replica_estimate_time(db);
         entry->estimate_ms = own.by_wall_clock_ms;

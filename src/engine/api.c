@@ -286,6 +286,12 @@ uint64_t varve_replica_clock_ms(struct varve_db *db, int64_t *ret_clock_offset_m
     return replica_clock_ms(&db->core.clock);
 }
 
+void varve_replica_set_clock(struct varve_db *db, uint64_t time_ms)
+{
+    if (replica_check(db) == VARVE_OK)
+        replica_clock_set(&db->core.clock, time_ms);
+}
+
 struct varve_time_estimates varve_replica_estimate_time(struct varve_db *db)
 {
     if (replica_check(db) != VARVE_OK)

@@ -243,16 +243,25 @@ void replica_clock_start(struct store_clock *clock, uint64_t time_ms, int64_t cl
 {
     const bool is_sane =
         clock_offset_ms > -STORE_CLOCK_MS_MAX && clock_offset_ms < STORE_CLOCK_MS_MAX;
+    replica_clock_set(clock, time_ms);
+    atomic_store(&clock->clock_offset_ms, is_sane ? clock_offset_ms : 0);
+}
+
+void replica_clock_set(struct store_clock *clock, uint64_t time_ms)
+{
     mutex_lock(&clock->lock);
     atomic_store(&clock->uptime_offset_us, clamp_ms(time_ms) * 1000 - read_uptime_us(clock));
     atomic_store(&clock->latest_ms, clamp_ms(time_ms));
-    atomic_store(&clock->clock_offset_ms, is_sane ? clock_offset_ms : 0);
     mutex_unlock(&clock->lock);
 }
 
 uint64_t replica_clock_ms(struct store_clock *clock)
 {
-    return time_give(clock, read_store_us(clock) / 1000);
+    /* Without the lock, this could raise `latest_ms` again just after replica_clock_set. */
+    mutex_lock(&clock->lock);
+    const uint64_t now_ms = time_give(clock, read_store_us(clock) / 1000);
+    mutex_unlock(&clock->lock);
+    return now_ms;
 }
 
 /* True if the clock is about `clock_offset_ms` ahead of the wall clock, however long reading them

@@ -22,7 +22,7 @@
 struct store_clock {
     struct env *env;
     const struct log *log;
-    _Atomic int64_t uptime_offset_us; /* store time minus uptime; never decreases after open */
+    _Atomic int64_t uptime_offset_us; /* store time minus uptime; only a replica's may decrease */
     _Atomic int64_t latest_ms;        /* the latest time that was returned */
     _Atomic int64_t base_ms;          /* <= 0; store time is at least the wall clock plus this */
     _Atomic int64_t clock_offset_ms;  /* store time minus the wall clock, 0 while they agree */
@@ -57,6 +57,8 @@ int64_t store_clock_offset_ms(const struct store_clock *clock);
 
 /* Sets the clock and the clock offset to stored values. */
 void replica_clock_start(struct store_clock *clock, uint64_t time_ms, int64_t clock_offset_ms);
+/* Sets the clock, also back. */
+void replica_clock_set(struct store_clock *clock, uint64_t time_ms);
 uint64_t replica_clock_ms(struct store_clock *clock);
 /* Raises the clock to an entry's time. Adopts its clock offset, if that is smaller and fits the
  * wall clock.

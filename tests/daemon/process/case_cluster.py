@@ -412,6 +412,35 @@ class Health(ClusterCase):
         slow.stop()
 
 
+@unittest.skipIf(BUDGET == "small", "it waits for an outage")
+class Clocks(ClusterCase):
+    def test_a_node_that_ran_through_an_outage_does_not_make_the_time_jump(self):
+        """The other two resume as if no time had passed, because one wall clock is behind."""
+        a, b = self.node("a").with_faults(), self.node("b")
+        away = self.node("away", cluster_timeout_ms="2s")
+        for node in (a, b, away):
+            node.start(wait=False)
+        for node in (a, b, away):
+            node.wait_ready()
+        away.process.send_signal(signal.SIGSTOP)
+        self.put(a, "backlog", os.urandom(2 << 20))  # it sends again before it has caught up
+        for node in (a, b):
+            node.stop()
+        time.sleep(5)
+
+        began = time.monotonic()
+        a.switches.set("clock_set", -3600)
+        b.start(wait=False)
+        conn = self.resp(a.start())
+        conn.call("set", "lock", "", "ex", 9000)
+        away.process.send_signal(signal.SIGCONT)
+        away.until(lambda: away.request("GET", "/kv/lock").status == 200)
+        passed = 9000 - conn.call("pttl", "lock") / 1000
+        self.assertLess(passed, time.monotonic() - began)
+        for node in (a, b, away):
+            node.stop()
+
+
 class Crowded(ClusterCase):
     def test_requests_linger_beside_many_connections(self):
         """Also those whose clients leave meanwhile."""

@@ -87,6 +87,21 @@ TEST(only_the_first_proposal_to_resume_counts)
     ck_assert_uint_eq(clock_time_of_entry(&(Record__Entry){.time_ms = 7}, STORED_MS), 7);
 }
 
+TEST(only_a_starting_node_sets_the_clocks)
+{
+    Record__Entry entry = {.time_ms = STORED_MS + 1, .resumes_from_ms = STORED_MS};
+    ck_assert(!clock_is_resumed_by(&entry, STORED_MS)); /* its node was only cut off */
+    entry.estimate_ms = STORED_MS + HOUR_MS;
+    ck_assert(clock_is_resumed_by(&entry, STORED_MS));
+    ck_assert(!clock_is_resumed_by(&entry, STORED_MS + 1)); /* another node was first */
+}
+
+TEST(a_clock_is_doubted_once_no_request_can_wait)
+{
+    ck_assert(!clock_may_be_outdated(1000, 5000, 11000));
+    ck_assert(clock_may_be_outdated(1000, 5000, 11001));
+}
+
 TEST(a_node_without_a_store_takes_the_smallest_offset)
 {
     static struct log_nodes nodes = {.at = {{.clock_offset_ms = -9000},
