@@ -38,9 +38,6 @@ enum varve_backup_flag {
      * with zeros in place of unreadable parts, omits any whose file cannot be opened, and verifies
      * all other tables. A store restored from this backup is damaged to the same extent. */
     VARVE_BACKUP_SALVAGE = 1 << 0,
-    /* For a replica (varve/replica.h): the copy is a replica too, with the same history, revisions
-     * and position. Excludes VARVE_BACKUP_SALVAGE. */
-    VARVE_BACKUP_REPLICA = 1 << 1,
 };
 
 /* Creates a checkpoint, verifies each of its blocks, and adds a list of files with checksums.

@@ -7,7 +7,7 @@
  * A replica opens only with the option `replica`, which needs the recovery mode tail or strict. It
  * never skips revisions by itself or changes its history, and refuses all writes but varve_apply
  * with VARVE_READ_ONLY. Reads and conditions go by the time of its position. Its checkpoints and
- * backups are plain stores, except with VARVE_BACKUP_REPLICA. Thread safe, except where noted.
+ * backups are plain stores; varve_replica_copy makes a replica. Thread safe, except where noted.
  */
 #ifndef VARVE_REPLICA_H
 #define VARVE_REPLICA_H
@@ -39,6 +39,14 @@ VARVE_API VARVE_MUST_CHECK enum varve_status varve_replica_begin(struct varve_db
  * above those of the log. Fails like varve_open, and with VARVE_INVALID if it is no replica. */
 VARVE_API VARVE_MUST_CHECK enum varve_status varve_replica_leave(const char *path,
                                                                  struct varve_error *ret_error);
+
+/* Like varve_backup_create, but the copy is a replica too, with the same history, revisions and
+ * position. `earlier_path` is NULL, or a copy that this `db` has made. The tables in that one are
+ * not read again, unless it has been removed. VARVE_INVALID: the store is not a replica. */
+VARVE_API VARVE_MUST_CHECK enum varve_status varve_replica_copy(struct varve_db *db,
+                                                                const char *path,
+                                                                const char *earlier_path,
+                                                                struct varve_error *ret_error);
 
 /* Returns the last applied position, and the last one that survives a power cut; either may be
  * NULL. False: the store is not a replica. Never waits for the disk. */

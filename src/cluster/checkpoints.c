@@ -3,6 +3,8 @@
 
 #include <stdio.h>
 
+#include <varve/replica.h>
+
 #include "base/slice.h"
 #include "cluster/served_files.h"
 #include "engine/backup/backup.h"
@@ -138,10 +140,29 @@ static enum varve_status checkpoint_describe(const struct checkpoint *checkpoint
     return json_writer_status(&json);
 }
 
-static enum varve_status checkpoint_fill(const char *data_dir, struct checkpoint *checkpoint,
-                                         struct varve_db *db, struct varve_error *ret_error)
+/* Writes the path of the newest checkpoint that is ready. False: there is none. */
+static bool newest_find(struct checkpoints *checkpoints, char ret_path[FILENAME_BYTES_MAX])
 {
-    char path[FILENAME_BYTES_MAX];
+    const struct checkpoint *newest = NULL;
+    mutex_lock(&checkpoints->mu.lock);
+    for (size_t i = 0; i < CHECKPOINTS_MAX; i++) {
+        const struct checkpoint *checkpoint = &checkpoints->mu.all[i];
+        if (checkpoint->is_ready &&
+            (newest == NULL || checkpoint->list.revision > newest->list.revision))
+            newest = checkpoint;
+    }
+    const bool is_found =
+        newest != NULL && path_make(ret_path, checkpoints->data_dir, newest->id) == VARVE_OK;
+    mutex_unlock(&checkpoints->mu.lock);
+    return is_found;
+}
+
+static enum varve_status checkpoint_fill(struct checkpoints *checkpoints,
+                                         struct checkpoint *checkpoint, struct varve_db *db,
+                                         struct varve_error *ret_error)
+{
+    const char *data_dir = checkpoints->data_dir;
+    char path[FILENAME_BYTES_MAX], earlier[FILENAME_BYTES_MAX];
     enum varve_status status = path_make(path, data_dir, "");
     if (status == VARVE_OK)
         status = env_make_dir(env_posix(), path);
@@ -150,7 +171,9 @@ static enum varve_status checkpoint_fill(const char *data_dir, struct checkpoint
     if (status != VARVE_OK)
         return error_set(ret_error, status, path, STATUS_NO_OFFSET, "cannot be created: %s",
                          status_reason(status));
-    status = varve_backup_create(db, path, VARVE_BACKUP_REPLICA, NULL, ret_error);
+
+    const bool has_earlier = newest_find(checkpoints, earlier);
+    status = varve_replica_copy(db, path, has_earlier ? earlier : NULL, ret_error);
     return status == VARVE_OK ? backup_read_list(env_posix(), path, &checkpoint->list, ret_error)
                               : status;
 }
@@ -170,7 +193,7 @@ enum varve_status checkpoints_create(struct checkpoints *checkpoints, struct var
     if (checkpoint == NULL)
         return error_set(ret_error, VARVE_BUSY, NULL, STATUS_NO_OFFSET,
                          "%u checkpoints are in use already", CHECKPOINTS_MAX);
-    status = checkpoint_fill(checkpoints->data_dir, checkpoint, db, ret_error);
+    status = checkpoint_fill(checkpoints, checkpoint, db, ret_error);
     if (status == VARVE_OK) {
         status = checkpoint_describe(checkpoint, json);
         if (status != VARVE_OK)

@@ -34,9 +34,9 @@ void checkpoints_init(struct checkpoints *checkpoints, const char *data_dir, con
 void checkpoints_deinit(struct checkpoints *checkpoints);
 
 /* Makes a checkpoint of the replica `db`, and appends its description to `json`:
- * {"id":"...","files":[{"name":"...","bytes":N,"crc32c":N}]}. Reads the whole store, so call it on
- * a worker, and after a barrier. VARVE_BUSY: too many are in use. Otherwise fails like
- * varve_backup_create. */
+ * {"id":"...","files":[{"name":"...","bytes":N,"crc32c":N}]}. Reads all tables that the newest
+ * other checkpoint does not have, so call it on a worker, and after a barrier. VARVE_BUSY: too many
+ * are in use. Otherwise fails like varve_replica_copy. */
 MUST_CHECK enum varve_status checkpoints_create(struct checkpoints *checkpoints,
                                                 struct varve_db *db, struct buf *json,
                                                 struct varve_error *ret_error);

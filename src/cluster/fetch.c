@@ -4,7 +4,9 @@
  * fetched.
  * 3. The others are compared with their checksums. That comes last because it may take longer than
  *    the peer keeps an unused checkpoint; the next attempt then begins with what was wrong.
- * 4. The files must be a whole replica of this cluster. Then the peer's CURRENT takes its place.
+ * 4. If the checkpoint is too old by now, 2 and 3 are repeated with a new one. Files that both list
+ *    are not read again, so the rounds get shorter.
+ * 5. The files must be a whole replica of this cluster. Then the peer's CURRENT takes its place.
  */
 #include "cluster/fetch.h"
 
@@ -28,6 +30,7 @@ struct job {
     struct varve_error *error;
     struct download download;
     struct download_list list;
+    struct download_list previous; /* of the last round, which has put these files in place */
     struct store_dir dir;
 };
 
@@ -74,9 +77,9 @@ static bool list_is_of_store(const struct download_list *list)
     return manifests == 1 && download_list_find(list, "CURRENT") != NULL;
 }
 
-static enum varve_status checkpoint_ask(struct job *job)
+static enum varve_status client_open(struct job *job)
 {
-    struct fetch *fetch = job->fetch;
+    const struct fetch *fetch = job->fetch;
     struct varve_client_options options;
     struct varve_error error = {0};
 
@@ -88,13 +91,22 @@ static enum varve_status checkpoint_ask(struct job *job)
     options.retry = false;
     job->download = (struct download){
         .route = ROUTE, .dir = fetch->data_dir, .stops = fetch->stops, .bytes = fetch->bytes};
-    enum varve_status status = varve_client_open(&options, &job->download.client, &error);
+    const enum varve_status status = varve_client_open(&options, &job->download.client, &error);
     if (status != VARVE_OK)
         return peer_failed(job, status, error.text);
     job->download.client->is_direct = true;
+    return VARVE_OK;
+}
+
+static enum varve_status checkpoint_ask(struct job *job)
+{
+    struct fetch *fetch = job->fetch;
+    if (fetch->asks != NULL)
+        fetch->asks(fetch->context);
+
     const uint64_t began_us = monotonic_us();
     const uint32_t wait_ms = (uint32_t)max_u64(fetch->wait_ms, WAIT_MS_MIN);
-    status = download_list(&job->download, "POST", wait_ms, &job->list);
+    const enum varve_status status = download_list(&job->download, "POST", wait_ms, &job->list);
     if ((monotonic_us() - began_us) / 1000 > wait_ms / 2)
         fetch->wait_ms = (uint32_t)min_u64(2 * wait_ms, WAIT_MS_MAX);
     if (status == VARVE_OK && !list_is_of_store(&job->list))
@@ -106,6 +118,7 @@ static void job_deinit(struct job *job)
 {
     store_dir_close(&job->dir);
     download_list_deinit(&job->list);
+    download_list_deinit(&job->previous);
     varve_client_close(job->download.client);
 }
 
@@ -113,7 +126,9 @@ enum varve_status fetch_probe(struct fetch *fetch, uint64_t *ret_bytes,
                               struct varve_error *ret_error)
 {
     struct job job = {.fetch = fetch, .error = ret_error};
-    enum varve_status status = checkpoint_ask(&job);
+    enum varve_status status = client_open(&job);
+    if (status == VARVE_OK)
+        status = checkpoint_ask(&job);
     *ret_bytes = 0;
     for (size_t i = 0; status == VARVE_OK && i < job.list.count; i++)
         *ret_bytes += min_u64(job.list.files[i].bytes, UINT64_MAX - *ret_bytes);
@@ -207,6 +222,13 @@ static enum varve_status file_fetch(struct job *job, const struct download_file 
     return request_failed(job, download_file(&job->download, &job->list, file, path));
 }
 
+static bool is_in_place(const struct job *job, const struct download_file *file)
+{
+    const struct download_file *same =
+        job->previous.count > 0 ? download_list_find(&job->previous, file->name) : NULL;
+    return same != NULL && same->bytes == file->bytes && same->crc == file->crc;
+}
+
 static enum varve_status files_fetch(struct job *job)
 {
     char path[FILENAME_BYTES_MAX] = "";
@@ -223,7 +245,7 @@ static enum varve_status files_fetch(struct job *job)
             status = file_fetch(job, &job->list.files[i], path);
     }
     for (size_t i = 0; status == VARVE_OK && i < job->list.count; i++) {
-        if (!was_here[i])
+        if (!was_here[i] || is_in_place(job, &job->list.files[i]))
             continue;
         status = path_of(job, job->list.files[i].name, path);
         if (status == VARVE_OK)
@@ -231,6 +253,22 @@ static enum varve_status files_fetch(struct job *job)
     }
     free(was_here);
     return status;
+}
+
+static enum varve_status rounds_fetch(struct job *job)
+{
+    const struct fetch *fetch = job->fetch;
+    for (;;) {
+        enum varve_status status = checkpoint_ask(job);
+        if (status == VARVE_OK)
+            status = files_fetch(job);
+        if (status != VARVE_OK || fetch->is_too_old == NULL || !fetch->is_too_old(fetch->context))
+            return status;
+
+        download_list_deinit(&job->previous);
+        job->previous = job->list;
+        job->list = (struct download_list){0};
+    }
 }
 
 /* Checks what an open would, so that a bad copy never becomes this node's store. */
@@ -295,9 +333,9 @@ enum varve_status fetch_store(struct fetch *fetch, struct varve_error *ret_error
     struct job job = {.fetch = fetch, .error = ret_error};
     enum varve_status status = dir_take(&job);
     if (status == VARVE_OK)
-        status = checkpoint_ask(&job);
+        status = client_open(&job);
     if (status == VARVE_OK)
-        status = files_fetch(&job);
+        status = rounds_fetch(&job);
     if (status == VARVE_OK)
         status = current_install(&job);
     job_deinit(&job);

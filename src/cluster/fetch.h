@@ -18,6 +18,12 @@ struct fetch {
     _Atomic uint64_t *bytes;  /* counts what has been downloaded */
     uint32_t wait_ms;         /* 0 at first; grows if peers are slow to make a checkpoint */
     bool insecure;            /* as in struct varve_client_options */
+
+    /* Called with `context` before a checkpoint is asked for, and when its files are here. If
+     * `is_too_old` says so, the files are brought up to a new one. Both may be NULL. */
+    void (*asks)(void *context);
+    bool (*is_too_old)(void *context);
+    void *context;
 };
 
 /* Succeeds if the peer has made a checkpoint. Returns its size, and changes nothing here. */

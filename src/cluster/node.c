@@ -292,16 +292,41 @@ size_t cluster_nodes(struct cluster *cluster, struct cluster_node ret_nodes[CLUS
     return count;
 }
 
-static enum varve_status fetch_from(struct cluster *cluster, struct fetch *fetch,
-                                    uint64_t *ret_bytes, struct varve_error *ret_error)
+/* The peer makes its checkpoint after a barrier, so that has all which is in the log by now. */
+static void note_checkpoint_asked(void *context)
 {
-    /* The peer makes its checkpoint after a barrier, so that has all which is in the log by now. */
+    struct cluster *cluster = context;
     mutex_lock(&cluster->mu.lock);
-    fetch->history = cluster->mu.history;
     cluster->mu.fetch_revision = cluster->mu.committed.revision;
     mutex_unlock(&cluster->mu.lock);
-    return ret_bytes != NULL ? fetch_probe(fetch, ret_bytes, ret_error)
-                             : fetch_store(fetch, ret_error);
+}
+
+static enum varve_status ignore_entry(void *context, const struct log_entry *entry)
+{
+    return VARVE_OK;
+}
+
+/* True if the log behind the checkpoint has been trimmed. If etcd does not respond, the applier
+ * finds that out later. */
+static bool is_checkpoint_too_old(void *context)
+{
+    struct cluster *cluster = context;
+    mutex_lock(&cluster->mu.lock);
+    const uint64_t revision = cluster->mu.fetch_revision;
+    mutex_unlock(&cluster->mu.lock);
+
+    struct link link;
+    link_init(&link, cluster);
+    enum varve_status status = link_connect(&link, NODE_CALL_MS);
+    if (status == VARVE_OK)
+        status = log_read(&link.channel, revision, revision, NODE_CALL_MS, ignore_entry, NULL);
+    grpc_close(&link.channel);
+    if (status != VARVE_HISTORY_GONE)
+        return false;
+
+    log_write(&cluster->options.log, VARVE_LOG_INFO,
+              "the log has been trimmed during the fetch; fetching what has changed since");
+    return true;
 }
 
 bool node_fetch(struct cluster *cluster, uint32_t *wait_ms, uint64_t *ret_bytes)
@@ -313,7 +338,14 @@ bool node_fetch(struct cluster *cluster, uint32_t *wait_ms, uint64_t *ret_bytes)
                           .data_dir = options->data_dir,
                           .stops = &cluster->stops,
                           .bytes = &cluster->fetched_bytes,
-                          .wait_ms = *wait_ms};
+                          .wait_ms = *wait_ms,
+                          .asks = note_checkpoint_asked,
+                          .is_too_old = is_checkpoint_too_old,
+                          .context = cluster};
+    mutex_lock(&cluster->mu.lock);
+    fetch.history = cluster->mu.history;
+    mutex_unlock(&cluster->mu.lock);
+
     struct cluster_node nodes[CLUSTER_NODES_MAX];
     const size_t count = cluster_nodes(cluster, nodes);
 
@@ -328,7 +360,8 @@ bool node_fetch(struct cluster *cluster, uint32_t *wait_ms, uint64_t *ret_bytes)
 
         struct varve_error error = {0};
         fetch.url = peer->url;
-        const enum varve_status status = fetch_from(cluster, &fetch, ret_bytes, &error);
+        const enum varve_status status = ret_bytes != NULL ? fetch_probe(&fetch, ret_bytes, &error)
+                                                           : fetch_store(&fetch, &error);
         *wait_ms = fetch.wait_ms;
         if (status == VARVE_OK)
             return true;

@@ -190,11 +190,11 @@ enum varve_status varve_backup_create(struct varve_db *db, const char *path, uns
         return error_set(
             ret_error, VARVE_CLOSED, path, STATUS_NO_OFFSET,
             "the store was opened by the parent process and cannot be used after fork");
-    if (flags != 0 && flags != VARVE_BACKUP_SALVAGE &&
-        (flags != VARVE_BACKUP_REPLICA || !core_is_replica(&db->core)))
-        return error_set(ret_error, VARVE_INVALID, path, STATUS_NO_OFFSET,
-                         "unknown flags, or such that do not fit this store: %#x", flags);
-    return backup_create(&db->copies, path, flags, ret_info, ret_error);
+    if (flags != 0 && flags != VARVE_BACKUP_SALVAGE)
+        return error_set(ret_error, VARVE_INVALID, path, STATUS_NO_OFFSET, "unknown flags: %#x",
+                         flags);
+    const struct backup_kind kind = {.salvages = flags == VARVE_BACKUP_SALVAGE};
+    return backup_create(&db->copies, path, kind, ret_info, ret_error);
 }
 
 /*
@@ -275,6 +275,17 @@ enum varve_status varve_replica_reclaim(struct varve_db *db)
 {
     enum varve_status status = replica_check(db);
     return status == VARVE_OK ? replica_reclaim(&db->replica) : status;
+}
+
+enum varve_status varve_replica_copy(struct varve_db *db, const char *path,
+                                     const char *earlier_path, struct varve_error *ret_error)
+{
+    const enum varve_status status = replica_check(db);
+    if (status != VARVE_OK)
+        return error_set(ret_error, status, path, STATUS_NO_OFFSET,
+                         "the store is not an open replica");
+    const struct backup_kind kind = {.is_replica = true, .earlier_path = earlier_path};
+    return backup_create(&db->copies, path, kind, NULL, ret_error);
 }
 
 uint64_t varve_replica_clock_ms(struct varve_db *db, int64_t *ret_clock_offset_ms)

@@ -90,6 +90,21 @@ static enum varve_status file_encode(const struct backup_file *file, struct buf 
     return status;
 }
 
+/* All other files follow the tables. */
+static int compare_with_table(const void *id, const void *element)
+{
+    const struct backup_file *file = element;
+    const uint64_t wanted = *(const uint64_t *)id;
+    return file->kind != FILE_TABLE ? -1 : (wanted > file->id) - (wanted < file->id);
+}
+
+const struct backup_file *backup_list_find_table(const struct backup_list *list, uint64_t id)
+{
+    if (list->count == 0)
+        return NULL;
+    return bsearch(&id, list->files, list->count, sizeof *list->files, compare_with_table);
+}
+
 enum varve_status backup_list_encode(const struct backup_list *list, struct buf *out)
 {
     assert(files_are_valid(list));

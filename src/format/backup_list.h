@@ -44,6 +44,9 @@ void backup_list_deinit(struct backup_list *list);
 MUST_CHECK enum varve_status backup_list_add(struct backup_list *list,
                                              const struct backup_file *file);
 
+/* NULL if there is none. The files must be in the order above. */
+const struct backup_file *backup_list_find_table(const struct backup_list *list, uint64_t id);
+
 /* Appends the encoding to `out`. The files must be in the order above (asserted).
  * VARVE_NO_MEMORY. */
 MUST_CHECK enum varve_status backup_list_encode(const struct backup_list *list, struct buf *out);

@@ -61,6 +61,23 @@ static enum varve_status list_add(struct env *env, const char *dir, struct backu
     return status == VARVE_OK ? backup_list_add(list, &file) : status;
 }
 
+static enum varve_status list_add_table(struct core *core, const char *dir,
+                                        const struct checkpoint *checkpoint,
+                                        const struct manifest_table *table,
+                                        const struct backup_list *earlier, struct backup_list *list)
+{
+    const struct backup_file *known = backup_list_find_table(earlier, table->file_id);
+    if (known != NULL)
+        return backup_list_add(list, known);
+
+    const struct file_watch watch = checkpoint_watch(core);
+    const enum varve_status status = core_check_interrupted(core);
+    if (status != VARVE_OK)
+        return status;
+    return list_add(checkpoint->env, dir, list, &watch, FILE_TABLE, table->file_id,
+                    table->file_bytes);
+}
+
 /* True if `table` may be left out of the list: this is a salvage backup, the table is quarantined,
  * and `status` says that its file is missing. */
 static bool may_be_left_out(const struct checkpoint *checkpoint, const struct table *table,
@@ -70,7 +87,8 @@ static bool may_be_left_out(const struct checkpoint *checkpoint, const struct ta
 }
 
 static enum varve_status list_fill(struct core *core, const char *dir,
-                                   const struct checkpoint *checkpoint, struct backup_list *list)
+                                   const struct checkpoint *checkpoint,
+                                   const struct backup_list *earlier, struct backup_list *list)
 {
     const struct manifest_state *state = &checkpoint->state;
     const struct file_watch watch = checkpoint_watch(core);
@@ -84,11 +102,8 @@ static enum varve_status list_fill(struct core *core, const char *dir,
         for (size_t r = 0; r < state->version->levels[l].run_count; r++) {
             const struct run *run = &state->version->levels[l].runs[r];
             for (size_t t = 0; status == VARVE_OK && t < run->table_count; t++) {
-                status = core_check_interrupted(core);
-                if (status == VARVE_OK)
-                    status =
-                        list_add(env, dir, list, &watch, FILE_TABLE, run->tables[t]->meta.file_id,
-                                 run->tables[t]->meta.file_bytes);
+                status =
+                    list_add_table(core, dir, checkpoint, &run->tables[t]->meta, earlier, list);
                 if (may_be_left_out(checkpoint, run->tables[t], status))
                     status = VARVE_OK;
             }
@@ -138,15 +153,18 @@ static void place_in_store(const struct core *core, const char *dir, struct varv
 }
 
 enum varve_status backup_create(const struct checkpoint_source *source, const char *path,
-                                unsigned flags, struct varve_backup_info *ret_info,
+                                struct backup_kind kind, struct varve_backup_info *ret_info,
                                 struct varve_error *ret_error)
 {
     struct staged_dir dir = {0};
-    const bool salvages = flags == VARVE_BACKUP_SALVAGE;
-    struct checkpoint checkpoint = {.salvages = salvages,
-                                    .is_replica = flags == VARVE_BACKUP_REPLICA};
-    struct backup_list list = {0};
+    struct checkpoint checkpoint = {.salvages = kind.salvages, .is_replica = kind.is_replica};
+    struct backup_list list = {0}, earlier = {0};
     struct core *core = source->core;
+
+    /* If the earlier backup's list cannot be read, all tables are. */
+    if (kind.earlier_path != NULL &&
+        backup_read_list(core->env, kind.earlier_path, &earlier, NULL) != VARVE_OK)
+        backup_list_deinit(&earlier);
 
     COUNT(core->counters.copies, 1);
     checkpoint_clear_beside(core, path);
@@ -156,14 +174,15 @@ enum varve_status backup_create(const struct checkpoint_source *source, const ch
 
     /* Read every block, so that a backup does not preserve damage unnoticed. */
     if (status == VARVE_OK)
-        status = store_verify_copy(core, source->tables, dir.env, dir.partial, salvages, ret_error);
+        status = store_verify_copy(core, source->tables, dir.env, dir.partial, kind.salvages,
+                                   &earlier, ret_error);
     /* The files are hard links, so the damage is in the store itself. Name that file. */
     if (status == VARVE_CORRUPT && !checkpoint.copies)
         place_in_store(core, dir.partial, ret_error);
 
     /* The list makes the checkpoint a backup. Then the directory gets its final name. */
     if (status == VARVE_OK) {
-        status = list_fill(core, dir.partial, &checkpoint, &list);
+        status = list_fill(core, dir.partial, &checkpoint, &earlier, &list);
         if (status != VARVE_OK)
             (void)error_set(ret_error, status, dir.partial, STATUS_NO_OFFSET,
                             "reading the new backup failed: %s", status_reason(status));
@@ -178,6 +197,7 @@ enum varve_status backup_create(const struct checkpoint_source *source, const ch
         ret_info->history = checkpoint.state.history;
     }
 
+    backup_list_deinit(&earlier);
     backup_list_deinit(&list);
     checkpoint_deinit(&checkpoint);
     staged_dir_end(&dir);

@@ -13,9 +13,15 @@
 struct backup_list;
 struct checkpoint_source;
 
-/* Implements varve_backup_create. */
+struct backup_kind {
+    bool salvages, is_replica;
+    const char *earlier_path; /* of a backup whose tables are not read again; NULL: none */
+};
+
+/* Implements varve_backup_create and varve_replica_copy. */
 MUST_CHECK enum varve_status backup_create(const struct checkpoint_source *source, const char *path,
-                                           unsigned flags, struct varve_backup_info *ret_info,
+                                           struct backup_kind kind,
+                                           struct varve_backup_info *ret_info,
                                            struct varve_error *ret_error);
 MUST_CHECK enum varve_status backup_verify(const char *path, struct env *env,
                                            struct varve_backup_info *ret_info,

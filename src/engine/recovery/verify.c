@@ -9,12 +9,14 @@
 #include "engine/table/cache.h"
 #include "engine/table/open.h"
 #include "engine/wal/replay.h"
+#include "format/backup_list.h"
 
 struct verify {
     struct store_files files;
-    struct core *core;          /* the store whose copy is verified, or NULL */
-    struct table_cache *tables; /* that store's table cache */
-    bool salvages;              /* skip tables in quarantine */
+    struct core *core;           /* the store whose copy is verified, or NULL */
+    struct table_cache *tables;  /* that store's table cache */
+    bool salvages;               /* skip tables in quarantine */
+    struct backup_list verified; /* borrowed; skip these tables */
     varve_verify_fn each;
     void *context;
     struct varve_error *error; /* the first problem */
@@ -79,6 +81,13 @@ static enum varve_status manifest_check(struct verify *verify, struct varve_erro
     return status;
 }
 
+static bool is_skipped(const struct verify *verify, const struct table *table)
+{
+    if (table_is_quarantined(table))
+        return verify->salvages;
+    return backup_list_find_table(&verify->verified, table->meta.file_id) != NULL;
+}
+
 static enum varve_status tables_check(struct verify *verify)
 {
     const struct version *version = verify->state.version;
@@ -88,7 +97,7 @@ static enum varve_status tables_check(struct verify *verify)
             for (size_t t = 0; t < run->table_count; t++) {
                 const struct manifest_table *meta = &run->tables[t]->meta;
                 struct varve_error what = {0};
-                if (verify->salvages && table_is_quarantined(run->tables[t]))
+                if (is_skipped(verify, run->tables[t]))
                     continue;
 
                 enum varve_status status =
@@ -220,12 +229,15 @@ enum varve_status store_verify(struct env *env, const char *dir, varve_verify_fn
 }
 
 enum varve_status store_verify_copy(struct core *core, struct table_cache *tables, struct env *env,
-                                    const char *dir, bool salvages, struct varve_error *ret_error)
+                                    const char *dir, bool salvages,
+                                    const struct backup_list *verified,
+                                    struct varve_error *ret_error)
 {
     struct verify verify = {.files = {.env = env, .dir = dir},
                             .core = core,
                             .tables = tables,
                             .salvages = salvages,
+                            .verified = *verified,
                             .error = ret_error};
     return verify_run(&verify);
 }

@@ -10,6 +10,7 @@
 #include "base/status.h"
 #include "os/env.h"
 
+struct backup_list;
 struct core;
 struct table_cache;
 
@@ -26,10 +27,11 @@ MUST_CHECK enum varve_status store_verify(struct env *env, const char *dir, varv
                                           struct varve_error *ret_error);
 
 /* Verifies a copy that an open store has just written to `dir`. Reports damaged tables to `tables`,
- * that store's table cache. Skips tables in quarantine if `salvages` is set. VARVE_CANCELLED: the
- * store was interrupted. */
+ * that store's table cache. Skips tables in quarantine if `salvages` is set, and those in
+ * `verified`, unless they are in quarantine by now. VARVE_CANCELLED: the store was interrupted. */
 MUST_CHECK enum varve_status store_verify_copy(struct core *core, struct table_cache *tables,
                                                struct env *env, const char *dir, bool salvages,
+                                               const struct backup_list *verified,
                                                struct varve_error *ret_error);
 
 #endif

@@ -472,6 +472,7 @@ class Trimmed(ClusterCase):
             node.start(wait=False)
         for node in (a, b, c):
             node.wait_ready()
+        self.put(c, "k")  # otherwise its record may say that it catches up, and the log is kept
         c.stop()
         stopped_at = self.etcd.read()["header"]["revision"]
         value = os.urandom(100 << 10)  # keeps the log too large until it is trimmed away
@@ -482,6 +483,34 @@ class Trimmed(ClusterCase):
         self.assertEqual(c.request("GET", "/kv/late?raw").body, value)
         self.assertIn("discards its store", c.log())
         for node in (a, b, c):
+            node.stop()
+
+
+@unittest.skipIf(BUDGET == "small", "it waits for trimming")
+class SlowFetch(ClusterCase):
+    def test_a_fetch_that_outlasts_the_log_continues_with_a_new_checkpoint(self):
+        def is_trimmed():
+            a.request("PUT", "/kv/late", os.urandom(50 << 10), RAW)  # etcd may be too full
+            return "compacted" in self.etcd.read(asked_at).get("message", "")
+
+        a = self.node("a", etcd_keep_bytes="64KiB").with_faults().start()
+        self.put(a, "k")
+        self.assertEqual(a.request("POST", "/admin/flush?wait=true").status, 200)
+
+        # The node b stops in the middle of its download.
+        a.switches.set("read_hangs", ALWAYS)
+        b = self.node("b", etcd_keep_bytes="64KiB").with_faults().start(wait=False)
+        a.until(a.switches.failed)
+        b.switches.set("sync_hangs", ALWAYS)
+        a.switches.clear()
+        b.until(b.switches.failed)
+        asked_at = self.etcd.read()["header"]["revision"]
+        a.until(is_trimmed)
+        b.switches.clear()
+
+        b.wait_ready()
+        self.assertIn("fetching what has changed", b.log())
+        for node in (a, b):
             node.stop()
 
 

@@ -331,8 +331,7 @@ static void node_fetch(struct node *node, struct node *peer)
 {
     char from[sizeof peer->path + 32];
     snprintf(from, sizeof from, "%s-%" PRIu64, peer->path, ++world.copies);
-    enum varve_status status =
-        varve_backup_create(peer->db, from, VARVE_BACKUP_REPLICA, NULL, NULL);
+    enum varve_status status = varve_replica_copy(peer->db, from, NULL, NULL);
     status_expect(peer, status);
     if (status != VARVE_OK || is_cut(peer))
         return;

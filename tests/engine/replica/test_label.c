@@ -213,7 +213,7 @@ TEST(copies_and_repairs_keep_the_label)
     put("b");
     ck_ok(varve_backup_create(f.db, "/backup", 0, NULL, NULL));
     ck_ok(backup_restore("/backup", "/restored", f.env, NULL, NULL));
-    ck_ok(varve_backup_create(f.db, "/fetched", VARVE_BACKUP_REPLICA, NULL, NULL));
+    ck_ok(varve_replica_copy(f.db, "/fetched", NULL, NULL));
     ck_ok(env_remove(f.env, "/fetched/BACKUP"));
     die(&f);
     ck_ok(env_remove(f.env, RIG_STORE "/CURRENT"));

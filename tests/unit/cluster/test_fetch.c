@@ -145,10 +145,10 @@ static bool fetch_and_check(void)
     return peer.bytes > TABLE_BYTES;
 }
 
-static enum varve_status table_damage(void *context, const char *name)
+static enum varve_status table_damage(void *dir, const char *name)
 {
     char path[400];
-    snprintf(path, sizeof path, "%s/%s", peer.new_dir, name);
+    snprintf(path, sizeof path, "%s/%s", (const char *)dir, name);
     FILE *file = strstr(name, ".sst") != NULL ? fopen(path, "r+") : NULL;
     if (file != NULL)
         must(fseek(file, 1000, SEEK_SET) == 0 && fputc(1, file) == 1 && fclose(file) == 0);
@@ -164,7 +164,7 @@ TEST(the_tables_of_a_discarded_store_are_kept_if_they_match)
     ck_status(varve_open(peer.new_dir, NULL, &db, NULL), VARVE_INVALID);
     ck_assert(!fetch_and_check());
     ck_ok(fetch_discard_store(peer.new_dir, NULL));
-    ck_ok(env_list(env_posix(), peer.new_dir, table_damage, NULL));
+    ck_ok(env_list(env_posix(), peer.new_dir, table_damage, peer.new_dir));
     ck_assert(fetch_and_check());
 }
 
@@ -175,6 +175,45 @@ TEST_LOOP(a_failed_fetch_leaves_no_store_and_is_continued, SHORT_FILE, SILENCE +
     peer.lie = HONEST;
     peer.stops = false;
     ck_assert(!fetch_and_check());
+}
+
+/* The damage would be found by whoever reads the table again. */
+static bool damage_after_the_first_round(void *rounds)
+{
+    if (++*(unsigned *)rounds > 1)
+        return false;
+    must_ok(env_list(env_posix(), peer.new_dir, table_damage, peer.new_dir));
+    must_ok(varve_apply(peer.db, &(struct varve_position){2}, NULL, 0));
+    return true;
+}
+
+TEST(a_further_round_does_not_read_the_tables_of_the_last_one)
+{
+    struct varve_db *db = NULL;
+    struct varve_position position = {0};
+    unsigned rounds = 0;
+    peer.fetch.is_too_old = damage_after_the_first_round;
+    peer.fetch.context = &rounds;
+    ck_ok(fetch_store(&peer.fetch, NULL));
+    ck_assert_uint_lt(peer.bytes, 2 * TABLE_BYTES);
+
+    ck_ok(store_open(peer.new_dir, false, &db));
+    ck_assert(varve_replica_position(db, &position, NULL) && position.version == 2);
+    ck_ok(varve_close(db));
+}
+
+TEST(a_checkpoint_does_not_read_the_tables_of_one_that_is_still_there)
+{
+    struct buf json = {0};
+    ck_ok(checkpoints_create(&peer.checkpoints, peer.db, &json, NULL));
+    ck_ok(env_list(env_posix(), peer.data_dir, table_damage, peer.data_dir));
+    ck_ok(checkpoints_create(&peer.checkpoints, peer.db, &json, NULL));
+    ck_assert_uint_eq(peer.checkpoints.mu.all[1].list.files[0].crc,
+                      peer.checkpoints.mu.all[0].list.files[0].crc);
+
+    checkpoints_tend(&peer.checkpoints, UINT64_MAX);
+    ck_status(checkpoints_create(&peer.checkpoints, peer.db, &json, NULL), VARVE_CORRUPT);
+    buf_deinit(&json);
 }
 
 TEST(another_history_is_refused)
