@@ -103,7 +103,7 @@ enum varve_status cluster_new(const struct cluster_options *options, struct clus
     cluster->options = *options;
     cluster->tls_files =
         (struct grpc_tls_files){options->ca_file, options->cert_file, options->key_file};
-    cluster->wait_ms = NODE_WAIT_MS_MIN;
+    cluster->wait_ms = QUEUE_WAIT_MS_MIN;
     mutex_init(&cluster->mu.lock);
     for (size_t i = 0; i < LOG_LANES; i++)
         cond_init(&cluster->mu.lanes[i].wake);

@@ -224,8 +224,8 @@ static void return_if_due(struct keeper *keeper)
     if (now_ms < keeper->returned_ms + RETURN_EVERY_MS)
         return;
     keeper->returned_ms = now_ms;
-    if (link_connect_to(&keeper->link, 0, NODE_WAIT_MS_MIN) == VARVE_OK &&
-        log_read_nodes(channel, monotonic_ms() + NODE_WAIT_MS_MIN, &keeper->nodes) == VARVE_OK)
+    if (link_connect_to(&keeper->link, 0, QUEUE_WAIT_MS_MIN) == VARVE_OK &&
+        log_read_nodes(channel, monotonic_ms() + QUEUE_WAIT_MS_MIN, &keeper->nodes) == VARVE_OK)
         atomic_compare_exchange_strong(&cluster->member_index, &member_index,
                                        member_index - member + cluster->member_count);
     grpc_close(channel);

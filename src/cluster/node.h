@@ -17,7 +17,6 @@
 #define NODE_MEMBERS_MAX 16u
 #define NODE_HASHES 65536u /* running hashes that a node remembers */
 #define NODE_CALL_MS 2000u /* the deadline of calls that no request waits for */
-#define NODE_WAIT_MS_MIN 250u
 
 enum node_thread {
     NODE_PROPOSER,
@@ -76,8 +75,7 @@ struct cluster {
         uint64_t origin_revision; /* 0 until the origin has been checked */
         unsigned strays; /* a bit for each member found without that history since one had it */
 
-        unsigned timeouts;        /* members that have timed out since the last response */
-        uint64_t timed_out_index; /* the `member_index` of the last one, plus 1 */
+        uint64_t timed_out_index; /* the `member_index` of the last timeout, plus 1 */
 
         uint64_t claim_revision; /* the first fence of all lanes */
         /* This process's latest entry that is known to be in the log. */

@@ -13,10 +13,8 @@
 
 #define HEARTBEAT_MS 1000u
 #define STARTING_HEARTBEAT_MS 250u
-#define TIMEOUTS_BEFORE_DOUBLING 8u
 #define PROGRESS_MS 60000u /* a peer may take that long to make a checkpoint */
-#define WAIT_MS_MAX 4000u
-#define IDLE_MS 60000u /* after this, etcd or a router may have dropped a lane's connection */
+#define IDLE_MS 60000u     /* after this, etcd or a router may have dropped a lane's connection */
 #define ORIGIN_POLL_MS 200u
 #define NO_MEMORY_PAUSE_MS 100u
 
@@ -240,11 +238,6 @@ static enum varve_status encode(struct proposer *proposer)
     return VARVE_OK;
 }
 
-static void double_wait(struct cluster *cluster, uint64_t wait_ms)
-{
-    atomic_store(&cluster->wait_ms, min_u64(2 * wait_ms, WAIT_MS_MAX));
-}
-
 /* `wait_ms` is what the attempt had. */
 static void attempt_failed(struct proposer *proposer, enum varve_status status, uint64_t wait_ms)
 {
@@ -255,30 +248,24 @@ static void attempt_failed(struct proposer *proposer, enum varve_status status, 
     if (status != VARVE_CANCELLED)
         cluster->mu.is_etcd_full = log_is_over_quota(&proposer->link.channel);
 
-    /* If all members keep timing out, they are slow rather than gone, and get more time. Lanes that
-     * time out together count once. */
+    /* Lanes that time out together count once. */
     const bool is_first = proposer->link.member_index + 1 != cluster->mu.timed_out_index;
     if (status == VARVE_BUSY && is_first) {
         cluster->mu.timed_out_index = proposer->link.member_index + 1;
-        if (++cluster->mu.timeouts >= TIMEOUTS_BEFORE_DOUBLING)
-            double_wait(cluster, wait_ms);
+        atomic_store(&cluster->wait_ms, queue_wait_after_timeout(&cluster->mu.queue, wait_ms));
     }
     mutex_unlock(&cluster->mu.lock);
     link_failed(&proposer->link, status);
 }
 
-/* The wait follows the distance, which only an entry shows that has queued behind no other. */
 static void attempt_succeeded(struct proposer *proposer, uint64_t took_ms, uint64_t wait_ms)
 {
     struct cluster *cluster = proposer->cluster;
     proposer->link.failures = 0;
     mutex_lock(&cluster->mu.lock);
-    cluster->mu.timeouts = 0;
     queue_responded(&cluster->mu.queue, proposer->lane, took_ms, wait_ms);
-    if (took_ms > wait_ms / 4 && cluster->mu.queue.lanes[proposer->lane].is_alone)
-        double_wait(cluster, wait_ms);
-    else if (took_ms < wait_ms / 8)
-        atomic_store(&cluster->wait_ms, max_u64(wait_ms / 2, NODE_WAIT_MS_MIN));
+    atomic_store(&cluster->wait_ms,
+                 queue_wait_after_response(&cluster->mu.queue, proposer->lane, took_ms, wait_ms));
     mutex_unlock(&cluster->mu.lock);
 }
 

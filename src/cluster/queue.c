@@ -12,6 +12,7 @@
 #include "base/slice.h"
 
 #define BATCH_OVERHEAD_BYTES 16u /* at least what an entry adds to a batch */
+#define ELECTION_MS 1000u        /* at most, with the recommended settings of etcd */
 #define BATCHES_MAX 4096u
 #define PASSED_MAX 256u      /* bounds the search for writes that still fit */
 #define SLOW_RESPONSE_MS 10u /* beyond twice the fastest */
@@ -490,6 +491,29 @@ void queue_failed(struct queue *queue)
 {
     queue->last_open_lane = 0;
     queue->fastest_ms = 0;
+}
+
+uint64_t queue_wait_after_response(struct queue *queue, size_t lane, uint64_t took_ms,
+                                   uint64_t wait_ms)
+{
+    queue->timed_out_ms = 0;
+
+    /* An entry that is lost in an election costs a whole wait, so a long one is given up early. */
+    const uint64_t long_ms = queue->timeout_ms / 4;
+    if (took_ms < (wait_ms > long_ms ? wait_ms / 3 : wait_ms / 8))
+        return max_u64(wait_ms / 2, QUEUE_WAIT_MS_MIN);
+
+    /* Only an entry that has queued behind no other shows the distance. */
+    if (took_ms > wait_ms / 4 && queue->lanes[lane].is_alone && 2 * wait_ms <= long_ms)
+        return min_u64(2 * wait_ms, QUEUE_WAIT_MS_MAX);
+    return wait_ms;
+}
+
+/* If no member responds for longer than an election takes, they are slow rather than gone. */
+uint64_t queue_wait_after_timeout(struct queue *queue, uint64_t wait_ms)
+{
+    queue->timed_out_ms += wait_ms;
+    return queue->timed_out_ms < ELECTION_MS ? wait_ms : min_u64(2 * wait_ms, QUEUE_WAIT_MS_MAX);
 }
 
 /* Ending */

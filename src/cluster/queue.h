@@ -16,6 +16,8 @@
 #define QUEUE_GIVE_WAY_MS 100u
 #define QUEUE_UNPACKED_BYTES_MAX (4u << 20) /* of an entry with several batches */
 #define QUEUE_UPLOADS_MAX (2 * LOG_LANES)
+#define QUEUE_WAIT_MS_MIN 250u /* how long a member has for an entry */
+#define QUEUE_WAIT_MS_MAX 4000u
 #define QUEUE_GATHER_MS 4u   /* how long a further lane waits for its entry to fill */
 #define QUEUE_APPLY_MS 1000u /* how long a lane waits for an entry that no request awaits */
 /* A queue that is slowed takes writes only in the first half of each such period. */
@@ -87,7 +89,8 @@ struct queue {
     uint64_t last_number; /* of the entry that was taken last */
     uint64_t taken_ms;    /* when an entry last took requests */
     size_t last_open_lane;
-    uint64_t fastest_ms; /* about the shortest time that etcd has needed lately; 0: not known */
+    uint64_t fastest_ms;   /* about the shortest time that etcd has needed lately; 0: not known */
+    uint64_t timed_out_ms; /* the sum of the waits that were in vain since the last response */
 
     struct {
         char node[CLUSTER_NAME_BYTES];
@@ -126,6 +129,11 @@ MUST_CHECK enum varve_status queue_take(struct queue *queue, size_t lane, uint64
  * attempt has failed. These open and close lanes. */
 void queue_responded(struct queue *queue, size_t lane, uint64_t took_ms, uint64_t wait_ms);
 void queue_failed(struct queue *queue);
+
+/* These return the wait in milliseconds for the attempts that follow one which had `wait_ms`. */
+uint64_t queue_wait_after_response(struct queue *queue, size_t lane, uint64_t took_ms,
+                                   uint64_t wait_ms);
+uint64_t queue_wait_after_timeout(struct queue *queue, uint64_t wait_ms);
 
 /* Notes that the lane's entry is in the log, or can never get there. */
 void queue_settled(struct queue *queue, size_t lane);

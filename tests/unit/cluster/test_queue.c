@@ -317,6 +317,30 @@ TEST(fast_responses_open_lanes_and_slow_ones_close_them)
     ck_assert_uint_eq(queue.last_open_lane, 0);
 }
 
+TEST(the_wait_follows_the_distance_but_leaves_time_for_further_attempts)
+{
+    queue.timeout_ms = 5000;
+    ck_assert_uint_eq(queue_wait_after_response(&queue, 0, 200, 250), 250); /* it was not alone */
+    queue.lanes[0].is_alone = true;
+    ck_assert_uint_eq(queue_wait_after_response(&queue, 0, 200, 500), 1000);
+    ck_assert_uint_eq(queue_wait_after_response(&queue, 0, 900, 1000), 1000);
+    ck_assert_uint_eq(queue_wait_after_response(&queue, 0, 600, 2000), 1000);
+    ck_assert_uint_eq(queue_wait_after_response(&queue, 0, 900, 2000), 2000);
+    ck_assert_uint_eq(queue_wait_after_response(&queue, 0, 100, 1000), 500);
+    ck_assert_uint_eq(queue_wait_after_response(&queue, 0, 1, 250), 250);
+}
+
+TEST(timeouts_lengthen_the_wait_once_an_election_would_be_over)
+{
+    static const uint64_t waits_ms[] = {250, 250, 250, 250, 500, 1000, 2000, 4000, 4000};
+    for (size_t i = 0; i + 1 < COUNT_OF(waits_ms); i++)
+        ck_assert_uint_eq(queue_wait_after_timeout(&queue, waits_ms[i]), waits_ms[i + 1]);
+
+    (void)queue_wait_after_response(&queue, 0, 1, 1000);
+    ck_assert_uint_eq(queue_wait_after_timeout(&queue, 500), 500);
+    ck_assert_uint_eq(queue_wait_after_timeout(&queue, 500), 1000);
+}
+
 TEST(the_allowance_is_for_all_lanes_together)
 {
     queue.allowance_bytes = 100;
