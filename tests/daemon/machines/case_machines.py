@@ -20,7 +20,8 @@ from linear import Violation
 from machines import Site
 from mishaps import KINDS, Mishaps
 from order import Order
-from workload import Count, Run, check_counter, check_stores, served
+from workload import (LASTING_S, Count, Kept, Run, check_counter, check_expiries, check_stores,
+                      served)
 
 FAULTS = int(os.environ.get("MACHINES_FAULTS") or budget_choose(0, 0, 500))
 FAULTS_PER_HISTORY = 20
@@ -130,7 +131,17 @@ class Disks(unittest.TestCase):
             self.assertEqual(file.read(), b"old" if site.has_disks else b"new")
 
 
-class Counters(unittest.TestCase):
+class Checks(unittest.TestCase):
+    def test_early_expiries_are_caught(self):
+        def check(*seconds):
+            check_expiries({key: {"expires_at": LASTING_S + at} for key, at in zip("ab", seconds)},
+                           {"a": Kept(1, 100), "b": Kept(2, 101)})
+
+        check(100, 101)
+        for wrong in ((101, 100), (40, 101)):
+            with self.assertRaises(Violation, msg=wrong):
+                check(*wrong)
+
     def test_wrong_counts_are_caught(self):
         first, lost = Count(0, 1, True, 1), Count(2, 3, True, None)
         check_counter([first, lost, Count(4, 5, False, 1), Count(6, 7, True, 3)])

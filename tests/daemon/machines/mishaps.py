@@ -55,6 +55,8 @@ class Mishaps:
         self.errors = []
         self.events = []
         self.victim = self.machines[0]
+        # Always the same one: a node stores how wrong its clock is, so two could agree later.
+        self.wrong_clock = source.choice(self.machines)
         self.uptime_lost_ms = dict.fromkeys(self.machines, 0)
 
     def kinds(self):
@@ -227,20 +229,22 @@ class Mishaps:
 
     # The keys that Run keeps and counts show whether these expire one early.
 
-    def set_clock(self, machine):
+    def set_clock(self, _):
+        machine = self.wrong_clock
         machine.node.switches.set("clock_set", self.random.choice((-1, 1)) *
                                   self.random.choice((2, 60, 3600, 2 * LASTING_S, 30 * 86400)))
         self._last()
         machine.node.switches.set("clock_set", 0)
 
-    def restart_with_wrong_clock(self, machine):
+    def restart_with_wrong_clock(self, _):
         """Meanwhile the other nodes are silent, or they restart as well."""
+        machine = self.wrong_clock
         others = [other.node for other in self._others(machine)]
         restarting = [machine.node] + self.random.choice(([], others))
         self._expect_running(*self.group.nodes)
         for node in restarting:
             node.kill()
-        machine.node.switches.set("clock_set", 2 * LASTING_S)
+        machine.node.switches.set("clock_set", self.random.choice((2 * LASTING_S, 3600, -3600)))
         for node in restarting:
             node.start(wait=False)
         self._pause(*others, at_least_s=2)

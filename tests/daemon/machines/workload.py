@@ -27,6 +27,7 @@ CLIENTS_PER_NODE = 2
 PAUSE_S = 0.08  # on average
 COUNTERS = 2
 LASTING_S = 86400  # a time to live that outlasts the test, but not a wrong clock
+EARLY_S_MAX = 30  # a write may count from an old log time if its machine has been suspended
 BALLAST_KEYS = 60
 LARGE_KEYS, LARGE_BYTES = 3, (60000, 300000)
 REFUSALS = history.REFUSALS | history.FAULT_REFUSALS | {"no_quorum"}
@@ -38,6 +39,7 @@ REFUSED = object()
 
 # `value` is None if the outcome is unknown.
 Count = collections.namedtuple("Count", "begin end adds value")
+Kept = collections.namedtuple("Kept", "revision sent_s")  # `sent_s` is a wall-clock time
 
 
 class AnyNode:
@@ -161,7 +163,7 @@ class Run(history.Run):
         self.nodes, self.random = nodes, random.Random(seed)
         self.refusals, self.resp_port = REFUSALS, True
         self.counts = {"%s-count/%d" % (name, i): [] for i in range(COUNTERS)}
-        self.kept = {}  # key: revision
+        self.kept = {}  # key: Kept
         self.follower = Wanderer(self)
         works = [Client(self, number, self.random.random()).work
                  for number in range(CLIENTS_PER_NODE * len(nodes))]
@@ -206,8 +208,9 @@ class Run(history.Run):
                    self.random.randbytes(size), [RAW])
             return
         key = "kept/%s/%016x" % (self.name, self.random.getrandbits(64))
+        sent_s = time.time()
         if answer := served(node, "PUT", "/kv/" + key + ttl, b"", [RAW]):
-            self.kept[key] = read_put(answer)[1]
+            self.kept[key] = Kept(read_put(answer)[1], sent_s)
 
     def _upload(self, node):
         """Writes a value that travels in parts, and reads one. Each ends with its own hash."""
@@ -307,12 +310,17 @@ def read_store(node):
 
 
 def check_expiries(items, kept):
-    """The `kept` keys that expire have one time to live. So a later one must not expire sooner."""
+    """The `kept` keys that expire have one time to live. So a later one must not expire sooner.
+    None may expire much sooner than the test's clock says, as after a jump of log time."""
     expiries = [(items[key].get("expires_at_ms", 1000 * items[key]["expires_at"]), key)
                 for key in sorted(kept, key=kept.get) if "expires_at" in items[key]]
     for earlier, later in itertools.pairwise(expiries):
         if later[0] < earlier[0]:
             raise Violation("a key expires early: %s after %s" % (later, earlier))
+    for expires_ms, key in expiries:
+        early_s = kept[key].sent_s + LASTING_S - expires_ms / 1000
+        if early_s > EARLY_S_MAX:
+            raise Violation("a key expires %.0f s early: %s" % (early_s, key))
 
 
 def check_stores(nodes, kept):
@@ -322,7 +330,7 @@ def check_stores(nodes, kept):
 
     def are_equal():
         first, *others = (until(lambda node=node: read_store(node), "a scan") for node in nodes)
-        lost = [key for key in kept if first.get(key, {}).get("revision") != kept[key]]
+        lost = [key for key in kept if first.get(key, {}).get("revision") != kept[key].revision]
         if lost:
             raise Violation("acknowledged writes are lost, or have expired early: %s" % lost[:10])
         differences[:] = [(first.get(key), other.get(key)) for other in others
