@@ -573,7 +573,8 @@ class Space(ClusterCase):
             return node.request("PUT", "/kv/k", b"", RAW).status
 
         self.c.switches.set("free_mib", 1)
-        self.c.until(lambda: "this node's disk" in self.c.health()[2])
+        self.c.until(lambda: self.c.figures()["puts_refused"])
+        self.assertIn("this node's disk", self.c.health()[2])
         self.assertEqual((put_at(self.a), put_at(self.c)), (200, 507))
 
         self.b.switches.set("free_mib", 1)
@@ -585,6 +586,13 @@ class Space(ClusterCase):
             node.switches.clear()
         for node in self.nodes:
             node.until(lambda node=node: put_at(node) == 200)
+
+    def test_what_etcd_may_still_grow_is_no_room(self):
+        node = self.node("shares", etcd_shares_disk="true", etcd_keep_bytes="512MiB").with_faults()
+        node.switches.set("free_mib", 2000)  # more than the margin
+        self.assertEqual(node.start().request("PUT", "/kv/k", b"", RAW).status, 507)
+        node.stop()
+        self.etcd.request("kv/deleterange", key=b64(b"varve/nodes/shares"))
 
     @unittest.skipIf(BUDGET == "small", "it waits for several syncs")
     def test_one_node_at_a_time_heals_itself(self):
@@ -627,6 +635,25 @@ class Space(ClusterCase):
         self.c.switches.clear()
         self.b.log_lines("discards its store")
         self.b.until(lambda: self.b.state() == "ready" and not self.b.figures()["needs_healing"])
+
+
+@unittest.skipIf(BUDGET == "small", "it needs large values")
+class SmallDisk(ClusterCase):
+    def test_a_node_keeps_its_store_if_a_peers_would_not_fit(self):
+        a, b = self.node("a").start(), self.node("b").with_faults().start()
+        own_bytes = sum(os.path.getsize(path) for path in glob.glob(b.data_dir + "/*"))
+        b.stop()
+        for number in range(own_bytes // (1 << 20) + 4):
+            self.put(a, str(number), os.urandom(1 << 20))
+        revision = self.etcd.read()["header"]["revision"]
+        self.put(a, "k")
+        self.etcd.request("kv/compaction", revision=revision)
+
+        b.switches.set("free_mib", 1)
+        b.start(wait=False).until(lambda: "would not fit" in b.log() or "discards" in b.log())
+        self.assertNotIn("discards its store", b.log())
+        for node in (a, b):
+            node.stop()
 
 
 class Damaged(ClusterCase):
