@@ -69,9 +69,10 @@ def main(mib):
         for key, value in samples.items():
             assert nodes[2].until(lambda key=key, value=value:
                                   nodes[2].request("GET", key).body == value)
+        log = nodes[2].log()
+        rounds = 1 + log.count("fetching what has changed") + log.count("discards its store")
         print("%d MiB at %.0f MiB/s without a refusal; a wiped node was ready after %.0f s and %d "
-              "fetches" % (mib, mib / (loaded - began), fetched - loaded,
-                           1 + nodes[2].log().count("discards its store")))
+              "rounds of fetching" % (mib, mib / (loaded - began), fetched - loaded, rounds))
 
 
 if __name__ == "__main__":
