@@ -1895,8 +1895,7 @@ components:
       description: |
         For the nodes that run a move: its id in the group's map. The token needs the scope `peer`.
         The request covers only the moving slots, whether or not they are the group's. The
-        `next_cursor` of such a range is a key for `after64`. A page
-        may be short or empty, and still have a cursor.
+        response is always one page, in a binary form that is only for nodes.
       x-sharded: true
       schema: {type: string, pattern: '^[a-z0-9-]{1,64}$'}
     raw:

@@ -11,8 +11,8 @@ endforeach
 cluster_sources = files('etcd/grpc.c', 'etcd/log.c', 'queue.c', 'clock.c', 'room.c',
   'served_files.c', 'checkpoints.c', 'fetch.c', 'node.c', 'health.c', 'proposer.c', 'applier.c',
   'keeper.c', 'healer.c', 'cluster.c',
-  'shards/placement.c', 'shards/copier.c', 'shards/mover.c', 'shards/shards.c',
-  'shards/peer_call.c', 'shards/claims.c')
+  'shards/placement.c', 'shards/move_page.c', 'shards/copier.c', 'shards/mover.c',
+  'shards/shards.c', 'shards/peer_call.c', 'shards/claims.c')
 
 cluster_deps = [engine_dep, client_dep, dependency('libnghttp2'), dependency('gnutls'),
   dependency('libprotobuf-c'), threads_dep]

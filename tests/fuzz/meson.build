@@ -9,7 +9,7 @@ fuzz_lib = static_library('fuzz', get_option('fuzzer') ? [] : ['driver.c'], 'res
   include_directories: fuzz_inc, dependencies: fuzz_deps)
 foreach name : ['batch', 'block', 'current', 'live', 'manifest', 'sstable', 'wal', 'store', 'body',
     'target', 'headers', 'settings', 'commands', 'etcd', 'entry', 'download', 'slot_map',
-    'bucket']
+    'move_page', 'bucket']
   test('fuzz-' + name,
     executable('fuzz_' + name, 'fuzz_' + name + '.c',
       link_with: fuzz_lib, include_directories: fuzz_inc,

@@ -7,6 +7,7 @@
  */
 #include "cluster/shards/copier.h"
 
+#include <jansson.h>
 #include <stdio.h>
 #include <stdlib.h>
 
@@ -14,8 +15,8 @@
 #include <varve/replica.h>
 
 #include "base/slice.h"
+#include "cluster/shards/move_page.h"
 #include "json/base64.h"
-#include "json/json_cursor.h"
 
 #define BATCH_BYTES ((size_t)1 << 20)
 /* Added for each operation, so that a batch of small keys has not too many. */
@@ -64,7 +65,6 @@ void copier_deinit(struct copier *copier)
     await_write(copier);
     varve_batch_free(copier->write.batch);
     varve_batch_free(copier->filling);
-    change_memory_deinit(&copier->memory);
     buf_deinit(&copier->last_key);
     cond_deinit(&copier->mu.done);
     mutex_deinit(&copier->mu.lock);
@@ -99,50 +99,42 @@ enum varve_status copier_flush(struct copier *copier)
     return status == VARVE_OK ? submit(copier) : status;
 }
 
-/* Adds a put of the item, or a delete of its key. */
-static enum varve_status add_write(struct copier *copier, const struct varve_client_item *item,
-                                   bool deletes)
+static enum varve_status add_write(struct copier *copier, const struct batch_op *op)
 {
     enum varve_status status =
         copier->filling == NULL ? varve_batch_new(&copier->filling) : VARVE_OK;
     if (status == VARVE_OK)
-        status = deletes ? varve_batch_delete(copier->filling, item->key)
-                         : varve_batch_put_with(copier->filling, item->key, item->value,
-                                                &item->attributes);
+        status = op->kind == ENTRY_DELETE
+                     ? varve_batch_delete(copier->filling, op->key)
+                     : varve_batch_put_with(copier->filling, op->key, op->value, &op->attributes);
     if (status != VARVE_OK)
         return fail(copier, "cannot make a batch", status);
 
-    copier->filled_bytes += OPERATION_BYTES + item->key.size + item->value.size;
+    copier->filled_bytes += OPERATION_BYTES + op->key.size + op->value.size;
     return copier->filled_bytes >= BATCH_BYTES ? submit(copier) : VARVE_OK;
 }
 
-static enum varve_status add_copy(struct copier *copier, const struct varve_client_item *item,
-                                  bool deletes)
+static enum varve_status add_copy(struct copier *copier, const struct batch_op *op)
 {
-    copier->bytes += item->key.size + item->value.size;
-    return add_write(copier, item, deletes);
+    copier->bytes += op->key.size + op->value.size;
+    return add_write(copier, op);
 }
 
 /* Requests to the source */
 
-/* A page of keys, or the response to a long poll. It borrows from the client. */
-struct page {
-    struct varve_slice list, cursor, history;
-    uint64_t revision;
-};
-
-/* Asks for `path`, with the parameter `name` unless `value` is empty. */
+/* Asks for `path`, with the parameter `name` unless `value` is empty. The page borrows from the
+ * client. */
 static enum varve_status read_page(struct copier *copier, const char *path, const char *name,
-                                   const char *value, struct page *ret_page)
+                                   const char *value, struct move_page *ret_page)
 {
     struct varve_client *client = copier->client;
-    struct request request = {.method = "GET", .headers = {"Accept: application/json"}};
+    struct request request = {.method = "GET", .headers = {"Accept: application/octet-stream"}};
     enum varve_status status = target_begin(client, path);
+    if (status == VARVE_OK)
+        status = target_add_bytes(client, "move", varve_slice_str(copier->move->id));
     if (status == VARVE_OK && value[0] != '\0' &&
         buf_append_format(&client->target, "&%s=%s", name, value) != VARVE_OK)
         status = request_no_memory(client);
-    if (status == VARVE_OK)
-        status = target_add_bytes(client, "move", varve_slice_str(copier->move->id));
 
     client->nodes = &copier->source->nodes;
     if (status == VARVE_OK)
@@ -150,73 +142,70 @@ static enum varve_status read_page(struct copier *copier, const char *path, cons
     client->nodes = &client->named;
     if (status != VARVE_OK)
         return status;
-    if (client->response.size == 0)
-        return fail_malformed(copier);
-
-    struct json_cursor cursor = json_cursor_of(buf_slice(&client->response));
-    *ret_page = (struct page){0};
-    for (struct varve_slice member, text; json_take_member(&cursor, &member, &text);) {
-        if (slice_is(member, "\"items\"") || slice_is(member, "\"changes\""))
-            ret_page->list = text;
-        else if (slice_is(member, "\"next_cursor\""))
-            ret_page->cursor = json_string_content(text);
-        else if (slice_is(member, "\"history\""))
-            ret_page->history = json_string_content(text);
-        else if (slice_is(member, "\"revision\"") && !json_is_at_end(&cursor))
-            ret_page->revision = strtoull((const char *)text.data, NULL, 10);
-    }
-    const bool is_whole = json_take(&cursor, '}') && ret_page->list.size > 0 &&
-                          ret_page->revision != 0 && ret_page->cursor.size < SLOT_KEY64_BYTES;
-    return is_whole ? VARVE_OK : fail_malformed(copier);
+    return move_page_read(buf_slice(&client->response), ret_page) ? VARVE_OK
+                                                                  : fail_malformed(copier);
 }
 
-static bool take_object(struct json_cursor *list, struct varve_slice *ret_object)
+/* Asks for the changes after the position `since`. If that is empty, it only gets a position. */
+static enum varve_status read_changes(struct copier *copier, const char *since,
+                                      struct move_page *ret_page)
 {
-    return (json_take(list, '[') || json_take(list, ',')) && json_is_next(list, '{') &&
-           json_take_value(list, ret_object);
+    return read_page(copier, "/changes?wait=0", "since", since, ret_page);
 }
 
-static void set_position(struct copier *copier, const struct page *page)
+static void set_position(struct copier *copier, const struct move_page *page)
 {
-    copier->position = page->revision;
-    snprintf(copier->resume.position, sizeof copier->resume.position, "%.*s.%" PRIu64,
-             (int)page->history.size, page->history.data, page->revision);
+    copier->position = page->end.revision;
+    snprintf(copier->resume.position, sizeof copier->resume.position, "%016" PRIx64 ".%" PRIu64,
+             page->end.history, page->end.revision);
 }
 
-/* An empty cursor says that there are no more pages. */
-static enum varve_status set_cursor(struct copier *copier, struct varve_slice cursor)
+/* An empty key says that there are no more pages. */
+static enum varve_status set_last_key(struct copier *copier, struct varve_slice key)
 {
-    *slice_copy((uint8_t *)copier->resume.after64, cursor) = '\0';
-    copier->has_all_pages = cursor.size == 0;
-    buf_clear(&copier->last_key);
-    const enum varve_status status =
-        cursor.size > 0 ? base64url_decode(cursor, &copier->last_key) : VARVE_OK;
-    return status == VARVE_OK ? status : fail(copier, "cannot read a cursor", status);
+    struct buf text = {0};
+    enum varve_status status = buf_assign(&copier->last_key, key);
+    if (status == VARVE_OK)
+        status = base64url_encode(key, &text);
+    if (status == VARVE_OK)
+        *slice_copy((uint8_t *)copier->resume.after64, buf_slice(&text)) = '\0';
+    buf_deinit(&text);
+
+    copier->has_all_pages = key.size == 0;
+    return status == VARVE_OK ? VARVE_OK : request_no_memory(copier->client);
 }
 
 enum varve_status copier_ask_revision(struct copier *copier, uint64_t *ret_revision)
 {
-    struct page now = {0};
-    const enum varve_status status = read_page(copier, "/changes?wait=0", "since", "", &now);
-    *ret_revision = now.revision;
+    struct move_page now = {0};
+    const enum varve_status status = read_changes(copier, "", &now);
+    *ret_revision = now.end.revision;
     return status;
+}
+
+static enum varve_status resume(struct copier *copier, uint64_t position)
+{
+    const struct varve_slice after64 = varve_slice_str(copier->move->resume.after64);
+    copier->resume = copier->move->resume;
+    copier->position = position;
+    copier->keys = copier->move->keys;
+    copier->bytes = copier->move->bytes;
+
+    copier->has_all_pages = after64.size == 0;
+    const enum varve_status status =
+        after64.size > 0 ? base64url_decode(after64, &copier->last_key) : VARVE_OK;
+    return status == VARVE_OK ? status : fail(copier, "cannot read the saved key", status);
 }
 
 enum varve_status copier_begin(struct copier *copier)
 {
-    const struct slot_resume *saved = &copier->move->resume;
-    const char *dot = strchr(saved->position, '.');
-    if (dot != NULL) {
-        memcpy(copier->resume.position, saved->position, sizeof saved->position);
-        copier->position = strtoull(dot + 1, NULL, 10);
-        copier->keys = copier->move->keys;
-        copier->bytes = copier->move->bytes;
-        return set_cursor(copier, varve_slice_str(saved->after64));
-    }
+    const char *dot = strchr(copier->move->resume.position, '.');
+    if (dot != NULL)
+        return resume(copier, strtoull(dot + 1, NULL, 10));
 
     /* The position comes before the first page, so that no change lies between them. */
-    struct page now = {0};
-    const enum varve_status status = read_page(copier, "/changes?wait=0", "since", "", &now);
+    struct move_page now = {0};
+    const enum varve_status status = read_changes(copier, "", &now);
     if (status == VARVE_OK)
         set_position(copier, &now);
     return status;
@@ -224,103 +213,58 @@ enum varve_status copier_begin(struct copier *copier)
 
 /* Pages */
 
-static enum varve_status read_item(struct copier *copier, struct varve_slice text,
-                                   struct varve_client_item *ret_item)
-{
-    struct change_memory *memory = &copier->memory;
-    if (item_read_plain(text, &memory->bytes, ret_item))
-        return VARVE_OK;
-    json_decref(memory->object);
-    memory->object = json_loadb((const char *)text.data, text.size, JSON_ALLOW_NUL, NULL);
-    const enum varve_status status = item_read(text, memory->object, &memory->bytes, ret_item);
-    return status == VARVE_OK ? status : fail(copier, "cannot read an item", status);
-}
-
 enum varve_status copier_copy_page(struct copier *copier, uint64_t *ret_revision)
 {
-    struct page page = {0};
+    struct move_page page = {0};
     enum varve_status status =
-        read_page(copier, "/kv/range?limit=1000", "after64", copier->resume.after64, &page);
-    if (status != VARVE_OK)
-        return status;
+        read_page(copier, "/kv/range", "after64", copier->resume.after64, &page);
+    for (struct batch_op op; status == VARVE_OK && move_page_next(&page, &op); copier->keys++)
+        status = add_copy(copier, &op);
 
-    struct json_cursor list = json_cursor_of(page.list);
-    for (struct varve_slice text; status == VARVE_OK && take_object(&list, &text); copier->keys++) {
-        struct varve_client_item item;
-        status = read_item(copier, text, &item);
-        if (status == VARVE_OK)
-            status = add_copy(copier, &item, false);
-    }
-    if (status != VARVE_OK)
-        return status;
-
-    *ret_revision = page.revision;
-    return json_take(&list, ']') ? set_cursor(copier, page.cursor) : fail_malformed(copier);
+    *ret_revision = page.end.revision;
+    return status == VARVE_OK ? set_last_key(copier, page.end.last_key) : status;
 }
 
 /* Changes */
 
-/* Returns the text of the change's key, which is the same for all changes of one key. A range
- * deletion has none: during a move it concerns only slots that stay. */
-static struct varve_slice key_text_of(struct varve_slice change)
-{
-    struct json_cursor cursor = json_cursor_of(change);
-    struct varve_slice name, value;
-    while (json_take_member(&cursor, &name, &value)) {
-        if (slice_is(name, "\"key\"") || slice_is(name, "\"key64\""))
-            return varve_slice_of(name.data, (size_t)(cursor.at - name.data));
-    }
-    return (struct varve_slice){0};
-}
-
-/* Maps the text of each key to the offset of its last change in the list. */
-static enum varve_status find_last_changes(struct copier *copier, struct varve_slice text,
+/* Maps each key to the index of its last change in the page. */
+static enum varve_status find_last_changes(struct copier *copier, struct move_page page,
                                            json_t *ret_last)
 {
-    struct json_cursor list = json_cursor_of(text);
-    for (struct varve_slice change; take_object(&list, &change);) {
-        const struct varve_slice key = key_text_of(change);
-        if (key.size > 0 &&
-            json_object_setn_new_nocheck(ret_last, (const char *)key.data, key.size,
-                                         json_integer(change.data - text.data)) != 0)
+    struct batch_op op;
+    for (json_int_t index = 0; move_page_next(&page, &op); index++) {
+        if (json_object_setn_new_nocheck(ret_last, (const char *)op.key.data, op.key.size,
+                                         json_integer(index)) != 0)
             return request_no_memory(copier->client);
     }
-    return json_take(&list, ']') ? VARVE_OK : fail_malformed(copier);
+    return VARVE_OK;
 }
 
-static enum varve_status copy_change(struct copier *copier, struct varve_slice text)
+static enum varve_status copy_change(struct copier *copier, const struct batch_op *op)
 {
-    struct varve_client_change change;
-    const enum varve_status status = item_read_change(text, &copier->memory, &change);
-    if (status != VARVE_OK)
-        return fail(copier, "cannot read a change", status);
-
     /* A page that has yet to be requested will show the key as it is by then. */
-    if (!copier->has_all_pages &&
-        varve_slice_compare(change.item.key, buf_slice(&copier->last_key)) > 0)
+    if (!copier->has_all_pages && varve_slice_compare(op->key, buf_slice(&copier->last_key)) > 0)
         return VARVE_OK;
-    return add_copy(copier, &change.item, change.kind == VARVE_CLIENT_CHANGE_DELETE);
+    return add_copy(copier, op);
 }
 
 enum varve_status copier_copy_changes(struct copier *copier)
 {
-    struct page page = {0};
-    enum varve_status status =
-        read_page(copier, "/changes?wait=0", "since", copier->resume.position, &page);
+    struct move_page page = {0};
+    enum varve_status status = read_changes(copier, copier->resume.position, &page);
     if (status != VARVE_OK)
         return status;
-    if (page.revision <= copier->position)
+    if (page.end.revision <= copier->position)
         return fail_malformed(copier);
 
     json_t *last = json_object();
-    status = last != NULL ? find_last_changes(copier, page.list, last)
-                          : request_no_memory(copier->client);
-    struct json_cursor list = json_cursor_of(page.list);
-    for (struct varve_slice change; status == VARVE_OK && take_object(&list, &change);) {
-        const struct varve_slice key = key_text_of(change);
-        const json_t *offset = json_object_getn(last, (const char *)key.data, key.size);
-        if (offset != NULL && json_integer_value(offset) == change.data - page.list.data)
-            status = copy_change(copier, change);
+    status =
+        last != NULL ? find_last_changes(copier, page, last) : request_no_memory(copier->client);
+    struct batch_op op;
+    for (json_int_t index = 0; status == VARVE_OK && move_page_next(&page, &op); index++) {
+        const json_t *last_index = json_object_getn(last, (const char *)op.key.data, op.key.size);
+        if (json_integer_value(last_index) == index)
+            status = copy_change(copier, &op);
     }
     json_decref(last);
 
@@ -345,12 +289,12 @@ enum varve_status copier_delete_some(struct copier *copier, struct buf *after)
         status = varve_iterator_next(iterator);
 
     for (unsigned seen = 1; status == VARVE_OK && written == VARVE_OK; seen++) {
-        const struct varve_client_item item = {.key = varve_iterator_key(iterator)};
-        const unsigned slot = slot_of_key(item.key);
+        const struct batch_op op = {.kind = ENTRY_DELETE, .key = varve_iterator_key(iterator)};
+        const unsigned slot = slot_of_key(op.key);
         if (slot >= copier->move->first && slot <= copier->move->last)
-            written = add_write(copier, &item, true);
+            written = add_write(copier, &op);
         if (seen == DELETE_STEP_KEYS) {
-            status = buf_assign(after, item.key);
+            status = buf_assign(after, op.key);
             break;
         }
         status = varve_iterator_next(iterator);

@@ -13,7 +13,6 @@
 #include <varve/async.h>
 
 #include "client/groups.h"
-#include "client/item.h"
 #include "cluster/cluster.h"
 #include "os/sync.h"
 
@@ -34,7 +33,6 @@ struct copier {
 
     /* private */
     struct buf last_key; /* `resume.after64`, decoded */
-    struct change_memory memory;
     struct varve_batch *filling;
     size_t filled_bytes;
     struct varve_write_request write; /* has the batch before */

@@ -45,9 +45,9 @@ void placements_deinit(struct placements *placements);
 MUST_CHECK enum varve_status placement_follow(struct placements *placements, struct varve_db *db,
                                               struct placement **held);
 
-/* Fills an empty batch so that it replaces `current`, which may be NULL, by `map`, which gets
- * the store's history. VARVE_INVALID,
- * with the reason in `ret_error`: the map does not suit this group. VARVE_NO_MEMORY. */
+/* Fills an empty batch so that it replaces `current`, which may be NULL, by `map`, which gets the
+ * store's history. VARVE_INVALID, with the reason in `ret_error`: the map does not suit this group.
+ * VARVE_NO_MEMORY. */
 MUST_CHECK enum varve_status placement_propose(const struct placement *current, const char *group,
                                                struct varve_db *db, struct slot_map *map,
                                                struct varve_batch *batch,
@@ -113,12 +113,18 @@ MUST_CHECK enum varve_status routing_check_range(struct routing *routing, struct
 /* Call it after a read: checks that the attempt's map is that of the state which was read. */
 MUST_CHECK enum varve_status routing_confirm(struct routing *routing, struct varve_db *db);
 
+/* Whether the driver of a move has sent the request. It gets pages of move_page.h. */
+static inline bool routing_is_of_move(const struct routing *routing)
+{
+    return routing->move.data != NULL;
+}
+
 /* The slots that its ranges cover; NULL: they show every key between their bounds. */
 static inline const struct slot_set *routing_cover(const struct routing *routing)
 {
     if (routing->placement == NULL || !routing->spans_slots)
         return NULL;
-    return routing->move.data != NULL ? &routing->placement->moving : &routing->placement->own;
+    return routing_is_of_move(routing) ? &routing->placement->moving : &routing->placement->own;
 }
 
 /* Whether a refused request goes on to the one group that is meant. One that names this group gets

@@ -2,11 +2,14 @@
  * The three forms have the same JSON objects, and differ only in what stands around them
  * (line_begin, line_end). A large value is written in parts, straight from the store's memory. The
  * store pins it until the next change is asked for, and a scan until it moves on.
+ *
+ * The long poll of a move of slots is no JSON, but a page of cluster/shards/move_page.h.
  */
 #include "service/feed/follower.h"
 
 #include <stdio.h>
 
+#include "cluster/shards/move_page.h"
 #include "service/config/limits.h"
 
 #define HISTORY_FORMAT "%016" PRIx64
@@ -46,6 +49,11 @@ enum varve_status follower_open(struct feed_follower *follower, void (*wake)(voi
     follower->reset = status;
     query->since = (struct feed_position){0};
     return follower_open(follower, wake, may_hold, context);
+}
+
+static bool is_of_move(const struct feed_follower *follower)
+{
+    return routing_is_of_move(&follower->reader.work->routing);
 }
 
 /* Lines */
@@ -110,6 +118,8 @@ enum varve_status follower_begin(struct feed_follower *follower, struct scan *sc
 {
     const struct range_query *range = &follower->query.range;
     enum varve_status status = VARVE_OK;
+    if (is_of_move(follower))
+        return move_page_begin(out);
     if (follower->query.form == FEED_POLL)
         return buf_append_slice(out, varve_slice_str("{\"changes\":["));
     if (scan != NULL) {
@@ -144,6 +154,9 @@ enum varve_status follower_end_poll(struct feed_follower *follower, struct buf *
     /* It may hold a large commit, which must not stay in memory while a slow client reads. */
     varve_changes_close(follower->changes);
     follower->changes = NULL;
+    if (is_of_move(follower))
+        return move_page_finish(
+            out, &(struct move_page_end){.history = follower->history, .revision = position});
     return buf_append_format(out, "],\"history\":\"" HISTORY_FORMAT "\",\"revision\":%" PRIu64 "}",
                              follower->history, position);
 }
@@ -181,6 +194,26 @@ static enum varve_status write_change(struct feed_follower *follower,
     follower->lines++;
     follower->in_commit = change->more;
     return line_end(follower, out);
+}
+
+/* A range deletion is left out: during a move it concerns only slots that stay. */
+static enum varve_status write_moving_change(struct feed_follower *follower,
+                                             const struct varve_change *change)
+{
+    const struct batch_op op = {
+        .kind = change->kind == VARVE_CHANGE_PUT ? ENTRY_PUT : ENTRY_DELETE,
+        .key = change->key,
+        .value = change->value,
+        .attributes = change->attributes,
+    };
+    const enum varve_status status =
+        change->kind == VARVE_CHANGE_DELETE_RANGE ? VARVE_OK : move_page_add(follower->out, &op);
+    work_charge(follower->reader.work, op.key.size + op.value.size);
+
+    /* After a failure the change is missing, so the page must not be sent. */
+    follower->in_commit = change->more || status != VARVE_OK;
+    follower->lines++;
+    return status;
 }
 
 /* The callback of scan_visit. */
@@ -251,7 +284,8 @@ static enum varve_status fill_step(struct feed_follower *follower)
         return status;
     if (needs_worker(follower))
         return work_pause(follower->reader.work, RETRY_LONG_WORK);
-    status = write_change(follower, change, change->value.size);
+    status = is_of_move(follower) ? write_moving_change(follower, change)
+                                  : write_change(follower, change, change->value.size);
     follower->has_change = follower->in_line;
     return status;
 }

@@ -14,6 +14,7 @@
 #include "service/feed/follower.h"
 #include "service/http/sleep.h"
 #include "service/http/stream.h"
+#include "service/message/headers.h"
 
 /* A stream leaves the line after this time, and joins it again. Meanwhile it sends its heartbeat,
  * and learns of a drain. */
@@ -202,9 +203,11 @@ static enum varve_status run_collect(struct exchange *exchange)
 static enum exchange_outcome respond_poll(struct exchange *exchange)
 {
     enum varve_status status = follower_end_poll(follower_of(exchange), &exchange->response.body);
+    const char *type = routing_is_of_move(&exchange->work.routing)
+                           ? representation_types[REPRESENTATION_RAW]
+                           : form_types[FEED_POLL];
     count_lines(exchange);
-    return status == VARVE_OK ? exchange_respond(exchange, HTTP_OK, form_types[FEED_POLL])
-                              : fail(exchange, status);
+    return status == VARVE_OK ? exchange_respond(exchange, HTTP_OK, type) : fail(exchange, status);
 }
 
 /* Continues a long poll. `status` is that of a scanner's step or of a wait in line, or else
@@ -252,7 +255,9 @@ static enum exchange_outcome poll_on(struct exchange *exchange, enum varve_statu
 static enum varve_status prepare_changes(struct exchange *exchange)
 {
     struct query *query = &exchange->target.query;
-    const enum feed_form first = query_find(query, "wait") != NULL ? FEED_POLL : FEED_NDJSON;
+    const bool is_of_move = routing_is_of_move(&exchange->work.routing);
+    const enum feed_form first =
+        is_of_move || query_find(query, "wait") != NULL ? FEED_POLL : FEED_NDJSON;
     size_t choice = 0;
     struct following *following = calloc(1, sizeof *following);
     if (following == NULL)
@@ -263,8 +268,10 @@ static enum varve_status prepare_changes(struct exchange *exchange)
     struct feed_query *feed = &following->follower.query;
     following->follower.reader = (struct transaction){.db = exchange->db, .work = &exchange->work};
 
-    enum varve_status status =
-        exchange_choose_type(exchange, &form_types[first], first == FEED_POLL ? 1 : 2, &choice);
+    enum varve_status status = VARVE_OK;
+    if (!is_of_move)
+        status =
+            exchange_choose_type(exchange, &form_types[first], first == FEED_POLL ? 1 : 2, &choice);
     if (status == VARVE_OK)
         status = sleep_read_wait(exchange);
     if (status == VARVE_OK)

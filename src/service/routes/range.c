@@ -31,6 +31,11 @@ static enum varve_status prepare_range(struct exchange *exchange)
         status = sleep_read_wait(exchange);
     if (status != VARVE_OK)
         return status;
+    if (routing_is_of_move(&exchange->work.routing)) {
+        exchange->range_form = RANGE_PAGE;
+        return VARVE_OK;
+    }
+
     status = exchange_choose_type(exchange, types, counts ? 1 : 2, &choice);
     if (counts)
         exchange->range_form = RANGE_COUNT;
@@ -86,10 +91,12 @@ static enum varve_status run_count(struct exchange *exchange)
  * up its iterator, and begins again afterwards. */
 static enum varve_status run_page(struct exchange *exchange)
 {
-    const enum varve_status status = scan_page(exchange->scan, &exchange->response.body);
-    if (status == VARVE_PAUSED &&
-        (work_reserve(&exchange->work, RESOURCE_SCANS, 1) != VARVE_OK ||
-         exchange_reserve_response(exchange, exchange->response.body.size) != VARVE_OK))
+    struct buf *body = &exchange->response.body;
+    const enum varve_status status = routing_is_of_move(&exchange->work.routing)
+                                         ? scan_move_page(exchange->scan, body)
+                                         : scan_page(exchange->scan, body);
+    if (status == VARVE_PAUSED && (work_reserve(&exchange->work, RESOURCE_SCANS, 1) != VARVE_OK ||
+                                   exchange_reserve_response(exchange, body->size) != VARVE_OK))
         scan_close(exchange->scan);
     return status;
 }
@@ -130,6 +137,8 @@ static enum exchange_outcome finish_scan(struct exchange *exchange, enum varve_s
                      ? json_response_count(&exchange->response.body, scan->count,
                                            scan->counted_bytes, scan->revision)
                      : VARVE_OK;
+    if (status == VARVE_OK && routing_is_of_move(&exchange->work.routing))
+        return exchange_respond(exchange, HTTP_OK, representation_types[REPRESENTATION_RAW]);
     if (status == VARVE_OK && exchange->range_form == RANGE_PAGE)
         return respond_page(exchange);
     if (status == VARVE_OK)

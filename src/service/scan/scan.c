@@ -5,19 +5,15 @@
  *
  * Whether more items follow a page or a limited stream is known only when the iterator is on the
  * first item that is left out. So the key of the last item is copied before the iterator moves on.
- *
- * A move of slots may want few keys of a large group, or none. So its pages end after one step, and
- * their cursor may name a key that was passed over. It is just that key, for `after64`, because the
- * driver has to know it. Only a peer can ask for them.
  */
 #include "service/scan/scan.h"
 
 #include <stdlib.h>
 
 #include "base/hash.h"
+#include "cluster/shards/move_page.h"
 #include "service/config/limits.h"
 #include "service/core/transaction.h"
-#include "json/base64.h"
 
 #define SEEK_BYTES (16u << 10) /* the work of a seek: it reads a block of each run */
 
@@ -53,15 +49,11 @@ enum varve_status scan_explain(const struct scan *scan, enum varve_status status
     return status;
 }
 
-static bool is_page_of_move(const struct scan *scan)
-{
-    return scan->page.out != NULL && scan->work->routing.move.data != NULL;
-}
-
 /* Completes a move that has returned `status`, and records whether the iterator has paused. */
 static enum varve_status note_pause(struct scan *scan, enum varve_status status)
 {
-    if (!is_page_of_move(scan))
+    /* The page of a move of slots passes over other keys by itself, since it may end there. */
+    if (!routing_is_of_move(&scan->work->routing))
         status = transaction_pass_foreign(scan->work, scan->iterator, scan->range.reverse, status);
     scan->paused = status == VARVE_BUSY;
     return status;
@@ -229,8 +221,6 @@ static enum varve_status leave_item(struct scan *scan)
 /* Appends the cursor with which a client continues after last_key. */
 static enum varve_status next_cursor(const struct scan *scan, struct buf *out)
 {
-    if (is_page_of_move(scan))
-        return base64url_encode(buf_slice(&scan->last_key), out);
     return range_query_next_cursor(&scan->range, buf_slice(&scan->last_key), scan->is_last_prefix,
                                    out);
 }
@@ -328,23 +318,11 @@ enum varve_status scan_end_page(struct scan *scan, bool has_more)
     return status == VARVE_OK ? VARVE_END : status;
 }
 
-/* Passes over a key that a move does not want. The cursor may name it, so the next page begins
- * after it. */
-static enum varve_status pass_unwanted(struct scan *scan, struct varve_slice key)
-{
-    scan->is_last_prefix = false;
-    const enum varve_status status = buf_assign(&scan->last_key, key);
-    return status == VARVE_OK ? move_on(scan) : status;
-}
-
 /* Adds the iterator's item to the page, and moves to the next one. If the page is full, sets
  * `ret_has_more` instead. */
 static enum varve_status take_page_item(struct scan *scan, bool *ret_has_more)
 {
     const struct varve_slice key = varve_iterator_key(scan->iterator);
-    if (is_page_of_move(scan) &&
-        !slot_set_has(routing_cover(&scan->work->routing), slot_of_key(key)))
-        return pass_unwanted(scan, key);
 
     /* No commit announces an expiry, so a request that waits for the page to change needs an alarm.
      * The first item that is left out counts too, because it decides whether the page is the last.
@@ -377,14 +355,50 @@ enum varve_status scan_page(struct scan *scan, struct buf *out)
         status = take_page_item(scan, &has_more);
 
     /* The step is over before the page is: the iterator has paused among deleted keys, or the
-     * budget is spent. The page of a move ends there, as soon as it has a key for its cursor. */
-    if (status == VARVE_BUSY || (status == VARVE_OK && !has_more)) {
-        if (is_page_of_move(scan) && scan->last_key.size > 0)
-            return end(scan, scan_end_page(scan, true));
+     * budget is spent. */
+    if (status == VARVE_BUSY || (status == VARVE_OK && !has_more))
         return work_pause(scan->work, RETRY_BUDGET);
-    }
 
     if (status == VARVE_OK || status == VARVE_END)
         status = scan_end_page(scan, has_more);
     return end(scan, status);
+}
+
+/* Adds the iterator's item to the page of a move if its slot moves, and goes to the next one. */
+static enum varve_status take_moving_item(struct scan *scan, struct buf *out)
+{
+    struct batch_op op = {
+        .kind = ENTRY_PUT,
+        .key = varve_iterator_key(scan->iterator),
+        .attributes = varve_iterator_attributes(scan->iterator),
+    };
+    enum varve_status status = buf_assign(&scan->last_key, op.key);
+    if (status == VARVE_OK &&
+        slot_set_has(routing_cover(&scan->work->routing), slot_of_key(op.key))) {
+        status = varve_iterator_read_value(scan->iterator, &op.value);
+        if (status == VARVE_OK)
+            status = move_page_add(out, &op);
+    }
+    return status == VARVE_OK ? move_on(scan) : status;
+}
+
+enum varve_status scan_move_page(struct scan *scan, struct buf *out)
+{
+    enum varve_status status = out->size == 0 ? move_page_begin(out) : VARVE_OK;
+    if (status == VARVE_OK)
+        status = begin_step(scan, false);
+    while (status == VARVE_OK && !work_is_spent(scan->work))
+        status = take_moving_item(scan, out);
+
+    const bool has_more = status == VARVE_OK || status == VARVE_BUSY;
+    if (!has_more && status != VARVE_END)
+        return end(scan, status);
+    if (has_more && scan->last_key.size == 0) /* it has met only deleted keys so far */
+        return work_pause(scan->work, RETRY_BUDGET);
+
+    struct move_page_end page_end = {.revision = scan->revision};
+    if (has_more)
+        page_end.last_key = buf_slice(&scan->last_key);
+    status = move_page_finish(out, &page_end);
+    return end(scan, status == VARVE_OK ? VARVE_END : status);
 }

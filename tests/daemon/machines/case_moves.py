@@ -545,7 +545,7 @@ class Large(unittest.TestCase):
         size, struck = MEGABYTES * 1000000, []
 
         def sent():
-            return self.relay.response_bytes * 3 // 4  # values travel in base64
+            return self.relay.response_bytes
 
         def strike():
             """A key that has been copied is deleted while nobody drives."""

@@ -1,7 +1,9 @@
 """Two groups: the map, what each refuses on both ports, and the phases of a move. These tests set
 them by hand: the nodes' token lacks the scope `peer`, so they cannot drive a move."""
 
+import base64
 import binascii
+import collections
 import concurrent.futures
 import contextlib
 import hashlib
@@ -9,6 +11,7 @@ import itertools
 import json
 import os
 import signal
+import struct
 import unittest
 
 from harness import ClosedError, budget_choose, make_request, not_under_tsan, until
@@ -56,6 +59,21 @@ def put(node, key, query="", **options):
 def batch(node, ops, query=""):
     return call(node, "POST", "/kv/batch" + query, {"ops": [
         {"op": op, "key": key} | ({"value": ""} if op == "put" else {}) for op, key in ops]})
+
+
+MovePage = collections.namedtuple("MovePage", "puts deletes last_key revision")
+
+
+def read_move_page(body):
+    """See src/cluster/shards/move_page.h. It takes keys and values of less than 128 bytes."""
+    key_size, _, revision = struct.unpack("<IQQ", body[-20:])
+    page, at = MovePage([], [], body[-20 - key_size:-20], revision), 4
+    for _ in range(int.from_bytes(body[:4], "little")):
+        is_put, key = body[at] == 1, body[at + 2:at + 2 + body[at + 1]]
+        (page.puts if is_put else page.deletes).append(key.decode())
+        at += 2 + len(key)
+        at += 1 + body[at] if is_put else 0
+    return page
 
 
 def figure(node, name):
@@ -280,7 +298,9 @@ class Groups(unittest.TestCase):
         above = max(position, call(b, "GET", "/cluster").json()["revision"]) + 2**32
         self.assertGreaterEqual(self.set_map(b, HALVES, "importing", above=above), above)
 
-        self.assertEqual(self.listed(a, "move=m1", token="mover"), (MOVING, "0-999"))
+        answer = self.expect(call(a, "GET", "/kv/range?move=m1", token="mover"), 200)
+        self.assertEqual(read_move_page(answer.body).puts, MOVING)
+        self.assertEqual(answer.header("X-Varve-Slots"), "0-999")
         for token in ("user", "backup", "peer"):
             self.expect(call(a, "GET", "/kv/range?move=m1", token=token), 403)
         self.expect(call(a, "GET", "/kv/range?group=a", token="mover"), 403)
@@ -298,10 +318,8 @@ class Groups(unittest.TestCase):
         self.expect(batch(a, [("delete", MOVING[1]), ("put", STAYING[1])], "?group=a"), 200)
 
         frozen = self.set_map(a, HALVES, "frozen")
-        poll = call(a, "GET", "/changes?wait=0&move=m1&since=%d" % position, token="mover").json()
-        self.assertEqual([(change["op"], change["key"], change.get("more", False))
-                          for change in poll["changes"]], [("delete", MOVING[1], False)])
-        self.assertEqual(poll["revision"], frozen)
+        poll = call(a, "GET", "/changes?move=m1&since=%d" % position, token="mover")
+        self.assertEqual(read_move_page(poll.body), ([], [MOVING[1]], b"", frozen))
         self.expect(call(a, "GET", "/kv/" + MOVING[0]), 200)
         holds, writer = figure(a, "holds"), self.resp(a)
         held = [self.pool.submit(put, a, MOVING[0]),
@@ -360,12 +378,12 @@ class Groups(unittest.TestCase):
         """Otherwise one page could read a whole group, for longer than any client waits."""
         self.set_map(node, HALVES, "copying", slots=[1000, 8191])
         pages = []
-        while not pages or pages[-1]["truncated"]:
-            more = "&after64=" + pages[-1]["next_cursor"] if pages else ""
-            pages.append(self.expect(call(node, "GET", "/kv/range?move=m1" + more, token="mover"),
-                                     200).json())
+        while not pages or pages[-1].last_key:
+            after = base64.urlsafe_b64encode(pages[-1].last_key).decode() if pages else ""
+            answer = call(node, "GET", "/kv/range?move=m1&after64=" + after, token="mover")
+            pages.append(read_move_page(self.expect(answer, 200).body))
         self.assertGreater(len(pages), 1)
-        self.assertEqual([item["key"] for page in pages for item in page["items"]], STAYING)
+        self.assertEqual([key for page in pages for key in page.puts], STAYING)
 
     def test_a_write_is_checked_against_the_map_of_its_commit(self):
         """The map changes under the writers, and no write lands after their slot has gone."""
