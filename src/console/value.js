@@ -5,6 +5,7 @@ import {action, address, ask, button, changed, crumbs, el, empty, expiry, fill, 
   report} from "./page.js";
 import {asHex, asJson, asText, decode, readDuration, readKey, showKey, size, to64} from "./text.js";
 
+const SHORT_KEY_BYTES = 2048;
 const VIEW_BYTES = 64 << 10;
 const EDIT_BYTES = 1 << 20;
 const UPLOAD_BYTES = 64 << 20;
@@ -22,6 +23,11 @@ const IMAGES = {
   "image/webp": /^RIFF[^]{4}WEBP/,
 };
 
+// A range that begins with the key. If it has no other, a sharded store asks only the key's group.
+// A long key does not fit twice into a URL.
+const rangeOf = (key) =>
+  key.length <= SHORT_KEY_BYTES ? {start64: key, end64: key + "\0"} : {prefix64: key};
+
 // Reads at most `limit` bytes of a value. `text` is undefined unless they are UTF-8.
 async function read(key, limit, signal) {
   const response = await request("kv?raw", {key64: key}, {signal})
@@ -36,7 +42,7 @@ async function read(key, limit, signal) {
   await reader.cancel();
   const bytes = new Uint8Array(await new Blob(chunks).slice(0, limit).arrayBuffer());
   // Only a listing has the expiry. If it is of a later revision, a save fails its check anyway.
-  const query = {prefix64: key, limit: 1, keys_only: true};
+  const query = {...rangeOf(key), limit: 1, keys_only: true};
   const [item] = (await json(request("kv/range", query, {signal}))).items;
   if (!item || bytesOf(item, "key") !== key) return ABSENT;
   const cut = length > limit;

@@ -666,6 +666,12 @@ class Clusters(ConsoleCase):
         tab.see("About 50 % of the keys")
         self.assertEqual(tab.texts(".groups td:first-child"), ["east down", "west this one"])
 
+        # A key without a tag, in the slot 12182.
+        self.assertEqual(foreign.request("PUT", "/kv/foo?ttl=7200", b"still here", RAW).status, 200)
+        tab.go("#value?key=foo")
+        tab.see("still here", "pre")
+        tab.see("expires in")
+
     def test_without_a_quorum(self):
         etcd = Etcd()
         self.addCleanup(etcd.remove)
