@@ -3217,7 +3217,8 @@ components:
     Gone:
       description: |
         The position cannot be followed from. `history_gone`: its log is no longer kept.
-        `history_changed`: the client has seen commits that this store does not have.
+        `history_changed`: the client has seen commits that this store does not have, or the slots
+        of a sharded store have moved since.
       headers:
         X-Request-Id: {$ref: '#/components/headers/RequestId'}
       content:

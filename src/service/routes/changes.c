@@ -59,6 +59,10 @@ static enum exchange_outcome fail(struct exchange *exchange, enum varve_status s
 {
     struct problem *problem = &exchange->problem;
     (void)exchange_fail(exchange, status);
+    if (status == VARVE_HISTORY_CHANGED && exchange->work.routing.placement != NULL)
+        (void)problem_set(problem, PROBLEM_HISTORY_CHANGED,
+                          "slots have moved since this position, or the group was restored; begin "
+                          "again with initial=true");
     if (status == VARVE_HISTORY_GONE || status == VARVE_HISTORY_CHANGED) {
         struct varve_history history;
         varve_history_read(exchange->db, &history);

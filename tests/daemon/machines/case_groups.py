@@ -7,8 +7,8 @@ import shutil
 import subprocess
 import unittest
 
-from groups import (SLOTS, export, read_map, settled_claims, slot_of, start_groups, start_varve,
-                    urls_of, varve)
+from groups import (COMMAND_TIMEOUT_S, SLOTS, export, read_map, settled_claims, slot_of,
+                    start_groups, start_varve, urls_of, varve)
 from harness import b64, until
 from machines import Site, call
 
@@ -48,9 +48,10 @@ class Life(unittest.TestCase):
         return varve(self.url, "cluster", *args, code=code)
 
     def test_life(self):
-        for stage in (self.shard, self.follow_the_map, self.refuse_what_spans_groups, self.grow,
-                      self.shrink, self.refuse_a_namesake, self.restore, self.keep_the_last_copy,
-                      self.restore_what_is_older_than_a_move, self.delete_ranges):
+        for stage in (self.shard, self.move_a_followed_tag, self.follow_the_map,
+                      self.refuse_what_spans_groups, self.grow, self.shrink, self.refuse_a_namesake,
+                      self.restore, self.keep_the_last_copy, self.restore_what_is_older_than_a_move,
+                      self.delete_ranges):
             stage()
 
     def shard(self):
@@ -67,6 +68,20 @@ class Life(unittest.TestCase):
         self.assertRegex(self.cluster("status"), r"(?s)group a .*0-8191\ngroup b .*8192-16383\n")
         status = json.loads(self.cluster("status", "--json"))
         self.assertEqual(status["groups"]["b"]["slots"], [[8192, 16383]])
+
+    def move_a_followed_tag(self):
+        """The follower is told why it ends, and how to begin again. That then works."""
+        varve(self.url, "put", "{b}1", "one")  # in the group a
+        for target in "ba":
+            with start_varve(urls_of(self.b), "watch", "--initial", "{b}") as watch:
+                self.addCleanup(watch.kill)
+                _, present, _ = [json.loads(watch.stdout.readline()) for _ in range(3)]
+                self.assertEqual(present["key"], "{b}1")
+                self.cluster("move", str(slot_of("{b}")), "--to", target)
+                _, errors = watch.communicate(timeout=COMMAND_TIMEOUT_S)
+            self.assertNotEqual(watch.returncode, 0)
+            self.assertRegex(errors, "(?s)slots have moved.*--initial")
+        varve(self.url, "del", "{b}1")
 
     def follow_the_map(self):
         given = lines_of([*self.items, {"count": KEYS}])
