@@ -26,16 +26,17 @@ from recipes import RecipeCase  # noqa: E402
 
 CONTRACT = ["case_" + name for name in ("keys", "values", "raw", "batch", "conditional", "counters",
                                         "expiry", "touch", "times", "range", "delete_range",
-                                        "changes")]
+                                        "reads", "scan.Count", "scan.Stream")]
 RECIPES = ["case_recipes.WithTokens.test_curl", "case_recipes.WithTokens.test_ccache",
            "case_recipes.WithTokens.test_git", "raw_clients.WithTokens.test_tofu"]
 
 # All that is different. config/SHARDS.md tells users of it.
 #
 # - The keys of a contract test get a tag, because its batches and revisions span several keys.
-# - A test that fails is tried again between two moves. Each step of a move is a commit, a moved key
-#   gets a new revision, and followers and range deletions are refused.
-# - Tests that start a daemon of their own, or stop the shared one, do not concern the groups.
+# - A test that fails is tried again between two moves, and the log shows both runs. Each step of a
+#   move is a commit, a moved key gets a new revision, and range deletions are refused meanwhile.
+# - Tests that start a daemon of their own are counted apart, or left out like all those of
+#   /changes. So are those of /admin and of HTTP itself, which HAProxy speaks to the client here.
 # - The slot of the collection's keys stays, since its requests pass ETags on to each other.
 # - The test of OpenTofu looks at a lock, which has four more characters here.
 # - These tests and requests of the collection may fail, by a pattern for their names:
@@ -46,8 +47,11 @@ EXCEPTIONS = {
         "the revision of a range without a tag is the sum of the groups'",
     "Milliseconds.test_each_way_to_read":
         "in any cluster, a batch that reads its own put shows an expiry that is 1 or 2 ms early",
+    "DeleteRange.test_figures|(Count|Stream).test_metrics":
+        "/stats and /metrics have the figures of the node that is asked",
     "test_the_time_of_change_is_sent": "with a token, a response is private",
-    "Batch.test_body_over_its_limit": "HAProxy keeps the client's connection open",
+    "Batch.test_body_over_its_limit|(Count|Stream).test_head|HeadBesideGet.test_ranges":
+        "they want the connection closed, and HAProxy keeps the client's open",
 }
 MOVED_SLOTS = 1024
 
@@ -73,6 +77,7 @@ class Balancer(Daemon):
 
     def __init__(self, site):
         super().__init__()
+        self.connections = 0
         self.certificate, key = make_certificate(self.dir)
         self.plain = Daemon()
         self.tls = client_context(self.certificate)
@@ -109,6 +114,10 @@ class Balancer(Daemon):
         self.wait_ready()
         self.moves, self.is_over, self.at_rest = 0, threading.Event(), threading.Lock()
 
+    def connect(self):
+        self.connections += 1
+        return super().connect()
+
     def cluster(self, *args):
         return varve(self.nodes[0].url, "--cacert", self.certificate, "--token-file",
                      self.dir + "/all", "cluster", *args)
@@ -119,7 +128,8 @@ class Balancer(Daemon):
 
     def keep_moving(self):
         while not self.is_over.wait(0.5):
-            slots = self.request("GET", "/cluster/slots").json()["slots"]
+            slots = self.nodes[0].request("GET", "/cluster/slots", None, [
+                ("Authorization", "Bearer all")]).json()["slots"]
             first, last, owner = random.choice(slots)
             first = random.randrange(first, last + 1) // MOVED_SLOTS * MOVED_SLOTS
             if first <= slot_of("demo") < first + MOVED_SLOTS:
@@ -183,8 +193,8 @@ def list_runs(balancer, parts):
         yield from ((name, lambda name=name: run_test(name)) for name in RECIPES)
     if "collection" in parts:
         yield "collection", lambda: run_collection(balancer)
-    for test in tests_of(unittest.defaultTestLoader.loadTestsFromNames(
-            CONTRACT if "contract" in parts else [])):
+    names = CONTRACT if "contract" in parts else [one for one in parts if one.startswith("case_")]
+    for test in tests_of(unittest.defaultTestLoader.loadTestsFromNames(names)):
         if isinstance(test, Case):
             yield test.id(), lambda name=test.id(): run_test(name)
 
@@ -200,13 +210,20 @@ def main(parts):
             if is_excepted(name):
                 figures["excepted"] += 1
                 continue
-            failure = run()
+            connections, failure = balancer.connections, run()
             if failure:
-                figures["of them tried again"] += 1
+                print(name, "failed among moves:", failure)
+                figures["tried again between two moves"] += 1
                 with balancer.at_rest:
                     failure = run()
-            figures["failed" if failure else "passed"] += 1
-            print(name, failure or "ok", flush=True)
+            if failure:
+                outcome = "failed"
+            elif name in RECIPES + ["collection"] or balancer.connections > connections:
+                outcome = "passed"
+            else:
+                outcome = "did not use the groups"
+            figures[outcome] += 1
+            print(name, outcome, failure or "", flush=True)
         balancer.is_over.set()
         mover.join()
         balancer.kill()

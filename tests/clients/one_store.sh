@@ -3,7 +3,7 @@
 # move: to the tests of the routes for keys, to the recipes with ccache and OpenTofu, and to the
 # Postman collection. one_store.py lists the exceptions.
 #
-#   sh tests/clients/one_store.sh [contract|recipes|collection]...
+#   sh tests/clients/one_store.sh [contract|recipes|collection|case_range.Cursors]...
 #
 # Takes haproxy, etcd, ccache, tofu and newman from PATH.
 title="one store of three groups"
