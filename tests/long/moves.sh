@@ -15,5 +15,5 @@ log=$build/moves.log
 VARVE=$build/src/programs/varve MOVES=${1:-100} VARVE_SEED=${2:-} MEGABYTES=${MEGABYTES:-1000} \
     python3 -B "$root/tests/daemon/contract.py" moves >"$log" 2>&1 ||
     fail "the details are in $log"
-shown "$(grep -o 'seed [0-9]*' "$log"): $(grep ' moves' "$log" | tail -1)"
-shown "$(grep -o '[0-9]* kills.*' "$log")"
+moves="$(grep -o 'seed [0-9]*' "$log"): $(grep ' moves' "$log" | tail -1)"
+shown "$moves; $(grep -o '[0-9]* kills.*' "$log")"
