@@ -143,6 +143,13 @@ static void finish(CURL *curl, CURLcode result)
     call->wake(call->context);
 }
 
+/* Without this, libcurl would poll the socket once more. It still does so after a bare error. */
+static int readiness_of(const struct epoll_event *event)
+{
+    return ((event->events & EPOLLIN) != 0 ? CURL_CSELECT_IN : 0) |
+           ((event->events & EPOLLOUT) != 0 ? CURL_CSELECT_OUT : 0);
+}
+
 bool peer_calls_run(struct peer_calls *calls)
 {
     struct epoll_event events[EVENTS_MAX];
@@ -156,7 +163,8 @@ bool peer_calls_run(struct peer_calls *calls)
 
     const int count = epoll_wait(calls->epoll_fd, events, EVENTS_MAX, 0);
     for (int i = 0; i < count; i++)
-        curl_multi_socket_action(calls->multi, events[i].data.fd, 0, &running);
+        curl_multi_socket_action(calls->multi, events[i].data.fd, readiness_of(&events[i]),
+                                 &running);
     if (monotonic_ms() >= calls->timer_ms) {
         calls->timer_ms = UINT64_MAX;
         curl_multi_socket_action(calls->multi, CURL_SOCKET_TIMEOUT, 0, &running);
