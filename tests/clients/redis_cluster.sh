@@ -8,8 +8,11 @@ title="clients of Redis Cluster"
 . "$root/config/dependencies.sh"
 
 prepare
-install_packages redis-tools python3-redis nodejs etcd-server ||
-    fail "the clients cannot be installed"
+install_packages redis-tools python3-redis nodejs || fail "the clients cannot be installed"
+if ! command -v etcd >/dev/null; then
+    install_packages etcd-server || fail "etcd cannot be installed"
+    as_root systemctl disable --now etcd 2>/dev/null
+fi
 if [ -z "${NODE_PATH:-}" ]; then
     npm install --silent --ignore-scripts --prefix "$work" ioredis redis || fail "npm install"
     NODE_PATH=$(realpath "$work")/node_modules
