@@ -41,4 +41,11 @@ static inline uint64_t budget_offset(uint64_t stride)
     return budget_number("VARVE_SEED", 0) % stride;
 }
 
+/* For a slow TEST_LOOP: the small budget includes only every second value of `_i`. */
+static inline bool budget_includes(int variant)
+{
+    const uint64_t stride = budget_choose(2, 1, 1);
+    return (uint64_t)variant % stride == budget_offset(stride);
+}
+
 #endif

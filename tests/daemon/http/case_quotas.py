@@ -340,6 +340,7 @@ class ThreeNodes(EachResource, QuotaCase):
     as_on_one_node = not_under_tsan("it takes the same path as on one node")
     test_bodies = as_on_one_node(EachResource.test_bodies)
     test_responses = as_on_one_node(EachResource.test_responses)
+    test_range_tombstones = as_on_one_node(EachResource.test_range_tombstones)
     test_streams = as_on_one_node(EachResource.test_streams)
     test_large_commits_in_the_feed = as_on_one_node(EachResource.test_large_commits_in_the_feed)
 

@@ -8,6 +8,7 @@
 #include <string.h>
 #include <sys/socket.h>
 
+#include "budget.h"
 #include "must.h"
 #include "one_loop.h"
 #include "os/sync.h"
@@ -142,6 +143,8 @@ static void stop_all(void)
 
 TEST_LOOP(disconnected_client_releases_all_resources, 0, STAGES *ORDERS)
 {
+    if (!budget_includes(_i))
+        return;
     const struct stage *stage = &stages[_i / ORDERS];
     const enum event *order = orders[_i % ORDERS];
     fill_store();

@@ -276,6 +276,7 @@ class Failures(Store):
         until(lambda: self.ask(503, "DELETE", "/kv?prefix=none").json().get("committed") ==
               ["a", "b", "c"], "all groups are asked")
 
+    @not_under_tsan("one event loop does all of it, on 40 MiB")
     def test_a_broken_stream_has_no_last_line(self):
         for i in range(40):
             self.served("PUT", "/raw/" + key_of("c", self.prefix + "%d-%%d" % i), bytes(1 << 20))

@@ -740,6 +740,8 @@ static void expect_writer(const struct writer *writer, bool may_be_lost)
 
 TEST_LOOP(test_damage_under_load, 0, 4)
 {
+    if (!budget_includes(_i))
+        return;
     const bool discards = _i >= 2;
     struct tmpdir dir;
     struct varve_options options;

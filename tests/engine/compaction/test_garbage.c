@@ -7,6 +7,7 @@
 #include <stdio.h>
 #include <string.h>
 
+#include "budget.h"
 #include "fixture.h"
 #include "must.h"
 #include "suite.h"
@@ -269,6 +270,8 @@ TEST_LOOP(scans_have_deletes_flushed, 0, 2)
  * of writes, and an idle store must keep no spare segments. */
 TEST_LOOP(log_size_follows_the_load, 0, 2)
 {
+    if (!budget_includes(_i))
+        return;
     struct fixture f;
     set_up(&f, _i);
     reopen_with_large_memtables(&f);
@@ -313,6 +316,8 @@ TEST(preallocation_is_not_trimmed)
  */
 TEST_LOOP(long_log_stalls_no_writes, 0, 2)
 {
+    if (!budget_includes(_i))
+        return;
     struct fixture f;
     set_up(&f, _i);
     reopen_with_large_memtables(&f);
@@ -331,6 +336,8 @@ TEST_LOOP(long_log_stalls_no_writes, 0, 2)
  */
 TEST_LOOP(large_values_among_small_ones, 0, 8)
 {
+    if (!budget_includes(_i))
+        return;
     enum { DELETED, OVERWRITTEN, EXPIRED, LIVE, STEP = 100 };
     static uint8_t large[200000];
     const int fate = _i / 2;

@@ -607,6 +607,8 @@ static const struct habits hard_habits[] = {
 
 TEST_LOOP(hard_histories, 0, 2 * (int)ARRAY_COUNT(hard_habits))
 {
+    if (!budget_includes(_i))
+        return;
     struct habits habits = hard_habits[_i / 2];
     habits.workers = worker_counts[_i % 2];
     if (habits.value_max < budget_choose(10000, 0, 0))

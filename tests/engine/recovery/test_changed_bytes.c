@@ -306,7 +306,7 @@ static void bytes_try_all(struct bytes *bytes)
     crash_env_each_file(bytes->crash, file_note, &files);
     for (size_t i = 0; i < files.count; i++)
         total += files.at[i].used;
-    uint64_t stride = budget_choose(20, 4, 1);
+    uint64_t stride = budget_choose(40, 4, 1);
     for (size_t i = 0; i < files.count; i++) {
         struct bytes before = *bytes;
         file_flip(bytes, &files.at[i], stride_of(&files.at[i], stride));

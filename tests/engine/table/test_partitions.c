@@ -100,7 +100,7 @@ static uint64_t get_random(uint64_t seed, unsigned count, bool missing)
     return (fault_env_read_bytes(fault) - before) / count;
 }
 
-TEST(bytes_per_get)
+SERIAL_TEST(bytes_per_get)
 {
     store_open(MIB(1), 100);
     (void)get_random(1, GETS, false);
@@ -119,7 +119,7 @@ TEST(bytes_per_get)
 
 /* Opening a table reads only its partition map, even if the index would fit. With these keys the
  * map is a sixteenth of the index. */
-TEST(more_tables_than_may_be_open)
+SERIAL_TEST(more_tables_than_may_be_open)
 {
     store_open(MIB(16), 16);
     ck_assert_uint_ge(rig_stats(db).tables, 32);

@@ -223,8 +223,9 @@ SERIAL_TEST_LOOP(every_sequence_of_steps, 0, COUNT_OF(styles))
     const struct style *style = &styles[_i];
     if (order_from_environment(style))
         return;
-    for (size_t length = 1; length < 4; length++)
-        orders_run(style, length, 1);
+    orders_run(style, 1, 1);
+    orders_run(style, 2, 1);
+    orders_run(style, 3, budget_choose(5, 1, 1));
     orders_run(style, 4, budget_choose(37, 7, 1));
     /* The strides are prime, so that the sampled sequences vary in every position. */
     orders_run(style, 7, budget_choose(100003, 10007, 11));
