@@ -4,8 +4,8 @@
 #   tests/run.sh [quick|all|long] [PART...] [--list]
 #
 #   quick  The default: checks that varve works on this machine, with one build and small variants
-#          of the tests. Takes less than five minutes on two cores, including the installation.
-#   all    Every part, like continuous integration. Takes about fifteen minutes on two cores once
+#          of the tests. Takes about four minutes on two cores, including the installation.
+#   all    Every part, like continuous integration. Takes about twenty minutes on two cores once
 #          the packages are installed.
 #   long   Every part. Tests with random cases run for hours (tests/lib/budget.h).
 #
@@ -33,21 +33,23 @@ export PATH CK_FORK LC_ALL
 unset CFLAGS CPPFLAGS LDFLAGS DESTDIR PKG_CONFIG_PATH PKG_CONFIG_LIBDIR LD_LIBRARY_PATH TSAN_OPTIONS
 
 parts="lint gcc clang asan tsan api install readme systemd"
+# The normal seconds of a part on two cores, beside another part. Those of install, readme and
+# systemd allow for the release build, which they make if gcc has not run.
 budget_of() {
     case $1 in
-    lint) echo 30 ;;
-    gcc) echo 155 ;;
-    clang) echo 60 ;;
-    asan) echo 230 ;;
-    tsan) echo 145 ;;
-    api) echo 240 ;;
-    install) echo 60 ;;
-    readme) echo 90 ;;
-    systemd) echo 120 ;;
+    lint) echo 45 ;;
+    gcc) echo 400 ;;
+    clang) echo 90 ;;
+    asan) echo 500 ;;
+    tsan) echo 280 ;;
+    api) echo 300 ;;
+    install) echo 80 ;;
+    readme) echo 120 ;;
+    systemd) echo 150 ;;
     esac
 }
-all_s=1130 # the sum of the limits above
-all_limit_s=$((5 * all_s))
+all_s=1965 # the sum of the times above
+all_limit_s=$((4 * all_s))
 long_s=$((24 * 3600))
 
 . "$top/config/dependencies.sh"

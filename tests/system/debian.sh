@@ -6,8 +6,8 @@
 #   tests/system/debian.sh [RELEASE/USER...]
 #
 # The default is bookworm and trixie, each with the users root, sudo and plain. SUITE holds the
-# arguments of tests/run.sh: each system takes about five minutes with quick (the default), and a
-# quarter of an hour with all. SHOW_LOGS names a directory that keeps the logs of the suites.
+# arguments of tests/run.sh: each system takes about five minutes with quick (the default), and
+# twenty with all. SHOW_LOGS names a directory that keeps the logs of the suites.
 title="Debian"
 . "$(dirname "$0")/../lib/script.sh"
 . "$(dirname "$0")/systems.sh"
