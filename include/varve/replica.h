@@ -65,6 +65,13 @@ VARVE_API uint64_t varve_replica_room_bytes(struct varve_db *db);
  * room. Fails like varve_flush. */
 VARVE_API VARVE_MUST_CHECK enum varve_status varve_replica_reclaim(struct varve_db *db);
 
+/* A replica opens writing the oldest version of the format that this build knows, so that an older
+ * build can still open it, and fetch its checkpoints. This lets new files have `format`, until the
+ * store is closed; a lower number changes nothing. VARVE_UNSUPPORTED: this build does not know it.
+ */
+VARVE_API VARVE_MUST_CHECK enum varve_status varve_replica_raise_format(struct varve_db *db,
+                                                                        unsigned format);
+
 /* The node's clock, for new entries: store time that runs by uptime alone from the stored log time,
  * and that varve_apply raises to each entry's time. Also compares it with the wall clock, so call
  * it only while the node knows the time. The new entry carries both the result and

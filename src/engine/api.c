@@ -16,6 +16,7 @@
 #include "engine/write/batch.h"
 #include "engine/write/commit.h"
 #include "engine/write/conditions.h"
+#include "format/version.h"
 
 /*
  * Writes.
@@ -286,6 +287,20 @@ enum varve_status varve_replica_copy(struct varve_db *db, const char *path,
                          "the store is not an open replica");
     const struct backup_kind kind = {.is_replica = true, .earlier_path = earlier_path};
     return backup_create(&db->copies, path, kind, NULL, ret_error);
+}
+
+enum varve_status varve_replica_raise_format(struct varve_db *db, unsigned format)
+{
+    const enum varve_status status = replica_check(db);
+    if (status != VARVE_OK)
+        return status;
+    if (!format_version_is_known(format))
+        return status_raise(VARVE_UNSUPPORTED);
+
+    uint32_t before = atomic_load(&db->core.format);
+    while (before < format && !atomic_compare_exchange_weak(&db->core.format, &before, format))
+        continue;
+    return VARVE_OK;
 }
 
 uint64_t varve_replica_clock_ms(struct varve_db *db, int64_t *ret_clock_offset_ms)

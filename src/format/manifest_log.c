@@ -33,11 +33,11 @@ static uint32_t record_crc(uint64_t manifest_id, const uint8_t *at, size_t recor
 }
 
 enum varve_status manifest_writer_create(struct manifest_writer *writer, struct env *env,
-                                         const char *path, uint64_t manifest_id)
+                                         const char *path, uint64_t manifest_id, uint32_t format)
 {
     uint8_t header[MANIFEST_HEADER_BYTES] = {0};
     memcpy(header, MANIFEST_MAGIC, MANIFEST_MAGIC_BYTES);
-    fixed32_encode(header + HEADER_VERSION, FORMAT_VERSION);
+    fixed32_encode(header + HEADER_VERSION, format);
     fixed64_encode(header + HEADER_ID, manifest_id);
     fixed32_encode(header + HEADER_CRC, crc32c_mask(crc32c_extend(0, header, HEADER_CRC)));
 

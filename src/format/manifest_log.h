@@ -31,7 +31,8 @@ struct manifest_writer {
 /* Creates `path` (VARVE_EXISTS if it exists) and writes its header without syncing. On failure the
  * caller removes the file, if there is one. */
 MUST_CHECK enum varve_status manifest_writer_create(struct manifest_writer *writer, struct env *env,
-                                                    const char *path, uint64_t manifest_id);
+                                                    const char *path, uint64_t manifest_id,
+                                                    uint32_t format);
 void manifest_writer_close(struct manifest_writer *writer); /* a zeroed writer is allowed */
 /* Appends one record and syncs it if `sync`. VARVE_NO_MEMORY and VARVE_TOO_LARGE (4 GiB) mean that
  * nothing was written; any other failure sets `failed`. */

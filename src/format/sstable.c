@@ -168,10 +168,10 @@ enum varve_status sstable_properties_decode(struct varve_slice bytes,
 }
 
 void sstable_header_encode(uint8_t ret_bytes[SSTABLE_HEADER_BYTES],
-                           struct sstable_identity identity)
+                           struct sstable_identity identity, uint32_t version)
 {
     memcpy(ret_bytes + HEADER_MAGIC, SSTABLE_MAGIC, SSTABLE_MAGIC_BYTES);
-    fixed32_encode(ret_bytes + HEADER_VERSION, FORMAT_VERSION);
+    fixed32_encode(ret_bytes + HEADER_VERSION, version);
     fixed64_encode(ret_bytes + HEADER_FILE_ID, identity.file_id);
     fixed64_encode(ret_bytes + HEADER_SALT, identity.salt);
     fixed32_encode(ret_bytes + HEADER_CRC, crc32c_mask(crc32c_extend(0, ret_bytes, HEADER_CRC)));
@@ -183,11 +183,12 @@ bool sstable_header_decode(struct varve_slice file, struct sstable_identity *ret
         return false;
     const struct sstable_identity identity = {.file_id = fixed64_decode(file.data + HEADER_FILE_ID),
                                               .salt = fixed64_decode(file.data + HEADER_SALT)};
+    const uint32_t version = fixed32_decode(file.data + HEADER_VERSION);
 
-    /* All other bytes follow from the identity. */
+    /* All other bytes follow from those. */
     uint8_t expected[SSTABLE_HEADER_BYTES];
-    sstable_header_encode(expected, identity);
-    if (memcmp(file.data, expected, sizeof expected) != 0)
+    sstable_header_encode(expected, identity, version);
+    if (!format_version_is_known(version) || memcmp(file.data, expected, sizeof expected) != 0)
         return false;
 
     *ret_identity = identity;
@@ -215,7 +216,7 @@ void sstable_footer_encode(uint8_t ret_bytes[SSTABLE_FOOTER_BYTES],
     footer_handle_encode(ret_bytes + FOOTER_INDEX, footer->index);
     footer_handle_encode(ret_bytes + FOOTER_PROPERTIES, footer->properties);
     fixed64_encode(ret_bytes + FOOTER_FILE_ID, footer->identity.file_id);
-    fixed32_encode(ret_bytes + FOOTER_VERSION, FORMAT_VERSION);
+    fixed32_encode(ret_bytes + FOOTER_VERSION, footer->version);
     fixed64_encode(ret_bytes + FOOTER_SALT, footer->identity.salt);
     fixed32_encode(ret_bytes + FOOTER_CRC, crc32c_mask(crc32c_extend(0, ret_bytes, FOOTER_CRC)));
     memcpy(ret_bytes + FOOTER_MAGIC, SSTABLE_MAGIC, SSTABLE_MAGIC_BYTES);
@@ -236,7 +237,7 @@ enum varve_status sstable_footer_decode(const uint8_t bytes[SSTABLE_FOOTER_BYTES
         crc32c_unmask(fixed32_decode(bytes + FOOTER_CRC)) != crc32c_extend(0, bytes, FOOTER_CRC))
         return status_raise(VARVE_CORRUPT);
     ret_footer->version = fixed32_decode(bytes + FOOTER_VERSION);
-    if (ret_footer->version != FORMAT_VERSION)
+    if (!format_version_is_known(ret_footer->version))
         return status_raise(VARVE_UNSUPPORTED);
     struct sstable_footer footer = {
         .filter = footer_handle_decode(bytes + FOOTER_FILTER),
@@ -244,7 +245,7 @@ enum varve_status sstable_footer_decode(const uint8_t bytes[SSTABLE_FOOTER_BYTES
         .properties = footer_handle_decode(bytes + FOOTER_PROPERTIES),
         .identity = {.file_id = fixed64_decode(bytes + FOOTER_FILE_ID),
                      .salt = fixed64_decode(bytes + FOOTER_SALT)},
-        .version = FORMAT_VERSION,
+        .version = ret_footer->version,
     };
     if (memcmp(bytes + FOOTER_RESERVED, reserved, sizeof reserved) != 0 ||
         file_bytes < SSTABLE_FOOTER_BYTES ||

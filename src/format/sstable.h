@@ -130,14 +130,14 @@ MUST_CHECK enum varve_status sstable_properties_decode(struct varve_slice bytes,
 
 /* The header is needed only when the footer is lost. */
 void sstable_header_encode(uint8_t ret_bytes[SSTABLE_HEADER_BYTES],
-                           struct sstable_identity identity);
-/* False unless `file` begins with an intact header of this format version. */
+                           struct sstable_identity identity, uint32_t version);
+/* False unless `file` begins with an intact header of a format version that this build reads. */
 bool sstable_header_decode(struct varve_slice file, struct sstable_identity *ret_identity);
 
 struct sstable_footer {
     struct block_handle filter, index, properties;
     struct sstable_identity identity;
-    uint32_t version; /* as decoded; the encoder writes the current one */
+    uint32_t version; /* of the format */
 };
 void sstable_footer_encode(uint8_t ret_bytes[SSTABLE_FOOTER_BYTES],
                            const struct sstable_footer *footer);

@@ -17,6 +17,7 @@
 #include "format/block.h"
 #include "format/bloom.h"
 #include "format/partition_map.h"
+#include "format/version.h"
 
 #define WRITE_BYTES (512u << 10)
 #define INDEX_RESTART_INTERVAL 1u /* all keys are restart points, for fast seeks */
@@ -63,6 +64,11 @@ static struct sstable_identity identity_of(const struct sstable_writer *writer)
     return (struct sstable_identity){writer->properties.file_id, writer->properties.salt};
 }
 
+static uint32_t format_of(const struct sstable_writer *writer)
+{
+    return writer->options.format != 0 ? writer->options.format : format_version_newest();
+}
+
 /* Draws the salt and appends the header to the output. */
 static enum varve_status header_store(struct sstable_writer *writer, struct env *env)
 {
@@ -72,7 +78,7 @@ static enum varve_status header_store(struct sstable_writer *writer, struct env 
         return status;
 
     uint8_t header[SSTABLE_HEADER_BYTES];
-    sstable_header_encode(header, identity_of(writer));
+    sstable_header_encode(header, identity_of(writer), format_of(writer));
     return buf_append(&writer->out, header, sizeof header);
 }
 
@@ -432,7 +438,7 @@ static enum varve_status properties_store(struct sstable_writer *writer,
 /* Writes the filter, index and properties blocks and the footer. */
 static enum varve_status meta_store(struct sstable_writer *writer)
 {
-    struct sstable_footer footer = {.identity = identity_of(writer)};
+    struct sstable_footer footer = {.identity = identity_of(writer), .version = format_of(writer)};
     struct varve_slice index = {0};
     enum varve_status status = block_builder_finish(&writer->index, &index);
     if (status != VARVE_OK)

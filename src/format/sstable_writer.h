@@ -13,6 +13,7 @@ struct sstable_writer;
 
 struct sstable_writer_options {
     uint64_t file_id;
+    uint32_t format; /* its version; 0: the newest */
     size_t block_bytes;
     size_t restart_interval;
     size_t bloom_bits_per_key;    /* 0: no filter */

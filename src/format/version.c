@@ -3,10 +3,20 @@
 
 #include <inttypes.h>
 
+uint32_t format_version_newest(void)
+{
+    return FORMAT_VERSION;
+}
+
+bool format_version_is_known(uint32_t version)
+{
+    return version >= FORMAT_VERSION_OLDEST && version <= FORMAT_VERSION;
+}
+
 enum varve_status format_version_check(uint32_t version, const char *path, uint64_t offset,
                                        struct varve_error *ret_error)
 {
-    if (version == FORMAT_VERSION)
+    if (format_version_is_known(version))
         return VARVE_OK;
 
     if (version > FORMAT_VERSION)

@@ -13,7 +13,6 @@
 #include "base/crc32c.h"
 #include "base/minmax.h"
 #include "format/entry.h"
-#include "format/version.h"
 
 #define ZERO_PIECE_BYTES 65536u
 #define PADDING_BYTES_MAX (WAL_FRAME_ALIGN - 1) /* always reserved, so commit allocates nothing */
@@ -83,11 +82,11 @@ enum varve_status wal_writer_extend(struct wal_writer *writer, uint64_t frame_by
     return make_room(writer, writer->offset + frame_bytes);
 }
 
-static enum varve_status header_write(struct wal_writer *writer, uint64_t now_ms)
+static enum varve_status header_write(struct wal_writer *writer, uint64_t now_ms, uint32_t format)
 {
     uint8_t block[WAL_HEADER_BLOCK_BYTES] = {0};
     memcpy(block, WAL_MAGIC, WAL_MAGIC_BYTES);
-    fixed32_encode(block + WAL_HEADER_VERSION, FORMAT_VERSION);
+    fixed32_encode(block + WAL_HEADER_VERSION, format);
     fixed64_encode(block + WAL_HEADER_SEGMENT, writer->segment_id);
     fixed64_encode(block + WAL_HEADER_SALT, writer->salt);
     fixed64_encode(block + WAL_HEADER_TIME, now_ms);
@@ -96,7 +95,8 @@ static enum varve_status header_write(struct wal_writer *writer, uint64_t now_ms
 }
 
 enum varve_status wal_writer_open(struct wal_writer *writer, struct env *env, const char *path,
-                                  uint64_t segment_id, uint64_t now_ms, uint64_t zero_step_bytes)
+                                  uint64_t segment_id, uint64_t now_ms, uint64_t zero_step_bytes,
+                                  uint32_t format)
 {
     struct wal_writer w = {.env = env,
                            .segment_id = segment_id,
@@ -111,7 +111,7 @@ enum varve_status wal_writer_open(struct wal_writer *writer, struct env *env, co
     status = env_file_size(w.file, &w.written_until);
     if (status != VARVE_OK)
         goto out;
-    status = header_write(&w, now_ms);
+    status = header_write(&w, now_ms, format);
     if (status != VARVE_OK)
         goto out;
     if (w.written_until < WAL_HEADER_BLOCK_BYTES)

@@ -39,7 +39,7 @@ struct wal_writer {
  * the file. VARVE_NO_SPACE, VARVE_IO, ... */
 MUST_CHECK enum varve_status wal_writer_open(struct wal_writer *writer, struct env *env,
                                              const char *path, uint64_t segment_id, uint64_t now_ms,
-                                             uint64_t zero_step_bytes);
+                                             uint64_t zero_step_bytes, uint32_t format);
 void wal_writer_close(struct wal_writer *writer); /* does not sync; a zeroed writer is allowed */
 
 /* Opens a segment whose frames end at `offset` and are all on stable storage. It accepts no more

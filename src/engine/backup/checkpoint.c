@@ -195,7 +195,8 @@ static enum varve_status manifest_make(const char *dir, const struct checkpoint 
     enum varve_status status =
         manifest_state_to_edit(&checkpoint->state, checkpoint->manifest_id + 1, &edit);
     if (status == VARVE_OK)
-        status = manifest_create(checkpoint->env, dir, checkpoint->manifest_id, &edit, &writer);
+        status = manifest_create(checkpoint->env, dir, checkpoint->manifest_id, checkpoint->format,
+                                 &edit, &writer);
     manifest_writer_close(&writer);
     manifest_edit_deinit(&edit);
     return status;
@@ -206,8 +207,10 @@ enum varve_status checkpoint_fill(const struct checkpoint_source *source,
                                   struct varve_error *ret_error)
 {
     const char *dir = staged->partial, *what = "testing hard links";
-    *checkpoint = (struct checkpoint){
-        .env = staged->env, .salvages = checkpoint->salvages, .is_replica = checkpoint->is_replica};
+    *checkpoint = (struct checkpoint){.format = atomic_load(&source->core->format),
+                                      .env = staged->env,
+                                      .salvages = checkpoint->salvages,
+                                      .is_replica = checkpoint->is_replica};
     enum varve_status status = links_try(source->core, dir, checkpoint);
     if (status == VARVE_OK && checkpoint->copies) {
         what = "flushing";

@@ -34,6 +34,7 @@ struct file_watch checkpoint_watch(struct core *core);
 struct checkpoint {
     struct manifest_state state; /* all its segments are sealed */
     uint64_t manifest_id;
+    uint32_t format; /* of its manifest: that which the store writes */
     bool copies;     /* hard links failed, so files are copied */
     bool salvages;   /* unreadable quarantined tables may be left out */
     bool is_replica; /* the copy of a replica remains one */

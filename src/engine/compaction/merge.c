@@ -66,6 +66,7 @@ static enum varve_status output_begin(struct merge_output *output)
                                                          : core->options.compression);
     const struct sstable_writer_options options = {
         .file_id = output->file_id,
+        .format = atomic_load(&core->format),
         .block_bytes = core->options.block_bytes,
         .restart_interval = core->options.block_restart_interval,
         .bloom_bits_per_key = filter_bits(&core->options, last_level),

@@ -5,6 +5,7 @@
 #include <stdio.h>
 
 #include "base/minmax.h"
+#include "format/version.h"
 
 #define DISK_SPACE_BYTES ((uint64_t)64 << 20)
 #define PLENTY_BYTES ((uint64_t)1 << 60)
@@ -30,6 +31,7 @@ enum varve_status core_init(struct core *core, const char *path,
     core->options = *options;
     core->log = (struct log){.write = options->log, .context = options->log_context};
     core->stepped = stepped;
+    core->format = options->replica ? FORMAT_VERSION_OLDEST : format_version_newest();
     store_clock_init(&core->clock, env, &core->log);
     mutex_init(&core->state_mu.lock);
     mutex_init(&core->positions.mu.lock);

@@ -152,9 +152,9 @@ void manifest_state_apply(struct manifest_state *state, const struct manifest_ed
 }
 
 void manifest_init(struct manifest *manifest, struct env *env, const char *dir,
-                   struct table_owner *owner)
+                   struct table_owner *owner, const _Atomic uint32_t *format)
 {
-    *manifest = (struct manifest){.env = env, .dir = dir, .owner = owner};
+    *manifest = (struct manifest){.env = env, .dir = dir, .owner = owner, .format = format};
     manifest->mu.max_file_bytes = UINT64_MAX;
     atomic_init(&manifest->next_file_id, 1);
     mutex_init(&manifest->mu.lock);
@@ -255,7 +255,7 @@ static enum varve_status current_replace(struct env *env, const char *dir, uint6
 }
 
 enum varve_status manifest_create(struct env *env, const char *dir, uint64_t manifest_id,
-                                  const struct manifest_edit *edit,
+                                  uint32_t format, const struct manifest_edit *edit,
                                   struct manifest_writer *ret_writer)
 {
     char path[FILENAME_BYTES_MAX];
@@ -266,7 +266,7 @@ enum varve_status manifest_create(struct env *env, const char *dir, uint64_t man
     enum varve_status status = filename_path(path, dir, FILE_MANIFEST, manifest_id);
     if (status != VARVE_OK)
         return status;
-    status = manifest_writer_create(&writer, env, path, manifest_id);
+    status = manifest_writer_create(&writer, env, path, manifest_id, format);
     if (status == VARVE_OK)
         status = env_info(env, path, &info);
     first.has_born = info.born_ns != 0;
@@ -306,7 +306,8 @@ enum varve_status manifest_rotate_locked(struct manifest *manifest)
     manifest->mu.broken = true;
     enum varve_status status = manifest_state_to_edit(&manifest->mu.state, next_id, &edit);
     if (status == VARVE_OK)
-        status = manifest_create(manifest->env, manifest->dir, id, &edit, &writer);
+        status = manifest_create(manifest->env, manifest->dir, id, atomic_load(manifest->format),
+                                 &edit, &writer);
     manifest_edit_deinit(&edit);
     if (status == VARVE_EXISTS) /* not our file; the next attempt uses the next id */
         status = status_raise(VARVE_BUSY);

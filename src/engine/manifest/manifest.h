@@ -69,7 +69,8 @@ struct manifest {
     struct env *env;
     const char *dir;
     struct table_owner *owner;
-    _Atomic uint64_t next_file_id; /* use manifest_new_file_id */
+    const _Atomic uint32_t *format; /* borrowed: the version of new files */
+    _Atomic uint64_t next_file_id;  /* use manifest_new_file_id */
     struct {
         struct mutex lock;
         struct manifest_writer writer;
@@ -80,7 +81,7 @@ struct manifest {
     } mu;
 };
 void manifest_init(struct manifest *manifest, struct env *env, const char *dir,
-                   struct table_owner *owner);
+                   struct table_owner *owner, const _Atomic uint32_t *format);
 void manifest_deinit(struct manifest *manifest);
 
 uint64_t manifest_new_file_id(struct manifest *manifest);
@@ -90,7 +91,7 @@ uint64_t manifest_new_run_id(struct manifest *manifest); /* acquires the lock */
  * CURRENT at the file. The sync also makes all earlier directory entries durable. The caller closes
  * `ret_writer`. */
 MUST_CHECK enum varve_status manifest_create(struct env *env, const char *dir, uint64_t manifest_id,
-                                             const struct manifest_edit *edit,
+                                             uint32_t format, const struct manifest_edit *edit,
                                              struct manifest_writer *ret_writer);
 
 /* Begins a new manifest file with the whole state, and makes it the current one. After

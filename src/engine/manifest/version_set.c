@@ -27,7 +27,7 @@ void version_set_init(struct version_set *versions, struct core *core, struct ta
     snapshots_init(&versions->snapshots);
     read_state_slot_init(&versions->read_state);
     mutex_init(&versions->label.mu.lock);
-    manifest_init(&versions->manifest, core->env, core->dir, owner);
+    manifest_init(&versions->manifest, core->env, core->dir, owner, &core->format);
 }
 
 void version_set_deinit(struct version_set *versions)

@@ -10,6 +10,7 @@
 #include "engine/recovery/verify.h"
 #include "engine/repair/job.h"
 #include "engine/repair/stage.h"
+#include "format/version.h"
 #include "format/wal_writer.h"
 
 #define ID_MAX ((uint64_t)1 << 62) /* leaves room for the ids of new files */
@@ -169,9 +170,10 @@ static enum varve_status state_write(struct repair_job *job)
         status = filename_path(path, job->stage, FILE_WAL, next.last_segment);
     if (status == VARVE_OK)
         status = wal_writer_open(&wal, job->env, path, next.last_segment, env_wall_ms(job->env),
-                                 WAL_BYTES_LEAST);
+                                 WAL_BYTES_LEAST, format_version_newest());
     if (status == VARVE_OK)
-        status = manifest_create(job->env, job->stage, manifest_id, &job->tables, &manifest);
+        status = manifest_create(job->env, job->stage, manifest_id, format_version_newest(),
+                                 &job->tables, &manifest);
 
     manifest_writer_close(&manifest);
     wal_writer_close(&wal);

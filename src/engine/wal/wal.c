@@ -321,7 +321,7 @@ enum varve_status wal_create_segment(struct wal_set *wal, uint64_t id,
     else if (wal_cannot_grow(wal, WAL_BYTES_LEAST))
         return status_raise(VARVE_NO_SPACE);
     status = wal_writer_open(&writer, wal->core->env, path, id, core_store_time_ms(wal->core),
-                             zero_step_bytes(wal));
+                             zero_step_bytes(wal), atomic_load(&wal->core->format));
     if (status == VARVE_OK)
         status = env_sync_dir(wal->core->env, wal->core->dir);
     if (status != VARVE_OK) {

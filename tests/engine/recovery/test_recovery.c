@@ -10,6 +10,7 @@
 #include "base/crc32c.h"
 #include "engine/core/core.h"
 #include "fault_env.h"
+#include "format/version.h"
 #include "format/wal_writer.h"
 #include "must.h"
 #include "recovery_rig.h"
@@ -222,14 +223,14 @@ TEST(segments_after_the_next_must_be_empty)
     rig_put(f.db, "a", "1", VARVE_SYNC_ON);
     die(&f);
     struct wal_writer writer = {0};
-    must_ok(wal_writer_open(&writer, f.env, segment_path(id + 1), id + 1, 1, 8192));
+    must_ok(wal_writer_open(&writer, f.env, segment_path(id + 1), id + 1, 1, 8192, FORMAT_VERSION));
     wal_writer_close(&writer);
     reopen(&f); /* the next segment was created ahead and has no frame */
     rig_expect(f.db, "a", "1");
     id = active_segment(&f);
     die(&f);
 
-    must_ok(wal_writer_open(&writer, f.env, segment_path(id + 2), id + 2, 1, 8192));
+    must_ok(wal_writer_open(&writer, f.env, segment_path(id + 2), id + 2, 1, 8192, FORMAT_VERSION));
     must_ok(wal_writer_begin(&writer, 100, (struct commit_time){1, 1}));
     must_ok(wal_writer_commit(&writer));
     wal_writer_close(&writer);

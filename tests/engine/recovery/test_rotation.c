@@ -11,6 +11,7 @@
 #include "engine/recovery/verify.h"
 #include "engine/repair/repair.h"
 #include "fault_env.h"
+#include "format/version.h"
 #include "format/wal_writer.h"
 #include "must.h"
 #include "recovery_rig.h"
@@ -181,7 +182,8 @@ TEST(frames_after_the_sealed_end_are_rejected)
     uint64_t sequence = atomic_load(&f.db->versions.read_state.visible);
     shut(&f);
     id = id + 1; /* closing flushed the memtable, which rotated the WAL */
-    must_ok(wal_writer_open(&writer, f.env, segment_path(id + 1), id + 1, 1, WAL_BYTES_LEAST));
+    must_ok(wal_writer_open(&writer, f.env, segment_path(id + 1), id + 1, 1, WAL_BYTES_LEAST,
+                            FORMAT_VERSION));
     must_ok(wal_writer_begin(&writer, sequence + 7, (struct commit_time){1, 1}));
     must_ok(wal_writer_commit(&writer));
     wal_writer_close(&writer);

@@ -7,6 +7,7 @@
 #include "format/batch_codec.h"
 #include "format/manifest_log.h"
 #include "format/sstable_writer.h"
+#include "format/version.h"
 #include "format/wal_writer.h"
 #include "must.h"
 
@@ -31,7 +32,8 @@ void small_wal_make(const char *path, struct small_wal *ret_wal)
     struct buf batch = {0};
     uint64_t sequence = 1;
     small_batch_make(&batch);
-    must_ok(wal_writer_open(&writer, env_posix(), path, SMALL_WAL_SEGMENT, 1000, SMALL_WAL_BYTES));
+    must_ok(wal_writer_open(&writer, env_posix(), path, SMALL_WAL_SEGMENT, 1000, SMALL_WAL_BYTES,
+                            FORMAT_VERSION));
     for (unsigned i = 0; i < SMALL_WAL_FRAMES; i++) {
         if (i % 7 == 3)
             must_ok(wal_writer_sync(&writer));
@@ -164,7 +166,7 @@ static void table_add(struct manifest_edit *edit, uint64_t file_id)
 void small_manifest_make(const char *path, uint64_t ret_offsets[SMALL_MANIFEST_EDITS + 1])
 {
     struct manifest_writer writer = {0};
-    must_ok(manifest_writer_create(&writer, env_posix(), path, SMALL_MANIFEST_ID));
+    must_ok(manifest_writer_create(&writer, env_posix(), path, SMALL_MANIFEST_ID, FORMAT_VERSION));
     for (unsigned i = 0; i < SMALL_MANIFEST_EDITS; i++) {
         struct manifest_edit edit = {
             .has_next_file_id = true,

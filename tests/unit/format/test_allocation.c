@@ -14,6 +14,7 @@
 #include "format/manifest_log.h"
 #include "format/sstable_reader.h"
 #include "format/sstable_writer.h"
+#include "format/version.h"
 #include "format/wal_reader.h"
 #include "format/wal_writer.h"
 #include "must.h"
@@ -149,7 +150,8 @@ static enum varve_status wal_write(const char *path)
 {
     static const uint8_t batch[3000];
     struct wal_writer writer = {0};
-    enum varve_status status = wal_writer_open(&writer, env_posix(), path, 1, 0, 8192);
+    enum varve_status status =
+        wal_writer_open(&writer, env_posix(), path, 1, 0, 8192, FORMAT_VERSION);
     if (status != VARVE_OK)
         return status;
     for (uint64_t i = 1; i < 5 && status == VARVE_OK; i++) {
@@ -271,7 +273,8 @@ static enum varve_status manifest_round(const struct tmpdir *dir)
     struct manifest_edit edit = {0};
     uint64_t bad_offset = 0;
     bool valid_follows = false;
-    enum varve_status status = manifest_writer_create(&writer, env_posix(), path, 1);
+    enum varve_status status =
+        manifest_writer_create(&writer, env_posix(), path, 1, FORMAT_VERSION);
     for (uint64_t i = 1; i < 6 && status == VARVE_OK; i++) {
         status = manifest_edit_add_table(&edit, &table);
         if (status == VARVE_OK)

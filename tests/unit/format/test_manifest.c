@@ -351,7 +351,7 @@ static void fixture_open(struct fixture *f)
     f->fault = fault_env_new(env_posix());
     f->env = fault_env_env(f->fault);
     snprintf(f->path, sizeof f->path, "%s", tmpdir_path(&f->dir, "manifest-000012"));
-    ck_ok(manifest_writer_create(&f->writer, f->env, f->path, MANIFEST_ID));
+    ck_ok(manifest_writer_create(&f->writer, f->env, f->path, MANIFEST_ID, FORMAT_VERSION));
 }
 
 static void fixture_close(struct fixture *f)
@@ -404,7 +404,8 @@ TEST(log_round_trip)
     ck_status(read_all(&f, MANIFEST_ID + 1, &bad, &valid, &error), VARVE_CORRUPT);
     ck_assert_str_eq(error.path, f.path);
     struct manifest_writer other = {0};
-    ck_status(manifest_writer_create(&other, f.env, f.path, MANIFEST_ID), VARVE_EXISTS);
+    ck_status(manifest_writer_create(&other, f.env, f.path, MANIFEST_ID, FORMAT_VERSION),
+              VARVE_EXISTS);
     fixture_close(&f);
 }
 
@@ -489,7 +490,8 @@ TEST(io_failures_are_reported)
             struct manifest_writer other = {0};
             rule = (struct fault_rule){.operations = creates[k], .at = 1, .status = VARVE_IO};
             fault_env_set_rule(f.fault, &rule);
-            ck_status(manifest_writer_create(&other, f.env, tmpdir_path(&f.dir, "other"), 1),
+            ck_status(manifest_writer_create(&other, f.env, tmpdir_path(&f.dir, "other"), 1,
+                                             FORMAT_VERSION),
                       VARVE_IO);
         }
         fault_env_set_rule(f.fault, NULL);

@@ -300,7 +300,7 @@ static void wide_table_make(struct fixture *f)
     struct varve_slice block = {0};
     struct sstable_footer footer = {.identity = by_hand_identity};
     ck_ok(buf_append_zeros(&file, SSTABLE_HEADER_BYTES));
-    sstable_header_encode(file.data, by_hand_identity);
+    sstable_header_encode(file.data, by_hand_identity, FORMAT_VERSION);
     block_builder_init(&data, 16);
     block_builder_init(&index, 3);
     for (size_t i = 0; i < f->count; i++) {
@@ -327,6 +327,7 @@ static void wide_table_make(struct fixture *f)
     ck_ok(sstable_properties_encode(&p, &properties));
     footer.properties = block_store(&file, buf_slice(&properties));
     ck_ok(buf_append_zeros(&file, SSTABLE_FOOTER_BYTES));
+    footer.version = FORMAT_VERSION;
     sstable_footer_encode(file.data + file.size - SSTABLE_FOOTER_BYTES, &footer);
     support_file_write(f->path, buf_slice(&file));
     f->file_bytes = file.size;

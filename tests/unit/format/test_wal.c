@@ -28,7 +28,7 @@ static void fixture_open(struct fixture *f)
     f->fault = fault_env_new(env_posix());
     f->env = fault_env_env(f->fault);
     snprintf(f->path, sizeof f->path, "%s", tmpdir_path(&f->dir, "000007.wal"));
-    ck_ok(wal_writer_open(&f->writer, f->env, f->path, SEGMENT, 1000, STEP_BYTES));
+    ck_ok(wal_writer_open(&f->writer, f->env, f->path, SEGMENT, 1000, STEP_BYTES, FORMAT_VERSION));
 }
 
 static void fixture_close(struct fixture *f)
@@ -216,7 +216,7 @@ TEST(recycled_segment)
     wal_writer_close(&f.writer);
     /* Old frames in a reused file are invalid, even if they have the same segment id and their
      * sequence numbers continue those of the new frames. */
-    ck_ok(wal_writer_open(&f.writer, f.env, f.path, SEGMENT, 3000, STEP_BYTES / 2));
+    ck_ok(wal_writer_open(&f.writer, f.env, f.path, SEGMENT, 3000, STEP_BYTES / 2, FORMAT_VERSION));
     ck_assert_uint_eq(f.writer.written_until, STEP_BYTES);
     ck_ok(frame_put(&f.writer, 1, 1, 100));
     struct wal_tail tail = {0};
@@ -481,8 +481,8 @@ TEST(open_fails_cleanly)
         char name[32];
         snprintf(name, sizeof name, "%06u.wal", (unsigned)(10 + at));
         fault_env_set_rule(f.fault, &rule);
-        enum varve_status status =
-            wal_writer_open(&writer, f.env, tmpdir_path(&f.dir, name), 10 + at, 0, STEP_BYTES * 3);
+        enum varve_status status = wal_writer_open(&writer, f.env, tmpdir_path(&f.dir, name),
+                                                   10 + at, 0, STEP_BYTES * 3, FORMAT_VERSION);
         ck_assert_uint_eq(fault_env_chosen(f.fault), status == VARVE_OK ? 0 : 1);
         wal_writer_close(&writer);
         ck_assert_uint_eq(fault_env_handles(f.fault), 1);
