@@ -1653,7 +1653,7 @@ paths:
       summary: The state of this node, and of the others
       description: |
         From this node's memory, so it works in every state. What it says of the others is about a
-        second old, unless the node is cut off.
+        second old, unless the node is cut off. A token with the scope `peer` may read it too.
       parameters:
         - $ref: '#/components/parameters/requestId'
       responses:
@@ -1667,12 +1667,24 @@ paths:
               example:
                 cluster: shop
                 node: a
+                url: https://a.example:7070
                 state: ready
+                can_lose: 0
+                format: 3
                 history: 5f0c3a90b7d1e246
                 revision: 4711
                 nodes:
                   - {name: a, url: 'https://a.example:7070', state: ready, version: 912,
-                     synced_version: 909, seen_ms: 310}
+                     synced_version: 909, seen_ms: 310, release: 0.1.0, newest_format: 3,
+                     member_id: 8e9e05c52164694d}
+                etcd:
+                  is_child: true
+                  cluster_id: cdf818194e3a8c32
+                  member_id: 8e9e05c52164694d
+                  has_quorum: true
+                  members:
+                    - {id: 8e9e05c52164694d, name: a, peer_url: 'https://a.example:7270',
+                       state: leader, votes: true, release: 3.5.16}
         '400': {$ref: '#/components/responses/BadRequest'}
         '401': {$ref: '#/components/responses/Unauthorized'}
         '403': {$ref: '#/components/responses/Forbidden'}
@@ -1758,14 +1770,83 @@ paths:
         '428': {$ref: '#/components/responses/ConditionRequired'}
         '431': {$ref: '#/components/responses/HeaderTooLarge'}
         '503': {$ref: '#/components/responses/Unavailable'}
+  /admin/cluster/init:
+    post:
+      tags: [cluster]
+      operationId: initCluster
+      summary: Create a cluster from this node and its data
+      description: |
+        For a node that runs its own etcd. Only the first host of `cluster_join` takes it, and only
+        once all other hosts have answered that they are in no cluster. They then join by
+        themselves. The request can be repeated.
+      parameters:
+        - $ref: '#/components/parameters/requestId'
+      responses:
+        '200':
+          description: This node is a member. `created` is false if it was one before.
+          headers:
+            X-Request-Id: {$ref: '#/components/headers/RequestId'}
+          content:
+            application/json:
+              schema:
+                type: object
+                required: [created]
+                properties:
+                  created: {type: boolean}
+                additionalProperties: false
+              example: {created: true}
+        '400': {$ref: '#/components/responses/BadRequest'}
+        '401': {$ref: '#/components/responses/Unauthorized'}
+        '403': {$ref: '#/components/responses/Forbidden'}
+        '404': {$ref: '#/components/responses/NotInCluster'}
+        '409': {$ref: '#/components/responses/ClusterRefuses'}
+        '413': {$ref: '#/components/responses/BodyTooLarge'}
+        '414': {$ref: '#/components/responses/TargetTooLong'}
+        '431': {$ref: '#/components/responses/HeaderTooLarge'}
+        '503': {$ref: '#/components/responses/Unavailable'}
+  /admin/cluster/format:
+    post:
+      tags: [cluster]
+      operationId: raiseFormat
+      summary: Make the cluster write this node's newest format
+      description: |
+        The last step of a rolling upgrade. It is refused unless all nodes read that format, and it
+        cannot be undone. The request can be repeated.
+      parameters:
+        - $ref: '#/components/parameters/requestId'
+      responses:
+        '200':
+          description: The format that the cluster now writes.
+          headers:
+            X-Request-Id: {$ref: '#/components/headers/RequestId'}
+          content:
+            application/json:
+              schema:
+                type: object
+                required: [format]
+                properties:
+                  format: {type: integer}
+                additionalProperties: false
+              example: {format: 3}
+        '400': {$ref: '#/components/responses/BadRequest'}
+        '401': {$ref: '#/components/responses/Unauthorized'}
+        '403': {$ref: '#/components/responses/Forbidden'}
+        '404': {$ref: '#/components/responses/NotInCluster'}
+        '409': {$ref: '#/components/responses/ClusterRefuses'}
+        '413': {$ref: '#/components/responses/BodyTooLarge'}
+        '414': {$ref: '#/components/responses/TargetTooLong'}
+        '431': {$ref: '#/components/responses/HeaderTooLarge'}
+        '503': {$ref: '#/components/responses/Unavailable'}
   /admin/cluster/nodes/{name}:
     delete:
       tags: [cluster]
-      operationId: forgetNode
-      summary: Forget a node that is gone
+      operationId: removeNode
+      summary: Remove another node from the cluster
       description: |
-        No log is kept for it any more. If its process still runs somewhere, that ends. After a 503
-        (`no_quorum`) the node may be forgotten or not; the request can be repeated.
+        No log is kept for it any more, and its member of etcd is removed too, unless the operator
+        runs etcd. If its process still runs, that exits. It is refused if the others would have no
+        quorum, and by the node itself. After a 503 (`no_quorum`) the node may be removed or not;
+        the request can be repeated.
       parameters:
         - name: name
           in: path
@@ -1776,14 +1857,14 @@ paths:
         - $ref: '#/components/parameters/requestId'
       responses:
         '204':
-          description: It is forgotten.
+          description: It is removed.
           headers:
             X-Request-Id: {$ref: '#/components/headers/RequestId'}
         '400': {$ref: '#/components/responses/BadRequest'}
         '401': {$ref: '#/components/responses/Unauthorized'}
         '403': {$ref: '#/components/responses/Forbidden'}
         '404': {$ref: '#/components/responses/NotInCluster'}
-        '409': {$ref: '#/components/responses/NodeIsAlive'}
+        '409': {$ref: '#/components/responses/ClusterRefuses'}
         '413': {$ref: '#/components/responses/BodyTooLarge'}
         '414': {$ref: '#/components/responses/TargetTooLong'}
         '431': {$ref: '#/components/responses/HeaderTooLarge'}
@@ -2383,20 +2464,28 @@ components:
       type: object
       required: [status]
       properties:
-        status: {enum: [ok, damaged, recovering, cut_off, draining, read_only, no_space, stalled]}
+        status: {enum: [ok, damaged, recovering, cut_off, failed, draining, read_only, no_space, stalled]}
         reason: {type: string, minLength: 1, description: Not with ok.}
         slots:
           type: string
           description: In a sharded store, which slots have two owners or none, or are not confirmed.
       additionalProperties: false
     NodeState:
-      enum: [joining, fetching, catching_up, ready, cut_off]
+      description: A node is `failed` if it has closed its store, and only its etcd runs.
+      enum: [joining, fetching, catching_up, ready, cut_off, failed]
     Cluster:
       type: object
-      required: [cluster, node, state, nodes]
+      required: [cluster, node, url, state, can_lose, nodes, etcd]
       properties:
         cluster: {type: string}
         node: {type: string}
+        url: {type: string, description: Where other nodes reach this one.}
+        reason: {type: string, description: 'Why this node is not ready, and the next step.'}
+        can_lose:
+          type: integer
+          description: How many machines may fail without stopping the cluster or losing data.
+        format: {type: integer, description: 'The format that the cluster writes, once it is known.'}
+        etcd: {$ref: '#/components/schemas/Etcd'}
         resp: {type: string, description: 'Where Redis clients reach this node, if they can.'}
         state: {$ref: '#/components/schemas/NodeState'}
         history: {type: string, description: As in /stats. Left out until the store is open.}
@@ -2405,7 +2494,7 @@ components:
           type: array
           items:
             type: object
-            required: [name, url, state, version, synced_version, seen_ms]
+            required: [name, url, state, version, synced_version, seen_ms, release, newest_format]
             properties:
               name: {type: string}
               url: {type: string}
@@ -2414,11 +2503,40 @@ components:
               version: {type: integer, description: The last entry of the log that it has applied.}
               synced_version: {type: integer, description: The last one that is on its disk.}
               seen_ms: {type: integer, description: How long ago this node last saw a sign of it.}
+              release: {type: string, description: The version of its varved.}
+              newest_format: {type: integer, description: The newest format that it reads.}
+              member_id: {type: string, description: 'Its own member of etcd, or the nearest one.'}
             additionalProperties: false
         groups_down:
           type: array
           items: {type: string}
           description: In a sharded store, the groups in which this node finds no healthy node.
+      additionalProperties: false
+    Etcd:
+      description: The members of etcd, as this node reaches them.
+      type: object
+      required: [is_child, has_quorum, members]
+      properties:
+        is_child: {type: boolean, description: Whether this node runs its own etcd.}
+        cluster_id: {type: string, description: Left out while the node is in no cluster.}
+        member_id: {type: string, description: 'Its own member, or the nearest one.'}
+        has_quorum: {type: boolean}
+        members:
+          type: array
+          items:
+            type: object
+            required: [id, name, peer_url, state, votes, release]
+            properties:
+              id: {type: string}
+              name: {type: string}
+              peer_url: {type: string}
+              state: {enum: [unknown, down, no_leader, learner, follower, leader]}
+              votes: {type: boolean}
+              release: {type: string, description: The version of etcd; empty if it is not known.}
+            additionalProperties: false
+        alarm: {enum: [NOSPACE, CORRUPT]}
+        foreign_url: {type: string, description: A node in another cluster of the same name.}
+        problem: {type: string, description: What this node's own member waits for.}
       additionalProperties: false
     SlotMap:
       type: object
@@ -3198,8 +3316,8 @@ components:
                 instance: urn:varve:request:5f0c3a90b7d1e2460001000000000007
                 code: no_such_path
             not_found: *notFound
-    NodeIsAlive:
-      description: The node was seen within the last 10 s.
+    ClusterRefuses:
+      description: The cluster is not in a state that allows this. The detail says why.
       headers:
         X-Request-Id: {$ref: '#/components/headers/RequestId'}
       content:
@@ -3211,7 +3329,7 @@ components:
                 type: /errors/conflict
                 title: The resource already exists
                 status: 409
-                detail: the node was seen within the last 10 s; stop it first
+                detail: a node does not remove itself; ask another one that is ready
                 instance: urn:varve:request:5f0c3a90b7d1e2460001000000000007
                 code: conflict
     Gone:

@@ -6,7 +6,7 @@
 # shellcheck disable=SC2034 # for those who read this file
 build_packages="gcc libc6-dev binutils meson ninja-build pkgconf libmicrohttpd-dev libgnutls28-dev
     libjansson-dev libnghttp2-dev libprotobuf-c-dev protobuf-c-compiler
-    libb64-dev libsystemd-dev libxxhash-dev liblz4-dev
+    nettle-dev libgmp-dev libb64-dev libsystemd-dev libxxhash-dev liblz4-dev
     libzstd-dev libcurl4-openssl-dev ca-certificates libedit-dev scdoc
     python3-yaml"
 
@@ -56,19 +56,25 @@ install_packages() {
         -o DPkg::Lock::Timeout=120 -o Dpkg::Use-Pty=0 install $missing </dev/null >/dev/null
 }
 
-# Puts etcd and etcdctl into ./build-tools, unless they are in the path. The package would start the
-# server when it is installed, so only the programs are extracted.
+# extract_packages FOLDER PACKAGE...: downloads packages and unpacks their files there. That is for
+# servers, whose packages would start them if they were installed.
+extract_packages() (
+    mkdir -p "$1" && cd "$1" || exit 1
+    shift
+    if [ -z "$(apt-cache pkgnames "$1")" ] && can_be_root; then
+        as_root apt-get -qq -o DPkg::Lock::Timeout=120 update </dev/null || exit 1
+    fi
+    apt-get -qq -o APT::Sandbox::User=root download "$@" </dev/null || exit 1
+    for package in ./*.deb; do
+        dpkg-deb --extract "$package" . || exit 1
+    done
+)
+
+# Puts etcd and etcdctl into ./build-tools, unless they are in the path.
 install_etcd() {
     command -v etcd >/dev/null && command -v etcdctl >/dev/null && return 0
     echo "Fetching etcd"
-    if [ -z "$(apt-cache pkgnames etcd-server)" ] && can_be_root; then
-        as_root apt-get -qq -o DPkg::Lock::Timeout=120 update </dev/null || return 1
-    fi
-    mkdir -p build-tools/etcd-package && (
-        cd build-tools/etcd-package &&
-            apt-get -qq -o APT::Sandbox::User=root download etcd-server etcd-client </dev/null &&
-            dpkg-deb --extract ./etcd-server_*.deb . &&
-            dpkg-deb --extract ./etcd-client_*.deb . &&
-            mv usr/bin/etcd usr/bin/etcdctl ..
-    ) && rm -r build-tools/etcd-package
+    extract_packages build-tools/etcd-package etcd-server etcd-client &&
+        mv build-tools/etcd-package/usr/bin/etcd* build-tools &&
+        rm -r build-tools/etcd-package
 }

@@ -14,6 +14,7 @@
 #include "base/minmax.h"
 #include "base/slice.h"
 #include "cluster/node.h"
+#include "format/version.h"
 #include "os/sync.h"
 
 #define BEHIND_ENTRIES 500u
@@ -186,13 +187,11 @@ static enum varve_status decode_large(struct applier *applier, const struct log_
 static enum varve_status decode_batches(struct applier *applier, const struct log_entry *entry,
                                         const Record__Entry *record)
 {
-    if (record == NULL ||
-        (record->format == LOG_FORMAT && !log_name_is_valid(varve_slice_str(record->node))))
+    if (record == NULL || (format_version_is_known(record->format) &&
+                           !log_name_is_valid(varve_slice_str(record->node))))
         return give_up(applier, entry, VARVE_CORRUPT, "decode");
-    if (record->format != LOG_FORMAT)
-        return give_up(applier, entry, VARVE_UNSUPPORTED, "decode");
 
-    enum varve_status status = VARVE_OK;
+    enum varve_status status = node_raise_format(applier->cluster, record->format);
     for (size_t i = 0; status == VARVE_OK && i < record->n_batches; i++) {
         const Record__Batch *batch = record->batches[i];
         if (batch->parts != NULL)

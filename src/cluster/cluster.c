@@ -11,11 +11,12 @@
 #include "base/slice.h"
 #include "client/request.h"
 #include "cluster/fetch.h"
+#include "cluster/members/members.h"
 #include "cluster/node.h"
+#include "format/version.h"
 #include "os/sync.h"
 
 #define TICK_MS 50u
-#define FORGET_AFTER_MS 10000u
 #define FETCH_PAUSE_MS 200u
 #define FETCH_QUIET_MS 5000u
 
@@ -25,15 +26,15 @@
     error_set(ret_error, VARVE_INVALID, NULL, STATUS_NO_OFFSET, __VA_ARGS__)
 
 static enum varve_status parse_members(const struct cluster_options *options,
-                                       struct grpc_address ret_members[NODE_MEMBERS_MAX],
+                                       struct node_member ret_members[CLUSTER_MEMBERS_MAX],
                                        size_t *ret_count, struct varve_error *ret_error)
 {
     struct varve_slice rest = varve_slice_str(options->endpoints), url = {0};
     bool has_tls = false;
     for (*ret_count = 0; slice_take_part(&rest, ',', &url); ++*ret_count) {
-        if (*ret_count == NODE_MEMBERS_MAX)
-            return REFUSE(ret_error, "etcd_endpoints has more than %u URLs", NODE_MEMBERS_MAX);
-        struct grpc_address *member = &ret_members[*ret_count];
+        if (*ret_count == CLUSTER_MEMBERS_MAX)
+            return REFUSE(ret_error, "etcd_endpoints has more than %u URLs", CLUSTER_MEMBERS_MAX);
+        struct grpc_address *member = &ret_members[*ret_count].address;
         if (!grpc_address_parse(url, member))
             return REFUSE(ret_error, "etcd_endpoints: \"%.*s\" is not like https://HOST:PORT",
                           (int)url.size, (const char *)url.data);
@@ -57,7 +58,7 @@ static enum varve_status parse_members(const struct cluster_options *options,
 enum varve_status cluster_check(const struct cluster_options *options,
                                 struct varve_error *ret_error)
 {
-    struct grpc_address members[NODE_MEMBERS_MAX];
+    struct node_member members[CLUSTER_MEMBERS_MAX];
     size_t count = 0;
     if (!log_name_is_valid(varve_slice_str(options->name)))
         return REFUSE(ret_error, "cluster must be 1 to 32 of a-z, 0-9 and -");
@@ -77,7 +78,8 @@ enum varve_status cluster_check(const struct cluster_options *options,
             return error_set(ret_error, VARVE_INVALID, peer_files[i], STATUS_NO_OFFSET,
                              "cannot read it: %s", strerror(errno));
     }
-    return parse_members(options, members, &count, ret_error);
+    return options->runs_etcd ? members_check(options, ret_error)
+                              : parse_members(options, members, &count, ret_error);
 }
 
 enum varve_status cluster_new(const struct cluster_options *options, struct cluster **ret_cluster,
@@ -86,6 +88,7 @@ enum varve_status cluster_new(const struct cluster_options *options, struct clus
     enum varve_status status = cluster_check(options, ret_error);
     if (status != VARVE_OK)
         return status;
+    size_t member_count = 0;
     struct cluster *cluster = calloc(1, sizeof *cluster);
     uint64_t *hashes = calloc(NODE_HASHES, sizeof *hashes);
     if (cluster == NULL || hashes == NULL)
@@ -93,14 +96,15 @@ enum varve_status cluster_new(const struct cluster_options *options, struct clus
     else if (getrandom(&cluster->boot, sizeof cluster->boot, 0) != sizeof cluster->boot)
         status = error_set(ret_error, VARVE_IO, NULL, STATUS_NO_OFFSET, "no random numbers: %s",
                            strerror(errno));
-    else
-        status = parse_members(options, cluster->members, &cluster->member_count, ret_error);
+    else if (!options->runs_etcd)
+        status = parse_members(options, cluster->mu.members, &member_count, ret_error);
     if (status != VARVE_OK) {
         free(cluster);
         free(hashes);
         return status;
     }
     cluster->options = *options;
+    cluster->member_count = member_count;
     cluster->tls_files =
         (struct grpc_tls_files){options->ca_file, options->cert_file, options->key_file};
     cluster->wait_ms = QUEUE_WAIT_MS_MIN;
@@ -214,8 +218,8 @@ static enum varve_status prepare_store(struct cluster *cluster, const struct var
                                        struct varve_db **db, struct varve_error *ret_error)
 {
     const char *dir = cluster->options.data_dir;
-    enum varve_status status = VARVE_OK;
-    if (cluster->options.creates) {
+    enum varve_status status = node_wait_for_members(cluster) ? VARVE_OK : VARVE_CANCELLED;
+    if (status == VARVE_OK && node_creates(cluster)) {
         struct link link;
         uint64_t history = 0, revision = 0;
         link_init(&link, cluster);
@@ -242,8 +246,8 @@ static enum varve_status prepare_store(struct cluster *cluster, const struct var
     varve_stats_read(*db, &stats);
     if (stats.revision > 0)
         return error_set(ret_error, VARVE_INVALID, dir, STATUS_NO_OFFSET,
-                         "this store has data of its own, so it can create a cluster in an empty "
-                         "etcd (cluster_create), but not join one; to join, empty the directory");
+                         "this store has data of its own, so it can create a cluster, but not join "
+                         "one; to join, empty the directory");
     status = varve_close(*db);
     *db = NULL;
     return status == VARVE_OK ? fetch_discard_store(dir, ret_error)
@@ -274,12 +278,27 @@ static enum varve_status fetch_and_open(struct cluster *cluster,
     return open_store(cluster, options, false, ret_db, ret_error);
 }
 
+/* `db` is NULL if there is no store. */
+static enum members_store kind_of_store(struct varve_db *db)
+{
+    struct varve_position position = {0};
+    struct varve_stats stats;
+    if (db == NULL)
+        return STORE_EMPTY;
+    if (varve_replica_position(db, &position, NULL) && position.version > 0)
+        return STORE_REPLICA;
+    varve_stats_read(db, &stats);
+    return stats.revision > 0 ? STORE_PLAIN : STORE_EMPTY;
+}
+
 enum varve_status cluster_open(struct cluster *cluster, const struct varve_options *options,
                                struct varve_db **ret_db, struct varve_error *ret_error)
 {
     struct varve_db *db = NULL;
     start_thread(cluster, NODE_RESOLVER);
     enum varve_status status = open_store(cluster, options, false, &db, ret_error);
+    if (status == VARVE_OK || status == VARVE_NOT_FOUND)
+        members_set_store(cluster->options.members, kind_of_store(db));
     if (status == VARVE_NOT_FOUND ||
         (status == VARVE_OK && !varve_replica_position(db, NULL, NULL)))
         status = prepare_store(cluster, options, &db, ret_error);
@@ -402,6 +421,20 @@ bool cluster_node_is_ready(const struct cluster *cluster, const struct cluster_n
     return node->state == CLUSTER_READY && !node_is_silent(cluster, node->seen_ms);
 }
 
+static void read_member_stats(struct cluster *cluster, struct cluster_stats *stats)
+{
+    struct members_view view;
+    members_read(cluster->options.members, &view);
+    stats->members = view.voters;
+    stats->members_healthy = view.healthy_voters;
+    stats->etcd_alarms = (uint64_t)view.has_space_alarm + (uint64_t)view.has_corrupt_alarm;
+    stats->etcd_restarts = view.restarts;
+    stats->foreign_hosts = view.foreign_count;
+
+    /* A node votes long before it has fetched the data, so both count. */
+    stats->can_lose = min_u64(members_view_spare_votes(&view), left_of(stats->nodes_ready, 1));
+}
+
 void cluster_stats_read(struct cluster *cluster, struct cluster_stats *ret_stats)
 {
     struct cluster_node nodes[CLUSTER_NODES_MAX];
@@ -423,36 +456,139 @@ void cluster_stats_read(struct cluster *cluster, struct cluster_stats *ret_stats
         ret_stats->lag_entries =
             max_u64(ret_stats->lag_entries, left_of(nodes[i].version, applied.version));
     }
+    read_member_stats(cluster, ret_stats);
+    ret_stats->format = atomic_load(&cluster->format);
     ret_stats->puts_refused = cluster_why_no_puts(cluster) != NULL;
     ret_stats->member_changes = atomic_load(&cluster->member_index);
     ret_stats->fetched_bytes = atomic_load(&cluster->fetched_bytes);
 }
 
-enum varve_status cluster_forget(struct cluster *cluster, struct varve_slice name)
+/* The operator's requests */
+
+#define FAIL(ret_error, status, ...)                                                               \
+    error_set(ret_error, status, NULL, STATUS_NO_OFFSET, __VA_ARGS__)
+
+/* A running node renews its record all the time, so that is read again after a conflict. */
+static enum varve_status remove_record(struct grpc_channel *channel, const char *name,
+                                       uint64_t until_ms)
 {
-    struct log_node node = {0};
-    uint64_t seen_ms = 0;
-    if (cluster_state(cluster) != CLUSTER_READY)
-        return status_raise(VARVE_NO_QUORUM);
-    mutex_lock(&cluster->mu.lock);
-    for (size_t i = 0; i < cluster->mu.nodes.count; i++) {
-        if (slice_is(name, cluster->mu.nodes.at[i].listed.name)) {
-            node = cluster->mu.nodes.at[i];
-            seen_ms = monotonic_ms() - cluster->mu.seen_at_ms[i];
+    struct log_nodes nodes;
+    enum varve_status status = VARVE_CONFLICT;
+    while (status == VARVE_CONFLICT) {
+        status = log_read_nodes(channel, until_ms, &nodes);
+        if (status != VARVE_OK)
+            return status;
+
+        status = VARVE_NOT_FOUND;
+        for (size_t i = 0; i < nodes.count; i++) {
+            if (strcmp(nodes.at[i].listed.name, name) == 0)
+                status = log_forget(channel, name, nodes.at[i].revision, until_ms);
         }
     }
-    mutex_unlock(&cluster->mu.lock);
-    if (node.revision == 0 || seen_ms < FORGET_AFTER_MS)
-        return node.revision == 0 ? VARVE_NOT_FOUND : VARVE_EXISTS;
+    return status;
+}
+
+/* The member goes first. Without it the node cannot claim its name again. */
+static enum varve_status remove_member_and_record(struct link *link, const char *name)
+{
+    const struct cluster_options *options = &link->cluster->options;
+    const uint64_t until_ms = monotonic_ms() + options->timeout_ms;
+    const enum varve_status removed =
+        members_remove(options->members, name, &link->channel, until_ms);
+    if (removed != VARVE_OK && removed != VARVE_NOT_FOUND)
+        return removed;
+
+    const enum varve_status status = remove_record(&link->channel, name, until_ms);
+    return status == VARVE_NOT_FOUND ? removed : status;
+}
+
+enum varve_status cluster_remove_node(struct cluster *cluster, struct varve_slice name,
+                                      struct varve_error *ret_error)
+{
+    char text[CLUSTER_NAME_BYTES] = "";
+    if (cluster_state(cluster) != CLUSTER_READY)
+        return FAIL(ret_error, VARVE_NO_QUORUM, "this node is not ready; see /health");
+    if (log_name_is_valid(name))
+        slice_copy((uint8_t *)text, name);
+
+    /* This node is ready and stays, so no removal takes the last ready store. */
+    if (strcmp(text, cluster->options.node_name) == 0)
+        return FAIL(ret_error, VARVE_CONFLICT,
+                    "a node does not remove itself; ask another one that is ready");
 
     struct link link;
     link_init(&link, cluster);
-    enum varve_status status = link_connect(&link, NODE_CALL_MS);
-    uint64_t until_ms = monotonic_ms() + cluster->options.timeout_ms;
+    enum varve_status status =
+        text[0] != '\0' ? link_connect(&link, NODE_CALL_MS) : VARVE_NOT_FOUND;
     if (status == VARVE_OK)
-        status = log_forget(&link.channel, node.listed.name, node.revision, until_ms);
+        status = remove_member_and_record(&link, text);
     grpc_close(&link.channel);
-    if (status == VARVE_CONFLICT) /* the node has written its record meanwhile, so it lives */
-        return VARVE_EXISTS;
-    return status == VARVE_OK ? VARVE_OK : status_raise(VARVE_NO_QUORUM);
+
+    if (status == VARVE_NOT_FOUND)
+        return FAIL(ret_error, status, "the cluster has no node of this name");
+    if (status == VARVE_CONFLICT)
+        return FAIL(ret_error, status,
+                    "without %s the cluster would have no quorum; first start or remove the nodes "
+                    "that are down",
+                    text);
+    if (status != VARVE_OK)
+        return FAIL(ret_error, VARVE_NO_QUORUM, "etcd has not confirmed it; try again: %s",
+                    link.channel.error);
+    log_write(&cluster->options.log, VARVE_LOG_INFO, "removed the node %s", text);
+    return VARVE_OK;
+}
+
+/* Reads the records as they are now, since a node may just have gone back to an older version. */
+static enum varve_status check_formats(struct cluster *cluster, uint32_t format,
+                                       struct varve_error *ret_error)
+{
+    struct log_nodes nodes;
+    struct link link;
+    link_init(&link, cluster);
+    enum varve_status status = link_connect(&link, NODE_CALL_MS);
+    if (status == VARVE_OK)
+        status = log_read_nodes(&link.channel, monotonic_ms() + NODE_CALL_MS, &nodes);
+    grpc_close(&link.channel);
+    if (status != VARVE_OK)
+        return FAIL(ret_error, VARVE_NO_QUORUM, "cannot read the nodes: %s", link.channel.error);
+
+    for (const struct log_node *node = nodes.at; node < nodes.at + nodes.count; node++) {
+        if (node->listed.newest_format < format)
+            return FAIL(ret_error, VARVE_CONFLICT,
+                        "the node %s does not read the format %" PRIu32
+                        "; upgrade it, or remove it",
+                        node->listed.name, format);
+    }
+    return VARVE_OK;
+}
+
+/* True once a node's record in etcd has the format. Each node that starts finds it there. */
+static bool is_format_recorded(struct cluster *cluster, uint32_t format)
+{
+    bool is_recorded = false;
+    mutex_lock(&cluster->mu.lock);
+    for (size_t i = 0; i < cluster->mu.nodes.count; i++)
+        is_recorded |= cluster->mu.nodes.at[i].format_in_use >= format;
+    mutex_unlock(&cluster->mu.lock);
+    return is_recorded;
+}
+
+enum varve_status cluster_raise_format(struct cluster *cluster, struct varve_error *ret_error)
+{
+    const uint32_t format = format_version_newest();
+    if (cluster_state(cluster) != CLUSTER_READY)
+        return FAIL(ret_error, VARVE_NO_QUORUM, "this node is not ready; see /health");
+    const enum varve_status status = check_formats(cluster, format, ret_error);
+    if (status != VARVE_OK)
+        return status;
+
+    const uint64_t until_ms = monotonic_ms() + cluster->options.timeout_ms + NODE_CALL_MS;
+    bool goes_on = node_raise_format(cluster, format) == VARVE_OK;
+    while (goes_on && !is_format_recorded(cluster, format))
+        goes_on = monotonic_ms() < until_ms && node_sleep(cluster, TICK_MS);
+    if (!goes_on)
+        return FAIL(ret_error, VARVE_NO_QUORUM, "etcd has not confirmed it; try again");
+    log_write(&cluster->options.log, VARVE_LOG_INFO, "the cluster uses the format %" PRIu32,
+              format);
+    return VARVE_OK;
 }

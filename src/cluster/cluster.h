@@ -16,17 +16,27 @@
 
 #define CLUSTER_NAME_BYTES 33u /* with the NUL */
 #define CLUSTER_URL_BYTES 256u
+#define CLUSTER_RELEASE_BYTES 24u
 #define CLUSTER_NODES_MAX 64u
+#define CLUSTER_MEMBERS_MAX 16u
 
 struct checkpoints;
 struct cluster;
+struct credentials;
+struct members;
 
 /* Texts are borrowed until cluster_free, and are "" where they are not set. */
 struct cluster_options {
     const char *name, *node_name;
     bool creates; /* if etcd holds no cluster yet, create it from this node's store */
     const char *data_dir;
-    const char *endpoints; /* etcd's URLs with commas, nearest first */
+    const char *endpoints; /* etcd's URLs with commas, nearest first, if the operator runs it */
+    /* Otherwise etcd is a child of this process (members/members.h), and needs: */
+    bool runs_etcd;
+    const struct credentials *credentials; /* the three files below are among them */
+    const char *hosts;                     /* some machines of the cluster, with commas */
+    const char *listen_host;               /* the IP address on which it listens */
+    struct members *members;               /* borrowed; only cluster_new needs it */
     const char *ca_file, *cert_file, *key_file;
     bool insecure;        /* plain HTTP is allowed to other machines */
     const char *peer_url; /* where other nodes reach this one */
@@ -124,8 +134,19 @@ struct cluster_node {
     char name[CLUSTER_NAME_BYTES], url[CLUSTER_URL_BYTES];
     char resp[CLUSTER_URL_BYTES]; /* empty: it has no Redis port */
     enum cluster_state state;
-    uint64_t version, synced_version; /* of its applied and its durable position */
-    uint64_t seen_ms;                 /* how long this node has seen no change of the record */
+    uint64_t version, synced_version;    /* of its applied and its durable position */
+    uint64_t seen_ms;                    /* how long this node has seen no change of the record */
+    char release[CLUSTER_RELEASE_BYTES]; /* the version of its varved; not checked */
+    uint32_t newest_format;              /* that it reads */
+    uint64_t member_id;                  /* of its own member of etcd, or the nearest; 0: unknown */
+};
+
+/* A member of etcd, as etcd lists it. The texts are not checked. */
+struct cluster_member {
+    uint64_t id;
+    char name[2 * CLUSTER_NAME_BYTES]; /* this and `client_url` are empty until it has started */
+    char peer_url[CLUSTER_URL_BYTES], client_url[CLUSTER_URL_BYTES];
+    bool is_learner; /* it has no vote yet */
 };
 
 /* Fields marked "now" are current values, the others counters since the start. */
@@ -134,11 +155,16 @@ struct cluster_stats {
     uint64_t version, synced_version; /* now */
     uint64_t lag_entries;             /* now: how far this node knows itself to be behind */
     uint64_t nodes, nodes_ready;      /* now: listed; seen as ready within `timeout_ms` */
-    uint64_t log_bytes;               /* now: in use in etcd */
-    uint64_t log_bytes_limit;         /* puts are refused above it */
-    uint64_t puts_refused;            /* now: 1 if etcd or the disks are nearly full */
-    uint64_t room_bytes;              /* now: the disk space that this node has for puts */
-    uint64_t needs_healing;           /* now: 1 if it would replace its store if it could */
+    uint64_t can_lose; /* now: machines that may fail without stopping the cluster or losing data */
+    uint64_t format;   /* now: the version in which the cluster writes; 0: not known yet */
+    uint64_t members, members_healthy;   /* now: voters of etcd; those in a quorum */
+    uint64_t etcd_alarms, foreign_hosts; /* now; see struct members_view */
+    uint64_t etcd_restarts;
+    uint64_t log_bytes;       /* now: in use in etcd */
+    uint64_t log_bytes_limit; /* puts are refused above it */
+    uint64_t puts_refused;    /* now: 1 if etcd or the disks are nearly full */
+    uint64_t room_bytes;      /* now: the disk space that this node has for puts */
+    uint64_t needs_healing;   /* now: 1 if it would replace its store if it could */
     uint64_t entries_proposed, entries_applied, batches_applied, bytes_applied, barriers;
     uint64_t resends, member_changes; /* entries that were sent again; moves to another member */
     uint64_t timeouts;                /* requests that ended without a quorum or an outcome */
@@ -155,8 +181,16 @@ size_t cluster_nodes(struct cluster *cluster, struct cluster_node ret_nodes[CLUS
 /* Returns whether one of those nodes has been seen as ready within `timeout_ms`. */
 bool cluster_node_is_ready(const struct cluster *cluster, const struct cluster_node *node);
 
-/* Removes a node from the list, so that no log is kept for it. Waits for etcd. VARVE_NOT_FOUND.
- * VARVE_EXISTS: it was seen within 10 s. VARVE_NO_QUORUM: it may or may not be removed. */
-MUST_CHECK enum varve_status cluster_forget(struct cluster *cluster, struct varve_slice name);
+/* The next two wait for etcd, and set `ret_error`. VARVE_CONFLICT: it is refused. VARVE_NO_QUORUM:
+ * it may or may not have happened, and can be repeated. */
+
+/* Removes another node: its record, so that no log is kept for it, and its member if etcd is a
+ * child. The node exits if it is running. VARVE_NOT_FOUND. */
+MUST_CHECK enum varve_status cluster_remove_node(struct cluster *cluster, struct varve_slice name,
+                                                 struct varve_error *ret_error);
+
+/* Makes the cluster write the newest format of this build, if all nodes read that. */
+MUST_CHECK enum varve_status cluster_raise_format(struct cluster *cluster,
+                                                  struct varve_error *ret_error);
 
 #endif

@@ -1,5 +1,6 @@
 /* Why a node does not serve a request. Each text names a cause, and then the next step.
  * config/CLUSTER.md says more about each. */
+#include "cluster/members/members.h"
 #include "cluster/node.h"
 
 static const char *why_stuck(enum varve_status failure)
@@ -25,6 +26,8 @@ static const char *why_not_ready_locked(struct cluster *cluster)
     const enum cluster_state state = cluster_state(cluster);
     if (state == CLUSTER_READY)
         return NULL;
+    if (cluster->mu.is_etcd_full && cluster->options.runs_etcd)
+        return "etcd has reached its quota, and takes no entry; the nodes defragment it, so wait";
     if (cluster->mu.is_etcd_full)
         return "etcd has reached its quota, and takes no entry; defragment its members, and disarm "
                "the alarm NOSPACE";
@@ -51,6 +54,13 @@ static const char *why_not_ready_locked(struct cluster *cluster)
 
 const char *cluster_why_not_ready(struct cluster *cluster)
 {
+    /* What the own member waits for comes first, since all else follows from it. */
+    const char *waiting = cluster_state(cluster) != CLUSTER_READY
+                              ? members_why_waiting(cluster->options.members)
+                              : NULL;
+    if (waiting != NULL)
+        return waiting;
+
     mutex_lock(&cluster->mu.lock);
     const char *text = why_not_ready_locked(cluster);
     mutex_unlock(&cluster->mu.lock);
@@ -70,7 +80,7 @@ const char *cluster_why_no_puts(struct cluster *cluster)
                "make room on those disks";
     case NODE_LOG_IS_FULL:
         return "puts are refused, because etcd holds over four times etcd_keep_bytes: fewer than "
-               "two nodes keep up; start or forget the others";
+               "two nodes keep up; start or remove the others";
     }
     return NULL;
 }

@@ -4,6 +4,8 @@
  * request waits for it, so its failures do not move the node to another member.
  */
 #include "base/minmax.h"
+#include "cluster/etcd/admin.h"
+#include "cluster/members/members.h"
 #include "cluster/node.h"
 #include "os/env.h"
 #include "os/sync.h"
@@ -169,8 +171,9 @@ void keeper_measure_room(struct cluster *cluster)
     varve_replica_position(db, &position, NULL);
     uint64_t bytes = left_of(varve_replica_room_bytes(db), margin_bytes(cluster));
 
+    const bool shares_disk = members_share_disk(cluster->options.members);
     mutex_lock(&cluster->mu.lock);
-    if (cluster->options.shares_disk)
+    if (shares_disk)
         bytes = left_of(bytes, left_of(log_bytes_limit(cluster), cluster->mu.stats.log_bytes));
     cluster->mu.space.room_bytes = bytes;
     cluster->mu.space.room_version = position.version;
@@ -218,7 +221,7 @@ static void return_if_due(struct keeper *keeper)
     struct cluster *cluster = keeper->cluster;
     struct grpc_channel *channel = &keeper->link.channel;
     uint64_t member_index = keeper->link.member_index, now_ms = monotonic_ms();
-    size_t member = member_index % cluster->member_count;
+    const size_t count = atomic_load(&cluster->member_count), member = member_index % count;
     if (member == 0)
         keeper->returned_ms = now_ms;
     if (now_ms < keeper->returned_ms + RETURN_EVERY_MS)
@@ -227,21 +230,26 @@ static void return_if_due(struct keeper *keeper)
     if (link_connect_to(&keeper->link, 0, QUEUE_WAIT_MS_MIN) == VARVE_OK &&
         log_read_nodes(channel, monotonic_ms() + QUEUE_WAIT_MS_MIN, &keeper->nodes) == VARVE_OK)
         atomic_compare_exchange_strong(&cluster->member_index, &member_index,
-                                       member_index - member + cluster->member_count);
+                                       member_index - member + count);
     grpc_close(channel);
 }
 
 static enum varve_status run_round(struct keeper *keeper)
 {
     struct grpc_channel *channel = &keeper->link.channel;
+    struct member_status member;
     enum varve_status status = link_connect(&keeper->link, NODE_CALL_MS);
     uint64_t until_ms = monotonic_ms() + NODE_CALL_MS;
     if (status == VARVE_OK)
         status = log_read_nodes(channel, until_ms, &keeper->nodes);
     if (status == VARVE_OK)
-        status = log_size(channel, until_ms, &keeper->log_bytes);
+        status = admin_status(channel, until_ms, &member);
+    if (status == VARVE_OK)
+        status = node_follow_format(keeper->cluster, &keeper->nodes);
     if (status != VARVE_OK)
         return status;
+
+    keeper->log_bytes = member.used_bytes;
     compare_hashes(keeper->cluster);
     publish_nodes(keeper);
     status = trim_if_due(keeper);

@@ -8,14 +8,18 @@ foreach name : ['etcd', 'record']
 endforeach
 
 # Lowest first: a file uses only files that are listed before it.
-cluster_sources = files('etcd/grpc.c', 'etcd/log.c', 'queue.c', 'clock.c', 'room.c',
+cluster_sources = files('etcd/grpc.c', 'etcd/log.c', 'etcd/admin.c',
+  'members/secret.c', 'members/credentials.c', 'members/hosts.c', 'members/folder.c',
+  'members/child.c', 'members/probe.c', 'members/join.c', 'members/care.c', 'members/members.c',
+  'queue.c', 'clock.c', 'room.c',
   'served_files.c', 'checkpoints.c', 'fetch.c', 'node.c', 'health.c', 'proposer.c', 'applier.c',
   'keeper.c', 'healer.c', 'cluster.c',
   'shards/placement.c', 'shards/move_page.c', 'shards/copier.c', 'shards/mover.c',
   'shards/shards.c', 'shards/peer_call.c', 'shards/claims.c')
 
 cluster_deps = [engine_dep, client_dep, dependency('libnghttp2'), dependency('gnutls'),
-  dependency('libprotobuf-c'), threads_dep]
+  dependency('hogweed'), dependency('nettle'), dependency('gmp'), dependency('libprotobuf-c'),
+  threads_dep]
 cluster_lib = static_library('varve-cluster', cluster_sources, cluster_messages,
   include_directories: lib_inc, dependencies: cluster_deps)
 cluster_dep = declare_dependency(link_with: cluster_lib, dependencies: cluster_deps)

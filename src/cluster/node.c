@@ -7,6 +7,8 @@
 #include "base/hash.h"
 #include "base/minmax.h"
 #include "cluster/fetch.h"
+#include "cluster/members/members.h"
+#include "format/version.h"
 #include "os/sync.h"
 
 #define WARN_EVERY_MS 5000u
@@ -14,6 +16,7 @@
 #define PAUSE_MS_MAX 100u
 #define RESOLVE_EVERY_MS 30000u
 #define RESOLVE_PAUSE_MS 1000u
+#define STARTING_PAUSE_MS 25u
 
 const char *cluster_state_name(enum cluster_state state)
 {
@@ -123,6 +126,42 @@ void node_warn(struct cluster *cluster, const char *format, ...)
     log_write(&cluster->options.log, is_due ? VARVE_LOG_WARNING : VARVE_LOG_DEBUG, "%s", text);
 }
 
+bool node_creates(struct cluster *cluster)
+{
+    const struct cluster_options *options = &cluster->options;
+    return options->runs_etcd ? members_is_founder(options->members) : options->creates;
+}
+
+/* The format */
+
+enum varve_status node_raise_format(struct cluster *cluster, uint32_t format)
+{
+    if (!format_version_is_known(format))
+        return node_end(cluster, VARVE_UNSUPPORTED,
+                        "the cluster uses the format %" PRIu32 ", which this version of varve does "
+                        "not read; install the version of the other nodes",
+                        format);
+
+    /* The files come first, so that they can hold whatever an entry of this format brings. */
+    struct varve_db *db = atomic_load(&cluster->db);
+    const enum varve_status status = db != NULL ? varve_replica_raise_format(db, format) : VARVE_OK;
+    if (status != VARVE_OK)
+        return node_end(cluster, status, "cannot raise the format: %s", status_reason(status));
+
+    uint32_t before = atomic_load(&cluster->format);
+    while (before < format && !atomic_compare_exchange_weak(&cluster->format, &before, format))
+        continue;
+    return VARVE_OK;
+}
+
+enum varve_status node_follow_format(struct cluster *cluster, const struct log_nodes *nodes)
+{
+    uint32_t format = atomic_load(&cluster->format);
+    for (size_t i = 0; i < nodes->count; i++)
+        format = (uint32_t)max_u64(format, nodes->at[i].format_in_use);
+    return node_raise_format(cluster, format);
+}
+
 /* Links */
 
 static bool link_is_interrupted(void *context)
@@ -137,21 +176,64 @@ void link_init(struct link *link, struct cluster *cluster)
     *link = (struct link){.channel = {link_is_interrupted, link}, .cluster = cluster};
 }
 
-static const struct grpc_address *member_of(const struct link *link)
-{
-    return &link->cluster->members[link->member_index % link->cluster->member_count];
-}
-
 /* Looks up a member's name. If that fails, the member keeps its last addresses. */
-static const char *resolve(struct cluster *cluster, size_t member, struct grpc_sockets *ret_sockets)
+static const char *resolve(struct cluster *cluster, struct node_member *member)
 {
-    const char *failure = grpc_resolve(&cluster->members[member], ret_sockets);
+    const char *failure = grpc_resolve(&member->address, &member->sockets);
     if (failure != NULL)
         return failure;
+
+    /* The list may have changed meanwhile. */
     mutex_lock(&cluster->mu.lock);
-    cluster->mu.sockets[member] = *ret_sockets;
+    for (size_t i = 0; i < cluster->member_count; i++) {
+        if (strcmp(cluster->mu.members[i].address.authority, member->address.authority) == 0)
+            cluster->mu.members[i].sockets = member->sockets;
+    }
     mutex_unlock(&cluster->mu.lock);
     return NULL;
+}
+
+/* Takes over the list of a child's cluster, in which members come and go. */
+static void follow_members(struct cluster *cluster)
+{
+    char urls[CLUSTER_MEMBERS_MAX][CLUSTER_URL_BYTES];
+    struct node_member fresh[CLUSTER_MEMBERS_MAX] = {0};
+    const size_t count = members_endpoints(cluster->options.members, urls);
+
+    mutex_lock(&cluster->mu.lock);
+    const size_t old_count = cluster->member_count;
+    bool has_changed = count != old_count;
+    for (size_t i = 0; i < count; i++) {
+        (void)grpc_address_parse(varve_slice_str(urls[i]), &fresh[i].address); /* they are ours */
+        const char *authority = fresh[i].address.authority;
+        has_changed |= strcmp(authority, cluster->mu.members[i].address.authority) != 0;
+        for (size_t old = 0; old < old_count; old++) {
+            if (strcmp(authority, cluster->mu.members[old].address.authority) == 0)
+                fresh[i].sockets = cluster->mu.members[old].sockets;
+        }
+    }
+
+    if (has_changed) {
+        memcpy(cluster->mu.members, fresh, sizeof fresh);
+        cluster->member_count = count;
+        cluster->mu.strays = 0;
+
+        /* The index would now select another member, so all links return to the first. */
+        const uint64_t index = atomic_load(&cluster->member_index);
+        if (index % count != 0 || (old_count > 0 && index % old_count != 0))
+            atomic_store(&cluster->member_index, index - index % count + count);
+        cond_broadcast(&cluster->mu.changed);
+    }
+    mutex_unlock(&cluster->mu.lock);
+}
+
+bool node_wait_for_members(struct cluster *cluster)
+{
+    mutex_lock(&cluster->mu.lock);
+    while (cluster->member_count == 0 && !node_stops(cluster))
+        cond_wait(&cluster->mu.changed, &cluster->mu.lock);
+    mutex_unlock(&cluster->mu.lock);
+    return !node_stops(cluster);
 }
 
 void *resolver_main(void *context)
@@ -159,6 +241,9 @@ void *resolver_main(void *context)
     struct cluster *cluster = context;
     uint64_t member_index = 0, due_ms = 0;
     do {
+        if (cluster->options.runs_etcd)
+            follow_members(cluster);
+
         /* A member that has failed may have a new address. */
         if (member_index == atomic_load(&cluster->member_index) && monotonic_ms() < due_ms)
             continue;
@@ -166,34 +251,39 @@ void *resolver_main(void *context)
         due_ms = monotonic_ms() + RESOLVE_EVERY_MS;
 
         for (size_t i = 0; i < cluster->member_count && !node_stops(cluster); i++) {
-            struct grpc_sockets sockets;
-            const char *failure = resolve(cluster, i, &sockets);
+            mutex_lock(&cluster->mu.lock);
+            struct node_member member = cluster->mu.members[i];
+            mutex_unlock(&cluster->mu.lock);
+
+            const char *failure = resolve(cluster, &member);
             if (failure != NULL)
                 node_warn(cluster, "cannot resolve %s, so its last addresses stay in use: %s",
-                          cluster->members[i].host, failure);
+                          member.address.host, failure);
         }
-    } while (node_sleep(cluster, RESOLVE_PAUSE_MS));
+    } while (node_sleep(cluster, cluster->member_count > 0 ? RESOLVE_PAUSE_MS : STARTING_PAUSE_MS));
     return NULL;
 }
 
 /* A stray member says nothing about the cluster, so it is passed over like one that is down. If
  * most are strays, the log is gone; to a node that starts, the proposer then says why. */
-enum varve_status link_connect_to(struct link *link, size_t member, uint64_t wait_ms)
+enum varve_status link_connect_to(struct link *link, uint64_t index, uint64_t wait_ms)
 {
     struct cluster *cluster = link->cluster;
     struct grpc_channel *channel = &link->channel;
     mutex_lock(&cluster->mu.lock);
     uint64_t history = cluster->mu.history;
-    struct grpc_sockets sockets = cluster->mu.sockets[member];
+    const size_t member = index % cluster->member_count;
+    struct node_member target = cluster->mu.members[member];
     mutex_unlock(&cluster->mu.lock);
+    link->address = target.address;
 
     /* A connection waits for the name server only if that has never answered. */
-    const char *failure = sockets.count == 0 ? resolve(cluster, member, &sockets) : NULL;
+    const char *failure = target.sockets.count == 0 ? resolve(cluster, &target) : NULL;
     if (failure != NULL)
         return grpc_fail(channel, VARVE_IO, "cannot resolve the name: %s", failure);
 
     enum varve_status status =
-        grpc_connect(channel, &cluster->members[member], &sockets, &cluster->tls_files, wait_ms);
+        grpc_connect(channel, &link->address, &target.sockets, &cluster->tls_files, wait_ms);
     if (status != VARVE_OK || history == 0)
         return status;
     status = log_check_origin(channel, history, monotonic_ms() + wait_ms);
@@ -220,7 +310,7 @@ enum varve_status link_connect(struct link *link, uint64_t wait_ms)
     if (link->channel.session != NULL && link->member_index == member_index)
         return VARVE_OK;
     link->member_index = member_index;
-    return link_connect_to(link, member_index % link->cluster->member_count, wait_ms);
+    return link_connect_to(link, member_index, wait_ms);
 }
 
 void link_failed(struct link *link, enum varve_status status)
@@ -228,11 +318,10 @@ void link_failed(struct link *link, enum varve_status status)
     struct cluster *cluster = link->cluster;
     grpc_close(&link->channel);
     if (status == VARVE_CORRUPT)
-        node_end(cluster, status, "etcd at %s: %s", member_of(link)->authority,
-                 link->channel.error);
+        node_end(cluster, status, "etcd at %s: %s", link->address.authority, link->channel.error);
     if (status == VARVE_CORRUPT || status == VARVE_CANCELLED)
         return;
-    node_warn(cluster, "etcd at %s: %s", member_of(link)->authority, link->channel.error);
+    node_warn(cluster, "etcd at %s: %s", link->address.authority, link->channel.error);
     /* If several threads fail at the same member, the node moves only once. */
     uint64_t member_index = link->member_index;
     atomic_compare_exchange_strong(&cluster->member_index, &member_index, member_index + 1);
@@ -245,7 +334,7 @@ enum varve_status link_read_origin(struct link *link, uint64_t history, uint64_t
 {
     struct cluster *cluster = link->cluster;
     Record__Origin own = RECORD__ORIGIN__INIT, *origin = NULL;
-    own.format = LOG_FORMAT;
+    own.format = format_version_newest();
     own.cluster = (char *)cluster->options.name;
     own.history = history;
 
@@ -264,13 +353,15 @@ enum varve_status link_read_origin(struct link *link, uint64_t history, uint64_t
     }
 
     enum varve_status status = VARVE_OK;
-    if (origin->format != LOG_FORMAT || origin->history == 0)
+    if (origin->history == 0)
         status = node_end(cluster, VARVE_UNSUPPORTED, "the cluster in etcd has an unknown format");
     else if (strcmp(origin->cluster, cluster->options.name) != 0)
         status = node_end(cluster, VARVE_CORRUPT,
                           "etcd holds the cluster \"%.32s\", not \"%s\"; each cluster needs an "
                           "etcd of its own",
                           origin->cluster, cluster->options.name);
+    else
+        status = node_raise_format(cluster, origin->format);
     *ret_history = origin->history;
     grpc_message_free(origin);
     return status;

@@ -14,7 +14,6 @@
 #include "cluster/room.h"
 #include "os/sync.h"
 
-#define NODE_MEMBERS_MAX 16u
 #define NODE_HASHES 65536u /* running hashes that a node remembers */
 #define NODE_CALL_MS 2000u /* the deadline of calls that no request waits for */
 
@@ -36,8 +35,6 @@ enum node_refusal { NODE_TAKES_PUTS, NODE_DISK_IS_FULL, NODE_PEERS_ARE_FULL, NOD
 struct cluster {
     struct cluster_options options;
     struct grpc_tls_files tls_files;
-    struct grpc_address members[NODE_MEMBERS_MAX];
-    size_t member_count;
     uint64_t boot;
     pthread_t threads[NODE_THREADS];
     bool thread_runs[NODE_THREADS];
@@ -46,6 +43,8 @@ struct cluster {
     _Atomic int state;             /* enum cluster_state; written under the lock */
     atomic_bool stops;             /* written under the lock */
     _Atomic int refusal;           /* enum node_refusal */
+    _Atomic uint32_t format;       /* in which it writes; only grows. 0 until the origin is read */
+    atomic_size_t member_count;    /* of `mu.members`; written under the lock */
     _Atomic uint64_t member_index; /* only grows; modulo `member_count`, the member in use */
     _Atomic uint64_t wait_ms;      /* how long a member has for an entry */
     _Atomic uint64_t fetched_bytes;
@@ -64,7 +63,10 @@ struct cluster {
         struct queue queue;
         struct varve_error end;
         uint64_t warned_ms;
-        struct grpc_sockets sockets[NODE_MEMBERS_MAX]; /* the last addresses of each member */
+        struct node_member {
+            struct grpc_address address;
+            struct grpc_sockets sockets; /* the last ones that its name stood for */
+        } members[CLUSTER_MEMBERS_MAX];
 
         /* What may keep the node from being ready. */
         bool is_resending;               /* the last attempt to send an entry has failed */
@@ -131,20 +133,35 @@ enum varve_status node_end(struct cluster *cluster, enum varve_status status, co
 /* Logs a warning, unless this was done a few seconds ago. */
 void node_warn(struct cluster *cluster, const char *format, ...) PRINTF_LIKE(2, 3);
 
+/* Waits until the node knows where etcd is. If that is a child, its member has then been found to
+ * belong to the cluster. Call it before the first connection. False: the node stops. */
+bool node_wait_for_members(struct cluster *cluster);
+
+/* True if the node may begin the log with its store. */
+bool node_creates(struct cluster *cluster);
+
+/* Makes the node write its entries and files in `format`, unless it uses a newer one. If this build
+ * does not know that, the node ends: VARVE_CANCELLED. */
+MUST_CHECK enum varve_status node_raise_format(struct cluster *cluster, uint32_t format);
+/* The same with the newest format that any node uses. */
+MUST_CHECK enum varve_status node_follow_format(struct cluster *cluster,
+                                                const struct log_nodes *nodes);
+
 /* A thread's connection to the member in use. Its calls are interrupted when the node stops or
  * moves to another member. */
 struct link {
     struct grpc_channel channel;
     struct cluster *cluster;
     uint64_t member_index;
-    unsigned failures; /* in a row; the owner resets it */
+    struct grpc_address address; /* of the last connection */
+    unsigned failures;           /* in a row; the owner resets it */
 };
 void link_init(struct link *link, struct cluster *cluster);
 /* Connects, unless the link is connected to the member in use, and makes sure that the member holds
  * this cluster. Each step gets `wait_ms`. */
 MUST_CHECK enum varve_status link_connect(struct link *link, uint64_t wait_ms);
-/* The same for any member, with a new connection. */
-MUST_CHECK enum varve_status link_connect_to(struct link *link, size_t member, uint64_t wait_ms);
+/* The same with a new connection, to the member at `index`, modulo their number. */
+MUST_CHECK enum varve_status link_connect_to(struct link *link, uint64_t index, uint64_t wait_ms);
 /* Handles a failed call: closes the connection, and moves the node to the next member or ends it.
  * Pauses if the member has refused at once. */
 void link_failed(struct link *link, enum varve_status status);

@@ -7,7 +7,9 @@
  * record.
  */
 #include "base/minmax.h"
+#include "cluster/members/members.h"
 #include "cluster/node.h"
+#include "format/version.h"
 #include "os/env.h"
 #include "os/sync.h"
 
@@ -51,7 +53,9 @@ static enum varve_status check_origin(struct proposer *proposer)
     mutex_unlock(&cluster->mu.lock);
 
     /* Wait until etcd has an origin. A node that may create the cluster puts its own there. */
-    bool creates = cluster->options.creates && position.version == 0;
+    if (!node_wait_for_members(cluster))
+        return VARVE_CANCELLED;
+    bool creates = node_creates(cluster) && position.version == 0;
     uint64_t history = 0, revision = 0;
     enum varve_status status = VARVE_OK;
     for (;;) {
@@ -63,7 +67,9 @@ static enum varve_status check_origin(struct proposer *proposer)
             return node_end(cluster, cluster->options.creates ? VARVE_INVALID : VARVE_CORRUPT,
                             "this store follows a log, but etcd holds no cluster; to create a new "
                             "cluster from it, first run `varve-tool cluster leave`");
-        node_warn(cluster, "etcd holds no cluster yet; one node must start with cluster_create");
+        node_warn(cluster, "etcd holds no cluster yet; %s",
+                  cluster->options.runs_etcd ? "the first node has to finish creating it"
+                                             : "one node must start with cluster_create");
         if (!node_sleep(cluster, ORIGIN_POLL_MS))
             return VARVE_CANCELLED;
     }
@@ -106,9 +112,9 @@ static enum varve_status find_fence(struct proposer *proposer)
             proposer->fence = nodes->at[i].revision;
     }
     if (proposer->fence == 0 && nodes->count == CLUSTER_NODES_MAX)
-        return node_end(cluster, VARVE_INVALID, "the cluster has %u nodes already; forget one",
+        return node_end(cluster, VARVE_INVALID, "the cluster has %u nodes already; remove one",
                         CLUSTER_NODES_MAX);
-    return VARVE_OK;
+    return node_follow_format(cluster, nodes);
 }
 
 /* Sending */
@@ -160,7 +166,7 @@ static enum varve_status encode_record(struct proposer *proposer,
 {
     struct cluster *cluster = proposer->cluster;
     Record__Node record = RECORD__NODE__INIT;
-    record.format = LOG_FORMAT;
+    record.format = format_version_newest();
     record.boot = cluster->boot;
     record.number = proposer->number;
     buf_clear(&proposer->record);
@@ -170,6 +176,9 @@ static enum varve_status encode_record(struct proposer *proposer,
     record.url = (char *)cluster->options.peer_url;
     if (cluster->options.resp != NULL)
         record.resp = (char *)cluster->options.resp;
+    record.release = (char *)varve_version();
+    record.format_in_use = atomic_load(&cluster->format);
+    record.member_id = members_own_id(cluster->options.members);
     record.state = cluster_state(cluster);
     record.makes_progress = makes_progress(proposer, applied->version);
 
@@ -210,7 +219,7 @@ static enum varve_status encode_entry(struct proposer *proposer,
     }
 
     Record__Entry entry = RECORD__ENTRY__INIT;
-    entry.format = LOG_FORMAT;
+    entry.format = atomic_load(&cluster->format);
     entry.boot = cluster->boot;
     entry.number = proposer->number;
     entry.node = (char *)cluster->options.node_name;
@@ -487,7 +496,7 @@ static void propose(struct proposer *proposer)
             proposer->fence = fence.revision;
             note_settled(proposer, fence.revision);
         } else if (fence.revision == 0) {
-            node_end(cluster, VARVE_INVALID, "the cluster has forgotten the node %s", name);
+            node_end(cluster, VARVE_INVALID, "the node %s has been removed from the cluster", name);
         } else if (!fence.is_new && fence.boot != cluster->boot &&
                    fence.revision > proposer->fence) {
             node_end(cluster, VARVE_INVALID, "another process has claimed the node_name %s", name);

@@ -42,13 +42,15 @@ static void report_certificate(const struct logger *logger, const struct setting
 
 void reload_report_files(const struct logger *logger, const struct settings *settings)
 {
-    if (settings->tokens != NULL && token_list_count(settings->tokens) == 0)
+    const bool has_token_file = settings->config.token_file[0] != '\0';
+    if (has_token_file && token_list_count(settings->tokens) == 0)
         logger_print(logger, VARVE_LOG_WARNING, "%s has no token, so every client is refused",
                      settings->config.token_file);
-    else if (settings->tokens != NULL)
-        logger_print(logger, VARVE_LOG_INFO, "%zu tokens in %s", token_list_count(settings->tokens),
-                     settings->config.token_file);
-    if (settings->tls != NULL)
+    else if (has_token_file)
+        logger_print(logger, VARVE_LOG_INFO, "%zu tokens in %s%s",
+                     token_list_count(settings->tokens), settings->config.token_file,
+                     settings->credentials != NULL ? " and from the cluster's secret" : "");
+    if (settings->config.tls_cert_file[0] != '\0')
         report_certificate(logger, settings);
     const size_t interval_ms = settings->config.backup_interval_ms;
     if (interval_ms > 0 && interval_ms < BACKUP_INTERVAL_SHORT_MS)
@@ -78,13 +80,12 @@ void reload_report_overridden(const struct logger *logger, const struct service_
                      config->ignored_variables);
 }
 
-static enum varve_status load(const struct service_config *running,
-                              const struct reload_sources *sources,
+static enum varve_status load(const struct settings *running, const struct reload_sources *sources,
                               struct service_config *ret_fresh, struct settings **ret_settings,
                               struct varve_error *ret_error)
 {
     enum config_action action = CONFIG_RUN;
-    struct service_config merged = *running;
+    struct service_config merged = running->config;
     enum varve_status status =
         config_check_again(sources->count, sources->arguments, sources->environment, ret_error);
     if (status == VARVE_OK)
@@ -93,7 +94,7 @@ static enum varve_status load(const struct service_config *running,
     if (status != VARVE_OK)
         return status;
     config_take_over(&merged, ret_fresh, NULL, NULL);
-    return settings_load(&merged, ret_settings, ret_error);
+    return settings_load(&merged, running->credentials, ret_settings, ret_error);
 }
 
 void reload_run(struct service *service, const struct reload_sources *sources,
@@ -102,7 +103,7 @@ void reload_run(struct service *service, const struct reload_sources *sources,
     struct service_config before = service->mu.settings->config, fresh;
     struct settings *settings = NULL;
     struct varve_error error = {0};
-    if (load(&before, sources, &fresh, &settings, &error) != VARVE_OK) {
+    if (load(service->mu.settings, sources, &fresh, &settings, &error) != VARVE_OK) {
         atomic_fetch_add_explicit(&service->reloads_failed, 1, memory_order_relaxed);
         report_failure(logger, &error);
         return;

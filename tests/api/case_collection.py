@@ -80,7 +80,9 @@ class Collection(unittest.TestCase):
         documented = {(operation.method, operation.path) for operation in OpenApi().operations()}
         asked = {operation_of(item["request"]["method"], path_asked(item))
                  for _, item in self.requests}
-        self.assertEqual(documented - asked, set())
+        # People run the whole collection to try things out, and these two cannot be undone.
+        self.assertEqual(documented - asked,
+                         {("POST", "/admin/cluster/init"), ("POST", "/admin/cluster/format")})
 
 
 class Newman(unittest.TestCase):

@@ -437,9 +437,11 @@ class OfCluster(RequestCase):
             return answer
 
         self.assertEqual(ask("getCluster", 200).json()["state"], "ready")
-        ask("forgetNode", 404, name="absent")
+        ask("removeNode", 404, name="absent")
         node.until(lambda: node.figures()["nodes"] == 1)
-        ask("forgetNode", 409, name="a")
+        ask("removeNode", 409, name="a")
+        ask("initCluster", 409)
+        ask("raiseFormat", 200)
         checkpoint = ask("createCheckpoint", 200).json()
         for file in checkpoint["files"]:
             answer = ask("getCheckpointFile", 200, id=checkpoint["id"], file=file["name"])

@@ -2,6 +2,7 @@
  * is all that the server sends, or the message in a well-formed response. */
 #include "../unit/cluster/script.h"
 #include "base/slice.h"
+#include "cluster/etcd/admin.h"
 #include "cluster/etcd/log.h"
 #include "fuzz.h"
 
@@ -76,7 +77,7 @@ static enum varve_status perform(struct grpc_channel *channel, enum call call, s
         status = log_follow(channel, never, &watch, &number);
         return status == VARVE_OK ? log_next(channel, watch, never, check_entry, NULL) : status;
     case SIZE:
-        return log_size(channel, never, &number);
+        return admin_status(channel, never, &(struct member_status){0});
     default:
         return log_read_nodes(channel, never, &nodes);
     }

@@ -268,7 +268,7 @@ static enum varve_status load_credentials(const struct grpc_tls_files *files,
                                            *ret_credentials, files->ca, GNUTLS_X509_FMT_PEM);
     if (count <= 0)
         return error_set(ret_error, VARVE_INVALID, files->ca, STATUS_NO_OFFSET,
-                         "found no certificate of an authority");
+                         "found no certificate of a CA");
     int code = files->cert[0] == '\0'
                    ? 0
                    : gnutls_certificate_set_x509_key_file(*ret_credentials, files->cert, files->key,
@@ -534,6 +534,22 @@ enum varve_status grpc_receive(struct grpc_channel *channel, struct grpc_call *c
                              call->reason[0] != '\0' ? call->reason : "the call has ended early");
         status = exchange_frames(channel, until_ms);
     }
+    return status;
+}
+
+enum varve_status grpc_call_unary(struct grpc_channel *channel, const char *path,
+                                  const ProtobufCMessage *request,
+                                  const ProtobufCMessageDescriptor *type, uint64_t until_ms,
+                                  void *ret_response)
+{
+    struct grpc_call *call = NULL;
+    ProtobufCMessage *response = NULL;
+    enum varve_status status = grpc_begin(channel, path, request, false, &call);
+    if (status == VARVE_OK) {
+        status = grpc_receive(channel, call, type, until_ms, &response);
+        grpc_end(channel, call);
+    }
+    memcpy(ret_response, &response, sizeof response);
     return status;
 }
 

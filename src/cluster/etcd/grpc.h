@@ -105,6 +105,13 @@ MUST_CHECK enum varve_status grpc_receive(struct grpc_channel *channel, struct g
                                           const ProtobufCMessageDescriptor *type, uint64_t until_ms,
                                           ProtobufCMessage **ret_message);
 
+/* Makes a whole call. `ret_response` points to a pointer to a message of `type`, which the caller
+ * frees with grpc_message_free. */
+MUST_CHECK enum varve_status grpc_call_unary(struct grpc_channel *channel, const char *path,
+                                             const ProtobufCMessage *request,
+                                             const ProtobufCMessageDescriptor *type,
+                                             uint64_t until_ms, void *ret_response);
+
 /* Cancels the call if it is still under way. */
 void grpc_end(struct grpc_channel *channel, struct grpc_call *call);
 

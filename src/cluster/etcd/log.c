@@ -565,18 +565,6 @@ enum varve_status log_trim(struct grpc_channel *channel, uint64_t revision, uint
     return status == VARVE_HISTORY_GONE ? VARVE_OK : status;
 }
 
-enum varve_status log_size(struct grpc_channel *channel, uint64_t until_ms, uint64_t *ret_bytes)
-{
-    Etcd__StatusRequest request = ETCD__STATUS_REQUEST__INIT;
-    Etcd__StatusResponse *response = NULL;
-    enum varve_status status = ask(channel, "/etcdserverpb.Maintenance/Status", &request.base,
-                                   &etcd__status_response__descriptor, until_ms, &response);
-    if (status == VARVE_OK)
-        *ret_bytes = response->db_size_in_use > 0 ? (uint64_t)response->db_size_in_use : 0;
-    grpc_message_free(response);
-    return status;
-}
-
 /* The nodes */
 
 static bool decode_node(const Etcd__KeyValue *kv, struct log_node *ret_node)
@@ -595,9 +583,12 @@ static bool decode_node(const Etcd__KeyValue *kv, struct log_node *ret_node)
     if (is_valid) {
         *ret_node = (struct log_node){.listed = {.state = (enum cluster_state)record->state,
                                                  .version = record->version,
-                                                 .synced_version = record->synced_version},
+                                                 .synced_version = record->synced_version,
+                                                 .newest_format = record->format,
+                                                 .member_id = record->member_id},
                                       .revision = (uint64_t)kv->mod_revision,
                                       .running_hash = record->running_hash,
+                                      .format_in_use = record->format_in_use,
                                       .needed_revision = record->needed_revision,
                                       .clock_offset_ms = record->clock_offset_ms,
                                       .room_bytes = min_u64(record->room_bytes, INT64_MAX),
@@ -607,6 +598,7 @@ static bool decode_node(const Etcd__KeyValue *kv, struct log_node *ret_node)
         slice_copy((uint8_t *)ret_node->listed.name, name);
         slice_copy((uint8_t *)ret_node->listed.url, varve_slice_str(record->url));
         slice_copy((uint8_t *)ret_node->listed.resp, varve_slice_str(record->resp));
+        snprintf(ret_node->listed.release, sizeof ret_node->listed.release, "%s", record->release);
     }
     grpc_message_free(record);
     return is_valid;

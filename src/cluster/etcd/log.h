@@ -1,6 +1,6 @@
 /*
  * cluster/etcd/log.h: the replicated log, as one member of etcd serves it: propose, follow, read
- * and trim, and the records of origin and nodes beside it. Only log.c knows etcd's keys and calls.
+ * and trim, and the records of origin and nodes beside it. Only log.c knows etcd's keys.
  * For one thread at a time.
  *
  * All functions fail like those of grpc.h; the caller then closes the channel. Also:
@@ -14,7 +14,6 @@
 #include "cluster/etcd/grpc.h"
 #include "cluster/record.pb-c.h"
 
-#define LOG_FORMAT 3u
 #define LOG_LANES 8u
 
 /* Reads the origin. `ret_revision` is that of its put. If there is none, puts `if_absent` first,
@@ -95,9 +94,6 @@ MUST_CHECK enum varve_status log_next(struct grpc_channel *channel, struct grpc_
 /* Drops what is older than `revision`. Succeeds if that has been done already. */
 MUST_CHECK enum varve_status log_trim(struct grpc_channel *channel, uint64_t revision,
                                       uint64_t until_ms);
-/* The bytes that the member's database has in use. */
-MUST_CHECK enum varve_status log_size(struct grpc_channel *channel, uint64_t until_ms,
-                                      uint64_t *ret_bytes);
 
 /* The nodes */
 
@@ -105,6 +101,7 @@ struct log_node {
     struct cluster_node listed; /* without `seen_ms` */
     uint64_t revision;          /* of the record */
     uint64_t running_hash, needed_revision;
+    uint32_t format_in_use;
     int64_t clock_offset_ms;
     uint64_t room_bytes, room_version, refused_bytes; /* as in record.proto */
     bool makes_progress;

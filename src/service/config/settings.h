@@ -12,6 +12,7 @@
 
 #include "base/status.h"
 #include "cluster/cluster.h"
+#include "cluster/members/credentials.h"
 #include "service/config/config.h"
 #include "service/config/tls.h"
 #include "service/config/tokens.h"
@@ -19,13 +20,22 @@
 struct settings {
     _Atomic size_t references;
     struct service_config config;
-    struct token_list *tokens; /* owned; NULL: clients need no token */
-    struct tls *tls;           /* owned; NULL: plain HTTP */
+    const struct credentials *credentials; /* borrowed; NULL: there is no cluster secret */
+    struct token_list *tokens;             /* owned; NULL: clients need no token */
+    struct tls *tls;                       /* owned; NULL: plain HTTP */
 };
 
-/* Copies `config` and loads the token and TLS files that it names. Returns the errors of
- * token_list_load and tls_load. The caller gets the only reference. */
+/* Derives a node's credentials from the cluster's secret; NULL if the settings name none. That
+ * happens once, so a reload does not change them. Fails like secret_load and credentials_new. */
+MUST_CHECK enum varve_status settings_derive_credentials(const struct service_config *config,
+                                                         struct credentials **ret_credentials,
+                                                         struct varve_error *ret_error);
+
+/* Copies `config` and loads the token and TLS files that it names. `credentials` (may be NULL) add
+ * tokens, and stand in for a missing certificate. Returns the errors of token_list_load and
+ * tls_load. The caller gets the only reference. */
 MUST_CHECK enum varve_status settings_load(const struct service_config *config,
+                                           const struct credentials *credentials,
                                            struct settings **ret_settings,
                                            struct varve_error *ret_error);
 
@@ -37,7 +47,9 @@ MUST_CHECK enum varve_status settings_check(const struct service_config *config,
 struct settings *settings_ref(struct settings *settings);
 void settings_unref(struct settings *settings); /* accepts NULL */
 
-/* Returns the options of a node, without callbacks. They borrow the texts of `config`. */
-struct cluster_options settings_of_cluster(const struct service_config *config);
+/* Returns the options of a node, without callbacks and `members`. They borrow from both arguments.
+ */
+struct cluster_options settings_of_cluster(const struct service_config *config,
+                                           const struct credentials *credentials);
 
 #endif

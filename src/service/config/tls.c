@@ -65,7 +65,14 @@ static int make_credentials(struct tls *tls)
     result = gnutls_x509_crt_list_import2(&chain, &count, &text, GNUTLS_X509_FMT_PEM, 0);
     if (result < 0)
         return result;
-    tls->expires_at = gnutls_x509_crt_get_expiration_time(chain[0]);
+
+    /* An intermediate certificate may expire before the server's own. */
+    for (unsigned i = 0; i < count; i++) {
+        const time_t expires_at = gnutls_x509_crt_get_expiration_time(chain[i]);
+        if (i == 0 || expires_at < tls->expires_at)
+            tls->expires_at = expires_at;
+    }
+
     result = add_key(tls, chain, count);
     for (unsigned i = 0; i < count; i++)
         gnutls_x509_crt_deinit(chain[i]);

@@ -34,7 +34,7 @@ MUST_CHECK enum varve_status tls_use(const struct tls *tls, gnutls_session_t ses
  * after a key update. tls_use installs a hook that calls this function after a key update. */
 void tls_signal_unread(gnutls_session_t session);
 
-time_t tls_expires_at(const struct tls *tls); /* of the server's own certificate */
+time_t tls_expires_at(const struct tls *tls); /* the earliest in the chain */
 
 /* The contents of the two files. Borrowed until `tls` is freed. */
 const char *tls_certificate_text(const struct tls *tls);

@@ -243,13 +243,19 @@ enum varve_status token_list_parse(struct varve_slice text, struct token_list **
     return VARVE_OK;
 }
 
-enum varve_status token_list_load(const char *path, struct token_list **ret_list,
-                                  struct varve_error *ret_error)
+enum varve_status token_list_load(const char *path, struct varve_slice more,
+                                  struct token_list **ret_list, struct varve_error *ret_error)
 {
     struct buf text = {0};
     struct varve_error error = {0};
-    enum varve_status status =
-        secret_file_read(path, SECRET_FILE_PRIVATE, LIMIT_TOKEN_FILE_BYTES, &text, ret_error);
+    enum varve_status status = VARVE_OK;
+    if (path[0] != '\0')
+        status =
+            secret_file_read(path, SECRET_FILE_PRIVATE, LIMIT_TOKEN_FILE_BYTES, &text, ret_error);
+    if (status == VARVE_OK &&
+        (buf_append_byte(&text, '\n') != VARVE_OK || buf_append_slice(&text, more) != VARVE_OK))
+        status = error_no_memory(ret_error);
+
     if (status == VARVE_OK) {
         status = token_list_parse(buf_slice(&text), ret_list, &error);
         if (status != VARVE_OK)

@@ -63,9 +63,11 @@ struct token_list;
 MUST_CHECK enum varve_status token_list_parse(struct varve_slice text, struct token_list **ret_list,
                                               struct varve_error *ret_error);
 
-/* Reads the tokens from a file. The file must belong to the process's user or to root, and be
- * accessible only to its owner. Returns the errors of secret_file_read and token_list_parse. */
-MUST_CHECK enum varve_status token_list_load(const char *path, struct token_list **ret_list,
+/* Reads the tokens from a file, unless `path` is "", and then from the lines `more`. The file must
+ * belong to the process's user or to root, and be accessible only to its owner. Returns the errors
+ * of secret_file_read and token_list_parse. */
+MUST_CHECK enum varve_status token_list_load(const char *path, struct varve_slice more,
+                                             struct token_list **ret_list,
                                              struct varve_error *ret_error);
 void token_list_free(struct token_list *list); /* accepts NULL */
 

@@ -60,8 +60,11 @@ struct service {
     /* Copies of two settings, for worker threads, which hold no reference to the settings. */
     _Atomic size_t max_body_bytes, request_timeout_ms;
 
-    struct cluster *cluster;       /* NULL: a single node; outlives the event loops */
-    struct shards *shards;         /* the same */
+    struct cluster *cluster; /* NULL: a single node; outlives the event loops */
+    struct shards *shards;   /* the same */
+    struct members *members; /* the same */
+    /* Borrowed: why this node has closed its store, and only keeps its etcd running. Else NULL. */
+    const char *failure;
     _Atomic(struct varve_db *) db; /* NULL until the store is open; outlives the event loops */
     _Atomic int state;             /* enum service_state */
 

@@ -423,7 +423,7 @@ static enum varve_status open_peer_calls(struct event_loop *loop)
 
     /* A write on a connection that the other node is just closing would have an unknown outcome. */
     const struct peer_calls_options options = {
-        .ca_file = service->config->peer_ca_file,
+        .ca_file = settings_of_cluster(service->config, loop->settings->credentials).peer_ca_file,
         .insecure = service->config->insecure,
         .idle_max =
             event_loop_connections_max(loop) / IDLE_CONNECTIONS_FRACTION / service->loop_count + 1,

@@ -163,7 +163,7 @@ static int shown(struct varve_slice text)
 
 static bool is_tls(const struct browser_request *request)
 {
-    return request->config->tls_cert_file[0] != '\0';
+    return config_has_tls(request->config);
 }
 
 /*

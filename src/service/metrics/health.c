@@ -116,7 +116,9 @@ void health_read(struct service *service, const struct varve_stats *stats,
     *ret_health = (struct health){.state = HEALTH_OK};
     switch (service_state(service)) {
     case SERVICE_RECOVERING:
-        if (!node_read(service, ret_health))
+        if (service->failure != NULL)
+            health_set(ret_health, HEALTH_FAILED, service->failure);
+        else if (!node_read(service, ret_health))
             health_set(ret_health, HEALTH_RECOVERING, "the store is being opened");
         break;
     case SERVICE_DRAINING:

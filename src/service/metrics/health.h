@@ -18,6 +18,7 @@
     X(DAMAGED, "damaged", true) /* reads of some keys fail */                                      \
     X(RECOVERING, "recovering", false)                                                             \
     X(CUT_OFF, "cut_off", false)                                                                   \
+    X(FAILED, "failed", false) /* a node has closed its store, and only its etcd runs */           \
     X(DRAINING, "draining", false)                                                                 \
     X(READ_ONLY, "read_only", false)                                                               \
     X(NO_SPACE, "no_space", false)                                                                 \
@@ -35,7 +36,7 @@ bool health_state_serves(enum health_state state);
 struct health {
     enum health_state state;
     bool serves_reads; /* /health/ready responds with 200 */
-    char reason[320];  /* empty if the state is HEALTH_OK */
+    char reason[768];  /* empty if the state is HEALTH_OK */
 };
 
 /* `stats` is read only if the service is ready. */

@@ -10,6 +10,7 @@
 
 #include <varve/stats.h>
 
+#include "cluster/members/members.h"
 #include "service/metrics/health.h"
 #include "service/metrics/metrics.h"
 
@@ -362,6 +363,36 @@ static void add_quotas(struct text *text, const struct quota_report *report)
     }
 }
 
+static void add_certificates(struct text *text, const struct metrics *metrics)
+{
+    static const char name[] = "varve_tls_certificate_expiry_timestamp_seconds";
+    static const char *const labels[CERTIFICATE_COUNT + 1] = {
+        [CERTIFICATE_PEER_CA] = "{certificate=\"peer_ca\"}",
+        [CERTIFICATE_ETCD_CA] = "{certificate=\"etcd_ca\"}",
+        [CERTIFICATE_ETCD_CLIENT] = "{certificate=\"etcd_client\"}",
+        [CERTIFICATE_ETCD_SERVER] = "{certificate=\"etcd_server\"}",
+        [CERTIFICATE_COUNT] = "{certificate=\"server\"}"};
+    uint64_t expires_at[CERTIFICATE_COUNT + 1] = {0};
+    if (metrics->service->members != NULL) {
+        struct members_view view;
+        members_read(metrics->service->members, &view);
+        memcpy(expires_at, view.expires_at, sizeof view.expires_at);
+    }
+    if (metrics->settings->tls != NULL)
+        expires_at[CERTIFICATE_COUNT] = (uint64_t)tls_expires_at(metrics->settings->tls);
+
+    bool has_begun = false;
+    for (size_t i = 0; i < ARRAY_COUNT(labels); i++) {
+        if (expires_at[i] == 0)
+            continue;
+        if (!has_begun)
+            begin_metric(text, name, GAUGE,
+                         "When the first certificate of this kind expires, in unix seconds.");
+        has_begun = true;
+        add_uint(text, name, labels[i], expires_at[i]);
+    }
+}
+
 static void add_service(struct text *text, const struct metrics *metrics)
 {
     struct service *service = metrics->service;
@@ -383,10 +414,7 @@ static void add_service(struct text *text, const struct metrics *metrics)
     }
     add_http(text, meter);
     add_quotas(text, &metrics->quotas);
-    if (metrics->settings->tls != NULL)
-        add_metric(text, "varve_tls_certificate_expiry_timestamp_seconds", GAUGE,
-                   "When the certificate expires, in unix seconds.",
-                   (uint64_t)tls_expires_at(metrics->settings->tls));
+    add_certificates(text, metrics);
     /* A server that neither has backups nor schedules them has no age to alert on. */
     const uint64_t backup_ms = atomic_load(&service->backups.newest_ms);
     if (service->config->backup_dir[0] != '\0' &&

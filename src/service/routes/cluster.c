@@ -9,6 +9,7 @@
 
 #include "base/slice.h"
 #include "cluster/checkpoints.h"
+#include "cluster/members/members.h"
 #include "service/http/exchange.h"
 #include "service/message/headers.h"
 #include "json/json_writer.h"
@@ -67,13 +68,20 @@ static enum exchange_outcome refuse(struct exchange *exchange, enum problem_code
 
 /* GET /cluster */
 
+/* Leaves out an id that is not known. */
+static void write_id(struct json_writer *w, const char *name, uint64_t id)
+{
+    char text[17];
+    snprintf(text, sizeof text, "%016" PRIx64, id);
+    if (id != 0)
+        json_member_text(w, name, text);
+}
+
 static void write_store(struct json_writer *w, struct varve_db *db)
 {
     struct varve_stats stats;
-    char history[17];
     varve_stats_read(db, &stats);
-    snprintf(history, sizeof history, "%016" PRIx64, stats.history);
-    json_member_text(w, "history", history);
+    write_id(w, "history", stats.history);
     json_member_uint(w, "revision", stats.revision);
 }
 
@@ -93,9 +101,66 @@ static void write_nodes(struct json_writer *w, struct cluster *cluster)
         json_member_uint(w, "version", node->version);
         json_member_uint(w, "synced_version", node->synced_version);
         json_member_uint(w, "seen_ms", node->seen_ms);
+        json_member_bytes_lossy(w, "release", varve_slice_str(node->release));
+        json_member_uint(w, "newest_format", node->newest_format);
+        write_id(w, "member_id", node->member_id);
         json_write_object_end(w);
     }
     json_write_array_end(w);
+}
+
+static void write_members(struct json_writer *w, const struct members_view *view)
+{
+    json_write_name(w, "members");
+    json_write_array_begin(w);
+    for (const struct member_view *member = view->at; member < view->at + view->count; member++) {
+        json_write_object_begin(w);
+        write_id(w, "id", member->listed.id);
+        json_member_bytes_lossy(w, "name", varve_slice_str(member->listed.name));
+        json_member_bytes_lossy(w, "peer_url", varve_slice_str(member->listed.peer_url));
+        json_member_text(w, "state", member_state_name(member->state));
+        json_member_bool(w, "votes", !member->listed.is_learner);
+        json_member_bytes_lossy(w, "release", varve_slice_str(member->release));
+        json_write_object_end(w);
+    }
+    json_write_array_end(w);
+}
+
+static void write_etcd(struct json_writer *w, const struct service *service)
+{
+    struct members_view view;
+    members_read(service->members, &view);
+    json_write_name(w, "etcd");
+    json_write_object_begin(w);
+    json_member_bool(w, "is_child", config_runs_etcd(service->config));
+    write_id(w, "cluster_id", view.cluster_id);
+    write_id(w, "member_id", view.own_id);
+    json_member_bool(w, "has_quorum", view.healthy_voters > 0); /* only a quorum has a leader */
+    write_members(w, &view);
+
+    if (view.has_corrupt_alarm || view.has_space_alarm)
+        json_member_text(w, "alarm", view.has_corrupt_alarm ? "CORRUPT" : "NOSPACE");
+    if (view.foreign_count > 0)
+        json_member_bytes_lossy(w, "foreign_url", varve_slice_str(view.foreign_url));
+    if (view.problem[0] != '\0')
+        json_member_bytes_lossy(w, "problem", varve_slice_str(view.problem));
+    json_write_object_end(w);
+}
+
+/* How this node is, and what it concludes about the whole. */
+static void write_state(struct json_writer *w, struct service *service)
+{
+    struct cluster_stats stats;
+    cluster_stats_read(service->cluster, &stats);
+    const bool has_failed = service->failure != NULL;
+    const char *reason = has_failed ? service->failure : cluster_why_not_ready(service->cluster);
+    json_member_text(w, "state",
+                     has_failed ? "failed" : cluster_state_name(cluster_state(service->cluster)));
+    if (reason != NULL)
+        json_member_bytes_lossy(w, "reason", varve_slice_str(reason));
+    json_member_uint(w, "can_lose", stats.can_lose);
+    if (stats.format != 0)
+        json_member_uint(w, "format", stats.format);
 }
 
 /* Names the groups in which this node finds no healthy node. Without a map there are none. */
@@ -126,12 +191,14 @@ static enum exchange_outcome handle_cluster(struct exchange *exchange)
     json_write_object_begin(&w);
     json_member_text(&w, "cluster", service->config->cluster);
     json_member_text(&w, "node", service->config->node_name);
+    json_member_text(&w, "url", service->config->peer_url);
     if (service->resp_address[0] != '\0')
         json_member_text(&w, "resp", service->resp_address);
-    json_member_text(&w, "state", cluster_state_name(cluster_state(service->cluster)));
+    write_state(&w, service);
     if (service_db(service) != NULL)
         write_store(&w, service_db(service));
     write_nodes(&w, service->cluster);
+    write_etcd(&w, service);
     const enum varve_status status =
         service_db(service) != NULL ? write_groups_down(&w, service->shards) : VARVE_OK;
     json_write_object_end(&w);
@@ -140,7 +207,7 @@ static enum exchange_outcome handle_cluster(struct exchange *exchange)
 
 const struct route cluster_route = {
     .meter = METER_CLUSTER,
-    .scopes = TOKEN_READ,
+    .scopes = TOKEN_READ | TOKEN_PEER,
     .params = no_params,
     .prepare = prepare,
     .handle = handle_cluster,
@@ -279,41 +346,111 @@ const struct route cluster_put_slots_route = {
     .handle = handle_put_slots,
 };
 
-/* DELETE /admin/cluster/nodes/NAME */
+/* The operator's changes of the cluster. Each runs on a worker, and can be repeated. */
 
-static enum varve_status prepare_forget(struct exchange *exchange)
+/* Sets the problem for a failure, with the text of `error`, and returns VARVE_INVALID then. */
+static enum varve_status explain(struct exchange *exchange, enum varve_status status,
+                                 const struct varve_error *error)
 {
-    return prepare_name(exchange, CLUSTER_FORGET_PATH);
-}
+    if (status == VARVE_OK)
+        return status;
 
-static enum varve_status run_forget(struct exchange *exchange)
-{
-    return cluster_forget(cluster_of(exchange), exchange->target.key);
-}
-
-static enum exchange_outcome finish_forget(struct exchange *exchange, enum varve_status status)
-{
+    enum problem_code code = PROBLEM_NO_QUORUM;
     if (status == VARVE_NOT_FOUND)
-        return refuse(exchange, PROBLEM_NOT_FOUND, "the cluster lists no node of this name");
-    if (status == VARVE_EXISTS)
-        return refuse(exchange, PROBLEM_CONFLICT,
-                      "the node was seen within the last 10 s; stop it first");
-    return status == VARVE_OK ? exchange_respond(exchange, HTTP_NO_CONTENT, NULL)
-                              : exchange_fail(exchange, status);
+        code = PROBLEM_NOT_FOUND;
+    else if (status == VARVE_CONFLICT)
+        code = PROBLEM_CONFLICT;
+    else if (status == VARVE_BUSY)
+        code = PROBLEM_RECOVERING;
+    (void)problem_set(&exchange->problem, code, "%s", error->text);
+    return VARVE_INVALID;
 }
 
-static enum exchange_outcome handle_forget(struct exchange *exchange)
+static enum exchange_outcome finish_change(struct exchange *exchange, enum varve_status status)
 {
-    return exchange_work(exchange, THREAD_JOB_LOW, run_forget, finish_forget);
+    if (status == VARVE_INVALID)
+        return exchange_refuse(exchange);
+    if (status == VARVE_OK && exchange->response.body.size == 0)
+        return exchange_respond(exchange, HTTP_NO_CONTENT, NULL);
+    return respond_json(exchange, status);
 }
 
-const struct route cluster_forget_route = {
+/* POST /admin/cluster/init */
+
+static enum varve_status run_init(struct exchange *exchange)
+{
+    struct varve_error error = {0};
+    const enum varve_status status = members_found(exchange->loop->service->members, &error);
+    if (status != VARVE_OK && status != VARVE_EXISTS)
+        return explain(exchange, status, &error);
+    return buf_append_format(&exchange->response.body, "{\"created\":%s}",
+                             status == VARVE_OK ? "true" : "false");
+}
+
+static enum exchange_outcome handle_init(struct exchange *exchange)
+{
+    return exchange_work(exchange, THREAD_JOB_LOW, run_init, finish_change);
+}
+
+const struct route cluster_init_route = {
+    .meter = METER_ADMIN,
+    .scopes = TOKEN_ADMIN,
+    .params = no_params,
+    .prepare = prepare,
+    .handle = handle_init,
+};
+
+/* POST /admin/cluster/format */
+
+static enum varve_status run_format(struct exchange *exchange)
+{
+    struct varve_error error = {0};
+    const enum varve_status status = cluster_raise_format(cluster_of(exchange), &error);
+    if (status != VARVE_OK)
+        return explain(exchange, status, &error);
+    return buf_append_format(&exchange->response.body, "{\"format\":%u}", varve_format_version());
+}
+
+static enum exchange_outcome handle_format(struct exchange *exchange)
+{
+    return exchange_work(exchange, THREAD_JOB_LOW, run_format, finish_change);
+}
+
+const struct route cluster_format_route = {
     .meter = METER_ADMIN,
     .scopes = TOKEN_ADMIN,
     .needs_store = true,
     .params = no_params,
-    .prepare = prepare_forget,
-    .handle = handle_forget,
+    .prepare = prepare,
+    .handle = handle_format,
+};
+
+/* DELETE /admin/cluster/nodes/NAME */
+
+static enum varve_status prepare_remove_node(struct exchange *exchange)
+{
+    return prepare_name(exchange, CLUSTER_NODE_PATH);
+}
+
+static enum varve_status run_remove_node(struct exchange *exchange)
+{
+    struct varve_error error = {0};
+    return explain(exchange,
+                   cluster_remove_node(cluster_of(exchange), exchange->target.key, &error), &error);
+}
+
+static enum exchange_outcome handle_remove_node(struct exchange *exchange)
+{
+    return exchange_work(exchange, THREAD_JOB_LOW, run_remove_node, finish_change);
+}
+
+const struct route cluster_remove_node_route = {
+    .meter = METER_ADMIN,
+    .scopes = TOKEN_ADMIN,
+    .needs_store = true,
+    .params = no_params,
+    .prepare = prepare_remove_node,
+    .handle = handle_remove_node,
 };
 
 /* POST /admin/cluster/checkpoint */

@@ -86,6 +86,8 @@ class Scopes(AccessCase):
         ("POST", "/admin/discard-damaged", None, {"admin"}),
         ("GET", "/cluster", None, {"read"}),
         ("GET", "/cluster/slots", None, {"read", "write", "admin"}),
+        ("POST", "/admin/cluster/init", None, {"admin"}),
+        ("POST", "/admin/cluster/format", None, {"admin"}),
         ("DELETE", "/admin/cluster/nodes/a", None, {"admin"}),
         ("POST", "/admin/cluster/checkpoint", None, {"admin"}),
         ("GET", "/admin/cluster/checkpoint/a/CURRENT", None, {"admin"}),
@@ -163,7 +165,8 @@ class WithoutWrite(AccessCase):
     backup = [("Authorization", "Bearer " + tokens["backup"][1])]
     # The routes that are not for GET, and still change no key.
     harmless = {"/admin/flush", "/admin/compact", "/admin/backup", "/admin/cluster/nodes/",
-                "/admin/cluster/checkpoint", "/offsite"}
+                "/admin/cluster/checkpoint", "/admin/cluster/init", "/admin/cluster/format",
+                "/offsite"}
     queries = {"/admin/discard-damaged": "?accept_data_loss=true", "/changes": "?wait=0"}
 
     def setUp(self):

@@ -107,7 +107,7 @@ void service_start(void)
     service.loop_count = 1;
     service.router = &all_routes;
     service_init(&service);
-    must_ok(settings_load(&config, &settings, NULL));
+    must_ok(settings_load(&config, NULL, &settings, NULL));
     service_set_settings(&service, settings);
     must_ok(thread_pool_new(&(struct thread_pool_options){.name = "work"}, &service.workers));
     must_ok(thread_pool_new(&(struct thread_pool_options){.name = "scan"}, &service.scanners));

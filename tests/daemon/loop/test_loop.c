@@ -140,7 +140,7 @@ static void allow_only(bool is_two)
         "a read,write sha256:7692c3ad3540bb803c020b3aee66cd8887123234ea0c6e7143c0add73ff431ed",
         "a read,write sha256:3fc4ccfe745870e2c0d99f71f30ff0656c8dedd41cc1d7d3d376b0dbe685e2f3"};
     struct settings *settings = NULL;
-    must_ok(settings_load(service.config, &settings, NULL));
+    must_ok(settings_load(service.config, NULL, &settings, NULL));
     must_ok(token_list_parse(varve_slice_str(lines[is_two]), &settings->tokens, NULL));
     service_set_settings(&service, settings);
 }

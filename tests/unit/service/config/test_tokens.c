@@ -228,7 +228,7 @@ static enum varve_status load(const char *path, struct varve_error *ret_error)
 {
     struct token_list *list = NULL;
     *ret_error = (struct varve_error){0};
-    enum varve_status status = token_list_load(path, &list, ret_error);
+    enum varve_status status = token_list_load(path, (struct varve_slice){0}, &list, ret_error);
     token_list_free(list);
     return status;
 }

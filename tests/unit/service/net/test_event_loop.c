@@ -117,7 +117,7 @@ static void service_setup(void)
     logger = (struct logger){.fd = STDERR_FILENO, .level = VARVE_LOG_ERROR};
     service = (struct service){.config = &config, .logger = &logger};
     service_init(&service);
-    must_ok(settings_load(&config, &settings, NULL));
+    must_ok(settings_load(&config, NULL, &settings, NULL));
     service_set_settings(&service, settings);
 }
 
@@ -189,7 +189,7 @@ TEST(request_sees_new_settings_and_its_delivery)
     start();
     for (int i = 0; i < REQUESTS; i++) {
         struct settings *settings = NULL;
-        must_ok(settings_load(&config, &settings, NULL));
+        must_ok(settings_load(&config, NULL, &settings, NULL));
         service_set_settings(&service, settings);
         ask();
         ck_assert_ptr_eq(request_settings, settings);

@@ -1,0 +1,518 @@
+/*
+ * The steps at every start; README.md has them. No step waits for the next: each round looks at the
+ * folder and at a fresh list, and does the one thing that is due. So a crash or a timeout at any
+ * point needs no handling of its own.
+ */
+#include "cluster/members/round.h"
+
+#include <stdarg.h>
+#include <stdio.h>
+#include <stdlib.h>
+
+#include "base/minmax.h"
+#include "cluster/etcd/log.h"
+
+#define START_PAUSE_MS_MIN 250u
+#define START_PAUSE_MS_MAX 10000u
+#define STEADY_MS 30000u /* a child that has run for so long is restarted at once */
+#define WARN_EVERY_MS 15000u
+#define WATCH_TIMEOUTS 2u /* times cluster_timeout_ms, so 10 s by default */
+
+/* What the node may wait for. /health shows these texts to anybody, so they name no machine. */
+static const char waits_for_cluster[] =
+    "this node waits for a cluster, and finds none at its hosts; start them, or for a new cluster "
+    "run `varve cluster init` at the first one";
+static const char waits_for_secret[] =
+    "this node and its hosts do not accept each other's certificates; check that the secret, the "
+    "cluster's name and the hosts' names are the same as there";
+static const char waits_for_quorum[] =
+    "the cluster has no quorum; start its other machines, or if most are lost, run `varve-tool "
+    "cluster init --again` on one that remains";
+static const char waits_for_namesake[] =
+    "this node replaces an earlier one with its name or address, once it is sure that that is gone";
+static const char waits_for_change[] =
+    "this node waits until etcd accepts a change of its members, which needs all others to be up; "
+    "if one is lost, run `varve cluster remove-node`";
+static const char waits_to_be_reached[] =
+    "the other nodes do not reach this one's etcd yet; check its peer_url, and that the two ports "
+    "100 and 200 above that one's are open";
+static const char waits_to_catch_up[] = "this node's etcd receives the log; wait";
+static const char waits_for_child[] = "this node's etcd does not run; its log file says why";
+static const char has_missed_creation[] =
+    "the other machines have formed a new cluster, as after a restore, so only stale reads work; "
+    "run `varve-tool cluster join` on this one";
+
+/* Reporting */
+
+static void wait_for(struct members *members, const char *reason, const char *format, ...)
+    PRINTF_LIKE(3, 4);
+static void wait_for(struct members *members, const char *reason, const char *format, ...)
+{
+    char detail[MEMBERS_PROBLEM_BYTES / 2];
+    va_list arguments;
+    va_start(arguments, format);
+    vsnprintf(detail, sizeof detail, format, arguments);
+    va_end(arguments);
+    snprintf(members->view.problem, sizeof members->view.problem, "%s (%s)", reason, detail);
+
+    mutex_lock(&members->mu.lock);
+    members->mu.reason = reason;
+    mutex_unlock(&members->mu.lock);
+
+    /* Most waits are over in seconds, and are no cause for a warning. */
+    const bool is_new = reason != members->logged_reason;
+    if (atomic_load(&members->stops) ||
+        (!is_new && monotonic_ms() < members->logged_ms + WARN_EVERY_MS))
+        return;
+    members->logged_reason = reason;
+    members->logged_ms = monotonic_ms();
+    log_write(&members->options.log, is_new ? VARVE_LOG_INFO : VARVE_LOG_WARNING, "%s",
+              members->view.problem);
+}
+
+static void wait_for_contact(struct members *members, const char *reason,
+                             const struct contact *contact)
+{
+    wait_for(members, reason, "%s: %s", contact->url, contact->channel.error);
+}
+
+static void end(struct members *members, enum varve_status status, const char *format, ...)
+    PRINTF_LIKE(3, 4);
+static void end(struct members *members, enum varve_status status, const char *format, ...)
+{
+    struct varve_error reason = {.status = status_raise(status), .offset = STATUS_NO_OFFSET};
+    va_list arguments;
+    va_start(arguments, format);
+    vsnprintf(reason.text, sizeof reason.text, format, arguments);
+    va_end(arguments);
+
+    mutex_lock(&members->mu.lock);
+    members->mu.end = reason;
+    atomic_store(&members->stops, true);
+    cond_broadcast(&members->mu.changed);
+    mutex_unlock(&members->mu.lock);
+    members->options.changed(members->options.context);
+}
+
+/* The child */
+
+static bool save(struct members *members)
+{
+    struct varve_error error = {0};
+    members->is_unsaved = folder_write(&members->folder, &members->membership, &error) != VARVE_OK;
+    if (members->is_unsaved)
+        wait_for(members, waits_for_child, "%s: %s", error.path, error.text);
+    return !members->is_unsaved;
+}
+
+static void pause_starts(struct members *members)
+{
+    const uint64_t now_ms = monotonic_ms();
+    if (now_ms > members->started_ms + STEADY_MS)
+        members->start_pause_ms = 0;
+    members->start_due_ms = now_ms + members->start_pause_ms;
+    members->start_pause_ms =
+        min_u64(max_u64(2 * members->start_pause_ms, START_PAUSE_MS_MIN), START_PAUSE_MS_MAX);
+}
+
+/* Only with `is_new` can etcd begin a cluster, so one whose data is lost never does. */
+static void start_child(struct members *members, bool is_new)
+{
+    const struct membership *membership = &members->membership;
+    char url[CLUSTER_URL_BYTES];
+    struct buf initial = {0};
+    struct varve_error error = {0};
+
+    /* etcd matches the others by their URLs, and only needs their names to differ. */
+    enum varve_status status = buf_append_format(&initial, "%s=%s", members->options.node_name,
+                                                 host_url(&members->own, HOST_ETCD_PEER, url));
+    for (size_t i = 0; status == VARVE_OK && i < membership->list.count; i++) {
+        const struct cluster_member *member = &membership->list.at[i];
+        if (member->id != membership->own_id)
+            status = buf_append_format(&initial, ",_%zu=%s", i, member->peer_url);
+    }
+
+    const struct child_options options = {.program = members->program,
+                                          .data_path = members->folder.data_path,
+                                          .node = &members->options,
+                                          .own = &members->own,
+                                          .initial_cluster = (const char *)initial.data,
+                                          .is_new = is_new};
+    members->started_ms = monotonic_ms();
+    status = status == VARVE_OK ? child_start(&members->child, &options, &error)
+                                : error_no_memory(&error);
+    buf_deinit(&initial);
+    if (status != VARVE_OK) {
+        wait_for(members, waits_for_child, "%s: %s", error.path, error.text);
+        pause_starts(members);
+    }
+}
+
+static void note_exit(struct members *members)
+{
+    child_stop(&members->child);
+    members->has_exited = true;
+    members->view.restarts++;
+    log_write(&members->options.log, VARVE_LOG_WARNING, "etcd has exited; its last words: %s",
+              members->child.last_words[0] != '\0' ? members->child.last_words : "none");
+    wait_for(members, waits_for_child, "%s", members->child.last_words);
+    pause_starts(members);
+}
+
+static void set_member(struct members *members, bool is_member)
+{
+    mutex_lock(&members->mu.lock);
+    members->mu.is_member = is_member;
+    members->mu.is_founder = members->membership.is_founder;
+    members->mu.founds = false;
+    members->mu.view.cluster_id = members->membership.list.cluster_id;
+    members->mu.view.own_id = members->membership.own_id;
+    cond_broadcast(&members->mu.changed);
+    mutex_unlock(&members->mu.lock);
+}
+
+/* A machine without etcd's data */
+
+/* Asks all hosts. Returns the contact of one that has a quorum, or NULL. */
+static struct contact *find_cluster(struct members *members, struct member_list *ret_list)
+{
+    struct hosts hosts;
+    struct contact *source = NULL, *failed = NULL;
+    const char *reason = waits_for_cluster;
+    probe_other_hosts(members, &hosts);
+
+    for (size_t i = 0; i < hosts.count; i++) {
+        char url[CLUSTER_URL_BYTES];
+        struct member_list list;
+        struct contact *contact =
+            contact_open(members, host_url(&hosts.at[i], HOST_ETCD_CLIENT, url));
+        if (!contact_is_open(contact) ||
+            !contact_note(contact,
+                          admin_list(&contact->channel, monotonic_ms() + ROUND_CALL_MS, &list))) {
+            /* A host that answers at all says more than one that is off. */
+            if (reason == waits_for_cluster)
+                failed = contact;
+            if (failed == contact && admin_lacks_leader(&contact->channel))
+                reason = waits_for_quorum;
+            else if (failed == contact && strstr(contact->channel.error, "ertificate") != NULL)
+                reason = waits_for_secret;
+        } else if (source == NULL) {
+            source = contact;
+            *ret_list = list;
+        } else if (list.cluster_id != ret_list->cluster_id) {
+            end(members, VARVE_INVALID,
+                "%s and %s belong to two different clusters; stop the machines of the wrong one, "
+                "or take them out of cluster_join",
+                source->address.host, contact->address.host);
+            return NULL;
+        }
+    }
+
+    if (source == NULL && failed != NULL)
+        wait_for_contact(members, reason, failed);
+    else if (source == NULL)
+        wait_for(members, reason, "cluster_join names no other host");
+    return source;
+}
+
+static const struct cluster_member *find_namesake(const struct members *members,
+                                                  const struct member_list *list)
+{
+    for (const struct cluster_member *one = list->at; one < list->at + list->count; one++) {
+        struct host host;
+        if (one->id != members->membership.own_id &&
+            (strcmp(one->name, members->options.node_name) == 0 ||
+             (host_of_member(one, &host) && host_equals(&host, &members->own))))
+            return one;
+    }
+    return NULL;
+}
+
+/* Counts the changes of a node's record. They show a node that only the others can reach. */
+static bool watch_record(struct contact *source, const char *name, struct suspect *suspect)
+{
+    struct log_nodes *nodes = malloc(sizeof *nodes);
+    const bool is_read =
+        nodes != NULL &&
+        contact_note(source,
+                     log_read_nodes(&source->channel, monotonic_ms() + ROUND_CALL_MS, nodes));
+    for (size_t i = 0; is_read && i < nodes->count; i++) {
+        const struct log_node *node = &nodes->at[i];
+        if (strcmp(node->listed.name, name) != 0)
+            continue;
+        if (suspect->record_revision != 0 && suspect->record_revision != node->revision)
+            suspect->record_changes++;
+        suspect->record_revision = node->revision;
+    }
+    free(nodes);
+    return is_read;
+}
+
+static void end_for_namesake(struct members *members, const struct cluster_member *namesake)
+{
+    struct host host = {0};
+    (void)host_of_member(namesake, &host); /* it is only for the text */
+    end(members, VARVE_INVALID,
+        "the node %s at %s:%u is running, and has the same name or address as this one; give this "
+        "one another, or stop that one",
+        namesake->name, host.name, host.port);
+}
+
+static void replace_namesake(struct members *members, struct contact *source,
+                             const struct cluster_member *namesake)
+{
+    struct suspect *suspect = &members->namesake;
+    if (suspect->id != namesake->id)
+        *suspect = (struct suspect){namesake->id, monotonic_ms()};
+
+    /* The last entry of a dead node may still arrive, so one change proves nothing. */
+    const bool is_watched = watch_record(source, namesake->name, suspect);
+    if (probe_is_alive(members, namesake) || suspect->record_changes >= 2) {
+        end_for_namesake(members, namesake);
+        return;
+    }
+
+    /* A learner has no vote to lose. Mostly it is this machine's own, from before a crash. */
+    const uint64_t watch_ms =
+        namesake->is_learner ? 0 : WATCH_TIMEOUTS * members->options.timeout_ms;
+    if (!is_watched || monotonic_ms() < suspect->since_ms + watch_ms) {
+        wait_for(members, waits_for_namesake, "%s", namesake->peer_url);
+        return;
+    }
+
+    if (contact_note(source,
+                     admin_remove(&source->channel, namesake->id, monotonic_ms() + ROUND_CALL_MS)))
+        log_write(&members->options.log, VARVE_LOG_INFO, "removed the earlier member at %s",
+                  namesake->peer_url);
+    else
+        wait_for_contact(members, waits_for_change, source);
+}
+
+static void add_self(struct members *members, struct contact *source)
+{
+    char url[CLUSTER_URL_BYTES];
+    struct membership added = {0};
+    if (!contact_note(source, admin_add_learner(
+                                  &source->channel, host_url(&members->own, HOST_ETCD_PEER, url),
+                                  monotonic_ms() + ROUND_CALL_MS, &added.own_id, &added.list))) {
+        wait_for_contact(members, waits_for_change, source);
+        return;
+    }
+
+    log_write(&members->options.log, VARVE_LOG_INFO, "joining etcd as the learner %" PRIx64,
+              added.own_id);
+    members->membership = added;
+    members->has_exited = false;
+    set_member(members, true);
+    if (save(members))
+        start_child(members, false);
+    else
+        pause_starts(members);
+}
+
+static void found_cluster(struct members *members)
+{
+    members->membership = (struct membership){.is_founder = true};
+    if (!save(members))
+        return;
+    log_write(&members->options.log, VARVE_LOG_INFO, "creating the cluster %s",
+              members->options.name);
+    start_child(members, true);
+    set_member(members, members->child.pid != 0);
+}
+
+static void become_member(struct members *members)
+{
+    mutex_lock(&members->mu.lock);
+    const enum members_store store = members->mu.store;
+    const bool founds = members->mu.founds;
+    mutex_unlock(&members->mu.lock);
+    if (founds) {
+        found_cluster(members);
+        return;
+    }
+
+    struct member_list list;
+    struct contact *source = store != STORE_UNKNOWN ? find_cluster(members, &list) : NULL;
+    if (source == NULL) {
+        members->namesake.id = 0; /* a record cannot change without a quorum, so watch anew */
+        return;
+    }
+
+    const struct cluster_member *namesake = find_namesake(members, &list);
+    if (store == STORE_PLAIN)
+        end(members, VARVE_INVALID,
+            "this store has data of its own, so it can create a cluster, but not join one; "
+            "`varve-tool cluster join --again` puts it aside");
+    else if (namesake != NULL)
+        replace_namesake(members, source, namesake);
+    else
+        add_self(members, source);
+}
+
+void join_run_child(struct members *members)
+{
+    if (child_has_exited(&members->child))
+        note_exit(members);
+    if (members->child.pid != 0 || monotonic_ms() < members->start_due_ms)
+        return;
+
+    /* Nobody is asked first: after a power outage of all machines, nobody could answer. */
+    if (folder_has_data(&members->folder)) {
+        start_child(members, false);
+        return;
+    }
+
+    /* The running node would take itself for its own namesake. */
+    if (members->is_admitted) {
+        end(members, VARVE_IO,
+            "etcd's data has vanished from %s; start varved again, and it joins "
+            "anew",
+            members->folder.data_path);
+        return;
+    }
+
+    /* An id is worth nothing without the data. The list still says where the others are. */
+    if (members->membership.own_id != 0 || members->membership.is_founder) {
+        members->membership.own_id = members->membership.list.cluster_id = 0;
+        members->membership.is_founder = false;
+        set_member(members, false);
+    }
+    become_member(members);
+}
+
+/* A machine with etcd's data */
+
+static void note_removal(struct members *members)
+{
+    const struct cluster_member *before =
+        member_list_find(&members->membership.list, members->membership.own_id);
+    if (before == NULL || !before->is_learner) {
+        end(members, VARVE_INVALID,
+            "this node has been removed from its cluster; to add it again, run `varve-tool cluster "
+            "join`, and to use its store alone, `varve-tool cluster leave`");
+        return;
+    }
+
+    /* A learner that took too long begins again. */
+    struct varve_error error = {0};
+    child_stop(&members->child);
+    if (folder_clear(&members->folder, &error) != VARVE_OK)
+        wait_for(members, waits_for_child, "%s: %s", error.path, error.text);
+}
+
+static void move_member(struct members *members, struct contact *source,
+                        const struct cluster_member *own, const char *peer_url)
+{
+    if (probe_is_alive(members, own))
+        end(members, VARVE_INVALID,
+            "this machine has a copy of etcd's data of the running node %s; run `varve-tool "
+            "cluster join --again`, with a name of its own",
+            own->name);
+    else if (contact_note(source, admin_move(&source->channel, own->id, peer_url,
+                                             monotonic_ms() + ROUND_CALL_MS)))
+        log_write(&members->options.log, VARVE_LOG_INFO, "moved this member from %s to %s",
+                  own->peer_url, peer_url);
+    else
+        wait_for_contact(members, waits_for_change, source);
+}
+
+/* etcd would promote a learner that only reaches the others, and then two such members could not
+ * talk to each other. So a voter's node is asked whether it reaches this one. */
+static bool is_reached(struct members *members, const struct member_list *list)
+{
+    bool is_reached = false;
+    for (size_t i = 0; !is_reached && i < list->count; i++) {
+        struct host host;
+        struct host_answer answer;
+        if (list->at[i].is_learner || !host_of_member(&list->at[i], &host) ||
+            host_ask(&members->options, &host, &members->stops, &answer, NULL) != VARVE_OK)
+            continue;
+        const char *state = host_answer_member_state(&answer, members->membership.own_id);
+        is_reached = state != NULL && strcmp(state, member_state_name(MEMBER_LEARNER)) == 0;
+        json_decref(answer.view);
+    }
+    return is_reached;
+}
+
+static void seek_promotion(struct members *members, struct contact *source,
+                           const struct member_list *list)
+{
+    const uint64_t own_id = members->membership.own_id;
+    const struct cluster_member *namesake = find_namesake(members, list);
+
+    /* Two machines with one name have joined at the same time. */
+    if (namesake != NULL) {
+        end_for_namesake(members, namesake);
+        return;
+    }
+
+    /* Its data may be incomplete. It is put aside only once the list lacks the member, because an
+     * earlier request for promotion may still take effect. A failure is tried again. */
+    if (members->has_exited) {
+        contact_note(source,
+                     admin_remove(&source->channel, own_id, monotonic_ms() + ROUND_CALL_MS));
+        return;
+    }
+
+    if (!is_reached(members, list))
+        wait_for(members, waits_to_be_reached, "%s", member_list_find(list, own_id)->peer_url);
+    else if (!contact_note(source,
+                           admin_promote(&source->channel, own_id, monotonic_ms() + ROUND_CALL_MS)))
+        wait_for_contact(members, waits_to_catch_up, source);
+}
+
+/* Gives the node the addresses of etcd, and thereby lets it claim its name. */
+static void admit(struct members *members, const struct member_list *list)
+{
+    mutex_lock(&members->mu.lock);
+    memcpy(members->mu.endpoints[0], members->nearest[0], CLUSTER_URL_BYTES);
+    members->mu.endpoint_count = 1;
+    for (const struct cluster_member *one = list->at; one < list->at + list->count; one++) {
+        struct host host;
+        if (one->id != members->membership.own_id && !one->is_learner && host_of_member(one, &host))
+            host_url(&host, HOST_ETCD_CLIENT, members->mu.endpoints[members->mu.endpoint_count++]);
+    }
+
+    if (members->child.pid != 0 && !members->is_unsaved) {
+        members->mu.reason = members->logged_reason = NULL;
+        members->view.problem[0] = '\0';
+    }
+    mutex_unlock(&members->mu.lock);
+    members->is_admitted = true;
+}
+
+void join_follow_list(struct members *members, struct contact *source,
+                      const struct member_list *list)
+{
+    struct membership *membership = &members->membership;
+    if (source == NULL) {
+        /* etcd needs a moment after its start, and for an election. */
+        if (members->view.foreign_count > 0)
+            wait_for(members, has_missed_creation, "%s", members->view.foreign_url);
+        else if (members->child.pid != 0 && members->view.count > 0 &&
+                 members->view.healthy_voters == 0 &&
+                 monotonic_ms() > members->started_ms + members->options.timeout_ms)
+            wait_for_contact(members, waits_for_quorum, contact_open(members, members->nearest[0]));
+        return;
+    }
+
+    const struct cluster_member *own = member_list_find(list, membership->own_id);
+    if (own == NULL) {
+        note_removal(members);
+        return;
+    }
+
+    if (members->is_unsaved || memcmp(&membership->list, list, sizeof *list) != 0) {
+        memcpy(&membership->list, list, sizeof *list);
+        (void)save(members); /* an older list still has most addresses */
+    }
+
+    char peer_url[CLUSTER_URL_BYTES];
+    if (strcmp(own->peer_url, host_url(&members->own, HOST_ETCD_PEER, peer_url)) != 0)
+        move_member(members, source, own, peer_url);
+    else if (own->is_learner)
+        seek_promotion(members, source, list);
+    else
+        admit(members, list);
+}

@@ -1,0 +1,116 @@
+/*
+ * cluster/members/members.h: the members of a cluster's etcd. A thread watches them. Unless the
+ * operator runs etcd, that thread also runs this machine's member, lets it join, and looks after
+ * it. README.md has the argument. It outlives the node and its store. Thread safe, except where
+ * noted.
+ */
+#ifndef CLUSTER_MEMBERS_MEMBERS_H
+#define CLUSTER_MEMBERS_MEMBERS_H
+
+#include "cluster/cluster.h"
+
+struct grpc_channel;
+
+/* Checks the options that only a node with an etcd of its own has. VARVE_INVALID. */
+MUST_CHECK enum varve_status members_check(const struct cluster_options *options,
+                                           struct varve_error *ret_error);
+
+/* Starts nothing yet. `options` have passed cluster_check; their texts are borrowed until
+ * members_free. Fails like members_check and folder_open. Caller frees with members_free. */
+MUST_CHECK enum varve_status members_new(const struct cluster_options *options,
+                                         struct members **ret_members,
+                                         struct varve_error *ret_error);
+/* Does nothing the second time. For one thread. VARVE_NO_THREADS. */
+MUST_CHECK enum varve_status members_start(struct members *members, struct varve_error *ret_error);
+/* Stops the thread and the child. Accepts NULL. */
+void members_free(struct members *members);
+
+/* VARVE_OK, unless this machine cannot be a member: VARVE_INVALID, or any other status if a new
+ * start may help. `changed` of the options is called then. */
+MUST_CHECK enum varve_status members_end(struct members *members, struct varve_error *ret_error);
+
+/* What this node sees. */
+
+enum member_state {
+    MEMBER_UNKNOWN, /* it has not been asked yet */
+    MEMBER_DOWN,
+    MEMBER_NO_LEADER, /* it answers, but is not part of a quorum */
+    MEMBER_LEARNER,
+    MEMBER_FOLLOWER,
+    MEMBER_LEADER,
+    MEMBER_STATES
+};
+const char *member_state_name(enum member_state state);
+
+enum members_certificate {
+    CERTIFICATE_PEER_CA,
+    CERTIFICATE_ETCD_CA,
+    CERTIFICATE_ETCD_CLIENT,
+    CERTIFICATE_ETCD_SERVER, /* those that the members show */
+    CERTIFICATE_COUNT
+};
+
+#define MEMBERS_PROBLEM_BYTES 768u
+
+struct members_view {
+    uint64_t cluster_id,
+        own_id; /* 0: not known. The own member is the nearest, if it is no child */
+    size_t count;
+    struct member_view {
+        struct cluster_member listed;
+        enum member_state state;
+        char release[CLUSTER_RELEASE_BYTES]; /* of etcd; "": not known */
+    } at[CLUSTER_MEMBERS_MAX];
+
+    size_t voters, healthy_voters;
+    bool has_space_alarm, has_corrupt_alarm;
+    size_t foreign_count;                /* hosts that are in another cluster of the same name */
+    char foreign_url[CLUSTER_URL_BYTES]; /* one of them */
+    uint64_t restarts;                   /* of the child */
+    /* The earliest expiry of each kind of certificate, in unix seconds; 0: none is in use. */
+    uint64_t expires_at[CERTIFICATE_COUNT];
+    char problem[MEMBERS_PROBLEM_BYTES]; /* what the own member waits for; "": nothing */
+};
+/* Copies what was found at most a few seconds ago. */
+void members_read(struct members *members, struct members_view *ret_view);
+
+/* Returns how many more members may fail before etcd loses its quorum. */
+size_t members_view_spare_votes(const struct members_view *view);
+
+uint64_t members_own_id(struct members *members);
+/* True if a member has its data on the disk of the store. May wait for that disk. */
+bool members_share_disk(const struct members *members);
+/* Like cluster_why_not_ready: `problem`, without names and addresses. */
+const char *members_why_waiting(struct members *members);
+
+/* For the node, if etcd is its child. */
+
+enum members_store {
+    STORE_UNKNOWN,
+    STORE_EMPTY,
+    STORE_PLAIN,  /* it has data of its own, so it can only begin a cluster */
+    STORE_REPLICA /* it has applied a log, so it can only join */
+};
+/* A machine without etcd's data does nothing until this is known. */
+void members_set_store(struct members *members, enum members_store store);
+
+/* True if the node may begin the log with its store. */
+bool members_is_founder(struct members *members);
+
+/* Writes the URLs of the voters, the own one first, and returns their number. That is 0 until the
+ * own member has been found to be a voter. */
+size_t members_endpoints(struct members *members,
+                         char ret_urls[CLUSTER_MEMBERS_MAX][CLUSTER_URL_BYTES]);
+
+/* For the operator. These wait for other machines. */
+
+/* Creates a cluster whose only member is this machine's. VARVE_EXISTS: it is a member already.
+ * VARVE_CONFLICT: it must not. VARVE_BUSY: not yet. */
+MUST_CHECK enum varve_status members_found(struct members *members, struct varve_error *ret_error);
+
+/* Removes the member with this name, through `channel`. VARVE_NOT_FOUND: there is none, or etcd is
+ * the operator's. VARVE_CONFLICT: the others would have no quorum. Also fails like admin_remove. */
+MUST_CHECK enum varve_status members_remove(struct members *members, const char *name,
+                                            struct grpc_channel *channel, uint64_t until_ms);
+
+#endif

@@ -1,0 +1,124 @@
+/*
+ * cluster/members/round.h: what the parts of the thread "cluster-members" share. Internal to this
+ * folder. Only that thread uses the struct, except for `mu`, `stops` and what never changes.
+ * `mu.lock` is a leaf lock.
+ */
+#ifndef CLUSTER_MEMBERS_ROUND_H
+#define CLUSTER_MEMBERS_ROUND_H
+
+#include "cluster/members/child.h"
+#include "cluster/members/folder.h"
+#include "cluster/members/members.h"
+#include "os/sync.h"
+
+#define ROUND_CALL_MS 2000u
+#define ROUND_CONTACTS (HOSTS_MAX + CLUSTER_MEMBERS_MAX + 1)
+
+/* A connection to one URL of etcd, which is kept while each round uses it. */
+struct contact {
+    char url[CLUSTER_URL_BYTES]; /* "": this one is free */
+    struct grpc_address address;
+    struct grpc_sockets sockets; /* the last ones that the name stood for */
+    struct grpc_channel channel;
+    bool is_used;                /* in this round */
+    bool has_failed;             /* to connect, in this round */
+    unsigned failures;           /* probes in a row without a response */
+    struct member_status status; /* the last one */
+    uint64_t expires_at;         /* of the certificates that it has shown; 0: none */
+};
+
+/* A member that is being watched before it is removed. */
+struct suspect {
+    uint64_t id, since_ms;
+    uint64_t record_revision;
+    unsigned record_changes;
+};
+
+struct members {
+    /* These never change. */
+    struct cluster_options options;
+    struct grpc_tls_files tls_files;
+    struct host own;
+    struct hosts hosts; /* of the setting cluster_join */
+    /* The setting etcd_endpoints, or the child's URL from this machine. */
+    char nearest[CLUSTER_MEMBERS_MAX][CLUSTER_URL_BYTES];
+    size_t nearest_count;
+    char program[PATH_MAX];
+    struct folder folder;
+
+    pthread_t thread;
+    bool thread_runs;
+    atomic_bool stops;
+
+    struct membership membership;
+    struct contact contacts[ROUND_CONTACTS];
+    struct members_view view; /* of this round */
+    uint64_t files_read_ms;
+
+    /* join.c */
+    struct child child;
+    uint64_t started_ms, start_due_ms, start_pause_ms;
+    bool has_exited;  /* the child has, since this machine last added itself */
+    bool is_unsaved;  /* `membership` differs from its file */
+    bool is_admitted; /* the own member has been found to be a voter */
+    struct suspect namesake;
+    const char *logged_reason;
+    uint64_t logged_ms;
+
+    /* care.c */
+    struct suspect learner;
+    uint64_t foreign_due_ms, defragment_due_ms;
+
+    struct {
+        struct mutex lock;
+        struct cond changed;
+        struct members_view view;
+        const char *reason; /* static; the beginning of `view.problem` */
+        struct varve_error end;
+        enum members_store store;
+        bool is_member, is_founder;
+        bool founds; /* members_found asks for a new cluster */
+        char endpoints[CLUSTER_MEMBERS_MAX][CLUSTER_URL_BYTES];
+        size_t endpoint_count;
+    } mu;
+};
+
+/* probe.c: reaching the members. */
+
+/* Finds or begins the contact for a URL, and connects it if that is needed. If that fails, so does
+ * each call on its channel, and `channel.error` says why. */
+struct contact *contact_open(struct members *members, const char *url);
+static inline bool contact_is_open(const struct contact *contact)
+{
+    return contact->channel.session != NULL;
+}
+/* Call it with the result of each call. Returns whether that has succeeded. */
+bool contact_note(struct contact *contact, enum varve_status status);
+/* Closes the contacts that this round has not used. */
+void contacts_end_round(struct members *members);
+
+/* The hosts of the last list and of the settings, without this one. */
+void probe_other_hosts(const struct members *members, struct hosts *ret_hosts);
+/* Reads the list from the first member of the own cluster that has a quorum. Returns the contact of
+ * that member, or NULL. */
+struct contact *probe_list(struct members *members, struct member_list *ret_list);
+/* Asks each member of the last list how it is, and fills the view. */
+void probe_members(struct members *members);
+/* Reads the certificates' files, if that is due. */
+void probe_certificates(struct members *members);
+/* Returns whether the varved at the member's address answers, and runs this member. */
+bool probe_is_alive(struct members *members, const struct cluster_member *member);
+
+/* join.c: the steps at every start. */
+
+/* Starts the child if it is due. Without etcd's data, joins or creates a cluster first. */
+void join_run_child(struct members *members);
+/* Takes the next step by a list that `source` has just given, or notes that there is none: NULL. */
+void join_follow_list(struct members *members, struct contact *source,
+                      const struct member_list *list);
+
+/* care.c: what an operator of etcd would do. `source` is as above. */
+
+void care_for_cluster(struct members *members, struct contact *source);
+
+#endif
