@@ -8,7 +8,8 @@ if test $program = varve-tool
             complete -c varve-tool -n "__fish_seen_subcommand_from $name" -l $option
         end
     end
-    complete -c varve-tool -n 'test (commandline -opc)[-1] = cluster' -f -a leave
+    complete -c varve-tool -n 'test (commandline -opc)[-1] = cluster' -f \
+        -a "init join leave secret ca token"
 else
     for option in ($program --help | string match -r '(?<=^  --)[a-z0-9-]+')
         complete -c $program -l $option

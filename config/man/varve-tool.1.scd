@@ -2,7 +2,7 @@ varve-tool(1)
 
 # NAME
 
-varve-tool - back up, restore, verify and repair closed stores of varve
+varve-tool - back up, restore, verify and repair closed stores of varve, and set up clusters
 
 # DESCRIPTION
 
@@ -15,10 +15,31 @@ for *varved* and *varve*, too.
 
 @help@
 
+# SETTING UP A CLUSTER
+
+These actions need root. They write the cluster's secret and a drop-in for *varved.service*, restart
+it, and wait until the node is ready. Each can be run again. _CLUSTER.md_ is the guide, and
+*varve-tool cluster --help* lists the options.
+
+*cluster init* [*--again* [*--from* _BACKUP_]]
+	Create a cluster from this machine's *varved* and its data, and print the secret. With *--again*,
+	end the present cluster first, after the loss of most machines or for a restore.
+
+*cluster join* [*--again*] _HOST_
+	Add this machine to the cluster of _HOST_. The secret is read from the terminal, standard input or
+	*--secret-file*. With *--again*, put the store aside and fetch a new copy.
+
+*cluster leave*
+	Make this machine a single server again.
+
+*cluster secret*, *cluster ca* [_FILE_], *cluster token* [_FILE_]
+	Print a new secret; the CA certificate for clients; the first administrator's token. With _FILE_,
+	which holds a secret, they need neither root nor systemd.
+
 # LEAVING A CLUSTER
 
-The store of a node opens only with its cluster's settings. *cluster leave* makes it a store of its
-own, for a single *varved* or to create a cluster from. It has what the node had applied, so choose
+The store of a node opens only with its cluster's settings. *cluster leave* _STORE_ makes it a
+store of its own, for a single *varved* or to create a cluster from. It has what the node had applied, so choose
 the most advanced node. It gets a new history and skips revisions, and cannot return to the cluster.
 *restore* gives such a store too, and so does *repair* if it changes anything. *backup*, *verify*,
 *check* and *dump* leave a node's store as it is.

@@ -168,10 +168,24 @@ pattern. *ls*, *count*, *watch* and *export* also take it as *--prefix* _PREFIX_
 	second, until *q* is pressed.
 
 *cluster status*
-	Print the nodes of a cluster: their state, how many entries of the log they are behind, and when
-	they were last heard of. The exit status is 0 if all are ready, 5 if the cluster serves without
-	some of them, and 4 if none of the given nodes serves. For a sharded store it prints each group,
+	Print the nodes of a cluster: their state, how many entries of the log they are behind, when
+	they were last heard of, their version and their member of etcd; and how many machines the cluster
+	can lose. The exit status is 0 if all are ready, 5 if the cluster serves without some nodes or
+	members, and 4 if none of the given nodes serves, or the cluster is split.
+	For a sharded store it prints each group,
 	with its slots and its move, and the status is that of the worst.
+
+*cluster init*
+	Create a cluster at the first host of the setting *cluster_join*. This is for containers; with
+	systemd, use *cluster init* of *varve-tool*(1).
+
+*cluster remove-node* _NAME_
+	Remove a node and its member of etcd, whether it is lost or running. It is refused if the others
+	would have no quorum.
+
+*cluster raise-format*
+	After a rolling upgrade, let the cluster write the newest format. Nodes cannot go back to the
+	older version afterwards.
 
 *cluster shard* _URL_...
 	Make one store of several clusters, which become its groups; each _URL_ names one. They get even

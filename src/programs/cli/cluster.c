@@ -3,58 +3,8 @@
 
 #include <string.h>
 
-#include "base/minmax.h"
 #include "programs/cli/output.h"
 #include "programs/common/print_line.h"
-
-#define SILENT_MS 10000 /* a node renews its record each second */
-
-static uint64_t number_of(json_t *object, const char *name)
-{
-    return (uint64_t)json_integer_value(json_object_get(object, name));
-}
-
-static bool is_ready(json_t *node)
-{
-    return strcmp(member_text(node, "state"), "ready") == 0;
-}
-
-/* The record of a node that has died still says that it is ready. */
-static const char *state_of(json_t *node)
-{
-    return number_of(node, "seen_ms") > SILENT_MS ? "silent" : member_text(node, "state");
-}
-
-static enum cli_exit health_of(json_t *view)
-{
-    json_t *nodes = json_object_get(view, "nodes");
-    for (size_t i = 0; is_ready(view) && i < json_array_size(nodes); i++)
-        if (strcmp(state_of(json_array_get(nodes, i)), "ready") != 0)
-            return CLI_CONDITION;
-    return is_ready(view) ? CLI_OK : CLI_REFUSED;
-}
-
-static void print_view(json_t *view, const char *kind)
-{
-    json_t *nodes = json_object_get(view, "nodes"), *node = NULL;
-    uint64_t newest = 0;
-    size_t i = 0, width = strlen("NODE");
-    json_array_foreach(nodes, i, node)
-    {
-        newest = max_u64(newest, number_of(node, "version"));
-        width = max_u64(width, strlen(member_text(node, "name")));
-    }
-    print_line(stdout, "%s %s at revision %" PRIu64 ", says node %s, which is %s", kind,
-               member_text(view, "cluster"), number_of(view, "revision"), member_text(view, "node"),
-               member_text(view, "state"));
-    printf("  %-*s  %-11s %8s %10s  URL\n", (int)width, "NODE", "STATE", "BEHIND", "SEEN");
-    json_array_foreach(nodes, i, node)
-    {
-        print_line(stdout, "  %-*s  %-11s %8" PRIu64 " %8.1f s  %s", (int)width,
-                   member_text(node, "name"), state_of(node), newest - number_of(node, "version"),
-                   (double)number_of(node, "seen_ms") / 1000, member_text(node, "url"));
-    }
-}
 
 static enum varve_status print_document(json_t *document)
 {
@@ -152,9 +102,9 @@ static enum cli_exit show_group(struct cli *cli, struct group *group, json_t *vi
         return json_object_set_new(views, group->listed.name, json_null()) == 0 ? CLI_REFUSED
                                                                                 : CLI_OTHER;
     }
-    enum cli_exit result = group->is_read ? health_of(view) : CLI_REFUSED;
+    enum cli_exit result = group->is_read ? cluster_health_of(view) : CLI_REFUSED;
     if (!GIVEN(cli, json))
-        print_view(view, "group");
+        cluster_print_view(view, "group");
     if (group->is_read) {
         slot_map_slots_of(group->map, group->self, &slots);
         if (report_dispute(client->groups, group))
@@ -197,7 +147,7 @@ static enum cli_exit run_status(struct cli *cli, struct varve_client *client)
     /* A 404 says that the store is not sharded. Once there are groups, each shows its own failure.
      */
     enum varve_status status = cluster_read_view(client, &client->named, &view);
-    if (status == VARVE_OK && is_ready(view) && groups_survey(client, true) != VARVE_OK &&
+    if (status == VARVE_OK && view_is_ready(view) && groups_survey(client, true) != VARVE_OK &&
         client->groups == NULL && client->failure.http_status != 404)
         status = client->failure.status;
     const struct varve_client_failure survey = client->failure;
@@ -208,14 +158,14 @@ static enum cli_exit run_status(struct cli *cli, struct varve_client *client)
     else if (client->groups != NULL)
         result = show_groups(cli, client->groups, view);
     else
-        result = health_of(view);
+        result = cluster_health_of(view);
     if (result == CLI_OK && client->groups != NULL && has_lost_slots(client->groups))
         result = cli_fail(CLI_REFUSED, "%s", survey.text);
 
     if (status == VARVE_OK && GIVEN(cli, json))
         result = print_document(view) == VARVE_OK ? result : CLI_OTHER;
     else if (status == VARVE_OK && client->groups == NULL)
-        print_view(view, "cluster");
+        cluster_print_view(view, "cluster");
 
     client->retry = retry;
     json_decref(view);
@@ -232,13 +182,27 @@ static bool read_slot_range(const char *text, unsigned *ret_first, unsigned *ret
 
 #define OPTIONS (WITH(to) | WITH(abort) | WITH(empty) | WITH(dry_run) | WITH(drop))
 
-enum subcommand { STATUS, SHARD, ADD, REMOVE, MOVE, REBALANCE, CONFIRM };
+enum subcommand {
+    STATUS,
+    INIT,
+    REMOVE_NODE,
+    RAISE_FORMAT,
+    SHARD,
+    ADD,
+    REMOVE,
+    MOVE,
+    REBALANCE,
+    CONFIRM
+};
 static const struct {
     const char *name, *usage;
     int operands_min, operands_max;
     uint64_t options;
 } subcommands[] = {
     [STATUS] = {"status", " [--json]", 0, 0, WITH(json)},
+    [INIT] = {"init", "", 0, 0, 0},
+    [REMOVE_NODE] = {"remove-node", " NAME", 1, 1, 0},
+    [RAISE_FORMAT] = {"raise-format", "", 0, 0, 0},
     [SHARD] = {"shard", " URL...", 1, SLOT_GROUPS_MAX, 0},
     [ADD] = {"add", " URL", 1, 1, 0},
     [REMOVE] = {"remove", " GROUP", 1, 1, 0},
@@ -300,6 +264,15 @@ static enum cli_exit run_cluster(struct cli *cli, int count, char **operands)
     switch ((enum subcommand)which) {
     case STATUS:
         return run_status(cli, client);
+    case INIT:
+        status = cluster_init(client);
+        break;
+    case REMOVE_NODE:
+        status = cluster_remove_one(client, operands[1]);
+        break;
+    case RAISE_FORMAT:
+        status = cluster_raise(client);
+        break;
     case SHARD:
         status = cluster_shard(client, count - 1, operands + 1);
         break;
@@ -331,7 +304,7 @@ static void print_subcommands(void)
 const struct command command_cluster = {
     .name = "cluster",
     .operands = "SUBCOMMAND ...",
-    .summary = "status, shard, add, remove, move, rebalance or confirm: groups and slots",
+    .summary = "show or change the nodes of a cluster, its groups and its slots",
     .options = OPTIONS,
     .operands_max = OPERANDS_MANY,
     .needs = NEEDS_SERVER,

@@ -15,6 +15,23 @@ static inline const char *member_text(json_t *object, const char *name)
     return text != NULL ? text : "";
 }
 
+static inline bool view_is_ready(json_t *view)
+{
+    return strcmp(member_text(view, "state"), "ready") == 0;
+}
+
+/* cluster_nodes.c: the nodes of one cluster or group. A view is a response to GET /cluster. */
+
+/* Prints the view as a table, with what is wrong below it. `kind` is "cluster" or "group". */
+void cluster_print_view(json_t *view, const char *kind);
+/* CLI_CONDITION: it serves, but a node or a member of etcd is missing. CLI_REFUSED: it does not. */
+enum cli_exit cluster_health_of(json_t *view);
+
+/* These print what they have done. */
+MUST_CHECK enum varve_status cluster_init(struct varve_client *client);
+MUST_CHECK enum varve_status cluster_remove_one(struct varve_client *client, const char *name);
+MUST_CHECK enum varve_status cluster_raise(struct varve_client *client);
+
 /* cluster_groups.c: which groups a store has. */
 
 /* Reads GET /cluster from a node that is ready, if there is one: the others know only the past.

@@ -62,7 +62,7 @@ const struct command command_help = {
     .run = help,
 };
 
-#define CLUSTER_WORDS "status shard add remove move rebalance"
+#define CLUSTER_WORDS "status init remove-node raise-format shard add remove move rebalance confirm"
 
 static void print_names(void)
 {

@@ -1,37 +1,163 @@
-/*
- * varve-tool cluster leave: turns the store of a stopped node into a store of its own.
- */
+/* varve-tool cluster: its actions and their flags, and those actions that only print. */
 #include <stdio.h>
 #include <string.h>
 
-#include <varve/replica.h>
-
-#include "cluster/checkpoints.h"
 #include "programs/common/print_line.h"
-#include "programs/tool/tool.h"
+#include "programs/tool/join.h"
+#include "programs/tool/machine.h"
 
-static int run(char **operands, const struct flag_value *values)
+static const struct flag flags[CLUSTER_FLAG_COUNT] = {
+    [CLUSTER_FLAG_NAME] = {"name", FLAG_TEXT, "NAME",
+                           "of this node; by default the first part of the host name"},
+    [CLUSTER_FLAG_ADDRESS] = {"address", FLAG_TEXT, "HOST[:PORT]",
+                              "where the others reach it; by default the host name"},
+    [CLUSTER_FLAG_SECRET_FILE] = {"secret_file", FLAG_TEXT, "FILE",
+                                  "the cluster's secret; by default the machine's own"},
+    [CLUSTER_FLAG_TIMEOUT] = {"timeout", FLAG_DURATION, "TIME",
+                              "how long to wait until it is ready", 1, 0, "2m"},
+    [CLUSTER_FLAG_AGAIN] = {"again", FLAG_SWITCH, NULL,
+                            "init: end the present cluster; join: put the store aside"},
+    [CLUSTER_FLAG_YES] = {"yes", FLAG_SWITCH, NULL,
+                          "join: do not ask before another cluster's data is put aside",
+                          .letter = 'y'},
+    [CLUSTER_FLAG_CLUSTER] = {"cluster", FLAG_TEXT, "NAME",
+                              "init: of the cluster; by default varve"},
+    [CLUSTER_FLAG_FROM] = {"from", FLAG_TEXT, "BACKUP",
+                           "init --again: restore this backup or bucket"},
+    [CLUSTER_FLAG_UNTIL] = {"until", FLAG_TEXT, "WHEN", "with --from, as for restore"},
+    [CLUSTER_FLAG_HISTORY] = {"history", FLAG_TEXT, "ID", "with --from, as for restore"},
+    [CLUSTER_FLAG_ABOVE] = {"above", FLAG_COUNT, "REVISION", "with --from, as for restore", 0,
+                            (UINT64_C(1) << 52) - 1},
+};
+
+static int print_text(enum varve_status status, struct buf *text, const struct varve_error *error)
+{
+    if (status == VARVE_OK)
+        fwrite(text->data, 1, text->size, stdout); /* main reports a failure */
+    buf_deinit(text);
+    return status == VARVE_OK ? TOOL_OK : tool_fail("cannot print it", status, error);
+}
+
+/* `path` NULL: this machine's. */
+static enum varve_status load_secret(const char *path, struct secret *ret_secret,
+                                     struct varve_error *ret_error)
+{
+    static struct machine machine;
+    if (path != NULL)
+        return secret_load(path, ret_secret, ret_error);
+
+    enum varve_status status = machine_read(&machine, ret_error);
+    if (status == VARVE_OK)
+        status = secret_load(machine.secret_path, ret_secret, ret_error);
+    machine_deinit(&machine);
+    return status;
+}
+
+static int run_secret(const char *operand, const struct flag_value *values)
+{
+    struct secret secret;
+    struct buf text = {0};
+    struct varve_error error = {0};
+    enum varve_status status = secret_generate(&secret, &error);
+    if (status == VARVE_OK)
+        status = secret_append_text(&secret, &text);
+    return print_text(status, &text, &error);
+}
+
+static int run_ca(const char *path, const struct flag_value *values)
+{
+    struct secret secret;
+    struct buf text = {0};
+    struct varve_error error = {0};
+    enum varve_status status = load_secret(path, &secret, &error);
+    if (status == VARVE_OK)
+        status = secret_append_cas(&secret, NULL, &text, &error);
+    return print_text(status, &text, &error);
+}
+
+static int run_token(const char *path, const struct flag_value *values)
+{
+    struct secret secret;
+    struct buf text = {0};
+    struct varve_error error = {0};
+    enum varve_status status = load_secret(path, &secret, &error);
+    if (status == VARVE_OK) {
+        char token[SECRET_TEXT_BYTES];
+        secret_token(&secret, 0, SECRET_TOKEN_ADMIN, token);
+        status = buf_append_format(&text, "%s\n", token);
+    }
+    return print_text(status, &text, &error);
+}
+
+static int run_leave(const char *path, const struct flag_value *values)
 {
     struct varve_error error = {0};
-    const char *path = operands[1];
+    if (path == NULL)
+        return join_run_leave(NULL, values);
 
-    if (strcmp(operands[0], "leave") != 0)
-        return tool_refuse(&tool_cluster, "the only action is leave");
-    enum varve_status status = varve_replica_leave(path, &error);
+    const enum varve_status status = join_leave_store(path, &error);
     if (status != VARVE_OK)
         return tool_fail("cannot leave the cluster", status, &error);
     print_line(stdout, "%s has left its cluster, and begins a new history when it is opened", path);
-    status = checkpoints_clear(path);
-    if (status == VARVE_OK)
-        return TOOL_OK;
-    (void)error_set(&error, status, path, STATUS_NO_OFFSET, "%s", status_reason(status));
-    return tool_fail("cannot remove its folder of checkpoints", status, &error);
+    return TOOL_OK;
+}
+
+#define WITH(flag) (1u << CLUSTER_FLAG_##flag)
+#define WITH_NODE (WITH(NAME) | WITH(ADDRESS) | WITH(SECRET_FILE) | WITH(TIMEOUT) | WITH(AGAIN))
+#define WITH_MOMENT (WITH(UNTIL) | WITH(HISTORY) | WITH(ABOVE))
+
+static const struct action {
+    const char *name;
+    bool needs_operand, takes_operand;
+    unsigned flags;
+    int (*run)(const char *operand, const struct flag_value *values);
+} actions[] = {
+    {"init", false, false, WITH_NODE | WITH(CLUSTER) | WITH(FROM) | WITH_MOMENT, join_run_init},
+    {"join", true, true, WITH_NODE | WITH(YES), join_run_join},
+    {"leave", false, true, 0, run_leave},
+    {"secret", false, false, 0, run_secret},
+    {"ca", false, true, 0, run_ca},
+    {"token", false, true, 0, run_token},
+};
+
+static int run(char **operands, const struct flag_value *values)
+{
+    const struct action *action = actions;
+    while (action < actions + ARRAY_COUNT(actions) && strcmp(action->name, operands[0]) != 0)
+        action++;
+    if (action == actions + ARRAY_COUNT(actions))
+        return tool_refuse(&tool_cluster, "there is no such action");
+    if (operands[1] == NULL && action->needs_operand)
+        return tool_refuse(&tool_cluster, "an argument is missing");
+    if (operands[1] != NULL && !action->takes_operand)
+        return tool_refuse(&tool_cluster, "too many arguments");
+
+    unsigned given = 0;
+    for (unsigned i = 0; i < CLUSTER_FLAG_COUNT; i++)
+        given |= values[i].given ? 1u << i : 0;
+    if ((given & ~action->flags) != 0)
+        return tool_refuse(&tool_cluster, "an option does not belong to this action");
+    if ((given & WITH(FROM)) != 0 && (given & WITH(AGAIN)) == 0)
+        return tool_refuse(&tool_cluster, "--from replaces the store, so it needs --again");
+    if ((given & WITH_MOMENT) != 0 && (given & WITH(FROM)) == 0)
+        return tool_refuse(&tool_cluster, "--until, --history and --above need --from");
+    return action->run(operands[1], values);
 }
 
 const struct tool_command tool_cluster = {
     .name = "cluster",
-    .arguments = "leave STORE",
-    .summary = "make the store of a stopped node a store of its own, with a new history",
-    .operand_count = 2,
+    .arguments = "ACTION [OPERAND]",
+    .summary = "init, join or leave a cluster; print a secret, ca or token",
+    .details = "  init            create a cluster from this machine's varved and its data\n"
+               "  join HOST       add this machine to the cluster of HOST\n"
+               "  leave [STORE]   make this machine a single server, or a stopped node's store "
+               "a plain one\n"
+               "  secret          print a new secret\n"
+               "  ca [FILE]       print the CA for clients, of this machine's secret or of FILE\n"
+               "  token [FILE]    print the first administrator's token, likewise\n",
+    .operand_count = 1,
+    .optional_count = 1,
+    .flags = flags,
+    .flag_count = CLUSTER_FLAG_COUNT,
     .run = run,
 };

@@ -19,7 +19,7 @@
 #include "programs/tool/tool.h"
 #include "json/digits.h"
 
-enum { UNTIL, HISTORY, ABOVE };
+enum { UNTIL, HISTORY, ABOVE }; /* `cluster init` passes its own in this order */
 static const struct flag flags[] = {
     [UNTIL] = {"until", FLAG_TEXT, "WHEN",
                "of a bucket: a time such as 2026-03-01T14:05Z, or a revision"},

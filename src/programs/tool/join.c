@@ -1,0 +1,548 @@
+/*
+ * varve-tool cluster init, join and leave. They check what they can before they change anything,
+ * write the settings, restart varved, and wait. The joining itself is varved's.
+ */
+#include "programs/tool/join.h"
+
+#include <ctype.h>
+#include <netdb.h>
+#include <stdio.h>
+#include <stdlib.h>
+#include <unistd.h>
+
+#include <varve/replica.h>
+
+#include "client/request.h"
+#include "cluster/checkpoints.h"
+#include "cluster/etcd/log.h"
+#include "cluster/members/credentials.h"
+#include "os/sync.h"
+#include "programs/common/print_line.h"
+#include "programs/tool/machine.h"
+
+#define CLUSTER_DEFAULT "varve"
+#define POLL_US 200000u
+#define QUIET_MS 10000u /* a wait that is shorter needs no explanation */
+
+#define REFUSE(job, ...)                                                                           \
+    error_set(&(job)->error, VARVE_INVALID, NULL, STATUS_NO_OFFSET, __VA_ARGS__)
+#define GIVEN(job, flag) ((job)->values[CLUSTER_FLAG_##flag].given)
+#define TEXT_OF(job, flag) ((job)->values[CLUSTER_FLAG_##flag].text)
+
+struct job {
+    const struct flag_value *values;
+    struct machine machine;
+    struct node_settings settings;
+    struct membership membership; /* zeroed if the machine has none of etcd's data */
+    bool has_new_secret;
+    bool has_moved_data; /* so there is no way back to the settings before */
+
+    /* For asking nodes. */
+    struct credentials *credentials;
+    struct cluster_options options;
+    struct varve_error error;
+};
+
+/* Settings */
+
+static enum varve_status ask_for_secret(struct job *job)
+{
+    char typed[4 * SECRET_TEXT_BYTES] = "";
+    const char *text = typed;
+    if (isatty(STDIN_FILENO))
+        text = getpass("The cluster's secret, which init has printed: ");
+    else if (fread(typed, 1, sizeof typed - 1, stdin) == 0)
+        text = NULL;
+
+    if (text == NULL)
+        return REFUSE(job, "it needs the cluster's secret, on standard input or in --secret-file");
+    return secret_parse(varve_slice_str(text), &job->settings.secret, &job->error);
+}
+
+static enum varve_status choose_secret(struct job *job, bool may_generate)
+{
+    struct secret *secret = &job->settings.secret;
+    if (GIVEN(job, SECRET_FILE))
+        return secret_load(TEXT_OF(job, SECRET_FILE), secret, &job->error);
+    if (job->machine.old_secret.size > 0)
+        return secret_load(job->machine.secret_path, secret, &job->error);
+
+    job->has_new_secret = may_generate;
+    return may_generate ? secret_generate(secret, &job->error) : ask_for_secret(job);
+}
+
+/* Writes the fully qualified name if the machine knows one. */
+static void find_host_name(char ret_name[HOST_NAME_BYTES])
+{
+    const struct addrinfo hints = {.ai_flags = AI_CANONNAME};
+    struct addrinfo *found = NULL;
+    if (gethostname(ret_name, HOST_NAME_BYTES) != 0)
+        ret_name[0] = '\0';
+    if (getaddrinfo(ret_name, NULL, &hints, &found) == 0) {
+        if (found->ai_canonname != NULL && strncmp(found->ai_canonname, "localhost", 9) != 0)
+            snprintf(ret_name, HOST_NAME_BYTES, "%s", found->ai_canonname);
+        freeaddrinfo(found);
+    }
+    for (char *at = ret_name; *at != '\0'; at++)
+        *at = (char)tolower((unsigned char)*at);
+}
+
+/* A flag comes first, then what the machine has been before, and then the default. */
+static const char *choose(const struct flag_value *flag, const char *before, const char *standard)
+{
+    if (flag->given)
+        return flag->text;
+    return before[0] != '\0' ? before : standard;
+}
+
+static enum varve_status take_name(struct job *job, const char *text, const char *flag,
+                                   char ret_name[CLUSTER_NAME_BYTES])
+{
+    if (!log_name_is_valid(varve_slice_str(text)))
+        return REFUSE(job, "the name \"%s\" is not 1 to 32 of a-z, 0-9 and -; give one with %s",
+                      text, flag);
+    memcpy(ret_name, text, strlen(text) + 1);
+    return VARVE_OK;
+}
+
+static enum varve_status choose_names(struct job *job)
+{
+    const struct service_config *config = &job->machine.config;
+    struct node_settings *settings = &job->settings;
+    char host[HOST_NAME_BYTES], address[CLUSTER_URL_BYTES];
+    find_host_name(host);
+    snprintf(address, sizeof address, "%s:%u", host, config->listen_port);
+    host[strcspn(host, ".")] = '\0';
+
+    const char *own = choose(&job->values[CLUSTER_FLAG_ADDRESS], config->peer_url, address);
+    if (!host_parse(varve_slice_str(own), &settings->own))
+        return REFUSE(job, "\"%s\" is not HOST or HOST:PORT; give one with --address", own);
+
+    const enum varve_status status =
+        take_name(job, choose(&job->values[CLUSTER_FLAG_NAME], config->node_name, host), "--name",
+                  settings->name);
+    if (status != VARVE_OK)
+        return status;
+    return take_name(job,
+                     choose(&job->values[CLUSTER_FLAG_CLUSTER], config->cluster, CLUSTER_DEFAULT),
+                     "--cluster", settings->cluster);
+}
+
+static enum varve_status prepare(struct job *job, bool may_generate)
+{
+    const struct service_config *config = &job->machine.config;
+    enum varve_status status = machine_read(&job->machine, &job->error);
+    if (status != VARVE_OK)
+        return status;
+    if (config->etcd_endpoints[0] != '\0')
+        return REFUSE(job,
+                      "etcd_endpoints is set, so this node uses an etcd that you run yourself");
+    if (config->tls_cert_file[0] != '\0' && config->peer_ca_file[0] == '\0')
+        return REFUSE(job, "this machine has a certificate of its own (tls_cert_file); set "
+                           "peer_ca_file to its CA in varved.conf, on all machines");
+
+    if (folder_has_data(&job->machine.folder))
+        status = folder_read(&job->machine.folder, &job->membership, &job->error);
+    if (status == VARVE_OK)
+        status = choose_names(job);
+    if (status == VARVE_OK)
+        status = choose_secret(job, may_generate);
+    if (status != VARVE_OK)
+        return status;
+
+    const struct credentials_options options = {job->settings.cluster, "", config->peer_ca_file};
+    status = credentials_new(&job->settings.secret, &options, &job->credentials, &job->error);
+    if (status == VARVE_OK)
+        job->options = (struct cluster_options){
+            .peer_url = "https:",
+            .peer_ca_file = job->credentials->paths[CREDENTIAL_PEER_CA],
+            .peer_token_file = job->credentials->paths[CREDENTIAL_PEER_TOKEN]};
+    return status;
+}
+
+/* Waiting */
+
+/* The machine's own name may not lead to it from here, so loopback is used where that works. */
+static struct host local_host(const struct job *job)
+{
+    const struct service_config *config = &job->machine.config;
+    struct host host = job->settings.own;
+    const bool is_any = strcmp(config->listen_host, "0.0.0.0") == 0 ||
+                        strncmp(config->listen_host, "127.", 4) == 0 ||
+                        config->listen_host[0] == ':';
+    if (config->tls_cert_file[0] == '\0')
+        host_set_address(&host, is_any ? "127.0.0.1" : config->listen_host);
+    return host;
+}
+
+/* VARVE_INVALID: the node refuses for good. Any other failure may pass. */
+static enum varve_status send_init(struct job *job, const struct host *host)
+{
+    char url[CLUSTER_URL_BYTES], token[SECRET_TEXT_BYTES];
+    secret_token(&job->settings.secret, 0, SECRET_TOKEN_ADMIN, token);
+    const struct varve_client_options options = {.url = host_url(host, HOST_VARVED, url),
+                                                 .ca_file = job->options.peer_ca_file,
+                                                 .token = token};
+    struct varve_client *client = NULL;
+    enum varve_status status = varve_client_open(&options, &client, &job->error);
+    if (status != VARVE_OK)
+        return status;
+
+    struct request request = {.method = "POST", .headers = {"Accept: application/json"}};
+    client->is_direct = true;
+    status = target_begin(client, "/admin/cluster/init");
+    if (status == VARVE_OK)
+        status = request_perform(client, &request);
+    if (status != VARVE_OK)
+        status =
+            error_set(&job->error, client->failure.http_status == 409 ? VARVE_INVALID : VARVE_BUSY,
+                      NULL, STATUS_NO_OFFSET, "%s", client->failure.text);
+    varve_client_close(client);
+    return status;
+}
+
+/* VARVE_BUSY: not yet, and the error says what it waits for. VARVE_CORRUPT: its store has failed.
+ */
+static enum varve_status check_ready(struct job *job, bool founds)
+{
+    const struct host host = local_host(job);
+    struct host_answer answer;
+    if (host_ask(&job->options, &host, NULL, &answer, &job->error) != VARVE_OK)
+        return VARVE_BUSY;
+
+    const char *state = json_text_at(answer.view, "state");
+    const char *problem = json_text_at(json_object_get(answer.view, "etcd"), "problem");
+    enum varve_status status = VARVE_OK;
+    if (strcmp(state, "failed") == 0)
+        status = error_set(&job->error, VARVE_CORRUPT, NULL, STATUS_NO_OFFSET, "%s",
+                           json_text_at(answer.view, "reason"));
+    else if (strcmp(state, "ready") != 0)
+        status = error_set(&job->error, VARVE_BUSY, NULL, STATUS_NO_OFFSET, "%s",
+                           problem[0] != '\0' ? problem : json_text_at(answer.view, "reason"));
+    json_decref(answer.view);
+
+    if (status != VARVE_BUSY || !founds || answer.cluster_id != 0)
+        return status;
+    status = send_init(job, &host);
+    return status == VARVE_OK ? VARVE_BUSY : status;
+}
+
+static enum varve_status wait_until_ready(struct job *job, bool founds)
+{
+    const uint64_t until_ms = monotonic_ms() + job->values[CLUSTER_FLAG_TIMEOUT].number;
+    uint64_t told_ms = monotonic_ms();
+    for (;;) {
+        enum varve_status status = machine_check_unit(&job->error);
+        if (status == VARVE_OK)
+            status = check_ready(job, founds);
+        if (status != VARVE_BUSY || monotonic_ms() >= until_ms)
+            return status;
+
+        if (monotonic_ms() >= told_ms + QUIET_MS) {
+            print_line(stderr, "varve-tool: waiting: %s", job->error.text);
+            told_ms = monotonic_ms();
+        }
+        sleep_us(POLL_US);
+    }
+}
+
+/* Restarts varved as a node. If that refuses, the machine is put back as it was. */
+static enum varve_status start_node(struct job *job, bool founds)
+{
+    enum varve_status status = machine_configure(&job->machine, &job->settings, &job->error);
+    if (status == VARVE_OK)
+        status = wait_until_ready(job, founds);
+
+    struct varve_error error = {0};
+    if (status == VARVE_INVALID && !job->has_moved_data &&
+        machine_revert(&job->machine, &error) != VARVE_OK)
+        (void)tool_fail("cannot put the settings back", error.status, &error);
+    return status;
+}
+
+static int finish(struct job *job, const char *what, enum varve_status status)
+{
+    int result = TOOL_OK;
+    if (status != VARVE_OK)
+        result = tool_fail(status == VARVE_BUSY ? "the node is not ready in time" : what, status,
+                           &job->error);
+    if (status == VARVE_BUSY)
+        print_line(stderr,
+                   "varve-tool: varved keeps trying; to wait for it, or to change --address, "
+                   "run this command again");
+    credentials_free(job->credentials);
+    machine_deinit(&job->machine);
+    return result;
+}
+
+/* Data */
+
+enum varve_status join_leave_store(const char *path, struct varve_error *ret_error)
+{
+    enum varve_status status = varve_replica_leave(path, ret_error);
+    if (status != VARVE_OK)
+        return status;
+    status = checkpoints_clear(path);
+    if (status != VARVE_OK)
+        return error_set(ret_error, status, path, STATUS_NO_OFFSET,
+                         "cannot remove its folder of checkpoints: %s", status_reason(status));
+    return machine_clear_etcd(path, ret_error);
+}
+
+/* Stops varved, and makes its store one of its own. That may have happened in an earlier run. */
+static enum varve_status stop_and_leave(struct job *job)
+{
+    const char *path = job->machine.config.data_dir;
+    enum varve_status status = machine_stop(&job->error);
+    if (status != VARVE_OK)
+        return status;
+
+    job->has_moved_data = true;
+    status = join_leave_store(path, &job->error);
+    if (status == VARVE_INVALID || status == VARVE_NOT_FOUND)
+        return machine_clear_etcd(path, &job->error);
+    return status;
+}
+
+/* Stops varved, and gives it the store in `path`. */
+static enum varve_status stop_and_replace(struct job *job, const char *path)
+{
+    char old[PATH_MAX];
+    enum varve_status status = machine_stop(&job->error);
+    if (status == VARVE_OK)
+        status = machine_replace_store(&job->machine, path, old, &job->error);
+    if (status != VARVE_OK)
+        return status;
+
+    job->has_moved_data = true;
+    print_line(stdout, "The earlier store is now %s. Delete it when you no longer need it.", old);
+    return VARVE_OK;
+}
+
+/* Finds another node of this machine's cluster that answers, and returns its name. If
+ * `must_list_it`, only one that still has this machine as a member counts. */
+static const char *find_running_node(struct job *job, bool must_list_it)
+{
+    const struct member_list *list = &job->membership.list;
+    for (const struct cluster_member *one = list->at; one < list->at + list->count; one++) {
+        struct host host;
+        struct host_answer answer;
+        if (one->id == job->membership.own_id || !host_of_member(one, &host) ||
+            host_ask(&job->options, &host, NULL, &answer, NULL) != VARVE_OK)
+            continue;
+
+        const bool lists_it = host_answer_member_state(&answer, job->membership.own_id) != NULL;
+        json_decref(answer.view);
+        if (answer.cluster_id == list->cluster_id && (lists_it || !must_list_it))
+            return one->name;
+    }
+    return NULL;
+}
+
+/* init */
+
+static enum varve_status restore_store(struct job *job)
+{
+    char path[PATH_MAX];
+    enum varve_status status = machine_make_store(&job->machine, path, &job->error);
+    if (status != VARVE_OK)
+        return status;
+
+    /* The flags from --until on are those of restore, in its order. */
+    char *operands[] = {(char *)TEXT_OF(job, FROM), path, NULL};
+    if (tool_restore.run(operands, &job->values[CLUSTER_FLAG_UNTIL]) != TOOL_OK) {
+        (void)rmdir(path); /* a restore that fails leaves it empty */
+        return REFUSE(job, "nothing was changed");
+    }
+
+    status = stop_and_replace(job, path);
+    return status == VARVE_OK ? machine_clear_etcd(job->machine.config.data_dir, &job->error)
+                              : status;
+}
+
+static enum varve_status begin_anew(struct job *job)
+{
+    /* Two old members would continue as the old cluster. */
+    const char *name = find_running_node(job, false);
+    if (name != NULL)
+        return REFUSE(job,
+                      "the node %s of the present cluster is running; first run `systemctl stop "
+                      "varved` on all other machines",
+                      name);
+    return GIVEN(job, FROM) ? restore_store(job) : stop_and_leave(job);
+}
+
+static void print_next_steps(const struct job *job)
+{
+    const struct host *own = &job->settings.own;
+    print_line(stdout, "The node %s of the cluster %s is ready. On each other machine, run:",
+               job->settings.name, job->settings.cluster);
+    printf("\n    sudo varve-tool cluster join %s:%u\n\n", own->name, own->port);
+
+    struct buf text = {0};
+    if (job->has_new_secret && secret_append_text(&job->settings.secret, &text) == VARVE_OK)
+        printf("It asks for this secret. Whoever has it owns the cluster, so keep it safe:\n\n"
+               "    %s\n",
+               (const char *)text.data);
+    print_line(stdout, "The secret is in %s.", job->machine.secret_path);
+    buf_deinit(&text);
+}
+
+int join_run_init(const char *host, const struct flag_value *values)
+{
+    static struct job job;
+    job.values = values;
+    enum varve_status status = prepare(&job, true);
+    if (status == VARVE_OK && GIVEN(&job, AGAIN))
+        status = begin_anew(&job);
+
+    /* The hosts from an earlier join keep a machine that has lost etcd's data from beginning a
+     * second cluster. */
+    if (status == VARVE_OK && !GIVEN(&job, AGAIN) &&
+        !hosts_parse(&job.settings.hosts, job.machine.config.cluster_join))
+        status = REFUSE(&job, "the setting cluster_join is malformed");
+    if (job.settings.hosts.count <= 1)
+        job.settings.hosts = (struct hosts){1, {job.settings.own}};
+
+    if (status == VARVE_OK)
+        status = start_node(&job, true);
+    if (status == VARVE_OK)
+        print_next_steps(&job);
+    return finish(&job, "cannot create the cluster", status);
+}
+
+/* join */
+
+static enum varve_status ask_host(struct job *job, const char *text, struct host_answer *ret_answer)
+{
+    struct host host;
+    struct varve_error error = {0};
+    if (!host_parse(varve_slice_str(text), &host))
+        return REFUSE(job, "\"%s\" is not HOST or HOST:PORT", text);
+
+    if (host_ask(&job->options, &host, NULL, ret_answer, &error) != VARVE_OK) {
+        const char *advice = "check the name, and that init or join has run there";
+        if (strstr(error.text, "ertificate") != NULL)
+            advice = job->machine.old_secret.size > 0 && !GIVEN(job, SECRET_FILE)
+                         ? "either it has another secret than this machine, so give that with "
+                           "--secret-file, or it goes by another name; see what init has printed"
+                         : "either the secret is wrong, or it goes by another name; see what init "
+                           "has printed";
+        return REFUSE(job, "%s: %s: %s", text, advice, error.text);
+    }
+
+    if (ret_answer->cluster_id == 0)
+        return REFUSE(job, "%s is in no cluster yet; run `varve-tool cluster init` there", text);
+    if (ret_answer->member_id == job->membership.own_id)
+        return REFUSE(job, "%s is this machine; name another node of the cluster", text);
+
+    /* Any of the nodes can take this one in later, if it should lose etcd's data. */
+    struct hosts *hosts = &job->settings.hosts;
+    const json_t *nodes = json_object_get(ret_answer->view, "nodes");
+    hosts_add(hosts, &host);
+    hosts_add(hosts, &job->settings.own);
+    for (size_t i = 0; i < json_array_size(nodes) && hosts->count < CLUSTER_MEMBERS_MAX; i++) {
+        if (host_parse(varve_slice_str(json_text_at(json_array_get(nodes, i), "url")), &host))
+            hosts_add(hosts, &host);
+    }
+    return take_name(job, json_text_at(ret_answer->view, "cluster"), "init", job->settings.cluster);
+}
+
+static bool confirm(const struct job *job, const char *host)
+{
+    char line[16] = "";
+    if (GIVEN(job, YES) || GIVEN(job, AGAIN))
+        return true;
+    if (!isatty(STDIN_FILENO))
+        return false;
+    fprintf(stderr,
+            "This machine belongs to another cluster than %s, as after a restore.\n"
+            "Put its store aside, and fetch that of %s? [y/N] ",
+            host, host);
+    return fgets(line, sizeof line, stdin) != NULL && tolower((unsigned char)line[0]) == 'y';
+}
+
+/* Puts aside what would keep this machine from joining the cluster of `answer`. */
+static enum varve_status make_way(struct job *job, const char *host,
+                                  const struct host_answer *answer)
+{
+    const uint64_t cluster_id = job->membership.list.cluster_id;
+    const bool is_foreign = cluster_id != 0 && cluster_id != answer->cluster_id;
+    const char *state =
+        is_foreign ? NULL : host_answer_member_state(answer, job->membership.own_id);
+
+    /* A member that works stays even with --again, since the quorum may need it. */
+    const bool works =
+        state != NULL && (strcmp(state, "follower") == 0 || strcmp(state, "leader") == 0);
+    const bool clears_etcd =
+        folder_has_data(&job->machine.folder) && (state == NULL || (GIVEN(job, AGAIN) && !works));
+    const bool clears_store = is_foreign || GIVEN(job, AGAIN);
+    if (!clears_etcd && !clears_store)
+        return VARVE_OK;
+
+    if (strcmp(json_text_at(answer->view, "state"), "ready") != 0)
+        return REFUSE(job, "%s is not ready, so this machine keeps its data; there: %s", host,
+                      json_text_at(answer->view, "reason"));
+    if (is_foreign && !confirm(job, host))
+        return REFUSE(job,
+                      "this machine belongs to another cluster than %s, as after a restore; with "
+                      "--yes, its data is put aside",
+                      host);
+
+    char path[PATH_MAX];
+    enum varve_status status = clears_store ? machine_make_store(&job->machine, path, &job->error)
+                                            : machine_stop(&job->error);
+    if (status == VARVE_OK && clears_store)
+        status = stop_and_replace(job, path);
+    if (status == VARVE_OK && clears_etcd)
+        status = machine_clear_etcd(job->machine.config.data_dir, &job->error);
+    return status;
+}
+
+int join_run_join(const char *host, const struct flag_value *values)
+{
+    static struct job job;
+    struct host_answer answer = {0};
+    job.values = values;
+    enum varve_status status = prepare(&job, false);
+    if (status == VARVE_OK)
+        status = ask_host(&job, host, &answer);
+    if (status == VARVE_OK)
+        status = make_way(&job, host, &answer);
+    json_decref(answer.view);
+
+    if (status == VARVE_OK)
+        status = start_node(&job, false);
+    if (status == VARVE_OK)
+        print_line(stdout, "The node %s of the cluster %s is ready.", job.settings.name,
+                   job.settings.cluster);
+    return finish(&job, "cannot join", status);
+}
+
+/* leave */
+
+int join_run_leave(const char *host, const struct flag_value *values)
+{
+    static struct job job;
+    job.values = values;
+    enum varve_status status = prepare(&job, true);
+    if (status == VARVE_OK && job.machine.old_drop_in.size == 0)
+        status = REFUSE(&job, "neither init nor join has run on this machine");
+
+    /* A member that simply vanishes may take the others' quorum along. */
+    const char *name = status == VARVE_OK ? find_running_node(&job, true) : NULL;
+    if (name != NULL)
+        status = REFUSE(&job,
+                        "the node %s still counts on this one; first run `varve cluster "
+                        "remove-node`, for this node or for all others",
+                        name);
+
+    if (status == VARVE_OK)
+        status = stop_and_leave(&job);
+    if (status == VARVE_OK)
+        status = machine_unconfigure(&job.error);
+    if (status == VARVE_OK)
+        print_line(stdout, "varved is a single server again, with the settings that it had before "
+                           "it joined. Its store has a new history.");
+    return finish(&job, "cannot leave the cluster", status);
+}

@@ -1,0 +1,34 @@
+/*
+ * programs/tool/join.h: the actions of `varve-tool cluster` that change this machine's service.
+ * Each prints what it does and why it fails, and returns an enum tool_exit.
+ */
+#ifndef PROGRAMS_TOOL_JOIN_H
+#define PROGRAMS_TOOL_JOIN_H
+
+#include "programs/tool/tool.h"
+
+enum cluster_flag {
+    CLUSTER_FLAG_NAME,
+    CLUSTER_FLAG_ADDRESS,
+    CLUSTER_FLAG_SECRET_FILE,
+    CLUSTER_FLAG_TIMEOUT,
+    CLUSTER_FLAG_AGAIN,
+    CLUSTER_FLAG_YES,
+    CLUSTER_FLAG_CLUSTER,
+    CLUSTER_FLAG_FROM,
+    CLUSTER_FLAG_UNTIL,
+    CLUSTER_FLAG_HISTORY,
+    CLUSTER_FLAG_ABOVE,
+    CLUSTER_FLAG_COUNT
+};
+
+/* `values` has an element for each flag. `host` is NULL, except for join. */
+int join_run_init(const char *host, const struct flag_value *values);
+int join_run_join(const char *host, const struct flag_value *values);
+int join_run_leave(const char *host, const struct flag_value *values);
+
+/* Makes a closed store one of its own, and puts the data of its etcd aside. VARVE_INVALID: it was
+ * no replica. Fails like varve_replica_leave. */
+MUST_CHECK enum varve_status join_leave_store(const char *path, struct varve_error *ret_error);
+
+#endif

@@ -1,0 +1,387 @@
+/* systemd is asked where the unit has its settings, so that those of other drop-ins count too. */
+#include "programs/tool/machine.h"
+
+#include <errno.h>
+#include <fcntl.h>
+#include <grp.h>
+#include <libgen.h>
+#include <spawn.h>
+#include <stdio.h>
+#include <stdlib.h>
+#include <sys/stat.h>
+#include <sys/wait.h>
+#include <unistd.h>
+
+#include "os/env.h"
+#include "os/secret_file.h"
+
+#define UNIT "varved.service"
+#define DROP_IN_DIR "/etc/systemd/system/" UNIT ".d"
+#define DROP_IN DROP_IN_DIR "/10-cluster.conf" /* early, so that the operator's own ones win */
+#define TOKENS_GROUP "varve-tokens"
+#define CONFIG_FLAG "--config="
+#define FILE_BYTES_MAX (64u << 10)
+#define VARIABLES_MAX 128u
+#define SUFFIX_BYTES 24u
+
+#define FAIL(ret_error, status, path, ...)                                                         \
+    error_set(ret_error, status, path, STATUS_NO_OFFSET, __VA_ARGS__)
+
+extern char **environ;
+
+static enum varve_status fail_errno(const char *path, const char *what,
+                                    struct varve_error *ret_error)
+{
+    return FAIL(ret_error, status_of_errno(errno), path, "cannot %s: %s", what, strerror(errno));
+}
+
+/* Programs */
+
+/* Runs a program from PATH. Its errors go to the terminal, and its output to `out`, with a NUL in
+ * place of the last line feed. */
+static enum varve_status run(char *const *arguments, struct buf *out, struct varve_error *ret_error)
+{
+    int fds[2];
+    if (pipe2(fds, O_CLOEXEC) != 0)
+        return fail_errno(arguments[0], "create a pipe", ret_error);
+
+    posix_spawn_file_actions_t actions;
+    pid_t pid = 0;
+    posix_spawn_file_actions_init(&actions);
+    posix_spawn_file_actions_adddup2(&actions, fds[1], STDOUT_FILENO);
+    const int error = posix_spawnp(&pid, arguments[0], &actions, NULL, arguments, environ);
+    posix_spawn_file_actions_destroy(&actions);
+    close(fds[1]);
+
+    char piece[4096];
+    enum varve_status status = VARVE_OK;
+    buf_clear(out);
+    for (ssize_t size = 1; error == 0 && status == VARVE_OK && size > 0;) {
+        size = read(fds[0], piece, sizeof piece);
+        status = size > 0 ? buf_append(out, piece, (size_t)size) : buf_append_byte(out, '\0');
+    }
+    close(fds[0]);
+    if (error != 0)
+        return FAIL(ret_error, VARVE_INVALID, arguments[0], "cannot run it: %s", strerror(error));
+
+    int result = 0;
+    if (waitpid(pid, &result, 0) != pid || !WIFEXITED(result) || WEXITSTATUS(result) != 0)
+        return FAIL(ret_error, VARVE_IO, NULL, "%s %s has failed", arguments[0], arguments[1]);
+    if (status != VARVE_OK)
+        return error_no_memory(ret_error);
+    if (out->size >= 2 && out->data[out->size - 2] == '\n')
+        out->data[out->size - 2] = '\0';
+    return VARVE_OK;
+}
+
+#define RUN(ret_error, ...) run_quietly((char *const[]){__VA_ARGS__, NULL}, ret_error)
+static enum varve_status run_quietly(char *const *arguments, struct varve_error *ret_error)
+{
+    struct buf out = {0};
+    const enum varve_status status = run(arguments, &out, ret_error);
+    buf_deinit(&out);
+    return status;
+}
+
+static enum varve_status show(const char *property, struct buf *out, struct varve_error *ret_error)
+{
+    char flag[64];
+    snprintf(flag, sizeof flag, "--property=%s", property);
+    return run((char *const[]){"systemctl", "show", flag, "--value", UNIT, NULL}, out, ret_error);
+}
+
+/* Reading */
+
+static enum varve_status load_config(struct machine *machine, char *command, char *environment,
+                                     struct varve_error *ret_error)
+{
+    char *flag = strstr(command, CONFIG_FLAG);
+    if (flag == NULL)
+        return FAIL(ret_error, VARVE_INVALID, NULL,
+                    UNIT " is not installed, or has no " CONFIG_FLAG "; without systemd, see "
+                         "\"Run it in containers\" in CLUSTER.md");
+    flag[strcspn(flag, " ")] = '\0';
+
+    char *variables[VARIABLES_MAX] = {0}, *rest = NULL;
+    size_t count = 0;
+    for (char *one = strtok_r(environment, " ", &rest); one != NULL && count < VARIABLES_MAX - 1;
+         one = strtok_r(NULL, " ", &rest)) {
+        /* systemctl quotes a value with a blank. Only the store's place must not be missed. */
+        if (strncmp(one, "\"VARVE_DATA_DIR=", 16) == 0)
+            return FAIL(ret_error, VARVE_INVALID, NULL, "VARVE_DATA_DIR must have no blank");
+        variables[count++] = one;
+    }
+
+    enum config_action action = CONFIG_RUN;
+    const enum varve_status status =
+        config_load(&machine->config, 2, (char *[]){"varved", flag}, variables, &action, ret_error);
+    const char *dir = dirname(flag + strlen(CONFIG_FLAG));
+    snprintf(machine->secret_path, sizeof machine->secret_path, "%s/cluster.secret", dir);
+    snprintf(machine->tokens_path, sizeof machine->tokens_path, "%s/tokens", dir);
+    return status;
+}
+
+static enum varve_status read_old(const char *path, struct buf *out, struct varve_error *ret_error)
+{
+    const enum varve_status status =
+        secret_file_read(path, SECRET_FILE_ANY, FILE_BYTES_MAX, out, ret_error);
+    return status == VARVE_NOT_FOUND ? VARVE_OK : status;
+}
+
+enum varve_status machine_read(struct machine *ret_machine, struct varve_error *ret_error)
+{
+    struct buf command = {0}, environment = {0};
+    *ret_machine = (struct machine){0};
+    if (geteuid() != 0)
+        return FAIL(ret_error, VARVE_INVALID, NULL, "this needs root; try sudo");
+
+    enum varve_status status = show("ExecStart", &command, ret_error);
+    if (status == VARVE_OK)
+        status = show("Environment", &environment, ret_error);
+    if (status == VARVE_OK)
+        status =
+            load_config(ret_machine, (char *)command.data, (char *)environment.data, ret_error);
+    buf_deinit(&command);
+    buf_deinit(&environment);
+
+    folder_locate(&ret_machine->folder, ret_machine->config.data_dir);
+    if (status == VARVE_OK)
+        status = read_old(DROP_IN, &ret_machine->old_drop_in, ret_error);
+    if (status == VARVE_OK)
+        status = read_old(ret_machine->secret_path, &ret_machine->old_secret, ret_error);
+    return status;
+}
+
+void machine_deinit(struct machine *machine)
+{
+    buf_deinit(&machine->old_drop_in);
+    buf_deinit(&machine->old_secret);
+}
+
+/* Writing */
+
+/* Replaces a file atomically; without content, removes it. Only root can read it at any time,
+ * unless `mode` says otherwise. */
+static enum varve_status put_file(const char *path, const struct buf *content, mode_t mode,
+                                  struct varve_error *ret_error)
+{
+    if (content->size == 0)
+        return unlink(path) == 0 || errno == ENOENT ? VARVE_OK
+                                                    : fail_errno(path, "remove it", ret_error);
+
+    char dir[PATH_MAX];
+    snprintf(dir, sizeof dir, "%s", path);
+    const mode_t mask = umask(0077);
+    const enum varve_status status =
+        env_replace_file(env_posix(), dirname(dir), path, buf_slice(content));
+    umask(mask);
+    if (status != VARVE_OK)
+        return FAIL(ret_error, status, path, "cannot write it: %s", status_reason(status));
+    return chmod(path, mode) == 0 ? VARVE_OK : fail_errno(path, "change its mode", ret_error);
+}
+
+static bool uses_own_tokens(const struct machine *machine)
+{
+    const char *path = machine->config.token_file;
+    return path[0] != '\0' && strcmp(path, machine->tokens_path) != 0;
+}
+
+/* varved has a new user at each start, so it reads the tokens through a group. */
+static enum varve_status prepare_tokens(const struct machine *machine,
+                                        struct varve_error *ret_error)
+{
+    const char *path = machine->tokens_path;
+    const enum varve_status status =
+        RUN(ret_error, "groupadd", "--system", "--force", TOKENS_GROUP);
+    if (status != VARVE_OK)
+        return status;
+
+    const int fd = open(path, O_WRONLY | O_CREAT | O_CLOEXEC, 0600);
+    if (fd < 0 || close(fd) != 0 || chmod(path, 0640) != 0)
+        return fail_errno(path, "create it", ret_error);
+    return RUN(ret_error, "chgrp", TOKENS_GROUP, (char *)path);
+}
+
+static enum varve_status write_drop_in(const struct machine *machine,
+                                       const struct node_settings *settings, struct buf *out)
+{
+    const struct host *own = &settings->own;
+    enum varve_status status = buf_append_format(
+        out,
+        "# Written by `varve-tool cluster`, which also replaces and removes this file.\n"
+        "[Unit]\nWants=network-online.target\nAfter=network-online.target\n\n"
+        "[Service]\nStateDirectory=varve-etcd\nIPAddressAllow=any\n"
+        "LoadCredential=cluster-secret:%s\n"
+        "Environment=VARVE_CLUSTER_SECRET_FILE=%%d/cluster-secret\n"
+        "Environment=VARVE_CLUSTER=%s VARVE_NODE_NAME=%s VARVE_PEER_URL=https://%s:%u\n"
+        "Environment=VARVE_CLUSTER_JOIN=",
+        machine->secret_path, settings->cluster, settings->name, own->name, own->port);
+    for (size_t i = 0; status == VARVE_OK && i < settings->hosts.count; i++)
+        status = buf_append_format(out, "%s:%u%s", settings->hosts.at[i].name,
+                                   settings->hosts.at[i].port,
+                                   i + 1 < settings->hosts.count ? "," : "\n");
+
+    /* An address that the operator has chosen for the network stays. */
+    const char *host = machine->config.listen_host;
+    const bool is_ipv6 = own->name[0] == '[' || strcmp(host, "::") == 0;
+    const bool is_chosen = strncmp(host, "127.", 4) != 0 && strcmp(host, "::1") != 0 &&
+                           strcmp(host, "0.0.0.0") != 0 && strcmp(host, "::") != 0;
+    if (status == VARVE_OK && !is_chosen)
+        status = buf_append_format(out, "Environment=VARVE_LISTEN=%s:%u\n",
+                                   is_ipv6 ? "[::]" : "0.0.0.0", own->port);
+
+    if (status == VARVE_OK && !uses_own_tokens(machine))
+        status = buf_append_format(
+            out, "SupplementaryGroups=" TOKENS_GROUP "\nEnvironment=VARVE_TOKEN_FILE=%s\n",
+            machine->tokens_path);
+    return status;
+}
+
+enum varve_status machine_stop(struct varve_error *ret_error)
+{
+    return RUN(ret_error, "systemctl", "stop", UNIT);
+}
+
+/* A node counts as started only when it has a store, which may take hours. So this does not wait.
+ */
+static enum varve_status start(struct varve_error *ret_error)
+{
+    enum varve_status status = RUN(ret_error, "systemctl", "daemon-reload");
+    if (status == VARVE_OK)
+        status = RUN(ret_error, "systemctl", "enable", "--quiet", UNIT);
+    if (status == VARVE_OK)
+        status = RUN(ret_error, "systemctl", "reset-failed", UNIT);
+    return status == VARVE_OK ? RUN(ret_error, "systemctl", "start", "--no-block", UNIT) : status;
+}
+
+static enum varve_status restart_with(const struct machine *machine, const struct buf *secret,
+                                      const struct buf *drop_in, struct varve_error *ret_error)
+{
+    enum varve_status status = put_file(machine->secret_path, secret, 0600, ret_error);
+    if (status == VARVE_OK && mkdir(DROP_IN_DIR, 0755) != 0 && errno != EEXIST)
+        status = fail_errno(DROP_IN_DIR, "create it", ret_error);
+    if (status == VARVE_OK)
+        status = put_file(DROP_IN, drop_in, 0644, ret_error);
+    if (status == VARVE_OK)
+        status = RUN(ret_error, "systemctl", "daemon-reload");
+    if (status == VARVE_OK)
+        status = machine_stop(ret_error);
+    return status == VARVE_OK ? start(ret_error) : status;
+}
+
+enum varve_status machine_configure(struct machine *machine, const struct node_settings *settings,
+                                    struct varve_error *ret_error)
+{
+    struct buf secret = {0}, drop_in = {0};
+    enum varve_status status = VARVE_OK;
+    if (secret_append_text(&settings->secret, &secret) != VARVE_OK ||
+        write_drop_in(machine, settings, &drop_in) != VARVE_OK)
+        status = error_no_memory(ret_error);
+    if (status == VARVE_OK && !uses_own_tokens(machine))
+        status = prepare_tokens(machine, ret_error);
+
+    const bool is_same =
+        varve_slice_compare(buf_slice(&secret), buf_slice(&machine->old_secret)) == 0 &&
+        varve_slice_compare(buf_slice(&drop_in), buf_slice(&machine->old_drop_in)) == 0;
+    if (status == VARVE_OK)
+        status = is_same ? start(ret_error) : restart_with(machine, &secret, &drop_in, ret_error);
+    buf_deinit(&secret);
+    buf_deinit(&drop_in);
+    return status;
+}
+
+enum varve_status machine_revert(struct machine *machine, struct varve_error *ret_error)
+{
+    return restart_with(machine, &machine->old_secret, &machine->old_drop_in, ret_error);
+}
+
+enum varve_status machine_unconfigure(struct varve_error *ret_error)
+{
+    enum varve_status status = put_file(DROP_IN, &(struct buf){0}, 0, ret_error);
+    if (status == VARVE_OK)
+        status = RUN(ret_error, "systemctl", "daemon-reload");
+    return status == VARVE_OK ? RUN(ret_error, "systemctl", "start", UNIT) : status;
+}
+
+enum varve_status machine_check_unit(struct varve_error *ret_error)
+{
+    struct buf text = {0};
+    enum varve_status status = show("ActiveState", &text, ret_error);
+    if (status == VARVE_OK && strcmp((const char *)text.data, "failed") == 0) {
+        status = show("StatusText", &text, ret_error);
+        if (status == VARVE_OK)
+            status = FAIL(ret_error, VARVE_INVALID, NULL, "%s",
+                          text.size > 2 ? (const char *)text.data : "see journalctl -u varved");
+    }
+    buf_deinit(&text);
+    return status;
+}
+
+/* Folders */
+
+enum varve_status machine_clear_etcd(const char *data_dir, struct varve_error *ret_error)
+{
+    struct folder folder;
+    folder_locate(&folder, data_dir);
+    if (access(folder.path, F_OK) != 0 && errno == ENOENT)
+        return VARVE_OK;
+
+    enum varve_status status = folder_open(&folder, ret_error);
+    if (status == VARVE_OK)
+        status = folder_clear(&folder, ret_error);
+    folder_close(&folder);
+    return status;
+}
+
+/* systemd's folder of a store is a link. */
+static enum varve_status find_store(const struct machine *machine, char ret_path[PATH_MAX],
+                                    struct varve_error *ret_error)
+{
+    if (realpath(machine->config.data_dir, ret_path) == NULL)
+        return fail_errno(machine->config.data_dir, "find the store; start varved once", ret_error);
+    if (strlen(ret_path) + SUFFIX_BYTES >= PATH_MAX)
+        return FAIL(ret_error, VARVE_INVALID, ret_path, "the path is too long");
+    return VARVE_OK;
+}
+
+enum varve_status machine_make_store(const struct machine *machine, char ret_path[PATH_MAX],
+                                     struct varve_error *ret_error)
+{
+    struct stat store;
+    const enum varve_status status = find_store(machine, ret_path, ret_error);
+    if (status != VARVE_OK)
+        return status;
+    if (stat(ret_path, &store) != 0)
+        return fail_errno(ret_path, "read it", ret_error);
+
+    snprintf(ret_path + strlen(ret_path), SUFFIX_BYTES, ".new-%ld", (long)getpid());
+    if (mkdir(ret_path, 0700) != 0 || lchown(ret_path, store.st_uid, store.st_gid) != 0)
+        return fail_errno(ret_path, "create it", ret_error);
+    return VARVE_OK;
+}
+
+enum varve_status machine_replace_store(const struct machine *machine, const char *path,
+                                        char ret_old[PATH_MAX], struct varve_error *ret_error)
+{
+    char store[PATH_MAX];
+    enum varve_status status = find_store(machine, store, ret_error);
+    if (status != VARVE_OK)
+        return status;
+
+    const size_t size = strlen(store);
+    memcpy(ret_old, store, size);
+    unsigned number = 1;
+    do
+        snprintf(ret_old + size, SUFFIX_BYTES, ".old-%u", number++);
+    while (access(ret_old, F_OK) == 0);
+
+    if (rename(store, ret_old) != 0)
+        return fail_errno(store, "put it aside; if it is a mount point, move its files yourself",
+                          ret_error);
+    if (rename(path, store) != 0)
+        return fail_errno(path, "make it the store", ret_error);
+    status = env_sync_dir(env_posix(), dirname(store));
+    if (status != VARVE_OK)
+        return FAIL(ret_error, status, store, "cannot sync it: %s", status_reason(status));
+    return VARVE_OK;
+}

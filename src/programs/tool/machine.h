@@ -1,0 +1,64 @@
+/*
+ * programs/tool/machine.h: this machine's varved.service, as `varve-tool cluster` changes it: the
+ * secret, one drop-in, and systemctl. Failures set `ret_error`. Not thread safe.
+ */
+#ifndef PROGRAMS_TOOL_MACHINE_H
+#define PROGRAMS_TOOL_MACHINE_H
+
+#include "cluster/members/folder.h"
+#include "cluster/members/hosts.h"
+#include "cluster/members/secret.h"
+#include "service/config/config.h"
+
+struct machine {
+    struct service_config config; /* as the unit would start with it now */
+    char secret_path[CONFIG_TEXT_BYTES + 16], tokens_path[CONFIG_TEXT_BYTES + 16];
+    struct folder folder;               /* of its etcd; not open */
+    struct buf old_drop_in, old_secret; /* as they were found; empty: there was none */
+};
+
+/* VARVE_INVALID: the caller is not root, or there is no such unit. Call machine_deinit in any case.
+ */
+MUST_CHECK enum varve_status machine_read(struct machine *ret_machine,
+                                          struct varve_error *ret_error);
+void machine_deinit(struct machine *machine);
+
+/* What makes the machine a node. */
+struct node_settings {
+    struct secret secret;
+    char cluster[CLUSTER_NAME_BYTES], name[CLUSTER_NAME_BYTES];
+    struct host own;
+    struct hosts hosts;
+};
+
+/* Writes secret and drop-in, and restarts varved with them. Does not wait until it serves. If they
+ * are as before, it only starts varved. */
+MUST_CHECK enum varve_status machine_configure(struct machine *machine,
+                                               const struct node_settings *settings,
+                                               struct varve_error *ret_error);
+/* Undoes that. */
+MUST_CHECK enum varve_status machine_revert(struct machine *machine, struct varve_error *ret_error);
+/* Removes the drop-in, and starts varved as a single server. */
+MUST_CHECK enum varve_status machine_unconfigure(struct varve_error *ret_error);
+
+MUST_CHECK enum varve_status machine_stop(struct varve_error *ret_error);
+
+/* VARVE_INVALID: varved has exited, and is not restarted; the text is its own. */
+MUST_CHECK enum varve_status machine_check_unit(struct varve_error *ret_error);
+
+/* These need a stopped varved. */
+
+/* Puts the data of the etcd beside this store aside, if there is any. */
+MUST_CHECK enum varve_status machine_clear_etcd(const char *data_dir,
+                                                struct varve_error *ret_error);
+
+/* Creates an empty folder beside the store, with the same owner. */
+MUST_CHECK enum varve_status machine_make_store(const struct machine *machine,
+                                                char ret_path[PATH_MAX],
+                                                struct varve_error *ret_error);
+/* Renames the store to `ret_old`, a name that is free, and that folder to the store. */
+MUST_CHECK enum varve_status machine_replace_store(const struct machine *machine, const char *path,
+                                                   char ret_old[PATH_MAX],
+                                                   struct varve_error *ret_error);
+
+#endif
