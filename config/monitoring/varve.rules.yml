@@ -114,7 +114,8 @@ groups:
         expr: varve_tls_certificate_expiry_timestamp_seconds - time() < 14 * 24 * 3600
         labels: {severity: warning}
         annotations:
-          summary: The certificate of {{ $labels.instance }} ends in {{ $value | humanizeDuration }}
+          summary: A certificate of {{ $labels.instance }} expires in {{ $value | humanizeDuration }}
+          description: The label certificate says which one.
       - alert: VarveBackupOld
         expr: time() - varve_last_backup_timestamp_seconds > 2 * 24 * 3600
         for: 5m
@@ -149,7 +150,43 @@ groups:
         labels: {severity: critical}
         annotations:
           summary: '{{ $labels.instance }} cannot reach the log, and serves only stale reads'
-          description: Its /health names the cause. If all nodes say so, look at etcd first.
+          description: Its /health names the cause. varve cluster status shows etcd's members.
+      # A node that starts sees ready peers while it fetches. One that sees none cannot start.
+      - alert: VarveClusterDown
+        expr: varve_cluster_nodes_ready == 0 unless on (instance) varve_state{state="failed"} == 1
+        for: 5m
+        labels: {severity: critical}
+        annotations:
+          summary: '{{ $labels.instance }} sees no node that is ready, not even itself'
+          description: Its /health says what it waits for.
+      - alert: VarveNodeFailed
+        expr: varve_state{state="failed"} == 1
+        labels: {severity: critical}
+        annotations:
+          summary: '{{ $labels.instance }} has closed its store, and only its etcd runs'
+          description: Its /health says why. See "Replace a damaged store" in CLUSTER.md.
+      - alert: VarveClusterSplit
+        expr: varve_cluster_foreign_hosts > 0
+        labels: {severity: critical}
+        annotations:
+          summary: '{{ $labels.instance }} finds machines in another cluster of the same name'
+          description: |
+            Some machines have missed a restore, and both sides may accept writes. See "Back up, and
+            restore" in CLUSTER.md.
+      - alert: VarveEtcdAlarm
+        expr: varve_cluster_etcd_alarms > 0
+        for: 2m
+        labels: {severity: critical}
+        annotations:
+          summary: '{{ $labels.instance }} finds that etcd has raised an alarm, and takes no writes'
+          description: varve cluster status names it.
+      - alert: VarveNoSpareMachine
+        expr: varve_cluster_can_lose == 0 and varve_cluster_ready == 1
+        for: 5m
+        labels: {severity: warning}
+        annotations:
+          summary: The cluster of {{ $labels.instance }} stops if one more machine fails
+          description: varve cluster status shows which node or which member of etcd is missing.
       - alert: VarveNodeMissing
         expr: varve_cluster_nodes - varve_cluster_nodes_ready > 0 and varve_cluster_ready == 1
         for: 5m
@@ -177,7 +214,7 @@ groups:
         labels: {severity: warning}
         annotations:
           summary: etcd holds {{ $value | humanizePercentage }} of the log at which puts are refused
-          description: Fewer than two nodes keep up. Start or forget the others.
+          description: Fewer than two nodes keep up. Start or remove the others.
       - alert: VarvePutsRefused
         expr: varve_cluster_puts_refused == 1
         for: 1m

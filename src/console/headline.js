@@ -12,7 +12,8 @@ export const STATES = {
   draining: ["warn", "Shutting down", "Requests in flight are being finished."],
   damaged: ["warn", "Damaged", "See “A damaged store” in OPERATE.md."],
   stalled: ["bad", "Stalled", "Write less, or look at the disk and at compaction_workers."],
-  cut_off: ["bad", "No quorum", "Look at etcd, and at the network between it and this node."],
+  cut_off: ["bad", "No quorum", "See “Troubleshooting” in CLUSTER.md."],
+  failed: ["bad", "Store closed", "See “Replace a damaged store” in CLUSTER.md."],
   read_only: ["bad", "Read-only", "Look at the disk (dmesg), then restart varved."],
   no_space: ["bad", "Disk full", "Delete keys or make room; writes resume by themselves."],
 };
@@ -26,7 +27,7 @@ function troubleOfNode({health, cluster, m}) {
   const where = cluster ? ` on node ${cluster.node}` : "";
   if (health.status !== "ok") {
     let [tone, title, step] = STATES[health.status];
-    if (health.status === "damaged" && cluster) step = "See “Replace a machine” in CLUSTER.md.";
+    if (health.status === "damaged" && cluster) step = STATES.failed[2];
     return [tone, title + where, (health.reason ? sentence(health.reason) : "") + step];
   }
   if (m?.cluster_puts_refused) {
@@ -69,9 +70,24 @@ function troubleOfPeers({cluster, nodes}) {
     `Node ${states}. ${step}`];
 }
 
+function troubleOfEtcd({cluster, nodes}) {
+  if (cluster?.etcd.foreign_url) {
+    return ["bad", "The cluster is split", `${cluster.etcd.foreign_url} belongs to another ` +
+      "cluster of this name. See “Back up, and restore” in CLUSTER.md."];
+  }
+
+  // The member of a missing node is no news.
+  const isSilent = ({id}) => nodes.some((peer) => peer.member_id === id && peer.state === "silent");
+  const down = cluster?.state === "ready" && cluster.etcd.members.filter(
+    (member) => ["down", "no_leader"].includes(member.state) && !isSilent(member));
+  if (!down?.length) return;
+  return ["warn", `Ready, without ${listed("etcd member", down.map(({name}) => name))}`,
+    "The log of its machine says why."];
+}
+
 // `known` has `health`, and as far as there are any: `m`, `cluster`, its `nodes`, and `map`.
 export function findTroubles(known) {
-  const found = [troubleOfNode, troubleOfSlots, troubleOfGroups, troubleOfPeers]
+  const found = [troubleOfNode, troubleOfSlots, troubleOfGroups, troubleOfPeers, troubleOfEtcd]
     .map((find) => find(known));
   const all = ["bad", "warn"].flatMap((tone) => found.filter((one) => one?.[0] === tone));
   return all.length ? all : [STATES.ok];

@@ -111,13 +111,19 @@ function drawWrites(m, {status}) {
   if (status === "no_space" || (status === "ok" && m.cluster_puts_refused)) {
     return badge("bad", "only deletes");
   }
-  if (["cut_off", "read_only", "recovering"].includes(status)) return badge("bad", "refused");
+  if (["cut_off", "failed", "read_only", "recovering"].includes(status)) {
+    return badge("bad", "refused");
+  }
   const stall = ["slowed", "stopped"].find((state) => m[`write_stall{state="${state}"}`]);
   return stall ? badge("warn", stall) : "flowing";
 }
 
+const CENTURY_S = 100 * 365 * 86400;
+
 function drawWork(m, health) {
-  const left = m.tls_certificate_expiry_timestamp_seconds - now();
+  // Those that follow from a cluster's secret end in the year 9999.
+  const expiries = Object.keys(m).filter((name) => name.startsWith("tls_certificate_expiry"));
+  const left = Math.min(...expiries.map((name) => m[name])) - now();
   const ends = left > 0 ? `ends in ${duration(left)}` : "has ended";
   return card("Work", m.compactions_running > 0 && "compacting", facts(
     ["Writes", drawWrites(m, health)],
@@ -125,7 +131,7 @@ function drawWork(m, health) {
     ["Compaction debt", `${number(100 * m.debt_ratio)} %`],
     ["Connections", number(m.http_connections)],
     ["Followers", number(m.changes_followers)],
-    !isNaN(left) && ["Certificate", left < 14 * 86400 ? badge("warn", ends) : ends]));
+    left < CENTURY_S && ["Certificate", left < 14 * 86400 ? badge("warn", ends) : ends]));
 }
 
 function drawStore(m, health) {
@@ -151,16 +157,27 @@ function readNodes({node, state, nodes}) {
   });
 }
 
-function drawNodes({cluster, node}, nodes) {
+function drawMember(member) {
+  if (!member) return "unknown";
+  const tone = {leader: "good", follower: "good", down: "bad"}[member.state] ?? "warn";
+  return [badge(tone, member.state.replace("_", " ")), el("small", " " + member.release)];
+}
+
+function drawNodes({cluster, node, can_lose: canLose, etcd}, nodes) {
   const newest = Math.max(...nodes.map((peer) => peer.version));
   const ready = nodes.filter((peer) => peer.state === "ready").length;
-  return card(`Cluster ${cluster}`, `${ready} of ${plural(nodes.length, "node")} ready`,
-    table("nodes", ["Node", "State", "Address", "Behind", "Seen"], nodes.map((peer) => row(
+  const note = `${ready} of ${plural(nodes.length, "node")} ready; ` +
+    `it can lose ${plural(canLose, "machine")}`;
+  const titles = ["Node", "State", "Address", "Behind", "Seen", "Version", "etcd"];
+  return card(`Cluster ${cluster}`, note,
+    table("nodes", titles, nodes.map((peer) => row(
       [el("b", peer.name), peer.name === node && el("small", " this one")],
       badge({ready: "good", silent: "bad"}[peer.state] ?? "warn", peer.state),
       consoleLink(peer.url, peer.url),
       plural(newest - peer.version, "entry", "entries"),
-      peer.seen_ms < 2000 ? "just now" : `${duration(peer.seen_ms / 1000)} ago`))));
+      peer.seen_ms < 2000 ? "just now" : `${duration(peer.seen_ms / 1000)} ago`,
+      peer.release,
+      drawMember(etcd.members.find(({id}) => id === peer.member_id))))));
 }
 
 function drawGroups({groups, slots, move}, {cluster: own, groups_down: down}) {

@@ -135,6 +135,10 @@ tests:
       - {series: 'varve_cluster_ready{instance="a"}', values: '1x90'}
       - {series: 'varve_cluster_nodes{instance="a"}', values: '3x90'}
       - {series: 'varve_cluster_nodes_ready{instance="a"}', values: '3x90'}
+      - {series: 'varve_state{instance="a", state="failed"}', values: '0x90'}
+      - {series: 'varve_cluster_can_lose{instance="a"}', values: '1x66 0x24'}
+      - {series: 'varve_cluster_foreign_hosts{instance="a"}', values: '0x90'}
+      - {series: 'varve_cluster_etcd_alarms{instance="a"}', values: '0x69 1 0x20'}
       - {series: 'varve_cluster_lag_entries{instance="a"}', values: '20x90'}
       - {series: 'varve_cluster_fetched_bytes_total{instance="a"}', values: '0+1000x20 20000x70'}
       - {series: 'varve_cluster_log_bytes{instance="a"}', values: '300x90'}
@@ -146,6 +150,11 @@ tests:
       - {series: 'varve_cluster_slots_moving{instance="a"}', values: '0x30 100x60'}
     alert_rule_test:
       - {eval_time: 70m, alertname: VarveNoQuorum}
+      - {eval_time: 70m, alertname: VarveClusterDown}
+      - {eval_time: 70m, alertname: VarveNodeFailed}
+      - {eval_time: 70m, alertname: VarveClusterSplit}
+      - {eval_time: 70m, alertname: VarveEtcdAlarm}
+      - {eval_time: 70m, alertname: VarveNoSpareMachine}
       - {eval_time: 70m, alertname: VarveNodeMissing}
       - {eval_time: 70m, alertname: VarveNodeBehind}
       - {eval_time: 70m, alertname: VarveFetchingLong}
@@ -169,6 +178,11 @@ tests:
       - {series: 'varve_cluster_groups_down{instance="a"}', values: '1x90'}
       - {series: 'varve_cluster_slots_disputed{instance="a"}', values: '1x90'}
       - {series: 'varve_cluster_slots_moving{instance="a"}', values: '100x90'}
+      - {series: 'varve_cluster_can_lose{instance="a"}', values: '0x90'}
+      - {series: 'varve_cluster_foreign_hosts{instance="a"}', values: '1x90'}
+      - {series: 'varve_cluster_etcd_alarms{instance="a"}', values: '1x90'}
+      - {series: 'varve_state{instance="d", state="failed"}', values: '1x90'}
+      - {series: 'varve_cluster_nodes_ready{instance="d"}', values: '0x90'}
       - {series: 'varve_state{instance="b", state="cut_off"}', values: '1x90'}
       - {series: 'varve_cluster_ready{instance="b"}', values: '0x90'}
       - {series: 'varve_cluster_nodes{instance="b"}', values: '3x90'}
@@ -180,6 +194,11 @@ tests:
         eval_time: 70m
         exp_samples:
           - {labels: '{alertname="VarveNoQuorum"}', value: 1}
+          - {labels: '{alertname="VarveClusterDown"}', value: 1}
+          - {labels: '{alertname="VarveNodeFailed"}', value: 1}
+          - {labels: '{alertname="VarveClusterSplit"}', value: 1}
+          - {labels: '{alertname="VarveEtcdAlarm"}', value: 1}
+          - {labels: '{alertname="VarveNoSpareMachine"}', value: 1}
           - {labels: '{alertname="VarveNodeMissing"}', value: 1}
           - {labels: '{alertname="VarveNodeBehind"}', value: 1}
           - {labels: '{alertname="VarveFetchingLong"}', value: 1}

@@ -631,9 +631,10 @@ class Clusters(ConsoleCase):
     def test_nodes_and_groups(self):
         (self.daemon, peer), (foreign,) = self.group("east", "ab"), self.group("west", "a")
         self.open()
-        self.wait_for(".nodes .badge", ["ready", "ready"])
+        self.wait_for(".nodes td:nth-child(2)", ["ready", "ready"])
+        self.wait_for(".nodes td:last-child .badge", ["leader", "leader"])
         peer.kill()
-        self.wait_for(".nodes .badge", ["ready", "silent"])
+        self.wait_for(".nodes td:nth-child(2)", ["ready", "silent"])
         tab.see("Ready, without node b", "h1.warn")
         tab.see("Start varved there")
         self.assertEqual(tab.texts(".groups"), [])
