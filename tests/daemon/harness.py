@@ -68,28 +68,33 @@ def can_bind(unbound, port):
         return False
 
 
-def own_ports():
-    """Yields ports from blocks that no other test uses. A process owns a block by keeping a socket
-    bound to its first port."""
+def own_ports(offsets):
+    """Yields ports from blocks that no other test uses, and so are those at `offsets` above them. A
+    process owns a block by keeping a socket bound to its first port."""
     source = random.SystemRandom()
     while True:
-        claim = socket.socket()
-        atexit.register(claim.close)
+        claims = [socket.socket() for _ in offsets]
+        for claim in claims:
+            atexit.register(claim.close)
         first = source.randrange(PORT_LOWEST, PORT_HIGHEST, PORTS_PER_BLOCK)
-        if can_bind(claim, first):
+        if all(can_bind(claim, first + offset) for claim, offset in zip(claims, offsets)):
             yield from range(first + 1, first + PORTS_PER_BLOCK)
 
 
-OWN_PORTS, OWN_PORTS_LOCK = own_ports(), threading.Lock()
+ONE_PORT, WITH_ETCD = (0,), (0, 100, 200)  # a node's own etcd takes two more
+OWN_PORTS = {offsets: own_ports(offsets) for offsets in (ONE_PORT, WITH_ETCD)}
+OWN_PORTS_LOCK = threading.Lock()
 
 
-def free_port():
+def free_port(offsets=ONE_PORT):
     """No other test gets this port, not even before its server has started or while it is down."""
+    def is_free(port):
+        with socket.socket() as probe:
+            return can_bind(probe, port)
+
     with OWN_PORTS_LOCK:
-        for port in OWN_PORTS:
-            with socket.socket() as probe:
-                if can_bind(probe, port):
-                    return port
+        return next(port for port in OWN_PORTS[offsets]
+                    if all(is_free(port + offset) for offset in offsets))
 
 
 def pause(process):
@@ -146,6 +151,7 @@ class Daemon:
         self.log_path = os.path.join(self.dir, "log")
         self.host, self.port = "127.0.0.1", free_port()
         self.launcher = []  # a command that executes the daemon's
+        self.program = None  # another build than VARVED
         self.args = list(args)
         self.env = env
         self.process = None
@@ -162,8 +168,8 @@ class Daemon:
         """Without `streams` the daemon starts with descriptors 0 to 2 closed, as some init
         scripts do."""
         command = [] if streams else ["sh", "-c", 'exec "$@" <&- >&- 2>&-', "sh"]
-        command += [*self.launcher, varved_path(), "--listen", "%s:%d" % (self.host, self.port),
-                    "--data-dir", self.data_dir, *self.args]
+        command += [*self.launcher, self.program or varved_path(), "--listen",
+                    "%s:%d" % (self.host, self.port), "--data-dir", self.data_dir, *self.args]
         with open(self.log_path, "ab") as log:
             self.process = subprocess.Popen(command, env=clean_env(DEFAULTS | (self.env or {})),
                                             stdout=log, stderr=log, stdin=subprocess.DEVNULL)

@@ -13,8 +13,13 @@ faults_module = shared_module('faults', 'faults.c', name_prefix: '',
 
 contract_py = files('contract.py')
 if is_variable('varved_exe')
+  # The next release, as far as a rolling upgrade is concerned: its format is one higher.
+  varved_next_exe = executable('varved-next',
+    files('../../src/programs/varved.c', '../../src/format/version.c'),
+    c_args: '-DFORMAT_VERSION=(FORMAT_VERSION_OLDEST + 1)', dependencies: service_dep)
   http_env = environment({
     'VARVED': varved_exe.full_path(),
+    'VARVED_NEXT': varved_next_exe.full_path(),
     'VARVE': varve_exe.full_path(),
     'VARVE_TOOL': varve_tool_exe.full_path(),
     'COUNTERS': counters_exe.full_path(),
@@ -61,6 +66,17 @@ if is_variable('varved_exe')
     suite: 'api',
     priority: 2,
     timeout: 300)
+  # These mostly wait for etcd. The first one has each thread of a node with an etcd of its own.
+  foreach name, suite : {'Life': ['daemon', 'concurrent'], 'Mistakes': 'api', 'Care': 'api',
+      'Restore': 'api', 'Upgrade': 'api'}
+    test('daemon-members-' + name.to_lower(), import('python').find_installation('python3'),
+      args: [contract_py, '@0@.@1@'.format('members', name)],
+      depends: [varved_exe, varved_next_exe, varve_exe, varve_tool_exe],
+      env: http_env,
+      suite: suite,
+      priority: 2,
+      timeout: 300)
+  endforeach
   foreach name : ['groups', 'moves']
     test('daemon-' + name, import('python').find_installation('python3'),
       args: [contract_py, name],

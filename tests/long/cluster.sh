@@ -2,7 +2,8 @@
 # Three machines keep their promise under faults that overlap: links are cut one way and both,
 # programs are killed and paused, disks fill up, tables are damaged, the power of one or of all
 # fails, clocks are set or wrong at a start, fetches are interrupted, and machines are suspended,
-# replaced and restarted in turn.
+# replaced and restarted in turn. Each varved runs its own etcd, and the power also fails in each
+# step of joining and leaving.
 #
 #   tests/long/cluster.sh [FAULTS [SEED]]
 #

@@ -17,7 +17,7 @@ import unittest
 
 from harness import budget_choose, until
 from linear import Violation
-from machines import Site
+from machines import CHILDREN, Site
 from mishaps import KINDS, Mishaps
 from order import Order
 from workload import (LASTING_S, Count, Kept, Run, check_counter, check_expiries, check_stores,
@@ -38,7 +38,7 @@ class Histories(unittest.TestCase):
         self.addCleanup(self.site.close)
         self.seed = int(os.environ.get("VARVE_SEED") or random.SystemRandom().getrandbits(32))
         self.random = random.Random(self.seed)
-        self.group = self.site.group("m", **SETTINGS)
+        self.group = self.site.group("m", members=CHILDREN, **SETTINGS)
         self.group.nodes[1].settings |= {"compaction": "leveled", "memtable_bytes": "64KiB"}
         self.group.nodes[2].settings["etcd_entry_bytes"] = "128KiB"
         self.mishaps = Mishaps(self.group, self.random, 3 if FAULTS else 1)

@@ -5,6 +5,8 @@
     group.machines[0].node.request("GET", "/cluster")
     site.close()
 
+With `members=CHILDREN` each varved runs its own etcd. Otherwise the test runs it.
+
 Where the process may do so, each machine has a network namespace, and each program a file system
 of its own. The process itself moves into a namespace that routes between the machines, so no packet
 leaves them. Nothing of this has a name, and all of it ends with the process. Elsewhere the machines
@@ -17,14 +19,18 @@ import contextlib
 import ctypes
 import errno
 import fcntl
+import glob
 import os
+import secrets
 import shutil
+import signal
+import ssl
 import struct
 import subprocess
 import tempfile
 
 from etcd import EtcdProcess, etcd_path
-from harness import Daemon, ProtocolError, free_port, until, varved_path
+from harness import ONE_PORT, WITH_ETCD, Daemon, ProtocolError, free_port, until, varved_path
 from nemesis import ALWAYS, Switches
 from resp import Resp
 
@@ -34,6 +40,7 @@ STORE_DISK_BYTES, ETCD_DISK_BYTES = 256 << 20, 1 << 30
 ETCD_FLAGS = ["--pre-vote", "--heartbeat-interval=50", "--election-timeout=500",
               "--snapshot-count=1000", "--strict-reconfig-check=false"]
 ETCD_ENV = {"GOMAXPROCS": "1"}
+CHILDREN = "children"
 LIBC = ctypes.CDLL(None, use_errno=True)
 
 
@@ -42,6 +49,16 @@ def call(*command, script=None):
                           env=os.environ | {"PATH": os.environ["PATH"] + ":/usr/sbin:/sbin"})
     if done.returncode != 0:
         raise OSError("%s: %s" % (" ".join(command), done.stderr.strip()))
+
+
+def new_secret():
+    return "varve-secret-" + secrets.token_hex(32)
+
+
+def write_secret(path, *lines):
+    with open(os.open(path, os.O_WRONLY | os.O_CREAT | os.O_TRUNC, 0o600), "w") as file:
+        print(*lines, sep="\n", file=file)
+    return path
 
 
 class Host:
@@ -159,13 +176,70 @@ class Member(EtcdProcess):
         return "leader" in status and status["leader"] == status["header"]["member_id"]
 
 
+class Child(Member):
+    """The member that a machine's varved runs. The test finds its process by its environment."""
+
+    def __init__(self, machine):
+        super().__init__(machine)
+        self.url = "https://%s:%d" % (machine.address, machine.node.port + 100)
+        self.data_dir = machine.node.data_dir + "-etcd/data"
+        os.symlink(self.disk.path, machine.node.data_dir + "-etcd")
+        machine.node.disk.sync()
+
+    def find(self):
+        """Returns the number and the environment of its process, or None."""
+        for path in glob.glob("/proc/[0-9]*/environ"):
+            with contextlib.suppress(OSError), open(path, "rb") as file:
+                text = file.read().decode(errors="replace")
+                if "\0ETCD_DATA_DIR=%s\0" % self.data_dir in text:
+                    return int(path.split("/")[2]), dict(
+                        pair.split("=", 1) for pair in text.split("\0") if pair)
+        return None
+
+    def signal(self, number):
+        if found := self.find():
+            with contextlib.suppress(ProcessLookupError):
+                os.kill(found[0], number)
+
+    def start(self):
+        """varved does that."""
+
+    def kill(self):
+        self.signal(signal.SIGKILL)
+
+    def wait_end(self):
+        until(lambda: not self.find(), "%s's etcd ends with its varved" % self.machine.name)
+
+    def empty(self):
+        for name in ("data", "data.old"):
+            shutil.rmtree("%s/%s" % (self.disk.path, name), ignore_errors=True)
+        with contextlib.suppress(FileNotFoundError):
+            os.remove(self.disk.path + "/members.json")
+        self.disk.sync()
+
+    def request(self, path, timeout=None, **request):
+        """The test borrows the child's own certificate."""
+        if self.tls is None:
+            pid, env = self.find() or (0, {})
+            ca, certificate, key = (env.get("ETCD_%s_FILE" % name, "/").replace("self", str(pid))
+                                    for name in ("TRUSTED_CA", "CERT", "KEY"))
+            tls = ssl.create_default_context(cafile=ca)
+            tls.load_cert_chain(certificate, key)
+            self.tls = tls
+        return super().request(path, timeout, **request)
+
+    def log_tail(self):
+        return "its etcd writes to the log of varved"
+
+
 class Node(Daemon):
     """A machine's varved. `settings` may be changed between its starts."""
 
     def __init__(self, machine):
         super().__init__()
         self.site, self.host, self.launcher = machine.site, machine.address, machine.launcher
-        self.url, self.resp_url = machine.free_url(), machine.free_url()
+        self.url = machine.free_url(WITH_ETCD if machine.group.has_children else ONE_PORT)
+        self.resp_url = machine.free_url()
         self.port, self.resp_port = (int(url.split(":")[2]) for url in (self.url, self.resp_url))
         self.disk = machine.site.disk(machine.name + "-varve", STORE_DISK_BYTES)
         self.data_dir = self.disk.path + "/data"
@@ -193,6 +267,10 @@ class Node(Daemon):
         except (OSError, ProtocolError):
             return None
 
+    def create_cluster(self):
+        self.until(lambda: self.answers("/health/live") and
+                   self.request("POST", "/admin/cluster/init").status == 200, "it is created")
+
     def empty(self):
         shutil.rmtree(self.data_dir, ignore_errors=True)
         self.disk.sync()
@@ -213,12 +291,15 @@ class Machine:
         self.group, self.site, self.name = group, group.site, name
         host = self.site.host()
         self.address, self.launcher = (host.address, host.launcher) if host else ("127.0.0.1", [])
-        self.member = Member(self) if has_member else None
         self.node = Node(self)
+        if group.has_children:
+            self.member = Child(self)
+        else:
+            self.member = Member(self) if has_member else None
         self.programs = [program for program in (self.member, self.node) if program]
 
-    def free_url(self):
-        return "http://%s:%d" % (self.address, free_port())
+    def free_url(self, offsets=ONE_PORT):
+        return "http://%s:%d" % (self.address, free_port(offsets))
 
     def start(self):
         if self.member:
@@ -230,19 +311,41 @@ class Group:
     """A cluster. The first `members` of its machines run etcd, and the first node creates it."""
 
     def __init__(self, site, name, nodes, members, settings):
-        self.site, self.name = site, name
-        self.machines = [Machine(self, "%s%d" % (name, i), i < members) for i in range(nodes)]
-        self.nodes = [machine.node for machine in self.machines]
-        urls = [machine.member.url for machine in self.machines[:members]]
-        for i, node in enumerate(self.nodes):
-            nearest = i % members
-            node.settings |= {"cluster": name, "cluster_create": "true" if i == 0 else "false",
-                              "etcd_endpoints": ",".join(urls[nearest:] + urls[:nearest]),
-                              **settings}
+        self.site, self.name, self.settings = site, name, {"cluster": name, **settings}
+        self.has_children = members == CHILDREN
+        self.machines, self.nodes = [], []
+        for i in range(nodes):
+            self._add("%s%d" % (name, i), not self.has_children and i < members)
+
+        if self.has_children:
+            secret_path = "%s/%s.secret" % (site.dir, name)
+            write_secret(secret_path, new_secret())
+            self.settings = {"cluster_secret_file": secret_path, **self.settings, "cluster_join":
+                             ",".join(node.url.removeprefix("http://") for node in self.nodes)}
+        else:
+            urls = [machine.member.url for machine in self.machines[:members]]
+            for i, node in enumerate(self.nodes):
+                nearest = i % members
+                node.settings |= {"cluster_create": "true" if i == 0 else "false",
+                                  "etcd_endpoints": ",".join(urls[nearest:] + urls[:nearest])}
+        for node in self.nodes:
+            node.settings |= self.settings
+
+    def _add(self, name, has_member):
+        self.machines.append(Machine(self, name, has_member))
+        self.nodes.append(self.machines[-1].node)
+
+    def add_machine(self, **settings):
+        """For a group with children. It is not started."""
+        self._add("%s%d" % (self.name, len(self.machines)), False)
+        self.nodes[-1].settings |= self.settings | settings
+        return self.machines[-1]
 
     def start(self):
         for machine in self.machines:
             machine.start()
+        if self.has_children:
+            self.nodes[0].create_cluster()
         for node in self.nodes:
             node.wait_ready()
         self.nodes[0].settings["cluster_create"] = "false"
@@ -254,13 +357,14 @@ class Group:
 
 
 def cut_power(machines):
-    """Ends the programs of these machines at once, and drops what they have not synced."""
-    programs = [program for machine in machines for program in machine.programs]
-    for program in programs:
-        program.process.kill()
-    for program in programs:
-        program.process.wait()
-        program.disk.lose_power()
+    """Ends these machines at once, and drops what they have not synced. They have children."""
+    for machine in machines:
+        machine.node.process.kill()
+    for machine in machines:
+        machine.node.process.wait()
+        machine.member.wait_end()
+        for program in machine.programs:
+            program.disk.lose_power()
 
 
 class Site:

@@ -4,7 +4,7 @@ Each kind is a method of Mishaps, which runs in a thread of its own. It starts t
 it as an operator would. Meanwhile it holds the things that it disturbs, so two faults never work on
 the same process or disk. Only one at a time may destroy a store or a member.
 
-No program may end unless its fault allows that.
+No varved may end unless its fault allows that. Each runs its own etcd, which must end with it.
 """
 
 import concurrent.futures
@@ -12,11 +12,12 @@ import contextlib
 import glob
 import math
 import os
+import re
 import signal
 import threading
 import time
 
-from harness import SANITIZER_REPORTS, until
+from harness import SANITIZER_REPORTS, ProtocolError, until
 from history import RAW
 from machines import cut_power
 from nemesis import ALWAYS
@@ -24,7 +25,7 @@ from workload import LASTING_S, served
 
 AT_ONCE = 3
 PATIENCE_S = 4  # a fault that has waited so long for the cluster holds back further ones
-EXIT_FAILURE, EXIT_DAMAGED = 1, 4
+EXIT_FAILURE, EXIT_REMOVED = 1, 2
 SLOW_SYNC_S = 0.1  # as in faults.c
 BULK_FREE_BYTES, BULK_VALUE_BYTES = 20 << 20, 200000  # 12.8 MiB of the former are the margin
 EVERYTHING = "node etcd disk"
@@ -42,7 +43,12 @@ KINDS = {
     "kill_during_fetch": (2, "node disk copies"),
     "power_cut_during_fetch": (2, EVERYTHING + " copies"),
     "replace_machine": (1, EVERYTHING + " copies"),
+    "power_cut_during_join": (3, "all %s copies" % EVERYTHING),
+    "power_cut_during_removal": (2, "all %s copies" % EVERYTHING),
 }
+# What a wiped machine logs before each step of joining.
+JOIN_STEPS = ("replaces an earlier one", "removed the earlier member", "joining etcd as",
+              "do not reach this one's etcd yet|receives the log|: fetching", ": fetching")
 
 
 class Mishaps:
@@ -55,6 +61,7 @@ class Mishaps:
         self.errors = []
         self.events = []
         self.victim = self.machines[0]
+        self.joins = source.randrange(len(JOIN_STEPS))
         # Always the same one: a node stores how wrong its clock is, so two could agree later.
         self.wrong_clock = source.choice(self.machines)
         self.uptime_lost_ms = dict.fromkeys(self.machines, 0)
@@ -99,9 +106,8 @@ class Mishaps:
             raise self.errors[0]
         held = set().union(*self.active.values())
         for machine in self.machines:
-            for thing, program in (("node", machine.node), ("etcd", machine.member)):
-                if (machine, thing) not in held:
-                    self._expect_running(program)
+            if (machine, "node") not in held:
+                self._expect_running(machine.node)
         return held
 
     def _run(self, kind, machine):
@@ -137,8 +143,7 @@ class Mishaps:
         """A node may fail to start on a full disk. Then it is started again, as systemd would."""
         for program in programs:
             status = program.process.poll()
-            if status == EXIT_FAILURE and program in self.group.nodes and \
-                    "no space left" in program.log().splitlines()[-1]:
+            if status == EXIT_FAILURE and "no space left" in program.log()[-2000:]:
                 self._note("restart after a full disk: " + program.log_path)
                 program.start(wait=False)
             elif status is not None:
@@ -172,22 +177,22 @@ class Mishaps:
     def kill_node(self, machine):
         self._expect_running(machine.node)
         machine.node.kill()
+        machine.member.wait_end()
         self._last()
         machine.node.start(wait=False)
 
     def kill_member(self, machine):
         machine.member.kill()
         self._last()
-        machine.member.start()
 
     def _pause(self, *programs, at_least_s=0, before_resuming=lambda: None):
         for program in programs:
-            program.process.send_signal(signal.SIGSTOP)
+            program.signal(signal.SIGSTOP)
         time.sleep(at_least_s)
         self._last()
         before_resuming()
         for program in programs:
-            program.process.send_signal(signal.SIGCONT)
+            program.signal(signal.SIGCONT)
 
     def pause_node(self, machine):
         self._pause(machine.node)
@@ -202,10 +207,8 @@ class Mishaps:
         for machine in self.machines:
             self._wait_ready(machine)
             machine.node.stop()
-            machine.member.process.terminate()
-            with contextlib.suppress(AssertionError):  # etcd may wait for a peer that is cut off
-                self._until(lambda m=machine: m.member.process.poll() is not None, "etcd ends")
-            machine.member.kill()
+            if machine.member.find():
+                raise AssertionError("%s has stopped, but not its etcd" % machine.name)
             machine.start()
 
     def long_absence(self, machine):
@@ -299,13 +302,13 @@ class Mishaps:
                     "the rest is deleted")
 
     def failing_disk(self, machine):
-        """The node may end, but its store must be sound afterwards, also after a power cut."""
+        """The node may close its store, which must be intact afterwards, even after a power cut."""
         node = machine.node
         self._expect_running(node)
         switch = self.random.choice(("sync_fails", "write_fails", "read_fails", "open_fails"))
         node.switches.set(switch, self.random.choice((100000, ALWAYS)))
         self._last()
-        if node.process.poll() not in (None, EXIT_FAILURE, EXIT_DAMAGED):
+        if node.process.poll() not in (None, EXIT_FAILURE):
             self._expect_running(node)
         node.kill()
         node.switches.set(switch, 0)
@@ -315,7 +318,7 @@ class Mishaps:
 
     def _cut_power(self, machines):
         """A machine without power closes no connection."""
-        self._expect_running(*(program for machine in machines for program in machine.programs))
+        self._expect_running(*(machine.node for machine in machines))
         with self.site.cut(self._links(machines[0])) if self.site.has_links \
                 else contextlib.nullcontext():
             cut_power(machines)
@@ -340,7 +343,7 @@ class Mishaps:
         machine.node.start(wait=False)
 
     def damaged_table(self, machine):
-        """The node reports the damage, heals, or ends. It never serves it, to clients or peers."""
+        """The node reports the damage, heals, or closes its store. It never serves it."""
         node = machine.node
         self._wait_for_copies()
         self._until(lambda: served(node, "POST", "/admin/flush?wait=true"), "a flush")
@@ -354,8 +357,7 @@ class Mishaps:
         self._last()
         served(node, "POST", "/admin/compact")
         self._last()
-        if node.process.poll() not in (None, EXIT_DAMAGED):
-            self._expect_running(node)
+        self._expect_running(node)
         self._start_empty(machine)
         self._wait_ready(machine)
 
@@ -377,31 +379,63 @@ class Mishaps:
     def power_cut_during_fetch(self, machine):
         self._interrupt_fetch(machine, self.power_cut)
 
-    def replace_machine(self, machine):
-        """Both disks are lost. The new node has the old name, or the old one is forgotten."""
-        member, node, others = machine.member, machine.node, self._others(machine)
-        self._wait_for_copies()
-        members = self._until(lambda: others[0].member.ask("cluster/member/list").get("members"),
-                              "etcd lists its members")
-        old, = (listed["ID"] for listed in members if listed["peerURLs"] == [member.peer_url])
+    def _wipe(self, machine):
         cut_power([machine])
-        node.empty()
+        machine.node.empty()
+        machine.member.empty()
 
-        def change(verb, is_done, **request):
-            answer = self.random.choice(others).member.ask("cluster/member/" + verb, **request)
-            return "header" in answer or is_done in answer.get("message", "")
+    def _remove(self, machine, asked):
+        """One attempt. True once the cluster has no such node."""
+        target = "/admin/cluster/nodes/" + machine.node.settings["node_name"]
+        with contextlib.suppress(OSError, ProtocolError):
+            return asked.node.request("DELETE", target).status in (204, 404)
+        return False
 
-        self._until(lambda: change("remove", "not found", ID=old), "the member is removed")
-        self._until(lambda: change("add", "already exists", peerURLs=[member.peer_url]),
-                    "a member is added")
-        self._until(member.join, "the new member has joined")
-        if self.longest_s > 2 and self.random.random() < 0.5:
-            target = "/admin/cluster/nodes/" + node.settings["node_name"]
-            until(lambda: (answer := served(self.random.choice(others).node, "DELETE", target))
-                  and answer.status in (204, 404), "the node is forgotten")
+    def replace_machine(self, machine):
+        """Both disks are lost. The new node has the old name, or the old one is removed."""
+        node = machine.node
+        self._wait_for_copies()
+        self._wipe(machine)
+        if self.random.random() < 0.5:
+            self._until(lambda: self._remove(machine, self.random.choice(self._others(machine))),
+                        "the node is removed")
             node.settings["node_name"] = "%s-%d" % (machine.name, node.starts)
         node.start(wait=False)
         self._wait_ready(machine)
+
+    def power_cut_during_join(self, machine):
+        """It strikes the joining machine, another one, or all, at the next of JOIN_STEPS."""
+        step = JOIN_STEPS[self.joins % len(JOIN_STEPS)]
+        self.joins += 1
+        self._wait_for_copies()
+        self._wipe(machine)
+        seen = len(machine.node.log())
+        machine.node.start(wait=False)
+        self._until(lambda: re.search(step + "|: ready", machine.node.log()[seen:]), step)
+        self._note("%s: %s" % (machine.name, step))
+        self._cut_power(self.random.choice(
+            ([machine], [machine], self._others(machine)[:1], self.machines)))
+        self._wait_for_copies()
+
+    def power_cut_during_removal(self, machine):
+        """It strikes the machine that leaves, or the one that was asked. The former joins again."""
+        asked, other = self.random.sample(self._others(machine), 2)
+        victim = self.random.choice((machine, asked))
+        self._wait_for_copies()
+        with concurrent.futures.ThreadPoolExecutor() as pool:
+            pool.submit(self._remove, machine, asked)
+            time.sleep(self.random.uniform(0, 0.02))
+            cut_power([victim])
+        self._last()
+        victim.start()
+
+        self._until(lambda: self._remove(machine, other), "the node is removed")
+        self._until(lambda: machine.node.process.poll() is not None, "the removed node exits")
+        if machine.node.process.returncode != EXIT_REMOVED or machine.member.find():
+            raise AssertionError("%s has not ended as a removed node should" % machine.name)
+        machine.member.empty()
+        machine.node.start(wait=False)
+        self._wait_for_copies()
 
     def check_logs(self):
         for node in self.group.nodes:
