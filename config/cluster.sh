@@ -1,14 +1,14 @@
 #!/bin/sh
 # Tries a cluster out on this machine: installs and builds as quickstart.sh does, and runs three
-# etcds and three varveds. The nodes a, b and c serve on 127.0.0.1:7071 to 7073; etcd takes the
-# ports 7171 to 7173 and 7271 to 7273. Data and logs are in ./cluster-data, and the next run goes on
-# with them. Ctrl-C ends it cleanly. For real machines there is CLUSTER.md.
+# varveds. The nodes a, b and c serve on 127.0.0.1:7071 to 7073. Their etcds take the ports 7171 to
+# 7173 and 7271 to 7273, and demand certificates. Data and logs are in ./cluster-data, and the next
+# run continues with them. Ctrl-C ends it cleanly. For real machines there is CLUSTER.md.
 #
 # With --groups N it runs N such clusters as one sharded store (SHARDS.md), on the ports that follow,
 # with Redis's protocol from port 6381 on. Their data is in ./cluster-data-N.
 #
 # BUILD_DIR names another folder for build and data. VARVED names a finished varved, so that nothing
-# is built; with groups, varve must lie beside it.
+# is built; varve and varve-tool must lie beside it.
 set -eu
 top=$(cd "$(dirname "$0")/.." && pwd)
 
@@ -43,14 +43,15 @@ install_etcd || fail "cannot get Debian's package etcd-server"
 
 varve=${varved%/*}/varve
 data=cluster-data
-if [ "$groups" -gt 1 ]; then
-    [ -x "$varve" ] || fail "there is no program $varve"
-    data=$data-$groups
-fi
+for program in "$varve" "$varve-tool"; do
+    [ -x "$program" ] || fail "there is no program $program"
+done
+[ "$groups" -eq 1 ] || data=$data-$groups
 mkdir -p "$data"
 cd "$data"
 exec 9>lock
 flock -n 9 || fail "another run uses $PWD"
+[ -s secret ] || (umask 077 && "$varve-tool" cluster secret >secret)
 
 # The processes that were started, each as NAME:PID, the latest first.
 processes=
@@ -69,7 +70,6 @@ is_running() {
     grep -qs "^PPid:[[:space:]]*$$\$" "/proc/${1#*:}/status"
 }
 
-# The nodes end first, while they still have their log.
 # shellcheck disable=SC2317 # called by a trap
 stop_all() {
     trap '' INT TERM HUP
@@ -82,11 +82,9 @@ stop_all() {
     done
 }
 
-# describe NUMBER: the node's name and group, and the numbers of the group's other machines.
+# describe NUMBER: the node's name and group, and the number of the group's first machine.
 describe() {
     first=$((($1 - 1) / 3 * 3 + 1))
-    second=$((first + $1 % 3))
-    third=$((first + ($1 + 1) % 3))
     if [ "$groups" -eq 1 ]; then
         group=trial
         node=$(echo abc | cut -c "$1")
@@ -96,26 +94,8 @@ describe() {
     fi
 }
 
-start_etcd() {
-    describe "$1"
-    members=
-    for member in "$1" "$second" "$third"; do
-        members=$members${members:+,}etcd$member=http://127.0.0.1:$((7270 + member))
-    done
-    # shellcheck disable=SC2086 # a flag or nothing
-    start "etcd$1" etcd --name="etcd$1" --data-dir="etcd$1" --initial-cluster="$members" \
-        --listen-client-urls="http://127.0.0.1:$((7170 + $1))" \
-        --advertise-client-urls="http://127.0.0.1:$((7170 + $1))" \
-        --listen-peer-urls="http://127.0.0.1:$((7270 + $1))" \
-        --initial-advertise-peer-urls="http://127.0.0.1:$((7270 + $1))" \
-        --pre-vote --heartbeat-interval=50 --election-timeout=500 --snapshot-count=1000 \
-        --quota-backend-bytes=4294967296 ${catch_up:+$catch_up=500}
-}
-
-# cluster_create is ignored once the cluster exists.
 start_node() {
     describe "$1"
-    etcd=http://127.0.0.1
     mkdir -p "$node-backups"
     cat >"$node.conf" <<END
 data_dir = $PWD/$node
@@ -123,12 +103,33 @@ backup_dir = $PWD/$node-backups
 listen = 127.0.0.1:$((7070 + $1))
 cluster = $group
 node_name = $node
-cluster_create = $([ "$1" = "$first" ] && echo true || echo false)
 peer_url = http://127.0.0.1:$((7070 + $1))
-etcd_endpoints = $etcd:$((7170 + $1)),$etcd:$((7170 + second)),$etcd:$((7170 + third))
+cluster_secret_file = $PWD/secret
+cluster_join = $(seq -s , -f 127.0.0.1:%g $((7070 + first)) $((7072 + first)))
 END
     [ "$groups" -eq 1 ] || echo "resp_listen = 127.0.0.1:$((6380 + $1))" >>"$node.conf"
     start "$node" "$varved" --config "$node.conf"
+}
+
+check_processes() {
+    for process in $processes; do
+        is_running "$process" && continue
+        tail -5 "${process%:*}.log" >&2
+        fail "${process%:*} has ended; its log is $PWD/${process%:*}.log"
+    done
+}
+
+# This does nothing to a cluster that exists. It fails until the group's three nodes listen.
+create_groups() {
+    for port in $(seq 7071 3 $((7070 + count))); do
+        tries=0
+        until "$varve" --url "http://127.0.0.1:$port" cluster init >init.log 2>&1; do
+            check_processes
+            tries=$((tries + 1))
+            [ "$tries" -lt 50 ] || fail "$(cat init.log)"
+            sleep 0.2
+        done
+    done
 }
 
 wait_until_ready() {
@@ -137,13 +138,9 @@ wait_until_ready() {
         describe "$number"
         port=$((7070 + number))
         while
-            for process in $processes; do
-                is_running "$process" && continue
-                tail -5 "${process%:*}.log" >&2
-                fail "${process%:*} has ended; its log is $PWD/${process%:*}.log"
-            done
+            check_processes
             ! curl -fs -m 2 --noproxy '*' "http://127.0.0.1:$port/cluster" |
-                grep -q "^{.cluster.:.$group.,.node.:.$node.[^[]*.state.:.ready.*\\(.name.:.*\\)\\{3\\}"
+                grep -q "^{.cluster.:.$group.,.node.:.$node.[^[]*.state.:.ready.,.can_lose.:1"
         do
             [ "$(date +%s)" -lt "$deadline" ] || fail "port $port is not ready; logs are in $PWD"
             sleep 0.2
@@ -154,17 +151,11 @@ wait_until_ready() {
 trap stop_all EXIT
 trap 'exit 0' INT TERM HUP
 
-# etcd 3.4 wants to be told that arm64 is meant, and lacks this flag, whose name varies later on.
-[ "$(uname -m)" != aarch64 ] || export ETCD_UNSUPPORTED_ARCH=arm64
-catch_up=$(etcd --help 2>&1 | grep -o -e '--[a-z-]*snapshot-catchup-entries' | head -1)
-
-echo "Starting $count etcds and $count nodes; data and logs are in $PWD"
-for number in $(seq "$count"); do
-    start_etcd "$number"
-done
+echo "Starting $count nodes; data and logs are in $PWD"
 for number in $(seq "$count"); do
     start_node "$number"
 done
+create_groups
 wait_until_ready
 
 # The last group is the last to get its map.
@@ -194,14 +185,14 @@ The cluster is ready; Ctrl-C ends it. The console shows its nodes: http://127.0.
 In another terminal, write on one node and read on another:
   curl -X PUT http://127.0.0.1:7071/raw/hello -d world
   curl http://127.0.0.1:7072/raw/hello
-Kill a node and its etcd, as if their machine were lost. The others go on:
-  kill -9 $(cat a.pid) $(cat etcd1.pid)
+Kill a node, as if its machine were lost. The others continue:
+  kill -9 $(cat a.pid)
   curl -X PUT http://127.0.0.1:7072/raw/hello -d again
   curl http://127.0.0.1:7073/raw/hello
 After 10 seconds they call it silent:
   '$varve' --url http://127.0.0.1:7073 cluster status
 Start the node again, and it catches up:
-  '$varved' --config '$PWD/a.conf'
+  PATH='$(dirname "$(command -v etcd)")' '$varved' --config '$PWD/a.conf'
 END
 wait
 fail "all processes have ended; their logs are in $PWD"

@@ -22,6 +22,10 @@ mv config/debian debian
 # shellcheck disable=SC2086 # a list of names
 sed -i "s/@build_packages@/$(echo $build_packages | sed 's/ /, /g')/" debian/control
 
+extract_packages debian/etcd etcd-server
+etcd_version=$(dpkg-deb --show --showformat='${source:Version}' debian/etcd/etcd-server_*.deb)
+sed -i "s/@etcd_source@/etcd (= $etcd_version)/" debian/control
+
 # CHANGELOG.md has the changes, and goes into the packages, too.
 cat >debian/changelog <<END
 varve ($version-1~varve) unstable; urgency=medium

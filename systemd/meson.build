@@ -11,8 +11,3 @@ configure_file(input: 'varve-backup.service', output: 'varve-backup.service', ca
   command: ['sed', '-e', 's#/usr/bin/varve#@0@/varve#'.format(prefix / get_option('bindir')),
     '-e', 's#/etc/varve#@0@#'.format(settings_dir), '@INPUT@'],
   install: true, install_dir: units_dir)
-foreach name, place : {'varve-etcd.service': units_dir, 'node.conf': get_option('datadir') / 'varve'}
-  configure_file(input: name, output: name, capture: true,
-    command: ['sed', 's#/etc/varve#@0@#'.format(settings_dir), '@INPUT@'],
-    install: true, install_dir: place)
-endforeach

@@ -338,8 +338,8 @@ part_systemd() {
     units=$(mktemp -d) || return 1
     for unit in build-gcc/systemd/*.service "$top"/systemd/*.socket; do
         [ -e "$unit" ] || continue
-        sed "s#^\(Exec[A-Za-z]*=[-@:+!]*\)/[^ ]*/varve#\1$PWD/build-gcc/src/programs/varve#
-            s#^ExecStart=/usr/bin/etcd#ExecStart=$(command -v etcd)#" "$unit" >"$units/${unit##*/}"
+        sed "s#^\(Exec[A-Za-z]*=[-@:+!]*\)/[^ ]*/varve#\1$PWD/build-gcc/src/programs/varve#" \
+            "$unit" >"$units/${unit##*/}"
     done
     for unit in "$units"/*.service; do
         step "verify-$(basename "$unit" | tr -c 'a-z0-9.\n' -)" verify_unit "$unit"

@@ -1,26 +1,29 @@
 #!/usr/bin/python3
-"""Runs the commands of config/CLUSTER.md in one shell, and compares what they print.
+"""Runs the commands of config/CLUSTER.md, and compares what they print where the page shows that.
+There, "..." stands for any text in a line. A prompt names the machine; the rest runs in one shell.
 
     cluster.py [SYSTEM]
 
 Each machine is a set of namespaces with its own network, processes, /etc/varve and /var/lib, and
 `ssh` enters it. varve's programs and etcd are taken from PATH, and systemctl.py stands in for
-systemd. With SYSTEM, a folder with a Debian that has systemd, etcd and varve's packages, each
+systemd. With SYSTEM, a folder with a Debian that has systemd and varve's packages, each
 machine boots a copy of that; it needs root and systemd-nspawn.
 
-Before a section, BEFORE causes the trouble that the section cures. A client writes during the
-upgrade and the replacement, and the store must keep each key that was acknowledged to it.
+Before a section, BEFORE causes the trouble that the section fixes, and tries mistakes. A client
+writes while machines are upgraded and replaced. None of its writes may fail, or be lost.
 """
 
 import os
 import pathlib
+import re
 import select
+import shlex
 import signal
 import subprocess
 import sys
 import time
 
-from run import APART, TOP, pair_blocks, read_blocks
+from run import APART, TOP
 
 PAGE = 'config/CLUSTER.md'
 MACHINES = 'abcdef'
@@ -29,33 +32,68 @@ BLOCK_S = 240  # a hung command fails after this time
 
 PRELUDE = r'''
 set -e
+on() { machine=$1; shift; ssh "root@$machine.example" "$@"; }
 start_writer() {
     (
         count=0
         until [ -e enough ]; do
             count=$((count + 1))
-            if varve put "$1/$count" x 2>/dev/null; then echo "$1/$count" >>acknowledged; fi
+            # It may be sent again after an unknown outcome, as when a machine is lost.
+            until varve --timeout 1m put "$1/$count" x; do [ $? = 6 ] || touch failed; done
+            echo "$1/$count" >>acknowledged
             sleep 0.2
         done
-    ) >/dev/null &
+    ) >/dev/null 2>>writer.log &
     until grep -qs "^$1/" acknowledged; do sleep 0.1; done
 }
-stop_writer() { touch enough; wait; rm enough; }
+stop_writer() { touch enough; wait; rm enough; [ ! -e failed ] || ! cat writer.log >&2; }
 check_keys() { varve ls >present; if grep -vxFf present acknowledged; then false; fi; }
+
+# refused MACHINE TEXT ARGUMENTS: varve-tool fails with this text, and the machine is as it was.
+refused() {
+    if on "$1" "varve-tool cluster $3" <"${4:-$MACHINES/secret}" 2>said; then false; fi
+    grep -q "$2" said || ! cat said >&2 || return 1
+    [ -z "${is_new:-}" ] || on "$1" '[ ! -e /etc/varve/cluster.secret ] &&
+        until varve health >/dev/null 2>&1; do sleep 0.2; done'
+}
+on a varve put before-the-cluster kept
 '''
-RAISE_ALARM = r'''
-member=$(etcd_on a 'member list' | awk -F ', ' '$3 == "a" { print $1 }')
-until printf '{"action":1,"alarm":1,"memberID":"%u"}' 0x$member |
-    on a curl -fsS -d @- --cacert /etc/varve/ca.pem --cert /etc/varve/node.pem \
-        --key /etc/varve/node.key https://a.example:2379/v3/maintenance/alarm; do sleep 1; done
-while varve health; do sleep 0.5; done
+MISTAKES = r'''
+[ "$(varve get before-the-cluster)" = kept ]
+on d varve-tool cluster secret >wrong
+is_new=1
+refused d 'the secret is wrong' 'join a.example' wrong
+refused d 'check the name' 'join e.example'
+refused d 'has the same name or address' 'join --name b a.example'
+on f varve put own data
+refused f 'has data of its own' 'join a.example'
+[ "$(on f varve get own)" = data ]
+on f 'systemctl stop varved && rm -r /var/lib/varve/* && systemctl start varved'
+is_new=
+refused a 'systemctl stop varved' 'init --again'
+refused b 'remove-node' leave
+on b varve-tool cluster join a.example
+'''
+WIPE = r'''
+on b 'systemctl stop varved && rm -r /var/lib/private/varve/* /var/lib/private/varve-etcd/* \
+    /etc/varve/cluster.secret /etc/systemd/system/varved.service.d &&
+    systemctl daemon-reload && systemctl start varved'
+'''
+DAMAGE = r'''
+on d 'systemctl stop varved && truncate -s 3 /var/lib/varve/manifest-* && systemctl start varved'
+varve --url https://d.example:7070 health 2>&1 | grep -q 'has closed its store'
 '''
 # For a section: commands to run before it, and the machines that are then lost.
 BEFORE = {
-    'Upgrade, one after the other': ('start_writer first', ''),
+    'Add or revoke a token': (MISTAKES, ''),
+    'Upgrade without downtime': ('start_writer first', ''),
     'Replace a machine': ('', 'c'),
-    'When etcd raises an alarm': ('stop_writer; check_keys' + RAISE_ALARM, ''),
-    'Two machines are lost': ('start_writer second; stop_writer; varve --url $(url a) count', 'bd'),
+    'Reinstall a machine': (WIPE, ''),
+    'Replace a damaged store': (DAMAGE, ''),
+    'Back up, and restore': ('stop_writer; check_keys', ''),
+    'Recover from the loss of two machines': (
+        'start_writer second; stop_writer; varve --url https://a.example:7070 count', 'bd'),
+    'Go back to one node': ('check_keys', ''),
 }
 
 INIT = '''
@@ -64,6 +102,7 @@ for folder in etc/varve etc/systemd/system var/lib run; do
     mount -n --bind "$0/$folder" "/$folder"
 done
 touch /etc/varve/varved.conf
+echo "${0##*/}" >/proc/sys/kernel/hostname
 systemctl start varved
 touch /run/booted
 while :; do sleep 1000 & wait; done
@@ -71,7 +110,8 @@ while :; do sleep 1000 & wait; done
 SSH = '''#!/bin/sh
 leader=$(cat "$MACHINES/${1#root@}")
 shift
-exec nsenter --target "$leader" --mount --net --pid sh -c "$*"
+exec nsenter --target "$leader" --mount --net --pid --uts env -i PATH="$PATH" UNITS="$UNITS" \
+    sh -c "$*"
 '''
 
 
@@ -86,7 +126,7 @@ class Machine:
         self.name, self.dir, self.system, self.process = name, work / name, system, None
         self.dir.mkdir()
         address = f'{NETWORK}.{MACHINES.index(name) + 2}'
-        sh(f'''echo {address} {name}.example >>/etc/hosts
+        sh(f'''echo {address} {name}.example {name} >>/etc/hosts
             ip netns add {name}
             ip link add {name}0 master hub up type veth peer name eth0 netns {name}
             ip -n {name} address add {address}/24 dev eth0
@@ -98,12 +138,13 @@ class Machine:
         if self.system:
             sh(f'''cd {self.dir}; mkdir changes work root
                 mount -t overlay -o lowerdir={self.system},upperdir=changes,workdir=work none root
-                cp /etc/hosts root/etc''')
+                cp /etc/hosts root/etc
+                echo {self.name} >root/etc/hostname''')
             command = ['systemd-nspawn', '--boot', '--register=no', '--keep-unit', '--console=pipe',
                        f'--directory={self.dir}/root', f'--machine={self.name}',
                        f'--network-namespace-path={network}']
         else:
-            command = ['nsenter', f'--net={network}', 'unshare', '--pid', '--kill-child',
+            command = ['nsenter', f'--net={network}', 'unshare', '--pid', '--uts', '--kill-child',
                        '--mount-proc', 'sh', '-ec', INIT, self.dir]
         self.process = subprocess.Popen(command, stdin=subprocess.DEVNULL,
                                         stdout=subprocess.DEVNULL)
@@ -129,8 +170,8 @@ class Machine:
                               capture_output=True, text=True)
 
     def log(self):
-        return self.ssh('journalctl -n 30 -u varved -u varve-etcd' if self.system else
-                        'tail -n 8 /var/lib/varve*.log').stdout
+        return self.ssh('journalctl -n 30 -u varved' if self.system else
+                        'tail -n 12 /var/lib/varved.log').stdout
 
     def lose(self):
         if self.process is not None and self.process.poll() is None:
@@ -158,8 +199,9 @@ class Shell:
         out, err = ((self.dir / name).read_text(encoding='utf-8') for name in ('out', 'err'))
         if not ended:
             return f'{"failed" if in_time else "hangs"}\n{out}{err[-2000:]}'
-        if answer is not None and out.rstrip() != answer.rstrip():
-            return f'shown:\n{answer}got:\n{out}{err}'
+        if answer is not None and not re.fullmatch(
+                re.escape(answer).replace(re.escape('...'), '.*'), out.rstrip()):
+            return f'shown:\n{answer}\ngot:\n{out}{err}'
         return None
 
     def kill(self):
@@ -171,8 +213,8 @@ def install_stand_ins(work):
     programs = work / 'bin'
     programs.mkdir()
     systemctl = f'#!/bin/sh\nexec {sys.executable} -B {TOP}/tests/readme/systemctl.py "$@"\n'
-    # The machines have neither packages nor users of their own.
-    idle = dict.fromkeys(('apt-get', 'groupadd', 'chgrp'), '#!/bin/sh\n')
+    # The machines have no users of their own.
+    idle = dict.fromkeys(('groupadd', 'chgrp'), '#!/bin/sh\n')
     for name, text in {'ssh': SSH, 'systemctl': systemctl, **idle}.items():
         (programs / name).write_text(text, encoding='utf-8')
         (programs / name).chmod(0o755)
@@ -182,27 +224,38 @@ def install_stand_ins(work):
                       UNITS=f'{TOP}/systemd')
 
 
+def read_commands():
+    """Yields (line number, heading, machine or '', command, the lines that are shown below it)."""
+    page = pathlib.Path(TOP, PAGE).read_text(encoding='utf-8')
+    for block in re.finditer(r'^( *)```console\n(.*?)^ *```', page, re.M | re.S):
+        heading = re.findall(r'^## (.*)', page[:block.start()], re.M)[-1]
+        text = re.sub('^' + block[1], '', block[2], flags=re.M)
+        for found in re.finditer(r'^([a-f]?)\$ (.*)\n((?:(?![a-f]?\$ ).*\n)*)', text, re.M):
+            number = page.count('\n', 0, block.start(2)) + text.count('\n', 0, found.start()) + 1
+            yield number, heading, found[1], found[2], found[3].rstrip()
+
+
 def steps(machines, system):
     """Yields (place, text, expected output or None), and loses machines in between."""
-    page = pathlib.Path(TOP, PAGE).read_text(encoding='utf-8')
-    headings = [(number, line[3:]) for number, line in enumerate(page.splitlines(), 1)
-                if line.startswith('## ')]
     before = dict(BEFORE)
+    upgrade = ('apt-get install -y --reinstall /packages/varve_*.deb /packages/varved_*.deb'
+               if system else 'systemctl restart varved')
     yield 'prelude', PRELUDE, None
-    for line, _, text, answer in pair_blocks(read_blocks(page)):
-        heading = max(heading for heading in headings if heading[0] < line)[1]
+    for line, heading, machine, text, shown in read_commands():
         if heading in before:
             commands, lost = before.pop(heading)
             yield f'before "{heading}"', commands, None
             for name in lost:
                 machines[name].lose()
-        if system:  # the packages there are the only ones
-            text = text.replace("'./varve*.deb'", 'varved')
-        else:
-            text = text.replace('/usr/share/varve', f'{TOP}/systemd')
-        yield f'{PAGE}:{line}', text, answer
+
+        # The secret is typed in wherever a command asks for it.
+        if machine:
+            text = text.removeprefix('sudo ').replace('apt-get install -y ./varve*.deb', upgrade)
+            text = f'touch $MACHINES/secret; on {machine} {shlex.quote(text)} <$MACHINES/secret'
+        yield f'{PAGE}:{line}', text, shown or None
+        if 'varve-secret-' in shown:
+            yield 'the secret', 'on a cat /etc/varve/cluster.secret >$MACHINES/secret', None
     assert not before, f'{PAGE} lacks the sections {list(before)}'
-    yield 'at the end', 'check_keys', None
 
 
 def main(system=None):
@@ -226,7 +279,11 @@ def main(system=None):
         for machine in machines.values():
             machine.wait_until_booted()
         for place, text, answer in steps(machines, system):
-            if wrong := shell.run(text, answer):
+            began = time.monotonic()
+            wrong = shell.run(text, answer)
+            if 'varve-tool cluster' in text and place.startswith(PAGE):
+                print(f'{place}: {time.monotonic() - began:.1f} s', flush=True)
+            if wrong:
                 failed = 1
                 print(*(f'{name}:\n{machine.log()}' for name, machine in machines.items()))
                 print(f'{place}: {wrong}')

@@ -1,6 +1,6 @@
 #!/usr/bin/python3
-"""Stands in for systemctl on the machines of cluster.py. It starts, reloads and stops a unit of
-$UNITS with the programs, environment, credentials and folders that the unit and its drop-ins name.
+"""Stands in for systemctl on the machines of cluster.py. It starts, reloads, stops and shows a
+unit of $UNITS, with the programs, variables, credentials and folders of unit and drop-ins.
 It knows nothing of users, sandboxes and restarts; `cluster.py SYSTEM` has those.
 """
 
@@ -29,9 +29,6 @@ def read_unit(name):
 
 def environment_of(unit):
     pairs = ' '.join(unit['Environment']).split()
-    for path in unit['EnvironmentFile']:
-        if not path.startswith('-') or os.path.exists(path[1:]):
-            pairs += pathlib.Path(path.lstrip('-')).read_text(encoding='utf-8').splitlines()
     return dict(pair.split('=', 1) for pair in pairs)
 
 
@@ -63,10 +60,10 @@ def start(name):
     with open(f'/var/lib/{name}.log', 'ab') as log:
         process = subprocess.Popen(
             [shutil.which(os.path.basename(program)), *arguments], start_new_session=True,
-            env={'NOTIFY_SOCKET': f'@{name}', **environment_of(unit)},
+            env={'NOTIFY_SOCKET': f'@{name}', 'PATH': os.environ['PATH'], **environment_of(unit)},
             stdin=subprocess.DEVNULL, stdout=log, stderr=log)
     pathlib.Path(f'/run/{name}.pid').write_text(str(process.pid), encoding='utf-8')
-    while unit['Type'] == ['notify']:
+    while unit['Type'] == ['notify'] and '--no-block' not in sys.argv:
         try:
             if b'READY=1' in notices.recv(4096):
                 return
@@ -81,7 +78,8 @@ def reload(name):
     for command in unit['ExecReload']:
         program, *arguments = command.replace('$MAINPID', str(running(name))).split()
         subprocess.run([shutil.which(os.path.basename(program)), *arguments], check=True,
-                       env=environment_of(unit), stdout=subprocess.DEVNULL)
+                       env={'PATH': os.environ['PATH'], **environment_of(unit)},
+                       stdout=subprocess.DEVNULL)
 
 
 def stop(name):
@@ -89,20 +87,33 @@ def stop(name):
         os.kill(pid, signal.SIGTERM)
     while running(name):
         time.sleep(0.02)
+    reset_failed(name)
+
+
+def reset_failed(name):
+    if not running(name):
+        pathlib.Path(f'/run/{name}.pid').unlink(missing_ok=True)
+
+
+def show(name):
+    unit, log = read_unit(name), pathlib.Path(f'/var/lib/{name}.log')
+    has_failed = os.path.exists(f'/run/{name}.pid') and not running(name)
+    errors = [line for line in log.read_text(encoding='utf-8').splitlines() if ' error' in line]
+    wanted, = (word.split('=')[1] for word in sys.argv if word.startswith('--property='))
+    print({'ExecStart': unit['ExecStart'][0], 'Environment': ' '.join(unit['Environment']),
+           'ActiveState': 'failed' if has_failed else 'active',
+           'StatusText': errors[-1] if errors else ''}[wanted])
+
+
+VERBS = {'start': [start], 'stop': [stop], 'restart': [stop, start], 'reload': [reload],
+         'show': [show], 'reset-failed': [reset_failed], 'enable': [], 'daemon-reload': []}
 
 
 def main():
     verb, *names = (word for word in sys.argv[1:] if not word.startswith('--'))
-    if verb in ('enable', 'disable') and '--now' in sys.argv:
-        verb = 'start' if verb == 'enable' else 'stop'
-    if verb not in ('start', 'stop', 'restart', 'reload', 'enable', 'disable', 'daemon-reload'):
-        sys.exit(f'unknown verb {verb}')
-    for name in reversed(names) if verb in ('stop', 'restart') else ():
-        stop(name)
-    for name in names if verb in ('start', 'restart') else ():
-        start(name)
-    for name in names if verb == 'reload' else ():
-        reload(name)
+    for step in VERBS[verb]:
+        for name in names:
+            step(name.removesuffix('.service'))
 
 
 if __name__ == '__main__':

@@ -1,6 +1,6 @@
 #!/bin/sh
 # Clusters work on a new Debian system. config/cluster.sh installs, builds and serves, a writer goes
-# on while a node and its etcd are killed, and Ctrl-C ends it. Then the commands of CLUSTER.md run
+# on while a node is killed, and Ctrl-C ends it. Then the commands of CLUSTER.md run
 # on six machines that boot this system with systemd and varve's packages.
 #
 #   tests/system/cluster.sh [RELEASE]     default: bookworm
@@ -30,7 +30,7 @@ client() {
         $varve/build/src/programs/varve "$@"
 }
 for number in $(seq 100); do
-    [ "$number" != 30 ] || kill -9 "$(cat "$data/a.pid")" "$(cat "$data/etcd1.pid")"
+    [ "$number" != 30 ] || kill -9 "$(cat "$data/a.pid")"
     client put "key/$number" value || fail "write $number"
 done
 [ "$(client count)" = 100 ] || fail "keys are missing"
@@ -41,8 +41,9 @@ daemon=
 as root sh $varve/config/package.sh /packages >"$layer/build" 2>&1 ||
     fail "the packages: $(tail -20 "$layer/build")"
 install systemd systemd-sysv dbus
-as root systemctl --quiet mask etcd
-install etcd-server etcd-client '/packages/varve_*.deb' '/packages/varved_*.deb'
+install '/packages/varve_*.deb' '/packages/varved_*.deb'
+[ -z "$(find "$system/etc/systemd" "$system/usr/lib/systemd" -name 'etcd*')" ] ||
+    fail "the packages have brought a service of etcd"
 : >"$system/etc/machine-id"
 mkdir "$layer/bin"
 # The client of the machines runs on the host's side of the network, with its own libraries.
