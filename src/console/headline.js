@@ -71,14 +71,15 @@ function troubleOfPeers({cluster, nodes}) {
 }
 
 function troubleOfEtcd({cluster, nodes}) {
-  if (cluster?.etcd.foreign_url) {
+  if (!cluster) return;
+  if (cluster.etcd.foreign_url) {
     return ["bad", "The cluster is split", `${cluster.etcd.foreign_url} belongs to another ` +
       "cluster of this name. See “Back up, and restore” in CLUSTER.md."];
   }
 
   // The member of a missing node is no news.
   const isSilent = ({id}) => nodes.some((peer) => peer.member_id === id && peer.state === "silent");
-  const down = cluster?.state === "ready" && cluster.etcd.members.filter(
+  const down = cluster.state === "ready" && cluster.etcd.members.filter(
     (member) => ["down", "no_leader"].includes(member.state) && !isSilent(member));
   if (!down?.length) return;
   return ["warn", `Ready, without ${listed("etcd member", down.map(({name}) => name))}`,

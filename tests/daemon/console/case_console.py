@@ -591,12 +591,13 @@ class Status(ConsoleCase):
         titles = tab.run("""import("/ui/headline.js").then(({findTroubles}) => findTroubles({
             health: {status: "ok", slots: "the slots 0-99 have two owners"},
             m: {disk_free_bytes: 5, disk_size_bytes: 100},
-            cluster: {cluster: "x", node: "a", state: "ready", groups_down: ["y", "z"]},
+            cluster: {cluster: "x", node: "a", state: "ready", groups_down: ["y", "z"],
+                      etcd: {members: [{id: "1", name: "a", state: "down"}]}},
             nodes: [{name: "a", state: "ready"}, {name: "b", state: "fetching"}],
         }).map(([, title]) => title))""")
         self.assertEqual(titles, ["Slots are disputed", "Groups y, z are down",
                                   "Ready, with little disk space on node a",
-                                  "Ready, without node b"])
+                                  "Ready, without node b", "Ready, without etcd member a"])
 
     def test_traffic_is_the_difference_of_samples(self):
         """The page gets metrics whose counts are known."""
