@@ -134,7 +134,10 @@ static bool is_noise(const char *message)
         if (strncmp(message, beginnings[i], strlen(beginnings[i])) == 0)
             return true;
     }
-    return false;
+
+    /* etcd 3.4 reports each of its variables, before it has read the one that sets its log level.
+     */
+    return strstr(message, " | pkg/flags: ") != NULL;
 }
 
 static void copy_line(struct child *child, const char *line)

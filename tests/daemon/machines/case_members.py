@@ -95,6 +95,7 @@ class Life(MembersCase):
         self.assertIn("already", varve(a.node.url, "cluster", "init"))
         self.assertEqual(get(c.node, "before"), b"value")
         self.await_can_lose(a.node, 1)
+        self.assertNotIn("environment variable", a.node.log())
 
         # A member that hangs is shown, although its node is ready.
         c.member.signal(signal.SIGSTOP)
@@ -262,7 +263,7 @@ class Care(MembersCase):
         self.assertIn("removed the learner at https://127.0.0.1:201", a.node.log())
 
         member_id = until(lambda: a.member.ask("maintenance/status").get("header"))["member_id"]
-        until(lambda: "header" in a.member.ask("maintenance/alarm", action=ACTIVATE, alarm=NOSPACE,
+        until(lambda: "alarms" in a.member.ask("maintenance/alarm", action=ACTIVATE, alarm=NOSPACE,
                                                memberID=member_id))
         until(lambda: "cleared its alarm" in a.node.log() + b.node.log())
         put(a.node, "after")
