@@ -18,7 +18,7 @@ import unittest
 from case_cli import varve_path
 from clients.drivers import HERE, TOP, varve
 from harness import clean_env, until
-from machines import Site, cut_power
+from machines import CHILDREN, Site, cut_power
 
 HOLDERS = int(os.environ.get("HOLDERS", 6))
 FAULTS = int(os.environ.get("HOLDERS_FAULTS", 6))
@@ -32,7 +32,7 @@ class Holders(unittest.TestCase):
     def setUp(self):
         site = Site(isolates=False)
         self.addCleanup(site.close)
-        self.group = site.group("locks", http_threads=1).start()
+        self.group = site.group("locks", members=CHILDREN, http_threads=1).start()
         self.urls = [node.url for node in self.group.nodes]
         self.journal = pathlib.Path(site.dir, "journal")
         self.journal.touch()

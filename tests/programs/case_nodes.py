@@ -19,7 +19,8 @@ def problem(code, status=503, **more):
 
 def view(state, *others):
     nodes = [{"name": "n%d" % i, "url": "http://n%d" % i, "state": one, "version": 9 - i,
-              "seen_ms": seen_ms} for i, (one, seen_ms) in enumerate([(state, 0), *others])]
+              "seen_ms": seen_ms, "release": "1.2.3"}
+             for i, (one, seen_ms) in enumerate([(state, 0), *others])]
     return 200, json.dumps({"cluster": "shop", "node": "n0", "state": state, "revision": 7,
                             "nodes": nodes}).encode()
 
@@ -139,7 +140,7 @@ class Status(Case):
         whole, lacking, alone = (self.scripted(one)[0] for one in (
             view("ready", ("ready", 900)), view("ready", ("ready", 60000)), view("cut_off")))
         self.assertRegex(self.varve([alone, whole], "cluster", "status"),
-                         rb"shop at revision 7[^\0]*\n  n1 +ready +1 +0\.9 s  http://n1\n")
+                         rb"revision 7[^\0]*\n  n1 +ready +1 +0\.9 s  1\.2\.3 +- +http://n1\n")
         self.assertIn(b"silent", self.varve([lacking], "cluster", "status", code=5))
         self.assertEqual(json.loads(self.varve([alone], "cluster", "status", "--json", code=4)),
                          json.loads(view("cut_off")[1]))

@@ -93,8 +93,8 @@ class Sessions(TlsCase):
 
     def test_expiry_is_shown(self):
         text = self.daemon.request("GET", "/metrics").body.decode()
-        expires = int(re.search(r"\nvarve_tls_certificate_expiry_timestamp_seconds (\d+)\n",
-                                text)[1])
+        expires = int(re.search(r'\nvarve_tls_certificate_expiry_timestamp_seconds'
+                                r'{certificate="server"} (\d+)\n', text)[1])
         shown = subprocess.run(["openssl", "x509", "-in", self.path("server.pem"), "-noout",
                                 "-enddate"], capture_output=True, text=True, check=True).stdout
         self.assertEqual(expires, ssl.cert_time_to_seconds(shown.strip().partition("=")[2]))

@@ -4,6 +4,7 @@ import concurrent.futures
 import contextlib
 import glob
 import os
+import re
 import select
 import signal
 import socket
@@ -92,6 +93,14 @@ class Three(ClusterCase):
     def tearDownClass(cls):
         for node in cls.nodes:
             node.stop()
+
+    def test_the_expiry_of_each_certificate_is_shown(self):
+        def days_left():
+            text = self.a.request("GET", "/metrics").body.decode()
+            return {kind: round((int(seconds) - time.time()) / 86400)
+                    for kind, seconds in re.findall(r'{certificate="(\w+)"} (\d+)', text)}
+
+        self.a.until(lambda: days_left() == {"etcd_ca": 30, "etcd_client": 30, "etcd_server": 30})
 
     def test_a_write_is_seen_on_all_nodes(self):
         conn = self.resp(self.c)
@@ -699,7 +708,8 @@ class Limits(ClusterCase):
 
 class Settings(unittest.TestCase):
     def test_mistakes_are_refused(self):
-        good = {"cluster": "c", "node-name": "a", "peer-url": "http://127.0.0.1:1"}
+        good = {"cluster": "c", "node-name": "a", "peer-url": "http://127.0.0.1:1",
+                "etcd-endpoints": "http://127.0.0.1:2379"}
         for change in ({}, {"cluster": "none"}, {"node-name": "A"}, {"peer-url": "none"},
                        {"etcd-endpoints": "http://192.0.2.1:2379"},
                        {"peer-url": "http://192.0.2.1:7070"},
