@@ -200,12 +200,14 @@ enum varve_status shards_list_owners(struct shards *shards, struct shard_names *
     for (unsigned i = 0; status == VARVE_OK && i < placement->map.group_count; i++) {
         if (memchr(shards->mu.owners, (int)i, SLOT_COUNT) == NULL)
             continue;
-        memcpy(ret_owners->names[ret_owners->count++], placement->map.groups[i].name,
-               SLOT_NAME_BYTES);
-        ret_owners->has_group_down |= is_down_locked(shards, i);
-        ret_owners->has_move |= (int)i == placement->self
-                                    ? placement->map.move.phase != SLOT_NO_MOVE
-                                    : shards->mu.is_moving[i];
+        const char *name = placement->map.groups[i].name;
+        const bool is_moving = (int)i == placement->self ? placement->map.move.phase != SLOT_NO_MOVE
+                                                         : shards->mu.is_moving[i];
+        memcpy(ret_owners->names[ret_owners->count++], name, SLOT_NAME_BYTES);
+        if (is_moving)
+            memcpy(ret_owners->moving, name, SLOT_NAME_BYTES);
+        if (is_down_locked(shards, i))
+            memcpy(ret_owners->down, name, SLOT_NAME_BYTES);
     }
     mutex_unlock(&shards->mu.lock);
     return status;

@@ -53,7 +53,8 @@ MUST_CHECK enum varve_status shards_find(struct shards *shards, struct varve_sli
 struct shard_names {
     unsigned count;
     char names[SLOT_GROUPS_MAX][SLOT_NAME_BYTES];
-    bool has_move, has_group_down; /* one of them takes part in a move; has no healthy node */
+    /* One of them that takes part in a move, and one without a healthy node. Empty: none. */
+    char moving[SLOT_NAME_BYTES], down[SLOT_NAME_BYTES];
 };
 /* The groups that have slots, by the newest claims. */
 MUST_CHECK enum varve_status shards_list_owners(struct shards *shards,

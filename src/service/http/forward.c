@@ -83,19 +83,20 @@ static struct varve_slice problem_member(const struct forward_part *part, const 
     return json_string_content(json_find_member(buf_slice(&part->call.body), name));
 }
 
+/* Of a response to HEAD only the status is known, so it has all codes with that status. */
 static bool has_code(const struct forward_part *part, enum problem_code code)
 {
     /* The 423 and 409 of a lock have a stored value as their body, which may look like anything. */
     const struct problem wanted = {.code = code};
     return (int)part->call.http_status == problem_http_status(&wanted) &&
-           slice_is(problem_member(part, "code"), problem_code_text(code));
+           (part->is_head || slice_is(problem_member(part, "code"), problem_code_text(code)));
 }
 
 bool forward_is_in_doubt(const struct forward *forward, const struct forward_part *part)
 {
     if (part->call.state != PEER_CALL_DONE)
         return forward->writes && part->call.is_sent;
-    return has_code(part, PROBLEM_OUTCOME_UNKNOWN);
+    return forward->writes && has_code(part, PROBLEM_OUTCOME_UNKNOWN);
 }
 
 /* Returns whether the node has done nothing, and another node or a later attempt may do better. */
@@ -114,29 +115,59 @@ static bool is_refused_for_now(const struct forward_part *part)
 
 /* Waiting */
 
+static bool is_out_of_time(const struct exchange *exchange)
+{
+    return exchange->loop->now_ms >= exchange->forward->until_ms;
+}
+
+static bool is_healthy(const struct shard *shard, const char *url)
+{
+    for (unsigned i = 0; i < shard->healthy_count; i++) {
+        if (strcmp(shard->group.nodes[i].url, url) == 0)
+            return true;
+    }
+    return false;
+}
+
+/* Returns whether another group has claimed the request's slot since the part was sent. */
+static bool has_new_owner(struct exchange *exchange, const struct forward_part *part)
+{
+    const struct routing *routing = &exchange->work.routing;
+    struct shard owner;
+    return routing->refusal == REFUSAL_WRONG_GROUP &&
+           shards_locate(shards_of(exchange), routing->slot, &owner) == VARVE_OK &&
+           strcmp(owner.group.name, part->group) != 0;
+}
+
 /* A count or a waiting read may be silent for long, and only the other node knows whether that is
  * right. So a part is awaited for as long as its node passes its health checks. */
-static bool is_hopeless(struct exchange *exchange, const struct forward_part *part)
+static void check_silence(struct exchange *exchange, struct forward_part *part)
 {
+    struct forward *forward = exchange->forward;
     const struct peer_call *call = &part->call;
     const uint64_t silent_ms = left_of(exchange->loop->now_ms, call->heard_ms);
     struct shard shard = {0};
     if (call->state != PEER_CALL_RUNS || call->is_paused || silent_ms < SILENT_MS)
-        return false;
+        return;
 
     if (shards_find(shards_of(exchange), varve_slice_str(part->group), &shard) != VARVE_OK)
         shard.healthy_count = 0;
-    for (unsigned i = 0; i < shard.healthy_count; i++) {
-        if (strcmp(shard.group.nodes[i].url, part->url) == 0)
-            return false;
+    if (is_healthy(&shard, part->url)) {
+        /* The time for further attempts begins when a wait is broken off. */
+        if (forward->sleeps)
+            forward->until_ms = exchange->loop->now_ms + timeout_ms_of(exchange);
+        return;
     }
 
     /* It gets less time if another node can serve it, or if it holds up other requests. */
-    const bool can_go_elsewhere = shard.healthy_count > 0 && call->http_status == 0 &&
-                                  !forward_is_in_doubt(exchange->forward, part);
-    return silent_ms >= timeout_ms_of(exchange) || can_go_elsewhere ||
-           quota_is_awaited(exchange->work.quotas, RESOURCE_FORWARDED,
-                            &exchange->work.held[RESOURCE_FORWARDED]);
+    const bool has_no_response = call->http_status == 0;
+    const bool can_go_elsewhere = has_no_response && !forward_is_in_doubt(forward, part) &&
+                                  (shard.healthy_count > 0 || has_new_owner(exchange, part));
+    if (silent_ms >= timeout_ms_of(exchange) || (has_no_response && is_out_of_time(exchange)) ||
+        can_go_elsewhere ||
+        quota_is_awaited(exchange->work.quotas, RESOURCE_FORWARDED,
+                         &exchange->work.held[RESOURCE_FORWARDED]))
+        peer_call_give_up(&part->call, "the node is silent, and fails its health checks");
 }
 
 static bool must_end(struct exchange *exchange)
@@ -149,10 +180,8 @@ static bool must_end(struct exchange *exchange)
 static enum exchange_outcome wake_up(struct exchange *exchange, enum varve_status status)
 {
     struct forward *forward = exchange->forward;
-    for (size_t i = 0; i < forward->count; i++) {
-        if (is_hopeless(exchange, &forward->parts[i]))
-            peer_call_give_up(&forward->parts[i].call, "the node does not respond");
-    }
+    for (size_t i = 0; i < forward->count; i++)
+        check_silence(exchange, &forward->parts[i]);
     return forward->then(exchange, must_end(exchange) ? VARVE_CANCELLED : VARVE_OK);
 }
 
@@ -234,11 +263,6 @@ static enum exchange_outcome pause_on(struct exchange *exchange, enum varve_stat
     return exchange_handle(exchange);
 }
 
-static bool is_out_of_time(const struct exchange *exchange)
-{
-    return exchange->loop->now_ms >= exchange->forward->until_ms;
-}
-
 enum exchange_outcome forward_try_again(struct exchange *exchange)
 {
     struct forward *forward = exchange->forward;
@@ -266,10 +290,6 @@ enum exchange_outcome forward_fail(struct exchange *exchange, struct forward_par
         return exchange_refuse(exchange);
     }
 
-    /* A request that has slept for long gets its time anew. */
-    if (forward->sleeps && exchange->loop->now_ms >= forward->begun_ms + timeout_ms_of(exchange))
-        forward->until_ms = exchange->loop->now_ms + timeout_ms_of(exchange);
-
     /* The hint was wrong, so this node's map may be behind too. A client that has named the group
      * itself has to learn that. */
     if (has_code(part, PROBLEM_WRONG_GROUP) && routing->group.data == NULL) {
@@ -281,10 +301,15 @@ enum exchange_outcome forward_fail(struct exchange *exchange, struct forward_par
         return forward_try_again(exchange);
     }
 
-    if (!is_lost && (!is_refused_for_now(part) || is_out_of_time(exchange)))
+    if (!is_lost && (!is_refused_for_now(part) ||
+                     (is_out_of_time(exchange) && has_code(part, PROBLEM_SLOT_MOVING))))
         return relay(exchange, part);
-    (void)problem_set(&exchange->problem, PROBLEM_GROUP_UNAVAILABLE, "group %s: %s", part->group,
-                      part->call.failure);
+
+    /* A problem such as no_quorum would seem to be of this node, so the group is named. */
+    const struct varve_slice reason =
+        is_lost ? varve_slice_str(part->call.failure) : problem_member(part, "detail");
+    (void)problem_set(&exchange->problem, PROBLEM_GROUP_UNAVAILABLE, "group %s: %.*s", part->group,
+                      (int)reason.size, reason.size > 0 ? (const char *)reason.data : "");
     return forward_try_again(exchange);
 }
 
@@ -337,13 +362,39 @@ static enum varve_status write_fields(const struct exchange *exchange, const cha
     return status;
 }
 
+/* Appends the query with its question mark. A request that has waited for some time already, here
+ * or in an earlier attempt, gets only the rest of its `wait`. */
+static enum varve_status write_query(const struct exchange *exchange, struct varve_slice query,
+                                     struct buf *out)
+{
+    static const char name[] = "wait=";
+    const uint64_t until_ms = exchange->sleeper.until_ms;
+    const uint64_t left_s = (left_of(until_ms, monotonic_ms() + 1) + 999) / 1000;
+    enum varve_status status = VARVE_OK;
+    while (status == VARVE_OK && query.size > 0) {
+        /* A parameter, with the separator before it. */
+        const uint8_t *next = memchr(query.data + 1, '&', query.size - 1);
+        const struct varve_slice param =
+            varve_slice_of(query.data, next != NULL ? (size_t)(next - query.data) : query.size);
+
+        if (until_ms != 0 && slice_begins(slice_skip(param, 1), varve_slice_str(name)))
+            status = buf_append_format(out, "%c%s%" PRIu64, param.data[0], name, left_s);
+        else
+            status = buf_append_slice(out, param);
+        query = slice_skip(query, param.size);
+    }
+    return status;
+}
+
 /* The target as the client has sent it, without scheme and host. */
 static enum varve_status write_target(const struct exchange *exchange, const char *added_group,
                                       struct buf *out)
 {
     const struct varve_slice raw = buf_slice(&exchange->raw_target), path = exchange->target.path;
     const struct varve_slice target = slice_skip(raw, (size_t)(path.data - raw.data));
-    const enum varve_status status = buf_append_slice(out, target);
+    enum varve_status status = buf_append_slice(out, path);
+    if (status == VARVE_OK)
+        status = write_query(exchange, slice_skip(target, path.size), out);
     if (status != VARVE_OK || added_group == NULL)
         return status;
     return buf_append_format(out, "%cgroup=%s", target.size > path.size ? '&' : '?', added_group);
@@ -404,6 +455,7 @@ static enum varve_status add_part(struct exchange *exchange, const struct shard 
         .fields = buf_slice(&fields),
         .writes = forward->writes,
     };
+    part->is_head = strcmp(request.method, "HEAD") == 0;
     if (exchange->route->takes_body)
         request.body = exchange->body.size > 0 ? buf_slice(&exchange->body) : varve_slice_str("");
     if (status == VARVE_OK)
@@ -456,10 +508,8 @@ static enum varve_status begin_attempt(struct exchange *exchange, size_t count)
     if (exchange->forward == NULL)
         exchange->forward = forward_new(exchange);
     struct forward *forward = exchange->forward;
-    if (forward != NULL) {
+    if (forward != NULL)
         forward->parts = calloc(max_u64(count, 1), sizeof *forward->parts);
-        forward->begun_ms = exchange->loop->now_ms;
-    }
     if (forward == NULL || forward->parts == NULL)
         status = status_raise(VARVE_NO_MEMORY);
     if (status != VARVE_OK)

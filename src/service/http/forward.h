@@ -18,6 +18,7 @@
 struct forward_part {
     struct peer_call call;
     char group[SLOT_NAME_BYTES], url[SLOT_ADDRESS_BYTES];
+    bool is_head;             /* so its response has no body, not even a problem */
     struct reservation place; /* of `forward->resource` */
 };
 
@@ -31,7 +32,6 @@ struct forward {
     enum resource resource; /* that each part takes one of */
     unsigned attempts;
     uint64_t until_ms;            /* no attempt begins later */
-    uint64_t begun_ms;            /* of the present attempt */
     uint64_t pause_until_ms;      /* when the next one begins */
     char hint[SLOT_NAME_BYTES];   /* the group that the last 421 has named; empty: none */
     exchange_then_fn *when_ready; /* of forward_to_each */

@@ -425,10 +425,9 @@ static enum exchange_outcome finish_deletion(struct exchange *exchange, enum var
     return may_have_written ? refuse_partial_deletion(exchange) : forward_fail(exchange, failed);
 }
 
+/* The problem has been set. */
 static enum exchange_outcome put_off_deletion(struct exchange *exchange, enum varve_status status)
 {
-    (void)problem_set(&exchange->problem, PROBLEM_GROUP_UNAVAILABLE,
-                      "a group is down or takes part in a move, so nothing was deleted");
     return forward_try_again(exchange);
 }
 
@@ -439,8 +438,13 @@ enum exchange_outcome merge_deletion(struct exchange *exchange)
     if (status != VARVE_OK)
         return exchange_fail(exchange, status);
 
-    /* If a group is known to refuse, none begins. */
-    if (owners.has_move || owners.has_group_down)
-        return forward_to_each(exchange, &(struct shard_names){0}, put_off_deletion);
-    return forward_to_each(exchange, &owners, finish_deletion);
+    if (owners.down[0] == '\0' && owners.moving[0] == '\0')
+        return forward_to_each(exchange, &owners, finish_deletion);
+
+    /* A group is known to refuse, so none begins. */
+    const bool is_down = owners.down[0] != '\0';
+    (void)problem_set(&exchange->problem, PROBLEM_GROUP_UNAVAILABLE,
+                      "group %s %s, so nothing was deleted", is_down ? owners.down : owners.moving,
+                      is_down ? "is down" : "takes part in a move");
+    return forward_to_each(exchange, &(struct shard_names){0}, put_off_deletion);
 }

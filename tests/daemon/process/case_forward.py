@@ -3,6 +3,7 @@
 import binascii
 import concurrent.futures
 import contextlib
+import http.server
 import itertools
 import json
 import random
@@ -179,6 +180,18 @@ class Forwarding(Store):
             self.set_map(self.a, groups=self.map["groups"] | {"b": nodes})
             self.ask(200, "PUT", "/raw/" + key_of("b", self.prefix + "%d"), b"x")
 
+    def test_a_read_goes_to_the_new_owner_if_the_old_one_hangs(self):
+        self.b.signal(signal.SIGSTOP)
+        self.addCleanup(self.b.wait_ready)
+        self.addCleanup(self.b.signal, signal.SIGCONT)
+        self.addCleanup(self.set_map, self.c)
+        with self.a.connect() as conn:
+            conn.send(make_request("GET", "/raw/" + key_of("b", self.prefix + "%d")))
+            until(lambda: self.held("forwards") == 1, "it is sent to b")
+            self.set_map(self.c, slots=[THIRDS[0], [5462, 16383, "c"]])
+            answer = conn.response()
+        self.assertEqual((answer.status, answer.header("X-Varve-Group")), (404, "c"))
+
     # Ranges
 
     def fill(self, keys, size=10):
@@ -264,17 +277,44 @@ class Failures(Store):
     def test_a_partial_answer_is_no_success(self):
         key = key_of("b", self.prefix + "%d")
         self.served("PUT", "/raw/" + key, b"x")
-        for slots in ([[0, 5461, "a"], [5462, 10000, "b"], [10001, 16383, "c"]],
-                      [[0, 10999, "b"], [11000, 16383, "c"]]):
+        doubled = [[0, 10999, "b"], [11000, 16383, "c"]]
+        unowned = [[0, 5461, "a"], [5462, 10000, "b"], [10001, 16383, "c"]]
+        ranges = [("GET", "/kv/range"), ("GET", "/kv/range?count_only=true"),
+                  ("GET", "/kv/range", None, [NDJSON])]
+        lost = next(name for name in map(str, itertools.count()) if 10000 < slot_of(name) <= 10922)
+        for slots, requests in ((doubled, ranges), (unowned, ranges + [
+                ("GET", "/raw/" + lost), ("HEAD", "/raw/" + lost)])):
             self.set_map(self.b, slots=slots)
             with concurrent.futures.ThreadPoolExecutor() as pool:
-                for answer in pool.map(lambda request: self.a.request(*request), [
-                        ("GET", "/kv/range"), ("GET", "/kv/range?count_only=true"),
-                        ("GET", "/kv/range", None, [NDJSON])]):
+                for answer in pool.map(lambda request: self.a.request(*request), requests):
                     self.assertEqual(answer.status, 503, answer)
         self.assertIn(key, varve(self.a.url, "export", "--group=b"))
         until(lambda: self.ask(503, "DELETE", "/kv?prefix=none").json().get("committed") ==
               ["a", "b", "c"], "all groups are asked")
+
+    def test_a_refusal_that_lasts_names_its_group(self):
+        """A stand-in for b has no quorum. Each attempt gets only the rest of the wait."""
+        waits = []
+
+        class Refuser(http.server.BaseHTTPRequestHandler):
+            def do_GET(self):
+                waits.extend(re.findall(r"\?raw&wait=(\d+)&", self.path))
+                body = b'{"code":"no_quorum","detail":"no leader"}'
+                self.wfile.write(b"HTTP/1.0 503 No\r\nContent-Length: %d\r\n\r\n%s" % (
+                    len(body), body))
+
+        def is_refused():
+            problem = self.ask(503, "GET", "/kv/%s?raw&wait=1&consistency=stale" % key_of("b"))
+            return problem.json()["detail"] == "group b: no leader" and waits[-1] == "0"
+
+        with http.server.ThreadingHTTPServer(("127.0.0.1", 0), Refuser) as server:
+            threading.Thread(target=server.serve_forever, args=(0.1,), daemon=True).start()
+            try:
+                self.set_map(self.a, groups=self.map["groups"] | {
+                    "b": [{"url": "http://127.0.0.1:%d" % server.server_port}]})
+                until(is_refused, "the group is named, and the wait has run out")
+            finally:
+                server.shutdown()
 
     @not_under_tsan("one event loop does all of it, on 40 MiB")
     def test_a_broken_stream_has_no_last_line(self):
@@ -320,8 +360,14 @@ class Failures(Store):
             for one in floods:
                 one.result()
 
-        for request in ("GET", "/kv/range"), ("DELETE", "/kv?prefix=k"):
-            until(lambda request=request: self.ask(503, *request).json()["code"] ==
-                  "group_unavailable", "it is not this node's own timeout")
+        def names_the_group(request):
+            """It may also be this node's own timeout."""
+            problem = self.ask(503, *request).json()
+            return problem["code"] == "group_unavailable" and "group c" in problem["detail"]
+
+        with concurrent.futures.ThreadPoolExecutor() as pool:
+            list(pool.map(lambda request: until(lambda: names_the_group(request), request[1]), [
+                ("GET", "/kv/range"), ("DELETE", "/kv?prefix=k"),
+                ("GET", "/raw/%s?wait=1" % key_of("c"))]))
         self.served("GET", "/raw/" + key_of("b"), None, [RAW])
         self.assertIn(key_of("b"), varve(self.a.url, "ls", "--group=b"))
