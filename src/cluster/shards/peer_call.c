@@ -119,6 +119,12 @@ void peer_call_give_up(struct peer_call *call, const char *reason)
     snprintf(call->failure, sizeof call->failure, "%s", reason);
 }
 
+void peer_call_cut_short(struct peer_call *call)
+{
+    detach(call);
+    call->state = PEER_CALL_DONE;
+}
+
 void peer_call_deinit(struct peer_call *call)
 {
     detach(call);

@@ -70,6 +70,8 @@ void peer_call_start(struct peer_calls *calls, const struct peer_request *reques
                      struct peer_call *call);
 /* Lets a call that runs fail with this reason, and closes its connection. */
 void peer_call_give_up(struct peer_call *call, const char *reason);
+/* Ends a call whose remaining body is not needed. It counts as done, and keeps what has arrived. */
+void peer_call_cut_short(struct peer_call *call);
 void peer_call_deinit(struct peer_call *call);
 
 /* Removes the first `size` bytes of the body, and continues the transfer if that makes room. With 0

@@ -13,6 +13,10 @@
 #include "json/json_cursor.h"
 #include "json/json_writer.h"
 
+/* A longer page has only one item, since the first one always fits. Its end is much shorter than
+ * the margin. */
+#define LARGE_PAGE_BYTES (LIMIT_RANGE_PAGE_BYTES + LIMIT_UNCHARGED_BYTES)
+
 /* The items of one group. */
 struct source {
     struct peer_call *call;
@@ -22,6 +26,8 @@ struct source {
     struct buf key;          /* of the next item */
     bool has_item, is_prefix;
     bool has_ended, is_truncated;
+    bool
+        is_left_out; /* of a page: only its first key was received, so the merge ends before that */
 };
 
 struct merge {
@@ -32,12 +38,19 @@ struct merge {
     struct source sources[SLOT_GROUPS_MAX];
 };
 
+static void clear_sources(struct merge *merge)
+{
+    for (; merge->count > 0; merge->count--) {
+        struct source *source = &merge->sources[merge->count - 1];
+        buf_deinit(&source->key);
+        *source = (struct source){0};
+    }
+}
+
 static void merge_free(void *state)
 {
-    struct merge *merge = state;
-    for (size_t i = 0; i < merge->count; i++)
-        buf_deinit(&merge->sources[i].key);
-    free(merge);
+    clear_sources(state);
+    free(state);
 }
 
 /* Coverage */
@@ -120,6 +133,8 @@ static enum varve_status read_page_item(struct source *source)
 static enum varve_status open_page(struct source *source)
 {
     const struct varve_slice page = buf_slice(&source->call->body);
+    if (source->is_left_out)
+        return VARVE_OK;
     const struct varve_slice items = json_find_member(page, "items");
     if (items.size == 0)
         return status_raise(VARVE_CORRUPT);
@@ -139,7 +154,7 @@ static enum varve_status pass_last_key(struct merge *merge, const struct scan *s
 {
     bool is_used_up = false;
     for (struct source *source = merge->sources; source < merge->sources + merge->count; source++) {
-        if (!source->has_item ||
+        if (!source->has_item || source->is_left_out ||
             varve_slice_compare(buf_slice(&source->key), buf_slice(&scan->last_key)) != 0)
             continue;
         const enum varve_status status = read_page_item(source);
@@ -160,7 +175,8 @@ static enum varve_status merge_pages(struct exchange *exchange)
 
     while (status == VARVE_OK && scan->page.count < scan->range.limit) {
         const struct source *next = find_next(merge, scan->range.reverse);
-        status = next != NULL ? json_page_add_text(&scan->page, next->item) : VARVE_END;
+        status = next != NULL && !next->is_left_out ? json_page_add_text(&scan->page, next->item)
+                                                    : VARVE_END;
         if (status != VARVE_OK)
             break;
         scan->is_last_prefix = next->is_prefix;
@@ -187,11 +203,13 @@ static enum varve_status add_counts(struct exchange *exchange)
     return VARVE_END;
 }
 
-static size_t length_of_parts(const struct forward *forward)
+static size_t length_of_parts(const struct merge *merge)
 {
     size_t length = 0;
-    for (size_t i = 0; i < forward->count; i++)
-        length += forward->parts[i].call.length;
+    for (size_t i = 0; i < merge->count; i++) {
+        if (!merge->sources[i].is_left_out)
+            length += merge->sources[i].call->length;
+    }
     return length;
 }
 
@@ -211,7 +229,7 @@ static enum exchange_outcome await_bodies(struct exchange *exchange, enum varve_
     if (exchange->range_form == RANGE_COUNT)
         return merge->then(exchange, add_counts(exchange));
     exchange->scan->revision = sum_of_revisions(forward);
-    if (length_of_parts(forward) > LIMIT_INLINE_JSON_BYTES)
+    if (length_of_parts(merge) > LIMIT_INLINE_JSON_BYTES)
         return exchange_work(exchange, THREAD_JOB_HIGH, merge_pages, merge->then);
     return merge->then(exchange, merge_pages(exchange));
 }
@@ -227,8 +245,8 @@ static enum exchange_outcome receive_bodies(struct exchange *exchange, enum varv
     }
     if (status != VARVE_OK)
         return exchange_fail(exchange, status);
-    if (work_reserve_bytes(&exchange->work, RESOURCE_FORWARDED, 2 * length_of_parts(forward)) !=
-        VARVE_OK)
+    if (work_reserve_bytes(&exchange->work, RESOURCE_FORWARDED,
+                           2 * length_of_parts(exchange->state)) != VARVE_OK)
         return exchange_wait_in_line(exchange, 0, receive_bodies);
 
     for (size_t i = 0; i < forward->count; i++) {
@@ -237,6 +255,59 @@ static enum exchange_outcome receive_bodies(struct exchange *exchange, enum varv
         peer_call_take(call, 0);
     }
     return await_bodies(exchange, VARVE_OK);
+}
+
+/* Reads the first key from the beginning of a page. */
+static enum varve_status read_first_key(struct source *source)
+{
+    struct json_cursor head = json_cursor_of(buf_slice(&source->call->body));
+    struct varve_slice name;
+    if (!json_take(&head, '{') || !json_take_value(&head, &name) || !slice_is(name, "\"items\"") ||
+        !json_take(&head, ':') || !json_take(&head, '['))
+        return status_raise(VARVE_CORRUPT);
+
+    source->has_item = json_is_next(&head, '{');
+    if (!source->has_item)
+        return VARVE_OK;
+    const enum varve_status status = item_key_read(
+        varve_slice_of(head.at, (size_t)(head.end - head.at)), &source->key, &source->is_prefix);
+    return status == VARVE_OK || status == VARVE_NO_MEMORY ? status : status_raise(VARVE_CORRUPT);
+}
+
+static bool is_large(const struct source *source)
+{
+    return source->call->length > LARGE_PAGE_BYTES;
+}
+
+/* Each group may send an item that is far larger than a page. The merged page has such an item only
+ * as its first, and then no other. So the first keys decide which bodies are worth their memory. */
+static enum exchange_outcome leave_out_pages(struct exchange *exchange, enum varve_status status)
+{
+    struct forward *forward = exchange->forward;
+    struct merge *merge = exchange->state;
+    struct source *const end = merge->sources + merge->count;
+    if (status != VARVE_OK)
+        return forward_cancel(exchange);
+    if (forward_find_failure(forward) != NULL)
+        return forward_fail(exchange, forward_find_failure(forward));
+
+    for (struct source *source = merge->sources; source < end; source++) {
+        const struct peer_call *call = source->call;
+        if (call->state == PEER_CALL_RUNS && call->body.size < call->body_limit)
+            return forward_wait(exchange, leave_out_pages);
+        status = read_first_key(source);
+        if (status != VARVE_OK)
+            return exchange_fail(exchange, status);
+    }
+
+    const struct source *first = find_next(merge, exchange->scan->range.reverse);
+    for (struct source *source = merge->sources; source < end; source++) {
+        source->is_left_out =
+            source->has_item && source != first && (is_large(source) || is_large(first));
+        if (source->is_left_out)
+            peer_call_cut_short(source->call);
+    }
+    return receive_bodies(exchange, VARVE_OK);
 }
 
 /* Streams. A line is copied as it arrives, so a value of any size needs no more memory. The next
@@ -348,8 +419,16 @@ static enum exchange_outcome begin_merging(struct exchange *exchange, enum varve
         range_query_parse(&exchange->scan->range, &exchange->target.query, exchange->range_form,
                           &exchange->problem) != VARVE_OK)
         return exchange_refuse(exchange);
-    for (merge->count = 0; merge->count < forward->count; merge->count++)
+
+    /* An earlier attempt may have used the sources. */
+    bool has_large_part = false;
+    clear_sources(merge);
+    for (; merge->count < forward->count; merge->count++) {
         merge->sources[merge->count].call = &forward->parts[merge->count].call;
+        has_large_part |= is_large(&merge->sources[merge->count]);
+    }
+    if (exchange->range_form == RANGE_PAGE && has_large_part)
+        return leave_out_pages(exchange, VARVE_OK);
     if (exchange->range_form != RANGE_STREAM)
         return receive_bodies(exchange, VARVE_OK);
 

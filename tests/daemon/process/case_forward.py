@@ -255,6 +255,23 @@ class Forwarding(Store):
             self.assertEqual([item["key"] for item in items], sorted(large + small))
             self.assertEqual({len(item["value"]) for item in items}, {16, 2266668})
 
+    @not_under_tsan("only its size differs")
+    def test_only_one_item_that_exceeds_a_page_is_held(self):
+        """As text, each large value has 6 MB."""
+        keys = [key_of(group, self.prefix + "%d-%%d" % i) for i, group in enumerate("bcabca")]
+        for i, key in enumerate(keys):
+            self.ask(200, "PUT", "/raw/" + key, b"\1" * (1000000 if i in (0, 1, 2, 4) else 1))
+        for order, step in ("false", 1), ("true", -1):
+            items = self.pages("encoding=utf8&reverse=" + order)
+            self.assertEqual([item["key"] for item in items], keys[::step])
+
+        with self.a.connect() as conn:
+            conn.socket.setsockopt(socket.SOL_SOCKET, socket.SO_RCVBUF, 1 << 16)
+            conn.send(make_request("GET", "/kv/range?encoding=utf8&prefix=" + self.prefix))
+            conn.read_until(keys[0].encode())
+            self.assertLess(self.held("forwarded_bytes"), 13000000)  # the part, and the page
+        self.ask(204, "DELETE", "/kv?prefix=" + self.prefix)
+
     def test_a_groups_cursor_ends_with_its_slots(self):
         self.fill([(self.prefix + str(i)).encode() for i in range(30)])
         target = "/kv/range?group=b&limit=1&prefix=" + self.prefix
