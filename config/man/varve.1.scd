@@ -209,7 +209,11 @@ pattern. *ls*, *count*, *watch* and *export* also take it as *--prefix* _PREFIX_
 *cluster confirm* _GROUP_ [*--drop*]
 	A group that was restored serves its slots only when all other groups have said that they do not
 	have them. This does without the groups that do not respond. *--drop* also gives up the slots that
-	others claim.
+	others claim. Use that too when two groups have stopped serving slots that both have.
+
+*cluster assign* _FIRST_-_LAST_ *--to* _GROUP_
+	Give slots that no group has to _GROUP_. No keys are copied: it shows those that it still holds.
+	It serves the slots when all other groups have said that they do not have them.
 
 *flush*, *compact* [*--start* _KEY_] [*--end* _KEY_]
 	Do so, and end when it is done.

@@ -204,16 +204,19 @@ enum varve_status group_write(struct varve_client *client, struct group *group)
                : request_fail(client, VARVE_CORRUPT, "unexpected response; is this server varved?");
 }
 
+static bool is_claimed(const struct groups *groups, unsigned slot)
+{
+    return groups->owners[slot] != GROUP_UNKNOWN &&
+           group_claims_slot(&groups->at[groups->owners[slot]], slot);
+}
+
 /* Returns the first slot that its owner has not claimed in this survey, or SLOT_COUNT. */
 static unsigned find_unclaimed(const struct groups *groups)
 {
-    for (unsigned slot = 0; slot < SLOT_COUNT; slot++) {
-        if (groups->owners[slot] == GROUP_UNKNOWN)
-            return slot;
-        if (!group_claims_slot(&groups->at[groups->owners[slot]], slot))
-            return slot;
-    }
-    return SLOT_COUNT;
+    unsigned slot = 0;
+    while (slot < SLOT_COUNT && is_claimed(groups, slot))
+        slot++;
+    return slot;
 }
 
 /* Groups that are said to have slots come first: an emptied one may have been shut down. */
@@ -228,6 +231,34 @@ static struct group *find_unasked(struct groups *groups)
             break;
     }
     return found;
+}
+
+const struct group *groups_find_importer(const struct groups *groups, unsigned slot)
+{
+    for (const struct group *group = groups->at; group < groups->at + groups->count; group++) {
+        if (group->is_read && group->map->move.phase == SLOT_IMPORTING &&
+            slot >= group->map->move.first && slot <= group->map->move.last)
+            return group;
+    }
+    return NULL;
+}
+
+static enum varve_status fail_unclaimed(struct varve_client *client, unsigned first)
+{
+    const struct groups *groups = client->groups;
+    const struct group *importer = groups_find_importer(groups, first);
+    snprintf(client->failure.code, sizeof client->failure.code, "wrong_group");
+    if (importer != NULL)
+        return request_fail(client, VARVE_BUSY, "slot %u is on its way to group %s", first,
+                            importer->listed.name);
+
+    unsigned last = first;
+    while (last + 1 < SLOT_COUNT && !is_claimed(groups, last + 1))
+        last++;
+    return request_fail(client, VARVE_BUSY,
+                        "no group has the slots %u-%u; restore a newer backup, or see varve "
+                        "cluster assign",
+                        first, last);
 }
 
 enum varve_status groups_survey(struct varve_client *client, bool asks_all)
@@ -255,11 +286,8 @@ enum varve_status groups_survey(struct varve_client *client, bool asks_all)
         client->failure = failure;
         return failure.status;
     }
-    if (slot < SLOT_COUNT) {
-        snprintf(client->failure.code, sizeof client->failure.code, "wrong_group");
-        return request_fail(client, VARVE_BUSY, "no group has slot %u; a move may be under way",
-                            slot);
-    }
+    if (slot < SLOT_COUNT)
+        return fail_unclaimed(client, slot);
     for (unsigned i = 0; i < groups->count; i++)
         groups->at[i].slots = (struct slot_set){0};
     for (unsigned i = 0; i < SLOT_COUNT; i++)

@@ -51,8 +51,11 @@ MUST_CHECK enum varve_status group_read(struct varve_client *client, struct grou
  * is none. Updates that revision. VARVE_CONFLICT: it has changed. */
 MUST_CHECK enum varve_status group_write(struct varve_client *client, struct group *group);
 /* Reads the groups' maps until each slot has been claimed by its owner; with `asks_all`, those of
- * the other groups too, as far as they respond. VARVE_BUSY: a slot is on its way to a new owner. */
+ * the other groups too, as far as they respond. VARVE_BUSY: no group has a slot. */
 MUST_CHECK enum varve_status groups_survey(struct varve_client *client, bool asks_all);
+
+/* After a survey: returns the group that is about to take the slot in a move, or NULL. */
+const struct group *groups_find_importer(const struct groups *groups, unsigned slot);
 
 /* After a survey: returns another group that claims the slot, or else one that is moving it, or
  * NULL. */

@@ -14,7 +14,9 @@ void claim_set(struct claim *claim, const struct slot_map *map, int group)
 {
     *claim = (struct claim){.is_known = true};
     slot_map_slots_of(map, (unsigned)group, &claim->slots);
-    if (map->move.phase != SLOT_NO_MOVE)
+
+    /* After the commit it is up to the target, which may have lost the move by a restore. */
+    if (map->move.phase != SLOT_NO_MOVE && map->move.phase != SLOT_GIVEN)
         slot_set_add(&claim->moving, map->move.first, map->move.last);
 }
 
@@ -109,11 +111,65 @@ static void confirm_uncontested(const struct group_node *node, const struct plac
                   "confirmed %u slots; other groups contest %u", count, slot_set_count(&contested));
 }
 
-void claims_confirm(const struct group_node *node, const struct placement *placement)
+/* Stopping */
+
+/* Finds the slots that both groups serve. Returns false if there are none. */
+static bool find_doubled(const struct placement *placement, const struct group *other,
+                         struct slot_set *ret_slots)
 {
+    *ret_slots = (struct slot_set){0};
+    for (unsigned slot = 0; slot < SLOT_COUNT; slot++) {
+        if (slot_set_has(&placement->own, slot) && group_claims_slot(other, slot) &&
+            !slot_set_has(&other->map->unconfirmed, slot))
+            slot_set_add(ret_slots, slot, slot);
+    }
+    return slot_set_count(ret_slots) > 0;
+}
+
+/* Makes the slots that another group serves too unconfirmed, there and here. Nobody can tell which
+ * of the two is right. If only this group stopped, the other one would see no reason to. */
+static void stop_doubled(const struct group_node *node, const struct placement *placement,
+                         struct varve_client *client)
+{
+    /* If this group's map is the same after the others were read, it has held beside each. */
+    (void)!groups_survey(client, true); /* a group that does not respond is no reason to wait */
+    struct group *own = groups_find(client, node->options->name);
+    if (own == NULL || group_read(client, own) != VARVE_OK ||
+        own->map_revision != placement_revision(placement))
+        return;
+
+    for (unsigned i = 0; i < client->groups->count; i++) {
+        struct group *other = &client->groups->at[i];
+        struct slot_set doubled;
+        if (other == own || !find_doubled(placement, other, &doubled))
+            continue;
+
+        /* If that fails, the other group is doing the same, or else it stays the only owner. */
+        slot_set_unite(&other->map->unconfirmed, &doubled);
+        (void)!group_write(client, other);
+
+        slot_set_unite(&own->map->unconfirmed, &doubled);
+        if (group_node_commit(node, placement, own->map, NULL) == VARVE_OK)
+            log_write(&node->options->log, VARVE_LOG_ERROR,
+                      "stopped serving %u slots that group %s has served too; see varve cluster "
+                      "status",
+                      slot_set_count(&doubled), other->listed.name);
+        return; /* the map has changed */
+    }
+}
+
+void claims_resolve(const struct group_node *node, const struct placement *placement)
+{
+    const bool sees_two_owners = atomic_load(node->sees_two_owners);
     struct varve_client *client = NULL;
-    if (group_node_connect(node, node->options->peer_url, node->options->timeout_ms, &client,
-                           NULL) == VARVE_OK)
+    if ((!sees_two_owners && !placement->has_unconfirmed) ||
+        group_node_connect(node, node->options->peer_url, node->options->timeout_ms, &client,
+                           NULL) != VARVE_OK)
+        return;
+
+    if (sees_two_owners)
+        stop_doubled(node, placement, client);
+    if (placement->has_unconfirmed)
         confirm_uncontested(node, placement, client);
     varve_client_close(client);
 }

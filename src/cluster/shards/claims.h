@@ -30,8 +30,9 @@ void claims_compare(struct claims *claims, const struct placement *placement);
 unsigned claims_describe(const struct claims *claims, const struct placement *placement, char *text,
                          size_t size);
 
-/* Asks all groups, and confirms the unconfirmed slots of `placement` that none of them contests.
- * Does nothing if one does not respond. It waits for the network. */
-void claims_confirm(const struct group_node *node, const struct placement *placement);
+/* If slots are in dispute, asks all groups. Slots that this group and another both serve become
+ * unconfirmed in both. Unconfirmed slots are confirmed if all groups respond, and none contests
+ * them. It waits for the network. */
+void claims_resolve(const struct group_node *node, const struct placement *placement);
 
 #endif

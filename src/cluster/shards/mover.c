@@ -20,7 +20,7 @@
 #include "cluster/shards/copier.h"
 
 #define TICK_MS 50u
-#define CONFIRM_MS 1000u
+#define RESOLVE_MS 1000u
 #define SAVE_MS 10000u
 #define SAVE_BYTES (12u << 20) /* bounds what is copied twice after a failure */
 #define SILENT_MS 4000u        /* a node renews its record each second */
@@ -43,8 +43,7 @@ struct mover {
     uint64_t seen_revision, seen_ms; /* of the last map that has shown a driver at work */
     char seen_driver[SLOT_NAME_BYTES];
     unsigned failures;
-    uint64_t confirm_ms;    /* when it next asks about unconfirmed slots */
-    enum varve_status told; /* the failure that it has last written into the map */
+    uint64_t resolve_ms; /* when it next looks at disputed slots */
 
     /* Of an attempt */
     struct varve_client *client;
@@ -384,6 +383,7 @@ static enum varve_status check_taken(struct mover *mover, const struct group *re
 {
     struct varve_client *client = mover->client;
     const struct slot_move *move = &mover->map.move;
+    const char *name = mover->node.options->name;
     if (claims_all(client->groups, move))
         return VARVE_OK;
 
@@ -392,8 +392,9 @@ static enum varve_status check_taken(struct mover *mover, const struct group *re
     if (claims_all(client->groups, move))
         return VARVE_OK;
     return request_fail(client, VARVE_BUSY,
-                        "group %s does not have the slots, so group %s keeps their keys",
-                        receiver->listed.name, mover->node.options->name);
+                        "group %s does not have the slots, so group %s keeps their keys; to serve "
+                        "them there again, run varve cluster assign %u-%u --to %s",
+                        receiver->listed.name, name, move->first, move->last, name);
 }
 
 static enum varve_status clean_up(struct mover *mover)
@@ -428,15 +429,14 @@ static void note_failure(struct mover *mover, enum varve_status status, const ch
         log_write(&options->log, VARVE_LOG_WARNING, "the move is interrupted: %s", text);
 
     mover->map = mover->placement->map;
-    const bool is_own = strcmp(move->driver, options->node_name) == 0;
-    const bool is_new = move->problem[0] == '\0' || (is_own && status != mover->told);
+    const bool is_new = strncmp(move->problem, text, sizeof move->problem - 1) != 0;
     if (mover->failures < FAILURES_UNTOLD || !is_new)
         return;
 
+    /* If this fails, the next failure tries again. */
     snprintf(move->driver, sizeof move->driver, "%s", options->node_name);
     snprintf(move->problem, sizeof move->problem, "%.*s", (int)sizeof move->problem - 1, text);
-    if (group_node_commit(&mover->node, mover->placement, &mover->map, NULL) == VARVE_OK)
-        mover->told = status;
+    (void)!group_node_commit(&mover->node, mover->placement, &mover->map, NULL);
 }
 
 static void attempt(struct mover *mover)
@@ -510,13 +510,13 @@ static bool has_work(struct mover *mover)
     return is_own_turn(mover);
 }
 
-static void confirm_if_due(struct mover *mover)
+static void resolve_claims_if_due(struct mover *mover)
 {
-    if (follow_map(mover) != VARVE_OK || !mover->placement->has_unconfirmed ||
-        monotonic_ms() < mover->confirm_ms || cluster_state(mover->node.cluster) != CLUSTER_READY)
+    if (monotonic_ms() < mover->resolve_ms || follow_map(mover) != VARVE_OK ||
+        cluster_state(mover->node.cluster) != CLUSTER_READY)
         return;
-    claims_confirm(&mover->node, mover->placement);
-    mover->confirm_ms = monotonic_ms() + CONFIRM_MS;
+    claims_resolve(&mover->node, mover->placement);
+    mover->resolve_ms = monotonic_ms() + RESOLVE_MS;
 }
 
 static void *mover_main(void *context)
@@ -524,7 +524,7 @@ static void *mover_main(void *context)
     struct mover *mover = context;
     struct varve_write_request barrier = {0};
     for (uint64_t next_ms = 0; !atomic_load(mover->node.stops); sleep_us(TICK_MS * 1000)) {
-        confirm_if_due(mover);
+        resolve_claims_if_due(mover);
 
         /* With an old map, a takeover would only disturb the driver that there is. */
         if (monotonic_ms() < next_ms || !has_work(mover) ||

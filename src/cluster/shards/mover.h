@@ -17,6 +17,7 @@ struct group_node {
     struct placements *placements;
     struct varve_db *db;
     const atomic_bool *stops;
+    const atomic_bool *sees_two_owners; /* by the claims that the monitors have read */
 };
 
 /* Opens a client with the node's own token, which it reads from its file. Fails like

@@ -1,9 +1,9 @@
 /*
  * Each group of the map has a thread, a monitor, so a silent group delays no news of another. Each
  * second it gets that group's map and its nodes' health. The monitor of a move's source takes the
- * slots once they are given, and the monitor of this group thaws them. One more thread, the
- * supervisor, delivers the held requests and starts the monitors and the mover; it never waits for
- * the network.
+ * slots once they are given, the monitor of this group thaws them, and that of the target aborts a
+ * move which the target lacks. One more thread, the supervisor, delivers the held requests and
+ * starts the monitors and the mover; it never waits for the network.
  */
 #include "cluster/shards/shards.h"
 
@@ -33,7 +33,7 @@ struct monitor {
     struct varve_client *clients[SLOT_NODES_MAX]; /* NULL: not opened, or after a failure */
     unsigned informant;                           /* the node that is asked for the map */
     uint64_t health_ms, map_ms;                   /* when they were last asked for */
-    uint64_t frozen_revision, frozen_ms;          /* when it first saw that map */
+    uint64_t stalled_revision, stalled_ms; /* when it first saw that map's move stand still */
     bool has_warned;
     struct varve_error failure;
     struct slot_map seen; /* the group's map, and then this group's next one */
@@ -45,6 +45,7 @@ struct shards {
     struct placements placements;
     _Atomic(struct varve_db *) db;
     atomic_bool stops; /* written under the lock */
+    atomic_bool sees_two_owners;
     _Atomic uint64_t redirects, forwards, holds;
     bool has_supervisor;
     pthread_t supervisor;
@@ -318,39 +319,42 @@ static void note_health(struct monitor *monitor, unsigned node, bool is_healthy)
     mutex_unlock(&shards->mu.lock);
 }
 
-/* Takes the slots of the move, or thaws them. If the map has changed meanwhile, nothing happens. */
+/* Takes the slots of the move, thaws them, or drops the move. If the map has changed meanwhile,
+ * nothing happens. */
 static void advance_move(struct monitor *monitor)
 {
     const struct log *log = &monitor->shards->options.log;
     const struct slot_move *move = &monitor->placement->map.move;
-    const bool takes = move->phase == SLOT_IMPORTING;
     struct slot_map *map = &monitor->seen;
     *map = monitor->placement->map;
-    map->move.phase = takes ? SLOT_NO_MOVE : SLOT_COPYING;
-    if (takes)
+    map->move.phase = move->phase == SLOT_FROZEN ? SLOT_COPYING : SLOT_NO_MOVE;
+    if (move->phase == SLOT_IMPORTING)
         slot_map_give(map);
 
     const enum varve_status status =
         group_node_commit(&monitor->shards->node, monitor->placement, map, NULL);
-    if (status == VARVE_OK && takes)
+    if (status == VARVE_OK && move->phase == SLOT_IMPORTING)
         log_write(log, VARVE_LOG_INFO, "took the slots %u-%u from group %s", move->first,
                   move->last, map->groups[move->from].name);
-    else if (status == VARVE_OK)
+    else if (status == VARVE_OK && move->phase == SLOT_FROZEN)
         log_write(log, VARVE_LOG_WARNING, "thawed the slots %u-%u, which were frozen for %u s",
                   move->first, move->last, SHARDS_THAW_MS / 1000);
+    else if (status == VARVE_OK)
+        log_write(log, VARVE_LOG_WARNING,
+                  "aborted the move of the slots %u-%u, because group %s does not know of it",
+                  move->first, move->last, map->groups[move->to].name);
     else if (status != VARVE_MOVED && status != VARVE_NO_QUORUM && status != VARVE_CANCELLED)
         log_write(log, VARVE_LOG_WARNING, "cannot change the map yet: %s", status_reason(status));
 }
 
-static void thaw_if_due(struct monitor *monitor)
+/* Call it while nobody else advances the move. It does so if that lasts for SHARDS_THAW_MS. */
+static void advance_if_stalled(struct monitor *monitor)
 {
-    if (monitor->placement->map.move.phase != SLOT_FROZEN)
-        return;
-    if (monitor->frozen_revision != placement_revision(monitor->placement)) {
-        monitor->frozen_revision = placement_revision(monitor->placement);
-        monitor->frozen_ms = monotonic_ms();
+    if (monitor->stalled_revision != placement_revision(monitor->placement)) {
+        monitor->stalled_revision = placement_revision(monitor->placement);
+        monitor->stalled_ms = monotonic_ms();
     }
-    if (monotonic_ms() >= monitor->frozen_ms + SHARDS_THAW_MS)
+    if (monotonic_ms() >= monitor->stalled_ms + SHARDS_THAW_MS)
         advance_move(monitor);
 }
 
@@ -395,9 +399,17 @@ static void check_map(struct monitor *monitor, uint64_t ask)
     monitor->map_ms = monotonic_ms();
     const bool is_read = read_map(monitor) == VARVE_OK;
     note_claims(shards, monitor->group.name, is_read ? &monitor->seen : NULL);
-    if (!is_read || ask == 0)
+    if (!is_read)
         return;
-    const bool has_id = strcmp(theirs->id, monitor->placement->map.move.id) == 0;
+
+    /* The command has reached only this group, or the target was restored. Nobody drives then. */
+    const struct slot_move *own = &monitor->placement->map.move;
+    const bool has_id = strcmp(theirs->id, own->id) == 0;
+    if (own->phase == SLOT_COPYING && own->to == monitor->index && !has_id)
+        advance_if_stalled(monitor);
+
+    if (ask == 0)
+        return;
     if (has_id && theirs->phase == SLOT_GIVEN) {
         advance_move(monitor);
         return;
@@ -423,8 +435,8 @@ static bool monitor_step(struct monitor *monitor, unsigned *node)
     const bool is_source = is_at_source(monitor, monitor->placement);
     bool is_due = !is_own && now_ms >= monitor->map_ms + (is_source ? IMPORT_ROUND_MS : ROUND_MS);
     uint64_t ask = 0;
-    if (is_own)
-        thaw_if_due(monitor);
+    if (is_own && monitor->placement->map.move.phase == SLOT_FROZEN)
+        advance_if_stalled(monitor);
     if (is_source) {
         mutex_lock(&shards->mu.lock);
         is_due |= shards->mu.ask_wanted > shards->mu.ask_begun;
@@ -558,6 +570,8 @@ static void *supervisor_main(void *context)
         const unsigned groups = status == VARVE_OK ? shards->mu.placement->map.group_count : 0;
         if (status == VARVE_OK)
             claims_compare(&shards->mu.claims, shards->mu.placement);
+        atomic_store(&shards->sees_two_owners,
+                     slot_set_count(&shards->mu.claims.found.doubled) > 0);
         struct varve_write_request *released = release_locked(shards);
         mutex_unlock(&shards->mu.lock);
 
@@ -600,8 +614,9 @@ enum varve_status shards_new(struct cluster *cluster, const struct cluster_optio
 
 enum varve_status shards_start(struct shards *shards, struct varve_db *db)
 {
-    shards->node = (struct group_node){shards->cluster, &shards->options, &shards->placements, db,
-                                       &shards->stops};
+    shards->node =
+        (struct group_node){shards->cluster, &shards->options,        &shards->placements, db,
+                            &shards->stops,  &shards->sees_two_owners};
     atomic_store(&shards->db, db);
     const enum varve_status status = thread_start(&shards->supervisor, supervisor_main, shards);
     shards->has_supervisor = status == VARVE_OK;

@@ -84,7 +84,7 @@ static bool report_dispute(const struct groups *groups, const struct group *grou
 
     if (unconfirmed > 0)
         (void)cli_fail(CLI_OK,
-                       "group %s was restored, and does not serve %u slots that are not confirmed; "
+                       "group %s does not serve %u slots that are not confirmed; "
                        "see varve cluster confirm",
                        group->listed.name, unconfirmed);
     return has_contender || unconfirmed > 0;
@@ -107,6 +107,8 @@ static enum cli_exit show_group(struct cli *cli, struct group *group, json_t *vi
         cluster_print_view(view, "group");
     if (group->is_read) {
         slot_map_slots_of(group->map, group->self, &slots);
+        if (result == CLI_OK && group->map->move.problem[0] != '\0')
+            result = CLI_CONDITION;
         if (report_dispute(client->groups, group))
             result = CLI_REFUSED;
         if ((GIVEN(cli, json) ? add_slots(view, group, &slots) : print_slots(group, &slots)) !=
@@ -128,13 +130,17 @@ static enum cli_exit show_groups(struct cli *cli, struct groups *groups, json_t 
     return worst == CLI_OTHER ? cli_fail(worst, "out of memory") : worst;
 }
 
-/* Only during a move may a slot be without an owner. */
+/* Only a slot that a group is about to take may be without an owner. */
 static bool has_lost_slots(const struct groups *groups)
 {
-    for (unsigned i = 0; i < groups->count; i++)
-        if (groups->at[i].is_read && groups->at[i].map->move.phase != SLOT_NO_MOVE)
-            return false;
-    return !groups->is_surveyed;
+    for (unsigned slot = 0; slot < SLOT_COUNT; slot++) {
+        bool has_owner = false;
+        for (unsigned i = 0; i < groups->count; i++)
+            has_owner |= !groups->at[i].is_read || group_claims_slot(&groups->at[i], slot);
+        if (!has_owner && groups_find_importer(groups, slot) == NULL)
+            return true;
+    }
+    return false;
 }
 
 static enum cli_exit run_status(struct cli *cli, struct varve_client *client)
@@ -159,7 +165,7 @@ static enum cli_exit run_status(struct cli *cli, struct varve_client *client)
         result = show_groups(cli, client->groups, view);
     else
         result = cluster_health_of(view);
-    if (result == CLI_OK && client->groups != NULL && has_lost_slots(client->groups))
+    if (status == VARVE_OK && client->groups != NULL && has_lost_slots(client->groups))
         result = cli_fail(CLI_REFUSED, "%s", survey.text);
 
     if (status == VARVE_OK && GIVEN(cli, json))
@@ -192,7 +198,8 @@ enum subcommand {
     REMOVE,
     MOVE,
     REBALANCE,
-    CONFIRM
+    CONFIRM,
+    ASSIGN
 };
 static const struct {
     const char *name, *usage;
@@ -211,6 +218,7 @@ static const struct {
     [REBALANCE] = {"rebalance", " [--empty GROUP] [--dry-run] [--json]", 0, 0,
                    WITH(empty) | WITH(dry_run) | WITH(json)},
     [CONFIRM] = {"confirm", " GROUP [--drop]", 1, 1, WITH(drop)},
+    [ASSIGN] = {"assign", " FIRST-LAST --to GROUP", 1, 1, WITH(to)},
 };
 
 static enum cli_exit fail_usage(size_t which)
@@ -231,6 +239,11 @@ static size_t find_subcommand(const char *name)
     return which;
 }
 
+static bool takes_slots(size_t which)
+{
+    return which == MOVE || which == ASSIGN;
+}
+
 static bool is_used_rightly(const struct cli *cli, size_t which, int operand_count)
 {
     /* cli_run has accepted the options of all subcommands. */
@@ -240,7 +253,8 @@ static bool is_used_rightly(const struct cli *cli, size_t which, int operand_cou
             return false;
     }
     return operand_count >= subcommands[which].operands_min &&
-           operand_count <= subcommands[which].operands_max && (which != MOVE || GIVEN(cli, to));
+           operand_count <= subcommands[which].operands_max &&
+           (!takes_slots(which) || GIVEN(cli, to));
 }
 
 static enum cli_exit run_cluster(struct cli *cli, int count, char **operands)
@@ -250,7 +264,7 @@ static enum cli_exit run_cluster(struct cli *cli, int count, char **operands)
     const size_t which = find_subcommand(count > 0 ? operands[0] : "");
     if (which == ARRAY_COUNT(subcommands) || !is_used_rightly(cli, which, count - 1))
         return fail_usage(which);
-    if (which == MOVE && !read_slot_range(operands[1], &first, &last))
+    if (takes_slots(which) && !read_slot_range(operands[1], &first, &last))
         return cli_fail(CLI_USAGE, "%s: expected one range of slots within 0-%u", operands[1],
                         SLOT_COUNT - 1);
     if (client == NULL)
@@ -284,6 +298,9 @@ static enum cli_exit run_cluster(struct cli *cli, int count, char **operands)
         break;
     case CONFIRM:
         status = cluster_confirm(client, operands[1], GIVEN(cli, drop));
+        break;
+    case ASSIGN:
+        status = cluster_assign(client, first, last, TEXT_OF(cli, to));
         break;
     case MOVE:
         status = cluster_move(cli, first, last);

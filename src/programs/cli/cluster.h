@@ -50,6 +50,9 @@ MUST_CHECK enum varve_status cluster_remove(struct varve_client *client, const c
  * rest. */
 MUST_CHECK enum varve_status cluster_confirm(struct varve_client *client, const char *name,
                                              bool drops);
+/* Gives slots that no group claims to this one, as unconfirmed slots. */
+MUST_CHECK enum varve_status cluster_assign(struct varve_client *client, unsigned first,
+                                            unsigned last, const char *name);
 
 /* cluster_move.c: which slots they have. These print what they have done. */
 

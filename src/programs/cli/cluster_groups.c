@@ -1,6 +1,6 @@
 /*
- * varve cluster shard, add, remove and confirm. Only the last changes a group's own slots once it
- * has a map. Each can be run again after it has failed halfway.
+ * varve cluster shard, add, remove, confirm and assign. Only the last two change a group's own
+ * slots once it has a map. Each can be run again after it has failed halfway.
  */
 #include "programs/cli/cluster.h"
 
@@ -300,15 +300,23 @@ static bool give_up(struct slot_map *map, unsigned slot, const struct group *con
     return true;
 }
 
-enum varve_status cluster_confirm(struct varve_client *client, const char *name, bool drops)
+/* Reads all maps as far as their groups respond, and last that of the group with this name. */
+static enum varve_status survey_for(struct varve_client *client, const char *name,
+                                    struct group **ret_group)
 {
-    enum varve_status status = groups_survey(client, true);
-    struct group *group = groups_find(client, name);
+    const enum varve_status status = groups_survey(client, true);
     if (client->groups == NULL)
         return status;
-    if (group == NULL)
+    *ret_group = groups_find(client, name);
+    if (*ret_group == NULL)
         return request_fail(client, VARVE_INVALID, "the store has no group %s", name);
-    status = group_read(client, group);
+    return group_read(client, *ret_group);
+}
+
+enum varve_status cluster_confirm(struct varve_client *client, const char *name, bool drops)
+{
+    struct group *group = NULL;
+    enum varve_status status = survey_for(client, name, &group);
     if (status != VARVE_OK)
         return status;
 
@@ -340,5 +348,57 @@ enum varve_status cluster_confirm(struct varve_client *client, const char *name,
         return request_fail(client, VARVE_BUSY,
                             "other groups claim or move %u more; --drop gives up what they claim",
                             slot_set_count(&left));
+    return status;
+}
+
+/* varve cluster assign */
+
+static enum varve_status check_unowned(struct varve_client *client, const struct group *group,
+                                       unsigned slot)
+{
+    const struct group *other = groups_find_contender(client->groups, group, slot);
+    if (other == NULL)
+        return VARVE_OK;
+    if (group_claims_slot(other, slot))
+        return request_fail(client, VARVE_INVALID, "group %s has slot %u; use varve cluster move",
+                            other->listed.name, slot);
+    if (other->map->move.phase == SLOT_GIVEN)
+        return request_fail(client, VARVE_INVALID,
+                            "group %s still has the keys of slot %u; assign it to that group",
+                            other->listed.name, slot);
+    return request_fail(client, VARVE_BUSY, "slot %u is on its way to group %s", slot,
+                        other->listed.name);
+}
+
+/* The checks here only spare the operator a dispute. What makes it safe is that the slots are
+ * unconfirmed: the group's nodes serve them once they know that no other group has them. */
+enum varve_status cluster_assign(struct varve_client *client, unsigned first, unsigned last,
+                                 const char *name)
+{
+    struct group *group = NULL;
+    enum varve_status status = survey_for(client, name, &group);
+    for (unsigned slot = first; status == VARVE_OK && slot <= last; slot++)
+        status = check_unowned(client, group, slot);
+    if (status != VARVE_OK)
+        return status;
+
+    /* A group takes back what it has given to one that has lost the move. */
+    struct slot_map *map = group->map;
+    if (map->move.phase == SLOT_GIVEN && map->move.first == first && map->move.last == last)
+        map->move = (struct slot_move){0};
+    if (map->move.phase != SLOT_NO_MOVE)
+        return request_fail(client, VARVE_BUSY, "group %s takes part in a move of the slots %u-%u",
+                            name, map->move.first, map->move.last);
+
+    for (unsigned slot = first; slot <= last; slot++) {
+        if (map->owners[slot] != group->self)
+            slot_set_add(&map->unconfirmed, slot, slot);
+        map->owners[slot] = (uint8_t)group->self;
+    }
+    status = group_write(client, group);
+    if (status == VARVE_OK)
+        printf("group %s serves the slots %u-%u as soon as all other groups have told it that they "
+               "do not have them\n",
+               name, first, last);
     return status;
 }

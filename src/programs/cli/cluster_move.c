@@ -157,7 +157,8 @@ static enum varve_status withdraw(struct mover *mover)
         return status;
     if (is_given(mover))
         return request_fail(mover->client, VARVE_INVALID,
-                            "group %s has given the slots away; the move can only be finished",
+                            "group %s has given the slots away, so it is too late to abort; if the "
+                            "move is stuck, varve cluster status says what to do",
                             mover->from->listed.name);
     return has_own_move(mover, mover->from) ? set_phase(mover, mover->from, SLOT_NO_MOVE, 0)
                                             : VARVE_OK;
@@ -220,16 +221,19 @@ static enum varve_status run_move(const struct cli *cli, struct mover *mover)
     struct varve_client *client = mover->client;
     const uint64_t begun_ms = monotonic_ms();
     enum varve_status status = change_maps(mover, start);
+    struct varve_client_failure cause = client->failure;
+    if (status == VARVE_OUTCOME_UNKNOWN || status == VARVE_UNREACHABLE)
+        return request_fail(client, status, "%s; the move may have begun: run the command again",
+                            cause.text);
     if (status != VARVE_OK)
         return status;
 
     status = watch(mover);
-    const struct varve_client_failure cause = client->failure;
+    cause = client->failure;
     if (status != VARVE_OK)
         return request_fail(client, status,
-                            "%s; the move has not ended: run the command again to wait for it, or "
-                            "add --abort",
-                            cause.text);
+                            "%s; the move has not ended: run the command again to wait for it%s",
+                            cause.text, is_given(mover) ? "" : ", or add --abort");
     if (has_slots(mover, mover->from))
         return request_fail(client, VARVE_CONFLICT, "the move has been aborted");
     print_move(cli, mover, "moved", monotonic_ms() - begun_ms);

@@ -62,7 +62,8 @@ const struct command command_help = {
     .run = help,
 };
 
-#define CLUSTER_WORDS "status init remove-node raise-format shard add remove move rebalance confirm"
+#define CLUSTER_WORDS                                                                              \
+    "status init remove-node raise-format shard add remove move rebalance confirm assign"
 
 static void print_names(void)
 {

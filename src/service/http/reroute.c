@@ -47,7 +47,7 @@ static enum exchange_outcome refuse(struct exchange *exchange)
         [REFUSAL_WRONG_MOVE] = {PROBLEM_WRONG_MOVE, "the group's map has no move with this id"},
         [REFUSAL_FROZEN] = {PROBLEM_SLOT_MOVING, "the move takes long; nothing was written"},
         [REFUSAL_UNCONFIRMED] = {PROBLEM_GROUP_UNAVAILABLE,
-                                 "the group was restored, and has slots that are not confirmed; "
+                                 "the group has slots that are not confirmed; "
                                  "see varve cluster status"},
         [REFUSAL_RANGE_IN_MOVE] = {PROBLEM_SLOT_MOVING,
                                    "while the group takes part in a move, a range can be deleted "

@@ -51,7 +51,7 @@ class Life(unittest.TestCase):
         for stage in (self.shard, self.move_a_followed_tag, self.follow_the_map,
                       self.refuse_what_spans_groups, self.grow, self.shrink, self.refuse_a_namesake,
                       self.restore, self.keep_the_last_copy, self.restore_what_is_older_than_a_move,
-                      self.delete_ranges):
+                      self.stop_two_owners, self.delete_ranges):
             stage()
 
     def shard(self):
@@ -176,24 +176,64 @@ class Life(unittest.TestCase):
             varve(url, "cluster", "add", urls_of(self.c), code=4)
         self.assertEqual(read_map(self.a), before)
 
+    @staticmethod
+    def set_map(group, slot_map):
+        """Tries again if a node has just changed the map."""
+        def put():
+            tag = group.nodes[0].request("GET", "/cluster/slots").header("ETag")
+            return group.nodes[0].request("PUT", "/admin/cluster/slots", slot_map,
+                                          [("If-Match", tag)])
+        until(lambda: put().status == 200, "the group takes the map")
+
+    def await_all_confirmed(self):
+        until(lambda: all("slots" not in group.nodes[0].request("GET", "/health").json()
+                          for group in (self.a, self.b)), "the dispute is over")
+
     def keep_the_last_copy(self):
         """The source has given slots to a group that knows nothing of it, as after a restore."""
-        node, before = self.a.nodes[0], read_map(self.a)
+        before = read_map(self.a)
         first, last, _ = run = next(run for run in before["slots"] if run[2] == "a")
-
-        def set_map(slot_map):
-            tag = node.request("GET", "/cluster/slots").header("ETag")
-            answer = node.request("PUT", "/admin/cluster/slots", slot_map, [("If-Match", tag)])
-            self.assertEqual(answer.status, 200, answer)
-
-        set_map(before | {
+        slots = "%d-%d" % (first, last)
+        given = before | {
             "slots": [[first, last, "b"] if other is run else other for other in before["slots"]],
-            "move": {"id": "m", "slots": [first, last], "from": "a", "to": "b", "phase": "given"}})
-        until(lambda: "keeps their keys" in read_map(self.a)["move"].get("progress", {}).get(
-            "problem", ""), "the source refuses to delete")
-        self.assertIn("keeps their keys", self.cluster(
-            "move", "%d-%d" % (first, last), "--to=b", "--timeout=1s", code=4))
-        set_map(before)
+            "move": {"id": "m", "slots": [first, last], "from": "a", "to": "b", "phase": "given"}}
+        self.assertIn("group a has slot", self.cluster("assign", slots, "--to=b", code=4))
+
+        # The second time, the map has an older problem of the same driver.
+        for _ in range(2):
+            self.set_map(self.a, given)
+            until(lambda: "keeps their keys" in read_map(self.a)["move"].get("progress", {}).get(
+                "problem", ""), "the source refuses to delete")
+            given["move"]["progress"] = read_map(self.a)["move"]["progress"] | {"problem": "old"}
+
+        message = self.cluster("move", slots, "--to=b", "--timeout=1s", code=4)
+        self.assertIn("varve cluster assign %s --to a" % slots, message)
+        self.assertNotIn("--abort", message)
+        self.assertIn("no group has the slots " + slots, self.cluster("status", code=4))
+        until(lambda: slots + " have no owner" in self.b.nodes[0].request(
+            "GET", "/health").json().get("slots", ""), "the slots are named")
+
+        self.assertIn("still has the keys", self.cluster("assign", slots, "--to=b", code=4))
+        self.cluster("assign", slots, "--to=a")
+        self.await_all_confirmed()
+        self.assertEqual(contents(export(self.url)), contents(self.items))
+
+    def stop_two_owners(self):
+        """A map that was written by hand gives b all slots."""
+        own = settled_claims([self.a, self.b])["b"]
+        doubled, kept = (next(key for key in self.keys if (slot_of(key) in own) == is_own)
+                         for is_own in (False, True))
+        self.set_map(self.b, read_map(self.b) | {"slots": [[0, SLOTS - 1, "b"]]})
+        for group in self.a, self.b:
+            until(lambda group=group: "unconfirmed" in read_map(group), "the group stops")
+            answer = group.nodes[0].request("DELETE", "/kv/" + doubled, None,
+                                            [("X-Varve-Forward", "no")])
+            self.assertIn(answer.status, (421, 503), answer)
+        varve(self.url, "get", kept)
+        self.assertIn("have two owners, a and b", self.cluster("status", code=4))
+
+        self.assertIn("given up %d" % (SLOTS - len(own)), self.cluster("confirm", "b", "--drop"))
+        self.await_all_confirmed()
         self.assertEqual(contents(export(self.url)), contents(self.items))
 
     def restore_b(self):
@@ -242,8 +282,7 @@ class Life(unittest.TestCase):
 
         self.assertIn("--drop", self.cluster("confirm", "b", code=4))
         self.assertIn("given up 1", self.cluster("confirm", "b", "--drop"))
-        until(lambda: all("slots" not in node.request("GET", "/health").json() for node in (a, b)),
-              "the dispute is over")
+        self.await_all_confirmed()
         varve(self.url, "import", given=lines_of([self.items[self.keys.index(moved)],
                                                   {"count": 1}]))
         self.assertEqual(contents(export(self.url)), contents(self.items))

@@ -491,6 +491,12 @@ class Groups(unittest.TestCase):
         for node in self.a:
             node.wait_ready()
 
+    @unittest.skipIf(budget_choose(True, False, False), "waits for timeouts")
+    def test_a_move_that_the_target_lacks_is_aborted(self):
+        self.set_map(self.a[0], HALVES, "copying")
+        until(lambda: "move" not in self.map_of(self.a[0]), "a drops the move")
+        self.assertEqual(self.map_of(self.a[0])["slots"], HALVES)
+
     def test_the_map_is_in_restarted_and_fetched_stores(self):
         self.expect(put(self.a[0], MOVING[0]), 200)
         self.set_map(self.a[0], GIVEN, "given")
