@@ -18,6 +18,8 @@ mkdir "$work/varve"
 tar -C "$top" -c --exclude='./build*' --exclude=./data --exclude=./backups \
     --exclude='./cluster-data*' --exclude=./packages --exclude=./.git . | tar -C "$work/varve" -x
 cd "$work/varve"
+# The copy is no checkout, so it is told its commit.
+sed -i "s/^archived=.*/archived=$(sh "$top/config/commit.sh")/" config/commit.sh
 mv config/debian debian
 # shellcheck disable=SC2086 # a list of names
 sed -i "s/@build_packages@/$(echo $build_packages | sed 's/ /, /g')/" debian/control

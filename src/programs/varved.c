@@ -11,6 +11,7 @@
 #include "base/buf.h"
 #include "os/heap.h"
 #include "os/process.h"
+#include "programs/common/commit.h"
 #include "programs/common/print_line.h"
 #include "service/config/config.h"
 #include "service/config/settings.h"
@@ -120,7 +121,8 @@ int main(int count, char **arguments)
     case CONFIG_HELP:
         return print_help();
     case CONFIG_VERSION:
-        printf("varved %s (format %u)\n", varve_version(), varve_format_version());
+        printf("varved %s (format %u, commit %s)\n", varve_version(), varve_format_version(),
+               build_commit);
         return SERVER_EXIT_OK;
     case CONFIG_CHECK:
         return check(&config);

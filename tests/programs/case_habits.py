@@ -26,6 +26,16 @@ class Case(case_mistakes.Case):
         return done.stderr.decode()
 
 
+class Version(Case):
+    def test_all_programs_name_the_same_commit(self):
+        server = harness.run_varved("--version").stdout
+        self.assertRegex(server, r"^varved [\d.]+ \(format \d+, "
+                                 r"commit ([0-9a-f]{12}(-dirty)?|unknown)\)\n\Z")
+        for program in ("varve", "varve-tool"):
+            self.assertEqual(self.well(program, "--version").decode(),
+                             server.replace("varved", program))
+
+
 class Directory(Case):
     def test_words_of_other_clients(self):
         self.varve("shell", given=b"set a 1\r\nset 'b' 2\r\nset c 3\r\nrm b\r\ndelete c\r\n")

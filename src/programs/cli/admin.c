@@ -14,6 +14,7 @@
 #include "os/sync.h"
 #include "programs/cli/command.h"
 #include "programs/cli/output.h"
+#include "programs/common/commit.h"
 #include "programs/common/print_line.h"
 
 #define NAME_BYTES 256u
@@ -208,10 +209,9 @@ const struct command command_discard = {
 
 static enum cli_exit version(struct cli *cli, int count, char **operands)
 {
-    return output_format("varve %s (format %u)\n", varve_version(), varve_format_version()) ==
-                   VARVE_OK
-               ? CLI_OK
-               : CLI_OTHER;
+    const enum varve_status status = output_format(
+        "varve %s (format %u, commit %s)\n", varve_version(), varve_format_version(), build_commit);
+    return status == VARVE_OK ? CLI_OK : CLI_OTHER;
 }
 
 const struct command command_version = {

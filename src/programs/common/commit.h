@@ -1,0 +1,8 @@
+/* programs/common/commit.h: the commit from which the programs were built, for --version. */
+#ifndef PROGRAMS_COMMON_COMMIT_H
+#define PROGRAMS_COMMON_COMMIT_H
+
+/* What config/commit.sh printed during the build. */
+extern const char build_commit[];
+
+#endif
