@@ -5,6 +5,7 @@ set -u
 top=$(cd "$(dirname "$0")/.." && pwd -P) || exit 1
 
 # `git archive` writes the commit here (see .gitattributes), and so does package.sh.
+# shellcheck disable=SC2016 # not for the shell
 archived='$Format:%H$'
 
 # The builder may not own the checkout, and must not write to it: `sudo meson install` builds too.

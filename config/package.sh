@@ -1,5 +1,5 @@
 #!/bin/sh
-# Makes Debian packages of this release for Debian 12 and 13: config/package.sh [FOLDER]
+# Makes Debian packages of these sources, on Debian 12 or 13: config/package.sh [FOLDER]
 #
 # They are put into FOLDER, by default ./packages. What is missing to build them is installed.
 set -eu
@@ -12,11 +12,15 @@ folder=$(cd "${1:-packages}" && pwd)
 install_packages $build_packages build-essential debhelper
 
 version=$(sed -n "s/^  version: '\(.*\)',$/\1/p" "$top/meson.build")
+# As in 0.1.0-0debian12: the packages of two systems need different names, and a distribution's own
+# packages, which begin at -1, take precedence.
+version=$version-0$(. /etc/os-release && echo "$ID${VERSION_ID:-}" | tr -dc a-z0-9)
 work=$(mktemp -d)
 trap 'rm -rf "$work"' EXIT
 mkdir "$work/varve"
 tar -C "$top" -c --exclude='./build*' --exclude=./data --exclude=./backups \
-    --exclude='./cluster-data*' --exclude=./packages --exclude=./.git . | tar -C "$work/varve" -x
+    --exclude='./cluster-data*' --exclude=./packages --exclude=./release --exclude=./.git . |
+    tar -C "$work/varve" -x
 cd "$work/varve"
 # The copy is no checkout, so it is told its commit.
 sed -i "s/^archived=.*/archived=$(sh "$top/config/commit.sh")/" config/commit.sh
@@ -30,7 +34,7 @@ sed -i "s/@etcd_source@/etcd (= $etcd_version)/" debian/control
 
 # CHANGELOG.md has the changes, and goes into the packages, too.
 cat >debian/changelog <<END
-varve ($version-1~varve) unstable; urgency=medium
+varve ($version) unstable; urgency=medium
 
   * New release.
 
@@ -38,4 +42,4 @@ varve ($version-1~varve) unstable; urgency=medium
 END
 DEB_BUILD_OPTIONS="noautodbgsym ${DEB_BUILD_OPTIONS:-}" dpkg-buildpackage -b -us -uc
 mv ../*.deb "$folder"
-ls "$folder"/*"_$version"-1~varve_*.deb
+ls "$folder"/*"_$version"_*.deb

@@ -2,7 +2,7 @@
 # except those of the recipes and the clients.
 if is_variable('varved_exe')
   foreach name : ['documents', 'collection', 'requests', 'metrics', 'recipes', 'clients',
-      'holders', 'packages']
+      'holders', 'packages', 'release']
     test('api-' + name, import('python').find_installation('python3'),
       args: [files('run.py'), name],
       depends: [varved_exe, varve_exe],

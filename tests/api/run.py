@@ -15,7 +15,7 @@ sys.path[:0] = [HERE, os.path.join(HERE, "..", "daemon")]
 import contract  # noqa: E402
 
 MODULES = ("documents", "collection", "requests", "metrics", "recipes", "clients", "holders",
-           "packages")
+           "packages", "release")
 
 if __name__ == "__main__":
     sys.exit(contract.main(sys.argv[1:] or MODULES))

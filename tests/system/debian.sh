@@ -1,7 +1,7 @@
 #!/bin/sh
-# Both README commands work on a new Debian system: for root, for a user with sudo, and for a user
-# who has neither sudo nor write access to the sources, after root has run the command that they
-# print.
+# Both README commands work on a new Debian system, from the source archive: for root, for a user
+# with sudo, and for a user who has neither sudo nor write access to the sources, after root has run
+# the command that they print.
 #
 #   tests/system/debian.sh [RELEASE/USER...]
 #
@@ -48,6 +48,8 @@ for one; do
         chroot --userspec="$user:$user" "$system" sh $varve/config/quickstart.sh \
         >"$layer/quickstart" 2>&1 || fail "$one: $(tail -20 "$layer/quickstart")"
     served=$(date +%s)
+    as $user "$folder/build/src/programs/varved" --version | grep -qF "commit $commit)" ||
+        fail "$one: --version does not name the commit"
     as $user BUILD_DIR="$folder" sh -c "sh $varve/$suite" >"$layer/suite" 2>&1
     if [ -n "${SHOW_LOGS:-}" ]; then
         mkdir -p "$SHOW_LOGS/$one" &&

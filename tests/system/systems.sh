@@ -25,7 +25,20 @@ make_system() {
     touch "$roots/$1/complete"
 }
 
-# start_system RELEASE NAME: creates a temporary copy in $system, with a clone of varve in $varve.
+# Makes the source archive of the last commit. Sets $archive, $commit, and $clone to a checkout.
+make_archive() {
+    clone=$SHOW_INSIDE/clone
+    if [ ! -d "$clone" ]; then
+        git clone -q "$root" "$clone" &&
+            sh "$clone/config/release.sh" --source "$SHOW_INSIDE/release" >/dev/null ||
+            fail "the source archive"
+    fi
+    archive=$(echo "$SHOW_INSIDE"/release/*.tar.gz)
+    commit=$(git -C "$clone" rev-parse HEAD | cut -c -12)
+}
+
+# start_system RELEASE NAME: creates a temporary copy in $system, and unpacks the source archive in
+# its folder $varve.
 start_system() {
     make_system "$1"
     layer=$SHOW_INSIDE/$1-$2 system=$SHOW_INSIDE/$1-$2/system varve=/srv/sources
@@ -39,7 +52,9 @@ start_system() {
     cp /etc/resolv.conf /etc/hosts "$system/etc"
     # The system uses the host's network, so npm has to trust the same authorities.
     [ -z "${NODE_EXTRA_CA_CERTS:-}" ] || cp "$NODE_EXTRA_CA_CERTS" "$system/etc/host-ca.pem"
-    git clone -q "$root" "$system$varve" || fail "git clone"
+    make_archive
+    mkdir -p "$system$varve" && tar -C "$system$varve" --strip-components=1 -xf "$archive" ||
+        fail "cannot unpack $archive"
 }
 
 # as USER [NAME=VALUE...] COMMAND...: runs COMMAND in $system, with a new environment. Uses
