@@ -1,6 +1,7 @@
 #!/bin/sh
 # The image of config/Containerfile has no shell, serves as user 7070, passes its health command,
-# ends cleanly within ten seconds of SIGTERM, and finds its data in the volume again.
+# ends cleanly within ten seconds of SIGTERM, and finds its data in the volume again. It makes a
+# backup, which its varve-tool can restore, and becomes a cluster with its own etcd.
 #
 #   tests/system/container.sh
 #
@@ -13,8 +14,9 @@ title="container"
 
 install_packages buildah jq curl || fail "no buildah"
 make_system trixie
+make_archive
 export BUILDAH_ISOLATION=chroot BUILDAH_FORMAT=docker
-images=$SHOW_INSIDE/images volume=$SHOW_INSIDE/volume
+images=$SHOW_INSIDE/images volumes=$SHOW_INSIDE/volumes
 work=$(mktemp -d) || fail "no folder to work in"
 
 builder() {
@@ -26,15 +28,18 @@ setting() {
     builder inspect --type image varve | jq -r ".Docker.config.$1[]"
 }
 
+# inside COMMAND...: runs it in the container, with the variables in $variables.
+variables="VARVE_LISTEN=$address VARVE_URL=http://$address"
 inside() {
-    builder run --volume "$volume:/data" --env VARVE_LISTEN="$address" \
-        --env VARVE_URL="http://$address" served -- "$@"
+    builder run --volume "$volumes/data:/data" --volume "$volumes/backups:/backups" \
+        $(printf -- '--env %s ' $variables) served -- "$@"
 }
 
+# start_container URL: returns when that URL has the status 200.
 start_container() {
     inside $(setting Entrypoint) >>"$work/varved.log" 2>&1 &
     runner=$! daemon=$!
-    wait_for "http://$address/health/ready"
+    wait_for "$1"
     until [ "$(ps -o comm= -p "$daemon")" = varved ]; do
         daemon=$(pgrep -n -P "$daemon") || fail "varved is not among the container's processes"
     done
@@ -48,27 +53,59 @@ stop_container() {
     [ $(($(date +%s) - begin)) -lt 10 ] || fail "a container engine would have killed it"
 }
 
+git -C "$clone" archive HEAD >"$work/sources.tar" || fail "git archive"
+cd "$work" || fail "no folder to work in"
 {
     builder from --name base scratch && builder copy base "$roots/trixie" / &&
         builder commit --rm base base &&
         builder build --pull-never --build-arg BASE=localhost/base -t varve \
-            -f "$root/config/Containerfile" "$root" &&
+            -f config/Containerfile - <"$work/sources.tar" &&
         builder from --pull-never --name served varve
 } >"$work/build.log" 2>&1 || fail "the build: $(tail -20 "$work/build.log")"
 
 files=$(builder mount served)
 [ -z "$(find "$files" -name '*sh')" ] || fail "the image has a shell"
 [ -s "$files/etc/ssl/certs/ca-certificates.crt" ] || fail "the image trusts no CA"
-cp -a "$files/data" "$volume" # as an engine fills a new volume
+mkdir "$volumes" && cp -a "$files/data" "$files/backups" "$volumes" # as an engine fills new volumes
 health=$(setting 'Healthcheck.Test[1:]')
+for program in varved varve varve-tool; do
+    inside $program --version | grep -qF "commit $commit)" ||
+        fail "$program --version does not name the commit"
+done
 
-start_container
+start_container "http://$address/health/ready"
 [ "$(ps -o uid= -p "$daemon")" -eq 7070 ] || fail "varved does not run as user 7070"
 inside $health || fail "the health command fails"
 inside varve put user/1 Ada || fail "put"
 stop_container
 inside $health 2>/dev/null && fail "the health command succeeds without a server"
-start_container
+
+start_container "http://$address/health/ready"
 [ "$(curl -s "http://$address/kv/user/1?raw")" = Ada ] || fail "the data is gone"
+inside varve backup monday || fail "the backup"
+inside varve-tool drill /backups/monday || fail "the drill"
 stop_container
-shown "an image of $(du -sm "$files" | cut -f1) MiB serves, stops and keeps its data"
+inside varve-tool verify /data/store || fail "varve-tool verify"
+
+# The store becomes a cluster of one node, by "Run it in containers" in CLUSTER.md.
+(umask 077 && inside varve-tool cluster secret >"$volumes/data/secret") &&
+    chown 7070 "$volumes/data/secret" &&
+    inside varve-tool cluster ca /data/secret >"$volumes/data/ca.pem" &&
+    token=$(inside varve-tool cluster token /data/secret) || fail "the secret"
+variables="VARVE_LISTEN=0.0.0.0:$port VARVE_CLUSTER=shop VARVE_CLUSTER_SECRET_FILE=/data/secret
+    VARVE_CLUSTER_JOIN=$address VARVE_NODE_NAME=a VARVE_PEER_URL=https://$address
+    VARVE_URL=https://$address VARVE_CACERT=/data/ca.pem VARVE_CLIENT_TOKEN=$token"
+export CURL_CA_BUNDLE="$volumes/data/ca.pem"
+
+start_container "https://$address/health/live"
+inside varve cluster init || fail "varve cluster init: $(tail "$work/varved.log")"
+wait_for "https://$address/health"
+child=$(pgrep -x -P "$daemon" etcd) || fail "etcd is not a child of varved"
+inside varve put user/2 Grace || fail "put in the cluster"
+stop_container
+kill -0 "$child" 2>/dev/null && fail "etcd has outlived varved"
+
+start_container "https://$address/health/ready"
+[ "$(inside varve count)" = 2 ] || fail "the cluster has lost data"
+stop_container
+shown "an image of $(du -sm "$files" | cut -f1) MiB serves, backs up, and runs its etcd"
