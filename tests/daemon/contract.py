@@ -12,7 +12,7 @@ import sys
 import unittest
 
 HERE = os.path.dirname(os.path.abspath(__file__))
-FOLDERS = glob.glob(HERE + "/*/") + [HERE + "/../programs/"]
+FOLDERS = glob.glob(HERE + "/*/") + [HERE + "/../programs/", HERE + "/../golden/"]
 sys.path[:0] = [HERE] + FOLDERS
 
 from harness import Case  # noqa: E402
