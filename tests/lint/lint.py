@@ -132,7 +132,7 @@ WORDS = [
 ]
 
 SOURCE_FOLDERS = ['include', 'src', 'tests']
-WORD_FOLDERS = SOURCE_FOLDERS + ['api', 'config', 'systemd']
+WORD_FOLDERS = SOURCE_FOLDERS + ['api', 'config', 'systemd', '.github']
 TEXT_ENDINGS = ('.c', '.h', '.py', '.sh', '.build', '.lua', '.js', '.css', '.html')
 
 C_TOKEN = re.compile(r'//[^\n]*|/\*.*?\*/|"(?:\\.|[^"\\\n])*"|\'(?:\\.|[^\'\\\n])*\'', re.S)
