@@ -2,12 +2,16 @@
 # Installs what is missing on Debian 12 and 13, builds, and runs the tests.
 #
 #   tests/run.sh [quick|all|long] [PART...] [--list]
+#   tests/run.sh coverage
 #
 #   quick  The default: checks that varve works on this machine, with one build and small variants
 #          of the tests. Takes about four minutes on two cores, including the installation.
 #   all    Every part, like continuous integration. Takes about twenty minutes on two cores once
 #          the packages are installed.
 #   long   Every part. Tests with random cases run for hours (tests/lib/budget.h).
+#
+# coverage is a part that runs only when it is named. It runs the small variants of the tests in an
+# instrumented build, and prints which share of the lines in src they execute.
 #
 # PARTS are names in the list below. By default quick runs gcc, and the others run all parts. Only
 # the packages that the selected parts need are installed. A part that exceeds its time limit, a
@@ -46,9 +50,10 @@ budget_of() {
     install) echo 80 ;;
     readme) echo 120 ;;
     systemd) echo 150 ;;
+    coverage) echo 900 ;;
     esac
 }
-all_s=1965 # the sum of the times above
+all_s=1965 # the sum of the times of $parts
 all_limit_s=$((4 * all_s))
 long_s=$((24 * 3600))
 
@@ -74,6 +79,7 @@ packages_of() {
         has_node || is_chosen api || echo nodejs
         ;;
     systemd) echo check python3 systemd procps iproute2 curl openssl ;;
+    coverage) echo gcovr ccache redis-tools python3-redis && packages_of api ;;
     esac
     # varve-bench is tested with its peers, and resp_listen with clients of Redis.
     if [ "$suite" != quick ]; then
@@ -303,12 +309,16 @@ part_tsan() {
         run_tests tsan build-tsan $suites
 }
 
-# A missing tool is a failure here, so that no test is skipped. A user needs a namespace to mount
-# the small file system that gets full.
-part_api() {
+# A user needs a namespace to mount the small file system that gets full.
+allow_mounts() {
     if [ "$(id -u)" -ne 0 ] && unshare --mount --map-root-user true 2>/dev/null; then
         launcher="unshare --mount --map-root-user"
     fi
+}
+
+# A missing tool is a failure here, so that no test is skipped.
+part_api() {
+    allow_mounts
     step api-build build_release &&
         step api-tools find_programs node spectral redocly newman tsc prometheus promtool &&
         step api-browser find_programs chromium nginx &&
@@ -353,6 +363,26 @@ verify_unit() {
     verdict=$?
     echo "$said"
     [ "$verdict" -eq 0 ] && [ -z "$said" ]
+}
+
+# A process writes its counts when it exits, so one that a test kills adds nothing. One that cannot
+# write them, because it has run out of descriptors or changed its user, must not say so.
+part_coverage() {
+    export GCOV_ERROR_FILE=/dev/null
+    make_small
+    allow_mounts
+    suites="--no-suite seeded --no-suite smoke"
+    rm -rf build-coverage/coverage
+    step coverage-build build_instrumented || return 1
+    find build-coverage -name '*.gcda' -delete
+    # shellcheck disable=SC2086 # a list
+    run_tests coverage build-coverage $suites
+    step coverage-report sh "$top/tests/tools/coverage.sh" build-coverage
+}
+
+build_instrumented() {
+    set_up build-coverage gcc -Dbuildtype=debug -Db_coverage=true \
+        '-Dc_args=-g1 -fprofile-update=atomic' && build_needed
 }
 
 # Adds up the counts in a log: passed, failed, skipped.
@@ -412,6 +442,9 @@ run_part() {
             tail -n 60 "$log" | sed 's/^/    | /'
             echo "    | (all of it: $log)"
         fi
+        if [ "$part" = coverage ]; then
+            cat build-coverage/coverage/summary.txt 2>/dev/null
+        fi
     )
     printf '%s\n' "$said"
     echo "$1 $2 $3" >"build-log/$part.counts"
@@ -459,7 +492,7 @@ for part; do
     elif [ -n "$(budget_of "$part")" ]; then
         chosen="$chosen $part"
     else
-        echo "tests/run.sh: no part is called $part; there are: $parts" >&2
+        echo "tests/run.sh: no part is called $part; there are: $parts coverage" >&2
         exit 2
     fi
 done
@@ -492,11 +525,11 @@ export VARVE_SEED
 # shellcheck disable=SC2046,SC2086 # lists of names
 install_packages $build_packages \
     $(for part in $chosen; do packages_of "$part"; done | tr ' ' '\n' | sort -u) || exit 1
-if is_chosen api; then
+if is_chosen api || is_chosen coverage; then
     install_prometheus
     install_nginx
 fi
-for part in gcc clang asan tsan api systemd; do
+for part in gcc clang asan tsan api systemd coverage; do
     if is_chosen "$part"; then
         install_etcd || exit 1
     fi
@@ -509,7 +542,7 @@ if ! flock -n 9; then
     exit 2
 fi
 echo "suite $suite, seed $VARVE_SEED"
-for part in $parts; do
+for part in $parts coverage; do
     rm -f "build-log/$part.counts"
 done
 
@@ -518,7 +551,7 @@ done
 rows=
 trap 'test -z "$rows" || kill $rows; exit 130' INT TERM HUP
 fetching=
-if is_chosen api; then
+if is_chosen api || is_chosen coverage; then
     install_node_tools &
     fetching=$!
 fi
@@ -534,7 +567,7 @@ run_parts asan tsan &
 heavy=$!
 rows="$fetching $heavy"
 [ -z "$fetching" ] || wait "$fetching"
-run_parts api install readme systemd &
+run_parts api install readme systemd coverage &
 light=$!
 rows="$heavy $light"
 wait "$heavy" "$light"
