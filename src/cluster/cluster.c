@@ -492,13 +492,13 @@ static enum varve_status remove_record(struct grpc_channel *channel, const char 
 static enum varve_status remove_member_and_record(struct link *link, const char *name)
 {
     const struct cluster_options *options = &link->cluster->options;
-    const uint64_t until_ms = monotonic_ms() + options->timeout_ms;
-    const enum varve_status removed =
-        members_remove(options->members, name, &link->channel, until_ms);
+    const enum varve_status removed = members_remove(options->members, name, &link->channel,
+                                                     monotonic_ms() + options->timeout_ms);
     if (removed != VARVE_OK && removed != VARVE_NOT_FOUND)
         return removed;
 
-    const enum varve_status status = remove_record(&link->channel, name, until_ms);
+    const enum varve_status status =
+        remove_record(&link->channel, name, monotonic_ms() + options->timeout_ms);
     return status == VARVE_NOT_FOUND ? removed : status;
 }
 

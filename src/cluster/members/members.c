@@ -13,7 +13,7 @@
 #define STARTING_ROUND_MS 100u
 #define WAITING_ROUND_MS 500u
 #define STARTING_MS 10000u /* after this, a node probably waits for a person */
-#define FOUND_MS 10000u
+#define REQUEST_MS 10000u  /* how long another thread waits for this one */
 
 #define REFUSE(ret_error, status, ...)                                                             \
     error_set(ret_error, status, NULL, STATUS_NO_OFFSET, __VA_ARGS__)
@@ -24,6 +24,7 @@ static void publish(struct members *members)
 {
     mutex_lock(&members->mu.lock);
     members->mu.view = members->view;
+    cond_broadcast(&members->mu.changed);
     mutex_unlock(&members->mu.lock);
 }
 
@@ -345,7 +346,7 @@ enum varve_status members_found(struct members *members, struct varve_error *ret
         return status;
 
     /* The child must be started by the thread that lives as long as it does. */
-    const uint64_t until_ms = monotonic_ms() + FOUND_MS;
+    const uint64_t until_ms = monotonic_ms() + REQUEST_MS;
     mutex_lock(&members->mu.lock);
     members->mu.founds = !members->mu.is_member;
     cond_broadcast(&members->mu.changed);
@@ -360,6 +361,29 @@ enum varve_status members_found(struct members *members, struct varve_error *ret
     return status;
 }
 
+static bool is_shown_locked(const struct members *members, uint64_t id)
+{
+    const struct members_view *view = &members->mu.view;
+    for (size_t i = 0; i < view->count; i++) {
+        if (view->at[i].listed.id == id)
+            return true;
+    }
+    return false;
+}
+
+/* The operator's next command reads this node's view or its saved list. So they should lack a
+ * removed member by the time of the response. */
+static void await_removal(struct members *members, uint64_t id)
+{
+    const uint64_t until_ms = monotonic_ms() + REQUEST_MS;
+    mutex_lock(&members->mu.lock);
+    cond_broadcast(&members->mu.changed); /* begins a round at once */
+    while (is_shown_locked(members, id) && !atomic_load(&members->stops) &&
+           monotonic_ms() < until_ms)
+        cond_wait_for(&members->mu.changed, &members->mu.lock, left_of(until_ms, monotonic_ms()));
+    mutex_unlock(&members->mu.lock);
+}
+
 enum varve_status members_remove(struct members *members, const char *name,
                                  struct grpc_channel *channel, uint64_t until_ms)
 {
@@ -367,7 +391,7 @@ enum varve_status members_remove(struct members *members, const char *name,
     struct members_view view;
     if (!members->options.runs_etcd)
         return VARVE_NOT_FOUND;
-    const enum varve_status status = admin_list(channel, until_ms, &list);
+    enum varve_status status = admin_list(channel, until_ms, &list);
     if (status != VARVE_OK)
         return status;
 
@@ -390,5 +414,9 @@ enum varve_status members_remove(struct members *members, const char *name,
     }
     if (!named->is_learner && 2 * failed >= voters)
         return VARVE_CONFLICT;
-    return admin_remove(channel, named->id, until_ms);
+
+    status = admin_remove(channel, named->id, until_ms);
+    if (status == VARVE_OK)
+        await_removal(members, named->id);
+    return status;
 }

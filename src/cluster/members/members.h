@@ -108,8 +108,9 @@ size_t members_endpoints(struct members *members,
  * VARVE_CONFLICT: it must not. VARVE_BUSY: not yet. */
 MUST_CHECK enum varve_status members_found(struct members *members, struct varve_error *ret_error);
 
-/* Removes the member with this name, through `channel`. VARVE_NOT_FOUND: there is none, or etcd is
- * the operator's. VARVE_CONFLICT: the others would have no quorum. Also fails like admin_remove. */
+/* Removes the member with this name, through `channel`, and waits some seconds for the view to lack
+ * it. VARVE_NOT_FOUND: there is none, or etcd is the operator's. VARVE_CONFLICT: the others would
+ * have no quorum. Also fails like admin_remove. */
 MUST_CHECK enum varve_status members_remove(struct members *members, const char *name,
                                             struct grpc_channel *channel, uint64_t until_ms);
 

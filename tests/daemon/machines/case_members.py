@@ -74,6 +74,7 @@ class MembersCase(unittest.TestCase):
     def remove(self, asked, name):
         asked.until(lambda: asked.request("DELETE", "/admin/cluster/nodes/" + name).status
                     in (204, 404))
+        self.assertNotIn(name, members(asked))
 
 
 class Life(MembersCase):
