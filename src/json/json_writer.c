@@ -150,9 +150,13 @@ static void append_escape(struct json_writer *writer, unsigned code)
             return;
         }
     }
-    char text[12];
-    int size = snprintf(text, sizeof text, "\\u%04X", code);
-    append(writer, text, (size_t)size);
+
+    /* A value may consist of such bytes, and snprintf would take seconds for it. */
+    static const char digits[] = "0123456789ABCDEF";
+    char text[] = "\\u0000";
+    for (size_t at = sizeof text - 2; code != 0; at--, code >>= 4)
+        text[at] = digits[code & 0xf];
+    append(writer, text, sizeof text - 1);
 }
 
 /* Escapes and appends the text, without enclosing quotes. Runs of characters that need no escape
