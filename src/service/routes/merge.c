@@ -26,8 +26,8 @@ struct source {
     struct buf key;          /* of the next item */
     bool has_item, is_prefix;
     bool has_ended, is_truncated;
-    bool
-        is_left_out; /* of a page: only its first key was received, so the merge ends before that */
+    /* Of a page: only its first key was received, so the merge ends before that. */
+    bool is_left_out;
 };
 
 struct merge {
