@@ -1,4 +1,6 @@
-# Alerts for Prometheus. `critical` is for now, `warning` for working hours.
+# Alerts for Prometheus. A `critical` one needs somebody now; a `warning` can wait for working hours.
+# `runbook` names the section of the guide that has the first steps. The packages install that guide
+# as /usr/share/doc/varve/config/MONITORING.md.
 groups:
   - name: varve
     rules:
@@ -8,46 +10,52 @@ groups:
         labels: {severity: critical}
         annotations:
           summary: '{{ $labels.instance }} cannot be scraped'
+          description: Run systemctl status varved there.
+          runbook: MONITORING.md#varvedown
       - alert: VarveNotReady
         expr: varve_state{state="ok"} == 0 unless on (instance) varve_state{state="damaged"} == 1
         for: 5m
         labels: {severity: warning}
         annotations:
-          summary: '{{ $labels.instance }} has not been ready for 5 minutes; /health says why'
+          summary: '{{ $labels.instance }} has not been ready for 5 minutes'
+          description: Run varve health, which says why.
+          runbook: MONITORING.md#varvenotready
       - alert: VarveReadOnly
         expr: varve_state{state="read_only"} == 1
         labels: {severity: critical}
         annotations:
-          summary: '{{ $labels.instance }} takes no writes after a failed write or sync'
-          description: It stays so until a restart. See /health and the log, and check the disk first.
+          summary: '{{ $labels.instance }} is read-only, because a write to its disk has failed'
+          description: Check the disk (dmesg), and then restart varved.
+          runbook: MONITORING.md#varvereadonly
       - alert: VarveNoSpace
         expr: varve_state{state="no_space"} == 1
         labels: {severity: critical}
         annotations:
-          summary: '{{ $labels.instance }} has no room for writes'
-          description: Reads go on. It takes writes again by itself when there is room.
+          summary: 'The disk of {{ $labels.instance }} is full, and puts fail'
+          description: Delete keys or make room. Puts then resume without a restart.
+          runbook: MONITORING.md#varvenospace
       - alert: VarveWritesStalled
         expr: varve_state{state="stalled"} == 1
         labels: {severity: critical}
         annotations:
-          summary: '{{ $labels.instance }} refuses writes or keeps them waiting; /health says why'
+          summary: 'Writes are stalled on {{ $labels.instance }}'
+          description: Run varve health, which says what they wait for. Check the disk.
+          runbook: MONITORING.md#varvewritesstalled
       - alert: VarveDamagedTables
         expr: varve_tables_damaged > 0
         labels: {severity: critical}
         annotations:
           summary: '{{ $labels.instance }} has {{ $value }} damaged tables: reads of some keys fail'
-          description: |
-            The log names file and offset. All else is served. If the disk had failed for a while, POST
-            /admin/compact takes back what can be read again; else restore a backup, or see
-            what varve discard-damaged would lose. A node of a cluster fetches a peer's store instead
-            (CLUSTER.md).
+          description: The server log names the files. Check the disk (dmesg).
+          runbook: MONITORING.md#varvedamagedtables
       - alert: VarveDiskFillsUp
         expr: varve_disk_free_bytes / varve_disk_size_bytes < 0.1
         for: 5m
         labels: {severity: warning}
         annotations:
           summary: '{{ $labels.instance }} has {{ $value | humanizePercentage }} of its disk left'
-          description: Compactions need space for their output.
+          description: Make room before puts fail. varve du shows which keys take the space.
+          runbook: MONITORING.md#varvediskfillsup
       - alert: VarveServerErrors
         expr: |
           sum by (instance) (rate(varve_http_requests_total{code=~"5..", route!="/health"}[5m]))
@@ -56,73 +64,101 @@ groups:
         labels: {severity: warning}
         annotations:
           summary: '{{ $labels.instance }} fails {{ $value | humanizePercentage }} of its requests'
+          description: Run varve health, and see varve_http_requests_total for the statuses.
+          runbook: MONITORING.md#varveservererrors
       - alert: VarveDamagedData
         expr: increase(varve_http_requests_total{code="500"}[10m]) > 0
         labels: {severity: critical}
         annotations:
-          summary: '{{ $labels.instance }} answered 500: data may be damaged, or its disk fails'
-          description: The log names file and offset. varve-tool verify reads a closed store in full.
+          summary: '{{ $labels.instance }} responded with 500: data may be damaged, or its disk fails'
+          description: The server log names the file. Check the disk (dmesg).
+          runbook: MONITORING.md#varvedamageddata
       - alert: VarveWritesSlowed
         expr: rate(varve_stall_seconds_total[5m]) + rate(varve_slowdown_seconds_total[5m]) > 0.2
         for: 10m
         labels: {severity: warning}
         annotations:
           summary: '{{ $labels.instance }} delays writes: compaction does not keep up'
+          description: Write less, or check the disk. varve top shows the compaction debt.
+          runbook: MONITORING.md#varvewritesslowed
       - alert: VarveCompactionBehind
         expr: varve_debt_ratio > 0.9
         for: 10m
         labels: {severity: warning}
         annotations:
           summary: '{{ $labels.instance }} is about to stall writes until compaction has caught up'
+          description: Write less, and check that the disk has free space.
+          runbook: MONITORING.md#varvecompactionbehind
       - alert: VarveSlowSyncs
         expr: histogram_quantile(0.99, rate(varve_wal_sync_duration_seconds_bucket[5m])) > 0.1
         for: 10m
         labels: {severity: warning}
         annotations:
-          summary: '{{ $labels.instance }} needs {{ $value | humanizeDuration }} to sync its log'
+          summary: '{{ $labels.instance }} needs {{ $value | humanizeDuration }} to sync its WAL'
+          description: Every durable write waits that long. Check the disk (iostat -x 1).
+          runbook: MONITORING.md#varveslowsyncs
       - alert: VarveConnectionsNearLimit
         expr: varve_http_connections / varve_http_connections_limit > 0.9
         for: 5m
         labels: {severity: warning}
         annotations:
-          summary: '{{ $labels.instance }} has {{ $value | humanizePercentage }} of its connections'
+          summary: '{{ $labels.instance }} uses {{ $value | humanizePercentage }} of its connections'
+          description: Look for a client that leaks them, or raise max_connections.
+          runbook: MONITORING.md#varveconnectionsnearlimit
       - alert: VarveFollowersNearLimit
         expr: varve_waiting_requests / varve_waiting_requests_limit > 0.9
         for: 5m
         labels: {severity: warning}
         annotations:
-          summary: '{{ $labels.instance }} will soon refuse followers; raise max_connections'
+          summary: '{{ $labels.instance }} will soon refuse followers of the change feed'
+          description: Raise max_connections, of which they get three quarters.
+          runbook: MONITORING.md#varvefollowersnearlimit
       - alert: VarveFollowersLost
         expr: increase(varve_changes_followers_lost_total[15m]) > 0
         labels: {severity: warning}
         annotations:
-          summary: Followers of {{ $labels.instance }} fell behind the log that is kept
-          description: They have to copy all keys again. Raise changes_keep_bytes.
+          summary: 'Followers of {{ $labels.instance }} fell too far behind the change feed'
+          description: They have to read all keys again. Raise changes_keep_bytes.
+          runbook: MONITORING.md#varvefollowerslost
       - alert: VarveFilesNearLimit
         expr: process_open_fds{job="varve"} / process_max_fds{job="varve"} > 0.9
         for: 5m
         labels: {severity: warning}
         annotations:
-          summary: '{{ $labels.instance }} has {{ $value | humanizePercentage }} of its descriptors'
+          summary: '{{ $labels.instance }} uses {{ $value | humanizePercentage }} of its file descriptors'
+          description: Raise LimitNOFILE, or lower max_connections or max_open_tables.
+          runbook: MONITORING.md#varvefilesnearlimit
       - alert: VarveTokensRefused
         expr: sum by (instance) (rate(varve_http_auth_failures_total[5m])) > 1
         for: 10m
         labels: {severity: warning}
         annotations:
-          summary: '{{ $labels.instance }} refuses {{ $value | humanize }} requests a second'
-      - alert: VarveCertificateEnds
+          summary: '{{ $labels.instance }} denies access to {{ $value | humanize }} requests a second'
+          description: The audit lines in the server log show the clients' addresses.
+          runbook: MONITORING.md#varvetokensrefused
+      - alert: VarveTokenAtLimit
+        expr: rate(varve_token_requests_refused_total[5m]) > 0
+        for: 10m
+        labels: {severity: warning}
+        annotations:
+          summary: The token {{ $labels.token }} is at its limit of {{ $labels.resource }}
+          description: Its requests to {{ $labels.instance }} get a 503. Send fewer, or raise the limit.
+          runbook: MONITORING.md#varvetokenatlimit
+      - alert: VarveCertificateExpires
         expr: varve_tls_certificate_expiry_timestamp_seconds - time() < 14 * 24 * 3600
         labels: {severity: warning}
         annotations:
           summary: A certificate of {{ $labels.instance }} expires in {{ $value | humanizeDuration }}
-          description: The label certificate says which one.
+          description: Renew it. The label certificate says which one it is.
+          runbook: MONITORING.md#varvecertificateexpires
       - alert: VarveBackupOld
         expr: time() - varve_last_backup_timestamp_seconds > 2 * 24 * 3600
         for: 5m
         labels: {severity: warning}
         annotations:
           summary: '{{ $labels.instance }} has made no backup for two days'
-          description: The log says why one failed. The setting backup_interval_ms makes them.
+          description: Run varve backup to see why, and check the setting backup_interval_ms.
+          runbook: MONITORING.md#varvebackupold
       # The nodes of a cluster share a history, and one copy protects them all.
       - alert: VarveOffsiteBackupOld
         expr: |
@@ -133,15 +169,15 @@ groups:
         labels: {severity: warning}
         annotations:
           summary: The newest writes of the store {{ $labels.history }} have no copy on another machine
-          description: |
-            varve backup to does not run, cannot write to its bucket, or is still sending a base. See
-            journalctl -u varve-backup, and BACKUP.md.
-      - alert: VarveTailCut
+          description: See journalctl -u varve-backup on the machine that sends the backup.
+          runbook: MONITORING.md#varveoffsitebackupold
+      - alert: VarveWalTruncated
         expr: varve_recovery_truncated_frames > 0
         labels: {severity: warning}
         annotations:
-          summary: '{{ $labels.instance }} cut whole frames off a torn log when it opened'
-          description: They were never acknowledged as durable. A copy of the tail is in the store.
+          summary: '{{ $labels.instance }} removed unfinished writes from its WAL when it started'
+          description: They were never acknowledged as durable. Find out why the machine went down.
+          runbook: MONITORING.md#varvewaltruncated
   - name: varve-cluster
     rules:
       - alert: VarveNoQuorum
@@ -149,8 +185,9 @@ groups:
         for: 1m
         labels: {severity: critical}
         annotations:
-          summary: '{{ $labels.instance }} cannot reach the log, and serves only stale reads'
-          description: Its /health names the cause. varve cluster status shows etcd's members.
+          summary: '{{ $labels.instance }} is cut off from its cluster, and serves only stale reads'
+          description: Run varve health there, which names the cause.
+          runbook: MONITORING.md#varvenoquorum
       # A node that starts sees ready peers while it fetches. One that sees none cannot start.
       - alert: VarveClusterDown
         expr: varve_cluster_nodes_ready == 0 unless on (instance) varve_state{state="failed"} == 1
@@ -158,21 +195,22 @@ groups:
         labels: {severity: critical}
         annotations:
           summary: '{{ $labels.instance }} sees no node that is ready, not even itself'
-          description: Its /health says what it waits for.
+          description: Start the machines that are down. varve health says what this one waits for.
+          runbook: MONITORING.md#varveclusterdown
       - alert: VarveNodeFailed
         expr: varve_state{state="failed"} == 1
         labels: {severity: critical}
         annotations:
           summary: '{{ $labels.instance }} has closed its store, and only its etcd runs'
-          description: Its /health says why. See "Replace a damaged store" in CLUSTER.md.
+          description: Run varve health there, which says why.
+          runbook: MONITORING.md#varvenodefailed
       - alert: VarveClusterSplit
         expr: varve_cluster_foreign_hosts > 0
         labels: {severity: critical}
         annotations:
           summary: '{{ $labels.instance }} finds machines in another cluster of the same name'
-          description: |
-            Some machines have missed a restore, and both sides may accept writes. See "Back up, and
-            restore" in CLUSTER.md.
+          description: Some machines have missed a restore, and both sides may accept writes.
+          runbook: MONITORING.md#varveclustersplit
       - alert: VarveEtcdAlarm
         expr: varve_cluster_etcd_alarms > 0
         for: 2m
@@ -180,6 +218,7 @@ groups:
         annotations:
           summary: '{{ $labels.instance }} finds that etcd has raised an alarm, and takes no writes'
           description: varve cluster status names it.
+          runbook: MONITORING.md#varveetcdalarm
       - alert: VarveNoSpareMachine
         expr: varve_cluster_can_lose == 0 and varve_cluster_ready == 1
         for: 5m
@@ -187,6 +226,7 @@ groups:
         annotations:
           summary: The cluster of {{ $labels.instance }} stops if one more machine fails
           description: varve cluster status shows which node or which member of etcd is missing.
+          runbook: MONITORING.md#varvenosparemachine
       - alert: VarveNodeMissing
         expr: varve_cluster_nodes - varve_cluster_nodes_ready > 0 and varve_cluster_ready == 1
         for: 5m
@@ -194,41 +234,47 @@ groups:
         annotations:
           summary: '{{ $labels.instance }} sees {{ $value }} nodes that are not ready'
           description: The next failure may stop the cluster. varve cluster status names the nodes.
+          runbook: MONITORING.md#varvenodemissing
       - alert: VarveNodeBehind
         expr: varve_cluster_lag_entries > 1000
         for: 5m
         labels: {severity: warning}
         annotations:
-          summary: '{{ $labels.instance }} is {{ $value }} entries behind the log'
-          description: Its disk or its link is too slow. Once the log is trimmed, it has to fetch.
+          summary: '{{ $labels.instance }} is {{ $value }} entries behind etcd''s log'
+          description: Its disk or its link is slower than the writes.
+          runbook: MONITORING.md#varvenodebehind
       - alert: VarveFetchingLong
         expr: rate(varve_cluster_fetched_bytes_total[15m]) > 0
         for: 1h
         labels: {severity: warning}
         annotations:
           summary: '{{ $labels.instance }} has been fetching the store of a peer for an hour'
-          description: If it starts again and again, the log is trimmed first. Raise etcd_keep_bytes.
+          description: If the fetch starts again and again, raise etcd_keep_bytes.
+          runbook: MONITORING.md#varvefetchinglong
       - alert: VarveLogNotTrimmed
         expr: varve_cluster_log_bytes / varve_cluster_log_bytes_limit > 0.5
         for: 5m
         labels: {severity: warning}
         annotations:
-          summary: etcd holds {{ $value | humanizePercentage }} of the log at which puts are refused
+          summary: 'etcd''s log has {{ $value | humanizePercentage }} of the size at which puts are refused'
           description: Fewer than two nodes keep up. Start or remove the others.
+          runbook: MONITORING.md#varvelognottrimmed
       - alert: VarvePutsRefused
         expr: varve_cluster_puts_refused == 1
         for: 1m
         labels: {severity: critical}
         annotations:
           summary: '{{ $labels.instance }} refuses puts, because disks or etcd are nearly full'
-          description: Its /health says which. Deletes still work.
+          description: Run varve health, which says which. Deletes still work.
+          runbook: MONITORING.md#varveputsrefused
       - alert: VarveCannotHeal
         expr: varve_cluster_needs_healing == 1
         for: 15m
         labels: {severity: critical}
         annotations:
-          summary: '{{ $labels.instance }} needs the store of a peer, and cannot replace its own'
-          description: Its log says why. It needs two other nodes that keep up, and room on its disk.
+          summary: '{{ $labels.instance }} needs a fresh copy of the store, and cannot fetch one'
+          description: It needs two other nodes that keep up, and room on its disk.
+          runbook: MONITORING.md#varvecannotheal
       - alert: VarveGroupDown
         expr: varve_cluster_groups_down > 0
         for: 1m
@@ -236,17 +282,20 @@ groups:
         annotations:
           summary: '{{ $labels.instance }} finds no healthy node in {{ $value }} groups'
           description: The keys of their slots cannot be reached. varve cluster status names them.
+          runbook: MONITORING.md#varvegroupdown
       - alert: VarveSlotsDisputed
         expr: varve_cluster_slots_disputed > 0
         for: 1m
         labels: {severity: critical}
         annotations:
           summary: '{{ $labels.instance }} finds {{ $value }} slots without exactly one owner'
-          description: A group was restored. /health names the slots, and SHARDS.md says what to do.
+          description: A group was restored. varve cluster status names the slots.
+          runbook: MONITORING.md#varveslotsdisputed
       - alert: VarveMoveUnfinished
         expr: varve_cluster_slots_moving > 0
         for: 1h
         labels: {severity: warning}
         annotations:
           summary: '{{ $labels.instance }} has been moving slots for an hour'
-          description: Its range deletions are refused. If the command has ended, run it again.
+          description: varve cluster status shows the progress, or why the move is stuck.
+          runbook: MONITORING.md#varvemoveunfinished

@@ -10,7 +10,7 @@ export const STATES = {
   ok: ["good", "Ready", "Reads and writes are served."],
   recovering: ["warn", "Starting", "This ends by itself."],
   draining: ["warn", "Shutting down", "Requests in flight are being finished."],
-  damaged: ["warn", "Damaged", "See “A damaged store” in OPERATE.md."],
+  damaged: ["warn", "Damaged", "See “The store is damaged” in TROUBLESHOOTING.md."],
   stalled: ["bad", "Stalled", "Write less, or look at the disk and at compaction_workers."],
   cut_off: ["bad", "No quorum", "See “Troubleshooting” in CLUSTER.md."],
   failed: ["bad", "Store closed", "See “Replace a damaged store” in CLUSTER.md."],
@@ -55,7 +55,8 @@ function troubleOfGroups({cluster, map}) {
 
 function troubleOfSlots({health}) {
   if (!health.slots) return;
-  return ["bad", "Slots are disputed", sentence(health.slots) + "See “Two owners” in SHARDS.md."];
+  return ["bad", "Slots are disputed",
+    sentence(health.slots) + "See “Resolve disputed slots” in SHARDS.md."];
 }
 
 // A node that is not ready itself knows nothing of its peers.

@@ -22,6 +22,7 @@ from harness import Case, free_port
 RULES = "config/monitoring/varve.rules.yml"
 DASHBOARD = "config/monitoring/grafana-dashboard.json"
 SCRAPE_CONFIG = "config/monitoring/prometheus.yml"
+GUIDE = "config/MONITORING.md"
 PROMETHEUS_TIMEOUT_S = 120
 
 METRIC = re.compile(r"\b(?:varve|process)_\w+")
@@ -181,6 +182,16 @@ class Config(unittest.TestCase):
                  for sample in check["exp_samples"]
                  for name in re.findall(r'alertname="(\w+)"', sample["labels"])}
         self.assertEqual((quiet, fired), (alerts, alerts))
+
+    def test_each_alert_has_a_section_in_the_guide(self):
+        """The section begins with the alert's severity, and the alert points to it."""
+        rules = [rule for group in read_yaml(RULES)["groups"] for rule in group["rules"]]
+        sections = re.findall(r"^### (Varve\w+)\n\n\*\*(\w+)\.\*\*", read_text(GUIDE), re.M)
+        self.assertCountEqual(
+            sections, [(rule["alert"], rule["labels"]["severity"].title()) for rule in rules])
+        for rule in rules:
+            self.assertEqual(rule["annotations"].get("runbook"),
+                             "MONITORING.md#" + rule["alert"].lower())
 
     def test_dashboard_panels_are_complete(self):
         dashboard = read_json(DASHBOARD)

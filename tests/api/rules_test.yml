@@ -27,6 +27,9 @@ tests:
       - {series: 'process_open_fds{job="varve", instance="a"}', values: '100x30'}
       - {series: 'process_max_fds{job="varve", instance="a"}', values: '1024x30'}
       - {series: 'varve_http_auth_failures_total{instance="a", reason="invalid_token"}', values: '0+1x30'}
+      # A short burst of refusals.
+      - series: 'varve_token_requests_refused_total{instance="a", token="app", resource="streams"}'
+        values: '1x25 9x4'
       - {series: 'varve_tls_certificate_expiry_timestamp_seconds{instance="a"}', values: '8000000x30'}
       - {series: 'varve_recovery_truncated_frames{instance="a"}', values: '0x30'}
       - {series: 'varve_last_backup_timestamp_seconds{instance="a"}', values: '-86400x30'}
@@ -53,8 +56,9 @@ tests:
       - {eval_time: 30m, alertname: VarveFollowersNearLimit}
       - {eval_time: 30m, alertname: VarveFollowersLost}
       - {eval_time: 30m, alertname: VarveTokensRefused}
-      - {eval_time: 30m, alertname: VarveCertificateEnds}
-      - {eval_time: 30m, alertname: VarveTailCut}
+      - {eval_time: 30m, alertname: VarveTokenAtLimit}
+      - {eval_time: 30m, alertname: VarveCertificateExpires}
+      - {eval_time: 30m, alertname: VarveWalTruncated}
       - {eval_time: 30m, alertname: VarveBackupOld}
       - {eval_time: 30m, alertname: VarveOffsiteBackupOld}
 
@@ -88,6 +92,8 @@ tests:
       - {series: 'process_open_fds{job="varve", instance="a"}', values: '1000x30'}
       - {series: 'process_max_fds{job="varve", instance="a"}', values: '1000x30'}
       - {series: 'varve_http_auth_failures_total{instance="a", reason="invalid_token"}', values: '0+120x30'}
+      - series: 'varve_token_requests_refused_total{instance="a", token="app", resource="streams"}'
+        values: '1+1x30'
       - {series: 'varve_tls_certificate_expiry_timestamp_seconds{instance="a"}', values: '88200x30'}
       - {series: 'varve_recovery_truncated_frames{instance="a"}', values: '2x30'}
       - {series: 'varve_last_backup_timestamp_seconds{instance="a"}', values: '-200000x30'}
@@ -98,7 +104,7 @@ tests:
         eval_time: 30m
         exp_samples:
           - {labels: '{alertname="VarveBackupOld"}', value: 1}
-          - {labels: '{alertname="VarveCertificateEnds"}', value: 1}
+          - {labels: '{alertname="VarveCertificateExpires"}', value: 1}
           - {labels: '{alertname="VarveConnectionsNearLimit"}', value: 1}
           - {labels: '{alertname="VarveDamagedData"}', value: 1}
           - {labels: '{alertname="VarveDamagedTables"}', value: 1}
@@ -114,7 +120,8 @@ tests:
           - {labels: '{alertname="VarveReadOnly"}', value: 1}
           - {labels: '{alertname="VarveServerErrors"}', value: 1}
           - {labels: '{alertname="VarveSlowSyncs"}', value: 1}
-          - {labels: '{alertname="VarveTailCut"}', value: 1}
+          - {labels: '{alertname="VarveWalTruncated"}', value: 1}
+          - {labels: '{alertname="VarveTokenAtLimit"}', value: 1}
           - {labels: '{alertname="VarveTokensRefused"}', value: 1}
           - {labels: '{alertname="VarveWritesSlowed"}', value: 1}
           - {labels: '{alertname="VarveWritesStalled"}', value: 1}

@@ -1,7 +1,7 @@
 #!/bin/sh
 # Node's fetch, Python's requests and httpx, Go's client and curl see the status and the problem
 # document of each refusal, also while they still send a large body: directly, behind nginx and
-# behind HAProxy. The proxies have the settings that config/OPERATE.md shows. Every problem code of
+# behind HAProxy. The proxies have the settings that config/ACCESS.md shows. Every problem code of
 # the service must be seen.
 #
 #   tests/clients/refusals.sh [ROUNDS]     default: 3

@@ -138,6 +138,12 @@ programs_have_pages() {
     done
 }
 
+guides_are_installed() {
+    for guide in config/*.md config/monitoring/*; do
+        cmp "$guide" "/usr/local/share/doc/varve/$guide" || return 1
+    done
+}
+
 small_stores_work() {
     (
         cd "$work" && PATH=/usr/local/libexec/varve:$PATH || exit
@@ -167,6 +173,7 @@ sed -n '/^```c$/,/^```$/p' api/library.md | sed '/^```/d' >"$work/example.c"
 ok "settings that were changed are kept" settings_are_kept
 ok "varved tells the version of varve.pc" version_agrees
 ok "each program has a manual page" programs_have_pages
+ok "all guides are installed" guides_are_installed
 ok "the commands of small stores work from their folder" small_stores_work
 for shell in bash zsh fish; do
     ok "$shell completes each program" python3 tests/install/complete.py $shell

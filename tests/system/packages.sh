@@ -1,7 +1,7 @@
 #!/bin/sh
 # config/release.sh builds Debian packages from the source archive, and they work in a new system
 # that runs systemd: installation, upgrade with edited settings, automatic backup, restore drill,
-# restore, the unit varve-backup, a second store, another directory, purge.
+# restore, the unit varve-backup, a second store, another directory, TLS and tokens, purge.
 #
 #   tests/system/packages.sh [RELEASE]     default: bookworm
 #
@@ -34,7 +34,7 @@ install lintian
 as root sh -c "lintian --allow-root --fail-on error,warning /packages/*.deb" \
     >"$layer/lintian" 2>&1 ||
     fail "$(cat "$layer/lintian")"
-install systemd systemd-sysv dbus curl
+install systemd systemd-sysv dbus curl openssl
 
 # The system runs the test as a service, and then shuts down.
 cp "$root/tests/system/packages_life.sh" "$system/life.sh"

@@ -90,36 +90,60 @@ has_value Ada
 
 # Another data directory, with the drop-in from OPERATE.md.
 useradd --system varve
-install -d -o varve /srv/varve /srv/varve-backups
+install -d -m 700 -o varve /srv/varve /srv/varve-backups
+systemctl stop varved
+cp -a $data/. /srv/varve
+chown -R varve: /srv/varve
 mkdir /etc/systemd/system/varved.service.d
 sed -n '/^DynamicUser=no$/,/^```$/p' /srv/sources/config/OPERATE.md | sed '$d; 1i [Service]' \
     >/etc/systemd/system/varved.service.d/override.conf
 systemctl daemon-reload
 systemctl restart varved
+has_value Ada
 varve put user/2 Grace
-[ -e /srv/varve/CURRENT ]
+journalctl -u varved | grep 'data in /srv/varve'
 
-# Tokens, set up as in OPERATE.md. A reload revokes one, and also the last.
-token_line() {
-    echo "$1 read sha256:$(printf %s "$1" | sha256sum | cut -d' ' -f1)"
+# TLS and tokens, with the blocks of ACCESS.md as the package has installed it.
+# block TEXT: the first block of the guide that contains TEXT, without prompts.
+block() {
+    awk -v text="$1" '/^ *```/ { if (is_open && index(lines, text)) { printf "%s", lines; exit }
+                                 is_open = !is_open; lines = ""; next }
+                      { sub(/^ *(\$ )?(sudo )?/, ""); lines = lines $0 "\n" }' \
+        /usr/share/doc/varve/config/ACCESS.md | grep .
+}
+run_block() {
+    block "$1" >commands
+    sh -e commands
 }
 is_refused() {
-    ! VARVE_CLIENT_TOKEN=$1 varve get user/2
+    ! varve "$@"
 }
-groupadd --system varve-tokens
-{ token_line one && token_line two; } >/tokens
-install -m 640 -g varve-tokens /tokens /etc/varve/tokens
-printf '[Service]\nSupplementaryGroups=varve-tokens\n' \
-    >/etc/systemd/system/varved.service.d/tokens.conf
-echo 'token_file = /etc/varve/tokens' >>$settings
+mkdir /access
+cd /access
+for step in 'openssl req' '> admin.token' --check-config groupadd; do
+    run_block "$step"
+done
+block 'tls_key_file =' >>$settings
+block IPAddressAllow >/etc/systemd/system/varved.service.d/access.conf
 systemctl daemon-reload
 systemctl restart varved
-VARVE_CLIENT_TOKEN=one varve get user/2
-for token in one two; do
+export VARVE_URL=https://localhost:7070 VARVE_CACERT=/access/server.pem
+varve --token-file shop.token put shop/greeting hello
+is_refused --token-file shop.token get user/2
+varve --token-file admin.token get user/2
+
+# A reload renews the certificate.
+run_block 'openssl req'
+is_refused health
+run_block 'varve-tokens server.key'
+wait_until varve health
+
+# A reload revokes a token, and also the last one.
+for token in shop admin; do
     sed -i "/^$token /d" /etc/varve/tokens
     systemctl reload varved
-    wait_until is_refused $token
-    [ $token = two ] || VARVE_CLIENT_TOKEN=two varve get user/2
+    wait_until is_refused --token-file $token.token get shop/greeting
+    [ $token = admin ] || varve --token-file admin.token get shop/greeting
 done
 systemctl is-active varved
 

@@ -1,4 +1,4 @@
-"""No token stops the others. For each row of "What a token can take" in config/OPERATE.md, the
+"""No token stops the others. For each row of "Limits for each token" in config/TUNING.md, the
 token `greedy` takes all that it can, by either port, and the token `other` is still served. On one
 node, and on three."""
 
