@@ -139,6 +139,9 @@ C_TOKEN = re.compile(r'//[^\n]*|/\*.*?\*/|"(?:\\.|[^"\\\n])*"|\'(?:\\.|[^\'\\\n]
 SOURCE_NAME = re.compile(r'(?<![\w./<*$-])\w[\w/-]*\.(?:c|h|py|sh)\b(?!\.\w)')
 # Files that pages name although they are not ours.
 FOREIGN_NAMES = {'example.c'}
+# A guide that a text names, perhaps with a section: See "Add a token" in ACCESS.md.
+GUIDE_MENTION = re.compile(r'(?:(?:\\?"|“)([A-Z][^"“”\\\n]+)(?:\\?"|”) in (?:config/)?)?'
+                           r'(?<![A-Za-z])([A-Z]+\.md)(?![A-Za-z])')
 INCLUDE = re.compile(r'^[ \t]*#[ \t]*include[ \t]*([<"])([^>"\n]+)[>"]', re.M)
 
 
@@ -467,23 +470,50 @@ def check_words(sources):
                 yield source.path, source.line_of(match.start()), f'"{match[0]}": {what}', False
 
 
+def anchor_of(heading):
+    return re.sub(r'[^\w -]', '', heading.lower()).replace(' ', '-')
+
+
+def read_anchors(root, page):
+    with open(os.path.join(root, page), encoding='utf-8') as file:
+        return {anchor_of(heading) for heading in re.findall(r'^#+ (.*)', file.read(), re.M)}
+
+
 def check_pages(root):
-    """Pages only link to and name files that exist. A name is a file's path or the end of it,
-    such as `core/options.c` or `options.c`."""
+    """Pages only link to and name files and sections that exist. A name is a file's path or the
+    end of it, such as `core/options.c` or `options.c`."""
     paths = os.listdir(root) + list(find_files(root, WORD_FOLDERS))
     endings = {'/'.join(path.split('/')[at:])
                for path in paths for at in range(path.count('/') + 1)}
     for page in sorted(path for path in paths if path.endswith('.md')):
         with open(os.path.join(root, page), encoding='utf-8') as file:
             text = file.read()
-        for match in re.finditer(r'\]\((?!\w+:)([^)#]+)[^)]*\)', text):
-            path = os.path.join(os.path.dirname(page), match[1])
+        for match in re.finditer(r'\]\((?!\w+:)([^)#]*)#?([^)]*)\)', text):
+            path = os.path.join(os.path.dirname(page), match[1]) if match[1] else page
+            line, anchor = text.count('\n', 0, match.start()) + 1, match[2]
             if not os.path.exists(os.path.join(root, path)):
-                yield page, text.count('\n', 0, match.start()) + 1, f'{path} is not there', False
+                yield page, line, f'{path} is not there', False
+            elif anchor and path.endswith('.md') and anchor not in read_anchors(root, path):
+                yield page, line, f'{path} has no section #{anchor}', False
         for match in SOURCE_NAME.finditer(text):
             if match[0] not in endings and match[0] not in FOREIGN_NAMES:
                 line = text.count('\n', 0, match.start()) + 1
                 yield page, line, f'{match[0]} is not there', False
+
+
+def check_mentions(root, sources):
+    """Messages, comments, units and manual pages only name pages and sections that exist."""
+    pages = [*os.listdir(root), *find_files(root, WORD_FOLDERS + ['.github'])]
+    names = {os.path.basename(page) for page in pages}
+    for source in sources:
+        if source.path.startswith('tests/'):
+            continue
+        for match in GUIDE_MENTION.finditer(source.text):
+            line, heading, guide = source.line_of(match.start()), match[1], f'config/{match[2]}'
+            if match[2] not in names:
+                yield source.path, line, f'{match[2]} is not there', False
+            elif heading and guide in pages and anchor_of(heading) not in read_anchors(root, guide):
+                yield source.path, line, f'{guide} has no section "{heading}"', False
 
 
 def check_clang_format(root, sources):
@@ -543,7 +573,7 @@ def run_checks(root):
         ('goto', list(check_gotos(sources))),
         ('built', [*check_built(sources), *check_cases_listed(sources)]),
         ('words', list(check_words(texts))),
-        ('pages', list(check_pages(root))),
+        ('pages', [*check_pages(root), *check_mentions(root, texts)]),
         ('format', list(check_clang_format(root, sources))),
     ]
 

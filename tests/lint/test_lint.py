@@ -202,6 +202,21 @@ class LintTest(unittest.TestCase):
         for gone in ('`format/line.c`', '[lines](format/line.md)', '`engine/core/row.c`', 'line.c'):
             self.assert_found('pages', 'src/README.md', f'See {gone}.\n')
 
+    def test_links_to_sections(self):
+        self.put('config/ROWS.md', '# Rows\n\n## Back up, and `restore`\n\nSee [above](#rows).\n')
+        self.put('src/README.md', 'See [rows](../config/ROWS.md#back-up-and-restore).\n')
+        self.assertEqual(self.findings(), set())
+        for gone in ('../config/ROWS.md#back-up', '#rows'):
+            self.assert_found('pages', 'src/README.md', f'See [rows]({gone}).\n')
+
+    def test_mentions_of_guides(self):
+        self.put('config/ROWS.md', '# Rows\n\n## Add a row\n')
+        self.put('systemd/row.service', '# See ROWS.md, or "Add a row" in ROWS.md.\n')
+        self.assertEqual(self.findings(), set())
+        for gone in ('LINES.md', '_LINES.md_', '"Add a line" in ROWS.md', '“Lines” in ROWS.md',
+                     '\\"Lines\\" in config/ROWS.md'):
+            self.assert_found('pages', 'systemd/row.service', f'# See {gone}.\n')
+
     def test_own_header_first(self):
         text = self.replace('#include "format/row.h"\n\n#include <string.h>',
                             '#include <string.h>\n\n#include "format/row.h"')
