@@ -3742,7 +3742,7 @@ components:
                 instance: urn:varve:request:5f0c3a90b7d1e2460001000000000007
                 code: backup_failed
     NoSpace:
-      description: The disk is full. Reads go on.
+      description: The disk is full, or a cache is above its size. Reads and deletes still work.
       headers:
         X-Request-Id: {$ref: '#/components/headers/RequestId'}
       content:
@@ -3752,8 +3752,8 @@ components:
             no_space: &noSpace
               value:
                 type: /errors/no-space
-                title: The disk is full
+                title: There is no room for the write
                 status: 507
-                detail: no space left on device
+                detail: the server is out of disk space; deletes still work, and /health says more
                 instance: urn:varve:request:5f0c3a90b7d1e2460001000000000007
                 code: no_space

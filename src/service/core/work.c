@@ -1,5 +1,22 @@
-/* A request's reservations. quota.c decides on them. */
+/* Why a request was refused, and its reservations. quota.c decides on those. */
 #include "service/core/work.h"
+
+#include <stdio.h>
+
+#include "base/escape.h"
+
+void work_explain(const struct work *work, enum varve_status status, char *text, size_t size)
+{
+    if (status == VARVE_DENIED && work->access != NULL && work->access->prefix.size > 0) {
+        char prefix[ESCAPE_SHORT_BYTES];
+        snprintf(text, size, "this token may use only the keys that begin with \"%s\"",
+                 escape_short(access_prefix(work->access), prefix));
+    } else if (status == VARVE_NO_SPACE && work->cache_waiter.outcome == CACHE_OVERDUE) {
+        snprintf(text, size,
+                 "the key belongs to a cache that is above its size (setting cache), and eviction "
+                 "does not keep up; try again later");
+    }
+}
 
 enum varve_status work_reserve(struct work *work, enum resource resource, size_t amount)
 {

@@ -137,6 +137,10 @@ MUST_CHECK static inline enum varve_status work_check(struct work *work)
     return work_pause(work, work->must_wait_in_line ? RETRY_QUOTA : RETRY_BUDGET);
 }
 
+/* Replaces `text`, which describes the request's failure with `status`, if the request has a more
+ * exact reason: its token's prefix, or a cache that is too full. */
+void work_explain(const struct work *work, enum varve_status status, char *text, size_t size);
+
 /* Shared resources */
 
 /* Makes the request hold at least `amount` of the resource, charged to its token. VARVE_PAUSED: it

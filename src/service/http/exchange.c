@@ -49,7 +49,7 @@ enum varve_status exchange_read_tags(struct exchange *exchange, enum field field
         if (status == VARVE_INVALID)
             return exchange_refuse_tags(exchange, name, header->value);
         if (status != VARVE_OK)
-            return problem_set_status(&exchange->problem, status);
+            return exchange_set_status(exchange, status);
     }
     return VARVE_OK;
 }
@@ -84,12 +84,21 @@ enum varve_status exchange_set_busy(struct exchange *exchange, enum resource res
                        exchange->access.name[0] != '\0' ? ", or this token's share of it" : "");
 }
 
+enum varve_status exchange_set_status(struct exchange *exchange, enum varve_status status)
+{
+    struct problem *problem = &exchange->problem;
+    (void)problem_set_status(problem, status);
+
+    work_explain(&exchange->work, status, problem->detail, sizeof problem->detail);
+    return status;
+}
+
 enum exchange_outcome exchange_fail(struct exchange *exchange, enum varve_status status)
 {
     if (status == VARVE_BUSY && exchange->work.has_given_up)
         (void)exchange_set_busy(exchange, exchange->work.waiter.resource);
     else
-        (void)problem_set_status(&exchange->problem, status);
+        (void)exchange_set_status(exchange, status);
     return exchange_refuse(exchange);
 }
 
@@ -97,13 +106,13 @@ enum varve_status exchange_admit(struct exchange *exchange, struct varve_slice s
                                  const struct varve_slice *end)
 {
     enum varve_status status = transaction_admit(&exchange->work, start, end);
-    return status == VARVE_OK ? VARVE_OK : problem_set_status(&exchange->problem, status);
+    return status == VARVE_OK ? VARVE_OK : exchange_set_status(exchange, status);
 }
 
 enum varve_status exchange_new_scan(struct exchange *exchange)
 {
     enum varve_status status = scan_new(exchange->db, &exchange->work, &exchange->scan);
-    return status == VARVE_OK ? VARVE_OK : problem_set_status(&exchange->problem, status);
+    return status == VARVE_OK ? VARVE_OK : exchange_set_status(exchange, status);
 }
 
 void exchange_end_scan(struct exchange *exchange)

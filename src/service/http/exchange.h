@@ -240,6 +240,8 @@ MUST_CHECK static inline enum varve_status exchange_reserve_response(struct exch
     return exchange->is_exempt ? VARVE_OK
                                : work_reserve_bytes(&exchange->work, RESOURCE_RESPONSES, size);
 }
+/* Sets the problem that corresponds to `status`, and returns `status`. */
+enum varve_status exchange_set_status(struct exchange *exchange, enum varve_status status);
 /* Sets the problem for a request that cannot have the resource, and returns its status. */
 enum varve_status exchange_set_busy(struct exchange *exchange, enum resource resource);
 /* Sends `exchange->problem` as the error response. The problem must have been set. */

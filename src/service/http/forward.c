@@ -463,7 +463,7 @@ static enum varve_status add_part(struct exchange *exchange, const struct shard 
 
     buf_deinit(&target);
     buf_deinit(&fields);
-    return status == VARVE_OK ? VARVE_OK : problem_set_status(&exchange->problem, status);
+    return status == VARVE_OK ? VARVE_OK : exchange_set_status(exchange, status);
 }
 
 static enum varve_status open_peer_calls(struct event_loop *loop)
@@ -513,7 +513,7 @@ static enum varve_status begin_attempt(struct exchange *exchange, size_t count)
     if (forward == NULL || forward->parts == NULL)
         status = status_raise(VARVE_NO_MEMORY);
     if (status != VARVE_OK)
-        return problem_set_status(&exchange->problem, status);
+        return exchange_set_status(exchange, status);
 
     /* It must hold nothing that the other nodes' requests to this one may wait for. Its body is
      * charged as forwarded already, unless the slot has moved while that was received. */
@@ -550,7 +550,7 @@ enum exchange_outcome forward_to_each(struct exchange *exchange, const struct sh
         if (status == VARVE_OK)
             status = add_part(exchange, &shard, true);
         else /* the map has just changed */
-            (void)problem_set_status(&exchange->problem, VARVE_BUSY);
+            (void)exchange_set_status(exchange, VARVE_BUSY);
     }
 
     /* No part is sent before the loop runs the calls, so this refusal is true. */

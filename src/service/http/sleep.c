@@ -67,7 +67,7 @@ enum varve_status sleep_admit(struct exchange *exchange)
                     NULL))
         return exchange_set_busy(exchange, RESOURCE_FOLLOWERS);
     if (!event_loop_watch(loop, exchange->peer, EPOLLRDHUP | EPOLLONESHOT))
-        return problem_set_status(&exchange->problem, VARVE_NO_MEMORY);
+        return exchange_set_status(exchange, VARVE_NO_MEMORY);
     return VARVE_OK;
 }
 
@@ -122,7 +122,7 @@ enum varve_status sleep_watch(struct exchange *exchange, struct varve_slice star
                                             .context = exchange};
     struct transaction reader = {.db = exchange->db, .work = &exchange->work};
     enum varve_status status = transaction_watch(&reader, &interest, &exchange->sleeper.watch);
-    return status == VARVE_OK ? VARVE_OK : problem_set_status(&exchange->problem, status);
+    return status == VARVE_OK ? VARVE_OK : exchange_set_status(exchange, status);
 }
 
 static enum exchange_outcome read_again(struct exchange *exchange, enum varve_status status)

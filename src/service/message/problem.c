@@ -154,8 +154,8 @@ static const char *detail_of(enum varve_status status)
         return "a store file is damaged (see the server log); other keys can be read";
     if (status == VARVE_IO)
         return "a store file cannot be read or written; if this persists, see the server log";
-    if (status == VARVE_DENIED)
-        return "the token is for a prefix, and this request concerns other keys";
+    if (status == VARVE_NO_SPACE)
+        return "the server is out of disk space; deletes still work, and /health says more";
     if (status == VARVE_HISTORY_GONE || status == VARVE_HISTORY_CHANGED)
         return "the changes after this position cannot be sent; begin again with initial=true";
     return varve_status_text(status);

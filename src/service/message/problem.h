@@ -78,7 +78,7 @@
     X(READ_ONLY, "read_only", 503, false, 0, "The store is read-only")                             \
     X(OUTCOME_UNKNOWN, "outcome_unknown", 503, false, 0, "The write may or may not have happened") \
     X(BACKUP_FAILED, "backup_failed", 503, false, 60, "The backup could not be made")              \
-    X(NO_SPACE, "no_space", 507, false, 0, "The disk is full")
+    X(NO_SPACE, "no_space", 507, false, 0, "There is no room for the write")
 
 enum problem_code {
 #define PROBLEM_ENUM(name, code, status, close, retry, title) PROBLEM_##name,

@@ -268,7 +268,7 @@ static enum varve_status read_name(struct exchange *exchange)
     if (status == VARVE_OK)
         status = buf_append_slice(&exchange->value, file);
     return status == VARVE_OK ? require_access(exchange, (const char *)exchange->value.data)
-                              : problem_set_status(&exchange->problem, status);
+                              : exchange_set_status(exchange, status);
 }
 
 static enum varve_status run_access(struct exchange *exchange)

@@ -134,7 +134,7 @@ static enum varve_status explain(struct exchange *exchange, enum varve_status st
                           "the response would be too large; nothing was applied");
         problem->limit = LIMIT_BATCH_RESPONSE_BYTES;
     } else {
-        return problem_set_status(problem, status);
+        return exchange_set_status(exchange, status);
     }
     problem->has_limit = true;
     return status;
@@ -236,7 +236,7 @@ static bool report_checks(struct exchange *exchange)
             status = problem_add_failed_op(problem, i, batch->ops.ops[i].revision);
     }
     if (status != VARVE_OK)
-        (void)problem_set_status(problem, status);
+        (void)exchange_set_status(exchange, status);
     return true;
 }
 

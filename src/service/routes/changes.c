@@ -265,7 +265,7 @@ static enum varve_status prepare_changes(struct exchange *exchange)
     size_t choice = 0;
     struct following *following = calloc(1, sizeof *following);
     if (following == NULL)
-        return problem_set_status(&exchange->problem, VARVE_NO_MEMORY);
+        return exchange_set_status(exchange, VARVE_NO_MEMORY);
     exchange->state = following;
     exchange->free_state = following_free;
     exchange->response.is_live = true;

@@ -49,7 +49,7 @@ static enum varve_status prepare_name(struct exchange *exchange, const char *pre
     if (status == VARVE_INVALID)
         return problem_set(&exchange->problem, PROBLEM_NO_SUCH_PATH,
                            "the path has an invalid percent escape");
-    return status == VARVE_OK ? status : problem_set_status(&exchange->problem, status);
+    return status == VARVE_OK ? status : exchange_set_status(exchange, status);
 }
 
 static enum exchange_outcome respond_json(struct exchange *exchange, enum varve_status status)

@@ -67,7 +67,7 @@ static enum varve_status new_lock(struct exchange *exchange)
     /* The group that has the key names the lock. */
     enum varve_status status = routing_check_key(routing, key, false);
     if (status != VARVE_OK)
-        return problem_set_status(&exchange->problem, status);
+        return exchange_set_status(exchange, status);
 
     if (exchange->state != NULL) /* the request has been restarted */
         free_lock(exchange->state);
@@ -76,7 +76,7 @@ static enum varve_status new_lock(struct exchange *exchange)
     exchange->free_state = free_lock;
     exchange->transaction.will_write = true;
     status = lock != NULL ? name_lock(key, needs_slot, &lock->key) : status_raise(VARVE_NO_MEMORY);
-    return status == VARVE_OK ? VARVE_OK : problem_set_status(&exchange->problem, status);
+    return status == VARVE_OK ? VARVE_OK : exchange_set_status(exchange, status);
 }
 
 /* The read becomes the transaction's first condition. On failure the problem is set. */
@@ -93,7 +93,7 @@ static enum varve_status read_lock(struct exchange *exchange, struct lock *lock)
     varve_value_release(&value);
     if (status == VARVE_OK)
         status = json_body_parse_lock(buf_slice(&lock->value), &lock->holder);
-    return status == VARVE_OK ? VARVE_OK : problem_set_status(&exchange->problem, status);
+    return status == VARVE_OK ? VARVE_OK : exchange_set_status(exchange, status);
 }
 
 static bool is_holder(const struct lock *lock, struct varve_slice id)
@@ -127,7 +127,7 @@ static enum varve_status release_lock(struct exchange *exchange)
     struct lock *lock = exchange->state;
     enum varve_status status = json_body_parse_lock(buf_slice(&exchange->body), &lock->id);
     if (status != VARVE_OK)
-        return problem_set_status(&exchange->problem, status);
+        return exchange_set_status(exchange, status);
     status = read_lock(exchange, lock);
     if (status != VARVE_OK || !lock->is_held ||
         (exchange->body.size > 0 && !is_holder(lock, buf_slice(&lock->id))))

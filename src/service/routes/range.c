@@ -77,7 +77,7 @@ static enum varve_status begin_scan(struct exchange *exchange)
         return status;
     status = routing_check_range(&exchange->work.routing, range->start, range->end, false);
     if (status != VARVE_OK)
-        return problem_set_status(&exchange->problem, status);
+        return exchange_set_status(exchange, status);
 
     return range->none ? VARVE_OK : sleep_watch(exchange, range->start, &range->end);
 }

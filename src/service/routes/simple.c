@@ -34,7 +34,7 @@ static enum varve_status set(struct exchange *exchange)
     status = transaction_put(&exchange->transaction, key, value, (struct varve_attributes){0});
     if (status == VARVE_OK)
         status = transaction_seal(&exchange->transaction);
-    return status == VARVE_OK ? VARVE_OK : problem_set_status(&exchange->problem, status);
+    return status == VARVE_OK ? VARVE_OK : exchange_set_status(exchange, status);
 }
 
 static enum exchange_outcome commit_set(struct exchange *exchange, enum varve_status made)
@@ -59,7 +59,7 @@ static enum varve_status write_text(struct exchange *exchange, struct varve_slic
     json_write_string(&writer, value);
     json_write_object_end(&writer);
     enum varve_status status = json_writer_status(&writer);
-    return status == VARVE_OK ? VARVE_OK : problem_set_status(&exchange->problem, status);
+    return status == VARVE_OK ? VARVE_OK : exchange_set_status(exchange, status);
 }
 
 static enum varve_status get_text(struct exchange *exchange)

@@ -241,6 +241,14 @@ class Commands(PrefixCase):
 class Operation(PrefixCase):
     """With a daemon of its own, because only so many refusals are logged."""
 
+    def test_refusals_name_the_prefix(self):
+        text = 'only the keys that begin with "app/"'
+        for request in (("GET", "/raw/other", None), ("PUT", "/raw/other", b""),
+                        ("GET", "/kv/range", None), ("GET", "/changes", None),
+                        ("POST", "/kv/batch", {"ops": [{"op": "delete", "key": "other"}]})):
+            self.assertIn(text, self.request(*request, APP).json()["detail"], request)
+        self.assertIn(text, str(self.session().pipeline([("get", "other")])[0]))
+
     def test_refusals_are_audited(self):
         self.session().pipeline([("strlen", "z")])
         self.denied("GET", "/kv/audited")

@@ -119,10 +119,12 @@ class Clusters(CacheCase):
         b = self.start(Node(etcd, "b", cache="c/ 1MiB", request_timeout_ms="1s"))
         write_aged(a, ["c/%d" % i for i in range(20)])
         b.until(lambda: b.request("PUT", "/raw/c/small", b"").status == 507)
+        self.assertIn("above its size", b.request("PUT", "/raw/c/small", b"").json()["detail"])
         self.assertEqual(b.request("PUT", "/raw/other", b"").status, 200)
         self.assertEqual(b.request("DELETE", "/raw/c/0").status, 200)
         with b.resp() as client:
-            self.assertRaises(ReplyError, client.call, "MSET", "lost", "1", "c/small", "1")
+            with self.assertRaisesRegex(ReplyError, "above its size"):
+                client.call("MSET", "lost", "1", "c/small", "1")
             self.assertIsNone(client.call("GET", "lost"))
         self.assertEqual(figure(b, "keys_evicted"), 0)
 
