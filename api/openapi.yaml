@@ -915,7 +915,7 @@ paths:
         | `synced` | with `initial`: the keys before it are all of its revision |
         | `progress` | all up to its revision has been sent |
         | `end` | the last line. Its `code` is that of a problem, such as `draining`, `history_gone` or `invalid_token` |
-        | `reset` | only as an event: the position was refused, so drop the copy. The stream goes on as without one |
+        | `reset` | only as an event: the position was refused, so drop the copy. The stream continues as if it had none |
 
         The stream is NDJSON, or with `Accept: text/event-stream` Server-Sent Events: each line is
         `data`, and positions have an `id`. Browsers give up on a 410, so there it becomes `reset`,
@@ -1061,7 +1061,7 @@ paths:
         '200':
           description: |
             They are. With `damaged` reads of some keys fail, as 500 `corruption`, and all else is
-            served: `reason` names the cure. `/health/ready` also has the states in which only
+            served: `reason` says what to do. `/health/ready` also has the states in which only
             writes fail: `read_only`, `no_space` and `stalled`.
           headers:
             X-Request-Id: {$ref: '#/components/headers/RequestId'}
@@ -1088,7 +1088,7 @@ paths:
                 cut_off: {value: {status: cut_off, reason: this node cannot write to the log}}
                 draining: {value: {status: draining, reason: the server is shutting down}}
                 read_only: {value: {status: read_only, reason: a sync of the log failed}}
-                no_space: {value: {status: no_space, reason: no space for the log}}
+                no_space: {value: {status: no_space, reason: no space for the WAL}}
                 stalled: {value: {status: stalled, reason: writes have waited for 7 s}}
   /health/ready:
     get:
@@ -1368,7 +1368,7 @@ paths:
       summary: Compact table files
       description: |
         Compacts the whole store, or the table files that overlap a range, to the last level. Damaged
-        tables are read again, and used again if they are sound now; if not, `wait=true` returns a
+        tables are read again, and used again if they are intact now; if not, `wait=true` returns a
         500 (`corruption`). A request body is ignored.
       parameters:
         - *waitParameter
@@ -1406,7 +1406,7 @@ paths:
         once its directory has been emptied.
 
         Only tables that a read, a compaction or a backup has found damaged are looked at, so an
-        empty list does not show that the store is sound. Keys that were written again are kept.
+        empty list does not show that the store is intact. Keys that were written again are kept.
       parameters:
         - name: accept_data_loss
           in: query
@@ -1777,7 +1777,7 @@ paths:
       summary: Create a cluster from this node and its data
       description: |
         For a node that runs its own etcd. Only the first host of `cluster_join` takes it, and only
-        once all other hosts have answered that they are in no cluster. They then join by
+        once all other hosts have confirmed that they are in no cluster. They then join by
         themselves. The request can be repeated.
       parameters:
         - $ref: '#/components/parameters/requestId'
@@ -2500,7 +2500,7 @@ components:
               url: {type: string}
               resp: {type: string}
               state: {$ref: '#/components/schemas/NodeState'}
-              version: {type: integer, description: The last entry of the log that it has applied.}
+              version: {type: integer, description: The last entry of etcd's log that it has applied.}
               synced_version: {type: integer, description: The last one that is on its disk.}
               seen_ms: {type: integer, description: How long ago this node last saw a sign of it.}
               release: {type: string, description: The version of its varved.}
@@ -2667,7 +2667,7 @@ components:
               revision: {type: integer}
               files: {type: integer}
               bytes: {type: integer}
-              unreadable: {const: true, description: In place of the figures; the log says why.}
+              unreadable: {const: true, description: In place of the figures; the server log says why.}
     Losses:
       type: object
       required: [discarded, losses]
@@ -2763,7 +2763,7 @@ components:
             clock_offset_seconds:
               type: number
               description: |
-                How far the time that expiry is judged by is ahead of the wall clock, after that was
+                How far the clock that decides expiry is ahead of the wall clock, after that was
                 set back; negative after it was set ahead by more than a day. Keys keep the time to
                 live that they have left.
           additionalProperties: true
@@ -3243,7 +3243,7 @@ components:
             not_a_number:
               value:
                 type: /errors/not-a-number
-                title: The sum is not a number of 64 bits
+                title: The sum is not a 64-bit integer
                 status: 409
                 detail: '/ops/0: the sum would overflow; nothing was applied'
                 instance: urn:varve:request:5f0c3a90b7d1e2460001000000000007
@@ -3356,7 +3356,7 @@ components:
             history_changed:
               value:
                 type: /errors/history-changed
-                title: The position is not of this store
+                title: The position belongs to another store
                 status: 410
                 detail: the changes after this position cannot be sent; begin again with initial=true
                 instance: urn:varve:request:5f0c3a90b7d1e2460001000000000007
@@ -3627,7 +3627,7 @@ components:
                 type: /errors/slot-moving
                 title: The slot is being moved
                 status: 503
-                detail: the move takes long; nothing was written
+                detail: the key's slot is still being moved; nothing was written, so try again
                 instance: urn:varve:request:5f0c3a90b7d1e2460001000000000007
                 code: slot_moving
             group_unavailable:
@@ -3641,7 +3641,7 @@ components:
             out_of_memory: &outOfMemory
               value:
                 type: /errors/out-of-memory
-                title: The server is short of memory
+                title: The server is out of memory
                 status: 503
                 detail: out of memory
                 instance: urn:varve:request:5f0c3a90b7d1e2460001000000000007
@@ -3649,7 +3649,7 @@ components:
             out_of_files: &outOfFiles
               value:
                 type: /errors/out-of-files
-                title: The server is short of file descriptors
+                title: The server is out of file descriptors
                 status: 503
                 detail: out of file descriptors
                 instance: urn:varve:request:5f0c3a90b7d1e2460001000000000007
@@ -3716,7 +3716,7 @@ components:
                 code: outcome_unknown
     BackupUnavailable:
       description: |
-        As for writes; backup_failed: the folder for backups cannot be used, and the log says why.
+        As for writes; backup_failed: the folder for backups cannot be used, and the server log says why.
       headers:
         Retry-After: {$ref: '#/components/headers/RetryAfter'}
         X-Request-Id: {$ref: '#/components/headers/RequestId'}
@@ -3738,7 +3738,7 @@ components:
                 type: /errors/backup-failed
                 title: The backup could not be made
                 status: 503
-                detail: the folder for backups cannot be used; the log says why
+                detail: the folder for backups cannot be used; the server log says why
                 instance: urn:varve:request:5f0c3a90b7d1e2460001000000000007
                 code: backup_failed
     NoSpace:

@@ -2,7 +2,7 @@
 # Tries a cluster out on this machine: installs and builds as quickstart.sh does, and runs three
 # varveds. The nodes a, b and c serve on 127.0.0.1:7071 to 7073. Their etcds take the ports 7171 to
 # 7173 and 7271 to 7273, and demand certificates. Data and logs are in ./cluster-data, and the next
-# run continues with them. Ctrl-C ends it cleanly. For real machines there is CLUSTER.md.
+# run continues with them. Ctrl-C stops it cleanly. For real machines there is CLUSTER.md.
 #
 # With --groups N it runs N such clusters as one sharded store (SHARDS.md), on the ports that follow,
 # with Redis's protocol from port 6381 on. Their data is in ./cluster-data-N.
@@ -115,7 +115,7 @@ check_processes() {
     for process in $processes; do
         is_running "$process" && continue
         tail -5 "${process%:*}.log" >&2
-        fail "${process%:*} has ended; its log is $PWD/${process%:*}.log"
+        fail "${process%:*} has exited; its log is $PWD/${process%:*}.log"
     done
 }
 
@@ -167,7 +167,7 @@ if [ "$groups" -gt 1 ] &&
 fi
 
 [ "$groups" -eq 1 ] || cat <<END
-The store is ready; Ctrl-C ends it. The console shows its groups: http://127.0.0.1:7073/ui
+The store is ready; Ctrl-C stops it. The console shows its groups: http://127.0.0.1:7073/ui
 In another terminal, write keys that land in different groups:
   export VARVE_URL=http://127.0.0.1:7071,http://127.0.0.1:7072 PATH='${varved%/*}':\$PATH
   for key in apple banana cherry date; do varve put \$key ripe; done
@@ -181,7 +181,7 @@ Move slots while they are used, and then even the shares out again:
   varve cluster rebalance
 END
 [ "$groups" -gt 1 ] || cat <<END
-The cluster is ready; Ctrl-C ends it. The console shows its nodes: http://127.0.0.1:7073/ui
+The cluster is ready; Ctrl-C stops it. The console shows its nodes: http://127.0.0.1:7073/ui
 In another terminal, write on one node and read on another:
   curl -X PUT http://127.0.0.1:7071/raw/hello -d world
   curl http://127.0.0.1:7072/raw/hello
@@ -195,4 +195,4 @@ Start the node again, and it catches up:
   PATH='$(dirname "$(command -v etcd)")' '$varved' --config '$PWD/a.conf'
 END
 wait
-fail "all processes have ended; their logs are in $PWD"
+fail "all processes have exited; their logs are in $PWD"

@@ -227,7 +227,8 @@ enum varve_status varve_client_batch_some(struct varve_client *client, struct va
     for (size_t i = 0; i < count; i++) {
         const struct operation_type *type = operation_type_of(ops[i].kind);
         if (type != NULL && operation_has_range(type))
-            return request_fail(client, VARVE_INVALID, "a range deletion belongs to no one group");
+            return request_fail(client, VARVE_INVALID,
+                                "a range deletion in a batch cannot be sent to a single group");
     }
 
     if (client->groups == NULL || count < 2) {

@@ -49,8 +49,8 @@ static enum varve_status make_nodes(struct varve_client *client, const struct sl
         const char *url = listed->nodes[i].url;
         if (strncmp(named, "https://", 8) == 0 && strstr(url, "http://") != NULL)
             return request_fail(client, VARVE_INVALID,
-                                "group %s is at %s, and a client that began with https:// does "
-                                "not go on unencrypted",
+                                "group %s is at %s, and a client that began with https:// does not "
+                                "continue unencrypted",
                                 listed->name, url);
         if (nodes_add(nodes, client, url, &error) != VARVE_OK)
             return request_fail(client, VARVE_CORRUPT, "group %s: %s", listed->name, error.text);

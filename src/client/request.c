@@ -305,7 +305,7 @@ static enum varve_status explain_end(struct attempt *attempt, CURLcode result)
         return request_fail(
             client, VARVE_UNREACHABLE,
             "%s: the response was cut off, because its reader paused or was too slow, or else the "
-            "server stopped or found damaged data: see its health and its log",
+            "server stopped or found damaged data: see its /health and its server log",
             nodes_url(client->nodes));
     return request_fail(client, VARVE_UNREACHABLE, "%s: %s%s", nodes_url(client->nodes), reason,
                         guess_wrong_port(nodes_url(client->nodes), result));

@@ -414,7 +414,7 @@ static enum varve_status follow_watch(struct applier *applier, struct grpc_call 
         status = log_next(channel, watch, monotonic_ms() + IDLE_MS, on_event, applier);
         if (status == VARVE_BUSY && applier->event_status == VARVE_OK)
             status = is_watch_silent(applier)
-                         ? grpc_fail(channel, VARVE_BUSY, "its watch has fallen silent")
+                         ? grpc_fail(channel, VARVE_BUSY, "its watch has stopped sending")
                          : VARVE_OK;
     }
     return status;

@@ -184,7 +184,7 @@ enum varve_status checkpoints_create(struct checkpoints *checkpoints, struct var
     uint64_t id = 0;
     enum varve_status status = env_random(env_posix(), &id, sizeof id);
     if (status != VARVE_OK)
-        return error_set(ret_error, status, NULL, STATUS_NO_OFFSET, "no random numbers: %s",
+        return error_set(ret_error, status, NULL, STATUS_NO_OFFSET, "cannot get random numbers: %s",
                          status_reason(status));
     struct checkpoint *checkpoint = checkpoint_claim(checkpoints, id);
     if (checkpoint == NULL && monotonic_ms() > GIVES_WAY_MS &&

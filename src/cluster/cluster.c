@@ -94,8 +94,8 @@ enum varve_status cluster_new(const struct cluster_options *options, struct clus
     if (cluster == NULL || hashes == NULL)
         status = error_no_memory(ret_error);
     else if (getrandom(&cluster->boot, sizeof cluster->boot, 0) != sizeof cluster->boot)
-        status = error_set(ret_error, VARVE_IO, NULL, STATUS_NO_OFFSET, "no random numbers: %s",
-                           strerror(errno));
+        status = error_set(ret_error, VARVE_IO, NULL, STATUS_NO_OFFSET,
+                           "cannot get random numbers: %s", strerror(errno));
     else if (!options->runs_etcd)
         status = parse_members(options, cluster->mu.members, &member_count, ret_error);
     if (status != VARVE_OK) {

@@ -8,7 +8,7 @@ export const SLOTS = 16384;
 // The states of /health: tone, title and next step.
 export const STATES = {
   ok: ["good", "Ready", "Reads and writes are served."],
-  recovering: ["warn", "Starting", "This ends by itself."],
+  recovering: ["warn", "Starting", "Wait until it is ready."],
   draining: ["warn", "Shutting down", "Requests in flight are being finished."],
   damaged: ["warn", "Damaged", "See “The store is damaged” in TROUBLESHOOTING.md."],
   stalled: ["bad", "Stalled", "Write less, or look at the disk and at compaction_workers."],
@@ -32,7 +32,7 @@ function troubleOfNode({health, cluster, m}) {
   }
   if (m?.cluster_puts_refused) {
     return ["bad", "Puts are refused" + where, "A disk is nearly full, or too few nodes keep up. " +
-      "Delete keys, or start the other nodes; the log says which."];
+      "Delete keys, or start the other nodes; the server log says which."];
   }
   if (m?.disk_free_bytes < m?.disk_size_bytes / 10) {
     return ["warn", "Ready, with little disk space" + where,
@@ -66,7 +66,7 @@ function troubleOfPeers({cluster, nodes}) {
   const states = missing.map((peer) => `${peer.name} is ${peer.state}`).join(", ");
   const step = missing.some((peer) => peer.state === "silent")
     ? "Start varved there, or see “Replace a machine” in CLUSTER.md."
-    : "If that lasts, its log says why.";
+    : "If that lasts, its server log says why.";
   return ["warn", `Ready, without ${listed("node", missing.map((peer) => peer.name))}`,
     `Node ${states}. ${step}`];
 }
@@ -84,7 +84,7 @@ function troubleOfEtcd({cluster, nodes}) {
     (member) => ["down", "no_leader"].includes(member.state) && !isSilent(member));
   if (!down?.length) return;
   return ["warn", `Ready, without ${listed("etcd member", down.map(({name}) => name))}`,
-    "The log of its machine says why."];
+    "The server log of its machine says why."];
 }
 
 // `known` has `health`, and as far as there are any: `m`, `cluster`, its `nodes`, and `map`.

@@ -56,7 +56,7 @@ export async function showKeys(main, {prefix, by, has, cursor}, signal) {
     const submit = el("button.danger", {disabled: true}, `Delete ${keys}`);
     typed.oninput = () => submit.disabled = readKey(typed.value) !== doomed;
     const question = el("p", "All keys that begin with ", el("code", showKey(doomed)),
-      " will be deleted for good. Type this prefix to confirm.");
+      " will be deleted permanently. Type this prefix to confirm.");
     ask(`Delete ${keys}?`, [question, typed], submit, async () => {
       await request("kv", {prefix64: doomed}, {method: "DELETE"});
       search();

@@ -124,14 +124,14 @@ function drawWork(m, health) {
   // Those that follow from a cluster's secret end in the year 9999.
   const expiries = Object.keys(m).filter((name) => name.startsWith("tls_certificate_expiry"));
   const left = Math.min(...expiries.map((name) => m[name])) - now();
-  const ends = left > 0 ? `ends in ${duration(left)}` : "has ended";
+  const expiry = left > 0 ? `expires in ${duration(left)}` : "has expired";
   return card("Work", m.compactions_running > 0 && "compacting", facts(
     ["Writes", drawWrites(m, health)],
     ["Write stalls", number(m.stalls_total)],
     ["Compaction debt", `${number(100 * m.debt_ratio)} %`],
     ["Connections", number(m.http_connections)],
     ["Followers", number(m.changes_followers)],
-    left < CENTURY_S && ["Certificate", left < 14 * 86400 ? badge("warn", ends) : ends]));
+    left < CENTURY_S && ["Certificate", left < 14 * 86400 ? badge("warn", expiry) : expiry]));
 }
 
 function drawStore(m, health) {
@@ -141,8 +141,8 @@ function drawStore(m, health) {
       ["bytes", "entries", "tables"].map((name) => m[`level_${name}{level="${level}"}`]);
     if (tables) levels.push({level, bytes, entries, tables});
   }
-  const note = levels.length ? "writes settle from memory into ever deeper levels"
-    : "no level has settled yet; writes are in memory and in the log";
+  const note = levels.length ? "compaction moves data into ever deeper levels"
+    : "no table files yet; writes are in memory and in the WAL";
   const memory = {bytes: m.memtable_entries && m.memtable_bytes, entries: m.memtable_entries};
   return el("div.store", card("Layers", note, drawLayers(memory, levels)), drawDisk(m),
     drawWork(m, health));
@@ -198,7 +198,7 @@ function drawGroups({groups, slots, move}, {cluster: own, groups_down: down}) {
 
 export async function showStatus(main, view, signal) {
   const [head, body] = [el("div.state"), el("div.figures")];
-  let answered, map;
+  let loadedAt, map;
   fill(main, head, body);
 
   const get = (path) =>
@@ -234,7 +234,7 @@ export async function showStatus(main, view, signal) {
   }
 
   function greyOut(error) {
-    const age = answered && `These figures are ${duration((Date.now() - answered) / 1000)} old.`;
+    const age = loadedAt && `These figures are ${duration((Date.now() - loadedAt) / 1000)} old.`;
     body.classList.add("stale");
     fill(head, drawHeadline([["bad", "No response", age]], error?.code && error.message));
   }
@@ -243,7 +243,7 @@ export async function showStatus(main, view, signal) {
     const waiting = setInterval(greyOut, 4000);
     try {
       await refresh();
-      answered = Date.now();
+      loadedAt = Date.now();
       body.classList.remove("stale");
     } catch (error) {
       if (error.status === 401) report(error);

@@ -239,7 +239,8 @@ export async function showValue(main, {key, by}, signal) {
   }
 
   function askToDelete({revision}) {
-    ask("Delete this key?", el("p", el("code", showKey(key, 200)), " will be deleted for good."),
+    ask("Delete this key?",
+      el("p", el("code", showKey(key, 200)), " will be deleted permanently."),
       el("button.danger", "Delete"), async () => {
         const headers = {"If-Match": `"${revision}"`};
         await request("kv", {key64: key}, {method: "DELETE", headers}).catch(async (error) => {

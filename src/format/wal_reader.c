@@ -27,7 +27,7 @@ static enum varve_status header_check(const struct wal_reader *reader, const uin
     const char *path = reader->path;
     if (memcmp(block, WAL_MAGIC, WAL_MAGIC_BYTES) != 0)
         return error_set(ret_error, VARVE_CORRUPT, path, 0,
-                         "this is not a log segment (wrong magic number)");
+                         "this is not a WAL segment (wrong magic number)");
     uint32_t crc = crc32c_unmask(fixed32_decode(block + WAL_HEADER_CRC));
     if (crc != crc32c_extend(0, block, WAL_HEADER_CRC))
         return error_set(ret_error, VARVE_CORRUPT, path, WAL_HEADER_CRC,

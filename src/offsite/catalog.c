@@ -126,7 +126,7 @@ enum varve_status catalog_get(const struct catalog *catalog, const struct object
         status = object_unpack(object->name, buf_slice(&packed), memory, ret_content);
         if (status == VARVE_CORRUPT)
             (void)bucket_fail(catalog->bucket, object->name, status, ret_error,
-                              "is damaged: it is cut, altered or renamed");
+                              "is damaged: it was truncated, altered or renamed");
         else if (status != VARVE_OK)
             (void)error_no_memory(ret_error);
     }

@@ -98,7 +98,7 @@ static enum varve_status end_check(const struct restore_request *request, const 
     if (chain->revision < history->highest)
         (void)bucket_fail(bucket, NULL, VARVE_CORRUPT, ret_error,
                           "there is a gap: " HISTORY_FORMAT "/changes/%016" PRIu64
-                          "-* is missing or cut, or was never sent",
+                          "-* is missing or truncated, or was never sent",
                           history->id, chain->revision);
     else if (request->until_revision != RESTORE_NO_LIMIT)
         (void)bucket_fail(bucket, NULL, VARVE_NOT_FOUND, ret_error, "has no revision %" PRIu64,
@@ -248,7 +248,7 @@ static enum varve_status changes_apply(struct restore *restore, const struct obj
             status = bucket_fail(catalog->bucket, object->name, VARVE_CORRUPT, ret_error, "%s",
                                  status == VARVE_HISTORY_CHANGED
                                      ? "does not continue the changes before it"
-                                     : "is damaged: a line is no valid change");
+                                     : "is damaged: a line is not a valid change");
     }
     progress_add(restore, object->bytes);
     if (status == VARVE_CORRUPT && restore->write_status == VARVE_OK)

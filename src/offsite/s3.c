@@ -360,7 +360,7 @@ enum varve_status s3_list(struct s3 *s3, s3_entry_fn each, void *context)
                      ? s3_page_decode(buf_slice(&page), s3->prefix, each, context, &token)
                      : VARVE_CORRUPT;
         if (status == VARVE_CORRUPT)
-            status = request_fail(s3->client, VARVE_IO, "the response is no complete listing");
+            status = request_fail(s3->client, VARVE_IO, "the response is not a complete listing");
         else if (status != VARVE_OK)
             (void)request_fail(s3->client, status, "%s", varve_status_text(status));
     }

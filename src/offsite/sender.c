@@ -327,7 +327,7 @@ static bool report(struct varve_client *client, const struct job_state *state,
 
         if (status == VARVE_OK && !slice_is(buf_slice(&client->response), "{\"accepted\":true}"))
             status = request_fail(client, VARVE_INVALID,
-                                  "it has another store, and each needs a command of its own");
+                                  "it serves another store; run a separate backup for each store");
         if (status == VARVE_INVALID) {
             is_accepted = false;
             (void)error_set(ret_error, status, url, STATUS_NO_OFFSET, "%s", client->failure.text);
@@ -359,7 +359,8 @@ static void *reporter_main(void *context)
         struct varve_error error = {0};
         const bool is_accepted = report(helper->client, &state, &error);
         if (was_accepted && !is_accepted)
-            job_warn(job, "a node refuses the age of the backup", &error);
+            job_warn(job, "cannot report the backup's age to a node, so its alert may fire",
+                     &error);
         was_accepted = is_accepted;
         wait_ms = min_u64(job->options->interval_ms, REPORT_MS_MAX);
     }

@@ -76,7 +76,7 @@ void reload_report_overridden(const struct logger *logger, const struct service_
     }
     if (config->ignored_variables[0] != '\0')
         logger_print(logger, VARVE_LOG_WARNING,
-                     "ignoring variables that are no settings (Kubernetes sets such ones):%s",
+                     "ignoring variables that are not settings (probably set by Kubernetes):%s",
                      config->ignored_variables);
 }
 

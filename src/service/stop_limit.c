@@ -36,8 +36,8 @@ static void *wait_for_end(void *context)
         return NULL;
     logger_print(limit->logger, VARVE_LOG_ERROR,
                  "the store has not %s within %" PRIu64
-                 " s; the disk may be unresponsive. Exiting now; "
-                 "the next start will recover all acknowledged writes from the log",
+                 " s; the disk may be unresponsive. Exiting now; the next start will recover all "
+                 "acknowledged writes from the WAL",
                  limit->what, limit->limit_ms / 1000);
     if (limit->logger->writer != NULL)
         (void)log_writer_flush(limit->logger->writer, LOG_TIMEOUT_MS);

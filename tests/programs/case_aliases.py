@@ -266,7 +266,7 @@ class Dump(harness.unittest.TestCase):
         before = content()
         code, said = check()
         self.assertEqual(code, 0, said)
-        self.assertIn("sound: 500 keys read", said)
+        self.assertIn("intact: 500 keys read", said)
         self.assertEqual(content(), before)
         self.flip(".sst", 0.5)
         self.assertEqual(check()[0], 1)

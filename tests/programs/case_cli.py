@@ -528,7 +528,7 @@ class Outcomes(harness.Case):
 
     def test_messages_name_the_next_step(self):
         cut = b"HTTP/1.1 200 OK\r\nTransfer-Encoding: chunked\r\n\r\n"
-        self.assertIn("see its health", self.with_answers([cut], "export")[1])
+        self.assertIn("see its /health", self.with_answers([cut], "export")[1])
         for args in (["restore", "monday"], ["help", "restore"], ["shell"]):
             done = run_varve(self.url(), *args, given=b"restore monday\n")
             self.assertIn(b"varve-tool restore", done.stderr)

@@ -74,7 +74,7 @@ class Directory(Case):
             self.varve("put", key, "v")
         self.assertIn("del --prefix", self.said(0, "del", "f/"))
         for args in (["del"], ["del", "-y", "--prefix"], ["ls"], ["count"]):
-            self.assertIn("no wildcard", self.said(0, *args, "f/*"))
+            self.assertIn("not a wildcard", self.said(0, *args, "f/*"))
         for args in (["ls", "star*"], ["del", "g/", "star*", "none", "none/"]):
             self.assertEqual(self.said(0, *args), "")
         self.assertEqual(self.varve("ls"), "f/1\ng/1\n")

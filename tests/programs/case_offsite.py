@@ -436,7 +436,7 @@ class S3(ServerCase):
         for change in (lambda text: text[:-5], lambda text: re.sub("<Next.*Token>", "", text),
                        lambda text: "<html>Welcome</html>"):
             self.s3.change_page = change
-            self.assertIn("no complete listing", self.refused(code=3))
+            self.assertIn("not a complete listing", self.refused(code=3))
 
     def test_a_killed_restore_leaves_no_store(self):
         sender = self.send_until(self.put("a"))
@@ -594,4 +594,4 @@ class Shards(ServerCase):
 
         # The copy of one group does not count for another.
         both = self.send(list(groups.values()))
-        both.until(lambda: "it has another store" in both.log())
+        both.until(lambda: "it serves another store" in both.log())

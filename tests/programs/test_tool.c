@@ -162,7 +162,7 @@ TEST(test_backup_and_restore)
     ck_assert_int_eq(run_tool(&f, "backup", path_of(&f, "store"), path_of(&f, "backup")), 0);
     expect_output(&f, "revision 600");
     ck_assert_int_eq(run_tool(&f, "verify", path_of(&f, "backup"), NULL), 0);
-    expect_output(&f, "sound");
+    expect_output(&f, "intact");
     ck_assert_int_eq(run_tool(&f, "restore", path_of(&f, "backup"), path_of(&f, "again")), 0);
     ck_assert_int_eq(run_tool(&f, "verify", path_of(&f, "again"), NULL), 0);
     copy_expect(env_posix(), path_of(&f, "again"), &f.model, f.revision);
@@ -225,7 +225,7 @@ TEST(test_reports_the_damaged_file)
     json_decref(json);
     ck_assert_int_eq(run_tool(&f, "verify", path_of(&f, "store"), NULL), 1);
     expect_output(&f, "DAMAGED");
-    expect_output(&f, "first damage only, and left out of tables, entries and bytes");
+    expect_output(&f, "The totals below leave damaged tables out");
     expect_output(&f, "varve-tool repair --dry-run");
     ck_assert_int_eq(run_tool(&f, "backup", path_of(&f, "store"), path_of(&f, "backup")), 1);
     ck_assert(!copy_exists(env_posix(), path_of(&f, "backup")));

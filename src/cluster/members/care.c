@@ -36,7 +36,7 @@ static void remove_dead_learner(struct members *members, struct contact *source)
     if (contact_note(source,
                      admin_remove(&source->channel, learner->id, monotonic_ms() + ROUND_CALL_MS)))
         log_write(&members->options.log, VARVE_LOG_WARNING,
-                  "removed the learner at %s, which has stopped answering while it joined",
+                  "removed the learner at %s, which has stopped responding while it joined",
                   learner->peer_url);
 }
 

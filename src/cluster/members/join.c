@@ -153,7 +153,7 @@ static void note_exit(struct members *members)
     child_stop(&members->child);
     members->has_exited = true;
     members->view.restarts++;
-    log_write(&members->options.log, VARVE_LOG_WARNING, "etcd has exited; its last words: %s",
+    log_write(&members->options.log, VARVE_LOG_WARNING, "etcd has exited; its last output: %s",
               members->child.last_words[0] != '\0' ? members->child.last_words : "none");
     wait_for(members, waits_for_child, "%s", members->child.last_words);
     pause_starts(members);
@@ -366,8 +366,7 @@ void join_run_child(struct members *members)
     /* The running node would take itself for its own namesake. */
     if (members->is_admitted) {
         end(members, VARVE_IO,
-            "etcd's data has vanished from %s; start varved again, and it joins "
-            "anew",
+            "etcd's data has vanished from %s; start varved again, and it joins again",
             members->folder.data_path);
         return;
     }

@@ -307,7 +307,7 @@ static enum varve_status check_hosts(struct members *members, struct varve_error
         struct varve_error error = {0};
         if (host_ask(&members->options, host, &members->stops, &answer, &error) != VARVE_OK)
             return REFUSE(ret_error, VARVE_BUSY,
-                          "all hosts of cluster_join must run, but %s:%u does not answer: %s",
+                          "all hosts of cluster_join must run, but %s:%u does not respond: %s",
                           host->name, host->port, error.text);
         json_decref(answer.view);
         if (answer.cluster_id != 0)

@@ -60,8 +60,8 @@ enum varve_status secret_generate(struct secret *ret_secret, struct varve_error 
 {
     ret_secret->count = 1;
     if (getrandom(ret_secret->keys[0], SECRET_KEY_BYTES, 0) != SECRET_KEY_BYTES)
-        return error_set(ret_error, VARVE_IO, NULL, STATUS_NO_OFFSET, "no random numbers: %s",
-                         strerror(errno));
+        return error_set(ret_error, VARVE_IO, NULL, STATUS_NO_OFFSET,
+                         "cannot get random numbers: %s", strerror(errno));
     return VARVE_OK;
 }
 

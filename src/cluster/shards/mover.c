@@ -322,7 +322,7 @@ static enum varve_status hand_over(struct mover *mover)
     if (copier->source->map_revision >= move->above)
         return request_fail(
             mover->client, VARVE_BUSY,
-            "there were too many commits during the move; abort it, and start anew");
+            "there were too many commits during the move; abort it, and start it again");
     const enum varve_status status = set_phase(mover, SLOT_GIVEN);
     if (status != VARVE_OK)
         return status;

@@ -217,7 +217,7 @@ enum varve_status checkpoint_fill(const struct checkpoint_source *source,
         status = manual_flush(source->manual, true);
     }
     if (status == VARVE_OK) {
-        what = "collecting the log segments";
+        what = "collecting the WAL segments";
         status = cut_take(source, dir, checkpoint);
     }
     if (status == VARVE_OK) {

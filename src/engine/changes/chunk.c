@@ -160,7 +160,7 @@ static enum varve_status failure_resolve(struct wal_set *wal, uint64_t id, enum 
         wal_drop_kept(wal, &(struct wal_drop_rules){.max_bytes = UINT64_MAX, .through_id = id}) >=
             id)
         log_write(&wal->core->log, VARVE_LOG_WARNING,
-                  "%s: flushed log segment %" PRIu64
+                  "%s: flushed WAL segment %" PRIu64
                   " is %s, so followers cannot resume before its "
                   "end; no data is lost",
                   wal->core->dir, id, status == VARVE_CORRUPT ? "damaged" : "missing");

@@ -106,7 +106,7 @@ void dir_watch_check(struct dir_watch *watch)
         env_info(core->env, path, &info) == VARVE_NOT_FOUND &&
         id == atomic_load(&core->figures.active_segment)) { /* it was not retired meanwhile */
         core_read_only(core, status_raise_errno(VARVE_IO, ENOENT),
-                       "the log was removed while in use");
+                       "the WAL was removed while in use");
         return;
     }
     manifest_check(watch);

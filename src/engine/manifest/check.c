@@ -20,7 +20,7 @@ static enum varve_status segment_has_frame(const struct store_files *files, uint
         status = wal_segment_has_frame(files->env, path, id, thorough, ret_has);
     if (status != VARVE_OK)
         return error_set(ret_error, status, path, STATUS_NO_OFFSET,
-                         "reading a log segment failed: %s", status_reason(status));
+                         "reading a WAL segment failed: %s", status_reason(status));
     return VARVE_OK;
 }
 
@@ -158,7 +158,7 @@ enum varve_status store_check_manifest(const struct store_files *files, uint64_t
 
     if (replay->state->last_segment == 0)
         return error_set(ret_error, VARVE_CORRUPT, path, *ret_torn_offset,
-                         "the manifest names no log segment");
+                         "the manifest names no WAL segment");
 
     if (*ret_torn_offset != UINT64_MAX &&
         has_gap_after(&files->scan.segments, replay->state->last_segment))
@@ -179,7 +179,7 @@ static enum varve_status segment_beyond_check(const struct store_files *files,
     if (status != VARVE_OK || !*ret_in_log || follows)
         return status;
     return error_set(ret_error, VARVE_CORRUPT, files->dir, STATUS_NO_OFFSET,
-                     "log segment %" PRIu64
+                     "WAL segment %" PRIu64
                      " contains data, but the manifest ends with segment %" PRIu64 ": a "
                      "record of the manifest is missing",
                      id, last);
@@ -193,12 +193,12 @@ enum varve_status store_check_segment(const struct store_files *files,
         return segment_beyond_check(files, state, id, ret_in_log, ret_error);
     if (!id_list_has(&files->scan.segments, id))
         return error_set(ret_error, VARVE_CORRUPT, files->dir, STATUS_NO_OFFSET,
-                         "log segment %" PRIu64 " is missing (expected segments %" PRIu64
+                         "WAL segment %" PRIu64 " is missing (expected segments %" PRIu64
                          " to %" PRIu64 ")",
                          id, state->first_live_segment, state->last_segment);
     if (id != state->last_segment && manifest_state_sealed_length(state, id) == 0)
         return error_set(ret_error, VARVE_CORRUPT, files->dir, STATUS_NO_OFFSET,
-                         "log segment %" PRIu64 " is not the last one, but was never sealed", id);
+                         "WAL segment %" PRIu64 " is not the last one, but was never sealed", id);
     *ret_in_log = true;
     return VARVE_OK;
 }

@@ -43,7 +43,7 @@ static enum varve_status damage_report(struct log_repair *log, uint64_t last)
     if (log->damage.size == 0 && log->uncertain_id != 0 && is_loss &&
         last - log->next_sequence < LEAP_MIN)
         status = damage_add(log, log->uncertain_id, 0, 0,
-                            "writes are missing from the log, and were not flushed to a table");
+                            "writes are missing from the WAL, and were not flushed to a table");
 
     /* See "A log that the tables need" in recovery/README.md. */
     const bool loses_writes = log->damage.size > 0 && is_loss;
@@ -51,8 +51,8 @@ static enum varve_status damage_report(struct log_repair *log, uint64_t last)
         loses_writes && log->next_sequence <= log->job->state.needed_sequence;
     if (status == VARVE_OK && splits_batches)
         status = damage_add(log, ((struct finding *)(void *)log->damage.data)->id, 0, 0,
-                            "lost batches may show in part, since a full disk has dropped keys "
-                            "that they deleted or replaced");
+                            "lost batches may be partly visible, since a full disk has dropped "
+                            "keys that they deleted or replaced");
 
     struct finding *found = (struct finding *)(void *)log->damage.data;
     for (size_t i = 0; status == VARVE_OK && i < log->damage.size / sizeof *found; i++) {
@@ -199,12 +199,12 @@ static enum varve_status end_examine(struct log_repair *log, uint64_t next)
 {
     struct repair_job *job = log->job;
     if (job->files.scan.segments.count == 0)
-        return damage_add(log, next, 0, 0, "the whole log is missing");
+        return damage_add(log, next, 0, 0, "the whole WAL is missing");
     if (next <= job->traces.last_segment || next <= job->live.first_live_segment)
-        return damage_add(log, next, 0, 0, "this log segment and all later ones are missing");
+        return damage_add(log, next, 0, 0, "this WAL segment and all later ones are missing");
     const struct finding doubt = {.kind = FILE_WAL,
                                   .id = next - 1,
-                                  .text = "the end position of the log is unknown",
+                                  .text = "the end position of the WAL is unknown",
                                   .is_doubt = true,
                                   .first_revision = log->next_sequence,
                                   .last_revision = UINT64_MAX};

@@ -96,7 +96,7 @@ static enum varve_status manifest_discard(struct repair_job *job, enum file_kind
         return status;
     return note(job, kind, id,
                 "without a manifest, all tables are merged by revision. A missing table, a "
-                "truncated log, or a missing or outdated LIVE file may go unnoticed, so older "
+                "truncated WAL, or a missing or outdated LIVE file may go unnoticed, so older "
                 "values or deleted keys may reappear");
 }
 

@@ -154,7 +154,8 @@ enum varve_status age_order_check(const struct version *base, const struct manif
     if (check.passed == NULL)
         return VARVE_OK;
     return error_set(ret_error, VARVE_CORRUPT, NULL, STATUS_NO_OFFSET,
-                     "table %" PRIu64 " would lie %s table %" PRIu64 ", against the order of age",
+                     "table %" PRIu64 " would lie %s table %" PRIu64
+                     ", although newer tables must lie above older ones",
                      check.added->meta.file_id,
                      is_above(check.added, check.passed) ? "above" : "below",
                      check.passed->meta.file_id);

@@ -156,7 +156,7 @@ static enum varve_status end_classify(const struct log_replay *replay, struct wa
     if (tail.kind == WAL_TAIL_DAMAGED)
         return error_set(
             ret_error, VARVE_CORRUPT, reader->path, tail.offset,
-            "a frame is damaged although the log had been synced (up to offset %" PRIu64 ")",
+            "a frame is damaged although the WAL had been synced (up to offset %" PRIu64 ")",
             tail.synced_offset);
 
     /* Recovery drops the valid frames after a torn one. A repair keeps them. */
@@ -167,7 +167,7 @@ static enum varve_status end_classify(const struct log_replay *replay, struct wa
     if (reader->segment_id == replay->state->last_segment &&
         log_replay_last_sequence(replay) < replay->state->needed_sequence)
         return error_set(ret_error, VARVE_CORRUPT, reader->path, tail.offset,
-                         "the log ends before revision %" PRIu64 ", which had been synced",
+                         "the WAL ends before revision %" PRIu64 ", which had been synced",
                          replay->state->needed_sequence);
 
     /* The end is clean, or torn as after any crash. */
@@ -175,10 +175,10 @@ static enum varve_status end_classify(const struct log_replay *replay, struct wa
                                 .end_offset = tail.end_offset,
                                 .frames_dropped = tail.frames_dropped};
     if (tail.kind == WAL_TAIL_TORN)
-        ret_end->torn = "the log ends in an unfinished frame";
+        ret_end->torn = "the WAL ends in an unfinished frame";
     if (!continues) {
         ret_end->torn =
-            "the end of the previous segment is missing, so the log has a gap before this segment";
+            "the end of the previous segment is missing, so the WAL has a gap before this segment";
         ret_end->offset = WAL_HEADER_BLOCK_BYTES;
         ret_end->frames_dropped += reader->frames;
     }

@@ -351,7 +351,7 @@ static enum varve_status failure_resolve(struct wal_set *wal, enum varve_status 
 static enum varve_status sync_ended(struct core *core, enum varve_status status, uint64_t began_us)
 {
     if (status != VARVE_OK) {
-        core_read_only(core, status, "syncing the log");
+        core_read_only(core, status, "syncing the WAL");
         return status;
     }
     COUNT(core->counters.wal_syncs, 1);
@@ -431,7 +431,7 @@ static enum varve_status full_seal_locked(struct wal_set *wal)
     if (status == VARVE_OK && edit.has_position)
         core_position_synced(wal->core, &edit.position);
     manifest_edit_deinit(&edit);
-    return failure_resolve(wal, status, "sealing a log segment");
+    return failure_resolve(wal, status, "sealing a WAL segment");
 }
 
 static enum varve_status tails_save_locked(struct wal_set *wal)
@@ -440,7 +440,7 @@ static enum varve_status tails_save_locked(struct wal_set *wal)
         enum varve_status status =
             lost_tail_save(wal->core, &wal->full.tails[wal->full.tail_count - 1]);
         if (status != VARVE_OK)
-            return failure_resolve(wal, status, "saving the log's truncated tail");
+            return failure_resolve(wal, status, "saving the WAL's truncated tail");
         wal->full.tail_count--;
     }
     return VARVE_OK;
@@ -575,10 +575,10 @@ void wal_maintain(struct wal_set *wal)
     next_figures_update_locked(wal);
     mutex_unlock(&wal->next.lock);
     if (status == VARVE_IO)
-        core_read_only(wal->core, status, "creating the next log segment");
+        core_read_only(wal->core, status, "creating the next WAL segment");
     else if (status != VARVE_OK)
         log_write(&wal->core->log, VARVE_LOG_DEBUG,
-                  "cannot seal or create a log segment; the next write tries again: %s",
+                  "cannot seal or create a WAL segment; the next write tries again: %s",
                   status_reason(status));
 }
 
@@ -679,7 +679,7 @@ enum varve_status wal_rotate_locked(struct wal_set *wal)
         background_schedule_flush(wal->background);
     }
     memtable_unref(memtable);
-    return failure_resolve(wal, status, "starting a new log segment");
+    return failure_resolve(wal, status, "starting a new WAL segment");
 }
 
 void wal_retire(struct wal_set *wal, uint64_t id)

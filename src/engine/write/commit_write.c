@@ -46,7 +46,7 @@ static enum varve_status frame_failed(struct commit_write *write, enum varve_sta
     struct core *core = write->env.core;
     struct wal_set *wal = write->wal;
     if (cause == VARVE_NO_SPACE) {
-        core_no_space(core, CORE_NO_SPACE_LOG, "appending to the log");
+        core_no_space(core, CORE_NO_SPACE_LOG, "appending to the WAL");
         if (!wal->writer.damaged)
             return VARVE_NO_SPACE;
         wal->must_rotate = true;
@@ -58,7 +58,7 @@ static enum varve_status frame_failed(struct commit_write *write, enum varve_sta
     }
     if (cause == VARVE_NO_MEMORY && !wal->writer.damaged)
         return cause;
-    core_read_only(core, cause, "appending to the log");
+    core_read_only(core, cause, "appending to the WAL");
     return status_raise(wal->writer.damaged ? VARVE_OUTCOME_UNKNOWN : VARVE_READ_ONLY);
 }
 
@@ -240,7 +240,7 @@ static void sync_marker_append(struct commit_write *write)
         status = wal_writer_commit(writer);
     if (status != VARVE_OK) {
         status = frame_failed(write, status);
-        log_write(&core->log, VARVE_LOG_WARNING, "cannot write the sync marker to the log: %s",
+        log_write(&core->log, VARVE_LOG_WARNING, "cannot write the sync marker to the WAL: %s",
                   status_reason(status));
     }
     wal->marked_offset = synced_offset;

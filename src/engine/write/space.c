@@ -146,7 +146,7 @@ enum varve_status write_space_extend_segment_locked(struct write_space *space,
 
     enum varve_status status = wal_writer_extend(&wal->writer, frame_bytes(size));
     if (status == VARVE_IO) {
-        core_read_only(space->core, status, "extending the log");
+        core_read_only(space->core, status, "extending the WAL");
         return status_raise(VARVE_READ_ONLY);
     }
 

@@ -201,7 +201,7 @@ static enum cli_exit discard(struct cli *cli, int count, char **operands)
 const struct command command_discard = {
     .name = "discard-damaged",
     .operands = "",
-    .summary = "give up what cannot be read in damaged tables, and print what is lost",
+    .summary = "discard what cannot be read in damaged tables, and print what is lost",
     .options = WITH(accept_data_loss),
     .needs = NEEDS_STORE,
     .run = discard,
@@ -381,7 +381,7 @@ static enum cli_exit top(struct cli *cli, int count, char **operands)
 const struct command command_top = {
     .name = "top",
     .operands = "",
-    .summary = "show the activity of the server, updated every second; q ends it",
+    .summary = "show the activity of the server, updated every second; q quits",
     .options = WITH(times),
     .needs = NEEDS_STORE,
     .run = top,

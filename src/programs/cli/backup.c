@@ -229,7 +229,7 @@ static enum varve_status print_entry(json_t *entry, int width)
     if (name == NULL || !download_name_is_plain(name))
         name = "?";
     if (json_object_get(entry, "unreadable") != NULL)
-        return output_format("%-*s  cannot be read; see the server's log\n", width, name);
+        return output_format("%-*s  cannot be read; see the server log\n", width, name);
     time_format((time_t)json_integer_value(json_object_get(entry, "created_at")), false, created);
     return output_format("%-*s  %-20s  %12" JSON_INTEGER_FORMAT "  %14" JSON_INTEGER_FORMAT "\n",
                          width, name, created,
@@ -512,20 +512,18 @@ static enum cli_exit backup(struct cli *cli, int count, char **operands)
 
 static void print_details(void)
 {
-    printf("  backup [NAME]        make a backup on the server\n"
-           "  backup ls            list the server's backups\n"
-           "  backup get NAME DIR  download one\n"
-           "  backup rm NAME       remove one\n"
-           "  backup to BUCKET     copy the store and all its changes, until interrupted\n"
-           "  backup ls BUCKET     show which moments varve-tool restore can bring back\n\n"
-           "BUCKET is a folder, or s3://NAME/PREFIX. S3 takes its keys from AWS_ACCESS_KEY_ID and\n"
-           "AWS_SECRET_ACCESS_KEY, and its place from AWS_REGION or AWS_ENDPOINT_URL.\n");
+    printf("  backup [NAME]        make a backup on the server\n  backup ls            list the "
+           "server's backups\n  backup get NAME DIR  download one\n  backup rm NAME       remove "
+           "one\n  backup to BUCKET     copy the store and all its changes, until interrupted\n  "
+           "backup ls BUCKET     show the times that varve-tool restore can bring back\n\nBUCKET "
+           "is a folder, or s3://NAME/PREFIX. S3 takes its keys from AWS_ACCESS_KEY_ID "
+           "and\nAWS_SECRET_ACCESS_KEY, and its address from AWS_REGION or AWS_ENDPOINT_URL.\n");
 }
 
 const struct command command_backup = {
     .name = "backup",
     .operands = "[NAME]",
-    .summary = "make a backup, or keep one in S3 or a folder: backup to BUCKET",
+    .summary = "make a backup; or back up continuously: backup to BUCKET",
     .options = WITH(salvage) | WITH(stale) | WITH(interval) | WITH(every) | WITH(keep),
     .operands_max = 3,
     .needs = NEEDS_STORE,

@@ -268,7 +268,7 @@ static enum cli_exit run_cluster(struct cli *cli, int count, char **operands)
         return cli_fail(CLI_USAGE, "%s: expected one range of slots within 0-%u", operands[1],
                         SLOT_COUNT - 1);
     if (client == NULL)
-        return cli_fail(CLI_USAGE, "a directory belongs to no cluster; give the URL of a node");
+        return cli_fail(CLI_USAGE, "this command needs the URL of a node, not a directory");
 
     /* In a shell, the client may still list groups that have been removed. */
     groups_free(client->groups);

@@ -154,7 +154,8 @@ static enum varve_status plan_slots(struct varve_client *client, struct slot_map
         if (i == 0)
             deal_slots(map, group->is_read ? group->map->owners[SLOT_COUNT - 1] != 0 : !has_keys);
         if (i > 0 && has_keys)
-            return request_fail(client, VARVE_INVALID, "group %s has keys; only the first may",
+            return request_fail(client, VARVE_INVALID,
+                                "group %s has keys; all groups but the first must be empty",
                                 group->listed.name);
         if (group->is_read && !is_first_map(map, group->map))
             return request_fail(client, VARVE_EXISTS,

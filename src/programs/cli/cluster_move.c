@@ -140,7 +140,8 @@ static enum varve_status start(struct mover *mover)
         return status;
     status = env_random(env_posix(), random, sizeof random);
     if (status != VARVE_OK)
-        return request_fail(mover->client, status, "no random id: %s", status_reason(status));
+        return request_fail(mover->client, status, "cannot make a random id: %s",
+                            status_reason(status));
     snprintf(mover->id, sizeof mover->id, "%016" PRIx64 "%016" PRIx64, random[0], random[1]);
 
     status = set_phase(mover, mover->from, SLOT_COPYING, 0);
@@ -180,7 +181,8 @@ static enum varve_status check_progress(struct mover *mover)
     if (status != VARVE_OK)
         return status;
     if (has_id(mover, mover->from) && !is_given(mover) && !has_id(mover, mover->to))
-        return request_fail(mover->client, VARVE_BUSY, "group %s has lost the move",
+        return request_fail(mover->client, VARVE_BUSY,
+                            "group %s no longer knows of the move; see varve cluster status",
                             mover->to->listed.name);
 
     const struct group *driving = has_id(mover, mover->to) ? mover->to : mover->from;
@@ -232,7 +234,7 @@ static enum varve_status run_move(const struct cli *cli, struct mover *mover)
     cause = client->failure;
     if (status != VARVE_OK)
         return request_fail(client, status,
-                            "%s; the move has not ended: run the command again to wait for it%s",
+                            "%s; the move is not finished: run the command again to wait for it%s",
                             cause.text, is_given(mover) ? "" : ", or add --abort");
     if (has_slots(mover, mover->from))
         return request_fail(client, VARVE_CONFLICT, "the move has been aborted");

@@ -302,8 +302,8 @@ void cli_warn_of_pattern(struct cli *cli, struct varve_slice prefix)
     if (!GIVEN(cli, key64) && prefix.size > 0 && memchr(prefix.data, '*', prefix.size) != NULL &&
         cli_first_key_size(cli, prefix) == 0)
         (void)cli_fail_key(CLI_OK, prefix,
-                           "no key begins like this; * is no wildcard: give only the "
-                           "beginning of the keys, to ls or del --prefix");
+                           "no key has this prefix; * is not a wildcard, so give ls or del "
+                           "--prefix only the beginning of the keys");
 }
 
 enum varve_client_sync cli_sync(const struct cli *cli)

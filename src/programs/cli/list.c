@@ -312,7 +312,7 @@ static enum cli_exit du(struct cli *cli, int count, char **operands)
 const struct command command_du = {
     .name = "du",
     .operands = "[PREFIX]",
-    .summary = "print the bytes and the number of keys in each folder, and in all",
+    .summary = "print the bytes and the number of keys per folder, and the total",
     .options = WITH(prefix),
     .operands_max = 1,
     .needs = NEEDS_STORE,

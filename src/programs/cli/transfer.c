@@ -126,8 +126,8 @@ static enum cli_exit run_export(struct cli *cli, int count, char **operands)
 
     if (status == VARVE_OK && export.is_mixed)
         return cli_fail(CLI_OTHER,
-                        "the export is complete, but not of one moment: its reader paused or was "
-                        "too slow, and the store changed meanwhile; export to a file first");
+                        "the export is complete, but not a consistent snapshot: its reader paused "
+                        "or was too slow, and the store changed meanwhile; export to a file first");
     if (status == VARVE_OK && end.damaged > 0)
         (void)cli_fail(CLI_OK, "damaged keys, blocks and files left out: %" PRIu64, end.damaged);
     return status == VARVE_OK ? CLI_OK : cli_fail_store(cli, status, NULL);

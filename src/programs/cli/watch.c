@@ -139,7 +139,7 @@ static enum cli_exit run_watch(struct cli *cli, int count, char **operands)
                                      "or give a prefix with a whole tag, such as {user1}/");
     result = watch.result != CLI_OK ? watch.result : cli_fail_store(cli, status, NULL);
     if (status == VARVE_HISTORY_GONE || status == VARVE_HISTORY_CHANGED)
-        (void)cli_fail(result, "changes were missed; --initial begins anew with the present keys");
+        (void)cli_fail(result, "changes were missed; --initial starts over with the current keys");
     return result;
 }
 

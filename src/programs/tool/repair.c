@@ -84,7 +84,7 @@ static int run(char **operands, const struct flag_value *values)
         return tool_fail("cannot repair the store", status, &error);
     if (result.was_damaged)
         return dry ? dry_run_print(path, &result) : repaired_print(path, &options, &result);
-    print_line(stdout, "%s: sound, nothing to repair%s", path,
+    print_line(stdout, "%s: intact, nothing to repair%s", path,
                result.has_torn_tail
                    ? "; varve-tool verify shows a torn tail, which the next open truncates"
                    : "");

@@ -22,9 +22,9 @@
 enum { UNTIL, HISTORY, ABOVE }; /* `cluster init` passes its own in this order */
 static const struct flag flags[] = {
     [UNTIL] = {"until", FLAG_TEXT, "WHEN",
-               "of a bucket: a time such as 2026-03-01T14:05Z, or a revision"},
-    [HISTORY] = {"history", FLAG_TEXT, "ID", "of a bucket: which store, if it has several"},
-    [ABOVE] = {"above", FLAG_COUNT, "REVISION", "new revisions continue far above this one", 0,
+               "stop at this time (2026-03-01T14:05Z) or revision of a bucket"},
+    [HISTORY] = {"history", FLAG_TEXT, "ID", "which store to restore, if the bucket has several"},
+    [ABOVE] = {"above", FLAG_COUNT, "REVISION", "let new revisions continue far above this one", 0,
                (UINT64_C(1) << 52) - 1},
 };
 
@@ -132,8 +132,8 @@ static int restore_history(struct restoration *job, const struct restore_request
              utc_format(result.time_ms, time));
     if (result.is_ambiguous)
         print_line(stderr,
-                   "varve-tool: warning: a clock has gone back, so the store has passed that "
-                   "time twice. This is the first time; for the second, give a revision");
+                   "varve-tool: warning: a clock was set back, so that time has occurred twice. "
+                   "The restore stops at the first; for the second, give a revision");
     if (result.is_at_end && request->until_ms != RESTORE_NO_LIMIT)
         print_line(
             stderr,

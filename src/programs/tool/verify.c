@@ -94,7 +94,7 @@ static int text_end(const char *path, enum varve_status status, const struct fig
     for (size_t i = 0, at = 0; i < count && at < sizeof text; i++)
         at += (size_t)snprintf(text + at, sizeof text - at, "%s %s %" PRIu64, i == 0 ? ":" : ",",
                                figures[i].name, figures[i].value);
-    print_line(stdout, "%s: %s%s", path, status == VARVE_OK ? "sound" : "DAMAGED", text);
+    print_line(stdout, "%s: %s%s", path, status == VARVE_OK ? "intact" : "DAMAGED", text);
     return tool_exit_of(status);
 }
 
@@ -145,8 +145,8 @@ static int store_run(const char *path, bool json)
     if (json)
         return json_end(&findings, status, figures, count);
     if (status == VARVE_CORRUPT) {
-        print_line(stdout, "a damaged table is named with its first damage only, and left out of "
-                           "tables, entries and bytes below, though most of it may be readable");
+        print_line(stdout, "only the first damage of each table is shown. The totals below leave "
+                           "damaged tables out, though most of their data may be readable");
         print_line(stdout,
                    "restore a backup, or see all that is lost with varve-tool repair --dry-run");
     }
@@ -318,7 +318,7 @@ static int check_copy(const char *path, const char *scratch)
                    forwards.keys, back.keys);
     bool is_intact = agree && forwards.problems + back.problems == 0;
     print_line(stdout, "%s: %s: %" PRIu64 " keys read forwards, backwards and with gets", path,
-               is_intact ? "sound" : "DAMAGED", forwards.keys);
+               is_intact ? "intact" : "DAMAGED", forwards.keys);
     return is_intact ? TOOL_OK : TOOL_DAMAGED;
 }
 

@@ -76,10 +76,10 @@ static const char *find_clash(const struct cache_rule *rule, struct varve_slice 
         if (rule->size_bytes == 0 || other.size_bytes == 0)
             continue;
         if (slice_begins(rule->prefix, other.prefix) || slice_begins(other.prefix, rule->prefix))
-            return "has keys in common with another prefix that has a size";
+            return "overlaps another prefix that has a size";
         sizes++;
     }
-    return sizes < CACHES_MAX ? NULL : "is one prefix with a size too many";
+    return sizes < CACHES_MAX ? NULL : "exceeds the number of prefixes that may have a size";
 }
 
 bool cache_rules_check(const char *list, char *ret_reason)

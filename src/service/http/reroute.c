@@ -45,7 +45,9 @@ static enum exchange_outcome refuse(struct exchange *exchange)
                                  "use a prefix with a whole tag, as in {user1}/, or ask each group "
                                  "with group=NAME"},
         [REFUSAL_WRONG_MOVE] = {PROBLEM_WRONG_MOVE, "the group's map has no move with this id"},
-        [REFUSAL_FROZEN] = {PROBLEM_SLOT_MOVING, "the move takes long; nothing was written"},
+        [REFUSAL_FROZEN] =
+            {PROBLEM_SLOT_MOVING,
+             "the key's slot is still being moved; nothing was written, so try again"},
         [REFUSAL_UNCONFIRMED] = {PROBLEM_GROUP_UNAVAILABLE,
                                  "the group has slots that are not confirmed; "
                                  "see varve cluster status"},

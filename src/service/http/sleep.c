@@ -49,7 +49,7 @@ enum exchange_outcome sleep_refuse(struct exchange *exchange, enum problem_code 
     if (code == PROBLEM_INVALID_TOKEN)
         (void)access_refuse_token(&exchange->problem);
     else
-        (void)problem_set(&exchange->problem, code, "the server has ended the wait");
+        (void)problem_set(&exchange->problem, code, "the server stopped waiting");
     return exchange_refuse(exchange);
 }
 

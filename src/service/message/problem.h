@@ -40,10 +40,10 @@
     X(CONFLICT, "conflict", 409, false, 0, "The resource already exists")                          \
     X(NO_BACKUP_DIR, "no_backup_dir", 409, false, 0, "No folder for backups is configured")        \
     X(LOCK_NOT_HELD, "lock_not_held", 409, false, 0, "The lock does not have this ID")             \
-    X(NOT_A_NUMBER, "not_a_number", 409, false, 0, "The sum is not a number of 64 bits")           \
+    X(NOT_A_NUMBER, "not_a_number", 409, false, 0, "The sum is not a 64-bit integer")              \
     X(WRONG_MOVE, "wrong_move", 409, false, 0, "The request is not part of this group's move")     \
     X(HISTORY_GONE, "history_gone", 410, false, 0, "These changes are no longer kept")             \
-    X(HISTORY_CHANGED, "history_changed", 410, false, 0, "The position is not of this store")      \
+    X(HISTORY_CHANGED, "history_changed", 410, false, 0, "The position belongs to another store")  \
     X(LENGTH_REQUIRED, "length_required", 411, false, 0, "The body's length is missing")           \
     X(PRECONDITION_FAILED, "precondition_failed", 412, false, 0, "A condition does not hold")      \
     X(BODY_TOO_LARGE, "body_too_large", 413, true, 0, "The body is too large")                     \
@@ -67,8 +67,8 @@
     X(IO_ERROR, "io_error", 500, false, 0, "Reading or writing the store failed")                  \
     X(CORRUPTION, "corruption", 500, false, 0, "Stored data is damaged")                           \
     X(BUSY, "busy", 503, false, 1, "The store is busy")                                            \
-    X(OUT_OF_MEMORY, "out_of_memory", 503, false, 1, "The server is short of memory")              \
-    X(OUT_OF_FILES, "out_of_files", 503, false, 1, "The server is short of file descriptors")      \
+    X(OUT_OF_MEMORY, "out_of_memory", 503, false, 1, "The server is out of memory")                \
+    X(OUT_OF_FILES, "out_of_files", 503, false, 1, "The server is out of file descriptors")        \
     X(TOO_MANY_CONNECTIONS, "too_many_connections", 503, true, 1, "Too many connections")          \
     X(RECOVERING, "recovering", 503, false, 1, "The store is being recovered")                     \
     X(NO_QUORUM, "no_quorum", 503, false, 1, "The node cannot reach its cluster")                  \

@@ -58,7 +58,7 @@ static void store_read(const struct varve_stats *stats, bool is_node, struct hea
         snprintf(
             health->reason, sizeof health->reason,
             "damaged tables: %" PRIu64 "; reads of some keys fail, everything else works, and the "
-            "log names the files; %s",
+            "server log names the files; %s",
             stats->tables_damaged,
             is_node
                 ? "the node heals itself while two others are ready; else, " CLUSTER_DAMAGE_ADVICE

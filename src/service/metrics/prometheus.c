@@ -223,7 +223,7 @@ static void add_store_latency(struct text *text, const struct metrics *metrics)
         enum varve_latency which;
         const char *name, *help;
     } kinds[] = {
-        {VARVE_LATENCY_SYNC, "varve_wal_sync_duration_seconds", "Duration of a log sync."},
+        {VARVE_LATENCY_SYNC, "varve_wal_sync_duration_seconds", "Duration of a WAL sync."},
         {VARVE_LATENCY_GROUP, "varve_wal_group_duration_seconds",
          "Duration of a commit group, from append to publish."},
         {VARVE_LATENCY_FLUSH, "varve_flush_duration_seconds", "Duration of a flush."},

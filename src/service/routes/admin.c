@@ -369,8 +369,8 @@ static enum exchange_outcome handle_discard(struct exchange *exchange)
 {
     if (exchange->loop->service->cluster != NULL) {
         (void)problem_set(&exchange->problem, PROBLEM_INVALID_REQUEST,
-                          "a node of a cluster discards nothing: stop it and empty its directory, "
-                          "and it fetches a peer's store");
+                          "a node of a cluster cannot discard damage; replace its store with "
+                          "`varve-tool cluster join --again`");
         return exchange_refuse(exchange);
     }
     return exchange_work(exchange, THREAD_JOB_LOW, run_discard, finish_discard);

@@ -94,7 +94,7 @@ static enum exchange_outcome explain(struct exchange *exchange, enum varve_statu
     case VARVE_NOT_FOUND:
     case VARVE_INVALID:
         (void)problem_set(problem, PROBLEM_BACKUP_FAILED,
-                          "the folder for backups cannot be used; the log says why");
+                          "the folder for backups cannot be used; the server log says why");
         break;
     case VARVE_CORRUPT:
         (void)problem_set(problem, PROBLEM_CORRUPTION,
@@ -103,7 +103,7 @@ static enum exchange_outcome explain(struct exchange *exchange, enum varve_statu
         break;
     case VARVE_IO:
         (void)problem_set(problem, PROBLEM_BACKUP_FAILED,
-                          "the backup could not be written or read; the log says why");
+                          "the backup could not be written or read; the server log says why");
         break;
     case VARVE_CANCELLED:
         (void)problem_set(problem, PROBLEM_DRAINING,
@@ -179,10 +179,11 @@ static enum exchange_outcome refuse_access(struct exchange *exchange, enum varve
     else if (status == VARVE_LOCKED || status == VARVE_EXISTS)
         (void)problem_set(
             problem, PROBLEM_CONFLICT,
-            "the backup is in use, or has files that are not its own; the log says which");
+            "the backup is in use, or has files that are not its own; the server log says which");
     else if (status == VARVE_CORRUPT || status == VARVE_UNSUPPORTED)
-        (void)problem_set(problem, PROBLEM_CORRUPTION,
-                          "the backup is damaged, or has a newer format; the log says which");
+        (void)problem_set(
+            problem, PROBLEM_CORRUPTION,
+            "the backup is damaged, or has a newer format; the server log says which");
     else
         return exchange_fail(exchange, status);
     return exchange_refuse(exchange);

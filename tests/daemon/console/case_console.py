@@ -227,7 +227,7 @@ class Keys(ConsoleCase):
         tab.until("!document.querySelector('dialog').open")
         tab.until("document.activeElement.textContent == 'Delete…'")
         tab.press("Enter")
-        tab.see("for good")
+        tab.see("permanently")
         choose("Delete")
         tab.see("No key begins")
 

@@ -146,7 +146,7 @@ TEST(idle_store_sweeps_with_the_reserve)
     crash_env_set_capacity(f.crash, capacity);
     crash_env_set_capacity(f.crash, capacity - crash_env_free_bytes(f.crash));
     rig_run_jobs(f.db);
-    core_no_space(&f.db->core, CORE_NO_SPACE_LOG, "writing to the log");
+    core_no_space(&f.db->core, CORE_NO_SPACE_LOG, "writing to the WAL");
     db_idle(f.db);
     rig_run_jobs(f.db);
     ck_assert_uint_eq(rig_stats(f.db).levels[0].entries, 1);

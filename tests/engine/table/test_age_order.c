@@ -104,7 +104,7 @@ TEST(a_refused_edit_stops_the_store)
     const uint64_t operations = crash_env_operations(crash);
     ck_status(version_set_install(&db->versions, &edit, NULL), VARVE_CORRUPT);
     ck_assert_int_eq(rig_stats(db).state, VARVE_STATE_READ_ONLY);
-    ck_assert_ptr_nonnull(strstr(rig_stats(db).state_reason, "order of age"));
+    ck_assert_ptr_nonnull(strstr(rig_stats(db).state_reason, "must lie above older ones"));
     ck_status(varve_compact(db, true), VARVE_READ_ONLY);
     background_request_idle_compactions(&db->background);
     rig_run_jobs(db);
