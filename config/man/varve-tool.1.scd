@@ -2,16 +2,14 @@ varve-tool(1)
 
 # NAME
 
-varve-tool - back up, restore, verify and repair closed stores of varve, and set up clusters
+varve-tool - back up, restore, verify and repair stopped stores of varve, and set up clusters
 
 # DESCRIPTION
 
-*varve-tool* works on directories that no process has open. A running *varved*(8) makes backups
-itself: see *backup* in *varve*(1).
+*varve-tool* works on the directory of a store, so stop its *varved*(8) first. To back up a running
+server, use *backup* of *varve*(1) instead.
 
-In a directory of another user, root reads and creates files as that user, and follows no symbolic
-link. A link of another user on the way to it must lead to a directory of the same user. This holds
-for *varved* and *varve*, too.
+_BACKUP.md_ has the steps of a restore, and _TROUBLESHOOTING.md_ those of a repair.
 
 @help@
 
@@ -23,7 +21,7 @@ it, and wait until the node is ready. Each can be run again. _CLUSTER.md_ is the
 
 *cluster init* [*--again* [*--from* _BACKUP_]]
 	Create a cluster from this machine's *varved* and its data, and print the secret. With *--again*,
-	end the present cluster first, after the loss of most machines or for a restore.
+	replace the current cluster. Use that after the loss of most machines, or for a restore.
 
 *cluster join* [*--again*] _HOST_
 	Add this machine to the cluster of _HOST_. The secret is read from the terminal, standard input or
@@ -33,29 +31,34 @@ it, and wait until the node is ready. Each can be run again. _CLUSTER.md_ is the
 	Make this machine a single server again.
 
 *cluster secret*, *cluster ca* [_FILE_], *cluster token* [_FILE_]
-	Print a new secret; the CA certificate for clients; the first administrator's token. With _FILE_,
-	which holds a secret, they need neither root nor systemd.
+	*secret* prints a new secret, *ca* the CA certificate for clients, and *token* the first
+	administrator's token. If you give a _FILE_ with the secret, they need neither root nor systemd.
 
 # LEAVING A CLUSTER
 
-The store of a node opens only with its cluster's settings. *cluster leave* _STORE_ makes it a
-store of its own, for a single *varved* or to create a cluster from. It has what the node had applied, so choose
-the most advanced node. It gets a new history and skips revisions, and cannot return to the cluster.
-*restore* gives such a store too, and so does *repair* if it changes anything. *backup*, *verify*,
-*check* and *dump* leave a node's store as it is.
+The store of a node opens only with its cluster's settings. *cluster leave* _STORE_ turns it into a
+plain store, which a single *varved* can serve, or from which you can create a new cluster. It has
+only the writes that this node had applied, so choose the node that is furthest ahead.
+
+The store gets a new history id, skips some revisions, and cannot return to its cluster. The same
+happens with *restore*, and with a *repair* that changes anything. *backup*, *verify*, *check* and
+*dump* leave a node's store as it is.
 
 # OPTIONS OF RESTORE AND DRILL
 
 _BACKUP_ is the directory of a backup, or a bucket that *varve backup to* has written: a folder or
-*s3://*_NAME_*/*_PREFIX_, with the *AWS_\** variables of *varve*(1). From a bucket, the restore
-takes the newest base before the wanted moment, and applies the later commits. It prints the
-revision and the time that it has reached. If an object is missing or damaged, it names it, says up
-to when a restore is possible, and leaves no store. In place of a damaged base it uses an older one
-if it can; *drill* then exits with 1.
+*s3://*_NAME_*/*_PREFIX_, with the *AWS_\** variables of *varve*(1).
+
+A bucket allows point-in-time recovery. The restore takes the newest full backup (base) before that
+time, applies the later commits, and prints the revision and the time that it has reached.
+
+If an object is missing or damaged, the restore names it, says up to when a restore is possible, and
+creates no store. If a base is damaged, it tries an older one; *drill* then exits with 1.
 
 *--until* _WHEN_
-	Stop before the first commit that is later than this time, or above this revision. A time has
-	its zone: 2026-03-01T14:05Z or 2026-03-01T15:05:10.250+01:00. The default is the end of the bucket.
+	Stop before the first commit that is later than this time, or above this revision. A time needs
+	its zone: 2026-03-01T14:05Z or 2026-03-01T15:05:10.250+01:00. The default is the end of the
+	bucket.
 
 *--history* _ID_
 	Which store to restore. It is required if the bucket has several, because the newest may be an
@@ -63,37 +66,39 @@ if it can; *drill* then exits with 1.
 
 *--above* _REVISION_
 	Let new revisions continue far above this one, so that fencing tokens keep growing. Give the
-	highest revision that any earlier restore of the same store has reached. From a bucket, they
-	continue above all that it has even without this option.
+	highest revision that any earlier restore of the same store has reached. A restore from a bucket
+	always continues above all revisions in that bucket.
 
 # THE DRILL
 
-Without _STORE_, *drill* restores to a new directory in *TMPDIR*, or else in _/var/tmp_. That needs
-as much free space as the backup takes.
+*drill* tests a backup: it restores it, reads every block, opens the result, and removes it again.
+Without _STORE_, it uses a new directory in *TMPDIR*, or else in _/var/tmp_. That needs as much free
+space as the backup takes.
 
 # OPTIONS OF DUMP
 
-The kind of the file is needed only if its name does not tell it.
+Give *sst*, *wal* or *manifest* only if the file has been renamed.
 
 *--json*
 	Print a line of JSON for each entry, with the whole value.
 
 *--keys*
-	Print keys alone.
+	Print only the keys.
 
 *--start* _KEY_, *--end* _KEY_
-	Print entries from this key on, and those before that one. A range deletion
-	in a log is printed if it overlaps them.
+	Print only the entries from *--start* up to, but not including, *--end*. A range deletion in a WAL
+	is printed if it overlaps that range.
 
 # OPTIONS OF REPAIR
 
-*repair* keeps every whole block of a table and every whole frame of the log, and rebuilds CURRENT
-and the manifest. Without an option it changes the store only if it finds no loss. It deletes
-nothing: the replaced files and its report are moved to lost/ in the store. Without a manifest it
-needs free space for a copy of the data. If it is interrupted, run it again.
+*repair* keeps every intact block of a table and every intact frame of the write-ahead log (WAL),
+and rebuilds CURRENT and the manifest. Without an option, it changes the store only if it finds no
+loss. It deletes nothing: the replaced files and its report go to _lost/_ in the store. If it is
+interrupted, run it again.
 
-Without a usable manifest, a loss cannot be ruled out, and the last line says so. Lines that begin
-with "possibly lost" name what may be missing. They do not prevent the repair.
+If the manifest is lost, the repair needs free space for a copy of the data. It then cannot rule out
+a loss, and its last line says so. Lines that begin with "possibly lost" name what may be missing,
+but do not prevent the repair.
 
 *--dry-run*
 	Print what is damaged, and what is lost by file, revisions and keys. Change nothing.
@@ -103,10 +108,11 @@ with "possibly lost" name what may be missing. They do not prevent the repair.
 	value, or be back after a delete.
 
 *--stop-at-damage*
-	Also drop all writes after the first one that the log has lost. The store is then as it was
-	at an earlier time, and shows no part of a later batch. Use it with *--dry-run* or
-	*--accept-data-loss*. It fails if no earlier state is left: if the manifest or data of a table
-	is lost, or if a full disk has made the tables depend on the lost writes.
+	Also drop all writes after the first one that the WAL has lost. The store is then exactly as it
+	was at an earlier time. Use it with *--dry-run* or *--accept-data-loss*.
+
+	It never applies part of a batch. If that cannot be guaranteed, it fails and changes nothing. That
+	is so if the manifest or data of a table is lost, and sometimes after a full disk.
 
 # OPTIONS OF STRESS
 
@@ -121,7 +127,8 @@ with "possibly lost" name what may be missing. They do not prevent the repair.
 	is lifted just before each kill.
 
 *--kill-every* _TIME_
-	Kill the process that has the store this often, such as every *10s*, and check what the next one finds.
+	Kill the process that has the store open at this interval, such as *10s*, and check that the next
+	one finds all acknowledged writes.
 
 *--seed* _N_
 	Take the keys and values of an earlier run. With one thread the operations are the same too.
@@ -129,13 +136,27 @@ with "possibly lost" name what may be missing. They do not prevent the repair.
 *--leveled*
 	Compact as the setting *compaction* = leveled does.
 
-# EXAMPLE
+# RUNNING AS ROOT
 
-```
-varve-tool verify backups/monday
-varve-tool restore backups/monday data
-```
+In a directory of another user, root reads and creates files as that user, so you need no *chown*
+afterwards. For safety, it follows no symbolic link in that directory. If the path to the directory
+has a link of another user, that link must lead to a directory of the same user. *varved* and
+*varve* do the same.
+
+# EXAMPLES
+
+Test a backup:
+
+	varve-tool drill /var/lib/varve-backups/monday
+
+Restore a store as it was at 14:05 UTC:
+
+	varve-tool restore s3://my-bucket/shop ./before --until 2026-03-01T14:05Z
+
+See what a damaged store has lost:
+
+	varve-tool repair --dry-run /var/lib/varve
 
 # SEE ALSO
 
-*varved*(8)
+*varve*(1), *varved*(8), and the guides in _/usr/share/doc/varve/config/_

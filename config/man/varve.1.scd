@@ -11,19 +11,22 @@ varve - client of varved, the key-value store
 # DESCRIPTION
 
 *varve* reads and writes the keys of a server, or of a store's directory without a server. It prints
-values as they are, to the byte, and escapes them on a terminal.
+the exact bytes of a value, except that it escapes control characters on a terminal.
 
 # OPTIONS
 
-These go with every command, before its name or behind it. A key or value that begins with a dash
-stands behind *--*. Only a value may be empty: an empty key, prefix, bound, option or variable is
-wrong usage, so that a shell variable that is not set never means all keys, or the default.
+These work with every command, before or after its name. Write *--* before a key or value that
+begins with a dash.
+
+Only a value may be empty. An empty key, prefix, bound, option or variable is a usage error. So a
+shell variable that you forgot to set never means "all keys", or "the default".
 
 *--url* _URL_
-	The address of a server, *http://*_host_:_port_ or *https://*_host_:_port_, or a directory,
-	which must not be open elsewhere. The default is http://127.0.0.1:7070. A directory is named by a
-	path with a slash, such as *./data*, unless it holds a store. Only *put*, *incr*, *batch* and
-	*import* create one.
+	The address of a server, *http://*_host_:_port_ or *https://*_host_:_port_, by default
+	http://127.0.0.1:7070.
+
+	It may also be the directory of a store that no other process has open. *put*, *incr*, *batch* and
+	*import* create the store if it is missing. Its path then needs a slash, as in *./data*.
 
 	For a cluster, give the addresses of several nodes with commas between them. *varve* tries the
 	next one if there is no connection, or if a node is starting, stopping or cut off. It never
@@ -32,7 +35,7 @@ wrong usage, so that a shell variable that is not set never means all keys, or t
 *--token-file* _FILE_
 	A file whose first line is the token for the server. It may be a pipe: *<(pass show varve)*, or
 	*/dev/stdin*. No option takes the token itself, because other users can see command lines; see
-	*VARVE_CLIENT_TOKEN*. *varve* warns if your file is open to all (unless it is read-only).
+	*VARVE_CLIENT_TOKEN*. *varve* warns if all users can read the file (unless it is read-only).
 
 *--cacert* _FILE_
 	Certificates to trust, in PEM, in place of the system's.
@@ -42,15 +45,16 @@ wrong usage, so that a shell variable that is not set never means all keys, or t
 	this, *varve* refuses such an address. Unlike in *curl*(1), certificates are still verified.
 
 *--timeout* _TIME_
-	How long to wait for a connection, and then until something comes or goes: *500ms*, *10s* (the
-	default) or *1m*. For slow links it grows by a second for each 32 KB that were sent. What takes as
-	long as the store is large has no limit while the server is there.
+	How long to wait for a connection, and then for any data to be transferred: *500ms*, *10s* (the
+	default) or *1m*. To allow for slow links, it grows by a second for each 32 KB that were sent.
+	Commands whose time depends on the store's size, such as *backup*, wait as long as the server can
+	be reached.
 
 *--json*
 	Print JSON, for programs.
 
 *--key64*
-	Keys on the command line are in base64url. So any bytes can be a key.
+	Keys on the command line are in base64url, so that they can contain any bytes.
 
 *-h*, *--help*
 	Print all commands and options, or those of the command that is given.
@@ -60,40 +64,42 @@ wrong usage, so that a shell variable that is not set never means all keys, or t
 
 # COMMANDS
 
-The words of other clients work too: *set* for *put*, *rm* and *delete* for *del*, *list* and *keys*
-for *ls*, *status* for *health*, and *info* for *stats*. A _PREFIX_ is the beginning of keys, never a
-pattern. *ls*, *count*, *watch* and *export* also take it as *--prefix* _PREFIX_.
+The names that other clients use work too: *set* for *put*, *rm* and *delete* for *del*, *list* and
+*keys* for *ls*, *status* for *health*, and *info* for *stats*. A _PREFIX_ is the beginning of keys,
+never a pattern. *ls*, *count*, *watch* and *export* also take it as *--prefix* _PREFIX_.
+
+## Read and write keys
 
 *get* _KEY_ [*--raw*]
-	Print a value: its exact bytes, and nothing added. On a terminal control characters are escaped,
-	unless *--raw* is given, and the last line is ended.
+	Print a value: its exact bytes, and nothing added. On a terminal, control characters are escaped
+	and a line feed is added, unless you give *--raw*.
 
 *put* _KEY_ [_VALUE_] [*--file* _FILE_] [*--ttl* _TIME_] [*--if-absent*] [*--if-revision* _N_] [*--no-sync*]
-	Write a value. Without _VALUE_ it is the content of _FILE_, or of standard input. The command ends
-	when the value is on stable storage, or with *--no-sync* when the server has it. With *--ttl* the
-	key expires after that time: *250ms*, *90s*, *1h30m*, *30d* or *2w*.
+	Write a value. Without _VALUE_ it is the content of _FILE_, or of standard input. The command
+	returns when the value is on stable storage, or with *--no-sync* when the server has it. With
+	*--ttl* the key expires after that time: *250ms*, *90s*, *1h30m*, *30d* or *2w*.
 
 *incr* _KEY_ [*--by* _N_] [*--ttl* _TIME_] [*--no-sync*]
 	Add 1 or _N_ to a decimal value, and print the sum. An absent key counts as 0, and only then does
 	*--ttl* apply.
 
 *touch* _KEY_ [*--ttl* _TIME_] [*--no-sync*]
-	Let the key expire after _TIME_ from now, or without *--ttl* never. It keeps its value and its
+	Let the key expire _TIME_ from now. Without *--ttl*, it never expires. It keeps its value and its
 	time of change, and gets a new revision. If there is no such key, the exit status is 5.
 
 *del* _KEY_... [*--if-revision* _N_] [*--no-sync*], *del* *--prefix* _PREFIX_|*--all* [*--yes*]
-	Delete these keys, or all keys that begin with _PREFIX_, or all keys. It shows their number and
-	the first of them, and asks, unless *--yes* is given. A prefix or all keys go in one commit,
-	however many they are. Deleting a key that is absent succeeds, with a warning if it looks like a
+	Delete these keys, or all keys that begin with _PREFIX_, or all keys. For a prefix or all keys,
+	it shows how many there are and asks for confirmation, unless you give *--yes*. They are deleted
+	in one commit. Deleting a key that is absent succeeds, with a warning if it looks like a
 	folder or a pattern.
 
 *ls* [_PREFIX_] [*--start* _KEY_] [*--end* _KEY_] [*-r*] [*--limit* _N_] [*-l*] [*-v*] [*--dirs*] [*-0*]
 	Print keys in their order, one a line. *-l* adds the value's size, the revision, and the times of
 	change and of expiry in UTC, under a heading on a terminal.
-	*--dirs* prints all keys up to the next slash as one, and *-0*
+	*--dirs* lists keys like folders, up to the next slash. *-0*
 	ends each key with a NUL byte, for *xargs -0*.
 
-	*-v*, *--values* adds a tab and the value; control characters and bytes that are no text are
+	*-v*, *--values* adds a tab and the value; control characters and bytes that are not text are
 	escaped. With *-0* key and value are exact, and each ends with a NUL byte. With *--json* a value
 	is text if it can be, and *encoding* says which.
 
@@ -101,22 +107,28 @@ pattern. *ls*, *count*, *watch* and *export* also take it as *--prefix* _PREFIX_
 	Print how many keys there are.
 
 *du* [_PREFIX_]
-	Print the bytes and the number of keys in each folder under _PREFIX_, and last in all of it. A
+	Print the bytes and the number of keys in each folder under _PREFIX_, and then the total. A
 	folder ends at the next slash. The bytes are those of keys and values, before compression.
+
+## Follow changes, and take locks
 
 *watch* [_PREFIX_] [*--start* _KEY_] [*--end* _KEY_] [*--since* _POSITION_|*--initial*] [*--exec* _COMMAND_] [*--group* _NAME_]
 	Print each change on a server as a line of JSON, as *GET /changes* sends it, until interrupted.
-	It begins now, or after _POSITION_: the *history* of the first line, a dot, and the *revision* of
-	a line without *more*. *--initial* prints the present keys first, and then *synced*; if the
-	connection breaks before that, they begin again with *start*. Expiry is not a change.
+	A key that expires is not reported.
+
+	It begins now, or after _POSITION_. A position is _HISTORY_._REVISION_: take *history* from the
+	first line, and *revision* from the last line that has no member *more*.
+
+	*--initial* prints the current keys first, and then a line *synced*. If the connection breaks
+	before that line, it prints a line *start*, and all keys again.
 
 	Once it has reached the server it resumes by itself, also after a restart or at another node, and
 	misses and repeats nothing. If the server no longer has the changes that it needs, the exit
 	status is 4.
 
-	*--exec* runs _COMMAND_ with *sh*(1) instead of printing: once for the present keys, and once for
+	*--exec* runs _COMMAND_ with *sh*(1) instead of printing: once for the current keys, and once for
 	each commit, with the lines on standard input and the position after them in *$1*. If it fails,
-	*watch* ends with status 7 and names the position from which to try again.
+	*watch* exits with status 7 and names the position from which to try again.
 
 *lock* _KEY_ [*--ttl* _TIME_] [*--wait* _TIME_] *--* _COMMAND_...
 	Take the lock _KEY_, run _COMMAND_, release the lock, and exit with the command's status. Waiters
@@ -132,48 +144,69 @@ pattern. *ls*, *count*, *watch* and *export* also take it as *--prefix* _PREFIX_
 	The command keeps the terminal, and gets the signals that are sent to *varve*. It finds the
 	fencing token in *VARVE_LOCK_REVISION*, and the lock's value in *VARVE_LOCK_ID*.
 
+## Batches, export and import
+
 *batch* [_FILE_] [*--no-sync*]
-	Apply operations, all or none of them. Each line has one, in the form of the server's interface:
-	*{"op":"put","key":"k","value":"text","encoding":"utf8"}*, and so *add*, *touch*, *delete*, *get*,
-	*check* and *delete_range*.
+	Apply operations atomically: all of them, or none. Each line has one, as in the HTTP API:
+	*{"op":"put","key":"k","value":"text","encoding":"utf8"}*. The other operations are *add*,
+	*touch*, *delete*, *get*, *check* and *delete_range*.
 
 *export* [_PREFIX_] [*--start* _KEY_] [*--end* _KEY_] [*--skip-damaged*] [*--stale*]
-	Print keys with values, revisions, times of change and expiry, a line of JSON each, all as of one
-	moment. The last line has their number.
-	*--skip-damaged* leaves out what cannot be read instead of failing, and
-	says how much on standard error and in the last line. If the server ends the stream because the
-	reader paused, the export goes on after its last key, except with *--skip-damaged*. If the store
-	has changed meanwhile, it is complete but not of one moment, and the exit status is 7. A
-	_PREFIX_ that no key has and that looks like the name of a file is a usage error.
-	*--stale* is for a node whose cluster has lost its quorum: it takes what that node has, which may
+	Print keys with values, revisions, times of change and expiry, a line of JSON each, from one
+	consistent snapshot. The last line has their number. To write a file, redirect the output: a
+	_PREFIX_ that no key has and that looks like a file name is a usage error.
+
+	If the output is read too slowly, the server closes the stream. The export then resumes after its
+	last key, except with *--skip-damaged*. If the store has changed meanwhile, the export is complete
+	but no longer a consistent snapshot, and the exit status is 7.
+
+	*--skip-damaged* leaves out what cannot be read, instead of failing. It says how much that is, on
+	standard error and in the last line.
+
+	*--stale* is for a node whose cluster has lost its quorum. It reads what that node has, which may
 	lack the last acknowledged writes. In a sharded store, use *backup --stale* instead.
 
 *import* [_FILE_ | _DIRECTORY_] [*--strip* _PREFIX_] [*--add* _PREFIX_] [*--if-absent*] [*--csv*] [*--dry-run*] [*--no-sync*]
-	Write what *export* has printed. *--strip* takes a prefix from each key, *--add* puts one before
-	it. An import that ends early can be repeated. The last line must be {"count":_N_}, with the
-	number of keys: without it the keys are written, but the exit status is 7. Batches get as small
-	as the server demands. A value that fits into a request only as it is, is sent alone: it gets
-	a new time of change, and its expiry may be a little later. All other keys keep both.
-	Keys that have expired by this machine's clock are left out.
-	Several exports may follow each other; *-* is standard input.
+	Write the keys that *export* has printed, from _FILE_ or from standard input (*-*). Several
+	exports may follow each other. If an import is interrupted, run it again. *--strip* removes a
+	prefix from each key, and *--add* adds one. *--if-absent* skips keys that exist.
 
-	A line means what it means to *batch*, so it may have "ttl" or "ttl_ms". An unknown member, or an
-	operation other than a put, ends the import with a usage error; keys before it may be written.
+	The last line must be {"count":_N_}, with the number of keys. If it is missing, the keys are
+	written, but the exit status is 7.
+
+	Keys keep their time of change and their expiry. Those that have expired by this machine's clock
+	are left out. The exception is a value that is too large for a batch: it is sent alone, gets a new
+	time of change, and may expire a little later.
+
+	A line has the same form as a put of *batch*, so it may have "ttl" or "ttl_ms". An unknown member,
+	or another operation, stops the import with a usage error. Earlier keys may be written by then.
 
 	With *--csv* the input has two columns, key and value, and may have the heading *key,value*. Of a
 	_DIRECTORY_, each regular file becomes a value, and its path within the directory the key.
 
-*health*, *stats*, *top* [*-n* _N_]
-	Print whether the store is ready, or why not; all figures; a page of the most important ones, each
-	second, until *q* is pressed.
+## Monitoring
+
+*health*
+	Print whether the store is ready, and if not, why.
+
+*stats*
+	Print all statistics.
+
+*top* [*-n* _N_]
+	Show the most important statistics every second, until you press *q*, or _N_ times.
+
+## Clusters and shards
+
+The guides are _CLUSTER.md_ and _SHARDS.md_.
 
 *cluster status*
-	Print the nodes of a cluster: their state, how many entries of the log they are behind, when
-	they were last heard of, their version and their member of etcd; and how many machines the cluster
-	can lose. The exit status is 0 if all are ready, 5 if the cluster serves without some nodes or
-	members, and 4 if none of the given nodes serves, or the cluster is split.
-	For a sharded store it prints each group,
-	with its slots and its move, and the status is that of the worst.
+	Print the nodes of a cluster: their state, how many entries of etcd's log they are behind, when
+	they were last heard from, their version, and their member of etcd. Also print how many machines
+	the cluster can lose. For a sharded store, print each group, with its slots and its move.
+
+	The exit status is 0 if all nodes are ready, and 5 if the cluster serves without some nodes or
+	members. It is 4 if none of the given nodes serves, or if the cluster is split. For a sharded
+	store, the worst group decides.
 
 *cluster init*
 	Create a cluster at the first host of the setting *cluster_join*. This is for containers; with
@@ -192,15 +225,17 @@ pattern. *ls*, *count*, *watch* and *export* also take it as *--prefix* _PREFIX_
 	shares of the 16,384 slots if all are empty. If the first has keys it gets all slots, and the
 	others must be empty. Nobody may write meanwhile.
 
-*cluster add* _URL_, *cluster remove* _GROUP_
-	Add an empty cluster as a group without slots, or renew the addresses of a group. Forget a group
-	that has no slots; it need not run any more.
+*cluster add* _URL_
+	Add an empty cluster as a group without slots. If it is a group already, update its addresses.
+
+*cluster remove* _GROUP_
+	Remove a group that has no slots. It need not be running.
 
 *cluster move* _FIRST_-_LAST_ *--to* _GROUP_ [*--abort*]
-	Move slots that have one owner, while they are used. Writes to them wait only for the last steps.
-	The nodes do the work, and go on if the command ends; run it again to wait for them. *--abort*
-	undoes the move, unless the slots have been given away. A move reads all keys of its source twice,
-	so move many slots at once.
+	Move a range of slots from one group to another, while they are in use. Writes to them pause only
+	for the last steps. The nodes do the work, and continue if the command exits; run it again to wait
+	for them. *--abort* undoes the move, unless the slots have been handed over. A move reads all keys
+	of the old group twice, so move many slots at once.
 
 *cluster rebalance* [*--empty* _GROUP_,...] [*--dry-run*]
 	Move slots until all groups have even shares, and those of *--empty* have none. It first waits
@@ -208,61 +243,79 @@ pattern. *ls*, *count*, *watch* and *export* also take it as *--prefix* _PREFIX_
 
 *cluster confirm* _GROUP_ [*--drop*]
 	A group that was restored serves its slots only when all other groups have said that they do not
-	have them. This does without the groups that do not respond. *--drop* also gives up the slots that
-	others claim. Use that too when two groups have stopped serving slots that both have.
+	have them. This command stops waiting for groups that do not respond. *--drop* also gives up the
+	slots that others claim. Use that too if two groups have stopped serving slots that both have.
 
 *cluster assign* _FIRST_-_LAST_ *--to* _GROUP_
-	Give slots that no group has to _GROUP_. No keys are copied: it shows those that it still holds.
-	It serves the slots when all other groups have said that they do not have them.
+	Give slots that have no owner to _GROUP_. No keys are copied, so the slots have only the keys that
+	this group still holds. It serves them once all other groups have said that they do not have them.
 
-*flush*, *compact* [*--start* _KEY_] [*--end* _KEY_]
-	Do so, and end when it is done.
+## Backups
+
+The guide is _BACKUP.md_.
 
 *backup* [_NAME_] [*--salvage*] [*--stale*]
 	Make a backup, and print where it is. _NAME_ is a directory in the server's folder for backups; by
-	default it is the time in UTC. Without a server it is a path. The backup of a damaged store fails;
-	*--salvage* copies damaged tables as far as they can be read, and prints their number on standard
-	error. It begins again for each damaged table that the store did not know of.
+	default it is the time in UTC. Without a server, _NAME_ is a path.
+
+	The backup of a damaged store fails. With *--salvage*, it copies what can be read of damaged
+	tables, and prints their number on standard error. It starts over whenever it finds new damage.
+
 	*--stale* backs up a node without quorum, as for *export*.
 
 *backup ls*, *backup get* _NAME_ _DIR_, *backup rm* _NAME_
-	List the server's backups with time, revision and bytes; download one; remove one. _DIR_ is new or
-	empty, and becomes a backup that *varve-tool* restores. Each file is compared with its checksum.
-	After an interruption the same command keeps the files that are whole. Each node of a cluster has
-	its own backups, so give *--url* only one.
+	List the server's backups, download one, or remove one. Each node of a cluster has its own
+	backups, so give *--url* only one node.
+
+	_DIR_ must be new or empty, and becomes a backup that *varve-tool* can restore. Each file's
+	checksum is verified. If a download is interrupted, run it again; it keeps the files that are
+	complete.
 
 *backup to* _BUCKET_ [*--interval* _TIME_] [*--every* _TIME_] [*--keep* _TIME_]
-	Copy the server's store to _BUCKET_ until SIGINT or SIGTERM: a base every 24 hours (*--every*),
-	and the changes in between every 10 seconds (*--interval*). Any moment of the last 14 days
-	(*--keep*) can then be restored with *varve-tool restore --until*; what is older is removed.
+	Back up continuously, until SIGINT or SIGTERM. It sends a full backup (a base) every 24 hours
+	(*--every*), and the changes in between every 10 seconds (*--interval*). *varve-tool restore*
+	can then restore to any time in the last 14 days (*--keep*). Older data is removed.
+
 	_BUCKET_ is a folder or *s3://*_NAME_*/*_PREFIX_. The token needs the scope *backup*, and the
-	server a *backup_dir*. Give *--url* all nodes of one cluster or group. A failure at the start
-	ends the command; later ones are logged, and it tries again. The unit *varve-backup.service* runs
-	it, and _BACKUP.md_ is the guide.
+	server a *backup_dir*. Give *--url* all nodes of one cluster or group. If it fails at the start,
+	it exits. Later failures are logged, and it tries again. The unit *varve-backup.service* runs it.
 
 *backup ls* _BUCKET_
 	List the periods that can be restored: the store's history id, the first and last time, the size,
 	and the revisions. It needs no server. It finds missing objects, but only *varve-tool drill* finds
 	altered ones. The exit status is 1 if there is nothing, and 7 if a base is incomplete.
 
-*discard-damaged* [*--accept-data-loss*]
-	Give up what cannot be read in damaged tables, so that scans and backups work again. Prints each
-	lost range of keys. Keys that could not be read are absent afterwards; an older value never takes
-	their place. The folder _lost/_ in the store's directory gets the damaged files and lists of the
-	deleted keys. Without *--accept-data-loss* it only prints what would be lost. A key that has
-	been written again since is kept, even if it is named. With *--accept-data-loss* the token needs
-	the scope *write* as well as *admin*.
+## Maintenance
 
-	It looks only at tables that are known to be damaged, so an empty list does not show that the
-	store is sound. The store learns of damage when a read or *backup* meets it. *varve-tool verify*
-	checks all of a closed store, but does not tell the store.
+*flush*
+	Write the memtable to a table file, and wait until that is done.
+
+*compact* [*--start* _KEY_] [*--end* _KEY_]
+	Compact the store or a range, and wait until that is done. This frees the space of deleted keys.
+
+*discard-damaged* [*--accept-data-loss*]
+	Print the ranges of keys that cannot be read in damaged tables. With *--accept-data-loss*, discard
+	them, so that scans and backups work again. That needs the scopes *admin* and *write*.
+
+	Keys that could not be read are absent afterwards; an older value never takes their place. A key
+	that you have written since the damage is kept, even if it is named. The folder _lost/_ in the
+	store gets the damaged files, and lists of the deleted keys.
+
+	An empty list does not prove that the store is intact, because the command looks only at damage
+	that a read has already met. *backup* reads everything. _TROUBLESHOOTING.md_ has the steps.
+
+## Other commands
 
 *shell*
 	Read commands from a terminal, with history and completion, or from a pipe. Words are quoted as in
 	*sh*(1), so JSON needs single quotes around it. Lines may end with CR LF.
-	*quit* or Ctrl-D ends it. Ctrl-C drops the line,
-	or stops the command; pressed again while a command still waits, it ends the shell. A script goes
-	on after a failure, and its exit status is that of the first one, or 6 if a write is in doubt.
+	To leave, type *quit* or Ctrl-D.
+
+	Ctrl-C clears the line, or stops the running command. If that command still waits, a second Ctrl-C
+	leaves the shell.
+
+	A script continues after a failure. Its exit status is that of the first failure, or 6 if any
+	write may or may not have happened.
 
 *serve* [*--*_SETTING_=_VALUE_...]
 	Start a server in this terminal, with the settings of *varved*.
@@ -273,14 +326,14 @@ pattern. *ls*, *count*, *watch* and *export* also take it as *--prefix* _PREFIX_
 # SHARDED STORES
 
 *--url* may name nodes of any group: *varve* finds the group of each key. *ls*, *count*, *export*,
-*import* and *del --prefix* cover all groups, with a snapshot or a commit in each, and fail if one is
-down. With *--group* _NAME_, *ls*, *count* and *export* read only that group. The keys of a
+*import* and *del --prefix* cover all groups, with a snapshot or a commit in each, and fail if one
+is down. With *--group* _NAME_, *ls*, *count* and *export* read only that group. The keys of a
 *batch* must share a tag, such as *{user1}*. *watch* needs a _PREFIX_ with a tag, or *--group*.
 *backup*, *flush*, *compact*, *health*, *stats* and *top* concern only the node and its group.
 
 # EXIT STATUS
 
-*0*	done++
+*0*	success++
 *1*	there is no such key++
 *2*	wrong usage++
 *3*	the server cannot be reached, or another process has the directory++
@@ -304,7 +357,7 @@ down. With *--group* _NAME_, *ls*, *count* and *export* read only that group. Th
 
 *VARVE_URL*, *VARVE_CLIENT_TOKEN_FILE*, *VARVE_CACERT*
 	Stand for *--url*, *--token-file* and *--cacert*. *varved* ignores them. Its own
-	*VARVE_TOKEN_FILE* names the list of digests, which is of no use to a client.
+	*VARVE_TOKEN_FILE* is the server's list of digests, which a client cannot use.
 
 *VARVE_CLIENT_TOKEN*
 	The token itself, if no token file is named. *varved* ignores it.
@@ -345,4 +398,4 @@ Reload a service whenever its settings change:
 
 # SEE ALSO
 
-*varve-tool* --help, *varved* --help
+*varve-tool*(1), *varved*(8), and the guides in _/usr/share/doc/varve/config/_

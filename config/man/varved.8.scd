@@ -6,8 +6,9 @@ varved - ordered, durable key-value store over HTTP and JSON
 
 # DESCRIPTION
 
-*varved* keeps keys and values in a directory and serves them over HTTP until it gets SIGTERM or
-SIGINT. On SIGHUP it reads its settings, tokens and certificate again.
+*varved* keeps keys and values in a directory, and serves them over HTTP and optionally to Redis
+clients. It stays in the foreground, and writes its server log to standard error. GET /openapi.json
+describes the interface, and /ui is a console for browsers.
 
 Each setting of *varved.conf*(5) is also an option and an environment variable: log_level
 is --log-level and VARVE_LOG_LEVEL, too. Options override the environment, which overrides the file.
@@ -16,17 +17,38 @@ is --log-level and VARVE_LOG_LEVEL, too. Options override the environment, which
 
 @help@
 
+# SIGNALS
+
+*SIGHUP*
+	Read the settings, the tokens and the certificate again. If there is a mistake, nothing changes.
+
+*SIGTERM*, *SIGINT*
+	Finish the running requests, close the store, and exit.
+
+# FILES
+
+These are the paths of the Debian packages. An installation from the sources has _/usr/local/etc_
+and _/usr/local/share_ instead.
+
+_/etc/varve/varved.conf_
+	The settings of the systemd service. *varved* reads a file only if *--config* names it.
+
+_/var/lib/varve_, _/var/lib/varve-backups_
+	The store and the backups of the systemd service.
+
+_/usr/share/doc/varve/config/_
+	The guides. Start with _OPERATE.md_, or with _TROUBLESHOOTING.md_ if something is failing.
+
 # EXIT STATUS
 
 *0*
-	stopped as asked
+	stopped by SIGTERM or SIGINT
 
 *1*
-	another failure; the last line of the log has the reason
+	another failure; the last line of the server log has the reason
 
 *2*
-	a mistake in the settings; in a cluster also a name that is used twice, or a
-	node that was forgotten
+	a mistake in the settings; in a cluster also a node whose name is used twice, or that was removed
 
 *3*
 	the directory or the address is in use
@@ -39,12 +61,10 @@ is --log-level and VARVE_LOG_LEVEL, too. Options override the environment, which
 
 ```
 varved --data-dir data &
-curl -X PUT http://127.0.0.1:7070/kv/user/1 -d '{"value":"Ada","encoding":"utf8"}'
-curl 'http://127.0.0.1:7070/kv/user/1?raw'
+curl -X PUT http://127.0.0.1:7070/raw/user/1 -d Ada
+curl http://127.0.0.1:7070/raw/user/1
 ```
 
 # SEE ALSO
 
-*varved.conf*(5), *varve-tool*(1)
-
-The operator's guide is OPERATE.md. GET /openapi.json describes the interface.
+*varved.conf*(5), *varve*(1), *varve-tool*(1)
