@@ -293,6 +293,27 @@ class LintTest(unittest.TestCase):
         self.put('src/format/row.c', self.replace('Rows, read', 'arrival, struct shared, share'))
         self.assertEqual(self.findings(), set())
 
+    def test_plain_words(self):
+        for text in ('a sound store', 'its authority', 'For\ngood', 'reads go on', 'the cure',
+                     'to mend it', 'see the journal', 'no answer', 'the key may end',
+                     'it is held up', 'the command has ended', 'Ctrl-C ends it'):
+            self.assert_found('plain-words', 'config/ROWS.md', text + '\n')
+        self.put('config/ROWS.md', "A certificate\nauthority, systemd's journal, journalctl, "
+                                   'secure, recommend, a key that ends with a slash, go online.\n')
+        self.assertEqual(self.findings(), set())
+
+    def test_plain_words_hold_where_users_read(self):
+        for path in ('README.md', '.github/ROWS.md', 'api/openapi.yaml', 'config/man/row.1.scd',
+                     'config/varved.conf', 'src/console/row.js'):
+            self.assert_found('plain-words', path, 'for good\n')
+            os.remove(os.path.join(self.root, path))
+        self.put('src/README.md', 'for good\n')
+        self.put('src/format/row.c', self.replace('row++;', 'sound(row); /* "for good" */'))
+        self.assertEqual(self.findings(), set())
+        for message in ('"is\\nsound"', '"lost for "\n        "good"'):
+            self.assert_found('plain-words', 'src/format/row.c',
+                              self.replace('row++;', f'say({message});'))
+
     def test_conflict(self):
         for mark in '<>':
             self.assert_found('words', 'tests/run.sh', 'true\n%s HEAD\n' % (7 * mark))
