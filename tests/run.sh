@@ -355,7 +355,8 @@ part_systemd() {
         step "verify-$(basename "$unit" | tr -c 'a-z0-9.\n' -)" verify_unit "$unit"
     done
     rm -r "$units"
-    PATH=$PWD/build-gcc/src/programs:$PATH python3 "$top/tests/readme/cluster.py"
+    PATH=$PWD/build-gcc/src/programs:$PATH python3 "$top/tests/readme/cluster.py" &&
+        PATH=$PWD/build-gcc/src/programs:$PATH python3 -B "$top/tests/readme/shards.py"
 }
 
 verify_unit() {

@@ -13,6 +13,7 @@ Before a section, BEFORE causes the trouble that the section fixes, and tries mi
 writes while machines are upgraded and replaced. None of its writes may fail, or be lost.
 """
 
+import collections
 import os
 import pathlib
 import re
@@ -25,7 +26,8 @@ import time
 
 from run import APART, TOP
 
-PAGE = 'config/CLUSTER.md'
+# `before` has, for a section: commands to run before it, and the machines that are then lost.
+Guide = collections.namedtuple('Guide', 'name page before')
 MACHINES = 'abcdef'
 NETWORK = '10.70.0'  # exists only in this program's own namespace
 BLOCK_S = 240  # a hung command fails after this time
@@ -83,7 +85,6 @@ DAMAGE = r'''
 on d 'systemctl stop varved && truncate -s 3 /var/lib/varve/manifest-* && systemctl start varved'
 varve --url https://d.example:7070 health 2>&1 | grep -q 'has closed its store'
 '''
-# For a section: commands to run before it, and the machines that are then lost.
 BEFORE = {
     'Add or revoke a token': (MISTAKES, ''),
     'Upgrade without downtime': ('start_writer first', ''),
@@ -224,9 +225,9 @@ def install_stand_ins(work):
                       UNITS=f'{TOP}/systemd')
 
 
-def read_commands():
+def read_commands(path):
     """Yields (line number, heading, machine or '', command, the lines that are shown below it)."""
-    page = pathlib.Path(TOP, PAGE).read_text(encoding='utf-8')
+    page = pathlib.Path(TOP, path).read_text(encoding='utf-8')
     for block in re.finditer(r'^( *)```console\n(.*?)^ *```', page, re.M | re.S):
         heading = re.findall(r'^## (.*)', page[:block.start()], re.M)[-1]
         text = re.sub('^' + block[1], '', block[2], flags=re.M)
@@ -235,13 +236,13 @@ def read_commands():
             yield number, heading, found[1], found[2], found[3].rstrip()
 
 
-def steps(machines, system):
+def steps(guide, machines, system):
     """Yields (place, text, expected output or None), and loses machines in between."""
-    before = dict(BEFORE)
+    before = dict(guide.before)
     upgrade = ('apt-get install -y --reinstall /packages/varve_*.deb /packages/varved_*.deb'
                if system else 'systemctl restart varved')
     yield 'prelude', PRELUDE, None
-    for line, heading, machine, text, shown in read_commands():
+    for line, heading, machine, text, shown in read_commands(guide.page):
         if heading in before:
             commands, lost = before.pop(heading)
             yield f'before "{heading}"', commands, None
@@ -252,13 +253,13 @@ def steps(machines, system):
         if machine:
             text = text.removeprefix('sudo ').replace('apt-get install -y ./varve*.deb', upgrade)
             text = f'touch $MACHINES/secret; on {machine} {shlex.quote(text)} <$MACHINES/secret'
-        yield f'{PAGE}:{line}', text, shown or None
-        if 'varve-secret-' in shown:
+        yield f'{guide.page}:{line}', text, shown or None
+        if machine == 'a' and 'cluster init' in text:
             yield 'the secret', 'on a cat /etc/varve/cluster.secret >$MACHINES/secret', None
-    assert not before, f'{PAGE} lacks the sections {list(before)}'
+    assert not before, f'{guide.page} lacks the sections {list(before)}'
 
 
-def main(system=None):
+def main(guide, system=None):
     passed = failed = 0
     work = pathlib.Path(os.environ['APART'], 'machines')
     work.mkdir()
@@ -278,10 +279,10 @@ def main(system=None):
             machine.boot()
         for machine in machines.values():
             machine.wait_until_booted()
-        for place, text, answer in steps(machines, system):
+        for place, text, answer in steps(guide, machines, system):
             began = time.monotonic()
             wrong = shell.run(text, answer)
-            if 'varve-tool cluster' in text and place.startswith(PAGE):
+            if 'varve-tool cluster' in text and place.startswith(guide.page):
                 print(f'{place}: {time.monotonic() - began:.1f} s', flush=True)
             if wrong:
                 failed = 1
@@ -293,12 +294,16 @@ def main(system=None):
         shell.kill()
         for machine in machines.values():
             machine.lose()
-    print(f'cluster-guide: {passed} passed, {failed} failed, 0 skipped')
+    print(f'{guide.name}: {passed} passed, {failed} failed, 0 skipped')
     return failed
 
 
-if __name__ == '__main__':
+def run_apart(guide):
     if 'APART' not in os.environ:
         os.execvp('sh', ['sh', APART, 'unshare', '--net', sys.executable, '-B',
-                         os.path.abspath(__file__), *sys.argv[1:]])
-    sys.exit(main(*sys.argv[1:]))
+                         os.path.abspath(sys.argv[0]), *sys.argv[1:]])
+    sys.exit(main(guide, *sys.argv[1:]))
+
+
+if __name__ == '__main__':
+    run_apart(Guide('cluster-guide', 'config/CLUSTER.md', BEFORE))
