@@ -308,7 +308,7 @@ class LintTest(unittest.TestCase):
             self.assert_found('plain-words', path, 'for good\n')
             os.remove(os.path.join(self.root, path))
         self.put('src/README.md', 'for good\n')
-        self.put('src/format/row.c', self.replace('row++;', 'sound(row); /* "for good" */'))
+        self.put('src/format/row.c', '/* "for good" */\n' + self.replace('row++;', 'sound(row);'))
         self.assertEqual(self.findings(), set())
         for message in ('"is\\nsound"', '"lost for "\n        "good"'):
             self.assert_found('plain-words', 'src/format/row.c',
