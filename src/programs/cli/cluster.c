@@ -205,20 +205,30 @@ static const struct {
     const char *name, *usage;
     int operands_min, operands_max;
     uint64_t options;
+    const char *summary;
 } subcommands[] = {
-    [STATUS] = {"status", " [--json]", 0, 0, WITH(json)},
-    [INIT] = {"init", "", 0, 0, 0},
-    [REMOVE_NODE] = {"remove-node", " NAME", 1, 1, 0},
-    [RAISE_FORMAT] = {"raise-format", "", 0, 0, 0},
-    [SHARD] = {"shard", " URL...", 1, SLOT_GROUPS_MAX, 0},
-    [ADD] = {"add", " URL", 1, 1, 0},
-    [REMOVE] = {"remove", " GROUP", 1, 1, 0},
+    [STATUS] = {"status", " [--json]", 0, 0, WITH(json),
+                "show the nodes, and how many machines may fail"},
+    [INIT] = {"init", "", 0, 0, 0,
+              "create a cluster in containers; with systemd, use varve-tool cluster init"},
+    [REMOVE_NODE] = {"remove-node", " NAME", 1, 1, 0,
+                     "remove a node, whether it is lost or running"},
+    [RAISE_FORMAT] = {"raise-format", "", 0, 0, 0,
+                      "finish a rolling upgrade; this cannot be undone"},
+    [SHARD] = {"shard", " URL...", 1, SLOT_GROUPS_MAX, 0,
+               "combine several clusters into the groups of a sharded store"},
+    [ADD] = {"add", " URL", 1, 1, 0,
+             "add an empty cluster as a group, or update a group's addresses"},
+    [REMOVE] = {"remove", " GROUP", 1, 1, 0, "remove a group that has no slots"},
     [MOVE] = {"move", " FIRST-LAST --to GROUP [--abort] [--json]", 1, 1,
-              WITH(to) | WITH(abort) | WITH(json)},
+              WITH(to) | WITH(abort) | WITH(json), "move a range of slots to another group"},
     [REBALANCE] = {"rebalance", " [--empty GROUP] [--dry-run] [--json]", 0, 0,
-                   WITH(empty) | WITH(dry_run) | WITH(json)},
-    [CONFIRM] = {"confirm", " GROUP [--drop]", 1, 1, WITH(drop)},
-    [ASSIGN] = {"assign", " FIRST-LAST --to GROUP", 1, 1, WITH(to)},
+                   WITH(empty) | WITH(dry_run) | WITH(json),
+                   "move slots until all groups have equal shares"},
+    [CONFIRM] = {"confirm", " GROUP [--drop]", 1, 1, WITH(drop),
+                 "let a restored group serve its slots, without waiting for lost groups"},
+    [ASSIGN] = {"assign", " FIRST-LAST --to GROUP", 1, 1, WITH(to),
+                "give slots that have no owner to a group"},
 };
 
 static enum cli_exit fail_usage(size_t which)
@@ -315,7 +325,8 @@ static enum cli_exit run_cluster(struct cli *cli, int count, char **operands)
 static void print_subcommands(void)
 {
     for (size_t i = 0; i < ARRAY_COUNT(subcommands); i++)
-        printf("  varve cluster %s%s\n", subcommands[i].name, subcommands[i].usage);
+        printf("  varve cluster %s%s\n        %s\n", subcommands[i].name, subcommands[i].usage,
+               subcommands[i].summary);
 }
 
 const struct command command_cluster = {
