@@ -512,12 +512,15 @@ static enum cli_exit backup(struct cli *cli, int count, char **operands)
 
 static void print_details(void)
 {
-    printf("  backup [NAME]        make a backup on the server\n  backup ls            list the "
-           "server's backups\n  backup get NAME DIR  download one\n  backup rm NAME       remove "
-           "one\n  backup to BUCKET     copy the store and all its changes, until interrupted\n  "
-           "backup ls BUCKET     show the times that varve-tool restore can bring back\n\nBUCKET "
-           "is a folder, or s3://NAME/PREFIX. S3 takes its keys from AWS_ACCESS_KEY_ID "
-           "and\nAWS_SECRET_ACCESS_KEY, and its address from AWS_REGION or AWS_ENDPOINT_URL.\n");
+    printf("  backup [NAME]        make a backup on the server\n"
+           "  backup ls            list the server's backups\n"
+           "  backup get NAME DIR  download one\n"
+           "  backup rm NAME       remove one\n"
+           "  backup to BUCKET     copy the store and all its changes, until interrupted\n"
+           "  backup ls BUCKET     show the times that varve-tool restore can bring back\n"
+           "\n"
+           "BUCKET is a folder, or s3://NAME/PREFIX. S3 takes its keys from AWS_ACCESS_KEY_ID and\n"
+           "AWS_SECRET_ACCESS_KEY, and its address from AWS_REGION or AWS_ENDPOINT_URL.\n");
 }
 
 const struct command command_backup = {

@@ -120,9 +120,9 @@ static enum cli_exit run_lock(struct cli *cli, int count, char **operands)
 
 static void print_details(void)
 {
-    printf("The lock is renewed while COMMAND runs, and expires --ttl (15s) after a crash.\nIf it "
-           "is lost, COMMAND is killed. COMMAND finds its fencing token in\nVARVE_LOCK_REVISION, "
-           "and the lock's value in VARVE_LOCK_ID.\n");
+    printf("The lock is renewed while COMMAND runs, and expires --ttl (15s) after a crash.\n"
+           "If it is lost, COMMAND is killed. COMMAND finds its fencing token in\n"
+           "VARVE_LOCK_REVISION, and the lock's value in VARVE_LOCK_ID.\n");
 }
 
 const struct command command_lock = {
