@@ -289,7 +289,7 @@ groups:
         labels: {severity: critical}
         annotations:
           summary: '{{ $labels.instance }} finds {{ $value }} slots without exactly one owner'
-          description: A group was restored. varve cluster status names the slots.
+          description: Usually a group was restored. varve cluster status names the slots.
           runbook: MONITORING.md#varveslotsdisputed
       - alert: VarveMoveUnfinished
         expr: varve_cluster_slots_moving > 0
