@@ -224,12 +224,17 @@ class Life(unittest.TestCase):
         doubled, kept = (next(key for key in self.keys if (slot_of(key) in own) == is_own)
                          for is_own in (False, True))
         self.set_map(self.b, read_map(self.b) | {"slots": [[0, SLOTS - 1, "b"]]})
-        for group in self.a, self.b:
-            until(lambda group=group: "unconfirmed" in read_map(group), "the group stops")
+
+        # A node logs it when it has changed both maps, unless the other one was as fast.
+        groups = self.a, self.b
+        until(lambda: any("stopped serving" in group.nodes[0].log() for group in groups) or
+              all("unconfirmed" in read_map(group) for group in groups), "a group stops")
+        for group in groups:
+            self.assertIn("unconfirmed", read_map(group))
             answer = group.nodes[0].request("DELETE", "/kv/" + doubled, None,
                                             [("X-Varve-Forward", "no")])
             self.assertIn(answer.status, (421, 503), answer)
-        varve(self.url, "get", kept)
+        self.assertEqual(self.a.nodes[0].request("GET", "/raw/" + kept).status, 200)
         self.assertIn("have two owners, a and b", self.cluster("status", code=4))
 
         self.assertIn("given up %d" % (SLOTS - len(own)), self.cluster("confirm", "b", "--drop"))
