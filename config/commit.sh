@@ -13,7 +13,7 @@ ask_git() {
     git -C "$top" -c safe.directory="$top" --no-optional-locks "$@" 2>/dev/null
 }
 
-# Without its own .git, git would respond for a repository further up.
+# Without its own .git, git would report a repository further up.
 if [ -e "$top/.git" ] && commit=$(ask_git rev-parse --verify HEAD); then
     [ -z "$(ask_git status --porcelain --untracked-files=no)" ] || commit=$commit-dirty
 else

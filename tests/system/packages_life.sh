@@ -14,6 +14,15 @@ has_value() {
     [ "$(varve get user/1)" = "$1" ]
 }
 
+# block GUIDE TEXT: the first block that contains TEXT in an installed guide, without prompts.
+# It fails if there is none.
+block() {
+    awk -v text="$2" '/^ *```/ { if (is_open && index(lines, text)) { printf "%s", lines; exit }
+                                 is_open = !is_open; lines = ""; next }
+                      { sub(/^ *(\$ )?(sudo )?/, ""); lines = lines $0 "\n" }' \
+        "/usr/share/doc/varve/config/$1" | grep .
+}
+
 apt-get -qq install -y /packages/*.deb
 systemctl is-active varved
 systemctl is-enabled varved
@@ -55,8 +64,7 @@ install -d -o backup /mnt/safe
 printf 'BACKUP_TO=/mnt/safe/shop\nBACKUP_OPTIONS="--every 24h --keep 14d"\n' >/etc/varve/backup.env
 chmod 600 /etc/varve/backup.env
 mkdir /etc/systemd/system/varve-backup.service.d
-sed -n '/^DynamicUser=no$/,/^```$/p' /srv/sources/config/BACKUP.md | sed '$d; 1i [Service]' \
-    >/etc/systemd/system/varve-backup.service.d/override.conf
+block BACKUP.md DynamicUser=no >/etc/systemd/system/varve-backup.service.d/override.conf
 systemctl daemon-reload
 systemctl enable --now varve-backup
 wait_until varve backup ls /mnt/safe/shop
@@ -95,24 +103,16 @@ systemctl stop varved
 cp -a $data/. /srv/varve
 chown -R varve: /srv/varve
 mkdir /etc/systemd/system/varved.service.d
-sed -n '/^DynamicUser=no$/,/^```$/p' /srv/sources/config/OPERATE.md | sed '$d; 1i [Service]' \
-    >/etc/systemd/system/varved.service.d/override.conf
+block OPERATE.md DynamicUser=no >/etc/systemd/system/varved.service.d/override.conf
 systemctl daemon-reload
 systemctl restart varved
 has_value Ada
 varve put user/2 Grace
-journalctl -u varved | grep 'data in /srv/varve'
+wait_until sh -c "journalctl -u varved | grep 'data in /srv/varve'"
 
-# TLS and tokens, with the blocks of ACCESS.md as the package has installed it.
-# block TEXT: the first block of the guide that contains TEXT, without prompts.
-block() {
-    awk -v text="$1" '/^ *```/ { if (is_open && index(lines, text)) { printf "%s", lines; exit }
-                                 is_open = !is_open; lines = ""; next }
-                      { sub(/^ *(\$ )?(sudo )?/, ""); lines = lines $0 "\n" }' \
-        /usr/share/doc/varve/config/ACCESS.md | grep .
-}
+# TLS and tokens, with the blocks of ACCESS.md.
 run_block() {
-    block "$1" >commands
+    block ACCESS.md "$1" >commands
     sh -e commands
 }
 is_refused() {
@@ -123,8 +123,8 @@ cd /access
 for step in 'openssl req' '> admin.token' --check-config groupadd; do
     run_block "$step"
 done
-block 'tls_key_file =' >>$settings
-block IPAddressAllow >/etc/systemd/system/varved.service.d/access.conf
+block ACCESS.md 'tls_key_file =' >>$settings
+block ACCESS.md IPAddressAllow >/etc/systemd/system/varved.service.d/access.conf
 systemctl daemon-reload
 systemctl restart varved
 export VARVE_URL=https://localhost:7070 VARVE_CACERT=/access/server.pem
