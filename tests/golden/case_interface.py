@@ -46,18 +46,18 @@ def settings():
 
 
 def commands():
-    """Those of varve and varve-tool, and their options, from the help texts."""
-    def options(*command):
-        text = output_of(program(command[0]), *command[1:], "--help")
-        return [" ".join((*command, option))
-                for option in re.findall(r"(?m)^  (?:-., )?(--[a-z0-9-]+)", text)]
+    """Those of varve and varve-tool, with their subcommands and options, from the help texts."""
+    def listed(name, *command):
+        """A line may begin with a short option, or repeat the command, as in `backup get`."""
+        text = output_of(program(name), *command, "--help")
+        before = "".join(f"(?:{word} )?+" for word in (name, *command, "-.,"))
+        return re.findall(rf"(?m)^  {before}([a-z-][a-z0-9-]+)", text)
 
     for name in ("varve", "varve-tool"):
-        yield from options(name)
-        for command in re.findall(r"(?m)^  ([a-z][a-z-]+) ", output_of(program(name), "--help")):
-            yield f"{name} {command}"
-            if command != "serve":  # its options are the settings
-                yield from options(name, command)
+        for word in listed(name):
+            yield f"{name} {word}"
+            if not word.startswith("-") and word != "serve":  # its options are the settings
+                yield from (f"{name} {word} {more}" for more in listed(name, word))
 
 
 def get_from(daemon, target):
