@@ -5,6 +5,7 @@
  */
 #include "client/groups.h"
 
+#include <assert.h>
 #include <jansson.h>
 #include <stdio.h>
 #include <stdlib.h>
@@ -155,6 +156,8 @@ enum varve_status groups_read(struct varve_client *client, struct nodes *nodes,
         free(map);
         return status;
     }
+
+    assert(tag != NULL); /* a map without one is malformed */
     struct group *group = *ret_group = groups_find(client, name);
     free(group->map);
     group->map = map;

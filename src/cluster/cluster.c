@@ -1,6 +1,7 @@
 /* A node from outside: its options, its start and end, and the way in for requests. */
 #include "cluster/cluster.h"
 
+#include <assert.h>
 #include <errno.h>
 #include <stdlib.h>
 #include <string.h>
@@ -103,6 +104,8 @@ enum varve_status cluster_new(const struct cluster_options *options, struct clus
         free(hashes);
         return status;
     }
+
+    assert(cluster != NULL); /* error_no_memory is a failure */
     cluster->options = *options;
     cluster->member_count = member_count;
     cluster->tls_files =

@@ -234,9 +234,10 @@ static enum varve_status files_fetch(struct job *job)
     char path[FILENAME_BYTES_MAX] = "";
     struct env_file_info info = {0};
     bool *was_here = calloc(job->list.count, sizeof *was_here);
-    enum varve_status status = was_here != NULL
-                                   ? env_list(job->dir.env, job->dir.path, stale_remove, job)
-                                   : status_raise(VARVE_NO_MEMORY);
+    if (was_here == NULL)
+        return disk_failed(job->error, status_raise(VARVE_NO_MEMORY), job->dir.path);
+
+    enum varve_status status = env_list(job->dir.env, job->dir.path, stale_remove, job);
     status = disk_failed(job->error, status, job->dir.path);
     for (size_t i = 0; status == VARVE_OK && i < job->list.count; i++) {
         status = disk_failed(job->error, path_of(job, job->list.files[i].name, path), path);

@@ -199,6 +199,8 @@ static void follow_members(struct cluster *cluster)
     char urls[CLUSTER_MEMBERS_MAX][CLUSTER_URL_BYTES];
     struct node_member fresh[CLUSTER_MEMBERS_MAX] = {0};
     const size_t count = members_endpoints(cluster->options.members, urls);
+    if (count == 0) /* the own member is no voter yet */
+        return;
 
     mutex_lock(&cluster->mu.lock);
     const size_t old_count = cluster->member_count;

@@ -1,6 +1,7 @@
 /* Each complete base begins a span, unless the changes after an earlier one have reached it. */
 #include "offsite/spans.h"
 
+#include <assert.h>
 #include <stdio.h>
 #include <stdlib.h>
 
@@ -11,6 +12,7 @@
 static void base_add(struct spans *spans, const struct history *history,
                      const struct object *object, const struct base *base)
 {
+    assert(spans->at != NULL);
     struct span *span = spans->count > 0 ? &spans->at[spans->count - 1] : NULL;
     if (span == NULL || span->history != history->id || span->last_revision < object->last) {
         const struct chain end = chain_end(history, object);

@@ -2,6 +2,7 @@
  */
 #include "cluster/etcd/admin.h"
 
+#include <assert.h>
 #include <stdio.h>
 
 #include "cluster/etcd.pb-c.h"
@@ -35,6 +36,7 @@ enum varve_status admin_status(struct grpc_channel *channel, uint64_t until_ms,
         return status;
     }
 
+    assert(response->header != NULL); /* a status without one is malformed */
     *ret_status = (struct member_status){
         .cluster_id = response->header->cluster_id,
         .member_id = response->header->member_id,

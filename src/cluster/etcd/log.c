@@ -386,7 +386,7 @@ struct series {
 
 static enum varve_status read_series(struct grpc_channel *channel, struct series *series)
 {
-    struct grpc_call *calls[READS_AT_ONCE];
+    struct grpc_call *calls[READS_AT_ONCE] = {0};
     enum varve_status status = VARVE_OK;
     uint64_t begun = 0, done = 0;
     while (status == VARVE_OK && done < series->count) {
@@ -529,7 +529,7 @@ enum varve_status log_follow(struct grpc_channel *channel, uint64_t until_ms,
     if (status == VARVE_OK && (!response->created || response->header == NULL ||
                                !is_revision(response->header->revision)))
         status = malformed(channel, "the start of a watch");
-    if (status == VARVE_OK)
+    else if (status == VARVE_OK)
         *ret_head = (uint64_t)response->header->revision;
     grpc_message_free(response);
     return status;

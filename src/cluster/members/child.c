@@ -41,8 +41,8 @@ enum varve_status child_find_program(char ret_path[PATH_MAX], struct varve_error
             return VARVE_OK;
     }
 
-    struct varve_slice rest =
-        varve_slice_str(getenv("PATH") != NULL ? getenv("PATH") : PATH_DEFAULT);
+    const char *path = getenv("PATH");
+    struct varve_slice rest = varve_slice_str(path != NULL ? path : PATH_DEFAULT);
     for (struct varve_slice dir = {0}; slice_take_part(&rest, ':', &dir);) {
         snprintf(ret_path, PATH_MAX, "%.*s/etcd", (int)dir.size, (const char *)dir.data);
         if (dir.size > 0 && access(ret_path, X_OK) == 0)

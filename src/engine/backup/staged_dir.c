@@ -4,6 +4,7 @@
  */
 #include "engine/backup/staged_dir.h"
 
+#include <assert.h>
 #include <stdio.h>
 #include <stdlib.h>
 #include <string.h>
@@ -357,6 +358,7 @@ enum varve_status staged_dir_commit(struct staged_dir *dir, struct varve_error *
 void staged_dir_end(struct staged_dir *dir)
 {
     char path[FILENAME_BYTES_MAX];
+    assert(dir->lock == NULL || dir->env != NULL); /* the lock is taken through it */
     if (dir->made) {
         /* Errors are ignored: the next attempt to create the directory removes what is left. */
         enum varve_status status = VARVE_OK;

@@ -56,6 +56,7 @@ void read_state_follow(struct read_state *read_state, const struct read_state *b
                        struct version *version, struct memtable *active,
                        const struct memtable *flushed)
 {
+    assert(before != NULL || active != NULL);
     if (before != NULL && active != NULL)
         waiting_add(read_state, before->active);
     for (size_t i = 0; before != NULL && i < before->waiting_count; i++)

@@ -437,7 +437,8 @@ static enum varve_status source_new(struct iterators *iterators,
     /* The snapshot must be registered before the read state is acquired; see README.md. */
     if (source->is_registered)
         snapshot_add(iterators->versions, &source->snapshot);
-    source->sequence = (source->is_registered ? &source->snapshot : options->snapshot)->sequence;
+    source->sequence =
+        (options->snapshot != NULL ? options->snapshot : &source->snapshot)->sequence;
     source->counters = &iterators->versions->core->counters.reads[processor_stripe()];
     COUNT(source->counters->iterators, 1);
     enum varve_status status = bound_append(&source->start, options->start);

@@ -324,6 +324,7 @@ static enum cli_exit draw(struct cli *cli, struct sample *before)
         status = output_json(text);
         if (status == VARVE_OK)
             status = output_text("\n");
+        (void)status; /* output_end reports a failed write */
     } else {
         struct sample now = {json_loadb((const char *)text.data, text.size, 0, NULL),
                              monotonic_ms()};

@@ -168,7 +168,10 @@ static enum varve_status plan_slots(struct varve_client *client, struct slot_map
 enum varve_status cluster_shard(struct varve_client *client, int count, char **urls)
 {
     struct slot_map *map = calloc(1, sizeof *map);
-    enum varve_status status = map != NULL ? VARVE_OK : request_no_memory(client);
+    if (map == NULL)
+        return request_no_memory(client);
+
+    enum varve_status status = VARVE_OK;
     for (int i = 0; status == VARVE_OK && i < count; i++) {
         struct slot_group listed;
         struct group *group = NULL;

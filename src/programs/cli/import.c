@@ -437,7 +437,7 @@ static enum cli_exit import_from(struct import *import, char *path)
         result = cli_fail(CLI_OTHER,
                           "%s: the export is incomplete: its last line, {\"count\":N}, is missing",
                           import->path);
-    if (file != stdin)
+    if (path != NULL)
         (void)fclose(file); /* the file was only read */
     return report(import, result);
 }

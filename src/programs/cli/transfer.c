@@ -158,7 +158,7 @@ static enum cli_exit read_input(const char *path, const char *name, struct buf *
     enum cli_exit result =
         feof(file) != 0 ? CLI_OK : cli_fail(CLI_OTHER, "%s: %s", name, strerror(errno));
 
-    if (file != stdin)
+    if (path != NULL)
         (void)fclose(file); /* the file was only read */
     return result;
 }

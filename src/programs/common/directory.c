@@ -1,6 +1,7 @@
 /* A store that the engine opens in this process. It executes requests as the server does. */
 #include "programs/common/directory.h"
 
+#include <assert.h>
 #include <stdatomic.h>
 #include <stdio.h>
 #include <stdlib.h>
@@ -391,6 +392,8 @@ enum varve_status directory_open(const char *path, const struct varve_options *o
             (void)directory_close(dir); /* frees `dir`, which has no store yet */
         return status;
     }
+
+    assert(dir != NULL && shared != NULL); /* error_no_memory is a failure */
     dir->shared = shared;
     dir->db = dir->transaction.db = shared->db;
     atomic_init(&shared->users, 1);

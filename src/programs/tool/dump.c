@@ -668,7 +668,7 @@ static int run(char **operands, const struct flag_value *values)
 {
     const char *kind = operands[1] != NULL ? operands[0] : NULL;
     struct dump dump = {
-        .path = operands[kind != NULL ? 1 : 0],
+        .path = operands[operands[1] != NULL ? 1 : 0],
         .json = values[JSON].given,
         .keys_only = values[KEYS].given,
         .start = varve_slice_str(values[START].given ? values[START].text : ""),

@@ -39,7 +39,10 @@ static enum varve_status refuse(struct problem *ret_problem, enum problem_code c
 /* Returns what follows the scheme in the field, or nothing if it has another scheme. */
 static struct varve_slice find_credentials(const struct header *field, const char *scheme)
 {
-    const struct varve_slice value = field != NULL ? field->value : (struct varve_slice){0};
+    if (field == NULL)
+        return (struct varve_slice){0};
+
+    const struct varve_slice value = field->value;
     size_t size = strlen(scheme);
     if (value.size < size || strncasecmp((const char *)value.data, scheme, size) != 0 ||
         (value.size > size && value.data[size] != ' ' && value.data[size] != '\t'))

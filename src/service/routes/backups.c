@@ -344,11 +344,13 @@ static enum exchange_outcome handle_offsite(struct exchange *exchange)
     const struct query *query = &exchange->target.query;
     const struct query_param *given = query_find(query, "history");
     uint64_t age_ms = 0;
-    enum varve_status status =
-        given != NULL && query_find(query, "age_ms") != NULL
-            ? query_get_uint(query, "age_ms", 0, INT64_MAX, &age_ms, &exchange->problem)
-            : problem_set(&exchange->problem, PROBLEM_INVALID_PARAMETER,
+    if (given == NULL || query_find(query, "age_ms") == NULL) {
+        (void)problem_set(&exchange->problem, PROBLEM_INVALID_PARAMETER,
                           "\"history\" and \"age_ms\" are both needed");
+        return exchange_refuse(exchange);
+    }
+    enum varve_status status =
+        query_get_uint(query, "age_ms", 0, INT64_MAX, &age_ms, &exchange->problem);
     if (status != VARVE_OK)
         return exchange_refuse(exchange);
 

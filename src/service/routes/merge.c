@@ -444,7 +444,8 @@ enum exchange_outcome merge_range(struct exchange *exchange, exchange_then_fn *t
     if (status == VARVE_OK && exchange->state == NULL) {
         exchange->state = calloc(1, sizeof(struct merge));
         exchange->free_state = merge_free;
-        status = exchange->state != NULL ? VARVE_OK : status_raise(VARVE_NO_MEMORY);
+        if (exchange->state == NULL)
+            return exchange_fail(exchange, status_raise(VARVE_NO_MEMORY));
     }
     if (status != VARVE_OK)
         return exchange_fail(exchange, status);
