@@ -43,7 +43,7 @@ budget_of() {
     case $1 in
     lint) echo 45 ;;
     gcc) echo 400 ;;
-    clang) echo 90 ;;
+    clang) echo 180 ;;
     asan) echo 500 ;;
     tsan) echo 280 ;;
     api) echo 300 ;;
@@ -53,7 +53,7 @@ budget_of() {
     coverage) echo 900 ;;
     esac
 }
-all_s=1965 # the sum of the times of $parts
+all_s=2055 # the sum of the times of $parts
 all_limit_s=$((4 * all_s))
 long_s=$((24 * 3600))
 
@@ -63,7 +63,7 @@ packages_of() {
     case $1 in
     lint) echo clang-format python3 ;;
     gcc | asan | tsan) echo check python3 curl openssl ;;
-    clang) echo check clang python3 ;;
+    clang) echo check clang-19 python3 ;;
     api)
         echo check python3 python3-jsonschema curl openssl
         echo wget rclone git # clients of /raw/
@@ -73,7 +73,7 @@ packages_of() {
         # Node.js is installed while other parts run, unless somebody else has to install it.
         has_node || can_be_root || echo nodejs npm
         ;;
-    install) echo check clang python3 bash-completion zsh fish ;;
+    install) echo check clang-19 python3 bash-completion zsh fish ;;
     readme)
         echo python3 curl openssl
         has_node || is_chosen api || echo nodejs
@@ -261,14 +261,16 @@ part_gcc() {
         run_tests gcc build-gcc --no-suite api
 }
 
-# Only clang's warnings are checked here: the part gcc has already built everything.
+# clang's warnings and its static analyser; the part gcc has already built everything. Debian 12 and
+# 13 both have clang 19, so the findings are the same on both.
 part_clang() {
     step warn-itself python3 "$top/tests/tools/test_warn.py"
-    step clang-warnings warn_by_clang
+    step clang-warnings warn_by_clang &&
+        step clang-analyser python3 "$top/tests/tools/warn.py" --analyze "$top/src" build-clang
 }
 
 warn_by_clang() {
-    set_up build-clang clang -Dbuildtype=release -Doptimization=0 -Dwerror=true &&
+    set_up build-clang clang-19 -Dbuildtype=release -Doptimization=0 -Dwerror=true &&
         python3 "$top/tests/tools/warn.py" build-clang
 }
 

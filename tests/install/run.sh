@@ -122,7 +122,7 @@ names_do_not_clash() {
 headers_are_cxx() {
     sed 's/struct //g' "$work/example.c" >"$work/example.cc"
     # shellcheck disable=SC2046 # a list of flags
-    clang -x c++ -std=c++20 -Wall -Wextra -Wno-missing-field-initializers -Werror \
+    clang-19 -x c++ -std=c++20 -Wall -Wextra -Wno-missing-field-initializers -Werror \
         "$work/example.cc" $(pkg-config --cflags --libs varve) -o "$work/example-cxx" &&
         program_runs "$work/example-cxx"
 }

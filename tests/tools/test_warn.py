@@ -10,7 +10,7 @@ import tempfile
 import unittest
 
 PROGRAM = os.path.join(os.path.dirname(os.path.abspath(__file__)), 'warn.py')
-FLAGS = 'clang -Ilibone.a.p -I. -Wall -Wextra -Werror -std=gnu11 -O0'.split()
+FLAGS = 'clang-19 -Ilibone.a.p -I. -Wall -Wextra -Werror -std=gnu11 -O0'.split()
 SILENT = '#include "shared.h"\nint %s(int a);\nint %s(int a)\n{\n    return a;\n}\n'
 FILES = 18  # more than one process compiles
 
@@ -25,7 +25,7 @@ class WarnTest(unittest.TestCase):
         with open(os.path.join(self.directory.name, name), 'w', encoding='utf-8') as file:
             file.write(text)
 
-    def run_program(self, planted, flags=()):
+    def run_program(self, planted, flags=(), options=()):
         """Runs warn.py on sources without warnings, with `planted` as the last but one."""
         commands = []
         for i in range(FILES):
@@ -34,8 +34,8 @@ class WarnTest(unittest.TestCase):
             words = [*FLAGS, *flags, '-MD', '-MQ', 'o', '-MF', 'd', '-o', name + '.o', '-c', name]
             commands.append({'file': name, 'command': shlex.join(words)})
         self.write('compile_commands.json', json.dumps(commands))
-        return subprocess.run([sys.executable, PROGRAM, self.directory.name], check=False,
-                              capture_output=True, text=True)
+        return subprocess.run([sys.executable, PROGRAM, *options, self.directory.name],
+                              check=False, capture_output=True, text=True)
 
     def assert_found(self, planted, *what):
         done = self.run_program(planted)
@@ -69,6 +69,12 @@ class WarnTest(unittest.TestCase):
 
     def test_warning_of_code_generation(self):
         self.assert_found('void f(void) __attribute__((alias("none")));\n', 'alias must point')
+
+    def test_analyser(self):
+        leak = '#include <stdlib.h>\nint f(void) { char *a = malloc(1); return a != NULL; }\n'
+        done = self.run_program(leak, options=['--analyze', self.directory.name])
+        self.assertIn('unix.Malloc', done.stdout)
+        self.assertEqual(done.returncode, 1)
 
     def test_warning_is_not_an_error_by_default(self):
         done = self.run_program('void f(void) { int a; }\n', ['-Wno-error'])
