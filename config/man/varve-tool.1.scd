@@ -28,7 +28,7 @@ it, and wait until the node is ready. Each can be run again. _CLUSTER.md_ is the
 	*--secret-file*. With *--again*, put the store aside and fetch a new copy.
 
 *cluster leave*
-	Make this machine a single server again.
+	Make this machine a single server again. The secret stays as _cluster.secret.old_.
 
 *cluster secret*, *cluster ca* [_FILE_], *cluster token* [_FILE_]
 	*secret* prints a new secret, *ca* the CA certificate for clients, and *token* the first

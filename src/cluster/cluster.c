@@ -282,16 +282,17 @@ static enum varve_status fetch_and_open(struct cluster *cluster,
 }
 
 /* `db` is NULL if there is no store. */
-static enum members_store kind_of_store(struct varve_db *db)
+static void describe_store(struct members *members, struct varve_db *db)
 {
     struct varve_position position = {0};
-    struct varve_stats stats;
-    if (db == NULL)
-        return STORE_EMPTY;
-    if (varve_replica_position(db, &position, NULL) && position.version > 0)
-        return STORE_REPLICA;
-    varve_stats_read(db, &stats);
-    return stats.revision > 0 ? STORE_PLAIN : STORE_EMPTY;
+    struct varve_stats stats = {0};
+    if (db != NULL)
+        varve_stats_read(db, &stats);
+
+    enum members_store kind = stats.revision > 0 ? STORE_PLAIN : STORE_EMPTY;
+    if (db != NULL && varve_replica_position(db, &position, NULL) && position.version > 0)
+        kind = STORE_REPLICA;
+    members_set_store(members, kind, stats.history);
 }
 
 enum varve_status cluster_open(struct cluster *cluster, const struct varve_options *options,
@@ -301,7 +302,7 @@ enum varve_status cluster_open(struct cluster *cluster, const struct varve_optio
     start_thread(cluster, NODE_RESOLVER);
     enum varve_status status = open_store(cluster, options, false, &db, ret_error);
     if (status == VARVE_OK || status == VARVE_NOT_FOUND)
-        members_set_store(cluster->options.members, kind_of_store(db));
+        describe_store(cluster->options.members, db);
     if (status == VARVE_NOT_FOUND ||
         (status == VARVE_OK && !varve_replica_position(db, NULL, NULL)))
         status = prepare_store(cluster, options, &db, ret_error);

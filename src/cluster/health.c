@@ -34,8 +34,8 @@ static const char *why_not_ready_locked(struct cluster *cluster)
     if (state == CLUSTER_JOINING)
         return "this node waits for etcd and its cluster; its log file says which is missing";
     if (state == CLUSTER_FETCHING)
-        return "this node fetches the store of a peer; wait, or see its log file if "
-               "fetched_bytes does not grow";
+        return "this node fetches the store of a peer; wait, or see its server log if "
+               "fetched_bytes does not grow; if no node has a store, restore a backup";
     if (cluster->mu.apply_failure != VARVE_OK)
         return why_stuck(cluster->mu.apply_failure);
 

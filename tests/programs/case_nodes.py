@@ -144,5 +144,9 @@ class Status(Case):
         self.assertIn(b"silent", self.varve([lacking], "cluster", "status", code=5))
         self.assertEqual(json.loads(self.varve([alone], "cluster", "status", "--json", code=4)),
                          json.loads(view("cut_off")[1]))
+        for is_child, code in ((False, 0), (True, 5)):
+            etcd = {"is_child": is_child, "members": [{"name": "no-node", "state": "follower"}]}
+            text = json.dumps(json.loads(view("ready")[1]) | {"etcd": etcd}).encode()
+            self.varve([self.scripted((200, text))[0]], "cluster", "status", code=code)
         self.varve(["http://127.0.0.1:1"], "cluster", "status", code=3)
         self.varve(["http://127.0.0.1:%d" % self.daemon.port], "cluster", "status", code=4)

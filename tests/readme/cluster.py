@@ -66,13 +66,20 @@ on d varve-tool cluster secret >wrong
 is_new=1
 refused d 'the secret is wrong' 'join a.example' wrong
 refused d 'check the name' 'join e.example'
+refused d 'cannot resolve' 'join --address nowhere.invalid a.example'
+refused d 'that is the secret' "join $(cat wrong)"
 refused d 'has the same name or address' 'join --name b a.example'
 on f varve put own data
 refused f 'has data of its own' 'join a.example'
 [ "$(on f varve get own)" = data ]
 on f 'systemctl stop varved && rm -r /var/lib/varve/* && systemctl start varved'
 is_new=
+on f 'systemctl stop varved && rm -r /var/lib/varve/*'
+refused f 'has no store' 'init --again'
+on f systemctl start varved
 refused a 'systemctl stop varved' 'init --again'
+refused a 'do not accept each other' 'init --again --secret-file /dev/stdin' wrong
+refused a 'needs --again' 'init --cluster other'
 refused b 'remove-node' leave
 on b varve-tool cluster join a.example
 '''
@@ -85,6 +92,14 @@ DAMAGE = r'''
 on d 'systemctl stop varved && truncate -s 3 /var/lib/varve/manifest-* && systemctl start varved'
 varve --url https://d.example:7070 health 2>&1 | grep -q 'has closed its store'
 '''
+# The others have no quorum without f, so it must keep its vote while it replaces its store.
+NEEDED_VOTE = r'''
+on e systemctl stop varved
+on f varve-tool cluster join --again a.example | grep -q "etcd's data stays"
+on e systemctl start varved
+until varve cluster status >/dev/null; do sleep 0.2; done
+check_keys
+'''
 BEFORE = {
     'Add or revoke a token': (MISTAKES, ''),
     'Upgrade without downtime': ('start_writer first', ''),
@@ -94,7 +109,7 @@ BEFORE = {
     'Back up, and restore': ('stop_writer; check_keys', ''),
     'Recover from the loss of two machines': (
         'start_writer second; stop_writer; varve --url https://a.example:7070 count', 'bd'),
-    'Go back to one node': ('check_keys', ''),
+    'Go back to one node': (NEEDED_VOTE, ''),
 }
 
 INIT = '''

@@ -97,11 +97,11 @@ def reset_failed(name):
 
 def show(name):
     unit, log = read_unit(name), pathlib.Path(f'/var/lib/{name}.log')
-    has_failed = os.path.exists(f'/run/{name}.pid') and not running(name)
+    stopped = 'failed' if os.path.exists(f'/run/{name}.pid') else 'inactive'
     errors = [line for line in log.read_text(encoding='utf-8').splitlines() if ' error' in line]
     wanted, = (word.split('=')[1] for word in sys.argv if word.startswith('--property='))
     print({'ExecStart': unit['ExecStart'][0], 'Environment': ' '.join(unit['Environment']),
-           'ActiveState': 'failed' if has_failed else 'active',
+           'ActiveState': 'active' if running(name) else stopped,
            'StatusText': errors[-1] if errors else ''}[wanted])
 
 

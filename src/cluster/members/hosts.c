@@ -150,6 +150,11 @@ enum varve_status host_ask(const struct cluster_options *options, const struct h
     return status;
 }
 
+bool host_error_is_distrust(const char *text)
+{
+    return strcasestr(text, "certificate") != NULL;
+}
+
 const char *host_answer_member_state(const struct host_answer *answer, uint64_t member_id)
 {
     const json_t *members = json_object_get(json_object_get(answer->view, "etcd"), "members");

@@ -53,6 +53,9 @@ MUST_CHECK enum varve_status host_ask(const struct cluster_options *options,
                                       struct host_answer *ret_answer,
                                       struct varve_error *ret_error);
 
+/* True if the text of a failed request or call says that a certificate was refused. */
+bool host_error_is_distrust(const char *text);
+
 /* Returns the state of a member in the answer, such as "down"; NULL: it is not listed. Borrowed. */
 const char *host_answer_member_state(const struct host_answer *answer, uint64_t member_id);
 

@@ -38,6 +38,9 @@ static const char waits_to_be_reached[] =
     "100 and 200 above that one's are open";
 static const char waits_to_catch_up[] = "this node's etcd receives the log; wait";
 static const char waits_for_child[] = "this node's etcd does not run; its log file says why";
+static const char is_not_listed[] =
+    "another machine does not list this one as a member; either this node was removed, or that "
+    "machine was started from an old snapshot of its disk; see CLUSTER.md";
 static const char has_missed_creation[] =
     "the other machines have formed a new cluster, as after a restore, so only stale reads work; "
     "run `varve-tool cluster join` on this one";
@@ -194,7 +197,7 @@ static struct contact *find_cluster(struct members *members, struct member_list 
                 failed = contact;
             if (failed == contact && admin_lacks_leader(&contact->channel))
                 reason = waits_for_quorum;
-            else if (failed == contact && strstr(contact->channel.error, "ertificate") != NULL)
+            else if (failed == contact && host_error_is_distrust(contact->channel.error))
                 reason = waits_for_secret;
         } else if (source == NULL) {
             source = contact;
@@ -321,10 +324,31 @@ static void found_cluster(struct members *members)
     set_member(members, members->child.pid != 0);
 }
 
+/* The node would find this out too, but only when its member already has a vote. */
+static bool has_history(struct members *members, struct contact *source, uint64_t history)
+{
+    Record__Origin *origin = NULL;
+    uint64_t revision = 0;
+    if (!contact_note(source, log_origin(&source->channel, NULL, monotonic_ms() + ROUND_CALL_MS,
+                                         &origin, &revision))) {
+        wait_for_contact(members, waits_for_cluster, source);
+        return false;
+    }
+
+    const bool is_same = origin->history == history;
+    grpc_message_free(origin);
+    if (!is_same)
+        end(members, VARVE_INVALID,
+            "this store belongs to another cluster; `varve-tool cluster join --again` puts it "
+            "aside");
+    return is_same;
+}
+
 static void become_member(struct members *members)
 {
     mutex_lock(&members->mu.lock);
     const enum members_store store = members->mu.store;
+    const uint64_t history = members->mu.history;
     const bool founds = members->mu.founds;
     mutex_unlock(&members->mu.lock);
     if (founds) {
@@ -339,6 +363,9 @@ static void become_member(struct members *members)
         return;
     }
 
+    if (store == STORE_REPLICA && !has_history(members, source, history))
+        return;
+
     const struct cluster_member *namesake = find_namesake(members, &list);
     if (store == STORE_PLAIN)
         end(members, VARVE_INVALID,
@@ -350,6 +377,26 @@ static void become_member(struct members *members)
         add_self(members, source);
 }
 
+static void end_as_copy(struct members *members, const struct cluster_member *own)
+{
+    end(members, VARVE_INVALID,
+        "this machine is a copy of the running node %s; run `varve-tool cluster join --again`, "
+        "with a --name and an --address of its own",
+        own->name);
+}
+
+/* A clone would take the messages that are meant for its original, and then that node's name. No
+ * child has run yet, so an etcd that has this member's id is the original. */
+static bool is_copy(struct members *members)
+{
+    const struct membership *membership = &members->membership;
+    const struct cluster_member *own = member_list_find(&membership->list, membership->own_id);
+    if (members->started_ms != 0 || own == NULL || !probe_runs_member(members, own))
+        return false;
+    end_as_copy(members, own);
+    return true;
+}
+
 void join_run_child(struct members *members)
 {
     if (child_has_exited(&members->child))
@@ -357,9 +404,10 @@ void join_run_child(struct members *members)
     if (members->child.pid != 0 || monotonic_ms() < members->start_due_ms)
         return;
 
-    /* Nobody is asked first: after a power outage of all machines, nobody could answer. */
+    /* It needs nobody's consent: after a power outage of all machines, nobody could respond. */
     if (folder_has_data(&members->folder)) {
-        start_child(members, false);
+        if (!is_copy(members))
+            start_child(members, false);
         return;
     }
 
@@ -382,11 +430,19 @@ void join_run_child(struct members *members)
 
 /* A machine with etcd's data */
 
-static void note_removal(struct members *members)
+static void note_removal(struct members *members, const struct contact *source)
 {
     const struct cluster_member *before =
         member_list_find(&members->membership.list, members->membership.own_id);
-    if (before == NULL || !before->is_learner) {
+    const bool was_voter = before == NULL || !before->is_learner;
+
+    /* The list may be from before this member joined, if its machine has gone back to a snapshot.
+     * A member that was really removed hears that from its peers, and exits. */
+    if (was_voter && members->child.pid != 0) {
+        wait_for(members, is_not_listed, "%s", source->url);
+        return;
+    }
+    if (was_voter) {
         end(members, VARVE_INVALID,
             "this node has been removed from its cluster; to add it again, run `varve-tool cluster "
             "join`, and to use its store alone, `varve-tool cluster leave`");
@@ -404,10 +460,7 @@ static void move_member(struct members *members, struct contact *source,
                         const struct cluster_member *own, const char *peer_url)
 {
     if (probe_is_alive(members, own))
-        end(members, VARVE_INVALID,
-            "this machine has a copy of etcd's data of the running node %s; run `varve-tool "
-            "cluster join --again`, with a name of its own",
-            own->name);
+        end_as_copy(members, own);
     else if (contact_note(source, admin_move(&source->channel, own->id, peer_url,
                                              monotonic_ms() + ROUND_CALL_MS)))
         log_write(&members->options.log, VARVE_LOG_INFO, "moved this member from %s to %s",
@@ -487,8 +540,11 @@ void join_follow_list(struct members *members, struct contact *source,
     struct membership *membership = &members->membership;
     if (source == NULL) {
         /* etcd needs a moment after its start, and for an election. */
+        const struct contact *distrust = probe_find_distrust(members);
         if (members->view.foreign_count > 0)
             wait_for(members, has_missed_creation, "%s", members->view.foreign_url);
+        else if (distrust != NULL)
+            wait_for_contact(members, waits_for_secret, distrust);
         else if (members->child.pid != 0 && members->view.count > 0 &&
                  members->view.healthy_voters == 0 &&
                  monotonic_ms() > members->started_ms + members->options.timeout_ms)
@@ -498,7 +554,7 @@ void join_follow_list(struct members *members, struct contact *source,
 
     const struct cluster_member *own = member_list_find(list, membership->own_id);
     if (own == NULL) {
-        note_removal(members);
+        note_removal(members, source);
         return;
     }
 

@@ -138,8 +138,8 @@ static enum varve_status prepare_child(struct members *members, struct varve_err
     const struct cluster_member *own = member_list_find(&membership->list, membership->own_id);
     if (own != NULL && own->name[0] != '\0' && strcmp(own->name, options->node_name) != 0)
         return REFUSE(ret_error, VARVE_INVALID,
-                      "node_name: this machine is the node %s of its cluster; to rename it, remove "
-                      "that node and join again",
+                      "node_name: this machine has the data of the node %s; to make it another "
+                      "node, run `varve-tool cluster join --again`",
                       own->name);
 
     members->mu.is_member = true;
@@ -264,10 +264,11 @@ const char *members_why_waiting(struct members *members)
     return reason;
 }
 
-void members_set_store(struct members *members, enum members_store store)
+void members_set_store(struct members *members, enum members_store store, uint64_t history)
 {
     mutex_lock(&members->mu.lock);
     members->mu.store = store;
+    members->mu.history = history;
     cond_broadcast(&members->mu.changed);
     mutex_unlock(&members->mu.lock);
 }

@@ -92,7 +92,7 @@ enum members_store {
     STORE_REPLICA /* it has applied a log, so it can only join */
 };
 /* A machine without etcd's data does nothing until this is known. */
-void members_set_store(struct members *members, enum members_store store);
+void members_set_store(struct members *members, enum members_store store, uint64_t history);
 
 /* True if the node may begin the log with its store. */
 bool members_is_founder(struct members *members);

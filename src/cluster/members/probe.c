@@ -310,6 +310,26 @@ void probe_members(struct members *members)
     }
 }
 
+bool probe_runs_member(struct members *members, const struct cluster_member *member)
+{
+    char url[CLUSTER_URL_BYTES];
+    struct host host;
+    if (!host_of_member(member, &host))
+        return false;
+
+    struct contact *contact = contact_open(members, host_url(&host, HOST_ETCD_CLIENT, url));
+    return read_status(contact) && contact->status.member_id == member->id;
+}
+
+struct contact *probe_find_distrust(struct members *members)
+{
+    for (struct contact *one = members->contacts; one < members->contacts + ROUND_CONTACTS; one++) {
+        if (one->is_used && !contact_is_open(one) && host_error_is_distrust(one->channel.error))
+            return one;
+    }
+    return NULL;
+}
+
 bool probe_is_alive(struct members *members, const struct cluster_member *member)
 {
     struct host host;

@@ -76,6 +76,7 @@ struct members {
         const char *reason; /* static; the beginning of `view.problem` */
         struct varve_error end;
         enum members_store store;
+        uint64_t history; /* of the store */
         bool is_member, is_founder;
         bool founds; /* members_found asks for a new cluster */
         char endpoints[CLUSTER_MEMBERS_MAX][CLUSTER_URL_BYTES];
@@ -106,6 +107,10 @@ struct contact *probe_list(struct members *members, struct member_list *ret_list
 void probe_members(struct members *members);
 /* Reads the certificates' files, if that is due. */
 void probe_certificates(struct members *members);
+/* Returns whether an etcd at the member's address says that it is this member. */
+bool probe_runs_member(struct members *members, const struct cluster_member *member);
+/* Returns a contact of this round that has failed over a certificate, or NULL. */
+struct contact *probe_find_distrust(struct members *members);
 /* Returns whether the varved at the member's address answers, and runs this member. */
 bool probe_is_alive(struct members *members, const struct cluster_member *member);
 

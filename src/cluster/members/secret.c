@@ -23,7 +23,6 @@
 #include "os/secret_file.h"
 #include "json/digits.h"
 
-#define LINE_PREFIX "varve-secret-"
 #define FILE_BYTES_MAX 1024u
 #define KEY_ID_BYTES 20u
 #define SERIAL_BYTES 16u
@@ -41,9 +40,9 @@ static void hex_write(const uint8_t bytes[SECRET_KEY_BYTES], char ret_text[SECRE
 
 static bool parse_line(struct varve_slice line, uint8_t ret_key[SECRET_KEY_BYTES])
 {
-    const size_t prefix = strlen(LINE_PREFIX);
+    const size_t prefix = strlen(SECRET_PREFIX);
     if (line.size != prefix + 2 * SECRET_KEY_BYTES ||
-        !slice_begins(line, varve_slice_str(LINE_PREFIX)))
+        !slice_begins(line, varve_slice_str(SECRET_PREFIX)))
         return false;
 
     for (size_t i = 0; i < SECRET_KEY_BYTES; i++) {
@@ -82,7 +81,7 @@ enum varve_status secret_parse(struct varve_slice text, struct secret *ret_secre
 
     if (!is_valid || secret.count == 0)
         return error_set(ret_error, VARVE_INVALID, NULL, STATUS_NO_OFFSET,
-                         "this is not a cluster's secret, which is a line of " LINE_PREFIX
+                         "this is not a cluster's secret, which is a line of " SECRET_PREFIX
                          " and 64 hexadecimal digits, or two such lines");
     if (secret.count == 2 && memcmp(secret.keys[0], secret.keys[1], SECRET_KEY_BYTES) == 0)
         secret.count = 1;
@@ -109,7 +108,7 @@ enum varve_status secret_append_text(const struct secret *secret, struct buf *ou
     for (size_t i = 0; status == VARVE_OK && i < secret->count; i++) {
         char digits[SECRET_TEXT_BYTES];
         hex_write(secret->keys[i], digits);
-        status = buf_append_format(out, LINE_PREFIX "%s\n", digits);
+        status = buf_append_format(out, SECRET_PREFIX "%s\n", digits);
     }
     return status;
 }

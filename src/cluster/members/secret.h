@@ -10,7 +10,8 @@
 
 #define SECRET_KEY_BYTES 32u
 #define SECRET_LINES_MAX 2u
-#define SECRET_TEXT_BYTES 80u /* of a line or a token, with its NUL */
+#define SECRET_PREFIX "varve-secret-" /* of each line */
+#define SECRET_TEXT_BYTES 80u         /* of a line or a token, with its NUL */
 
 /* The first key signs, and all are trusted. There are two while the secret is being changed. */
 struct secret {

@@ -40,6 +40,18 @@ static bool belongs_to(json_t *member, json_t *node)
                   member_text(node, has_id ? "member_id" : "name")) == 0;
 }
 
+static bool has_node(json_t *view, json_t *member)
+{
+    json_t *node = NULL;
+    size_t i = 0;
+    json_array_foreach(json_object_get(view, "nodes"), i, node)
+    {
+        if (belongs_to(member, node))
+            return true;
+    }
+    return false;
+}
+
 enum cli_exit cluster_health_of(json_t *view)
 {
     json_t *one = NULL;
@@ -53,10 +65,14 @@ enum cli_exit cluster_health_of(json_t *view)
         if (strcmp(state_of(view, one), "ready") != 0)
             return CLI_CONDITION;
     }
+
+    /* Only an etcd that the operator runs may have members on machines without a node. */
+    const bool is_child = json_is_true(json_object_get(json_object_get(view, "etcd"), "is_child"));
     json_array_foreach(members_of(view), i, one)
     {
         const char *state = member_text(one, "state");
-        if (strcmp(state, "down") == 0 || strcmp(state, "no_leader") == 0)
+        if (strcmp(state, "down") == 0 || strcmp(state, "no_leader") == 0 ||
+            (is_child && !has_node(view, one)))
             return CLI_CONDITION;
     }
     return CLI_OK;
@@ -97,15 +113,12 @@ static void print_nodes(json_t *view, int width)
 /* Such as one that is joining, or any if this node has had no quorum since its start. */
 static void print_members_without_node(json_t *view, int width)
 {
-    json_t *node = NULL, *member = NULL;
-    size_t i = 0, j = 0;
+    json_t *member = NULL;
+    size_t i = 0;
     json_array_foreach(members_of(view), i, member)
     {
-        bool has_node = false;
         char text[64];
-        json_array_foreach(json_object_get(view, "nodes"), j, node) has_node |=
-            belongs_to(member, node);
-        if (!has_node)
+        if (!has_node(view, member))
             print_line(stdout, "  %-*s  %-11s %8s %10s  %-7s  %-16s  %s", width,
                        member_text(member, "name"), "-", "-", "-", "-",
                        describe_member(member, text), member_text(member, "peer_url"));

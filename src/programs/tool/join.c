@@ -5,6 +5,7 @@
 #include "programs/tool/join.h"
 
 #include <ctype.h>
+#include <libgen.h>
 #include <netdb.h>
 #include <stdio.h>
 #include <stdlib.h>
@@ -105,6 +106,22 @@ static enum varve_status take_name(struct job *job, const char *text, const char
     return VARVE_OK;
 }
 
+/* A mistake here would cut a healthy member off from the others. */
+static enum varve_status check_address(struct job *job)
+{
+    char url[CLUSTER_URL_BYTES];
+    struct grpc_address address;
+    struct grpc_sockets sockets = {0};
+    const struct host *own = &job->settings.own;
+    if (strcmp(own->name, "0.0.0.0") == 0 || strcmp(own->name, "[::]") == 0 ||
+        !grpc_address_parse(varve_slice_str(host_url(own, HOST_VARVED, url)), &address))
+        return REFUSE(job, "--address: other machines cannot connect to %s", own->name);
+
+    const char *failure = grpc_resolve(&address, &sockets);
+    return failure == NULL ? VARVE_OK
+                           : REFUSE(job, "--address: cannot resolve %s: %s", own->name, failure);
+}
+
 static enum varve_status choose_names(struct job *job)
 {
     const struct service_config *config = &job->machine.config;
@@ -145,6 +162,8 @@ static enum varve_status prepare(struct job *job, bool may_generate)
         status = folder_read(&job->machine.folder, &job->membership, &job->error);
     if (status == VARVE_OK)
         status = choose_names(job);
+    if (status == VARVE_OK && GIVEN(job, ADDRESS))
+        status = check_address(job);
     if (status == VARVE_OK)
         status = choose_secret(job, may_generate);
     if (status != VARVE_OK)
@@ -175,8 +194,10 @@ static struct host local_host(const struct job *job)
     return host;
 }
 
-/* VARVE_INVALID: the node refuses for good. Any other failure may pass. */
-static enum varve_status send_init(struct job *job, const struct host *host)
+/* Sends a request as the administrator. Returns the status of the response, or 0 if there was none.
+ * After any failure, the job's error has the reason. */
+static long send_request(struct job *job, const struct host *host, const char *method,
+                         const char *path)
 {
     char url[CLUSTER_URL_BYTES], token[SECRET_TEXT_BYTES];
     secret_token(&job->settings.secret, 0, SECRET_TOKEN_ADMIN, token);
@@ -184,21 +205,18 @@ static enum varve_status send_init(struct job *job, const struct host *host)
                                                  .ca_file = job->options.peer_ca_file,
                                                  .token = token};
     struct varve_client *client = NULL;
-    enum varve_status status = varve_client_open(&options, &client, &job->error);
-    if (status != VARVE_OK)
-        return status;
+    if (varve_client_open(&options, &client, &job->error) != VARVE_OK)
+        return 0;
 
-    struct request request = {.method = "POST", .headers = {"Accept: application/json"}};
+    struct request request = {.method = method, .headers = {"Accept: application/json"}};
+    long http_status = 200;
     client->is_direct = true;
-    status = target_begin(client, "/admin/cluster/init");
-    if (status == VARVE_OK)
-        status = request_perform(client, &request);
-    if (status != VARVE_OK)
-        status =
-            error_set(&job->error, client->failure.http_status == 409 ? VARVE_INVALID : VARVE_BUSY,
-                      NULL, STATUS_NO_OFFSET, "%s", client->failure.text);
+    if (target_begin(client, path) != VARVE_OK || request_perform(client, &request) != VARVE_OK) {
+        http_status = client->failure.http_status;
+        (void)REFUSE(job, "%s", client->failure.text);
+    }
     varve_client_close(client);
-    return status;
+    return http_status;
 }
 
 /* VARVE_BUSY: not yet, and the error says what it waits for. VARVE_CORRUPT: its store has failed.
@@ -223,8 +241,10 @@ static enum varve_status check_ready(struct job *job, bool founds)
 
     if (status != VARVE_BUSY || !founds || answer.cluster_id != 0)
         return status;
-    status = send_init(job, &host);
-    return status == VARVE_OK ? VARVE_BUSY : status;
+
+    /* Any failure but a conflict may pass. */
+    return send_request(job, &host, "POST", "/admin/cluster/init") == 409 ? VARVE_INVALID
+                                                                          : VARVE_BUSY;
 }
 
 static enum varve_status wait_until_ready(struct job *job, bool founds)
@@ -246,17 +266,22 @@ static enum varve_status wait_until_ready(struct job *job, bool founds)
     }
 }
 
-/* Restarts varved as a node. If that refuses, the machine is put back as it was. */
+/* Puts the machine back as it was, unless data has been moved. */
+static void revert(struct job *job)
+{
+    struct varve_error error = {0};
+    if (!job->has_moved_data && machine_revert(&job->machine, &error) != VARVE_OK)
+        (void)tool_fail("cannot put the settings back", error.status, &error);
+}
+
+/* Restarts varved as a node, and reverts that if varved refuses. */
 static enum varve_status start_node(struct job *job, bool founds)
 {
     enum varve_status status = machine_configure(&job->machine, &job->settings, &job->error);
     if (status == VARVE_OK)
         status = wait_until_ready(job, founds);
-
-    struct varve_error error = {0};
-    if (status == VARVE_INVALID && !job->has_moved_data &&
-        machine_revert(&job->machine, &error) != VARVE_OK)
-        (void)tool_fail("cannot put the settings back", error.status, &error);
+    if (status == VARVE_INVALID)
+        revert(job);
     return status;
 }
 
@@ -269,7 +294,8 @@ static int finish(struct job *job, const char *what, enum varve_status status)
     if (status == VARVE_BUSY)
         print_line(stderr,
                    "varve-tool: varved keeps trying; to wait for it, or to change --address, "
-                   "run this command again");
+                   "run this command again%s",
+                   GIVEN(job, AGAIN) ? ", but without --again" : "");
     credentials_free(job->credentials);
     machine_deinit(&job->machine);
     return result;
@@ -279,6 +305,13 @@ static int finish(struct job *job, const char *what, enum varve_status status)
 
 enum varve_status join_leave_store(const char *path, struct varve_error *ret_error)
 {
+    /* etcd's folder is found by the store's name. */
+    char copy[PATH_MAX];
+    snprintf(copy, sizeof copy, "%s", path);
+    if (strcmp(basename(copy), ".") == 0 || strcmp(basename(copy), "..") == 0)
+        return error_set(ret_error, VARVE_INVALID, path, STATUS_NO_OFFSET,
+                         "give a path that ends with the name of the store's folder");
+
     enum varve_status status = varve_replica_leave(path, ret_error);
     if (status != VARVE_OK)
         return status;
@@ -290,27 +323,31 @@ enum varve_status join_leave_store(const char *path, struct varve_error *ret_err
 }
 
 /* Stops varved, and makes its store one of its own. That may have happened in an earlier run. */
-static enum varve_status stop_and_leave(struct job *job)
+static enum varve_status stop_and_leave(struct job *job, bool needs_store)
 {
     const char *path = job->machine.config.data_dir;
     enum varve_status status = machine_stop(&job->error);
     if (status != VARVE_OK)
         return status;
 
-    job->has_moved_data = true;
     status = join_leave_store(path, &job->error);
+    if (status == VARVE_NOT_FOUND && needs_store) {
+        revert(job);
+        return REFUSE(job, "this machine has no store, so the new cluster would be empty; run this "
+                           "on a machine that has one, or restore a backup with --from");
+    }
+
+    job->has_moved_data = true;
     if (status == VARVE_INVALID || status == VARVE_NOT_FOUND)
         return machine_clear_etcd(path, &job->error);
     return status;
 }
 
-/* Stops varved, and gives it the store in `path`. */
-static enum varve_status stop_and_replace(struct job *job, const char *path)
+/* Gives the stopped varved the store in `path`. */
+static enum varve_status replace_store(struct job *job, const char *path)
 {
     char old[PATH_MAX];
-    enum varve_status status = machine_stop(&job->error);
-    if (status == VARVE_OK)
-        status = machine_replace_store(&job->machine, path, old, &job->error);
+    const enum varve_status status = machine_replace_store(&job->machine, path, old, &job->error);
     if (status != VARVE_OK)
         return status;
 
@@ -319,24 +356,40 @@ static enum varve_status stop_and_replace(struct job *job, const char *path)
     return VARVE_OK;
 }
 
-/* Finds another node of this machine's cluster that answers, and returns its name. If
- * `must_list_it`, only one that still has this machine as a member counts. */
-static const char *find_running_node(struct job *job, bool must_list_it)
-{
-    const struct member_list *list = &job->membership.list;
-    for (const struct cluster_member *one = list->at; one < list->at + list->count; one++) {
-        struct host host;
-        struct host_answer answer;
-        if (one->id == job->membership.own_id || !host_of_member(one, &host) ||
-            host_ask(&job->options, &host, NULL, &answer, NULL) != VARVE_OK)
-            continue;
+enum presence {
+    NODE_SILENT,
+    NODE_DISTRUSTS,  /* it runs, but the two machines do not accept each other's secrets */
+    NODE_ELSEWHERE,  /* it is in another cluster, or in none */
+    NODE_IN_CLUSTER, /* but no longer lists this machine */
+    NODE_LISTS_THIS_ONE
+};
 
-        const bool lists_it = host_answer_member_state(&answer, job->membership.own_id) != NULL;
-        json_decref(answer.view);
-        if (answer.cluster_id == list->cluster_id && (lists_it || !must_list_it))
-            return one->name;
+/* Asks another member of this machine's cluster. One that is silent may only be cut off, which the
+ * operator has to rule out. */
+static enum presence ask_member(struct job *job, const struct cluster_member *member)
+{
+    struct host host;
+    struct host_answer answer;
+    struct varve_error error = {0};
+    if (member->id == job->membership.own_id || !host_of_member(member, &host))
+        return NODE_ELSEWHERE;
+
+    const enum varve_status status = host_ask(&job->options, &host, NULL, &answer, &error);
+    if (status == VARVE_UNREACHABLE && !host_error_is_distrust(error.text)) {
+        print_line(stderr,
+                   "varve-tool: warning: the node %s does not respond, so this assumes "
+                   "that it is off",
+                   member->name);
+        return NODE_SILENT;
     }
-    return NULL;
+    if (status != VARVE_OK)
+        return NODE_DISTRUSTS;
+
+    const bool lists_it = host_answer_member_state(&answer, job->membership.own_id) != NULL;
+    json_decref(answer.view);
+    if (answer.cluster_id != job->membership.list.cluster_id)
+        return NODE_ELSEWHERE;
+    return lists_it ? NODE_LISTS_THIS_ONE : NODE_IN_CLUSTER;
 }
 
 /* init */
@@ -355,7 +408,9 @@ static enum varve_status restore_store(struct job *job)
         return REFUSE(job, "nothing was changed");
     }
 
-    status = stop_and_replace(job, path);
+    status = machine_stop(&job->error);
+    if (status == VARVE_OK)
+        status = replace_store(job, path);
     return status == VARVE_OK ? machine_clear_etcd(job->machine.config.data_dir, &job->error)
                               : status;
 }
@@ -363,13 +418,21 @@ static enum varve_status restore_store(struct job *job)
 static enum varve_status begin_anew(struct job *job)
 {
     /* Two old members would continue as the old cluster. */
-    const char *name = find_running_node(job, false);
-    if (name != NULL)
-        return REFUSE(job,
-                      "the node %s of the present cluster is running; first run `systemctl stop "
-                      "varved` on all other machines",
-                      name);
-    return GIVEN(job, FROM) ? restore_store(job) : stop_and_leave(job);
+    const struct member_list *list = &job->membership.list;
+    for (const struct cluster_member *one = list->at; one < list->at + list->count; one++) {
+        const enum presence presence = ask_member(job, one);
+        if (presence == NODE_DISTRUSTS)
+            return REFUSE(job,
+                          "the node %s is running, but it and this machine do not accept each "
+                          "other; compare their files cluster.secret",
+                          one->name);
+        if (presence == NODE_IN_CLUSTER || presence == NODE_LISTS_THIS_ONE)
+            return REFUSE(job,
+                          "the node %s of the present cluster is running; first run `systemctl "
+                          "stop varved` on all other machines",
+                          one->name);
+    }
+    return GIVEN(job, FROM) ? restore_store(job) : stop_and_leave(job, true);
 }
 
 static void print_next_steps(const struct job *job)
@@ -395,6 +458,11 @@ int join_run_init(const char *host, const struct flag_value *values)
     enum varve_status status = prepare(&job, true);
     if (status == VARVE_OK && GIVEN(&job, AGAIN))
         status = begin_anew(&job);
+    else if (status == VARVE_OK && folder_has_data(&job.machine.folder) &&
+             job.machine.old_drop_in.size > 0 &&
+             strcmp(job.settings.cluster, job.machine.config.cluster) != 0)
+        status = REFUSE(&job, "this machine is in the cluster %s; another name needs --again",
+                        job.machine.config.cluster);
 
     /* The hosts from an earlier join keep a machine that has lost etcd's data from beginning a
      * second cluster. */
@@ -413,16 +481,16 @@ int join_run_init(const char *host, const struct flag_value *values)
 
 /* join */
 
-static enum varve_status ask_host(struct job *job, const char *text, struct host_answer *ret_answer)
+static enum varve_status ask_host(struct job *job, const char *text, struct host *ret_host,
+                                  struct host_answer *ret_answer)
 {
-    struct host host;
     struct varve_error error = {0};
-    if (!host_parse(varve_slice_str(text), &host))
+    if (!host_parse(varve_slice_str(text), ret_host))
         return REFUSE(job, "\"%s\" is not HOST or HOST:PORT", text);
 
-    if (host_ask(&job->options, &host, NULL, ret_answer, &error) != VARVE_OK) {
+    if (host_ask(&job->options, ret_host, NULL, ret_answer, &error) != VARVE_OK) {
         const char *advice = "check the name, and that init or join has run there";
-        if (strstr(error.text, "ertificate") != NULL)
+        if (host_error_is_distrust(error.text))
             advice = job->machine.old_secret.size > 0 && !GIVEN(job, SECRET_FILE)
                          ? "either it has another secret than this machine, so give that with "
                            "--secret-file, or it goes by another name; see what init has printed"
@@ -439,9 +507,10 @@ static enum varve_status ask_host(struct job *job, const char *text, struct host
     /* Any of the nodes can take this one in later, if it should lose etcd's data. */
     struct hosts *hosts = &job->settings.hosts;
     const json_t *nodes = json_object_get(ret_answer->view, "nodes");
-    hosts_add(hosts, &host);
+    hosts_add(hosts, ret_host);
     hosts_add(hosts, &job->settings.own);
     for (size_t i = 0; i < json_array_size(nodes) && hosts->count < CLUSTER_MEMBERS_MAX; i++) {
+        struct host host;
         if (host_parse(varve_slice_str(json_text_at(json_array_get(nodes, i), "url")), &host))
             hosts_add(hosts, &host);
     }
@@ -456,59 +525,105 @@ static bool confirm(const struct job *job, const char *host)
     if (!isatty(STDIN_FILENO))
         return false;
     fprintf(stderr,
-            "This machine belongs to another cluster than %s, as after a restore.\n"
+            "This machine has data, but is not in the cluster of %s, as after a removal or a "
+            "restore.\n"
             "Put its store aside, and fetch that of %s? [y/N] ",
             host, host);
     return fgets(line, sizeof line, stdin) != NULL && tolower((unsigned char)line[0]) == 'y';
 }
 
+/* True if this machine was a voter, but is none in the cluster of `answer`. Its store may then have
+ * writes that this cluster lacks. A learner, and a node that has lost its ids, help themselves. */
+static bool is_outsider(const struct job *job, const struct host_answer *answer)
+{
+    const struct membership *membership = &job->membership;
+    const struct cluster_member *own = member_list_find(&membership->list, membership->own_id);
+    if (own == NULL)
+        return false;
+    return membership->list.cluster_id != answer->cluster_id ||
+           (!own->is_learner && host_answer_member_state(answer, own->id) == NULL);
+}
+
+static bool has_store(struct job *job, const struct host *host)
+{
+    struct host_answer answer;
+    if (host_ask(&job->options, host, NULL, &answer, NULL) != VARVE_OK)
+        return false;
+    const bool has_history = json_id_at(answer.view, "history") != 0;
+    json_decref(answer.view);
+    return has_history;
+}
+
+/* A node reads the map of slots only with a quorum. A store that is not sharded has none. */
+static bool has_quorum(struct job *job, const struct host *host)
+{
+    const long http_status = send_request(job, host, "GET", "/cluster/slots");
+    return http_status == 200 || http_status == 404;
+}
+
+/* Puts the store aside, and etcd's data unless the cluster needs that. The host is asked after
+ * varved has stopped here, so no two machines give up their data on the strength of each other. */
+static enum varve_status put_data_aside(struct job *job, const struct host *host, bool is_member)
+{
+    char path[PATH_MAX];
+    enum varve_status status = machine_make_store(&job->machine, path, &job->error);
+    if (status != VARVE_OK)
+        return status;
+
+    status = machine_stop(&job->error);
+    if (status == VARVE_OK && !has_store(job, host))
+        status = REFUSE(job, "%s has no store now, so this machine keeps its own", host->name);
+    if (status != VARVE_OK) {
+        (void)rmdir(path); /* it is only an empty folder */
+        revert(job);
+        return status;
+    }
+
+    const bool keeps_vote = is_member && !has_quorum(job, host);
+    status = replace_store(job, path);
+    if (status != VARVE_OK)
+        return status;
+    if (!keeps_vote)
+        return machine_clear_etcd(job->machine.config.data_dir, &job->error);
+    print_line(stdout, "etcd's data stays, because the others have no quorum without it.");
+    return VARVE_OK;
+}
+
 /* Puts aside what would keep this machine from joining the cluster of `answer`. */
-static enum varve_status make_way(struct job *job, const char *host,
+static enum varve_status make_way(struct job *job, const struct host *host,
                                   const struct host_answer *answer)
 {
-    const uint64_t cluster_id = job->membership.list.cluster_id;
-    const bool is_foreign = cluster_id != 0 && cluster_id != answer->cluster_id;
-    const char *state =
-        is_foreign ? NULL : host_answer_member_state(answer, job->membership.own_id);
-
-    /* A member that works stays even with --again, since the quorum may need it. */
-    const bool works =
-        state != NULL && (strcmp(state, "follower") == 0 || strcmp(state, "leader") == 0);
-    const bool clears_etcd =
-        folder_has_data(&job->machine.folder) && (state == NULL || (GIVEN(job, AGAIN) && !works));
-    const bool clears_store = is_foreign || GIVEN(job, AGAIN);
-    if (!clears_etcd && !clears_store)
+    const bool is_out = is_outsider(job, answer);
+    if (!is_out && !GIVEN(job, AGAIN))
         return VARVE_OK;
 
     if (strcmp(json_text_at(answer->view, "state"), "ready") != 0)
-        return REFUSE(job, "%s is not ready, so this machine keeps its data; there: %s", host,
+        return REFUSE(job, "%s is not ready, so this machine keeps its data; there: %s", host->name,
                       json_text_at(answer->view, "reason"));
-    if (is_foreign && !confirm(job, host))
+    if (!confirm(job, host->name))
         return REFUSE(job,
-                      "this machine belongs to another cluster than %s, as after a restore; with "
-                      "--yes, its data is put aside",
-                      host);
-
-    char path[PATH_MAX];
-    enum varve_status status = clears_store ? machine_make_store(&job->machine, path, &job->error)
-                                            : machine_stop(&job->error);
-    if (status == VARVE_OK && clears_store)
-        status = stop_and_replace(job, path);
-    if (status == VARVE_OK && clears_etcd)
-        status = machine_clear_etcd(job->machine.config.data_dir, &job->error);
-    return status;
+                      "this machine has data, but is not in the cluster of %s, as after a removal "
+                      "or a restore; with --yes, its data is put aside",
+                      host->name);
+    return put_data_aside(job, host, !is_out && folder_has_data(&job->machine.folder));
 }
 
-int join_run_join(const char *host, const struct flag_value *values)
+int join_run_join(const char *operand, const struct flag_value *values)
 {
     static struct job job;
+    struct host host;
     struct host_answer answer = {0};
     job.values = values;
-    enum varve_status status = prepare(&job, false);
+
+    /* Errors repeat the host. */
+    enum varve_status status =
+        strstr(operand, SECRET_PREFIX) != NULL
+            ? REFUSE(&job, "that is the secret; give a host, and the secret when you are asked")
+            : prepare(&job, false);
     if (status == VARVE_OK)
-        status = ask_host(&job, host, &answer);
+        status = ask_host(&job, operand, &host, &answer);
     if (status == VARVE_OK)
-        status = make_way(&job, host, &answer);
+        status = make_way(&job, &host, &answer);
     json_decref(answer.view);
 
     if (status == VARVE_OK)
@@ -530,17 +645,19 @@ int join_run_leave(const char *host, const struct flag_value *values)
         status = REFUSE(&job, "neither init nor join has run on this machine");
 
     /* A member that simply vanishes may take the others' quorum along. */
-    const char *name = status == VARVE_OK ? find_running_node(&job, true) : NULL;
-    if (name != NULL)
-        status = REFUSE(&job,
-                        "the node %s still counts on this one; first run `varve cluster "
-                        "remove-node`, for this node or for all others",
-                        name);
+    const struct member_list *list = &job.membership.list;
+    for (size_t i = 0; status == VARVE_OK && i < list->count; i++) {
+        if (ask_member(&job, &list->at[i]) == NODE_LISTS_THIS_ONE)
+            status = REFUSE(&job,
+                            "the node %s still counts on this one; first run `varve cluster "
+                            "remove-node`, for this node or for all others",
+                            list->at[i].name);
+    }
 
     if (status == VARVE_OK)
-        status = stop_and_leave(&job);
+        status = stop_and_leave(&job, false);
     if (status == VARVE_OK)
-        status = machine_unconfigure(&job.error);
+        status = machine_unconfigure(&job.machine, &job.error);
     if (status == VARVE_OK)
         print_line(stdout, "varved is a single server again, with the settings that it had before "
                            "it joined. Its store has a new history.");

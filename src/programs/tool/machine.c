@@ -130,7 +130,7 @@ static enum varve_status read_old(const char *path, struct buf *out, struct varv
 
 enum varve_status machine_read(struct machine *ret_machine, struct varve_error *ret_error)
 {
-    struct buf command = {0}, environment = {0};
+    struct buf command = {0}, environment = {0}, state = {0};
     *ret_machine = (struct machine){0};
     if (geteuid() != 0)
         return FAIL(ret_error, VARVE_INVALID, NULL, "this needs root; try sudo");
@@ -141,8 +141,13 @@ enum varve_status machine_read(struct machine *ret_machine, struct varve_error *
     if (status == VARVE_OK)
         status =
             load_config(ret_machine, (char *)command.data, (char *)environment.data, ret_error);
+    if (status == VARVE_OK)
+        status = show("ActiveState", &state, ret_error);
+    if (status == VARVE_OK)
+        ret_machine->was_running = strncmp((const char *)state.data, "activ", 5) == 0; /* -ating */
     buf_deinit(&command);
     buf_deinit(&environment);
+    buf_deinit(&state);
 
     folder_locate(&ret_machine->folder, ret_machine->config.data_dir);
     if (status == VARVE_OK)
@@ -178,6 +183,17 @@ static enum varve_status put_file(const char *path, const struct buf *content, m
     if (status != VARVE_OK)
         return FAIL(ret_error, status, path, "cannot write it: %s", status_reason(status));
     return chmod(path, mode) == 0 ? VARVE_OK : fail_errno(path, "change its mode", ret_error);
+}
+
+/* It may be the only copy, and other machines or backups may still need it. */
+static enum varve_status keep_old_secret(const struct machine *machine,
+                                         struct varve_error *ret_error)
+{
+    char path[PATH_MAX];
+    if (machine->old_secret.size == 0)
+        return VARVE_OK;
+    snprintf(path, sizeof path, "%s.old", machine->secret_path);
+    return put_file(path, &machine->old_secret, 0600, ret_error);
 }
 
 static bool uses_own_tokens(const struct machine *machine)
@@ -254,8 +270,8 @@ static enum varve_status start(struct varve_error *ret_error)
     return status == VARVE_OK ? RUN(ret_error, "systemctl", "start", "--no-block", UNIT) : status;
 }
 
-static enum varve_status restart_with(const struct machine *machine, const struct buf *secret,
-                                      const struct buf *drop_in, struct varve_error *ret_error)
+static enum varve_status stop_with(const struct machine *machine, const struct buf *secret,
+                                   const struct buf *drop_in, struct varve_error *ret_error)
 {
     enum varve_status status = put_file(machine->secret_path, secret, 0600, ret_error);
     if (status == VARVE_OK && mkdir(DROP_IN_DIR, 0755) != 0 && errno != EEXIST)
@@ -264,9 +280,7 @@ static enum varve_status restart_with(const struct machine *machine, const struc
         status = put_file(DROP_IN, drop_in, 0644, ret_error);
     if (status == VARVE_OK)
         status = RUN(ret_error, "systemctl", "daemon-reload");
-    if (status == VARVE_OK)
-        status = machine_stop(ret_error);
-    return status == VARVE_OK ? start(ret_error) : status;
+    return status == VARVE_OK ? machine_stop(ret_error) : status;
 }
 
 enum varve_status machine_configure(struct machine *machine, const struct node_settings *settings,
@@ -280,11 +294,16 @@ enum varve_status machine_configure(struct machine *machine, const struct node_s
     if (status == VARVE_OK && !uses_own_tokens(machine))
         status = prepare_tokens(machine, ret_error);
 
-    const bool is_same =
-        varve_slice_compare(buf_slice(&secret), buf_slice(&machine->old_secret)) == 0 &&
+    const bool has_same_secret =
+        varve_slice_compare(buf_slice(&secret), buf_slice(&machine->old_secret)) == 0;
+    const bool has_same_drop_in =
         varve_slice_compare(buf_slice(&drop_in), buf_slice(&machine->old_drop_in)) == 0;
+    if (status == VARVE_OK && !has_same_secret)
+        status = keep_old_secret(machine, ret_error);
+    if (status == VARVE_OK && !(has_same_secret && has_same_drop_in))
+        status = stop_with(machine, &secret, &drop_in, ret_error);
     if (status == VARVE_OK)
-        status = is_same ? start(ret_error) : restart_with(machine, &secret, &drop_in, ret_error);
+        status = start(ret_error);
     buf_deinit(&secret);
     buf_deinit(&drop_in);
     return status;
@@ -292,14 +311,18 @@ enum varve_status machine_configure(struct machine *machine, const struct node_s
 
 enum varve_status machine_revert(struct machine *machine, struct varve_error *ret_error)
 {
-    return restart_with(machine, &machine->old_secret, &machine->old_drop_in, ret_error);
+    const enum varve_status status =
+        stop_with(machine, &machine->old_secret, &machine->old_drop_in, ret_error);
+    return status == VARVE_OK && machine->was_running ? start(ret_error) : status;
 }
 
-enum varve_status machine_unconfigure(struct varve_error *ret_error)
+enum varve_status machine_unconfigure(const struct machine *machine, struct varve_error *ret_error)
 {
-    enum varve_status status = put_file(DROP_IN, &(struct buf){0}, 0, ret_error);
+    /* With the secret in place, a later init would make a twin of the cluster that was left. */
+    const struct buf none = {0};
+    enum varve_status status = keep_old_secret(machine, ret_error);
     if (status == VARVE_OK)
-        status = RUN(ret_error, "systemctl", "daemon-reload");
+        status = stop_with(machine, &none, &none, ret_error);
     return status == VARVE_OK ? RUN(ret_error, "systemctl", "start", UNIT) : status;
 }
 
@@ -347,15 +370,20 @@ static enum varve_status find_store(const struct machine *machine, char ret_path
 enum varve_status machine_make_store(const struct machine *machine, char ret_path[PATH_MAX],
                                      struct varve_error *ret_error)
 {
-    struct stat store;
+    struct statx store;
     const enum varve_status status = find_store(machine, ret_path, ret_error);
     if (status != VARVE_OK)
         return status;
-    if (stat(ret_path, &store) != 0)
+    if (statx(AT_FDCWD, ret_path, 0, STATX_UID | STATX_GID, &store) != 0)
         return fail_errno(ret_path, "read it", ret_error);
+    if ((store.stx_attributes & STATX_ATTR_MOUNT_ROOT) != 0)
+        return FAIL(
+            ret_error, VARVE_INVALID, ret_path,
+            "the store is a mount point, so it cannot be put aside; see \"If the store is a "
+            "mount point\" in CLUSTER.md");
 
     snprintf(ret_path + strlen(ret_path), SUFFIX_BYTES, ".new-%ld", (long)getpid());
-    if (mkdir(ret_path, 0700) != 0 || lchown(ret_path, store.st_uid, store.st_gid) != 0)
+    if (mkdir(ret_path, 0700) != 0 || lchown(ret_path, store.stx_uid, store.stx_gid) != 0)
         return fail_errno(ret_path, "create it", ret_error);
     return VARVE_OK;
 }
@@ -376,8 +404,7 @@ enum varve_status machine_replace_store(const struct machine *machine, const cha
     while (access(ret_old, F_OK) == 0);
 
     if (rename(store, ret_old) != 0)
-        return fail_errno(store, "put it aside; if it is a mount point, move its files yourself",
-                          ret_error);
+        return fail_errno(store, "put it aside", ret_error);
     if (rename(path, store) != 0)
         return fail_errno(path, "make it the store", ret_error);
     status = env_sync_dir(env_posix(), dirname(store));

@@ -15,6 +15,7 @@ struct machine {
     char secret_path[CONFIG_TEXT_BYTES + 16], tokens_path[CONFIG_TEXT_BYTES + 16];
     struct folder folder;               /* of its etcd; not open */
     struct buf old_drop_in, old_secret; /* as they were found; empty: there was none */
+    bool was_running;
 };
 
 /* VARVE_INVALID: the caller is not root, or there is no such unit. Call machine_deinit in any case.
@@ -32,14 +33,15 @@ struct node_settings {
 };
 
 /* Writes secret and drop-in, and restarts varved with them. Does not wait until it serves. If they
- * are as before, it only starts varved. */
+ * are as before, it only starts varved. A secret that is replaced stays as cluster.secret.old. */
 MUST_CHECK enum varve_status machine_configure(struct machine *machine,
                                                const struct node_settings *settings,
                                                struct varve_error *ret_error);
-/* Undoes that. */
+/* Undoes that, and machine_stop. varved then runs only if it did at machine_read. */
 MUST_CHECK enum varve_status machine_revert(struct machine *machine, struct varve_error *ret_error);
-/* Removes the drop-in, and starts varved as a single server. */
-MUST_CHECK enum varve_status machine_unconfigure(struct varve_error *ret_error);
+/* Removes the drop-in, puts the secret aside, and starts varved as a single server. */
+MUST_CHECK enum varve_status machine_unconfigure(const struct machine *machine,
+                                                 struct varve_error *ret_error);
 
 MUST_CHECK enum varve_status machine_stop(struct varve_error *ret_error);
 
@@ -52,7 +54,8 @@ MUST_CHECK enum varve_status machine_check_unit(struct varve_error *ret_error);
 MUST_CHECK enum varve_status machine_clear_etcd(const char *data_dir,
                                                 struct varve_error *ret_error);
 
-/* Creates an empty folder beside the store, with the same owner. */
+/* Creates an empty folder beside the store, with the same owner. VARVE_INVALID: the store is a
+ * mount point, so machine_replace_store would fail. */
 MUST_CHECK enum varve_status machine_make_store(const struct machine *machine,
                                                 char ret_path[PATH_MAX],
                                                 struct varve_error *ret_error);

@@ -172,7 +172,7 @@ class Mistakes(MembersCase):
         a.stop()
         a.settings["node_name"] = "renamed"
         group.machines[0].start()
-        self.assert_exits(group.machines[0], "is the node n0")
+        self.assert_exits(group.machines[0], "has the data of the node n0")
 
     def test_settings_that_contradict_each_other(self):
         node = ["--cluster=shop", "--node-name=a", "--peer-url=https://a.example:7070"]
@@ -215,6 +215,16 @@ class Mistakes(MembersCase):
         b.wait_ready()
         for name in ("old", "new"):
             b.until(lambda name=name: b.request("PUT", "/raw/k", b"", bearer(name)).status == 200)
+
+        # A node that has only the new secret too early says so.
+        b.stop()
+        b.settings["cluster_secret_file"] = files["new"]
+        b.start(wait=False)
+        b.until(lambda: b.answers("/health/live") and
+                "do not accept each other" in b.request("GET", "/health").json()["reason"])
+        b.stop()
+        b.settings["cluster_secret_file"] = files["a"]
+        b.start()
 
         # etcd wants a certificate of its own CA, and the secret is nowhere but in its files.
         member = group.machines[0].member
@@ -309,6 +319,40 @@ class Restore(MembersCase):
         d = group.add_machine()
         d.start()
         self.assert_exits(d, "two different clusters")
+
+        # A store of the old cluster gets no vote in the new one.
+        for machine in (c, b):
+            machine.node.stop()
+        b.member.empty()
+        b.start()
+        self.assert_exits(b, "this store belongs to another cluster")
+        self.assertEqual(list(members(a.node)), ["n0"])
+
+    def test_a_clone_and_an_old_snapshot_drive_no_node_out(self):
+        group = self.make_group(1).start()
+        a = group.machines[0]
+        a.node.stop()
+        old = group.add_machine(node_name="n0", peer_url=a.node.url)
+        for suffix in ("", "-etcd"):
+            shutil.copytree(a.node.data_dir + suffix, old.node.data_dir + suffix,
+                            dirs_exist_ok=True)
+        a.node.start()
+        b = group.add_machine()
+        put(b.node.start(), "k")
+
+        old.start()
+        self.assert_exits(old, "is a copy of the running node n0")
+        put(a.node, "k")
+
+        # In place of a, the snapshot is a cluster of one that has never heard of b.
+        for machine in (b, a):
+            machine.node.stop()
+        old.node.start()
+        b.node.start(wait=False).until(lambda: "does not list this one" in problem(b.node))
+        old.node.kill()
+        old.member.wait_end()
+        a.node.start(wait=False)
+        self.assertEqual(get(b.node, "k"), b"value")
 
 
 def format_of(path):
