@@ -511,7 +511,7 @@ static enum varve_status begin_attempt(struct exchange *exchange, size_t count)
     if (forward != NULL)
         forward->parts = calloc(max_u64(count, 1), sizeof *forward->parts);
     if (forward == NULL || forward->parts == NULL)
-        return problem_set_status(&exchange->problem, status_raise(VARVE_NO_MEMORY));
+        return exchange_set_status(exchange, status_raise(VARVE_NO_MEMORY));
     if (status != VARVE_OK)
         return exchange_set_status(exchange, status);
 
