@@ -114,7 +114,10 @@ class Released:
         self.assert_content(export(node, "?group=test"), "cluster")
 
         def listed():
-            return {one["name"]: one for one in node.request("GET", "/cluster").json()["nodes"]}
+            try:
+                return {one["name"]: one for one in node.request("GET", "/cluster").json()["nodes"]}
+            except OSError:
+                self.fail("the node has exited\n" + node.log_tail())
 
         def add_peer(name):
             etcd.request("kv/put", key=b64(b"varve/nodes/" + name.encode()),
