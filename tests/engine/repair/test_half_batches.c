@@ -44,7 +44,8 @@ static struct deletion deletion_write(struct fixture *f, bool in_tables)
 
 static void note_find(void *context, const struct finding *finding, const char *line)
 {
-    *(bool *)context = *(bool *)context || (finding->is_loss && strstr(line, "in part") != NULL);
+    if (finding->is_loss && strstr(line, "partly visible") != NULL)
+        *(bool *)context = true;
 }
 
 static void repair_check(struct fixture *image)
