@@ -6,7 +6,7 @@
 #include "cluster/etcd/log.h"
 #include "fuzz.h"
 
-enum call { ORIGIN, PROPOSE, READ, PARTS, FOLLOW, SIZE, NODES, CALLS };
+enum call { ORIGIN, PROPOSE, READ, PARTS, FOLLOW, STATUS, NODES, CALLS };
 
 #define BYTES(literal)                                                                             \
     {                                                                                              \
@@ -34,7 +34,7 @@ bool fuzz_seed(unsigned which, struct buf *out)
         [READ] = BYTES(PAIR_RANGE),
         [PARTS] = BYTES(PAIR_RANGE),
         [FOLLOW] = BYTES(HEADER "\x5a\x25\x12" PAIR),
-        [SIZE] = BYTES("\x48\x05"),
+        [STATUS] = BYTES(HEADER "\x12\x01v\x42\x07NOSPACE\x48\x05"),
         [NODES] = BYTES(PAIR_RANGE)};
     if (which >= 2 * CALLS)
         return false;
@@ -76,7 +76,7 @@ static enum varve_status perform(struct grpc_channel *channel, enum call call, s
     case FOLLOW:
         status = log_follow(channel, never, &watch, &number);
         return status == VARVE_OK ? log_next(channel, watch, never, check_entry, NULL) : status;
-    case SIZE:
+    case STATUS:
         return admin_status(channel, never, &(struct member_status){0});
     default:
         return log_read_nodes(channel, never, &nodes);
