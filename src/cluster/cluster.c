@@ -250,7 +250,7 @@ static enum varve_status prepare_store(struct cluster *cluster, const struct var
     if (stats.revision > 0)
         return error_set(ret_error, VARVE_INVALID, dir, STATUS_NO_OFFSET,
                          "this store has data of its own, so it can create a cluster, but not join "
-                         "one; to join, empty the directory");
+                         "one; to join, move its files elsewhere");
     status = varve_close(*db);
     *db = NULL;
     return status == VARVE_OK ? fetch_discard_store(dir, ret_error)

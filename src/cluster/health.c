@@ -8,7 +8,7 @@ static const char *why_stuck(enum varve_status failure)
     switch (failure) {
     case VARVE_NO_SPACE:
         return "this node cannot apply the log, because its disk is full; make room on the "
-               "disk, unless its log file says that it heals itself";
+               "disk, unless its server log says that it heals itself";
     case VARVE_CORRUPT:
         return "this node cannot apply the log, because a table is damaged; it heals itself once "
                "two other nodes are ready";
@@ -17,7 +17,7 @@ static const char *why_stuck(enum varve_status failure)
                "store; see that another node is ready";
     default:
         return "this node cannot apply the log, because it lacks memory or file descriptors; see "
-               "its log file, and raise the limit";
+               "its server log, and raise the limit";
     }
 }
 
@@ -32,7 +32,7 @@ static const char *why_not_ready_locked(struct cluster *cluster)
         return "etcd has reached its quota, and takes no entry; defragment its members, and disarm "
                "the alarm NOSPACE";
     if (state == CLUSTER_JOINING)
-        return "this node waits for etcd and its cluster; its log file says which is missing";
+        return "this node waits for etcd and its cluster; its server log says which is missing";
     if (state == CLUSTER_FETCHING)
         return "this node fetches the store of a peer; wait, or see its server log if "
                "fetched_bytes does not grow; if no node has a store, restore a backup";

@@ -37,7 +37,7 @@ static const char waits_to_be_reached[] =
     "the other nodes do not reach this one's etcd yet; check its peer_url, and that the two ports "
     "100 and 200 above that one's are open";
 static const char waits_to_catch_up[] = "this node's etcd receives the log; wait";
-static const char waits_for_child[] = "this node's etcd does not run; its log file says why";
+static const char waits_for_child[] = "this node's etcd does not run; its server log says why";
 static const char is_not_listed[] =
     "another machine does not list this one as a member; either this node was removed, or that "
     "machine was started from an old snapshot of its disk; see CLUSTER.md";
