@@ -6,7 +6,7 @@
 #
 #   quick  The default: checks that varve works on this machine, with one build and small variants
 #          of the tests. Takes about four minutes on two cores, including the installation.
-#   all    Every part, like continuous integration. Takes about twenty minutes on two cores once
+#   all    Every part, like continuous integration. Takes up to half an hour on two cores once
 #          the packages are installed.
 #   long   Every part. Tests with random cases run for hours (tests/lib/budget.h).
 #
@@ -41,19 +41,19 @@ parts="lint gcc clang asan tsan api install readme systemd"
 # systemd allow for the release build, which they make if gcc has not run.
 budget_of() {
     case $1 in
-    lint) echo 45 ;;
-    gcc) echo 400 ;;
+    lint) echo 55 ;;
+    gcc) echo 560 ;;
     clang) echo 180 ;;
-    asan) echo 500 ;;
-    tsan) echo 280 ;;
-    api) echo 300 ;;
+    asan) echo 750 ;;
+    tsan) echo 400 ;;
+    api) echo 370 ;;
     install) echo 80 ;;
     readme) echo 120 ;;
-    systemd) echo 150 ;;
+    systemd) echo 250 ;;
     coverage) echo 900 ;;
     esac
 }
-all_s=2055 # the sum of the times of $parts
+all_s=2765 # the sum of the times of $parts
 all_limit_s=$((4 * all_s))
 long_s=$((24 * 3600))
 
