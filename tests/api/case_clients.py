@@ -86,6 +86,8 @@ class Scenarios:
             self.call("batch", [op("check", self.p + name, value=value)])
         self.assertEqual([(item["key"], item["value"]) for item in self.call("range", self.p)],
                          [(self.p + name, pairs[name]) for name in sorted(pairs)])
+        if self.Driver is not PythonDriver:  # no string stands for these keys
+            self.fails("Mistake", "keys", self.p)
 
     def test_conditions(self):
         key = self.p + "k"
@@ -127,6 +129,9 @@ class Scenarios:
         self.assertEqual(self.call("add", a, -7), -2)
         failure = self.fails("Conflict", "batch", [op("delete", a), op("check", b, value="other")])
         self.assertEqual((failure.revision, self.value("a")), (result["revision"], "-2"))
+        self.assertEqual(self.call("batch", []), {"revision": 0, "sums": []})
+        self.fails("Mistake", "commit_twice", a)
+        self.assertEqual(self.value("a"), "-1")
 
     def test_mistakes(self):
         self.call("put", self.p + "k", "text")
@@ -135,6 +140,9 @@ class Scenarios:
         self.fails("Refused", "delete_range", "")
         self.fails("Refused", "delete_range")
         self.fails("Mistake", "put", self.p + "k", 5)
+        self.fails("Mistake", "put", self.p + "k", "other", revision=1)
+        self.fails("Mistake", "delete", self.p + "k", revision=1)
+        self.fails("Mistake", "batch", [op("put", self.p + "k", "other", expires=1)])
         self.assertEqual(self.value("k"), "text")
         for urls in ([], "", "localhost:7070", "http://a:b@localhost"):
             self.fails("Mistake", "connect", urls)
@@ -310,6 +318,21 @@ class OneNode(Scenarios):
         value = "x" * 600_000
         until(lambda: arrives("put", self.p, value))
         self.assertEqual(until(lambda: arrives("get", self.p))["value"], value)
+
+    def test_watch_shows_progress(self):
+        self.call("watch", self.p, progress=True)
+        self.call("next_commit")
+        revision = self.call("put", "elsewhere", "v")
+        while (commit := self.call("next_commit"))["revision"] < revision:
+            pass
+        self.assertEqual((commit["reset"], commit["changes"]), (False, []))
+
+    def test_a_watch_that_cannot_begin(self):
+        proxy = self.lossy()
+        self.call("get", self.p)
+        proxy.lose_next(b"GET /changes", 100)
+        self.call("watch", self.p)
+        self.fails("Unavailable", "next_commit")
 
     def test_a_restart(self):
         self.call("watch", self.p)

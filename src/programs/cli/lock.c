@@ -107,7 +107,8 @@ static enum cli_exit run_lock(struct cli *cli, int count, char **operands)
     if (status == VARVE_OK)
         result = run_as_holder(cli, &lock, operands + 1);
     else if (status == VARVE_CONFLICT)
-        result = cli_fail_key(CLI_CONDITION, lock.key, "somebody else has the lock");
+        result = cli_fail_key(CLI_CONDITION, lock.key,
+                              "somebody else has the lock, or is ahead in its queue");
     else if (interruption == 0)
         result = cli_fail_store(cli, status, &lock.key);
 
@@ -122,7 +123,9 @@ static void print_details(void)
 {
     printf("The lock is renewed while COMMAND runs, and expires --ttl (15s) after a crash.\n"
            "If it is lost, COMMAND is killed. COMMAND finds its fencing token in\n"
-           "VARVE_LOCK_REVISION, and the lock's value in VARVE_LOCK_ID.\n");
+           "VARVE_LOCK_REVISION, and the lock's value in VARVE_LOCK_ID.\n"
+           "The exit status is that of COMMAND, or 5 if --wait has passed, or 6 if the\n"
+           "lock was lost.\n");
 }
 
 const struct command command_lock = {

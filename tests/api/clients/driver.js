@@ -58,6 +58,11 @@ const commands = {
     for (const op of ops) invoke(batch, ...op);
     return batch.commit();
   },
+  async commit_twice([key]) {
+    const batch = db.batch().add(key);
+    await batch.commit();
+    await batch.commit();
+  },
   watch([prefix], options) {
     feed = db.watch(prefix, { ...options, signal: ending.signal });
   },

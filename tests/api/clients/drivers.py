@@ -87,7 +87,7 @@ class PythonDriver:
         except varve.VarveError as error:
             raise Failure(type(error).__name__, error, error.code,
                           getattr(error, "revision", None)) from error
-        except (TypeError, ValueError) as error:
+        except (TypeError, ValueError, RuntimeError) as error:
             raise Failure("Mistake", error) from error
 
     def connect(self, urls, **options):
@@ -99,6 +99,11 @@ class PythonDriver:
             for name, args, options in ops:
                 invoke(batch, name, args, options)
         return batch.result
+
+    def commit_twice(self, key):
+        batch = self.db.batch().add(key)
+        batch.commit()
+        batch.commit()
 
     def watch(self, prefix, **options):
         self.feed = self.db.watch(prefix, **options)

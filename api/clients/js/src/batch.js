@@ -1,4 +1,4 @@
-import { encodeBounds, encodeKey, encodeTtl, encodeValue } from "./encoding.js";
+import { encodeBounds, encodeKey, encodeTtl, encodeValue, refuseOptions } from "./encoding.js";
 
 /** @import { Bounds, Data } from "./encoding.js" */
 /** @import { Reply, Request } from "./transport.js" */
@@ -18,6 +18,7 @@ export class Batch {
   #sync;
   /** @type {string[]} */
   #lines = [];
+  #isCommitted = false;
 
   /**
    * @param {(request: Request) => Promise<Reply>} send
@@ -34,7 +35,8 @@ export class Batch {
    * @param {Data} value
    * @param {{ ttlMs?: number }} [options]
    */
-  put(key, value, { ttlMs } = {}) {
+  put(key, value, { ttlMs, ...unknown } = {}) {
+    refuseOptions(unknown);
     return this.#append("put", key, { value: encodeValue(value), ...encodeTtl(ttlMs) });
   }
 
@@ -51,8 +53,7 @@ export class Batch {
    * @param {Bounds} bounds
    */
   deleteRange(bounds) {
-    this.#lines.push(JSON.stringify({ op: "delete_range", ...encodeBounds(bounds) }));
-    return this;
+    return this.#appendLine(JSON.stringify({ op: "delete_range", ...encodeBounds(bounds) }));
   }
 
   /**
@@ -61,11 +62,12 @@ export class Batch {
    * @param {number | bigint} [by]
    * @param {{ ttlMs?: number }} [options]
    */
-  add(key, by = 1, { ttlMs } = {}) {
+  add(key, by = 1, { ttlMs, ...unknown } = {}) {
+    refuseOptions(unknown);
+
     // JSON.stringify cannot write a bigint.
     const others = JSON.stringify({ op: "add", key64: encodeKey(key), ...encodeTtl(ttlMs) });
-    this.#lines.push(`{"by":${BigInt(by)},${others.slice(1)}`);
-    return this;
+    return this.#appendLine(`{"by":${BigInt(by)},${others.slice(1)}`);
   }
 
   /**
@@ -73,7 +75,8 @@ export class Batch {
    * @param {Data} key
    * @param {{ ttlMs?: number }} options
    */
-  touch(key, { ttlMs }) {
+  touch(key, { ttlMs, ...unknown }) {
+    refuseOptions(unknown);
     return this.#append("touch", key, encodeTtl(ttlMs));
   }
 
@@ -89,10 +92,17 @@ export class Batch {
   }
 
   /**
-   * Sends the batch. Rejects with a `ConflictError` if a check fails.
+   * Sends the batch. Rejects with a `ConflictError` if a check fails. An empty batch has the
+   * revision 0.
    * @returns {Promise<BatchResult>}
    */
   async commit() {
+    this.#requireOpen();
+    if (this.#lines.length === 0) {
+      this.#isCommitted = true;
+      return { revision: 0, sums: [] };
+    }
+
     const { revision, document } = await this.#send({
       method: "POST",
       path: "/kv/batch",
@@ -100,6 +110,8 @@ export class Batch {
       headers: { "Content-Type": "application/x-ndjson" },
       body: this.#lines.join("\n"),
     });
+    this.#isCommitted = true;
+
     /** @type {{ op: string, value: string }[]} */
     const results = document.results;
     const sums = results.filter(({ op }) => op === "add").map(({ value }) => BigInt(value));
@@ -112,7 +124,17 @@ export class Batch {
    * @param {object} members
    */
   #append(op, key, members) {
-    this.#lines.push(JSON.stringify({ op, key64: encodeKey(key), ...members }));
+    return this.#appendLine(JSON.stringify({ op, key64: encodeKey(key), ...members }));
+  }
+
+  /** @param {string} line */
+  #appendLine(line) {
+    this.#requireOpen();
+    this.#lines.push(line);
     return this;
+  }
+
+  #requireOpen() {
+    if (this.#isCommitted) throw new TypeError("The batch is committed already");
   }
 }

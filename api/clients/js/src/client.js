@@ -1,5 +1,13 @@
 import { Batch } from "./batch.js";
-import { decodeKey, encodeBounds, encodeKey, encodeTtl, toBytes, toText } from "./encoding.js";
+import {
+  decodeKey,
+  encodeBounds,
+  encodeKey,
+  encodeTtl,
+  refuseOptions,
+  toBytes,
+  toExactText,
+} from "./encoding.js";
 import { Item } from "./item.js";
 import { hold } from "./lock.js";
 import { ignoreNotFound, Transport } from "./transport.js";
@@ -13,7 +21,7 @@ import { watch } from "./watch.js";
  * @typedef {object} ConnectOptions
  * @property {string} [token] In Node, by default `$VARVE_CLIENT_TOKEN`.
  * @property {number} [timeoutMs] How long a node may be silent, and how long a busy one is asked
- *   again. The default is 10,000. For slow links it grows by 1,000 for each 32 KB that are sent.
+ *   again. The default is 15,000. For slow links it grows by 1,000 for each 32 KB that are sent.
  * @property {boolean} [insecure] Allow the token to go to another machine over http://.
  * @property {typeof fetch} [fetch] In place of the global one.
  */
@@ -83,7 +91,8 @@ export class Client {
    * @param {Data} value
    * @param {PutOptions} [options]
    */
-  async put(key, value, { ttlMs, ifAbsent, ifRevision, sync } = {}) {
+  async put(key, value, { ttlMs, ifAbsent, ifRevision, sync, ...unknown } = {}) {
+    refuseOptions(unknown);
     if (ifAbsent && ifRevision !== undefined) {
       throw new TypeError("ifAbsent and ifRevision cannot be combined");
     }
@@ -103,7 +112,8 @@ export class Client {
    * @param {Data} key
    * @param {Pick<PutOptions, "ifRevision" | "sync">} [options]
    */
-  async delete(key, { ifRevision, sync } = {}) {
+  async delete(key, { ifRevision, sync, ...unknown } = {}) {
+    refuseOptions(unknown);
     const { revision } = await this.#transport.send({
       method: "DELETE",
       path: "/kv",
@@ -160,11 +170,11 @@ export class Client {
   }
 
   /**
-   * Like `range`, without fetching the values. For keys that are not UTF-8, use `range`.
+   * Like `range`, without fetching the values. Throws a `TypeError` at a key that is not UTF-8.
    * @param {RangeOptions} [options]
    */
   async *keys(options = {}) {
-    for await (const document of this.#scan(options, true)) yield toText(decodeKey(document));
+    for await (const document of this.#scan(options, true)) yield toExactText(decodeKey(document));
   }
 
   /**
@@ -187,8 +197,8 @@ export class Client {
    * Iterates over all commits to keys with `prefix`, in order, each once.
    *
    * Without `since`, the first commit has `reset` set; with `initial`, it has the present keys.
-   * Once the store has been reached, the feed resumes by itself after any outage. If the store no
-   * longer has the changes since then, another such commit comes. Expiry is no commit.
+   * Once the feed has begun, it resumes by itself after any outage. If the store no longer has the
+   * changes since then, another such commit comes. Expiry is no commit.
    * @param {Data} [prefix]
    * @param {WatchOptions} [options]
    */
@@ -200,8 +210,9 @@ export class Client {
    * Waits for a lock, holds it while `work` runs, and resolves to the result of `work`. Once the
    * store has been reached, the wait outlasts any outage.
    *
-   * Rejects with a `LockTimeoutError` if somebody else still has the lock after `timeoutMs`, and
-   * with a `LockLostError` if it was lost while `work` ran. `lock.signal` tells that earlier.
+   * Rejects with a `LockTimeoutError` if somebody else still has the lock after `timeoutMs`, or is
+   * ahead in its queue, and with a `LockLostError` if it was lost while `work` ran. `lock.signal`
+   * tells that earlier.
    * @template T
    * @param {string} key
    * @param {(lock: Lock) => T | Promise<T>} work

@@ -12,6 +12,7 @@
 
 const encoder = new TextEncoder();
 const decoder = new TextDecoder("utf-8", { ignoreBOM: true });
+const exactDecoder = new TextDecoder("utf-8", { ignoreBOM: true, fatal: true });
 
 /** The most arguments that one call of `String.fromCharCode` gets. */
 const CHUNK_BYTES = 8192;
@@ -29,6 +30,18 @@ export function toBytes(data) {
 /** @param {Uint8Array} bytes */
 export function toText(bytes) {
   return decoder.decode(bytes);
+}
+
+/**
+ * Throws a `TypeError` if the key is not UTF-8, because its text would name another key.
+ * @param {Uint8Array} key
+ */
+export function toExactText(key) {
+  try {
+    return exactDecoder.decode(key);
+  } catch (cause) {
+    throw new TypeError(`The key "${toText(key)}" is not UTF-8; use range and keyBytes`, { cause });
+  }
 }
 
 /**
@@ -84,6 +97,15 @@ export function encodeBounds(bounds) {
 export function decodeKey(document, name = "key") {
   if (name in document) return toBytes(document[name]);
   return decodeValue((document[`${name}64`] ?? "").replaceAll("-", "+").replaceAll("_", "/"));
+}
+
+/**
+ * A write must not ignore an option: with `ttl` for `ttlMs`, the key would never expire.
+ * @param {object} unknown The options that are left when all known ones are taken.
+ */
+export function refuseOptions(unknown) {
+  const [name] = Object.keys(unknown);
+  if (name !== undefined) throw new TypeError(`There is no option "${name}"`);
 }
 
 /** @param {number | undefined} ttlMs */

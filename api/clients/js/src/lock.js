@@ -280,8 +280,8 @@ class Waiter {
 
   /** @param {string} end */
   async #findLast(end) {
-    const keys = this.client.keys({ start: `${this.queue}0`, end, reverse: true, limit: 1 });
-    for await (const key of keys) return key;
+    const tickets = this.client.range({ start: `${this.queue}0`, end, reverse: true, limit: 1 });
+    for await (const { key } of tickets) return key;
     return null;
   }
 
@@ -320,7 +320,9 @@ export async function hold(client, transport, key, work, options) {
   const waiter = new Waiter(client, transport, key, ttlMs);
   try {
     const lease = await waiter.acquire(timeoutMs, signal);
-    if (!lease) throw new LockTimeoutError(`Somebody else has the lock "${key}"`);
+    if (!lease) {
+      throw new LockTimeoutError(`Somebody else has the lock "${key}", or is ahead in its queue`);
+    }
     void lease.keepRenewing();
     void lease.watchDeadline();
 

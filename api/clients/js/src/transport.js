@@ -30,6 +30,12 @@ import {
 export const RETRY_PAUSE_MS = 200;
 const SLOW_LINK_BYTES_PER_MS = 32;
 
+/**
+ * Longer than the ten seconds after which Node's `fetch` gives up connecting. Only its failure
+ * shows that nothing was sent, so that a write can go on to the next node.
+ */
+const TIMEOUT_MS = 15_000;
+
 /** Failures of Node's `fetch` before anything is sent. A browser tells no such reason. */
 const NOT_SENT = /^(getaddrinfo|connect|ECONNREFUSED|UND_ERR_CONNECT_TIMEOUT)$|CERT/;
 const LOOPBACK = /^(localhost|127(\.\d+){3}|\[::1\])$/;
@@ -113,7 +119,8 @@ export class Transport {
    * @param {readonly string[]} urls
    * @param {import("./client.js").ConnectOptions} options
    */
-  constructor(urls, { token, timeoutMs = 10_000, insecure = false, fetch = globalThis.fetch }) {
+  constructor(urls, options) {
+    const { token, timeoutMs = TIMEOUT_MS, insecure = false, fetch = globalThis.fetch } = options;
     this.timeoutMs = timeoutMs;
     this.#headers = token === undefined ? undefined : { Authorization: `Bearer ${token}` };
     this.#needsTls = token !== undefined && !insecure;

@@ -30,6 +30,8 @@ import { RETRY_PAUSE_MS, sleep } from "./transport.js";
  * @typedef {object} WatchOptions
  * @property {boolean} [initial] Send the present keys with each `reset`.
  * @property {string} [since] Continue after the commit with this position.
+ * @property {boolean} [progress] Yield a commit without changes every few seconds while the prefix
+ *   is quiet. Its position is recent, so that a saved one does not get too old to continue from.
  * @property {AbortSignal} [signal] Ends the iteration, without an error.
  */
 
@@ -41,8 +43,9 @@ const HEARTBEAT_S = 5;
  * @param {WatchOptions} options
  * @returns {AsyncGenerator<Commit, void, undefined>}
  */
-export async function* watch(transport, prefix, { initial = false, since, signal }) {
+export async function* watch(transport, prefix, { initial = false, since, progress, signal }) {
   const prefix64 = encodeKey(prefix);
+  let hasBegun = false; // until then, a failure may well be a wrong URL or a limit
   while (!signal?.aborted) {
     const isNew = since === undefined;
     try {
@@ -54,14 +57,15 @@ export async function* watch(transport, prefix, { initial = false, since, signal
         streams: true,
         signal,
       });
+      hasBegun = true;
       for await (const commit of gatherCommits(lines, isNew)) {
         since = commit.position;
-        if (commit.reset || commit.changes.length > 0) yield commit;
+        if (commit.reset || commit.changes.length > 0 || progress) yield commit;
       }
     } catch (error) {
       if (signal?.aborted) return;
       if (error instanceof RefusedError && error.status === 410) since = undefined;
-      else if (!(error instanceof UnavailableError && transport.hasResponded)) throw error;
+      else if (!(error instanceof UnavailableError && hasBegun)) throw error;
     }
     await sleep(RETRY_PAUSE_MS, signal);
   }

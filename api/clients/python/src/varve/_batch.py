@@ -78,8 +78,12 @@ class Batch:
         return self._append("check", **encode_keys(key=key), value=_b64(value))
 
     def commit(self) -> BatchResult:
-        """Send the batch. Raises Conflict if a check fails."""
+        """Send the batch. Raises Conflict if a check fails. An empty batch has the revision 0."""
         self._require_open()
+        if not self._ops:
+            self._result = BatchResult(0, ())
+            return self._result
+
         body = "".join(json.dumps(op) + "\n" for op in self._ops).encode()
         headers = {"Content-Type": "application/x-ndjson"}
         response = self._send(Request("POST", "/kv/batch", {"sync": self._sync}, headers, body))

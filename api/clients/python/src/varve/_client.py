@@ -174,15 +174,23 @@ class Client:
         return int(self._transport.send(request).document["count"])
 
     def watch(
-        self, prefix: Key = "", *, initial: bool = False, since: str | None = None
+        self,
+        prefix: Key = "",
+        *,
+        initial: bool = False,
+        since: str | None = None,
+        progress: bool = False,
     ) -> Generator[Commit, None, None]:
         """Iterate over all commits to keys with `prefix`, in order, each once.
 
         Without `since`, the first commit has `reset` set; with `initial`, it has the present keys.
-        Once the store has been reached, the feed resumes by itself after any outage. If the store
-        no longer has the changes since then, another such commit comes. Expiry is no commit.
+        Once the feed has begun, it resumes by itself after any outage. If the store no longer has
+        the changes since then, another such commit comes. Expiry is no commit.
+
+        With `progress`, a commit without changes comes every few seconds while the prefix is quiet.
+        Its position is recent, so that a saved one does not get too old to continue from.
         """
-        return watch(self._transport, prefix, initial, since)
+        return watch(self._transport, prefix, initial, since, progress)
 
     def lock(
         self, key: Key, *, ttl: Duration = 15, timeout: Duration | None = None
@@ -196,7 +204,7 @@ class Client:
             timeout: How long to wait, rounded up to seconds. 0 tries once; None has no limit.
 
         Raises:
-            LockTimeout: On entry, if somebody else still has the lock.
+            LockTimeout: On entry, if somebody else still has the lock, or is ahead in its queue.
             LockLost: On exit, if the lock was lost meanwhile. `Lock.lost` tells that earlier.
         """
         if to_seconds(ttl) < 1:

@@ -99,6 +99,7 @@ class Lock:
             raise LockLost(f"the lock {self.key!r} is lost") from error
 
     def _keep_renewing(self) -> None:
+        has_warned = False
         while not self._lost.wait(max(self._written_at + self._ttl / 3 - _now(), 0.1)):
             sent_at = _now()
             try:
@@ -106,8 +107,11 @@ class Lock:
             except (Conflict, RuntimeError):  # the latter: the client is closed
                 self._lost.set()
             except VarveError as error:
-                _log.warning("the lock %r could not be renewed: %s", self.key, error)
+                if not has_warned:
+                    _log.warning("the lock %r could not be renewed: %s", self.key, error)
+                has_warned = True
             else:
+                has_warned = False
                 self._written_at = sent_at
                 self._lost.postpone(sent_at + 0.9 * self._ttl)
 
@@ -249,7 +253,7 @@ def hold(
     try:
         lock = waiter.acquire(timeout)
         if lock is None:
-            raise LockTimeout(f"somebody else has the lock {key!r}")
+            raise LockTimeout(f"somebody else has the lock {key!r}, or is ahead in its queue")
         try:
             threading.Thread(target=lock._keep_renewing, name="varve-lock", daemon=True).start()
             yield lock

@@ -16,8 +16,9 @@ _HEARTBEAT = 5
 
 
 def watch(
-    transport: Transport, prefix: Key, initial: bool, position: str | None
+    transport: Transport, prefix: Key, initial: bool, position: str | None, progress: bool
 ) -> Generator[Commit, None, None]:
+    has_begun = False  # until then, a failure may well be a wrong URL or a limit
     while not transport.closed:
         is_new = position is None
         params: dict[str, Any] = encode_keys(prefix=prefix)
@@ -25,16 +26,20 @@ def watch(
         try:
             request = Request("GET", "/changes", params, wait=_HEARTBEAT, streams=True)
             with closing(transport.send(request).document) as lines:
+                has_begun = True
                 for commit in _gather_commits(lines, reset=is_new):
                     position = commit.position
-                    if commit.reset or commit.changes:
+                    if commit.reset or commit.changes or progress:
                         yield commit
         except Refused as error:
             if error.status != 410:
                 raise
             position = None
         except Unavailable:
-            if not transport.has_responded:
+            if not has_begun and not transport.closed:
+                raise
+        except RuntimeError:
+            if not transport.closed:
                 raise
         time.sleep(RETRY_PAUSE)
 
