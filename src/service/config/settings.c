@@ -68,8 +68,12 @@ enum varve_status settings_load(const struct service_config *config,
  * credentials are copied at startup, so a reload cannot change them. */
 static void leave_out_hidden(char *path)
 {
+    /* Newer versions of systemd do not even tell such a command where the credentials are. */
     const char *dir = getenv("CREDENTIALS_DIRECTORY");
-    size_t size = dir != NULL ? strlen(dir) : 0;
+    if (dir == NULL)
+        dir = "/run/credentials";
+
+    const size_t size = strlen(dir);
     if (size > 0 && strncmp(path, dir, size) == 0 && path[size] == '/' && access(path, R_OK) != 0 &&
         errno == EACCES)
         path[0] = '\0';
