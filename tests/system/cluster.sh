@@ -40,7 +40,7 @@ daemon=
 
 as root sh $varve/config/package.sh /packages >"$layer/build" 2>&1 ||
     fail "the packages: $(tail -20 "$layer/build")"
-install systemd systemd-sysv dbus
+install systemd systemd-sysv dbus openssl
 install '/packages/varve_*.deb' '/packages/varved_*.deb'
 [ -z "$(find "$system/etc/systemd" "$system/usr/lib/systemd" -name 'etcd*')" ] ||
     fail "the packages have brought a service of etcd"

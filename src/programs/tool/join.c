@@ -20,6 +20,7 @@
 #include "os/sync.h"
 #include "programs/common/print_line.h"
 #include "programs/tool/machine.h"
+#include "service/config/tls.h"
 
 #define CLUSTER_DEFAULT "varve"
 #define POLL_US 200000u
@@ -120,6 +121,22 @@ static enum varve_status check_address(struct job *job)
     const char *failure = grpc_resolve(&address, &sockets);
     return failure == NULL ? VARVE_OK
                            : REFUSE(job, "--address: cannot resolve %s: %s", own->name, failure);
+}
+
+/* Nobody could reach a node whose own certificate is for another name, not even this command. */
+static enum varve_status check_certificate(struct job *job)
+{
+    const char *path = job->machine.config.tls_cert_file, *name = job->settings.own.name;
+    char host[HOST_NAME_BYTES];
+    snprintf(host, sizeof host, "%s", name[0] == '[' ? name + 1 : name);
+    host[strcspn(host, "]")] = '\0';
+
+    if (path[0] == '\0' || !tls_lacks_host(path, host))
+        return VARVE_OK;
+    return REFUSE(job,
+                  "the certificate in tls_cert_file is not for %s; give one of its names with "
+                  "--address, or remove tls_cert_file and tls_key_file from varved.conf",
+                  name);
 }
 
 static enum varve_status choose_names(struct job *job)
@@ -456,6 +473,8 @@ int join_run_init(const char *host, const struct flag_value *values)
     static struct job job;
     job.values = values;
     enum varve_status status = prepare(&job, true);
+    if (status == VARVE_OK)
+        status = check_certificate(&job);
     if (status == VARVE_OK && GIVEN(&job, AGAIN))
         status = begin_anew(&job);
     else if (status == VARVE_OK && folder_has_data(&job.machine.folder) &&
@@ -481,6 +500,10 @@ int join_run_init(const char *host, const struct flag_value *values)
 
 /* join */
 
+#define OTHER_CAUSES_OF_DISTRUST                                                                   \
+    "or init has printed another name for it, or it has a certificate of its own, whose CA must "  \
+    "be in peer_ca_file here"
+
 static enum varve_status ask_host(struct job *job, const char *text, struct host *ret_host,
                                   struct host_answer *ret_answer)
 {
@@ -493,9 +516,8 @@ static enum varve_status ask_host(struct job *job, const char *text, struct host
         if (host_error_is_distrust(error.text))
             advice = job->machine.old_secret.size > 0 && !GIVEN(job, SECRET_FILE)
                          ? "either it has another secret than this machine, so give that with "
-                           "--secret-file, or it goes by another name; see what init has printed"
-                         : "either the secret is wrong, or it goes by another name; see what init "
-                           "has printed";
+                           "--secret-file, " OTHER_CAUSES_OF_DISTRUST
+                         : "either the secret is wrong, " OTHER_CAUSES_OF_DISTRUST;
         return REFUSE(job, "%s: %s: %s", text, advice, error.text);
     }
 
@@ -620,6 +642,8 @@ int join_run_join(const char *operand, const struct flag_value *values)
         strstr(operand, SECRET_PREFIX) != NULL
             ? REFUSE(&job, "that is the secret; give a host, and the secret when you are asked")
             : prepare(&job, false);
+    if (status == VARVE_OK)
+        status = check_certificate(&job);
     if (status == VARVE_OK)
         status = ask_host(&job, operand, &host, &answer);
     if (status == VARVE_OK)

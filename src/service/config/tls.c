@@ -104,6 +104,22 @@ enum varve_status tls_load(const char *certificate_path, const char *key_path, s
     return VARVE_OK;
 }
 
+bool tls_lacks_host(const char *certificate_path, const char *host)
+{
+    struct buf text = {0};
+    gnutls_x509_crt_t certificate = NULL;
+    bool lacks_it = false;
+    if (read_text(certificate_path, SECRET_FILE_ANY, &text, NULL) == VARVE_OK &&
+        gnutls_x509_crt_init(&certificate) >= 0) {
+        const gnutls_datum_t datum = datum_of(&text);
+        lacks_it = gnutls_x509_crt_import(certificate, &datum, GNUTLS_X509_FMT_PEM) >= 0 &&
+                   !gnutls_x509_crt_check_hostname(certificate, host);
+        gnutls_x509_crt_deinit(certificate);
+    }
+    buf_deinit(&text);
+    return lacks_it;
+}
+
 void tls_free(struct tls *tls)
 {
     if (tls == NULL)

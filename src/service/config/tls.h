@@ -25,6 +25,10 @@ MUST_CHECK enum varve_status tls_load(const char *certificate_path, const char *
                                       struct tls **ret_tls, struct varve_error *ret_error);
 void tls_free(struct tls *tls); /* accepts NULL */
 
+/* True if clients would refuse the certificate in this file for `host`, a name or an IP address
+ * without brackets. False also if the file cannot be read, which tls_load reports. */
+bool tls_lacks_host(const char *certificate_path, const char *host);
+
 /* Sets the certificate of a GnuTLS session before its handshake. `tls` must outlive the session.
  * VARVE_NO_MEMORY. */
 MUST_CHECK enum varve_status tls_use(const struct tls *tls, gnutls_session_t session);
