@@ -67,6 +67,8 @@ files=$(builder mount served)
 [ -z "$(find "$files" -name '*sh')" ] || fail "the image has a shell"
 [ -s "$files/etc/ssl/certs/ca-certificates.crt" ] || fail "the image trusts no CA"
 mkdir "$volumes" && cp -a "$files/data" "$files/backups" "$volumes" # as an engine fills new volumes
+# buildah would mount folders of its own over ours, where the image declares a volume.
+builder config --volume /data- --volume /backups- served || fail "buildah config"
 health=$(setting 'Healthcheck.Test[1:]')
 for program in varved varve varve-tool; do
     inside $program --version | grep -qF "commit $commit)" ||
