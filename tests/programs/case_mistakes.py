@@ -487,4 +487,5 @@ class Package(Case):
         removed = subprocess.check_output(["/bin/sh", "-c", script, "postrm", "purge"], text=True,
                                           env={"DPKG_ROOT": "/an image", "PATH": self.dir})
         self.assertIn("/an image/var/lib/private/varve\n", removed)
-        self.assertEqual({line[:18] for line in removed.splitlines()}, {"/an image/var/lib/"})
+        self.assertEqual({"/".join(line.split("/")[:4]) for line in removed.splitlines()},
+                         {"/an image/var/lib", "/an image/etc/varve", "/an image/etc/systemd"})
