@@ -32,7 +32,9 @@ PORTS_PER_BLOCK = 50
 
 BUDGET = os.environ.get("VARVE_BUDGET")  # as in tests/lib/budget.h
 
-SANITIZER_REPORTS = ("AddressSanitizer", "LeakSanitizer", "ThreadSanitizer", "runtime error:")
+# UBSan's report begins with a place in the source. That tells it from the "runtime error" of a
+# panic in etcd, whose output is in a node's log too.
+SANITIZER_REPORT = re.compile(r"(Address|Leak|Thread)Sanitizer|\.[ch]:[\d:]+ runtime error:")
 
 
 def varved_path():
@@ -210,7 +212,7 @@ class Daemon:
         self.signal(signal.SIGTERM)
         code = self.wait_end()
         log = self.log()
-        if code != 0 or any(report in log for report in SANITIZER_REPORTS):
+        if code != 0 or SANITIZER_REPORT.search(log):
             raise AssertionError("varved exited with %d\n%s" % (code, self.log_tail()))
 
     def kill(self):
@@ -242,9 +244,9 @@ class Daemon:
         self.kill()
         log = self.log() if os.path.isfile(self.log_path) else ""
         shutil.rmtree(self.dir, ignore_errors=True)
-        for report in SANITIZER_REPORTS:
-            if report in log:
-                raise AssertionError(log[log.index(report):][:LOG_TAIL_BYTES])
+        report = SANITIZER_REPORT.search(log)
+        if report:
+            raise AssertionError(log[log.rfind("\n", 0, report.start()) + 1:][:LOG_TAIL_BYTES])
 
     def connect(self):
         return Connection(self.port, self.tls, self.host)

@@ -89,7 +89,8 @@ class Sender:
         self.kill()
         log = self.log()
         self.output.close()
-        for text in (*harness.SANITIZER_REPORTS, *KEYS.values()):
+        assert not harness.SANITIZER_REPORT.search(log), log
+        for text in KEYS.values():
             assert text not in log, log
 
 
@@ -150,7 +151,8 @@ class BucketCase(unittest.TestCase):
                               stdout=subprocess.PIPE, stderr=subprocess.STDOUT, text=True,
                               timeout=300, check=False)
         self.assertEqual(done.returncode, code, done.stdout)
-        for text in (*harness.SANITIZER_REPORTS, *KEYS.values()):
+        self.assertNotRegex(done.stdout, harness.SANITIZER_REPORT)
+        for text in KEYS.values():
             self.assertNotIn(text, done.stdout)
         return done.stdout
 

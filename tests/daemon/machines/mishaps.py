@@ -17,7 +17,7 @@ import signal
 import threading
 import time
 
-from harness import SANITIZER_REPORTS, ProtocolError, until
+from harness import SANITIZER_REPORT, ProtocolError, until
 from history import RAW
 from machines import cut_power
 from nemesis import ALWAYS
@@ -440,5 +440,5 @@ class Mishaps:
     def check_logs(self):
         for node in self.group.nodes:
             for line in node.log().splitlines():
-                if "differs from" in line or any(report in line for report in SANITIZER_REPORTS):
+                if "differs from" in line or SANITIZER_REPORT.search(line):
                     raise AssertionError("%s: %s" % (node.log_path, line))
