@@ -1876,7 +1876,8 @@ paths:
       summary: Make a checkpoint for a peer
       description: |
         Nodes use this to fetch a store. The checkpoint has every write that was acknowledged
-        before, and is removed after 60 s without use. A request body is ignored.
+        before, and is removed after 60 s without use. A node makes one at a time, and responds
+        with 503 `busy` meanwhile. A request body is ignored.
       parameters:
         - $ref: '#/components/parameters/requestId'
       responses:

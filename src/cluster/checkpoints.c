@@ -178,8 +178,8 @@ static enum varve_status checkpoint_fill(struct checkpoints *checkpoints,
                               : status;
 }
 
-enum varve_status checkpoints_create(struct checkpoints *checkpoints, struct varve_db *db,
-                                     struct buf *json, struct varve_error *ret_error)
+static enum varve_status checkpoint_make(struct checkpoints *checkpoints, struct varve_db *db,
+                                         struct buf *json, struct varve_error *ret_error)
 {
     uint64_t id = 0;
     enum varve_status status = env_random(env_posix(), &id, sizeof id);
@@ -207,6 +207,19 @@ enum varve_status checkpoints_create(struct checkpoints *checkpoints, struct var
     if (status != VARVE_OK)
         *checkpoint = (struct checkpoint){0};
     mutex_unlock(&checkpoints->mu.lock);
+    return status;
+}
+
+enum varve_status checkpoints_create(struct checkpoints *checkpoints, struct varve_db *db,
+                                     struct buf *json, struct varve_error *ret_error)
+{
+    /* Two at once would each read the whole store. The later one can build on the earlier. */
+    if (atomic_exchange(&checkpoints->is_making, true))
+        return error_set(ret_error, VARVE_BUSY, NULL, STATUS_NO_OFFSET,
+                         "another checkpoint is being made");
+
+    const enum varve_status status = checkpoint_make(checkpoints, db, json, ret_error);
+    atomic_store(&checkpoints->is_making, false);
     return status;
 }
 

@@ -5,6 +5,8 @@
 #ifndef CLUSTER_CHECKPOINTS_H
 #define CLUSTER_CHECKPOINTS_H
 
+#include <stdatomic.h>
+
 #include <varve/db.h>
 
 #include "format/backup_list.h"
@@ -19,6 +21,7 @@
 struct checkpoints {
     const char *data_dir;
     const struct log *log;
+    atomic_bool is_making; /* checkpoints_create is running */
     struct {
         struct mutex lock; /* never held during I/O */
         struct checkpoint {
@@ -35,8 +38,8 @@ void checkpoints_deinit(struct checkpoints *checkpoints);
 
 /* Makes a checkpoint of the replica `db`, and appends its description to `json`:
  * {"id":"...","files":[{"name":"...","bytes":N,"crc32c":N}]}. Reads all tables that the newest
- * other checkpoint does not have, so call it on a worker, and after a barrier. VARVE_BUSY: too many
- * are in use. Otherwise fails like varve_replica_copy. */
+ * other checkpoint does not have, so call it on a worker, and after a barrier. VARVE_BUSY: another
+ * is being made, or too many are in use. Otherwise fails like varve_replica_copy. */
 MUST_CHECK enum varve_status checkpoints_create(struct checkpoints *checkpoints,
                                                 struct varve_db *db, struct buf *json,
                                                 struct varve_error *ret_error);

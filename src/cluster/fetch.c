@@ -12,6 +12,7 @@
 
 #include <stdio.h>
 #include <stdlib.h>
+#include <string.h>
 
 #include "base/minmax.h"
 #include "client/download.h"
@@ -22,8 +23,10 @@
 #define ROUTE "/admin/cluster/checkpoint"
 
 /* How long a peer may take to make a checkpoint. It doubles each time that it was too short. */
-#define WAIT_MS_MIN 15000u
+#define WAIT_MS_FIRST 15000u
 #define WAIT_MS_MAX (4u * 3600 * 1000)
+
+#define ASK_AGAIN_MS 500u /* while the peer is busy */
 
 struct job {
     struct fetch *fetch;
@@ -98,20 +101,61 @@ static enum varve_status client_open(struct job *job)
     return VARVE_OK;
 }
 
-static enum varve_status checkpoint_ask(struct job *job)
+/* Sends one request. `*ret_timed_out` says whether the peer has not responded in time. */
+static enum varve_status checkpoint_request(struct job *job, bool *ret_timed_out)
 {
     struct fetch *fetch = job->fetch;
     if (fetch->asks != NULL)
         fetch->asks(fetch->context);
 
-    const uint64_t began_us = monotonic_us();
-    const uint32_t wait_ms = (uint32_t)max_u64(fetch->wait_ms, WAIT_MS_MIN);
+    const uint64_t began_ms = monotonic_ms();
+    const uint32_t wait_ms = fetch->wait_ms != 0 ? fetch->wait_ms : WAIT_MS_FIRST;
     const enum varve_status status = download_list(&job->download, "POST", wait_ms, &job->list);
-    if ((monotonic_us() - began_us) / 1000 > wait_ms / 2)
+    const uint64_t waited_ms = monotonic_ms() - began_ms;
+
+    if (waited_ms > wait_ms / 2)
         fetch->wait_ms = (uint32_t)min_u64(2 * wait_ms, WAIT_MS_MAX);
+    *ret_timed_out = status != VARVE_OK && waited_ms >= wait_ms;
+    return status;
+}
+
+/* Asks until the peer has made a checkpoint, for as long as it is at work on one. Another peer
+ * would have to read its whole store too. */
+static enum varve_status checkpoint_await(struct job *job)
+{
+    const struct fetch *fetch = job->fetch;
+    const uint64_t until_ms = monotonic_ms() + WAIT_MS_MAX;
+    bool last_timed_out = false, is_logged = false;
+
+    for (;;) {
+        bool timed_out = false;
+        const enum varve_status status = checkpoint_request(job, &timed_out);
+        if (status == VARVE_OK)
+            return status;
+
+        /* After a timeout the peer may be at work, or hang. The next request tells which. */
+        const bool is_busy = strcmp(varve_client_failure(job->download.client)->code, "busy") == 0;
+        const bool may_be_at_work = is_busy || (timed_out && !last_timed_out);
+        if (!may_be_at_work || atomic_load(fetch->stops) || monotonic_ms() > until_ms)
+            return request_failed(job, status);
+
+        if (is_busy && !is_logged) {
+            log_write(fetch->log, VARVE_LOG_INFO,
+                      "waiting for %s to make a checkpoint, for which it reads its whole store",
+                      fetch->url);
+            is_logged = true;
+        }
+        last_timed_out = timed_out;
+        sleep_us(ASK_AGAIN_MS * 1000);
+    }
+}
+
+static enum varve_status checkpoint_ask(struct job *job)
+{
+    const enum varve_status status = checkpoint_await(job);
     if (status == VARVE_OK && !list_is_of_store(&job->list))
         return peer_failed(job, VARVE_CORRUPT, "its list of files is not that of a store");
-    return request_failed(job, status);
+    return status;
 }
 
 static void job_deinit(struct job *job)

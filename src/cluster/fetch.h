@@ -8,6 +8,7 @@
 #include <stdatomic.h>
 
 #include "base/status.h"
+#include "os/log.h"
 
 struct fetch {
     const char *url;                  /* the peer */
@@ -24,6 +25,8 @@ struct fetch {
     void (*asks)(void *context);
     bool (*is_too_old)(void *context);
     void *context;
+
+    const struct log *log; /* is told why a call takes long */
 };
 
 /* Succeeds if the peer has made a checkpoint. Returns its size, and changes nothing here. */

@@ -434,7 +434,8 @@ bool node_fetch(struct cluster *cluster, uint32_t *wait_ms, uint64_t *ret_bytes)
                           .wait_ms = *wait_ms,
                           .asks = note_checkpoint_asked,
                           .is_too_old = is_checkpoint_too_old,
-                          .context = cluster};
+                          .context = cluster,
+                          .log = &options->log};
     mutex_lock(&cluster->mu.lock);
     fetch.history = cluster->mu.history;
     mutex_unlock(&cluster->mu.lock);

@@ -13,7 +13,7 @@ from machines import Site
 WRITERS = 16
 VALUE_BYTES = 100000
 MIB = 1 << 20
-FETCH_S_MAX = 1200
+FETCH_S_MAX = 3600
 
 
 def write(node, writer, numbers):

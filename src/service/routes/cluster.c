@@ -460,7 +460,9 @@ static enum varve_status run_checkpoint(struct exchange *exchange)
     struct varve_error error = {0};
     enum varve_status status = checkpoints_create(cluster_checkpoints(cluster_of(exchange)),
                                                   exchange->db, &exchange->response.body, &error);
-    if (status != VARVE_OK)
+
+    /* Busy is no fault: a peer asks again and again until it is its turn. */
+    if (status != VARVE_OK && status != VARVE_BUSY)
         logger_print(exchange->loop->service->logger, VARVE_LOG_WARNING,
                      "cannot make a checkpoint for a peer: %s: %s %s", varve_status_text(status),
                      error.path, error.text);

@@ -496,6 +496,25 @@ class Trimmed(ClusterCase):
 
 
 @unittest.skipIf(BUDGET == "small", "it waits for trimming")
+class SlowCheckpoint(ClusterCase):
+    def test_a_peer_makes_one_checkpoint_at_a_time(self):
+        a = self.node("a").with_faults().start()
+        self.put(a, "k")
+        self.assertEqual(a.request("POST", "/admin/flush?wait=true").status, 200)
+
+        # One of two requests hangs while it reads the table, so only the other can be answered.
+        a.switches.set("read_hangs", ALWAYS)
+        with concurrent.futures.ThreadPoolExecutor(2) as pool:
+            jobs = [pool.submit(a.request, "POST", "/admin/cluster/checkpoint") for _ in range(2)]
+            try:
+                a.until(lambda: any(job.done() for job in jobs))
+            finally:
+                a.switches.clear()
+        made, refused = sorted((job.result() for job in jobs), key=lambda answer: answer.status)
+        self.assertEqual((made.status, refused.status, refused.json()["code"]), (200, 503, "busy"))
+        a.stop()
+
+
 class SlowFetch(ClusterCase):
     def test_a_fetch_that_outlasts_the_log_continues_with_a_new_checkpoint(self):
         def is_trimmed():

@@ -26,8 +26,9 @@ static struct {
     struct checkpoints checkpoints;
     int listener;
     pthread_t thread;
-    _Atomic int lie;            /* about the manifest, which comes last */
-    _Atomic(const char *) list; /* replaces the true one */
+    _Atomic int lie;              /* about the manifest, which comes last */
+    _Atomic(const char *) list;   /* replaces the true one */
+    _Atomic(const char *) delays; /* for each request in turn: 'h' hangs, 'b' is busy */
     atomic_bool stops;
     _Atomic uint64_t bytes;
     struct fetch fetch;
@@ -55,6 +56,21 @@ static void file_send(int fd, const char *id, const char *name)
     close(file);
 }
 
+/* Does what is next in `peer.delays`. False: nothing is, so the request is to be served. */
+static bool request_delay(int fd)
+{
+    const char *next = peer.delays;
+    if (next == NULL || *next == '\0')
+        return false;
+
+    peer.delays = next + 1;
+    if (*next == 'b')
+        dprintf(fd, "HTTP/1.1 503 Busy\r\nConnection: close\r\n\r\n{\"code\":\"busy\"}");
+    else
+        (void)!read(fd, &(char){0}, 1); /* until the node gives up */
+    return true;
+}
+
 static void *serve(void *unused)
 {
     for (int fd = 0; (fd = accept(peer.listener, NULL, NULL)) >= 0; close(fd)) {
@@ -65,6 +81,8 @@ static void *serve(void *unused)
             file_send(fd, id, name);
             continue;
         }
+        if (request_delay(fd))
+            continue;
         checkpoints_tend(&peer.checkpoints, UINT64_MAX);
         must_ok(peer.list != NULL ? buf_append_slice(&json, S(peer.list))
                                   : checkpoints_create(&peer.checkpoints, peer.db, &json, NULL));
@@ -109,6 +127,7 @@ static void setup(void)
     varve_stats_read(peer.db, &stats);
     peer.fetch =
         (struct fetch){peer.url, "", "", peer.new_dir, stats.history, &peer.stops, &peer.bytes};
+    peer.fetch.log = &log;
 }
 
 static void teardown(void)
@@ -214,6 +233,28 @@ TEST(a_checkpoint_does_not_read_the_tables_of_one_that_is_still_there)
     checkpoints_tend(&peer.checkpoints, UINT64_MAX);
     ck_status(checkpoints_create(&peer.checkpoints, peer.db, &json, NULL), VARVE_CORRUPT);
     buf_deinit(&json);
+}
+
+/* Waits briefly for a request that is going to hang, and otherwise as long as usual. */
+static void wait_choose(void *unused)
+{
+    peer.fetch.wait_ms = *peer.delays == 'h' ? 500 : 0;
+}
+
+TEST(a_node_stays_with_a_peer_that_is_at_work_on_a_checkpoint)
+{
+    peer.fetch.asks = wait_choose;
+    peer.delays = "hbh";
+    ck_ok(fetch_probe(&peer.fetch, &(uint64_t){0}, NULL));
+    ck_assert_str_eq(peer.delays, "");
+}
+
+TEST(a_peer_that_hangs_twice_in_a_row_is_given_up)
+{
+    peer.fetch.asks = wait_choose;
+    peer.delays = "hh";
+    ck_assert_int_ne(fetch_probe(&peer.fetch, &(uint64_t){0}, NULL), VARVE_OK);
+    ck_assert_str_eq(peer.delays, "");
 }
 
 TEST(another_history_is_refused)
