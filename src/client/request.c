@@ -342,7 +342,6 @@ static void set_options(struct attempt *attempt, struct curl_slist *headers, uin
     curl_easy_setopt(curl, CURLOPT_PROTOCOLS_STR, "http,https");
     if (client->is_direct || host_is_loopback(strstr(nodes_url(client->nodes), "//") + 2))
         curl_easy_setopt(curl, CURLOPT_PROXY, ""); /* overrides http_proxy and the like */
-    curl_easy_setopt(curl, CURLOPT_PATH_AS_IS, 1L);
     curl_easy_setopt(curl, CURLOPT_NOSIGNAL, 1L);
     curl_easy_setopt(curl, CURLOPT_TCP_KEEPALIVE, 1L);
     curl_easy_setopt(curl, CURLOPT_MAXCONNECTS, CONNECTIONS_MAX);
@@ -360,6 +359,9 @@ static void set_options(struct attempt *attempt, struct curl_slist *headers, uin
         curl_easy_setopt(curl, CURLOPT_AWS_SIGV4, client->signing.scope);
         curl_easy_setopt(curl, CURLOPT_USERNAME, client->signing.key_id);
         curl_easy_setopt(curl, CURLOPT_PASSWORD, client->signing.secret);
+    } else {
+        /* A key may contain "/../". Newer versions of libcurl sign no request with this option. */
+        curl_easy_setopt(curl, CURLOPT_PATH_AS_IS, 1L);
     }
     curl_easy_setopt(curl, CURLOPT_PREREQFUNCTION, on_begin);
     curl_easy_setopt(curl, CURLOPT_PREREQDATA, attempt);
