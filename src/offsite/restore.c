@@ -5,13 +5,17 @@
  */
 #include "offsite/restore.h"
 
+#include <stdlib.h>
 #include <string.h>
 
+#include <varve/iterator.h>
+#include <varve/replica.h>
 #include <varve/stats.h>
 
 #include "base/minmax.h"
 #include "engine/backup/staged_dir.h"
 #include "offsite/utc.h"
+#include "json/slot_map.h"
 
 #define BATCH_BYTES ((size_t)1 << 20)
 #define SIZE_OF_DAMAGED UINT64_MAX /* in the catalog; no base expects it */
@@ -272,6 +276,56 @@ static enum varve_status chain_apply(struct restore *restore, struct varve_error
     return status == VARVE_END ? VARVE_OK : status;
 }
 
+/* Deletes all keys of the slots that `move` names. */
+static enum varve_status slots_delete(struct restore *restore, const struct slot_move *move)
+{
+    const struct varve_iterator_options options = {.keys_only = true};
+    struct varve_iterator *iterator = NULL;
+    enum varve_status status = varve_iterator_new(restore->db, &options, &iterator);
+    if (status == VARVE_OK)
+        status = varve_iterator_seek_first(iterator);
+
+    while (status == VARVE_OK) {
+        const struct varve_slice key = varve_iterator_key(iterator);
+        const unsigned slot = slot_of_key(key);
+        if (slot >= move->first && slot <= move->last)
+            status = varve_batch_delete(restore->batch, key);
+        if (status == VARVE_OK && varve_batch_bytes(restore->batch) >= BATCH_BYTES)
+            status = batch_write(restore);
+        if (status == VARVE_OK)
+            status = varve_iterator_next(iterator);
+    }
+    varve_iterator_free(iterator);
+    return status == VARVE_END ? VARVE_OK : status;
+}
+
+/* The base of a group may have keys that it has just given away, or copies that it is importing.
+ * The changes leave those slots out, so the keys would stay as they were in the base. */
+static enum varve_status foreign_keys_delete(struct restore *restore, const char *path,
+                                             struct varve_error *ret_error)
+{
+    if (varve_label_revision(restore->db) == 0)
+        return VARVE_OK; /* the store is not sharded */
+    struct slot_map *map = malloc(sizeof *map);
+    if (map == NULL)
+        return error_no_memory(ret_error);
+
+    const struct varve_label *label = varve_label_acquire(restore->db);
+    enum varve_status status = slot_map_parse(label->bytes, map, NULL);
+    varve_label_release(label);
+
+    /* A map from an earlier history may be in a store that has been a single server since. */
+    if (status == VARVE_OK && map->history == restore->request->history->id &&
+        (map->move.phase == SLOT_GIVEN || map->move.phase == SLOT_IMPORTING))
+        status = slots_delete(restore, &map->move);
+    free(map);
+
+    if (status != VARVE_OK)
+        return error_set(ret_error, status, path, STATUS_NO_OFFSET,
+                         "cannot delete the keys of other groups: %s", status_reason(status));
+    return VARVE_OK;
+}
+
 static enum varve_status store_build(void *context, const char *path, struct varve_error *ret_error)
 {
     struct restore *restore = context;
@@ -286,6 +340,8 @@ static enum varve_status store_build(void *context, const char *path, struct var
         status = store_open(path, above, &restore->db, ret_error);
     if (status == VARVE_OK && varve_batch_new(&restore->batch) != VARVE_OK)
         status = error_no_memory(ret_error);
+    if (status == VARVE_OK)
+        status = foreign_keys_delete(restore, path, ret_error);
     if (status == VARVE_OK)
         status = chain_apply(restore, ret_error);
     if (status == VARVE_OK)

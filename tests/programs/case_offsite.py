@@ -559,12 +559,36 @@ class Clocks(ServerCase):
 
 
 class Shards(ServerCase):
-    def test_each_group_has_a_command_of_its_own(self):
+    def start_groups(self):
         groups = {}
         for name in ("east", "west"):
             etcd = Etcd()
             self.addCleanup(etcd.remove)
             groups[name] = self.adopt(Node(etcd, "a", cluster=name)).start()
+        return groups
+
+    def test_keys_that_a_group_has_given_away_are_not_restored(self):
+        groups = self.start_groups()
+        east = groups["east"]
+        shard(**groups)
+        given, kept = "b", "c"  # in the slots 3300 and 7365
+        for key in (given, kept):
+            self.assertEqual(run_varve(url_of(east), "put", key, "v").returncode, 0)
+
+        # West knows nothing of this move, so east never deletes the key.
+        before = east.request("GET", "/cluster/slots")
+        after = before.json() | {
+            "slots": [[0, 4095, "west"], [4096, 8191, "east"], [8192, 16383, "west"]],
+            "move": {"id": "m", "slots": [0, 4095], "from": "east", "to": "west", "phase": "given"}}
+        answer = east.request("PUT", "/admin/cluster/slots", after,
+                              [("If-Match", before.header("ETag"))])
+        self.assertEqual(answer.status, 200, answer)
+
+        self.send([east]).until(lambda: self.reported_at(east))
+        self.assertEqual(list(self.restored()), [kept.encode()])
+
+    def test_each_group_has_a_command_of_its_own(self):
+        groups = self.start_groups()
         senders = {}
         for name, node in groups.items():
             self.bucket = self.dir / name
@@ -581,7 +605,6 @@ class Shards(ServerCase):
         for key in keys:
             self.assertEqual(run_varve(url_of(groups["east"]), "put", key, "w").returncode, 0)
 
-        # A group may still have old values of keys that it has given away, so west comes last.
         content = {}
         for name, node in groups.items():
             self.bucket = self.dir / name
@@ -589,6 +612,7 @@ class Shards(ServerCase):
             senders[name].until(lambda: self.has(revision))
             part = self.restored()
             self.assertTrue(0 < len(part) < len(keys))
+            self.assertFalse(content.keys() & part.keys())
             content |= part
         self.assertEqual(content, export(url_of(groups["east"])))
 
