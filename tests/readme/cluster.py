@@ -84,7 +84,12 @@ on f 'systemctl stop varved && rm -r /var/lib/varve/* && systemctl start varved'
 is_new=
 on f 'systemctl stop varved && rm -r /var/lib/varve/*'
 refused f 'has no store' 'init --again'
-on f systemctl start varved
+on f 'umask 077 && cat >/run/secret &&
+    varve-tool cluster init --cluster other --secret-file /run/secret' <"$MACHINES/secret"
+refused b 'still counts on this machine' 'join --again f.example'
+on f 'systemctl stop varved && rm -r /var/lib/varve/* /var/lib/private/varve-etcd/*'
+refused f 'has lost its data' init
+on f varve-tool cluster leave
 refused a 'systemctl stop varved' 'init --again'
 refused a 'do not accept each other' 'init --again --secret-file /dev/stdin' wrong
 refused a 'needs --again' 'init --cluster other'
@@ -92,8 +97,9 @@ refused b 'remove-node' leave
 on b varve-tool cluster join a.example
 '''
 WIPE = r'''
-on b 'systemctl stop varved && rm -r /var/lib/private/varve/* /var/lib/private/varve-etcd/* \
-    /etc/varve/cluster.secret /etc/systemd/system/varved.service.d &&
+on b 'systemctl stop varved && rm -r /var/lib/private/varve/* /var/lib/private/varve-etcd/*'
+refused b 'systemctl stop varved' 'init --again'
+on b 'rm -r /etc/varve/cluster.secret /etc/systemd/system/varved.service.d &&
     systemctl daemon-reload && systemctl start varved'
 '''
 DAMAGE = r'''

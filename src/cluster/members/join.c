@@ -20,8 +20,9 @@
 
 /* What the node may wait for. /health shows these texts to anybody, so they name no machine. */
 static const char waits_for_cluster[] =
-    "this node waits for a cluster, and finds none at its hosts; start them, or for a new cluster "
-    "run `varve cluster init` at the first one";
+    "this node waits for a cluster, and finds none at its hosts; start them, or run `varve-tool "
+    "cluster join` with a node that runs; only for a new cluster, run `varve cluster init` at the "
+    "first host";
 static const char waits_for_secret[] =
     "this node and its hosts do not accept each other's certificates; check that the secret, the "
     "cluster's name and the hosts' names are the same as there";

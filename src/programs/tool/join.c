@@ -17,6 +17,8 @@
 #include "cluster/checkpoints.h"
 #include "cluster/etcd/log.h"
 #include "cluster/members/credentials.h"
+#include "format/filename.h"
+#include "os/env.h"
 #include "os/sync.h"
 #include "programs/common/print_line.h"
 #include "programs/tool/machine.h"
@@ -381,22 +383,18 @@ enum presence {
     NODE_LISTS_THIS_ONE
 };
 
-/* Asks another member of this machine's cluster. One that is silent may only be cut off, which the
+/* Asks another machine of this one's cluster. One that is silent may only be cut off, which the
  * operator has to rule out. */
-static enum presence ask_member(struct job *job, const struct cluster_member *member)
+static enum presence ask_node(struct job *job, const struct host *host, const char *name)
 {
-    struct host host;
     struct host_answer answer;
     struct varve_error error = {0};
-    if (member->id == job->membership.own_id || !host_of_member(member, &host))
-        return NODE_ELSEWHERE;
-
-    const enum varve_status status = host_ask(&job->options, &host, NULL, &answer, &error);
+    const enum varve_status status = host_ask(&job->options, host, NULL, &answer, &error);
     if (status == VARVE_UNREACHABLE && !host_error_is_distrust(error.text)) {
         print_line(stderr,
                    "varve-tool: warning: the node %s does not respond, so this assumes "
                    "that it is off",
-                   member->name);
+                   name);
         return NODE_SILENT;
     }
     if (status != VARVE_OK)
@@ -404,9 +402,34 @@ static enum presence ask_member(struct job *job, const struct cluster_member *me
 
     const bool lists_it = host_answer_member_state(&answer, job->membership.own_id) != NULL;
     json_decref(answer.view);
-    if (answer.cluster_id != job->membership.list.cluster_id)
+
+    /* Without etcd's data this machine does not know its cluster's id, so any cluster counts. */
+    const uint64_t own_id = job->membership.list.cluster_id;
+    if (answer.cluster_id == 0 || (own_id != 0 && answer.cluster_id != own_id))
         return NODE_ELSEWHERE;
     return lists_it ? NODE_LISTS_THIS_ONE : NODE_IN_CLUSTER;
+}
+
+static enum presence ask_member(struct job *job, const struct cluster_member *member)
+{
+    struct host host;
+    if (member->id == job->membership.own_id || !host_of_member(member, &host))
+        return NODE_ELSEWHERE;
+    return ask_node(job, &host, member->name);
+}
+
+/* A member that simply vanishes may take the others' quorum along. */
+static enum varve_status check_may_leave(struct job *job)
+{
+    const struct member_list *list = &job->membership.list;
+    for (const struct cluster_member *one = list->at; one < list->at + list->count; one++) {
+        if (ask_member(job, one) == NODE_LISTS_THIS_ONE)
+            return REFUSE(job,
+                          "the node %s still counts on this one; first run `varve cluster "
+                          "remove-node`, for this node or for all others",
+                          one->name);
+    }
+    return VARVE_OK;
 }
 
 /* init */
@@ -432,24 +455,70 @@ static enum varve_status restore_store(struct job *job)
                               : status;
 }
 
-static enum varve_status begin_anew(struct job *job)
+/* Two old members that run would continue as the old cluster. */
+static enum varve_status check_is_off(struct job *job, enum presence presence, const char *name)
 {
-    /* Two old members would continue as the old cluster. */
+    if (presence == NODE_DISTRUSTS)
+        return REFUSE(job,
+                      "the node %s is running, but it and this machine do not accept each other; "
+                      "compare their files cluster.secret",
+                      name);
+    if (presence == NODE_IN_CLUSTER || presence == NODE_LISTS_THIS_ONE)
+        return REFUSE(job,
+                      "the node %s of the present cluster is running; first run `systemctl stop "
+                      "varved` on all other machines",
+                      name);
+    return VARVE_OK;
+}
+
+static enum varve_status begin_anew(struct job *job, const struct hosts *earlier_hosts)
+{
     const struct member_list *list = &job->membership.list;
-    for (const struct cluster_member *one = list->at; one < list->at + list->count; one++) {
-        const enum presence presence = ask_member(job, one);
-        if (presence == NODE_DISTRUSTS)
-            return REFUSE(job,
-                          "the node %s is running, but it and this machine do not accept each "
-                          "other; compare their files cluster.secret",
-                          one->name);
-        if (presence == NODE_IN_CLUSTER || presence == NODE_LISTS_THIS_ONE)
-            return REFUSE(job,
-                          "the node %s of the present cluster is running; first run `systemctl "
-                          "stop varved` on all other machines",
-                          one->name);
+    enum varve_status status = VARVE_OK;
+    for (size_t i = 0; status == VARVE_OK && i < list->count; i++)
+        status = check_is_off(job, ask_member(job, &list->at[i]), list->at[i].name);
+
+    /* A machine that has lost etcd's data knows the others only from its settings. */
+    for (size_t i = 0; status == VARVE_OK && list->count == 0 && i < earlier_hosts->count; i++) {
+        const struct host *host = &earlier_hosts->at[i];
+        if (!host_equals(host, &job->settings.own))
+            status = check_is_off(job, ask_node(job, host, host->name), host->name);
     }
+
+    if (status != VARVE_OK)
+        return status;
     return GIVEN(job, FROM) ? restore_store(job) : stop_and_leave(job, true);
+}
+
+static bool machine_has_store(const struct machine *machine)
+{
+    char path[FILENAME_BYTES_MAX];
+    struct env_file_info info = {0};
+    return filename_path(path, machine->config.data_dir, FILE_CURRENT, 0) == VARVE_OK &&
+           env_info(env_posix(), path, &info) == VARVE_OK;
+}
+
+/* Without --again, init must not begin a second cluster beside the one that a machine has been in.
+ */
+static enum varve_status check_may_continue(struct job *job)
+{
+    const struct machine *machine = &job->machine;
+    if (machine->old_drop_in.size == 0)
+        return VARVE_OK;
+
+    if (folder_has_data(&machine->folder))
+        return strcmp(job->settings.cluster, machine->config.cluster) == 0
+                   ? VARVE_OK
+                   : REFUSE(job, "this machine is in the cluster %s; another name needs --again",
+                            machine->config.cluster);
+
+    /* The machine that has created a cluster has no other hosts in its settings, so varved cannot
+     * find out whether that cluster still runs. */
+    if (!machine_has_store(machine))
+        return REFUSE(job, "this machine has been a node, and has lost its data; to take its place "
+                           "again, run `varve-tool cluster join` with another node; for a new, "
+                           "empty cluster, first run `varve-tool cluster leave`");
+    return VARVE_OK;
 }
 
 static void print_next_steps(const struct job *job)
@@ -475,20 +544,15 @@ int join_run_init(const char *host, const struct flag_value *values)
     enum varve_status status = prepare(&job, true);
     if (status == VARVE_OK)
         status = check_certificate(&job);
-    if (status == VARVE_OK && GIVEN(&job, AGAIN))
-        status = begin_anew(&job);
-    else if (status == VARVE_OK && folder_has_data(&job.machine.folder) &&
-             job.machine.old_drop_in.size > 0 &&
-             strcmp(job.settings.cluster, job.machine.config.cluster) != 0)
-        status = REFUSE(&job, "this machine is in the cluster %s; another name needs --again",
-                        job.machine.config.cluster);
-
-    /* The hosts from an earlier join keep a machine that has lost etcd's data from beginning a
-     * second cluster. */
-    if (status == VARVE_OK && !GIVEN(&job, AGAIN) &&
-        !hosts_parse(&job.settings.hosts, job.machine.config.cluster_join))
+    if (status == VARVE_OK && !hosts_parse(&job.settings.hosts, job.machine.config.cluster_join))
         status = REFUSE(&job, "the setting cluster_join is malformed");
-    if (job.settings.hosts.count <= 1)
+    if (status == VARVE_OK)
+        status =
+            GIVEN(&job, AGAIN) ? begin_anew(&job, &job.settings.hosts) : check_may_continue(&job);
+
+    /* Otherwise the hosts from an earlier join stay. They keep a machine that has lost etcd's data
+     * from beginning a second cluster. */
+    if (GIVEN(&job, AGAIN) || job.settings.hosts.count <= 1)
         job.settings.hosts = (struct hosts){1, {job.settings.own}};
 
     if (status == VARVE_OK)
@@ -619,6 +683,14 @@ static enum varve_status make_way(struct job *job, const struct host *host,
     if (!is_out && !GIVEN(job, AGAIN))
         return VARVE_OK;
 
+    /* The groups of a sharded store share their secret, so a wrong host would take it in. */
+    if (strcmp(job->settings.cluster, job->machine.config.cluster) != 0 &&
+        check_may_leave(job) != VARVE_OK)
+        return REFUSE(job,
+                      "%s is in the cluster %s, but the cluster %s still counts on this machine; "
+                      "name a node of that one, or first run `varve cluster remove-node` there",
+                      host->name, job->settings.cluster, job->machine.config.cluster);
+
     if (strcmp(json_text_at(answer->view, "state"), "ready") != 0)
         return REFUSE(job, "%s is not ready, so this machine keeps its data; there: %s", host->name,
                       json_text_at(answer->view, "reason"));
@@ -667,17 +739,8 @@ int join_run_leave(const char *host, const struct flag_value *values)
     enum varve_status status = prepare(&job, true);
     if (status == VARVE_OK && job.machine.old_drop_in.size == 0)
         status = REFUSE(&job, "neither init nor join has run on this machine");
-
-    /* A member that simply vanishes may take the others' quorum along. */
-    const struct member_list *list = &job.membership.list;
-    for (size_t i = 0; status == VARVE_OK && i < list->count; i++) {
-        if (ask_member(&job, &list->at[i]) == NODE_LISTS_THIS_ONE)
-            status = REFUSE(&job,
-                            "the node %s still counts on this one; first run `varve cluster "
-                            "remove-node`, for this node or for all others",
-                            list->at[i].name);
-    }
-
+    if (status == VARVE_OK)
+        status = check_may_leave(&job);
     if (status == VARVE_OK)
         status = stop_and_leave(&job, false);
     if (status == VARVE_OK)
