@@ -139,7 +139,8 @@ never a pattern. *ls*, *count*, *watch* and *export* also take it as *--prefix* 
 	*--ttl*, by default 15s. If it cannot be renewed in time, the command's process group is killed
 	with SIGKILL before the lock expires, and the exit status is 6. That also happens if *varve* is
 	killed, or stays stopped. What the command leaves running in its process group is killed when it
-	exits. A process that leaves the group, such as a daemon, is not protected by the lock.
+	exits. A process that leaves the group is not protected by the lock. Daemons do that, and so
+	does *timeout* in a script, unless it has *--foreground*.
 
 	The command keeps the terminal, and gets the signals that are sent to *varve*. It finds the
 	fencing token in *VARVE_LOCK_REVISION*, and the lock's value in *VARVE_LOCK_ID*.

@@ -122,8 +122,8 @@ static enum cli_exit run_lock(struct cli *cli, int count, char **operands)
 static void print_details(void)
 {
     printf("The lock is renewed while COMMAND runs, and expires --ttl (15s) after a crash.\n"
-           "If it is lost, COMMAND is killed. COMMAND finds its fencing token in\n"
-           "VARVE_LOCK_REVISION, and the lock's value in VARVE_LOCK_ID.\n"
+           "If it is lost, COMMAND's process group is killed. COMMAND finds its fencing\n"
+           "token in VARVE_LOCK_REVISION, and the lock's value in VARVE_LOCK_ID.\n"
            "The exit status is that of COMMAND, or 5 if --wait has passed, or 6 if the\n"
            "lock was lost.\n");
 }
