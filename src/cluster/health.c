@@ -73,8 +73,8 @@ const char *cluster_why_no_puts(struct cluster *cluster)
     case NODE_TAKES_PUTS:
         break;
     case NODE_DISK_IS_FULL:
-        return "puts are refused, because this node's disk is nearly full; delete keys, or make "
-               "room on the disk";
+        return "puts are refused, because this node's disk is nearly full; delete keys, make "
+               "room on the disk, or lower etcd_keep_bytes if etcd shares it";
     case NODE_PEERS_ARE_FULL:
         return "puts are refused, because the disks of most nodes are nearly full; delete keys, or "
                "make room on those disks";
