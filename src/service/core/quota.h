@@ -27,7 +27,7 @@
     X(FOLLOWERS, "followers",                                                                      \
       "the limit of followers and waiting reads (three quarters of max_connections)")              \
     X(FORWARDS, "forwards",                                                                        \
-      "the limit of requests that wait for one group (a sixth of max_connections)")                \
+      "the limit of requests that wait for other groups (a third of max_connections)")             \
     X(FORWARDED, "forwarded_bytes",                                                                \
       "the memory limit for requests to other groups (bodies_in_flight_bytes)")                    \
     X(BODIES, "body_bytes", "the memory limit for request bodies (bodies_in_flight_bytes)")        \
@@ -82,7 +82,7 @@ struct quota_waiter {
 };
 
 /* After a reload, requests of the tokens before it may still run beside those of the new ones. The
- * accounts of RESOURCE_FORWARDS are not tokens, but the groups that are waited for. */
+ * groups that are waited for have accounts too, for RESOURCE_FORWARDS. */
 #define QUOTA_TOKENS_MAX (2 * LIMIT_TOKENS + 2 + SLOT_GROUPS_MAX)
 
 struct quotas {

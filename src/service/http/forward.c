@@ -410,19 +410,33 @@ static const char *choose_node(const struct exchange *exchange, const struct sha
     return shard->group.nodes[index].url;
 }
 
-/* A part takes one of its token's connections, and a place among the requests for its group. It
- * cannot wait for either, since it would keep its client's connection meanwhile. */
+/* Takes a place from the share of the part's group, or else from that of its token. So a group that
+ * hangs keeps no other group from being asked, and a greedy token no other token from asking. */
+static bool take_place(struct exchange *exchange, struct forward_part *part)
+{
+    struct quotas *quotas = exchange->work.quotas;
+    const enum resource resource = exchange->forward->resource;
+    const char *token = exchange->access.name;
+    if (exchange->forward->sleeps)
+        return quota_take(quotas, resource, token, &part->place, 1, NULL);
+
+    char group[TOKEN_NAME_BYTES];
+    snprintf(group, sizeof group, "group:%s", part->group);
+    if (token[0] == '\0') /* the server has no tokens */
+        return quota_take(quotas, resource, group, &part->place, 1, NULL);
+
+    struct quota_waiter unused; /* so that the first attempt does not count as a refusal */
+    return quota_take(quotas, resource, group, &part->place, 1, &unused) ||
+           quota_take(quotas, resource, token, &part->place, 1, NULL);
+}
+
+/* A part takes one of its token's connections, and a place among the requests that wait. It cannot
+ * wait for either, since it would keep its client's connection meanwhile. */
 static enum varve_status admit_part(struct exchange *exchange, struct forward_part *part)
 {
     struct work *work = &exchange->work;
     const struct forward *forward = exchange->forward;
-    char account[TOKEN_NAME_BYTES];
-    if (forward->sleeps)
-        snprintf(account, sizeof account, "%s", exchange->access.name);
-    else
-        snprintf(account, sizeof account, "group:%s", part->group);
-
-    if (!quota_take(work->quotas, forward->resource, account, &part->place, 1, NULL))
+    if (!take_place(exchange, part))
         return exchange_set_busy(exchange, forward->resource);
     if (!quota_take(work->quotas, RESOURCE_CONNECTIONS, exchange->access.name,
                     &work->held[RESOURCE_CONNECTIONS], forward->count, NULL))

@@ -14,8 +14,9 @@ import threading
 import unittest
 from urllib.parse import quote
 
+from case_access import token_lines, write_private
 from groups import slot_of, start_groups, varve
-from harness import b64, budget_choose, make_request, not_under_tsan, until
+from harness import b64, budget_choose, make_request, not_under_tsan, pause, until
 from history import RAW
 from machines import Site
 
@@ -26,6 +27,10 @@ NDJSON = ("Accept", "application/x-ndjson")
 def key_of(group, form="k%d"):
     first, last, _ = THIRDS["abc".index(group)]
     return next(form % i for i in itertools.count() if first <= slot_of(form % i) <= last)
+
+
+def bearer(token):
+    return "Authorization", "Bearer " + 20 * token
 
 
 class Store(unittest.TestCase):
@@ -64,8 +69,8 @@ class Store(unittest.TestCase):
         self.assertEqual(answer.status, status, answer)
         return answer
 
-    def held(self, resource, node=None):
-        text = (node or self.a).request("GET", "/metrics").body.decode()
+    def held(self, resource, node=None, headers=()):
+        text = (node or self.a).request("GET", "/metrics", None, headers).body.decode()
         pattern = r'_used{token="[^"]*",resource="%s"} (\d+)' % resource
         return sum(map(int, re.findall(pattern, text)))
 
@@ -280,6 +285,37 @@ class Forwarding(Store):
         self.ask(200, "GET", target)
         self.set_map(self.b, slots=[[0, 5462, "a"], [5463, 10922, "b"], THIRDS[2]])
         self.assertEqual(self.ask(410, "GET", target).json()["code"], "history_changed")
+
+
+class Tokens(Store):
+    def test_a_token_that_waits_for_a_group_leaves_room_for_others(self):
+        def send(token):
+            conn = self.a.connect()
+            self.addCleanup(conn.close)
+            conn.send(make_request("GET", "/raw/" + key_of("c"), None, [bearer(token)]))
+            return conn
+
+        def waiting():
+            return self.held("forwards", headers=[bearer("other")])
+
+        self.a.stop()
+        tokens = self.site.dir + "/tokens"
+        write_private(tokens, token_lines({name: ("read", 20 * name)
+                                           for name in ("greedy", "other")}))
+        self.a.settings |= {"token_file": tokens, "max_connections": 120}
+        self.a.start()
+
+        # The group c has a share of 20 requests.
+        pause(self.c.process)
+        try:
+            for _ in range(20):
+                send("greedy")
+            until(lambda: waiting() == 20, "they wait for c")
+            other = send("other")
+            until(lambda: waiting() == 21, "the other token's request waits too")
+        finally:
+            self.c.signal(signal.SIGCONT)
+        self.assertEqual(other.response().status, 404)
 
 
 class Failures(Store):
