@@ -216,7 +216,7 @@ enum varve_status base_send(struct base_request *request, struct varve_error *re
     if (status == VARVE_OK &&
         !job_wait_sent(request->job, request->connection, upload.base.list.revision))
         status = error_set(ret_error, VARVE_UNREACHABLE, NULL, STATUS_NO_OFFSET,
-                           "the feed was interrupted while the server made the base");
+                           "the changes up to the new base have not been sent");
     if (status == VARVE_OK)
         status = files_send(&upload);
     if (status == VARVE_OK)

@@ -35,6 +35,14 @@ void job_set_sent(struct job *job, uint64_t revision, uint64_t sent_ms)
     job->mu.state.sent_connection = job->mu.state.connection;
     job->mu.state.sent_revision = revision;
     job->mu.state.sent_ms = sent_ms;
+    job->mu.state.is_refused = false;
+    mutex_unlock(&job->mu.lock);
+}
+
+void job_set_refused(struct job *job)
+{
+    mutex_lock(&job->mu.lock);
+    job->mu.state.is_refused = true;
     mutex_unlock(&job->mu.lock);
 }
 
@@ -62,6 +70,8 @@ bool job_wait_sent(struct job *job, uint64_t connection, uint64_t revision)
             return false;
         if (state.sent_connection == connection && state.sent_revision >= revision)
             return true;
+        if (state.is_refused)
+            return false;
     } while (job_wait(job, JOB_TICK_MS));
     return false;
 }

@@ -35,6 +35,7 @@ struct job_state {
     /* From the follower: the number of its open connection to the feed, or 0. The revision of the
      * state that it has sent counts only if it was sent on that connection. */
     uint64_t connection, sent_connection, sent_revision;
+    bool is_refused; /* from the follower: the bucket has not taken its last changes */
 };
 
 struct job {
@@ -51,6 +52,7 @@ struct job_state job_read(struct job *job);
 void job_set_span(struct job *job, struct span_id span);
 void job_set_connection(struct job *job, uint64_t connection);
 void job_set_sent(struct job *job, uint64_t revision, uint64_t sent_ms);
+void job_set_refused(struct job *job); /* until the next job_set_sent */
 /* For the maintainer. Does nothing if the follower has left `span` meanwhile. */
 void job_set_restorable(struct job *job, struct span_id span, bool is_restorable);
 
@@ -65,7 +67,7 @@ static inline bool span_id_equals(struct span_id a, struct span_id b)
 bool job_wait(const struct job *job, uint64_t ms);
 
 /* Waits until the follower has sent `revision` on this connection. Returns false if the connection
- * or the job ends first. */
+ * or the job ends first, or the bucket refuses changes. */
 bool job_wait_sent(struct job *job, uint64_t connection, uint64_t revision);
 
 /* Returns the pause after one more failure: 250 ms, and then twice the last, up to 30 seconds. */

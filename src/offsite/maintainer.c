@@ -126,12 +126,25 @@ static enum varve_status prune_and_inspect(struct maintainer *maintainer,
     return inspect(maintainer, ret_error);
 }
 
+/* A base waits on the server's disk until the changes before it are sent, and keeps old tables from
+ * being deleted meanwhile. So none begins while the bucket refuses changes. */
+static bool base_may_begin(struct maintainer *maintainer)
+{
+    return maintainer->due_in_ms == 0 && !job_read(maintainer->job).is_refused &&
+           monotonic_ms() - maintainer->base_ended_ms >= maintainer->base_pause_ms;
+}
+
 static enum varve_status round_run(struct maintainer *maintainer, struct varve_error *ret_error)
 {
     enum varve_status status = inspect(maintainer, ret_error);
-    if (status == VARVE_OK && maintainer->due_in_ms == 0 &&
-        monotonic_ms() - maintainer->base_ended_ms >= maintainer->base_pause_ms)
-        status = base_renew(maintainer, ret_error);
+
+    /* Pruning comes first, because a full bucket takes no base. */
+    if (status == VARVE_OK && maintainer->is_restorable)
+        status = prune_and_inspect(maintainer, ret_error);
+    if (status != VARVE_OK || !base_may_begin(maintainer))
+        return status;
+
+    status = base_renew(maintainer, ret_error);
     if (status == VARVE_OK && maintainer->is_restorable)
         status = prune_and_inspect(maintainer, ret_error);
     return status;

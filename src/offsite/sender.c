@@ -68,6 +68,7 @@ static enum varve_status changes_flush(struct follower *follower, struct varve_e
         const enum varve_status status = changes_put(follower, ret_error);
         if (status == VARVE_OK)
             break;
+        job_set_refused(follower->job);
         job_warn(follower->job, "changes are waiting; trying again", ret_error);
         pause_ms = job_next_pause_ms(pause_ms);
         if (!job_wait(follower->job, pause_ms))

@@ -428,6 +428,17 @@ class S3(ServerCase):
         self.s3.hook = lambda method, key: None
         sender.until(lambda: self.has(revision) and self.reported_at() > written + 1)
 
+    def test_a_full_bucket_is_pruned_and_keeps_no_backup_on_the_server(self):
+        for _ in range(2):
+            self.send_base()
+        self.s3.hook = lambda method, key: 403 if method == "PUT" else None
+        self.put("waits")
+
+        sender = self.send([self.daemon], "--every=1s", "--keep=1s")
+        sender.until(lambda: "pruned" in sender.log())
+        sender.until(lambda: sender.log().count("changes are waiting") > 3)
+        sender.until(lambda: not os.listdir(self.daemon.backup_dir))
+
     def test_a_restore_outlasts_failures_but_trusts_no_partial_listing(self):
         self.send_until(self.put_table("a")).stop()
         asked = set()
