@@ -457,6 +457,9 @@ bool node_fetch(struct cluster *cluster, uint32_t *wait_ms, uint64_t *ret_bytes)
         const enum varve_status status = ret_bytes != NULL ? fetch_probe(&fetch, ret_bytes, &error)
                                                            : fetch_store(&fetch, &error);
         *wait_ms = fetch.wait_ms;
+        mutex_lock(&cluster->mu.lock);
+        cluster->mu.fetch_lacks_space = status == VARVE_NO_SPACE;
+        mutex_unlock(&cluster->mu.lock);
         if (status == VARVE_OK)
             return true;
 

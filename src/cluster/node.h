@@ -93,6 +93,7 @@ struct cluster {
             uint64_t room_bytes, room_version, refused_bytes;
         } space;
         uint64_t fetch_revision; /* a checkpoint that it asks for is at least here; 0: none yet */
+        bool fetch_lacks_space;  /* that is why its last attempt to fetch has failed */
 
         uint64_t *hashes; /* owned: the running hash of version v is at v % NODE_HASHES */
         uint64_t first_hashed, last_hashed;

@@ -515,6 +515,20 @@ class SlowCheckpoint(ClusterCase):
         a.stop()
 
 
+class FetchWithoutSpace(ClusterCase):
+    def test_health_names_the_full_disk(self):
+        a = self.node("a").start()
+        b = self.node("b").with_faults()
+        b.switches.set("disk_full", ALWAYS)
+        b.start(wait=False).until(lambda: b.answers("/health/live"))
+        b.until(lambda: "a disk is too full" in b.request("GET", "/health").json()["reason"])
+
+        b.switches.clear()
+        b.wait_ready()
+        for node in (a, b):
+            node.stop()
+
+
 class SlowFetch(ClusterCase):
     def test_a_fetch_that_outlasts_the_log_continues_with_a_new_checkpoint(self):
         def is_trimmed():
