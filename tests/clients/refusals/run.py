@@ -27,6 +27,8 @@ from states import MIB, USUAL
 HERE = pathlib.Path(__file__).resolve().parent
 BODIES = {
     "small": b"x", "object": b"{}", "backup": b'{"name":"monday"}',
+    "add": json.dumps({"ops": [{"op": "add", "key": "k", "by": 1}]}).encode(),
+    "two-slots": json.dumps({"ops": [{"op": "get", "key": key} for key in "bc"]}).encode(),
     "large": bytes(states.LARGE_BYTES),
     "over-value": bytes(16 * MIB + 1), "over-body": bytes(32 * MIB + 1),
     "over-batch": json.dumps({"ops": [{"op": "get", "key": "k"}] * 10001}).encode(),
@@ -35,6 +37,7 @@ BODIES = {
                                       for index, key in enumerate(states.LARGEST_KEYS)]}).encode(),
 }
 JSON = {"Content-Type": "application/json"}
+DIRECT = {"X-Varve-Forward": "no"}
 
 # status, code, method, target, body, header fields
 REFUSALS = [
@@ -75,6 +78,21 @@ BACKUP = ("POST", "/admin/backup", "backup", JSON)
 PHASES = {
     states.with_tokens: REFUSALS,
     states.without_tokens: [(421, "unknown_host", *PUT)],
+    states.with_a_key: [
+        (409, "lock_not_held", "POST", "/raw/k?ID=other", "large", {}),
+        (409, "not_a_number", "POST", "/kv/batch", "add", JSON),
+        (410, "history_gone", "GET", "/changes?wait=0&since=0", None, {}),
+        (410, "history_changed", "GET", "/changes?wait=0&since=0000000000000001.1", None, {}),
+        (416, "range_not_satisfiable", "GET", "/raw/k", None, {"Range": "bytes=9-"})],
+    states.in_a_group: [
+        (400, "cross_slot", "POST", "/kv/batch", "two-slots", JSON),
+        (400, "needs_group", "GET", "/changes?wait=0", None, {}),
+        (409, "wrong_move", "GET", "/kv/range?move=other", None, {}),
+        (421, "wrong_group", "PUT", "/kv/d", "large", DIRECT),
+        (428, "precondition_required", "PUT", "/admin/cluster/slots", "object", JSON)],
+    states.other_group_down: [(503, "slot_moving", "PUT", "/kv/k", "large", DIRECT),
+                              (503, "group_unavailable", "PUT", "/kv/d", "large", {})],
+    states.etcd_hangs: [(503, "no_quorum", *GET)],
     states.with_backup: [(409, "conflict", *BACKUP)],
     states.with_largest_values: [
         (413, "result_too_large", "POST", "/kv/batch", "over-result", JSON),

@@ -12,10 +12,12 @@ import threading
 
 import harness
 from case_access import TOKENS, bearer, token_lines, write_private
-from harness import until
+from cluster import Etcd
+from harness import pause, until
 from nemesis import ALWAYS, Switches
 
 MIB = 1 << 20
+TABLE_HEADER_BYTES = 32
 USUAL = {"Content-Type": "application/octet-stream", **dict(bearer("root"))}
 LARGE_BYTES = 8 * MIB  # more than the buffers of the sockets hold
 LARGEST_KEYS = ["largest%d" % number for number in range(88)]  # more than a batch may read
@@ -64,6 +66,53 @@ def without_tokens(server):
     server.start()
 
 
+def with_a_key(server):
+    """The change that has written it is no longer kept."""
+    server.start_with_table("--changes-keep-ms=0", "--changes-keep-bytes=0")
+    server.ask("PUT", "/kv/later", b"x")
+    server.ask("POST", "/admin/flush?wait=true")
+    until(lambda: server.daemon.request("GET", "/changes?wait=0&since=0").status == 410,
+          "the changes are gone")
+
+
+def start_node(server, timeout):
+    """Starts a cluster of one node, and returns its etcd."""
+    etcd = Etcd()
+    server.callback(etcd.remove)
+    server.start("--cluster=near", "--node-name=a", "--cluster-create=true", *etcd.node_args,
+                 "--peer-url=http://127.0.0.1:%d" % server.daemon.port,
+                 "--cluster-timeout-ms=" + timeout)
+    return etcd
+
+
+def start_group(server, timeout):
+    """The node has the slot of the key "c", and imports that of "k" from a group that is down. That
+    group also has the slot of "d"."""
+    start_node(server, timeout)
+    slots = {"groups": {"near": [{"url": "http://127.0.0.1:%d" % server.daemon.port}],
+                        "far": [{"url": "http://127.0.0.1:1"}]},
+             "slots": [[0, 7499, "near"], [7500, 16383, "far"]],
+             "move": {"id": "m", "slots": [7500, 7999], "from": "far", "to": "near",
+                      "phase": "importing"}}
+
+    def has_map():
+        server.daemon.request("PUT", "/admin/cluster/slots", slots, [("If-None-Match", "*")])
+        return server.daemon.request("GET", "/cluster/slots").status == 200
+    until(has_map, "the node has the map")
+
+
+def in_a_group(server):
+    start_group(server, "50s")
+
+
+def other_group_down(server):
+    start_group(server, "1s")
+
+
+def etcd_hangs(server):
+    pause(start_node(server, "1s").process)
+
+
 def with_largest_values(server):
     """All but the first are small enough to lie in the blocks of their keys, so a check reads them.
     """
@@ -107,10 +156,13 @@ def compression_unknown(server):
     """The first block of a table has a valid checksum, and a compression that does not exist."""
     server.start_with_table()
     [table] = pathlib.Path(server.daemon.data_dir).glob("*.sst")
-    data, place = table.read_bytes(), struct.pack("<QQ", int(table.stem), 0)
+    whole = table.read_bytes()
+    data, salt = whole[TABLE_HEADER_BYTES:], whole[20:28]
+    place = salt + struct.pack("<QQ", int(table.stem), TABLE_HEADER_BYTES)
     end = next(at for at in range(len(data)) if data.startswith(masked_crc(place + data[:at]), at))
     block = data[:end - 1] + b"\x7f"
     with table.open("r+b") as file:
+        file.seek(TABLE_HEADER_BYTES)
         file.write(block + masked_crc(place + block))
 
 
