@@ -2418,6 +2418,8 @@ components:
       required: [op, value]
       properties:
         op: {const: check}
+        value: {$ref: '#/components/schemas/Value'}
+        encoding: {$ref: '#/components/schemas/Encoding'}
       unevaluatedProperties: false
     BatchResult:
       type: object
