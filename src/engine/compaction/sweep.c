@@ -457,8 +457,9 @@ static enum varve_status tables_list(struct sweep *sweep, struct buf *ids)
     return status;
 }
 
-/* Sweeps each table once, or until `goal_bytes` are freed, and describes that in `sweep->last`. */
-static void pass_run(struct sweep *sweep, bool thorough, uint64_t goal_bytes)
+/* Sweeps each table once, or until `goal_bytes` are freed, and describes that in `sweep->last`.
+ * Returns true if it has ended because somebody else has made that much room. */
+static bool pass_run(struct sweep *sweep, bool thorough, uint64_t goal_bytes)
 {
     struct core *core = sweep->core;
     struct sweep_pass *pass = &sweep->last;
@@ -473,9 +474,19 @@ static void pass_run(struct sweep *sweep, bool thorough, uint64_t goal_bytes)
                                 .failed_bytes = UINT64_MAX};
 
     pass->incomplete = tables_list(sweep, &ids) != VARVE_OK;
-    for (size_t at = 0; at < ids.size && pass->freed_bytes < goal_bytes; at += sizeof(uint64_t))
+    const uint64_t available_bytes = reserve_available_bytes(sweep->reserve);
+    bool has_room = false;
+    for (size_t at = 0; at < ids.size && pass->freed_bytes < goal_bytes; at += sizeof(uint64_t)) {
+        /* A pass may read the whole store, and takes the worker from compactions. Once the disk has
+         * room again, writes would fill level 0 and then wait for the end of the pass. */
+        has_room = left_of(reserve_available_bytes(sweep->reserve), available_bytes) >=
+                   pass->freed_bytes + goal_bytes;
+        if (has_room)
+            break;
         if (!core_is_closing(core) && core_state(core) != VARVE_STATE_READ_ONLY)
             table_sweep(sweep, fixed64_decode(ids.data + at));
+    }
+    pass->incomplete |= has_room;
     log_write(&core->log, VARVE_LOG_DEBUG, "%s sweep of %zu tables freed %" PRIu64 " bytes",
               thorough ? "a thorough" : "a", ids.size / sizeof(uint64_t), pass->freed_bytes);
     buf_deinit(&ids);
@@ -484,6 +495,7 @@ static void pass_run(struct sweep *sweep, bool thorough, uint64_t goal_bytes)
     const bool failed = pass->failed_bytes != UINT64_MAX;
     pass->pause_until_us =
         now_us + max_u64(now_us - began_us, failed ? SWEEP_PAUSE_AFTER_FAILURE_US : SWEEP_PAUSE_US);
+    return has_room;
 }
 
 /* A pass reads all tables, so it is repeated only if its result may differ. */
@@ -523,8 +535,10 @@ static bool passes_run(struct sweep *sweep)
         min_u64(SWEEP_GOAL_TABLES * core_space(sweep->core).max_table_bytes, SWEEP_GOAL_BYTES_MAX);
     bool replaced = false, thorough = false;
     for (;;) {
-        pass_run(sweep, thorough, goal_bytes);
+        const bool has_room = pass_run(sweep, thorough, goal_bytes);
         replaced |= !last->in_vain;
+        if (has_room)
+            return replaced;
         if (last->freed_bytes >= goal_bytes)
             return true;
         goal_bytes -= last->freed_bytes;

@@ -56,9 +56,9 @@ struct sweep {
 };
 
 /* Rewrites tables without the entries that no reader can see, until an eighth of a small disk is
- * freed or no table is worth it. Returns true if it freed any space. Returns at once if another
- * sweep is running, or if too little has changed since the last one. The calling thread must hold
- * no locks and have no running compaction. */
+ * freed, by it or by somebody else, or no table is worth it. Returns true if it freed any space.
+ * Returns at once if another sweep is running, or if too little has changed since the last one. The
+ * calling thread must hold no locks and have no running compaction. */
 bool sweep_free_space(struct sweep *sweep);
 
 #endif

@@ -2,6 +2,7 @@
  * A sweep removes only entries that no snapshot can see, and is safe against power cuts.
  */
 #include <stdio.h>
+#include <string.h>
 
 #include "engine/compaction/manual.h"
 #include "must.h"
@@ -130,6 +131,33 @@ TEST(sweep_drops_tombstones_that_hide_nothing)
     ck_assert(sweep_free_space(&f.db->sweep));
     ck_assert_uint_eq(rig_stats(f.db).levels[0].entries, 2);
     rig_expect(f.db, "m", NULL);
+    fixture_deinit(&f);
+}
+
+static void enlarge_disk_after_a_table(void *fixture, enum varve_log_level level, const char *text)
+{
+    if (strstr(text, "removed garbage from table") != NULL)
+        crash_env_set_capacity(((struct fixture *)fixture)->crash, (uint64_t)1 << 40);
+}
+
+/* Otherwise it would keep the only worker from compactions for as long as it takes to read all. */
+TEST(sweep_ends_when_somebody_else_has_made_room)
+{
+    struct fixture f;
+    fixture_init(&f);
+    f.options.log = enlarge_disk_after_a_table;
+    f.options.log_context = &f;
+    f.options.level0_trigger = 8;
+    die(&f);
+    reopen(&f);
+    for (unsigned i = 0; i < 4; i++) {
+        rig_put(f.db, "shared", LONG_VALUE, VARVE_SYNC_OFF);
+        must_ok(varve_flush(f.db, true));
+    }
+
+    crash_env_set_capacity(f.crash, (uint64_t)1 << 30);
+    ck_assert(sweep_free_space(&f.db->sweep));
+    ck_assert_uint_eq(rig_stats(f.db).levels[0].entries, 3);
     fixture_deinit(&f);
 }
 
