@@ -32,7 +32,9 @@ class Holders(unittest.TestCase):
     def setUp(self):
         site = Site(isolates=False)
         self.addCleanup(site.close)
-        self.group = site.group("locks", members=CHILDREN, http_threads=1).start()
+        # The changes of the whole run are read at its end.
+        self.group = site.group("locks", members=CHILDREN, http_threads=1,
+                                changes_keep_ms="2h").start()
         self.urls = [node.url for node in self.group.nodes]
         self.journal = pathlib.Path(site.dir, "journal")
         self.journal.touch()
