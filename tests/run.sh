@@ -6,7 +6,7 @@
 #
 #   quick  The default: checks that varve works on this machine, with one build and small variants
 #          of the tests. Takes about four minutes on two cores, including the installation.
-#   all    Every part, like continuous integration. Takes up to half an hour on two cores once
+#   all    Every part, like continuous integration. Takes about 25 minutes on two cores once
 #          the packages are installed.
 #   long   Every part. Tests with random cases run for hours (tests/lib/budget.h).
 #
