@@ -69,7 +69,7 @@ refused d 'check the name' 'join e.example'
 refused d 'cannot resolve' 'join --address nowhere.invalid a.example'
 refused d 'that is the secret' "join $(cat wrong)"
 refused d 'has the same name or address' 'join --name b a.example'
-on d 'cd /etc/varve && cp varved.conf before &&
+on d 'cd /etc/varve && cp -p varved.conf before &&
     openssl req -x509 -newkey ed25519 -nodes -subj /CN=db -addext subjectAltName=IP:10.70.0.5 \
         -keyout own.key -out own.pem 2>/dev/null &&
     printf "%s = $PWD/own.%s\n" tls_cert_file pem tls_key_file key peer_ca_file pem >>varved.conf'
