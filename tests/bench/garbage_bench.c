@@ -12,7 +12,7 @@
  *   queue      KEYS values pass through a queue of 1,000; then nothing is written
  *
  * After SECONDS it prints one line: engine, style, situation, MB on disk, MB of live data, and the
- * microseconds of a seek to the first key.
+ * microseconds of processor time for a seek to the first key.
  */
 #include <dirent.h>
 #include <fcntl.h>
@@ -115,16 +115,17 @@ static double disk_mb(const char *path)
     return bytes / MEGABYTE;
 }
 
+/* Processor time, because many of these programs end at once and would wait for each other. */
 static double seek_us(struct bench *bench)
 {
     void *iterator = NULL;
     struct engine_entry entry = {0};
     struct timespec from, to;
     check(bench, bench->engine->iterator_new(bench->store, &iterator, &bench->error));
-    clock_gettime(CLOCK_MONOTONIC, &from);
+    clock_gettime(CLOCK_THREAD_CPUTIME_ID, &from);
     check(bench,
           bench->engine->iterator_seek(iterator, varve_slice_str(""), &entry, &bench->error));
-    clock_gettime(CLOCK_MONOTONIC, &to);
+    clock_gettime(CLOCK_THREAD_CPUTIME_ID, &to);
     bench->engine->iterator_free(iterator);
     return (double)(to.tv_sec - from.tv_sec) * 1e6 + (double)(to.tv_nsec - from.tv_nsec) / 1e3;
 }

@@ -2,8 +2,8 @@
 # The space of deleted and overwritten entries is freed. A store is at most 1.3 times as large as
 # its live data plus 8 MB in these situations: a minute after most keys were deleted, beside a few
 # writes, after a snapshot was released, and after a queue. A seek across the deleted keys takes
-# less than a millisecond. LevelDB and RocksDB run for comparison. SECONDS_QUIET and KEYS set other
-# amounts.
+# less than a millisecond of processor time. LevelDB and RocksDB run for comparison. SECONDS_QUIET
+# and KEYS set other amounts.
 title="space comes back"
 . "$(dirname "$0")/../lib/script.sh"
 
