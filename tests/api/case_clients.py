@@ -4,6 +4,7 @@ import binascii
 import concurrent.futures
 import contextlib
 import signal
+import socket
 import threading
 import time
 import unittest
@@ -484,6 +485,15 @@ class PythonShards(Shards, unittest.TestCase):
 
 class NodeOneNode(OneNode, unittest.TestCase):
     Driver = NodeDriver
+
+    def test_a_write_goes_on_from_a_machine_that_is_off(self):
+        """With the default timeout, which has to outlast Node's own for connecting."""
+        # The kernel does not answer at a port whose backlog is full.
+        silent = self.enterContext(socket.create_server(("127.0.0.1", 0), backlog=0))
+        self.enterContext(socket.create_connection(silent.getsockname()))
+
+        self.call("connect", ["http://%s:%d" % silent.getsockname(), *self.urls], token=self.token)
+        self.assertEqual(self.call("add", self.p + "k", 1), 1)
 
 
 class NodeCluster(Cluster, unittest.TestCase):
