@@ -8,12 +8,13 @@ body, clients that do not read, floods of connections, request smuggling, far to
 bodies, and synchronised clients (lockstep.c). With --resp-port, such clients use the two protocols
 of that port instead, except for the synchronised ones. All traffic stays on this machine.
 
-A first round fills the daemon's caches. After each round the number of descriptors must be the same
-as before. After the second round the memory may have grown by --growth-mib-max at most. The normal
+A first round fills the daemon's caches. After each round there must be no more descriptors than
+before. After the second round the memory may have grown by --growth-mib-max at most. The normal
 client's p99 latency is only checked with --p99-ms-max.
 """
 
 import argparse
+import collections
 import multiprocessing
 import os
 import random
@@ -372,17 +373,21 @@ class Usage:
         with open("/proc/%d/statm" % pid, encoding="ascii") as file:
             self.memory = int(file.read().split()[1]) * resource.getpagesize()
 
+    def leaked_since(self, before):
+        """Fewer descriptors are no error: `before` may have seen a folder while it was synced."""
+        return collections.Counter(self.descriptors) - collections.Counter(before.descriptors)
+
 
 def settled(port, pid, before=None):
-    """The resources once only this connection is open and the descriptors are as before, or
-    after a timeout."""
+    """The resources once only this connection is open and no descriptor is left over, or after
+    a timeout."""
     deadline = time.monotonic() + SETTLE_S
     with Connection(port) as conn:
         while True:
             left = conn.request("GET", "/stats").json()["server"]["connections"]
             now = Usage(pid)
-            same = before is None or now.descriptors == before.descriptors
-            if (left == 1 and same) or time.monotonic() > deadline:
+            released = before is None or not now.leaked_since(before)
+            if (left == 1 and released) or time.monotonic() > deadline:
                 return now
             time.sleep(0.1)
 
@@ -402,7 +407,7 @@ def attack_once(port, pid, seconds, senders, lockstep, before, resp_port=None):
     if marching.returncode != 0:
         errors.append("lockstep: " + output)
     after = settled(port, pid, before)
-    if after.descriptors != before.descriptors:
+    if after.leaked_since(before):
         errors.append("descriptors before: %s, after: %s" % (before.descriptors,
                                                              after.descriptors))
     with Connection(port) as conn:
