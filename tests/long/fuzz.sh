@@ -12,9 +12,12 @@ title="fuzzing"
 
 seconds=${1:-60}
 [ $# -eq 0 ] || shift
-[ $# -gt 0 ] ||
-    set -- batch block body bucket commands current headers manifest settings sstable store \
-        target wal
+if [ $# -eq 0 ]; then
+    for source in "$root"/tests/fuzz/fuzz_*.c; do
+        name=${source##*/fuzz_}
+        set -- "$@" "${name%.c}"
+    done
+fi
 kept=$root/tests/fuzz/corpus
 kept_bytes=300 # maximum size of an input in tests/fuzz/corpus
 
@@ -38,7 +41,8 @@ set_up "$root/build-fuzz" -Dbuildtype=debugoptimized -Doptimization=1 -Dwerror=f
     -Dfuzzer=true -Dc_args=-fsanitize=fuzzer-no-link -Db_sanitize=address,undefined -Db_lundef=false
 
 cd "$root/build-fuzz" || fail "no folder build-fuzz"
-ASAN_OPTIONS=quarantine_size_mb=16 && export ASAN_OPTIONS
+# Some targets use Check's assertions, which work outside a test only if Check does not fork.
+export ASAN_OPTIONS=quarantine_size_mb=16 CK_FORK=no
 mkdir -p "$kept"
 said=
 for target; do
@@ -56,6 +60,7 @@ for target; do
     "tests/fuzz/fuzz_$target" -merge=1 "$small" "$corpus" >>"$target.log" 2>&1 ||
         fail "the selection of $target"
     for input in "$small"/*; do
+        [ -f "$input" ] || continue # all inputs may have been too large
         od -An -v -tx1 "$input" | tr -d ' \n'
         echo
     done | sort >"$kept/$target"
