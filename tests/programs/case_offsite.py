@@ -429,7 +429,7 @@ class S3(ServerCase):
         sender.until(lambda: self.has(revision) and self.reported_at() > written + 1)
 
     def test_a_full_bucket_is_pruned_and_keeps_no_backup_on_the_server(self):
-        for _ in range(2):
+        for _ in range(3):  # the newest one and the one before it stay
             self.send_base()
         self.s3.hook = lambda method, key: 403 if method == "PUT" else None
         self.put("waits")
