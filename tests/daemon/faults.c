@@ -22,6 +22,7 @@
 #include <string.h>
 #include <sys/mman.h>
 #include <sys/statvfs.h>
+#include <sys/syscall.h>
 #include <sys/uio.h>
 #include <time.h>
 #include <unistd.h>
@@ -43,6 +44,7 @@ enum kind {
     UPTIME_LOST,  /* the uptime is behind by `per_million` milliseconds */
     NAME_FAILS,   /* getaddrinfo fails with EAI_AGAIN */
     FREE_MIB,     /* statvfs shows `per_million` MiB as free */
+    EXEC_HANGS,   /* execve blocks until the switch is cleared */
     KINDS,
 };
 
@@ -222,6 +224,14 @@ int getaddrinfo(const char *name, const char *port, const struct addrinfo *hints
 {
     NEXT(getaddrinfo);
     return strikes(NAME_FAILS, -1) ? EAI_AGAIN : next(name, port, hints, ret_found);
+}
+
+/* Runs after a fork, where dlsym is not safe. */
+int execve(const char *path, char *const arguments[], char *const variables[])
+{
+    while (strikes(EXEC_HANGS, -1))
+        nanosleep(&(struct timespec){.tv_nsec = READ_SLOW_NS}, NULL);
+    return (int)syscall(SYS_execve, path, arguments, variables);
 }
 
 int clock_gettime(clockid_t id, struct timespec *now)

@@ -72,7 +72,7 @@ if is_variable('varved_exe')
       'Restore': 'api', 'Upgrade': 'api'}
     test('daemon-members-' + name.to_lower(), import('python').find_installation('python3'),
       args: [contract_py, '@0@.@1@'.format('members', name)],
-      depends: [varved_exe, varved_next_exe, varve_exe, varve_tool_exe],
+      depends: [varved_exe, varved_next_exe, varve_exe, varve_tool_exe, faults_module],
       env: http_env,
       suite: suite,
       priority: 2,

@@ -12,6 +12,7 @@
 #include <stdio.h>
 #include <string.h>
 #include <sys/socket.h>
+#include <sys/stat.h>
 #include <systemd/sd-daemon.h>
 #include <unistd.h>
 
@@ -20,6 +21,10 @@ struct address {
     socklen_t size;
     const char *text; /* borrowed: the configured address */
 };
+
+/* Identifies systemd's socket under any descriptor; 0: there is none. Written only while no event
+ * loop runs. */
+static ino_t inherited_inode;
 
 static enum varve_status socket_error(struct varve_error *ret_error, const char *address)
 {
@@ -135,9 +140,14 @@ static enum varve_status share_inherited(const struct service_config *config, in
             ret_error, VARVE_INVALID, NULL, STATUS_NO_OFFSET,
             "the inherited socket is not on a loopback address: set token_file, tls_cert_file and "
             "tls_key_file, or set insecure to listen without protection");
+
+    struct stat info;
     int flags = fcntl(inherited, F_GETFL);
-    if (flags < 0 || fcntl(inherited, F_SETFL, flags | O_NONBLOCK) != 0)
+    if (flags < 0 || fcntl(inherited, F_SETFL, flags | O_NONBLOCK) != 0 ||
+        fstat(inherited, &info) != 0)
         return socket_error(ret_error, "the inherited socket");
+    inherited_inode = info.st_ino;
+
     for (size_t i = 0; i < count; i++) {
         const bool takes = i == 0 && !config_is_node(config); /* see listener_hand_on */
         ret_fds[i] = takes ? inherited : fcntl(inherited, F_DUPFD_CLOEXEC, 0);
@@ -197,6 +207,15 @@ enum varve_status listener_open(const struct service_config *config, size_t coun
                             : open_address("listen", config->listen_host, config->listen_port,
                                            config->listen, count, ret_fds, ret_error);
     return end_opening(status, count, ret_fds, ret_address);
+}
+
+void listener_close(int fd)
+{
+    /* A child has copies of all descriptors between fork and exec, which would go on listening. */
+    struct stat info;
+    if (fstat(fd, &info) == 0 && info.st_ino != inherited_inode)
+        (void)shutdown(fd, SHUT_RDWR); /* cannot fail for a socket that listens */
+    close(fd);
 }
 
 void listener_hand_on(void)

@@ -30,12 +30,16 @@ MUST_CHECK enum varve_status listener_open_resp(const struct service_config *con
 
 /* Opens `count` non-blocking sockets that share the address in the setting `listen`. If systemd has
  * passed a socket, duplicates that one instead. `ret_address` is the address for log messages. The
- * caller closes the sockets. On failure, sets `ret_error` and returns VARVE_IO, VARVE_LOCKED (the
- * address is in use) or VARVE_INVALID (no such address, or systemd passed several sockets, or it
- * passed an exposed socket although config_allows_others is false). */
+ * caller closes the sockets with listener_close. On failure, sets `ret_error` and returns VARVE_IO,
+ * VARVE_LOCKED (the address is in use) or VARVE_INVALID (no such address, or systemd passed several
+ * sockets, or it passed an exposed socket although config_allows_others is false). */
 MUST_CHECK enum varve_status listener_open(const struct service_config *config, size_t count,
                                            int *ret_fds, char ret_address[LISTENER_ADDRESS_BYTES],
                                            struct varve_error *ret_error);
+
+/* Closes one of these sockets, so that its address can be bound again at once. A socket from
+ * systemd goes on listening there, for the next varved. Thread safe. */
+void listener_close(int fd);
 
 /* Lets the program that this process executes next inherit systemd's socket, if there is one. Only
  * a node of a cluster keeps that socket and its variables for this. */

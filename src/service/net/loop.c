@@ -419,7 +419,7 @@ static void close_listener(struct event_loop *loop)
         (void)loop->protocol->serve(loop);
     }
     watch_listener(loop, false);
-    close(loop->listen_fd);
+    listener_close(loop->listen_fd);
     loop->listen_fd = -1;
 }
 
@@ -665,7 +665,7 @@ enum varve_status event_loop_new(const struct protocol *protocol, struct service
 {
     struct event_loop *loop = calloc(1, protocol->loop_bytes);
     if (loop == NULL) {
-        close(listen_fd);
+        listener_close(listen_fd);
         return status_raise(VARVE_NO_MEMORY);
     }
     loop->protocol = protocol;
@@ -692,7 +692,7 @@ void event_loop_free(struct event_loop *loop)
         return;
     loop->protocol->deinit(loop);
     if (loop->listen_fd >= 0)
-        close(loop->listen_fd);
+        listener_close(loop->listen_fd);
     if (loop->epoll_fd >= 0)
         close(loop->epoll_fd);
     mailbox_deinit(&loop->mailbox);

@@ -308,6 +308,8 @@ class Starting(TlsCase):
                         self.assertEqual(warned, "--insecure" in args, log)
                         process.terminate()
                         self.assertEqual(process.wait(60), 0)
+                        with socket.socket(family) as client:  # it waits for the next varved
+                            client.connect(peer.getsockname())
                     else:
                         self.assertEqual(process.wait(60), 2)
                         self.assertIn("inherited socket is not on a loopback",

@@ -18,6 +18,7 @@ from case_cli import varve_path
 from groups import urls_of, varve
 from harness import WITH_ETCD, ProtocolError, clean_env, run_varved, until
 from machines import CHILDREN, Site, new_secret, write_secret
+from nemesis import ALWAYS
 from workload import served
 
 EXIT_SETTINGS = 2
@@ -112,7 +113,9 @@ class Life(MembersCase):
         c.node.stop()
         self.assertIsNone(c.member.find())
         os.truncate(glob.glob(c.node.data_dir + "/manifest-*")[0], 3)
+        c.node.switches.set("exec_hangs", ALWAYS)  # the child still has the node's first sockets
         c.node.start(wait=False).until(lambda: view(c.node).get("state") == "failed")
+        c.node.switches.clear()
         health = c.node.request("GET", "/health")
         self.assertEqual((health.status, health.json()["status"]), (503, "failed"))
         self.assertEqual(c.node.request("GET", "/health/live").status, 200)
