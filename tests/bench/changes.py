@@ -47,9 +47,11 @@ class Varved:
 
 
 class Etcd(EtcdProcess):
+    name = "etcd"
+
     def __init__(self):
         self.dir, self.port = tempfile.mkdtemp(), free_port()
-        super().__init__("etcd", "http://127.0.0.1:%d" % self.port,
+        super().__init__(self.name, "http://127.0.0.1:%d" % self.port,
                          "http://127.0.0.1:%d" % free_port(), self.dir + "/data", self.dir + "/log")
         self.launch("--heartbeat-interval=20", "--election-timeout=100")
         try:
