@@ -4,7 +4,7 @@
 #
 #   sh tests/bench/results.sh [engine|lmdb|http|raw|resp|ingest|import|changes|cluster|shards]...
 #
-# Without arguments it runs all, which takes thirteen minutes on two processors. ROUNDS overrides
+# Without arguments it runs all, which takes twenty minutes on two processors. ROUNDS overrides
 # the number of rounds. The machine should run nothing else.
 title="results"
 . "$(dirname "$0")/../lib/script.sh"
