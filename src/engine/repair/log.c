@@ -4,6 +4,7 @@
 
 #include <stdio.h>
 
+#include "base/minmax.h"
 #include "engine/recovery/replay_buffer.h"
 #include "engine/wal/replay.h"
 
@@ -145,8 +146,11 @@ static enum varve_status damage_found(void *context, const struct log_damage *da
     const char *text = damage->next_sequence != 0 ? "damaged frames" : END_DAMAGED;
 
     if (damage->offset < WAL_HEADER_BLOCK_BYTES) {
-        /* The header of a segment that the manifest does not name may not be written yet. */
-        if (damage->segment_id > log->job->state.last_segment && damage->next_sequence == 0)
+        /* The header of a segment that no record of the manifest names may not be written yet.
+         * The intact records of a damaged manifest count too. */
+        const uint64_t last_named =
+            max_u64(log->job->state.last_segment, log->job->traces.last_segment);
+        if (damage->segment_id > last_named && damage->next_sequence == 0)
             return VARVE_OK;
         text = "the header is damaged";
     }

@@ -577,6 +577,36 @@ TEST(a_damaged_last_frame_is_named)
 }
 
 /*
+ * Nothing of a sealed segment is left, not even its header, and a record of the manifest is
+ * damaged. The other records still show that the segment was in use, so its loss must be named.
+ */
+TEST(a_blank_segment_is_named_without_a_manifest)
+{
+    static const uint8_t zeros[WAL_BYTES_LEAST];
+    struct scene *scene = scene_new(2);
+    const struct scene_file segment = {FILE_WAL, scene->state.first_live_segment};
+    struct scene_file manifest = {FILE_MANIFEST, 0};
+    struct env_file_info info = {0};
+    must(segment.id < scene->state.last_segment);
+    must_ok(store_check_current(&scene->files, &manifest.id, NULL));
+    must_ok(env_info(scene->files.env, scene_path(manifest), &info));
+
+    /* What the repair knows of the segment depends on which of the last records is lost. */
+    for (uint64_t from_end = 1; from_end < 400; from_end += 40) {
+        struct trial t;
+        trial_init(&t, scene, from_end);
+        must_ok(env_replace_file(t.env, RIG_STORE, scene_path(segment),
+                                 varve_slice_of(zeros, sizeof zeros)));
+        trial_note(&t, segment);
+        must(crash_env_flip_byte(t.disk, scene_path(manifest), info.size_bytes - from_end, 1));
+        trial_note(&t, manifest);
+        trial_run(&t);
+        crash_env_free(t.disk);
+    }
+    scene_free(scene);
+}
+
+/*
  * Interrupts a repair at each step with a power cut or a full disk. If `_i` is 1, the manifest is
  * missing too.
  */
