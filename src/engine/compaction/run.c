@@ -17,12 +17,6 @@
 #include "engine/table/merge_iterator.h"
 #include "format/index_cursor.h"
 
-/* Outputs can be a little larger than their inputs, because each file takes whole blocks. */
-#define OUTPUT_GROWTH_FRACTION 16u
-/* Writes go on beside a compaction, about as fast. It leaves them as much as it takes, up to this.
- */
-#define WRITES_BESIDE_BYTES_MAX ((uint64_t)1 << 30)
-
 struct compaction {
     struct compactions *all;
     struct version *version; /* pinned */
@@ -509,12 +503,9 @@ static enum varve_status compaction_plan_locked(struct compaction *compaction,
 bool compaction_fits(const struct compaction *compaction)
 {
     const struct compaction_plan *plan = &compaction->plan;
-    const uint64_t bytes = plan_bytes(plan);
     if (plan->move || plan->drop || plan->recheck || plan->inspect)
         return true;
-    const uint64_t needed_bytes =
-        bytes + bytes / OUTPUT_GROWTH_FRACTION + min_u64(bytes, WRITES_BESIDE_BYTES_MAX);
-    if (needed_bytes <= core_space(compaction->all->core).free_bytes)
+    if (core_compaction_needs(plan_bytes(plan)) <= core_space(compaction->all->core).free_bytes)
         return true;
 
     /* A table that is covered little is only measured. */

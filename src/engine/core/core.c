@@ -14,6 +14,12 @@
 #define TABLE_DISK_FRACTION 64u
 #define TABLE_BYTES_MIN ((uint64_t)64 << 10)
 
+/* Outputs can be a little larger than their inputs, because each file takes whole blocks. */
+#define OUTPUT_GROWTH_FRACTION 16u
+/* Writes go on beside a compaction, about as fast. It leaves them as much as it takes, up to this.
+ */
+#define WRITES_BESIDE_BYTES_MAX ((uint64_t)1 << 30)
+
 enum varve_status core_init(struct core *core, const char *path,
                             const struct varve_options *options, struct env *env, bool stepped,
                             struct varve_error *ret_error)
@@ -105,6 +111,12 @@ bool core_is_quiet(const struct core *core)
     return written < until || core_is_idle(core);
 }
 
+uint64_t core_compaction_needs(uint64_t input_bytes)
+{
+    return input_bytes + input_bytes / OUTPUT_GROWTH_FRACTION +
+           min_u64(input_bytes, WRITES_BESIDE_BYTES_MAX);
+}
+
 struct core_space core_space(const struct core *core)
 {
     const struct figures *figures = &core->figures;
@@ -116,7 +128,7 @@ struct core_space core_space(const struct core *core)
                         atomic_load(&figures->active_allocated_bytes);
     space.usable_bytes = min_u64(space.free_bytes, PLENTY_BYTES) + space.store_bytes;
     space.max_table_bytes = max_u64(space.usable_bytes / TABLE_DISK_FRACTION, TABLE_BYTES_MIN);
-    space.is_crowded = space.free_bytes < space.store_bytes + space.store_bytes / 4;
+    space.is_crowded = space.free_bytes < core_compaction_needs(space.store_bytes);
     return space;
 }
 

@@ -525,6 +525,34 @@ TEST_LOOP(log_leaves_space_for_the_flush, 0, POLICY_COUNT)
     model_deinit(&model);
 }
 
+/*
+ * With two levels and scattered keys, each compaction rewrites the whole store. Such a compaction
+ * stops fitting long before the disk is full. Level 0 then grows, and must not stop the puts.
+ */
+TEST_LOOP(puts_continue_when_compactions_stop_fitting, 0, POLICY_COUNT)
+{
+    const uint64_t disk_bytes = 8 * DISK_BYTES;
+    struct fixture f;
+    struct model model = {0};
+    disk_init(&f, policies[_i]);
+    die(&f);
+    crash_env_set_capacity(f.crash, disk_bytes);
+    f.options.max_levels = 2;
+    f.options.level0_stop = f.options.level0_trigger + 1;
+    reopen(&f);
+
+    for (unsigned i = 0; i < disk_bytes / 2 / VALUE_BYTES; i++) {
+        ck_assert_int_eq(number_put(&f, i * 7919 % 10007, VARVE_SYNC_OFF, &model), VARVE_OK);
+        if (i % 20 == 0)
+            settle(&f);
+    }
+    ck_assert_uint_gt(atomic_load(&f.db->core.figures.level0_runs), f.options.level0_stop);
+
+    rig_expect_model(f.db, NULL, &model, true);
+    fixture_deinit(&f);
+    model_deinit(&model);
+}
+
 /* If the disk has enough space, old WAL segments are kept for reuse and show in the statistics. */
 TEST(spare_segments_are_kept_with_enough_space)
 {
