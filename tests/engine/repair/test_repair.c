@@ -145,6 +145,16 @@ static bool loss_covers(const struct loss *loss, const struct scene_entry *e)
            (int)e->key >= loss->first_key && (int)e->key <= loss->last_key;
 }
 
+/* True if the end of the manifest is intact, so that it may still name the live segments. */
+static bool has_manifest_end(const struct trial *t)
+{
+    struct scene_file file = {FILE_MANIFEST, 0};
+    struct env_file_info info = {0};
+    must_ok(store_check_current(&t->scene->files, &file.id, NULL));
+    must_ok(env_info(t->scene->files.env, scene_path(file), &info));
+    return scene_is_whole(t->scene, t->env, file, info.size_bytes - 16, info.size_bytes);
+}
+
 /*
  * True if no file shows that this lost entry ever existed. Either it was at the end of an unsealed
  * segment, or its table is gone together with every record that names the table.
@@ -159,8 +169,11 @@ static bool is_unnoticeable(const struct trial *t, size_t at)
             return false;
     if (file.kind == FILE_TABLE)
         return t->is_uncertain && !scene_is_traced(scene, t->env, file.id);
-    if (t->lacks_manifest) /* if the manifest's tail is lost too, it looks like an earlier crash */
-        return !t->is_uncertain;
+    /* If the manifest's tail is lost too, it looks like an earlier crash. */
+    if (t->lacks_manifest && !t->is_uncertain)
+        return true;
+    if (t->lacks_manifest && !has_manifest_end(t))
+        return false;
     return manifest_state_sealed_length(&scene->state, file.id) == 0 &&
            env_info(t->env, scene_path(file), &info) == VARVE_OK &&
            info.size_bytes >= WAL_BYTES_LEAST;
@@ -550,6 +563,15 @@ TEST(damaged_stores_match_the_model)
            totals.uncertain, totals.doubted);
     printf("%u more with a manifest cut after a record: only their content was compared\n",
            totals.old_manifests);
+}
+
+/*
+ * One store of this scene has damage in the middle of its manifest, and zeros from a frame on to
+ * the end of its unsealed segment. That looks like a crash, as it does with an intact manifest.
+ */
+TEST(a_zeroed_end_of_the_log_looks_like_a_crash)
+{
+    scene_run(138030);
 }
 
 /*
