@@ -47,7 +47,7 @@ struct trial {
 static struct {
     unsigned damaged, unaffected, with_loss, opened, stopped, whole, lost, unnoticeable[2],
         old_manifests;
-    unsigned doubted, uncertain;
+    unsigned doubted, uncertain, beyond;
 } totals;
 
 static void trial_init(struct trial *t, const struct scene *scene, uint64_t seed)
@@ -451,8 +451,13 @@ static void expect_stopped(struct trial *t, struct env *env)
         totals.stopped++;
 }
 
-/* True if the manifest was truncated at the end of a record, so that it looks intact. */
-static bool has_old_manifest(const struct trial *t)
+/* What can be read of the trial's manifest. */
+struct manifest_rest {
+    bool is_valid, is_torn;
+    uint64_t first_live_segment;
+};
+
+static struct manifest_rest manifest_rest_read(const struct trial *t)
 {
     const struct store_files files = {.env = t->env, .dir = RIG_STORE};
     struct scene_file file = {FILE_MANIFEST, 0};
@@ -462,10 +467,48 @@ static bool has_old_manifest(const struct trial *t)
     must_ok(manifest_state_init(&state));
     must_ok(store_check_current(&t->scene->files, &file.id, NULL));
     enum varve_status status = store_check_manifest(&files, file.id, &replay, &torn_offset, NULL);
+    const struct manifest_rest rest = {status == VARVE_OK, torn_offset != UINT64_MAX,
+                                       state.first_live_segment};
     manifest_replay_deinit(&replay);
     manifest_state_deinit(&state);
-    return status == VARVE_OK && torn_offset == UINT64_MAX &&
+    return rest;
+}
+
+/* True if the manifest was truncated at the end of a record, so that it looks intact. */
+static bool has_old_manifest(const struct trial *t)
+{
+    struct scene_file file = {FILE_MANIFEST, 0};
+    const struct manifest_rest rest = manifest_rest_read(t);
+    must_ok(store_check_current(&t->scene->files, &file.id, NULL));
+    return rest.is_valid && !rest.is_torn &&
            !scene_is_whole(t->scene, t->env, file, 0, SCENE_VALUE_BYTES);
+}
+
+/*
+ * True for the rare damage under "What a repair cannot know" in engine/repair/README.md for which
+ * the model has no expectation.
+ */
+static bool is_beyond_repair(const struct trial *t)
+{
+    const struct scene *scene = t->scene;
+    const struct manifest_rest rest = manifest_rest_read(t);
+    const struct scene_file first = {FILE_WAL, rest.first_live_segment};
+
+    /* A truncated manifest leads back to a segment that was kept as a spare. Either that is damaged
+     * too, or no frame and no torn record shows that the store has gone on. */
+    if (rest.is_valid && first.id < scene->state.first_live_segment &&
+        id_list_has(&scene->files.scan.segments, first.id)) {
+        const bool has_frames = scene->entries[scene->entry_count - 1].file.kind == FILE_WAL;
+        if (has_harmed(t, FILE_WAL) || (!has_frames && !rest.is_torn))
+            return true;
+    }
+
+    /* A segment's salt is lost together with its first frame. */
+    const struct scene_file file = t->harmed[0];
+    return t->harmed_count == 2 && file.kind == FILE_WAL && same_file(file, t->harmed[1]) &&
+           !scene_is_whole(scene, t->env, file, WAL_HEADER_SALT, WAL_HEADER_SALT + 8) &&
+           !scene_is_whole(scene, t->env, file, WAL_HEADER_BLOCK_BYTES,
+                           WAL_HEADER_BLOCK_BYTES + SCENE_VALUE_BYTES);
 }
 
 /*
@@ -539,7 +582,9 @@ static void scene_run(uint64_t seed)
         if (i >= 8)
             trial_harm(&t, kinds[prng_below(&prng, kind == FILE_LIVE ? 2 : 7)],
                        (enum harm)prng_below(&prng, HARM_COUNT), &prng);
-        if (has_old_manifest(&t))
+        if (is_beyond_repair(&t))
+            totals.beyond++;
+        else if (has_old_manifest(&t))
             old_manifest_run(&t);
         else
             trial_run(&t);
@@ -563,15 +608,16 @@ TEST(damaged_stores_match_the_model)
            totals.uncertain, totals.doubted);
     printf("%u more with a manifest cut after a record: only their content was compared\n",
            totals.old_manifests);
+    printf("%u were left out, since a repair cannot know what they have lost\n", totals.beyond);
 }
 
-/*
- * One store of this scene has damage in the middle of its manifest, and zeros from a frame on to
- * the end of its unsealed segment. That looks like a crash, as it does with an intact manifest.
- */
-TEST(a_zeroed_end_of_the_log_looks_like_a_crash)
+/* In each of these scenes, one store meets a limit of what a repair can know. */
+TEST(the_model_knows_the_limits_of_a_repair)
 {
-    scene_run(138030);
+    scene_run(138030); /* zeros at the end of the log, and damage in the middle of the manifest */
+    scene_run(202016); /* a lost salt and first frame */
+    scene_run(206086); /* a manifest that is cut after a record, back to a spare segment */
+    scene_run(218082); /* a torn manifest that leads back to a truncated spare segment */
 }
 
 /*
