@@ -226,5 +226,5 @@ enum varve_status bucket_list(struct bucket *bucket, s3_entry_fn each, void *con
     const enum varve_status status =
         bucket->s3 != NULL ? s3_list(bucket->s3, each, context)
                            : env_list(env_posix(), bucket->address, walk_entry, &walk);
-    return explain(bucket, NULL, "listed", status, ret_error);
+    return explain(bucket, NULL, "listed", env_needed(status), ret_error);
 }

@@ -40,7 +40,8 @@ MUST_CHECK enum varve_status bucket_get(struct bucket *bucket, const char *name,
 /* Succeeds also if there is no such object. */
 MUST_CHECK enum varve_status bucket_remove(struct bucket *bucket, const char *name,
                                            struct varve_error *ret_error);
-/* Lists in any order. An object that is put or removed meanwhile may be left out. */
+/* Lists in any order. An object that is put or removed meanwhile may be left out. A missing bucket
+ * or folder is VARVE_IO, since VARVE_NOT_FOUND stands for a missing object. */
 MUST_CHECK enum varve_status bucket_list(struct bucket *bucket, s3_entry_fn each, void *context,
                                          struct varve_error *ret_error);
 

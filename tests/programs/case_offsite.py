@@ -262,6 +262,7 @@ class Folder(ServerCase):
         for (code, message), expected in (
                 (attempt("to"), (2, "usage")), (attempt("ls", "--keep=1d"), (2, "usage")),
                 (attempt("to", self.dir / "no/where"), (7, "cannot be created")),
+                (attempt("ls", self.dir / "nowhere"), (7, "cannot be listed")),
                 (attempt("to", "gs://bucket"), (4, "s3://")),
                 (attempt("to", "s3://bucket", AWS_ACCESS_KEY_ID=""), (4, "AWS_ACCESS_KEY_ID")),
                 (attempt("to", "s3://id:secret@bucket"), (4, "s3://BUCKET/PREFIX")),
