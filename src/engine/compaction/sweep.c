@@ -517,12 +517,18 @@ static bool pass_is_due(struct sweep *sweep, bool thorough)
     }
     read_state_unref(read_state);
 
+    /* Deletes wait for a thorough pass. Without it they would conclude that nothing can be freed,
+     * and use up the space that it needs. So it has no pause. */
+    const bool has_writes = keep.sequence > last->sequence;
+    const bool fits_now = reserve_available_bytes(sweep->reserve) >= last->needed_bytes;
+    if (thorough && (has_writes || fits_now))
+        return true;
+
     /* Enough writes justify a pass at once. Smaller changes do so after the pause. */
-    if (keep.sequence > last->sequence + (thorough ? 0 : entries / SWEEP_WRITES_FRACTION))
+    if (keep.sequence > last->sequence + entries / SWEEP_WRITES_FRACTION)
         return true;
     return env_mono_us(sweep->core->env) >= last->pause_until_us &&
-           (expired || last->incomplete || keep.sequence > last->sequence ||
-            reserve_available_bytes(sweep->reserve) >= last->needed_bytes);
+           (expired || last->incomplete || has_writes || fits_now);
 }
 
 /* Repeats passes, because a table that is too large at first may fit once others have shrunk. When

@@ -5,6 +5,7 @@
 #include <string.h>
 
 #include "engine/compaction/manual.h"
+#include "fake_clock.h"
 #include "must.h"
 #include "recovery_rig.h"
 #include "suite.h"
@@ -158,6 +159,42 @@ TEST(sweep_ends_when_somebody_else_has_made_room)
     crash_env_set_capacity(f.crash, (uint64_t)1 << 30);
     ck_assert(sweep_free_space(&f.db->sweep));
     ck_assert_uint_eq(rig_stats(f.db).levels[0].entries, 3);
+    fixture_deinit(&f);
+}
+
+/*
+ * A pass finds no space, as when a flush still holds the tables that it has replaced. Deletes wait
+ * for the next one. If that kept the pause, they would take it that there is nothing to free, and
+ * use up the space that it needs.
+ */
+TEST(sweep_for_deletes_starts_once_a_table_fits)
+{
+    const uint64_t capacity = (uint64_t)1 << 20;
+    struct fixture f;
+    fixture_init(&f);
+    f.options.memtable_bytes = 256 << 10; /* for a reserve of several blocks */
+    die(&f);
+    fake_clock_install(f.env, 1);
+    reopen(&f);
+    rig_put(f.db, "a", "v", VARVE_SYNC_OFF);
+    rig_put(f.db, "b", LONG_VALUE, VARVE_SYNC_OFF);
+    must_ok(varve_flush(f.db, true));
+    must_ok(varve_delete(f.db, varve_slice_str("b"), VARVE_SYNC_ON, NULL));
+    rig_run_jobs(f.db);
+
+    /* The reserve is a fraction of the disk, so that must not shrink to the size of the store. */
+    static const uint8_t other[512 << 10];
+    must_ok(env_replace_file(f.env, "/", "/other", varve_slice_of(other, sizeof other)));
+    crash_env_set_capacity(f.crash, capacity);
+    while (reserve_free_space(&f.db->reserve))
+        continue;
+    const uint64_t used = capacity - crash_env_free_bytes(f.crash);
+    crash_env_set_capacity(f.crash, used);
+    ck_assert(!sweep_free_space(&f.db->sweep));
+
+    crash_env_set_capacity(f.crash, used + 4096);
+    ck_assert(reserve_is_low(&f.db->reserve));
+    ck_assert(sweep_free_space(&f.db->sweep));
     fixture_deinit(&f);
 }
 
