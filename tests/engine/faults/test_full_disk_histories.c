@@ -193,6 +193,7 @@ static void history_init(struct history *h, const struct habits *habits, uint64_
                           .prng = prng_make(~seed),
                           .habits = *habits,
                           .disk_bytes = habits->disk_mib * MIB};
+    clock_us = 0; /* so that earlier histories do not shift this one's timers */
     options_choose(h);
     h->keys = must_calloc(KEYS_MAX, sizeof *h->keys);
     h->noise = must_calloc(1, NOISE_BYTES);
@@ -408,11 +409,12 @@ static void disk_fill(struct history *h)
     }
 }
 
-/* Once it has done what it can, the store stops writing, whether or not a client keeps trying. */
+/* Once it has done what it can, the store stops writing, whether or not a client keeps trying. That
+ * may take minutes: an idle compaction that does not fit beside others ends the whole round. */
 static void expect_rest(struct history *h)
 {
     uint64_t written = UINT64_MAX;
-    for (unsigned period = 0; period < 5 && written > NEXT_TO_NOTHING_BYTES; period++) {
+    for (unsigned period = 0; period < 10 && written > NEXT_TO_NOTHING_BYTES; period++) {
         const uint64_t before = crash_env_written_bytes(h->f.crash);
         for (unsigned ms = 0; ms < PATIENCE_MS; ms += 1000) {
             while (h->habits.client_insists && puts_try(h, false) > 0)
