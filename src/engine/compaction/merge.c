@@ -20,7 +20,6 @@
  * and 14 bits one in 550. The upper tiers hold about a third as many keys as the last level, so the
  * average cost is one more bit per key. */
 #define FILTER_BITS_MORE 4u
-#define DISK_BLOCK_BYTES 4096u
 
 struct merge_output {
     const struct merge_job *job;
@@ -93,7 +92,7 @@ static enum varve_status output_end(struct merge_output *output)
     enum varve_status status = sstable_writer_finish(output->writer, &properties, &file_bytes);
     output->size.entries += properties.entry_count;
     output->size.file_bytes += file_bytes;
-    output->size.disk_bytes += (file_bytes / DISK_BLOCK_BYTES + 1) * DISK_BLOCK_BYTES;
+    output->size.disk_bytes += (file_bytes / CORE_DISK_BLOCK_BYTES + 1) * CORE_DISK_BLOCK_BYTES;
     if (status == VARVE_OK && output->edit != NULL) {
         struct manifest_table table = table_describe(&properties, file_bytes);
         table.level = output->job->level;

@@ -140,8 +140,9 @@ enum varve_status write_space_extend_segment_locked(struct write_space *space,
     const uint64_t until = wal->writer.offset + frame_bytes(size);
 
     /* The file's last block may have room that is not reported as free. */
-    if (until > written_until + WAL_HEADER_BLOCK_BYTES &&
-        wal_cannot_grow(wal, until - written_until - WAL_HEADER_BLOCK_BYTES))
+    const uint64_t allocated =
+        (written_until + CORE_DISK_BLOCK_BYTES - 1) / CORE_DISK_BLOCK_BYTES * CORE_DISK_BLOCK_BYTES;
+    if (until > allocated && wal_cannot_grow(wal, until - allocated))
         return status_raise(VARVE_NO_SPACE);
 
     enum varve_status status = wal_writer_extend(&wal->writer, frame_bytes(size));

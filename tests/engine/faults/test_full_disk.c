@@ -553,6 +553,26 @@ TEST_LOOP(puts_continue_when_compactions_stop_fitting, 0, POLICY_COUNT)
     model_deinit(&model);
 }
 
+/* Whatever a put lacks, a block or many, it learns that before it has written. */
+TEST(refused_puts_write_nothing)
+{
+    static const uint8_t value[128 << 10];
+    struct fixture f;
+    disk_init(&f, VARVE_COMPACTION_TIERED);
+
+    /* The segment ends with a whole block, and 80 KiB are free. The puts become smaller. */
+    crash_env_set_capacity(f.crash, DISK_BYTES - crash_env_free_bytes(f.crash) + (80 << 10));
+    core_no_space(&f.db->core, CORE_NO_SPACE_LOG, "writing to the WAL");
+    const uint64_t written = crash_env_written_bytes(f.crash);
+    size_t size = sizeof value;
+    for (; varve_put(f.db, varve_slice_str("large"), varve_slice_of(value, size), VARVE_SYNC_OFF,
+                     NULL) == VARVE_NO_SPACE;
+         size -= 512)
+        ck_assert_uint_eq(crash_env_written_bytes(f.crash), written);
+    ck_assert(size > (80 << 10) && size < sizeof value);
+    fixture_deinit(&f);
+}
+
 /* If the disk has enough space, old WAL segments are kept for reuse and show in the statistics. */
 TEST(spare_segments_are_kept_with_enough_space)
 {
