@@ -1,7 +1,7 @@
 check_dep = declare_dependency(dependencies: dependency('check'),
   link_with: static_library('mark-point', 'lib/mark_point.c'),
   link_args: '-Wl,--wrap=_mark_point')
-test_env = environment({'CK_FORK': 'no', 'VARVE_ABORT_IF_STUCK': '1'})
+test_env = {'CK_FORK': 'no', 'VARVE_ABORT_IF_STUCK': '1'}
 
 subdir('lib')
 subdir('unit')

@@ -1,7 +1,8 @@
 /*
  * Runs a fuzz target as an ordinary test: first its own seeds and the inputs of the files named as
- * arguments (one per line, in hexadecimal), then mutations of both until the time is up. It prints
- * the seed of the mutations; set VARVE_SEED to repeat a run, and VARVE_FUZZ_MS to change the time.
+ * arguments (one per line, in hexadecimal), then mutations of both. VARVE_SEED selects the
+ * mutations. VARVE_MUTATIONS is their number for the small budget, so that every machine runs the
+ * same inputs, however fast it is.
  *
  * `--write DIRECTORY FILE...` writes all inputs to a directory instead, as a corpus for a real
  * fuzzer.
@@ -13,17 +14,15 @@
 #include <stdio.h>
 #include <stdlib.h>
 #include <string.h>
-#include <time.h>
 
 #include "budget.h"
 #include "fuzz.h"
 #include "must.h"
 #include "prng.h"
 
-#define TIME_MS 1000u
+#define MUTATIONS_DEFAULT 1000u
 #define INPUTS_MAX 1024u
 #define DIGITS "0123456789abcdef"
-#define ROUND 64u /* mutations between two checks of the clock */
 
 static struct buf inputs[INPUTS_MAX];
 static size_t input_count;
@@ -103,13 +102,6 @@ static void mutate_once(struct prng *prng, struct buf *input)
     }
 }
 
-static uint64_t now_ms(void)
-{
-    struct timespec now;
-    must(clock_gettime(CLOCK_MONOTONIC, &now) == 0);
-    return (uint64_t)now.tv_sec * 1000 + (uint64_t)now.tv_nsec / 1000000;
-}
-
 /* Runs the target on a copy of exact size, so that the sanitizer detects reads beyond it. */
 static void target_run(struct varve_slice input)
 {
@@ -147,22 +139,21 @@ int main(int argc, char **argv)
     for (size_t i = 0; i < input_count; i++)
         target_run(buf_slice(&inputs[i]));
 
-    const uint64_t seed = budget_number("VARVE_SEED", now_ms());
-    const uint64_t end = now_ms() + budget_number("VARVE_FUZZ_MS", TIME_MS);
-    printf("seed %" PRIu64 ", %zu inputs\n", seed, input_count);
+    const uint64_t seed = budget_number("VARVE_SEED", 1);
+    const uint64_t mutations =
+        budget_number("VARVE_MUTATIONS", MUTATIONS_DEFAULT) * budget_choose(1, 5, 500);
+    printf("seed %" PRIu64 ", %zu inputs, %" PRIu64 " mutations\n", seed, input_count, mutations);
     fflush(stdout);
+
     struct prng prng = prng_make(seed);
     struct buf mutant = {0};
-    uint64_t runs = 0;
-    while (now_ms() < end) {
-        for (unsigned i = 0; i < ROUND; i++, runs++) {
-            must_ok(buf_assign(&mutant, buf_slice(&inputs[prng_below(&prng, input_count)])));
-            for (uint64_t n = prng_between(&prng, 1, 4); n > 0; n--)
-                mutate_once(&prng, &mutant);
-            target_run(buf_slice(&mutant));
-        }
+    for (uint64_t i = 0; i < mutations; i++) {
+        must_ok(buf_assign(&mutant, buf_slice(&inputs[prng_below(&prng, input_count)])));
+        for (uint64_t n = prng_between(&prng, 1, 4); n > 0; n--)
+            mutate_once(&prng, &mutant);
+        target_run(buf_slice(&mutant));
     }
-    printf("%" PRIu64 " mutations\n", runs);
+
     buf_deinit(&mutant);
     for (size_t i = 0; i < input_count; i++)
         buf_deinit(&inputs[i]);

@@ -7,14 +7,35 @@ fuzz_deps = [service_dep, offsite_dep, cluster_parts_dep, format_dep, testlib_de
 fuzz_lib = static_library('fuzz', get_option('fuzzer') ? [] : ['driver.c'], 'responses.c', 'fuzz.c',
   'fix_checksums.c', '../unit/format/small_files.c',
   include_directories: fuzz_inc, dependencies: fuzz_deps)
-foreach name : ['batch', 'block', 'current', 'live', 'manifest', 'sstable', 'wal', 'store', 'body',
-    'target', 'headers', 'settings', 'commands', 'etcd', 'entry', 'download', 'slot_map',
-    'move_page', 'bucket']
+
+# The targets, each with a number of mutations that takes about a tenth of a second.
+fuzz_targets = {
+  'batch': 200000,
+  'block': 100000,
+  'body': 5000,
+  'bucket': 20000,
+  'commands': 30000,
+  'current': 200000,
+  'download': 50000,
+  'entry': 5000,
+  'etcd': 5000,
+  'headers': 20000,
+  'live': 200000,
+  'manifest': 5000,
+  'move_page': 200000,
+  'settings': 5000,
+  'slot_map': 30000,
+  'sstable': 300,
+  'store': 300,
+  'target': 20000,
+  'wal': 2000,
+}
+foreach name, mutations : fuzz_targets
   test('fuzz-' + name,
     executable('fuzz_' + name, 'fuzz_' + name + '.c',
       link_with: fuzz_lib, include_directories: fuzz_inc,
       link_args: get_option('fuzzer') ? '-fsanitize=fuzzer' : [],
       dependencies: fuzz_deps + (name in ['store', 'entry'] ? [rig_dep] : [])),
     args: fs.exists('corpus' / name) ? files('corpus' / name) : [],
-    suite: 'fuzz', env: test_env)
+    suite: 'fuzz', env: test_env + {'VARVE_MUTATIONS': mutations.to_string()})
 endforeach
