@@ -15,6 +15,7 @@
 struct fault_env {
     struct env env;
     struct env *base;
+    uint64_t disk_bytes; /* 0: as the base environment says */
     struct {
         struct mutex lock;
         struct fault_rule rule; /* no rule if `operations` is 0 */
@@ -312,8 +313,17 @@ static enum varve_status fault_space(struct env *env, const char *path, uint64_t
 {
     struct fault_env *fault = fault_of(env);
     enum varve_status status = fault_check(fault, FAULT_SPACE, path);
-    return status != VARVE_OK ? status
-                              : env_space(fault->base, path, ret_free_bytes, ret_total_bytes);
+    if (status != VARVE_OK)
+        return status;
+    if (fault->disk_bytes == 0)
+        return env_space(fault->base, path, ret_free_bytes, ret_total_bytes);
+    *ret_free_bytes = *ret_total_bytes = fault->disk_bytes;
+    return VARVE_OK;
+}
+
+void fault_env_set_disk_bytes(struct fault_env *fault, uint64_t bytes)
+{
+    fault->disk_bytes = bytes;
 }
 
 static enum varve_status fault_lock(struct env *env, const char *path, struct env_lock **ret_lock)

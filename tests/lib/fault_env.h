@@ -85,6 +85,9 @@ uint64_t fault_env_calls(struct fault_env *fault, unsigned operations);
 /* Makes this environment's wall clock report the time of the base environment plus `offset_ms`. */
 void fault_env_set_wall_offset_ms(struct fault_env *fault, int64_t offset_ms);
 
+/* Reports an empty disk of this size, whatever the real one has. Call it before any other use. */
+void fault_env_set_disk_bytes(struct fault_env *fault, uint64_t bytes);
+
 /* The number of prefetch requests, and their total size. */
 void fault_env_advices(struct fault_env *fault, uint64_t *ret_count, uint64_t *ret_bytes);
 

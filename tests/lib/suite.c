@@ -3,6 +3,9 @@
  */
 #include "suite.h"
 
+#include <stdio.h>
+
+#include "budget.h"
 #include "must.h"
 
 static struct suite_entry *entries;
@@ -14,6 +17,17 @@ void suite_register(struct suite_entry *entry)
         link = &(*link)->next;
     entry->next = *link;
     *link = entry;
+}
+
+bool suite_require(bool is_there, const char *what)
+{
+    if (is_there)
+        return true;
+    ck_assert_msg(budget_number("VARVE_REQUIRE_ALL", 0) == 0, "this test needs %s", what);
+
+    /* Check cannot skip a test. tools/count.py reads this line, which has the form of pytest's. */
+    printf("SKIPPED [1] %s: needs %s\n", tcase_name(), what);
+    return false;
 }
 
 int suite_run(SFun setup, SFun teardown)

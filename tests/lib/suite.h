@@ -10,6 +10,7 @@
 #define TESTS_LIB_SUITE_H
 
 #include <check.h>
+#include <stdbool.h>
 #include <stdlib.h>
 
 /* A test whose body runs once for each `_i` from `first` to `end` - 1. */
@@ -46,6 +47,11 @@ struct suite_entry {
 
 /* Registers a test; used by TEST_LOOP. Keeps a pointer to `entry`. */
 void suite_register(struct suite_entry *entry);
+
+/* Returns `is_there`. If that is false, the test must return: it is reported as skipped, because
+ * the machine lacks `what`. With VARVE_REQUIRE_ALL=1, which the full suite sets, it fails instead.
+ */
+bool suite_require(bool is_there, const char *what);
 
 /* Runs the tests, with `setup` before and `teardown` after each; both may be NULL. Returns the
  * program's exit code, which is a failure if a test failed or none ran. */

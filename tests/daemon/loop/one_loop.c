@@ -65,6 +65,8 @@ static void store_open(void)
 {
     struct varve_db *db = NULL;
     disk = fault_env_new(env_posix());
+    /* On a small disk the store flushes early, and tests count on what is in the memtable. */
+    fault_env_set_disk_bytes(disk, UINT64_C(100) << 30);
     cache = fault_env_new(fault_env_env(disk));
     (void)memory_budget_fit(UINT64_MAX, &config.engine);
     must_ok(db_open(tmpdir_path(&dir, "store"), &config.engine, fault_env_env(cache), false, &db,
@@ -75,14 +77,6 @@ static void store_open(void)
     put("cool", "water");
     ck_assert_int_eq(varve_flush(db, true), VARVE_OK);
     put("hot", "steam");
-}
-
-/* Puts the store in /dev/shm if possible, for speed: every test creates a store, and none depends
- * on real syncs. */
-static void use_memory_as_disk(void)
-{
-    if (access("/dev/shm", W_OK) == 0)
-        (void)setenv("TMPDIR", "/dev/shm", 0);
 }
 
 size_t resource_used(enum resource resource)
@@ -97,7 +91,6 @@ void service_start(void)
 {
     struct settings *settings = NULL;
     json_object_seed(0);
-    use_memory_as_disk();
     tmpdir_make(&dir);
     config_init(&config);
     if (block_bytes != 0)

@@ -358,6 +358,17 @@ static void create_inside(struct env *held, const char *name, struct stat *ret_f
     ck_assert_int_eq(stat(in_dir(path), ret_dir), 0);
 }
 
+/* False, and the test is skipped, unless this process may give a directory away and still write to
+ * it. In a container, even root may lack these capabilities. */
+static bool give_to_other_user(const char *path)
+{
+    const bool is_given = chown(path, 4711, 4712) == 0;
+    const bool is_writable = access(path, W_OK) == 0;
+    if (is_given && !is_writable)
+        must(chown(path, geteuid(), getegid()) == 0); /* so that it can be removed */
+    return suite_require(is_given && is_writable, "the rights of root");
+}
+
 TEST(files_inherit_access_from_their_directory)
 {
     char store[256];
@@ -378,8 +389,7 @@ TEST(files_inherit_access_from_their_directory)
     create_inside(held, "masked", &file, &made);
     ck_assert_uint_eq(file.st_mode & 0777, 0600);
     umask(before);
-    if (geteuid() == 0) {
-        ck_assert_int_eq(chown(store, 4711, 4712), 0);
+    if (give_to_other_user(store)) {
         create_inside(held, "root", &file, &made);
         ck_assert_uint_eq(file.st_uid, 4711);
         ck_assert_uint_eq(file.st_gid, 4712);
@@ -396,12 +406,11 @@ TEST(linked_file_keeps_its_owner)
     struct env_file *file = open_file("of-root", ENV_OPEN_WRITE | ENV_OPEN_CREATE);
     struct stat info;
     must_ok(env_file_close(file));
-    if (geteuid() != 0)
-        return;
     snprintf(store, sizeof store, "%s", in_dir("store"));
     must_ok(env_make_dir(env, store));
     must_ok(env_link(env, in_dir("of-root"), in_dir("store/linked")));
-    ck_assert_int_eq(chown(store, 4711, 4712), 0);
+    if (!give_to_other_user(store))
+        return;
     must_ok(env_hold_dir(env, store, 0, &held));
     ck_assert_int_eq(
         env_open(held, in_dir("store/linked"), ENV_OPEN_WRITE | ENV_OPEN_CREATE, &file), VARVE_IO);

@@ -285,15 +285,14 @@ TEST(file_of_somebody_else)
 {
     struct tmpdir dir = {0};
     struct varve_error error = {0};
-    if (geteuid() != 0)
-        return;
     tmpdir_make(&dir);
     const char *path = tmpdir_path(&dir, "tokens");
     write_file(path, L("a read " ONE "\n"));
     ck_assert_int_eq(chmod(path, 0600), 0);
-    ck_assert_int_eq(chown(path, 1, 0), 0);
-    ck_status(load(path, &error), VARVE_INVALID);
-    ck_assert_ptr_nonnull(strstr(error.text, "belongs to user 1"));
+    if (suite_require(chown(path, 1, 0) == 0 && access(path, R_OK) == 0, "the rights of root")) {
+        ck_status(load(path, &error), VARVE_INVALID);
+        ck_assert_ptr_nonnull(strstr(error.text, "belongs to user 1"));
+    }
     tmpdir_remove(&dir);
 }
 
