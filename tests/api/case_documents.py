@@ -4,9 +4,10 @@ import json
 import re
 import unittest
 
-import jsonschema
-
 from documents import OpenApi, examples_of, path_of, problem_kinds, read_text, run_tool
+from harness import require_module
+
+jsonschema = require_module("jsonschema")
 
 PROBLEM = "application/problem+json"
 # These codes are documented in the introduction, because they belong to no operation.

@@ -17,7 +17,7 @@ import unittest
 
 from case_cli import varve_path
 from clients.drivers import HERE, TOP, varve
-from harness import clean_env, until
+from harness import clean_env, require_program, until
 from machines import CHILDREN, Site, cut_power
 
 HOLDERS = int(os.environ.get("HOLDERS", 6))
@@ -30,6 +30,7 @@ Step = collections.namedtuple("Step", "token time pid kind")
 
 class Holders(unittest.TestCase):
     def setUp(self):
+        require_program("node")
         site = Site(isolates=False)
         self.addCleanup(site.close)
         # The changes of the whole run are read at its end.

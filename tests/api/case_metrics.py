@@ -13,11 +13,11 @@ import urllib.error
 import urllib.request
 from urllib.parse import quote
 
-import yaml
-
 from documents import OpenApi, path_of, read_json, read_text, read_yaml, run_tool
 from generate import Generator
-from harness import Case, free_port
+from harness import Case, free_port, require_module, require_program
+
+yaml = require_module("yaml")
 
 RULES = "config/monitoring/varve.rules.yml"
 DASHBOARD = "config/monitoring/grafana-dashboard.json"
@@ -209,9 +209,7 @@ class Prometheus(MetricsCase):
 
     def setUp(self):
         super().setUp()
-        program = shutil.which("prometheus")
-        if not program:
-            self.skipTest("prometheus is not installed")
+        program = require_program("prometheus")
         self.dir = tempfile.mkdtemp(prefix="varve-prometheus-")
         self.addCleanup(shutil.rmtree, self.dir)
         self.port = free_port()

@@ -8,7 +8,7 @@ import subprocess
 import sys
 import tempfile
 
-from harness import Case, clean_env
+from harness import Case, clean_env, require, require_program, succeeds
 
 CLIENTS = pathlib.Path(__file__).parents[2] / "api/clients"
 # Debian's build and mypy belong to Debian's Python, which need not be the one that runs this.
@@ -41,6 +41,10 @@ class Packages(Case):
             (self.dir / ("example%d.%s" % (number, ending))).write_text(text)
 
     def test_python(self):
+        require_program("mypy")
+        require(succeeds(lambda: subprocess.check_call(
+            [PYTHON, "-c", "import setuptools, build.env, pip, wheel"])),
+            "one of the Python modules build, pip, setuptools and wheel is not installed")
         self.unpack("python", "python", "py")
         self.shell(PYTHON + " -m build --no-isolation source")
         self.shell(PYTHON + " -m pip install --no-index --target installed "
@@ -55,6 +59,8 @@ class Packages(Case):
         self.shell("PYTHONPATH= mypy --strict source/src")
 
     def test_javascript(self):
+        require_program("npm")
+        require_program("tsc")
         self.unpack("js", "js", "mts")
         (self.dir / "package.json").write_text("{}")
         self.shell("npm pack --offline ./source")  # runs tsc in its strict mode

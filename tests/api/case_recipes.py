@@ -12,6 +12,8 @@ from chromium import Browser, Tab
 from clients.drivers import TOP, Site
 from recipes import RecipeCase
 
+from harness import require_program
+
 PHOTO = random.Random(1).randbytes(3 << 20)
 
 
@@ -25,6 +27,7 @@ class Open(RecipeCase):
         self.assertTrue((self.home / "photo.jpg").read_bytes() == begun + PHOTO[len(begun):])
 
     def test_curl(self):
+        require_program("curl")
         settings, upload = self.recipe("curl", "files")
         self.write(".curlrc", settings)
         self.request("DELETE", "files/photo.jpg")
@@ -34,18 +37,21 @@ class Open(RecipeCase):
         self.assert_downloads("curl -f -C - -O %sphoto.jpg" % upload.split()[-1], bytes(100001))
 
     def test_wget(self):
+        require_program("wget")
         settings, download = self.recipe("wget", "files")
         self.write(".wgetrc", settings)
         for begun in (b"", bytes(100001), bytes(len(PHOTO))):
             self.assert_downloads(download, begun)
 
     def test_rclone(self):
+        require_program("rclone")
         settings, download = self.recipe("rclone", "files")
         self.write(".config/rclone/rclone.conf", settings)
         self.assert_downloads(download, b"")
 
     def test_ccache(self):
         """Its own time limits are too short for a busy machine."""
+        require_program("ccache")
         settings = self.recipe("ccache", "ccache")[0].rstrip()
         self.write(".config/ccache/ccache.conf",
                    settings + "|connect-timeout=60000|operation-timeout=60000\n")
@@ -69,6 +75,7 @@ class WithTokens(Open):
     has_tokens = True
 
     def test_git(self):
+        require_program("git")
         self.shell("git init -q source && cd source && git -c user.name=a -c user.email=a@a "
                    "commit -q --allow-empty -m first && git update-server-info")
         top = self.home / "source/.git"

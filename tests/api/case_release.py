@@ -11,6 +11,7 @@ import tempfile
 import unittest
 
 from documents import path_of
+from harness import require_program
 
 FILES = (".gitattributes", ".gitignore", "meson.build", "config/commit.sh", "config/release.sh")
 GIT_ENV = {"GIT_CONFIG_GLOBAL": "/dev/null", "GIT_AUTHOR_NAME": "Ada", "GIT_COMMITTER_NAME": "Ada",
@@ -19,8 +20,7 @@ GIT_ENV = {"GIT_CONFIG_GLOBAL": "/dev/null", "GIT_AUTHOR_NAME": "Ada", "GIT_COMM
 
 class Release(unittest.TestCase):
     def setUp(self):
-        if not shutil.which("git"):
-            self.skipTest("git is not installed")
+        require_program("git")
         self.dir = pathlib.Path(self.enterContext(tempfile.TemporaryDirectory()))
         (self.dir / "config").mkdir()
         for name in FILES:

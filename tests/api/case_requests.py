@@ -6,15 +6,14 @@ import os
 import re
 import select
 import shutil
-import unittest
-
-import jsonschema
 
 import worlds
 from cluster import Etcd, Node
 from documents import OpenApi
 from generate import JSON, Generator, encode
-from harness import Case, Response, make_request, parse_head
+from harness import Case, Response, make_request, parse_head, require, require_module
+
+jsonschema = require_module("jsonschema")
 
 PROBLEM = "application/problem+json"
 NDJSON = "application/x-ndjson"  # the contentSchema of its schema describes each line
@@ -252,8 +251,7 @@ class Documented(RequestCase):
     def world(self, make):
         if make not in self.made:
             self.made[make] = make()
-        if self.made[make] is None:
-            raise unittest.SkipTest("no file system can be mounted")
+        require(self.made[make], "no file system can be mounted")
         return self.made[make]
 
     def plain(self, operation, **changes):

@@ -3,12 +3,12 @@
 import json
 import os
 import re
-import shutil
 import subprocess
-import unittest
 from typing import NamedTuple
 
-import yaml
+from harness import require_module, require_program
+
+yaml = require_module("yaml")
 
 ROOT = os.path.abspath(os.path.join(os.path.dirname(__file__), "..", ".."))
 METHODS = ("get", "head", "put", "post", "delete", "patch", "options", "trace")
@@ -36,9 +36,7 @@ def read_yaml(*parts):
 
 def run_tool(name, *args, **options):
     """Returns the exit status and the complete output."""
-    program = shutil.which(name)
-    if not program:
-        raise unittest.SkipTest("%s is not installed" % name)
+    program = require_program(name)
     done = subprocess.run([program, *args], cwd=ROOT, stdout=subprocess.PIPE,
                           stderr=subprocess.STDOUT, timeout=TOOL_TIMEOUT_S, check=False,
                           env={**os.environ, **TOOL_ENV}, **options)

@@ -5,10 +5,10 @@ import json
 from typing import NamedTuple
 from urllib.parse import quote
 
-import jsonschema
-
 from documents import examples_of
-from harness import percent
+from harness import percent, require_module
+
+jsonschema = require_module("jsonschema")
 
 JSON = "application/json"
 RAW = "application/octet-stream"

@@ -1,14 +1,12 @@
 """Nodes of a cluster over one etcd, all on loopback. For faults of machines and links, see
 machines/machines.py."""
 
-import os
 import shutil
 import ssl
 import tempfile
-import unittest
 
 from etcd import EtcdProcess, etcd_path
-from harness import Daemon, ProtocolError, b64, free_port, make_certificate
+from harness import Daemon, ProtocolError, b64, free_port, make_certificate, require_built
 from nemesis import Switches
 from resp import Resp
 
@@ -68,8 +66,7 @@ class Node(Daemon):
 
     def with_faults(self):
         """Preloads faults.c from the next start on. `switches` then makes system calls fail."""
-        if not os.environ.get("FAULTS"):
-            raise unittest.SkipTest("the environment variable FAULTS names no fault library")
+        require_built("FAULTS")
         self.switches = Switches(self.dir)
         self.env |= self.switches.env()
         return self

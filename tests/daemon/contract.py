@@ -23,6 +23,12 @@ EXIT_SKIPPED = 77
 class Result(unittest.TextTestResult):
     """Prints the daemon's log with each failure."""
 
+    passed = 0  # testsRun does not tell, because it leaves out classes that skip as a whole
+
+    def addSuccess(self, test):
+        super().addSuccess(test)
+        self.passed += 1
+
     def _log(self):
         if Case.daemon is not None:
             self.stream.writeln(Case.daemon.log_tail())
@@ -41,12 +47,22 @@ def test_ids(results):
     return {getattr(test, "test_case", test).id() for test, _ in results}
 
 
+def load(name):
+    """The tests with this name. A module that skips while it is imported counts as one test."""
+    try:
+        return unittest.defaultTestLoader.loadTestsFromName(name)
+    except unittest.SkipTest as missing:
+        def skip(reason=str(missing)):
+            raise unittest.SkipTest(reason)
+        skip.__name__ = name
+        return unittest.FunctionTestCase(skip)
+
+
 def main(names):
-    loader = unittest.TestLoader()
     modules = ["case_" + name for name in names] or sorted(
         os.path.basename(path)[:-3] for folder in FOLDERS
         for path in glob.glob(folder + "case_*.py"))
-    suite = loader.loadTestsFromNames(modules)
+    suite = unittest.TestSuite(map(load, modules))
     result = unittest.TextTestRunner(stream=sys.stdout, verbosity=2, resultclass=Result).run(suite)
     problems = []
     if Case.daemon is not None:
@@ -58,7 +74,7 @@ def main(names):
         Case.daemon.remove()
     broken = test_ids(result.failures + result.errors)
     failed, skipped = len(broken) + len(problems), len(test_ids(result.skipped) - broken)
-    passed = result.testsRun - len(broken) - skipped
+    passed = result.passed
     print("%d passed, %d failed, %d skipped" % (passed, failed, skipped))
     if failed:
         return 1

@@ -4,18 +4,13 @@
 import http.client
 import json
 import os
-import shutil
 import subprocess
-import unittest
 
-from harness import LOG_TAIL_BYTES
+from harness import LOG_TAIL_BYTES, require_program
 
 
 def etcd_path():
-    path = shutil.which(os.environ.get("ETCD", "etcd"))
-    if path is None:
-        raise unittest.SkipTest("etcd is not installed")
-    return path
+    return require_program(os.environ.get("ETCD", "etcd"))
 
 
 class EtcdProcess:

@@ -20,6 +20,8 @@ import tempfile
 import threading
 import time
 import unittest
+from importlib import import_module
+from importlib.util import find_spec
 
 STOP_TIMEOUT_S = 60
 ANSWER_TIMEOUT_S = 60
@@ -37,11 +39,51 @@ BUDGET = os.environ.get("VARVE_BUDGET")  # as in tests/lib/budget.h
 SANITIZER_REPORT = re.compile(r"(Address|Leak|Thread)Sanitizer|\.[ch]:[\d:]+ runtime error:")
 
 
+def require(condition, missing):
+    """Skips the test unless `condition` is true. `missing` says what this machine lacks. With
+    VARVE_REQUIRE_ALL=1 the test fails instead, so that the full suite leaves nothing out."""
+    if condition:
+        return
+    if os.environ.get("VARVE_REQUIRE_ALL") == "1":
+        raise AssertionError(missing + " (VARVE_REQUIRE_ALL=1 forbids skipping)")
+    raise unittest.SkipTest(missing)
+
+
+def require_program(name):
+    """The path of an installed program. An ordinary user's PATH often lacks /usr/sbin."""
+    path = shutil.which(name) or shutil.which(name, path="/usr/sbin")
+    require(path, "%s is not installed" % name)
+    return path
+
+
+def require_module(name):
+    """Imports and returns a module that is not part of Python."""
+    require(find_spec(name), "the Python module %s is not installed" % name)
+    return import_module(name)
+
+
+def require_built(variable):
+    """The absolute path of the program or library that this environment variable names."""
+    require(os.environ.get(variable), "the environment variable %s is not set" % variable)
+    return os.path.abspath(os.environ[variable])
+
+
+def succeeds(action):
+    """Whether the system allows `action()`. This probes the machine for `require`."""
+    try:
+        action()
+        return True
+    except (OSError, subprocess.CalledProcessError):
+        return False
+
+
+def require_ipv6():
+    require(succeeds(lambda: socket.create_server(("::1", 0), family=socket.AF_INET6).close()),
+            "there is no IPv6 on loopback")
+
+
 def varved_path():
-    path = os.environ.get("VARVED")
-    if not path:
-        raise unittest.SkipTest("the environment variable VARVED names no daemon")
-    return os.path.abspath(path)
+    return require_built("VARVED")
 
 
 def budget_choose(small, standard, large):
@@ -128,6 +170,7 @@ def run_varved(*args, env=None, timeout=30):
 
 def make_certificate(folder, name="server"):
     """Creates a self-signed certificate for 127.0.0.1 and its key. Returns their paths."""
+    require_program("openssl")
     paths = [os.path.join(folder, name + ending) for ending in (".pem", ".key")]
     subprocess.run(["openssl", "req", "-x509", "-newkey", "ec", "-pkeyopt",
                     "ec_paramgen_curve:prime256v1", "-nodes", "-subj", "/CN=" + name, "-addext",

@@ -6,6 +6,8 @@ import re
 import subprocess
 import tempfile
 
+from harness import require_program
+
 INCLUDE = pathlib.Path(__file__).resolve().parents[2] / "include"
 HEADERS = "#include <varve/client.h>\n#include <varve/varve.h>\n"
 MACROS = r"""
@@ -22,6 +24,7 @@ MACROS = r"""
 
 
 def compile_text(text, *flags):
+    require_program("cc")
     return subprocess.run(["cc", "-std=gnu11", "-I", INCLUDE, "-x", "c", "-", *flags], input=text,
                           capture_output=True, text=True, check=False)
 

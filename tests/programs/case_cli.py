@@ -26,15 +26,11 @@ TIMEOUT_S = 60
 
 
 def varve_path():
-    path = os.environ.get("VARVE")
-    if not path:
-        raise harness.unittest.SkipTest("the environment variable VARVE names no client")
-    return os.path.abspath(path)
+    return harness.require_built("VARVE")
 
 
 def fault_switches(folder):
-    if not os.environ.get("FAULTS"):
-        raise harness.unittest.SkipTest("the environment variable FAULTS names no fault library")
+    harness.require_built("FAULTS")
     return Switches(folder)
 
 

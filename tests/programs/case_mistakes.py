@@ -400,9 +400,21 @@ class Controls(Case):
         self.assertEqual(json.loads(self.well("varve-tool", *lines[0], "--json"))["key"], key)
 
 
-@unittest.skipUnless(os.geteuid() == 0, "needs root")
 class Root(Case):
     """Root works on a store of another user, who cannot even reach it by its path."""
+
+    def setUp(self):
+        super().setUp()
+        harness.require(os.geteuid() == 0 and harness.succeeds(self.use_rights_of_root),
+                        "there is no right to become another user and to change that user's files")
+
+    def use_rights_of_root(self):
+        """In a container, root may lack any of these capabilities."""
+        with tempfile.NamedTemporaryFile(dir=self.dir) as file:
+            os.chown(file.name, USER, USER)  # CAP_CHOWN
+            os.chmod(file.name, 0o600)  # CAP_FOWNER
+            os.truncate(file.name, 0)  # CAP_DAC_OVERRIDE
+        subprocess.check_call(["true"], user=USER, group=USER)  # CAP_SETUID and CAP_SETGID
 
     def make(self, name, owner):
         self.well("varve", "--url", "./" + name, "put", "k", name)

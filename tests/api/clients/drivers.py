@@ -15,7 +15,7 @@ import sys
 import threading
 
 from chromium import Browser, Tab
-from harness import WAIT_TIMEOUT_S
+from harness import WAIT_TIMEOUT_S, require_program
 
 HERE = pathlib.Path(__file__).parent
 TOP = HERE.parents[2]
@@ -154,6 +154,7 @@ class NodeDriver(JavaScriptDriver):
         process.exit();"""
 
     def __init__(self):
+        require_program("node")
         self.process = subprocess.Popen(
             ["node", "--no-warnings", "--input-type=module", "-e", self.SCRIPT], cwd=HERE,
             stdin=subprocess.PIPE, stdout=subprocess.PIPE, encoding="utf-8")

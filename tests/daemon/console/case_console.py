@@ -18,7 +18,7 @@ from case_access import digest, write_private
 from case_cli import fault_switches
 from chromium import Browser, Tab
 from cluster import Etcd, Node, shard
-from harness import Case, Daemon, free_port, percent
+from harness import Case, Daemon, free_port, percent, require_built, require_program
 from nemesis import ALWAYS
 
 RAW = [("Content-Type", "application/octet-stream")]
@@ -524,7 +524,7 @@ class Live(ConsoleCase):
 
         self.daemon.stop()
         shutil.rmtree(self.daemon.data_dir)
-        subprocess.run([os.environ["VARVE_TOOL"], "restore", self.daemon.dir + "/backups/b",
+        subprocess.run([require_built("VARVE_TOOL"), "restore", self.daemon.dir + "/backups/b",
                         self.daemon.data_dir], check=True, capture_output=True)
         self.daemon.start()
         tab.see("History was lost")
@@ -689,9 +689,7 @@ class Clusters(ConsoleCase):
 
 class Surroundings(ConsoleCase):
     def test_behind_nginx_with_a_path(self):
-        program = shutil.which("nginx", path=os.environ["PATH"] + ":/usr/sbin")
-        if program is None:
-            self.skipTest("nginx is not installed")
+        program = require_program("nginx")
         port, folder = free_port(), self.daemon.dir
         write_private(folder + "/nginx.conf", """
             daemon off; master_process off; pid nginx.pid; events {}

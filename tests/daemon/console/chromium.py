@@ -10,7 +10,8 @@ import signal
 import subprocess
 import tempfile
 import time
-import unittest
+
+from harness import require_program
 
 TIMEOUT_S = 90
 FLAGS = ["--headless", "--remote-debugging-pipe", "--disable-gpu", "--disable-quic",
@@ -28,9 +29,7 @@ class BrowserError(AssertionError):
 
 class Browser:
     def __init__(self):
-        program = shutil.which(os.environ.get("CHROMIUM", "chromium"))
-        if program is None:
-            raise unittest.SkipTest("chromium is not installed")
+        program = require_program(os.environ.get("CHROMIUM", "chromium"))
         self.dir = tempfile.mkdtemp(prefix="varve-chromium-")
         flags = FLAGS + ["--user-data-dir=" + self.dir + "/profile"]
         if os.geteuid() == 0:  # its sandbox refuses to run as root

@@ -14,7 +14,7 @@ import random
 import time
 import unittest
 
-from harness import Daemon, budget_choose, varved_path
+from harness import Daemon, budget_choose, require_built, varved_path
 from history import record
 from linear import TooManyOrders, check
 from nemesis import ALWAYS, KINDS, Switches
@@ -38,8 +38,7 @@ ENV = {"VARVE_MEMTABLE_BYTES": "64KiB", "VARVE_MAX_MEMTABLES": "2", "VARVE_TABLE
 class Faults(unittest.TestCase):
     def setUp(self):
         varved_path()
-        if not os.environ.get("FAULTS"):
-            self.skipTest("the environment variable FAULTS names no fault library")
+        require_built("FAULTS")
 
     def test_histories_under_faults_are_linearizable(self):
         seed = int(os.environ.get("VARVE_SEED") or random.SystemRandom().getrandbits(32))

@@ -14,7 +14,7 @@ from pathlib import Path
 from case_access import TOKENS, bearer, token_lines, write_private
 from case_process import RAW, ProcessCase
 from harness import (Connection, Daemon, clean_env, client_context, free_port, make_certificate,
-                     run_varved, varved_path)
+                     require_ipv6, run_varved, varved_path)
 
 HAND_OVER = """
 import os, sys
@@ -289,32 +289,40 @@ class Starting(TlsCase):
                 (socket.AF_INET, ("0.0.0.0", 0), tls, False),
                 (socket.AF_INET, ("0.0.0.0", 0), both, True),
                 (socket.AF_INET, ("0.0.0.0", 0), ("--insecure",), True),
-                (socket.AF_INET6, ("::", 0), (), False),
                 (socket.AF_INET, ("127.0.0.1", 0), (), True),
-                (socket.AF_INET6, ("::1", 0), (), True),
                 (socket.AF_UNIX, self.path("socket"), (), True)):
-            with self.subTest(address=address, args=args), socket.socket(family) as peer:
-                peer.bind(address)
-                peer.listen(8)
-                process = self.start_with(peer, *args)
-                try:
-                    if good:
-                        log = ""
-                        while "the store is open" not in log:
-                            line = process.stderr.readline()
-                            self.assertTrue(line, log)
-                            log += line
-                        warned = "insecure: everyone who can reach" in log
-                        self.assertEqual(warned, "--insecure" in args, log)
-                        process.terminate()
-                        self.assertEqual(process.wait(60), 0)
-                        with socket.socket(family) as client:  # it waits for the next varved
-                            client.connect(peer.getsockname())
-                    else:
-                        self.assertEqual(process.wait(60), 2)
-                        self.assertIn("inherited socket is not on a loopback",
-                                      process.stderr.read())
-                finally:
-                    process.kill()
-                    process.wait()
-                    process.stderr.close()
+            with self.subTest(address=address, args=args):
+                self.check_inherited(family, address, args, good)
+
+    def test_inherited_ipv6_sockets(self):
+        require_ipv6()
+        self.check_inherited(socket.AF_INET6, ("::", 0), (), good=False)
+        self.check_inherited(socket.AF_INET6, ("::1", 0), (), good=True)
+
+    def check_inherited(self, family, address, args, good):
+        """varved must accept a socket with this address if `good`, and else refuse it."""
+        with socket.socket(family) as peer:
+            peer.bind(address)
+            peer.listen(8)
+            process = self.start_with(peer, *args)
+            try:
+                if good:
+                    log = ""
+                    while "the store is open" not in log:
+                        line = process.stderr.readline()
+                        self.assertTrue(line, log)
+                        log += line
+                    warned = "insecure: everyone who can reach" in log
+                    self.assertEqual(warned, "--insecure" in args, log)
+                    process.terminate()
+                    self.assertEqual(process.wait(60), 0)
+                    with socket.socket(family) as client:  # it waits for the next varved
+                        client.connect(peer.getsockname())
+                else:
+                    self.assertEqual(process.wait(60), 2)
+                    self.assertIn("inherited socket is not on a loopback",
+                                  process.stderr.read())
+            finally:
+                process.kill()
+                process.wait()
+                process.stderr.close()

@@ -1,27 +1,18 @@
 """Short runs of the load programs: counters and hostile traffic."""
 
-import os
 import subprocess
-import unittest
 
 import hostile
 from case_commands import CommandCase
 from case_process import ProcessCase
-from harness import budget_choose
+from harness import budget_choose, require_built
 
 ATTACK_S = budget_choose(5, 9, 9)
 
 
-def program(name):
-    path = os.environ.get(name)
-    if not path:
-        raise unittest.SkipTest("the environment variable %s names no program" % name)
-    return path
-
-
 class Counters(ProcessCase):
     def test_counters_equal_the_increments(self):
-        result = subprocess.run([program("COUNTERS"), "--address",
+        result = subprocess.run([require_built("COUNTERS"), "--address",
                                  "127.0.0.1:%d" % self.daemon.port, "--seconds",
                                  str(budget_choose(1, 2, 3))],
                                 capture_output=True, text=True, check=False)
@@ -38,7 +29,7 @@ class Hostile(ProcessCase):
            "VARVE_HEADER_TIMEOUT_MS": "2s"}
 
     def test_resources_are_released(self):
-        lockstep = [program("LOCKSTEP"), "--clients", str(budget_choose(128, 1024, 1024)),
+        lockstep = [require_built("LOCKSTEP"), "--clients", str(budget_choose(128, 1024, 1024)),
                     "--round-seconds", "120"]
         senders = budget_choose(200, 1000, 1000)
         hostile.raise_limit()
@@ -59,7 +50,7 @@ class Hostile(ProcessCase):
 
 class HostileCommands(CommandCase):
     def test_resources_are_released(self):
-        lockstep = [program("LOCKSTEP"), "--clients", "8", "--round-seconds", "120"]
+        lockstep = [require_built("LOCKSTEP"), "--clients", "8", "--round-seconds", "120"]
         port, pid = self.daemon.port, self.daemon.process.pid
         hostile.raise_limit()
         hostile.prepare(port)

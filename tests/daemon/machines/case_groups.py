@@ -9,7 +9,7 @@ import unittest
 
 from groups import (COMMAND_TIMEOUT_S, SLOTS, export, read_map, settled_claims, slot_of,
                     start_groups, start_varve, urls_of, varve)
-from harness import b64, until
+from harness import b64, require_built, until
 from machines import Site, call
 
 KEYS = 12000
@@ -247,7 +247,7 @@ class Life(unittest.TestCase):
         machine.member.kill()
         for folder in (machine.node.data_dir, machine.member.data_dir):
             shutil.rmtree(folder)
-        call(os.environ["VARVE_TOOL"], "restore", self.backups + "/monday", machine.node.data_dir)
+        call(require_built("VARVE_TOOL"), "restore", self.backups + "/monday", machine.node.data_dir)
         machine.node.settings["cluster_create"] = "true"
         start_groups([self.b])
 

@@ -15,7 +15,7 @@ import shutil
 import time
 import unittest
 
-from harness import budget_choose, until
+from harness import budget_choose, require, require_built, until
 from linear import Violation
 from machines import CHILDREN, Site
 from mishaps import KINDS, Mishaps
@@ -32,8 +32,7 @@ SETTINGS = {"memtable_bytes": "128KiB", "table_bytes": "256KiB", "block_cache_by
 
 class Histories(unittest.TestCase):
     def setUp(self):
-        if not os.environ.get("FAULTS"):
-            self.skipTest("the environment variable FAULTS names no fault library")
+        require_built("FAULTS")
         self.site = Site(isolates=not os.environ.get("MACHINES_PLAIN"))
         self.addCleanup(self.site.close)
         self.seed = int(os.environ.get("VARVE_SEED") or random.SystemRandom().getrandbits(32))
@@ -43,6 +42,11 @@ class Histories(unittest.TestCase):
         self.group.nodes[2].settings["etcd_entry_bytes"] = "128KiB"
         self.mishaps = Mishaps(self.group, self.random, 3 if FAULTS else 1)
         self.order, self.kept, self.figures = Order(), {}, collections.Counter()
+
+    def test_all_kinds_of_faults_are_possible(self):
+        """The histories run on any machine, with the faults that it allows. This names the rest."""
+        require(self.site.has_links, "no network namespace can be set up, so no link is cut")
+        require(self.site.has_disks, "no file system can be mounted, so a power cut only kills")
 
     def choose_faults(self):
         kinds = os.environ.get("MACHINES_KINDS", "").split(",")
@@ -100,8 +104,7 @@ class Disks(unittest.TestCase):
         """The delete is behind that put in the log, so only a peer's store can help."""
         site = Site()
         self.addCleanup(site.close)
-        if not site.has_disks:
-            self.skipTest("it needs the right to mount")
+        require(site.has_disks, "no file system can be mounted")
         first, second, small = site.group("d", members=1).start().nodes
         small.disk.leave_free(16 << 20)
         for number in range(24):

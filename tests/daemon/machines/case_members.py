@@ -16,7 +16,7 @@ import unittest
 
 from case_cli import varve_path
 from groups import urls_of, varve
-from harness import WITH_ETCD, ProtocolError, clean_env, run_varved, until
+from harness import WITH_ETCD, ProtocolError, clean_env, require_built, run_varved, until
 from machines import CHILDREN, Site, new_secret, write_secret
 from nemesis import ALWAYS
 from workload import served
@@ -383,7 +383,7 @@ class Upgrade(MembersCase):
         return {format_of(path) for path in glob.glob(node.data_dir + "/*.sst")}
 
     def test_nodes_go_forth_and_back_until_the_format_is_raised(self):
-        newer = os.environ.get("VARVED_NEXT") or self.skipTest("VARVED_NEXT names no program")
+        newer = require_built("VARVED_NEXT")
         a, b, c = nodes = self.make_group(3, cluster_timeout_ms="10s").start().nodes
         old = view(a)["format"]
         ends = threading.Event()

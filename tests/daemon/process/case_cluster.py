@@ -18,8 +18,8 @@ from case_cli import run_varve
 from case_counters import add_at_once
 from case_raw import count_under_lock
 from cluster import Etcd, Node
-from harness import (BUDGET, Daemon, ProtocolError, b64, budget_choose, clean_env,
-                     make_request, pause, percent, run_varved)
+from harness import (BUDGET, Daemon, ProtocolError, b64, budget_choose, clean_env, make_request,
+                     pause, percent, require_built, run_varved)
 from nemesis import ALWAYS
 from resp import ReplyError
 
@@ -285,7 +285,7 @@ class Three(ClusterCase):
         node.stop()
         restored = Daemon()
         self.addCleanup(restored.remove)
-        subprocess.run([os.environ["VARVE_TOOL"], "restore", max(glob.glob(folder + "/auto-*Z")),
+        subprocess.run([require_built("VARVE_TOOL"), "restore", max(glob.glob(folder + "/auto-*Z")),
                         restored.data_dir], check=True, capture_output=True)
         self.assertEqual(restored.start().request("GET", "/kv/saved?raw").body, b"text")
         self.put(restored, "saved")
@@ -775,7 +775,7 @@ class PeerToken(unittest.TestCase):
         self.assertIn("unencrypted", node.log_lines("cannot get the map of group far")[0])
 
         # The same holds for a client that learns the address from this node.
-        done = subprocess.run([os.environ["VARVE"], "--url=http://127.0.0.1:%d" % node.port,
+        done = subprocess.run([require_built("VARVE"), "--url=http://127.0.0.1:%d" % node.port,
                                "--token-file", etcd.dir + "/token", "get", "k"], env=clean_env(),
                               capture_output=True, text=True, timeout=60, check=False)
         self.assertIn("group far: the token would go to another machine unencrypted", done.stderr)

@@ -3,12 +3,13 @@ the setting."""
 
 import os
 import re
+import shutil
 import socket
 import subprocess
 import tempfile
 import unittest
 
-from harness import Daemon, clean_env, free_port, run_varved, varved_path
+from harness import Daemon, clean_env, free_port, require, run_varved, succeeds, varved_path
 
 SETTING = re.compile(r"^([a-z][a-z0-9_]*)\s*=\s*(.*?)\s*$", re.MULTILINE)
 
@@ -153,15 +154,18 @@ class Flags(unittest.TestCase):
             self.assertEqual(result.returncode, code, result)
 
     def run_as_nobody(self, *args, env=None):
-        if os.geteuid() != 0:
-            self.skipTest("only root can become another user")
-        os.chmod(self.dir.name, 0o755)
-        try:
-            return subprocess.run([varved_path(), *args], user=65534, group=65534, extra_groups=[],
-                                  env=clean_env(env), cwd="/", timeout=60, capture_output=True,
-                                  text=True)
-        except PermissionError:
-            self.skipTest("the program is in a directory that is closed to others")
+        nobody = {"user": 65534, "group": 65534, "extra_groups": [], "cwd": "/"}
+        require(os.geteuid() == 0 and succeeds(lambda: subprocess.check_call(["true"], **nobody)),
+                "there is no right to become another user")
+
+        # It runs a copy, because the build may be in a home directory that is closed to others.
+        program = shutil.copy(varved_path(), self.dir.name)
+        for path in (self.dir.name, program):
+            os.chmod(path, 0o755)
+        require(succeeds(lambda: subprocess.check_call(["test", "-x", program], **nobody)),
+                "other users cannot run a program in the temporary directory")
+        return subprocess.run([program, *args], env=clean_env(env), timeout=60,
+                              capture_output=True, text=True, **nobody)
 
     def test_store_of_another_user_is_explained(self):
         data = self.dir.name + "/data"

@@ -10,7 +10,7 @@ import time
 import unittest
 
 from harness import (ClosedError, Connection, Daemon, ProtocolError, b64, budget_choose, free_port,
-                     make_request, percent, run_varved)
+                     make_request, percent, require_built, run_varved)
 from nemesis import ALWAYS, Switches
 
 RAW = [("Content-Type", "application/octet-stream")]
@@ -260,8 +260,7 @@ class Signals(ProcessCase):
 class HangingDisk(unittest.TestCase):
     def make_daemon(self):
         """A daemon that is not started yet, and the switches of its faults."""
-        if not os.environ.get("FAULTS"):
-            self.skipTest("the environment variable FAULTS names no fault library")
+        require_built("FAULTS")
         daemon = Daemon()
         self.addCleanup(daemon.remove)
         switches = Switches(daemon.dir)

@@ -4,16 +4,14 @@ import concurrent.futures
 import os
 import random
 import re
-import shutil
 import signal
-import socket
 import subprocess
 import time
 import unittest
 
 from case_access import TOKENS, token_lines, write_private
 from harness import (Case, Connection, Daemon, ProtocolError, free_port, not_under_tsan, percent,
-                     run_varved)
+                     require_built, require_module, require_program, run_varved)
 from nemesis import Switches
 from resp import ReplyError, Resp, pack
 
@@ -606,9 +604,9 @@ class Info(CommandCase):
             self.assertIn(line, conn.call("info", "all").split())
 
 
-@unittest.skipUnless(os.environ.get("FAULTS"), "the environment variable FAULTS names no library")
 class Recovery(CommandCase):
     def test_transaction_that_begins_during_recovery(self):
+        require_built("FAULTS")
         self.daemon.stop()
         switches = Switches(os.path.dirname(self.daemon.log_path))
         self.addCleanup(switches.clear)
@@ -765,8 +763,7 @@ class Clients(CommandCase):
     """Programs that were written for Redis."""
 
     def test_redis_cli(self):
-        if not shutil.which("redis-cli"):
-            self.skipTest("the package redis-tools is not installed")
+        require_program("redis-cli")
         def run(*words):
             return subprocess.run(["redis-cli", "-p", str(self.resp_port), *words], check=True,
                                   capture_output=True, text=True, timeout=60).stdout.strip()
@@ -775,8 +772,7 @@ class Clients(CommandCase):
         self.assertEqual(run("--scan", "--pattern", "cli*"), "cli")
 
     def test_redis_benchmark(self):
-        if not shutil.which("redis-benchmark"):
-            self.skipTest("the package redis-tools is not installed")
+        require_program("redis-benchmark")
         done = subprocess.run(["redis-benchmark", "-p", str(self.resp_port), "-n", "2000", "-P",
                                "4", "--csv", "-t", "ping,set,get,incr,mset"], check=True,
                               capture_output=True, text=True, timeout=120)
@@ -784,10 +780,7 @@ class Clients(CommandCase):
                          done.stdout + done.stderr)
 
     def test_redis_py(self):
-        try:
-            import redis  # pylint: disable=import-outside-toplevel
-        except ImportError:
-            self.skipTest("the package python3-redis is not installed")
+        redis = require_module("redis")
         client = redis.Redis(port=self.resp_port, decode_responses=True)
         self.addCleanup(client.close)
         client.set("foo", "bar", ex=9000)

@@ -3,11 +3,10 @@
 import glob
 import os
 import re
-import shutil
 import subprocess
 import unittest
 
-from harness import Case, Daemon, b64, percent, url64
+from harness import Case, Daemon, b64, percent, require_program, url64
 
 METRIC_LINE = re.compile(r'[a-zA-Z_:][a-zA-Z0-9_:]*(\{[^{}]*\})? [-+0-9.eEinfNa]+\Z')
 METRICS_TYPE = "text/plain; version=0.0.4; charset=utf-8"
@@ -105,9 +104,7 @@ class Service(Case):
         self.assertEqual(len(samples), len(set(samples)), "a sample is there twice")
 
     def test_metrics_under_promtool(self):
-        promtool = shutil.which("promtool")
-        if not promtool:
-            self.skipTest("promtool is not installed")
+        promtool = require_program("promtool")
         result = subprocess.run([promtool, "check", "metrics"],
                                 input=self.request("GET", "/metrics").body,
                                 capture_output=True, check=False)

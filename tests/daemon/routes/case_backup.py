@@ -11,7 +11,7 @@ import time
 import unittest
 
 from case_access import token_lines, write_private
-from harness import Case, Daemon, b64, percent
+from harness import Case, Daemon, b64, percent, require_built
 
 JSON = [("Content-Type", "application/json")]
 BAD_NAMES = ("", ".", "..", ".hidden", "a/b", "../a", "a b", "a\n", "ä", "a\0", "x" * 65,
@@ -19,9 +19,7 @@ BAD_NAMES = ("", ".", "..", ".hidden", "a/b", "../a", "a b", "a\n", "ä", "a\0",
 
 
 def tool(*args):
-    path = os.environ.get("VARVE_TOOL")
-    if not path:
-        raise unittest.SkipTest("the environment variable VARVE_TOOL names no program")
+    path = require_built("VARVE_TOOL")
     return subprocess.run([path, *args], stdout=subprocess.PIPE, stderr=subprocess.STDOUT,
                           timeout=120, check=False)
 
