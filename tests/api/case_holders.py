@@ -50,6 +50,7 @@ class Holders(unittest.TestCase):
         }[KINDS[number % len(KINDS)]]
         while not self.ends.is_set():
             env = clean_env({"VARVE_URL": ",".join(random.sample(self.urls, len(self.urls))),
+                             "HOLDER_SEED": str(random.getrandbits(32)),
                              "PYTHONPATH": str(TOP / "api/clients/python/src")})
             process = self.processes[number] = subprocess.Popen(
                 [*arguments, self.journal], env=env, stdin=subprocess.DEVNULL,

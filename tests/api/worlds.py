@@ -4,6 +4,7 @@ with damage, on a full disk."""
 import glob
 import hashlib
 import os
+import random
 import signal
 import subprocess
 import time
@@ -112,7 +113,7 @@ class Full(Daemon):
 
     def fill_up(self):
         for size in FILL_SIZES:
-            self.fill(os.urandom(size))
+            self.fill(random.randbytes(size))
 
     def ask_when_full(self, ask):
         """Returns the response to `ask`. Repeats the request if a compaction has just freed
@@ -127,7 +128,7 @@ class Full(Daemon):
     def fill(self, value):
         """Uses a new key each time, because overwriting a key frees space."""
         for _ in range(2 * FULL_BYTES // (len(value) + 100)):
-            if self.request("PUT", "/kv/" + os.urandom(50).hex(), value, RAW).status == 507:
+            if self.request("PUT", "/kv/" + random.randbytes(50).hex(), value, RAW).status == 507:
                 return
         raise AssertionError("values of %d bytes never fill the disk" % len(value))
 

@@ -1,7 +1,8 @@
 """OpenTofu, Gradle, Bazel and nix with the settings of api/recipes.md; see raw_clients.sh."""
 
 import concurrent.futures
-import os
+import random
+import resource
 import unittest
 
 from recipes import RecipeCase
@@ -87,7 +88,7 @@ class Open(RecipeCase):
         netrc, copy = self.recipe("nix", "nix")
         self.env["NIX_CONFIG"] = ("experimental-features = nix-command\nbuild-users-group =\n"
                                   "substituters =\nnetrc-file = %s" % self.write("netrc", netrc))
-        data = os.urandom(2 << 20)
+        data = random.randbytes(2 << 20)
         (self.home / "data").write_bytes(data)
         path = self.shell("nix-store --store ~/first --add data").split()[-1]
         self.shell(copy.replace("./result", "--store ~/first " + path))

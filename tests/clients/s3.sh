@@ -13,7 +13,8 @@ command -v etcd >/dev/null || fail "etcd is not installed"
 rclone serve s3 --help 2>&1 | grep -q auth-key || fail "there is no rclone with serve s3"
 prepare
 log=$build/s3.log
-VARVE=$build/src/programs/varve OFFSITE_RCLONE=rclone OFFSITE_RESTORES=${1:-50} VARVE_SEED=${2:-} \
+seed=${2:-$(new_seed)}
+VARVE=$build/src/programs/varve OFFSITE_RCLONE=rclone OFFSITE_RESTORES=${1:-50} VARVE_SEED=$seed \
     python3 -B "$root/tests/daemon/contract.py" offsite_model >"$log" 2>&1 ||
     fail "the details are in $log"
 shown "$(grep -om1 'seed [0-9]*' "$log"): $(grep -o '[0-9]* restores.*' "$log" | paste -sd ';')"

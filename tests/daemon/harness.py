@@ -33,10 +33,15 @@ PORT_LOWEST, PORT_HIGHEST = 10000, 32000  # below the kernel's range of ephemera
 PORTS_PER_BLOCK = 50
 
 BUDGET = os.environ.get("VARVE_BUDGET")  # as in tests/lib/budget.h
+SEED = int(os.environ.get("VARVE_SEED") or 1)
 
 # UBSan's report begins with a place in the source. That tells it from the "runtime error" of a
 # panic in etcd, whose output is in a node's log too.
 SANITIZER_REPORT = re.compile(r"(Address|Leak|Thread)Sanitizer|\.[ch]:[\d:]+ runtime error:")
+
+
+# Tests take their random data from the module's generator, or from one of their own.
+random.seed(SEED)
 
 
 def require(condition, missing):

@@ -86,6 +86,11 @@ kill_varved() {
     daemon=
 }
 
+# Prints a random seed. Unless they are given one, the tests use the same seed in every run.
+new_seed() {
+    od -An -N3 -tu4 /dev/urandom | tr -d ' '
+}
+
 ticks_per_s=$(getconf CLK_TCK)
 
 # Prints the processor time that these processes have used, in clock ticks.

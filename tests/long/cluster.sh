@@ -15,7 +15,8 @@ title="a cluster under faults"
 
 prepare
 log=$build/cluster.log
-FAULTS=$build/tests/daemon/faults.so MACHINES_FAULTS=${1:-500} VARVE_SEED=${2:-} \
+seed=${2:-$(new_seed)}
+FAULTS=$build/tests/daemon/faults.so MACHINES_FAULTS=${1:-500} VARVE_SEED=$seed \
     MACHINES_LOGS=$build/cluster-logs \
     python3 -B "$root/tests/daemon/contract.py" machines.Histories >"$log" 2>&1 ||
     fail "the details are in $log and $build/cluster-logs"

@@ -17,7 +17,7 @@ title="linearizability under faults"
 . "$(dirname "$0")/../lib/script.sh"
 
 seconds=${1:-600}
-seed=${2:-$(od -An -N3 -tu4 /dev/urandom | tr -d ' ')}
+seed=${2:-$(new_seed)}
 prepare
 VARVE_TOOL=$build/src/programs/varve-tool FAULTS=$build/tests/daemon/faults.so
 export VARVE_TOOL FAULTS

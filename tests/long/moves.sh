@@ -12,7 +12,8 @@ title="moves under faults"
 
 prepare
 log=$build/moves.log
-VARVE=$build/src/programs/varve MOVES=${1:-100} VARVE_SEED=${2:-} MEGABYTES=${MEGABYTES:-1000} \
+seed=${2:-$(new_seed)}
+VARVE=$build/src/programs/varve MOVES=${1:-100} VARVE_SEED=$seed MEGABYTES=${MEGABYTES:-1000} \
     python3 -B "$root/tests/daemon/contract.py" moves >"$log" 2>&1 ||
     fail "the details are in $log"
 moves="$(grep -o 'seed [0-9]*' "$log"): $(grep ' moves' "$log" | tail -1)"

@@ -16,10 +16,9 @@ import time
 import harness
 from buckets import KEYS, BadLink, BucketCase, age_files, utc
 from cluster import Etcd, Node
-from harness import ProtocolError, b64, url64
+from harness import SEED, ProtocolError, b64, url64
 
 RESTORES = int(os.environ.get("OFFSITE_RESTORES", harness.budget_choose(4, 12, 50)))
-SEED = int(os.environ.get("VARVE_SEED") or random.getrandbits(32))
 # Small, so that bases have many files, and compactions replace them.
 SETTINGS = {"memtable_bytes": "256KiB", "table_bytes": "128KiB"}
 SOON_MS, LATER_MS = 300, 10 * 24 * 3600 * 1000

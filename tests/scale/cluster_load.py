@@ -3,7 +3,7 @@
 import concurrent.futures
 import contextlib
 import itertools
-import os
+import random
 import sys
 import time
 
@@ -21,7 +21,7 @@ def write(node, writer, numbers):
     key = value = None
     with node.connect() as conn:
         for number in numbers:
-            key, value = "/raw/%s/%09d" % (writer, number), os.urandom(VALUE_BYTES)
+            key, value = "/raw/%s/%09d" % (writer, number), random.randbytes(VALUE_BYTES)
             answer = conn.request("PUT", key, value)
             assert answer.status == 200, "%s\n%s" % (answer, node.log_tail())
     return key, value

@@ -8,6 +8,8 @@ import time
 
 import varve
 
+random.seed(os.environ["HOLDER_SEED"])
+
 key, ttl, journal = sys.argv[1], float(sys.argv[2]), os.open(sys.argv[3], os.O_WRONLY | os.O_APPEND)
 
 

@@ -191,7 +191,8 @@ def take_troubles(tab, folder):
                            check=True)
             stack.callback(subprocess.run, ["umount", daemon.data_dir])
             stack.callback(daemon.start().kill)
-            while daemon.request("PUT", "/raw/%f" % time.time(), os.urandom(99999)).status == 200:
+            while daemon.request("PUT", "/raw/%f" % time.time(),
+                                 random.randbytes(99999)).status == 200:
                 pass
             tab.open(url_of(daemon))
             take("disk-full", "Disk full")

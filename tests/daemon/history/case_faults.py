@@ -14,7 +14,7 @@ import random
 import time
 import unittest
 
-from harness import Daemon, budget_choose, require_built, varved_path
+from harness import SEED, Daemon, budget_choose, require_built, varved_path
 from history import record
 from linear import TooManyOrders, check
 from nemesis import ALWAYS, KINDS, Switches
@@ -41,7 +41,7 @@ class Faults(unittest.TestCase):
         require_built("FAULTS")
 
     def test_histories_under_faults_are_linearizable(self):
-        seed = int(os.environ.get("VARVE_SEED") or random.SystemRandom().getrandbits(32))
+        seed = SEED
         self.end = time.monotonic() + SECONDS
         self.counts = collections.Counter()
         print("faults begin with seed %d" % seed, flush=True)

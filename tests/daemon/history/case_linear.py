@@ -6,7 +6,7 @@ import os
 import random
 import unittest
 
-from harness import Daemon, budget_choose, free_port, varved_path
+from harness import SEED, Daemon, budget_choose, free_port, varved_path
 from history import record
 from linear import Violation, check
 from order import Order
@@ -24,7 +24,7 @@ class Histories(unittest.TestCase):
 
     def setUp(self):
         varved_path()
-        self.seed = int(os.environ.get("VARVE_SEED") or random.SystemRandom().getrandbits(32))
+        self.seed = SEED
         resp_port = free_port()
         self.daemon = Daemon(env=ENV | {"VARVE_RESP_LISTEN": "127.0.0.1:%d" % resp_port})
         self.daemon.resp_port = resp_port

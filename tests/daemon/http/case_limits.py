@@ -3,6 +3,7 @@
 import contextlib
 import json
 import os
+import random
 import re
 import socket
 import struct
@@ -120,7 +121,7 @@ class BodyBudget(ProcessCase):
             conn.send(bytes(70000))
         self.wait_for_bodies(2 * 1000000)  # each is charged in full
 
-        body = os.urandom(100000)
+        body = random.randbytes(100000)
         waiting = [self.enterContext(self.daemon.connect()) for _ in range(2)]
         waiting[0].send(make_request("PUT", "/kv/plain", body, RAW))
         waiting[1].send(make_request("PUT", "/kv/chunked", chunked(body, [700]),
@@ -227,7 +228,7 @@ class AnswerBudget(ProcessCase):
 
     def setUp(self):
         super().setUp()
-        self.put("big", b"\xff" + os.urandom(self.size - 1))
+        self.put("big", b"\xff" + random.randbytes(self.size - 1))
         self.put("text", b"\n" * 1000000)
         self.put("small", b"x")
 

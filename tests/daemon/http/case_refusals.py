@@ -2,6 +2,7 @@
 
 import json
 import os
+import random
 
 from case_process import ProcessCase
 from harness import Case, b64, budget_choose, chunked, make_request
@@ -313,7 +314,7 @@ class Damage(ProcessCase):
 
     def setUp(self):
         super().setUp()
-        ops = [{"op": "put", "key": "d%04d" % n, "value": b64(os.urandom(200))}
+        ops = [{"op": "put", "key": "d%04d" % n, "value": b64(random.randbytes(200))}
                for n in range(budget_choose(500, 2000, 2000))]
         self.assertEqual(self.daemon.request("POST", "/kv/batch", {"ops": ops}).status, 200)
         self.values = {op["key"]: op["value"] for op in ops}

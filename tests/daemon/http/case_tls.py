@@ -2,6 +2,7 @@
 
 import contextlib
 import os
+import random
 import re
 import signal
 import socket
@@ -74,7 +75,7 @@ class Sessions(TlsCase):
     def test_large_bodies_both_ways_and_keep_alive(self):
         with self.daemon.connect() as conn:
             for size in (0, 1, 16383, 16384, 16385, 100000, 16 << 20):
-                value = os.urandom(size)
+                value = random.randbytes(size)
                 answer = conn.request("PUT", "/kv/a", value, RAW)
                 self.assertEqual(answer.status, 200, answer)
                 self.assertTrue(conn.request("GET", "/kv/a?raw").body == value, size)

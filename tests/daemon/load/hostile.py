@@ -27,7 +27,7 @@ import sys
 import time
 import traceback
 
-from harness import ClosedError, Connection, ProtocolError, chunked, make_request
+from harness import SEED, ClosedError, Connection, ProtocolError, chunked, make_request
 from resp import Resp, pack
 
 RAW = [("Content-Type", "application/octet-stream")]
@@ -394,7 +394,7 @@ def settled(port, pid, before=None):
 
 def attack_once(port, pid, seconds, senders, lockstep, before, resp_port=None):
     """Returns (errors, the round, the resources after it)."""
-    seed = int(os.environ.get("VARVE_SEED") or random.SystemRandom().getrandbits(32))
+    seed = SEED
     marching = subprocess.Popen([*lockstep, "--address", "127.0.0.1:%d" % port,
                                  "--seconds", str(int(seconds))], stdout=subprocess.PIPE,
                                 stderr=subprocess.STDOUT, text=True)
@@ -421,7 +421,7 @@ def attack_once(port, pid, seconds, senders, lockstep, before, resp_port=None):
 def prepare(port):
     with Connection(port) as conn:
         for number in range(3):
-            conn.request("PUT", "/kv/big%s" % (number or ""), os.urandom(BIG_BYTES), RAW)
+            conn.request("PUT", "/kv/big%s" % (number or ""), random.randbytes(BIG_BYTES), RAW)
 
 
 def raise_limit():

@@ -15,7 +15,7 @@ import shutil
 import time
 import unittest
 
-from harness import budget_choose, require, require_built, until
+from harness import SEED, budget_choose, require, require_built, until
 from linear import Violation
 from machines import CHILDREN, Site
 from mishaps import KINDS, Mishaps
@@ -35,7 +35,7 @@ class Histories(unittest.TestCase):
         require_built("FAULTS")
         self.site = Site(isolates=not os.environ.get("MACHINES_PLAIN"))
         self.addCleanup(self.site.close)
-        self.seed = int(os.environ.get("VARVE_SEED") or random.SystemRandom().getrandbits(32))
+        self.seed = SEED
         self.random = random.Random(self.seed)
         self.group = self.site.group("m", members=CHILDREN, **SETTINGS)
         self.group.nodes[1].settings |= {"compaction": "leveled", "memtable_bytes": "64KiB"}
@@ -109,7 +109,7 @@ class Disks(unittest.TestCase):
         small.disk.leave_free(16 << 20)
         for number in range(24):
             until(lambda key="/raw/bulk/%d" % number:
-                  served(first, "PUT", key, os.urandom(1 << 20)), "a put")
+                  served(first, "PUT", key, random.randbytes(1 << 20)), "a put")
         until(lambda: served(first, "PUT", "/raw/kept", b"value"), "a put")
         until(lambda: served(first, "DELETE", "/kv?prefix=bulk/"), "a delete")
         for node in (first, second):

@@ -6,6 +6,7 @@ import contextlib
 import glob
 import json
 import os
+import random
 import shutil
 import signal
 import ssl
@@ -273,7 +274,7 @@ class Care(MembersCase):
         until(lambda: "member" in a.member.ask("cluster/member/add", isLearner=True,
                                                peerURLs=["https://127.0.0.1:201"]))
         b = group.add_machine()
-        put(b.node.start(), "k", os.urandom(4 << 20))
+        put(b.node.start(), "k", random.randbytes(4 << 20))
         self.assertIn("removed the learner at https://127.0.0.1:201", a.node.log())
 
         member_id = until(lambda: a.member.ask("maintenance/status").get("header"))["member_id"]

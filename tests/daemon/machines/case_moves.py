@@ -28,7 +28,7 @@ import unittest
 
 from groups import (COMMAND_TIMEOUT_S, claims_of, export, read_map, settled_claims, slot_of,
                     start_groups, start_varve, urls_of, varve)
-from harness import ProtocolError, b64, budget_choose, until
+from harness import SEED, ProtocolError, b64, budget_choose, until
 from history import RAW
 from linear import ABSENT, INFINITE, Op, Violation, check, expires
 from machines import Site
@@ -237,7 +237,7 @@ def driver_of(group):
 
 class Moves(unittest.TestCase):
     def setUp(self):
-        self.seed = int(os.environ.get("VARVE_SEED") or random.SystemRandom().getrandbits(32))
+        self.seed = SEED
         self.random = random.Random(self.seed)
         site = Site(isolates=False)
         self.addCleanup(site.close)

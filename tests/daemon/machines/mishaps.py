@@ -12,6 +12,7 @@ import contextlib
 import glob
 import math
 import os
+import random
 import re
 import signal
 import threading
@@ -220,7 +221,7 @@ class Mishaps:
                                "etcd responds")["revision"]
 
         def is_trimmed():
-            served(other.node, "PUT", "/kv/ballast/0", os.urandom(50000), [RAW])
+            served(other.node, "PUT", "/kv/ballast/0", random.randbytes(50000), [RAW])
             time.sleep(0.3)
             return "compacted" in str(other.member.ask("kv/range", key="AA==", revision=revision))
 
@@ -277,7 +278,7 @@ class Mishaps:
         """Clients fill them, at all nodes at once. A delete must pass, and make room for puts."""
         def put(node):
             key = "/kv/bulk/%016x" % self.random.getrandbits(64)
-            return served(node, "PUT", key, os.urandom(BULK_VALUE_BYTES), [RAW])
+            return served(node, "PUT", key, random.randbytes(BULK_VALUE_BYTES), [RAW])
 
         def is_full():
             self._expect_running(*nodes)

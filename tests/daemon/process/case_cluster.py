@@ -4,6 +4,7 @@ import concurrent.futures
 import contextlib
 import glob
 import os
+import random
 import re
 import select
 import signal
@@ -104,7 +105,8 @@ class Three(ClusterCase):
 
     def test_a_write_is_seen_on_all_nodes(self):
         conn = self.resp(self.c)
-        for value in [b"%d" % i for i in range(20)] + [os.urandom(1 << 20), b"text" * 99999]:
+        large = [random.randbytes(1 << 20), b"text" * 99999]
+        for value in [b"%d" % i for i in range(20)] + large:
             tag = self.put(self.a, "seen", value).header("ETag")
             answer = self.b.request("GET", "/kv/seen?raw")
             self.assertEqual((answer.body, answer.header("ETag")), (value, tag))
@@ -235,11 +237,11 @@ class Three(ClusterCase):
         sender = self.node("sender").start()
         read, sent = self.b.figures()["bytes_applied"], sender.figures()["entries_proposed"]
         with sender.connect() as conn:
-            conn.send(make_request("PUT", "/kv/large", os.urandom(16 << 20), RAW))
+            conn.send(make_request("PUT", "/kv/large", random.randbytes(16 << 20), RAW))
             sender.until(lambda: sender.figures()["entries_proposed"] > sent + 80)
             sender.kill()
         self.b.until(lambda: self.b.figures()["bytes_applied"] > read + (1 << 20))
-        value = os.urandom(300 << 10)
+        value = random.randbytes(300 << 10)
         self.put(sender.start(), "large", value)
         self.assertEqual(self.b.request("GET", "/kv/large?raw").body, value)
         self.assertEqual(self.b.request("DELETE", "/kv/large").status, 204)
@@ -248,7 +250,7 @@ class Three(ClusterCase):
     def test_large_values_share_the_lanes_and_leave_no_parts(self):
         wide = self.node("wide", etcd_entry_bytes="256KiB").start()
         sizes = (57343, 65536, 114688, 229376, 262144, 700000)
-        values = {"lanes/%d" % i: os.urandom(size) for i, size in enumerate(2 * sizes)}
+        values = {"lanes/%d" % i: random.randbytes(size) for i, size in enumerate(2 * sizes)}
         with concurrent.futures.ThreadPoolExecutor(len(values)) as pool:
             list(pool.map(self.put, [self.a] * len(sizes) + [wide] * len(sizes), values,
                           values.values()))
@@ -432,7 +434,7 @@ class Clocks(ClusterCase):
         for node in (a, b, away):
             node.wait_ready()
         away.process.send_signal(signal.SIGSTOP)
-        self.put(a, "backlog", os.urandom(2 << 20))  # it sends again before it has caught up
+        self.put(a, "backlog", random.randbytes(2 << 20))  # it sends again before it has caught up
         for node in (a, b):
             node.stop()
         time.sleep(5)
@@ -484,7 +486,7 @@ class Trimmed(ClusterCase):
         self.put(c, "k")  # otherwise its record may say that it catches up, and the log is kept
         c.stop()
         stopped_at = self.etcd.read()["header"]["revision"]
-        value = os.urandom(100 << 10)  # keeps the log too large until it is trimmed away
+        value = random.randbytes(100 << 10)  # keeps the log too large until it is trimmed away
         a.until(lambda: a.request("PUT", "/kv/late", value, RAW).status == 200)
         a.until(lambda: a.figures()["trims"] + b.figures()["trims"] > 0)
         a.until(lambda: "compacted" in self.etcd.read(stopped_at).get("message", ""))
@@ -532,7 +534,7 @@ class FetchWithoutSpace(ClusterCase):
 class SlowFetch(ClusterCase):
     def test_a_fetch_that_outlasts_the_log_continues_with_a_new_checkpoint(self):
         def is_trimmed():
-            a.request("PUT", "/kv/late", os.urandom(50 << 10), RAW)  # etcd may be too full
+            a.request("PUT", "/kv/late", random.randbytes(50 << 10), RAW)  # etcd may be too full
             return "compacted" in self.etcd.read(asked_at).get("message", "")
 
         a = self.node("a", etcd_keep_bytes="64KiB").with_faults().start()
@@ -686,7 +688,7 @@ class SmallDisk(ClusterCase):
         own_bytes = sum(os.path.getsize(path) for path in glob.glob(b.data_dir + "/*"))
         b.stop()
         for number in range(own_bytes // (1 << 20) + 4):
-            self.put(a, str(number), os.urandom(1 << 20))
+            self.put(a, str(number), random.randbytes(1 << 20))
         revision = self.etcd.read()["header"]["revision"]
         self.put(a, "k")
         self.etcd.request("kv/compaction", revision=revision)

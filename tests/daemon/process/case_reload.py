@@ -2,6 +2,7 @@
 changes nothing."""
 
 import os
+import random
 import re
 import signal
 import socket
@@ -322,7 +323,7 @@ class Certificates(ReloadCase):
                 self.assertIn("is valid until", self.reload())
                 self.daemon.until(lambda: self.shown() == new, "the old certificate is shown")
                 self.assertNotEqual(new, old)
-                value = os.urandom(200000)
+                value = random.randbytes(200000)
                 self.assertEqual(conn.request("PUT", "/kv/a", value, RAW).status, 200)
                 self.assertTrue(conn.request("GET", "/kv/a?raw").body == value)
             self.daemon.tls = client_context(self.path("server.pem"))

@@ -664,7 +664,7 @@ class Tls(CommandCase):
     test_long_pipeline = Grammar.test_pipeline_is_received_while_replies_wait
 
     def test_tls(self):
-        conn, value = self.resp(), os.urandom(3 << 20)
+        conn, value = self.resp(), random.randbytes(3 << 20)
         self.assertEqual(conn.pipeline([("set", "a", value), ("get", "a"), ("incr", "b")]),
                          ["OK", value, 1])
         conn.send_slowly(pack("get", "b") + b"PING\r\n")

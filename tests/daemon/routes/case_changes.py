@@ -4,7 +4,6 @@ No test sleeps to let a request arrive: /stats counts those that wait.
 """
 
 import json
-import os
 import random
 import re
 import signal
@@ -147,7 +146,7 @@ class Forms(FeedCase):
 
     def test_initial_keys_are_one_snapshot(self):
         self.start("--max-streams=1", "--response-min-rate=0")
-        value = os.urandom(300000)
+        value = random.randbytes(300000)
         old = [self.write(put("k%02d" % i, value)) for i in range(40)]
         stream = self.follow("initial=true", conn=self.slow_connection())
         self.assertEqual(brief(stream.take(1)), [("start", None, old[-1], True)])
@@ -315,7 +314,7 @@ class Ends(FeedCase):
     def test_follower_that_falls_behind_is_told(self):
         self.start("--changes-keep-bytes=1MiB", "--memtable-bytes=1MiB", "--stream-idle-ms=10m")
         stream = self.follow(conn=self.slow_connection())
-        written = [self.write(put("k", os.urandom(1 << 18))) for _ in range(80)]
+        written = [self.write(put("k", random.randbytes(1 << 18))) for _ in range(80)]
         self.request("POST", "/admin/flush?wait=true")
         self.daemon.until(lambda: self.stats()["changes"]["oldest_revision"] > written[60])
         self.refused("GET", "/changes?since=0", 410, code="history_gone")

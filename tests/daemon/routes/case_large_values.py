@@ -1,7 +1,7 @@
 """A request that needs only a key's revision, size or attributes does not read its large value."""
 
 import json
-import os
+import random
 import unittest
 
 from harness import Daemon, b64, free_port
@@ -20,7 +20,7 @@ class LargeValues(unittest.TestCase):
         cls.daemon = Daemon(["--block-cache-bytes=1MiB",
                              "--resp-listen=127.0.0.1:%d" % cls.resp_port]).start()
         cls.addClassCleanup(cls.daemon.remove)
-        cls.value = os.urandom(VALUE_BYTES)
+        cls.value = random.randbytes(VALUE_BYTES)
         for key in KEYS:
             cls.daemon.request("PUT", "/raw/" + key, cls.value, RAW)
         cls.daemon.request("POST", "/admin/flush?wait=true")

@@ -4,7 +4,7 @@ import concurrent.futures
 import email.utils
 import hashlib
 import json
-import os
+import random
 import signal
 import time
 import unittest
@@ -60,7 +60,7 @@ class Values(RawCase):
         for method in ("PUT", "POST"):
             for kind in ("application/json", "application/x-www-form-urlencoded", "text/html",
                          "application/vnd.gradle.build-cache-artifact.v2", None):
-                value = b'{"value":"%s"}' % os.urandom(6).hex().encode()
+                value = b'{"value":"%s"}' % random.randbytes(6).hex().encode()
                 written = self.ask(method, 200, value, **({"Content_Type": kind} if kind else {}))
                 read = self.ask("GET", 200, Accept=kind or "*/*")
                 self.assertEqual((written.body, read.body, self.get(self.key("k"))),
@@ -121,7 +121,7 @@ class Ranges(RawCase):
     def test_one_range(self):
         """Large parts of a value in a table are sent without a copy."""
         for size in (10, 300000):
-            value = os.urandom(size)
+            value = random.randbytes(size)
             self.ask("PUT", 200, value)
             self.request("POST", "/admin/flush?wait=true")
             for text, first, end in (("0-0", 0, 1), ("3-", 3, size), ("2-7", 2, 8),
