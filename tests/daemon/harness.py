@@ -7,10 +7,12 @@ The client is strict: a response that violates RFC 9112 fails the test.
 
 import atexit
 import base64
+import contextlib
 import json
 import os
 import random
 import re
+import resource
 import shutil
 import signal
 import socket
@@ -31,6 +33,7 @@ LOG_TAIL_BYTES = 8000
 DEFAULTS = {"VARVE_DRAIN_DELAY_MS": "0", "VARVE_HTTP_THREADS": "2"}
 PORT_LOWEST, PORT_HIGHEST = 10000, 32000  # below the kernel's range of ephemeral ports
 PORTS_PER_BLOCK = 50
+OPEN_FILES = 8192
 
 BUDGET = os.environ.get("VARVE_BUDGET")  # as in tests/lib/budget.h
 SEED = int(os.environ.get("VARVE_SEED") or 1)
@@ -40,8 +43,33 @@ SEED = int(os.environ.get("VARVE_SEED") or 1)
 SANITIZER_REPORT = re.compile(r"(Address|Leak|Thread)Sanitizer|\.[ch]:[\d:]+ runtime error:")
 
 
-# Tests take their random data from the module's generator, or from one of their own.
-random.seed(SEED)
+def prepare_process():
+    """Gives the tests, and the programs that they start, the same conditions on every machine."""
+    random.seed(SEED)
+
+    # All servers of the tests are on this machine, but curl and urllib would ask a proxy for them.
+    for name in list(os.environ):
+        if name.lower().endswith("_proxy"):
+            del os.environ[name]
+
+    # varved checks the modes of the files that it is given, and some tests act as another user.
+    os.umask(0o022)
+
+    # Some tests hold hundreds of connections.
+    soft, hard = resource.getrlimit(resource.RLIMIT_NOFILE)
+    resource.setrlimit(resource.RLIMIT_NOFILE, (max(soft, min(hard, OPEN_FILES)), hard))
+
+
+def enter_context(test, manager):
+    """TestCase.enterContext, which Python has only from 3.11 on."""
+    stack = contextlib.ExitStack()
+    test.addCleanup(stack.close)
+    return stack.enter_context(manager)
+
+
+prepare_process()
+if not hasattr(unittest.TestCase, "enterContext"):
+    unittest.TestCase.enterContext = enter_context
 
 
 def require(condition, missing):
@@ -144,6 +172,14 @@ def free_port(offsets=ONE_PORT):
     with OWN_PORTS_LOCK:
         return next(port for port in OWN_PORTS[offsets]
                     if all(is_free(port + offset) for offset in offsets))
+
+
+def socket_path(test, folder, name):
+    """A path for a Unix socket in `folder`, valid until `test` ends. Such a path has at most 107
+    bytes, and TMPDIR alone may be longer, so it leads through a descriptor of the folder."""
+    descriptor = os.open(folder, os.O_PATH)
+    test.addCleanup(os.close, descriptor)
+    return "/proc/%d/fd/%d/%s" % (os.getpid(), descriptor, name)
 
 
 def pause(process):

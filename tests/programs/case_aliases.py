@@ -1,6 +1,7 @@
 """Commands of small educational databases, as their tutorials show them. Each session runs in a
 shell with their folder in PATH, and the output must mean what the tutorial says."""
 
+import contextlib
 import json
 import os
 import pathlib
@@ -27,6 +28,8 @@ class Names(harness.unittest.TestCase):
 
     def run_line(self, line, code=0, url=None, typed=""):
         """Runs a line of a tutorial, and returns its output."""
+        if "curl " in line:
+            harness.require_program("curl")
         env = dict(self.env, **({"VARVE_URL": url} if url else {}))
         done = subprocess.run(["sh", "-c", line], cwd=self.dir, env=env, input=typed, text=True,
                               capture_output=True, timeout=60, check=False)
@@ -41,9 +44,13 @@ class Names(harness.unittest.TestCase):
         self.addCleanup(server.wait)
         self.addCleanup(server.kill)
         url = "http://127.0.0.1:%d" % self.port
-        harness.until(lambda: subprocess.run(["curl", "-sf", url + "/health"], capture_output=True,
-                                             check=False).returncode == 0,
-                      pathlib.Path(self.dir, "log").read_text)
+
+        def is_healthy():
+            with contextlib.suppress(OSError, harness.ProtocolError):  # it may not listen yet
+                with harness.Connection(self.port) as conn:
+                    return conn.request("GET", "/health").status == 200
+            return False
+        harness.until(is_healthy, pathlib.Path(self.dir, "log").read_text)
         return server, url
 
     def test_help(self):

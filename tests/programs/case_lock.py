@@ -36,8 +36,8 @@ class LockCase(harness.Case):
     def start(self, script, *options):
         process = subprocess.Popen(
             [varve_path(), "--url", self.url, "lock", self.lock, *options, "--", "sh", "-c",
-             script], env=harness.clean_env(), text=True, process_group=0, stdin=subprocess.PIPE,
-            stdout=subprocess.PIPE, stderr=subprocess.PIPE)
+             script], env=harness.clean_env(), text=True, preexec_fn=os.setpgrp,
+            stdin=subprocess.PIPE, stdout=subprocess.PIPE, stderr=subprocess.PIPE)
         self.enterContext(process)
         self.addCleanup(process.kill)
         return process

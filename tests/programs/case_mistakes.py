@@ -6,6 +6,7 @@ import os
 import pathlib
 import pty
 import re
+import shlex
 import shutil
 import signal
 import subprocess
@@ -495,7 +496,7 @@ class Package(Case):
                           "db_get() { RET=true; }; rm() { shift; printf '%s\\n' \"$@\"; }\n",
                           "ascii")
         script = (ROOT / "config/debian/varved.postrm").read_text("utf-8")
-        script = script.replace("/usr/share/debconf/confmodule", str(module))
+        script = script.replace("/usr/share/debconf/confmodule", shlex.quote(str(module)))
         removed = subprocess.check_output(["/bin/sh", "-c", script, "postrm", "purge"], text=True,
                                           env={"DPKG_ROOT": "/an image", "PATH": self.dir})
         self.assertIn("/an image/var/lib/private/varve\n", removed)

@@ -35,12 +35,13 @@ class Browser:
         if os.geteuid() == 0:  # its sandbox refuses to run as root
             flags.append("--no-sandbox")
         with open(self.dir + "/log", "wb") as log:
-            # It reads commands from descriptor 3, and responds on 4.
+            # It reads commands from descriptor 3, and responds on 4. Its TMPDIR is relative,
+            # because it puts a Unix socket there, whose path must be short.
             self.process = subprocess.Popen(
                 ["sh", "-c", 'exec "$@" 3<&0 4>&1 </dev/null >&2', "sh", program, *flags],
                 stdin=subprocess.PIPE, stdout=subprocess.PIPE, stderr=log, start_new_session=True,
-                env={"PATH": os.environ["PATH"], "HOME": self.dir, "TMPDIR": self.dir,
-                     "LANG": "C.UTF-8"})
+                env={"PATH": os.environ["PATH"], "HOME": self.dir, "TMPDIR": ".",
+                     "LANG": "C.UTF-8"}, cwd=self.dir)
         self.pending, self.calls, self.tabs = b"", 0, {}
 
     def close(self):

@@ -16,7 +16,7 @@ import struct
 import threading
 import time
 
-from harness import ProtocolError, budget_choose
+from harness import ProtocolError, budget_choose, require_built
 
 # Limit for delayed or refused writes while /health reports no problem.
 STALL_S = budget_choose(25, 20, 10)
@@ -46,7 +46,11 @@ class Switches:
     def env(self):
         """The environment of a daemon with fault injection."""
         asan = os.environ.get("ASAN_OPTIONS", "")
-        return {"LD_PRELOAD": os.path.abspath(os.environ["FAULTS"]), "FAULTS_FILE": self.path,
+
+        # The loader splits LD_PRELOAD at spaces, but not its search path.
+        folder, library = os.path.split(require_built("FAULTS"))
+        search_path = ":".join(filter(None, (folder, os.environ.get("LD_LIBRARY_PATH"))))
+        return {"LD_PRELOAD": library, "LD_LIBRARY_PATH": search_path, "FAULTS_FILE": self.path,
                 "ASAN_OPTIONS": ":".join(filter(None, (asan, "verify_asan_link_order=0")))}
 
     def set(self, name, per_million):

@@ -15,7 +15,7 @@ from pathlib import Path
 from case_access import TOKENS, bearer, token_lines, write_private
 from case_process import RAW, ProcessCase
 from harness import (Connection, Daemon, clean_env, client_context, free_port, make_certificate,
-                     require_ipv6, run_varved, varved_path)
+                     require_ipv6, run_varved, socket_path, varved_path)
 
 HAND_OVER = """
 import os, sys
@@ -291,7 +291,7 @@ class Starting(TlsCase):
                 (socket.AF_INET, ("0.0.0.0", 0), both, True),
                 (socket.AF_INET, ("0.0.0.0", 0), ("--insecure",), True),
                 (socket.AF_INET, ("127.0.0.1", 0), (), True),
-                (socket.AF_UNIX, self.path("socket"), (), True)):
+                (socket.AF_UNIX, socket_path(self, self.daemon.dir, "socket"), (), True)):
             with self.subTest(address=address, args=args):
                 self.check_inherited(family, address, args, good)
 

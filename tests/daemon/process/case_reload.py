@@ -13,8 +13,8 @@ import time
 
 from case_access import TOKENS, bearer, digest, token_lines, write_private
 from case_process import RAW, ProcessCase
-from harness import (Connection, Daemon, ProtocolError, client_context, free_port,
-                     make_certificate, make_request)
+from harness import (Connection, Daemon, ProtocolError, client_context, free_port, make_certificate,
+                     make_request, socket_path)
 from resp import ReplyError, Resp
 
 CA_CONFIG = """
@@ -241,9 +241,10 @@ class Notifications(ReloadCase):
     def prepare(self):
         self.notified = socket.socket(socket.AF_UNIX, socket.SOCK_DGRAM)
         self.addCleanup(self.notified.close)
-        self.notified.bind(self.path("notify"))
+        path = socket_path(self, self.daemon.dir, "notify")
+        self.notified.bind(path)
         self.notified.settimeout(60)
-        self.daemon.env = {"NOTIFY_SOCKET": self.path("notify")}
+        self.daemon.env = {"NOTIFY_SOCKET": path}
 
     def wait_for(self, *starts):
         """Reads messages until there was one that begins with each of `starts`, in this order."""
