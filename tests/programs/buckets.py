@@ -62,14 +62,19 @@ class Sender:
         self.env = harness.clean_env(env)
         self.output = tempfile.NamedTemporaryFile("ab")
         self.process = None
+        self.log_start = 0  # where the output of the current process begins
 
     def start(self):
+        self.log_start = len(self.log())
         self.process = subprocess.Popen(self.command, env=self.env, stdin=subprocess.DEVNULL,
                                         stdout=self.output, stderr=self.output)
         return self
 
     def log(self):
         return pathlib.Path(self.output.name).read_text(encoding="utf-8")
+
+    def has_opened_bucket(self):
+        return "sending the changes after" in self.log()[self.log_start:]
 
     def until(self, holds):
         def holds_while_it_runs():

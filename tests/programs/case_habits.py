@@ -187,8 +187,16 @@ class Others(Case):
         for args in (["help", "restore"], ["restore", "-h"], ["restore", "backup", "--help"]):
             self.assertIn(b"usage: varve-tool restore", self.well("varve-tool", *args))
         self.assertEqual(self.well("varve-tool", "help"), self.well("varve-tool", "--help"))
-        for pattern, kind in (("*.sst", "sst"), ("*.wal", "wal"), ("manifest-*", "manifest")):
-            path = glob.glob(self.dir + "/backup/" + pattern)[0]
+
+        # A backup has no WAL segment if a flush was faster. A killed server always leaves one.
+        daemon = harness.Daemon()
+        self.addCleanup(daemon.remove)
+        self.assertEqual(daemon.start().request("PUT", "/raw/k", b"v").status, 200)
+        daemon.kill()
+        for pattern, kind in ((self.dir + "/backup/*.sst", "sst"),
+                              (daemon.data_dir + "/*.wal", "wal"),
+                              (self.dir + "/backup/manifest-*", "manifest")):
+            path = min(glob.glob(pattern))
             self.assertEqual(self.well("varve-tool", "dump", path),
                              self.well("varve-tool", "dump", kind, path))
         self.assertEqual(self.call("varve-tool", "dump", "backup/CURRENT").returncode, 2)

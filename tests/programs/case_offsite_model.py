@@ -140,15 +140,19 @@ class ModelCase(BucketCase):
         self.assertIn("SignatureDoesNotMatch", self.refused(code=3))
         self.env = right
 
+    def restart_exited(self, senders):
+        """Like systemd, it restarts a command that could not start."""
+        for sender in senders:
+            if sender.process.poll() is not None:
+                self.assertGreater(sender.process.returncode, 2, sender.log())
+                sender.start()
+
     def let_write(self, writer, senders):
-        """Waits for some commits. Like systemd, it restarts a command that could not start."""
+        """Waits for some commits."""
         goal = len(writer.moments) + self.random.randrange(1, 40)
 
         def is_reached():
-            for sender in senders:
-                if sender.process.poll() is not None:
-                    self.assertGreater(sender.process.returncode, 2, sender.log())
-                    sender.start()
+            self.restart_exited(senders)
             return len(writer.moments) >= goal or not writer.is_alive()
         harness.until(is_reached)
 
@@ -158,6 +162,12 @@ class ModelCase(BucketCase):
             self.let_write(writer, senders)
             self.link.is_bad = False
         else:  # as if its disk were unmounted
+            # A command that is still starting would create a new bucket in place of the folder.
+            def all_have_opened():
+                self.restart_exited(senders)
+                return all(sender.has_opened_bucket() for sender in senders)
+            harness.until(all_have_opened, lambda: "\n".join(sender.log() for sender in senders))
+
             self.folder.rename(self.dir / "away")
             self.let_write(writer, [])
             (self.dir / "away").rename(self.folder)
