@@ -2,6 +2,7 @@
 
 import os
 import random
+import shutil
 import signal
 import subprocess
 import sys
@@ -90,7 +91,8 @@ class Applications(RecipeCase):
 
     @classmethod
     def setUpClass(cls):
-        cls.pages = cls.enterClassContext(tempfile.TemporaryDirectory())
+        cls.pages = tempfile.mkdtemp()
+        cls.addClassCleanup(shutil.rmtree, cls.pages)
         cls.site = Site(cls.pages)
         cls.addClassCleanup(cls.site.close)
         cls.args = ["--cors-origins", cls.site.origin]

@@ -6,6 +6,7 @@ import json
 import os
 import pathlib
 import re
+import shlex
 import shutil
 import subprocess
 import tempfile
@@ -90,7 +91,7 @@ class Names(harness.unittest.TestCase):
         """They need nothing of varve in PATH, even if they are called through a link."""
         folder = os.path.dirname(varve_path())
         self.env["PATH"] = "/usr/bin:/bin"
-        self.run_line("ln -s %s/aliases/lsm-stress link && ./link" % folder)
+        self.run_line("ln -s %s/aliases/lsm-stress link && ./link" % shlex.quote(folder))
         self.assertEqual(self.run_line(folder + "/aliases/lsm-cli", typed="GET key-099\n"),
                          "value-data-block-099\n")
         self.run_line("flock stress_storage ./link", code=3)

@@ -5,6 +5,7 @@ import os
 import pathlib
 import pty
 import select
+import shlex
 import signal
 import subprocess
 
@@ -201,7 +202,8 @@ class Terminal(LockCase):
 
     def begin(self, rest=""):
         script = json.dumps("echo $((6 * 7)); exec sed -u s/a/b/").replace("$", "\\$")
-        self.type("%s lock %s --ttl=1h -- sh -c %s%s\n" % (varve_path(), self.lock, script, rest),
+        program = shlex.quote(varve_path())
+        self.type("%s lock %s --ttl=1h -- sh -c %s%s\n" % (program, self.lock, script, rest),
                   "42\r\n")
 
     def test_reading_stopping_and_interrupting(self):

@@ -247,7 +247,8 @@ class Life(unittest.TestCase):
         machine.member.kill()
         for folder in (machine.node.data_dir, machine.member.data_dir):
             shutil.rmtree(folder)
-        call(require_built("VARVE_TOOL"), "restore", self.backups + "/monday", machine.node.data_dir)
+        call(require_built("VARVE_TOOL"), "restore", self.backups + "/monday",
+             machine.node.data_dir)
         machine.node.settings["cluster_create"] = "true"
         start_groups([self.b])
 

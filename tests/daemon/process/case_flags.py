@@ -3,6 +3,7 @@ the setting."""
 
 import os
 import re
+import shlex
 import shutil
 import socket
 import subprocess
@@ -149,8 +150,8 @@ class Flags(unittest.TestCase):
             first, last = re.findall(r"(?m)^ExecReload=(.*)$", file.read())
         self.assertEqual(last, "/bin/kill -HUP $MAINPID")
         for text, code in (("log_level = debug\n", 0), ("log_level = loud\n", 2)):
-            args = first.replace("/etc/varve/varved.conf", self.file(text))
-            result = run_varved(*args.replace("%S", "/data").split()[1:])
+            args = first.replace("/etc/varve/varved.conf", shlex.quote(self.file(text)))
+            result = run_varved(*shlex.split(args.replace("%S", "/data"))[1:])
             self.assertEqual(result.returncode, code, result)
 
     def run_as_nobody(self, *args, env=None):
