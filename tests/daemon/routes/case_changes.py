@@ -12,14 +12,17 @@ import threading
 
 from case_access import digest, write_private
 from harness import (RECENT_MS, Case, Daemon, Response, b64, budget_choose, make_request,
-                     not_under_tsan, parse_head)
+                     not_under_tsan, parse_head, until)
 
 EVENTS = [("Accept", "text/event-stream")]
 OTHER_HISTORY = "0123456789abcdef"
 
 
 class Stream:
-    """The lines of a follower. The id of an event becomes the member "id"."""
+    """The lines of a follower. The id of an event becomes the member "id".
+
+    Heartbeats are left out unless the query asks for them. On a slow machine one may come between
+    any two commits."""
 
     def __init__(self, daemon, query="", headers=(), conn=None):
         self.conn, self.text = conn or daemon.connect(), b""
@@ -27,11 +30,18 @@ class Stream:
         self.head = Response(*parse_head(self.conn.read_until(b"\r\n\r\n")), b"")
         assert self.head.status == 200, self.head
         self.end = b"\n\n" if self.head.header("Content-Type") == EVENTS[0][1] else b"\n"
+        self.shows_heartbeats = "heartbeat=" in query
 
     def __iter__(self):
         return self
 
     def __next__(self):
+        def wanted_line():
+            line = self.read_line()
+            return line if self.shows_heartbeats or line["op"] != "progress" else None
+        return until(wanted_line, "only heartbeats arrive")
+
+    def read_line(self):
         parts = [self.text]
         while self.end not in b"".join(parts[-2:]):
             parts.append(self.conn.read_exactly(int(self.conn.read_until(b"\r\n"), 16) + 2)[:-2])
