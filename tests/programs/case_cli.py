@@ -11,6 +11,7 @@ import re
 import shutil
 import signal
 import socket
+import socketserver
 import subprocess
 import tempfile
 import threading
@@ -42,23 +43,33 @@ def run_varve(url, *args, given=b"", **more):
 
 
 class Proxy(harness.Case):
+    def setUp(self):
+        """Starts a proxy that notes each connection, and closes it."""
+        super().setUp()
+        self.callers = []
+        proxy = self.enterContext(socketserver.TCPServer(
+            ("127.0.0.1", 0), lambda _socket, caller, _server: self.callers.append(caller)))
+        threading.Thread(target=proxy.serve_forever, args=(0.05,)).start()
+        self.addCleanup(proxy.shutdown)
+        self.env = {"http_proxy": "http://%s:%d" % proxy.server_address}
+
+    def ask(self, host):
+        """Returns the exit code, and whether the client has connected to the proxy."""
+        self.callers.clear()
+        done = run_varve("http://%s:%d" % (host, self.daemon.port), "health", env=self.env)
+        return done.returncode, bool(self.callers)
+
     def test_only_other_machines_are_reached_through_it(self):
-        env = {"http_proxy": "http://127.0.0.1:1", "no_proxy": "", "NO_PROXY": ""}
-        served, proxied, unknown_host = 0, 3, 4  # exit codes; the last is the server's refusal
-        for host, code in (("127.0.0.1", served), ("localhost", served), ("LocalHost", served),
-                           ("0.0.0.0", served), ("app.LocalHost", unknown_host),
-                           ("128.0.0.1", proxied), ("[::2]", proxied),
-                           ("[::ffff:10.0.0.1]", proxied),
-                           ("127.example", proxied), ("not-localhost", proxied),
-                           ("localhost.example", proxied)):
-            done = run_varve("http://%s:%d" % (host, self.daemon.port), "health", env=env)
-            self.assertEqual(done.returncode, code, done.stderr)
-            self.assertEqual(b"127.0.0.1 port 1 " in done.stderr, code == proxied, done.stderr)
+        for host in ("127.0.0.1", "localhost", "LocalHost", "0.0.0.0"):
+            self.assertEqual(self.ask(host), (0, False), host)
+        for host in ("128.0.0.1", "[::2]", "[::ffff:10.0.0.1]", "127.example", "not-localhost",
+                     "localhost.example"):
+            self.assertEqual(self.ask(host), (3, True), host)
+
         # Whether these reach the server depends on IPv6 and on the version of libcurl.
-        for host in ("127.0.0.1.", "2130706433", "0x7f.0.0.1", "0177.0.0.1", "[0:0:0:0:0:0:0:1]",
-                     "[::ffff:127.0.0.1]"):
-            done = run_varve("http://%s:%d" % (host, self.daemon.port), "health", env=env)
-            self.assertNotIn(b"127.0.0.1 port 1 ", done.stderr, host)
+        for host in ("app.LocalHost", "127.0.0.1.", "2130706433", "0x7f.0.0.1", "0177.0.0.1",
+                     "[0:0:0:0:0:0:0:1]", "[::ffff:127.0.0.1]"):
+            self.assertFalse(self.ask(host)[1], host)
 
 
 class Usage(harness.Case):

@@ -10,25 +10,25 @@ class Framing(Case):
     """Requests whose length a proxy could interpret differently (request smuggling). They get
     one 400, then the connection closes."""
 
-    def attack(self, head, body=b"", method=b"PUT"):
-        """Sends a request that contains a hidden second one. The only response must be a single
-        400."""
+    def attack(self, head, body=b"", method=b"PUT", statuses=(400,)):
+        """Sends a request that contains a hidden second one. There must be a single response, with
+        one of `statuses`."""
         hidden = b"PUT /kv/" + self.prefix.encode() + b"hidden HTTP/1.1\r\nHost: localhost\r\n" \
                  b"Content-Type: application/octet-stream\r\nContent-Length: 1\r\n\r\nx"
         with self.connect() as conn:
             conn.send(method + b" /kv/" + self.prefix.encode() + b"seen HTTP/1.1\r\n" + head
                       + b"\r\n" + body + hidden)
             answer = conn.response()
-            self.assertEqual(answer.status, 400, (head, answer))
+            self.assertIn(answer.status, statuses, (head, answer))
             rest = conn.read_to_end()
             self.assertNotIn(b"HTTP/1.1", rest, head)
         self.assertIsNone(self.get(self.key("hidden")), head)
         self.assertIsNone(self.get(self.key("seen")), head)
         return answer
 
-    def attack_raw(self, head, body=b""):
+    def attack_raw(self, head, body=b"", statuses=(400,)):
         return self.attack(b"Host: localhost\r\nContent-Type: application/octet-stream\r\n" + head,
-                           body)
+                           body, statuses=statuses)
 
     def test_transfer_encoding_with_content_length(self):
         for head in (b"Transfer-Encoding: chunked\r\nContent-Length: 4\r\n",
@@ -39,10 +39,13 @@ class Framing(Case):
             self.assertTrue(answer.says_close(), answer)
 
     def test_transfer_encoding_that_is_not_chunked(self):
+        # A recent libmicrohttpd refuses an unknown coding itself, with the 501 of RFC 9112.
+        statuses = (400, 501) if self.library_is_1_0() else (400,)
         for value in (b"gzip", b"identity", b"xchunked", b"chunkedx", b"gzip, chunked",
                       b"chunked, gzip", b"chunked, chunked", b"chunked;q=1", b"\"chunked\"",
                       b"chunk", b""):
-            answer = self.attack_raw(b"Transfer-Encoding: " + value + b"\r\n", b"0\r\n\r\n")
+            answer = self.attack_raw(b"Transfer-Encoding: " + value + b"\r\n", b"0\r\n\r\n",
+                                     statuses)
             self.assertTrue(answer.says_close(), answer)
 
     def test_white_space_after_a_transfer_encoding(self):
