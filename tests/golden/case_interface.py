@@ -50,7 +50,7 @@ def commands():
     def listed(name, *command):
         """A line may begin with a short option, or repeat the command, as in `backup get`."""
         text = output_of(program(name), *command, "--help")
-        before = "".join(f"(?:{word} )?+" for word in (name, *command, "-.,"))
+        before = "".join(f"(?:{word} |(?!{word} ))" for word in (name, *command, "-.,"))
         return re.findall(rf"(?m)^  {before}([a-z-][a-z0-9-]+)", text)
 
     for name in ("varve", "varve-tool"):

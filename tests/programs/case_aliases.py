@@ -89,9 +89,9 @@ class Names(harness.unittest.TestCase):
 
     def test_scripts_find_their_programs(self):
         """They need nothing of varve in PATH, even if they are called through a link."""
-        folder = os.path.dirname(varve_path())
+        folder = shlex.quote(os.path.dirname(varve_path()))
         self.env["PATH"] = "/usr/bin:/bin"
-        self.run_line("ln -s %s/aliases/lsm-stress link && ./link" % shlex.quote(folder))
+        self.run_line("ln -s %s/aliases/lsm-stress link && ./link" % folder)
         self.assertEqual(self.run_line(folder + "/aliases/lsm-cli", typed="GET key-099\n"),
                          "value-data-block-099\n")
         self.run_line("flock stress_storage ./link", code=3)

@@ -4,6 +4,7 @@ changes nothing."""
 import os
 import random
 import re
+import resource
 import signal
 import socket
 import ssl
@@ -14,7 +15,7 @@ import time
 from case_access import TOKENS, bearer, digest, token_lines, write_private
 from case_process import RAW, ProcessCase
 from harness import (Connection, Daemon, ProtocolError, client_context, free_port, make_certificate,
-                     make_request, socket_path)
+                     make_request, require, socket_path)
 from resp import ReplyError, Resp
 
 CA_CONFIG = """
@@ -110,6 +111,8 @@ class Settings(ReloadCase):
         self.assertNotIn("id-before", self.daemon.log())
 
     def test_more_connections_than_at_the_start(self):
+        require(resource.getrlimit(resource.RLIMIT_NOFILE)[1] >= 4096,
+                "the hard limit of open files is below 4096")
         held = []
         try:
             self.configure(max_connections="100")
