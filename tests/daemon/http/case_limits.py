@@ -355,12 +355,15 @@ class DrainDeadline(ProcessCase):
 
 class SlowReader(ProcessCase):
     def test_client_that_does_not_read_pins_no_memtable(self):
-        self.put("big", bytes(8 << 20))
-        self.put("beside", bytes(16 << 20))
+        # One commit puts both into one memtable. On a small disk, a second would rotate it.
+        answer = self.daemon.request("POST", "/kv/batch", {"ops": [
+            {"op": "put", "key": "big", "value": b64(bytes(7 << 20))},
+            {"op": "put", "key": "beside", "value": b64(bytes(16 << 20))}]})
+        self.assertEqual(answer.status, 200, answer)
         with self.daemon.connect() as conn:
             conn.send(make_request("GET", "/kv/big?raw"))
             conn.socket.recv(1)  # the response has started
-            self.assertGreater(self.memtables(), 24 << 20)
+            self.assertGreater(self.memtables(), 23 << 20)
             self.daemon.request("POST", "/admin/flush?wait=true")
             self.daemon.until(lambda: self.memtables() <= 4 << 20)
 
