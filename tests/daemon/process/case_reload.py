@@ -4,7 +4,6 @@ changes nothing."""
 import os
 import random
 import re
-import resource
 import signal
 import socket
 import ssl
@@ -15,7 +14,7 @@ import time
 from case_access import TOKENS, bearer, digest, token_lines, write_private
 from case_process import RAW, ProcessCase
 from harness import (Connection, Daemon, ProtocolError, client_context, free_port, make_certificate,
-                     make_request, require, socket_path)
+                     make_request, socket_path)
 from resp import ReplyError, Resp
 
 CA_CONFIG = """
@@ -81,7 +80,9 @@ class ReloadCase(ProcessCase):
 
 
 class Settings(ReloadCase):
-    settings = {"max_body_bytes": "1MiB", "max_connections": "8", "header_timeout_ms": "60m"}
+    # With a low limit of open files, the tables would take all that 8 connections leave over.
+    settings = {"max_body_bytes": "1MiB", "max_connections": "8", "header_timeout_ms": "60m",
+                "max_open_tables": "100"}
 
     def test_limits_change_for_connections_that_are_open(self):
         with self.daemon.connect() as conn:
@@ -111,8 +112,6 @@ class Settings(ReloadCase):
         self.assertNotIn("id-before", self.daemon.log())
 
     def test_more_connections_than_at_the_start(self):
-        require(resource.getrlimit(resource.RLIMIT_NOFILE)[1] >= 4096,
-                "the hard limit of open files is below 4096")
         held = []
         try:
             self.configure(max_connections="100")
