@@ -6,6 +6,7 @@ import glob
 import os
 import random
 import re
+import resource
 import select
 import signal
 import socket
@@ -20,7 +21,7 @@ from case_counters import add_at_once
 from case_raw import count_under_lock
 from cluster import Etcd, Node
 from harness import (BUDGET, Daemon, ProtocolError, b64, budget_choose, clean_env, make_request,
-                     pause, percent, require_built, run_varved)
+                     pause, percent, require, require_built, run_varved)
 from nemesis import ALWAYS
 from resp import ReplyError
 
@@ -455,6 +456,8 @@ class Clocks(ClusterCase):
 class Crowded(ClusterCase):
     def test_requests_linger_beside_many_connections(self):
         """Also those whose clients leave meanwhile."""
+        require(resource.getrlimit(resource.RLIMIT_NOFILE)[1] >= 2048,
+                "the hard limit of open files is below 2048")
         node = self.node("a", http_threads="1").start()
         for _ in range(600):
             self.enterContext(node.connect())
