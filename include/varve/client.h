@@ -56,7 +56,7 @@ struct varve_client_options {
      * After a write whose outcome is unknown, only the next call goes to the next node. */
     const char *url;
     const char *token_file; /* private; its first line is the token; default NULL: no token */
-    const char *ca_file;    /* certificates to trust, in PEM; default NULL: the system's */
+    const char *ca_file;    /* the only CAs to trust, in PEM; default NULL: the system's */
     /* The time limit for connecting, and for any period in which no data is transferred; default
      * 10,000. It grows by a second for each 32 KB that were sent, which a slow link may still be
      * carrying. For requests whose duration depends on the size of the store (ranges, counts,

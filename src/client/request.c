@@ -332,12 +332,25 @@ static struct curl_slist *make_headers(struct varve_client *client, const struct
     return list;
 }
 
-static void set_options(struct attempt *attempt, struct curl_slist *headers, uint64_t left_ms)
+bool tls_trust_only(CURL *curl, const char *ca_file)
+{
+    /* Besides the file, libcurl searches a directory of CAs, by default the system's. Some of its
+     * TLS libraries have no such directory. */
+    const CURLcode cleared = curl_easy_setopt(curl, CURLOPT_CAPATH, (char *)NULL);
+    return (cleared == CURLE_OK || cleared == CURLE_NOT_BUILT_IN) &&
+           curl_easy_setopt(curl, CURLOPT_CAINFO, ca_file) == CURLE_OK;
+}
+
+/* Returns false if there is no memory. */
+static bool set_options(struct attempt *attempt, struct curl_slist *headers, uint64_t left_ms)
 {
     struct varve_client *client = attempt->client;
     struct request *request = attempt->request;
     CURL *curl = client->curl;
     curl_easy_reset(curl); /* keeps the connection open */
+    if (client->ca_file != NULL && !tls_trust_only(curl, client->ca_file))
+        return false;
+
     curl_easy_setopt(curl, CURLOPT_URL, (const char *)client->url.data);
     curl_easy_setopt(curl, CURLOPT_PROTOCOLS_STR, "http,https");
     if (client->is_direct || host_is_loopback(strstr(nodes_url(client->nodes), "//") + 2))
@@ -353,8 +366,6 @@ static void set_options(struct attempt *attempt, struct curl_slist *headers, uin
     curl_easy_setopt(curl, CURLOPT_NOPROGRESS, 0L);
     curl_easy_setopt(curl, CURLOPT_XFERINFOFUNCTION, on_progress);
     curl_easy_setopt(curl, CURLOPT_XFERINFODATA, attempt);
-    if (client->ca_file != NULL)
-        curl_easy_setopt(curl, CURLOPT_CAINFO, client->ca_file);
     if (client->signing.scope != NULL) {
         curl_easy_setopt(curl, CURLOPT_AWS_SIGV4, client->signing.scope);
         curl_easy_setopt(curl, CURLOPT_USERNAME, client->signing.key_id);
@@ -373,6 +384,7 @@ static void set_options(struct attempt *attempt, struct curl_slist *headers, uin
                          client->body.size > 0 ? (const char *)client->body.data : "");
     }
     curl_easy_setopt(curl, CURLOPT_CUSTOMREQUEST, request->method);
+    return true;
 }
 
 static enum varve_status make_url(struct varve_client *client)
@@ -397,12 +409,12 @@ static enum varve_status try_once(struct varve_client *client, struct request *r
     buf_clear(&client->response);
     request->part_status = VARVE_OK;
     request->begun = request->has_part = false;
-    if (headers == NULL || make_url(client) != VARVE_OK) {
+    if (headers == NULL || make_url(client) != VARVE_OK ||
+        !set_options(&attempt, headers, left_ms)) {
         curl_slist_free_all(headers);
         return request_no_memory(client);
     }
 
-    set_options(&attempt, headers, left_ms);
     pipe_guard_begin(&guard);
     CURLcode result = curl_easy_perform(client->curl);
     pipe_guard_end(&guard);

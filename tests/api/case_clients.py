@@ -3,14 +3,16 @@
 import binascii
 import concurrent.futures
 import contextlib
+import os
 import signal
 import socket
 import threading
 import time
 import unittest
+import unittest.mock
 
 from case_access import digest, write_private
-from clients.drivers import ChromiumDriver, Failure, NodeDriver, PythonDriver
+from clients.drivers import ChromiumDriver, Failure, NodeDriver, PythonDriver, varve
 from cluster import Etcd, Node, shard
 from harness import Daemon, budget_choose, client_context, free_port, make_certificate, until
 from lossy import LossyProxy
@@ -466,6 +468,10 @@ class PythonOneNode(OneNode, unittest.TestCase):
         other, _ = make_certificate(daemon.dir, "other")
         self.call("connect", url, ssl_context=client_context(other))
         self.fails("Unavailable", "put", "k", "v")
+
+    def test_an_empty_ca_file_does_not_mean_the_cas_of_the_system(self):
+        with unittest.mock.patch.dict(os.environ, VARVE_CACERT=os.devnull):
+            self.assertRaisesRegex(ValueError, "no certificate", varve.connect, self.urls)
 
     def test_closing_ends_a_watch(self):
         self.call("watch", self.p)

@@ -627,6 +627,29 @@ class Outcomes(harness.Case):
 
 
 
+class Trust(TlsCase):
+    def test_a_given_ca_replaces_those_of_the_system(self):
+        # In a mount namespace, the server's certificate is the system's only CA.
+        system = self.path("system")
+        os.mkdir(system)
+        shutil.copy(self.path("server.pem"), os.path.join(system, "ca-certificates.crt"))
+        subprocess.run(["openssl", "rehash", system], check=True)
+        script = 'mount --bind "$0" /etc/ssl/certs && exec "$@"'
+
+        def run(*command):
+            return subprocess.run(["unshare", "-rm", "sh", "-c", script, system, *command],
+                                  env=harness.clean_env(), capture_output=True, timeout=TIMEOUT_S)
+
+        harness.require(shutil.which("unshare") and run("true").returncode == 0,
+                        "cannot replace /etc/ssl/certs in a mount namespace")
+
+        varve = [varve_path(), "--url", "https://127.0.0.1:%d" % self.daemon.port]
+        other, _ = harness.make_certificate(self.daemon.dir, "other")
+        for code, trust in ((0, []), (3, ["--cacert", other])):
+            done = run(*varve, *trust, "put", "k", "v")
+            self.assertEqual(done.returncode, code, done.stderr)
+
+
 class Access(TlsCase):
     def test_tls_and_tokens(self):
         write_private(self.path("tokens"), token_lines(TOKENS))

@@ -342,8 +342,7 @@ static bool set_options(struct peer_call *call, const struct peer_request *reque
         curl_easy_setopt(curl, CURLOPT_NOBODY, 1L);
 
     return curl_easy_setopt(curl, CURLOPT_PROXY, "") == CURLE_OK &&
-           (options->ca_file[0] == '\0' ||
-            curl_easy_setopt(curl, CURLOPT_CAINFO, options->ca_file) == CURLE_OK) &&
+           (options->ca_file[0] == '\0' || tls_trust_only(curl, options->ca_file)) &&
            set_target(curl, request) && set_fields(call, request->fields);
 }
 

@@ -55,9 +55,10 @@ def connect(
         raise ValueError("the token is empty, or has blanks or other characters than ASCII")
 
     if ssl_context is None and "VARVE_CACERT" in os.environ:
-        ssl_context = ssl.create_default_context(
-            cadata=Path(os.environ["VARVE_CACERT"]).read_text("ascii", errors="ignore")
-        )
+        certificates = Path(os.environ["VARVE_CACERT"]).read_text("ascii", errors="ignore")
+        if not certificates:  # ssl would fall back to the system's CAs
+            raise ValueError("the file in VARVE_CACERT contains no certificate")
+        ssl_context = ssl.create_default_context(cadata=certificates)
     nodes = urls.split(",") if isinstance(urls, str) else urls
     return Client(Transport(nodes, token, to_seconds(timeout), ssl_context, insecure))
 
