@@ -64,6 +64,7 @@ info:
     handles preflight requests and sends the CORS header fields. A request for an unknown host is a
     421 (`unknown_host`). Without tokens the known hosts are localhost, loopback addresses and those
     in the setting `server_names`; clients that are not browsers may also use names without a dot.
+    A node of a cluster also knows the host in its `peer_url`.
     `/health` and `/ui` also accept any address. A link on any site may open `/ui` as a whole page.
     Images and links send no `Origin`, so for GET and HEAD under `/raw/` the origin in `Referer` counts.
 

@@ -115,6 +115,11 @@ bool authority_equals(const struct authority *a, const struct authority *b, uint
     return port_a == port_b && same_text(a->host, b->host);
 }
 
+bool authority_same_host(const struct authority *a, const struct authority *b)
+{
+    return same_text(without_last_dot(a->host), without_last_dot(b->host));
+}
+
 static bool is_scheme(struct varve_slice text)
 {
     for (size_t i = 0; i < text.size; i++) {
@@ -163,8 +168,7 @@ bool host_list_has(const char *list, const struct authority *authority)
     struct varve_slice rest = varve_slice_str(list), part = {0};
     while (slice_take_part(&rest, AUTHORITY_LIST_SEPARATOR, &part)) {
         struct authority listed = {0};
-        if (authority_parse(part, &listed) &&
-            same_text(without_last_dot(listed.host), without_last_dot(authority->host)))
+        if (authority_parse(part, &listed) && authority_same_host(&listed, authority))
             return true;
     }
     return false;

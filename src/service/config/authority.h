@@ -27,6 +27,9 @@ bool authority_parse(struct varve_slice text, struct authority *ret_authority);
 /* Returns whether both have the same host and port. `default_port` is the port if none is given. */
 bool authority_equals(const struct authority *a, const struct authority *b, uint16_t default_port);
 
+/* Returns whether both have the same host, whatever their ports. A final dot is ignored. */
+bool authority_same_host(const struct authority *a, const struct authority *b);
+
 /* "http://host[:port]", as browsers send it: scheme and host, and the port only if it is not the
  * default port of the scheme. */
 struct origin {

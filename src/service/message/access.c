@@ -210,11 +210,22 @@ static bool is_local_name(const struct browser_request *request, const struct au
            memchr(host->host.data, '.', host->host.size) == NULL;
 }
 
+/* Returns whether the settings give the server this name. Other nodes use the one in peer_url. */
+static bool is_own_name(const struct service_config *config, const struct authority *host)
+{
+    if (host_list_has(config->server_names, host))
+        return true;
+
+    struct authority own = {0};
+    return authority_parse(target_authority(varve_slice_str(config->peer_url)), &own) &&
+           authority_same_host(&own, host);
+}
+
 static enum varve_status check_host(const struct browser_request *request,
                                     const struct authority *host, struct problem *ret_problem)
 {
     if (host->is_loopback || host->host.size == 0 || request->is_local_socket ||
-        takes_any_host(request) || host_list_has(request->config->server_names, host) ||
+        takes_any_host(request) || is_own_name(request->config, host) ||
         is_local_name(request, host))
         return VARVE_OK;
     bool is_reached = request->has_tokens || request->config->insecure || request->is_open;

@@ -96,6 +96,23 @@ TEST(names_of_the_local_network)
     ck_assert_int_eq(JUDGE(&scene, "Host: varve:7070", of_browsers[0]), 0);
 }
 
+TEST(a_node_accepts_the_name_in_its_peer_url)
+{
+    static const char *const urls[] = {"https://a.example:7070", "http://A.example.:1/"};
+    for (size_t i = 0; i < COUNT_OF(urls); i++) {
+        struct scene scene;
+        scene_init(&scene);
+        snprintf(scene.config.peer_url, sizeof scene.config.peer_url, "%s", urls[i]);
+        ck_assert_int_eq(judge_host(&scene, "a.example:7070"), 0);
+
+        scene.request.has_tokens = true;
+        snprintf(scene.config.server_names, sizeof scene.config.server_names, "balancer.example");
+        ck_assert_int_eq(judge_host(&scene, "a.example:7070"), 0);
+        ck_assert_int_eq(judge_host(&scene, "balancer.example"), 0);
+        ck_assert_int_eq(judge_host(&scene, "a.example.evil.example"), PROBLEM_UNKNOWN_HOST);
+    }
+}
+
 TEST(probes_name_an_address)
 {
     struct scene scene;
