@@ -88,3 +88,16 @@ enum varve_status buf_assign(struct buf *buf, struct varve_slice slice)
     buf->size = slice.size;
     return VARVE_OK;
 }
+
+void buf_shrink(struct buf *buf, size_t small_bytes)
+{
+    if (buf->capacity <= small_bytes || buf->capacity / 2 <= buf->size)
+        return;
+
+    /* Without memory for the copy, the buf stays as it is. */
+    struct buf smaller = {0};
+    if (buf_append(&smaller, buf->data, buf->size) != VARVE_OK)
+        return;
+    buf_deinit(buf);
+    *buf = smaller;
+}

@@ -26,6 +26,10 @@ static inline void buf_clear(struct buf *buf)
     buf->size = 0;
 }
 
+/* Frees the unused capacity if that is more than half of a buf larger than `small_bytes`. The
+ * content stays, but may move. */
+void buf_shrink(struct buf *buf, size_t small_bytes);
+
 /* The slow path of buf_reserve. */
 MUST_CHECK __attribute__((cold, noinline)) enum varve_status buf_grow(struct buf *buf, size_t more);
 

@@ -444,6 +444,10 @@ static void enter_response(struct exchange *exchange)
  * real size even if it does not fit; http.c has sent back the requests that can wait. */
 static void keep_only_response(struct exchange *exchange)
 {
+    /* Unused capacity is not charged. A handler leaves much of it when it takes back what it wrote:
+     * a page that ends as a 304, or a large item that did not fit into its page. */
+    buf_shrink(&exchange->response.body, LIMIT_UNCHARGED_BYTES);
+
     struct work *work = &exchange->work;
     const size_t size = response_bytes(&exchange->response).size;
     quota_set(work->quotas, RESOURCE_RESPONSES, exchange->access.name,

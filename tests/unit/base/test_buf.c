@@ -97,3 +97,21 @@ TEST(assign_replaces)
     ck_assert_uint_eq(buf.size, 0);
     buf_deinit(&buf);
 }
+
+TEST(shrinking_frees_a_large_unused_part)
+{
+    struct buf buf = {0};
+    ck_assert_int_eq(buf_reserve(&buf, 100000), VARVE_OK);
+    ck_assert_int_eq(buf_append(&buf, "abc", 3), VARVE_OK);
+    buf_shrink(&buf, buf.capacity);
+    ck_assert_uint_ge(buf.capacity, 100000);
+
+    buf_shrink(&buf, 1000);
+    ck_assert_uint_le(buf.capacity, 1000);
+    ck_assert_uint_eq(buf.size, 3);
+    ck_assert_mem_eq(buf.data, "abc", 3);
+
+    buf_clear(&buf);
+    buf_shrink(&buf, 0);
+    ck_assert_ptr_null(buf.data);
+}
