@@ -3,6 +3,7 @@
 import binascii
 import concurrent.futures
 import contextlib
+import multiprocessing
 import os
 import signal
 import socket
@@ -14,7 +15,8 @@ import unittest.mock
 from case_access import digest, write_private
 from clients.drivers import ChromiumDriver, Failure, NodeDriver, PythonDriver, varve
 from cluster import Etcd, Node, shard
-from harness import Daemon, budget_choose, client_context, free_port, make_certificate, until
+from harness import WAIT_TIMEOUT_S, Daemon, budget_choose, client_context, free_port
+from harness import make_certificate, until
 from lossy import LossyProxy
 
 ALL_BYTES = bytes(range(256)).decode("latin-1")
@@ -479,6 +481,48 @@ class PythonOneNode(OneNode, unittest.TestCase):
         rest = self.driver.pool.submit(list, self.driver.feed)
         self.driver.db.close()
         self.assertEqual(rest.result(120), [])
+
+
+class PythonFork(unittest.TestCase):
+    def setUp(self):
+        daemon = Daemon()
+        self.addCleanup(daemon.remove)
+        self.db = self.enterContext(varve.connect(url_of(daemon.start()), timeout=WAIT_TIMEOUT_S))
+        self.db.put("k", "v")
+
+    def in_child(self, function):
+        child = multiprocessing.get_context("fork").Process(target=function, daemon=True)
+        child.start()
+        child.join(WAIT_TIMEOUT_S)
+        self.assertEqual(child.exitcode, 0)
+
+    def local_address(self):
+        """Makes a request, and returns the address of the client's only connection."""
+        self.assertEqual(self.db.get("k").text, "v")
+        [[connection]] = self.db._transport._pool.idle.values()
+        return connection.sock.getsockname()
+
+    def test_a_child_neither_uses_nor_closes_the_connection_of_its_parent(self):
+        address = self.local_address()
+        self.in_child(lambda: self.assertNotEqual(self.local_address(), address))
+        with self.db._transport._pool.mutex:  # as another thread may, during the fork
+            self.in_child(self.db.close)
+        self.assertEqual(self.local_address(), address)
+
+    def test_both_processes_continue_a_watch(self):
+        watch = self.enterContext(contextlib.closing(self.db.watch("k")))
+        next(watch)
+        revision = self.db.put("k", "first")
+        self.in_child(lambda: self.assertEqual(next(watch).revision, revision))
+        self.db.put("k", "second")
+        self.assertEqual(next(watch).revision, revision)
+
+    def test_a_lock_stays_with_the_parent(self):
+        with contextlib.ExitStack() as block:
+            lock = block.enter_context(self.db.lock("lock", ttl=3600))
+            self.in_child(lambda: self.assertTrue(lock.lost.is_set()))
+            self.in_child(lambda: self.assertRaises(varve.LockLost, block.close))
+            self.assertEqual(self.db.get("lock").text, lock.id)
 
 
 class PythonCluster(Cluster, unittest.TestCase):

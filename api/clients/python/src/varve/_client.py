@@ -64,7 +64,7 @@ def connect(
 
 
 class Client:
-    """A client of one store. Get one from `connect`. Threads may share it, processes may not.
+    """A client of one store. Get one from `connect`. Threads and forked children may use it.
 
     Any call may raise Refused or Unavailable, and any write also OutcomeUnknown. A write returns
     the revision of its commit. With `sync=False` it does not wait for stable storage.

@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import logging
 import math
+import os
 import re
 import secrets
 import sys
@@ -35,10 +36,12 @@ def _now() -> float:
 
 class _DeadlineEvent(threading.Event):
     """An event that also sets itself at a deadline. It needs no other thread for that, so a
-    process that wakes from a pause sees the truth at once."""
+    process that wakes from a pause sees the truth at once. It is always set in a forked child,
+    where no thread renews the lock."""
 
     def __init__(self, deadline: float) -> None:
         super().__init__()
+        self._pid = os.getpid()
         self._deadline = deadline
 
     def postpone(self, deadline: float) -> None:
@@ -46,6 +49,8 @@ class _DeadlineEvent(threading.Event):
             self._deadline = deadline
 
     def is_set(self) -> bool:
+        if os.getpid() != self._pid:
+            return True
         if _now() >= self._deadline:
             self.set()
         return super().is_set()
@@ -250,6 +255,7 @@ def hold(
 ) -> Iterator[Lock]:
     # A holder keeps its ticket, so that the next waiter wakes only when the lock is free.
     waiter = _Waiter(client, transport, key, ttl)
+    pid = os.getpid()  # a forked child that leaves the block must not release its parent's lock
     try:
         lock = waiter.acquire(timeout)
         if lock is None:
@@ -258,8 +264,9 @@ def hold(
             threading.Thread(target=lock._keep_renewing, name="varve-lock", daemon=True).start()
             yield lock
         finally:
-            was_held = lock._release()
+            was_held = os.getpid() == pid and lock._release()
         if not was_held:
             raise LockLost(f"the lock {key!r} was lost before the end of the block")
     finally:
-        waiter.leave_queue()
+        if os.getpid() == pid:
+            waiter.leave_queue()

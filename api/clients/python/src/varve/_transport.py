@@ -8,6 +8,7 @@ from __future__ import annotations
 import http.client
 import ipaddress
 import json
+import os
 import selectors
 import socket
 import ssl
@@ -65,6 +66,16 @@ class Response:
     document: Any  # the parsed body; of a stream, a generator of its parsed lines
 
 
+class _Pool:
+    """The connections of one process. `mutex` guards `idle` and `sockets`."""
+
+    def __init__(self) -> None:
+        self.pid = os.getpid()
+        self.mutex = threading.Lock()
+        self.idle: defaultdict[str, list[http.client.HTTPConnection]] = defaultdict(list)
+        self.sockets: WeakSet[socket.socket] = WeakSet()
+
+
 class Transport:
     def __init__(
         self,
@@ -82,17 +93,16 @@ class Transport:
         self._ssl_context = ssl_context
         self._urls = [self._check_url(url) for url in urls]
         self._failed_at: dict[str, float] = {}
-        self._mutex = threading.Lock()
-        self._idle: defaultdict[str, list[http.client.HTTPConnection]] = defaultdict(list)
-        self._sockets: WeakSet[socket.socket] = WeakSet()
+        self._pool = _Pool()
 
     def close(self) -> None:
-        with self._mutex:
+        pool = self._own_pool()
+        with pool.mutex:
             self.closed = True
-            for sock in self._sockets:
+            for sock in pool.sockets:
                 with suppress(OSError):  # wakes a thread that waits for it
                     socket.socket.shutdown(sock, socket.SHUT_RDWR)
-            for connections in self._idle.values():
+            for connections in pool.idle.values():
                 while connections:
                     connections.pop().close()
 
@@ -140,21 +150,30 @@ class Transport:
         # One node's refusal says more than another's absence.
         raise max(errors, key=lambda error: error.status or 0)
 
+    def _own_pool(self) -> _Pool:
+        # After a fork, the sockets are shared with the parent, and the mutex may be held forever.
+        # Dropping the pool closes only this process's descriptors, and sends nothing.
+        if self._pool.pid != os.getpid():
+            self._pool = _Pool()
+        return self._pool
+
     def _take_idle(self, url: str) -> http.client.HTTPConnection | None:
-        with self._mutex:
+        pool = self._own_pool()
+        with pool.mutex:
             if self.closed:
                 raise RuntimeError("the client is closed")
-            while self._idle[url]:
-                connection = self._idle[url].pop()
+            while pool.idle[url]:
+                connection = pool.idle[url].pop()
                 if not _is_readable(connection.sock):
                     return connection
                 connection.close()  # the server has closed its side
         return None
 
     def _put_back(self, url: str, connection: http.client.HTTPConnection) -> None:
-        with self._mutex:
-            if connection.sock and not self.closed and len(self._idle[url]) < _IDLE_CONNECTIONS:
-                self._idle[url].append(connection)
+        pool = self._own_pool()
+        with pool.mutex:
+            if connection.sock and not self.closed and len(pool.idle[url]) < _IDLE_CONNECTIONS:
+                pool.idle[url].append(connection)
             else:
                 connection.close()
 
@@ -170,8 +189,9 @@ class Transport:
         except _NETWORK_ERRORS as error:
             connection.close()
             raise Unavailable(f"{url}: {error}") from error
-        with self._mutex:
-            self._sockets.add(connection.sock)
+        pool = self._own_pool()
+        with pool.mutex:
+            pool.sockets.add(connection.sock)
         return connection
 
     def _exchange(
@@ -204,10 +224,13 @@ class Transport:
     def _read_lines(
         self, url: str, connection: http.client.HTTPConnection, response: http.client.HTTPResponse
     ) -> Generator[Any, None, None]:
+        pid = os.getpid()
         with closing(connection), response:
             try:
                 while (line := response.readline()).endswith(b"\n"):
                     yield json.loads(line)
+                    if os.getpid() != pid:  # reading on would take lines away from the parent
+                        raise Unavailable(f"the stream from {url} belongs to the parent process")
             except _NETWORK_ERRORS as error:
                 self._failed_at[url] = time.monotonic()
                 raise Unavailable(f"the stream from {url} has broken: {error}") from error
