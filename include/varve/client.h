@@ -6,6 +6,9 @@
  * 1 to 4,096 bytes, and the server limits the size of values. Both may contain any bytes. A
  * revision is the number of the commit that wrote a key; 0 stands for an absent key.
  *
+ * A forked child may use or close a client that was not in a call during the fork. The child opens
+ * its own connection, and keeps the inherited socket unused until it exits.
+ *
  *     struct varve_client *client;
  *     struct varve_error error;
  *     if (varve_client_open(NULL, &client, &error) != VARVE_OK)

@@ -9,6 +9,7 @@
 
 #include "client/groups.h"
 #include "client/item.h"
+#include "os/process.h"
 #include "os/secret_file.h"
 #include "json/base64.h"
 
@@ -67,7 +68,9 @@ static enum varve_status set_up(struct varve_client *client,
     client->retry = options->retry;
     client->insecure = options->insecure;
     client->ca_file = options->ca_file != NULL ? strdup(options->ca_file) : NULL;
+    process_watch_forks();
     client->curl = curl_easy_init();
+    client->generation = process_generation();
     if (client->curl == NULL || (options->ca_file != NULL && client->ca_file == NULL))
         return error_no_memory(ret_error);
 
@@ -128,7 +131,8 @@ void varve_client_close(struct varve_client *client)
     if (client == NULL)
         return;
     groups_free(client->groups);
-    curl_easy_cleanup(client->curl);
+    if (client->generation == process_generation()) /* see own_handle in request.c */
+        curl_easy_cleanup(client->curl);
     curl_global_cleanup();
     buf_deinit(&client->authorization);
     buf_deinit(&client->target);

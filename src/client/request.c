@@ -17,6 +17,7 @@
 #include "base/utf8.h"
 #include "os/loopback.h"
 #include "os/pipe_guard.h"
+#include "os/process.h"
 #include "os/sync.h"
 #include "json/base64.h"
 
@@ -399,6 +400,22 @@ static enum varve_status make_url(struct varve_client *client)
     return status;
 }
 
+/* Gives a forked child a handle of its own, since the inherited connections are shared with the
+ * parent. The old handle is not freed: libcurl would end the parent's TLS sessions. Returns false
+ * if there is no memory. */
+static bool own_handle(struct varve_client *client)
+{
+    if (client->generation == process_generation())
+        return true;
+
+    CURL *curl = curl_easy_init();
+    if (curl == NULL)
+        return false;
+    client->curl = curl;
+    client->generation = process_generation();
+    return true;
+}
+
 static enum varve_status try_once(struct varve_client *client, struct request *request,
                                   uint64_t left_ms, uint64_t *ret_wait_ms)
 {
@@ -409,7 +426,7 @@ static enum varve_status try_once(struct varve_client *client, struct request *r
     buf_clear(&client->response);
     request->part_status = VARVE_OK;
     request->begun = request->has_part = false;
-    if (headers == NULL || make_url(client) != VARVE_OK ||
+    if (headers == NULL || make_url(client) != VARVE_OK || !own_handle(client) ||
         !set_options(&attempt, headers, left_ms)) {
         curl_slist_free_all(headers);
         return request_no_memory(client);

@@ -45,6 +45,7 @@ void nodes_advance(struct nodes *nodes);
 
 struct varve_client {
     CURL *curl;
+    unsigned generation;   /* process_generation of the only process that may use or free `curl` */
     struct nodes named;    /* those of the options */
     struct nodes *nodes;   /* those that get the next request */
     struct buf url;        /* of the last attempt, with the target */
