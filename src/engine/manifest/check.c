@@ -5,8 +5,10 @@
 #include <string.h>
 
 #include "base/escape.h"
+#include "base/minmax.h"
 #include "base/slice.h"
 #include "format/filename.h"
+#include "format/live_list.h"
 #include "format/sstable_reader.h"
 #include "format/wal_reader.h"
 
@@ -115,15 +117,164 @@ enum varve_status store_check_current(const struct store_files *files, uint64_t 
     return VARVE_OK;
 }
 
-/* True if the segment ids after `last` have a gap. The missing segment must have been flushed, so
- * the manifest has lost more than a torn record. This holds even if all files that the manifest
- * names still exist as obsolete files. */
-static bool has_gap_after(const struct id_list *segments, uint64_t last)
+/*
+ * A manifest that lacks its last records may look intact, so the other files have to show that it
+ * is outdated. See "An outdated manifest" in engine/recovery/README.md.
+ */
+
+/* Takes the status of reading a file that the manifest does not name. Such a file may be unfinished
+ * or damaged, and then proves nothing. Only a lack of resources remains an error. */
+static enum varve_status ignore_unreadable(enum varve_status status)
 {
-    for (size_t i = 0; i < segments->count; i++)
-        if (segments->ids[i] > last && segments->ids[i] != ++last)
-            return true;
-    return false;
+    return status == VARVE_NO_MEMORY || status == VARVE_NO_FILES ? status : VARVE_OK;
+}
+
+static enum varve_status segment_open(const struct store_files *files, uint64_t id,
+                                      struct wal_reader *reader)
+{
+    char path[FILENAME_BYTES_MAX];
+    const enum varve_status status = filename_path(path, files->dir, FILE_WAL, id);
+    return status == VARVE_OK ? wal_reader_open(reader, files->env, path, id, 0, NULL) : status;
+}
+
+/* Looks for a segment after a gap in the ids that follow `last`. The missing segment must have been
+ * flushed, which the manifest does not know. *ret_id is 0 if there is none. */
+static enum varve_status find_newer_segment(const struct store_files *files, uint64_t last,
+                                            bool is_torn, uint64_t *ret_id)
+{
+    const struct id_list *segments = &files->scan.segments;
+    while (last < UINT64_MAX && id_list_has(segments, last + 1))
+        last++;
+
+    enum varve_status status = VARVE_OK;
+    *ret_id = 0;
+    for (size_t i = 0; status == VARVE_OK && *ret_id == 0 && i < segments->count; i++) {
+        if (segments->ids[i] <= last)
+            continue;
+
+        /* A stray file has no header with this id. Beside a torn manifest, its name is enough. */
+        struct wal_reader reader = {0};
+        status = segment_open(files, segments->ids[i], &reader);
+        wal_reader_close(&reader);
+        if (status == VARVE_OK || is_torn)
+            *ret_id = segments->ids[i];
+        status = ignore_unreadable(status);
+    }
+    return status;
+}
+
+/* Checks whether LIVE knows of a flush that the manifest lacks. */
+static enum varve_status find_newer_live_list(const struct store_files *files,
+                                              const struct manifest_state *state, bool *ret_found)
+{
+    char path[FILENAME_BYTES_MAX];
+    struct buf content = {0};
+    struct live_list live = {0};
+
+    enum varve_status status = filename_path(path, files->dir, FILE_LIVE, 0);
+    if (status == VARVE_OK)
+        status = env_read_file(files->env, path, LIVE_LIST_BYTES_MAX, &content);
+    if (status == VARVE_OK)
+        status = live_list_decode(buf_slice(&content), &live);
+    *ret_found = live.first_live_segment > state->first_live_segment;
+    buf_deinit(&content);
+    return ignore_unreadable(status);
+}
+
+/* Raises *sequence to the newest one in table `id`, if that table can be read. */
+static enum varve_status orphan_raise_sequence(const struct store_files *files, uint64_t id,
+                                               uint64_t *sequence)
+{
+    char path[FILENAME_BYTES_MAX];
+    struct env_file_info info = {0};
+    struct sstable_reader *reader = NULL;
+
+    enum varve_status status = filename_path(path, files->dir, FILE_TABLE, id);
+    if (status == VARVE_OK)
+        status = env_info(files->env, path, &info);
+    if (status == VARVE_OK)
+        status = sstable_ends_check(files->env, path, NULL);
+    if (status == VARVE_OK)
+        status = sstable_reader_open(files->env, path, id, info.size_bytes, &reader, NULL);
+    if (status == VARVE_OK)
+        *sequence = max_u64(*sequence, sstable_reader_properties(reader)->sequence_max);
+    sstable_reader_free(reader);
+    return ignore_unreadable(status);
+}
+
+/* Checks whether segment `id` exists, and accounts for the commit `sequence` of an orphan. */
+static enum varve_status segment_has_sequence(const struct store_files *files, uint64_t id,
+                                              uint64_t sequence, bool *ret_has)
+{
+    struct wal_reader reader = {0};
+    struct wal_frame frame = {0};
+
+    enum varve_status status = segment_open(files, id, &reader);
+    while (status == VARVE_OK && reader.next_sequence <= sequence)
+        status = wal_reader_next(&reader, &frame);
+    *ret_has = status == VARVE_OK && frame.first_sequence <= sequence;
+
+    /* A second manifest shows that a recovery was interrupted. If frames are damaged too, the
+     * orphan was made of those. The fault is then in the WAL, and its replay reports it. */
+    if (status == VARVE_END && files->scan.manifests.count > 1) {
+        struct wal_tail tail = {0};
+        status = wal_reader_classify_tail(&reader, &tail);
+        *ret_has = status == VARVE_OK && tail.kind != WAL_TAIL_CLEAN;
+    }
+
+    wal_reader_close(&reader);
+    return status == VARVE_END || status == VARVE_NOT_FOUND || status == VARVE_CORRUPT ? VARVE_OK
+                                                                                       : status;
+}
+
+/* Looks for an orphan table with a commit that neither the manifest nor the WAL knows. */
+static enum varve_status find_newer_table(const struct store_files *files,
+                                          const struct manifest_state *state, bool *ret_found)
+{
+    const struct id_list *tables = &files->scan.tables;
+    enum varve_status status = VARVE_OK;
+    uint64_t newest = 0;
+    for (size_t i = 0; status == VARVE_OK && i < tables->count; i++)
+        if (version_find(state->version, tables->ids[i]) == NULL)
+            status = orphan_raise_sequence(files, tables->ids[i], &newest);
+
+    /* An interrupted recovery leaves tables with commits of the two segments that may be unsealed.
+     */
+    bool is_known = newest <= state->last_sequence;
+    for (uint64_t i = 0; status == VARVE_OK && !is_known && i < 2; i++)
+        status = segment_has_sequence(files, state->last_segment + i, newest, &is_known);
+    *ret_found = !is_known;
+    return status;
+}
+
+/* Returns VARVE_CORRUPT if another file is newer than the manifest at `path`. */
+static enum varve_status manifest_check_age(const struct store_files *files,
+                                            const struct manifest_state *state, const char *path,
+                                            uint64_t torn_offset, struct varve_error *ret_error)
+{
+    uint64_t segment = 0;
+    enum varve_status status =
+        find_newer_segment(files, state->last_segment, torn_offset != UINT64_MAX, &segment);
+    if (segment != 0)
+        return error_set(ret_error, VARVE_CORRUPT, path, torn_offset,
+                         "records at the end of the manifest are missing: other files are newer, "
+                         "such as WAL segment %" PRIu64,
+                         segment);
+
+    bool has_newer = false;
+    if (status == VARVE_OK && files->scan.has_live)
+        status = find_newer_live_list(files, state, &has_newer);
+    if (status == VARVE_OK && !has_newer)
+        status = find_newer_table(files, state, &has_newer);
+
+    if (status != VARVE_OK)
+        return error_set(ret_error, status, path, STATUS_NO_OFFSET,
+                         "comparing the manifest with the other files failed: %s",
+                         status_reason(status));
+    if (has_newer)
+        return error_set(ret_error, VARVE_CORRUPT, path, torn_offset,
+                         "records at the end of the manifest are missing: other files are newer");
+    return VARVE_OK;
 }
 
 enum varve_status store_check_manifest(const struct store_files *files, uint64_t manifest_id,
@@ -160,11 +311,7 @@ enum varve_status store_check_manifest(const struct store_files *files, uint64_t
         return error_set(ret_error, VARVE_CORRUPT, path, *ret_torn_offset,
                          "the manifest names no WAL segment");
 
-    if (*ret_torn_offset != UINT64_MAX &&
-        has_gap_after(&files->scan.segments, replay->state->last_segment))
-        return error_set(ret_error, VARVE_CORRUPT, path, *ret_torn_offset,
-                         "records at the end of the manifest are missing");
-    return VARVE_OK;
+    return manifest_check_age(files, replay->state, path, *ret_torn_offset, ret_error);
 }
 
 static enum varve_status segment_beyond_check(const struct store_files *files,

@@ -29,7 +29,8 @@ MUST_CHECK enum varve_status store_check_current(const struct store_files *files
                                                  struct varve_error *ret_error);
 
 /* Replays a manifest into `replay`, whose state and owner the caller must have set. If the file
- * ends in a torn record, *ret_torn_offset is its offset, else UINT64_MAX. */
+ * ends in a torn record, *ret_torn_offset is its offset, else UINT64_MAX. A manifest that is older
+ * than the other files is VARVE_CORRUPT. */
 MUST_CHECK enum varve_status store_check_manifest(const struct store_files *files,
                                                   uint64_t manifest_id,
                                                   struct manifest_replay *replay,

@@ -75,8 +75,7 @@ static enum varve_status manifest_load(struct repair_job *job, uint64_t id, bool
         return status;
 
     /* Files are missing. If the manifest may be an old one, they were probably replaced. */
-    if (is_guess || torn_offset != UINT64_MAX || job->live.next_file_id > job->next_file_id ||
-        job->live.first_live_segment > job->state.first_live_segment)
+    if (is_guess || torn_offset != UINT64_MAX || job->live.next_file_id > job->next_file_id)
         return error_set(job->error, VARVE_CORRUPT, NULL, STATUS_NO_OFFSET,
                          "the manifest is older than the other files");
     job->adopts = !job->state.clean_shutdown;

@@ -8,6 +8,7 @@
 #include <string.h>
 
 #include "base/coding.h"
+#include "engine/recovery/verify.h"
 #include "format/manifest_log.h"
 #include "must.h"
 #include "recovery_rig.h"
@@ -62,6 +63,67 @@ TEST(truncated_manifest_leaves_orphans)
     buf_deinit(&table.content);
     buf_deinit(&lost.content);
     fixture_deinit(&f);
+}
+
+enum later_work { ONE_FLUSH, DELETE_AND_COMPACT, FLUSHES_WITHOUT_TABLES };
+
+/* Puts an earlier manifest and its segment back after `work`, as an interrupted second pass of a
+ * copy leaves them. The manifest is followed by `zeros` zero bytes. */
+static void expect_outdated(enum later_work work, size_t zeros)
+{
+    struct fixture f;
+    struct search manifest = {0}, segment = {0};
+    fixture_init(&f);
+    rig_put(f.db, "a", "old", VARVE_SYNC_ON);
+    ck_assert_uint_eq(files_find(&f, RIG_STORE "/manifest-", "", &manifest), 1);
+    ck_assert_uint_eq(files_find(&f, segment_path(active_segment(&f)), "", &segment), 1);
+
+    if (work == DELETE_AND_COMPACT) {
+        must_ok(varve_delete(f.db, varve_slice_str("a"), VARVE_SYNC_ON, NULL));
+        must_ok(varve_flush(f.db, true));
+        must_ok(varve_compact(f.db, true));
+    } else {
+        for (int i = 0; i < (work == ONE_FLUSH ? 1 : 2); i++) {
+            rig_put(f.db, "a", "new", VARVE_SYNC_ON);
+            must_ok(varve_flush(f.db, true));
+        }
+    }
+    shut(&f);
+
+    while (work == FLUSHES_WITHOUT_TABLES && files_find(&f, RIG_STORE "/", ".sst", NULL) > 0) {
+        struct search table = {0};
+        files_find(&f, RIG_STORE "/", ".sst", &table);
+        must_ok(env_remove(f.env, table.path));
+        buf_deinit(&table.content);
+    }
+    must_ok(buf_append_zeros(&manifest.content, zeros));
+    must_ok(env_remove(f.env, manifest.path));
+    file_write(&f, manifest.path, manifest.content.data, manifest.content.size);
+    file_write(&f, segment.path, segment.content.data, segment.content.size);
+
+    expect_refused(&f, VARVE_CORRUPT, "other files are newer", 0);
+    ck_assert_int_eq(store_verify(f.env, RIG_STORE, NULL, NULL, NULL, NULL), VARVE_CORRUPT);
+    buf_deinit(&manifest.content);
+    buf_deinit(&segment.content);
+    fixture_deinit(&f);
+}
+
+TEST(manifest_older_than_a_table_is_rejected)
+{
+    expect_outdated(ONE_FLUSH, 0);
+    expect_outdated(ONE_FLUSH, 200);
+}
+
+TEST(manifest_older_than_live_is_rejected)
+{
+    expect_outdated(DELETE_AND_COMPACT, 0);
+    expect_outdated(DELETE_AND_COMPACT, 200);
+}
+
+TEST(manifest_older_than_a_segment_is_rejected)
+{
+    expect_outdated(FLUSHES_WITHOUT_TABLES, 0);
+    expect_outdated(FLUSHES_WITHOUT_TABLES, 200);
 }
 
 /* Damages the manifest's second record, a WAL rotation. All files named before that record still

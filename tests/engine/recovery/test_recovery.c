@@ -237,6 +237,11 @@ TEST(segments_after_the_next_must_be_empty)
     char text[32];
     snprintf(text, sizeof text, "segment %" PRIu64, id + 2);
     expect_refused(&f, VARVE_CORRUPT, text, 0);
+
+    /* Without a gap in the ids, only the frame shows that something is wrong. */
+    must_ok(wal_writer_open(&writer, f.env, segment_path(id + 1), id + 1, 1, 8192, FORMAT_VERSION));
+    wal_writer_close(&writer);
+    expect_refused(&f, VARVE_CORRUPT, text, 0);
     fixture_deinit(&f);
 }
 

@@ -451,13 +451,8 @@ static void expect_stopped(struct trial *t, struct env *env)
         totals.stopped++;
 }
 
-/* What can be read of the trial's manifest. */
-struct manifest_rest {
-    bool is_valid, is_torn;
-    uint64_t first_live_segment;
-};
-
-static struct manifest_rest manifest_rest_read(const struct trial *t)
+/* True if the manifest was truncated at the end of a record, so that it looks intact. */
+static bool has_old_manifest(const struct trial *t)
 {
     const struct store_files files = {.env = t->env, .dir = RIG_STORE};
     struct scene_file file = {FILE_MANIFEST, 0};
@@ -467,20 +462,9 @@ static struct manifest_rest manifest_rest_read(const struct trial *t)
     must_ok(manifest_state_init(&state));
     must_ok(store_check_current(&t->scene->files, &file.id, NULL));
     enum varve_status status = store_check_manifest(&files, file.id, &replay, &torn_offset, NULL);
-    const struct manifest_rest rest = {status == VARVE_OK, torn_offset != UINT64_MAX,
-                                       state.first_live_segment};
     manifest_replay_deinit(&replay);
     manifest_state_deinit(&state);
-    return rest;
-}
-
-/* True if the manifest was truncated at the end of a record, so that it looks intact. */
-static bool has_old_manifest(const struct trial *t)
-{
-    struct scene_file file = {FILE_MANIFEST, 0};
-    const struct manifest_rest rest = manifest_rest_read(t);
-    must_ok(store_check_current(&t->scene->files, &file.id, NULL));
-    return rest.is_valid && !rest.is_torn &&
+    return status == VARVE_OK && torn_offset == UINT64_MAX &&
            !scene_is_whole(t->scene, t->env, file, 0, SCENE_VALUE_BYTES);
 }
 
@@ -491,17 +475,6 @@ static bool has_old_manifest(const struct trial *t)
 static bool is_beyond_repair(const struct trial *t)
 {
     const struct scene *scene = t->scene;
-    const struct manifest_rest rest = manifest_rest_read(t);
-    const struct scene_file first = {FILE_WAL, rest.first_live_segment};
-
-    /* A truncated manifest leads back to a segment that was kept as a spare. Either that is damaged
-     * too, or no frame and no torn record shows that the store has gone on. */
-    if (rest.is_valid && first.id < scene->state.first_live_segment &&
-        id_list_has(&scene->files.scan.segments, first.id)) {
-        const bool has_frames = scene->entries[scene->entry_count - 1].file.kind == FILE_WAL;
-        if (has_harmed(t, FILE_WAL) || (!has_frames && !rest.is_torn))
-            return true;
-    }
 
     /* A segment's salt is lost together with its first frame. */
     const struct scene_file file = t->harmed[0];
@@ -616,6 +589,10 @@ TEST(the_model_knows_the_limits_of_a_repair)
 {
     scene_run(138030); /* zeros at the end of the log, and damage in the middle of the manifest */
     scene_run(202016); /* a lost salt and first frame */
+}
+
+TEST(an_outdated_manifest_whose_files_all_exist_is_noticed)
+{
     scene_run(206086); /* a manifest that is cut after a record, back to a spare segment */
     scene_run(218082); /* a torn manifest that leads back to a truncated spare segment */
 }
