@@ -1,12 +1,9 @@
 /*
- * Encodes, decodes and parses a small request, once with varve's own base64 and JSON code and once
- * with libb64 and Jansson. tests/bench/codecs.sh counts the instructions of each function named
- * run_*.
+ * Parses a small request, once with varve's own JSON code and once with Jansson.
+ * tests/bench/codecs.sh counts the instructions of each function named run_*.
  */
 #include <stdlib.h>
 
-#include <b64/cdecode.h>
-#include <b64/cencode.h>
 #include <jansson.h>
 
 #include "must.h"
@@ -18,32 +15,6 @@
 #define VALUE_BYTES 100
 
 static struct buf value, text, body, out;
-
-static void run_encode_own(void)
-{
-    must_ok(base64_encode(buf_slice(&value), &out));
-}
-
-static void run_encode_library(void)
-{
-    base64_encodestate state;
-    base64_init_encodestate(&state);
-    int size = base64_encode_block((char *)value.data, VALUE_BYTES, (char *)out.data, &state);
-    must(base64_encode_blockend((char *)out.data + size, &state) > 0);
-}
-
-static void run_decode_own(void)
-{
-    must_ok(base64_decode(buf_slice(&text), &out));
-}
-
-static void run_decode_library(void)
-{
-    base64_decodestate state;
-    base64_init_decodestate(&state);
-    int size = base64_decode_block((char *)text.data, (int)text.size, (char *)out.data, &state);
-    must(size == VALUE_BYTES);
-}
 
 /* Also checks the members and decodes the value, which run_parse_library does not. */
 static void run_parse_own(void)
@@ -63,9 +34,7 @@ static void run_parse_library(void)
 int main(void)
 {
     /* The pointers are volatile, so that the compiler inlines none of the functions. */
-    static void (*volatile runs[])(void) = {run_encode_own, run_encode_library,
-                                            run_decode_own, run_decode_library,
-                                            run_parse_own,  run_parse_library};
+    static void (*volatile runs[])(void) = {run_parse_own, run_parse_library};
     for (uint8_t i = 0; i < VALUE_BYTES; i++)
         must_ok(buf_append_slice(&value, varve_slice_of(&i, 1)));
     must_ok(base64_encode(buf_slice(&value), &text));

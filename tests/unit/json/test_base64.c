@@ -1,8 +1,6 @@
 /* Base64: encoding, decoding, and rejected input. */
 #include "json/base64.h"
 
-#include <limits.h>
-
 #include <b64/cencode.h>
 
 #include "support.h"
@@ -66,12 +64,16 @@ static void encode_by_libb64(struct varve_slice bytes, struct buf *out)
 {
     base64_encodestate state;
     base64_init_encodestate(&state);
-    state.stepcount = INT_MIN; /* no line breaks */
-    ck_ok(buf_reserve(out, base64_encoded_size(bytes.size) + 1));
+    ck_ok(buf_reserve(out, 2 * base64_encoded_size(bytes.size) + 1));
     char *at = (char *)out->data;
     at += base64_encode_block((const char *)bytes.data, (int)bytes.size, at, &state);
     at += base64_encode_blockend(at, &state);
-    out->size = (size_t)(at - (char *)out->data) - 1;
+
+    /* Version 1.2 breaks lines, and 2.0 does not. */
+    for (const char *from = (char *)out->data; from < at; from++) {
+        if (*from != '\n')
+            out->data[out->size++] = (uint8_t)*from;
+    }
 }
 
 /* Every byte value occurs at each position of a 3-byte group, so every base64 character is
