@@ -8,22 +8,22 @@
 #include <sys/stat.h>
 #include <unistd.h>
 
-#include <nettle/sha2.h>
+#include <gnutls/crypto.h>
 
 #include "os/secret_file.h"
 
 #define CA_FILE_BYTES_MAX (1u << 20)
+#define SHA256_BYTES 32u
 
 static enum varve_status append_token_line(const struct secret *secret, size_t line,
                                            enum secret_token which, struct buf *out)
 {
     char token[SECRET_TEXT_BYTES];
-    uint8_t digest[SHA256_DIGEST_SIZE];
-    struct sha256_ctx hash;
+    uint8_t digest[SHA256_BYTES];
     secret_token(secret, line, which, token);
-    sha256_init(&hash);
-    sha256_update(&hash, strlen(token), (const uint8_t *)token);
-    sha256_digest(&hash, sizeof digest, digest);
+    /* Every GnuTLS has SHA-256, so only an allocation can fail. */
+    if (gnutls_hash_fast(GNUTLS_DIG_SHA256, token, strlen(token), digest) != 0)
+        return status_raise(VARVE_NO_MEMORY);
 
     const bool is_admin = which == SECRET_TOKEN_ADMIN;
     enum varve_status status =

@@ -18,6 +18,7 @@
 #include <nettle/ecc-curve.h>
 #include <nettle/ecc.h>
 #include <nettle/hmac.h>
+#include <nettle/version.h>
 
 #include "base/slice.h"
 #include "os/secret_file.h"
@@ -115,6 +116,7 @@ enum varve_status secret_append_text(const struct secret *secret, struct buf *ou
 
 /* Tokens and keys */
 
+/* Uses Nettle's HMAC, which cannot fail, whereas that of GnuTLS allocates. */
 static void derive(const uint8_t key[SECRET_KEY_BYTES], const char *purpose, const char *name,
                    uint8_t ret_bytes[SECRET_KEY_BYTES])
 {
@@ -122,7 +124,11 @@ static void derive(const uint8_t key[SECRET_KEY_BYTES], const char *purpose, con
     hmac_sha256_set_key(&hmac, SECRET_KEY_BYTES, key);
     hmac_sha256_update(&hmac, strlen(purpose), (const uint8_t *)purpose);
     hmac_sha256_update(&hmac, strlen(name), (const uint8_t *)name);
+#if NETTLE_VERSION_MAJOR >= 4
+    hmac_sha256_digest(&hmac, ret_bytes);
+#else
     hmac_sha256_digest(&hmac, SECRET_KEY_BYTES, ret_bytes);
+#endif
 }
 
 void secret_token(const struct secret *secret, size_t line, enum secret_token which,
