@@ -227,17 +227,31 @@ enum varve_status copier_copy_page(struct copier *copier, uint64_t *ret_revision
 
 /* Changes */
 
-/* Maps each key to the index of its last change in the page. */
+/* Sets `name` to the key in base64, with a NUL at its end. Before version 2.14, jansson takes only
+ * C strings as the names of members. */
+static enum varve_status name_key(struct copier *copier, struct varve_slice key, struct buf *name)
+{
+    buf_clear(name);
+    if (base64_encode(key, name) != VARVE_OK || buf_append_byte(name, 0) != VARVE_OK)
+        return request_no_memory(copier->client);
+    return VARVE_OK;
+}
+
+/* Maps the name of each key to the index of its last change in the page. */
 static enum varve_status find_last_changes(struct copier *copier, struct move_page page,
                                            json_t *ret_last)
 {
+    enum varve_status status = VARVE_OK;
+    struct buf name = {0};
     struct batch_op op;
-    for (json_int_t index = 0; move_page_next(&page, &op); index++) {
-        if (json_object_setn_new_nocheck(ret_last, (const char *)op.key.data, op.key.size,
-                                         json_integer(index)) != 0)
-            return request_no_memory(copier->client);
+    for (json_int_t index = 0; status == VARVE_OK && move_page_next(&page, &op); index++) {
+        status = name_key(copier, op.key, &name);
+        if (status == VARVE_OK &&
+            json_object_set_new(ret_last, (const char *)name.data, json_integer(index)) != 0)
+            status = request_no_memory(copier->client);
     }
-    return VARVE_OK;
+    buf_deinit(&name);
+    return status;
 }
 
 static enum varve_status copy_change(struct copier *copier, const struct batch_op *op)
@@ -260,12 +274,15 @@ enum varve_status copier_copy_changes(struct copier *copier)
     json_t *last = json_object();
     status =
         last != NULL ? find_last_changes(copier, page, last) : request_no_memory(copier->client);
+    struct buf name = {0};
     struct batch_op op;
     for (json_int_t index = 0; status == VARVE_OK && move_page_next(&page, &op); index++) {
-        const json_t *last_index = json_object_getn(last, (const char *)op.key.data, op.key.size);
-        if (json_integer_value(last_index) == index)
+        status = name_key(copier, op.key, &name);
+        if (status == VARVE_OK &&
+            json_integer_value(json_object_get(last, (const char *)name.data)) == index)
             status = copy_change(copier, &op);
     }
+    buf_deinit(&name);
     json_decref(last);
 
     if (status == VARVE_OK)
