@@ -137,6 +137,7 @@ void varve_client_close(struct varve_client *client)
     buf_deinit(&client->authorization);
     buf_deinit(&client->target);
     buf_deinit(&client->body);
+    buf_deinit(&client->header_lines);
     buf_deinit(&client->response);
     buf_deinit(&client->bytes);
     buf_deinit(&client->url);

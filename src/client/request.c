@@ -11,6 +11,7 @@
 #include <stdio.h>
 #include <stdlib.h>
 #include <string.h>
+#include <strings.h>
 
 #include "base/minmax.h"
 #include "base/slice.h"
@@ -21,7 +22,8 @@
 #include "os/sync.h"
 #include "json/base64.h"
 
-#define CONNECTIONS_MAX 64L /* that stay open: there is one for each group */
+#define CONNECTIONS_MAX 64L                  /* that stay open: there is one for each group */
+#define HEADER_BYTES_MAX ((size_t)300 << 10) /* of a response; libcurl 8.3 has the same limit */
 
 enum varve_status request_fail(struct varve_client *client, enum varve_status status,
                                const char *format, ...)
@@ -143,12 +145,47 @@ static int on_progress(void *context, curl_off_t down_total, curl_off_t down, cu
     return 1;
 }
 
+/* Keeps a line of the response's header. libcurl does that itself only since version 7.84. */
+static size_t on_header(char *data, size_t one, size_t size, void *context)
+{
+    struct attempt *attempt = context;
+    struct buf *lines = &attempt->client->header_lines;
+    struct varve_slice line = varve_slice_of(data, strnlen(data, size));
+    (void)one;
+
+    /* A status line discards what came before: 100 Continue, or a proxy's response to CONNECT. */
+    if (slice_begins(line, varve_slice_str("HTTP/")))
+        buf_clear(lines);
+    if (lines->size + size > HEADER_BYTES_MAX) {
+        snprintf(attempt->own_error, sizeof attempt->own_error,
+                 "the response's header is too long");
+        return 0;
+    }
+
+    while (line.size > 0 && strchr(" \t\r\n", line.data[line.size - 1]) != NULL)
+        line.size--;
+    if (buf_reserve(lines, line.size + 1) != VARVE_OK) {
+        snprintf(attempt->own_error, sizeof attempt->own_error, "out of memory");
+        return 0;
+    }
+    *slice_copy(lines->data + lines->size, line) = '\0';
+    lines->size += line.size + 1;
+    return size;
+}
+
 const char *request_header(const struct varve_client *client, const char *name)
 {
-    struct curl_header *header = NULL;
-    return curl_easy_header(client->curl, name, 0, CURLH_HEADER, -1, &header) == CURLHE_OK
-               ? header->value
-               : NULL;
+    const struct buf *lines = &client->header_lines;
+    const size_t name_size = strlen(name);
+    for (size_t at = 0; at < lines->size;) {
+        const char *line = (const char *)lines->data + at;
+        if (strncasecmp(line, name, name_size) == 0 && line[name_size] == ':') {
+            const char *value = line + name_size + 1;
+            return value + strspn(value, " \t");
+        }
+        at += strlen(line) + 1;
+    }
+    return NULL;
 }
 
 static size_t on_body(char *data, size_t one, size_t size, void *context)
@@ -352,8 +389,8 @@ static bool set_options(struct attempt *attempt, struct curl_slist *headers, uin
     if (client->ca_file != NULL && !tls_trust_only(curl, client->ca_file))
         return false;
 
+    /* nodes_add admits only http:// and https://, and no redirect is followed. */
     curl_easy_setopt(curl, CURLOPT_URL, (const char *)client->url.data);
-    curl_easy_setopt(curl, CURLOPT_PROTOCOLS_STR, "http,https");
     if (client->is_direct || host_is_loopback(strstr(nodes_url(client->nodes), "//") + 2))
         curl_easy_setopt(curl, CURLOPT_PROXY, ""); /* overrides http_proxy and the like */
     curl_easy_setopt(curl, CURLOPT_NOSIGNAL, 1L);
@@ -377,6 +414,8 @@ static bool set_options(struct attempt *attempt, struct curl_slist *headers, uin
     }
     curl_easy_setopt(curl, CURLOPT_PREREQFUNCTION, on_begin);
     curl_easy_setopt(curl, CURLOPT_PREREQDATA, attempt);
+    curl_easy_setopt(curl, CURLOPT_HEADERFUNCTION, on_header);
+    curl_easy_setopt(curl, CURLOPT_HEADERDATA, attempt);
     curl_easy_setopt(curl, CURLOPT_WRITEFUNCTION, on_body);
     curl_easy_setopt(curl, CURLOPT_WRITEDATA, attempt);
     if (request->has_body) {
@@ -423,6 +462,7 @@ static enum varve_status try_once(struct varve_client *client, struct request *r
     struct curl_slist *headers = make_headers(client, request);
     struct pipe_guard guard;
     client->failure = (struct varve_client_failure){0};
+    buf_clear(&client->header_lines);
     buf_clear(&client->response);
     request->part_status = VARVE_OK;
     request->begun = request->has_part = false;

@@ -159,6 +159,12 @@ static struct varve_slice find_element(struct varve_slice xml, const char *name)
     return take_element(&xml, name);
 }
 
+/* Before version 7.86, libcurl leaves the port and our x-amz-* fields out of a signature. */
+static bool curl_signs_all_fields(void)
+{
+    return curl_version_info(CURLVERSION_NOW)->version_num >= CURL_VERSION_BITS(7, 86, 0);
+}
+
 /* Puts the code of an error response into the failure. The rest of that response may repeat the
  * request, with the id of the key. */
 static enum varve_status explain(struct s3 *s3)
@@ -171,7 +177,10 @@ static enum varve_status explain(struct s3 *s3)
         status = VARVE_NOT_FOUND;
 
     const char *hint = "";
-    if (http_status == 401 || http_status == 403)
+    if (http_status == 403 && !curl_signs_all_fields())
+        hint = "; check the keys, their rights, and this machine's clock; a URL with a port, or a "
+               "session token, needs libcurl 7.86";
+    else if (http_status == 401 || http_status == 403)
         hint = "; check the keys, their rights, and this machine's clock";
     else if (http_status == 301 || slice_is(code, "AuthorizationHeaderMalformed"))
         hint = "; check AWS_REGION";
