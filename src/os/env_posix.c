@@ -24,6 +24,7 @@
 #include <time.h>
 #include <unistd.h>
 
+#include "os/libc_compat.h"
 #include "os/mmap_window.h"
 #include "os/process.h"
 

@@ -14,6 +14,8 @@
 #include <sys/stat.h>
 #include <unistd.h>
 
+#include "os/libc_compat.h"
+
 #define WINDOW_BYTES ((size_t)1 << 20)
 #define PAGE_BYTES_MOST ((uint64_t)65536) /* a multiple of all page sizes */
 

@@ -14,6 +14,7 @@
 
 #include "base/minmax.h"
 
+#define STACK_BYTES_MIN ((size_t)1 << 20)
 #define US_PER_MS 1000u
 #define US_PER_S 1000000u
 #define NS_PER_US 1000
@@ -153,6 +154,7 @@ void cond_broadcast(struct cond *cond)
     must(pthread_cond_broadcast(&cond->cond));
 }
 
+#ifdef __GLIBC__
 void rwlock_init(struct rwlock *lock)
 {
     pthread_rwlockattr_t attributes;
@@ -173,14 +175,53 @@ void rwlock_read_lock(struct rwlock *lock)
     must(pthread_rwlock_rdlock(&lock->lock));
 }
 
-void rwlock_read_unlock(struct rwlock *lock)
+void rwlock_write_lock(struct rwlock *lock)
 {
-    must(pthread_rwlock_unlock(&lock->lock));
+    must(pthread_rwlock_wrlock(&lock->lock));
+}
+#else
+/*
+ * Only glibc can be told to prefer writers. With musl, overlapping readers would starve them, so
+ * new readers queue at a turnstile while a writer waits. The flag affects only fairness, never
+ * exclusion: a reader that just misses it delays the writer by that one read.
+ */
+void rwlock_init(struct rwlock *lock)
+{
+    must(pthread_rwlock_init(&lock->lock, NULL));
+    mutex_init(&lock->turnstile);
+    atomic_init(&lock->has_waiting_writer, false);
+}
+
+void rwlock_deinit(struct rwlock *lock)
+{
+    if (lock == NULL)
+        return;
+    mutex_deinit(&lock->turnstile);
+    must(pthread_rwlock_destroy(&lock->lock));
+}
+
+void rwlock_read_lock(struct rwlock *lock)
+{
+    if (atomic_load(&lock->has_waiting_writer)) {
+        mutex_lock(&lock->turnstile);
+        mutex_unlock(&lock->turnstile);
+    }
+    must(pthread_rwlock_rdlock(&lock->lock));
 }
 
 void rwlock_write_lock(struct rwlock *lock)
 {
+    mutex_lock(&lock->turnstile);
+    atomic_store(&lock->has_waiting_writer, true);
     must(pthread_rwlock_wrlock(&lock->lock));
+    atomic_store(&lock->has_waiting_writer, false);
+    mutex_unlock(&lock->turnstile);
+}
+#endif
+
+void rwlock_read_unlock(struct rwlock *lock)
+{
+    must(pthread_rwlock_unlock(&lock->lock));
 }
 
 void rwlock_write_unlock(struct rwlock *lock)
@@ -190,8 +231,17 @@ void rwlock_write_unlock(struct rwlock *lock)
 
 enum varve_status thread_start(pthread_t *ret_thread, void *(*run)(void *context), void *context)
 {
-    return pthread_create(ret_thread, NULL, run, context) == 0 ? VARVE_OK
-                                                               : status_raise(VARVE_NO_THREADS);
+    /* musl's default of 128 KiB is little for threads that also run the application's callbacks. */
+    pthread_attr_t attributes;
+    size_t stack_bytes = 0;
+    must(pthread_attr_init(&attributes));
+    must(pthread_attr_getstacksize(&attributes, &stack_bytes));
+    if (stack_bytes < STACK_BYTES_MIN)
+        must(pthread_attr_setstacksize(&attributes, STACK_BYTES_MIN));
+
+    const int error = pthread_create(ret_thread, &attributes, run, context);
+    must(pthread_attr_destroy(&attributes));
+    return error == 0 ? VARVE_OK : status_raise(VARVE_NO_THREADS);
 }
 
 uint64_t monotonic_us(void)

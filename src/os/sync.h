@@ -41,6 +41,10 @@ void cond_broadcast(struct cond *cond);
  * Not recursive in either mode. */
 struct rwlock {
     pthread_rwlock_t lock;
+#ifndef __GLIBC__
+    struct mutex turnstile; /* held by the writer that waits for `lock` */
+    _Atomic bool has_waiting_writer;
+#endif
 };
 void rwlock_init(struct rwlock *lock);
 void rwlock_deinit(struct rwlock *lock);
