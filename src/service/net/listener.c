@@ -13,8 +13,9 @@
 #include <string.h>
 #include <sys/socket.h>
 #include <sys/stat.h>
-#include <systemd/sd-daemon.h>
 #include <unistd.h>
+
+#include "service/net/systemd.h"
 
 struct address {
     struct sockaddr_storage storage;
@@ -130,7 +131,7 @@ bool listener_is_local(int fd)
 static enum varve_status share_inherited(const struct service_config *config, int inherited_count,
                                          size_t count, int *ret_fds, struct varve_error *ret_error)
 {
-    int inherited = SD_LISTEN_FDS_START;
+    int inherited = SYSTEMD_FIRST_FD;
     if (inherited_count > 1)
         return error_set(ret_error, VARVE_INVALID, NULL, STATUS_NO_OFFSET,
                          "systemd has passed %d sockets, but varved can use only one",
@@ -201,7 +202,7 @@ enum varve_status listener_open(const struct service_config *config, size_t coun
 {
     for (size_t i = 0; i < count; i++)
         ret_fds[i] = -1;
-    int inherited_count = sd_listen_fds(!config_is_node(config));
+    int inherited_count = systemd_socket_count(!config_is_node(config));
     enum varve_status status =
         inherited_count > 0 ? share_inherited(config, inherited_count, count, ret_fds, ret_error)
                             : open_address("listen", config->listen_host, config->listen_port,
@@ -220,8 +221,8 @@ void listener_close(int fd)
 
 void listener_hand_on(void)
 {
-    if (sd_listen_fds(0) > 0)
-        (void)fcntl(SD_LISTEN_FDS_START, F_SETFD, 0); /* cannot fail for an open descriptor */
+    if (systemd_socket_count(false) > 0)
+        (void)fcntl(SYSTEMD_FIRST_FD, F_SETFD, 0); /* cannot fail for an open descriptor */
 }
 
 enum varve_status listener_open_resp(const struct service_config *config, size_t count,
