@@ -1,3 +1,8 @@
+public_inc = include_directories('../include')
+src_inc = include_directories('.')
+threads_dep = dependency('threads')
+xxhash_dep = dependency('libxxhash')
+
 # One static library a folder; each may use only what stands above it here.
 lib_inc = [public_inc, src_inc]
 subdir('base')

@@ -34,7 +34,7 @@ def program(name):
 def symbols():
     """Each with its library and its version."""
     for library in ("libvarve.so", "libvarve-client.so"):
-        path = program("../../" + library)
+        path = program("../libraries/" + library)
         soname = re.search(r"SONAME +(\S+)", output_of("objdump", "-p", path))[1]
         for line in output_of("nm", "-D", "--defined-only", "--format=posix", path).splitlines():
             if line.startswith("varve_"):

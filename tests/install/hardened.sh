@@ -1,5 +1,5 @@
 #!/bin/sh
-# Programs and shared libraries have the hardening that meson.build asks for.
+# Programs and shared libraries have the hardening that config/compiler/meson.build asks for.
 #
 #   tests/install/hardened.sh [--fortified] FILE...
 #

@@ -1,0 +1,41 @@
+# The compiler, and the flags of all targets.
+cc = meson.get_compiler('c')
+if cc.sizeof('void *') != 8 or host_machine.endian() != 'little'
+  error('varve needs a 64-bit, little-endian machine, such as amd64 or arm64.')
+endif
+
+add_project_arguments(cc.get_supported_arguments([
+    '-D_GNU_SOURCE',
+    '-fno-strict-aliasing',
+    '-fvisibility=hidden',
+    '-Wshadow', '-Wstrict-prototypes', '-Wmissing-prototypes', '-Wpointer-arith',
+    '-Wundef', '-Wvla', '-Wformat=2', '-Wno-unused-parameter',
+    '-Wno-missing-field-initializers',
+  ]), language: 'c')
+if get_option('optimization') in ['2', '3']
+  add_project_arguments(cc.get_supported_arguments([
+      # A short loop that crosses a cache line can take twice as long. Without alignment, unrelated
+      # changes move code and so change the speed of scans by ten percent.
+      '-falign-functions=32', '-falign-loops=64',
+      # Copying a slice as one vector waits for the two stores that have just written it.
+      '-fno-tree-slp-vectorize',
+      # `rep stos` takes longer to start than memset needs for a small struct.
+      '-mstringop-strategy=libcall',
+      '-fno-plt',
+    ]), language: 'c')
+endif
+
+# Hardening, in every build. tests/install/hardened.sh looks for it in the programs and libraries.
+add_project_arguments(
+  cc.get_supported_arguments(['-fstack-protector-strong', '-fstack-clash-protection']),
+  language: 'c')
+add_project_link_arguments('-Wl,-z,relro,-z,now', language: 'c')
+# Fortified functions need the optimiser, and a sanitizer does not see what they access. If the
+# compiler or the packager has chosen a level, that stays: a second definition would be a warning.
+is_fortified = (get_option('optimization') not in ['plain', '0']
+  and get_option('b_sanitize') == 'none')
+if is_fortified and cc.get_define('_FORTIFY_SOURCE', args: '-O2') == ''
+  add_project_arguments('-D_FORTIFY_SOURCE=2', language: 'c')
+endif
+
+add_project_arguments('-DVARVE_VERSION_TEXT="@0@"'.format(meson.project_version()), language: 'c')
