@@ -9,6 +9,11 @@ subdir('base')
 subdir('os')
 subdir('format')
 subdir('engine')
+
+if get_option('library_only')
+  subdir_done()
+endif
+
 subdir('json')
 subdir('client')
 subdir('offsite')

@@ -1,6 +1,7 @@
-# The shared libraries show only what VARVE_API marks, with a version. The static ones are a single object each, in
-# which all other names are made local, so that none of them can clash with a name of the program
-# that embeds it. The names of statuses are weak: both libraries have them.
+# The libraries that are installed. The shared ones show only what VARVE_API marks, with a version.
+# The static ones are a single object each, in which all other names are made local, so that none of
+# them can clash with a name of the program that embeds it. The names of statuses are weak: both
+# libraries have them.
 exports_map = files('exports.map')
 export_args = ['-Wl,--version-script=' + meson.current_source_dir() / 'exports.map']
 # With link-time optimisation, gcc would leave intermediate code, whose names objcopy cannot change.
@@ -13,19 +14,21 @@ archive_command = ['sh', '-euc',
   cc.cmd_array(), lto_output_args, '-r', '-nostdlib', '-Wl,--whole-archive', '@INPUT@']
 
 # libvarve: the engine and all below it.
-if is_variable('engine_lib')
-  varve_parts = [base_lib, os_lib, format_lib, engine_lib]
-  varve_lib = shared_library('varve', link_whole: varve_parts,
-    dependencies: [xxhash_dep, lz4_dep, zstd_dep, threads_dep],
-    link_args: export_args, link_depends: exports_map,
-    version: meson.project_version(), soversion: '0', install: true)
+varve_parts = [base_lib, os_lib, format_lib, engine_lib]
+varve_lib = shared_library('varve', link_whole: varve_parts,
+  dependencies: [xxhash_dep, lz4_dep, zstd_dep, threads_dep],
+  link_args: export_args, link_depends: exports_map,
+  version: meson.project_version(), soversion: '0', install: true)
 
-  varve_archive = custom_target('libvarve.a', input: varve_parts, output: 'libvarve.a',
-    command: archive_command, install: true, install_dir: get_option('libdir'))
+varve_archive = custom_target('libvarve.a', input: varve_parts, output: 'libvarve.a',
+  command: archive_command, install: true, install_dir: get_option('libdir'))
 
-  import('pkgconfig').generate(varve_lib, name: 'varve', filebase: 'varve',
-    description: 'Ordered, durable key-value store in a directory',
-    requires_private: [xxhash_dep, lz4_dep, zstd_dep])
+import('pkgconfig').generate(varve_lib, name: 'varve', filebase: 'varve',
+  description: 'Ordered, durable key-value store in a directory',
+  requires_private: [xxhash_dep, lz4_dep, zstd_dep])
+
+if get_option('library_only')
+  subdir_done()
 endif
 
 # libvarve-client: the interface of the service, without the engine.
