@@ -39,7 +39,7 @@ if [ -z "${VARVED:-}" ]; then
 fi
 . "$top/config/dependencies.sh"
 install_packages curl
-install_etcd || fail "cannot get Debian's package etcd-server"
+install_etcd || fail "cannot get etcd"
 
 varve=${varved%/*}/varve
 data=cluster-data
