@@ -1,24 +1,47 @@
-check_dep = declare_dependency(dependencies: dependency('check'),
-  link_with: static_library('mark-point', 'lib/mark_point.c'),
-  link_args: '-Wl,--wrap=_mark_point')
+# Plain `meson test` runs the default suite: the tests in C with small budgets, and the tests in
+# Python that are marked as quick. `meson test --setup full` runs all. Time limits only end a hang.
+add_test_setup('quick', is_default: true, exclude_suites: ['python', 'seeded', 'smoke'],
+  env: {'VARVE_BUDGET': 'small'}, timeout_multiplier: 10)
+add_test_setup('full', exclude_suites: ['python-quick'], timeout_multiplier: 4)
+
 test_env = {'CK_FORK': 'no', 'VARVE_ABORT_IF_STUCK': '1'}
 
-subdir('lib')
+subdir('support/c')
 subdir('unit')
 subdir('bench')
 subdir('unit/bench')
 subdir('engine')
-subdir('daemon')
-subdir('golden')
-subdir('programs')
+subdir('server')
+subdir('cluster')
+subdir('cli')
+subdir('compat')
 subdir('install')
-subdir('crash')
-subdir('api')
 subdir('fuzz')
-subdir('scale')
+subdir('slow')
+subdir('tools')
 
-# clients/redis_clients.sh installs hiredis and compiles this itself. The target is for
-# working on it.
-hiredis_dep = dependency('hiredis', required: false, disabler: true, include_type: 'system')
-executable('hiredis_example', 'clients/redis/example.c', dependencies: hiredis_dep,
-  build_by_default: false)
+# The tests in Python. pytest finds them, and conftest.py finds these programs beside varved.
+python_needs = [varved_exe, varve_exe, varve_tool_exe, varve_bench_exe, varved_next_exe,
+  counters_exe, lockstep_exe, faults_module]
+if get_option('b_sanitize') == 'none'
+  python_needs += [varve_lib, varve_client_lib] # they cannot have a sanitizer's static runtime
+endif
+python_env = {
+  'VARVED': varved_exe.full_path(),
+  'PYTHONDONTWRITEBYTECODE': '1',
+  # Large values of the clients reuse memory, instead of a new mapping for each one.
+  'MALLOC_MMAP_THRESHOLD_': '1073741824',
+  'MALLOC_TRIM_THRESHOLD_': '1073741824',
+}
+pytest = find_program('tools/pytest.sh')
+
+foreach folder : ['cluster', 'cli', 'server', 'clients', 'compat']
+  test('python-' + folder, pytest, args: ['-m', 'quick and not timed', folder],
+    workdir: meson.current_source_dir(), depends: python_needs, env: python_env,
+    suite: 'python-quick', priority: 3, timeout: 180)
+endforeach
+
+# These tests wait more than they compute, so even two cores have several at a time.
+test('python', pytest, args: ['--numprocesses=5', '--dist=loadscope', '--durations=10'],
+  workdir: meson.current_source_dir(), depends: python_needs, env: python_env,
+  suite: ['python', 'concurrent'], priority: 3, timeout: 900)

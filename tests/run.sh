@@ -8,7 +8,7 @@
 #          of the tests. Takes about four minutes on two cores, including the installation.
 #   all    Every part, like continuous integration. Takes about 25 minutes on two cores once
 #          the packages are installed.
-#   long   Every part. Tests with random cases run for hours (tests/lib/budget.h).
+#   long   Every part. Tests with random cases run for hours (tests/support/c/budget.h).
 #
 # coverage is a part that runs only when it is named. It runs the small variants of the tests in an
 # instrumented build, and prints which share of the lines in src they execute.
@@ -124,14 +124,14 @@ has_node() {
 # Installs exactly the versions in the lock file. That file is copied last, as a sign that the
 # installation is complete.
 install_node_tools() {
-    cmp -s "$top/tests/api/package-lock.json" build-tools/npm/installed-lock.json && return 0
+    cmp -s "$top/tests/tools/package-lock.json" build-tools/npm/installed-lock.json && return 0
     has_node || install_packages nodejs npm || return 1
-    echo "Installing what tests/api/package-lock.json names"
+    echo "Installing what tests/tools/package-lock.json names"
     mkdir -p build-tools/npm &&
-        cp "$top/tests/api/package.json" "$top/tests/api/package-lock.json" build-tools/npm &&
+        cp "$top/tests/tools/package.json" "$top/tests/tools/package-lock.json" build-tools/npm &&
         npm ci --prefix build-tools/npm --ignore-scripts --no-audit --no-fund --loglevel=error \
             </dev/null &&
-        cp "$top/tests/api/package-lock.json" build-tools/npm/installed-lock.json
+        cp "$top/tests/tools/package-lock.json" build-tools/npm/installed-lock.json
 }
 
 # Runs a command as one test. Its output is written to a file, and to the log if the command fails.
@@ -242,8 +242,8 @@ run_tests() {
 }
 
 part_lint() {
-    python3 "$top/tests/lint/lint.py"
-    step lint-itself python3 "$top/tests/lint/test_lint.py"
+    python3 "$top/tests/tools/lint.py"
+    step lint-itself python3 "$top/tests/tools/test_lint.py"
     step count-itself python3 "$top/tests/tools/test_count.py"
 }
 
@@ -340,7 +340,7 @@ part_install() {
 
 part_readme() {
     share_objects
-    CC="ccache gcc" python3 "$top/tests/readme/run.py"
+    CC="ccache gcc" python3 "$top/tests/install/guides/run.py"
 }
 
 # The units contain the path of an installed program. It is replaced by the program that was just
@@ -357,8 +357,8 @@ part_systemd() {
         step "verify-$(basename "$unit" | tr -c 'a-z0-9.\n' -)" verify_unit "$unit"
     done
     rm -r "$units"
-    PATH=$PWD/build-gcc/src/programs:$PATH python3 "$top/tests/readme/cluster.py" &&
-        PATH=$PWD/build-gcc/src/programs:$PATH python3 -B "$top/tests/readme/shards.py"
+    PATH=$PWD/build-gcc/src/programs:$PATH python3 "$top/tests/install/guides/cluster.py" &&
+        PATH=$PWD/build-gcc/src/programs:$PATH python3 -B "$top/tests/install/guides/shards.py"
 }
 
 verify_unit() {

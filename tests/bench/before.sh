@@ -11,7 +11,7 @@
 # of medians; a ratio above 1 means that this tree is faster. With HEAD as COMMIT the ratios show
 # the noise that is left. Takes a quarter of an hour.
 title="comparison with the commit before"
-. "$(dirname "$0")/../lib/script.sh"
+. "$(dirname "$0")/../support/script.sh"
 
 commit=${1:?name the commit to compare with}
 num=${NUM:-600000}

@@ -9,7 +9,7 @@
 # reads nothing. The delays are those of SAMPLES (500) single PUTs. Installs Debian's etcd-server if
 # there is no etcd. Prints Markdown tables of the medians of ROUNDS (3) rounds. Takes 90 seconds.
 title="changes"
-. "$(dirname "$0")/../lib/script.sh"
+. "$(dirname "$0")/../support/script.sh"
 . "$root/config/dependencies.sh"
 
 prepare
@@ -18,7 +18,7 @@ if ! command -v etcd >/dev/null; then
     install_packages etcd-server || fail "etcd cannot be installed"
     as_root systemctl disable --now etcd 2>/dev/null
 fi
-TMPDIR=$(realpath "$work") PYTHONPATH=$test_modules python3 -B "$root/tests/bench/changes.py" \
+TMPDIR=$(realpath "$work") python3 -B "$root/tests/bench/changes.py" \
     "$work" || fail "see above"
 
 # table FILE HEADING [OPTION...]

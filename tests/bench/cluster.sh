@@ -14,14 +14,14 @@
 # The nodes have ENTRY_BYTES (256KiB) as etcd_entry_bytes. Prints Markdown tables.
 # Takes six minutes.
 title="cluster"
-. "$(dirname "$0")/../lib/script.sh"
+. "$(dirname "$0")/../support/script.sh"
 . "$root/config/dependencies.sh"
 
 prepare
 install_packages wrk nghttp2-client || fail "wrk and h2load cannot be installed"
 PATH=$root/build-tools:$PATH
 (cd "$root" && install_etcd) || fail "etcd cannot be installed"
-TMPDIR=$(realpath "$work") PYTHONPATH=$test_modules python3 -B "$root/tests/bench/nodes.py" \
+TMPDIR=$(realpath "$work") python3 -B "$root/tests/bench/nodes.py" \
     "$work" "$@" || fail "see above"
 
 if [ -e "$work/rates" ]; then

@@ -2,7 +2,7 @@
 # varve has JSON code of its own only because jansson needs at least twice the
 # instructions for a value of 100 bytes. Needs valgrind, and takes a few seconds.
 title="own JSON code"
-. "$(dirname "$0")/../lib/script.sh"
+. "$(dirname "$0")/../support/script.sh"
 
 command -v valgrind >/dev/null || fail "valgrind is not installed"
 prepare

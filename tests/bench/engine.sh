@@ -11,7 +11,7 @@
 # a Markdown table of medians with minimum and maximum. Takes about a quarter of an hour on two slow
 # processors.
 title="engine"
-. "$(dirname "$0")/../lib/script.sh"
+. "$(dirname "$0")/../support/script.sh"
 . "$root/config/dependencies.sh"
 
 num=${NUM:-600000}

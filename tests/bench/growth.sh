@@ -9,7 +9,7 @@
 # Markdown table of microseconds per operation. Takes about a quarter of an hour; 50,000,000 keys
 # need 20 GB of disk.
 title="growth"
-. "$(dirname "$0")/../lib/script.sh"
+. "$(dirname "$0")/../support/script.sh"
 
 sizes=${SIZES:-2000000 10000000 50000000}
 engines=${ENGINES:-varve}

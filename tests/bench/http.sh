@@ -10,7 +10,7 @@
 # SECONDS_EACH (2). In each of ROUNDS (5) rounds the servers take turns. Prints Markdown tables of
 # medians: requests per second, 99th percentile, processor time per request. Takes 9 minutes.
 title="http"
-. "$(dirname "$0")/../lib/script.sh"
+. "$(dirname "$0")/../support/script.sh"
 . "$root/config/dependencies.sh"
 
 rounds=${ROUNDS:-5}

@@ -7,7 +7,7 @@
 # The export has KEYS (1,000,000) keys of 16 bytes with values of VALUE_BYTES (100). Each load goes
 # into a new store. Prints a Markdown table of the medians of ROUNDS (3) rounds. Takes 20 seconds.
 title="import"
-. "$(dirname "$0")/../lib/script.sh"
+. "$(dirname "$0")/../support/script.sh"
 
 keys=${KEYS:-1000000}
 rounds=${ROUNDS:-3}

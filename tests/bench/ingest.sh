@@ -9,7 +9,7 @@
 # compactions, then for SECONDS_STEADY (600) at SHARE (80) percent of it. Prints a Markdown table.
 # Takes a quarter of an hour.
 title="ingest"
-. "$(dirname "$0")/../lib/script.sh"
+. "$(dirname "$0")/../support/script.sh"
 
 keys=${KEYS:-10000000}
 seconds_most=${SECONDS_MOST:-180}

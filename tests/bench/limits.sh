@@ -8,7 +8,7 @@
 # for SECONDS_EACH (3); the sizes of everything else are divided by DIVISOR (1). Takes about two
 # minutes.
 title="limits"
-. "$(dirname "$0")/../lib/script.sh"
+. "$(dirname "$0")/../support/script.sh"
 
 rounds=${ROUNDS:-5}
 seconds=${SECONDS_EACH:-3}

@@ -11,7 +11,7 @@
 # seeks. The times include making each key and checking each result, which brings the ratios nearer
 # to 1. Prints two Markdown tables of medians. Takes about a minute.
 title="lmdb"
-. "$(dirname "$0")/../lib/script.sh"
+. "$(dirname "$0")/../support/script.sh"
 . "$root/config/dependencies.sh"
 
 num=${NUM:-1000000}

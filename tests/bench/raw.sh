@@ -8,7 +8,7 @@
 # compared with sync=false. Installs Debian's nginx and wrk if necessary. Prints Markdown tables of
 # medians. Takes 90 seconds.
 title="raw"
-. "$(dirname "$0")/../lib/script.sh"
+. "$(dirname "$0")/../support/script.sh"
 . "$root/config/dependencies.sh"
 
 keys=${KEYS:-500}

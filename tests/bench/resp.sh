@@ -9,7 +9,7 @@
 # servers take turns. Prints Markdown tables of medians: commands per second, processor time per
 # command. Takes 3 minutes.
 title="resp"
-. "$(dirname "$0")/../lib/script.sh"
+. "$(dirname "$0")/../support/script.sh"
 . "$root/config/dependencies.sh"
 
 rounds=${ROUNDS:-5}

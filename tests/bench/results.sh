@@ -7,7 +7,7 @@
 # Without arguments it runs all, which takes twenty minutes on two processors. ROUNDS overrides
 # the number of rounds. The machine should run nothing else.
 title="results"
-. "$(dirname "$0")/../lib/script.sh"
+. "$(dirname "$0")/../support/script.sh"
 
 settings_of() {
     case $1 in

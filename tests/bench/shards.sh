@@ -10,7 +10,7 @@
 # real group does all of this work. Prints Markdown tables of the medians of ROUNDS (2) rounds.
 # Takes a minute.
 title="shards"
-. "$(dirname "$0")/../lib/script.sh"
+. "$(dirname "$0")/../support/script.sh"
 . "$root/config/dependencies.sh"
 
 prepare
@@ -19,7 +19,7 @@ if ! command -v etcd >/dev/null; then
     install_packages etcd-server || fail "etcd cannot be installed"
     as_root systemctl disable --now etcd 2>/dev/null
 fi
-VARVE=$build/src/programs/varve TMPDIR=$(realpath "$work") PYTHONPATH=$test_modules \
+VARVE=$build/src/programs/varve TMPDIR=$(realpath "$work") \
     python3 -B "$root/tests/bench/shards.py" "$work" || fail "see above"
 
 for table in writes moves; do

@@ -1,6 +1,6 @@
 # Fuzz targets that run as tests: driver.c has the main function, runs the seeds and the inputs in
 # corpus/, and mutates them. With -Dfuzzer=true clang's libFuzzer replaces driver.c
-# (tests/long/fuzz.sh).
+# (tests/slow/long/fuzz.sh).
 fs = import('fs')
 fuzz_inc = include_directories('../unit/format')
 fuzz_deps = [service_dep, offsite_dep, cluster_parts_dep, format_dep, testlib_dep]

@@ -4,5 +4,5 @@ if get_option('b_sanitize') == 'none'
   test('install-hardened', find_program('sh'),
     args: [files('hardened.sh'), is_fortified ? ['--fortified'] : [],
       varved_exe, varve_exe, varve_tool_exe, varve_lib, varve_client_lib],
-    suite: 'programs')
+    suite: 'install')
 endif

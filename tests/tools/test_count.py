@@ -1,12 +1,9 @@
 #!/usr/bin/python3
 """Tests that count.py counts the results in a log correctly, and never hides a failure."""
 
-import os
-import sys
 import unittest
 
-sys.path.insert(0, os.path.dirname(os.path.abspath(__file__)))
-import count  # noqa: E402
+import count
 
 CHECK = '{}%: Checks: {}, Failures: {}, Errors: {}\n'
 
@@ -36,7 +33,3 @@ class CountTest(unittest.TestCase):
     def test_result_of_meson_overrides_counts(self):
         for result in ('FAIL', 'TIMEOUT', 'ERROR', 'INTERRUPT', 'UNEXPECTEDPASS'):
             self.assert_counts(result, CHECK.format(100, 7, 0, 0), 7, 1, 0)
-
-
-if __name__ == '__main__':
-    unittest.main()

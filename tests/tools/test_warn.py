@@ -80,7 +80,3 @@ class WarnTest(unittest.TestCase):
         done = self.run_program('void f(void) { int a; }\n', ['-Wno-error'])
         self.assertIn('warning: ', done.stdout)
         self.assertEqual(done.returncode, 0)
-
-
-if __name__ == '__main__':
-    unittest.main()

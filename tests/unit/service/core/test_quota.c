@@ -1,4 +1,4 @@
-/* Tests the rules for shares and lines. daemon/http/case_quotas.py has each resource, by both
+/* Tests the rules for shares and lines. server/http/test_quotas.py has each resource, by both
  * ports.
  */
 #include "service/core/quota.h"

@@ -1,0 +1,634 @@
+"""varve backup to, varve backup ls BUCKET, and varve-tool restore and drill from a bucket."""
+
+import json
+import os
+import pathlib
+import random
+import re
+import shutil
+import signal
+import struct
+import subprocess
+import threading
+import time
+
+import harness
+from buckets import BucketCase, FolderAsS3, age_files, export, url_of, utc
+from cluster import Etcd, Node, shard
+from nemesis import fault_switches
+from programs import run_varve
+from tokens import token_lines, write_private
+
+
+def pack(name, lines):
+    """An object as FORMAT.md describes it. Its frame of zstd has one block, uncompressed."""
+    plain = b"".join(json.dumps(line, separators=(",", ":")).encode() + b"\n"
+                     for line in [{"object": name}, *lines])
+    return (b"\x28\xb5\x2f\xfd\xa0" + struct.pack("<I", len(plain)) +
+            struct.pack("<I", len(plain) << 3 | 1)[:3] + plain)
+
+
+class ServerCase(BucketCase):
+    def setUp(self):
+        super().setUp()
+        self.daemon = self.adopt(harness.Daemon()).start()
+
+    def put(self, key, value=b"v", daemon=None):
+        """Returns the revision."""
+        answer = (daemon or self.daemon).request("PUT", "/raw/" + key, value)
+        self.assertLess(answer.status, 300, answer)
+        return int(answer.header("X-Varve-Revision"))
+
+    def put_table(self, key):
+        revision = self.put(key, random.randbytes(100000))
+        self.daemon.request("POST", "/admin/flush?wait=true")
+        return revision
+
+    def objects(self, kind):
+        return sorted(self.folder.glob("files/*" if kind == "files" else "*/%s/*" % kind))
+
+    def send_until(self, revision, *args, daemons=None):
+        sender = self.send(daemons or [self.daemon], *args)
+        sender.until(lambda: self.has(revision))
+        return sender
+
+    def send_base(self):
+        """Runs the command until it has added a base and the changes up to it."""
+        count = len(self.objects("base"))
+        sender = self.send([self.daemon], "--every=1s")
+        sender.until(lambda: "sending the changes" in sender.log())
+        revision = self.put("base")  # a later run can continue only after a commit
+        sender.until(lambda: len(self.objects("base")) > count and
+                     int(self.objects("changes")[-1].name.split("-")[1]) >= revision)
+        sender.stop()
+        return sender
+
+    def reported_at(self, daemon=None):
+        answer = (daemon or self.daemon).request("GET", "/stats", None,
+                                                 [("Authorization", "Bearer ops")])
+        return answer.json()["server"]["offsite_backup_at"]
+
+
+class Folder(ServerCase):
+    def test_a_wrong_delete_is_undone(self):
+        self.put_table("user/1")
+        begun = int(time.time())
+        sender = self.send_until(self.put("user/2"))
+        self.put("user/3")
+        before = export(url_of(self.daemon))
+        good_ms = before[b"user/3"][1]
+        harness.until(lambda: time.time() * 1000 > good_ms + 2)
+        wrong = int(self.daemon.request("DELETE", "/kv?prefix=user/").header("X-Varve-Revision"))
+        last = self.put("later")
+        sender.until(lambda: self.has(last) and self.reported_at() >= begun)
+        sender.stop()
+        self.assertEqual(os.listdir(self.daemon.backup_dir), [])
+
+        an_hour_east = utc(good_ms + 3600000).replace("Z", "+01:00").replace("T", " ")
+        for until in (wrong - 1, utc(good_ms), an_hour_east):
+            self.assertEqual(self.restored("--until", until), before)
+        self.assertEqual(list(self.restored()), [b"later"])
+        self.assertIn("revision %d of %s" % (wrong - 1, utc(good_ms)),
+                      self.tool("drill", self.dir / "drill", "--until", utc(good_ms)))
+        self.assertIn("warning",
+                      self.tool("drill", self.dir / "drill", "--until=2999-01-01T00:00Z"))
+        self.assertIn("oldest state", self.refused("--until=2001-01-01T00:00Z", code=3))
+        self.assertIn("up to revision %d " % last, self.refused("--until", last + 1, code=3))
+        for until in ("2026-03-01T14:05", "2026-02-30T14:05Z", "-1", "yesterday"):
+            self.refused("--until=" + until, code=2)
+        listed = run_varve(url_of(self.daemon), "backup", "ls", str(self.bucket)).stdout.decode()
+        self.assertRegex(listed, r"\A[0-9a-f]{16}  \S+Z  \S+Z +\d+  2 to %d\n\Z" % last)
+
+    def test_a_base_sends_only_new_files(self):
+        self.put_table("a")
+        self.send_base()
+        self.put_table("b")
+        age_files(self.folder)
+        log = self.send_base().log()
+        total, sent = map(int, re.search(r"(\d+) bytes, of which (\d+) were sent", log).groups())
+        self.assertTrue(100000 < sent < 110000 and total > 200000, log)
+
+        # A file that the bucket has lost is noticed, and sent again.
+        max(self.objects("files"), key=os.path.getsize).unlink()
+        sender = self.send([self.daemon])
+        sender.until(lambda: "is complete" in sender.log())
+        self.assertIn("is missing", sender.log())
+        self.tool("drill", self.dir / "drill")
+
+    def test_damage_is_named(self):
+        sender = self.send_until(self.put_table("a"))
+        for key in "bcd":
+            revision = self.put(key)
+            sender.until(lambda: self.has(revision))
+        sender.stop()
+        table = max(self.objects("files"), key=os.path.getsize)
+        base, = self.objects("base")
+        middle, newest = self.objects("changes")[-2:]
+        self.assertTrue(middle.read_bytes()[4] & 4, "the frame has no checksum")
+
+        for path in (table, base, middle):
+            whole = path.read_bytes()
+            altered = whole[:-1] + bytes([whole[-1] ^ 1])  # elsewhere zstd has unused bits
+            for content in (None, b"", whole[:-1], altered, whole + b"x", newest.read_bytes()):
+                with self.subTest(path=path.name, size=content and len(content)):
+                    path.unlink()
+                    if content is not None:
+                        path.write_bytes(content)
+                    if path == base and content is None:
+                        self.assertIn("no base", self.refused(code=3))
+                    else:
+                        message = self.refused()
+                        self.assertIn(path.name[:17], message)
+                        self.assertIn("up to revision 2 " if path == middle else "no restore",
+                                      message)
+                    path.write_bytes(whole)
+        middle.unlink()
+        self.assertEqual(list(self.restored("--until=2")), [b"a", b"b"])
+
+    def test_emptied_changes_end_the_period_and_lead_to_a_base(self):
+        sender = self.send_until(self.put("a"))
+        for key in "bc":
+            revision = self.put(key)
+            sender.until(lambda: self.has(revision))
+        sender.stop()
+        self.objects("changes")[-2].write_bytes(b"")
+        self.assertEqual([span["last_revision"] for span in self.spans()], [1])
+        self.send_until(revision)
+        self.assertEqual(list(self.restored()), [b"a", b"b", b"c"])
+
+    def test_nothing_is_written_to_a_bare_mount_point(self):
+        sender = self.send_until(self.put("a"))
+        self.folder.rename(self.dir / "away")
+        self.folder.mkdir()
+        revision, written = self.put("b"), time.time()
+        sender.until(lambda: sender.log().count("Is the disk mounted?") > 3)
+        sender.until(lambda: self.reported_at() <= written + 1)  # a report may be delayed
+
+        (self.dir / "away").rename(self.folder)  # this fails unless the folder is still empty
+        sender.until(lambda: self.has(revision))
+        self.assertEqual(len(self.spans()), 1)
+
+    def test_an_older_base_replaces_a_damaged_one(self):
+        self.send_base()
+        self.put_table("a")
+        self.send_base()
+        table = max(self.objects("files"), key=os.path.getsize)
+        table.write_bytes(table.read_bytes()[::-1])
+        self.assertEqual(self.restored(), export(url_of(self.daemon)))
+        self.assertIn(table.name, self.tool("drill", self.dir / "drill", code=1))
+
+    def test_a_gap_is_never_hidden(self):
+        self.daemon.stop()
+        self.daemon.args += ["--changes-keep-bytes=0"]
+        self.daemon.start()
+        self.send_until(self.put("a")).stop()
+        missed = self.put_table("b")
+        self.put_table("c")
+        harness.until(lambda: self.daemon.request("GET", "/changes?wait=0&since=1").status == 410)
+
+        sender = self.send_until(self.put("d"))
+        self.assertIn("changes were missed", sender.log())
+        self.assertEqual([(span["first_revision"], span["last_revision"]) for span in self.spans()],
+                         [(1, 1), (4, 4)])
+        missed_ms = export(url_of(self.daemon))[b"b"][1]
+        for until in (missed, utc(missed_ms)):
+            self.assertRegex(self.refused("--until", until), "gap.* up to revision 1 ")
+        self.assertEqual(len(self.restored()), 4)
+
+    def test_commits_that_a_power_outage_undid_are_not_mixed_with_later_ones(self):
+        # One command has sent revision 3, which was lost. Another has continued from before it.
+        self.send_until(self.put("a")).stop()
+        history = self.spans()[0]["history"]
+
+        def forge(since, *revisions):
+            name = "%s/changes/%016d-%016d-%d.zst" % (history, since, revisions[-1], 2e12)
+            (self.folder / name).write_bytes(pack(name, [
+                {"op": "put", "key": "k%d" % revision, "value": "v", "encoding": "utf8",
+                 "revision": revision, "time_ms": int(2e12)} for revision in revisions]))
+
+        forge(1, 2, 3)
+        self.assertEqual(list(self.restored()), [b"a", b"k2", b"k3"])
+        forge(2, 9000)
+        self.assertRegex(self.refused(), "does not continue.* up to revision 3 ")
+
+        # Objects that overlap and agree are fine.
+        forge(2, 3, 9001)
+        self.assertEqual(list(self.restored()), [b"a", b"k2", b"k3", b"k9001"])
+
+    def test_the_store_that_replaced_a_lost_one_is_not_chosen(self):
+        self.send_until(self.put_table("a")).stop()
+        lost, = self.spans()
+        age_files(self.folder)
+        self.daemon = self.adopt(harness.Daemon()).start()
+        sender = self.send([self.daemon], "--every=1s", "--keep=1s")
+        sender.until(lambda: "pruned" in sender.log())
+        sender.stop()
+        self.assertEqual(sender.log().count("the server has another store"), 1, sender.log())
+
+        for args in ([], ["--history=0123"]):
+            self.assertIn(lost["history"], self.refused(*args, code=2))
+        self.assertEqual(list(self.restored("--history", lost["history"])), [b"a"])
+
+    def test_revisions_continue_above_all_earlier_ones(self):
+        def next_revision(store):
+            return json.loads(run_varve(str(store), "put", "new", "v", "--json").stdout)["revision"]
+
+        self.send_until(self.put("a")).stop()
+        history, high = self.spans()[0]["history"], 2 ** 50  # no skip reaches it by chance
+        self.tool("restore", self.dir / "one", "--above", 2 * high)
+        self.assertGreater(next_revision(self.dir / "one"), 2 * high)
+
+        other = self.folder / ("0000000000000001/changes/%016d-%016d-%d.zst" % (high, high, 2e12))
+        other.parent.mkdir(parents=True)
+        other.touch()
+        self.tool("restore", self.dir / "two", "--history", history)
+        self.assertGreater(next_revision(self.dir / "two"), high)
+
+        self.daemon.request("POST", "/admin/backup", {"name": "plain"})
+        self.bucket = self.daemon.backup_dir + "/plain"
+        self.tool("restore", self.dir / "three", "--above", high)
+        self.assertGreater(next_revision(self.dir / "three"), high)
+        self.assertEqual(list(export(self.dir / "three")), [b"a", b"new"])
+        self.refused("--until=1", code=2)
+
+    def test_wrong_settings_end_it_at_once(self):
+        def attempt(*args, url=url_of(self.daemon), **env):
+            done = run_varve(url, "backup", *map(str, args), env=env)
+            return done.returncode, done.stderr.decode()
+
+        without_folder = harness.Daemon().start()
+        self.addCleanup(without_folder.remove)
+        self.folder.mkdir()
+        (self.folder / "varve-bucket-2").touch()
+        for (code, message), expected in (
+                (attempt("to"), (2, "usage")), (attempt("ls", "--keep=1d"), (2, "usage")),
+                (attempt("to", self.dir / "no/where"), (7, "cannot be created")),
+                (attempt("ls", self.dir / "nowhere"), (7, "cannot be listed")),
+                (attempt("to", "gs://bucket"), (4, "s3://")),
+                (attempt("to", "s3://bucket", AWS_ACCESS_KEY_ID=""), (4, "AWS_ACCESS_KEY_ID")),
+                (attempt("to", "s3://id:secret@bucket"), (4, "s3://BUCKET/PREFIX")),
+                (attempt("to", self.folder), (7, "another version")),
+                (attempt("to", self.folder, url="http://127.0.0.1:1"), (3, "127.0.0.1:1")),
+                (attempt("to", self.folder, url=url_of(without_folder)), (4, "backup_dir"))):
+            self.assertEqual((code, expected[1] in message), (expected[0], True), message)
+            self.assertNotIn("secret", message)
+
+    def test_the_scope_backup_is_enough(self):
+        revision = self.put("a")
+        self.daemon.stop()
+        write_private(self.dir / "tokens",
+                      token_lines({"job": ("backup", "job"), "ops": ("read", "ops")}))
+        self.daemon.args += ["--token-file", str(self.dir / "tokens")]
+        self.daemon.start()
+        self.env = {"VARVE_CLIENT_TOKEN": "job"}
+        self.send_until(revision).until(self.reported_at)
+
+
+class Snapshot:
+    """Of a directory, like one of its disk. Links keep the inodes: by the creation times of its
+    files, a store would recognize a copy."""
+
+    def __init__(self, path):
+        self.path = path
+        self.links = pathlib.Path(shutil.copytree(path, path + ".links", copy_function=os.link))
+        self.contents = {file: file.read_bytes() for file in self.links.rglob("*")
+                         if file.is_file()}
+
+    def reset(self):
+        shutil.rmtree(self.path)
+        for file, content in self.contents.items():
+            file.write_bytes(content)
+        self.links.rename(self.path)
+
+
+class Rollback(ServerCase):
+    """The server's disk is reset to a snapshot at revision 1, and revisions are used again."""
+
+    def setUp(self):
+        super().setUp()
+        self.put("first")
+        self.daemon.stop()
+        self.snapshot = Snapshot(self.daemon.data_dir)
+        self.daemon.start()
+
+    def roll_back(self, keys):
+        self.daemon.stop()
+        self.snapshot.reset()
+        self.daemon.start()
+        self.assertEqual([self.put(key) for key in keys], list(range(2, 2 + len(keys))))
+
+    def send_commits(self):
+        sender = self.send_until(1)
+        self.put("undone")
+        revision = self.put("same")
+        sender.until(lambda: self.has(revision))
+        return sender
+
+    def assert_not_joined(self, sender):
+        """The bucket had the revisions up to 3, and the server is at 5."""
+        sender.until(lambda: self.has(5))
+        self.assertEqual(self.restored(), export(url_of(self.daemon)))
+        self.assertEqual(list(self.restored("--until=3")), [b"first", b"same", b"undone"])
+        self.assertIn("gap", self.refused("--until=4"))
+
+    def test_while_the_command_runs(self):
+        sender = self.send_commits()
+        harness.pause(sender.process)
+        self.roll_back(["new", "same", "x", "y"])
+        sender.process.send_signal(signal.SIGCONT)
+        self.assert_not_joined(sender)
+        self.assertIn("the store was rolled back", sender.log())
+
+    def test_up_to_the_same_revision(self):
+        self.send_commits().stop()
+        self.roll_back(["new", "same"])
+        sender = self.send([self.daemon])
+        sender.until(lambda: "Was it rolled back?" in sender.log())
+        self.assertEqual(self.reported_at(), 0)
+        sender.stop()
+        self.put("x")
+        self.put("y")
+        self.assert_not_joined(sender.start())
+
+    def test_the_bucket_has_only_a_base(self):
+        self.put("undone")
+        self.send_until(self.put("same")).stop()
+        self.roll_back(["new", "same", "x", "y"])
+        self.assert_not_joined(self.send([self.daemon]))
+
+    def test_the_server_no_longer_has_the_commit(self):
+        self.send_commits().stop()
+        self.daemon.args += ["--changes-keep-bytes=0"]
+        self.roll_back(["new", "same"])
+        self.daemon.request("POST", "/admin/flush?wait=true")
+        harness.until(lambda: self.daemon.request("GET", "/changes?wait=0&since=2").status == 410)
+        self.put("x")
+        self.put("y")
+        self.assert_not_joined(self.send([self.daemon]))
+
+    def test_a_whole_cluster(self):
+        etcd = Etcd()
+        self.addCleanup(etcd.remove)
+        self.daemon = self.adopt(Node(etcd, "a")).start()
+
+        def while_stopped(act):
+            self.daemon.stop()
+            etcd.kill()
+            result = act()
+            etcd.process = subprocess.Popen(etcd.process.args, stderr=subprocess.DEVNULL,
+                                            env={"PATH": os.environ["PATH"]})
+            self.daemon.start()
+            return result
+        first = self.put("first")
+        snapshots = while_stopped(lambda: [Snapshot(etcd.data_dir), Snapshot(self.daemon.data_dir)])
+        sender = self.send_until(first)
+        undone = self.put("undone")
+        sender.until(lambda: self.has(undone))
+        sender.stop()
+
+        while_stopped(lambda: [snapshot.reset() for snapshot in snapshots])
+        revision = max(self.put("new%d" % number) for number in range(20))
+        self.send_until(revision)
+        self.assertEqual(self.restored(), export(url_of(self.daemon)))
+
+    def test_no_base_is_ahead_of_the_changes(self):
+        sender = self.send_until(1, "--every=1s", "--interval=1h")
+        revision = self.put("undone")
+        time.sleep(3)  # a base that does not wait for the changes is sent meanwhile
+        self.assertFalse(self.has(revision), sender.log())
+
+    def test_a_restart_alone_leaves_no_gap(self):
+        sender = self.send_commits()
+        self.daemon.stop()
+        self.daemon.start()
+        revision = self.put("later")
+        sender.until(lambda: self.has(revision))
+        self.assertEqual(len(self.spans()), 1)
+        self.assertNotIn("missed", sender.log())
+
+
+class S3(ServerCase):
+    def setUp(self):
+        super().setUp()
+        self.s3 = self.serve(FolderAsS3(self.dir))
+
+    def test_nothing_is_reported_until_it_can_be_restored(self):
+        self.s3.hook = lambda method, key: 403 if "/files/" in key else None
+        sender = self.send([self.daemon])
+        sender.until(lambda: "403 Refused" in sender.log())
+        revision = self.put("a")
+        sender.until(lambda: list(self.folder.glob("*/changes/*-%016d-*" % revision)))
+        self.assertEqual(self.reported_at(), 0)
+        self.s3.hook = lambda method, key: None
+        sender.until(self.reported_at)
+
+        # While the bucket is down, the reported time stays before the commit that waits.
+        self.s3.hook = lambda method, key: 403
+        revision, written = self.put("b"), time.time()
+        sender.until(lambda: sender.log().count("changes are waiting") > 3)
+        sender.until(lambda: self.reported_at() <= written + 1)  # a report may be delayed
+        self.s3.hook = lambda method, key: None
+        sender.until(lambda: self.has(revision) and self.reported_at() > written + 1)
+
+    def test_a_full_bucket_is_pruned_and_keeps_no_backup_on_the_server(self):
+        for _ in range(3):  # the newest one and the one before it stay
+            self.send_base()
+        self.s3.hook = lambda method, key: 403 if method == "PUT" else None
+        self.put("waits")
+
+        sender = self.send([self.daemon], "--every=1s", "--keep=1s")
+        sender.until(lambda: "pruned" in sender.log())
+        sender.until(lambda: sender.log().count("changes are waiting") > 3)
+        sender.until(lambda: not os.listdir(self.daemon.backup_dir))
+
+    def test_a_restore_outlasts_failures_but_trusts_no_partial_listing(self):
+        self.send_until(self.put_table("a")).stop()
+        asked = set()
+        self.s3.hook = lambda method, key: None if key in asked else asked.add(key) or 503
+        self.assertEqual(list(self.restored()), [b"a"])
+        for change in (lambda text: text[:-5], lambda text: re.sub("<Next.*Token>", "", text),
+                       lambda text: "<html>Welcome</html>"):
+            self.s3.change_page = change
+            self.assertIn("not a complete listing", self.refused(code=3))
+
+    def test_a_killed_restore_leaves_no_store(self):
+        sender = self.send_until(self.put("a"))
+        revision = self.put("b")
+        sender.until(lambda: self.has(revision))
+        sender.stop()
+
+        (self.dir / "empty").mkdir()
+        for store in (self.dir / "empty", self.dir / "new"):
+            arrived, killed = threading.Event(), threading.Event()
+
+            def hold_changes(method, key):
+                if "/changes/" in key:
+                    arrived.set()
+                    killed.wait()
+            self.s3.hook = hold_changes
+            with subprocess.Popen(self.tool_command("restore", store),
+                                  env=harness.clean_env(self.env)) as restore:
+                harness.until(arrived.is_set)
+                restore.kill()
+            killed.set()
+            self.assertNotEqual(run_varve(str(store), "get", "a").returncode, 0)
+
+            self.tool("restore", store)
+            self.assertEqual(list(export(store)), [b"a", b"b"])
+            self.assertEqual([path for path in store.iterdir() if path.is_dir()], [])
+        self.assertEqual(list(self.dir.glob("*.partial")), [])
+
+    def test_pruning_can_be_killed_at_any_removal(self):
+        states = {}
+        for _ in range(3):
+            revision = self.put_table("a")
+            states[revision] = export(url_of(self.daemon))
+            self.daemon.request("POST", "/admin/compact?wait=true")
+            self.send_base()
+        bases = self.objects("base")
+        times = [int(base.stem.split("-")[1]) for base in bases]
+        anchor = max(i for i, base in enumerate(bases) if int(base.name[:16]) < revision)
+        keep_ms = max(times[-1] - times[anchor], 1000)
+        age_files(self.folder)
+        before = self.objects("files")
+
+        # An unreadable base stops all pruning.
+        whole = bases[anchor].read_bytes()
+        bases[anchor].write_bytes(b"")
+        sender = self.send([self.daemon], "--keep=%dms" % keep_ms)
+        sender.until(lambda: "pruning has stopped" in sender.log())
+        sender.stop()
+        self.assertEqual((self.objects("base"), self.objects("files")), (bases, before))
+        bases[anchor].write_bytes(whole)
+
+        # Each run removes one object, and is killed at the next. The last one has finished.
+        removed = []
+
+        def allow_one(method, key):
+            if method == "DELETE" and len(removed) > runs:
+                sender.process.kill()
+                return 500
+            return removed.append(key) if method == "DELETE" else None
+        self.s3.hook = allow_one
+        for runs in range(1000):
+            sender.start()
+            harness.until(lambda: sender.process.poll() is not None or "pruned" in sender.log())
+            if "pruned" in sender.log():
+                break
+            self.assertEqual(self.restored("--until", revision), states[revision])
+            self.assertEqual(run_varve("http://127.0.0.1:1", "backup", "ls", str(self.folder))
+                             .returncode, 0)
+
+        self.assertEqual(self.objects("base"), bases[anchor:])
+        self.assertEqual({key.split("/")[-2] for key in removed}, {"base", "changes", "files"})
+        self.assertEqual(self.restored("--until", revision), states[revision])
+
+
+class Clocks(ServerCase):
+    """A base must never bring in a commit that is later than the time of a restore."""
+
+    def with_clock(self, daemon):
+        """Starts the daemon. Returns a function that shifts its wall clock by some seconds."""
+        switches = fault_switches(daemon.dir)
+        daemon.env = (daemon.env or {}) | switches.env()
+        daemon.start()
+        return lambda seconds: switches.set("clock_set", seconds)
+
+    def assert_mistake_is_left_out(self, writer, set_clock):
+        """The mistake goes to `writer`. Then the clock is set, and self.daemon makes a base."""
+        self.put("key", b"good", writer)
+        good = export(url_of(writer))
+        good_ms = good[b"key"][1]
+
+        def is_later():
+            self.put("tick", b"", writer)
+            return export(url_of(writer))[b"tick"][1] > good_ms + 1
+        harness.until(is_later)
+        self.put("key", b"mistake", writer)
+        set_clock()
+        self.send_base()
+        self.assertEqual(self.restored("--until", utc(good_ms))[b"key"], good[b"key"])
+        self.assertEqual(self.restored()[b"key"][0], b"mistake")
+        return self.tool("drill", self.dir / "drill", "--until", utc(good_ms))
+
+    def test_one_node(self):
+        self.daemon.stop()
+        shift = self.with_clock(self.daemon)
+        shift(-7200)
+        self.send_base()
+        self.assertNotIn("clock", self.assert_mistake_is_left_out(self.daemon, lambda: None))
+        self.assert_mistake_is_left_out(self.daemon, lambda: shift(-3600))
+        self.assertIn("clock", self.assert_mistake_is_left_out(self.daemon, lambda: shift(-5400)))
+
+    def test_a_node_whose_clock_is_behind_makes_the_base(self):
+        etcd = Etcd()
+        self.addCleanup(etcd.remove)
+        writer = self.adopt(Node(etcd, "a")).start()
+        self.daemon = self.adopt(Node(etcd, "b"))
+        shift = self.with_clock(self.daemon)
+        self.send_base()
+        self.assert_mistake_is_left_out(writer, lambda: None)
+        self.assert_mistake_is_left_out(writer, lambda: shift(-3600))
+
+
+class Shards(ServerCase):
+    def start_groups(self):
+        groups = {}
+        for name in ("east", "west"):
+            etcd = Etcd()
+            self.addCleanup(etcd.remove)
+            groups[name] = self.adopt(Node(etcd, "a", cluster=name)).start()
+        return groups
+
+    def test_keys_that_a_group_has_given_away_are_not_restored(self):
+        groups = self.start_groups()
+        east = groups["east"]
+        shard(**groups)
+        given, kept = "b", "c"  # in the slots 3300 and 7365
+        for key in (given, kept):
+            self.assertEqual(run_varve(url_of(east), "put", key, "v").returncode, 0)
+
+        # West knows nothing of this move, so east never deletes the key.
+        before = east.request("GET", "/cluster/slots")
+        after = before.json() | {
+            "slots": [[0, 4095, "west"], [4096, 8191, "east"], [8192, 16383, "west"]],
+            "move": {"id": "m", "slots": [0, 4095], "from": "east", "to": "west", "phase": "given"}}
+        answer = east.request("PUT", "/admin/cluster/slots", after,
+                              [("If-Match", before.header("ETag"))])
+        self.assertEqual(answer.status, 200, answer)
+
+        self.send([east]).until(lambda: self.reported_at(east))
+        self.assertEqual(list(self.restored()), [kept.encode()])
+
+    def test_each_group_has_a_command_of_its_own(self):
+        groups = self.start_groups()
+        senders = {}
+        for name, node in groups.items():
+            self.bucket = self.dir / name
+            senders[name] = self.send([node])
+            senders[name].until(lambda: self.reported_at(node))
+
+        # Sharding and a move change the keys of a group, so each command has to send new bases.
+        shard(**groups)
+        keys = ["k%d" % number for number in range(20)]
+        for key in keys:
+            self.assertEqual(run_varve(url_of(groups["east"]), "put", key, "v").returncode, 0)
+        moved = run_varve(url_of(groups["east"]), "cluster", "move", "0-4095", "--to", "west")
+        self.assertEqual(moved.returncode, 0, moved.stderr)
+        for key in keys:
+            self.assertEqual(run_varve(url_of(groups["east"]), "put", key, "w").returncode, 0)
+
+        content = {}
+        for name, node in groups.items():
+            self.bucket = self.dir / name
+            revision = node.request("GET", "/stats").json()["store"]["revision"]
+            senders[name].until(lambda: self.has(revision))
+            part = self.restored()
+            self.assertTrue(0 < len(part) < len(keys))
+            self.assertFalse(content.keys() & part.keys())
+            content |= part
+        self.assertEqual(content, export(url_of(groups["east"])))
+
+        # The copy of one group does not count for another.
+        both = self.send(list(groups.values()))
+        both.until(lambda: "it serves another store" in both.log())

@@ -1,0 +1,272 @@
+"""Restores to random moments equal a model, although the server, `varve backup to` and the bucket
+have failed at random while a client wrote.
+
+OFFSITE_RESTORES sets the number of restores, and with it the number of faults. With
+OFFSITE_RCLONE=PROGRAM the bucket is a real S3 server behind a bad link, and otherwise a folder.
+"""
+
+import os
+import random
+import socket
+import subprocess
+import sys
+import threading
+import time
+
+import pytest
+
+import harness
+from buckets import KEYS, BadLink, BucketCase, age_files, utc
+from cluster import Etcd, Node
+from harness import SEED, ProtocolError, b64, url64
+
+pytestmark = pytest.mark.concurrent
+
+RESTORES = int(os.environ.get("OFFSITE_RESTORES", harness.budget_choose(4, 12, 50)))
+# Small, so that bases have many files, and compactions replace them.
+SETTINGS = {"memtable_bytes": "256KiB", "table_bytes": "128KiB"}
+SOON_MS, LATER_MS = 300, 10 * 24 * 3600 * 1000
+
+
+class Writer(threading.Thread):
+    """Commits random batches, and notes the content after each one. It does not use the feed."""
+
+    def __init__(self, daemons):
+        super().__init__(daemon=True)
+        self.daemons, self.random = daemons, random.Random(SEED)
+        self.moments = []  # of (revision, time, content as buckets.export returns it)
+        self.ends = threading.Event()
+        self.failure = None
+
+    def ask(self, method, target, body=None):
+        def attempt():
+            try:
+                answer = random.choice(self.daemons).request(method, target, body)
+                return answer.status < 500 and answer
+            except (OSError, ProtocolError):
+                return None
+        return harness.until(attempt, "no node responds")
+
+    def key(self):
+        return b"k%02d" % self.random.randrange(60) + self.random.choice([b"", b"\xff\0"])
+
+    def operate(self, content):
+        """Returns an operation, and applies it. None stands for a time that the server chooses."""
+        key, kind = self.key(), self.random.random()
+        if kind < 0.04:
+            start, end = key, key[:2] + b"\xff"
+            for covered in [other for other in content if start <= other < end]:
+                del content[covered]
+            return {"op": "delete_range", "start64": url64(start), "end64": url64(end)}
+        if kind < 0.2:
+            content.pop(key, None)
+            return {"op": "delete", "key64": url64(key)}
+        if kind < 0.3 and key in content and content[key][1] is not None:
+            content[key] = (*content[key][:2], 0)
+            return {"op": "touch", "key64": url64(key)}
+
+        size = 300000 if self.random.random() < 0.01 else self.random.choice([0, 9, 200, 20000])
+        value = self.random.choice([self.random.randbytes(size), 'ä"\n\0'.encode() * (size // 5)])
+        lives_ms = self.random.choice([0, 0, SOON_MS, LATER_MS])
+        content[key] = (value, None, None if lives_ms else 0)
+        if lives_ms == SOON_MS:  # it is gone when the restores begin, and so is the older value
+            del content[key]
+        return {"op": "put", "key64": url64(key), "value": b64(value),
+                **({"ttl_ms": lives_ms} if lives_ms else {})}
+
+    def expiry_of(self, key):
+        item = self.ask("GET", "/kv?key64=" + url64(key)).json()
+        return item.get("expires_at_ms", item["expires_at"] * 1000)
+
+    def commit(self):
+        revision, _, content = self.moments[-1] if self.moments else (0, 0, {})
+        content = dict(content)
+        serial = b"%d" % len(self.moments)
+        ops = [self.operate(content) for _ in range(self.random.choice([1, 1, 3, 10]))]
+        content[b"serial"] = (serial, None, 0)
+
+        # With the check, a batch whose outcome is unknown can be sent again.
+        answer = self.ask("POST", "/kv/batch", {"ops": [
+            {"op": "check", "key": "serial", "revision": revision}, *ops,
+            {"op": "put", "key": "serial", "value": b64(serial)}]})
+        assert answer.status in (200, 412), answer
+        item = self.ask("GET", "/kv/serial?encoding=base64").json()
+        assert item["value"] == b64(serial), (item, answer)
+        time_ms = item["modified_at_ms"]
+        self.moments.append((item["revision"], time_ms, {
+            key: (value, changed or time_ms, self.expiry_of(key) if expiry is None else expiry)
+            for key, (value, changed, expiry) in content.items()}))
+
+    def run(self):
+        try:
+            while not self.ends.wait(0.03):
+                self.commit()
+        except Exception as failure:  # finish raises it
+            self.failure = failure
+
+    def finish(self):
+        self.ends.set()
+        self.join()
+        if self.failure:
+            raise self.failure
+        ended = time.time()
+        harness.until(lambda: time.time() > ended + 2 * SOON_MS / 1000)
+
+
+class ModelCase(BucketCase):
+    def setUp(self):
+        super().setUp()
+        print("seed", SEED, file=sys.stderr)
+        self.random = random.Random(SEED)
+        self.link = None
+        if os.environ.get("OFFSITE_RCLONE"):
+            self.start_rclone(os.environ["OFFSITE_RCLONE"])
+
+    def start_rclone(self, program):
+        port = harness.free_port()
+        self.folder = self.dir / "s3/bucket/shop"
+        (self.folder / "0").mkdir(parents=True)
+        for number in range(1001):  # so varve's objects are on the second page of a listing
+            (self.folder / "0" / ("other %d" % number)).touch()
+        rclone = subprocess.Popen([program, "serve", "s3", "--quiet", "--addr=127.0.0.1:%d" % port,
+                                   "--auth-key", ",".join(KEYS.values()), self.dir / "s3"],
+                                  stderr=subprocess.DEVNULL)
+        self.addCleanup(rclone.wait)
+        self.addCleanup(rclone.kill)
+
+        def listens():
+            with socket.socket() as probe:
+                return probe.connect_ex(("127.0.0.1", port)) == 0
+        harness.until(listens)
+        self.link = self.serve(BadLink(port))
+
+        right, self.env = self.env, self.env | {"AWS_SECRET_ACCESS_KEY": "wrong"}
+        self.assertIn("SignatureDoesNotMatch", self.refused(code=3))
+        self.env = right
+
+    def restart_exited(self, senders):
+        """Like systemd, it restarts a command that could not start."""
+        for sender in senders:
+            if sender.process.poll() is not None:
+                self.assertGreater(sender.process.returncode, 2, sender.log())
+                sender.start()
+
+    def let_write(self, writer, senders):
+        """Waits for some commits."""
+        goal = len(writer.moments) + self.random.randrange(1, 40)
+
+        def is_reached():
+            self.restart_exited(senders)
+            return len(writer.moments) >= goal or not writer.is_alive()
+        harness.until(is_reached)
+
+    def break_bucket(self, writer, senders):
+        if self.link:
+            self.link.is_bad = True
+            self.let_write(writer, senders)
+            self.link.is_bad = False
+        else:  # as if its disk were unmounted
+            # A command that is still starting would create a new bucket in place of the folder.
+            def all_have_opened():
+                self.restart_exited(senders)
+                return all(sender.has_opened_bucket() for sender in senders)
+            harness.until(all_have_opened, lambda: "\n".join(sender.log() for sender in senders))
+
+            self.folder.rename(self.dir / "away")
+            self.let_write(writer, [])
+            (self.dir / "away").rename(self.folder)
+
+    def kill_senders(self, senders):
+        for sender in senders:
+            sender.kill()
+        age_files(self.folder)
+        for sender in senders:
+            sender.start()
+
+    def run_faults(self, daemons, senders, fail_server):
+        """Returns the moments, once the bucket has the last of them."""
+        senders[0].until(lambda: self.has(0))
+        writer = Writer(daemons)
+        writer.start()
+        self.addCleanup(writer.ends.set)
+        faults = [fail_server, lambda: self.kill_senders(senders),
+                  lambda: self.break_bucket(writer, senders)]
+        for _ in range(max(RESTORES // 4, 1)):
+            for fault in self.random.sample(faults, len(faults)):
+                self.let_write(writer, senders)
+                fault()
+        self.let_write(writer, senders)
+        writer.finish()
+
+        def has_all():
+            for sender in senders:
+                if sender.process.poll() is not None:
+                    sender.start()
+            # A base may arrive before the changes that lead to it, and is a second span until then.
+            return self.has(writer.moments[-1][0]) and len(self.spans()) == 1
+        harness.until(has_all, senders[0].log)
+        for sender in senders:
+            sender.kill()
+        return writer.moments
+
+    def compare(self, moments, candidates):
+        """Restores to random ones of `candidates`, by revision and by time, and to the end."""
+        self.assertEqual(self.restored(), moments[-1][2])
+        for count in range(RESTORES):
+            revision, time_ms, expected = self.random.choice(candidates)
+            until = revision
+            if count % 2:
+                time_ms += self.random.randrange(20)
+                until = utc(time_ms)
+                expected = [content for _, at, content in moments if at <= time_ms][-1]
+            self.assertEqual(self.restored("--until", until), expected, until)
+        print("%d restores of %d moments are equal" % (RESTORES + 1, len(moments)), file=sys.stderr)
+
+    def single_node(self):
+        daemon = self.adopt(harness.Daemon(
+            env={"VARVE_" + name.upper(): text for name, text in SETTINGS.items()})).start()
+
+        def crash():
+            daemon.kill()
+            daemon.start()
+        return daemon, crash
+
+
+@harness.not_under_tsan("Pruning does the same with two commands")
+class OneNode(ModelCase):
+    def test_restores_equal_the_model(self):
+        daemon, crash = self.single_node()
+        moments = self.run_faults([daemon], [self.send([daemon], "--every=2s")], crash)
+        self.compare(moments, moments)
+
+
+class Pruning(ModelCase):
+    def test_two_commands_keep_every_moment_of_the_period(self):
+        daemon, crash = self.single_node()
+        keep_ms = 250 * RESTORES + 1000
+        senders = [self.send([daemon], "--every=1s", "--keep=%dms" % keep_ms) for _ in range(2)]
+        moments = self.run_faults([daemon], senders, crash)
+
+        newest_ms = max(int(path.stem.split("-")[1]) for path in self.folder.glob("*/base/*.zst"))
+        self.compare(moments, [moment for moment in moments if moment[1] >= newest_ms - keep_ms]
+                     or moments[-1:])
+        print(sum(sender.log().count("pruned") for sender in senders), "prunes", file=sys.stderr)
+
+
+class Cluster(ModelCase):
+    def test_restores_equal_the_model(self):
+        etcd = Etcd()
+        self.addCleanup(etcd.remove)
+        nodes = [self.adopt(Node(etcd, name, **SETTINGS)).start(wait=False) for name in "abc"]
+        for node in nodes:
+            node.wait_ready()
+        lost = []
+
+        def lose_node():
+            """The lost node comes back, and the next is lost. The command begins with the first."""
+            if lost:
+                lost[-1].start()
+            lost.append(nodes[len(lost) % 3])
+            lost[-1].kill()
+        moments = self.run_faults(nodes, [self.send(nodes, "--every=2s")], lose_node)
+        self.compare(moments, moments)

@@ -1,0 +1,124 @@
+"""varve watch, and the range deletions and milliseconds of the client."""
+
+import json
+import os
+import queue
+import socket
+import subprocess
+import tempfile
+import threading
+
+import harness
+from programs import TIMEOUT_S, run_varve, varve_path
+
+HISTORY = "0123456789abcdef"
+
+
+def lines_of(*objects):
+    return b"".join(json.dumps(one).encode() + b"\n" for one in objects)
+
+
+class Case(harness.Case):
+    def setUp(self):
+        self.own = harness.Daemon().start()
+        self.addCleanup(self.own.remove)
+        self.url = "http://127.0.0.1:%d" % self.own.port
+
+    def varve(self, *args, code=0, url=None, **more):
+        done = run_varve(url or self.url, *args, **more)
+        self.assertEqual(done.returncode, code, done.stderr)
+        return done.stdout
+
+    def watch(self, *args):
+        """Returns the process, and a function that waits for its next line."""
+        process = subprocess.Popen([varve_path(), "--url", self.url, "watch", *args],
+                                   env=harness.clean_env({}), stdout=subprocess.PIPE,
+                                   stderr=subprocess.DEVNULL)
+        lines = queue.Queue()
+        threading.Thread(target=lambda: [lines.put(line) for line in process.stdout],
+                         daemon=True).start()
+        self.addCleanup(process.wait)
+        self.addCleanup(process.kill)
+        return process, lambda: json.loads(lines.get(timeout=TIMEOUT_S))
+
+
+class Watch(Case):
+    def test_resumes_after_a_stop_and_a_crash(self):
+        self.varve("put", "a/0", "old")
+        _, line = self.watch("a/", "--initial")
+        self.assertEqual([line()["op"] for _ in range(3)], ["start", "put", "synced"])
+        for end in (self.own.stop, self.own.kill):
+            end()
+            self.own.start()
+            self.varve("put", "b", "elsewhere")
+            self.varve("put", "a/1", end.__name__)
+            self.assertEqual(line()["value"], end.__name__)
+        self.varve("del", "--prefix", "a/", "--yes")
+        self.assertEqual(line()["op"], "delete_range")
+
+    def test_position_that_cannot_be_served(self):
+        for since in (HISTORY + ".0", "999"):
+            self.assertEqual(self.varve("watch", "--since", since, code=4), b"")
+
+    def test_exec_runs_once_for_each_commit(self):
+        process, line = self.watch("--initial", "--exec",
+                                   'n=$(wc -l); echo "[$n, \\"$1\\"]"; test $n != 2')
+        count, position = line()
+        self.assertEqual(count, 1)
+        self.varve("batch", given=lines_of(*({"op": "delete", "key": key} for key in "ab")))
+        failed = line()
+        self.assertEqual((failed[0], process.wait(TIMEOUT_S)), (2, 7))
+        _, line = self.watch("--since", position, "--exec", 'echo "[$(wc -l), \\"$1\\"]"')
+        self.assertEqual(line(), failed)
+
+
+class Cut(harness.Case):
+    def test_commit_that_is_cut_comes_once_and_whole(self):
+        start = {"op": "start", "history": HISTORY, "revision": 5}
+        first = {"op": "delete", "key": "a", "revision": 6, "more": True}
+        last = {"op": "delete", "key": "b", "revision": 6}
+        answers = [(b"200 OK", lines_of(start, first) + b'{"op'), (b"502 Bad Gateway", b""),
+                   (b"200 OK", lines_of(start, first, last)),
+                   (b"410 Gone", b'{"code":"history_gone"}')]
+        targets = []
+
+        def serve(listener):
+            for status, body in answers:
+                with listener.accept()[0] as peer:
+                    targets.append(peer.recv(65536).split()[1].decode())
+                    peer.sendall(b"HTTP/1.1 %s\r\nConnection: close\r\n\r\n%s" % (status, body))
+
+        with socket.create_server(("127.0.0.1", 0)) as listener:
+            threading.Thread(target=serve, args=(listener,), daemon=True).start()
+            done = run_varve("http://127.0.0.1:%d" % listener.getsockname()[1], "watch")
+        self.assertEqual((done.returncode, done.stdout), (4, lines_of(start, first, last)))
+        self.assertEqual([target.partition("since=")[2] for target in targets],
+                         ["", HISTORY + ".5", HISTORY + ".5", HISTORY + ".6"])
+
+
+class Writes(Case):
+    def places(self):
+        folder = tempfile.TemporaryDirectory()
+        self.addCleanup(folder.cleanup)
+        return self.url, os.path.join(folder.name, "data")
+
+    def test_range_deletions(self):
+        puts = [{"key": key, "value": ""} for key in ("a", "b", "c", "d/1", "e")]
+        puts.append({"key64": "AA", "value": ""})
+        for url in self.places():
+            self.varve("batch", url=url, given=lines_of(
+                *puts, {"op": "delete_range", "start": "b", "end64": "Yw"},
+                {"op": "delete_range", "prefix": "d/"}))
+            for wrong in ({"prefix": ""}, {"start": "a"}, {}, {"prefix": "a", "end": "b"}):
+                self.varve("batch", url=url, code=2, given=lines_of({"op": "delete_range"} | wrong))
+            self.assertEqual(self.varve("ls", url=url), b"\0\na\nc\ne\n")
+            self.varve("put", b"\xff" * 4096, "v", url=url)
+            self.varve("del", "--all", "--yes", url=url)
+            self.assertEqual(self.varve("count", url=url), b"0\n")
+
+    def test_milliseconds_survive_import_and_export(self):
+        item = {"key": "k", "value": "", "expires_at": 2100000001, "expires_at_ms": 2100000000250}
+        for url in self.places():
+            self.varve("import", url=url, given=lines_of(item, {"count": 1}))
+            exported = json.loads(self.varve("export", url=url).splitlines()[0])
+            self.assertEqual({name: exported.get(name) for name in item}, item)

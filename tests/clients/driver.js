@@ -1,0 +1,111 @@
+// The twin of PythonDriver in drivers.py, for Node and for browsers.
+
+import * as varve from "../../api/clients/js/src/index.js";
+
+const TIMEOUT_MS = 80_000;
+const locks = {};
+let db, feed, ending;
+
+const binary = (bytes) => Array.from(bytes, (byte) => String.fromCharCode(byte)).join("");
+const convert = (one) =>
+  typeof one === "string" ? Uint8Array.from(one, (letter) => letter.charCodeAt(0)) : one;
+const camel = (name) => name.replace(/_(.)/g, (_, letter) => letter.toUpperCase());
+
+/** Gives options the names and the units that they have in JavaScript. */
+function translate(options, each = (one) => one) {
+  return Object.fromEntries(Object.entries(options).map(([name, one]) =>
+    name === "ttl" || name === "timeout"
+      ? [name + "Ms", one === null ? undefined : one * 1000]
+      : [camel(name), each(one)]));
+}
+
+function invoke(target, name, args, options) {
+  const isBounds = ["range", "keys", "count", "delete_range"].includes(name);
+  if (isBounds && args.length > 0) return invoke(target, name, [], { prefix: args[0], ...options });
+  return target[camel(name)](...args.map(convert), translate(options, convert));
+}
+
+async function plain(result) {
+  if (result instanceof varve.Item) {
+    return { key: binary(result.keyBytes), value: binary(result.value), revision: result.revision,
+      modified_at: result.modifiedAt / 1000,
+      expires_at: result.expiresAt && result.expiresAt / 1000 };
+  }
+  if (result?.type === "put") return plain(result.item);
+  if (result?.type === "delete") return { deleted: binary(result.keyBytes) };
+  if (result?.type === "deleteRange") {
+    const { start, end, has } = result;
+    return { start, end, has: [has(start), has(end)] };
+  }
+  if (result?.changes) return { ...result, changes: await Promise.all(result.changes.map(plain)) };
+  if (result?.sums) return { ...result, sums: result.sums.map(String) };
+  if (result?.[Symbol.asyncIterator]) {
+    const all = [];
+    for await (const one of result) all.push(await plain(one));
+    return all;
+  }
+  return typeof result === "bigint" ? Number(result) : result;
+}
+
+const commands = {
+  connect([urls], options) {
+    ending?.abort();
+    ending = new AbortController();
+    db = varve.connect(urls, translate(options));
+  },
+  batch([ops], { lock }) {
+    const batch = lock ? locks[lock].held.batch() : db.batch();
+    for (const op of ops) invoke(batch, ...op);
+    return batch.commit();
+  },
+  async commit_twice([key]) {
+    const batch = db.batch().add(key);
+    await batch.commit();
+    await batch.commit();
+  },
+  watch([prefix], options) {
+    feed = db.watch(prefix, { ...options, signal: ending.signal });
+  },
+  next_commit: async () => (await feed.next()).value,
+  begin_lock([name, key], options) {
+    const state = locks[name] = {};
+    const ends = new Promise((resolve) => state.end = resolve);
+    state.entered = new Promise((resolve, reject) => {
+      const work = (lock) => (resolve(state.held = lock), ends);
+      state.ended = db.lock(key, work, { ...translate(options), signal: ending.signal });
+      state.ended.catch(reject);
+    });
+    state.entered.catch(() => {}); // await_lock reports it
+  },
+  async await_lock([name]) {
+    const { id, revision, signal } = await locks[name].entered;
+    return { id, revision, lost: signal.aborted };
+  },
+  await_loss([name]) {
+    const { signal } = locks[name].held;
+    return signal.aborted || new Promise((resolve) => signal.onabort = () => resolve(true));
+  },
+  end_lock([name]) {
+    locks[name].end();
+    return locks[name].ended;
+  },
+};
+
+export async function perform(line) {
+  const [name, args, options] = JSON.parse(line);
+  let timer;
+  try {
+    const result = await Promise.race([
+      name in commands ? commands[name](args, options) : invoke(db, name, args, options),
+      new Promise((_, reject) => timer = setTimeout(reject, TIMEOUT_MS, new Error("it hangs"))),
+    ]);
+    return JSON.stringify({ result: await plain(result) });
+  } catch (error) {
+    const { message, code, revision } = error;
+    const isMistake = error instanceof TypeError || error instanceof RangeError;
+    const kind = isMistake ? "Mistake" : error.name.replace(/Error$/, "");
+    return JSON.stringify({ error: { kind, message, code, revision } });
+  } finally {
+    clearTimeout(timer);
+  }
+}

@@ -1,0 +1,196 @@
+"""Lets one test call the client for Python, and the one for JavaScript in Node or in Chromium.
+
+`driver.call(NAME, ARGUMENT..., OPTION=...)` calls the method NAME of PythonDriver, or its twin in
+driver.js. Keys and values are strings with a character for each byte, and times are in seconds.
+"""
+
+import concurrent.futures
+import functools
+import http.server
+import json
+import logging
+import pathlib
+import subprocess
+import threading
+
+import varve
+from chromium import Browser, Tab
+from harness import TOP, WAIT_TIMEOUT_S, require_program
+
+HERE = pathlib.Path(__file__).parent
+
+
+logging.getLogger("varve").setLevel(logging.ERROR)  # the tests cause its warnings
+
+
+class Failure(Exception):
+    """An error of a client. `kind` is the name of its class in Python."""
+
+    def __init__(self, kind, message, code=None, revision=None):
+        super().__init__("%s: %s" % (kind, message))
+        self.kind, self.code, self.revision = kind, code, revision
+
+
+def binary(data):
+    if isinstance(data, str):
+        data = data.encode(errors="surrogateescape")
+    return data and data.decode("latin-1")
+
+
+def plain(result):
+    """What driver.js returns for the same result."""
+    match result:
+        case varve.Item():
+            return {"key": binary(result.key) or "", "value": binary(result.value) or "",
+                    "revision": result.revision, "modified_at": result.modified_at.timestamp(),
+                    "expires_at": result.expires_at and result.expires_at.timestamp()}
+        case varve.Deleted():
+            return {"deleted": binary(result.key)}
+        case varve.DeletedRange():
+            return {"start": result.start, "end": result.end,
+                    "has": [result.start in result, result.end in result]}
+        case varve.Commit():
+            return {"changes": [plain(change) for change in result.changes],
+                    "revision": result.revision, "position": result.position, "reset": result.reset}
+        case varve.BatchResult():
+            return {"revision": result.revision, "sums": [str(one) for one in result.sums]}
+        case map():
+            return [plain(one) for one in result]
+    return result
+
+
+def invoke(target, name, args, options):
+    def convert(one):
+        return one.encode("latin-1") if isinstance(one, str) else one
+
+    return getattr(target, name)(*map(convert, args),
+                                 **{name: convert(one) for name, one in options.items()})
+
+
+class PythonDriver:
+    def __init__(self):
+        self.db, self.feed, self.locks = None, None, {}
+        self.pool = concurrent.futures.ThreadPoolExecutor(16)
+
+    def close(self):
+        if self.db:
+            self.db.close()
+
+    def call(self, name, *args, **options):
+        try:
+            if hasattr(self, name):
+                return plain(getattr(self, name)(*args, **options))
+            return plain(invoke(self.db, name, args, options))
+        except varve.VarveError as error:
+            raise Failure(type(error).__name__, error, error.code,
+                          getattr(error, "revision", None)) from error
+        except (TypeError, ValueError, RuntimeError) as error:
+            raise Failure("Mistake", error) from error
+
+    def connect(self, urls, **options):
+        self.close()
+        self.db = varve.connect(urls, **options)
+
+    def batch(self, ops, lock=None):
+        with self.locks[lock]["entered"].result().batch() if lock else self.db.batch() as batch:
+            for name, args, options in ops:
+                invoke(batch, name, args, options)
+        return batch.result
+
+    def commit_twice(self, key):
+        batch = self.db.batch().add(key)
+        batch.commit()
+        batch.commit()
+
+    def watch(self, prefix, **options):
+        self.feed = self.db.watch(prefix, **options)
+
+    def next_commit(self):
+        return self.pool.submit(next, self.feed).result(WAIT_TIMEOUT_S)
+
+    def begin_lock(self, name, key, **options):
+        """Does not wait for the lock."""
+        def hold():
+            try:
+                with self.db.lock(key, **options) as lock:
+                    entered.set_result(lock)
+                    ends.wait(WAIT_TIMEOUT_S)
+            except Exception as error:
+                if not entered.done():
+                    entered.set_exception(error)
+                raise
+
+        entered, ends = concurrent.futures.Future(), threading.Event()
+        self.locks[name] = {"entered": entered, "ends": ends, "ended": self.pool.submit(hold)}
+
+    def await_lock(self, name):
+        lock = self.locks[name]["entered"].result(WAIT_TIMEOUT_S)
+        return {"id": lock.id, "revision": lock.revision, "lost": lock.lost.is_set()}
+
+    def await_loss(self, name):
+        return self.locks[name]["entered"].result().lost.wait(WAIT_TIMEOUT_S)
+
+    def end_lock(self, name):
+        self.locks[name]["ends"].set()
+        self.locks[name]["ended"].result(WAIT_TIMEOUT_S)
+
+
+class JavaScriptDriver:
+    def call(self, name, *args, **options):
+        reply = json.loads(self.perform(json.dumps([name, args, options])))
+        if "error" in reply:
+            raise Failure(**reply["error"])
+        return reply.get("result")
+
+
+class NodeDriver(JavaScriptDriver):
+    SCRIPT = """
+        import { createInterface } from "node:readline";
+        import { perform } from "./driver.js";
+        for await (const line of createInterface(process.stdin)) console.log(await perform(line));
+        process.exit();"""
+
+    def __init__(self):
+        require_program("node")
+        self.process = subprocess.Popen(
+            ["node", "--no-warnings", "--input-type=module", "-e", self.SCRIPT], cwd=HERE,
+            stdin=subprocess.PIPE, stdout=subprocess.PIPE, encoding="utf-8")
+
+    def close(self):
+        self.process.communicate()
+
+    def perform(self, command):
+        print(command, file=self.process.stdin, flush=True)
+        return self.process.stdout.readline()
+
+
+class Site(http.server.ThreadingHTTPServer):
+    """Serves the files of a folder to a browser, at another origin than that of any varved."""
+
+    class Handler(http.server.SimpleHTTPRequestHandler):
+        def log_message(self, *_):
+            pass
+
+    def __init__(self, folder):
+        super().__init__(("127.0.0.1", 0), functools.partial(self.Handler, directory=folder))
+        self.origin = "http://localhost:%d" % self.server_port
+        threading.Thread(target=self.serve_forever, args=(0.05,), daemon=True).start()
+
+    def close(self):
+        self.shutdown()
+        self.server_close()
+
+
+class ChromiumDriver(JavaScriptDriver):
+    def __init__(self):
+        self.browser, self.site = Browser(), Site(TOP)
+        self.tab = Tab(self.browser)
+        self.tab.open("%s/%s/" % (self.site.origin, HERE.relative_to(TOP)))
+
+    def close(self):
+        self.browser.close()
+        self.site.close()
+
+    def perform(self, command):
+        return self.tab.run('import("./driver.js").then((driver) => driver.perform(%s))'
+                            % json.dumps(command))

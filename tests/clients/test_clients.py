@@ -1,0 +1,562 @@
+"""One list of scenarios for the clients in api/clients: each client against each kind of store."""
+
+import binascii
+import concurrent.futures
+import contextlib
+import multiprocessing
+import os
+import signal
+import socket
+import threading
+import time
+import unittest
+import unittest.mock
+
+import pytest
+
+from cluster import Etcd, Node, shard
+from drivers import ChromiumDriver, Failure, NodeDriver, PythonDriver, varve
+from harness import (WAIT_TIMEOUT_S, Daemon, budget_choose, client_context, free_port,
+                     make_certificate, until)
+from lossy import LossyProxy
+from tokens import digest, write_private
+
+pytestmark = pytest.mark.integration
+
+ALL_BYTES = bytes(range(256)).decode("latin-1")
+
+
+def url_of(daemon):
+    return "http://127.0.0.1:%d" % daemon.port
+
+
+def op(name, *args, **options):
+    return name, args, options
+
+
+class Scenarios:
+    """A store gives `urls`, and `owner`, a node that serves the test's keys. They share one tag."""
+
+    token = None
+
+    @classmethod
+    def setUpClass(cls):
+        cls.driver = cls.Driver()
+        cls.addClassCleanup(cls.driver.close)
+        cls.start_store()
+
+    def setUp(self):
+        self.p = "{%s}/" % self.id().split(".")[-1]
+        self.call = self.driver.call
+        self.connect(self.urls)
+
+    def connect(self, urls, timeout=50):
+        self.call("connect", urls, timeout=timeout, **({"token": self.token} if self.token else {}))
+        if len(urls) > 1:  # a browser learns only from a read that a node is down
+            self.call("get", self.p)
+
+    def fails(self, kind, *args, **options):
+        with self.assertRaises(Failure) as caught:
+            self.call(*args, **options)
+        self.assertEqual(caught.exception.kind, kind, caught.exception)
+        return caught.exception
+
+    def value(self, name):
+        item = self.call("get", self.p + name)
+        return item and item["value"]
+
+    def names(self, *args, **options):
+        return [key.removeprefix(self.p) for key in self.call("keys", *args, **options)]
+
+    def lossy(self):
+        """Connects through a proxy."""
+        proxy = self.enterContext(LossyProxy(self.owner.port))
+        self.connect([proxy.url])
+        return proxy
+
+    # Keys
+
+    def test_put_get_delete(self):
+        key = self.p + "k"
+        self.assertIsNone(self.call("get", key))
+        revision = self.call("put", key, "Ada")
+        item = self.call("get", key)
+        self.assertAlmostEqual(item.pop("modified_at"), time.time(), delta=600)
+        self.assertEqual(item,
+                         {"key": key, "value": "Ada", "revision": revision, "expires_at": None})
+        self.assertGreater(self.call("delete", key), revision)
+        self.assertIsNone(self.call("get", key))
+
+    def test_any_bytes(self):
+        pairs = {ALL_BYTES: ALL_BYTES * 300, "a/../b c+d?e#%": "", "\xef\xbb\xbf": "\xef\xbb\xbf",
+                 "\xff" * 4000: "long"}
+        for name, value in pairs.items():
+            self.call("put", self.p + name, value)
+            self.call("batch", [op("check", self.p + name, value=value)])
+        self.assertEqual([(item["key"], item["value"]) for item in self.call("range", self.p)],
+                         [(self.p + name, pairs[name]) for name in sorted(pairs)])
+        if self.Driver is not PythonDriver:  # no string stands for these keys
+            self.fails("Mistake", "keys", self.p)
+
+    def test_conditions(self):
+        key = self.p + "k"
+        first = self.call("put", key, "1", if_absent=True)
+        self.assertEqual(self.fails("Conflict", "put", key, "2", if_absent=True).revision, first)
+        second = self.call("put", key, "2", if_revision=first)
+        self.fails("Conflict", "put", key, "3", if_revision=0)
+        self.assertEqual(self.fails("Conflict", "delete", key, if_revision=first).revision, second)
+        self.call("delete", key, if_revision=second)
+        self.assertEqual(self.fails("Conflict", "put", key, "4", if_revision=second).revision, 0)
+
+    def test_expiry(self):
+        key = self.p + "k"
+        self.call("put", key, "v", ttl=9000.5)
+        self.assertAlmostEqual(self.call("get", key)["expires_at"], time.time() + 9000, delta=600)
+        self.call("touch", key, ttl=None)
+        self.assertIsNone(self.call("get", key)["expires_at"])
+        self.call("touch", key, ttl=0.0001)
+        until(lambda: self.call("get", key) is None)
+        self.fails("Conflict", "touch", key, ttl=1)
+        self.fails("Refused", "put", key, "v", ttl=0)
+
+    def test_ranges(self):
+        names = ["%04d" % i for i in range(2100)]
+        self.call("batch", [op("put", self.p + name, name) for name in names])
+        self.assertEqual([item["value"] for item in self.call("range", self.p)], names)
+        self.assertEqual(self.names(self.p, reverse=True, limit=1001), names[:-1002:-1])
+        self.assertEqual(self.names(start=self.p + "0007", end=self.p + "0009"), names[7:9])
+        self.assertEqual(self.names(self.p, limit=0), [])
+        self.call("delete_range", self.p + "1")
+        self.call("delete_range", start=self.p + "0", end=self.p + "05")
+        self.assertEqual(self.call("count", self.p), 600)
+
+    def test_batches(self):
+        a, b, large = self.p + "a", self.p + "b", 2 ** 62 + 1
+        self.call("put", b, str(large))
+        result = self.call("batch", [op("check", a, revision=0), op("add", a, 5), op("add", b, 1)])
+        self.assertEqual(result["sums"], ["5", str(large + 1)])
+        self.assertEqual(self.call("add", a, -7), -2)
+        failure = self.fails("Conflict", "batch", [op("delete", a), op("check", b, value="other")])
+        self.assertEqual((failure.revision, self.value("a")), (result["revision"], "-2"))
+        self.assertEqual(self.call("batch", []), {"revision": 0, "sums": []})
+        self.fails("Mistake", "commit_twice", a)
+        self.assertEqual(self.value("a"), "-1")
+
+    def test_mistakes(self):
+        self.call("put", self.p + "k", "text")
+        self.assertEqual(self.fails("Refused", "add", self.p + "k", 1).code, "not_a_number")
+        self.fails("Refused", "get", "")
+        self.fails("Refused", "delete_range", "")
+        self.fails("Refused", "delete_range")
+        self.fails("Mistake", "put", self.p + "k", 5)
+        self.fails("Mistake", "put", self.p + "k", "other", revision=1)
+        self.fails("Mistake", "delete", self.p + "k", revision=1)
+        self.fails("Mistake", "batch", [op("put", self.p + "k", "other", expires=1)])
+        self.assertEqual(self.value("k"), "text")
+        for urls in ([], "", "localhost:7070", "http://a:b@localhost"):
+            self.fails("Mistake", "connect", urls)
+        self.fails("Mistake", "connect", "http://db.example", token="secret")
+        self.call("connect", "http://db.example", token="secret", insecure=True)
+
+    # Failures
+
+    def test_no_server(self):
+        self.connect(["http://127.0.0.1:%d" % free_port()])
+        self.fails("Unavailable", "get", self.p)
+        self.call("watch", self.p)
+        self.fails("Unavailable", "next_commit")
+        self.call("begin_lock", "a", self.p)
+        self.fails("Unavailable", "await_lock", "a")
+
+    def test_a_write_goes_on_if_nothing_was_sent(self):
+        self.call("connect", ["http://127.0.0.1:%d" % free_port(), url_of(self.owner)],
+                  **({"token": self.token} if self.token else {}))
+        if self.Driver is ChromiumDriver:  # fetch does not tell a page why it has failed
+            self.fails("OutcomeUnknown", "add", self.p + "k", 1)
+        self.assertEqual(self.call("add", self.p + "k", 1), 1)
+
+    def test_a_write_is_not_repeated(self):
+        proxy = self.lossy()
+        self.connect([proxy.url, url_of(self.owner)])
+        proxy.lose_next(b"POST /kv/batch", 100)
+        self.fails("OutcomeUnknown", "add", self.p + "k", 1)
+        self.assertEqual(self.value("k"), str(proxy.lost))
+        if self.Driver is not ChromiumDriver:  # it sends again by itself, as the README warns
+            self.assertEqual(proxy.lost, 1)
+
+    def test_a_read_is_repeated(self):
+        proxy = self.lossy()
+        self.connect([proxy.url, url_of(self.owner)])
+        proxy.lose_next(b"GET /kv")
+        self.assertEqual((self.value("k"), proxy.lost), (None, 1))
+
+    # The feed
+
+    def test_watch(self):
+        self.call("put", self.p + "a", "1")
+        self.call("watch", self.p, initial=True)
+        first = self.call("next_commit")
+        self.assertEqual((first["reset"], first["changes"]), (True, self.call("range", self.p)))
+
+        revision = self.call("batch", [op("put", self.p + "b", ALL_BYTES * 999, ttl=9000),
+                                       op("delete", self.p + "\xff")])["revision"]
+        commit = self.call("next_commit")
+        self.assertEqual((commit["reset"], commit["revision"]), (False, revision))
+        self.assertCountEqual(commit["changes"],
+                              [self.call("get", self.p + "b"), {"deleted": self.p + "\xff"}])
+        self.call("delete_range", start=self.p + "a", end=self.p + "c")
+        self.assertEqual(self.call("next_commit")["changes"],
+                         [{"start": self.p + "a", "end": self.p + "c", "has": [True, False]}])
+
+        self.call("watch", self.p, since=first["position"])
+        self.assertEqual(self.call("next_commit")["revision"], revision)
+
+    def test_watch_resumes(self):
+        proxy = self.lossy()
+        self.call("watch", self.p)
+        first = self.call("next_commit")
+        self.assertEqual((first["reset"], first["changes"]), (True, []))
+        for _ in range(2):
+            proxy.lose_streams()
+            revision = self.call("put", self.p + "k", "v")
+            commit = self.call("next_commit")
+            self.assertEqual((commit["reset"], commit["revision"]), (False, revision))
+
+    def test_watch_begins_anew(self):
+        self.call("put", self.p + "a", "1")
+        self.call("watch", self.p, initial=True, since="0123456789abcdef.1")
+        commit = self.call("next_commit")
+        self.assertEqual((commit["reset"], commit["changes"]), (True, self.call("range", self.p)))
+
+    # Locks
+
+    def lock(self, name, key=None, **options):
+        self.call("begin_lock", name, key or self.p + "lock", **{"ttl": 3600, **options})
+        return self.call("await_lock", name)
+
+    def test_lock(self):
+        lock = self.lock("a")
+        item = self.call("get", self.p + "lock")
+        self.assertEqual(lock, {"id": item["value"], "revision": item["revision"], "lost": False})
+        self.call("batch", [op("put", self.p + "result", "1")], lock="a")
+        self.fails("Conflict", "batch", [op("check", self.p + "result", revision=0)], lock="a")
+        for timeout in (0, 0.001):
+            self.call("begin_lock", "b", self.p + "lock", timeout=timeout)
+            self.fails("LockTimeout", "await_lock", "b")
+
+        self.call("end_lock", "a")
+        self.fails("LockLost", "batch", [op("put", self.p + "late", "1")], lock="a")
+        self.assertEqual(self.names(self.p), ["result"])
+
+    def test_lock_in_order(self):
+        tokens = [self.lock("a")["revision"]]
+        for count, name in enumerate("bcd", 1):
+            self.call("begin_lock", name, self.p + "lock", ttl=3600)
+            until(lambda count=count: self.call("count", self.p + "lock.queue/") == count)
+        for before, name in zip("abc", "bcd"):
+            self.call("end_lock", before)
+            tokens.append(self.call("await_lock", name)["revision"])
+        self.call("end_lock", "d")
+        self.assertEqual((tokens, self.names(self.p)), (sorted(set(tokens)), []))
+
+    def test_lock_is_renewed_until_it_is_taken_away(self):
+        def is_renewed():
+            """False if the lock expires first, as it may on a busy machine."""
+            revision = self.lock("a", ttl=3)["revision"]
+            while (item := self.call("get", self.p + "lock")) and item["revision"] == revision:
+                time.sleep(0.05)
+            if not item:
+                self.fails("LockLost", "end_lock", "a")
+            return item
+
+        until(is_renewed, "the lock is renewed")
+        self.call("put", self.p + "lock", "other")
+        self.fails("LockLost", "batch", [op("put", self.p + "late", "1")], lock="a")
+        self.assertTrue(self.call("await_lock", "a")["lost"])
+        self.fails("LockLost", "end_lock", "a")
+        self.assertEqual((self.value("lock"), self.value("late")), ("other", None))
+
+    def test_lock_is_lost_without_a_response(self):
+        proxy = self.lossy()
+        self.lock("a", ttl=1.5)
+        proxy.lose_all()
+        self.assertTrue(self.call("await_loss", "a"))
+        self.fails("LockLost", "end_lock", "a")
+
+    def test_lock_whose_creation_got_no_response(self):
+        proxy = self.lossy()
+        proxy.lose_next(b"PUT /kv")
+        self.assertEqual((self.lock("a")["id"], proxy.lost), (self.value("lock"), 1))
+        self.call("end_lock", "a")
+
+
+class OneNode(Scenarios):
+    token = "secret"
+
+    @classmethod
+    def start_store(cls):
+        cls.owner = Daemon(["--max-value-bytes=1MiB"])
+        cls.addClassCleanup(cls.owner.remove)
+        write_private(cls.owner.dir + "/tokens", "app read,write %s\n" % digest(cls.token))
+        cls.owner.args += ["--token-file", cls.owner.dir + "/tokens"]
+        if cls.Driver is ChromiumDriver:
+            cls.owner.args += ["--cors-origins", cls.driver.site.origin]
+        cls.urls = [url_of(cls.owner.start())]
+
+    def test_refusals(self):
+        failure = self.fails("Refused", "put", self.p, "x" * (2 << 20))
+        self.assertEqual(failure.code, "value_too_large")
+        self.call("connect", self.urls, token="wrong")
+        self.assertEqual(self.fails("Refused", "get", self.p).code, "invalid_token")
+
+    def test_a_time_of_change_after_the_year_9999(self):
+        put = {"op": "put", "key": self.p + "k", "value": "dg==", "modified_at_ms": 2**48 - 1}
+        token = [("Authorization", "Bearer " + self.token)]
+        self.owner.request("POST", "/kv/batch", {"ops": [put]}, token)
+        self.assertEqual(self.value("k"), "v")
+
+    def test_a_slow_link(self):
+        """Each way takes longer than the timeout. A busy machine may need several tries."""
+        def arrives(*call):
+            with contextlib.suppress(Failure):
+                return self.call(*call)
+
+        proxy = self.lossy()
+        proxy.bytes_per_second = 400_000
+        self.connect([proxy.url], timeout=1)
+        value = "x" * 600_000
+        until(lambda: arrives("put", self.p, value))
+        self.assertEqual(until(lambda: arrives("get", self.p))["value"], value)
+
+    def test_watch_shows_progress(self):
+        self.call("watch", self.p, progress=True)
+        self.call("next_commit")
+        revision = self.call("put", "elsewhere", "v")
+        while (commit := self.call("next_commit"))["revision"] < revision:
+            pass
+        self.assertEqual((commit["reset"], commit["changes"]), (False, []))
+
+    def test_a_watch_that_cannot_begin(self):
+        proxy = self.lossy()
+        self.call("get", self.p)
+        proxy.lose_next(b"GET /changes", 100)
+        self.call("watch", self.p)
+        self.fails("Unavailable", "next_commit")
+
+    def test_a_restart(self):
+        self.call("watch", self.p)
+        self.call("next_commit")
+        self.owner.stop()
+        self.call("begin_lock", "a", "{other}/lock", ttl=3600)
+        self.owner.start()
+        self.call("await_lock", "a")
+        self.call("end_lock", "a")
+        self.call("get", self.p)
+        revision = self.call("put", self.p + "k", "v")
+        self.assertEqual(self.call("next_commit")["revision"], revision)
+
+
+class Cluster(Scenarios):
+    """The first node that the client knows is down, except in the test of faults."""
+
+    @classmethod
+    def start_store(cls):
+        etcd = Etcd()
+        cls.addClassCleanup(etcd.remove)
+        cls.nodes = [Node(etcd, name, http_threads="1") for name in "abc"]
+        for node in cls.nodes:
+            cls.addClassCleanup(node.remove)
+            node.start()
+        cls.nodes[0].args.remove("--cluster-create=true")
+        cls.nodes[0].kill()
+        cls.urls, cls.owner = [url_of(node) for node in cls.nodes], cls.nodes[1]
+
+    def strike_in_turn(self, progress):
+        """Kills or pauses each node, until the client has made progress without it."""
+        def await_progress():
+            progress.clear()
+            self.assertTrue(progress.wait(120))
+
+        for _ in range(budget_choose(1, 1, 30)):
+            for node in self.nodes:
+                await_progress()
+                node.signal(signal.SIGSTOP if node is self.nodes[1] else signal.SIGKILL)
+                await_progress()
+                await_progress()
+                node.kill()
+                node.start()
+
+    def begin_impatient_watch(self):
+        """Returns None if the client's short timeout strikes before its first response."""
+        try:
+            self.connect(self.urls, timeout=1)
+            self.call("watch", self.p)
+            return self.call("next_commit")
+        except Failure as failure:
+            self.assertEqual(failure.kind, "Unavailable", failure)
+            return None
+
+    def test_counting_and_watching_under_faults(self):
+        self.nodes[0].start()
+        self.addCleanup(self.nodes[0].kill)
+        until(self.begin_impatient_watch, "the watch begins")
+
+        sums, unknown, progress = [], 0, threading.Event()
+        with concurrent.futures.ThreadPoolExecutor() as pool:
+            faults = pool.submit(self.strike_in_turn, progress)
+            while not concurrent.futures.wait([faults], 0.005).done:
+                try:
+                    sums.append(self.call("add", self.p + "k", 1))
+                    progress.set()
+                except Failure as failure:
+                    self.assertIn(failure.kind, ("OutcomeUnknown", "Unavailable"))
+                    unknown += failure.kind == "OutcomeUnknown"
+        faults.result()
+
+        self.assertEqual(sums, sorted(set(sums)))
+        self.assertGreater(unknown, 0)
+        self.assertLessEqual(sums[-1], len(sums) + unknown)
+        for count in range(1, sums[-1] + 1):
+            commit = self.call("next_commit")
+            self.assertEqual([change["value"] for change in commit["changes"]], [str(count)])
+
+
+class Shards(Scenarios):
+    """The client knows only the group that does not have the test's keys."""
+
+    @classmethod
+    def start_store(cls):
+        cls.groups = []
+        for name in ("low", "high"):
+            etcd = Etcd()
+            cls.addClassCleanup(etcd.remove)
+            cls.groups.append(Node(etcd, "a", cluster=name, http_threads="1"))
+            cls.addClassCleanup(cls.groups[-1].remove)
+            cls.groups[-1].start()
+        shard(low=cls.groups[0], high=cls.groups[1])
+
+    def setUp(self):
+        is_high = binascii.crc_hqx(self.id().split(".")[-1].encode(), 0) % 16384 >= 8192
+        self.owner, self.urls = self.groups[is_high], [url_of(self.groups[not is_high])]
+        super().setUp()
+
+    def test_keys_without_a_tag(self):
+        keys = ["k%d" % i for i in range(8)]
+        for key in keys:
+            self.call("put", key, key)
+        self.assertEqual([self.call("get", key)["value"] for key in keys], keys)
+        self.assertEqual([item["key"] for item in self.call("range", "k")], keys)
+        self.call("delete_range", "k")
+        self.assertEqual(self.call("count", "k"), 0)
+        self.assertEqual(self.fails("Refused", "batch", [op("delete", key) for key in keys]).code,
+                         "cross_slot")
+
+    def test_a_lock_without_a_tag(self):
+        first = self.lock("a", "lock")
+        self.call("begin_lock", "b", "lock", ttl=3600)
+        self.call("end_lock", "a")
+        self.assertGreater(self.call("await_lock", "b")["revision"], first["revision"])
+        self.call("end_lock", "b")
+
+
+class PythonOneNode(OneNode, unittest.TestCase):
+    Driver = PythonDriver
+
+    def test_tls(self):
+        daemon = Daemon()
+        self.addCleanup(daemon.remove)
+        daemon.use_tls()
+        url = "https://127.0.0.1:%d" % daemon.start().port
+        self.call("connect", url, ssl_context=daemon.tls)
+        self.call("put", "k", "v")
+        self.assertEqual(self.fails("Refused", "put", "k", "x" * (40 << 20)).code,
+                         "value_too_large")
+        other, _ = make_certificate(daemon.dir, "other")
+        self.call("connect", url, ssl_context=client_context(other))
+        self.fails("Unavailable", "put", "k", "v")
+
+    def test_an_empty_ca_file_does_not_mean_the_cas_of_the_system(self):
+        with unittest.mock.patch.dict(os.environ, VARVE_CACERT=os.devnull):
+            self.assertRaisesRegex(ValueError, "no certificate", varve.connect, self.urls)
+
+    def test_closing_ends_a_watch(self):
+        self.call("watch", self.p)
+        self.call("next_commit")
+        rest = self.driver.pool.submit(list, self.driver.feed)
+        self.driver.db.close()
+        self.assertEqual(rest.result(120), [])
+
+
+class PythonFork(unittest.TestCase):
+    def setUp(self):
+        daemon = Daemon()
+        self.addCleanup(daemon.remove)
+        self.db = self.enterContext(varve.connect(url_of(daemon.start()), timeout=WAIT_TIMEOUT_S))
+        self.db.put("k", "v")
+
+    def in_child(self, function):
+        child = multiprocessing.get_context("fork").Process(target=function, daemon=True)
+        child.start()
+        child.join(WAIT_TIMEOUT_S)
+        self.assertEqual(child.exitcode, 0)
+
+    def local_address(self):
+        """Makes a request, and returns the address of the client's only connection."""
+        self.assertEqual(self.db.get("k").text, "v")
+        [[connection]] = self.db._transport._pool.idle.values()
+        return connection.sock.getsockname()
+
+    def test_a_child_neither_uses_nor_closes_the_connection_of_its_parent(self):
+        address = self.local_address()
+        self.in_child(lambda: self.assertNotEqual(self.local_address(), address))
+        with self.db._transport._pool.mutex:  # as another thread may, during the fork
+            self.in_child(self.db.close)
+        self.assertEqual(self.local_address(), address)
+
+    def test_both_processes_continue_a_watch(self):
+        watch = self.enterContext(contextlib.closing(self.db.watch("k")))
+        next(watch)
+        revision = self.db.put("k", "first")
+        self.in_child(lambda: self.assertEqual(next(watch).revision, revision))
+        self.db.put("k", "second")
+        self.assertEqual(next(watch).revision, revision)
+
+    def test_a_lock_stays_with_the_parent(self):
+        with contextlib.ExitStack() as block:
+            lock = block.enter_context(self.db.lock("lock", ttl=3600))
+            self.in_child(lambda: self.assertTrue(lock.lost.is_set()))
+            self.in_child(lambda: self.assertRaises(varve.LockLost, block.close))
+            self.assertEqual(self.db.get("lock").text, lock.id)
+
+
+class PythonCluster(Cluster, unittest.TestCase):
+    Driver = PythonDriver
+
+
+class PythonShards(Shards, unittest.TestCase):
+    Driver = PythonDriver
+
+
+class NodeOneNode(OneNode, unittest.TestCase):
+    Driver = NodeDriver
+
+    def test_a_write_goes_on_from_a_machine_that_is_off(self):
+        """With the default timeout, which has to outlast Node's own for connecting."""
+        # The kernel does not answer at a port whose backlog is full.
+        silent = self.enterContext(socket.create_server(("127.0.0.1", 0), backlog=0))
+        self.enterContext(socket.create_connection(silent.getsockname()))
+
+        self.call("connect", ["http://%s:%d" % silent.getsockname(), *self.urls], token=self.token)
+        self.assertEqual(self.call("add", self.p + "k", 1), 1)
+
+
+class NodeCluster(Cluster, unittest.TestCase):
+    Driver = NodeDriver
+
+
+class NodeShards(Shards, unittest.TestCase):
+    Driver = NodeDriver
+
+
+class ChromiumOneNode(OneNode, unittest.TestCase):
+    Driver = ChromiumDriver

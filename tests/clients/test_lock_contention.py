@@ -1,0 +1,166 @@
+"""Holders of one lock, in all three clients, on a cluster that loses a node again and again.
+Holders and waiters are killed and paused. HOLDERS and HOLDERS_FAULTS give their numbers."""
+
+import collections
+import concurrent.futures
+import contextlib
+import itertools
+import os
+import pathlib
+import random
+import signal
+import subprocess
+import sys
+import threading
+import time
+import unittest
+
+import pytest
+
+from drivers import HERE, TOP, varve
+from harness import clean_env, require_program, until
+from machines import CHILDREN, Site, cut_power
+from programs import varve_path
+
+pytestmark = pytest.mark.integration
+
+HOLDERS = int(os.environ.get("HOLDERS", 6))
+FAULTS = int(os.environ.get("HOLDERS_FAULTS", 6))
+KEY, TTL_S = "lock", 2
+KINDS = ("python", "js", "command")
+
+Step = collections.namedtuple("Step", "token time pid kind")
+
+
+class Holders(unittest.TestCase):
+    def setUp(self):
+        require_program("node")
+        site = Site(isolates=False)
+        self.addCleanup(site.close)
+        # The changes of the whole run are read at its end.
+        self.group = site.group("locks", members=CHILDREN, http_threads=1,
+                                changes_keep_ms="2h").start()
+        self.urls = [node.url for node in self.group.nodes]
+        self.journal = pathlib.Path(site.dir, "journal")
+        self.journal.touch()
+        self.processes, self.ends = {}, threading.Event()
+
+    def keep_running(self, number):
+        arguments = {
+            "python": [sys.executable, HERE / "holder.py", KEY, str(TTL_S)],
+            "js": ["node", "--no-warnings", HERE / "holder.js", KEY, str(TTL_S)],
+            "command": [varve_path(), "--timeout=2s", "lock", KEY, "--ttl=%ds" % TTL_S, "--",
+                        "sh", HERE / "holder.sh", KEY],
+        }[KINDS[number % len(KINDS)]]
+        while not self.ends.is_set():
+            env = clean_env({"VARVE_URL": ",".join(random.sample(self.urls, len(self.urls))),
+                             "HOLDER_SEED": str(random.getrandbits(32)),
+                             "PYTHONPATH": str(TOP / "api/clients/python/src")})
+            process = self.processes[number] = subprocess.Popen(
+                [*arguments, self.journal], env=env, stdin=subprocess.DEVNULL,
+                stderr=subprocess.PIPE, text=True)
+            if self.ends.is_set():
+                process.kill()
+            errors = process.communicate()[1]
+            # The command also exits when it is done, or has met a node that is down.
+            self.assertIn(process.returncode, (-signal.SIGKILL, 0, 3, 4, 6), errors)
+
+    def lines(self, word):
+        lines = (line.split() for line in self.journal.read_text().split("\n")[:-1])
+        return [words[1:] for words in lines if words[0] == word]
+
+    def steps(self):
+        return [Step(int(token), float(at), int(pid), kind)
+                for token, at, pid, kind in self.lines("works")]
+
+    def await_holder(self, kinds=KINDS):
+        """Returns the first step of the next holder of one of these kinds."""
+        newest = max((step.token for step in self.steps()), default=0)
+        size = None
+
+        def find():
+            nonlocal size
+            if size == (size := self.journal.stat().st_size):
+                return None
+            return next((s for s in self.steps() if s.token > newest and s.kind in kinds), None)
+
+        return until(find, lambda: "a new holder\n" + self.group.log_tails())
+
+    def strike(self, kind, number):
+        """Sends a signal to a holder and to a waiter. Returns when somebody else has the lock."""
+        # In a long queue, the wait for a certain kind would take most of the time.
+        pid = self.await_holder([kind] if HOLDERS < 10 else KINDS).pid
+        processes = list(self.processes.values())
+        struck = [one for one in processes if one.pid == pid] + [random.choice(processes)]
+        for process in struck:
+            process.send_signal(number)
+        self.await_holder()
+        for process in struck:
+            process.send_signal(signal.SIGCONT)
+
+    def cause_faults(self):
+        """For three faults in each six, one machine is off, with its member of etcd."""
+        faults = itertools.cycle(itertools.product((signal.SIGSTOP, signal.SIGKILL), KINDS))
+        off = None
+        for count, (number, kind) in zip(range(FAULTS), faults):
+            if count % 6 == 1:
+                self.await_holder()
+                off = random.choice(self.group.machines)
+                cut_power([off])
+            elif count % 6 == 4:
+                off.start()
+                off.node.wait_ready()
+            self.strike(kind, number)
+
+    def check_guarded_writes(self, feed, last_revision):
+        """Each was committed while the lock had its writer's id. Returns their number."""
+        lock, tokens = None, []
+        for commit in feed:
+            for change in commit.changes:
+                if change.key == KEY:
+                    lock = change
+                elif change.key == KEY + "/result":
+                    token, holder = change.text.split()
+                    self.assertIsInstance(lock, varve.Item, change)
+                    self.assertEqual(holder, lock.text)
+                    tokens.append(int(token))
+            self.assertFalse(commit.reset)
+            if commit.revision >= last_revision:
+                break
+        self.assertEqual(tokens, sorted(tokens))
+        return len(tokens)
+
+    def test_one_at_a_time(self):
+        db = self.enterContext(varve.connect(self.urls))
+        beginning = next(db.watch(KEY)).position
+        began = time.monotonic()
+        with concurrent.futures.ThreadPoolExecutor(HOLDERS) as pool:
+            runners = [pool.submit(self.keep_running, number) for number in range(HOLDERS)]
+            try:
+                self.cause_faults()
+            finally:
+                self.ends.set()
+                for process in list(self.processes.values()):
+                    process.kill()
+        for runner in runners:
+            runner.result()
+
+        # A step's time is read before its holder looks at the lock. So not even a holder that was
+        # paused has a step after the first of its successor.
+        steps = sorted(self.steps(), key=lambda step: (step.time, step.token))
+        for earlier, later in itertools.pairwise(steps):
+            self.assertLessEqual(earlier.token, later.token, (earlier, later))
+        self.assertEqual(len({step.token for step in steps}),
+                         len({(step.token, step.pid) for step in steps}))
+
+        def mark_end():
+            with contextlib.suppress(varve.Unavailable, varve.OutcomeUnknown):  # an election
+                return db.put(KEY + "/end", "")
+
+        last_revision = until(mark_end, "the last write")
+        writes = self.check_guarded_writes(db.watch(KEY, since=beginning), last_revision)
+        self.assertGreater(writes, 0)
+        kinds = collections.Counter(kind for _, kind in {(s.token, s.kind) for s in steps})
+        print("%d holders, %d faults, %.0f s: acquisitions %s; guarded writes: %d accepted, "
+              "%d refused" % (HOLDERS, FAULTS, time.monotonic() - began, dict(kinds), writes,
+                              len(self.lines("refused"))))

@@ -1,0 +1,63 @@
+"""Tells the tests in Python which build to run, and cleans up after each of their files.
+
+The environment variable VARVED names the server's program. By default that is the newest one in
+the folders build* at the top of the sources. The other programs come from the same build, unless
+their own variables are set.
+"""
+
+import os
+import pathlib
+
+import pytest
+
+import harness
+
+PROGRAMS = {
+    "VARVE": "src/programs/varve",
+    "VARVE_TOOL": "src/programs/varve-tool",
+    "VARVED_NEXT": "tests/cluster/varved-next",
+    "COUNTERS": "tests/server/counters",
+    "LOCKSTEP": "tests/server/lockstep",
+    "FAULTS": "tests/support/c/faults.so",
+}
+
+
+def pytest_configure():
+    built = harness.TOP.glob("build*/src/programs/varved")
+    varved = os.environ.get("VARVED") or max(built, key=os.path.getmtime, default=None)
+    if varved is None:
+        return  # the tests that need it say so
+    os.environ["VARVED"] = os.path.abspath(varved)
+
+    build = pathlib.Path(varved).absolute().parent.parent.parent
+    for variable, path in PROGRAMS.items():
+        if (build / path).exists():
+            os.environ.setdefault(variable, str(build / path))
+
+    # `sh tests/run.sh` unpacks etcd and other tools beside its builds.
+    for folder in ("build-tools", "build-tools/npm/node_modules/.bin"):
+        os.environ["PATH"] += os.pathsep + str(build.parent / folder)
+
+
+def pytest_report_header():
+    return "varved: " + os.environ.get("VARVED", "not built")
+
+
+@pytest.fixture(autouse=True, scope="module")
+def shared_daemon():
+    """Stops the daemon that the tests of a file have shared. It must exit cleanly."""
+    yield
+    daemon, harness.Case.daemon = harness.Case.daemon, None
+    if daemon is not None:
+        try:
+            daemon.stop()
+        finally:
+            daemon.remove()
+
+
+@pytest.hookimpl(hookwrapper=True)
+def pytest_runtest_makereport():
+    """Shows the log of the shared daemon with a failure."""
+    report = (yield).get_result()
+    if report.failed and harness.Case.daemon is not None:
+        report.sections.append(("shared daemon", harness.Case.daemon.log_tail()))

@@ -1,0 +1,338 @@
+#!/usr/bin/python3
+"""Runs the commands of config/CLUSTER.md, and compares what they print where the page shows that.
+There, "..." stands for any text in a line. A prompt names the machine; the rest runs in one shell.
+
+    cluster.py [SYSTEM]
+
+Each machine is a set of namespaces with its own network, processes, /etc/varve and /var/lib, and
+`ssh` enters it. varve's programs and etcd are taken from PATH, and systemctl.py stands in for
+systemd. With SYSTEM, a folder with a Debian that has systemd and varve's packages, each
+machine boots a copy of that; it needs root and systemd-nspawn.
+
+Before a section, BEFORE causes the trouble that the section fixes, and tries mistakes. A client
+writes while machines are upgraded and replaced. None of its writes may fail, or be lost.
+"""
+
+import collections
+import os
+import pathlib
+import re
+import select
+import shlex
+import signal
+import subprocess
+import sys
+import time
+
+from run import APART, TOP
+
+# `before` has, for a section: commands to run before it, and the machines that are then lost.
+Guide = collections.namedtuple('Guide', 'name page before')
+MACHINES = 'abcdef'
+NETWORK = '10.70.0'  # exists only in this program's own namespace
+BLOCK_S = 240  # a hung command fails after this time
+
+PRELUDE = r'''
+set -e
+on() { machine=$1; shift; ssh "root@$machine.example" "$@"; }
+start_writer() {
+    (
+        count=0
+        until [ -e enough ]; do
+            count=$((count + 1))
+            # It may be sent again after an unknown outcome, as when a machine is lost.
+            until varve --timeout 1m put "$1/$count" x; do [ $? = 6 ] || touch failed; done
+            echo "$1/$count" >>acknowledged
+            sleep 0.2
+        done
+    ) >/dev/null 2>>writer.log &
+    until grep -qs "^$1/" acknowledged; do sleep 0.1; done
+}
+stop_writer() { touch enough; wait; rm enough; [ ! -e failed ] || ! cat writer.log >&2; }
+check_keys() { varve ls >present; if grep -vxFf present acknowledged; then false; fi; }
+
+# refused MACHINE TEXT ARGUMENTS: varve-tool fails with this text, and the machine is as it was.
+refused() {
+    if on "$1" "varve-tool cluster $3" <"${4:-$MACHINES/secret}" 2>said; then false; fi
+    grep -q "$2" said || ! cat said >&2 || return 1
+    [ -z "${is_new:-}" ] || on "$1" '[ ! -e /etc/varve/cluster.secret ] &&
+        until varve health >/dev/null 2>&1; do sleep 0.2; done'
+}
+on a varve put before-the-cluster kept
+'''
+MISTAKES = r'''
+[ "$(varve get before-the-cluster)" = kept ]
+on d varve-tool cluster secret >wrong
+is_new=1
+refused d 'the secret is wrong' 'join a.example' wrong
+refused d 'check the name' 'join e.example'
+refused d 'cannot resolve' 'join --address nowhere.invalid a.example'
+refused d 'that is the secret' "join $(cat wrong)"
+refused d 'has the same name or address' 'join --name b a.example'
+on d 'cd /etc/varve && cp -p varved.conf before &&
+    openssl req -x509 -newkey ed25519 -nodes -subj /CN=db -addext subjectAltName=IP:10.70.0.5 \
+        -keyout own.key -out own.pem 2>/dev/null &&
+    printf "%s = $PWD/own.%s\n" tls_cert_file pem tls_key_file key peer_ca_file pem >>varved.conf'
+refused d 'is not for d.example' init
+refused d 'is not for d.example' 'join a.example'
+refused d 'check the name' 'join --address 10.70.0.5 e.example'
+on d mv /etc/varve/before /etc/varve/varved.conf
+on f varve put own data
+refused f 'has data of its own' 'join a.example'
+[ "$(on f varve get own)" = data ]
+on f 'systemctl stop varved && rm -r /var/lib/varve/* && systemctl start varved'
+is_new=
+on f 'systemctl stop varved && rm -r /var/lib/varve/*'
+refused f 'has no store' 'init --again'
+on f 'umask 077 && cat >/run/secret &&
+    varve-tool cluster init --cluster other --secret-file /run/secret' <"$MACHINES/secret"
+refused b 'still counts on this machine' 'join --again f.example'
+on f 'systemctl stop varved && rm -r /var/lib/varve/* /var/lib/private/varve-etcd/*'
+refused f 'has lost its data' init
+on f varve-tool cluster leave
+refused a 'systemctl stop varved' 'init --again'
+refused a 'do not accept each other' 'init --again --secret-file /dev/stdin' wrong
+refused a 'needs --again' 'init --cluster other'
+refused b 'remove-node' leave
+on b varve-tool cluster join a.example
+'''
+WIPE = r'''
+on b 'systemctl stop varved && rm -r /var/lib/private/varve/* /var/lib/private/varve-etcd/*'
+refused b 'systemctl stop varved' 'init --again'
+on b 'rm -r /etc/varve/cluster.secret /etc/systemd/system/varved.service.d &&
+    systemctl daemon-reload && systemctl start varved'
+'''
+DAMAGE = r'''
+on d 'systemctl stop varved && truncate -s 3 /var/lib/varve/manifest-* && systemctl start varved'
+varve --url https://d.example:7070 health 2>&1 | grep -q 'has closed its store'
+'''
+# The others have no quorum without f, so it must keep its vote while it replaces its store.
+NEEDED_VOTE = r'''
+on e systemctl stop varved
+on f varve-tool cluster join --again a.example | grep -q "etcd's data stays"
+on e systemctl start varved
+until varve cluster status >/dev/null; do sleep 0.2; done
+check_keys
+'''
+BEFORE = {
+    'Add or revoke a token': (MISTAKES, ''),
+    'Upgrade without downtime': ('start_writer first', ''),
+    'Replace a machine': ('', 'c'),
+    'Reinstall a machine': (WIPE, ''),
+    'Replace a damaged store': (DAMAGE, ''),
+    'Back up, and restore': ('stop_writer; check_keys', ''),
+    'Recover from the loss of two machines': (
+        'start_writer second; stop_writer; varve --url https://a.example:7070 count', 'bd'),
+    'Go back to one node': (NEEDED_VOTE, ''),
+}
+
+INIT = '''
+for folder in etc/varve etc/systemd/system var/lib run; do
+    mkdir -p "$0/$folder"
+    mount -n --bind "$0/$folder" "/$folder"
+done
+touch /etc/varve/varved.conf
+echo "${0##*/}" >/proc/sys/kernel/hostname
+systemctl start varved
+touch /run/booted
+while :; do sleep 1000 & wait; done
+'''
+SSH = '''#!/bin/sh
+leader=$(cat "$MACHINES/${1#root@}")
+shift
+exec nsenter --target "$leader" --mount --net --pid --uts env -i PATH="$PATH" UNITS="$UNITS" \
+    sh -c "$*"
+'''
+
+
+def sh(command):
+    subprocess.run(['sh', '-ec', command], check=True)
+
+
+class Machine:
+    """Starts as after the installation of the packages: varved serves an empty store locally."""
+
+    def __init__(self, work, name, system):
+        self.name, self.dir, self.system, self.process = name, work / name, system, None
+        self.dir.mkdir()
+        address = f'{NETWORK}.{MACHINES.index(name) + 2}'
+        sh(f'''echo {address} {name}.example {name} >>/etc/hosts
+            ip netns add {name}
+            ip link add {name}0 master hub up type veth peer name eth0 netns {name}
+            ip -n {name} address add {address}/24 dev eth0
+            ip -n {name} link set eth0 up
+            ip -n {name} link set lo up''')
+
+    def boot(self):
+        network = f'/run/netns/{self.name}'
+        if self.system:
+            sh(f'''cd {self.dir}; mkdir changes work root
+                mount -t overlay -o lowerdir={self.system},upperdir=changes,workdir=work none root
+                cp /etc/hosts root/etc
+                echo {self.name} >root/etc/hostname''')
+            command = ['systemd-nspawn', '--boot', '--register=no', '--keep-unit', '--console=pipe',
+                       f'--directory={self.dir}/root', f'--machine={self.name}',
+                       f'--network-namespace-path={network}']
+        else:
+            command = ['nsenter', f'--net={network}', 'unshare', '--pid', '--uts', '--kill-child',
+                       '--mount-proc', 'sh', '-ec', INIT, self.dir]
+        self.process = subprocess.Popen(command, stdin=subprocess.DEVNULL,
+                                        stdout=subprocess.DEVNULL)
+
+    def leaders(self):
+        """The machine's first process, once it exists."""
+        return subprocess.run(['pgrep', '--parent', str(self.process.pid)], check=False,
+                              capture_output=True, text=True).stdout.split()
+
+    def wait_until_booted(self):
+        probe = 'systemctl --quiet is-active varved' if self.system else 'test -e /run/booted'
+        deadline = time.monotonic() + BLOCK_S
+        while self.process.poll() is None and time.monotonic() < deadline:
+            for leader in self.leaders():
+                (self.dir.parent / f'{self.name}.example').write_text(leader, encoding='utf-8')
+                if self.ssh(probe).returncode == 0:
+                    return
+            time.sleep(0.1)
+        sys.exit(f'the machine {self.name} does not boot\n{self.log()}')
+
+    def ssh(self, command):
+        return subprocess.run(['ssh', f'root@{self.name}.example', command], check=False,
+                              capture_output=True, text=True)
+
+    def log(self):
+        return self.ssh('journalctl -n 30 -u varved' if self.system else
+                        'tail -n 12 /var/lib/varved.log').stdout
+
+    def lose(self):
+        if self.process is not None and self.process.poll() is None:
+            for leader in self.leaders():
+                os.kill(int(leader), signal.SIGKILL)
+            self.process.kill()
+            self.process.wait()
+
+
+class Shell:
+    """Keeps its variables and functions from block to block, and ends at the first error."""
+
+    def __init__(self, folder):
+        self.dir = folder
+        folder.mkdir()
+        self.process = subprocess.Popen(['sh'], cwd=folder, stdin=subprocess.PIPE, text=True,
+                                        stdout=subprocess.PIPE, start_new_session=True)
+
+    def run(self, text, answer):
+        """Returns the error, or None."""
+        (self.dir / 'block').write_text(text + '\n', encoding='utf-8')
+        print('. ./block </dev/null >out 2>err; echo', file=self.process.stdin, flush=True)
+        in_time = select.select([self.process.stdout], [], [], BLOCK_S)[0]
+        ended = in_time and self.process.stdout.readline()
+        out, err = ((self.dir / name).read_text(encoding='utf-8') for name in ('out', 'err'))
+        if not ended:
+            return f'{"failed" if in_time else "hangs"}\n{out}{err[-2000:]}'
+        if answer is not None and not re.fullmatch(
+                re.escape(answer).replace(re.escape('...'), '.*'), out.rstrip()):
+            return f'shown:\n{answer}\ngot:\n{out}{err}'
+        return None
+
+    def kill(self):
+        os.killpg(self.process.pid, signal.SIGKILL)
+        self.process.wait()
+
+
+def install_stand_ins(work):
+    programs = work / 'bin'
+    programs.mkdir()
+    systemctl = f'#!/bin/sh\nexec {sys.executable} -B {TOP}/tests/install/guides/systemctl.py "$@"\n'
+    # The machines have no users of their own.
+    idle = dict.fromkeys(('groupadd', 'chgrp'), '#!/bin/sh\n')
+    for name, text in {'ssh': SSH, 'systemctl': systemctl, **idle}.items():
+        (programs / name).write_text(text, encoding='utf-8')
+        (programs / name).chmod(0o755)
+    for name in [name for name in os.environ if name.startswith(('VARVE_', 'ETCD'))]:
+        del os.environ[name]
+    os.environ.update(PATH=f'{programs}:{os.environ["PATH"]}', MACHINES=str(work), no_proxy='*',
+                      UNITS=f'{TOP}/systemd')
+
+
+def read_commands(path):
+    """Yields (line number, heading, machine or '', command, the lines that are shown below it)."""
+    page = pathlib.Path(TOP, path).read_text(encoding='utf-8')
+    for block in re.finditer(r'^( *)```console\n(.*?)^ *```', page, re.M | re.S):
+        heading = re.findall(r'^## (.*)', page[:block.start()], re.M)[-1]
+        text = re.sub('^' + block[1], '', block[2], flags=re.M)
+        for found in re.finditer(r'^([a-f]?)\$ (.*)\n((?:(?![a-f]?\$ ).*\n)*)', text, re.M):
+            number = page.count('\n', 0, block.start(2)) + text.count('\n', 0, found.start()) + 1
+            yield number, heading, found[1], found[2], found[3].rstrip()
+
+
+def steps(guide, machines, system):
+    """Yields (place, text, expected output or None), and loses machines in between."""
+    before = dict(guide.before)
+    upgrade = ('apt-get install -y --reinstall /packages/varve_*.deb /packages/varved_*.deb'
+               if system else 'systemctl restart varved')
+    yield 'prelude', PRELUDE, None
+    for line, heading, machine, text, shown in read_commands(guide.page):
+        if heading in before:
+            commands, lost = before.pop(heading)
+            yield f'before "{heading}"', commands, None
+            for name in lost:
+                machines[name].lose()
+
+        # The secret is typed in wherever a command asks for it.
+        if machine:
+            text = text.removeprefix('sudo ').replace('apt-get install -y ./varve*.deb', upgrade)
+            text = f'touch $MACHINES/secret; on {machine} {shlex.quote(text)} <$MACHINES/secret'
+        yield f'{guide.page}:{line}', text, shown or None
+        if machine == 'a' and 'cluster init' in text:
+            yield 'the secret', 'on a cat /etc/varve/cluster.secret >$MACHINES/secret', None
+    assert not before, f'{guide.page} lacks the sections {list(before)}'
+
+
+def main(guide, system=None):
+    passed = failed = 0
+    work = pathlib.Path(os.environ['APART'], 'machines')
+    work.mkdir()
+    install_stand_ins(work)
+    sh(f'''umount -n /usr/local # the machine's own, which may have etcd
+        mkdir -p /etc/varve /etc/systemd/system
+        mount -n -t tmpfs none /run
+        rm -f /etc/hosts
+        echo 127.0.0.1 localhost >/etc/hosts
+        ip link set lo up
+        ip link add hub up type bridge
+        ip address add {NETWORK}.1/24 dev hub''')
+    machines = {name: Machine(work, name, system) for name in MACHINES}
+    shell = Shell(work / 'home')
+    try:
+        for machine in machines.values():
+            machine.boot()
+        for machine in machines.values():
+            machine.wait_until_booted()
+        for place, text, answer in steps(guide, machines, system):
+            began = time.monotonic()
+            wrong = shell.run(text, answer)
+            if 'varve-tool cluster' in text and place.startswith(guide.page):
+                print(f'{place}: {time.monotonic() - began:.1f} s', flush=True)
+            if wrong:
+                failed = 1
+                print(*(f'{name}:\n{machine.log()}' for name, machine in machines.items()))
+                print(f'{place}: {wrong}')
+                break
+            passed += 1
+    finally:
+        shell.kill()
+        for machine in machines.values():
+            machine.lose()
+    print(f'{guide.name}: {passed} passed, {failed} failed, 0 skipped')
+    return failed
+
+
+def run_apart(guide):
+    if 'APART' not in os.environ:
+        os.execvp('sh', ['sh', APART, 'unshare', '--net', sys.executable, '-B',
+                         os.path.abspath(sys.argv[0]), *sys.argv[1:]])
+    sys.exit(main(guide, *sys.argv[1:]))
+
+
+if __name__ == '__main__':
+    run_apart(Guide('cluster-guide', 'config/CLUSTER.md', BEFORE))

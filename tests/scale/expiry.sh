@@ -1,9 +1,0 @@
-#!/bin/sh
-# Ten million keys with a time to live expire. KEYS and TTL_S set smaller numbers.
-title="expiry"
-. "$(dirname "$0")/../lib/script.sh"
-
-keys=${KEYS:-10000000}
-prepare
-"$build/tests/scale/expire_many" "$work/db" "$keys" "${TTL_S:-180}" || fail "expiry"
-shown "$keys keys: absent at once when their time had come, off the disk when merged"

@@ -1,0 +1,102 @@
+"""With 1 million keys, values of 16 MiB or 10,000 changes a second, each screen of the console must
+appear within 1 s, and no task of the page may take 200 ms of processor time. That needs a quiet
+machine, so it is not in the suite. Takes about a minute.
+
+Usage: VARVED=build/src/programs/varved python3 tests/server/console/limits.py
+"""
+
+import contextlib
+import random
+import sys
+import time
+
+from pictures import NDJSON, RAW, Browser, Daemon, Tab, fill, url_of
+
+SCREEN_MS, TASK_MS = 1000, 200
+MIB = 1 << 20
+VALUES = {
+    "text": b"A line of text, as in a log.\n" * (16 * MIB // 29),
+    "json": (b"[" + b'{"a":[1,"b"]},' * MIB * 2)[:16 * MIB],
+    "bytes": random.Random(1).randbytes(16 * MIB),
+    "controls": b"a\1" * (8 * MIB),
+    "line": b"x" * 16 * MIB,
+}
+NEXT_FRAME = "new Promise((done) => requestAnimationFrame(() => setTimeout(done)))"
+
+
+class TracedTab(Tab):
+    def notice(self, event, params):
+        if event == "Tracing.dataCollected":
+            self.events += params["value"]
+        elif event == "Tracing.tracingComplete":
+            self.is_tracing = False
+
+    def start_trace(self):
+        self.events, self.is_tracing = [], True
+        self.call("Tracing.start", categories="-*,disabled-by-default-devtools.timeline")
+
+    def longest_task_ms(self):
+        """Processor time of the page's main thread, since start_trace."""
+        self.call("Tracing.end")
+        while self.run("true") and self.is_tracing:
+            time.sleep(0.05)
+        threads = {(event["pid"], event["tid"]) for event in self.events
+                   if event.get("args", {}).get("name") == "CrRendererMain"}
+        return max(event.get("tdur", 0) for event in self.events if event["name"] == "RunTask"
+                   and (event["pid"], event["tid"]) in threads) / 1000
+
+
+def main(tab):
+    misses = []
+
+    @contextlib.contextmanager
+    def measure(name, is_screen=True):
+        tab.start_trace()
+        begin = time.monotonic()
+        yield
+        tab.run(NEXT_FRAME)
+        took_ms = 1000 * (time.monotonic() - begin)
+        task_ms = tab.longest_task_ms()
+        if task_ms >= TASK_MS or is_screen and took_ms > SCREEN_MS:
+            misses.append(name)
+        print("%-28s %6d ms, longest task %4d ms" % (name, took_ms, task_ms))
+
+    daemon = Daemon().start()
+    fill(daemon, 1000000, 10)
+    for name, value in VALUES.items():
+        daemon.request("PUT", "/kv/large/" + name, value, RAW)
+    daemon.request("POST", "/admin/flush?wait=true")
+    tab.open(url_of(daemon) + "#new")
+    with measure("loading, and status"):
+        tab.open(url_of(daemon))
+        tab.see("Layers")
+    for fragment, selector in [("keys", "td"), ("keys?prefix=order/", "td"),
+                               *(("value?key=large/" + name, "pre") for name in VALUES)]:
+        with measure(fragment):
+            tab.go("#" + fragment)
+            tab.see("", selector)
+
+    with open(daemon.dir + "/upload", "wb") as file:
+        file.write(VALUES["bytes"])
+    tab.go("#new?prefix=upload")
+    tab.choose_file(file.name)
+    with measure("uploading 16 MiB", is_screen=False):
+        tab.click("Save")
+        tab.see("16 MiB")
+
+    tab.go("#live")
+    tab.click("Start")
+    tab.see("Following")
+    lines = "\n".join('{"key":"hot/%d","value":""}' % number for number in range(100))
+    with measure("10 s of 10,000 changes", is_screen=False), daemon.connect() as conn:
+        begin = time.monotonic()
+        for tick in range(1000):
+            conn.request("POST", "/kv/batch?sync=false", lines, NDJSON)
+            time.sleep(max(0, begin + tick / 100 - time.monotonic()))
+    with measure("the last of them"):
+        tab.see("100,000 changes", ".muted")
+    return "over the limits: " + ", ".join(misses) if misses else 0
+
+
+with contextlib.closing(Browser()) as browser:
+    sys.exit(main(TracedTab(browser)))

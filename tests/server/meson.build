@@ -1,0 +1,30 @@
+# Clients that put load on the server, for the tests in Python and for the slow scripts.
+counters_exe = executable('counters', 'load/counters.c',
+  dependencies: [http_client_dep, threads_dep])
+lockstep_exe = executable('lockstep', 'load/lockstep.c',
+  dependencies: [http_client_dep, threads_dep])
+executable('load_verify', 'load/load_verify.c',
+  dependencies: [http_client_dep, dependency('jansson')])
+
+# A single event loop, and workers whose jobs the test runs itself.
+one_loop_lib = static_library('one-loop', 'loop/one_loop.c',
+  dependencies: [http_client_dep, service_dep, engine_dep, testlib_dep])
+wrapped_calls = {
+  'loop': ['malloc', 'calloc', 'realloc'],
+  'work': ['command_input_next', 'MHD_queue_response', 'transport_send',
+    'mailbox_take', 'memcmp', 'varve_get_with', 'varve_iterator_next',
+    'varve_iterator_prev', 'varve_changes_next', 'varve_changes_next_cached',
+    'varve_write_async_list'],
+}
+foreach name : ['loop', 'commit_wait', 'leave', 'work']
+  wrap_args = []
+  foreach call : wrapped_calls.get(name, [])
+    wrap_args += '-Wl,--wrap=' + call
+  endforeach
+  test('server-' + name,
+    executable('test_server_' + name, 'loop/test_' + name + '.c', link_with: one_loop_lib,
+      dependencies: [service_dep, engine_dep, testlib_dep, check_dep, threads_dep],
+      link_args: wrap_args),
+    suite: name == 'work' ? 'server' : ['server', 'concurrent'],
+    env: test_env, timeout: 300, priority: 1)
+endforeach

@@ -1,0 +1,412 @@
+"""POST /admin/backup, and the content of backups."""
+
+import glob
+import json
+import os
+import re
+import shutil
+import tempfile
+import time
+import unittest
+
+from harness import Case, Daemon, b64, percent
+from programs import tool
+from tokens import token_lines, write_private
+
+JSON = [("Content-Type", "application/json")]
+BAD_NAMES = ("", ".", "..", ".hidden", "a/b", "../a", "a b", "a\n", "ä", "a\0", "x" * 65,
+             "a.partial", ".partial", "ls", "get", "rm", "to")
+
+
+class Terminal(unittest.TestCase):
+    def test_output_escapes_control_characters(self):
+        for command in (("verify",), ("restore", "/nowhere/else")):
+            result = tool(command[0], "/nowhere/\x1b[2J\u202e", *command[1:])
+            self.assertEqual(result.returncode, 3, result)
+            self.assertIn(rb"/nowhere/\x1b[2J\xe2\x80\xae", result.stdout)
+            self.assertEqual(result.stdout.count(b"\n"), 1)
+
+
+class Backup(Case):
+    """The tests share a daemon with a backup directory."""
+
+    @classmethod
+    def setUpClass(cls):
+        cls.dir = tempfile.TemporaryDirectory(prefix="varve-backup-")
+        cls.addClassCleanup(cls.dir.cleanup)
+        cls.backups = os.path.join(cls.dir.name, "backups")
+        os.mkdir(cls.backups)
+        if Case.daemon is not None:
+            Case.daemon.stop()
+            Case.daemon.remove()
+        Case.daemon = Daemon(env={"VARVE_BACKUP_DIR": cls.backups}).start()
+
+    def backup(self, name):
+        return self.request("POST", "/admin/backup", {"name": name})
+
+    def items(self, daemon):
+        answer = daemon.request("GET", "/kv/range?limit=1000")
+        self.assertEqual(answer.status, 200)
+        return answer.json()["items"]
+
+    def test_restored_store_has_the_reported_revision(self):
+        self.batch([{"op": "put", "key": "%s%d" % (self.prefix, n), "value": b64(b"%d" % n)}
+                    for n in range(100)])
+        self.assertEqual(self.request("POST", "/admin/flush?wait=true").status, 200)
+        self.put(self.key("raw"), bytes(range(256)))
+        revision = self.delete(self.key("7"))
+        before = self.items(self.daemon)
+        answer = self.backup("whole-1.0_A")
+        self.assertEqual(answer.status, 200, answer)
+        self.put(self.key("later"), b"v")
+        document = answer.json()
+        self.assertEqual(sorted(document), ["bytes", "files", "history", "name", "revision"])
+        self.assertEqual((document["name"], document["revision"]), ("whole-1.0_A", revision))
+        path = os.path.join(self.backups, "whole-1.0_A")
+        verified = tool("verify", path)
+        self.assertEqual(verified.returncode, 0, verified)
+
+        restored = Daemon()
+        try:
+            drill = tool("drill", path, restored.data_dir)
+            self.assertEqual(drill.returncode, 0, drill)
+            self.assertFalse(os.path.exists(restored.data_dir))
+            os.mkdir(restored.data_dir)
+            self.assertEqual(tool("drill", path, restored.data_dir).returncode, 0)
+            self.assertEqual(os.listdir(restored.data_dir), [])
+            result = tool("restore", path, restored.data_dir)
+            self.assertEqual(result.returncode, 0, result)
+            restored.start()
+            self.assertEqual(self.items(restored), before)
+            self.check_revisions_differ(restored)
+            restored.stop()
+        finally:
+            restored.remove()
+
+    def check_revisions_differ(self, restored):
+        """ETags and revisions of one store never match in the other one."""
+        histories = [daemon.request("GET", "/stats").json()["store"]["history"]
+                     for daemon in (self.daemon, restored)]
+        self.assertNotEqual(*histories)
+        path = "/kv/" + percent(self.key("doc"))
+        raw = [("Content-Type", "application/octet-stream")]
+        tags = [daemon.request("PUT", path, b"text", raw).header("ETag")
+                for daemon in (self.daemon, restored)]
+        self.assertNotEqual(*tags)
+        for daemon, tag in ((self.daemon, tags[1]), (restored, tags[0])):
+            fresh = daemon.request("GET", path + "?raw", headers=[("If-None-Match", tag)])
+            self.assertEqual(fresh.status, 200)
+            stale = daemon.request("PUT", path, b"old client", raw + [("If-Match", tag)])
+            self.assertEqual(stale.status, 412)
+
+    def test_files_and_bytes_are_those_on_disk(self):
+        self.put(self.key(), b"v" * 100000)
+        document = self.backup("counted").json()
+        path = os.path.join(self.backups, "counted")
+        files = [os.path.join(path, name) for name in os.listdir(path)]
+        listed = [file for file in files if os.path.getsize(file) > 0]
+        self.assertEqual(document["files"], len(listed) - 1, listed)  # without the list itself
+        self.assertGreaterEqual(document["bytes"], 100000)
+        self.assertLessEqual(document["bytes"], sum(map(os.path.getsize, listed)))
+
+    def test_existing_name_is_a_conflict(self):
+        self.assertEqual(self.backup("twice").status, 200)
+        inside = sorted(os.listdir(os.path.join(self.backups, "twice")))
+        problem = self.refused_and_kept("POST", "/admin/backup", 409, {"name": "twice"},
+                                        code="conflict")
+        self.assertIn("name", problem["detail"])
+        self.assertEqual(sorted(os.listdir(os.path.join(self.backups, "twice"))), inside)
+        self.assertEqual(self.backup("twice-more").status, 200)
+
+    def test_invalid_names(self):
+        before = sorted(os.listdir(self.backups))
+        for name in BAD_NAMES:
+            problem = self.refused_and_kept("POST", "/admin/backup", 400, {"name": name},
+                                            code="invalid_body", names="name")
+            self.assertEqual([error["pointer"] for error in problem["errors"]], ["/name"])
+        self.assertEqual(sorted(os.listdir(self.backups)), before)
+        self.assertEqual(os.listdir(self.dir.name), ["backups"])
+
+    def test_names_at_the_limits(self):
+        for name in ("x" * 64, "-", "_", "9", "a..", "partial", "a.partial.b"):
+            self.assertEqual(self.backup(name).status, 200, name)
+
+    def test_invalid_bodies(self):
+        for body, code in (("", "invalid_json"), ("[]", "invalid_json"), ("{", "invalid_json"),
+                           ('{"name":"a","name":"b"}', "invalid_json"), ("{}", "invalid_body"),
+                           ('{"name":1}', "invalid_body"), ('{"name":null}', "invalid_body"),
+                           ('{"name":"a","colour":"blue"}', "invalid_body"),
+                           ('{"name":"a"} x', "invalid_json")):
+            self.refused_and_kept("POST", "/admin/backup", 400, body, JSON, code=code)
+
+    def test_invalid_requests(self):
+        body = json.dumps({"name": "never"})
+        self.refused("POST", "/admin/backup", 415, body, [("Content-Type", "text/plain")])
+        self.refused("POST", "/admin/backup?colour=1", 400, body, JSON, names="colour")
+        self.refused("POST", "/admin/backup", 411)
+        problem = self.refused("GET", "/admin/backup", 405)
+        self.assertEqual(problem["code"], "method_not_allowed")
+        self.assertFalse(os.path.exists(os.path.join(self.backups, "never")))
+
+    def test_unfinished_backup_is_removed(self):
+        """What a crash leaves of a backup. A complete backup cannot have such a name."""
+        self.assertEqual(self.backup("model").status, 200)
+        os.rename(os.path.join(self.backups, "model"), os.path.join(self.backups, "left.partial"))
+        self.assertEqual(self.backup("left").status, 200)
+        self.assertFalse(os.path.exists(os.path.join(self.backups, "left.partial")))
+
+
+class NoFolder(unittest.TestCase):
+    def answer(self, env):
+        daemon = Daemon(env=env)
+        try:
+            daemon.start()
+            answer = daemon.request("POST", "/admin/backup", {"name": "a"})
+            daemon.stop()
+            return answer, daemon.log()
+        finally:
+            daemon.remove()
+
+    def test_without_a_backup_directory(self):
+        answer, log = self.answer({"VARVE_BACKUP_INTERVAL_MS": "24h"})
+        self.assertEqual((answer.status, answer.json()["code"]), (409, "no_backup_dir"))
+        self.assertRegex(log, "warning backup_interval_ms .*backup_dir")
+        self.assertIn("backup_dir", answer.json()["detail"])
+
+    def test_interval_without_a_unit(self):
+        for interval, warns in (("24", True), ("24h", False), ("0", False)):
+            _, log = self.answer({"VARVE_BACKUP_INTERVAL_MS": interval})
+            self.assertEqual("warning backup_interval_ms is only" in log, warns, log)
+
+    def test_missing_backup_directory(self):
+        """The log names the directory, the response does not."""
+        with tempfile.TemporaryDirectory() as folder:
+            missing = os.path.join(folder, "missing")
+            answer, log = self.answer({"VARVE_BACKUP_DIR": missing})
+            self.assertEqual((answer.status, answer.json()["code"]), (503, "backup_failed"))
+            self.assertNotIn(folder, answer.body.decode())
+            self.assertIn(missing, log)
+            self.assertFalse(os.path.exists(missing))
+
+    def test_unwritable_backup_directory_is_reported_at_the_start(self):
+        daemon = Daemon(["--backup-dir", "/proc/sys"])  # not even root may write there
+        self.addCleanup(daemon.remove)
+        daemon.start()
+        daemon.log_lines("backup_dir = /proc/sys cannot be used")
+
+
+class DamagedStore(unittest.TestCase):
+    def test_salvage_copies_undamaged_data(self):
+        with tempfile.TemporaryDirectory() as folder:
+            daemon = Daemon(env={"VARVE_BACKUP_DIR": folder}).start()
+            self.addCleanup(daemon.remove)
+            self.assertEqual(daemon.request("PUT", "/kv/a", {"value": b64(b"1")}).status, 200)
+            self.assertEqual(daemon.request("POST", "/admin/flush?wait=true").status, 200)
+            table, = (name for name in os.listdir(daemon.data_dir) if name.endswith(".sst"))
+            with open(os.path.join(daemon.data_dir, table), "r+b") as file:
+                file.seek(32)  # the first block, behind the header
+                file.write(bytes(8))
+            answer = daemon.request("POST", "/admin/backup", {"name": "whole"})
+            self.assertEqual((answer.status, answer.json()["code"]), (500, "corruption"))
+            self.assertIn("salvage", answer.json()["detail"])
+            daemon.log_lines("%s/%s" % (daemon.data_dir, table))
+            until = time.monotonic() + 30
+            while answer.status == 500 and time.monotonic() < until:  # until the damage is known
+                answer = daemon.request("POST", "/admin/backup", {"name": "part", "salvage": True})
+            self.assertEqual((answer.status, answer.json()["tables_damaged"]), (200, 1))
+
+            self.assertEqual(daemon.request("PUT", "/kv/b", {"value": b64(b"2")}).status, 200)
+            lines = [("Accept", "application/x-ndjson")]
+            self.assertEqual(daemon.request("GET", "/kv/range", headers=lines).status, 500)
+            target = "/kv/range?skip_damaged=true"
+            self.assertEqual(daemon.request("GET", target).status, 400)
+            answer = daemon.request("GET", target, headers=lines)
+            item, end = map(json.loads, answer.body.splitlines())
+            self.assertEqual((item["key"], end["count"]), ("b", 1))
+            self.assertGreater(end["damaged"], 0)
+
+
+class Intervals(unittest.TestCase):
+    def test_automatic_backups_and_their_removal(self):
+        with tempfile.TemporaryDirectory(prefix="varve-backup-") as backups:
+            daemon = Daemon(env={"VARVE_BACKUP_DIR": backups, "VARVE_BACKUP_KEEP": "1"}).start()
+            self.addCleanup(daemon.remove)
+            ahead = "auto-20990101T000000Z"  # from before the clock was set back
+            for name in ("auto-20000101T000000Z", ahead, "auto-mine", "mine"):
+                answer = daemon.request("POST", "/admin/backup", {"name": name})
+                self.assertEqual(answer.status, 200, answer)
+            daemon.stop()
+            os.mkdir(os.path.join(backups, "lost+found"))
+            begin = int(time.time())
+            daemon.args += ["--backup-interval-ms", "1s"]
+            daemon.start()
+            daemon.until(lambda: daemon.log().count("removed backup auto-") >= 2)
+            names = sorted(os.listdir(backups))
+            self.assertRegex(names[0], "^auto-20[0-9]{6}T[0-9]{6}Z$")
+            self.assertEqual(names[1:], ["auto-mine", "lost+found", "mine"])
+            metrics = daemon.request("GET", "/metrics").body.decode()
+            made = re.search("^varve_last_backup_timestamp_seconds ([0-9]+)$", metrics, re.M)
+            self.assertGreaterEqual(int(made[1]), begin)
+
+            other = Daemon(["--backup-interval-ms", "1s"], {"VARVE_BACKUP_DIR": backups}).start()
+            self.addCleanup(other.remove)
+            other.log_lines("no backup was made: another server")
+            other.stop()
+            daemon.stop()
+
+
+class Offsite(unittest.TestCase):
+    """What the server does for `varve backup to`."""
+
+    def setUp(self):
+        self.daemon = Daemon()
+        self.addCleanup(self.daemon.remove)
+        tokens = os.path.join(self.daemon.dir, "tokens")
+        write_private(tokens, token_lines({"job": ("backup", "job"), "ops": ("read,admin", "ops")}))
+        self.daemon.args += ["--token-file", tokens, "--backup-dir", self.daemon.dir]
+        self.daemon.start()
+
+    def request(self, token, method, target, body=None):
+        return self.daemon.request(method, target, body, [("Authorization", "Bearer " + token)])
+
+    def metric(self, name):
+        metrics = self.request("ops", "GET", "/metrics").body.decode()
+        found = re.search(r"^%s (\d+)$" % name, metrics, re.M)
+        return found and int(found[1])
+
+    def test_the_scope_backup_allows_no_more_than_is_needed(self):
+        self.assertEqual(self.request("ops", "POST", "/admin/backup", {"name": "mine"}).status, 200)
+        for status, *request in (
+                (200, "GET", "/changes?wait=0"),
+                (200, "POST", "/admin/backup", {"name": "offsite-1"}),
+                (200, "GET", "/admin/backups/offsite-1"),
+                (200, "GET", "/admin/backups/offsite-1/CURRENT"),
+                (204, "DELETE", "/admin/backups/offsite-1"),
+                (200, "POST", "/offsite?history=0&age_ms=0"),
+                (403, "POST", "/admin/backup", {"name": "other"}),
+                (403, "GET", "/admin/backups"), (403, "GET", "/admin/backups/mine"),
+                (403, "GET", "/admin/backups/mine/CURRENT"), (403, "DELETE", "/admin/backups/mine"),
+                (404, "DELETE", "/admin/backups/offsite-1%2F..%2Fmine"),
+                (403, "POST", "/admin/compact"), (403, "GET", "/metrics"), (403, "GET", "/raw/k"),
+                (403, "PUT", "/raw/k", b""), (403, "DELETE", "/kv?prefix=k"),
+                (403, "POST", "/kv/batch", {"ops": [{"op": "delete", "key": "k"}]})):
+            self.assertEqual(self.request("job", *request).status, status, request)
+
+    def test_a_report_counts_only_for_its_own_store(self):
+        name = "varve_offsite_backup_timestamp_seconds"
+        history = self.request("job", "GET", "/changes?wait=0").json()["history"]
+        answer = self.request("job", "POST", "/offsite?history=0123456789abcdef&age_ms=0")
+        self.assertEqual((answer.json(), self.metric(name)), ({"accepted": False}, 0))
+        before = int(time.time())
+        answer = self.request("job", "POST", "/offsite?history=%s&age_ms=3600000" % history)
+        self.assertEqual(answer.json(), {"accepted": True})
+        self.assertTrue(before <= self.metric(name) + 3600 <= time.time())
+        self.assertEqual(self.request("job", "POST", "/offsite?history=" + history).status, 400)
+
+    def test_its_backups_do_not_count_as_those_of_the_server(self):
+        name = "varve_last_backup_timestamp_seconds"
+        self.request("job", "POST", "/admin/backup", {"name": "offsite-1"})
+        self.assertIsNone(self.metric(name))
+        self.request("ops", "POST", "/admin/backup", {"name": "mine"})
+        self.assertGreater(self.metric(name), 0)
+
+
+class Retention(unittest.TestCase):
+    DAYS = ["auto-2000010%dT000000Z" % day for day in range(1, 6)]
+
+    def setUp(self):
+        self.backups = tempfile.mkdtemp(prefix="varve-backup-")
+        self.addCleanup(shutil.rmtree, self.backups)
+
+    def store(self):
+        daemon = Daemon(env={"VARVE_BACKUP_DIR": self.backups, "VARVE_BACKUP_KEEP": "1"})
+        self.addCleanup(daemon.remove)
+        return daemon
+
+    def back_up(self, daemon, *names):
+        """Makes each backup at a new revision."""
+        daemon.start()
+        for name in names:
+            self.assertEqual(daemon.request("PUT", "/kv/a", {"value": ""}).status, 200)
+            self.assertEqual(daemon.request("POST", "/admin/backup", {"name": name}).status, 200)
+        daemon.stop()
+
+    def days_left(self, daemon):
+        """Returns which of DAYS are left after a scheduled backup."""
+        daemon.args += ["--backup-interval-ms", "1s"]
+        daemon.start()
+        daemon.log_lines("removed backup ")
+        daemon.stop()
+        return [day for day in self.DAYS if day in os.listdir(self.backups)]
+
+    def test_backups_of_other_stores_stay(self):
+        """The store has the highest revision, and was restored from one of the others."""
+        lost, origin, own, damaged, incomplete = self.DAYS
+        self.back_up(self.store(), lost, damaged, incomplete)
+        self.back_up(self.store(), origin)
+        os.truncate(*glob.glob("%s/%s/manifest-*" % (self.backups, damaged)), 40)
+        os.remove(*glob.glob("%s/%s/manifest-*" % (self.backups, incomplete)))
+        daemon = self.store()
+        result = tool("restore", os.path.join(self.backups, origin), daemon.data_dir)
+        self.assertEqual(result.returncode, 0, result)
+        self.back_up(daemon, own)
+        self.assertEqual(self.days_left(daemon), [lost, origin, damaged, incomplete])
+        self.assertIn("backup %s is kept" % lost, daemon.log())
+        for name in (damaged, incomplete):
+            self.assertRegex(daemon.log(), "backup %s cannot be read.*/manifest-" % name)
+
+    def test_only_backups_of_this_store_delay_the_next(self):
+        first, second = self.store(), self.store()
+        self.back_up(first, "recent")
+        for daemon, count in ((first, 1), (second, 2)):
+            daemon.args += ["--backup-interval-ms", "24h"]
+            daemon.start()
+            daemon.until(lambda: b"last_backup_timestamp_seconds 0\n"
+                         not in daemon.request("GET", "/metrics").body)
+            daemon.stop()
+            self.assertEqual(len(os.listdir(self.backups)), count)
+
+    def test_backups_that_stay_do_not_keep_others(self):
+        """The store is rolled back, as by a snapshot of its file system."""
+        old, linked, only_copy, annotated = self.DAYS[:4]
+        lost, earlier = self.store(), self.store()
+        self.back_up(lost, old, "moved", annotated)
+        with open(os.path.join(self.backups, annotated, "notes"), "wb"):
+            pass
+        shutil.copytree(lost.data_dir, earlier.data_dir, ignore=shutil.ignore_patterns("manifest*"))
+        for path in glob.glob(lost.data_dir + "/manifest*"):  # a copied one starts a new history
+            os.link(path, os.path.join(earlier.data_dir, os.path.basename(path)))
+        self.back_up(lost, only_copy)
+        os.symlink("moved", os.path.join(self.backups, linked))
+        self.assertEqual(self.days_left(earlier), [linked, only_copy])
+        self.assertIn("removing backup %s failed" % linked, earlier.log())
+        self.assertIn(annotated + ": cannot be removed: other files remain", earlier.log())
+        self.assertIn("backup %s is kept" % only_copy, earlier.log())
+
+
+class Unreadable(unittest.TestCase):
+    def test_restore_names_the_error_of_the_system(self):
+        with tempfile.TemporaryDirectory(prefix="varve-backup-") as folder:
+            os.symlink("loop", folder + "/loop")
+            result = tool("restore", folder + "/loop", folder + "/new")
+            self.assertIn(b"cannot be read: unexpected symbolic link", result.stdout)
+
+
+class CutShort(unittest.TestCase):
+    """The next start removes an incomplete backup of a service that was killed."""
+
+    def test_removed_at_the_next_start(self):
+        with tempfile.TemporaryDirectory(prefix="varve-backup-") as backups:
+            left = os.path.join(backups, "monday.partial")
+            kept = os.path.join(backups, "mine.partial")
+            for path, names in ((left, ("LOCK", "STAGED", "000007.sst")), (kept, ("000007.sst",))):
+                os.mkdir(path)
+                for name in names:
+                    with open(os.path.join(path, name), "wb"):
+                        pass
+            daemon = Daemon(env={"VARVE_BACKUP_DIR": backups}).start()
+            self.addCleanup(daemon.remove)
+            daemon.log_lines("removed 1 incomplete")
+            self.assertEqual(os.listdir(backups), ["mine.partial"])
+            self.assertEqual(os.listdir(kept), ["000007.sst"])
+            daemon.stop()

@@ -1,0 +1,232 @@
+"""The states in which varved refuses requests. Each function starts the server and brings it into
+one of them."""
+
+import contextlib
+import pathlib
+import re
+import resource
+import signal
+import socket
+import struct
+import threading
+
+import harness
+from cluster import Etcd
+from harness import pause, until
+from nemesis import ALWAYS, Switches
+from tokens import TOKENS, bearer, token_lines, write_private
+
+MIB = 1 << 20
+TABLE_HEADER_BYTES = 32
+USUAL = {"Content-Type": "application/octet-stream", **dict(bearer("root"))}
+LARGE_BYTES = 8 * MIB  # more than the buffers of the sockets hold
+LARGEST_KEYS = ["largest%d" % number for number in range(88)]  # more than a batch may read
+
+
+def is_listening(port):
+    with socket.socket() as probe:
+        return probe.connect_ex(("127.0.0.1", port)) == 0
+
+
+class Server(contextlib.ExitStack):
+    """A varved with a new store and with fault injection."""
+
+    def __init__(self, port):
+        super().__init__()
+        self.switches = Switches(".")
+        self.daemon = harness.Daemon(env=self.switches.env())
+        self.daemon.port = port
+        self.callback(self.daemon.remove)
+
+    def start(self, *args, wait=True):
+        self.daemon.args = args
+        self.daemon.start(wait)
+
+    def ask(self, method, target, body=None, status=200):
+        fields = USUAL.items() if method == "PUT" else ()
+        response = self.daemon.request(method, target, body, fields)
+        assert response.status == status, response
+        return response
+
+    def start_with_table(self, *args):
+        self.start(*args)
+        self.ask("PUT", "/kv/k", b"x")
+        self.ask("POST", "/admin/flush?wait=true")
+
+    def inject(self, fault):
+        self.switches.set(fault, ALWAYS)
+
+
+def with_tokens(server):
+    write_private("tokens", token_lines(TOKENS))
+    server.start("--token-file=tokens")
+
+
+def without_tokens(server):
+    server.start()
+
+
+def with_a_key(server):
+    """The change that has written it is no longer kept."""
+    server.start_with_table("--changes-keep-ms=0", "--changes-keep-bytes=0")
+    server.ask("PUT", "/kv/later", b"x")
+    server.ask("POST", "/admin/flush?wait=true")
+    until(lambda: server.daemon.request("GET", "/changes?wait=0&since=0").status == 410,
+          "the changes are gone")
+
+
+def start_node(server, timeout):
+    """Starts a cluster of one node, and returns its etcd."""
+    etcd = Etcd()
+    server.callback(etcd.remove)
+    server.start("--cluster=near", "--node-name=a", "--cluster-create=true", *etcd.node_args,
+                 "--peer-url=http://127.0.0.1:%d" % server.daemon.port,
+                 "--cluster-timeout-ms=" + timeout)
+    return etcd
+
+
+def start_group(server, timeout):
+    """The node has the slot of the key "c", and imports that of "k" from a group that is down. That
+    group also has the slot of "d"."""
+    start_node(server, timeout)
+    slots = {"groups": {"near": [{"url": "http://127.0.0.1:%d" % server.daemon.port}],
+                        "far": [{"url": "http://127.0.0.1:1"}]},
+             "slots": [[0, 7499, "near"], [7500, 16383, "far"]],
+             "move": {"id": "m", "slots": [7500, 7999], "from": "far", "to": "near",
+                      "phase": "importing"}}
+
+    def has_map():
+        server.daemon.request("PUT", "/admin/cluster/slots", slots, [("If-None-Match", "*")])
+        return server.daemon.request("GET", "/cluster/slots").status == 200
+    until(has_map, "the node has the map")
+
+
+def in_a_group(server):
+    start_group(server, "50s")
+
+
+def other_group_down(server):
+    start_group(server, "1s")
+
+
+def etcd_hangs(server):
+    pause(start_node(server, "1s").process)
+
+
+def with_largest_values(server):
+    """All but the first are small enough to lie in the blocks of their keys, so a check reads them.
+    """
+    server.start("--compression=lz4", "--sync=false", "--block-bytes=1MiB",
+                 "--block-cache-bytes=1MiB")
+    for key in LARGEST_KEYS:
+        server.ask("PUT", "/kv/" + key, bytes(16 * MIB if key == LARGEST_KEYS[0] else 3 * MIB))
+    server.ask("POST", "/admin/flush?wait=true")
+
+
+def with_backup(server):
+    server.start("--backup-dir", server.daemon.dir)
+    server.ask("POST", "/admin/backup", b'{"name":"monday"}')
+
+
+def backup_folder_missing(server):
+    server.start("--backup-dir=missing")
+
+
+def reads_fail(server):
+    server.start_with_table()
+    server.inject("read_fails")
+
+
+def table_damaged(server):
+    server.start_with_table()
+    server.inject("read_damaged")
+
+
+def masked_crc(data):
+    crc = 0xffffffff
+    for byte in data:
+        crc ^= byte
+        for _ in range(8):
+            crc = crc >> 1 ^ 0x82f63b78 * (crc & 1)
+    crc ^= 0xffffffff
+    return struct.pack("<I", ((crc >> 15 | crc << 17) + 0xa282ead8) & 0xffffffff)
+
+
+def compression_unknown(server):
+    """The first block of a table has a valid checksum, and a compression that does not exist."""
+    server.start_with_table()
+    [table] = pathlib.Path(server.daemon.data_dir).glob("*.sst")
+    whole = table.read_bytes()
+    data, salt = whole[TABLE_HEADER_BYTES:], whole[20:28]
+    place = salt + struct.pack("<QQ", int(table.stem), TABLE_HEADER_BYTES)
+    end = next(at for at in range(len(data)) if data.startswith(masked_crc(place + data[:at]), at))
+    block = data[:end - 1] + b"\x7f"
+    with table.open("r+b") as file:
+        file.seek(TABLE_HEADER_BYTES)
+        file.write(block + masked_crc(place + block))
+
+
+def body_budget_used(server):
+    server.start("--max-body-bytes=%d" % LARGE_BYTES, "--bodies-in-flight-bytes=%d" % LARGE_BYTES,
+                 "--request-timeout-ms=3s")
+    server.inject("sync_hangs")  # so the body stays, with no time limit
+    request = harness.make_request("PUT", "/kv/k", bytes(LARGE_BYTES), USUAL.items())
+    server.enter_context(server.daemon.connect()).send(request)
+    until(lambda: b"body_bytes_in_flight %d\n" % LARGE_BYTES
+          in server.ask("GET", "/metrics").body, "the body")
+
+
+def connections_used(server):
+    server.start("--max-connections=1", "--idle-timeout-ms=1h")
+    until(lambda: server.enter_context(server.daemon.connect())
+          .request("GET", "/kv/absent").status == 404, "the only connection")
+
+
+def memory_used(server):
+    server.start()
+    pid = server.daemon.process.pid
+    used_kib = re.search(r"VmData:\s*(\d+)", pathlib.Path("/proc/%d/status" % pid).read_text())[1]
+    resource.prlimit(pid, resource.RLIMIT_DATA, [int(used_kib) * 1024 + LARGE_BYTES // 2] * 2)
+
+
+def descriptors_used(server):
+    server.start("--backup-dir", server.daemon.dir)
+    server.inject("open_fails")
+
+
+def opening(server):
+    server.inject("sync_hangs")
+    server.start(wait=False)
+    until(lambda: is_listening(server.daemon.port), "varved")
+
+
+def stopping_in_compaction(server):
+    def stop():
+        until(server.switches.failed, "a compaction")
+        server.daemon.signal(signal.SIGTERM)
+
+    server.start_with_table("--drain-timeout-ms=2s")
+    server.inject("read_hangs")
+    thread = threading.Thread(target=stop)
+    thread.start()
+    server.callback(thread.join)
+
+
+def next_sync_fails(server):
+    server.start()
+    server.inject("sync_fails")
+
+
+def sync_has_failed(server):
+    next_sync_fails(server)
+    server.ask("PUT", "/kv/k", b"x", 503)
+
+
+def disk_full(server):
+    server.start()
+    server.inject("disk_full")
+    server.ask("PUT", "/kv/k", bytes(LARGE_BYTES), 507)
+
+
+# One request ends these states.
+FOR_ONE_REQUEST = {reads_fail, compression_unknown, stopping_in_compaction, next_sync_fails}

@@ -1,0 +1,121 @@
+"""The checks of client.sh that are too large for the suite, or need tmux."""
+
+import base64
+import json
+import os
+import pathlib
+import random
+import re
+import shlex
+import subprocess
+import time
+
+import harness
+from programs import MIB, run_varve, varve_path
+
+
+class Client(harness.unittest.TestCase):
+    def setUp(self):
+        self.server = self.start_server()
+        self.folder = pathlib.Path(self.daemon.dir)
+        self.directory = str(self.folder / "store")
+
+    def start_server(self):
+        self.daemon = harness.Daemon()
+        self.addCleanup(self.daemon.remove)
+        return "http://127.0.0.1:%d" % self.daemon.start().port
+
+    def varve(self, url, *args, given=b""):
+        done = run_varve(url, *args, given=given)
+        self.assertEqual(done.returncode, 0, done.stderr)
+        return done.stdout
+
+    def pipe(self, first, second):
+        line = " | ".join(shlex.join([varve_path(), "--url", *args]) for args in (first, second))
+        subprocess.run(["bash", "-o", "pipefail", "-c", line], check=True)
+
+    def test_export_and_import(self):
+        """From a file to a server, to a directory, to another server, and back to a file."""
+        source, count = random.Random(1), int(os.environ["KEYS"])
+        keys = {bytes([byte]) for byte in range(256)}
+        keys |= {b"\xff" * 4096, b"a/../b", '"\\\u2028\U0001f30a'.encode()}
+        while len(keys) < count:
+            keys.add(source.randbytes(2 + source.getrandbits(5)))
+        tomorrow = int(time.time()) + 86400
+        items = [(key, harness.b64(source.randbytes(source.getrandbits(6))),
+                  None if i % 3 else tomorrow + i) for i, key in enumerate(keys)]
+        lines = ['{"key64":"%s","value":"%s"%s}\n'
+                 % (harness.url64(key), value, ',"expires_at":%d' % expiry if expiry else "")
+                 for key, value, expiry in items]
+        subprocess.run([varve_path(), "--url", self.server, "import"], check=True, text=True,
+                       input="".join(lines) + '{"count":%d}\n' % len(items))
+        other = self.start_server()
+        self.pipe([self.server, "export"], [self.directory, "import"])
+        self.pipe([self.directory, "export"], [other, "import"])
+        lines = self.varve(other, "export").splitlines()
+        self.assertEqual(json.loads(lines.pop())["count"], len(items))
+        for item, expected in zip(map(json.loads, lines), sorted(items), strict=True):
+            key = (item["key"].encode() if "key" in item
+                   else base64.urlsafe_b64decode(item["key64"] + "=="))
+            self.assertEqual((key, item["value"], item.get("expires_at")), expected)
+
+    def test_values(self):
+        """Sizes around the powers of four, by get and put, and then by export and import."""
+        sizes = {4 ** power + step for power in range(13) for step in (-1, 0, 1)} - {16 * MIB + 1}
+        values = {"v/%d" % size: random.Random(size).randbytes(size) for size in sorted(sizes)}
+        for key, value in values.items():
+            self.varve(self.server, "put", key, given=value)
+            self.pipe([self.server, "get", key], [self.directory, "put", key])
+            self.assertTrue(self.varve(self.directory, "get", key) == value, key)
+        self.pipe([self.directory, "export"], [self.server, "import", "--add", "1/"])
+        self.pipe([self.server, "export", "1/"], [self.directory, "import"])
+        for key, value in values.items():
+            self.assertTrue(self.varve(self.directory, "get", "1/" + key) == value, key)
+
+    def tmux(self, *args):
+        return subprocess.run(["tmux", "-u", "-f", os.devnull, "-S", "tmux", *args], check=True,
+                              cwd=self.folder, stdout=subprocess.PIPE, text=True).stdout
+
+    def wait_for(self, text):
+        """Waits until the terminal has received `text`. Returns all bytes since the last call."""
+        deadline = time.monotonic() + 60
+        received = b""
+        while text not in received:
+            self.assertLess(time.monotonic(), deadline, received)
+            time.sleep(0.02)
+            received += self.recording.read()
+        return received
+
+    def type(self, keys, until=b"ready> "):
+        self.tmux("send-keys", "-l", keys)
+        return self.wait_for(until)
+
+    def test_terminal(self):
+        attack = b"\x1b]2;taken\x07\x1b[31m\xc2\x9b31m"
+        for key in (b"k/" + attack, b"k/" + bytes(range(256)), b"k/v", b"c/\xc2\x9b31m"):
+            self.varve(self.server, "put", "--key64", harness.url64(key),
+                       given=attack + bytes(range(256)))
+        (self.folder / "received").touch()
+        self.recording = self.enterContext(open(self.folder / "received", "rb"))
+        self.tmux("new-session", "-d", "-x", "200", "env", "-i", "TERM=screen", "LANG=C.UTF-8",
+                  "VARVE_URL=" + self.server, "PATH=" + os.path.dirname(varve_path()), "/bin/sh")
+        self.addCleanup(self.tmux, "kill-server")
+        self.tmux("pipe-pane", "cat >>" + shlex.quote(self.recording.name))
+        self.type("PS1=ready'> '\n")
+        received = [self.type("varve %s\n" % command) for command in (
+            "get k/v", "get --json k/v", "ls", "ls -l", "ls --dirs k/", "ls --json", "export",
+            "ls -v --json", "get --key64 " + harness.url64(attack))]
+        received += [self.type("varve del --prefix k/\n", b"?"), self.type("n\n"),
+                     self.type("varve shell\n", b"varve> "), self.type("GET k/v\n", b"varve> "),
+                     self.type("get k/\t", b"varve> "), self.type("v\n", b"varve> "),
+                     self.type("get c\t\n", b"varve> "), self.type("QUIT\n")]
+        for data in received:
+            # The line editor clears its own line, and moves the cursor in it.
+            text = re.sub(r"\r\n|\r\x1b\[(K|\d+G)", "", data.decode())
+            self.assertNotRegex(text, r"[\x00-\x1f\x7f-\x9f]")
+        screen = self.tmux("capture-pane", "-p", "-e", "-S", "-")
+        self.assertIn(r"k/\x1b]2;taken\x07", screen)
+        self.assertNotIn("\x1b", screen)  # nothing has a colour
+        self.assertNotEqual(self.tmux("display", "-p", "#{pane_title}"), "taken\n")
+        self.type("varve get --raw k/v\n")  # the attack works if it is asked for
+        self.assertEqual(self.tmux("display", "-p", "#{pane_title}"), "taken\n")

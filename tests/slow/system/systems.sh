@@ -1,0 +1,76 @@
+# Sourced after support/script.sh by the scripts that need new Debian systems. Needs root and
+# debootstrap. SHOW_ROOTS names a directory that keeps systems and their packages for the next run.
+
+# All mounts are in a separate mount namespace, and disappear with it.
+if [ -z "${SHOW_INSIDE:-}" ]; then
+    SHOW_INSIDE=$(mktemp -d) || fail "no folder to work in"
+    export SHOW_INSIDE
+    unshare --mount sh "$0" "$@"
+    status=$?
+    rm -rf --one-file-system "$SHOW_INSIDE"
+    exit $status
+fi
+roots=${SHOW_ROOTS:-$SHOW_INSIDE}
+
+# make_system RELEASE: creates a system with only the packages that apt needs.
+make_system() {
+    [ -e "$roots/$1/complete" ] && return
+    rm -rf --one-file-system "${roots:?}/$1"
+    mkdir -p "$roots/archives"
+    debootstrap --variant=minbase --cache-dir="$roots/archives" "$1" "$roots/$1" \
+        >"$roots/$1.log" 2>&1 || {
+        tail -5 "$roots/$1.log"
+        fail "debootstrap $1"
+    }
+    touch "$roots/$1/complete"
+}
+
+# Makes the source archive of the last commit. Sets $archive, $commit, and $clone to a checkout.
+make_archive() {
+    clone=$SHOW_INSIDE/clone
+    if [ ! -d "$clone" ]; then
+        git clone -q "$root" "$clone" &&
+            sh "$clone/config/release.sh" --source "$SHOW_INSIDE/release" >/dev/null ||
+            fail "the source archive"
+    fi
+    archive=$(echo "$SHOW_INSIDE"/release/*.tar.gz)
+    commit=$(git -C "$clone" rev-parse HEAD | cut -c -12)
+}
+
+# start_system RELEASE NAME: creates a temporary copy in $system, and unpacks the source archive in
+# its folder $varve.
+start_system() {
+    make_system "$1"
+    layer=$SHOW_INSIDE/$1-$2 system=$SHOW_INSIDE/$1-$2/system varve=/srv/sources
+    mkdir -p "$layer/changes" "$layer/work" "$system"
+    mount -t overlay -o "lowerdir=$roots/$1,upperdir=$layer/changes,workdir=$layer/work" \
+        overlay "$system" &&
+        mount -t proc proc "$system/proc" &&
+        mount -t devpts -o newinstance,ptmxmode=0666 devpts "$system/dev/pts" &&
+        mount -t tmpfs tmpfs "$system/dev/shm" &&
+        mount --bind "$roots/archives" "$system/var/cache/apt/archives" || fail "cannot mount"
+    cp /etc/resolv.conf /etc/hosts "$system/etc"
+    # The system uses the host's network, so npm has to trust the same authorities.
+    [ -z "${NODE_EXTRA_CA_CERTS:-}" ] || cp "$NODE_EXTRA_CA_CERTS" "$system/etc/host-ca.pem"
+    make_archive
+    mkdir -p "$system$varve" && tar -C "$system$varve" --strip-components=1 -xf "$archive" ||
+        fail "cannot unpack $archive"
+}
+
+# as USER [NAME=VALUE...] COMMAND...: runs COMMAND in $system, with a new environment. Uses
+# pivot_root, because in a chroot users cannot create namespaces, which they can on a real system.
+as() {
+    who=$1
+    shift
+    unshare --mount sh -ec 'cd "$0"; pivot_root . mnt; umount -l /mnt; exec "$@"' "$system" \
+        chroot --userspec="$who:$who" / env -i HOME=/tmp \
+        PATH=/usr/local/bin:/usr/sbin:/usr/bin:/sbin:/bin \
+        ${NODE_EXTRA_CA_CERTS:+NODE_EXTRA_CA_CERTS=/etc/host-ca.pem} "$@"
+}
+
+# install PACKAGE...: installs packages as root.
+install() {
+    as root DEBIAN_FRONTEND=noninteractive \
+        sh -c "apt-get -qq update && apt-get -qq -y --no-install-recommends install $*" \
+        >"$layer/install" 2>&1 || fail "$system: $*: $(tail -3 "$layer/install")"
+}

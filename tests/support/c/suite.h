@@ -1,0 +1,60 @@
+/*
+ * tests/support/c/suite.h: defines the tests of a Check program.
+ *
+ * A test registers itself, so none can be forgotten. Tests run in the order of their lines, each as
+ * a case of its own: CK_RUN_CASE=name runs one. Time limits are in meson.build.
+ *
+ * suite_main.c has the main function. A program that needs a fixture defines its own main.
+ */
+#ifndef TESTS_SUPPORT_C_SUITE_H
+#define TESTS_SUPPORT_C_SUITE_H
+
+#include <check.h>
+#include <stdbool.h>
+#include <stdlib.h>
+
+/* A test whose body runs once for each `_i` from `first` to `end` - 1. */
+#define TEST_LOOP(name, first, end)                                                                \
+    static void name(int _i);                                                                      \
+    __attribute__((constructor)) static void name##_register(void)                                 \
+    {                                                                                              \
+        static struct suite_entry entry = {{#name, name, __FILE__, __LINE__}, first, end, NULL};   \
+        suite_register(&entry);                                                                    \
+    }                                                                                              \
+    static void name(int _i CK_ATTRIBUTE_UNUSED)
+
+#define TEST(name) TEST_LOOP(name, 0, 1)
+
+/* A slow test that has only one thread, in a program of the suite `concurrent`. ThreadSanitizer
+ * could find nothing in it, so there it does not run. */
+#ifdef __SANITIZE_THREAD__
+#define SERIAL_TEST_LOOP(name, first, end) TEST_LOOP(name, first, first)
+#else
+#define SERIAL_TEST_LOOP(name, first, end) TEST_LOOP(name, first, end)
+#endif
+#define SERIAL_TEST(name) SERIAL_TEST_LOOP(name, 0, 1)
+
+#define COUNT_OF(array) (sizeof(array) / sizeof((array)[0]))
+
+#define ck_status(call, expected) ck_assert_int_eq((int)(call), (int)(expected))
+#define ck_ok(call) ck_status(call, VARVE_OK)
+
+struct suite_entry {
+    TTest test;
+    int first, end;
+    struct suite_entry *next;
+};
+
+/* Registers a test; used by TEST_LOOP. Keeps a pointer to `entry`. */
+void suite_register(struct suite_entry *entry);
+
+/* Returns `is_there`. If that is false, the test must return: it is reported as skipped, because
+ * the machine lacks `what`. With VARVE_REQUIRE_ALL=1, which the full suite sets, it fails instead.
+ */
+bool suite_require(bool is_there, const char *what);
+
+/* Runs the tests, with `setup` before and `teardown` after each; both may be NULL. Returns the
+ * program's exit code, which is a failure if a test failed or none ran. */
+int suite_run(SFun setup, SFun teardown);
+
+#endif

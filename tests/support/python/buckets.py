@@ -1,0 +1,293 @@
+"""What the tests of `varve backup to` share: the running command, and servers in place of S3."""
+
+import base64
+import contextlib
+import datetime
+import hashlib
+import http.server
+import json
+import os
+import pathlib
+import random
+import signal
+import socket
+import socketserver
+import subprocess
+import tempfile
+import threading
+import time
+import unittest
+import urllib.parse
+
+import harness
+from programs import run_varve, varve_path
+
+KEYS = {"AWS_ACCESS_KEY_ID": "AKIDOFTHETEST", "AWS_SECRET_ACCESS_KEY": "secret/of+the-test"}
+
+
+def utc(time_ms):
+    moment = datetime.datetime.fromtimestamp(time_ms // 1000, datetime.timezone.utc)
+    return moment.strftime("%Y-%m-%dT%H:%M:%S") + ".%03dZ" % (time_ms % 1000)
+
+
+def url_of(*daemons):
+    return ",".join("http://127.0.0.1:%d" % daemon.port for daemon in daemons)
+
+
+def export(place):
+    """{key: (value, time of change, expiry)} of a server or a directory."""
+    done = run_varve(str(place), "export")
+    assert done.returncode == 0, done.stderr
+    content = {}
+    for item in map(json.loads, done.stdout.splitlines()[:-1]):
+        key = item["key"].encode() if "key" in item else base64.urlsafe_b64decode(
+            item["key64"] + "==")
+        content[key] = (base64.b64decode(item["value"]), item["modified_at_ms"],
+                        item.get("expires_at_ms", item.get("expires_at", 0) * 1000))
+    return content
+
+
+def age_files(folder):
+    """Makes the files of a bucket old enough to be pruned."""
+    for path in [*pathlib.Path(folder).glob("files/*"), *pathlib.Path(folder).glob("tmp/*")]:
+        os.utime(path, (1e9, 1e9))
+
+
+class Sender:
+    """A `varve backup to`, which can be killed and started again."""
+
+    def __init__(self, url, bucket, args, env):
+        self.command = [varve_path(), "--url", url, "backup", "to", str(bucket), "--interval=1s",
+                        *args]
+        self.env = harness.clean_env(env)
+        self.output = tempfile.NamedTemporaryFile("ab")
+        self.process = None
+        self.log_start = 0  # where the output of the current process begins
+
+    def start(self):
+        self.log_start = len(self.log())
+        self.process = subprocess.Popen(self.command, env=self.env, stdin=subprocess.DEVNULL,
+                                        stdout=self.output, stderr=self.output)
+        return self
+
+    def log(self):
+        return pathlib.Path(self.output.name).read_text(encoding="utf-8")
+
+    def has_opened_bucket(self):
+        return "sending the changes after" in self.log()[self.log_start:]
+
+    def until(self, holds):
+        def holds_while_it_runs():
+            assert self.process.poll() is None, "it has exited:\n" + self.log()
+            return holds()
+        return harness.until(holds_while_it_runs, self.log)
+
+    def kill(self):
+        self.process.kill()
+        self.process.wait()
+
+    def stop(self):
+        self.process.send_signal(signal.SIGTERM)
+        assert self.process.wait(harness.STOP_TIMEOUT_S) == 0, self.log()
+
+    def remove(self):
+        self.kill()
+        log = self.log()
+        self.output.close()
+        assert not harness.SANITIZER_REPORT.search(log), log
+        for text in KEYS.values():
+            assert text not in log, log
+
+
+class BucketCase(unittest.TestCase):
+    """`bucket` is the address, at first that of `folder`. `env` is for all commands."""
+
+    maxDiff = 2000
+
+    def setUp(self):
+        directory = tempfile.TemporaryDirectory(prefix="varve-offsite-")
+        self.addCleanup(directory.cleanup)
+        self.dir = pathlib.Path(directory.name)
+        self.bucket = self.folder = self.dir / "shop"
+        self.env = {}
+        self.listed = None, []  # what `has` has last seen: the objects and their spans
+
+    def adopt(self, daemon):
+        """Gives a daemon a folder for backups, and removes it at the end."""
+        self.addCleanup(daemon.remove)
+        daemon.backup_dir = os.path.join(daemon.dir, "backups")
+        os.mkdir(daemon.backup_dir)
+        daemon.args += ["--backup-dir", daemon.backup_dir]
+        return daemon
+
+    def send(self, daemons, *args):
+        sender = Sender(url_of(*daemons), self.bucket, args, self.env).start()
+        self.addCleanup(sender.remove)
+        return sender
+
+    def spans(self):
+        done = run_varve("http://127.0.0.1:1", "backup", "ls", str(self.bucket), "--json",
+                         env=self.env)
+        return json.loads(done.stdout)["spans"] if done.stdout else []
+
+    def has(self, revision):
+        """Whether the bucket can restore this revision. Tests poll this, so it starts the program
+        again only when the objects have changed."""
+        objects = self.bucket, self.object_sizes()
+        if objects != self.listed[0] or not self.listed[1]:
+            time.sleep(0.1)
+            self.listed = objects, self.spans()
+        return any(span["first_revision"] <= revision <= span["last_revision"]
+                   for span in self.listed[1])
+
+    def object_sizes(self):
+        """Of the bases and changes in all buckets."""
+        while True:
+            with contextlib.suppress(FileNotFoundError):  # one is being pruned
+                return {path: path.stat().st_size for path in self.dir.rglob("*.zst")}
+
+    def tool_command(self, command, *args):
+        return [os.path.join(os.path.dirname(varve_path()), "varve-tool"), command,
+                str(self.bucket), *map(str, args)]
+
+    def tool(self, command, *args, code=0):
+        """Runs restore or drill on the bucket, and returns all that it prints."""
+        done = subprocess.run(self.tool_command(command, *args), env=harness.clean_env(self.env),
+                              stdout=subprocess.PIPE, stderr=subprocess.STDOUT, text=True,
+                              timeout=300, check=False)
+        self.assertEqual(done.returncode, code, done.stdout)
+        self.assertNotRegex(done.stdout, harness.SANITIZER_REPORT)
+        for text in KEYS.values():
+            self.assertNotIn(text, done.stdout)
+        return done.stdout
+
+    def restored(self, *args):
+        """The content of a store that is restored with these options."""
+        with tempfile.TemporaryDirectory(dir=self.dir) as store:
+            self.tool("restore", store, *args)
+            return export(store)
+
+    def refused(self, *args, code=1):
+        """The message of a restore that must fail, and leave nothing behind."""
+        before = os.listdir(self.dir)
+        message = self.tool("restore", self.dir / "refused", *args, code=code)
+        self.assertEqual(os.listdir(self.dir), before)
+        return message
+
+    def serve(self, server):
+        """Runs a server until the test ends, and makes it the endpoint of S3."""
+        threading.Thread(target=server.serve_forever, args=(0.05,)).start()
+        self.addCleanup(server.server_close)
+        self.addCleanup(server.shutdown)
+        self.bucket = "s3://bucket/shop"
+        self.env |= {**KEYS, "AWS_ENDPOINT_URL": "http://127.0.0.1:%d" % server.server_address[1]}
+        return server
+
+
+class FolderAsS3(http.server.ThreadingHTTPServer):
+    """Serves `root` as the bucket "bucket", in pages of three objects. It checks the digest of a
+    body, but no signature. `hook(method, key)` may return a status to respond with."""
+
+    def __init__(self, root):
+        super().__init__(("127.0.0.1", 0), S3Handler)
+        self.root = root
+        self.hook = lambda method, key: None
+        self.change_page = lambda text: text
+
+    def handle_error(self, request, client_address):
+        """Clients are killed in the middle of requests."""
+
+    def page(self, query):
+        keys = sorted(str(path.relative_to(self.root)) for path in self.root.rglob("*")
+                      if path.is_file())
+        keys = [key for key in keys if key.startswith(query["prefix"])
+                and key > query.get("continuation-token", "")]
+        text = "<ListBucketResult><IsTruncated>%s</IsTruncated>" % str(len(keys) > 3).lower()
+        if len(keys) > 3:
+            text += "<NextContinuationToken>%s</NextContinuationToken>" % keys[2]
+        for key in keys[:3]:
+            info = (self.root / key).stat()
+            text += ("<Contents><Key>%s</Key><LastModified>%s</LastModified><Size>%d</Size>"
+                     "</Contents>" % (key, utc(int(info.st_mtime * 1000)), info.st_size))
+        return self.change_page(text + "</ListBucketResult>").encode()
+
+
+class S3Handler(http.server.BaseHTTPRequestHandler):
+    def log_message(self, *_):
+        pass
+
+    def act(self, key, query, body):
+        path = self.server.root / key
+        if not key:
+            return 200, self.server.page(query)
+        if self.command == "PUT":
+            path.parent.mkdir(parents=True, exist_ok=True)
+            temporary = self.server.root / ("upload-%x" % random.getrandbits(64))
+            temporary.write_bytes(body)
+            temporary.rename(path)
+            return 200, b""
+        if self.command == "DELETE":
+            path.unlink(missing_ok=True)
+            return 204, b""
+        return (200, path.read_bytes()) if path.exists() else (404, b"<Code>NoSuchKey</Code>")
+
+    def do_GET(self):
+        target = urllib.parse.urlsplit(self.path)
+        key = target.path.removeprefix("/bucket").lstrip("/")
+        body = self.rfile.read(int(self.headers.get("Content-Length", 0)))
+        status = self.server.hook(self.command, key)
+        if self.headers["x-amz-content-sha256"] != hashlib.sha256(body).hexdigest():
+            status = 400
+        if status is None:
+            status, body = self.act(key, dict(urllib.parse.parse_qsl(target.query)), body)
+        else:  # like S3, it repeats parts of the request
+            body = ("<Code>Refused</Code><Message>%s</Message>"
+                    % self.headers["Authorization"]).encode()
+        self.send_response(status)
+        self.send_header("Content-Length", str(len(body)))
+        self.end_headers()
+        self.wfile.write(body)
+
+    do_PUT = do_DELETE = do_GET
+
+
+class BadLink(socketserver.ThreadingTCPServer):
+    """Passes bytes on to a port. While `is_bad`, it delays them, cuts connections and sends 503."""
+
+    daemon_threads = True
+
+    def __init__(self, port):
+        super().__init__(("127.0.0.1", 0), LinkHandler)
+        self.port, self.is_bad = port, False
+
+    def handle_error(self, request, client_address):
+        """Either side may close at any time."""
+
+
+class LinkHandler(socketserver.BaseRequestHandler):
+    def copy(self, source, sink):
+        try:
+            while data := source.recv(1 << 16):
+                luck = random.random() if self.server.is_bad else 1
+                if luck < 0.1 and data.startswith((b"GET /", b"PUT /", b"DELETE /")):
+                    source.sendall(b"HTTP/1.1 503 Slow Down\r\nContent-Length: 0\r\n\r\n")
+                    break
+                if luck < 0.15:
+                    sink.sendall(data[:len(data) // 2])
+                    break
+                time.sleep(luck / 2 if luck < 0.5 else 0)
+                sink.sendall(data)
+        except OSError:
+            pass
+        for end in (source, sink):
+            try:
+                end.shutdown(socket.SHUT_RDWR)
+            except OSError:
+                pass
+
+    def handle(self):
+        with socket.create_connection(("127.0.0.1", self.server.port)) as far:
+            back = threading.Thread(target=self.copy, args=(far, self.request), daemon=True)
+            back.start()
+            self.copy(self.request, far)
+            back.join()

@@ -1,0 +1,445 @@
+"""Faults of the machines of a cluster, several at a time.
+
+Each kind is a method of ClusterFaults, which runs in a thread of its own. It starts the fault, and ends
+it as an operator would. Meanwhile it holds the things that it disturbs, so two faults never work on
+the same process or disk. Only one at a time may destroy a store or a member.
+
+No varved may end unless its fault allows that. Each runs its own etcd, which must end with it.
+"""
+
+import concurrent.futures
+import contextlib
+import glob
+import math
+import os
+import random
+import re
+import signal
+import threading
+import time
+
+from harness import SANITIZER_REPORT, ProtocolError, until
+from history import RAW
+from machines import cut_power
+from nemesis import ALWAYS
+from workload import LASTING_S, served
+
+AT_ONCE = 3
+PATIENCE_S = 4  # a fault that has waited so long for the cluster holds back further ones
+EXIT_FAILURE, EXIT_REMOVED = 1, 2
+SLOW_SYNC_S = 0.1  # as in faults.c
+BULK_FREE_BYTES, BULK_VALUE_BYTES = 20 << 20, 200000  # 12.8 MiB of the former are the margin
+EVERYTHING = "node etcd disk"
+
+# Kind: (relative frequency, what it holds of its machine; of all, if that begins with "all").
+KINDS = {
+    "cut_both_ways": (6, ""), "cut_one_way": (6, ""), "cut_one_link": (4, ""),
+    "kill_node": (6, "node"), "kill_member": (5, "etcd"), "pause_node": (5, "node"),
+    "pause_member": (4, "etcd"), "pause_machine": (2, "node etcd"), "full_disk": (4, "disk"),
+    "failing_disk": (3, "node disk"), "set_clock": (4, "all clock"), "power_cut": (5, EVERYTHING),
+    "all_disks_fill_up": (1, "all node disk"),
+    "suspend_machine": (2, "node etcd"), "restart_with_wrong_clock": (2, "all clock node"),
+    "power_cut_of_all": (2, "all " + EVERYTHING), "rolling_restart": (1, "all " + EVERYTHING),
+    "long_absence": (1, "node disk copies"), "damaged_table": (2, "node disk copies"),
+    "kill_during_fetch": (2, "node disk copies"),
+    "power_cut_during_fetch": (2, EVERYTHING + " copies"),
+    "replace_machine": (1, EVERYTHING + " copies"),
+    "power_cut_during_join": (3, "all %s copies" % EVERYTHING),
+    "power_cut_during_removal": (2, "all %s copies" % EVERYTHING),
+}
+# What a wiped machine logs before each step of joining.
+JOIN_STEPS = ("replaces an earlier one", "removed the earlier member", "joining etcd as",
+              "do not reach this one's etcd yet|receives the log|: fetching", ": fetching")
+
+
+class ClusterFaults:
+    def __init__(self, group, source, longest_s):
+        """A fault lasts up to `longest_s`, apart from the time that its cure takes."""
+        self.group, self.site, self.machines = group, group.site, group.machines
+        self.random, self.longest_s = source, longest_s
+        self.active = {}   # thread: what it holds
+        self.waiting = {}  # thread: since when it waits for the cluster
+        self.errors = []
+        self.events = []
+        self.victim = self.machines[0]
+        self.joins = source.randrange(len(JOIN_STEPS))
+        # Always the same one: a node stores how wrong its clock is, so two could agree later.
+        self.wrong_clock = source.choice(self.machines)
+        self.uptime_lost_ms = dict.fromkeys(self.machines, 0)
+
+    def kinds(self):
+        """Those that this site allows."""
+        return [kind for kind in KINDS
+                if (self.site.has_links or not kind.startswith("cut")) and
+                (self.site.has_disks or kind != "all_disks_fill_up")]
+
+    def strike(self, kind):
+        """Starts a fault as soon as it may. Mostly it hits the machine that the previous one has
+        hit, so that the others go on, or else the one of etcd's leader."""
+        if self.random.random() < 0.5:
+            self.victim = self.random.choice(self.machines)
+        elif self.random.random() < 0.3:
+            self.victim = next((m for m in self.machines if m.member.is_leader()), self.victim)
+        things = KINDS[kind][1].split()
+        while True:
+            held = self.look()
+            waited_s = time.monotonic() - min(self.waiting.copy().values(), default=math.inf)
+            for machine in (self.victim, *self.machines):
+                needs = {(other if thing != "copies" else None, thing) for thing in things
+                         for other in (self.machines if "all" in things else [machine])}
+                if len(self.active) < AT_ONCE and waited_s < PATIENCE_S and not needs & held:
+                    thread = threading.Thread(target=self._run, args=(kind, machine), daemon=True)
+                    self.active[thread] = needs
+                    thread.start()
+                    return
+            time.sleep(0.05)
+
+    def heal(self):
+        """Waits until all faults have ended, and all nodes are ready."""
+        while self.look() or self.active:
+            time.sleep(0.05)
+        until(lambda: not self.look() and self._are_ready(self.machines), "all nodes are ready")
+
+    def look(self):
+        """Raises the error of a fault, or of a program that has ended. Returns what is held."""
+        self.active = {thread: held for thread, held in self.active.items() if thread.is_alive()}
+        if self.errors:
+            raise self.errors[0]
+        held = set().union(*self.active.values())
+        for machine in self.machines:
+            if (machine, "node") not in held:
+                self._expect_running(machine.node)
+        return held
+
+    def _run(self, kind, machine):
+        try:
+            self._note("%s at %s" % (kind, machine.name))
+            getattr(self, kind)(machine)
+            self._note("end of %s at %s" % (kind, machine.name))
+        except Exception as error:  # passes the error to the test
+            self.errors.append(error)
+
+    def _note(self, text):
+        self.events.append("%s.%03d %s" % (time.strftime("%H:%M:%S", time.gmtime()),
+                                           time.time() % 1 * 1000, text))
+
+    def _last(self):
+        time.sleep(self.random.uniform(0.1, 1) * self.longest_s)
+
+    def _until(self, holds, what):
+        self.waiting[threading.current_thread()] = time.monotonic()
+        try:
+            return until(holds, what)
+        finally:
+            del self.waiting[threading.current_thread()]
+
+    def _others(self, machine):
+        return [other for other in self.machines if other is not machine]
+
+    @staticmethod
+    def _are_ready(machines):
+        return all(machine.node.state() == "ready" for machine in machines)
+
+    def _expect_running(self, *programs):
+        """A node may fail to start on a full disk. Then it is started again, as systemd would."""
+        for program in programs:
+            status = program.process.poll()
+            if status == EXIT_FAILURE and "no space left" in program.log()[-2000:]:
+                self._note("restart after a full disk: " + program.log_path)
+                program.start(wait=False)
+            elif status is not None:
+                raise AssertionError("%s has ended with %d" % (program.log_path, status))
+
+    def _wait_ready(self, machine):
+        self._until(lambda: self._expect_running(machine.node) or self._are_ready([machine]),
+                    machine.name + " is ready")
+
+    # Links.
+
+    def _cut(self, links):
+        with self.site.cut(links):
+            self._last()
+
+    def _links(self, machine):
+        return [pair for other in self._others(machine)
+                for pair in ((machine, other), (other, machine))]
+
+    def cut_both_ways(self, machine):
+        self._cut(self._links(machine))
+
+    def cut_one_way(self, machine):
+        self._cut(self._links(machine)[self.random.randrange(2)::2])
+
+    def cut_one_link(self, machine):
+        self._cut(self.random.sample(self._links(machine), self.random.randint(1, 2)))
+
+    # Processes.
+
+    def kill_node(self, machine):
+        self._expect_running(machine.node)
+        machine.node.kill()
+        machine.member.wait_end()
+        self._last()
+        machine.node.start(wait=False)
+
+    def kill_member(self, machine):
+        machine.member.kill()
+        self._last()
+
+    def _pause(self, *programs, at_least_s=0, before_resuming=lambda: None):
+        for program in programs:
+            program.signal(signal.SIGSTOP)
+        time.sleep(at_least_s)
+        self._last()
+        before_resuming()
+        for program in programs:
+            program.signal(signal.SIGCONT)
+
+    def pause_node(self, machine):
+        self._pause(machine.node)
+
+    def pause_member(self, machine):
+        self._pause(machine.member)
+
+    def pause_machine(self, machine):
+        self._pause(*machine.programs)
+
+    def rolling_restart(self, _):
+        for machine in self.machines:
+            self._wait_ready(machine)
+            machine.node.stop()
+            if machine.member.find():
+                raise AssertionError("%s has stopped, but not its etcd" % machine.name)
+            machine.start()
+
+    def long_absence(self, machine):
+        """The node stays away until the log that it needs has been trimmed, and fetches again."""
+        self._wait_for_copies()
+        machine.node.kill()
+        other = self._others(machine)[0]
+        revision = self._until(lambda: other.member.ask("kv/range", key="AA==").get("header"),
+                               "etcd responds")["revision"]
+
+        def is_trimmed():
+            served(other.node, "PUT", "/kv/ballast/0", random.randbytes(50000), [RAW])
+            time.sleep(0.3)
+            return "compacted" in str(other.member.ask("kv/range", key="AA==", revision=revision))
+
+        self._until(is_trimmed, "the log is trimmed")
+        machine.node.start(wait=False)
+        self._wait_ready(machine)
+
+    # Clocks, disks and power.
+
+    # The keys that Run keeps and counts show whether these expire one early.
+
+    def set_clock(self, _):
+        machine = self.wrong_clock
+        machine.node.switches.set("clock_set", self.random.choice((-1, 1)) *
+                                  self.random.choice((2, 60, 3600, 2 * LASTING_S, 30 * 86400)))
+        self._last()
+        machine.node.switches.set("clock_set", 0)
+
+    def restart_with_wrong_clock(self, _):
+        """Meanwhile the other nodes are silent, or they restart as well."""
+        machine = self.wrong_clock
+        others = [other.node for other in self._others(machine)]
+        restarting = [machine.node] + self.random.choice(([], others))
+        self._expect_running(*self.group.nodes)
+        for node in restarting:
+            node.kill()
+        machine.node.switches.set("clock_set", self.random.choice((2 * LASTING_S, 3600, -3600)))
+        for node in restarting:
+            node.start(wait=False)
+        self._pause(*others, at_least_s=2)
+        self._until(lambda: self._expect_running(*others) or self._are_ready(self._others(machine)),
+                    "the other nodes are ready")
+        self._wait_ready(machine)
+        machine.node.switches.set("clock_set", 0)
+
+    def suspend_machine(self, machine):
+        """Like a virtual machine that is migrated: its uptime does not count the pause."""
+        def lose_uptime():
+            self.uptime_lost_ms[machine] += int(1000 * (time.monotonic() - began))
+            machine.node.switches.set("uptime_lost", self.uptime_lost_ms[machine])
+
+        began = time.monotonic()
+        self._pause(*machine.programs, before_resuming=lose_uptime)
+
+    def full_disk(self, machine):
+        """What the node frees meanwhile is taken as well."""
+        end = time.monotonic() + self.random.uniform(0.5, 1.5) * self.longest_s
+        while time.monotonic() < end:
+            machine.node.fill_disk()
+            time.sleep(0.1)
+        machine.node.free_disk()
+
+    def all_disks_fill_up(self, _):
+        """Clients fill them, at all nodes at once. A delete must pass, and make room for puts."""
+        def put(node):
+            key = "/kv/bulk/%016x" % self.random.getrandbits(64)
+            return served(node, "PUT", key, random.randbytes(BULK_VALUE_BYTES), [RAW])
+
+        def is_full():
+            self._expect_running(*nodes)
+            with concurrent.futures.ThreadPoolExecutor(2 * len(nodes)) as pool:
+                list(pool.map(put, 2 * nodes))
+            return any((answer := served(node, "GET", "/stats")) and
+                       answer.json()["cluster"]["room_bytes"] < 6 * BULK_VALUE_BYTES
+                       for node in nodes)
+
+        nodes = self.group.nodes
+        self._wait_for_copies()
+        for node in nodes:
+            node.disk.leave_free(BULK_FREE_BYTES)
+        self._until(is_full, "the disks are full")
+        self._until(lambda: served(self.random.choice(nodes), "DELETE", "/kv?prefix=bulk/"),
+                    "a delete passes")
+        for node in nodes:
+            self._until(lambda node=node: put(node), "a put passes again")
+        for node in nodes:
+            node.free_disk()
+        self._until(lambda: served(self.random.choice(nodes), "DELETE", "/kv?prefix=bulk/"),
+                    "the rest is deleted")
+
+    def failing_disk(self, machine):
+        """The node may close its store, which must be intact afterwards, even after a power cut."""
+        node = machine.node
+        self._expect_running(node)
+        switch = self.random.choice(("sync_fails", "write_fails", "read_fails", "open_fails"))
+        node.switches.set(switch, self.random.choice((100000, ALWAYS)))
+        self._last()
+        if node.process.poll() not in (None, EXIT_FAILURE):
+            self._expect_running(node)
+        node.kill()
+        node.switches.set(switch, 0)
+        if self.random.random() < 0.5:
+            node.disk.lose_power()
+        node.start(wait=False)
+
+    def _cut_power(self, machines):
+        """A machine without power closes no connection."""
+        self._expect_running(*(machine.node for machine in machines))
+        with self.site.cut(self._links(machines[0])) if self.site.has_links \
+                else contextlib.nullcontext():
+            cut_power(machines)
+            self._last()
+        for machine in machines:
+            machine.start()
+
+    def power_cut(self, machine):
+        self._cut_power([machine])
+
+    def power_cut_of_all(self, _):
+        self._cut_power(self.machines)
+
+    # Stores and members that are lost.
+
+    def _wait_for_copies(self):
+        self._until(lambda: self._are_ready(self.machines), "all are ready")
+
+    def _start_empty(self, machine):
+        machine.node.kill()
+        machine.node.empty()
+        machine.node.start(wait=False)
+
+    def damaged_table(self, machine):
+        """The node reports the damage, heals, or closes its store. It never serves it."""
+        node = machine.node
+        self._wait_for_copies()
+        self._until(lambda: served(node, "POST", "/admin/flush?wait=true"), "a flush")
+        node.kill()
+        for path in glob.glob(node.data_dir + "/*.sst"):
+            with open(path, "r+b") as table:
+                at = self.random.randrange(max(1, os.path.getsize(path)))
+                os.pwrite(table.fileno(), bytes(~b & 255 for b in os.pread(table.fileno(), 8, at)),
+                          at)
+        node.start(wait=False)
+        self._last()
+        served(node, "POST", "/admin/compact")
+        self._last()
+        self._expect_running(node)
+        self._start_empty(machine)
+        self._wait_ready(machine)
+
+    def _interrupt_fetch(self, machine, interrupt):
+        node = machine.node
+        self._wait_for_copies()
+        node.switches.set("sync_slow", ALWAYS)
+        self._start_empty(machine)
+        self._until(lambda: glob.glob(node.data_dir + "/0*"), "a file is fetched")
+        files = glob.glob(self._others(machine)[0].node.data_dir + "/0*")
+        time.sleep(self.random.uniform(0, SLOW_SYNC_S * len(files)))
+        interrupt(machine)
+        node.switches.set("sync_slow", 0)
+        self._wait_ready(machine)
+
+    def kill_during_fetch(self, machine):
+        self._interrupt_fetch(machine, self.kill_node)
+
+    def power_cut_during_fetch(self, machine):
+        self._interrupt_fetch(machine, self.power_cut)
+
+    def _wipe(self, machine):
+        cut_power([machine])
+        machine.node.empty()
+        machine.member.empty()
+
+    def _remove(self, machine, asked):
+        """One attempt. True once the cluster has no such node."""
+        target = "/admin/cluster/nodes/" + machine.node.settings["node_name"]
+        with contextlib.suppress(OSError, ProtocolError):
+            return asked.node.request("DELETE", target).status in (204, 404)
+        return False
+
+    def replace_machine(self, machine):
+        """Both disks are lost. The new node has the old name, or the old one is removed."""
+        node = machine.node
+        self._wait_for_copies()
+        self._wipe(machine)
+        if self.random.random() < 0.5:
+            self._until(lambda: self._remove(machine, self.random.choice(self._others(machine))),
+                        "the node is removed")
+            node.settings["node_name"] = "%s-%d" % (machine.name, node.starts)
+        node.start(wait=False)
+        self._wait_ready(machine)
+
+    def power_cut_during_join(self, machine):
+        """It strikes the joining machine, another one, or all, at the next of JOIN_STEPS."""
+        step = JOIN_STEPS[self.joins % len(JOIN_STEPS)]
+        self.joins += 1
+        self._wait_for_copies()
+        self._wipe(machine)
+        seen = len(machine.node.log())
+        machine.node.start(wait=False)
+        self._until(lambda: re.search(step + "|: ready", machine.node.log()[seen:]), step)
+        self._note("%s: %s" % (machine.name, step))
+        self._cut_power(self.random.choice(
+            ([machine], [machine], self._others(machine)[:1], self.machines)))
+        self._wait_for_copies()
+
+    def power_cut_during_removal(self, machine):
+        """It strikes the machine that leaves, or the one that was asked. The former joins again."""
+        asked, other = self.random.sample(self._others(machine), 2)
+        victim = self.random.choice((machine, asked))
+        self._wait_for_copies()
+        with concurrent.futures.ThreadPoolExecutor() as pool:
+            pool.submit(self._remove, machine, asked)
+            time.sleep(self.random.uniform(0, 0.02))
+            cut_power([victim])
+        self._last()
+        victim.start()
+
+        self._until(lambda: self._remove(machine, other), "the node is removed")
+        self._until(lambda: machine.node.process.poll() is not None, "the removed node exits")
+        if machine.node.process.returncode != EXIT_REMOVED or machine.member.find():
+            raise AssertionError("%s has not ended as a removed node should" % machine.name)
+        machine.member.empty()
+        machine.node.start(wait=False)
+        self._wait_for_copies()
+
+    def check_logs(self):
+        for node in self.group.nodes:
+            for line in node.log().splitlines():
+                if "differs from" in line or SANITIZER_REPORT.search(line):
+                    raise AssertionError("%s: %s" % (node.log_path, line))

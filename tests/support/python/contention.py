@@ -1,0 +1,45 @@
+"""Many clients that change one key at once, on one server or across the nodes of a cluster."""
+
+import concurrent.futures
+import json
+import time
+
+
+def add_at_once(case, daemons, key, rounds, clients=32):
+    """Each add must succeed, and get a sum that no other gets."""
+    def add(number):
+        with daemons[number % len(daemons)].connect() as conn:
+            return [conn.request("POST", "/kv/batch", {"ops": [{"op": "add", "key": key, "by": 3}]})
+                    for _ in range(rounds)]
+
+    with concurrent.futures.ThreadPoolExecutor(clients) as pool:
+        answers = sum(pool.map(add, range(clients)), [])
+    case.assertEqual([answer for answer in answers if answer.status != 200], [])
+    total = 3 * clients * rounds
+    case.assertEqual(sorted(int(answer.json()["results"][0]["value"]) for answer in answers),
+                     list(range(3, total + 1, 3)))
+    for daemon in daemons:
+        case.assertEqual(daemon.request("GET", "/raw/" + key).body, b"%d" % total)
+
+
+def holder(name):
+    return json.dumps({"Who": "somebody", "ID": name, "Info": {"ID": "inner"}}).encode()
+
+
+def count_under_lock(daemons, path, rounds):
+    """A client for each daemon counts in `path`, which only its lock protects."""
+    def count(number, daemon):
+        name = "client-%d" % number
+        with daemon.connect() as conn:
+            for _ in range(rounds):
+                while (status := conn.request("LOCK", path, holder(name)).status) == 423:
+                    time.sleep(0.005)
+                old = conn.request("GET", path)
+                new = b"%d" % (int(old.body) + 1 if old.status == 200 else 1)
+                statuses = [status, conn.request("POST", path + "?ID=" + name, new).status,
+                            conn.request("UNLOCK", path, holder(name)).status]
+                assert statuses == [200] * 3, statuses
+
+    with concurrent.futures.ThreadPoolExecutor(len(daemons)) as pool:
+        list(pool.map(count, range(len(daemons)), daemons))
+    return int(daemons[0].request("GET", path).body)

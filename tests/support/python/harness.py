@@ -1,0 +1,765 @@
+"""Starts the real daemon for black-box tests and speaks plain HTTP/1.1 to it over raw sockets.
+
+The environment variable VARVED names the daemon's program. With VARVED_TLS=1 all connections use
+TLS. Each Daemon has its own port and temporary data directory. Its log is printed if a test fails.
+The client is strict: a response that violates RFC 9112 fails the test.
+"""
+
+import atexit
+import base64
+import contextlib
+import json
+import os
+import pathlib
+import random
+import re
+import resource
+import shutil
+import signal
+import socket
+import ssl
+import subprocess
+import tempfile
+import threading
+import time
+import unittest
+from importlib import import_module
+from importlib.util import find_spec
+
+TOP = pathlib.Path(__file__).resolve().parents[3]  # of the sources
+RAW = [("Content-Type", "application/octet-stream")]
+STOP_TIMEOUT_S = 60
+ANSWER_TIMEOUT_S = 60
+WAIT_TIMEOUT_S = 120
+LOG_TAIL_BYTES = 8000
+# A daemon ends at once, and has several loops on any machine.
+DEFAULTS = {"VARVE_DRAIN_DELAY_MS": "0", "VARVE_HTTP_THREADS": "2"}
+PORT_LOWEST, PORT_HIGHEST = 10000, 32000  # below the kernel's range of ephemeral ports
+PORTS_PER_BLOCK = 50
+OPEN_FILES = 8192
+
+BUDGET = os.environ.get("VARVE_BUDGET")  # as in tests/support/c/budget.h
+SEED = int(os.environ.get("VARVE_SEED") or 1)
+
+# UBSan's report begins with a place in the source. That tells it from the "runtime error" of a
+# panic in etcd, whose output is in a node's log too.
+SANITIZER_REPORT = re.compile(r"(Address|Leak|Thread)Sanitizer|\.[ch]:[\d:]+ runtime error:")
+
+
+def prepare_process():
+    """Gives the tests, and the programs that they start, the same conditions on every machine."""
+    random.seed(SEED)
+
+    # All servers of the tests are on this machine, but curl and urllib would ask a proxy for them.
+    for name in list(os.environ):
+        if name.lower().endswith("_proxy"):
+            del os.environ[name]
+
+    # varved checks the modes of the files that it is given, and some tests act as another user.
+    os.umask(0o022)
+
+    # Some tests hold hundreds of connections.
+    soft, hard = resource.getrlimit(resource.RLIMIT_NOFILE)
+    resource.setrlimit(resource.RLIMIT_NOFILE, (max(soft, min(hard, OPEN_FILES)), hard))
+
+
+def enter_context(test, manager):
+    """TestCase.enterContext, which Python has only from 3.11 on."""
+    stack = contextlib.ExitStack()
+    test.addCleanup(stack.close)
+    return stack.enter_context(manager)
+
+
+prepare_process()
+if not hasattr(unittest.TestCase, "enterContext"):
+    unittest.TestCase.enterContext = enter_context
+
+
+def require(condition, missing):
+    """Skips the test unless `condition` is true. `missing` says what this machine lacks. With
+    VARVE_REQUIRE_ALL=1 the test fails instead, so that the full suite leaves nothing out."""
+    if condition:
+        return
+    if os.environ.get("VARVE_REQUIRE_ALL") == "1":
+        raise AssertionError(missing + " (VARVE_REQUIRE_ALL=1 forbids skipping)")
+    raise unittest.SkipTest(missing)
+
+
+def require_program(name):
+    """The path of an installed program. An ordinary user's PATH often lacks /usr/sbin."""
+    path = shutil.which(name) or shutil.which(name, path="/usr/sbin")
+    require(path, "%s is not installed" % name)
+    return path
+
+
+def require_module(name):
+    """Imports and returns a module that is not part of Python."""
+    require(find_spec(name), "the Python module %s is not installed" % name)
+    return import_module(name)
+
+
+def require_built(variable):
+    """The absolute path of the program or library that this environment variable names."""
+    require(os.environ.get(variable), "the environment variable %s is not set" % variable)
+    return os.path.abspath(os.environ[variable])
+
+
+def succeeds(action):
+    """Whether the system allows `action()`. This probes the machine for `require`."""
+    try:
+        action()
+        return True
+    except (OSError, subprocess.CalledProcessError):
+        return False
+
+
+def require_ipv6():
+    require(succeeds(lambda: socket.create_server(("::1", 0), family=socket.AF_INET6).close()),
+            "there is no IPv6 on loopback")
+
+
+def varved_path():
+    return require_built("VARVED")
+
+
+def budget_choose(small, standard, large):
+    return {"small": small, "long": large}.get(BUDGET, standard)
+
+
+def not_under_tsan(why):
+    """Marks a slow test in which ThreadSanitizer would see nothing that it does not see in others.
+    tests/run.sh sets TSAN_OPTIONS only for that build."""
+    return unittest.skipIf("TSAN_OPTIONS" in os.environ, why)
+
+
+def clean_env(extra=None):
+    """The environment without settings of varve and of the clients' allocator, so that only the
+    settings of a test apply."""
+    env = {k: v for k, v in os.environ.items() if not k.startswith(("VARVE_", "MALLOC_"))}
+    env.update(extra or {})
+    return {k: v for k, v in env.items() if v is not None}
+
+
+def can_bind(unbound, port):
+    try:
+        unbound.bind(("127.0.0.1", port))
+        return True
+    except OSError:
+        return False
+
+
+def own_ports(offsets):
+    """Yields ports from blocks that no other test uses, and so are those at `offsets` above them. A
+    process owns a block by keeping a socket bound to its first port."""
+    source = random.SystemRandom()
+    while True:
+        claims = [socket.socket() for _ in offsets]
+        for claim in claims:
+            atexit.register(claim.close)
+        first = source.randrange(PORT_LOWEST, PORT_HIGHEST, PORTS_PER_BLOCK)
+        if all(can_bind(claim, first + offset) for claim, offset in zip(claims, offsets)):
+            yield from range(first + 1, first + PORTS_PER_BLOCK)
+
+
+ONE_PORT, WITH_ETCD = (0,), (0, 100, 200)  # a node's own etcd takes two more
+OWN_PORTS = {offsets: own_ports(offsets) for offsets in (ONE_PORT, WITH_ETCD)}
+OWN_PORTS_LOCK = threading.Lock()
+
+
+def free_port(offsets=ONE_PORT):
+    """No other test gets this port, not even before its server has started or while it is down."""
+    def is_free(port):
+        with socket.socket() as probe:
+            return can_bind(probe, port)
+
+    with OWN_PORTS_LOCK:
+        return next(port for port in OWN_PORTS[offsets]
+                    if all(is_free(port + offset) for offset in offsets))
+
+
+def socket_path(test, folder, name):
+    """A path for a Unix socket in `folder`, valid until `test` ends. Such a path has at most 107
+    bytes, and TMPDIR alone may be longer, so it leads through a descriptor of the folder."""
+    descriptor = os.open(folder, os.O_PATH)
+    test.addCleanup(os.close, descriptor)
+    return "/proc/%d/fd/%d/%s" % (os.getpid(), descriptor, name)
+
+
+def pause(process):
+    """Sends SIGSTOP, and returns when all threads have stopped. They go on for a while after the
+    signal was sent, until one of them gets a processor to act on it."""
+    process.send_signal(signal.SIGSTOP)
+    os.waitid(os.P_PID, process.pid, os.WSTOPPED | os.WEXITED | os.WNOWAIT)
+
+
+def until(holds, what="the condition never holds"):
+    """Polls until `holds()` returns a true value, and returns it. Else fails with `what`, which may
+    be a function that returns the text."""
+    deadline, pause_s = time.monotonic() + WAIT_TIMEOUT_S, 0.005
+    while not (result := holds()):
+        if time.monotonic() > deadline:
+            raise AssertionError("not within %d s: %s"
+                                 % (WAIT_TIMEOUT_S, what() if callable(what) else what))
+        time.sleep(pause_s)
+        pause_s = min(pause_s * 1.2, 0.05)
+    return result
+
+
+def run_varved(*args, env=None, timeout=30):
+    """Runs the daemon's program until it exits, for flags that do not start the server."""
+    return subprocess.run([varved_path(), *args], env=clean_env(env), stdin=subprocess.DEVNULL,
+                          stdout=subprocess.PIPE, stderr=subprocess.PIPE, text=True,
+                          timeout=timeout, check=False)
+
+
+def make_certificate(folder, name="server"):
+    """Creates a self-signed certificate for 127.0.0.1 and its key. Returns their paths."""
+    require_program("openssl")
+    paths = [os.path.join(folder, name + ending) for ending in (".pem", ".key")]
+    subprocess.run(["openssl", "req", "-x509", "-newkey", "ec", "-pkeyopt",
+                    "ec_paramgen_curve:prime256v1", "-nodes", "-subj", "/CN=" + name, "-addext",
+                    "subjectAltName=IP:127.0.0.1", "-days", "30", "-out", paths[0],
+                    "-keyout", paths[1]], check=True, capture_output=True)
+    return paths
+
+
+def client_context(certificate):
+    """A TLS context that trusts only this certificate."""
+    return ssl.create_default_context(cafile=certificate)
+
+
+class Daemon:
+    """A varved process. The data directory remains after stop() and kill(), until remove().
+    Unless `env` says otherwise, the daemon stops without a drain delay. None removes a
+    setting."""
+
+    def __init__(self, args=(), env=None):
+        self.dir = tempfile.mkdtemp(prefix="varve-http-")
+        atexit.register(self.remove)  # also if a script fails halfway
+        self.data_dir = os.path.join(self.dir, "data")
+        self.log_path = os.path.join(self.dir, "log")
+        self.host, self.port = "127.0.0.1", free_port()
+        self.launcher = []  # a command that executes the daemon's
+        self.program = None  # another build than VARVED
+        self.args = list(args)
+        self.env = env
+        self.process = None
+        self.tls = None  # the ssl.SSLContext of the clients
+        if os.environ.get("VARVED_TLS") == "1":
+            self.use_tls()
+
+    def use_tls(self):
+        certificate, key = make_certificate(self.dir)
+        self.args += ["--tls-cert-file", certificate, "--tls-key-file", key]
+        self.tls = client_context(certificate)
+
+    def start(self, wait=True, streams=True):
+        """Without `streams` the daemon starts with descriptors 0 to 2 closed, as some init
+        scripts do."""
+        command = [] if streams else ["sh", "-c", 'exec "$@" <&- >&- 2>&-', "sh"]
+        command += [*self.launcher, self.program or varved_path(), "--listen",
+                    "%s:%d" % (self.host, self.port), "--data-dir", self.data_dir, *self.args]
+        with open(self.log_path, "ab") as log:
+            self.process = subprocess.Popen(command, env=clean_env(DEFAULTS | (self.env or {})),
+                                            stdout=log, stderr=log, stdin=subprocess.DEVNULL)
+        if wait:
+            self.wait_ready()
+        return self
+
+    def answers(self, target):
+        """Whether a GET gets status 200. The daemon need not listen yet, but must not exit."""
+        if self.process.poll() is not None:
+            raise AssertionError("varved exited with %d during its start\n%s"
+                                 % (self.process.returncode, self.log_tail()))
+        try:
+            return self.request("GET", target).status == 200
+        except (OSError, ProtocolError):
+            return False
+
+    def wait_ready(self):
+        self.until(lambda: self.answers("/health/ready"), "varved is ready")
+
+    def signal(self, number):
+        if number == signal.SIGSTOP:
+            pause(self.process)
+        else:
+            self.process.send_signal(number)
+
+    def wait_end(self):
+        try:
+            return self.process.wait(STOP_TIMEOUT_S)
+        except subprocess.TimeoutExpired:
+            self.process.kill()
+            self.process.wait()
+            raise AssertionError("varved did not end in %d s\n%s"
+                                 % (STOP_TIMEOUT_S, self.log_tail())) from None
+
+    def stop(self):
+        """Stops the daemon with SIGTERM, like an init system. It must exit with status 0."""
+        self.signal(signal.SIGTERM)
+        code = self.wait_end()
+        log = self.log()
+        if code != 0 or SANITIZER_REPORT.search(log):
+            raise AssertionError("varved exited with %d\n%s" % (code, self.log_tail()))
+
+    def kill(self):
+        if self.process and self.process.poll() is None:
+            self.process.kill()
+            self.process.wait()
+
+    def alive(self):
+        return self.process is not None and self.process.poll() is None
+
+    def log(self):
+        with open(self.log_path, encoding="utf-8", errors="replace") as file:
+            return file.read()
+
+    def log_tail(self):
+        return "--- end of the log of varved\n%s\n---" % self.log()[-LOG_TAIL_BYTES:]
+
+    def until(self, holds, what="the condition never holds"):
+        """Like the function until, and a failure shows the log."""
+        return until(holds, lambda: "%s\n%s" % (what, self.log_tail()))
+
+    def log_lines(self, mark):
+        """The lines with `mark`. Waits for the first, because a separate thread writes the log."""
+        return self.until(lambda: [line for line in self.log().splitlines() if mark in line],
+                          "no line with %r in the log" % mark)
+
+    def remove(self):
+        """A sanitizer's report would be lost with the log, so it is raised."""
+        self.kill()
+        log = self.log() if os.path.isfile(self.log_path) else ""
+        shutil.rmtree(self.dir, ignore_errors=True)
+        report = SANITIZER_REPORT.search(log)
+        if report:
+            raise AssertionError(log[log.rfind("\n", 0, report.start()) + 1:][:LOG_TAIL_BYTES])
+
+    def connect(self):
+        return Connection(self.port, self.tls, self.host)
+
+    def request(self, method, target, body=None, headers=()):
+        """Sends one request on a new connection."""
+        with self.connect() as conn:
+            return conn.request(method, target, body, headers)
+
+
+class ProtocolError(Exception):
+    """The server did not send a valid HTTP/1.1 response."""
+
+
+class ClosedError(ProtocolError):
+    """The server closed the connection instead of sending a response."""
+
+
+class Response:
+    def __init__(self, version, status, reason, headers, body):
+        self.version = version
+        self.status = status
+        self.reason = reason
+        self.headers = headers  # list of (lower-case name, value), as received
+        self.body = body
+
+    def header(self, name):
+        """The value of a header field, or None. Only challenges may be repeated, and are joined."""
+        values = [v for k, v in self.headers if k == name.lower()]
+        if len(values) > 1 and name.lower() != "www-authenticate":
+            raise ProtocolError("header %s is repeated: %r" % (name, values))
+        return ", ".join(values) if values else None
+
+    def json(self):
+        def refuse_repeated(pairs):
+            names = [k for k, _ in pairs]
+            if len(names) != len(set(names)):
+                raise ProtocolError("repeated JSON member in %r" % self.body)
+            return dict(pairs)
+        return json.loads(self.body.decode("utf-8"), object_pairs_hook=refuse_repeated)
+
+    def says_close(self):
+        return (self.header("Connection") or "").lower() == "close"
+
+    def __repr__(self):
+        return "<%d %s %r %r>" % (self.status, self.reason, self.headers, self.body[:300])
+
+
+class Connection:
+    def __init__(self, port, tls=None, host="127.0.0.1"):
+        self.socket = socket.create_connection((host, port), timeout=ANSWER_TIMEOUT_S)
+        if tls is not None:
+            self.socket = tls.wrap_socket(self.socket, server_hostname=host)
+        self.socket.setsockopt(socket.IPPROTO_TCP, socket.TCP_NODELAY, 1)
+        self.pending = b""
+
+    def __enter__(self):
+        return self
+
+    def __exit__(self, *_):
+        self.close()
+
+    def close(self):
+        self.socket.close()
+
+    def send(self, data):
+        try:
+            self.socket.sendall(data)
+        except ssl.SSLEOFError as error:
+            raise BrokenPipeError from error
+
+    def send_slowly(self, data, piece=1):
+        for at in range(0, len(data), piece):
+            self.send(data[at:at + piece])
+
+    def end_sending(self):
+        """Closes the sending side of the socket, without a TLS close message."""
+        socket.socket.shutdown(self.socket, socket.SHUT_WR)
+
+    def request(self, method, target, body=None, headers=()):
+        self.send(make_request(method, target, body, headers))
+        return self.response(method)
+
+    def response(self, method="GET", interim=False):
+        """Reads the next response. Skips 1xx responses unless `interim` is set."""
+        while True:
+            head = self.read_until(b"\r\n\r\n")
+            version, status, reason, headers = parse_head(head)
+            if 100 <= status < 200:
+                if interim:
+                    return Response(version, status, reason, headers, b"")
+                continue
+            answer = Response(version, status, reason, headers, b"")
+            if method != "HEAD" and status not in (204, 304):
+                answer.body = self._read_body(answer)
+            return answer
+
+    def closed(self, timeout=ANSWER_TIMEOUT_S):
+        """Whether the server has closed the connection without sending more data."""
+        if self.pending:
+            return False
+        self.socket.settimeout(timeout)
+        try:
+            self.pending = self.socket.recv(1)
+            return not self.pending
+        except ConnectionResetError:
+            return True
+        except TimeoutError:
+            return False
+        finally:
+            self.socket.settimeout(ANSWER_TIMEOUT_S)
+
+    def read_to_end(self):
+        """Reads everything until the connection is closed or reset."""
+        parts = [self.pending]
+        self.pending = b""
+        try:
+            while piece := self.socket.recv(65536):
+                parts.append(piece)
+        except ConnectionResetError:
+            pass
+        return b"".join(parts)
+
+    def _receive(self):
+        try:
+            # Python allocates the full size for each read, and larger blocks with mmap, which is
+            # slow.
+            piece = self.socket.recv(1 << 16)
+        except TimeoutError:
+            raise ProtocolError("no answer in %d s, received %r"
+                                % (ANSWER_TIMEOUT_S, self.pending[:300])) from None
+        except ConnectionResetError:
+            piece = b""
+        if not piece:
+            raise ClosedError("closed after %r" % self.pending[:300])
+        return piece
+
+    def read_until(self, mark):
+        while mark not in self.pending:
+            self.pending += self._receive()
+        head, _, self.pending = self.pending.partition(mark)
+        return head
+
+    def read_exactly(self, count):
+        parts, have = [self.pending], len(self.pending)
+        while have < count:
+            parts.append(self._receive())
+            have += len(parts[-1])
+        data = b"".join(parts)
+        self.pending = data[count:]
+        return data[:count]
+
+    def _read_body(self, answer):
+        encoding = answer.header("Transfer-Encoding")
+        length = answer.header("Content-Length")
+        if encoding is not None:
+            if encoding.lower() != "chunked" or length is not None:
+                raise ProtocolError("bad framing %r" % answer.headers)
+            return self.read_chunks()
+        if length is not None:
+            if not re.fullmatch(r"[0-9]+", length):
+                raise ProtocolError("bad Content-Length %r" % length)
+            return self.read_exactly(int(length))
+        if not answer.says_close() and answer.version != "HTTP/1.0":
+            raise ProtocolError("no framing at all %r" % answer.headers)
+        return self.read_to_end()
+
+    def read_chunks(self):
+        parts = []
+        while True:
+            size = int(self.read_until(b"\r\n").split(b";")[0], 16)
+            if size == 0:
+                while self.read_until(b"\r\n"):
+                    pass
+                return b"".join(parts)
+            parts.append(self.read_exactly(size))
+            if self.read_exactly(2) != b"\r\n":
+                raise ProtocolError("a chunk does not end in CR LF")
+
+
+def parse_head(head):
+    lines = head.split(b"\r\n")
+    match = re.fullmatch(rb"(HTTP/1\.[01]) ([1-5][0-9][0-9]) ([\x20-\x7e]*)", lines[0])
+    if not match:
+        raise ProtocolError("bad status line %r" % lines[0][:200])
+    headers = []
+    for line in lines[1:]:
+        field = re.fullmatch(rb"([!#$%&'*+.^_`|~0-9A-Za-z-]+):[ \t]*([\x20-\x7e\t]*?)[ \t]*", line)
+        if not field:
+            raise ProtocolError("bad header line %r" % line[:200])
+        headers.append((field[1].decode().lower(), field[2].decode()))
+    return match[1].decode(), int(match[2]), match[3].decode(), headers
+
+
+def make_request(method, target, body=None, headers=(), version="HTTP/1.1"):
+    """The bytes of a request. `target` may be str or bytes and is sent unchanged. A dict or list
+    as the body is sent as JSON. A body gets a Content-Length unless `headers` define the
+    framing."""
+    if isinstance(target, str):
+        target = target.encode("latin-1")
+    if isinstance(body, (dict, list)):
+        body = json.dumps(body).encode()
+        headers = [("Content-Type", "application/json"), *headers]
+    elif isinstance(body, str):
+        body = body.encode()
+    names = {name.lower() for name, _ in headers}
+    lines = [method.encode() + b" " + target + b" " + version.encode()]
+    if "host" not in names:
+        lines.append(b"Host: localhost")
+    for name, value in headers:
+        value = value if isinstance(value, bytes) else str(value).encode("latin-1")
+        lines.append(name.encode("latin-1") + b": " + value)
+    if body is not None and not names & {"content-length", "transfer-encoding"}:
+        lines.append(b"Content-Length: %d" % len(body))
+    return b"\r\n".join(lines) + b"\r\n\r\n" + (body or b"")
+
+
+def chunked(data, sizes):
+    """Encodes `data` in chunks, whose sizes cycle through `sizes`."""
+    out, at, turn = [], 0, 0
+    while at < len(data):
+        size = min(sizes[turn % len(sizes)], len(data) - at)
+        out.append(b"%x\r\n%s\r\n" % (size, data[at:at + size]))
+        at, turn = at + size, turn + 1
+    return b"".join(out) + b"0\r\n\r\n"
+
+
+def percent(data, upper=True):
+    """Percent-encodes every byte."""
+    return "".join(("%%%02X" if upper else "%%%02x") % byte for byte in data)
+
+
+def b64(data):
+    return base64.b64encode(data).decode()
+
+
+def url64(data):
+    return base64.urlsafe_b64encode(data).decode().rstrip("=")
+
+
+def key_member(key):
+    """The JSON member for a key: `key` for valid UTF-8 without NUL, otherwise `key64`."""
+    try:
+        if b"\0" not in key:
+            return {"key": key.decode("utf-8")}
+    except UnicodeDecodeError:
+        pass
+    return {"key64": url64(key)}
+
+
+class RecentMs:
+    """Equals any time of the last hour, in Unix milliseconds. routes/test_times.py is exact."""
+
+    def __eq__(self, other):
+        return type(other) is int and -60 < time.time() - other / 1000 < 3600
+
+    def __repr__(self):
+        return "<a recent time>"
+
+
+RECENT_MS = RecentMs()
+
+
+class Case(unittest.TestCase):
+    """The tests of a module share one daemon."""
+
+    daemon = None
+    maxDiff = 2000
+
+    @classmethod
+    def setUpClass(cls):
+        if Case.daemon is None or not Case.daemon.alive():
+            Case.daemon = Daemon().start()
+
+    def setUp(self):
+        if not Case.daemon.alive():
+            tail = Case.daemon.log_tail()
+            Case.daemon.remove()
+            Case.daemon = Daemon().start()
+            self.fail("varved had exited before this test\n" + tail)
+        self.prefix = "t/%s/" % "/".join(self.id().split(".")[-2:])
+
+    def key(self, name=""):
+        """A key that no other test uses."""
+        return (self.prefix + name).encode()
+
+    def request(self, method, target, body=None, headers=()):
+        return self.daemon.request(method, target, body, headers)
+
+    def connect(self):
+        return self.daemon.connect()
+
+    def library_is_1_0(self):
+        """Whether the daemon uses libmicrohttpd 1.0 or later, which itself refuses more
+        malformed requests."""
+        build = self.request("GET", "/version").json()["build"]
+        return not build["libmicrohttpd"].startswith("0.")
+
+    # Requests that must succeed, with checks that apply to all such responses.
+
+    def put(self, key, value, query=""):
+        answer = self.request("PUT", "/kv/" + percent(key) + query, value,
+                              [("Content-Type", "application/octet-stream")])
+        self.assertEqual(answer.status, 200, answer)
+        document = answer.json()
+        self.assertEqual(document, {**key_member(key), "revision": document["revision"]})
+        self.assertGreater(document["revision"], 0)
+        return document["revision"]
+
+    def delete(self, key):
+        answer = self.request("DELETE", "/kv/" + percent(key))
+        self.assertEqual((answer.status, answer.body), (204, b""), answer)
+        return int(answer.header("X-Varve-Revision"))
+
+    def get(self, key):
+        """The value of a key, or None if it is absent."""
+        answer = self.request("GET", "/kv/" + percent(key) + "?raw")
+        if answer.status == 404:
+            self.assert_problem(answer, 404)
+            return None
+        self.assertEqual(answer.status, 200, answer)
+        return answer.body
+
+    def op(self, kind, name, **members):
+        return {"op": kind, "key": self.prefix + name, **members}
+
+    def put_op(self, name, value):
+        return self.op("put", name, value=b64(value))
+
+    def batch(self, ops, query=""):
+        answer = self.request("POST", "/kv/batch" + query, {"ops": ops})
+        self.assertEqual(answer.status, 200, answer)
+        self.assertEqual(sorted(answer.json()), ["results", "revision"])
+        self.assertEqual(len(answer.json()["results"]), len(ops))
+        return answer.json()
+
+    def scan(self, query):
+        answer = self.request("GET", "/kv/range?" + query)
+        self.assertEqual(answer.status, 200, answer)
+        self.assertEqual(answer.header("Content-Type").split(";")[0], "application/json")
+        page = answer.json()
+        self.assertEqual(page["count"], len(page["items"]))
+        self.assertIs(type(page["truncated"]), bool)
+        members = {"items", "count", "truncated", "revision"}
+        self.assertEqual(set(page), members | ({"next_cursor"} if page["truncated"] else set()))
+        return page
+
+    def assert_problem(self, answer, status, code=None, names=None):
+        """Checks an error response of a handler: the format of RFC 9457, the request id, and
+        that it names the error."""
+        self.assertEqual(answer.status, status, answer)
+        self.assertEqual(answer.header("Content-Type"), "application/problem+json")
+        request_id = answer.header("X-Request-Id")
+        self.assertTrue(request_id, answer)
+        problem = answer.json()
+        self.assertEqual(problem["status"], status)
+        self.assertEqual(problem["instance"], "urn:varve:request:" + request_id)
+        self.assertRegex(problem["code"], r"\A[a-z][a-z0-9_]*\Z")
+        self.assertEqual(problem["type"], "/errors/" + problem["code"].replace("_", "-"))
+        for member in ("title", "detail"):
+            self.assertIsInstance(problem[member], str)
+            self.assertTrue(problem[member])
+        if code is not None:
+            self.assertEqual(problem["code"], code)
+        if names is not None:
+            self.assertIn(names, answer.body.decode())
+        return problem
+
+    def refused(self, method, target, status, body=None, headers=(), code=None, names=None):
+        """Sends a request that must be refused. The connection must stay open unless the
+        response announces a close."""
+        with self.connect() as conn:
+            answer = conn.request(method, target, body, headers)
+            problem = self.assert_problem(answer, status, code, names)
+            if answer.says_close():
+                self.assertTrue(conn.closed(), "says close but keeps the connection")
+            else:
+                self.assertEqual(conn.request("GET", "/health/live").status, 200)
+        return problem
+
+    def refused_and_kept(self, method, target, status, body=None, headers=(), code=None,
+                         names=None):
+        """Like refused, but the connection must stay open."""
+        with self.connect() as conn:
+            answer = conn.request(method, target, body, headers)
+            problem = self.assert_problem(answer, status, code, names)
+            self.assertFalse(answer.says_close(), answer)
+            self.assertEqual(conn.request("GET", "/health/live").status, 200)
+        return problem
+
+
+class ProcessCase(unittest.TestCase):
+    """Each test starts its own daemon."""
+
+    args = ()
+    env = None
+
+    def setUp(self):
+        self.daemon = Daemon(self.args, self.env)
+        self.addCleanup(self.daemon.remove)
+        self.daemon.start()
+
+    def put(self, key, value, query=""):
+        answer = self.daemon.request("PUT", "/kv/" + key + query, value, RAW)
+        self.assertEqual(answer.status, 200, answer)
+        return answer.json()["revision"]
+
+    def get(self, key):
+        answer = self.daemon.request("GET", "/kv/" + key + "?raw")
+        self.assertIn(answer.status, (200, 404), answer)
+        return answer.body if answer.status == 200 else None
+
+
+class TlsCase(ProcessCase):
+    def setUp(self):
+        self.daemon = Daemon(self.args, self.env)
+        self.addCleanup(self.daemon.remove)
+        if self.daemon.tls is None:
+            self.daemon.use_tls()
+        self.daemon.start()
+
+    def path(self, name):
+        return os.path.join(self.daemon.dir, name)
+
+    def client_hello(self):
+        hello = ssl.MemoryBIO()
+        client = self.daemon.tls.wrap_bio(ssl.MemoryBIO(), hello, server_hostname="127.0.0.1")
+        self.assertRaises(ssl.SSLWantReadError, client.do_handshake)
+        return hello.read()

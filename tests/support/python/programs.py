@@ -1,0 +1,26 @@
+"""Runs the programs varve and varve-tool."""
+
+import subprocess
+
+import harness
+from harness import require_built
+
+MIB = 1 << 20
+TIMEOUT_S = 60
+
+
+def varve_path():
+    return harness.require_built("VARVE")
+
+
+def run_varve(url, *args, given=b"", **more):
+    """Runs a command. Its output and its errors are returned as bytes."""
+    env = harness.clean_env({"VARVE_URL": url, **more.pop("env", {})})
+    return subprocess.run([varve_path(), *args], env=env, input=given, capture_output=True,
+                          timeout=TIMEOUT_S, check=False, **more)
+
+
+def tool(*args):
+    path = require_built("VARVE_TOOL")
+    return subprocess.run([path, *args], stdout=subprocess.PIPE, stderr=subprocess.STDOUT,
+                          timeout=120, check=False)

@@ -1,0 +1,57 @@
+"""Tokens for tests, and a daemon that demands them."""
+
+import hashlib
+import os
+
+from harness import Case, Daemon, ProcessCase
+
+TOKENS = {
+    "reader": ("read", "reader-secret-0123456789"),
+    "writer": ("write", "writer-secret-0123456789"),
+    "both": ("read,write", "both-secret-0123456789"),
+    "ops": ("admin", "ops-secret-0123456789"),
+    "root": ("read,write,admin", "root-secret-0123456789"),
+}
+REALM = 'Bearer realm="varve"'
+
+
+def digest(token):
+    return "sha256:" + hashlib.sha256(token.encode()).hexdigest()
+
+
+def token_lines(tokens):
+    return "# name scopes digest\n" + "".join(
+        "%s %s %s\n" % (name, scopes, digest(token)) for name, (scopes, token) in tokens.items())
+
+
+def write_private(path, text, mode=0o600):
+    with open(os.open(path, os.O_WRONLY | os.O_CREAT | os.O_TRUNC, 0o600), "w",
+              encoding="utf-8") as file:
+        file.write(text)
+    os.chmod(path, mode)
+
+
+def bearer(name):
+    return [("Authorization", "Bearer " + TOKENS[name][1])]
+
+
+class AccessCase(ProcessCase):
+    """The daemon requires tokens."""
+
+    tokens = TOKENS
+
+    def setUp(self):
+        self.daemon = Daemon(self.args, self.env)
+        self.addCleanup(self.daemon.remove)
+        self.token_path = os.path.join(self.daemon.dir, "tokens")
+        write_private(self.token_path, token_lines(self.tokens))
+        self.daemon.args += ["--token-file", self.token_path]
+        self.daemon.start()
+
+    def request(self, name, method, target, body=None, headers=()):
+        return self.daemon.request(method, target, body,
+                                   [*(bearer(name) if name else ()), *headers])
+
+    def assert_refused(self, answer, status, code, challenge):
+        Case.assert_problem(self, answer, status, code)
+        self.assertEqual(answer.header("WWW-Authenticate"), challenge)

@@ -1,0 +1,113 @@
+# Sourced by the scripts: builds a release, starts a daemon, and prints the result.
+#
+# Each script checks one promise. It ends with `SHOWN …` and status 0, or with `NOT SHOWN …` and
+# status 1. VARVED selects another daemon to test, and SHOW_BUILD a complete build directory.
+
+root=$(cd "$(dirname "$0")" && pwd)
+root=${root%/tests/*}
+build=${SHOW_BUILD:-$root/build-show}
+work=
+daemon=
+export PYTHONPATH="$root/tests/support/python:$root/api/clients/python/src"
+export PYTHONDONTWRITEBYTECODE=1
+
+fail() {
+    echo "NOT SHOWN $title: $*"
+    exit 1
+}
+
+shown() {
+    echo "SHOWN $title: $*"
+    exit 0
+}
+
+clean_up() {
+    [ -z "$daemon" ] || kill -9 "$daemon" 2>/dev/null
+    [ -z "$work" ] || rm -rf "$work"
+}
+trap clean_up EXIT
+trap 'exit 1' INT TERM
+
+build_all() {
+    [ -f "$build/build.ninja" ] || meson setup "$build" "$root" --buildtype=release >/dev/null ||
+        fail "meson setup"
+    ninja -C "$build" >"$build/show.log" 2>&1 || {
+        tail -20 "$build/show.log"
+        fail "the build"
+    }
+}
+
+# Builds everything, sets VARVED, and creates a directory for the run on the disk of the checkout.
+prepare() {
+    unset VARVE_LISTEN VARVE_DATA_DIR VARVE_CONFIG
+    [ -n "${SHOW_BUILD:-}" ] || build_all
+    VARVED=${VARVED:-$build/src/programs/varved}
+    [ -x "$VARVED" ] || fail "no daemon at $VARVED"
+    export VARVED
+    work=$(mktemp -d "$build/show-XXXXXX") || fail "no folder to work in"
+}
+
+# run_pytest TEST: runs a file, class or test under tests/, with its output. It must not be skipped.
+run_pytest() {
+    VARVE_REQUIRE_ALL=1 sh "$root/tests/tools/pytest.sh" --capture=no -o faulthandler_timeout=0 \
+        "$root/tests/$1"
+}
+
+# start_varved: starts the daemon on $work/data and port $port, and waits until it is ready.
+port=$((20000 + $$ % 10000))
+address=127.0.0.1:$port
+start_varved() {
+    "$VARVED" --listen "$address" --data-dir "$work/data" 2>>"$work/varved.log" &
+    daemon=$!
+    wait_for "http://$address/health/ready"
+}
+
+# wait_for URL: waits up to a minute until the URL returns status 200.
+wait_for() {
+    tries=0
+    until curl -sf -o /dev/null --max-time 5 "$1"; do
+        tries=$((tries + 1))
+        if [ $tries -gt 600 ] || ! kill -0 "$daemon" 2>/dev/null; then
+            tail -20 "$work/varved.log"
+            fail "the daemon is not ready"
+        fi
+        sleep 0.1
+    done
+}
+
+# Stops the daemon with SIGTERM, like an init system.
+stop_varved() {
+    kill -TERM "$daemon"
+    wait "$daemon"
+    status=$?
+    daemon=
+    [ $status = 0 ] || {
+        tail -20 "$work/varved.log"
+        fail "the daemon ended with $status"
+    }
+}
+
+kill_varved() {
+    kill -9 "$daemon"
+    wait "$daemon" 2>/dev/null
+    daemon=
+}
+
+# Prints a random seed. Unless they are given one, the tests use the same seed in every run.
+new_seed() {
+    od -An -N3 -tu4 /dev/urandom | tr -d ' '
+}
+
+ticks_per_s=$(getconf CLK_TCK)
+
+# Prints the processor time that these processes have used, in clock ticks.
+processor_ticks() {
+    for pid; do
+        sed 's/.*) //' "/proc/$pid/stat" | awk '{ print $12 + $13 }'
+    done | awk '{ sum += $1 } END { print sum }'
+}
+
+# note TABLE ROW COLUMN VALUE: adds a value for tests/bench/table.py to a file in $work.
+note() {
+    printf '%s\t%s\t%s\n' "$2" "$3" "$4" >>"$work/$1"
+}
