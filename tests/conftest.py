@@ -7,6 +7,7 @@ their own variables are set.
 
 import os
 import pathlib
+import random
 
 import pytest
 
@@ -53,6 +54,11 @@ def shared_daemon():
             daemon.stop()
         finally:
             daemon.remove()
+
+
+def pytest_runtest_setup():
+    """A test gets the same random numbers, whichever tests have run before it."""
+    random.seed(harness.SEED)
 
 
 @pytest.hookimpl(hookwrapper=True)

@@ -36,7 +36,7 @@ python_env = {
 pytest = find_program('tools/pytest.sh')
 
 foreach folder : ['cluster', 'cli', 'server', 'clients', 'compat']
-  test('python-' + folder, pytest, args: ['-m', 'quick and not timed', folder],
+  test('python-' + folder, pytest, args: ['-m', 'quick and not full_only', folder],
     workdir: meson.current_source_dir(), depends: python_needs, env: python_env,
     suite: 'python-quick', priority: 3, timeout: 180)
 endforeach

@@ -2,27 +2,26 @@
 # Installs what is missing on Debian 12 and 13, builds, and runs the tests.
 #
 #   tests/run.sh [quick|all|long] [PART...] [--list]
-#   tests/run.sh coverage
 #
-#   quick  The default: checks that varve works on this machine, with one build and small variants
-#          of the tests. Takes about four minutes on two cores, including the installation.
-#   all    Every part, like continuous integration. Takes about 25 minutes on two cores once
-#          the packages are installed.
-#   long   Every part. Tests with random cases run for hours (tests/support/c/budget.h).
+#   quick  The default: checks that varve works on this machine. It makes a release build, and runs
+#          plain `meson test` there. A test is skipped, with its reason, if the machine lacks what
+#          it needs. Takes about two minutes on two cores.
+#   all    Every test, in several builds. What the machine lacks is a failure, so this needs root.
+#          Takes about 20 minutes on two cores once the packages are installed.
+#   long   The same, but tests with random cases run for hours, and from a new seed, which is
+#          printed. The other suites have fixed seeds.
 #
-# coverage is a part that runs only when it is named. It runs the small variants of the tests in an
-# instrumented build, and prints which share of the lines in src they execute.
+# all and long consist of the parts in the list below. If PARTS are named, only those run, and only
+# their packages are installed. The part coverage runs only when it is named: it prints which share
+# of the lines in src a suite executes. A part that exceeds its time limit, a multiple of its normal
+# time on two cores, is killed and counts as failed. The complete output of a part is in build-log/.
 #
-# PARTS are names in the list below. By default quick runs gcc, and the others run all parts. Only
-# the packages that the selected parts need are installed. A part that exceeds its time limit, a
-# multiple of its normal time on two cores, is killed and counts as failed. Prints a line for each
-# part with its seconds and its processor seconds, and details of failures. The complete output is
-# in build-log/. The last line has the number of test cases of all parts. Exits 1 if any failed.
-# --list only prints what would run.
+# The last line has the number of test cases. Exits 1 if any failed. --list only prints what would
+# run.
 #
 # BUILD_DIR selects another directory for builds and logs, for sources that are read-only.
-# VARVE_SEED seeds the random tests (by default a new seed, which is printed). VARVE_BUDGET_S is the
-# time limit in seconds for all parts together. quick builds with CC if it is set.
+# VARVE_SEED selects another seed. VARVE_BUDGET_S is the time limit in seconds for all parts
+# together. quick builds with CC if it is set.
 set -u
 top=$(cd "$(dirname "$0")/.." && pwd) || exit 1
 mkdir -p "${BUILD_DIR:=$top}" && cd "$BUILD_DIR" || exit 1
@@ -33,10 +32,11 @@ export BUILD_DIR
 PATH=$PWD/build-tools:$PWD/build-tools/npm/node_modules/.bin:/usr/sbin:/usr/bin:/sbin:/bin:$PATH
 CK_FORK=no
 LC_ALL=C.UTF-8
-export PATH CK_FORK LC_ALL
+PYTHONDONTWRITEBYTECODE=1
+export PATH CK_FORK LC_ALL PYTHONDONTWRITEBYTECODE
 unset CFLAGS CPPFLAGS LDFLAGS DESTDIR PKG_CONFIG_PATH PKG_CONFIG_LIBDIR LD_LIBRARY_PATH TSAN_OPTIONS
 
-parts="lint gcc clang asan tsan api install readme systemd"
+parts="lint gcc clang asan tsan integration install readme systemd"
 # The normal seconds of a part on two cores, beside another part. Those of install, readme and
 # systemd allow for the release build, which they make if gcc has not run.
 budget_of() {
@@ -46,7 +46,7 @@ budget_of() {
     clang) echo 180 ;;
     asan) echo 750 ;;
     tsan) echo 400 ;;
-    api) echo 370 ;;
+    integration) echo 370 ;;
     install) echo 80 ;;
     readme) echo 120 ;;
     systemd) echo 250 ;;
@@ -64,8 +64,8 @@ packages_of() {
     lint) echo clang-format python3 ;;
     gcc | asan | tsan) echo check python3 curl openssl ;;
     clang) echo check clang-19 python3 ;;
-    api)
-        echo check python3 python3-jsonschema curl openssl
+    integration)
+        echo check python3 curl openssl
         echo wget rclone git # clients of /raw/
         echo chromium # for the console
         echo mypy python3-build python3-pip python3-setuptools python3-wheel # for api/clients
@@ -76,16 +76,15 @@ packages_of() {
     install) echo check clang-19 python3 bash-completion zsh fish ;;
     readme)
         echo python3 curl openssl
-        has_node || is_chosen api || echo nodejs
+        has_node || is_chosen integration || echo nodejs
         ;;
     systemd) echo check python3 systemd procps iproute2 curl openssl ;;
-    coverage) echo gcovr ccache redis-tools python3-redis && packages_of api ;;
+    coverage) echo gcovr && packages_of integration ;;
     esac
     # varve-bench is tested with its peers, and resp_listen with clients of Redis.
-    if [ "$suite" != quick ]; then
-        echo libleveldb-dev librocksdb-dev liblmdb-dev redis-tools python3-redis
-        echo ccache # for share_objects, and as a client of /raw/
-    fi
+    echo libleveldb-dev librocksdb-dev liblmdb-dev redis-tools python3-redis
+    echo ccache # for share_objects, and as a client of /raw/
+    echo python3-pytest python3-pytest-xdist python3-jsonschema
 }
 
 # The package would start the server when it is installed, so only the programs are extracted. In
@@ -187,22 +186,13 @@ share_objects() {
 }
 
 # The release build. The tests are only optimised as much as exact warnings about lengths require.
-# It has its own shell, because the part api tests ccache with other settings.
+# It has its own shell, because the part integration tests ccache with other settings.
 build_release() (
     share_objects
     build build-gcc "ccache gcc" -Dbuildtype=release -Dwerror=true \
         -Dtest_args=-O1,-finline-small-functions,-ftree-vrp,-fipa-cp,-fipa-vrp \
         "-Dtest_link_args=$(linker)"
 )
-
-# The release as users build it, with the machine's own compiler, whose new warnings are no errors.
-# Builds only what the tests of $suites need.
-build_quick() {
-    set_up build-quick "${CC:-gcc}" -Dbuildtype=release -Dtest_args=-O0,-w \
-        -Dbench_leveldb=disabled -Dbench_rocksdb=disabled -Dbench_lmdb=disabled \
-        "-Dtest_link_args=$(linker)" || return 1
-    build_needed
-}
 
 build_needed() {
     # shellcheck disable=SC2046,SC2086 # lists
@@ -224,47 +214,39 @@ build_sanitized() {
 run_tests() {
     name=$1 directory=$2
     shift 2
-    rm -f "$directory/meson-logs/testlog.json"
-    if [ "$suite" = long ]; then
-        set -- "$@" --timeout-multiplier 0 # the part's own limit applies
-    else
-        set -- "$@" --timeout-multiplier 4 # so that a busy machine does not cause a timeout
-    fi
-    # Many tests wait more than they compute, especially the small variants without a sanitizer.
-    processes=$(($(nproc) + 3))
-    if [ "$suite" = quick ]; then
-        processes=$((processes + 3))
-    fi
+    rm -f "$directory"/meson-logs/testlog*.json
+    case $suite in
+    all) set -- "$@" --setup full ;;
+    long) set -- "$@" --setup full --timeout-multiplier 0 ;; # the part's own limit applies
+    esac
+    processes=$(($(nproc) + 1)) # one of them is pytest, which starts more
     $launcher meson test -C "$directory" --no-rebuild --num-processes "$processes" "$@" \
         >"$step_log" 2>&1
     rm "$step_log"
     python3 "$top/tests/tools/count.py" "$name" "$directory"
 }
 
+# Selects the tests in Python by their markers, which pytest.ini explains.
+select_python() {
+    export PYTEST_ADDOPTS="-m '$1'"
+}
+
 part_lint() {
     python3 "$top/tests/tools/lint.py"
-    step lint-itself python3 "$top/tests/tools/test_lint.py"
-    step count-itself python3 "$top/tests/tools/test_count.py"
+    step lint-itself pytest "$top/tests/tools/test_lint.py"
+    step count-itself pytest "$top/tests/tools/test_count.py"
 }
 
 part_gcc() {
-    if [ "$suite" = quick ]; then
-        make_small
-        suites="--no-suite seeded --no-suite api --no-suite smoke"
-        # shellcheck disable=SC2086 # a list
-        step gcc-build build_quick &&
-            run_tests gcc build-quick $suites
-        return
-    fi
     share_objects # seeded bugs are compiled too
-    step gcc-build build_release &&
-        run_tests gcc build-gcc --no-suite api
+    select_python "not integration"
+    step gcc-build build_release && run_tests gcc build-gcc
 }
 
 # clang's warnings and its static analyser; the part gcc has already built everything. Debian 12 and
 # 13 both have clang 19, so the findings are the same on both.
 part_clang() {
-    step warn-itself python3 "$top/tests/tools/test_warn.py"
+    step warn-itself pytest "$top/tests/tools/test_warn.py"
     step clang-warnings warn_by_clang &&
         step clang-analyser python3 "$top/tests/tools/warn.py" --analyze "$top/src" build-clang
 }
@@ -274,8 +256,7 @@ warn_by_clang() {
         python3 "$top/tests/tools/warn.py" build-clang
 }
 
-# Selects the small variants of tests, except in long runs: for quick, and under a sanitizer, where
-# each step is slow.
+# Selects the small variants of tests, except in long runs. In instrumented code each step is slow.
 make_small() {
     if [ "$suite" != long ]; then
         export VARVE_BUDGET=small
@@ -291,7 +272,8 @@ part_asan() {
     UBSAN_OPTIONS=halt_on_error=1:print_stacktrace=1
     export ASAN_OPTIONS UBSAN_OPTIONS
     make_small
-    suites="--no-suite seeded --no-suite api --no-suite smoke"
+    select_python "not integration"
+    suites="--no-suite seeded --no-suite smoke"
     # shellcheck disable=SC2086 # a list
     step asan-build build_sanitized build-asan address,undefined &&
         run_tests asan build-asan $suites
@@ -305,6 +287,7 @@ part_tsan() {
     if setarch -R true 2>/dev/null; then
         launcher="setarch -R"
     fi
+    select_python concurrent
     suites="--suite concurrent"
     # shellcheck disable=SC2086 # a list
     step tsan-build build_sanitized build-tsan thread &&
@@ -318,19 +301,10 @@ allow_mounts() {
     fi
 }
 
-# A missing tool is a failure here, so that no test is skipped.
-part_api() {
+part_integration() {
     allow_mounts
-    step api-build build_release &&
-        step api-tools find_programs node spectral redocly newman tsc prometheus promtool &&
-        step api-browser find_programs chromium nginx &&
-        run_tests api build-gcc --suite api
-}
-
-find_programs() {
-    for program; do
-        command -v "$program" || return 1
-    done
+    select_python integration
+    step integration-build build_release && run_tests integration build-gcc --suite python
 }
 
 part_install() {
@@ -471,6 +445,45 @@ run_parts() {
     done
 }
 
+lock_builds() {
+    mkdir -p build-log
+    exec 9>build-log/lock
+    if ! flock -n 9; then
+        echo "tests/run.sh: another run uses these build directories" >&2
+        exit 2
+    fi
+}
+
+# On a terminal, ninja overwrites its line of progress. Elsewhere it prints one for each step, of
+# which every hundredth is enough. The second call has the status.
+build_with_progress() {
+    [ -t 1 ] || ninja -C "$1" | grep --line-buffered '^\[[0-9]*00/'
+    ninja -C "$1"
+}
+
+run_default_suite() {
+    # Only what the build needs is essential. Tests that lack a tool are skipped, and say so.
+    # shellcheck disable=SC2086 # a list of names
+    install_packages $build_packages check python3-pytest curl openssl ||
+        require_package_contents $build_packages check 2>/dev/null || return 1
+    install_etcd || echo "Continuing without etcd."
+    lock_builds
+
+    # The release as users build it, with the machine's own compiler, whose new warnings are no
+    # errors. The tests themselves are not optimised, which saves more time than it costs.
+    echo "Building"
+    set_up build-quick "${CC:-gcc}" -Dbuildtype=release -Dtest_args=-O0,-w \
+        -Dbench_leveldb=disabled -Dbench_rocksdb=disabled -Dbench_lmdb=disabled \
+        "-Dtest_link_args=$(linker)" && build_with_progress build-quick || return 1
+
+    # Many tests wait more than they compute. A fixed number keeps the need for temporary space and
+    # memory the same on large machines.
+    rm -f build-quick/meson-logs/testlog*.json
+    meson test -C build-quick --no-rebuild --num-processes 7 9>&-
+    verdict=$?
+    python3 "$top/tests/tools/count.py" "" build-quick && [ "$verdict" -eq 0 ]
+}
+
 suite=quick
 case ${1-} in
 quick | all | long)
@@ -499,12 +512,15 @@ for part; do
         exit 2
     fi
 done
-if [ -z "$chosen" ]; then
-    case $suite in
-    quick) chosen=gcc ;;
-    *) chosen=$parts ;;
-    esac
+if [ -z "$chosen" ] && [ "$suite" = quick ]; then
+    if "$list_only"; then
+        echo "meson test"
+    else
+        run_default_suite
+    fi
+    exit
 fi
+chosen=${chosen:-$parts}
 
 if [ "$suite" = long ]; then
     total_s=${VARVE_BUDGET_S:-$long_s}
@@ -520,31 +536,25 @@ fi
 
 unset VARVE_BUDGET
 if [ "$suite" = long ]; then
-    export VARVE_BUDGET=long
+    VARVE_SEED=${VARVE_SEED:-$(od -An -N4 -tu4 /dev/urandom | tr -d ' ')}
+    export VARVE_BUDGET=long VARVE_SEED
 fi
-VARVE_SEED=${VARVE_SEED:-$(od -An -N4 -tu4 /dev/urandom | tr -d ' ')}
-export VARVE_SEED
+export VARVE_REQUIRE_ALL=1
 
 # shellcheck disable=SC2046,SC2086 # lists of names
 install_packages $build_packages \
     $(for part in $chosen; do packages_of "$part"; done | tr ' ' '\n' | sort -u) || exit 1
-if is_chosen api || is_chosen coverage; then
-    install_prometheus
+if is_chosen integration || is_chosen coverage; then
     install_nginx
 fi
-for part in gcc clang asan tsan api systemd coverage; do
+for part in gcc clang asan tsan integration systemd coverage; do
     if is_chosen "$part"; then
-        install_etcd || exit 1
+        install_etcd && install_prometheus || exit 1
     fi
 done
 
-mkdir -p build-log
-exec 9>build-log/lock
-if ! flock -n 9; then
-    echo "tests/run.sh: another run uses these build directories" >&2
-    exit 2
-fi
-echo "suite $suite, seed $VARVE_SEED"
+lock_builds
+echo "suite $suite${VARVE_SEED:+, seed $VARVE_SEED}"
 for part in $parts coverage; do
     rm -f "build-log/$part.counts"
 done
@@ -554,7 +564,7 @@ done
 rows=
 trap 'test -z "$rows" || kill $rows; exit 130' INT TERM HUP
 fetching=
-if is_chosen api || is_chosen coverage; then
+if is_chosen integration || is_chosen coverage; then
     install_node_tools &
     fetching=$!
 fi
@@ -570,7 +580,7 @@ run_parts asan tsan &
 heavy=$!
 rows="$fetching $heavy"
 [ -z "$fetching" ] || wait "$fetching"
-run_parts api install readme systemd coverage &
+run_parts integration install readme systemd coverage &
 light=$!
 rows="$heavy $light"
 wait "$heavy" "$light"

@@ -11,6 +11,8 @@ import shutil
 import subprocess
 import tempfile
 
+import pytest
+
 import harness
 from nemesis import fault_switches
 from programs import run_varve, varve_path
@@ -18,6 +20,7 @@ from programs import run_varve, varve_path
 NAMES = "db", "lsm", "lsm-cli", "olive-cli", "lsm-stress", "lsm-dump", "lsm-wal-dump"
 
 
+@pytest.mark.quick
 class Names(harness.unittest.TestCase):
     def setUp(self):
         self.dir = tempfile.mkdtemp(prefix="varve-names-")
@@ -162,6 +165,7 @@ class Names(harness.unittest.TestCase):
         self.assertEqual((said[:2], said[-3:]), (["OK", "Ada"], ["OK", "(nil)", ""]))
 
 
+@pytest.mark.quick
 class Dump(harness.unittest.TestCase):
     """varve-tool dump reports damage where it is, and prints all intact data around it."""
 

@@ -11,8 +11,12 @@ import subprocess
 import threading
 import unittest
 
+import pytest
+
 import harness
 from programs import run_varve, tool, varve_path
+
+pytestmark = pytest.mark.quick
 
 
 def content_of(folder):

@@ -17,6 +17,8 @@ import tempfile
 import threading
 import time
 
+import pytest
+
 import harness
 from harness import TlsCase
 from nemesis import fault_switches
@@ -24,6 +26,7 @@ from programs import MIB, TIMEOUT_S, run_varve, varve_path
 from tokens import TOKENS, token_lines, write_private
 
 
+@pytest.mark.quick
 class Proxy(harness.Case):
     def setUp(self):
         """Starts a proxy that notes each connection, and closes it."""
@@ -54,6 +57,7 @@ class Proxy(harness.Case):
             self.assertFalse(self.ask(host)[1], host)
 
 
+@pytest.mark.quick
 class Usage(harness.Case):
     def test_folders_and_their_sum(self):
         for url in ("http://127.0.0.1:%d" % self.daemon.port, self.daemon.dir + "/usage"):
@@ -67,6 +71,7 @@ class Usage(harness.Case):
                          "100045 5 du/  100045 5 (all)".split())
 
 
+@pytest.mark.quick
 class Client(harness.Case):
     """Commands on the server that all tests share."""
 
@@ -204,12 +209,14 @@ class Client(harness.Case):
             self.assertEqual(self.varve("put", *args), self.varve("help", "put"))
         self.assertEqual(self.varve("--version"), self.varve("version"))
 
+    @pytest.mark.full_only
     def test_time_to_live_has_units(self):
         key = self.fresh() + "t"
         self.varve("put", key, "v", "--ttl", "2h")
         expires_at = json.loads(self.varve("get", "--json", key))["expires_at"]
         self.assertAlmostEqual(expires_at, time.time() + 7200, delta=60)
 
+    @pytest.mark.full_only
     def test_counters(self):
         key = self.fresh() + "n"
         self.assertEqual(self.varve("incr", key, "--ttl", "1h"), b"1\n")
@@ -224,6 +231,7 @@ class Client(harness.Case):
         self.assertIn(b"overflow", run_varve(self.url(), "incr", key, "--by", "3").stderr)
         self.assertEqual(self.varve("get", key), b"%d" % (2**63 - 3))
 
+    @pytest.mark.full_only
     def test_touch(self):
         key = self.fresh() + "k"
         self.varve("touch", key, "--ttl", "1h", code=5)
@@ -238,6 +246,7 @@ class Client(harness.Case):
         self.assertEqual((done.returncode, b"operation 1 finds no such key" in done.stderr),
                          (5, True))
 
+    @pytest.mark.full_only
     def test_batch(self):
         prefix = self.fresh()
         key = prefix + "k"
@@ -320,6 +329,7 @@ class Directory(Client):
         self.assertIn(b"127.0.0.1:%d" % self.daemon.port, held.stderr)
 
 
+@pytest.mark.quick
 class Damaged(harness.unittest.TestCase):
     """A store with two damaged tables and a sound one."""
 
@@ -631,6 +641,7 @@ class Trust(TlsCase):
             self.assertEqual(done.returncode, code, done.stderr)
 
 
+@pytest.mark.quick
 class Access(TlsCase):
     def test_tls_and_tokens(self):
         write_private(self.path("tokens"), token_lines(TOKENS))

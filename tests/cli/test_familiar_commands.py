@@ -8,10 +8,14 @@ import signal
 import termios
 import time
 
+import pytest
+
 import harness
 import test_mistakes
 from programs import TIMEOUT_S, varve_path
 from tokens import TOKENS, token_lines, write_private
+
+pytestmark = pytest.mark.quick
 
 
 class Case(test_mistakes.Case):

@@ -1,4 +1,4 @@
-"""varve lock. Many holders of one lock, in all clients, are in tests/clients/test_lock_contention.py."""
+"""varve lock. Many holders of one lock, in all clients, are in clients/test_lock_contention.py."""
 
 import json
 import os
@@ -8,6 +8,8 @@ import select
 import shlex
 import signal
 import subprocess
+
+import pytest
 
 import harness
 from harness import until
@@ -66,6 +68,7 @@ class LockCase(harness.Case):
         return self.scan("encoding=utf8&prefix=" + self.lock)["items"]
 
 
+@pytest.mark.quick
 class Command(LockCase):
     def test_status_and_arguments(self):
         for command, status in ((["sh", "-c", "exit $#", "sh", "", "--json", "-l"], 3),
@@ -97,6 +100,7 @@ class Command(LockCase):
         done = self.run_lock("--", "sh", "-c", "sleep 1000 >&- 2>&- & echo $!")
         until(lambda: state_of(int(done.stdout)) == "Z")
 
+    @pytest.mark.full_only
     def test_a_key_that_is_too_long_for_a_queue(self):
         self.lock = self.lock.ljust(4090, "x")
         self.put(self.lock.encode(), b"other", "?ttl_ms=300")

@@ -14,6 +14,8 @@ import tempfile
 import time
 import unittest
 
+import pytest
+
 import harness
 from programs import TIMEOUT_S, run_varve, varve_path
 from tokens import write_private
@@ -117,6 +119,7 @@ class Empty(Case):
         self.refused("varve-bench", "--duration=10", says="duration")
 
 
+@pytest.mark.quick
 class Places(Case):
     def test_host_name_does_not_become_a_store(self):
         os.mkdir(self.dir + "/localhost")
@@ -202,6 +205,7 @@ def export_of(items):
     return "\n".join(map(json.dumps, [*lines, {"count": len(lines)}])).encode() + b"\n"
 
 
+@pytest.mark.quick
 class Transfer(Case):
     def test_small_limits(self):
         """The value of k/large fits into a body only without base64."""
@@ -271,6 +275,7 @@ class Transfer(Case):
                   b'{"key":"c","value":"x","encoding":"json"}\n{"count":3}\n')
         self.assertEqual(self.contents(*at), {"A": b"\xff", "b": b"\n", "c": b'"x"'})
 
+    @pytest.mark.full_only
     def test_import_honours_a_time_to_live(self):
         """The value of c fits into a request only without base64, so it is sent alone."""
         lines = [{"key": "a", "value": "", "ttl": 3600},
@@ -363,6 +368,7 @@ class Transfer(Case):
         self.assertEqual(self.call(*at, given=text.split(b"\n", 1)[1]).returncode, 2)
         self.well(*at, given=text)
 
+    @pytest.mark.full_only
     def test_reader_that_pauses(self):
         url = self.serve("--stream-idle-ms=100ms", "--sync=false")
         at = "varve", "--url", url
@@ -386,6 +392,7 @@ class Transfer(Case):
             self.assertEqual((export.returncode, b"paused" in said), (code, code != 0), said)
 
 
+@pytest.mark.quick
 class Controls(Case):
     def test_tool_prints_none(self):
         key, store = "a\x9b2J\x1b]0;x\x07\u202e", "./s\x9b\x1b"

@@ -119,6 +119,7 @@ class Failover(Case):
         self.varve([fetched, self.dead], "watch", "--since=1", code=4)
 
 
+@pytest.mark.quick
 class Groups(Case):
     """What real groups do is in test_groups.py."""
 
@@ -139,6 +140,7 @@ class Groups(Case):
             self.varve([url], "get", "k", code=7)
 
 
+@pytest.mark.quick
 class Status(Case):
     def test_exit_status(self):
         whole, lacking, alone = (self.scripted(one)[0] for one in (

@@ -12,6 +12,8 @@ import subprocess
 import threading
 import time
 
+import pytest
+
 import harness
 from buckets import BucketCase, FolderAsS3, age_files, export, url_of, utc
 from cluster import Etcd, Node, shard
@@ -70,6 +72,7 @@ class ServerCase(BucketCase):
 
 
 class Folder(ServerCase):
+    @pytest.mark.quick
     def test_a_wrong_delete_is_undone(self):
         self.put_table("user/1")
         begun = int(time.time())
@@ -441,6 +444,7 @@ class S3(ServerCase):
         sender.until(lambda: sender.log().count("changes are waiting") > 3)
         sender.until(lambda: not os.listdir(self.daemon.backup_dir))
 
+    @pytest.mark.quick
     def test_a_restore_outlasts_failures_but_trusts_no_partial_listing(self):
         self.send_until(self.put_table("a")).stop()
         asked = set()

@@ -8,6 +8,8 @@ import subprocess
 import tempfile
 import threading
 
+import pytest
+
 import harness
 from programs import TIMEOUT_S, run_varve, varve_path
 
@@ -42,6 +44,7 @@ class Case(harness.Case):
         return process, lambda: json.loads(lines.get(timeout=TIMEOUT_S))
 
 
+@pytest.mark.quick
 class Watch(Case):
     def test_resumes_after_a_stop_and_a_crash(self):
         self.varve("put", "a/0", "old")
@@ -96,6 +99,7 @@ class Cut(harness.Case):
                          ["", HISTORY + ".5", HISTORY + ".5", HISTORY + ".6"])
 
 
+@pytest.mark.quick
 class Writes(Case):
     def places(self):
         folder = tempfile.TemporaryDirectory()

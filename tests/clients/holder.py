@@ -1,4 +1,4 @@
-"""Takes a lock again and again, for test_lock_contention.py. holder.js and holder.sh do the same."""
+"""Takes a lock again and again, for test_lock_contention.py. So do holder.js and holder.sh."""
 
 import contextlib
 import os

@@ -487,6 +487,7 @@ class PythonOneNode(OneNode, unittest.TestCase):
         self.assertEqual(rest.result(120), [])
 
 
+@pytest.mark.quick
 class PythonFork(unittest.TestCase):
     def setUp(self):
         daemon = Daemon()

@@ -1,5 +1,5 @@
-"""A cluster of three machines keeps its promise, whatever cluster_faults.py does to them: histories are
-linearizable, no acknowledged write is lost, and all stores end equal.
+"""A cluster of three machines keeps its promise, whatever cluster_faults.py does to them: histories
+are linearizable, no acknowledged write is lost, and all stores end equal.
 
 By default each kind of fault strikes once. MACHINES_FAULTS or VARVE_BUDGET=long asks for a number
 of random ones, and MACHINES_KINDS selects their kinds, separated by commas. With MACHINES_PLAIN=1
@@ -44,7 +44,7 @@ class Histories(unittest.TestCase):
         self.group = self.site.group("m", members=CHILDREN, **SETTINGS)
         self.group.nodes[1].settings |= {"compaction": "leveled", "memtable_bytes": "64KiB"}
         self.group.nodes[2].settings["etcd_entry_bytes"] = "128KiB"
-        self.mishaps = ClusterFaults(self.group, self.random, 3 if FAULTS else 1)
+        self.faults = ClusterFaults(self.group, self.random, 3 if FAULTS else 1)
         self.order, self.kept, self.figures = Order(), {}, collections.Counter()
 
     def test_all_kinds_of_faults_are_possible(self):
@@ -54,7 +54,7 @@ class Histories(unittest.TestCase):
 
     def choose_faults(self):
         kinds = os.environ.get("MACHINES_KINDS", "").split(",")
-        kinds = [kind for kind in kinds if kind] or self.mishaps.kinds()
+        kinds = [kind for kind in kinds if kind] or self.faults.kinds()
         if not FAULTS:
             return self.random.sample(kinds, len(kinds))
         return self.random.choices(kinds, [KINDS[kind][0] for kind in kinds], k=FAULTS)
@@ -69,20 +69,20 @@ class Histories(unittest.TestCase):
                 time.sleep(0.05)
             if run.errors:
                 raise run.errors[0]
-            self.mishaps.strike(kind)
-        self.mishaps.heal()
+            self.faults.strike(kind)
+        self.faults.heal()
         run.finish()
         self.figures.update(run.check(self.order), histories=1, faults=len(faults))
         self.kept |= run.kept
         check_stores(self.group.nodes, self.kept)
-        self.mishaps.check_logs()
+        self.faults.check_logs()
 
     def save_logs(self, folder):
         os.makedirs(folder, exist_ok=True)
         for path in glob.glob(self.site.dir + "/*.log"):
             shutil.copy(path, folder)
         with open(folder + "/faults.log", "w", encoding="utf-8") as file:
-            print(*self.mishaps.events, sep="\n", file=file)
+            print(*self.faults.events, sep="\n", file=file)
 
     def test_histories_under_faults_are_linearizable(self):
         faults = self.choose_faults()
@@ -96,7 +96,7 @@ class Histories(unittest.TestCase):
                 print(", ".join("%d %s" % (n, what) for what, n in self.figures.items()),
                       flush=True)
         except Exception:
-            print(*self.mishaps.events[-50:], self.group.log_tails(), sep="\n", flush=True)
+            print(*self.faults.events[-50:], self.group.log_tails(), sep="\n", flush=True)
             raise
         finally:
             if os.environ.get("MACHINES_LOGS"):

@@ -175,7 +175,8 @@ class Config(unittest.TestCase):
         self.assertEqual(status, 0, output)
 
     def test_rules_fire_as_expected(self):
-        status, output = run_tool("promtool", "test", "rules", path_of("tests/compat/rules_test.yml"))
+        status, output = run_tool("promtool", "test", "rules",
+                                  path_of("tests/compat/rules_test.yml"))
         self.assertEqual(status, 0, output)
 
     def test_each_alert_is_tested(self):

@@ -14,8 +14,12 @@ import tempfile
 import time
 import unittest
 
+import pytest
+
 from cluster import Etcd, Node
 from harness import Daemon, b64, clean_env, until, varved_path
+
+pytestmark = pytest.mark.quick
 
 DATA = pathlib.Path(__file__).resolve().parent / "data"
 

@@ -298,7 +298,8 @@ class Documented(RequestCase):
         return self.send(operation, plain._replace(path=path, query=query))
 
     def turned_off(self, operation):
-        return self.send(operation, self.plain(operation), self.world(server_states.without_console))
+        return self.send(operation, self.plain(operation),
+                         self.world(server_states.without_console))
 
     def not_acceptable(self, operation):
         return self.send(operation, self.plain(operation, headers=[("Accept", "image/png")]))

@@ -1,6 +1,6 @@
 #!/bin/sh
 # Runs the scripts that are too slow for tests/run.sh, or need more than it installs: all of
-# tests/slow/long, scale, system and clients, one after the other. That takes hours, and some need root.
+# long, scale, system and clients, one after the other. That takes hours, and some need root.
 #
 #   tests/slow/run.sh [--list] [FOLDER|FOLDER/NAME...]     for example: scale long/moves
 #

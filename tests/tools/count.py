@@ -3,21 +3,26 @@
 
 Usage: count.py NAME BUILD_DIRECTORY
 
-Reads the log that meson leaves. Programs that print how many cases they ran (Check and
-Python's unittest do) count with that number, all others as one case. Prints the end of the output
-of each failed program, the slowest programs, and finally `NAME: N passed, N failed, N skipped`.
+Reads the newest log that meson has left. Programs that print how many cases they ran (Check, pytest
+and unittest do) count with that number, all others as one case. Prints why cases were skipped, the
+slowest programs, the end of the output of each failed program, and finally
+`NAME: N passed, N failed, N skipped`. NAME may be empty.
 Exits 1 if anything failed or nothing ran.
 """
 
+import collections
+import glob
 import json
 import os
 import re
 import sys
 
-OUTPUT_LINES = 40
+OUTPUT_LINES = 200
 SLOWEST = 8
 
 CHECK = re.compile(r'^\d+%: Checks: (\d+), Failures: (\d+), Errors: (\d+)$', re.M)
+PYTEST = re.compile(r'^=+ (\d+ \w+.*) in [\d.]+s.* =+$', re.M)
+SKIPPED = re.compile(r'^SKIPPED \[(\d+)\] \S+: (.*)$', re.M)
 UNITTEST = re.compile(r'^Ran (\d+) tests? in .*\n\n(OK|FAILED)(?: \((.*)\))?$', re.M)
 
 
@@ -26,8 +31,14 @@ def count_cases(output):
     passed = failed = skipped = 0
     for match in CHECK.finditer(output):
         checks, failures, errors = map(int, match.groups())
-        passed += checks - failures - errors
+        skipped = len(SKIPPED.findall(output))  # Check takes them for passed; see suite_require
+        passed += checks - failures - errors - skipped
         failed += failures + errors
+    for match in PYTEST.finditer(output):
+        details = {what: int(n) for n, what in re.findall(r'(\d+) (\w+)', match[1])}
+        passed += details.get('passed', 0)
+        failed += sum(details.get(what, 0) for what in ('failed', 'error', 'errors'))
+        skipped += details.get('skipped', 0)
     for match in UNITTEST.finditer(output):
         details = {what: int(n) for what, n in re.findall(r'(\w[\w ]*)=(\d+)', match[3] or '')}
         bad = sum(details.get(what, 0) for what in ('failures', 'errors', 'unexpected successes'))
@@ -50,30 +61,50 @@ def count_test(result, output):
     return passed, failed, skipped
 
 
-def read_log(path):
-    if not os.path.exists(path):
+def read_log(directory):
+    """The log's name contains that of the test setup."""
+    paths = glob.glob(os.path.join(glob.escape(directory), 'meson-logs', 'testlog*.json'))
+    if not paths:
         return []
-    with open(path, encoding='utf-8') as file:
+    with open(max(paths, key=os.path.getmtime), encoding='utf-8') as file:
         return [json.loads(line) for line in file]
+
+
+def output_of(test):
+    return (test.get('stderr') or '') + '\n' + (test.get('stdout') or '')
+
+
+def print_overview(tests):
+    reasons = collections.Counter()
+    for test in tests:
+        for count, reason in SKIPPED.findall(output_of(test)):
+            reasons[reason] += int(count)
+    for reason, count in reasons.most_common():
+        print(f'skipped {count}: {reason}')
+
+    slowest = sorted(tests, key=lambda test: -test['duration'])[:SLOWEST]
+    print('slowest:', ', '.join(f'{t["name"].split()[-1]} {t["duration"]:.0f} s' for t in slowest))
 
 
 def main(arguments):
     name, directory = arguments
-    tests = read_log(os.path.join(directory, 'meson-logs', 'testlog.json'))
+    tests = read_log(directory)
+    print_overview(tests)
+
     total = [0, 0, 0]
     for test in tests:
-        output = (test.get('stdout') or '') + '\n' + (test.get('stderr') or '')
-        counts = count_test(test['result'], output)
+        counts = count_test(test['result'], output_of(test))
         total = [a + b for a, b in zip(total, counts)]
         if counts[1] != 0:
+            lines = output_of(test).strip().split('\n')[-OUTPUT_LINES:]
+            print('\n'.join('    ' + line for line in lines))
             print(f'{test["name"]}: {test["result"]}, status {test.get("returncode")}')
-            print('\n'.join('    ' + line for line in output.strip().split('\n')[-OUTPUT_LINES:]))
-    slowest = sorted(tests, key=lambda test: -test['duration'])[:SLOWEST]
-    print('slowest:', ', '.join(f'{t["name"]} {t["duration"]:.1f} s' for t in slowest))
     if not tests:
         total[1] = 1
         print('no test ran')
-    print(f'{name}: {total[0]} passed, {total[1]} failed, {total[2]} skipped')
+
+    label = name + ': ' if name else ''
+    print(f'{label}{total[0]} passed, {total[1]} failed, {total[2]} skipped')
     return 1 if total[1] else 0
 
 

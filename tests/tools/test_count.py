@@ -19,6 +19,13 @@ class CountTest(unittest.TestCase):
     def test_several_runs_in_one_program(self):
         self.assert_counts('OK', CHECK.format(100, 7, 0, 0) + CHECK.format(100, 5, 0, 0), 12, 0, 0)
 
+    def test_a_case_of_check_that_the_machine_cannot_run(self):
+        self.assert_counts('OK', 'SKIPPED [1] a: needs b\n' + CHECK.format(100, 7, 0, 0), 6, 0, 1)
+
+    def test_pytest(self):
+        self.assert_counts('OK', '== 4 passed, 2 skipped, 9 deselected in 0.10s ==\n', 4, 0, 2)
+        self.assert_counts('FAIL', '= 1 failed, 4 passed, 2 errors in 61.0s (0:01:01) =\n', 4, 3, 0)
+
     def test_unittest(self):
         self.assert_counts('OK', '....\nRan 4 tests in 0.1s\n\nOK\n', 4, 0, 0)
         self.assert_counts('OK', 'Ran 4 tests in 0.1s\n\nOK (skipped=1)\n', 3, 0, 1)

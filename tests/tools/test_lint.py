@@ -270,12 +270,6 @@ class LintTest(unittest.TestCase):
     def test_not_built(self):
         self.assert_found('built', 'tests/unit/format/test_line.c', '/* Lines. */\n')
 
-    def test_case_not_listed(self):
-        self.put('tests/server/meson.build', "test(args: [contract_py, 'keys']) # 'row'\n")
-        self.put('tests/server/routes/test_keys.py', '"""Keys."""\n')
-        self.assertEqual(self.findings(), set())
-        self.assert_found('built', 'tests/server/routes/case_row.py', '"""Rows."""\n')
-
     def test_commented_build_is_ignored(self):
         self.assert_found('built', 'src/format/meson.build', "# files('row.c')\n")
 

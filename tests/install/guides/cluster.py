@@ -242,7 +242,7 @@ class Shell:
 def install_stand_ins(work):
     programs = work / 'bin'
     programs.mkdir()
-    systemctl = f'#!/bin/sh\nexec {sys.executable} -B {TOP}/tests/install/guides/systemctl.py "$@"\n'
+    systemctl = f'#!/bin/sh\nexec {sys.executable} {TOP}/tests/install/guides/systemctl.py "$@"\n'
     # The machines have no users of their own.
     idle = dict.fromkeys(('groupadd', 'chgrp'), '#!/bin/sh\n')
     for name, text in {'ssh': SSH, 'systemctl': systemctl, **idle}.items():

@@ -4,9 +4,13 @@ import os
 import pathlib
 import re
 
+import pytest
+
 from harness import RAW, Case, free_port, make_request, run_varved
 from resp import Resp
 from tokens import REALM, TOKENS, AccessCase, bearer, digest, token_lines, write_private
+
+pytestmark = pytest.mark.quick
 
 
 class Scopes(AccessCase):

@@ -1,6 +1,10 @@
 """Web pages of other origins have no access, also after DNS rebinding, unless they are listed."""
 
+import pytest
+
 from harness import Case, ProcessCase, make_request
+
+pytestmark = pytest.mark.quick
 
 RAW = [("Content-Type", "application/octet-stream")]
 EVIL = "http://evil.example"

@@ -5,7 +5,11 @@ import base64
 import gzip
 import hashlib
 
+import pytest
+
 from harness import Case, chunked, make_request
+
+pytestmark = pytest.mark.quick
 
 RAW = [("Content-Type", "application/octet-stream")]
 BATCH = {"ops": [{"op": "put", "key": "fields", "value": ""}]}

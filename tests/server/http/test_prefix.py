@@ -9,9 +9,13 @@ import json
 import signal
 import struct
 
+import pytest
+
 from harness import Daemon, free_port, percent, url64
 from resp import CommandCase
 from tokens import digest, write_private
+
+pytestmark = pytest.mark.quick
 
 INSIDE = ["app/", "app/1", "app/2", "app/3"]
 OUTSIDE = ["a", "app", "app.", "app0", "z"]

@@ -1,6 +1,10 @@
 """HTTP itself: framing, smuggling, keep-alive, pipelining, chunks, ids, errors."""
 
+import pytest
+
 from harness import Case, ClosedError, b64, chunked, make_request
+
+pytestmark = pytest.mark.quick
 
 RAW = [("Content-Type", "application/octet-stream")]
 CHUNKED = RAW + [("Transfer-Encoding", "chunked")]
@@ -163,6 +167,7 @@ class Framing(Case):
                 self.assertTrue(conn.closed(), body)
             self.assertIsNone(self.get(self.key()), body)
 
+    @pytest.mark.full_only
     def test_body_that_ends_early_changes_nothing(self):
         for data in (make_request("PUT", "/kv/" + self.prefix, b"abc",
                                   RAW + [("Content-Length", 4)]),

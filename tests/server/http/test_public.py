@@ -2,9 +2,13 @@
 
 import signal
 
+import pytest
+
 from harness import free_port, make_request, run_varved
 from resp import ReplyError, Resp
 from tokens import REALM, TOKENS, AccessCase, token_lines, write_private
+
+pytestmark = pytest.mark.quick
 
 READER = "access_token=" + TOKENS["reader"][1]
 PUBLIC = "public read anonymous prefix=pub/\n"

@@ -4,6 +4,8 @@ import json
 import os
 import random
 
+import pytest
+
 from harness import Case, ProcessCase, b64, budget_choose, chunked, make_request
 
 RAW = [("Content-Type", "application/octet-stream")]
@@ -191,6 +193,7 @@ class RefusedUploads(Case):
             lambda: self.request("GET", "/stats").json()["server"]["connections"] <= 1)
 
 
+@pytest.mark.quick
 class Methods(Case):
     def allow(self, method, target):
         answer = self.request(method, target)
@@ -240,6 +243,7 @@ class Methods(Case):
             self.refused(method, target, 400, body, names=name)
 
 
+@pytest.mark.quick
 class Admin(Case):
     def test_compact(self):
         self.put(self.key(), b"v")
@@ -269,6 +273,7 @@ class Admin(Case):
             self.assert_problem(self.request("POST", target, b""), 404)
 
 
+@pytest.mark.quick
 class Documents(Case):
     def test_openapi(self):
         answer = self.request("GET", "/openapi.json")
@@ -307,6 +312,7 @@ class Documents(Case):
             self.assertEqual(len(statuses), 1, seen)
 
 
+@pytest.mark.quick
 class Damage(ProcessCase):
     """Reading a damaged block returns a 500 with the reason, never a 404, a wrong value or a
     shorter page."""

@@ -12,6 +12,8 @@ import sys
 import time
 from pathlib import Path
 
+import pytest
+
 from harness import (RAW, Connection, TlsCase, clean_env, client_context, free_port,
                      make_certificate, require_ipv6, run_varved, socket_path, varved_path)
 from tokens import TOKENS, bearer, token_lines, write_private
@@ -26,6 +28,7 @@ os.execv(sys.argv[3], sys.argv[3:])
 """
 
 
+@pytest.mark.quick
 class Sessions(TlsCase):
     def test_versions(self):
         for version, good in ((ssl.TLSVersion.TLSv1, False), (ssl.TLSVersion.TLSv1_1, False),

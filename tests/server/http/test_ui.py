@@ -7,8 +7,12 @@ import re
 import signal
 from urllib.parse import urljoin
 
+import pytest
+
 from harness import Case, Daemon, url64
 from tokens import digest, write_private
+
+pytestmark = pytest.mark.quick
 
 FOLDER = os.path.join(os.path.dirname(__file__), "../../../src/console")
 POLICY = ("default-src 'none'; script-src 'self'; style-src 'self'; img-src 'self' blob:; "

@@ -1,5 +1,7 @@
 """Requests that arrive in parts, incomplete requests, and unusual forms."""
 
+import pytest
+
 from harness import Case, ClosedError, ProcessCase, b64, chunked, make_request, parse_head
 
 RAW = [("Content-Type", "application/octet-stream")]
@@ -101,6 +103,7 @@ class CutOff(ProcessCase):
         self.assertEqual(self.get("kept"), b"v")
 
 
+@pytest.mark.quick
 class HeaderForms(Case):
     def put_with(self, *lines):
         """Sends a PUT with these exact header lines."""
@@ -201,6 +204,7 @@ class HeaderForms(Case):
             self.assertIn(self.get(self.key()), (None, b"value"), body)
 
 
+@pytest.mark.quick
 class Bodies(Case):
     """Unexpected bodies must not be parsed as the next request."""
 
@@ -369,6 +373,7 @@ class Floods(Case):
             self.assertEqual(self.get(self.key(str(number))), b"2")
 
 
+@pytest.mark.quick
 class Heads(Case):
     def test_heads_of_responses_are_well_formed(self):
         """Checks response headers: no repeated fields, no control characters, the correct

@@ -10,7 +10,11 @@ import subprocess
 import tempfile
 import unittest
 
+import pytest
+
 from harness import Daemon, clean_env, free_port, require, run_varved, succeeds, varved_path
+
+pytestmark = pytest.mark.quick
 
 SETTING = re.compile(r"^([a-z][a-z0-9_]*)\s*=\s*(.*?)\s*$", re.MULTILINE)
 

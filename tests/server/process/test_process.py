@@ -18,6 +18,7 @@ from nemesis import ALWAYS, Switches
 pytestmark = pytest.mark.concurrent
 
 
+@pytest.mark.quick
 class Restart(ProcessCase):
     def test_data_survives_a_clean_restart(self):
         values = {"k%d" % n: b"v" * (n * 37 % 500) for n in range(300)}
@@ -371,6 +372,7 @@ class DrainDeadline(ProcessCase):
         self.assertIsNone(self.get("half"))
 
 
+@pytest.mark.quick
 class Logs(ProcessCase):
     args = ("--log-level", "debug")
 

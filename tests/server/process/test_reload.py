@@ -268,6 +268,7 @@ class Notifications(ReloadCase):
         self.wait_for("RELOADING=1\nMONOTONIC_USEC=", "READY=1")
 
 
+@pytest.mark.quick
 class Tokens(ReloadCase):
     def prepare(self):
         write_private(self.path("tokens"), token_lines(TOKENS))
@@ -300,6 +301,7 @@ class Tokens(ReloadCase):
             self.assertEqual(answer.json()["config"]["max_body_bytes"], "32MiB")
 
 
+@pytest.mark.quick
 class Certificates(ReloadCase):
     def prepare(self):
         if self.daemon.tls is None:

@@ -22,6 +22,7 @@ LARGE = 300 << 10  # bytes of a value that is read from disk, not from the cache
 TTL = range(8700, 9001)  # what is left of 9,000 seconds, also on a slow machine
 
 
+@pytest.mark.quick
 class Lines(CommandCase):
     """The line protocol, byte for byte."""
 
@@ -74,6 +75,7 @@ class Lines(CommandCase):
                 self.assertIn(self.exchange(sent), (b"", b"+PONG\r\n"))
 
 
+@pytest.mark.quick
 class Grammar(CommandCase):
     def test_split_and_pipelined_commands(self):
         sent = (pack("set", "p", "1") + pack("incr", "p") + pack("get", "p") + b"PING\r\n" +
@@ -125,6 +127,7 @@ class Grammar(CommandCase):
         self.assertTrue(conn.closed())
 
 
+@pytest.mark.quick
 class Commands(CommandCase):
     def assert_calls(self, conn, calls):
         for call, reply in calls:
@@ -154,6 +157,7 @@ class Commands(CommandCase):
             ("lpush a 1", ReplyError), ("set " + "k" * 4097 + " 1", ReplyError),
         ])
 
+    @pytest.mark.full_only
     def test_expiry(self):
         now = int(time.time())
         conn = self.resp()
@@ -169,6 +173,7 @@ class Commands(CommandCase):
             ("set a 1 ex 5 px 5", ReplyError),
         ])
 
+    @pytest.mark.full_only
     def test_expiry_is_exact_to_the_millisecond(self):
         conn, at = self.resp(), (int(time.time()) + 9000) * 1000 + 499
         self.assert_calls(conn, [
@@ -242,6 +247,7 @@ class Commands(CommandCase):
         self.assertEqual(conn.call("exists", "wide0"), 0)
         self.assertEqual(conn.pipeline(calls), 4 * [(13 << 20) + 1])
 
+    @pytest.mark.full_only
     def test_concurrent_increments_are_atomic(self):
         def count(number):
             conn = self.resp()
@@ -289,6 +295,7 @@ class Commands(CommandCase):
         for (key, seen), last in zip(counts.items(), conns[0].call("mget", *counts)):
             self.assertEqual(sorted(seen), list(range(1, int(last) + 1)), key)
 
+    @pytest.mark.full_only
     def test_reads_are_atomic_after_a_command_that_writes_nothing(self):
         def write():
             with Connection(self.daemon.port) as http:
@@ -340,6 +347,7 @@ class Commands(CommandCase):
         self.assertEqual((conn.call("dbsize"), conn.call("randomkey")), (0, None))
 
     @not_under_tsan("it has one client")
+    @pytest.mark.full_only
     def test_fast_scan_does_not_end_a_slow_one(self):
         conn, options = self.resp(), ("match", "pace/*", "count", "1")
         conn.pipeline([("set", "pace/%02d" % n, "") for n in range(86)])
@@ -450,6 +458,7 @@ class Commands(CommandCase):
         self.assertEqual(conn.call("command", "list", "filterby", "pattern", ""), [])
 
 
+@pytest.mark.quick
 class Documents(CommandCase):
     def test_documentation_lists_exactly_the_commands(self):
         path = os.path.join(os.path.dirname(__file__), "../../../api/commands.md")
@@ -552,6 +561,7 @@ class HugeReplies(CommandCase):
         self.assertEqual(conn.call("exists", "k"), 1)
 
 
+@pytest.mark.quick
 class Info(CommandCase):
     def test_fields_of_redis_cli_stat(self):
         conn = self.resp()

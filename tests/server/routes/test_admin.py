@@ -10,7 +10,7 @@ import pytest
 
 from harness import Case, Daemon, b64, percent, require_program, url64
 
-pytestmark = pytest.mark.concurrent
+pytestmark = [pytest.mark.quick, pytest.mark.concurrent]
 
 METRIC_LINE = re.compile(r'[a-zA-Z_:][a-zA-Z0-9_:]*(\{[^{}]*\})? [-+0-9.eEinfNa]+\Z')
 METRICS_TYPE = "text/plain; version=0.0.4; charset=utf-8"
@@ -107,6 +107,7 @@ class Service(Case):
                    if not line.startswith("#")]
         self.assertEqual(len(samples), len(set(samples)), "a sample is there twice")
 
+    @pytest.mark.full_only
     def test_metrics_under_promtool(self):
         promtool = require_program("promtool")
         result = subprocess.run([promtool, "check", "metrics"],

@@ -9,6 +9,8 @@ import tempfile
 import time
 import unittest
 
+import pytest
+
 from harness import Case, Daemon, b64, percent
 from programs import tool
 from tokens import token_lines, write_private
@@ -27,6 +29,7 @@ class Terminal(unittest.TestCase):
             self.assertEqual(result.stdout.count(b"\n"), 1)
 
 
+@pytest.mark.quick
 class Backup(Case):
     """The tests share a daemon with a backup directory."""
 
@@ -156,6 +159,7 @@ class Backup(Case):
         self.assertFalse(os.path.exists(os.path.join(self.backups, "left.partial")))
 
 
+@pytest.mark.quick
 class NoFolder(unittest.TestCase):
     def answer(self, env):
         daemon = Daemon(env=env)
@@ -255,6 +259,7 @@ class Intervals(unittest.TestCase):
             daemon.stop()
 
 
+@pytest.mark.quick
 class Offsite(unittest.TestCase):
     """What the server does for `varve backup to`."""
 
@@ -292,6 +297,7 @@ class Offsite(unittest.TestCase):
                 (403, "POST", "/kv/batch", {"ops": [{"op": "delete", "key": "k"}]})):
             self.assertEqual(self.request("job", *request).status, status, request)
 
+    @pytest.mark.full_only
     def test_a_report_counts_only_for_its_own_store(self):
         name = "varve_offsite_backup_timestamp_seconds"
         history = self.request("job", "GET", "/changes?wait=0").json()["history"]
@@ -384,6 +390,7 @@ class Retention(unittest.TestCase):
         self.assertIn("backup %s is kept" % only_copy, earlier.log())
 
 
+@pytest.mark.quick
 class Unreadable(unittest.TestCase):
     def test_restore_names_the_error_of_the_system(self):
         with tempfile.TemporaryDirectory(prefix="varve-backup-") as folder:

@@ -74,6 +74,7 @@ class Largest(BatchCase):
 
 
 @pytest.mark.concurrent
+@pytest.mark.quick
 class Batch(BatchCase):
     def test_puts_and_deletes(self):
         self.put(self.key("old"), b"x")

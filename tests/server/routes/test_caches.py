@@ -52,6 +52,7 @@ class CacheCase(unittest.TestCase):
         return etcd
 
 
+@pytest.mark.quick
 class Eviction(CacheCase):
     def configure(self, text):
         with open(self.daemon.dir + "/conf", "w", encoding="utf-8") as file:

@@ -136,7 +136,9 @@ class FeedCase(Case):
         return [("If-None-Match", self.request("GET", target).header("ETag"))]
 
 
+@pytest.mark.quick
 class Forms(FeedCase):
+    @pytest.mark.full_only
     def test_commits_arrive_in_order(self):
         self.start()
         stream = self.follow("prefix=a/")
@@ -197,6 +199,7 @@ class Forms(FeedCase):
             self.assertTrue([line["value"] for line in stream.take(4)[1:]] ==
                             [*texts[:2], texts[2][1:-1]])
 
+    @pytest.mark.full_only
     def test_long_poll_ends_with_a_whole_commit(self):
         self.start()
         held = self.hold("/changes?prefix=a&wait=300")
@@ -210,6 +213,7 @@ class Forms(FeedCase):
         self.assertEqual(self.request("GET", "/changes?wait=1").json(),
                          {"changes": [], "history": self.history, "revision": large[3]})
 
+    @pytest.mark.full_only
     def test_refusals(self):
         self.start()
         for query in ("since=", "since=x", "since=1.1", "since=%s." % OTHER_HISTORY, "key=",
@@ -226,6 +230,7 @@ class Forms(FeedCase):
         self.until_waiting(0)
 
 
+@pytest.mark.quick
 class WaitingReads(FeedCase):
     def test_commit_in_the_range_ends_the_wait(self):
         self.start()
@@ -243,6 +248,7 @@ class WaitingReads(FeedCase):
         self.assertEqual(held[0].request("GET", "/kv/k?wait=300").status, 200)
         self.until_waiting(0)
 
+    @pytest.mark.full_only
     def test_expiry_ends_the_wait(self):
         self.start()
         self.write(put("lock", ttl_ms=300), put("s/a/1", ttl_ms=600), put("s/b", ttl=900))
@@ -255,6 +261,7 @@ class WaitingReads(FeedCase):
                                 [("If-None-Match", page.header("ETag"))])
         self.assertEqual([item["key"] for item in page.json()["items"]], ["s/b"])
 
+    @pytest.mark.full_only
     def test_waiting_is_neither_latency_nor_overdue(self):
         self.start("--stream-timeout-ms=1s", "--stream-idle-ms=1s", "--idle-timeout-ms=1s")
         stream, page = self.follow(), self.hold("/kv/range?wait=3")

@@ -8,7 +8,7 @@ from contention import add_at_once
 from harness import Case, budget_choose
 from tokens import AccessCase
 
-pytestmark = pytest.mark.concurrent
+pytestmark = [pytest.mark.quick, pytest.mark.concurrent]
 
 LARGEST = 2**63 - 1
 
@@ -43,6 +43,7 @@ class Counters(Case):
         for op in ops:
             self.refused("POST", "/kv/batch", 400, {"ops": [op]}, code="invalid_body")
 
+    @pytest.mark.full_only
     def test_only_a_new_counter_gets_the_time_to_live(self):
         for lifetime in ({"ttl": 1000}, {"ttl_ms": 1000500}, {}):
             self.delete(self.key("n"))
@@ -54,10 +55,12 @@ class Counters(Case):
             for name in ("expires_at", "expires_at_ms"):
                 self.assertEqual(item.get(name), first.get(name))
 
+    @pytest.mark.full_only
     def test_a_window_ends(self):
         self.add(by=10**9, ttl_ms=20)
         self.daemon.until(lambda: self.add()["value"] == "1")
 
+    @pytest.mark.full_only
     def test_32_clients(self):
         add_at_once(self, [self.daemon], self.prefix + "n", budget_choose(3, 15, 1000))
 

@@ -3,7 +3,11 @@
 import base64
 import random
 
+import pytest
+
 from harness import Case, budget_choose, percent, url64
+
+pytestmark = pytest.mark.quick
 
 RANGES_MAX = 100
 

@@ -3,7 +3,11 @@
 import json
 import time
 
+import pytest
+
 from harness import Case, b64, percent
+
+pytestmark = pytest.mark.quick
 
 RAW = [("Content-Type", "application/octet-stream")]
 TTL_MAX = 315360000
@@ -53,6 +57,7 @@ class Expiry(Case):
                                       for name in ("a", "b", "c")])["results"]
                 self.assertEqual([r.get("expires_at") for r in results], [expires_at, None, None])
 
+    @pytest.mark.full_only
     def test_batch(self):
         key = {"key": self.prefix + "a"}
         before = time.time()
@@ -97,6 +102,7 @@ class Expiry(Case):
             self.refused(method, target, 400, names="ttl")
         self.refused("POST", "/kv/batch?ttl=5", 400, {"ops": []}, names="ttl")
 
+    @pytest.mark.full_only
     def test_expired_key_is_absent_everywhere(self):
         self.put(self.key("z"), b"stays")
         last = time.time() + 0.999  # the store rounds its clock down to milliseconds
@@ -131,6 +137,7 @@ class Milliseconds(Case):
     def item(self, name):
         return self.request("GET", "/kv/" + self.prefix + name).json()
 
+    @pytest.mark.full_only
     def test_each_way_to_write(self):
         target = "/kv/" + self.prefix + "a"
         for ttl in (900001, TTL_MAX * 1000):
@@ -158,6 +165,7 @@ class Milliseconds(Case):
             self.assertEqual(int(head.header("Content-Length")), len(got.body))
             self.request("POST", "/admin/flush?wait=true")
 
+    @pytest.mark.full_only
     def test_import_prefers_milliseconds(self):
         def post(**times):
             line = json.dumps({"key": self.prefix + "a", "value": "", **times})
@@ -170,6 +178,7 @@ class Milliseconds(Case):
                       {"expires_at": 5, "ttl_ms": 1}, {"expires_at_ms": ms, "op": "put"}):
             self.assert_problem(post(**times), 400, "invalid_body")
 
+    @pytest.mark.full_only
     def test_key_is_gone_at_its_time(self):
         ms = self.batch([self.put_op("a", b"") | {"ttl_ms": 900000}, self.op("get", "a"),
                          self.put_op("a", b"") | {"ttl_ms": 30}])["results"][1]

@@ -1,6 +1,10 @@
 """Keys and how requests name them: every byte, every encoding, and reserved names."""
 
+import pytest
+
 from harness import Case, b64, key_member, percent, url64
+
+pytestmark = pytest.mark.quick
 
 KEY_BYTES_MAX = 4096
 RAW = [("Content-Type", "application/octet-stream")]

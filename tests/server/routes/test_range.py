@@ -2,7 +2,11 @@
 
 import random
 
+import pytest
+
 from harness import RECENT_MS, Case, Daemon, b64, percent, url64
+
+pytestmark = pytest.mark.quick
 
 PAGE_DEFAULT = 100
 PAGE_MAX = 1000
@@ -210,6 +214,7 @@ class Range(RangeCase):
         self.refused_and_kept("GET", target, 400, headers=[("If-None-Match", "42")],
                               names="If-None-Match")
 
+    @pytest.mark.full_only
     def test_page_is_known_until_it_changes(self):
         """Writes elsewhere do not matter, but an expired key and a key after the page do."""
         folder = self.prefix + "f/"

@@ -13,7 +13,7 @@ from contention import count_under_lock, holder
 from harness import Case, Daemon, b64, budget_choose, chunked, run_varved
 from tokens import REALM, TOKENS, AccessCase
 
-pytestmark = pytest.mark.concurrent
+pytestmark = [pytest.mark.quick, pytest.mark.concurrent]
 
 PAGE = b"<!doctype html><script>alert(1)</script>"
 
@@ -160,6 +160,7 @@ class Locks(RawCase):
         self.ask("LOCK", 200, b"", "?ttl_ms=1")
         self.daemon.until(lambda: self.request("LOCK", self.path, b"").status == 200)
 
+    @pytest.mark.full_only
     def test_clients_exclude_each_other(self):
         rounds = budget_choose(3, 10, 300)
         self.assertEqual(count_under_lock([self.daemon] * 8, self.path, rounds), 8 * rounds)
@@ -190,6 +191,7 @@ class Dates(Case):
             answer = self.ask(*fields)
             self.assertEqual((answer.status, answer.body), (200, b"abc"))
 
+    @pytest.mark.full_only
     def test_no_date_is_in_the_future(self):
         self.write(4000000000000)
         date = email.utils.parsedate_to_datetime(self.ask().header("Last-Modified"))

@@ -1,6 +1,10 @@
 """Responses to reads: 304, HEAD compared with GET, all forms of Accept and of the query."""
 
+import pytest
+
 from harness import Case, b64, make_request, percent, url64
+
+pytestmark = pytest.mark.quick
 
 FORMS = (("?raw", '"%d"'), ("", '"%d-json"'), ("?encoding=utf8", '"%d-utf8"'))
 

@@ -45,6 +45,7 @@ def metric(daemon, name):
     raise AssertionError("no metric " + name)
 
 
+@pytest.mark.quick
 class Count(Case):
     def setUp(self):
         super().setUp()
@@ -172,6 +173,7 @@ class CountOfMany(Case):
             self.assertEqual(conn.response().json()["count"], self.KEYS)
 
 
+@pytest.mark.quick
 class Stream(Case):
     def setUp(self):
         super().setUp()

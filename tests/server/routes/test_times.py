@@ -3,7 +3,11 @@
 import json
 import time
 
+import pytest
+
 from resp import CommandCase
+
+pytestmark = pytest.mark.quick
 
 OLD_MS = 1234567890123
 LATEST_MS = 2**48 - 1
@@ -26,6 +30,7 @@ class Times(CommandCase):
         return self.request("GET", "/kv/range?prefix=" + self.prefix + query,
                             headers=[("Accept", NDJSON)]).body
 
+    @pytest.mark.full_only
     def test_every_form_has_the_time_of_the_commit(self):
         before = int(time.time() * 1000)
         revision = self.put(self.key("k"), b"v")
@@ -72,6 +77,7 @@ class Times(CommandCase):
                                       [("Content-Type", NDJSON)]).status, 200)
         self.assertEqual(self.item("k")["modified_at_ms"], OLD_MS)
 
+    @pytest.mark.full_only
     def test_only_a_new_value_changes_it(self):
         conn, later = self.resp(), int(time.time()) + 9000
         keeping = ["expire 9000", "persist", "pexpire 9000000", "expireat %d" % later,

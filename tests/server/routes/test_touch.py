@@ -8,13 +8,14 @@ import pytest
 from harness import Case, Daemon, b64, budget_choose
 from tokens import AccessCase
 
-pytestmark = pytest.mark.concurrent
+pytestmark = [pytest.mark.quick, pytest.mark.concurrent]
 
 
 class Touch(Case):
     def item(self, name):
         return self.request("GET", "/kv/" + self.prefix + name).json()
 
+    @pytest.mark.full_only
     def test_sets_the_expiry_and_keeps_the_value(self):
         revision = self.put(self.key("k"), b"\0value", "?ttl=100")
         for lifetime, seconds in (({"ttl": 9000}, 9000), ({"ttl_ms": 3000500}, 3000), ({}, None)):
@@ -71,6 +72,7 @@ class Touch(Case):
             self.refused("POST", "/kv/batch", 400, {"ops": [self.op("touch", "k", **members)]},
                          code="invalid_body")
 
+    @pytest.mark.full_only
     def test_never_brings_back_an_older_value(self):
         """Touches run beside adds, so a touch that wrote a stale value would lose a count."""
         rounds = budget_choose(20, 100, 5000)
@@ -135,6 +137,7 @@ class CheckValue(Case):
         self.refused("POST", "/kv/batch", 400, names="not both",
                      body={"ops": [self.op("check", "k", value="", revision=revision)]})
 
+    @pytest.mark.full_only
     def test_no_write_follows_the_end_of_the_value(self):
         def write_while_it_holds():
             last, ops = 0, [self.check("lock", b"mine"), self.op("add", "count")]

@@ -2,7 +2,11 @@
 
 import json
 
+import pytest
+
 from harness import RECENT_MS, Case, b64, percent
+
+pytestmark = pytest.mark.quick
 
 VALUE_BYTES_MAX = 16 << 20
 JSON_DEPTH_MAX = 64

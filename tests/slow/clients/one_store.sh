@@ -16,6 +16,6 @@ done
 
 prepare
 log=$build/one_store.log
-VARVE=$build/src/programs/varve python3 -B "$root/tests/slow/clients/one_store.py" "$@" >"$log" 2>&1 ||
+VARVE=$build/src/programs/varve python3 "$root/tests/slow/clients/one_store.py" "$@" >"$log" 2>&1 ||
     fail "the details are in $log"
 shown "$(tail -1 "$log")"

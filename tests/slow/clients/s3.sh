@@ -1,5 +1,5 @@
 #!/bin/sh
-# The restores of tests/slow/long/offsite.sh, from a real S3 server that checks signatures. At times the
+# The restores of long/offsite.sh, from a real S3 server that checks signatures. At times the
 # link to it is slow, cuts connections and responds with 503.
 #
 #   sh tests/slow/clients/s3.sh [RESTORES [SEED]]

@@ -6,8 +6,8 @@ title="no cliff up to a billion keys"
 . "$(dirname "$0")/../../support/script.sh"
 
 prepare
-"$build/tests/slow/scale/get_cost" "$work/data" "${KEYS:-3200000}" "${GETS:-20000}" >"$work/costs" ||
-    fail "the gets failed"
+"$build/tests/slow/scale/get_cost" "$work/data" "${KEYS:-3200000}" "${GETS:-20000}" \
+    >"$work/costs" || fail "the gets failed"
 cat "$work/costs"
 awk '$1 + 0 > 0 { rows++; if ($4 > 24576 || $7 > 24576 || (last && $4 > 2 * last)) bad = 1 }
     $1 + 0 > 0 { last = $4 }

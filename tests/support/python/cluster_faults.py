@@ -1,6 +1,6 @@
 """Faults of the machines of a cluster, several at a time.
 
-Each kind is a method of ClusterFaults, which runs in a thread of its own. It starts the fault, and ends
+Each kind is a method of ClusterFaults, run in a thread of its own. It starts the fault, and ends
 it as an operator would. Meanwhile it holds the things that it disturbs, so two faults never work on
 the same process or disk. Only one at a time may destroy a store or a member.
 

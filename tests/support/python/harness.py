@@ -177,6 +177,12 @@ def free_port(offsets=ONE_PORT):
                     if all(is_free(port + offset) for offset in offsets))
 
 
+def forget_ports():
+    """For a process that changes its network namespace, in which alone its claims count."""
+    with OWN_PORTS_LOCK:
+        OWN_PORTS.update({offsets: own_ports(offsets) for offsets in OWN_PORTS})
+
+
 def socket_path(test, folder, name):
     """A path for a Unix socket in `folder`, valid until `test` ends. Such a path has at most 107
     bytes, and TMPDIR alone may be longer, so it leads through a descriptor of the folder."""

@@ -30,7 +30,8 @@ import subprocess
 import tempfile
 
 from etcd import EtcdProcess, etcd_path
-from harness import ONE_PORT, WITH_ETCD, Daemon, ProtocolError, free_port, until, varved_path
+from harness import (ONE_PORT, WITH_ETCD, Daemon, ProtocolError, forget_ports, free_port, until,
+                     varved_path)
 from nemesis import ALWAYS, Switches
 from resp import Resp
 
@@ -391,6 +392,7 @@ class Site:
         if LIBC.setns(before.fileno(), CLONE_NEWNET) != 0 or LIBC.unshare(CLONE_NEWNET) != 0:
             raise OSError("no network namespace")
         undo.callback(LIBC.setns, before.fileno(), CLONE_NEWNET)
+        undo.callback(forget_ports)
         with open("/proc/sys/net/ipv4/ip_forward", "w", encoding="ascii") as file:
             file.write("1")
         call("ip", "-batch", "-", script="link set lo up\nrule add from 10.0.0.2 blackhole")

@@ -1,0 +1,42 @@
+"""Each client writes under a lock and reads a range, for the default suite."""
+
+import subprocess
+
+import pytest
+
+import varve
+from harness import TOP, WAIT_TIMEOUT_S, ProcessCase, require, require_program
+
+pytestmark = [pytest.mark.quick, pytest.mark.integration]
+
+SCRIPT = """
+const { connect } = await import(process.argv[1]);
+const db = connect(process.argv[2], { timeoutMs: 120_000 });
+await db.lock("lock", () => db.put("user/2", "Grace"), { ttlMs: 3_600_000 });
+for await (const item of db.range({ prefix: "user/" })) console.log(item.text());
+"""
+
+
+class Basics(ProcessCase):
+    def setUp(self):
+        super().setUp()
+        self.url = "http://127.0.0.1:%d" % self.daemon.port
+        self.put("user/1", b"Ada")
+
+    def test_python(self):
+        with varve.connect(self.url, timeout=WAIT_TIMEOUT_S) as db:
+            with db.lock("lock", ttl=3600):
+                db.put("user/2", "Grace")
+            self.assertEqual([item.text for item in db.range("user/")], ["Ada", "Grace"])
+        self.assertIsNone(self.get("lock"))
+
+    def test_javascript(self):
+        node = require_program("node")
+        version = subprocess.check_output([node, "-p", "parseInt(process.versions.node)"])
+        require(int(version) >= 18, "Node.js is older than version 18")
+
+        client = (TOP / "api/clients/js/src/index.js").as_uri()
+        output = subprocess.check_output(
+            [node, "--input-type=module", "-e", SCRIPT, client, self.url], text=True)
+        self.assertEqual(output.split(), ["Ada", "Grace"])
+        self.assertIsNone(self.get("lock"))
