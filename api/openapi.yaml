@@ -124,7 +124,7 @@ tags:
   - name: keys
     description: Single keys, and their values.
   - name: raw
-    description: The same keys, for programs that speak plain HTTP; api/recipes.md has their settings.
+    description: The same keys, for programs that speak plain HTTP; api/guides/recipes.md has their settings.
   - name: ranges
     description: Keys in their order.
   - name: batches

@@ -2,9 +2,9 @@
 # Tries a cluster out on this machine: installs and builds as quickstart.sh does, and runs three
 # varveds. The nodes a, b and c serve on 127.0.0.1:7071 to 7073. Their etcds take the ports 7171 to
 # 7173 and 7271 to 7273, and demand certificates. Data and logs are in ./cluster-data, and the next
-# run continues with them. Ctrl-C stops it cleanly. For real machines there is CLUSTER.md.
+# run continues with them. Ctrl-C stops it cleanly. For real machines there is cluster.md.
 #
-# With --groups N it runs N such clusters as one sharded store (SHARDS.md), on the ports that follow,
+# With --groups N it runs N such clusters as one sharded store (shards.md), on the ports that follow,
 # with Redis's protocol from port 6381 on. Their data is in ./cluster-data-N.
 #
 # BUILD_DIR names another folder for build and data. VARVED names a finished varved, so that nothing
@@ -37,7 +37,7 @@ if [ -z "${VARVED:-}" ]; then
     BUILD_DIR=$PWD sh "$top/config/quickstart.sh" --version
     varved=$PWD/build/src/programs/varved
 fi
-. "$top/config/dependencies.sh"
+. "$top/config/packaging/dependencies.sh"
 install_packages curl
 install_etcd || fail "cannot get etcd"
 

@@ -3,17 +3,17 @@
 prefix = get_option('prefix')
 settings_dir = prefix / get_option('sysconfdir') / 'varve'
 install_data('varved.conf', install_dir: get_option('datadir') / 'varve')
-meson.add_install_script('install_settings.sh',
+meson.add_install_script('packaging/install_settings.sh',
   prefix / get_option('datadir') / 'varve/varved.conf', settings_dir / 'varved.conf')
 
 # The guides keep the folders that they have in the sources, so that their links work.
 doc_dir = get_option('datadir') / 'doc/varve'
-install_data('ACCESS.md', 'BACKUP.md', 'CLUSTER.md', 'COMPATIBILITY.md', 'MONITORING.md',
-  'OPERATE.md', 'SHARDS.md', 'TROUBLESHOOTING.md', 'TUNING.md', 'Containerfile', 'varved.conf',
-  install_dir: doc_dir / 'config')
+install_subdir('guides', install_dir: doc_dir / 'config')
 install_subdir('monitoring', install_dir: doc_dir / 'config')
-install_data('../api/commands.md', '../api/openapi.yaml', '../api/recipes.md', '../api/tour.md',
-  install_dir: doc_dir / 'api')
+install_data('varved.conf', install_dir: doc_dir / 'config')
+install_data('packaging/Containerfile', install_dir: doc_dir / 'config/packaging')
+install_subdir('../api/guides', install_dir: doc_dir / 'api')
+install_data('../api/openapi.yaml', install_dir: doc_dir / 'api')
 
 # Manual pages, where scdoc is there to make them. Some take a text from a program or a file.
 scdoc = find_program('scdoc', native: true, required: false)

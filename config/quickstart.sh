@@ -17,7 +17,7 @@ PATH=/usr/sbin:/usr/bin:/sbin:/bin:$PATH
 CC=${CC:-gcc}
 export PATH CC
 
-. "$top/config/dependencies.sh"
+. "$top/config/packaging/dependencies.sh"
 # shellcheck disable=SC2086 # a list of names
 install_packages $build_packages
 

@@ -57,7 +57,7 @@ all_s=2765 # the sum of the times of $parts
 all_limit_s=$((4 * all_s))
 long_s=$((24 * 3600))
 
-. "$top/config/dependencies.sh"
+. "$top/config/packaging/dependencies.sh"
 # The packages that a part needs in addition to those of the build.
 packages_of() {
     case $1 in

@@ -9,14 +9,14 @@ varve-tool - back up, restore, verify and repair stopped stores of varve, and se
 *varve-tool* works on the directory of a store, so stop its *varved*(8) first. To back up a running
 server, use *backup* of *varve*(1) instead.
 
-_BACKUP.md_ has the steps of a restore, and _TROUBLESHOOTING.md_ those of a repair.
+_backup.md_ has the steps of a restore, and _troubleshooting.md_ those of a repair.
 
 @help@
 
 # SETTING UP A CLUSTER
 
 These actions need root. They write the cluster's secret and a drop-in for *varved.service*, restart
-it, and wait until the node is ready. Each can be run again. _CLUSTER.md_ is the guide, and
+it, and wait until the node is ready. Each can be run again. _cluster.md_ is the guide, and
 *varve-tool cluster --help* lists the options.
 
 *cluster init* [*--again* [*--from* _BACKUP_]]
@@ -159,4 +159,4 @@ See what a damaged store has lost:
 
 # SEE ALSO
 
-*varve*(1), *varved*(8), and the guides in _/usr/share/doc/varve/config/_
+*varve*(1), *varved*(8), and the guides in _/usr/share/doc/varve/config/guides/_

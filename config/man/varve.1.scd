@@ -198,7 +198,7 @@ never a pattern. *ls*, *count*, *watch* and *export* also take it as *--prefix* 
 
 ## Clusters and shards
 
-The guides are _CLUSTER.md_ and _SHARDS.md_.
+The guides are _cluster.md_ and _shards.md_.
 
 *cluster status*
 	Print the nodes of a cluster: their state, how many entries of etcd's log they are behind, when
@@ -253,7 +253,7 @@ The guides are _CLUSTER.md_ and _SHARDS.md_.
 
 ## Backups
 
-The guide is _BACKUP.md_.
+The guide is _backup.md_.
 
 *backup* [_NAME_] [*--salvage*] [*--stale*]
 	Make a backup, and print where it is. _NAME_ is a directory in the server's folder for backups; by
@@ -303,7 +303,7 @@ The guide is _BACKUP.md_.
 	store gets the damaged files, and lists of the deleted keys.
 
 	An empty list does not prove that the store is intact, because the command looks only at damage
-	that a read has already met. *backup* reads everything. _TROUBLESHOOTING.md_ has the steps.
+	that a read has already met. *backup* reads everything. _troubleshooting.md_ has the steps.
 
 ## Other commands
 
@@ -399,4 +399,4 @@ Reload a service whenever its settings change:
 
 # SEE ALSO
 
-*varve-tool*(1), *varved*(8), and the guides in _/usr/share/doc/varve/config/_
+*varve-tool*(1), *varved*(8), and the guides in _/usr/share/doc/varve/config/guides/_

@@ -37,7 +37,7 @@ _/var/lib/varve_, _/var/lib/varve-backups_
 	The store and the backups of the systemd service.
 
 _/usr/share/doc/varve/config/_
-	The guides. Start with _OPERATE.md_, or with _TROUBLESHOOTING.md_ if something is failing.
+	The guides. Start with _operate.md_, or with _troubleshooting.md_ if something is failing.
 
 # EXIT STATUS
 

@@ -10,4 +10,4 @@ varved.conf - settings of varved
 
 # SEE ALSO
 
-*varved*(8), and the guides in _/usr/share/doc/varve/config/_
+*varved*(8), and the guides in _/usr/share/doc/varve/config/guides/_

@@ -1,6 +1,6 @@
 # Alerts for Prometheus. A `critical` one needs somebody now; a `warning` can wait for working hours.
 # `runbook` names the section of the guide that has the first steps. The packages install that guide
-# as /usr/share/doc/varve/config/MONITORING.md.
+# as /usr/share/doc/varve/config/guides/monitoring.md.
 groups:
   - name: varve
     rules:
@@ -11,7 +11,7 @@ groups:
         annotations:
           summary: '{{ $labels.instance }} cannot be scraped'
           description: Run systemctl status varved there.
-          runbook: MONITORING.md#varvedown
+          runbook: monitoring.md#varvedown
       - alert: VarveNotReady
         expr: varve_state{state="ok"} == 0 unless on (instance) varve_state{state="damaged"} == 1
         for: 5m
@@ -19,35 +19,35 @@ groups:
         annotations:
           summary: '{{ $labels.instance }} has not been ready for 5 minutes'
           description: Run varve health, which says why.
-          runbook: MONITORING.md#varvenotready
+          runbook: monitoring.md#varvenotready
       - alert: VarveReadOnly
         expr: varve_state{state="read_only"} == 1
         labels: {severity: critical}
         annotations:
           summary: '{{ $labels.instance }} is read-only, because a write to its disk has failed'
           description: Check the disk (dmesg), and then restart varved.
-          runbook: MONITORING.md#varvereadonly
+          runbook: monitoring.md#varvereadonly
       - alert: VarveNoSpace
         expr: varve_state{state="no_space"} == 1
         labels: {severity: critical}
         annotations:
           summary: 'The disk of {{ $labels.instance }} is full, and puts fail'
           description: Delete keys or make room. Puts then resume without a restart.
-          runbook: MONITORING.md#varvenospace
+          runbook: monitoring.md#varvenospace
       - alert: VarveWritesStalled
         expr: varve_state{state="stalled"} == 1
         labels: {severity: critical}
         annotations:
           summary: 'Writes are stalled on {{ $labels.instance }}'
           description: Run varve health, which says what they wait for. Check the disk.
-          runbook: MONITORING.md#varvewritesstalled
+          runbook: monitoring.md#varvewritesstalled
       - alert: VarveDamagedTables
         expr: varve_tables_damaged > 0
         labels: {severity: critical}
         annotations:
           summary: '{{ $labels.instance }} has {{ $value }} damaged tables: reads of some keys fail'
           description: The server log names the files. Check the disk (dmesg).
-          runbook: MONITORING.md#varvedamagedtables
+          runbook: monitoring.md#varvedamagedtables
       - alert: VarveDiskFillsUp
         expr: varve_disk_free_bytes / varve_disk_size_bytes < 0.1
         for: 5m
@@ -55,7 +55,7 @@ groups:
         annotations:
           summary: '{{ $labels.instance }} has {{ $value | humanizePercentage }} of its disk left'
           description: Make room before puts fail. varve du shows which keys take the space.
-          runbook: MONITORING.md#varvediskfillsup
+          runbook: monitoring.md#varvediskfillsup
       - alert: VarveServerErrors
         expr: |
           sum by (instance) (rate(varve_http_requests_total{code=~"5..", route!="/health"}[5m]))
@@ -65,14 +65,14 @@ groups:
         annotations:
           summary: '{{ $labels.instance }} fails {{ $value | humanizePercentage }} of its requests'
           description: Run varve health, and see varve_http_requests_total for the statuses.
-          runbook: MONITORING.md#varveservererrors
+          runbook: monitoring.md#varveservererrors
       - alert: VarveDamagedData
         expr: increase(varve_http_requests_total{code="500"}[10m]) > 0
         labels: {severity: critical}
         annotations:
           summary: '{{ $labels.instance }} responded with 500: data may be damaged, or its disk fails'
           description: The server log names the file. Check the disk (dmesg).
-          runbook: MONITORING.md#varvedamageddata
+          runbook: monitoring.md#varvedamageddata
       - alert: VarveWritesSlowed
         expr: rate(varve_stall_seconds_total[5m]) + rate(varve_slowdown_seconds_total[5m]) > 0.2
         for: 10m
@@ -80,7 +80,7 @@ groups:
         annotations:
           summary: '{{ $labels.instance }} delays writes: compaction does not keep up'
           description: Write less, or check the disk. varve top shows the compaction debt.
-          runbook: MONITORING.md#varvewritesslowed
+          runbook: monitoring.md#varvewritesslowed
       - alert: VarveCompactionBehind
         expr: varve_debt_ratio > 0.9
         for: 10m
@@ -88,7 +88,7 @@ groups:
         annotations:
           summary: '{{ $labels.instance }} is about to stall writes until compaction has caught up'
           description: Write less, and check that the disk has free space.
-          runbook: MONITORING.md#varvecompactionbehind
+          runbook: monitoring.md#varvecompactionbehind
       - alert: VarveSlowSyncs
         expr: histogram_quantile(0.99, rate(varve_wal_sync_duration_seconds_bucket[5m])) > 0.1
         for: 10m
@@ -96,7 +96,7 @@ groups:
         annotations:
           summary: '{{ $labels.instance }} needs {{ $value | humanizeDuration }} to sync its WAL'
           description: Every durable write waits that long. Check the disk (iostat -x 1).
-          runbook: MONITORING.md#varveslowsyncs
+          runbook: monitoring.md#varveslowsyncs
       - alert: VarveConnectionsNearLimit
         expr: varve_http_connections / varve_http_connections_limit > 0.9
         for: 5m
@@ -104,7 +104,7 @@ groups:
         annotations:
           summary: '{{ $labels.instance }} uses {{ $value | humanizePercentage }} of its connections'
           description: Look for a client that leaks them, or raise max_connections.
-          runbook: MONITORING.md#varveconnectionsnearlimit
+          runbook: monitoring.md#varveconnectionsnearlimit
       - alert: VarveFollowersNearLimit
         expr: varve_waiting_requests / varve_waiting_requests_limit > 0.9
         for: 5m
@@ -112,14 +112,14 @@ groups:
         annotations:
           summary: '{{ $labels.instance }} will soon refuse followers of the change feed'
           description: Raise max_connections, of which they get three quarters.
-          runbook: MONITORING.md#varvefollowersnearlimit
+          runbook: monitoring.md#varvefollowersnearlimit
       - alert: VarveFollowersLost
         expr: increase(varve_changes_followers_lost_total[15m]) > 0
         labels: {severity: warning}
         annotations:
           summary: 'Followers of {{ $labels.instance }} fell too far behind the change feed'
           description: They have to read all keys again. Raise changes_keep_bytes.
-          runbook: MONITORING.md#varvefollowerslost
+          runbook: monitoring.md#varvefollowerslost
       - alert: VarveFilesNearLimit
         expr: process_open_fds{job="varve"} / process_max_fds{job="varve"} > 0.9
         for: 5m
@@ -127,7 +127,7 @@ groups:
         annotations:
           summary: '{{ $labels.instance }} uses {{ $value | humanizePercentage }} of its file descriptors'
           description: Raise LimitNOFILE, or lower max_connections or max_open_tables.
-          runbook: MONITORING.md#varvefilesnearlimit
+          runbook: monitoring.md#varvefilesnearlimit
       - alert: VarveTokensRefused
         expr: sum by (instance) (rate(varve_http_auth_failures_total[5m])) > 1
         for: 10m
@@ -135,7 +135,7 @@ groups:
         annotations:
           summary: '{{ $labels.instance }} denies access to {{ $value | humanize }} requests a second'
           description: The audit lines in the server log show the clients' addresses.
-          runbook: MONITORING.md#varvetokensrefused
+          runbook: monitoring.md#varvetokensrefused
       - alert: VarveTokenAtLimit
         expr: rate(varve_token_requests_refused_total[5m]) > 0
         for: 10m
@@ -143,14 +143,14 @@ groups:
         annotations:
           summary: The token {{ $labels.token }} is at its limit of {{ $labels.resource }}
           description: Its requests to {{ $labels.instance }} get a 503. Send fewer, or raise the limit.
-          runbook: MONITORING.md#varvetokenatlimit
+          runbook: monitoring.md#varvetokenatlimit
       - alert: VarveCertificateExpires
         expr: varve_tls_certificate_expiry_timestamp_seconds - time() < 14 * 24 * 3600
         labels: {severity: warning}
         annotations:
           summary: A certificate of {{ $labels.instance }} expires in {{ $value | humanizeDuration }}
           description: Renew it. The label certificate says which one it is.
-          runbook: MONITORING.md#varvecertificateexpires
+          runbook: monitoring.md#varvecertificateexpires
       - alert: VarveBackupOld
         expr: time() - varve_last_backup_timestamp_seconds > 2 * 24 * 3600
         for: 5m
@@ -158,7 +158,7 @@ groups:
         annotations:
           summary: '{{ $labels.instance }} has made no backup for two days'
           description: Run varve backup to see why, and check the setting backup_interval_ms.
-          runbook: MONITORING.md#varvebackupold
+          runbook: monitoring.md#varvebackupold
       # The nodes of a cluster share a history, and one copy protects them all.
       - alert: VarveOffsiteBackupOld
         expr: |
@@ -170,14 +170,14 @@ groups:
         annotations:
           summary: The newest writes of the store {{ $labels.history }} have no copy on another machine
           description: See journalctl -u varve-backup on the machine that sends the backup.
-          runbook: MONITORING.md#varveoffsitebackupold
+          runbook: monitoring.md#varveoffsitebackupold
       - alert: VarveWalTruncated
         expr: varve_recovery_truncated_frames > 0
         labels: {severity: warning}
         annotations:
           summary: '{{ $labels.instance }} removed unfinished writes from its WAL when it started'
           description: They were never acknowledged as durable. Find out why the machine went down.
-          runbook: MONITORING.md#varvewaltruncated
+          runbook: monitoring.md#varvewaltruncated
   - name: varve-cluster
     rules:
       - alert: VarveNoQuorum
@@ -187,7 +187,7 @@ groups:
         annotations:
           summary: '{{ $labels.instance }} is cut off from its cluster, and serves only stale reads'
           description: Run varve health there, which names the cause.
-          runbook: MONITORING.md#varvenoquorum
+          runbook: monitoring.md#varvenoquorum
       # A node that starts sees ready peers while it fetches. One that sees none cannot start.
       - alert: VarveClusterDown
         expr: varve_cluster_nodes_ready == 0 unless on (instance) varve_state{state="failed"} == 1
@@ -196,21 +196,21 @@ groups:
         annotations:
           summary: '{{ $labels.instance }} sees no node that is ready, not even itself'
           description: Start the machines that are down. varve health says what this one waits for.
-          runbook: MONITORING.md#varveclusterdown
+          runbook: monitoring.md#varveclusterdown
       - alert: VarveNodeFailed
         expr: varve_state{state="failed"} == 1
         labels: {severity: critical}
         annotations:
           summary: '{{ $labels.instance }} has closed its store, and only its etcd runs'
           description: Run varve health there, which says why.
-          runbook: MONITORING.md#varvenodefailed
+          runbook: monitoring.md#varvenodefailed
       - alert: VarveClusterSplit
         expr: varve_cluster_foreign_hosts > 0
         labels: {severity: critical}
         annotations:
           summary: '{{ $labels.instance }} finds machines in another cluster of the same name'
           description: Some machines have missed a restore, and both sides may accept writes.
-          runbook: MONITORING.md#varveclustersplit
+          runbook: monitoring.md#varveclustersplit
       - alert: VarveEtcdAlarm
         expr: varve_cluster_etcd_alarms > 0
         for: 2m
@@ -218,7 +218,7 @@ groups:
         annotations:
           summary: '{{ $labels.instance }} finds that etcd has raised an alarm, and takes no writes'
           description: varve cluster status names it.
-          runbook: MONITORING.md#varveetcdalarm
+          runbook: monitoring.md#varveetcdalarm
       - alert: VarveNoSpareMachine
         expr: varve_cluster_can_lose == 0 and varve_cluster_ready == 1
         for: 5m
@@ -226,7 +226,7 @@ groups:
         annotations:
           summary: The cluster of {{ $labels.instance }} stops if one more machine fails
           description: varve cluster status shows which node or which member of etcd is missing.
-          runbook: MONITORING.md#varvenosparemachine
+          runbook: monitoring.md#varvenosparemachine
       - alert: VarveNodeMissing
         expr: varve_cluster_nodes - varve_cluster_nodes_ready > 0 and varve_cluster_ready == 1
         for: 5m
@@ -234,7 +234,7 @@ groups:
         annotations:
           summary: '{{ $labels.instance }} sees {{ $value }} nodes that are not ready'
           description: The next failure may stop the cluster. varve cluster status names the nodes.
-          runbook: MONITORING.md#varvenodemissing
+          runbook: monitoring.md#varvenodemissing
       - alert: VarveNodeBehind
         expr: varve_cluster_lag_entries > 1000
         for: 5m
@@ -242,7 +242,7 @@ groups:
         annotations:
           summary: '{{ $labels.instance }} is {{ $value }} entries behind etcd''s log'
           description: Its disk or its link is slower than the writes.
-          runbook: MONITORING.md#varvenodebehind
+          runbook: monitoring.md#varvenodebehind
       - alert: VarveFetchingLong
         expr: rate(varve_cluster_fetched_bytes_total[15m]) > 0
         for: 1h
@@ -250,7 +250,7 @@ groups:
         annotations:
           summary: '{{ $labels.instance }} has been fetching the store of a peer for an hour'
           description: If the fetch starts again and again, raise etcd_keep_bytes.
-          runbook: MONITORING.md#varvefetchinglong
+          runbook: monitoring.md#varvefetchinglong
       - alert: VarveLogNotTrimmed
         expr: varve_cluster_log_bytes / varve_cluster_log_bytes_limit > 0.5
         for: 5m
@@ -258,7 +258,7 @@ groups:
         annotations:
           summary: 'etcd''s log has {{ $value | humanizePercentage }} of the size at which puts are refused'
           description: Fewer than two nodes keep up. Start or remove the others.
-          runbook: MONITORING.md#varvelognottrimmed
+          runbook: monitoring.md#varvelognottrimmed
       - alert: VarvePutsRefused
         expr: varve_cluster_puts_refused == 1
         for: 1m
@@ -266,7 +266,7 @@ groups:
         annotations:
           summary: '{{ $labels.instance }} refuses puts, because disks or etcd are nearly full'
           description: Run varve health, which says which. Deletes still work.
-          runbook: MONITORING.md#varveputsrefused
+          runbook: monitoring.md#varveputsrefused
       - alert: VarveCannotHeal
         expr: varve_cluster_needs_healing == 1
         for: 15m
@@ -274,7 +274,7 @@ groups:
         annotations:
           summary: '{{ $labels.instance }} needs a fresh copy of the store, and cannot fetch one'
           description: It needs two other nodes that keep up, and room on its disk.
-          runbook: MONITORING.md#varvecannotheal
+          runbook: monitoring.md#varvecannotheal
       - alert: VarveGroupDown
         expr: varve_cluster_groups_down > 0
         for: 1m
@@ -282,7 +282,7 @@ groups:
         annotations:
           summary: '{{ $labels.instance }} finds no healthy node in {{ $value }} groups'
           description: The keys of their slots cannot be reached. varve cluster status names them.
-          runbook: MONITORING.md#varvegroupdown
+          runbook: monitoring.md#varvegroupdown
       - alert: VarveSlotsDisputed
         expr: varve_cluster_slots_disputed > 0
         for: 1m
@@ -290,7 +290,7 @@ groups:
         annotations:
           summary: '{{ $labels.instance }} finds {{ $value }} slots without exactly one owner'
           description: Usually a group was restored. varve cluster status names the slots.
-          runbook: MONITORING.md#varveslotsdisputed
+          runbook: monitoring.md#varveslotsdisputed
       - alert: VarveMoveUnfinished
         expr: varve_cluster_slots_moving > 0
         for: 1h
@@ -298,4 +298,4 @@ groups:
         annotations:
           summary: '{{ $labels.instance }} has been moving slots for an hour'
           description: varve cluster status shows the progress, or why the move is stuck.
-          runbook: MONITORING.md#varvemoveunfinished
+          runbook: monitoring.md#varvemoveunfinished

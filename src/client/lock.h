@@ -1,7 +1,7 @@
 /*
- * client/lock.h: takes, renews and releases a lock. "The lock protocol" in api/tour.md has the
- * rules, which the clients for Python and JavaScript follow too. Times are those of boottime_ms.
- * Failures are stored in the client. Not thread safe.
+ * client/lock.h: takes, renews and releases a lock. "The lock protocol" in api/guides/tour.md has
+ * the rules, which the clients for Python and JavaScript follow too. Times are those of
+ * boottime_ms. Failures are stored in the client. Not thread safe.
  */
 #ifndef CLIENT_LOCK_H
 #define CLIENT_LOCK_H

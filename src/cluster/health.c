@@ -1,5 +1,5 @@
 /* Why a node does not serve a request. Each text names a cause, and then the next step.
- * config/CLUSTER.md says more about each. */
+ * config/guides/cluster.md says more about each. */
 #include "cluster/members/members.h"
 #include "cluster/node.h"
 

@@ -10,10 +10,10 @@ export const STATES = {
   ok: ["good", "Ready", "Reads and writes are served."],
   recovering: ["warn", "Starting", "Wait until it is ready."],
   draining: ["warn", "Shutting down", "Requests in flight are being finished."],
-  damaged: ["warn", "Damaged", "See “The store is damaged” in TROUBLESHOOTING.md."],
+  damaged: ["warn", "Damaged", "See “The store is damaged” in troubleshooting.md."],
   stalled: ["bad", "Stalled", "Write less, or look at the disk and at compaction_workers."],
-  cut_off: ["bad", "No quorum", "See “Troubleshooting” in CLUSTER.md."],
-  failed: ["bad", "Store closed", "See “Replace a damaged store” in CLUSTER.md."],
+  cut_off: ["bad", "No quorum", "See “Troubleshooting” in cluster.md."],
+  failed: ["bad", "Store closed", "See “Replace a damaged store” in cluster.md."],
   read_only: ["bad", "Read-only", "Look at the disk (dmesg), then restart varved."],
   no_space: ["bad", "Disk full", "Delete keys or make room; writes resume by themselves."],
 };
@@ -56,7 +56,7 @@ function troubleOfGroups({cluster, map}) {
 function troubleOfSlots({health}) {
   if (!health.slots) return;
   return ["bad", "Slots are disputed",
-    sentence(health.slots) + "See “Resolve disputed slots” in SHARDS.md."];
+    sentence(health.slots) + "See “Resolve disputed slots” in shards.md."];
 }
 
 // A node that is not ready itself knows nothing of its peers.
@@ -65,7 +65,7 @@ function troubleOfPeers({cluster, nodes}) {
   if (!missing?.length) return;
   const states = missing.map((peer) => `${peer.name} is ${peer.state}`).join(", ");
   const step = missing.some((peer) => peer.state === "silent")
-    ? "Start varved there, or see “Replace a machine” in CLUSTER.md."
+    ? "Start varved there, or see “Replace a machine” in cluster.md."
     : "If that lasts, its server log says why.";
   return ["warn", `Ready, without ${listed("node", missing.map((peer) => peer.name))}`,
     `Node ${states}. ${step}`];
@@ -75,7 +75,7 @@ function troubleOfEtcd({cluster, nodes}) {
   if (!cluster) return;
   if (cluster.etcd.foreign_url) {
     return ["bad", "The cluster is split", `${cluster.etcd.foreign_url} belongs to another ` +
-      "cluster of this name. See “Back up, and restore” in CLUSTER.md."];
+      "cluster of this name. See “Back up, and restore” in cluster.md."];
   }
 
   // The member of a missing node is no news.

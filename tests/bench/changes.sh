@@ -10,7 +10,7 @@
 # there is no etcd. Prints Markdown tables of the medians of ROUNDS (3) rounds. Takes 90 seconds.
 title="changes"
 . "$(dirname "$0")/../support/script.sh"
-. "$root/config/dependencies.sh"
+. "$root/config/packaging/dependencies.sh"
 
 prepare
 install_packages wrk || fail "wrk cannot be installed"

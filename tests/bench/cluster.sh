@@ -15,7 +15,7 @@
 # Takes six minutes.
 title="cluster"
 . "$(dirname "$0")/../support/script.sh"
-. "$root/config/dependencies.sh"
+. "$root/config/packaging/dependencies.sh"
 
 prepare
 install_packages wrk nghttp2-client || fail "wrk and h2load cannot be installed"

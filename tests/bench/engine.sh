@@ -12,7 +12,7 @@
 # processors.
 title="engine"
 . "$(dirname "$0")/../support/script.sh"
-. "$root/config/dependencies.sh"
+. "$root/config/packaging/dependencies.sh"
 
 num=${NUM:-600000}
 rounds=${ROUNDS:-5}

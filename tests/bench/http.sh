@@ -11,7 +11,7 @@
 # medians: requests per second, 99th percentile, processor time per request. Takes 9 minutes.
 title="http"
 . "$(dirname "$0")/../support/script.sh"
-. "$root/config/dependencies.sh"
+. "$root/config/packaging/dependencies.sh"
 
 rounds=${ROUNDS:-5}
 seconds=${SECONDS_EACH:-2}

@@ -12,7 +12,7 @@
 # to 1. Prints two Markdown tables of medians. Takes about a minute.
 title="lmdb"
 . "$(dirname "$0")/../support/script.sh"
-. "$root/config/dependencies.sh"
+. "$root/config/packaging/dependencies.sh"
 
 num=${NUM:-1000000}
 reads=${READS:-200000}

@@ -9,7 +9,7 @@
 # medians. Takes 90 seconds.
 title="raw"
 . "$(dirname "$0")/../support/script.sh"
-. "$root/config/dependencies.sh"
+. "$root/config/packaging/dependencies.sh"
 
 keys=${KEYS:-500}
 nginx_port=$((port + 1))

@@ -10,7 +10,7 @@
 # command. Takes 3 minutes.
 title="resp"
 . "$(dirname "$0")/../support/script.sh"
-. "$root/config/dependencies.sh"
+. "$root/config/packaging/dependencies.sh"
 
 rounds=${ROUNDS:-5}
 requests=${REQUESTS:-100000}

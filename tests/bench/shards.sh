@@ -11,7 +11,7 @@
 # Takes a minute.
 title="shards"
 . "$(dirname "$0")/../support/script.sh"
-. "$root/config/dependencies.sh"
+. "$root/config/packaging/dependencies.sh"
 
 prepare
 install_packages wrk || fail "wrk cannot be installed"

@@ -502,7 +502,7 @@ class Package(Case):
         module.write_text("db_fset() { :; }; db_input() { :; }; db_go() { :; }\n"
                           "db_get() { RET=true; }; rm() { shift; printf '%s\\n' \"$@\"; }\n",
                           "ascii")
-        script = (ROOT / "config/debian/varved.postrm").read_text("utf-8")
+        script = (ROOT / "config/packaging/debian/varved.postrm").read_text("utf-8")
         script = script.replace("/usr/share/debconf/confmodule", shlex.quote(str(module)))
         removed = subprocess.check_output(["/bin/sh", "-c", script, "postrm", "purge"], text=True,
                                           env={"DPKG_ROOT": "/an image", "PATH": self.dir})

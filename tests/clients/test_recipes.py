@@ -1,4 +1,4 @@
-"""The recipes of api/recipes.md that need no large program, without and with tokens."""
+"""The recipes of api/guides/recipes.md that need no large program, without and with tokens."""
 
 import os
 import random

@@ -11,7 +11,7 @@ from harness import Daemon
 
 pytestmark = pytest.mark.integration
 
-ENVIRONMENT = "api/varve.postman_environment.json"
+ENVIRONMENT = "api/postman/varve.postman_environment.json"
 
 
 def requests_of(item, trail=()):

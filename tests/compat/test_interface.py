@@ -1,5 +1,5 @@
 """This build keeps the interfaces of the last release, which freeze.py has written to
-data/interface. Additions pass. config/COMPATIBILITY.md has the promises."""
+data/interface. Additions pass. config/guides/compatibility.md has the promises."""
 
 import json
 import os
@@ -20,7 +20,7 @@ pytestmark = pytest.mark.integration
 
 FROZEN = pathlib.Path(__file__).resolve().parent / "data/interface"
 
-ADVICE = """The last release has promised what is listed below (config/COMPATIBILITY.md). Keep it,
+ADVICE = """The last release has promised what is listed below (compatibility.md). Keep it,
 and add the new form beside it. If the break is intended, see "Make a release" in
 .github/CONTRIBUTING.md."""
 C_ADVICE = ADVICE + """ A new member of a struct can take the place of a part of `reserved`.

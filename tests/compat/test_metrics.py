@@ -26,7 +26,7 @@ yaml = require_module("yaml")
 RULES = "config/monitoring/varve.rules.yml"
 DASHBOARD = "config/monitoring/grafana-dashboard.json"
 SCRAPE_CONFIG = "config/monitoring/prometheus.yml"
-GUIDE = "config/MONITORING.md"
+GUIDE = "config/guides/monitoring.md"
 PROMETHEUS_TIMEOUT_S = 120
 
 METRIC = re.compile(r"\b(?:varve|process)_\w+")
@@ -196,7 +196,7 @@ class Config(unittest.TestCase):
             sections, [(rule["alert"], rule["labels"]["severity"].title()) for rule in rules])
         for rule in rules:
             self.assertEqual(rule["annotations"].get("runbook"),
-                             "MONITORING.md#" + rule["alert"].lower())
+                             "monitoring.md#" + rule["alert"].lower())
 
     def test_dashboard_panels_are_complete(self):
         dashboard = read_json(DASHBOARD)

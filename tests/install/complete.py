@@ -41,7 +41,7 @@ def main(shell):
     failed = 0
     with tempfile.TemporaryDirectory() as home:
         os.environ.update(HOME=home, TERM="xterm")
-        if shell == "fish":  # as config/OPERATE.md says
+        if shell == "fish":  # as config/guides/operate.md says
             os.environ["XDG_DATA_DIRS"] = "/usr/local/share:/usr/share"
         for line in LINES:
             word = complete(shell, line.split("|")[0])

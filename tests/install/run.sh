@@ -1,6 +1,7 @@
 #!/bin/sh
 # Installs a build and uses the installed files like another project would: the library through its
-# pkg-config file, shared and static, with the program of api/library.md. It sets no search path.
+# pkg-config file, shared and static, with the program of api/guides/library.md. It sets no search
+# path.
 #
 #   tests/install/run.sh BUILD_DIRECTORY
 set -u
@@ -139,7 +140,7 @@ programs_have_pages() {
 }
 
 guides_are_installed() {
-    for guide in config/*.md config/monitoring/*; do
+    for guide in config/guides/*.md api/guides/*.md config/monitoring/*; do
         cmp "$guide" "/usr/local/share/doc/varve/$guide" || return 1
     done
 }
@@ -168,7 +169,7 @@ settings_are_kept() {
         cmp config/varved.conf "$settings"
 }
 
-sed -n '/^```c$/,/^```$/p' api/library.md | sed '/^```/d' >"$work/example.c"
+sed -n '/^```c$/,/^```$/p' api/guides/library.md | sed '/^```/d' >"$work/example.c"
 
 ok "settings that were changed are kept" settings_are_kept
 ok "varved tells the version of varve.pc" version_agrees

@@ -157,7 +157,7 @@ PLAIN_WORDS = [
 PLAIN_PHRASES = r"certificate authorit\w+|systemd(?:'s)? journal|key (?:that )?ends (?:with|in)"
 # Files that users read as a whole.
 USER_FILES = (r'(?:(?:api|config|\.github)/(?:.*/)?)?[^/]+\.md|api/[^/]+\.(?:yaml|json)|'
-              r'config/(?:man/.*\.scd|monitoring/.*|varved\.conf|[^/]+\.sh)|systemd/.*\.service|'
+              r'config/(?:man/.*\.scd|monitoring/.*|varved\.conf|.+\.sh)|systemd/.*\.service|'
               r'src/console/.*\.(?:js|html)')
 
 SOURCE_FOLDERS = ['include', 'src', 'tests']
@@ -168,9 +168,9 @@ C_TOKEN = re.compile(r'//[^\n]*|/\*.*?\*/|"(?:\\.|[^"\\\n])*"|\'(?:\\.|[^\'\\\n]
 SOURCE_NAME = re.compile(r'(?<![\w./<*$-])\w[\w/-]*\.(?:c|h|py|sh)\b(?!\.\w)')
 # Files that pages name although they are not ours.
 FOREIGN_NAMES = {'example.c'}
-# A guide that a text names, perhaps with a section: See "Add a token" in ACCESS.md.
-GUIDE_MENTION = re.compile(r'(?:(?:\\?"|“)([A-Z][^"“”\\\n]+)(?:\\?"|”) in (?:config/)?)?'
-                           r'(?<![A-Za-z])([A-Z]+\.md)(?![A-Za-z])')
+# A guide that a text names, perhaps with a section: See "Add a token" in access.md.
+GUIDE_MENTION = re.compile(r'(?:(?:\\?"|“)([A-Z][^"“”\\\n]+)(?:\\?"|”) in (?:config/guides/)?)?'
+                           r'(?<![A-Za-z])([A-Za-z]+\.md)(?![A-Za-z])')
 INCLUDE = re.compile(r'^[ \t]*#[ \t]*include[ \t]*([<"])([^>"\n]+)[>"]', re.M)
 
 
@@ -556,7 +556,8 @@ def check_mentions(root, sources):
         if source.path.startswith('tests/'):
             continue
         for match in GUIDE_MENTION.finditer(source.text):
-            line, heading, guide = source.line_of(match.start()), match[1], f'config/{match[2]}'
+            line, heading = source.line_of(match.start()), match[1]
+            guide = f'config/guides/{match[2]}'
             if match[2] not in names:
                 yield source.path, line, f'{match[2]} is not there', False
             elif heading and guide in pages and anchor_of(heading) not in read_anchors(root, guide):

@@ -201,18 +201,18 @@ class LintTest(unittest.TestCase):
             self.assert_found('pages', 'src/README.md', f'See {gone}.\n')
 
     def test_links_to_sections(self):
-        self.put('config/ROWS.md', '# Rows\n\n## Back up, and `restore`\n\nSee [above](#rows).\n')
-        self.put('src/README.md', 'See [rows](../config/ROWS.md#back-up-and-restore).\n')
+        self.put('config/rows.md', '# Rows\n\n## Back up, and `restore`\n\nSee [above](#rows).\n')
+        self.put('src/README.md', 'See [rows](../config/rows.md#back-up-and-restore).\n')
         self.assertEqual(self.findings(), set())
-        for gone in ('../config/ROWS.md#back-up', '#rows'):
+        for gone in ('../config/rows.md#back-up', '#rows'):
             self.assert_found('pages', 'src/README.md', f'See [rows]({gone}).\n')
 
     def test_mentions_of_guides(self):
-        self.put('config/ROWS.md', '# Rows\n\n## Add a row\n')
-        self.put('systemd/row.service', '# See ROWS.md, or "Add a row" in ROWS.md.\n')
+        self.put('config/guides/rows.md', '# Rows\n\n## Add a row\n')
+        self.put('systemd/row.service', '# See rows.md, or "Add a row" in rows.md.\n')
         self.assertEqual(self.findings(), set())
-        for gone in ('LINES.md', '_LINES.md_', '"Add a line" in ROWS.md', '“Lines” in ROWS.md',
-                     '\\"Lines\\" in config/ROWS.md'):
+        for gone in ('lines.md', '_lines.md_', '"Add a line" in rows.md', '“Lines” in rows.md',
+                     '\\"Lines\\" in config/guides/rows.md'):
             self.assert_found('pages', 'systemd/row.service', f'# See {gone}.\n')
 
     def test_own_header_first(self):
@@ -289,13 +289,13 @@ class LintTest(unittest.TestCase):
         for text in ('a sound store', 'its authority', 'For\ngood', 'reads go on', 'the cure',
                      'to mend it', 'see the journal', 'no answer', 'the key may end',
                      'it is held up', 'the command has ended', 'Ctrl-C ends it'):
-            self.assert_found('plain-words', 'config/ROWS.md', text + '\n')
-        self.put('config/ROWS.md', "A certificate\nauthority, systemd's journal, journalctl, "
+            self.assert_found('plain-words', 'config/rows.md', text + '\n')
+        self.put('config/rows.md', "A certificate\nauthority, systemd's journal, journalctl, "
                                    'secure, recommend, a key that ends with a slash, go online.\n')
         self.assertEqual(self.findings(), set())
 
     def test_plain_words_hold_where_users_read(self):
-        for path in ('README.md', '.github/ROWS.md', 'api/openapi.yaml', 'config/man/row.1.scd',
+        for path in ('README.md', '.github/rows.md', 'api/openapi.yaml', 'config/man/row.1.scd',
                      'config/varved.conf', 'src/console/row.js'):
             self.assert_found('plain-words', path, 'for good\n')
             os.remove(os.path.join(self.root, path))

@@ -41,7 +41,7 @@ static const char waits_to_catch_up[] = "this node's etcd receives the log; wait
 static const char waits_for_child[] = "this node's etcd does not run; its server log says why";
 static const char is_not_listed[] =
     "another machine does not list this one as a member; either this node was removed, or that "
-    "machine was started from an old snapshot of its disk; see CLUSTER.md";
+    "machine was started from an old snapshot of its disk; see cluster.md";
 static const char has_missed_creation[] =
     "the other machines have formed a new cluster, as after a restore, so only stale reads work; "
     "run `varve-tool cluster join` on this one";

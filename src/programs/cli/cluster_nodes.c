@@ -143,7 +143,7 @@ static void print_conclusions(json_t *view)
     if (member_text(etcd, "alarm")[0] != '\0')
         print_line(stdout, "  etcd has raised the alarm %s.", member_text(etcd, "alarm"));
     if (member_text(etcd, "foreign_url")[0] != '\0')
-        print_line(stdout, "  %s belongs to another cluster of the same name; see CLUSTER.md.",
+        print_line(stdout, "  %s belongs to another cluster of the same name; see cluster.md.",
                    member_text(etcd, "foreign_url"));
 
     uint64_t format = json_array_size(nodes) > 0 ? UINT64_MAX : 0;

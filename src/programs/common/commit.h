@@ -2,7 +2,7 @@
 #ifndef PROGRAMS_COMMON_COMMIT_H
 #define PROGRAMS_COMMON_COMMIT_H
 
-/* What config/commit.sh printed during the build. */
+/* What config/packaging/commit.sh printed during the build. */
 extern const char build_commit[];
 
 #endif

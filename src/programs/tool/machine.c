@@ -99,7 +99,7 @@ static enum varve_status load_config(struct machine *machine, char *command, cha
     if (flag == NULL)
         return FAIL(ret_error, VARVE_INVALID, NULL,
                     UNIT " is not installed, or has no " CONFIG_FLAG "; without systemd, see "
-                         "\"Run it in containers\" in CLUSTER.md");
+                         "\"Run it in containers\" in cluster.md");
     flag[strcspn(flag, " ")] = '\0';
 
     char *variables[VARIABLES_MAX] = {0}, *rest = NULL;
@@ -380,7 +380,7 @@ enum varve_status machine_make_store(const struct machine *machine, char ret_pat
         return FAIL(
             ret_error, VARVE_INVALID, ret_path,
             "the store is a mount point, so it cannot be put aside; see \"If the store is a "
-            "mount point\" in CLUSTER.md");
+            "mount point\" in cluster.md");
 
     snprintf(ret_path + strlen(ret_path), SUFFIX_BYTES, ".new-%ld", (long)getpid());
     if (mkdir(ret_path, 0700) != 0 || lchown(ret_path, store.stx_uid, store.stx_gid) != 0)

@@ -1,6 +1,7 @@
 #!/usr/bin/python3
-"""Runs the commands of config/CLUSTER.md, and compares what they print where the page shows that.
-There, "..." stands for any text in a line. A prompt names the machine; the rest runs in one shell.
+"""Runs the commands of config/guides/cluster.md, and compares what they print where the page shows
+that. There, "..." stands for any text in a line. A prompt names the machine; the rest runs in one
+shell.
 
     cluster.py [SYSTEM]
 
@@ -335,4 +336,4 @@ def run_apart(guide):
 
 
 if __name__ == '__main__':
-    run_apart(Guide('cluster-guide', 'config/CLUSTER.md', BEFORE))
+    run_apart(Guide('cluster-guide', 'config/guides/cluster.md', BEFORE))

@@ -34,9 +34,9 @@ OTHER_ADDRESS = '127.0.0.1:7071'
 BACKUPS = '/var/lib/varve-backups'
 APART = os.path.join(TOP, 'tests/install/apart.sh')
 BUILD = os.path.join(os.environ.get('BUILD_DIR', TOP), 'build')
-PAGES = ('README.md', 'api/tour.md', 'api/library.md', 'config/OPERATE.md', 'config/ACCESS.md',
-         'config/BACKUP.md', 'config/TUNING.md', 'api/clients/python/README.md',
-         'api/clients/js/README.md')
+PAGES = ('README.md', 'api/guides/tour.md', 'api/guides/library.md', 'config/guides/operate.md',
+         'config/guides/access.md', 'config/guides/backup.md', 'config/guides/tuning.md',
+         'api/clients/python/README.md', 'api/clients/js/README.md')
 INTERPRETERS = {'sh': ['sh', '-e', '-c'], 'python': ['python3', '-c'],
                 'js': ['node', '--no-warnings', '--input-type=module', '-e']}
 QUICKSTART = 'sh config/quickstart.sh'

@@ -1,5 +1,5 @@
 #!/usr/bin/python3
-"""Runs the commands of config/SHARDS.md on six machines, in the way of cluster.py.
+"""Runs the commands of config/guides/shards.md on six machines, in the way of cluster.py.
 
     shards.py [SYSTEM]
 
@@ -19,4 +19,4 @@ BEFORE = {
 }
 
 if __name__ == '__main__':
-    run_apart(Guide('shards-guide', 'config/SHARDS.md', BEFORE))
+    run_apart(Guide('shards-guide', 'config/guides/shards.md', BEFORE))

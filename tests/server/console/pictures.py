@@ -1,6 +1,6 @@
 """Takes pictures of the console.
 
-Usage: pictures.py status FILE    the status of a lively store: config/console.png
+Usage: pictures.py status FILE    the status of a lively store: config/guides/console.png
        pictures.py all FOLDER     each screen: light, dark and narrow, for a look after a change
        pictures.py keys FOLDER, pictures.py troubles FOLDER    two parts of these
 
@@ -111,7 +111,7 @@ def take_keys(tab, folder):
     take = functools.partial(take_looks, tab, folder)
     daemon = Daemon().start()
     fill(daemon, 30000, 100)
-    with open(os.path.dirname(__file__) + "/../../../config/console.png", "rb") as file:
+    with open(os.path.dirname(__file__) + "/../../../config/guides/console.png", "rb") as file:
         daemon.request("PUT", "/kv/config/console.png", file.read(), RAW)
     tab.open(url_of(daemon) + "#keys")
     tab.click("Folder sizes")

@@ -1,6 +1,6 @@
-"""No token stops the others. For each row of "Limits for each token" in config/TUNING.md, the
-token `greedy` takes all that it can, by either port, and the token `other` is still served. On one
-node, and on three."""
+"""No token stops the others. For each row of "Limits for each token" in config/guides/tuning.md,
+the token `greedy` takes all that it can, by either port, and the token `other` is still served. On
+one node, and on three."""
 
 import re
 import signal

@@ -461,7 +461,7 @@ class Commands(CommandCase):
 @pytest.mark.quick
 class Documents(CommandCase):
     def test_documentation_lists_exactly_the_commands(self):
-        path = os.path.join(os.path.dirname(__file__), "../../../api/commands.md")
+        path = os.path.join(os.path.dirname(__file__), "../../../api/guides/redis.md")
         with open(path, encoding="utf-8") as file:
             rows = re.findall(r"(?m)^\| `([^|]*)` \|", file.read())
         named = {name.lower() for row in rows for name in row.split("`, `")}

@@ -4,7 +4,7 @@
 # browser program.
 title="EventSource"
 . "$(dirname "$0")/../../support/script.sh"
-. "$root/config/dependencies.sh"
+. "$root/config/packaging/dependencies.sh"
 
 prepare
 PATH=$PATH:/usr/sbin

@@ -23,7 +23,7 @@ CONTRACT = ["case_" + name for name in ("keys", "values", "raw", "batch", "condi
 RECIPES = ["test_recipes.WithTokens.test_curl", "test_recipes.WithTokens.test_ccache",
            "test_recipes.WithTokens.test_git", "raw_clients.WithTokens.test_tofu"]
 
-# All that is different. config/SHARDS.md tells users of it.
+# All that is different. config/guides/shards.md tells users of it.
 #
 # - The keys of a contract test get a tag, because its batches and revisions span several keys.
 # - A test that fails is tried again between two moves, and the log shows both runs. Each step of a

@@ -1,4 +1,5 @@
-"""OpenTofu, Gradle, Bazel and nix with the settings of api/recipes.md; see raw_clients.sh."""
+"""OpenTofu, Gradle, Bazel and nix with the settings of api/guides/recipes.md; see
+raw_clients.sh."""
 
 import concurrent.futures
 import random

@@ -1,7 +1,8 @@
 #!/bin/sh
-# OpenTofu, Gradle, Bazel and nix keep their data under /raw/, with the settings of api/recipes.md,
-# without and with tokens: second builds are hits, bytes are equal, and a lock keeps a second apply
-# out. ccache, curl, wget and rclone are in the suite: tests/clients/test_recipes.py.
+# OpenTofu, Gradle, Bazel and nix keep their data under /raw/, with the settings of
+# api/guides/recipes.md, without and with tokens: second builds are hits, bytes are equal, and a
+# lock keeps a second apply out. ccache, curl, wget and rclone are in the suite:
+# tests/clients/test_recipes.py.
 #
 #   sh tests/slow/clients/raw_clients.sh [tofu|gradle|bazel|nix]...
 #

@@ -4,7 +4,7 @@
 # first three are in tests/server/resp/test_commands.py, the others in tests/slow/clients/redis.
 title="clients of Redis"
 . "$(dirname "$0")/../../support/script.sh"
-. "$root/config/dependencies.sh"
+. "$root/config/packaging/dependencies.sh"
 
 examples=$root/tests/slow/clients/redis
 resp_port=$((port + 1))

@@ -5,7 +5,7 @@
 # interpreter with another version of redis-py.
 title="clients of Redis Cluster"
 . "$(dirname "$0")/../../support/script.sh"
-. "$root/config/dependencies.sh"
+. "$root/config/packaging/dependencies.sh"
 
 prepare
 install_packages redis-tools python3-redis nodejs || fail "the clients cannot be installed"

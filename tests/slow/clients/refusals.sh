@@ -1,13 +1,13 @@
 #!/bin/sh
 # Node's fetch, Python's requests and httpx, Go's client and curl see the status and the problem
 # document of each refusal, also while they still send a large body: directly, behind nginx and
-# behind HAProxy. The proxies have the settings that config/ACCESS.md shows. Every problem code of
-# the service must be seen.
+# behind HAProxy. The proxies have the settings that config/guides/access.md shows. Every problem
+# code of the service must be seen.
 #
 #   tests/slow/clients/refusals.sh [ROUNDS]     default: 3
 title="refusals"
 . "$(dirname "$0")/../../support/script.sh"
-. "$root/config/dependencies.sh"
+. "$root/config/packaging/dependencies.sh"
 
 PATH=$PATH:/usr/sbin
 # Installing the proxies starts their services, so that is left to the owner of the machine.

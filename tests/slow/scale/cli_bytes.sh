@@ -6,7 +6,7 @@
 #   tests/slow/scale/cli_bytes.sh [KEYS]     default: 1000000
 title="the client"
 . "$(dirname "$0")/../../support/script.sh"
-. "$root/config/dependencies.sh"
+. "$root/config/packaging/dependencies.sh"
 
 install_packages tmux || fail "no tmux"
 prepare

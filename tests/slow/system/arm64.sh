@@ -8,7 +8,7 @@
 # directory, not installed.
 title="arm64"
 . "$(dirname "$0")/../../support/script.sh"
-. "$root/config/dependencies.sh"
+. "$root/config/packaging/dependencies.sh"
 
 install_packages qemu-user gcc-aarch64-linux-gnu libc6-dev-arm64-cross gcc-arm-linux-gnueabihf \
     libc6-dev-armhf-cross || fail "no cross compilers"

@@ -1,6 +1,6 @@
 #!/bin/sh
 # Clusters work on a new Debian system. config/cluster.sh installs, builds and serves, a writer goes
-# on while a node is killed, and Ctrl-C ends it. Then the commands of CLUSTER.md run
+# on while a node is killed, and Ctrl-C ends it. Then the commands of cluster.md run
 # on six machines that boot this system with systemd and varve's packages.
 #
 #   tests/slow/system/cluster.sh [RELEASE]     default: bookworm
@@ -38,7 +38,7 @@ kill -INT "$daemon"
 wait $trial || fail "Ctrl-C: $(tail -5 "$layer/trial")"
 daemon=
 
-as root sh $varve/config/package.sh /packages >"$layer/build" 2>&1 ||
+as root sh $varve/config/packaging/package.sh /packages >"$layer/build" 2>&1 ||
     fail "the packages: $(tail -20 "$layer/build")"
 install systemd systemd-sysv dbus openssl
 install '/packages/varve_*.deb' '/packages/varved_*.deb'

@@ -1,7 +1,7 @@
 #!/bin/sh
-# The image of config/Containerfile has no shell, serves as user 7070, passes its health command,
-# ends cleanly within ten seconds of SIGTERM, and finds its data in the volume again. It makes a
-# backup, which its varve-tool can restore, and becomes a cluster with its own etcd.
+# The image of config/packaging/Containerfile has no shell, serves as user 7070, passes its health
+# command, ends cleanly within ten seconds of SIGTERM, and finds its data in the volume again. It
+# makes a backup, which its varve-tool can restore, and becomes a cluster with its own etcd.
 #
 #   tests/slow/system/container.sh
 #
@@ -10,7 +10,7 @@
 title="container"
 . "$(dirname "$0")/../../support/script.sh"
 . "$(dirname "$0")/systems.sh"
-. "$root/config/dependencies.sh"
+. "$root/config/packaging/dependencies.sh"
 
 install_packages buildah jq curl || fail "no buildah"
 make_system trixie
@@ -59,7 +59,7 @@ cd "$work" || fail "no folder to work in"
     builder from --name base scratch && builder copy base "$roots/trixie" / &&
         builder commit --rm base base &&
         builder build --pull-never --build-arg BASE=localhost/base -t varve \
-            -f config/Containerfile - <"$work/sources.tar" &&
+            -f config/packaging/Containerfile - <"$work/sources.tar" &&
         builder from --pull-never --name served varve
 } >"$work/build.log" 2>&1 || fail "the build: $(tail -20 "$work/build.log")"
 
@@ -89,7 +89,7 @@ inside varve-tool drill /backups/monday || fail "the drill"
 stop_container
 inside varve-tool verify /data/store || fail "varve-tool verify"
 
-# The store becomes a cluster of one node, by "Run it in containers" in CLUSTER.md.
+# The store becomes a cluster of one node, by "Run it in containers" in cluster.md.
 (umask 077 && inside varve-tool cluster secret >"$volumes/data/secret") &&
     chown 7070 "$volumes/data/secret" &&
     inside varve-tool cluster ca /data/secret >"$volumes/data/ca.pem" &&

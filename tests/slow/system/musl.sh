@@ -3,7 +3,7 @@
 # xxhash, for which Debian's static libraries serve. Takes about a minute.
 title="libvarve alone, with musl"
 . "$(dirname "$0")/../../support/script.sh"
-. "$root/config/dependencies.sh"
+. "$root/config/packaging/dependencies.sh"
 
 # shellcheck disable=SC2086 # a list of names
 install_packages $build_packages musl-tools || fail "musl cannot be installed"

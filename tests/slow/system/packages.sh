@@ -1,7 +1,7 @@
 #!/bin/sh
-# config/release.sh builds Debian packages from the source archive, and they work in a new system
-# that runs systemd: installation, upgrade with edited settings, automatic backup, restore drill,
-# restore, the unit varve-backup, a second store, another directory, TLS and tokens, purge.
+# config/packaging/release.sh builds Debian packages from the source archive, and they work in a new
+# system that runs systemd: installation, upgrade with edited settings, automatic backup, restore
+# drill, restore, the unit varve-backup, a second store, another directory, TLS and tokens, purge.
 #
 #   tests/slow/system/packages.sh [RELEASE]     default: bookworm
 #
@@ -15,7 +15,7 @@ release=${1:-bookworm}
 start_system "$release" packages
 install git
 cp -a "$clone" "$system/srv/checkout"
-as root sh /srv/checkout/config/release.sh /packages >"$layer/build" 2>&1 ||
+as root sh /srv/checkout/config/packaging/release.sh /packages >"$layer/build" 2>&1 ||
     fail "the build: $(tail -20 "$layer/build")"
 (cd "$system/packages" && sha256sum --quiet --strict --check SHA256SUMS) || fail "SHA256SUMS"
 cmp "$archive" "$system/packages/${archive##*/}" || fail "this system makes another source archive"

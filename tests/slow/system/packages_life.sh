@@ -20,7 +20,7 @@ block() {
     awk -v text="$2" '/^ *```/ { if (is_open && index(lines, text)) { printf "%s", lines; exit }
                                  is_open = !is_open; lines = ""; next }
                       { sub(/^ *(\$ )?(sudo )?/, ""); lines = lines $0 "\n" }' \
-        "/usr/share/doc/varve/config/$1" | grep .
+        "/usr/share/doc/varve/config/guides/$1" | grep .
 }
 
 apt-get -qq install -y /packages/*.deb
@@ -58,13 +58,13 @@ varve-tool restore "$backup" $data
 systemctl start varved
 has_value Ada
 
-# The unit that sends backups, with the drop-in for a folder from BACKUP.md. Then the disk is lost.
+# The unit that sends backups, with the drop-in for a folder from backup.md. Then the disk is lost.
 [ "$(systemctl is-enabled varve-backup)" = disabled ]
 install -d -o backup /mnt/safe
 printf 'BACKUP_TO=/mnt/safe/shop\nBACKUP_OPTIONS="--every 24h --keep 14d"\n' >/etc/varve/backup.env
 chmod 600 /etc/varve/backup.env
 mkdir /etc/systemd/system/varve-backup.service.d
-block BACKUP.md DynamicUser=no >/etc/systemd/system/varve-backup.service.d/override.conf
+block backup.md DynamicUser=no >/etc/systemd/system/varve-backup.service.d/override.conf
 systemctl daemon-reload
 systemctl enable --now varve-backup
 wait_until varve backup ls /mnt/safe/shop
@@ -96,23 +96,23 @@ apt-get -qq purge -y varved
 apt-get -qq install -y /packages/varved_*.deb
 has_value Ada
 
-# Another data directory, with the drop-in from OPERATE.md.
+# Another data directory, with the drop-in from operate.md.
 useradd --system varve
 install -d -m 700 -o varve /srv/varve /srv/varve-backups
 systemctl stop varved
 cp -a $data/. /srv/varve
 chown -R varve: /srv/varve
 mkdir /etc/systemd/system/varved.service.d
-block OPERATE.md DynamicUser=no >/etc/systemd/system/varved.service.d/override.conf
+block operate.md DynamicUser=no >/etc/systemd/system/varved.service.d/override.conf
 systemctl daemon-reload
 systemctl restart varved
 has_value Ada
 varve put user/2 Grace
 wait_until sh -c "journalctl -u varved | grep 'data in /srv/varve'"
 
-# TLS and tokens, with the blocks of ACCESS.md.
+# TLS and tokens, with the blocks of access.md.
 run_block() {
-    block ACCESS.md "$1" >commands
+    block access.md "$1" >commands
     sh -e commands
 }
 is_refused() {
@@ -123,8 +123,8 @@ cd /access
 for step in 'openssl req' '> admin.token' --check-config groupadd; do
     run_block "$step"
 done
-block ACCESS.md 'tls_key_file =' >>$settings
-block ACCESS.md IPAddressAllow >/etc/systemd/system/varved.service.d/access.conf
+block access.md 'tls_key_file =' >>$settings
+block access.md IPAddressAllow >/etc/systemd/system/varved.service.d/access.conf
 systemctl daemon-reload
 systemctl restart varved
 export VARVE_URL=https://localhost:7070 VARVE_CACERT=/access/server.pem

@@ -30,7 +30,7 @@ make_archive() {
     clone=$SHOW_INSIDE/clone
     if [ ! -d "$clone" ]; then
         git clone -q "$root" "$clone" &&
-            sh "$clone/config/release.sh" --source "$SHOW_INSIDE/release" >/dev/null ||
+            sh "$clone/config/packaging/release.sh" --source "$SHOW_INSIDE/release" >/dev/null ||
             fail "the source archive"
     fi
     archive=$(echo "$SHOW_INSIDE"/release/*.tar.gz)

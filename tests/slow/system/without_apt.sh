@@ -3,14 +3,14 @@
 # two minutes.
 title="a system without apt and libsystemd"
 . "$(dirname "$0")/../../support/script.sh"
-. "$root/config/dependencies.sh"
+. "$root/config/packaging/dependencies.sh"
 
 # shellcheck disable=SC2086 # a list of names
 install_packages $build_packages curl || fail "the packages cannot be installed"
 work=$(mktemp -d) && mkdir "$work/my varve" && cd "$root" &&
     cp -a meson.build meson_options.txt api config include src systemd "$work/my varve" &&
     cd "$work/my varve" || fail "the sources cannot be copied"
-echo 'has_apt() { false; }' >>config/dependencies.sh
+echo 'has_apt() { false; }' >>config/packaging/dependencies.sh
 
 # This pkg-config does not know the libraries in $HIDDEN.
 cat >"$work/pkg-config" <<'END'

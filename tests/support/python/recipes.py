@@ -1,4 +1,5 @@
-"""Runs other people's programs with the settings of api/recipes.md. A missing program fails."""
+"""Runs other people's programs with the settings of api/guides/recipes.md. A missing program
+fails."""
 
 import os
 import pathlib
@@ -10,7 +11,7 @@ import unittest
 from harness import Daemon
 from tokens import digest, write_private
 
-PAGE = pathlib.Path(__file__).parents[3] / "api/recipes.md"
+PAGE = pathlib.Path(__file__).parents[3] / "api/guides/recipes.md"
 TIMEOUT_S = 280
 
 

@@ -1,4 +1,4 @@
-"""Runs tests of Redis against a server and compares their failures with api/commands.md.
+"""Runs tests of Redis against a server and compares their failures with api/guides/redis.md.
 
 Usage: suite.py SOURCE PORT. SOURCE is a copy of Redis's source, which is changed.
 """
@@ -12,7 +12,7 @@ import subprocess
 import sys
 
 UNITS = ("unit/type/string", "unit/type/incr", "unit/expire", "unit/scan", "unit/multi")
-PAGE = pathlib.Path(__file__).parents[4] / "api/commands.md"
+PAGE = pathlib.Path(__file__).parents[4] / "api/guides/redis.md"
 # The tests stay as they are. Their harness must not delete Lua functions, and must not pass the
 # open transaction of a failed test on to the next one.
 EDITS = (("server.tcl", "r function flush", ""),

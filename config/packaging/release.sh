@@ -2,7 +2,7 @@
 # Makes the files of a release from the commit that is checked out: the source archive, the Debian
 # packages, which are built from that archive, and SHA256SUMS.
 #
-#   config/release.sh [--source] [FOLDER]
+#   config/packaging/release.sh [--source] [FOLDER]
 #
 # They are put into FOLDER, by default ./release. --source leaves out the packages. The packages are
 # for the system that this runs on, and what is missing to build them is installed. To add those of
@@ -10,10 +10,10 @@
 #
 # The same commit always gives the same archive, so anybody can check a published one.
 set -eu
-top=$(cd "$(dirname "$0")/.." && pwd)
+top=$(cd "$(dirname "$0")/../.." && pwd)
 
 fail() {
-    echo "config/release.sh: $*" >&2
+    echo "config/packaging/release.sh: $*" >&2
     exit 1
 }
 
@@ -24,11 +24,11 @@ if [ "${1-}" = --source ]; then
 fi
 case $#:${1-} in
 0: | 1:[!-]*) folder=${1:-release} ;;
-*) fail "usage: config/release.sh [--source] [FOLDER]" ;;
+*) fail "usage: config/packaging/release.sh [--source] [FOLDER]" ;;
 esac
 
 # A file that is not committed would be tested, but not released.
-[ -e "$top/.git" ] || fail "this needs a checkout of git; config/package.sh does not"
+[ -e "$top/.git" ] || fail "this needs a checkout of git; config/packaging/package.sh does not"
 changes=$(git -C "$top" status --porcelain --untracked-files=normal)
 [ -z "$changes" ] || fail "commit or remove these changes first:
 $changes"
@@ -51,7 +51,7 @@ fi
 
 if "$has_packages"; then
     tar -C "$work" -xf "$archive"
-    sh "$work/$name/config/package.sh" "$work/files"
+    sh "$work/$name/config/packaging/package.sh" "$work/files"
 fi
 
 mkdir -p "$folder"

@@ -1,13 +1,13 @@
 #!/bin/sh
-# Makes Debian packages of these sources, on Debian 12 or 13: config/package.sh [FOLDER]
+# Makes Debian packages of these sources, on Debian 12 or 13: config/packaging/package.sh [FOLDER]
 #
 # They are put into FOLDER, by default ./packages. What is missing to build them is installed.
 set -eu
-top=$(cd "$(dirname "$0")/.." && pwd)
+top=$(cd "$(dirname "$0")/../.." && pwd)
 mkdir -p "${1:-packages}"
 folder=$(cd "${1:-packages}" && pwd)
 
-. "$top/config/dependencies.sh"
+. "$top/config/packaging/dependencies.sh"
 # shellcheck disable=SC2086 # a list of names
 install_packages $build_packages build-essential debhelper
 
@@ -23,8 +23,8 @@ tar -C "$top" -c --exclude='./build*' --exclude=./data --exclude=./backups \
     tar -C "$work/varve" -x
 cd "$work/varve"
 # The copy is no checkout, so it is told its commit.
-sed -i "s/^archived=.*/archived=$(sh "$top/config/commit.sh")/" config/commit.sh
-mv config/debian debian
+sed -i "s/^archived=.*/archived=$(sh "$top/config/packaging/commit.sh")/" config/packaging/commit.sh
+mv config/packaging/debian debian
 # shellcheck disable=SC2086 # a list of names
 sed -i "s/@build_packages@/$(echo $build_packages | sed 's/ /, /g')/" debian/control
 

@@ -2,7 +2,7 @@
 # Prints the commit of these sources, for `--version`: its first twelve digits, and "-dirty" if a
 # checkout has changes. Sources that are neither a checkout nor an archive give "unknown".
 set -u
-top=$(cd "$(dirname "$0")/.." && pwd -P) || exit 1
+top=$(cd "$(dirname "$0")/../.." && pwd -P) || exit 1
 
 # `git archive` writes the commit here (see .gitattributes), and so does package.sh.
 # shellcheck disable=SC2016 # not for the shell
