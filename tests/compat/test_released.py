@@ -137,9 +137,7 @@ class Released:
         node.stop()
 
 
-def load_tests(loader, tests, pattern):
-    """Makes a class of tests for each release."""
-    for folder in sorted(DATA.glob("release-*")):
-        case = type(folder.name, (Released, unittest.TestCase), {"folder": folder})
-        tests.addTests(loader.loadTestsFromTestCase(case))
-    return tests
+# A class of tests for each release, such as release_0_1_0.
+for release in sorted(DATA.glob("release-*")):
+    class_name = release.name.replace("-", "_").replace(".", "_")
+    globals()[class_name] = type(class_name, (Released, unittest.TestCase), {"folder": release})
