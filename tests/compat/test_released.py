@@ -113,6 +113,7 @@ class Released:
             self.assertEqual(int(done["header"]["revision"]), revision, done)
         return etcd, node.start()
 
+    @pytest.mark.full_only
     def test_log_of_a_cluster(self):
         etcd, node = self.start_node()
         self.assert_content(export(node, "?group=test"), "cluster")

@@ -560,6 +560,8 @@ def check_mentions(root, sources):
             guide = f'config/guides/{match[2]}'
             if match[2] not in names:
                 yield source.path, line, f'{match[2]} is not there', False
+            elif match[2] == 'README.md':
+                continue  # that of the file's own folder
             elif heading and guide in pages and anchor_of(heading) not in read_anchors(root, guide):
                 yield source.path, line, f'{guide} has no section "{heading}"', False
 
