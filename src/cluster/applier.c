@@ -244,43 +244,21 @@ static void note_own_entry_locked(struct applier *applier, const Record__Entry *
         node_set_state_locked(cluster, CLUSTER_READY);
 }
 
-/* Tells the other threads and the waiting requests that an entry has been applied. */
-static void publish(struct applier *applier, const struct log_entry *entry,
-                    const Record__Entry *record, uint64_t time_before_ms)
+static uint64_t sum_written_bytes(const struct varve_applied *results, size_t count)
+{
+    uint64_t bytes = 0;
+    for (size_t i = 0; i < count; i++) {
+        if (results[i].status == VARVE_OK)
+            bytes += varve_batch_bytes(results[i].batch);
+    }
+    return bytes;
+}
+
+/* Records the hash and the statistics of an applied entry. */
+static void record_progress_locked(struct applier *applier, const struct log_entry *entry,
+                                   const Record__Entry *record)
 {
     struct cluster *cluster = applier->cluster;
-    struct requests finished = {0};
-    size_t count = 0;
-    const struct varve_applied *results = batches_of(applier, &count);
-    uint64_t written_bytes = 0;
-    for (size_t i = 0; i < record->n_batches; i++) {
-        if (results[i].status == VARVE_OK)
-            written_bytes += varve_batch_bytes(results[i].batch);
-    }
-
-    bool is_own =
-        record->boot == cluster->boot && strcmp(record->node, cluster->options.node_name) == 0;
-    mutex_lock(&cluster->mu.lock);
-    const bool knew_time = cluster->mu.clock.knows_time;
-    queue_applied(&cluster->mu.queue, record, is_own ? entry->revision : 0, results,
-                  applier->progress_ms, &finished);
-    if (!knew_time)
-        clock_note_applied(&cluster->mu.clock, record, is_own, time_before_ms,
-                           applier->progress_ms);
-
-    if (is_own)
-        note_own_entry_locked(applier, record);
-    cluster->mu.apply_failure = VARVE_OK;
-    atomic_store_explicit(&cluster->out_of_space_ms, 0, memory_order_relaxed);
-
-    room_note_applied(&cluster->mu.room, entry->version, written_bytes);
-    node_admit_locked(cluster);
-
-    /* A lane may be free now, or writes may no longer have to give way. Lane 0 also sends by
-     * itself. */
-    node_wake_lane_locked(cluster);
-    if (is_own || !knew_time)
-        cond_signal(&cluster->mu.lanes[0].wake);
 
     /* The keeper compares these hashes with those of the other nodes. */
     if (cluster->mu.first_hashed == 0)
@@ -292,6 +270,48 @@ static void publish(struct applier *applier, const struct log_entry *entry,
     cluster->mu.stats.batches_applied += record->n_batches;
     cluster->mu.stats.bytes_applied += entry->bytes.size + applier->part_bytes;
     applier->part_bytes = 0;
+}
+
+/* Tells the other threads and the waiting requests that an entry has been applied. */
+static void publish(struct applier *applier, const struct log_entry *entry,
+                    const Record__Entry *record, uint64_t time_before_ms)
+{
+    struct cluster *cluster = applier->cluster;
+    struct requests finished = {0};
+    size_t count = 0;
+    const struct varve_applied *results = batches_of(applier, &count);
+    const uint64_t written_bytes = sum_written_bytes(results, record->n_batches);
+    const bool is_own =
+        record->boot == cluster->boot && strcmp(record->node, cluster->options.node_name) == 0;
+
+    /* Collect the requests that this entry completes. They are delivered after unlocking. */
+    mutex_lock(&cluster->mu.lock);
+    const bool knew_time = cluster->mu.clock.knows_time;
+    queue_applied(&cluster->mu.queue, record, is_own ? entry->revision : 0, results,
+                  applier->progress_ms, &finished);
+
+    /* A node that has just started learns the cluster's time from the entries. */
+    if (!knew_time)
+        clock_note_applied(&cluster->mu.clock, record, is_own, time_before_ms,
+                           applier->progress_ms);
+
+    /* An entry of its own shows that the node keeps up. Any entry ends an earlier failure. */
+    if (is_own)
+        note_own_entry_locked(applier, record);
+    cluster->mu.apply_failure = VARVE_OK;
+    atomic_store_explicit(&cluster->out_of_space_ms, 0, memory_order_relaxed);
+
+    /* Count the disk space that the entry has used, and admit the puts that still fit. */
+    room_note_applied(&cluster->mu.room, entry->version, written_bytes);
+    node_admit_locked(cluster);
+
+    /* Wake a proposer: its entry may be done, or a contended write may have won. Lane 0 also sends
+     * without requests, so it is told of its own entries and of the time. */
+    node_wake_lane_locked(cluster);
+    if (is_own || !knew_time)
+        cond_signal(&cluster->mu.lanes[0].wake);
+
+    record_progress_locked(applier, entry, record);
     applier->head = max_u64(applier->head, cluster->mu.nodes.revision);
     mutex_unlock(&cluster->mu.lock);
     requests_deliver(&finished);

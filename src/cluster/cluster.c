@@ -272,7 +272,7 @@ static enum varve_status fetch_and_open(struct cluster *cluster,
 
     const uint64_t began_ms = monotonic_ms();
     uint32_t wait_ms = 0;
-    while (!node_stops(cluster) && !node_fetch(cluster, &wait_ms, NULL)) {
+    while (!node_stops(cluster) && !node_download_snapshot(cluster, &wait_ms)) {
         if (node_sleep(cluster, FETCH_PAUSE_MS) && monotonic_ms() > began_ms + FETCH_QUIET_MS)
             node_warn(cluster, "waiting for a ready node that can give this one its store");
     }

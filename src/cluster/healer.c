@@ -124,7 +124,7 @@ static const char *check_replacement(struct healer *healer, const struct varve_s
 {
     struct cluster *cluster = healer->cluster;
     uint64_t bytes = 0, free_bytes = 0, total_bytes = 0;
-    if (!node_fetch(cluster, &healer->checkpoint_wait_ms, &bytes))
+    if (!node_probe_snapshot(cluster, &healer->checkpoint_wait_ms, &bytes))
         return "no ready node has made a checkpoint";
     if (env_space(env_posix(), cluster->options.data_dir, &free_bytes, &total_bytes) != VARVE_OK)
         return "the free space of its disk cannot be read";

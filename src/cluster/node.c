@@ -422,53 +422,92 @@ static bool is_checkpoint_too_old(void *context)
     return true;
 }
 
-bool node_fetch(struct cluster *cluster, uint32_t *wait_ms, uint64_t *ret_bytes)
+/* Describes a download into this node's directory. The caller sets the peer's URL. */
+static struct fetch fetch_make(struct cluster *cluster, uint32_t wait_ms)
 {
     const struct cluster_options *options = &cluster->options;
-    struct fetch fetch = {.ca_file = options->peer_ca_file,
+    mutex_lock(&cluster->mu.lock);
+    const uint64_t history = cluster->mu.history;
+    mutex_unlock(&cluster->mu.lock);
+
+    return (struct fetch){.ca_file = options->peer_ca_file,
                           .token_file = options->peer_token_file,
                           .insecure = options->insecure,
                           .data_dir = options->data_dir,
+                          .history = history,
                           .stops = &cluster->stops,
                           .bytes = &cluster->fetched_bytes,
-                          .wait_ms = *wait_ms,
+                          .wait_ms = wait_ms,
                           .asks = note_checkpoint_asked,
                           .is_too_old = is_checkpoint_too_old,
                           .context = cluster,
                           .log = &options->log};
-    mutex_lock(&cluster->mu.lock);
-    fetch.history = cluster->mu.history;
-    mutex_unlock(&cluster->mu.lock);
+}
 
+/* Lists the other nodes that are ready. Nodes begin with different peers, and each with the same
+ * one every time: the files that it has downloaded before match only that peer's. */
+static size_t list_ready_peers(struct cluster *cluster, struct cluster_node *ret_peers)
+{
+    const char *own_name = cluster->options.node_name;
+    const uint64_t first = hash_slice(varve_slice_str(own_name));
     struct cluster_node nodes[CLUSTER_NODES_MAX];
     const size_t count = cluster_nodes(cluster, nodes);
 
-    /* Nodes begin with different peers, and each with the same one every time: the files that it
-     * has fetched before match only that peer's. */
-    const uint64_t first = hash_slice(varve_slice_str(options->node_name));
+    size_t ready = 0;
     for (size_t i = 0; i < count; i++) {
         const struct cluster_node *peer = &nodes[(first % count + i) % count];
-        if (peer->state != CLUSTER_READY || node_is_silent(cluster, peer->seen_ms) ||
-            strcmp(peer->name, options->node_name) == 0)
-            continue;
-
-        struct varve_error error = {0};
-        fetch.url = peer->url;
-        const enum varve_status status = ret_bytes != NULL ? fetch_probe(&fetch, ret_bytes, &error)
-                                                           : fetch_store(&fetch, &error);
-        *wait_ms = fetch.wait_ms;
-        mutex_lock(&cluster->mu.lock);
-        cluster->mu.fetch_lacks_space = status == VARVE_NO_SPACE;
-        mutex_unlock(&cluster->mu.lock);
-        if (status == VARVE_OK)
-            return true;
-
-        /* These two concern this node's directory, so another peer would not help. */
-        if (status == VARVE_LOCKED || status == VARVE_INVALID)
-            node_end(cluster, status, "cannot fetch into %s: %s", options->data_dir, error.text);
-        if (node_stops(cluster))
-            return false;
-        node_warn(cluster, "cannot fetch from %s at %s: %s", peer->name, peer->url, error.text);
+        if (peer->state == CLUSTER_READY && !node_is_silent(cluster, peer->seen_ms) &&
+            strcmp(peer->name, own_name) != 0)
+            ret_peers[ready++] = *peer;
     }
-    return false;
+    return ready;
+}
+
+static void report_peer_result(struct cluster *cluster, const struct cluster_node *peer,
+                               enum varve_status status, const struct varve_error *error)
+{
+    mutex_lock(&cluster->mu.lock);
+    cluster->mu.fetch_lacks_space = status == VARVE_NO_SPACE;
+    mutex_unlock(&cluster->mu.lock);
+
+    /* These two errors concern this node's directory, so another peer would not help. */
+    if (status == VARVE_LOCKED || status == VARVE_INVALID)
+        node_end(cluster, status, "cannot fetch into %s: %s", cluster->options.data_dir,
+                 error->text);
+    else if (status != VARVE_OK && !node_stops(cluster))
+        node_warn(cluster, "cannot fetch from %s at %s: %s", peer->name, peer->url, error->text);
+}
+
+bool node_probe_snapshot(struct cluster *cluster, uint32_t *wait_ms, uint64_t *ret_bytes)
+{
+    struct fetch fetch = fetch_make(cluster, *wait_ms);
+    struct cluster_node peers[CLUSTER_NODES_MAX];
+    const size_t count = list_ready_peers(cluster, peers);
+
+    enum varve_status status = VARVE_UNREACHABLE;
+    for (size_t i = 0; i < count && status != VARVE_OK && !node_stops(cluster); i++) {
+        struct varve_error error = {0};
+        fetch.url = peers[i].url;
+        status = fetch_probe(&fetch, ret_bytes, &error);
+        report_peer_result(cluster, &peers[i], status, &error);
+    }
+    *wait_ms = fetch.wait_ms;
+    return status == VARVE_OK;
+}
+
+bool node_download_snapshot(struct cluster *cluster, uint32_t *wait_ms)
+{
+    struct fetch fetch = fetch_make(cluster, *wait_ms);
+    struct cluster_node peers[CLUSTER_NODES_MAX];
+    const size_t count = list_ready_peers(cluster, peers);
+
+    enum varve_status status = VARVE_UNREACHABLE;
+    for (size_t i = 0; i < count && status != VARVE_OK && !node_stops(cluster); i++) {
+        struct varve_error error = {0};
+        fetch.url = peers[i].url;
+        status = fetch_store(&fetch, &error);
+        report_peer_result(cluster, &peers[i], status, &error);
+    }
+    *wait_ms = fetch.wait_ms;
+    return status == VARVE_OK;
 }

@@ -173,10 +173,11 @@ void link_failed(struct link *link, enum varve_status status);
 MUST_CHECK enum varve_status link_read_origin(struct link *link, uint64_t history,
                                               uint64_t *ret_history, uint64_t *ret_revision);
 
-/* Asks each ready peer, until one has made a checkpoint. With `ret_bytes`, returns its size and
- * changes nothing; otherwise downloads it. `*wait_ms` is as in struct fetch. Returns false if no
- * peer has. */
-bool node_fetch(struct cluster *cluster, uint32_t *wait_ms, uint64_t *ret_bytes);
+/* Both ask the ready peers until one has made a checkpoint, and return false if none has. The first
+ * only returns the checkpoint's size, and the second downloads it. `*wait_ms` is as in struct
+ * fetch. */
+bool node_probe_snapshot(struct cluster *cluster, uint32_t *wait_ms, uint64_t *ret_bytes);
+bool node_download_snapshot(struct cluster *cluster, uint32_t *wait_ms);
 
 /* The main functions of the threads; `cluster` is a struct cluster. */
 void *proposer_main(void *cluster);

@@ -246,41 +246,58 @@ static bool is_gap(enum varve_status status)
     return status == VARVE_HISTORY_GONE || status == VARVE_HISTORY_CHANGED;
 }
 
+/* Subscribes to the changes after those in the bucket, and returns when the connection ends. */
+static enum varve_status span_resume(struct follower *follower)
+{
+    struct overlap *overlap = &follower->overlap;
+    if (overlap->state != OVERLAP_COMPARING)
+        return connection_follow(follower, follower->next.since);
+
+    /* Begin early, to check that the server has the same last commit as the bucket. */
+    const enum varve_status status = connection_follow(follower, overlap->since);
+    if (!is_gap(status) || overlap->state != OVERLAP_COMPARING)
+        return status;
+
+    /* The server no longer keeps that commit. The span can still continue while the store is idle,
+     * and change_take ends it at the next commit. */
+    overlap->state = OVERLAP_NONE;
+    return connection_follow(follower, follower->next.since);
+}
+
+/* Ends the span, because the server cannot continue it. The next span begins with a new base. */
+static void span_end_at_gap(struct follower *follower, enum varve_status status,
+                            struct varve_error *ret_error)
+{
+    /* Replace the server's message, whose advice is meant for clients that keep a copy. */
+    const struct object *next = &follower->next;
+    (void)error_set(ret_error, status, NULL, STATUS_NO_OFFSET, "%s " HISTORY_FORMAT ".%" PRIu64,
+                    follower->overlap.state == OVERLAP_DIFFERS
+                        ? "the store was rolled back, and has other commits up to"
+                        : "it cannot continue after",
+                    next->history, next->last);
+    job_warn(follower->job, "changes were missed, so a new base is needed", ret_error);
+
+    follower->refused_history = next->history;
+    follower->refused_revision = next->last;
+    job_set_span(follower->job, (struct span_id){0});
+}
+
 /* Sends changes until the connection or the job ends. Fails only if commits stay unsent. */
 static enum varve_status span_follow(struct follower *follower, struct varve_error *ret_error)
 {
-    const struct object *next = &follower->next;
-    struct overlap *overlap = &follower->overlap;
     log_write(&follower->job->options->log, VARVE_LOG_INFO,
-              "sending the changes after " HISTORY_FORMAT ".%" PRIu64 " to %s", next->history,
-              next->since, follower->bucket.address);
+              "sending the changes after " HISTORY_FORMAT ".%" PRIu64 " to %s",
+              follower->next.history, follower->next.since, follower->bucket.address);
 
-    enum varve_status status = connection_follow(
-        follower, overlap->state == OVERLAP_COMPARING ? overlap->since : next->since);
-
-    /* The server does not have the commit to compare. Until the next one, no gap is needed. */
-    if (is_gap(status) && overlap->state == OVERLAP_COMPARING) {
-        overlap->state = OVERLAP_NONE;
-        status = connection_follow(follower, next->since);
-    }
-
+    const enum varve_status status = span_resume(follower);
     if (is_gap(status)) {
-        /* The server's own advice is for a follower that keeps a copy. */
-        (void)error_set(ret_error, status, NULL, STATUS_NO_OFFSET, "%s " HISTORY_FORMAT ".%" PRIu64,
-                        overlap->state == OVERLAP_DIFFERS
-                            ? "the store was rolled back, and has other commits up to"
-                            : "it cannot continue after",
-                        next->history, next->last);
-        job_warn(follower->job, "changes were missed, so a new base is needed", ret_error);
-        follower->refused_history = next->history;
-        follower->refused_revision = next->last;
-        job_set_span(follower->job, (struct span_id){0});
+        span_end_at_gap(follower, status, ret_error);
     } else if (status != VARVE_END) {
         (void)server_fail(follower->client, status, ret_error);
         job_warn(follower->job, "the feed has failed", ret_error);
     }
 
-    /* The server may be lost permanently, and then these commits exist only here. */
+    /* Upload the buffered commits now: if the server is lost, they exist only here. */
     return changes_flush(follower, ret_error);
 }
 

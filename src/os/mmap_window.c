@@ -14,6 +14,7 @@
 #include <sys/stat.h>
 #include <unistd.h>
 
+#include "base/minmax.h"
 #include "os/libc_compat.h"
 
 #define WINDOW_BYTES ((size_t)1 << 20)
@@ -96,41 +97,53 @@ static bool window_holds(const struct mmap_window *window, uint64_t offset, size
            size <= window->size - (size_t)(offset - window->offset);
 }
 
+/* Unmaps the window, and starts writeback up to `end`, so that the next sync is short. Unmapping
+ * comes first, because mapped pages would have to be write-protected one by one. */
+static void window_retire(struct mmap_window *window, int fd, uint64_t end)
+{
+    const bool has_written = window->memory != NULL && end > window->offset;
+    mmap_window_close(window);
+    if (has_written)
+        sync_file_range(fd, (off_t)window->offset, (off_t)(end - window->offset),
+                        SYNC_FILE_RANGE_WRITE);
+}
+
+/* Maps a part of the file, and faults its pages in for writing. NULL if either step fails. */
+static void *map_writable(int fd, uint64_t offset, size_t size)
+{
+    void *memory = mmap(NULL, size, PROT_READ | PROT_WRITE, MAP_SHARED, fd, (off_t)offset);
+    if (memory == MAP_FAILED)
+        return NULL;
+    if (madvise(memory, size, MADV_POPULATE_WRITE) == 0)
+        return memory;
+    munmap(memory, size);
+    return NULL;
+}
+
 /* Moves the window to `offset`, rounded down to a multiple of PAGE_BYTES_MOST. Maps WINDOW_BYTES,
  * or more if needed to reach offset + size, but never past the end of the file. */
 static enum varve_status window_move(struct mmap_window *window, int fd, uint64_t offset,
                                      size_t size)
 {
-    static pthread_once_t once = PTHREAD_ONCE_INIT;
-    struct stat st;
-
     const uint64_t begin = offset & ~(PAGE_BYTES_MOST - 1);
-    const bool continues = window->memory != NULL && begin > window->offset;
-    mmap_window_close(window);
-    /* Starts writeback of the old window, because the sync would take long otherwise. This happens
-     * only after unmapping: mapped pages would have to be write-protected one by one. */
-    if (continues)
-        sync_file_range(fd, (off_t)window->offset, (off_t)(begin - window->offset),
-                        SYNC_FILE_RANGE_WRITE);
+    window_retire(window, fd, begin);
+
+    /* A mapping needs the handler for SIGBUS, and cannot extend the file. */
+    static pthread_once_t once = PTHREAD_ONCE_INIT;
+    struct stat file;
     pthread_once(&once, install_guard);
-    if (!guard_works || size > WINDOW_BYTES || fstat(fd, &st) != 0)
+    if (!guard_works || size > WINDOW_BYTES || fstat(fd, &file) != 0 ||
+        offset + size > (uint64_t)file.st_size)
         return VARVE_UNSUPPORTED;
-    uint64_t end = begin + WINDOW_BYTES;
-    if (end < offset + size)
-        end = offset + size;
-    if (end > (uint64_t)st.st_size)
-        end = (uint64_t)st.st_size;
-    if (end < offset + size)
-        return VARVE_UNSUPPORTED;
-    size_t bytes = (size_t)(end - begin);
-    void *memory = mmap(NULL, bytes, PROT_READ | PROT_WRITE, MAP_SHARED, fd, (off_t)begin);
-    if (memory == MAP_FAILED || madvise(memory, bytes, MADV_POPULATE_WRITE) != 0) {
-        if (memory != MAP_FAILED)
-            munmap(memory, bytes);
-        window->unsupported = true;
+
+    const uint64_t wanted_end = max_u64(begin + WINDOW_BYTES, offset + size);
+    const size_t bytes = min_u64(wanted_end, (uint64_t)file.st_size) - begin;
+    window->memory = map_writable(fd, begin, bytes);
+    if (window->memory == NULL) {
+        window->unsupported = true; /* do not try again for this file */
         return VARVE_UNSUPPORTED;
     }
-    window->memory = memory;
+
     window->offset = begin;
     window->size = bytes;
     return VARVE_OK;

@@ -177,6 +177,22 @@ static void set_member(struct members *members, bool is_member)
 
 /* A machine without etcd's data */
 
+/* Asks a host's etcd for its members, which succeeds only if that etcd has a quorum. */
+static bool ask_for_members(struct contact *contact, struct member_list *ret_list)
+{
+    const uint64_t until_ms = monotonic_ms() + ROUND_CALL_MS;
+    return contact_is_open(contact) &&
+           contact_note(contact, admin_list(&contact->channel, until_ms, ret_list));
+}
+
+/* Returns what a node has to wait for after ask_for_members has failed. */
+static const char *explain_failure(struct contact *contact)
+{
+    if (admin_lacks_leader(&contact->channel))
+        return waits_for_quorum;
+    return host_error_is_distrust(contact->channel.error) ? waits_for_secret : waits_for_cluster;
+}
+
 /* Asks all hosts. Returns the contact of one that has a quorum, or NULL. */
 static struct contact *find_cluster(struct members *members, struct member_list *ret_list)
 {
@@ -190,16 +206,13 @@ static struct contact *find_cluster(struct members *members, struct member_list 
         struct member_list list;
         struct contact *contact =
             contact_open(members, host_url(&hosts.at[i], HOST_ETCD_CLIENT, url));
-        if (!contact_is_open(contact) ||
-            !contact_note(contact,
-                          admin_list(&contact->channel, monotonic_ms() + ROUND_CALL_MS, &list))) {
-            /* A host that answers at all says more than one that is off. */
-            if (reason == waits_for_cluster)
+
+        if (!ask_for_members(contact, &list)) {
+            /* Keep the first specific reason. A host that is off gives only the general one. */
+            if (reason == waits_for_cluster) {
                 failed = contact;
-            if (failed == contact && admin_lacks_leader(&contact->channel))
-                reason = waits_for_quorum;
-            else if (failed == contact && host_error_is_distrust(contact->channel.error))
-                reason = waits_for_secret;
+                reason = explain_failure(contact);
+            }
         } else if (source == NULL) {
             source = contact;
             *ret_list = list;

@@ -304,9 +304,9 @@ static enum varve_status outputs_write(struct compaction *compaction)
     return status;
 }
 
-/* True if the range tombstones that the plan's table needs touch less than a fifth of its blocks.
- * That is noted in the table, so that it is not planned again for them. */
-static bool is_covered_little(const struct compaction *compaction)
+/* Reads the index of the plan's table. Returns true if range tombstones touch less than a fifth of
+ * its blocks, so that a rewrite would free too little. */
+static bool index_shows_little_garbage(const struct compaction *compaction)
 {
     struct table_cache *tables = compaction->all->tables;
     struct table *table = compaction->plan.sources[0].run.tables[0];
@@ -336,12 +336,16 @@ static bool is_covered_little(const struct compaction *compaction)
     index_cursor_release(&index);
     table_cache_release(tables, handle);
 
-    if (status != VARVE_OK || blocks * 100 >= index.count * COMPACTION_IDLE_GARBAGE_PERCENT)
-        return false;
-    atomic_store(
-        &table->ranges_measured,
-        range_view_newest(range_view_of(&compaction->version->ranges, compaction->keep.sequence)));
-    return true;
+    return status == VARVE_OK && blocks * 100 < index.count * COMPACTION_IDLE_GARBAGE_PERCENT;
+}
+
+/* Keeps the planner from choosing the plan's table again for the same range tombstones. */
+static void mark_ranges_measured(const struct compaction *compaction)
+{
+    const struct range_view ranges =
+        range_view_of(&compaction->version->ranges, compaction->keep.sequence);
+    atomic_store(&compaction->plan.sources[0].run.tables[0]->ranges_measured,
+                 range_view_newest(ranges));
 }
 
 enum varve_status compaction_execute(struct compaction *compaction)
@@ -368,8 +372,13 @@ enum varve_status compaction_execute(struct compaction *compaction)
 
     /* A table that a read suspects is only verified, which compaction_finish does. */
     compaction->unreadable = plan->inspect;
-    if (plan->inspect || (plan->if_covered && is_covered_little(compaction)))
+    if (plan->inspect)
         return VARVE_OK;
+
+    if (plan->if_covered && index_shows_little_garbage(compaction)) {
+        mark_ranges_measured(compaction);
+        return VARVE_OK;
+    }
 
     /* A drop or a move only edits the manifest. */
     if (plan->drop) {
@@ -508,8 +517,8 @@ bool compaction_fits(const struct compaction *compaction)
     if (core_compaction_needs(plan_bytes(plan)) <= core_space(compaction->all->core).free_bytes)
         return true;
 
-    /* A table that is covered little is only measured. */
-    return plan->if_covered && is_covered_little(compaction);
+    /* A rewrite that is going to be skipped needs no space. */
+    return plan->if_covered && index_shows_little_garbage(compaction);
 }
 
 static void compaction_free(struct compaction *compaction)

@@ -3,11 +3,11 @@
  * marked to run again. The mark is set under the lock that the job takes when it finishes, so no
  * request is lost.
  *
- * A compaction job searches for a compaction and executes it. Any event that may make a compaction
- * due (a flush, a finished compaction, an API call) requests two searches: one for due work
- * (automatic compactions) and one for manual compactions. Each request stays pending until a search
+ * A compaction job picks a compaction and executes it. Any event that may make a compaction
+ * due (a flush, a finished compaction, an API call) requests two picks: one for due work
+ * (automatic compactions) and one for manual compactions. Each request stays pending until a pick
  * of its own kind begins. While a request is pending, some compaction slot is queued or busy, and a
- * slot that finishes queues the next search. After a failure, the next search for due work is
+ * slot that finishes queues the next pick. After a failure, the next pick for due work is
  * delayed, because it would fail again.
  */
 #include "engine/core/background.h"
@@ -74,16 +74,16 @@ bool background_manual_is_ready_locked(const struct background *background)
            atomic_load(&background->core->figures.first_live_segment) > merge->segment_id;
 }
 
-bool background_search_is_requested_locked(const struct background *background)
+bool background_pick_is_requested_locked(const struct background *background)
 {
     bool manual = background->mu.manual_pending && background_manual_is_ready_locked(background);
     return !background->mu.closing && (background->mu.due_pending || manual);
 }
 
-struct compaction_slot *background_queue_search_locked(struct background *background)
+struct compaction_slot *background_queue_pick_locked(struct background *background)
 {
     struct compaction_slot *idle = NULL;
-    if (!background_search_is_requested_locked(background))
+    if (!background_pick_is_requested_locked(background))
         return NULL;
     for (size_t i = 0; i < background->slot_count; i++) {
         struct compaction_slot *slot = &background->mu.compactions[i];
@@ -97,13 +97,13 @@ struct compaction_slot *background_queue_search_locked(struct background *backgr
     return idle;
 }
 
-struct compaction_slot *background_request_search_locked(struct background *background)
+struct compaction_slot *background_request_pick_locked(struct background *background)
 {
     background->mu.due_pending = background->mu.manual_pending = true;
-    return background_queue_search_locked(background);
+    return background_queue_pick_locked(background);
 }
 
-void background_submit_search(struct background *background, struct compaction_slot *slot)
+void background_submit_pick(struct background *background, struct compaction_slot *slot)
 {
     if (slot != NULL)
         thread_pool_submit(background->core->pool, &slot->job);
@@ -112,18 +112,18 @@ void background_submit_search(struct background *background, struct compaction_s
 void background_schedule_compaction(struct background *background)
 {
     mutex_lock(&background->mu.lock);
-    struct compaction_slot *slot = background_request_search_locked(background);
+    struct compaction_slot *slot = background_request_pick_locked(background);
     mutex_unlock(&background->mu.lock);
-    background_submit_search(background, slot);
+    background_submit_pick(background, slot);
 }
 
 void background_request_idle_compactions(struct background *background)
 {
     mutex_lock(&background->mu.lock);
     background->mu.idle_compactions = true;
-    struct compaction_slot *slot = background_request_search_locked(background);
+    struct compaction_slot *slot = background_request_pick_locked(background);
     mutex_unlock(&background->mu.lock);
-    background_submit_search(background, slot);
+    background_submit_pick(background, slot);
 }
 
 bool background_is_compacting_locked(const struct background *background)
@@ -142,8 +142,8 @@ static bool flush_is_provided_locked(const struct background *background)
            background->mu.closing || core_state(background->core) == VARVE_STATE_READ_ONLY;
 }
 
-/* The same for a full level 0. A flush requests a search when it ends. So does a sweep, to which a
- * search may have yielded. */
+/* The same for a full level 0. A flush requests a pick when it ends. So does a sweep, to which a
+ * pick may have yielded. */
 static bool compaction_is_provided_locked(const struct background *background)
 {
     return background_is_compacting_locked(background) || background->mu.sweep.queued ||
@@ -208,12 +208,12 @@ bool background_retry_due(struct background *background)
                               atomic_load(&background->core->figures.waiting_memtables) > 0;
         flush = has_work && !background->mu.flush.queued && !background->mu.closing;
         background->mu.flush.queued = background->mu.flush.queued || flush;
-        slot = background_request_search_locked(background);
+        slot = background_request_pick_locked(background);
     }
     mutex_unlock(&background->mu.lock);
     if (flush)
         thread_pool_submit(background->core->pool, &background->flush_job);
-    background_submit_search(background, slot);
+    background_submit_pick(background, slot);
     return waits && !due;
 }
 

@@ -26,7 +26,7 @@ struct background_job_state {
 };
 
 /* A manual compaction (manual.h). The queue holds one reference, and so does each waiting caller
- * and each running search for it. Guarded by background.lock. */
+ * and each running pick for it. Guarded by background.lock. */
 struct manual_compaction {
     struct manual_compaction *next;
     unsigned references;
@@ -42,7 +42,7 @@ struct manual_compaction {
     enum varve_status status; /* the result, valid once it is done */
 };
 
-/* A job that searches for a compaction and executes it. */
+/* A job that picks a compaction and executes it. */
 struct compaction_slot {
     struct thread_job job;
     struct background *background;
@@ -59,21 +59,21 @@ struct background {
         struct background_job_state flush, log, sweep;
         struct compaction_slot compactions[VARVE_COMPACTION_WORKERS_MAX];
         size_t compactions_running;
-        /* True while a search for due (automatic) or manual compactions, respectively, is
-         * requested. Cleared when such a search begins or has failed. */
+        /* True while a pick for due (automatic) or manual compactions, respectively, is
+         * requested. Cleared when such a pick begins or has failed. */
         bool due_pending, manual_pending;
-        bool due_deferred; /* running compactions blocked some work in the last search */
+        bool due_deferred; /* running compactions blocked some work in the last pick */
         bool closing;      /* no new jobs start, and running compactions stop */
         enum varve_status flush_failure; /* result of the last flush */
         /* The error of the last automatic compaction that failed. Reset to VARVE_OK when a
-         * compaction of level 0 succeeds, or when a search finds that no work is due. */
+         * compaction of level 0 succeeds, or when a pick finds that no work is due. */
         enum varve_status compaction_failure;
         uint64_t retry_at_us;       /* monotonic time to retry failed jobs; 0: no retry pending */
         uint64_t no_space_since_us; /* since when jobs have failed for lack of space, or 0 */
         struct manual_compaction *manual; /* a queue, oldest first */
-        bool manual_passed;    /* the last search gave due work priority over the manual queue */
+        bool manual_passed;    /* the last pick gave due work priority over the manual queue */
         unsigned waiters;      /* threads in manual_compact */
-        bool idle_compactions; /* searches for due work include idle compactions */
+        bool idle_compactions; /* picks for due work include idle compactions */
     } mu;
     struct thread_job flush_job, log_job, sweep_job;
     size_t slot_count; /* number of slots in mu.compactions */
@@ -127,20 +127,20 @@ void background_signal_locked(struct background *background);
 
 /* The following are for jobs/jobs.c. */
 
-/* background_request_search_locked requests both kinds of search (due and manual) after a change
- * that may affect either. background_queue_search_locked only queues a slot for an existing
+/* background_request_pick_locked requests both kinds of pick (due and manual) after a change
+ * that may affect either. background_queue_pick_locked only queues a slot for an existing
  * request. The caller submits the returned slot after unlocking. NULL means that no slot is needed,
- * or that all are busy and the first to finish will queue the search. */
-struct compaction_slot *background_request_search_locked(struct background *background);
-struct compaction_slot *background_queue_search_locked(struct background *background);
-void background_submit_search(struct background *background, struct compaction_slot *slot);
+ * or that all are busy and the first to finish will queue the pick. */
+struct compaction_slot *background_request_pick_locked(struct background *background);
+struct compaction_slot *background_queue_pick_locked(struct background *background);
+void background_submit_pick(struct background *background, struct compaction_slot *slot);
 
 /* True if the first queued manual compaction can start, because all writes that it covers are
  * flushed. False if the queue is empty. */
 bool background_manual_is_ready_locked(const struct background *background);
 bool background_is_compacting_locked(const struct background *background);
-/* True if a search of either kind is pending and may start. */
-bool background_search_is_requested_locked(const struct background *background);
+/* True if a pick of either kind is pending and may start. */
+bool background_pick_is_requested_locked(const struct background *background);
 /* Schedules a retry of failed jobs, unless an earlier one is pending. */
 void background_retry_later_locked(struct background *background, uint64_t delay_us);
 
