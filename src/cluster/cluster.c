@@ -89,6 +89,8 @@ enum varve_status cluster_new(const struct cluster_options *options, struct clus
     enum varve_status status = cluster_check(options, ret_error);
     if (status != VARVE_OK)
         return status;
+
+    /* All steps that can fail come first, so that a failure has little to undo. */
     size_t member_count = 0;
     struct cluster *cluster = calloc(1, sizeof *cluster);
     uint64_t *hashes = calloc(NODE_HASHES, sizeof *hashes);
@@ -244,7 +246,8 @@ static enum varve_status prepare_store(struct cluster *cluster, const struct var
     if (status != VARVE_OK || *db == NULL)
         return status;
 
-    /* The node joins. A fetch replaces its plain store, so that has to be empty. */
+    /* The node joins, and a peer's store is going to replace its own. Refuse if that would lose
+     * data. */
     struct varve_stats stats;
     varve_stats_read(*db, &stats);
     if (stats.revision > 0)
@@ -303,6 +306,8 @@ enum varve_status cluster_open(struct cluster *cluster, const struct varve_optio
     enum varve_status status = open_store(cluster, options, false, &db, ret_error);
     if (status == VARVE_OK || status == VARVE_NOT_FOUND)
         describe_store(cluster->options.members, db);
+
+    /* A node without a replica either creates the cluster, or downloads a peer's store. */
     if (status == VARVE_NOT_FOUND ||
         (status == VARVE_OK && !varve_replica_position(db, NULL, NULL)))
         status = prepare_store(cluster, options, &db, ret_error);
@@ -321,6 +326,7 @@ enum varve_status cluster_open(struct cluster *cluster, const struct varve_optio
         node_warn(cluster, "cannot remove the old checkpoints in %s: %s", cluster->options.data_dir,
                   status_reason(status));
 
+    /* Publish the store, and start the threads that use it. */
     atomic_store(&cluster->db, db);
     keeper_measure_room(cluster);
     mutex_lock(&cluster->mu.lock);

@@ -77,7 +77,7 @@ uint64_t keeper_spared_revision(const struct log_nodes *nodes, uint64_t trimmed_
     if (log_bytes > LOG_SPARED_FACTOR * keep_bytes)
         return revision;
 
-    /* For a node that has been left out before, it is too late. */
+    /* Skip a node whose position has already been trimmed: keeping the log cannot help it. */
     for (const struct log_node *node = nodes->at; node < nodes->at + nodes->count; node++) {
         if (node->makes_progress && !node->is_silent && node->needed_revision >= trimmed_revision)
             revision = min_u64(revision, node->needed_revision);

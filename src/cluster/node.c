@@ -266,8 +266,8 @@ void *resolver_main(void *context)
     return NULL;
 }
 
-/* A stray member says nothing about the cluster, so it is passed over like one that is down. If
- * most are strays, the log is gone; to a node that starts, the proposer then says why. */
+/* Connects to a member of etcd, and checks that it has this cluster's log. A member with another
+ * log, or with none, is called a stray. */
 enum varve_status link_connect_to(struct link *link, uint64_t index, uint64_t wait_ms)
 {
     struct cluster *cluster = link->cluster;
@@ -279,7 +279,7 @@ enum varve_status link_connect_to(struct link *link, uint64_t index, uint64_t wa
     mutex_unlock(&cluster->mu.lock);
     link->address = target.address;
 
-    /* A connection waits for the name server only if that has never answered. */
+    /* Use the cached addresses. Look the name up only if there are none yet. */
     const char *failure = target.sockets.count == 0 ? resolve(cluster, &target) : NULL;
     if (failure != NULL)
         return grpc_fail(channel, VARVE_IO, "cannot resolve the name: %s", failure);
@@ -288,6 +288,10 @@ enum varve_status link_connect_to(struct link *link, uint64_t index, uint64_t wa
         grpc_connect(channel, &link->address, &target.sockets, &cluster->tls_files, wait_ms);
     if (status != VARVE_OK || history == 0)
         return status;
+
+    /* Treat a few strays like members that are down. If most are strays, the log is lost, which
+     * ends a running node. A starting node connects anyway, so that check_origin can report the
+     * cause. */
     status = log_check_origin(channel, history, monotonic_ms() + wait_ms);
     mutex_lock(&cluster->mu.lock);
     if (status == VARVE_OK)
@@ -340,6 +344,8 @@ enum varve_status link_read_origin(struct link *link, uint64_t history, uint64_t
     own.cluster = (char *)cluster->options.name;
     own.history = history;
 
+    /* Try one member after the other until one responds. With a history, the call also creates the
+     * origin if there is none. */
     while (origin == NULL) {
         enum varve_status status = link_connect(link, NODE_CALL_MS);
         uint64_t until_ms = monotonic_ms() + NODE_CALL_MS;
@@ -354,6 +360,7 @@ enum varve_status link_read_origin(struct link *link, uint64_t history, uint64_t
             return VARVE_CANCELLED;
     }
 
+    /* Refuse an etcd that belongs to another cluster, or to a newer release. */
     enum varve_status status = VARVE_OK;
     if (origin->history == 0)
         status = node_end(cluster, VARVE_UNSUPPORTED, "the cluster in etcd has an unknown format");

@@ -48,6 +48,8 @@ static enum varve_status check_origin(struct proposer *proposer)
         varve_replica_position(db, &position, NULL);
         varve_stats_read(db, &stats);
     }
+
+    /* Once the store has applied an entry, connect only to members that have its history. */
     mutex_lock(&cluster->mu.lock);
     cluster->mu.history = position.version > 0 ? stats.history : 0;
     mutex_unlock(&cluster->mu.lock);
@@ -170,6 +172,8 @@ static enum varve_status encode_record(struct proposer *proposer,
     record.boot = cluster->boot;
     record.number = proposer->number;
     buf_clear(&proposer->record);
+
+    /* The records of the other lanes are only fences. That of lane 0 describes the node. */
     if (proposer->lane > 0)
         return grpc_message_append(&proposer->record, &record.base);
 
@@ -188,6 +192,7 @@ static enum varve_status encode_record(struct proposer *proposer,
     record.synced_version = synced->version;
     record.needed_revision = synced->log_revision;
 
+    /* A node that has synced nothing yet needs the log from where its snapshot transfer began. */
     mutex_lock(&cluster->mu.lock);
     if (synced->version == 0)
         record.needed_revision = max_u64(cluster->mu.origin_revision, cluster->mu.fetch_revision);

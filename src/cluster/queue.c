@@ -435,6 +435,8 @@ enum varve_status queue_take(struct queue *queue, size_t index, uint64_t now_ms,
 {
     struct lane *lane = &queue->lanes[index];
     assert(!lane->is_unsettled && !lane_is_awaited(lane));
+
+    /* Reuse the buffers, and reserve their full size now, so that filling the entry cannot fail. */
     *payload = (struct payload){.bytes = payload->bytes, .batches = payload->batches};
     buf_clear(&payload->batches);
     buf_clear(&payload->bytes);
@@ -444,6 +446,7 @@ enum varve_status queue_take(struct queue *queue, size_t index, uint64_t now_ms,
         buf_reserve(&lane->writes, BATCHES_MAX * sizeof(void *)) != VARVE_OK)
         return VARVE_NO_MEMORY;
 
+    /* Begin the entry, and note whether others are in flight beside it. */
     *lane = (struct lane){.number = ++queue->last_number,
                           .taken_ms = now_ms,
                           .is_unapplied = true,
@@ -455,7 +458,8 @@ enum varve_status queue_take(struct queue *queue, size_t index, uint64_t now_ms,
     }
     lane->is_unsettled = true;
 
-    /* In doubt the entry stays empty. It could overtake the one whose outcome is unknown. */
+    /* Leave the entry empty while an earlier write has an unknown outcome: requests must not
+     * overtake that write. */
     if (!is_in_doubt(queue)) {
         lane->barriers = queue->barriers;
         queue->barriers = (struct requests){0};
@@ -464,6 +468,8 @@ enum varve_status queue_take(struct queue *queue, size_t index, uint64_t now_ms,
     }
     if (lane_is_awaited(lane))
         queue->taken_ms = now_ms;
+
+    /* Let the entry also delete the parts of a large batch that nobody waits for any more. */
     if (payload->dropped_id == 0)
         payload->dropped_id = take_abandoned(queue);
     return VARVE_OK;

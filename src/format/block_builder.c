@@ -67,6 +67,8 @@ enum varve_status block_builder_add_parts(struct block_builder *builder, struct 
     enum varve_status status = buf_reserve(&builder->data, entry_bytes_max + value_bytes);
     if (status != VARVE_OK)
         return status;
+
+    /* A key omits the prefix that it shares with the previous key, except at a restart point. */
     size_t shared = shared_prefix(buf_slice(&builder->last_key), key), shared_encoded = shared;
     if (builder->entries == 0 || builder->since_restart == builder->restart_interval) {
         status = buf_append_fixed32(&builder->restarts, (uint32_t)builder->data.size);

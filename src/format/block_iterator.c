@@ -214,8 +214,10 @@ static uint32_t mark_number(const struct block_marks *marks, struct varve_slice 
     return (uint32_t)(user_key_number(entry_user_key(internal_key), marks->skipped) >> 32);
 }
 
-/* An entry can have a mark if what it shares with the key before it is known: the skipped bytes
- * from the first key, and the next four from its number. */
+/* Chooses the marks of a block: entries at which a search can begin without decoding those before.
+ * An entry qualifies if the prefix that it shares with the previous key can be rebuilt from the
+ * block's common prefix and the four bytes of its mark number. False if the block cannot have
+ * marks. */
 bool block_marks_make(struct varve_slice block, struct block_marks *ret_marks)
 {
     uint8_t key_room[BLOCK_KEY_ROOM_BYTES];
@@ -240,6 +242,8 @@ bool block_marks_make(struct varve_slice block, struct block_marks *ret_marks)
         const struct varve_slice user_key = entry_user_key(it.base.key);
         const uint32_t number = mark_number(&marks, it.base.key);
         const size_t shared = block.data[it.at]; /* a longer varint is out of the question */
+
+        /* Skip an entry that lies before the next mark is due, or that does not qualify. */
         if (it.at * (BLOCK_MARKS + 1) < it.restarts_offset * (marks.count + 1u) ||
             number <= before ||
             shared > min_u64(min_u64(marks.skipped + sizeof number, user_key.size), 0x7f) ||

@@ -60,6 +60,8 @@ enum varve_status bloom_build(const uint64_t *hashes, size_t count, size_t bits_
     if (status != VARVE_OK)
         return status;
 
+    /* All bits of a key lie in one cache line. Their positions are taken from a product of its
+     * hash, and from a second product when the first is used up. */
     uint8_t *filter = out->data + start;
     for (size_t i = 0; i < count; i++) {
         if (i + PREFETCH_KEYS < count)

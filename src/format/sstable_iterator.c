@@ -150,12 +150,15 @@ static bool block_enter(struct sstable_iterator *it, size_t at)
     }
     if (it->pinned_at == at)
         return true;
+
     struct block_handle handle;
     enum varve_status status = index_cursor_handle(&it->index, at, &handle);
     if (status != VARVE_OK) {
         stop(it, status);
         return false;
     }
+
+    /* Replace the pinned block. A scan reads several blocks at once, into the readahead buffer. */
     const bool reads_ahead =
         may_read_ahead(it, at) && !block_readahead_holds(&it->readahead, handle);
     block_drop(it);
@@ -168,6 +171,7 @@ static bool block_enter(struct sstable_iterator *it, size_t at)
     }
     it->pinned_at = at;
 
+    /* Let the kernel prefetch only while blocks are entered in order. */
     if (at != it->next_at)
         it->data_prefetch.read_end = 0; /* a jump, however short */
     it->next_at = at + 1;

@@ -113,6 +113,8 @@ static enum varve_status change_take(void *context, const struct varve_client_ch
         return VARVE_END;
     }
 
+    /* A connection begins with a commit that the bucket has already. If the server's differs, the
+     * store was rolled back. */
     struct overlap *overlap = &follower->overlap;
     if (overlap->state == OVERLAP_COMPARING)
         overlap_compare(overlap, change);
@@ -121,6 +123,7 @@ static enum varve_status change_take(void *context, const struct varve_client_ch
     if (overlap->state == OVERLAP_DIFFERS)
         return VARVE_HISTORY_CHANGED;
 
+    /* Buffer the change. Without that comparison, it may not continue what the bucket has. */
     if (change->kind != VARVE_CLIENT_CHANGE_PROGRESS) {
         if (overlap->state == OVERLAP_NONE)
             return VARVE_HISTORY_GONE;
@@ -131,6 +134,7 @@ static enum varve_status change_take(void *context, const struct varve_client_ch
             return status;
     }
 
+    /* A commit is complete. Upload the buffer when it is large or old enough. */
     position_take(follower, change);
     if (follower->next.last == follower->next.since)
         job_set_sent(follower->job, follower->next.last, follower->current_ms);

@@ -296,6 +296,7 @@ static enum varve_status tls_handshake(struct grpc_channel *channel,
     struct varve_error error = {0};
     if (load_credentials(files, &channel->credentials, &error) != VARVE_OK)
         return grpc_fail(channel, VARVE_IO, "%s: %s", error.path, error.text);
+
     /* etcd may name CAs that it accepts; we have one certificate, so we always show it. */
     unsigned flags = GNUTLS_CLIENT | GNUTLS_NONBLOCK | GNUTLS_NO_SIGNAL | GNUTLS_FORCE_CLIENT_CERT;
     if (gnutls_init(&channel->tls, flags) < 0)
@@ -316,6 +317,7 @@ static enum varve_status tls_handshake(struct grpc_channel *channel,
     gnutls_session_set_verify_cert(channel->tls, host, 0);
     gnutls_transport_set_int(channel->tls, channel->fd);
 
+    /* The socket is non-blocking, so wait for it whenever GnuTLS cannot continue. */
     enum varve_status status = VARVE_OK;
     while (status == VARVE_OK) {
         code = gnutls_handshake(channel->tls);

@@ -552,8 +552,11 @@ void join_follow_list(struct members *members, struct contact *source,
                       const struct member_list *list)
 {
     struct membership *membership = &members->membership;
+
+    /* No member has a quorum, so there is no list. Only report the most likely cause. */
     if (source == NULL) {
-        /* etcd needs a moment after its start, and for an election. */
+        /* A missing quorum is reported only after a timeout, since etcd needs time to start and to
+         * elect a leader. */
         const struct contact *distrust = probe_find_distrust(members);
         if (members->view.foreign_count > 0)
             wait_for(members, has_missed_creation, "%s", members->view.foreign_url);
@@ -566,17 +569,20 @@ void join_follow_list(struct members *members, struct contact *source,
         return;
     }
 
+    /* A node that the list lacks may have been removed. */
     const struct cluster_member *own = member_list_find(list, membership->own_id);
     if (own == NULL) {
         note_removal(members, source);
         return;
     }
 
+    /* Save the list, so that the node finds its peers after a restart. */
     if (members->is_unsaved || memcmp(&membership->list, list, sizeof *list) != 0) {
         memcpy(&membership->list, list, sizeof *list);
         (void)save(members); /* an older list still has most addresses */
     }
 
+    /* Take one step in each round: correct the own address, become a voter, then serve. */
     char peer_url[CLUSTER_URL_BYTES];
     if (strcmp(own->peer_url, host_url(&members->own, HOST_ETCD_PEER, peer_url)) != 0)
         move_member(members, source, own, peer_url);

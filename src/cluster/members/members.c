@@ -118,7 +118,7 @@ static enum varve_status prepare_child(struct members *members, struct varve_err
     (void)host_parse(varve_slice_str(options->peer_url), &members->own);
     (void)hosts_parse(&members->hosts, options->hosts);
 
-    /* The way to the child must not depend on a name server or on a router. */
+    /* Reach the own etcd by a local address, which needs neither a name server nor a router. */
     struct host local = {.port = members->own.port};
     const bool is_any =
         strcmp(options->listen_host, "0.0.0.0") == 0 || strcmp(options->listen_host, "::") == 0;
@@ -134,7 +134,7 @@ static enum varve_status prepare_child(struct members *members, struct varve_err
     if (status != VARVE_OK || !folder_has_data(&members->folder))
         return status;
 
-    /* Under another name the member could take that of another node. */
+    /* Refuse a changed node_name: the new name could belong to another node. */
     const struct cluster_member *own = member_list_find(&membership->list, membership->own_id);
     if (own != NULL && own->name[0] != '\0' && strcmp(own->name, options->node_name) != 0)
         return REFUSE(ret_error, VARVE_INVALID,

@@ -566,6 +566,9 @@ static void *supervisor_main(void *context)
             (void)cond_wait_for(&shards->mu.supervisor_wake, &shards->mu.lock,
                                 shards->mu.held != NULL ? HOLD_TICK_MS : TICK_MS);
         stops = atomic_load(&shards->stops);
+
+        /* Take up the newest map, compare it with what the other groups claim, and collect the
+         * requests that no longer have to wait for a slot. */
         enum varve_status status = follow_locked(shards);
         const unsigned groups = status == VARVE_OK ? shards->mu.placement->map.group_count : 0;
         if (status == VARVE_OK)
@@ -575,6 +578,7 @@ static void *supervisor_main(void *context)
         struct varve_write_request *released = release_locked(shards);
         mutex_unlock(&shards->mu.lock);
 
+        /* Deliver those requests without the lock. */
         while (released != NULL) {
             struct varve_write_request *request = released;
             released = request->next;
@@ -582,6 +586,7 @@ static void *supervisor_main(void *context)
             request->receiver->deliver(request->receiver, request);
         }
 
+        /* Start a monitor for each new group, and the mover. Log a lasting failure only once. */
         while (status == VARVE_OK && shards->monitor_count < groups)
             status = start_monitor(shards);
         if (status == VARVE_OK && shards->mover == NULL)

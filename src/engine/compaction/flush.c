@@ -243,6 +243,7 @@ enum varve_status flush_oldest(const struct flush *flush, bool *ret_flushed)
         memtable_ref(oldest);
     }
     read_state_unref(read_state);
+
     if (oldest != NULL && core_state(core) != VARVE_STATE_READ_ONLY) {
         reserve_job_begin(flush->reserve);
         status = flush_finding_space(flush, oldest);
@@ -250,6 +251,8 @@ enum varve_status flush_oldest(const struct flush *flush, bool *ret_flushed)
         if (flushed)
             core_space_back(core, CORE_NO_SPACE_TABLES);
         reserve_job_end(flush->reserve);
+
+        /* Only an I/O error is permanent. After any other, the flush is tried again. */
         if (status == VARVE_IO)
             core_read_only(core, status, "flushing a memtable");
         else if (status == VARVE_NO_SPACE)
@@ -258,6 +261,7 @@ enum varve_status flush_oldest(const struct flush *flush, bool *ret_flushed)
             log_write(&core->log, VARVE_LOG_WARNING, "flushing a memtable: %s",
                       status_reason(status));
     }
+
     memtable_unref(oldest);
     *ret_flushed = flushed;
     return status;

@@ -171,12 +171,17 @@ static enum varve_status entry_is_needed(const struct merge_job *job, struct mer
         state->needed_below = false;
     }
     *ret_new_key = new_key;
-    /* Only a tombstone from discard.c can have the sequence of another entry, which then counts. */
+
+    /* Drop an entry that a newer one or a range tombstone hides from all readers. Of two with the
+     * same sequence keep the first; the second is a tombstone from discard.c. */
     if (state->needed_below || state->newer == entry_tag_sequence(tag) ||
         range_view_hides(job->ranges, user_key, entry_tag_sequence(tag))) {
         *ret_needed = false;
         return VARVE_OK;
     }
+
+    /* The newest entry that every reader can see hides all older ones. If it is a tombstone or has
+     * expired, it is itself needed only while an older table may have the key. */
     *ret_needed = true;
     if (entry_tag_sequence(tag) <= job->keep.sequence) {
         state->needed_below = true;
@@ -184,6 +189,7 @@ static enum varve_status entry_is_needed(const struct merge_job *job, struct mer
             job->older_may_hold != NULL && !job->older_may_hold(job->context, user_key))
             *ret_needed = false;
     } else if (!new_key) {
+        /* An overwritten entry stays only if a reader can still see it. */
         *ret_needed = snapshots_keep_needs(&job->keep, entry_tag_sequence(tag), state->newer);
     }
     return VARVE_OK;

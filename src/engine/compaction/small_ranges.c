@@ -75,7 +75,7 @@ static enum varve_status source_collect(const struct small_ranges *job,
                                         struct entry_iterator *source, struct allowance *left,
                                         struct points *points)
 {
-    /* What an earlier tombstone of this flush hides, that one takes care of. */
+    /* Keys that an earlier range tombstone of this flush hides need no second point tombstone. */
     const struct range_view earlier = range_view_of(&job->ranges, tombstone->sequence - 1);
     uint8_t target[ENTRY_KEY_BYTES_MAX];
 
@@ -87,8 +87,8 @@ static enum varve_status source_collect(const struct small_ranges *job,
         if (!range_ends_after(tombstone->end, key))
             break;
 
-        /* A large value counts although it is not read: a range tombstone frees its space sooner.
-         */
+        /* Give up when the range exceeds its budget. A large value counts although it is not read,
+         * because a range tombstone frees its space sooner. */
         struct put put;
         enum varve_status status = entry_decode(entry_key_tag(source->key), source->value, &put);
         if (status != VARVE_OK)

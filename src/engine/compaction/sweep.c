@@ -372,14 +372,21 @@ static enum varve_status table_rewrite(struct sweep_job *job, struct entry_itera
         .cancelled = cancelled,
         .context = job,
     };
+
+    /* Measure the output without writing it. Skip the table if that frees too little, or is not
+     * much smaller than an output that has already failed. */
     struct merge_size size = {0};
     enum varve_status status = merge_measure(&merge, &size);
     if (status != VARVE_OK || !rewrite_pays(job, &size) || size.disk_bytes > pass->failed_bytes / 2)
         return status;
+
+    /* If the output does not fit, remember how much space would let a later pass succeed. */
     if (!reserve_make_room(sweep->reserve, size.disk_bytes)) {
         pass->needed_bytes = min_u64(pass->needed_bytes, size.disk_bytes);
         return VARVE_OK;
     }
+
+    /* Write the table, and give up more of the reserve each time that the disk is full. */
     do
         status = table_replace(job, &merge);
     while (core_lacks_space(sweep->core, status) && reserve_free_space(sweep->reserve));
@@ -387,6 +394,7 @@ static enum varve_status table_rewrite(struct sweep_job *job, struct entry_itera
         pass->failed_bytes = size.disk_bytes;
         return status;
     }
+
     pass->in_vain = false;
     pass->freed_bytes += meta->file_bytes - min_u64(meta->file_bytes, size.file_bytes);
     log_write(&sweep->core->log, VARVE_LOG_INFO,
@@ -491,6 +499,7 @@ static bool pass_run(struct sweep *sweep, bool thorough, uint64_t goal_bytes)
               thorough ? "a thorough" : "a", ids.size / sizeof(uint64_t), pass->freed_bytes);
     buf_deinit(&ids);
 
+    /* Pause for at least as long as the pass took, so that sweeps leave time for other work. */
     const uint64_t now_us = env_mono_us(core->env);
     const bool failed = pass->failed_bytes != UINT64_MAX;
     pass->pause_until_us =

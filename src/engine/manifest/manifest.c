@@ -216,15 +216,18 @@ enum varve_status manifest_state_to_edit(const struct manifest_state *state, uin
     edit->last_sequence = state->last_sequence;
     edit->has_needed_sequence = state->needed_sequence != 0;
     edit->needed_sequence = state->needed_sequence;
+
     edit->has_store_time = true;
     edit->store_time_ms = state->store_time_ms;
     edit->has_wall_time = state->wall_time_ms != state->store_time_ms;
     edit->wall_time_ms = state->wall_time_ms;
+
     edit->has_first_live_segment = true;
     edit->first_live_segment = state->first_live_segment;
     edit->has_last_segment = true;
     edit->last_segment = state->last_segment;
     edit->has_clean_shutdown = edit->clean_shutdown = state->clean_shutdown;
+
     edit->has_history = state->history != 0;
     edit->history = state->history;
     edit->has_copy = edit->copy = state->copy;
@@ -232,6 +235,8 @@ enum varve_status manifest_state_to_edit(const struct manifest_state *state, uin
     edit->has_replica = edit->has_position = edit->replica = state->replica;
     edit->position = state->position;
     edit->label = manifest_label_ref(state->label);
+
+    /* Then the lists: WAL segments, tables and range tombstones. */
     enum varve_status status = VARVE_OK;
     for (size_t i = 0; status == VARVE_OK && i < state->sealed_count; i++)
         status =
@@ -266,6 +271,9 @@ enum varve_status manifest_create(struct env *env, const char *dir, uint64_t man
     enum varve_status status = filename_path(path, dir, FILE_MANIFEST, manifest_id);
     if (status != VARVE_OK)
         return status;
+
+    /* Write and sync the file. Its first edit records the file's creation time, by which a later
+     * open can tell a copy of the store from the original. */
     status = manifest_writer_create(&writer, env, path, manifest_id, format);
     if (status == VARVE_OK)
         status = env_info(env, path, &info);
@@ -284,6 +292,8 @@ enum varve_status manifest_create(struct env *env, const char *dir, uint64_t man
         }
         return status;
     }
+
+    /* Only a durable manifest may become the current one. */
     status = current_replace(env, dir, manifest_id);
     if (status != VARVE_OK) { /* keep the file: CURRENT may already name it */
         manifest_writer_close(&writer);

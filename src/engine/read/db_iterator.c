@@ -576,6 +576,7 @@ static enum varve_status find_backward(struct varve_iterator *it)
         if (status != VARVE_OK && status != VARVE_NOT_FOUND)
             return fail(it, status);
 
+        /* Count the hidden entries that were passed, so that much garbage leads to a compaction. */
         if (status == VARVE_NOT_FOUND)
             it->hidden++;
         if (status == VARVE_NOT_FOUND && tag != TAG_BEFORE_ALL)

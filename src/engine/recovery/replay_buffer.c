@@ -128,6 +128,8 @@ enum varve_status replay_buffer_add(struct replay_buffer *buffer, uint64_t seque
     };
     fixed64_encode(slice_copy(entry->data, op->key), entry_tag(sequence, op->kind));
     uint8_t *header_end = slice_copy(entry->data + key_bytes, header);
+
+    /* A large value stays in the WAL. Its checksum guards the second read. */
     if (value.size <= VALUE_BYTES_COPIED_MAX) {
         slice_copy(header_end, value);
     } else {

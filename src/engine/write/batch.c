@@ -222,6 +222,8 @@ static void marked_remove(struct varve_batch *batch, const struct sealed_op *ops
 
 static enum varve_status repeated_remove(struct varve_batch *batch)
 {
+    /* The scratch buffer holds a list of the operations, and a hash table that is at most half
+     * full. */
     size_t table_size = 16;
     while (table_size < batch->count * 2)
         table_size *= 2;
@@ -234,6 +236,7 @@ static enum varve_status repeated_remove(struct varve_batch *batch)
     struct sealed_op *ops = (struct sealed_op *)(void *)batch->scratch.data;
     uint32_t *table = (uint32_t *)(void *)(batch->scratch.data + ops_bytes);
 
+    /* Find the key and the bounds of each operation. */
     fixed32_encode(batch->bytes.data, (uint32_t)batch->count);
     struct batch_reader reader = {0};
     status = batch_reader_init(&reader, buf_slice(&batch->bytes));
@@ -247,6 +250,9 @@ static enum varve_status repeated_remove(struct varve_batch *batch)
     }
     if (status != VARVE_OK)
         return status;
+
+    /* Remove the operations that a later range deletion, or a later write of their key,
+     * replaces. */
     size_t dropped = batch->ranges > 0 ? covered_mark(batch, ops) : 0;
     dropped += repeated_mark(ops, batch->count, table, table_size);
     if (dropped > 0) {

@@ -195,7 +195,8 @@ static enum cli_exit make(struct cli *cli, const char *name)
         made.flags |= VARVE_CLIENT_BACKUP_STALE;
 
     enum varve_status status = VARVE_EXISTS;
-    /* Another backup may have taken this second. */
+    /* A backup without a name is named for the current second. If that name exists, try the next
+     * second. */
     for (unsigned tries = 0; status == VARVE_EXISTS && tries < (name != NULL ? 1u : 3u); tries++) {
         sleep_us(tries > 0 ? 1000000 : 0);
         time_format(time(NULL), true, now);
@@ -210,6 +211,7 @@ static enum cli_exit make(struct cli *cli, const char *name)
         print_line(stderr, "warning: this backup holds only group %s of a sharded store", group);
     if (made.info.tables_damaged > 0)
         (void)cli_fail(CLI_OK, "damaged tables in the backup: %" PRIu64, made.info.tables_damaged);
+
     /* The backup is made, even if the server does not say where. */
     json_t *described = NULL;
     const char *path = made.name;

@@ -324,6 +324,7 @@ enum varve_status cluster_confirm(struct varve_client *client, const char *name,
     if (status != VARVE_OK)
         return status;
 
+    /* Confirm each slot that no other group has. With --drop, give up those that another claims. */
     struct slot_set left = {0};
     unsigned confirmed = 0, dropped = 0;
     for (unsigned slot = 0; slot < SLOT_COUNT; slot++) {

@@ -201,11 +201,13 @@ enum varve_status directory_range(struct directory *dir, const struct varve_clie
         key_bound_after_prefix(&end, range->prefix);
         options.end = key_bound_slice(&end);
     }
+
     enum varve_status status = transaction_iterate(&dir->transaction, &options, &it);
     if (status != VARVE_OK)
         return fail(dir, status, NULL);
     if (ret_revision != NULL)
         *ret_revision = varve_iterator_view_revision(it);
+
     status = range->reverse ? varve_iterator_seek_last(it) : varve_iterator_seek_first(it);
     for (uint64_t count = 1; status == VARVE_OK; count++) {
         const struct varve_client_item item = {
@@ -226,6 +228,7 @@ enum varve_status directory_range(struct directory *dir, const struct varve_clie
             break;
         status = range->reverse ? varve_iterator_prev(it) : varve_iterator_next(it);
     }
+
     if (range->ret_damaged != NULL)
         *range->ret_damaged = varve_iterator_skipped(it);
     varve_iterator_free(it);

@@ -238,6 +238,7 @@ static void run_workers(const struct stress *stress, struct store *store)
         stress_fail(stress->model, "cannot start threads");
         return;
     }
+
     for (uint32_t i = 0; i < stress->workers; i++) {
         /* Mix the operation count into the seed, so that a restarted process does not repeat the
          * random numbers of the previous one. */
@@ -254,6 +255,7 @@ static void run_workers(const struct stress *stress, struct store *store)
         else
             stress_fail(stress->model, "out of memory");
     }
+
     thread_pool_free(pool); /* waits for the workers */
     for (uint32_t i = 0; i < stress->workers; i++) {
         if (workers[i].store != NULL)

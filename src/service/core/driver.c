@@ -146,7 +146,7 @@ static enum driver_verdict decide(struct driver *driver, enum retry_reason reaso
     case RETRY_NOT_HERE:
         return confirm_refusal(driver, status);
 
-    /* Others hold what it needs, or its token holds its share. */
+    /* The resource is used up, or the request's token already holds its share. */
     case RETRY_QUOTA:
         return wait_in_line(driver, status);
 

@@ -231,6 +231,8 @@ static enum varve_status scan_step(struct pass *pass, visit_fn *visit)
             break;
         status = varve_iterator_next(iterator);
     }
+
+    /* Remember where the next step begins, so that no iterator stays open in between. */
     if (status == VARVE_OK)
         status = buf_assign(&pass->next_key, varve_iterator_key(iterator));
     varve_iterator_free(iterator);
