@@ -74,7 +74,7 @@ struct varve_changes_options {
  * any waits for a sync of the manifest; with `must_not_wait` it gets VARVE_WOULD_BLOCK instead.
  * VARVE_HISTORY_CHANGED: the caller has seen commits that this store does not have. `history` is
  * another one, or `since` is above the store's revision or among those that a crash has skipped.
- * Also if `since` is before the epoch of the label (varve/replica.h).
+ * In a node of a sharded store, also if its slots have changed after `since`.
  * VARVE_HISTORY_GONE: `since` is below oldest_revision. After either, begin again with a snapshot.
  * VARVE_INVALID, VARVE_NO_MEMORY. */
 VARVE_API VARVE_MUST_CHECK enum varve_status
@@ -115,7 +115,7 @@ struct varve_change {
  * from the disk, but never waits for a commit.
  * VARVE_END: there is none up to the revision that the store had when the call began. `wake` is now
  * armed: it is called once when there may be more. Each call disarms it.
- * VARVE_HISTORY_CHANGED: a new epoch has begun since the follower was opened (varve/replica.h).
+ * VARVE_HISTORY_CHANGED: only in a node of a sharded store, when its slots have changed.
  * VARVE_HISTORY_GONE: the follower has fallen behind what is kept. VARVE_BUSY: there is no room
  * for another large commit (see `may_hold`); try again later, for `wake` is not armed. VARVE_IO,
  * VARVE_CORRUPT, VARVE_NO_MEMORY, VARVE_NO_FILES. A failure loses nothing: the call can be

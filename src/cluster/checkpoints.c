@@ -3,12 +3,11 @@
 
 #include <stdio.h>
 
-#include <varve/replica.h>
-
 #include "base/slice.h"
 #include "cluster/served_files.h"
 #include "engine/backup/backup.h"
 #include "engine/backup/staged_dir.h"
+#include "format/replica.h"
 #include "os/sync.h"
 
 #define FOLDER "checkpoints"

@@ -6,9 +6,8 @@
 #ifndef CLUSTER_CLOCK_H
 #define CLUSTER_CLOCK_H
 
-#include <varve/replica.h>
-
 #include "cluster/etcd/log.h"
+#include "format/replica.h"
 
 #define CLOCK_PROBE_MS 1500u  /* a node that knows the time has sent an entry within this time */
 #define CLOCK_ALONE_MS 15000u /* how long a node waits for a second estimate */

@@ -7,10 +7,9 @@
 #ifndef CLUSTER_QUEUE_H
 #define CLUSTER_QUEUE_H
 
-#include <varve/replica.h>
-
 #include "base/buf.h"
 #include "cluster/etcd/log.h"
+#include "format/replica.h"
 
 #define QUEUE_CONFLICTS_MAX 3u /* after this many, other batches give way to one */
 #define QUEUE_GIVE_WAY_MS 100u

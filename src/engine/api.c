@@ -16,6 +16,7 @@
 #include "engine/write/batch.h"
 #include "engine/write/commit.h"
 #include "engine/write/conditions.h"
+#include "format/replica.h"
 #include "format/version.h"
 
 /*

@@ -30,11 +30,10 @@
 
 #include <stdatomic.h>
 
-#include <varve/replica.h>
-
 #include "base/buf.h"
 #include "format/compress.h"
 #include "format/entry.h"
+#include "format/replica.h"
 
 /* A table as recorded in the manifest. Tables of one run have disjoint key ranges. Of two runs in a
  * level, the one with the greater id is newer. */
@@ -79,7 +78,7 @@ struct manifest_segment {
     uint64_t time_ms; /* the store time at which it was flushed */
 };
 
-/* A label of varve/replica.h. Immutable, so threads may share it. */
+/* A label of format/replica.h. Immutable, so threads may share it. */
 struct manifest_label {
     struct varve_label shown;
     _Atomic uint32_t references;

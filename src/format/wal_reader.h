@@ -5,9 +5,8 @@
 #ifndef FORMAT_WAL_READER_H
 #define FORMAT_WAL_READER_H
 
-#include <varve/replica.h>
-
 #include "base/buf.h"
+#include "format/replica.h"
 #include "format/wal.h"
 #include "os/env.h"
 

@@ -8,9 +8,8 @@
 #ifndef FORMAT_WAL_WRITER_H
 #define FORMAT_WAL_WRITER_H
 
-#include <varve/replica.h>
-
 #include "base/buf.h"
+#include "format/replica.h"
 #include "format/wal.h"
 #include "os/env.h"
 

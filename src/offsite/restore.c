@@ -9,11 +9,11 @@
 #include <string.h>
 
 #include <varve/iterator.h>
-#include <varve/replica.h>
 #include <varve/stats.h>
 
 #include "base/minmax.h"
 #include "engine/backup/staged_dir.h"
+#include "format/replica.h"
 #include "offsite/utc.h"
 #include "json/slot_map.h"
 

@@ -12,10 +12,10 @@
 #include <stdlib.h>
 
 #include <varve/iterator.h>
-#include <varve/replica.h>
 
 #include "base/slice.h"
 #include "cluster/shards/move_page.h"
+#include "format/replica.h"
 #include "json/base64.h"
 
 #define BATCH_BYTES ((size_t)1 << 20)

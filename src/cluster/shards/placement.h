@@ -8,8 +8,7 @@
 
 #include <stdatomic.h>
 
-#include <varve/replica.h>
-
+#include "format/replica.h"
 #include "os/sync.h"
 #include "json/slot_map.h"
 

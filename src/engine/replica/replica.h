@@ -1,13 +1,12 @@
 /*
- * engine/replica/replica.h: implements varve/replica.h, which has the contracts. Read README.md
+ * engine/replica/replica.h: implements format/replica.h, which has the contracts. Read README.md
  * first.
  */
 #ifndef ENGINE_REPLICA_REPLICA_H
 #define ENGINE_REPLICA_REPLICA_H
 
-#include <varve/replica.h>
-
 #include "base/status.h"
+#include "format/replica.h"
 
 struct commit_write;
 struct core;

@@ -6,9 +6,9 @@
 
 #include <varve/batch.h>
 #include <varve/options.h>
-#include <varve/replica.h>
 
 #include "base/buf.h"
+#include "format/replica.h"
 
 struct varve_batch {
     /* The encoded batch (batch_codec.h); empty after varve_batch_clear. batch_seal writes the

@@ -11,13 +11,12 @@
 #include <stdlib.h>
 #include <unistd.h>
 
-#include <varve/replica.h>
-
 #include "client/request.h"
 #include "cluster/checkpoints.h"
 #include "cluster/etcd/log.h"
 #include "cluster/members/credentials.h"
 #include "format/filename.h"
+#include "format/replica.h"
 #include "os/env.h"
 #include "os/sync.h"
 #include "programs/common/print_line.h"

@@ -15,11 +15,11 @@
 #include <string.h>
 
 #include <varve/changes.h>
-#include <varve/replica.h>
 
 #include "base/hash.h"
 #include "base/minmax.h"
 #include "base/slice.h"
+#include "format/replica.h"
 #include "service/config/tokens.h"
 #include "json/digits.h"
 

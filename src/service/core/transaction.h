@@ -18,10 +18,10 @@
 #include <varve/async.h>
 #include <varve/changes.h>
 #include <varve/iterator.h>
-#include <varve/replica.h>
 
 #include "base/buf.h"
 #include "base/status.h"
+#include "format/replica.h"
 #include "service/core/work.h"
 
 /* A hash table over the keys of a transaction's writes or conditions. */

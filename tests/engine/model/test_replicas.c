@@ -13,6 +13,7 @@
 #include "engine/backup/backup.h"
 #include "fake_clock.h"
 #include "format/backup_list.h"
+#include "format/replica.h"
 #include "must.h"
 #include "store_rig.h"
 #include "suite.h"

@@ -6,6 +6,7 @@
 #include "engine/recovery/verify.h"
 #include "engine/repair/repair.h"
 #include "fault_env.h"
+#include "format/replica.h"
 #include "full_disk_rig.h"
 #include "suite.h"
 

@@ -3,6 +3,7 @@
 
 #include "engine/backup/backup.h"
 #include "engine/repair/repair.h"
+#include "format/replica.h"
 #include "full_disk_rig.h"
 #include "suite.h"
 

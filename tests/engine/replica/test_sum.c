@@ -1,4 +1,5 @@
 /* The sums that a replica makes when it applies an entry. */
+#include "format/replica.h"
 #include "full_disk_rig.h"
 #include "suite.h"
 

@@ -9,6 +9,7 @@
 
 #include "cluster/checkpoints.h"
 #include "cluster/fetch.h"
+#include "format/replica.h"
 #include "must.h"
 #include "os/env.h"
 #include "suite.h"

@@ -1,5 +1,5 @@
 /*
- * varve/replica.h: a store that follows a replicated log (state machine replication: Schneider,
+ * format/replica.h: a store that follows a replicated log (state machine replication: Schneider,
  * 1990). Every replica applies the same entries in the same order, and so has the same keys,
  * values, revisions and expiries, whatever its disk, clock, settings and compactions do. The log
  * itself is the caller's; src/cluster/README.md describes varved's.
@@ -9,8 +9,8 @@
  * with VARVE_READ_ONLY. Reads and conditions go by the time of its position. Its checkpoints and
  * backups are plain stores; varve_replica_copy makes a replica. Thread safe, except where noted.
  */
-#ifndef VARVE_REPLICA_H
-#define VARVE_REPLICA_H
+#ifndef FORMAT_REPLICA_H
+#define FORMAT_REPLICA_H
 
 #include <varve/db.h>
 
