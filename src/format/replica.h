@@ -8,15 +8,16 @@
  * never skips revisions by itself or changes its history, and refuses all writes but varve_apply
  * with VARVE_READ_ONLY. Reads and conditions go by the time of its position. Its checkpoints and
  * backups are plain stores; varve_replica_copy makes a replica. Thread safe, except where noted.
+ *
+ * This interface is internal: libvarve does not export it. The engine implements the functions. The
+ * header is in this layer because the WAL and the manifest store its types.
  */
 #ifndef FORMAT_REPLICA_H
 #define FORMAT_REPLICA_H
 
 #include <varve/db.h>
 
-#ifdef __cplusplus
-extern "C" {
-#endif
+#include "base/status.h"
 
 /* How far a replica has applied the log. Version 0: it has applied nothing. */
 struct varve_position {
@@ -33,60 +34,57 @@ struct varve_position {
 /* Turns a store that was opened with the option `replica` into a replica, durably, with its data
  * and its history. Nobody may write meanwhile. Does nothing if it is one. VARVE_INVALID without the
  * option; otherwise fails like varve_flush. */
-VARVE_API VARVE_MUST_CHECK enum varve_status varve_replica_begin(struct varve_db *db);
+MUST_CHECK enum varve_status varve_replica_begin(struct varve_db *db);
 
 /* Turns the closed replica in `path` into a plain store with a new history, whose revisions are far
  * above those of the log. Fails like varve_open, and with VARVE_INVALID if it is no replica. */
-VARVE_API VARVE_MUST_CHECK enum varve_status varve_replica_leave(const char *path,
-                                                                 struct varve_error *ret_error);
+MUST_CHECK enum varve_status varve_replica_leave(const char *path, struct varve_error *ret_error);
 
 /* Like varve_backup_create, but the copy is a replica too, with the same history, revisions and
  * position. `earlier_path` is NULL, or a copy that this `db` has made. The tables in that one are
  * not read again, unless it has been removed. VARVE_INVALID: the store is not a replica. */
-VARVE_API VARVE_MUST_CHECK enum varve_status varve_replica_copy(struct varve_db *db,
-                                                                const char *path,
-                                                                const char *earlier_path,
-                                                                struct varve_error *ret_error);
+MUST_CHECK enum varve_status varve_replica_copy(struct varve_db *db, const char *path,
+                                                const char *earlier_path,
+                                                struct varve_error *ret_error);
 
 /* Returns the last applied position, and the last one that survives a power cut; either may be
  * NULL. False: the store is not a replica. Never waits for the disk. */
-VARVE_API bool varve_replica_position(struct varve_db *db, struct varve_position *ret_applied,
-                                      struct varve_position *ret_synced);
+bool varve_replica_position(struct varve_db *db, struct varve_position *ret_applied,
+                            struct varve_position *ret_synced);
 
 /* Makes the applied position durable. The store still counts as idle. Entries can be applied
  * meanwhile. Fails like varve_apply. */
-VARVE_API VARVE_MUST_CHECK enum varve_status varve_replica_sync(struct varve_db *db);
+MUST_CHECK enum varve_status varve_replica_sync(struct varve_db *db);
 
 /* The disk space that further entries may take. It includes what the store frees on demand, and
  * excludes what it needs to flush its memtables and to keep deletes possible. 0 while it refuses
  * puts. May wait for the disk. */
-VARVE_API uint64_t varve_replica_room_bytes(struct varve_db *db);
+uint64_t varve_replica_room_bytes(struct varve_db *db);
 /* Starts to remove garbage as on a full disk. Call it every second or so while there is too little
  * room. Fails like varve_flush. */
-VARVE_API VARVE_MUST_CHECK enum varve_status varve_replica_reclaim(struct varve_db *db);
+MUST_CHECK enum varve_status varve_replica_reclaim(struct varve_db *db);
 
 /* A replica opens writing the oldest version of the format that this build knows, so that an older
  * build can still open it, and fetch its checkpoints. This lets new files have `format`, until the
  * store is closed; a lower number changes nothing. VARVE_UNSUPPORTED: this build does not know it.
  */
-VARVE_API VARVE_MUST_CHECK enum varve_status varve_replica_raise_format(struct varve_db *db,
-                                                                        unsigned format);
+MUST_CHECK enum varve_status varve_replica_raise_format(struct varve_db *db, unsigned format);
 
 /* The node's clock, for new entries: store time that runs by uptime alone from the stored log time,
  * and that varve_apply raises to each entry's time. Also compares it with the wall clock, so call
  * it only while the node knows the time. The new entry carries both the result and
  * `*ret_clock_offset_ms`. */
-VARVE_API uint64_t varve_replica_clock_ms(struct varve_db *db, int64_t *ret_clock_offset_ms);
+uint64_t varve_replica_clock_ms(struct varve_db *db, int64_t *ret_clock_offset_ms);
 /* Sets that clock, also back: the log may have resumed at an earlier time than it shows. Log time
  * does not change. */
-VARVE_API void varve_replica_set_clock(struct varve_db *db, uint64_t time_ms);
+void varve_replica_set_clock(struct varve_db *db, uint64_t time_ms);
 
 /* What the store time may be now, for a node that does not know it yet. */
 struct varve_time_estimates {
     uint64_t by_uptime_ms;     /* if no time has passed while the store was closed */
     uint64_t by_wall_clock_ms; /* log time, plus what the wall clock says has passed since */
 };
-VARVE_API struct varve_time_estimates varve_replica_estimate_time(struct varve_db *db);
+struct varve_time_estimates varve_replica_estimate_time(struct varve_db *db);
 
 /*
  * The label: a few bytes that are replicated beside the keys, and say which keys belong here. The
@@ -104,14 +102,14 @@ struct varve_label {
 
 /* The revision of the label; 0: there is none. If it is the same before and after a read, the read
  * has seen a state with that label. */
-VARVE_API uint64_t varve_label_revision(struct varve_db *db);
+uint64_t varve_label_revision(struct varve_db *db);
 /* NULL: there is none. Later reads see at least its revision. Never waits for the disk. The caller
  * frees it with varve_label_release, which accepts NULL. */
-VARVE_API const struct varve_label *varve_label_acquire(struct varve_db *db);
-VARVE_API void varve_label_release(const struct varve_label *label);
+const struct varve_label *varve_label_acquire(struct varve_db *db);
+void varve_label_release(const struct varve_label *label);
 
 /* Names the label for which the batch is made. An empty batch is for a store without one. */
-VARVE_API void varve_batch_require_label(struct varve_batch *batch, uint64_t revision);
+void varve_batch_require_label(struct varve_batch *batch, uint64_t revision);
 
 struct varve_relabel {
     struct varve_slice bytes; /* copied; 1 to VARVE_LABEL_BYTES_MAX */
@@ -122,15 +120,15 @@ struct varve_relabel {
 /* Makes the batch replace the label. It must get neither operations nor checks. Its commit is
  * durable when it has been applied, and wakes all followers and watches. VARVE_INVALID,
  * VARVE_NO_MEMORY. */
-VARVE_API VARVE_MUST_CHECK enum varve_status
-varve_batch_relabel(struct varve_batch *batch, const struct varve_relabel *relabel);
+MUST_CHECK enum varve_status varve_batch_relabel(struct varve_batch *batch,
+                                                 const struct varve_relabel *relabel);
 
 /*
  * Makes the batch a sum. It must have exactly one put, and no checks. When it is applied, the put's
  * value is replaced by the key's decimal value plus `amount`, and the key keeps its expiry. An
  * absent key counts as 0, and gets the put's expiry. Only a replica takes such a batch.
  */
-VARVE_API void varve_batch_make_sum(struct varve_batch *batch, int64_t amount);
+void varve_batch_make_sum(struct varve_batch *batch, int64_t amount);
 
 enum varve_sum_outcome { VARVE_SUM_WRITTEN, VARVE_SUM_NOT_A_NUMBER, VARVE_SUM_OVERFLOWS };
 struct varve_sum {
@@ -139,7 +137,7 @@ struct varve_sum {
     uint64_t same_expiry; /* as in struct varve_value */
 };
 /* The result of a sum that was applied with VARVE_OK, or refused with VARVE_CONFLICT. */
-VARVE_API struct varve_sum varve_batch_sum(const struct varve_batch *batch);
+struct varve_sum varve_batch_sum(const struct varve_batch *batch);
 
 /* A batch with its conditions, as it travels in an entry. */
 struct varve_proposal {
@@ -153,19 +151,17 @@ struct varve_proposal {
 /* Checks the batch against this node's limits, converts its expiries, and encodes and compresses
  * it. Never waits for the disk. VARVE_INVALID (no operations, or too many for a sum),
  * VARVE_TOO_LARGE, VARVE_BUSY (the list of range tombstones is full), VARVE_NO_MEMORY. */
-VARVE_API VARVE_MUST_CHECK enum varve_status
-varve_batch_encode(struct varve_db *db, struct varve_batch *batch,
-                   struct varve_proposal *ret_proposal);
+MUST_CHECK enum varve_status varve_batch_encode(struct varve_db *db, struct varve_batch *batch,
+                                                struct varve_proposal *ret_proposal);
 
 /* Replaces the content of `batch` by a copy of `bytes`, which are not trusted. No setting affects
  * the result. VARVE_CORRUPT, VARVE_UNSUPPORTED, VARVE_NO_MEMORY. */
-VARVE_API VARVE_MUST_CHECK enum varve_status varve_batch_decode(struct varve_batch *batch,
-                                                                struct varve_slice bytes);
+MUST_CHECK enum varve_status varve_batch_decode(struct varve_batch *batch,
+                                                struct varve_slice bytes);
 
 /* Makes varve_batch_check_held and varve_batch_sum say of `batch` what they say of `applied`, its
  * decoded copy. */
-VARVE_API void varve_batch_copy_results(struct varve_batch *batch,
-                                        const struct varve_batch *applied);
+void varve_batch_copy_results(struct varve_batch *batch, const struct varve_batch *applied);
 
 struct varve_applied {
     struct varve_batch *batch; /* from varve_batch_decode; borrowed during the call */
@@ -188,12 +184,7 @@ struct varve_applied {
  * After any other failure the replica cannot follow; VARVE_INVALID: the version is not the next
  * one, or a batch is not at the beginning or end of the entry as its proposal says.
  */
-VARVE_API VARVE_MUST_CHECK enum varve_status varve_apply(struct varve_db *db,
-                                                         struct varve_position *position,
-                                                         struct varve_applied *batches,
-                                                         size_t count);
+MUST_CHECK enum varve_status varve_apply(struct varve_db *db, struct varve_position *position,
+                                         struct varve_applied *batches, size_t count);
 
-#ifdef __cplusplus
-}
-#endif
 #endif
