@@ -12,6 +12,10 @@
  * A store belongs to the process that opened it. In a forked child all calls for this store,
  * including varve_close, return VARVE_CLOSED and free nothing. The parent is not affected, and the
  * child may open other stores.
+ *
+ * libvarve installs a handler for SIGBUS, once in a process, so that a failed write to a mapped WAL
+ * becomes VARVE_IO. Any other SIGBUS goes to the action that was set before. Install your own
+ * handler before the first varve_open, and do not block SIGBUS in a thread that writes.
  */
 #ifndef VARVE_DB_H
 #define VARVE_DB_H
