@@ -184,7 +184,7 @@ struct exchange {
     struct work work;
     struct driver driver;
     struct sleeper sleeper;
-    struct forward *forward; /* owned (service/http/forward.h); NULL: it has not been forwarded */
+    struct forward *forward; /* owned (service/proxy/forward.h); NULL: it has not been forwarded */
 
     /* the response */
     bool varies_by_accept;

@@ -19,13 +19,13 @@
 #include "base/minmax.h"
 #include "service/config/limits.h"
 #include "service/http/exchange.h"
-#include "service/http/forward.h"
 #include "service/http/request.h"
-#include "service/http/reroute.h"
 #include "service/http/response.h"
 #include "service/http/sleep.h"
 #include "service/http/stream.h"
 #include "service/http/wire.h"
+#include "service/proxy/forward.h"
+#include "service/proxy/proxy.h"
 
 #define FIELD_MEMORY_BYTES 64u /* libmicrohttpd's memory overhead per header field */
 

@@ -11,8 +11,8 @@
 #include "service/config/limits.h"
 #include "service/config/settings.h"
 #include "service/http/cors.h"
-#include "service/http/forward.h"
 #include "service/http/stream.h"
+#include "service/proxy/forward.h"
 #include "json/digits.h"
 
 /* Size of the blocks in which a stream is sent to HTTP/1.0 clients, because HTTP/1.0 has no

@@ -15,7 +15,7 @@
 #include "service/http/sleep.h"
 #include "service/http/stream.h"
 #include "service/message/headers.h"
-#include "service/routes/merge.h"
+#include "service/proxy/merge.h"
 #include "service/scan/range_query.h"
 #include "service/scan/scan.h"
 

@@ -5,7 +5,7 @@
  * An attempt that has done nothing is followed by a restart of the whole request. So the next one
  * goes by the newest map and hints, and is served here if the slot has arrived meanwhile.
  */
-#include "service/http/forward.h"
+#include "service/proxy/forward.h"
 
 #include <stdio.h>
 #include <stdlib.h>

@@ -1,10 +1,10 @@
 /*
- * service/http/reroute.h: what becomes of a request that has got VARVE_MOVED. Handlers treat that
+ * service/proxy/proxy.h: what becomes of a request that has got VARVE_MOVED. Handlers treat that
  * status like any failure. Before its problem is sent, the driver may restart the request or let it
  * wait, and then it may be forwarded. For the event loop's thread only.
  */
-#ifndef SERVICE_HTTP_REROUTE_H
-#define SERVICE_HTTP_REROUTE_H
+#ifndef SERVICE_PROXY_PROXY_H
+#define SERVICE_PROXY_PROXY_H
 
 #include "service/http/exchange.h"
 

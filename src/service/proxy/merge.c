@@ -2,13 +2,13 @@
  * Each group that has slots gets the client's request, with its own name as `group`. That includes
  * this node's group, so all parts are alike. Items pass through as text: only their keys are read.
  */
-#include "service/routes/merge.h"
+#include "service/proxy/merge.h"
 
 #include <stdlib.h>
 
-#include "service/http/forward.h"
 #include "service/http/stream.h"
 #include "service/message/headers.h"
+#include "service/proxy/forward.h"
 #include "json/item_key.h"
 #include "json/json_cursor.h"
 #include "json/json_writer.h"

@@ -1,7 +1,7 @@
 /* The driver decides that this group does not serve a request; this file what follows. */
-#include "service/http/reroute.h"
+#include "service/proxy/proxy.h"
 
-#include "service/http/forward.h"
+#include "service/proxy/forward.h"
 #include "json/json_writer.h"
 
 /* Sets the problem that names another group: the one in the query, or that of the slot. */

@@ -1,9 +1,9 @@
 /*
- * service/routes/merge.h: ranges and range deletions over all groups of a sharded store. "Ranges
+ * service/proxy/merge.h: ranges and range deletions over all groups of a sharded store. "Ranges
  * over all groups" in cluster/shards/README.md has the argument. For the event loop's thread only.
  */
-#ifndef SERVICE_ROUTES_MERGE_H
-#define SERVICE_ROUTES_MERGE_H
+#ifndef SERVICE_PROXY_MERGE_H
+#define SERVICE_PROXY_MERGE_H
 
 #include "service/http/exchange.h"
 

@@ -1,5 +1,5 @@
 /*
- * service/http/forward.h: sends a client's request on to other groups of a sharded store, and
+ * service/proxy/forward.h: sends a client's request on to other groups of a sharded store, and
  * passes a response back. "Forwarding" in cluster/shards/README.md has the argument. An attempt
  * has one *part* for each group that it asks:
  *
@@ -9,8 +9,8 @@
  *
  * For the event loop's thread only.
  */
-#ifndef SERVICE_HTTP_FORWARD_H
-#define SERVICE_HTTP_FORWARD_H
+#ifndef SERVICE_PROXY_FORWARD_H
+#define SERVICE_PROXY_FORWARD_H
 
 #include "cluster/shards/peer_call.h"
 #include "service/http/exchange.h"
