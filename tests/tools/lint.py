@@ -29,7 +29,7 @@ FOLDERS = {
     'engine': ['core', 'range', 'memtable', 'table', 'plan', 'manifest', 'wal', 'read', 'write',
                'changes', 'compaction', 'replica', 'jobs', 'recovery', 'backup', 'repair'],
     'service': ['config', 'log', 'core', 'net', 'metrics', 'resp', 'message', 'body', 'scan',
-                'feed', 'http', 'routes'],
+                'feed', 'http', 'proxy', 'routes'],
     'programs': ['common', 'cli', 'tool'],
 }
 # Folders that a folder may not use, although they stand before it.
@@ -43,7 +43,8 @@ APART = {
     'service/scan': {'resp', 'net', 'metrics'},
     'service/feed': {'resp', 'net', 'metrics'},
     'service/http': {'resp'},
-    'service/routes': {'resp'},
+    'service/proxy': {'resp'},
+    'service/routes': {'resp', 'proxy'},
     'programs/tool': {'cli'},
 }
 # Layers whose meson.build lists the files lowest first: a file may only use files listed before it.
@@ -108,7 +109,7 @@ OWNED_CALLS = [
 ]
 
 # The folders of the service's protocols, and what they leave to src/service/core/driver.c.
-PROTOCOL_FOLDERS = {'resp', 'message', 'body', 'scan', 'feed', 'http', 'routes'}
+PROTOCOL_FOLDERS = {'resp', 'message', 'body', 'scan', 'feed', 'http', 'proxy', 'routes'}
 DRIVER_NAMES = [
     (r'service_submit|service_wait_for_barrier|mailbox_gather|has_barrier|barrier_status|'
      r'DRIVER_TO_BARRIER', 'submits commits and barriers'),

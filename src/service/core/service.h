@@ -24,6 +24,7 @@
 #include "service/log/logger.h"
 
 struct meter;
+struct proxy_hooks;
 struct router;
 struct scan_cursors;
 struct settings;
@@ -39,6 +40,7 @@ struct service {
     const struct service_config *config; /* borrowed: the configuration at the start */
     const struct logger *logger;         /* borrowed */
     const struct router *router;         /* static */
+    const struct proxy_hooks *proxy;     /* static */
     size_t loop_count;                   /* event loops of each port */
     const struct meter **meters;         /* of all event loops: first HTTP's, then resp_listen's */
     size_t meter_count;

@@ -52,7 +52,7 @@ struct http_loop {
     size_t exchanges;      /* number of exchanges in use; 0 when the loop has ended */
     struct exchange *spare_exchanges;
     size_t spare_exchange_count;
-    struct peer_calls *peer_calls; /* owned; NULL until a request is forwarded */
+    struct peer_calls *peer_calls; /* owned by the proxy; NULL until a request is forwarded */
     _Atomic int end_of_waits; /* any thread: 1 + the code of http_end_waits; 0: none is pending */
 };
 

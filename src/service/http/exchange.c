@@ -87,10 +87,17 @@ enum varve_status exchange_set_busy(struct exchange *exchange, enum resource res
 enum varve_status exchange_set_status(struct exchange *exchange, enum varve_status status)
 {
     struct problem *problem = &exchange->problem;
-    (void)problem_set_status(problem, status);
+    if (status == VARVE_MOVED)
+        return status;
 
+    (void)problem_set_status(problem, status);
     work_explain(&exchange->work, status, problem->detail, sizeof problem->detail);
     return status;
+}
+
+enum exchange_outcome exchange_refuse_or_proxy(struct exchange *exchange, enum varve_status status)
+{
+    return status == VARVE_MOVED ? EXCHANGE_NOT_LOCAL : exchange_refuse(exchange);
 }
 
 enum exchange_outcome exchange_fail(struct exchange *exchange, enum varve_status status)
@@ -99,7 +106,7 @@ enum exchange_outcome exchange_fail(struct exchange *exchange, enum varve_status
         (void)exchange_set_busy(exchange, exchange->work.waiter.resource);
     else
         (void)exchange_set_status(exchange, status);
-    return exchange_refuse(exchange);
+    return exchange_refuse_or_proxy(exchange, status);
 }
 
 enum varve_status exchange_admit(struct exchange *exchange, struct varve_slice start,
@@ -223,12 +230,13 @@ enum exchange_outcome exchange_ask_driver(struct exchange *exchange, enum varve_
     return exchange_obey(exchange, verdict, status);
 }
 
-/* Continues after a task, a commit or a wait. VARVE_MOVED first passes through the handler, like
- * any failure, and then reaches the driver from reroute.c. */
+/* Continues after a task, a commit or a wait. */
 static enum exchange_outcome follow_status(struct exchange *exchange, enum varve_status status)
 {
     if (status == VARVE_PAUSED || status == VARVE_WOULD_BLOCK)
         return exchange_ask_driver(exchange, status);
+    if (status == VARVE_MOVED)
+        return EXCHANGE_NOT_LOCAL;
     return exchange->then(exchange, status);
 }
 

@@ -184,7 +184,8 @@ struct exchange {
     struct work work;
     struct driver driver;
     struct sleeper sleeper;
-    struct forward *forward; /* owned (service/proxy/forward.h); NULL: it has not been forwarded */
+    struct forward *forward; /* owned by the proxy; NULL: the request has not been forwarded */
+    bool is_proxied;         /* the present attempt was sent to other nodes */
 
     /* the response */
     bool varies_by_accept;
@@ -240,14 +241,18 @@ MUST_CHECK static inline enum varve_status exchange_reserve_response(struct exch
     return exchange->is_exempt ? VARVE_OK
                                : work_reserve_bytes(&exchange->work, RESOURCE_RESPONSES, size);
 }
-/* Sets the problem that corresponds to `status`, and returns `status`. */
+/* Sets the problem that corresponds to `status`, and returns `status`. VARVE_MOVED is not for the
+ * client, and sets no problem. */
 enum varve_status exchange_set_status(struct exchange *exchange, enum varve_status status);
 /* Sets the problem for a request that cannot have the resource, and returns its status. */
 enum varve_status exchange_set_busy(struct exchange *exchange, enum resource resource);
 /* Sends `exchange->problem` as the error response. The problem must have been set. */
 enum exchange_outcome exchange_refuse(struct exchange *exchange);
-/* Sends the error response that corresponds to `status`, an error from the store or of a wait. */
+/* Sends the error response that corresponds to `status`, an error from the store or of a wait.
+ * For VARVE_MOVED it returns EXCHANGE_NOT_LOCAL instead. */
 enum exchange_outcome exchange_fail(struct exchange *exchange, enum varve_status status);
+/* Like exchange_fail, after a function that sets the problem itself and may return VARVE_MOVED. */
+enum exchange_outcome exchange_refuse_or_proxy(struct exchange *exchange, enum varve_status status);
 
 /* Calls transaction_admit before the request is executed. On failure the problem is set. */
 MUST_CHECK enum varve_status exchange_admit(struct exchange *exchange, struct varve_slice start,
@@ -269,7 +274,7 @@ MUST_CHECK enum varve_status exchange_put(struct exchange *exchange, struct varv
                                           const struct lifetime *lifetime);
 
 /* Each function below that takes `then` makes the request wait, and later calls `then` with the
- * resulting status. */
+ * resulting status. After VARVE_MOVED the proxy gets the request instead. */
 
 /* Runs `task` on the event loop. If it pauses, the driver decides how the request continues; it may
  * call the route's handler again. */

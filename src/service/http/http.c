@@ -24,8 +24,6 @@
 #include "service/http/sleep.h"
 #include "service/http/stream.h"
 #include "service/http/wire.h"
-#include "service/proxy/forward.h"
-#include "service/proxy/proxy.h"
 
 #define FIELD_MEMORY_BYTES 64u /* libmicrohttpd's memory overhead per header field */
 
@@ -34,7 +32,7 @@
 static enum exchange_outcome reserve_built(struct exchange *exchange)
 {
     if (exchange->has_problem || exchange->method != METHOD_GET || exchange->state != NULL ||
-        exchange->response.relayed_fields.size > 0)
+        exchange->is_proxied)
         return EXCHANGE_DONE;
     const enum varve_status status =
         exchange_reserve_response(exchange, response_bytes(&exchange->response).size);
@@ -43,8 +41,8 @@ static enum exchange_outcome reserve_built(struct exchange *exchange)
 
 static enum MHD_Result follow_outcome(struct exchange *exchange, enum exchange_outcome outcome)
 {
-    if (outcome == EXCHANGE_DONE && reroute_is_due(exchange))
-        outcome = reroute(exchange);
+    while (outcome == EXCHANGE_NOT_LOCAL)
+        outcome = exchange->loop->service->proxy->take_over(exchange);
     if (outcome == EXCHANGE_DONE)
         outcome = reserve_built(exchange);
     if (outcome == EXCHANGE_WAITS)
@@ -241,7 +239,8 @@ static void release(struct exchange *exchange, enum lifecycle_action action)
     if (action == LIFECYCLE_CLOSE_SCAN) {
         exchange_close_scan(exchange);
     } else if (action == LIFECYCLE_RELEASE) {
-        forward_end(exchange);
+        if (exchange->forward != NULL)
+            exchange->loop->service->proxy->release(exchange);
         exchange_put_back(exchange);
     }
 }
@@ -371,8 +370,7 @@ static bool serve(struct event_loop *loop)
 
     /* The calls run last, so that those which the daemon has just begun or continued go out now. */
     const bool has_more = daemon_run(loop);
-    struct peer_calls *peer_calls = http_loop_of(loop)->peer_calls;
-    return (peer_calls != NULL && peer_calls_run(peer_calls)) || has_more;
+    return loop->service->proxy->run_calls(loop) || has_more;
 }
 
 static enum varve_status init(struct event_loop *loop)
@@ -387,7 +385,7 @@ static void deinit(struct event_loop *loop)
     daemon_stop(loop);
     assert(http_loop_of(loop)->exchanges == 0);
     exchange_free_spares(loop);
-    peer_calls_free(http_loop_of(loop)->peer_calls);
+    loop->service->proxy->close_calls(loop);
 }
 
 const struct protocol http_protocol = {

@@ -12,7 +12,6 @@
 #include "service/config/settings.h"
 #include "service/http/cors.h"
 #include "service/http/stream.h"
-#include "service/proxy/forward.h"
 #include "json/digits.h"
 
 /* Size of the blocks in which a stream is sent to HTTP/1.0 clients, because HTTP/1.0 has no
@@ -122,7 +121,7 @@ static bool add_stored_headers(struct MHD_Response *out, const struct exchange *
 static bool add_routing(struct MHD_Response *out, const struct exchange *exchange)
 {
     const struct routing *routing = &exchange->work.routing;
-    if (exchange->forward != NULL && exchange->forward->count > 0) /* other groups have responded */
+    if (exchange->is_proxied) /* other groups have responded */
         return true;
     if (!add_header(out, "X-Varve-Group", exchange->loop->service->config->cluster))
         return false;

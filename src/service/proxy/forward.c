@@ -1,10 +1,4 @@
-/*
- * A forwarded request sleeps (sleep.h) while its parts run. Their news wakes it, and so does the
- * loop's tick, at which it looks whether a silent node is still worth waiting for.
- *
- * An attempt that has done nothing is followed by a restart of the whole request. So the next one
- * goes by the newest map and hints, and is served here if the slot has arrived meanwhile.
- */
+/* A part's call wakes the request (service/http/sleep.h) whenever it has made progress. */
 #include "service/proxy/forward.h"
 
 #include <stdio.h>
@@ -13,12 +7,8 @@
 #include "base/minmax.h"
 #include "service/config/settings.h"
 #include "service/http/sleep.h"
-#include "service/http/stream.h"
 #include "json/json_cursor.h"
 
-#define PAUSE_STEP_MS 20u /* the pause between two attempts grows by this */
-#define PAUSE_MS_MAX 200u
-#define SILENT_MS 1000u /* a part is never given up before */
 #define IDLE_CONNECTIONS_FRACTION 8u
 
 static struct shards *shards_of(const struct exchange *exchange)
@@ -31,7 +21,7 @@ static uint64_t timeout_ms_of(const struct exchange *exchange)
     return exchange->loop->service->config->cluster_timeout_ms;
 }
 
-static void end_attempt(struct exchange *exchange)
+void forward_end_attempt(struct exchange *exchange)
 {
     struct forward *forward = exchange->forward;
     for (size_t i = 0; i < forward->count; i++) {
@@ -42,14 +32,7 @@ static void end_attempt(struct exchange *exchange)
     free(forward->parts);
     forward->parts = NULL;
     forward->count = 0;
-}
-
-void forward_end(struct exchange *exchange)
-{
-    if (exchange->forward != NULL)
-        end_attempt(exchange);
-    free(exchange->forward);
-    exchange->forward = NULL;
+    exchange->is_proxied = false;
 }
 
 /* What has become of a part */
@@ -115,11 +98,6 @@ static bool is_refused_for_now(const struct forward_part *part)
 
 /* Waiting */
 
-static bool is_out_of_time(const struct exchange *exchange)
-{
-    return exchange->loop->now_ms >= exchange->forward->until_ms;
-}
-
 static bool is_healthy(const struct shard *shard, const char *url)
 {
     for (unsigned i = 0; i < shard->healthy_count; i++) {
@@ -147,7 +125,7 @@ static void check_silence(struct exchange *exchange, struct forward_part *part)
     const struct peer_call *call = &part->call;
     const uint64_t silent_ms = left_of(exchange->loop->now_ms, call->heard_ms);
     struct shard shard = {0};
-    if (call->state != PEER_CALL_RUNS || call->is_paused || silent_ms < SILENT_MS)
+    if (call->state != PEER_CALL_RUNS || call->is_paused || silent_ms < FORWARD_SILENT_MS)
         return;
 
     if (shards_find(shards_of(exchange), varve_slice_str(part->group), &shard) != VARVE_OK)
@@ -163,67 +141,50 @@ static void check_silence(struct exchange *exchange, struct forward_part *part)
     const bool has_no_response = call->http_status == 0;
     const bool can_go_elsewhere = has_no_response && !forward_is_in_doubt(forward, part) &&
                                   (shard.healthy_count > 0 || has_new_owner(exchange, part));
-    if (silent_ms >= timeout_ms_of(exchange) || (has_no_response && is_out_of_time(exchange)) ||
-        can_go_elsewhere ||
+    if (silent_ms >= timeout_ms_of(exchange) ||
+        (has_no_response && forward_is_out_of_time(exchange)) || can_go_elsewhere ||
         quota_is_awaited(exchange->work.quotas, RESOURCE_FORWARDED,
                          &exchange->work.held[RESOURCE_FORWARDED]))
         peer_call_give_up(&part->call, "the node is silent, and fails its health checks");
 }
 
-static bool must_end(struct exchange *exchange)
+void forward_check_silence(struct exchange *exchange)
 {
-    enum problem_code code;
-    return work_is_cancelled(&exchange->work) ||
-           (exchange->forward->sleeps && sleep_is_ended(exchange, &code));
+    for (size_t i = 0; i < exchange->forward->count; i++)
+        check_silence(exchange, &exchange->forward->parts[i]);
 }
 
-static enum exchange_outcome wake_up(struct exchange *exchange, enum varve_status status)
+bool forward_has_headers(const struct forward *forward)
 {
-    struct forward *forward = exchange->forward;
-    for (size_t i = 0; i < forward->count; i++)
-        check_silence(exchange, &forward->parts[i]);
-    return forward->then(exchange, must_end(exchange) ? VARVE_CANCELLED : VARVE_OK);
-}
-
-enum exchange_outcome forward_wait(struct exchange *exchange, exchange_then_fn *then)
-{
-    /* An alarm exempts a request from the time limit for work, as befits one with `wait`. */
-    struct forward *forward = exchange->forward;
-    forward->then = then;
-    return sleep_until(exchange, forward->sleeps ? exchange->loop->now_ms + SILENT_MS : 0, wake_up);
-}
-
-enum exchange_outcome forward_cancel(struct exchange *exchange)
-{
-    /* A write may have been sent, so no refusal would be true. */
-    enum problem_code code;
-    if (exchange->forward->writes || !sleep_is_ended(exchange, &code))
-        return EXCHANGE_DROPS;
-    return sleep_refuse(exchange, code);
+    /* One failure decides a read. Of a write, the client has to learn what each group has done. */
+    if (!forward->writes && forward_find_failure(forward) != NULL)
+        return true;
+    for (size_t i = 0; i < forward->count; i++) {
+        if (!is_ready(&forward->parts[i]))
+            return false;
+    }
+    return true;
 }
 
 /* Relaying */
 
-/* Moves what has arrived into the stream's chunk. */
-static enum exchange_outcome produce(struct exchange *exchange, enum varve_status status)
+enum varve_status forward_take_chunk(struct forward *forward, struct buf *chunk)
 {
-    struct peer_call *call = &exchange->forward->relayed->call;
-    if (status != VARVE_OK || must_end(exchange))
-        return EXCHANGE_DROPS;
-
-    const struct buf empty = *stream_chunk(exchange);
-    *stream_chunk(exchange) = call->body;
+    struct peer_call *call = &forward->relayed->call;
+    const bool is_last = call->state == PEER_CALL_DONE;
+    const struct buf empty = *chunk;
+    *chunk = call->body;
     call->body = empty;
-    exchange->stream.ended = call->state == PEER_CALL_DONE;
     peer_call_take(call, 0);
 
-    if (stream_chunk(exchange)->size > 0 || exchange->stream.ended)
-        return EXCHANGE_DONE;
-    return call->state == PEER_CALL_FAILED ? EXCHANGE_DROPS : forward_wait(exchange, produce);
+    if (chunk->size == 0 && call->state == PEER_CALL_FAILED)
+        return status_raise(VARVE_UNREACHABLE);
+    return is_last ? VARVE_END : VARVE_OK;
 }
 
-static enum exchange_outcome relay(struct exchange *exchange, struct forward_part *part)
+bool forward_take_response(struct exchange *exchange, struct forward_part *part)
 {
+    bool is_complete = true;
     struct response *response = &exchange->response;
     struct peer_call *call = &part->call;
     exchange->forward->relayed = part;
@@ -239,7 +200,7 @@ static enum exchange_outcome relay(struct exchange *exchange, struct forward_par
         response->body = call->body;
         call->body = (struct buf){0};
     } else {
-        (void)stream_follow(exchange, NULL, produce);
+        is_complete = false;
     }
 
     /* The other node has the request's body by now, or does not want it. */
@@ -247,38 +208,13 @@ static enum exchange_outcome relay(struct exchange *exchange, struct forward_par
         buf_deinit(&exchange->body);
         work_release(&exchange->work, RESOURCE_FORWARDED);
     }
-    return exchange_respond(exchange, call->http_status, NULL);
+    return is_complete;
 }
 
-/* Trying again */
+/* Failures */
 
-/* A tick, or the news of the last attempt, may end a sleep early. */
-static enum exchange_outcome pause_on(struct exchange *exchange, enum varve_status status)
-{
-    const uint64_t until_ms = exchange->forward->pause_until_ms;
-    if (must_end(exchange))
-        return forward_cancel(exchange);
-    if (exchange->loop->now_ms < until_ms)
-        return sleep_until(exchange, until_ms, pause_on);
-    return exchange_handle(exchange);
-}
-
-enum exchange_outcome forward_try_again(struct exchange *exchange)
-{
-    struct forward *forward = exchange->forward;
-    if (is_out_of_time(exchange))
-        return exchange_refuse(exchange);
-
-    end_attempt(exchange);
-    exchange_forget_attempt(exchange);
-    driver_forget_waits(&exchange->driver);
-    forward->pause_until_ms =
-        exchange->loop->now_ms + min_u64(forward->attempts * PAUSE_STEP_MS, PAUSE_MS_MAX);
-    forward->attempts++;
-    return sleep_until(exchange, forward->pause_until_ms, pause_on);
-}
-
-enum exchange_outcome forward_fail(struct exchange *exchange, struct forward_part *part)
+enum forward_action forward_classify_failure(struct exchange *exchange,
+                                             const struct forward_part *part)
 {
     struct forward *forward = exchange->forward;
     struct routing *routing = &exchange->work.routing;
@@ -287,7 +223,7 @@ enum exchange_outcome forward_fail(struct exchange *exchange, struct forward_par
         (void)problem_set(&exchange->problem, PROBLEM_OUTCOME_UNKNOWN,
                           "the write was sent to group %s, but there was no response: %s",
                           part->group, part->call.failure);
-        return exchange_refuse(exchange);
+        return FORWARD_REFUSE;
     }
 
     /* The hint was wrong, so this node's map may be behind too. A client that has named the group
@@ -298,19 +234,19 @@ enum exchange_outcome forward_fail(struct exchange *exchange, struct forward_par
         routing->doubts_hints = true;
         (void)problem_set(&exchange->problem, PROBLEM_GROUP_UNAVAILABLE,
                           "no group serves the key's slot; see varve cluster status");
-        return forward_try_again(exchange);
+        return FORWARD_RETRY;
     }
 
     if (!is_lost && (!is_refused_for_now(part) ||
-                     (is_out_of_time(exchange) && has_code(part, PROBLEM_SLOT_MOVING))))
-        return relay(exchange, part);
+                     (forward_is_out_of_time(exchange) && has_code(part, PROBLEM_SLOT_MOVING))))
+        return FORWARD_RELAY;
 
     /* A problem such as no_quorum would seem to be of this node, so the group is named. */
     const struct varve_slice reason =
         is_lost ? varve_slice_str(part->call.failure) : problem_member(part, "detail");
     (void)problem_set(&exchange->problem, PROBLEM_GROUP_UNAVAILABLE, "group %s: %.*s", part->group,
                       (int)reason.size, reason.size > 0 ? (const char *)reason.data : "");
-    return forward_try_again(exchange);
+    return FORWARD_RETRY;
 }
 
 /* Sending */
@@ -514,17 +450,14 @@ static struct forward *forward_new(struct exchange *exchange)
     return forward;
 }
 
-/* Prepares an attempt with up to `count` parts. On failure the problem is set. */
-static enum varve_status begin_attempt(struct exchange *exchange, size_t count)
+enum varve_status forward_begin_attempt(struct exchange *exchange)
 {
     struct work *work = &exchange->work;
     enum varve_status status = open_peer_calls(exchange->loop);
     if (exchange->forward == NULL)
         exchange->forward = forward_new(exchange);
     struct forward *forward = exchange->forward;
-    if (forward != NULL)
-        forward->parts = calloc(max_u64(count, 1), sizeof *forward->parts);
-    if (forward == NULL || forward->parts == NULL)
+    if (forward == NULL)
         return exchange_set_status(exchange, status_raise(VARVE_NO_MEMORY));
     if (status != VARVE_OK)
         return exchange_set_status(exchange, status);
@@ -539,50 +472,7 @@ static enum varve_status begin_attempt(struct exchange *exchange, size_t count)
     return forward->sleeps ? sleep_admit(exchange) : VARVE_OK;
 }
 
-static enum exchange_outcome await_parts(struct exchange *exchange, enum varve_status status)
-{
-    const struct forward *forward = exchange->forward;
-    if (status != VARVE_OK)
-        return forward_cancel(exchange);
-
-    /* One failure decides a read. Of a write, the client has to learn what each group has done. */
-    const bool is_decided = !forward->writes && forward_find_failure(forward) != NULL;
-    for (size_t i = 0; !is_decided && i < forward->count; i++) {
-        if (!is_ready(&forward->parts[i]))
-            return forward_wait(exchange, await_parts);
-    }
-    return forward->when_ready(exchange, VARVE_OK);
-}
-
-enum exchange_outcome forward_to_each(struct exchange *exchange, const struct shard_names *groups,
-                                      exchange_then_fn *then)
-{
-    enum varve_status status = begin_attempt(exchange, groups->count);
-    for (unsigned i = 0; status == VARVE_OK && i < groups->count; i++) {
-        struct shard shard;
-        status = shards_find(shards_of(exchange), varve_slice_str(groups->names[i]), &shard);
-        if (status == VARVE_OK)
-            status = add_part(exchange, &shard, true);
-        else /* the map has just changed */
-            (void)exchange_set_status(exchange, VARVE_BUSY);
-    }
-
-    /* No part is sent before the loop runs the calls, so this refusal is true. */
-    if (status != VARVE_OK) {
-        forward_end(exchange);
-        return exchange_refuse(exchange);
-    }
-    exchange->forward->when_ready = then;
-    return await_parts(exchange, VARVE_OK);
-}
-
-static enum exchange_outcome respond(struct exchange *exchange, enum varve_status status)
-{
-    struct forward_part *part = &exchange->forward->parts[0];
-    return has_failed(part) ? forward_fail(exchange, part) : relay(exchange, part);
-}
-
-static enum varve_status find_owner(struct exchange *exchange, struct shard *ret_shard)
+enum varve_status forward_find_owner(struct exchange *exchange, struct shard *ret_shard)
 {
     const struct routing *routing = &exchange->work.routing;
     char *hint = exchange->forward->hint;
@@ -596,20 +486,30 @@ static enum varve_status find_owner(struct exchange *exchange, struct shard *ret
     return has_hint ? VARVE_OK : shards_locate(shards_of(exchange), routing->slot, ret_shard);
 }
 
-enum exchange_outcome forward_to_owner(struct exchange *exchange)
+/* On failure the problem is set. */
+static enum varve_status allocate_parts(struct exchange *exchange, size_t count)
 {
-    struct shard shard;
-    if (begin_attempt(exchange, 1) != VARVE_OK)
-        return exchange_refuse(exchange);
-    if (find_owner(exchange, &shard) != VARVE_OK) {
-        (void)problem_set(&exchange->problem, PROBLEM_GROUP_UNAVAILABLE,
-                          "this node knows no group that serves the slot; see /health");
-        return forward_try_again(exchange);
+    exchange->forward->parts = calloc(max_u64(count, 1), sizeof(struct forward_part));
+    if (exchange->forward->parts == NULL)
+        return exchange_set_status(exchange, status_raise(VARVE_NO_MEMORY));
+    exchange->is_proxied = true;
+    return VARVE_OK;
+}
+
+enum varve_status forward_to_one(struct exchange *exchange, const struct shard *shard)
+{
+    const enum varve_status status = allocate_parts(exchange, 1);
+    return status == VARVE_OK ? add_part(exchange, shard, false) : status;
+}
+
+enum varve_status forward_to_each(struct exchange *exchange, const struct shard_names *groups)
+{
+    enum varve_status status = allocate_parts(exchange, groups->count);
+    for (unsigned i = 0; status == VARVE_OK && i < groups->count; i++) {
+        struct shard shard;
+        if (shards_find(shards_of(exchange), varve_slice_str(groups->names[i]), &shard) != VARVE_OK)
+            return exchange_set_status(exchange, VARVE_BUSY); /* the map has just changed */
+        status = add_part(exchange, &shard, true);
     }
-    if (add_part(exchange, &shard, false) != VARVE_OK) {
-        forward_end(exchange);
-        return exchange_refuse(exchange);
-    }
-    exchange->forward->when_ready = respond;
-    return await_parts(exchange, VARVE_OK);
+    return status;
 }

@@ -1,19 +1,28 @@
 /*
- * service/proxy/forward.h: sends a client's request on to other groups of a sharded store, and
- * passes a response back. "Forwarding" in cluster/shards/README.md has the argument. An attempt
- * has one *part* for each group that it asks:
- *
- *     the handler --> the parts are sent --+--> one response is relayed, or all are merged
- *          ^                               '--> forward_fail --+--> a refusal
- *          '------------------ forward_try_again <-------------'
- *
- * For the event loop's thread only.
+ * service/proxy/forward.h: the calls that send a client's request to other groups. An attempt has
+ * one *part* for each group that it asks. Nothing here waits; proxy.c does. For the event loop's
+ * thread only.
  */
 #ifndef SERVICE_PROXY_FORWARD_H
 #define SERVICE_PROXY_FORWARD_H
 
 #include "cluster/shards/peer_call.h"
 #include "service/http/exchange.h"
+
+#define FORWARD_SILENT_MS 1000u /* a part is never given up after a shorter silence */
+
+/* `advance` in proxy.c says what happens in each state. */
+enum forward_state {
+    FORWARD_SENDING,
+    FORWARD_AWAITING_HEADERS,
+    FORWARD_RELAYING_STREAM,
+    FORWARD_MERGING_STREAMS,
+    FORWARD_CHOOSING_PAGES,
+    FORWARD_RESERVING_MEMORY,
+    FORWARD_AWAITING_BODIES,
+    FORWARD_MERGED,
+    FORWARD_BACKING_OFF,
+};
 
 struct forward_part {
     struct peer_call call;
@@ -23,48 +32,69 @@ struct forward_part {
 };
 
 struct forward {
-    struct forward_part *parts; /* owned: of the present attempt */
-    size_t count;
-
-    /* private */
+    enum forward_state state;
     bool writes;
-    bool sleeps;            /* it follows changes, or has `wait` */
+    bool sleeps;            /* the request subscribes to changes, or has `wait` */
     enum resource resource; /* that each part takes one of */
+
+    /* the present attempt */
+    enum route_combine combine;
+    struct forward_part *parts; /* owned */
+    size_t count;
+    struct forward_part *relayed; /* the part whose response the client gets */
+    struct merge *merge;          /* owned (merge.h); NULL until a merge begins */
+
+    /* further attempts; the times are by monotonic_ms */
     unsigned attempts;
-    uint64_t until_ms;            /* no attempt begins later */
-    uint64_t pause_until_ms;      /* when the next one begins */
-    char hint[SLOT_NAME_BYTES];   /* the group that the last 421 has named; empty: none */
-    exchange_then_fn *when_ready; /* of forward_to_each */
-    exchange_then_fn *then;       /* of forward_wait */
-    struct forward_part *relayed;
+    uint64_t until_ms;          /* no attempt begins later */
+    uint64_t retry_at_ms;       /* when the next one begins */
+    char hint[SLOT_NAME_BYTES]; /* the group that the last 421 has named; empty: none */
 };
 
-/* Frees `exchange->forward`, and cancels its parts. Call it before exchange_put_back. */
-void forward_end(struct exchange *exchange);
+static inline bool forward_is_out_of_time(const struct exchange *exchange)
+{
+    return exchange->loop->now_ms >= exchange->forward->until_ms;
+}
 
-/* Sends the request to the group that has its slot or that it names, and relays the response. */
-enum exchange_outcome forward_to_owner(struct exchange *exchange);
+/* Discards the local attempt, and creates `exchange->forward` if there is none. On failure the
+ * problem is set. */
+MUST_CHECK enum varve_status forward_begin_attempt(struct exchange *exchange);
+/* Cancels and frees the parts. */
+void forward_end_attempt(struct exchange *exchange);
 
-/* Sends the request to each of these groups, with that group's name as `group` and without its
- * conditions. Calls `then` when each part has ended or has a long response, or a part of a read has
- * failed. */
-enum exchange_outcome forward_to_each(struct exchange *exchange, const struct shard_names *groups,
-                                      exchange_then_fn *then);
+/* Finds the group that has the request's slot, or that the request names. Uses up `hint`. */
+MUST_CHECK enum varve_status forward_find_owner(struct exchange *exchange, struct shard *ret_shard);
+/* These start the parts. Each of several groups gets its own name as `group`, and none of the
+ * request's conditions. On failure the problem is set; end the attempt at once, and nothing is
+ * sent. */
+MUST_CHECK enum varve_status forward_to_one(struct exchange *exchange, const struct shard *shard);
+MUST_CHECK enum varve_status forward_to_each(struct exchange *exchange,
+                                             const struct shard_names *groups);
 
-/* Waits until a part may have news. `then` gets VARVE_OK, or VARVE_CANCELLED if the request has to
- * end; forward_cancel then says why. */
-enum exchange_outcome forward_wait(struct exchange *exchange, exchange_then_fn *then);
-enum exchange_outcome forward_cancel(struct exchange *exchange);
+/* Lets the parts fail whose nodes are no longer worth waiting for. */
+void forward_check_silence(struct exchange *exchange);
+/* Returns whether each part has ended or has a long response, or a part of a read has failed. */
+bool forward_has_headers(const struct forward *forward);
 
 /* Returns the first part that has failed, or whose status is no success; or NULL. */
 struct forward_part *forward_find_failure(const struct forward *forward);
 /* Returns whether the part is a write that may or may not have happened. */
 bool forward_is_in_doubt(const struct forward *forward, const struct forward_part *part);
 
-/* Ends an attempt in which no other part has written anything. Tries again if that may help, and
- * otherwise responds with this part's failure. */
-enum exchange_outcome forward_fail(struct exchange *exchange, struct forward_part *part);
-/* Restarts the request after a pause. If its time is up, sends the problem, which has to be set. */
-enum exchange_outcome forward_try_again(struct exchange *exchange);
+enum forward_action {
+    FORWARD_RELAY,  /* the part's own response is the right one for the client */
+    FORWARD_RETRY,  /* nothing was done; the problem is set, in case the time is up */
+    FORWARD_REFUSE, /* the problem is set */
+};
+/* Decides what follows a part's failure. No other part may have written anything. */
+enum forward_action forward_classify_failure(struct exchange *exchange,
+                                             const struct forward_part *part);
+
+/* Makes the part's header fields and body those of the response. Returns false if the body is still
+ * incomplete, and has to be streamed. */
+bool forward_take_response(struct exchange *exchange, struct forward_part *part);
+/* Moves what has arrived of that body into the empty `chunk`. VARVE_END: that was the rest.
+ * VARVE_OK: more follows, and `chunk` may be empty. VARVE_UNREACHABLE: the call has failed. */
+MUST_CHECK enum varve_status forward_take_chunk(struct forward *forward, struct buf *chunk);
 
 #endif

@@ -6,9 +6,6 @@
 
 #include <stdlib.h>
 
-#include "service/http/stream.h"
-#include "service/message/headers.h"
-#include "service/proxy/forward.h"
 #include "json/item_key.h"
 #include "json/json_cursor.h"
 #include "json/json_writer.h"
@@ -31,32 +28,23 @@ struct source {
 };
 
 struct merge {
-    exchange_then_fn *then;
     struct source *copied; /* of a stream: the source whose line is being copied; NULL: none */
     uint64_t damaged;
     size_t count;
     struct source sources[SLOT_GROUPS_MAX];
 };
 
-static void clear_sources(struct merge *merge)
+void merge_end(struct forward *forward)
 {
-    for (; merge->count > 0; merge->count--) {
-        struct source *source = &merge->sources[merge->count - 1];
-        buf_deinit(&source->key);
-        *source = (struct source){0};
-    }
-}
-
-static void merge_free(void *state)
-{
-    clear_sources(state);
-    free(state);
+    for (size_t i = 0; forward->merge != NULL && i < forward->merge->count; i++)
+        buf_deinit(&forward->merge->sources[i].key);
+    free(forward->merge);
+    forward->merge = NULL;
 }
 
 /* Coverage */
 
-/* Returns whether each slot is in the X-Varve-Slots of exactly one part. */
-static bool covers_all_slots(const struct forward *forward)
+bool merge_covers_all_slots(const struct forward *forward)
 {
     struct slot_set all = {0}, own;
     unsigned count = 0;
@@ -167,7 +155,7 @@ static enum varve_status pass_last_key(struct merge *merge, const struct scan *s
 
 static enum varve_status merge_pages(struct exchange *exchange)
 {
-    struct merge *merge = exchange->state;
+    struct merge *merge = exchange->forward->merge;
     struct scan *scan = exchange->scan;
     enum varve_status status = json_page_begin(&scan->page, &exchange->response.body);
     for (size_t i = 0; status == VARVE_OK && i < merge->count; i++)
@@ -189,7 +177,7 @@ static enum varve_status merge_pages(struct exchange *exchange)
 
 static enum varve_status add_counts(struct exchange *exchange)
 {
-    struct merge *merge = exchange->state;
+    struct merge *merge = exchange->forward->merge;
     struct scan *scan = exchange->scan;
     for (size_t i = 0; i < merge->count; i++) {
         const struct varve_slice object = buf_slice(&merge->sources[i].call->body);
@@ -213,48 +201,34 @@ static size_t length_of_parts(const struct merge *merge)
     return length;
 }
 
-static enum exchange_outcome await_bodies(struct exchange *exchange, enum varve_status status)
+bool merge_is_long(const struct merge *merge)
 {
-    struct forward *forward = exchange->forward;
-    const struct merge *merge = exchange->state;
-    if (status != VARVE_OK)
-        return forward_cancel(exchange);
-    if (forward_find_failure(forward) != NULL)
-        return forward_fail(exchange, forward_find_failure(forward));
-    for (size_t i = 0; i < forward->count; i++) {
-        if (forward->parts[i].call.state == PEER_CALL_RUNS)
-            return forward_wait(exchange, await_bodies);
-    }
-
-    if (exchange->range_form == RANGE_COUNT)
-        return merge->then(exchange, add_counts(exchange));
-    exchange->scan->revision = sum_of_revisions(forward);
-    if (length_of_parts(merge) > LIMIT_INLINE_JSON_BYTES)
-        return exchange_work(exchange, THREAD_JOB_HIGH, merge_pages, merge->then);
-    return merge->then(exchange, merge_pages(exchange));
+    return length_of_parts(merge) > LIMIT_INLINE_JSON_BYTES;
 }
 
-/* The parts pause until there is memory for all of their bodies, and for the merged page. `status`
- * is that of a wait in line. */
-static enum exchange_outcome receive_bodies(struct exchange *exchange, enum varve_status status)
+enum varve_status merge_bodies(struct exchange *exchange)
+{
+    return exchange->range_form == RANGE_COUNT ? add_counts(exchange) : merge_pages(exchange);
+}
+
+enum varve_status merge_reserve(struct exchange *exchange)
 {
     struct forward *forward = exchange->forward;
-    for (size_t i = 0; status == VARVE_OK && i < forward->count; i++) {
+    for (size_t i = 0; i < forward->count; i++) {
         if (forward->parts[i].call.length > UINT32_MAX) /* or unknown */
-            status = status_raise(VARVE_CORRUPT);
+            return status_raise(VARVE_CORRUPT);
     }
+    const enum varve_status status = work_reserve_bytes(&exchange->work, RESOURCE_FORWARDED,
+                                                        2 * length_of_parts(forward->merge));
     if (status != VARVE_OK)
-        return exchange_fail(exchange, status);
-    if (work_reserve_bytes(&exchange->work, RESOURCE_FORWARDED,
-                           2 * length_of_parts(exchange->state)) != VARVE_OK)
-        return exchange_wait_in_line(exchange, 0, receive_bodies);
+        return status;
 
     for (size_t i = 0; i < forward->count; i++) {
         struct peer_call *call = &forward->parts[i].call;
         call->body_limit = call->length + 1;
         peer_call_take(call, 0);
     }
-    return await_bodies(exchange, VARVE_OK);
+    return VARVE_OK;
 }
 
 /* Reads the first key from the beginning of a page. */
@@ -281,23 +255,23 @@ static bool is_large(const struct source *source)
 
 /* Each group may send an item that is far larger than a page. The merged page has such an item only
  * as its first, and then no other. So the first keys decide which bodies are worth their memory. */
-static enum exchange_outcome leave_out_pages(struct exchange *exchange, enum varve_status status)
+enum varve_status merge_choose_pages(struct exchange *exchange)
 {
-    struct forward *forward = exchange->forward;
-    struct merge *merge = exchange->state;
+    struct merge *merge = exchange->forward->merge;
     struct source *const end = merge->sources + merge->count;
-    if (status != VARVE_OK)
-        return forward_cancel(exchange);
-    if (forward_find_failure(forward) != NULL)
-        return forward_fail(exchange, forward_find_failure(forward));
+    bool has_large_part = false;
+    for (const struct source *source = merge->sources; source < end; source++)
+        has_large_part |= is_large(source);
+    if (exchange->range_form != RANGE_PAGE || !has_large_part)
+        return VARVE_OK;
 
     for (struct source *source = merge->sources; source < end; source++) {
         const struct peer_call *call = source->call;
         if (call->state == PEER_CALL_RUNS && call->body.size < call->body_limit)
-            return forward_wait(exchange, leave_out_pages);
-        status = read_first_key(source);
+            return VARVE_PAUSED;
+        const enum varve_status status = read_first_key(source);
         if (status != VARVE_OK)
-            return exchange_fail(exchange, status);
+            return status;
     }
 
     const struct source *first = find_next(merge, exchange->scan->range.reverse);
@@ -307,7 +281,7 @@ static enum exchange_outcome leave_out_pages(struct exchange *exchange, enum var
         if (source->is_left_out)
             peer_call_cut_short(source->call);
     }
-    return receive_bodies(exchange, VARVE_OK);
+    return VARVE_OK;
 }
 
 /* Streams. A line is copied as it arrives, so a value of any size needs no more memory. The next
@@ -380,78 +354,46 @@ static enum varve_status choose_line(struct merge *merge, struct scan *scan, str
     return buf_assign(&scan->last_key, buf_slice(&next->key));
 }
 
-/* If one group's stream breaks, this one is cut, and so lacks its last line. */
-static enum exchange_outcome produce(struct exchange *exchange, enum varve_status status)
+enum varve_status merge_fill_chunk(struct exchange *exchange, struct buf *chunk)
 {
-    struct merge *merge = exchange->state;
-    struct buf *chunk = stream_chunk(exchange);
-    if (work_is_cancelled(&exchange->work))
-        status = VARVE_CANCELLED;
+    struct merge *merge = exchange->forward->merge;
+    enum varve_status status = VARVE_OK;
     while (status == VARVE_OK && chunk->size < LIMIT_FEED_CHUNK_BYTES)
         status = merge->copied != NULL ? copy_line(merge, chunk)
                                        : choose_line(merge, exchange->scan, chunk);
     if (status != VARVE_OK && status != VARVE_END && status != VARVE_PAUSED)
-        return EXCHANGE_DROPS;
+        return status;
 
     for (size_t i = 0; i < merge->count; i++) {
         peer_call_take(merge->sources[i].call, merge->sources[i].taken);
         merge->sources[i].taken = 0;
     }
-    exchange->stream.ended = status == VARVE_END;
-    return chunk->size > 0 ? EXCHANGE_DONE : forward_wait(exchange, produce);
+    return status == VARVE_END ? VARVE_END : VARVE_OK;
 }
 
 /* Ranges */
 
-static enum exchange_outcome begin_merging(struct exchange *exchange, enum varve_status status)
+enum varve_status merge_begin(struct exchange *exchange)
 {
     struct forward *forward = exchange->forward;
-    struct merge *merge = exchange->state;
-    if (forward_find_failure(forward) != NULL)
-        return forward_fail(exchange, forward_find_failure(forward));
-    if (!covers_all_slots(forward)) {
-        (void)problem_set(&exchange->problem, PROBLEM_GROUP_UNAVAILABLE,
-                          "some slots have two owners or none; see varve cluster status");
-        return forward_try_again(exchange);
-    }
-
-    if (exchange_new_scan(exchange) != VARVE_OK ||
-        range_query_parse(&exchange->scan->range, &exchange->target.query, exchange->range_form,
-                          &exchange->problem) != VARVE_OK)
-        return exchange_refuse(exchange);
-
-    /* An earlier attempt may have used the sources. */
-    bool has_large_part = false;
-    clear_sources(merge);
-    for (; merge->count < forward->count; merge->count++) {
-        merge->sources[merge->count].call = &forward->parts[merge->count].call;
-        has_large_part |= is_large(&merge->sources[merge->count]);
-    }
-    if (exchange->range_form == RANGE_PAGE && has_large_part)
-        return leave_out_pages(exchange, VARVE_OK);
-    if (exchange->range_form != RANGE_STREAM)
-        return receive_bodies(exchange, VARVE_OK);
-
-    exchange->response.has_revision = true;
-    exchange->response.revision = exchange->scan->revision = sum_of_revisions(forward);
-    return stream_follow(exchange, representation_types[REPRESENTATION_NDJSON], produce);
-}
-
-enum exchange_outcome merge_range(struct exchange *exchange, exchange_then_fn *then)
-{
-    struct shard_names owners;
-    enum varve_status status = shards_list_owners(exchange->loop->service->shards, &owners);
-    if (status == VARVE_OK && exchange->state == NULL) {
-        exchange->state = calloc(1, sizeof(struct merge));
-        exchange->free_state = merge_free;
-        if (exchange->state == NULL)
-            return exchange_fail(exchange, status_raise(VARVE_NO_MEMORY));
-    }
+    enum varve_status status = exchange_new_scan(exchange);
+    if (status == VARVE_OK)
+        status = range_query_parse(&exchange->scan->range, &exchange->target.query,
+                                   exchange->range_form, &exchange->problem);
     if (status != VARVE_OK)
-        return exchange_fail(exchange, status);
+        return status;
 
-    ((struct merge *)exchange->state)->then = then;
-    return forward_to_each(exchange, &owners, begin_merging);
+    /* A count has its revision in the body, where add_counts finds it. */
+    if (exchange->range_form != RANGE_COUNT)
+        exchange->scan->revision = sum_of_revisions(forward);
+
+    forward->merge = calloc(1, sizeof *forward->merge);
+    if (forward->merge == NULL)
+        return exchange_set_status(exchange, status_raise(VARVE_NO_MEMORY));
+    forward->merge->count = forward->count;
+    for (size_t i = 0; i < forward->count; i++)
+        forward->merge->sources[i].call = &forward->parts[i].call;
+    return VARVE_OK;
 }
 
 /* Range deletions */
@@ -487,44 +429,21 @@ static enum exchange_outcome refuse_partial_deletion(struct exchange *exchange)
                : exchange_fail(exchange, VARVE_OUTCOME_UNKNOWN);
 }
 
-static enum exchange_outcome finish_deletion(struct exchange *exchange, enum varve_status status)
+bool merge_may_have_deleted(const struct forward *forward)
 {
-    struct forward *forward = exchange->forward;
-    struct forward_part *failed = forward_find_failure(forward);
-    if (failed == NULL && covers_all_slots(forward)) {
-        exchange->response.has_revision = true;
-        exchange->response.revision = sum_of_revisions(forward);
-        return exchange_respond(exchange, HTTP_NO_CONTENT, NULL);
+    for (size_t i = 0; i < forward->count; i++) {
+        if (has_committed(&forward->parts[i]) || forward_is_in_doubt(forward, &forward->parts[i]))
+            return true;
     }
-
-    /* A second deletion in the same group could hit keys that were written in between. */
-    bool may_have_written = failed == NULL;
-    for (size_t i = 0; i < forward->count; i++)
-        may_have_written |=
-            has_committed(&forward->parts[i]) || forward_is_in_doubt(forward, &forward->parts[i]);
-    return may_have_written ? refuse_partial_deletion(exchange) : forward_fail(exchange, failed);
+    return false;
 }
 
-/* The problem has been set. */
-static enum exchange_outcome put_off_deletion(struct exchange *exchange, enum varve_status status)
+enum exchange_outcome merge_respond_deletion(struct exchange *exchange)
 {
-    return forward_try_again(exchange);
-}
-
-enum exchange_outcome merge_deletion(struct exchange *exchange)
-{
-    struct shard_names owners;
-    const enum varve_status status = shards_list_owners(exchange->loop->service->shards, &owners);
-    if (status != VARVE_OK)
-        return exchange_fail(exchange, status);
-
-    if (owners.down[0] == '\0' && owners.moving[0] == '\0')
-        return forward_to_each(exchange, &owners, finish_deletion);
-
-    /* A group is known to refuse, so none begins. */
-    const bool is_down = owners.down[0] != '\0';
-    (void)problem_set(&exchange->problem, PROBLEM_GROUP_UNAVAILABLE,
-                      "group %s %s, so nothing was deleted", is_down ? owners.down : owners.moving,
-                      is_down ? "is down" : "takes part in a move");
-    return forward_to_each(exchange, &(struct shard_names){0}, put_off_deletion);
+    const struct forward *forward = exchange->forward;
+    if (forward_find_failure(forward) != NULL || !merge_covers_all_slots(forward))
+        return refuse_partial_deletion(exchange);
+    exchange->response.has_revision = true;
+    exchange->response.revision = sum_of_revisions(forward);
+    return exchange_respond(exchange, HTTP_NO_CONTENT, NULL);
 }

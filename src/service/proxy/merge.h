@@ -1,16 +1,42 @@
 /*
- * service/proxy/merge.h: ranges and range deletions over all groups of a sharded store. "Ranges
- * over all groups" in cluster/shards/README.md has the argument. For the event loop's thread only.
+ * service/proxy/merge.h: combines the responses of all groups to a range or a range deletion.
+ * Nothing here waits: VARVE_PAUSED asks the caller to wait, and to call again. VARVE_CORRUPT means
+ * that a part is malformed. For the event loop's thread only, except for merge_bodies.
  */
 #ifndef SERVICE_PROXY_MERGE_H
 #define SERVICE_PROXY_MERGE_H
 
-#include "service/http/exchange.h"
+#include "service/proxy/forward.h"
 
-/* Responds with a stream. For a page or a count it fills the exchange's scan as its last step
- * would, and calls `then` with VARVE_END or a failure. */
-enum exchange_outcome merge_range(struct exchange *exchange, exchange_then_fn *then);
+/* Returns whether each slot is in the X-Varve-Slots of exactly one part. */
+bool merge_covers_all_slots(const struct forward *forward);
 
-enum exchange_outcome merge_deletion(struct exchange *exchange);
+/* Creates the exchange's scan and `forward->merge`, once all parts have their headers. On failure
+ * the problem is set. */
+MUST_CHECK enum varve_status merge_begin(struct exchange *exchange);
+/* Frees `forward->merge`, if there is one. */
+void merge_end(struct forward *forward);
+
+/* Pages and counts take these steps, in this order. */
+
+/* Cuts off the parts that cannot be in the merged page. Pauses for their first keys. */
+MUST_CHECK enum varve_status merge_choose_pages(struct exchange *exchange);
+/* Reserves the memory for the bodies and the merged page, and lets the transfers continue. Pauses
+ * like work_reserve. */
+MUST_CHECK enum varve_status merge_reserve(struct exchange *exchange);
+/* Returns whether merge_bodies would take too long for an event loop. */
+bool merge_is_long(const struct merge *merge);
+/* Fills the scan and the response from complete bodies, as a scan's last step would. Returns
+ * VARVE_END or a failure. May run on a worker. */
+MUST_CHECK enum varve_status merge_bodies(struct exchange *exchange);
+
+/* Appends the next lines of a stream to `chunk`. VARVE_END: the last line is among them. VARVE_OK:
+ * more follows, and `chunk` may be empty. VARVE_UNREACHABLE: a group's stream has broken. */
+MUST_CHECK enum varve_status merge_fill_chunk(struct exchange *exchange, struct buf *chunk);
+
+/* Returns whether any group may have committed its part of a range deletion. */
+bool merge_may_have_deleted(const struct forward *forward);
+/* Responds with 204 if the whole range is deleted, or else names the groups that have committed. */
+enum exchange_outcome merge_respond_deletion(struct exchange *exchange);
 
 #endif

@@ -1,99 +1,317 @@
-/* The driver decides that this group does not serve a request; this file what follows. */
+/*
+ * The life of a request that is not local. It enters at take_over, and from then on `advance` is
+ * its only continuation: every wait ends there, and the request's state says what comes next.
+ *
+ * A request sleeps (service/http/sleep.h) while its parts run. Their progress wakes it, and so does
+ * the loop's tick. So each state that waits checks its condition again.
+ *
+ * An attempt that has done nothing is followed by a restart of the whole request. So the next one
+ * goes by the newest map and hints, and is served here if the slot has arrived meanwhile.
+ */
 #include "service/proxy/proxy.h"
 
+#include <stdlib.h>
+
+#include "base/minmax.h"
+#include "service/http/range_response.h"
+#include "service/http/sleep.h"
+#include "service/http/stream.h"
 #include "service/proxy/forward.h"
-#include "json/json_writer.h"
+#include "service/proxy/merge.h"
+#include "service/proxy/refusal.h"
 
-/* Sets the problem that names another group: the one in the query, or that of the slot. */
-static enum varve_status redirect(struct exchange *exchange, struct json_writer *members)
+#define BACKOFF_STEP_MS 20u /* the pause between two attempts grows by this */
+#define BACKOFF_MS_MAX 200u
+
+static exchange_then_fn advance;
+
+static enum exchange_outcome enter(struct exchange *exchange, enum forward_state state)
 {
-    struct shards *shards = exchange->loop->service->shards;
-    const struct routing *routing = &exchange->work.routing;
-    const bool has_slot = routing->refusal == REFUSAL_WRONG_GROUP;
-    struct shard shard;
-    const enum varve_status status = has_slot ? shards_locate(shards, routing->slot, &shard)
-                                              : shards_find(shards, routing->group, &shard);
-    if (status != VARVE_OK)
-        return status == VARVE_NOT_FOUND ? VARVE_BUSY : status; /* the map has just changed */
-    shards_count_redirect(shards);
-    (void)problem_set(&exchange->problem, PROBLEM_WRONG_GROUP,
-                      "this is group %s; send the request to group %s",
-                      exchange->loop->service->config->cluster, shard.group.name);
-    if (has_slot)
-        json_member_uint(members, "slot", routing->slot);
-    json_member_text(members, "group", shard.group.name);
-    json_write_name(members, "urls");
-    json_write_array_begin(members);
-    for (unsigned i = 0; i < shard.group.node_count; i++)
-        json_write_text(members, shard.group.nodes[i].url);
-    json_write_array_end(members);
-    return VARVE_OK;
+    exchange->forward->state = state;
+    return advance(exchange, VARVE_OK);
 }
 
-static enum exchange_outcome refuse(struct exchange *exchange)
+static enum exchange_outcome wait_for_parts(struct exchange *exchange)
 {
-    static const struct {
-        enum problem_code code;
-        const char *detail;
-    } words[] = {
-        [REFUSAL_UNKNOWN_GROUP] = {PROBLEM_INVALID_PARAMETER,
-                                   "\"group\" names no group of the map at /cluster/slots"},
-        [REFUSAL_CROSS_SLOT] = {PROBLEM_CROSS_SLOT,
-                                "give the keys one tag, as in {user1}/name, or add group=NAME if "
-                                "all their slots belong to that group; nothing was applied"},
-        [REFUSAL_NEEDS_GROUP] = {PROBLEM_NEEDS_GROUP,
-                                 "use a prefix with a whole tag, as in {user1}/, or ask each group "
-                                 "with group=NAME"},
-        [REFUSAL_WRONG_MOVE] = {PROBLEM_WRONG_MOVE, "the group's map has no move with this id"},
-        [REFUSAL_FROZEN] =
-            {PROBLEM_SLOT_MOVING,
-             "the key's slot is still being moved; nothing was written, so try again"},
-        [REFUSAL_UNCONFIRMED] = {PROBLEM_GROUP_UNAVAILABLE,
-                                 "the group has slots that are not confirmed; "
-                                 "see varve cluster status"},
-        [REFUSAL_RANGE_IN_MOVE] = {PROBLEM_SLOT_MOVING,
-                                   "while the group takes part in a move, a range can be deleted "
-                                   "only within a tag whose slot stays"},
-    };
-    const enum refusal refusal = exchange->work.routing.refusal;
-    enum varve_status status = VARVE_OK;
-    struct json_writer members;
-    json_writer_init(&members, &exchange->problem.members);
-    if (words[refusal].detail != NULL)
-        (void)problem_set(&exchange->problem, words[refusal].code, "%s", words[refusal].detail);
-    else
-        status = redirect(exchange, &members);
-    if (refusal == REFUSAL_NEEDS_GROUP)
-        json_member_text(&members, "group", exchange->loop->service->config->cluster);
-    if (status == VARVE_OK)
-        status = json_writer_status(&members);
-    return status == VARVE_OK ? exchange_refuse(exchange) : exchange_fail(exchange, status);
+    /* An alarm exempts a request from the time limit for work, as befits one with `wait`. */
+    const uint64_t alarm_ms = exchange->loop->now_ms + FORWARD_SILENT_MS;
+    return sleep_until(exchange, exchange->forward->sleeps ? alarm_ms : 0, advance);
 }
 
-static enum exchange_outcome forward_or_refuse(struct exchange *exchange)
-{
-    const struct routing *routing = &exchange->work.routing;
-    if (routing_is_forwarded(routing))
-        return forward_to_owner(exchange);
+/* How an attempt ends */
 
-    /* Nobody can wait for a change in all groups at once. */
-    if (routing->refusal == REFUSAL_NEEDS_GROUP && routing->may_forward &&
-        exchange->route->span_groups != NULL && exchange->sleeper.until_ms == 0)
-        return exchange->route->span_groups(exchange);
-    return refuse(exchange);
+static bool is_cancelled(struct exchange *exchange)
+{
+    enum problem_code code;
+    return work_is_cancelled(&exchange->work) ||
+           (exchange->forward->sleeps && sleep_is_ended(exchange, &code));
 }
 
-enum exchange_outcome reroute(struct exchange *exchange)
+static enum exchange_outcome cancel(struct exchange *exchange)
 {
-    enum exchange_outcome outcome = EXCHANGE_DONE;
+    /* A write may have been sent, so no refusal would be true. A stream has sent its status. */
+    enum problem_code code;
+    if (exchange->forward->writes || exchange->response.streams || !sleep_is_ended(exchange, &code))
+        return EXCHANGE_DROPS;
+    return sleep_refuse(exchange, code);
+}
 
-    /* A request that is restarted may get VARVE_MOVED again, from the next map. */
-    while (outcome == EXCHANGE_DONE && reroute_is_due(exchange)) {
-        enum varve_status status = VARVE_MOVED;
-        const enum driver_verdict verdict = driver_decide(&exchange->driver, &status);
-        if (verdict == DRIVER_FINISH && status == VARVE_MOVED)
-            return forward_or_refuse(exchange);
-        outcome = exchange_obey(exchange, verdict, status);
+/* Restarts the request after a pause. If its time is up, sends the problem, which has to be set. */
+static enum exchange_outcome retry(struct exchange *exchange)
+{
+    struct forward *forward = exchange->forward;
+    if (forward_is_out_of_time(exchange))
+        return exchange_refuse(exchange);
+
+    merge_end(forward);
+    forward_end_attempt(exchange);
+    exchange_forget_attempt(exchange);
+    driver_forget_waits(&exchange->driver);
+
+    forward->retry_at_ms =
+        exchange->loop->now_ms + min_u64(forward->attempts * BACKOFF_STEP_MS, BACKOFF_MS_MAX);
+    forward->attempts++;
+    forward->state = FORWARD_BACKING_OFF;
+    return sleep_until(exchange, forward->retry_at_ms, advance);
+}
+
+static enum exchange_outcome relay(struct exchange *exchange, struct forward_part *part)
+{
+    if (!forward_take_response(exchange, part)) {
+        exchange->forward->state = FORWARD_RELAYING_STREAM;
+        (void)stream_follow(exchange, NULL, advance);
     }
-    return outcome;
+    return exchange_respond(exchange, part->call.http_status, NULL);
 }
+
+static enum exchange_outcome handle_failure(struct exchange *exchange, struct forward_part *part)
+{
+    const enum forward_action action = forward_classify_failure(exchange, part);
+    if (action == FORWARD_RELAY)
+        return relay(exchange, part);
+    return action == FORWARD_RETRY ? retry(exchange) : exchange_refuse(exchange);
+}
+
+/* Sending */
+
+/* `status` says whether all parts were started. None is sent before the loop runs the calls, so the
+ * request can still be refused. */
+static enum exchange_outcome finish_sending(struct exchange *exchange, enum varve_status status)
+{
+    if (status == VARVE_OK)
+        return enter(exchange, FORWARD_AWAITING_HEADERS);
+    forward_end_attempt(exchange);
+    return exchange_refuse(exchange);
+}
+
+static enum exchange_outcome send_to_owner(struct exchange *exchange)
+{
+    struct shard owner;
+    if (forward_find_owner(exchange, &owner) != VARVE_OK) {
+        (void)problem_set(&exchange->problem, PROBLEM_GROUP_UNAVAILABLE,
+                          "this node knows no group that serves the slot; see /health");
+        return retry(exchange);
+    }
+    return finish_sending(exchange, forward_to_one(exchange, &owner));
+}
+
+static enum exchange_outcome send_to_all(struct exchange *exchange)
+{
+    struct shard_names owners;
+    const enum varve_status status = shards_list_owners(exchange->loop->service->shards, &owners);
+    if (status != VARVE_OK)
+        return exchange_fail(exchange, status);
+
+    /* No group begins a deletion while another is known to refuse its part. */
+    const bool is_down = owners.down[0] != '\0', is_moving = owners.moving[0] != '\0';
+    if (exchange->forward->combine == COMBINE_DELETE_EVERYWHERE && (is_down || is_moving)) {
+        (void)problem_set(
+            &exchange->problem, PROBLEM_GROUP_UNAVAILABLE, "group %s %s, so nothing was deleted",
+            is_down ? owners.down : owners.moving, is_down ? "is down" : "takes part in a move");
+        return retry(exchange);
+    }
+    return finish_sending(exchange, forward_to_each(exchange, &owners));
+}
+
+/* Combining the responses */
+
+static enum exchange_outcome begin_merge(struct exchange *exchange)
+{
+    if (!merge_covers_all_slots(exchange->forward)) {
+        (void)problem_set(&exchange->problem, PROBLEM_GROUP_UNAVAILABLE,
+                          "some slots have two owners or none; see varve cluster status");
+        return retry(exchange);
+    }
+    if (merge_begin(exchange) != VARVE_OK)
+        return exchange_refuse(exchange);
+    if (exchange->range_form != RANGE_STREAM)
+        return enter(exchange, FORWARD_CHOOSING_PAGES);
+
+    exchange->response.has_revision = true;
+    exchange->response.revision = exchange->scan->revision;
+    exchange->forward->state = FORWARD_MERGING_STREAMS;
+    return stream_follow(exchange, representation_types[REPRESENTATION_NDJSON], advance);
+}
+
+/* Continues when the parts have their headers. `failed` is the first that has failed, or NULL. */
+static enum exchange_outcome combine(struct exchange *exchange, struct forward_part *failed)
+{
+    struct forward *forward = exchange->forward;
+
+    /* A deletion that any group may have committed is final. A second one in that group could hit
+     * keys that were written in between. */
+    if (forward->combine == COMBINE_DELETE_EVERYWHERE &&
+        (failed == NULL || merge_may_have_deleted(forward)))
+        return merge_respond_deletion(exchange);
+
+    if (failed != NULL)
+        return handle_failure(exchange, failed);
+    return forward->combine == COMBINE_RELAY ? relay(exchange, &forward->parts[0])
+                                             : begin_merge(exchange);
+}
+
+/* `status` is that of filling the chunk. A failure cuts the stream, so the client sees no end. */
+static enum exchange_outcome send_chunk(struct exchange *exchange, enum varve_status status)
+{
+    if (status != VARVE_OK && status != VARVE_END)
+        return EXCHANGE_DROPS;
+    exchange->stream.ended = status == VARVE_END;
+    if (stream_chunk(exchange)->size == 0 && !exchange->stream.ended)
+        return wait_for_parts(exchange);
+    return EXCHANGE_DONE;
+}
+
+static enum exchange_outcome merge_when_complete(struct exchange *exchange)
+{
+    struct forward *forward = exchange->forward;
+    for (size_t i = 0; i < forward->count; i++) {
+        if (forward->parts[i].call.state == PEER_CALL_RUNS)
+            return wait_for_parts(exchange);
+    }
+
+    /* All calls have ended, so the loop does not touch the parts while a worker reads them. */
+    forward->state = FORWARD_MERGED;
+    if (merge_is_long(forward->merge))
+        return exchange_work(exchange, THREAD_JOB_HIGH, merge_bodies, advance);
+    return advance(exchange, merge_bodies(exchange));
+}
+
+/* Takes a forwarded request as far as it can go now. `status` is the result of a wait for memory or
+ * of merge_bodies, and otherwise VARVE_OK. */
+static enum exchange_outcome advance(struct exchange *exchange, enum varve_status status)
+{
+    struct forward *forward = exchange->forward;
+    if (status == VARVE_OK && is_cancelled(exchange))
+        return cancel(exchange);
+    forward_check_silence(exchange);
+    struct forward_part *failed = forward_find_failure(forward);
+
+    switch (forward->state) {
+    /* Every attempt begins with these two states. A short response or a deletion ends there. */
+    case FORWARD_SENDING:
+        return forward->combine == COMBINE_RELAY ? send_to_owner(exchange) : send_to_all(exchange);
+    case FORWARD_AWAITING_HEADERS:
+        return forward_has_headers(forward) ? combine(exchange, failed) : wait_for_parts(exchange);
+
+    /* A stream comes here for each chunk. Its header is sent, so there is no further attempt. */
+    case FORWARD_RELAYING_STREAM:
+        return send_chunk(exchange, forward_take_chunk(forward, stream_chunk(exchange)));
+    case FORWARD_MERGING_STREAMS:
+        return send_chunk(exchange, merge_fill_chunk(exchange, stream_chunk(exchange)));
+
+    /* A page or a count of all groups is merged in memory, in four steps. */
+    case FORWARD_CHOOSING_PAGES:
+        if (failed != NULL)
+            return handle_failure(exchange, failed);
+        status = merge_choose_pages(exchange);
+        if (status == VARVE_OK)
+            return enter(exchange, FORWARD_RESERVING_MEMORY);
+        if (status == VARVE_PAUSED)
+            return wait_for_parts(exchange);
+        break;
+    case FORWARD_RESERVING_MEMORY:
+        if (status == VARVE_OK)
+            status = merge_reserve(exchange);
+        if (status == VARVE_OK)
+            return enter(exchange, FORWARD_AWAITING_BODIES);
+        if (status == VARVE_PAUSED)
+            return exchange_wait_in_line(exchange, 0, advance);
+        break;
+    case FORWARD_AWAITING_BODIES:
+        return failed != NULL ? handle_failure(exchange, failed) : merge_when_complete(exchange);
+    case FORWARD_MERGED:
+        return range_respond(exchange, status);
+
+    /* After a failed attempt the handler runs again, and may lead back to take_over. */
+    case FORWARD_BACKING_OFF:
+        if (exchange->loop->now_ms < forward->retry_at_ms)
+            return sleep_until(exchange, forward->retry_at_ms, advance);
+        return exchange_handle(exchange);
+    }
+    return exchange_fail(exchange, status);
+}
+
+/* The hooks */
+
+static enum exchange_outcome begin_attempt(struct exchange *exchange, enum route_combine how)
+{
+    if (forward_begin_attempt(exchange) != VARVE_OK)
+        return exchange_refuse(exchange);
+    exchange->forward->combine = how;
+    return enter(exchange, FORWARD_SENDING);
+}
+
+static enum exchange_outcome take_over(struct exchange *exchange)
+{
+    struct routing *routing = &exchange->work.routing;
+
+    /* The scheduler comes first: with a newer map or after a move, the request may be local. */
+    enum varve_status status = VARVE_MOVED;
+    const enum driver_verdict action = driver_decide(&exchange->driver, &status);
+    if (action != DRIVER_FINISH || status != VARVE_MOVED)
+        return exchange_obey(exchange, action, status);
+
+    if (routing_is_forwarded(routing))
+        return begin_attempt(exchange, COMBINE_RELAY);
+
+    /* Only a range over all groups is left to forward. Nobody can wait for a change in all of them
+     * at once, so `wait` is refused. */
+    const enum route_combine how = exchange->route->combine;
+    if (routing->refusal != REFUSAL_NEEDS_GROUP || !routing->may_forward || how == COMBINE_RELAY ||
+        exchange->sleeper.until_ms != 0)
+        return refusal_respond(exchange);
+
+    /* HEAD of a count or stream reads no keys, so no group is asked, and no slots are covered. */
+    if (exchange->method == METHOD_HEAD && exchange->range_form != RANGE_PAGE) {
+        exchange_forget_attempt(exchange);
+        routing->has_range = false;
+        return range_respond_head(exchange);
+    }
+    return begin_attempt(exchange, how);
+}
+
+static void release(struct exchange *exchange)
+{
+    merge_end(exchange->forward);
+    forward_end_attempt(exchange);
+    free(exchange->forward);
+    exchange->forward = NULL;
+}
+
+static bool run_calls(struct event_loop *loop)
+{
+    struct peer_calls *calls = http_loop_of(loop)->peer_calls;
+    return calls != NULL && peer_calls_run(calls);
+}
+
+static void close_calls(struct event_loop *loop)
+{
+    peer_calls_free(http_loop_of(loop)->peer_calls);
+}
+
+const struct proxy_hooks proxy_hooks = {
+    .take_over = take_over,
+    .release = release,
+    .run_calls = run_calls,
+    .close_calls = close_calls,
+};

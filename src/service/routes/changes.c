@@ -58,7 +58,7 @@ static void count_lines(struct exchange *exchange)
 static enum exchange_outcome fail(struct exchange *exchange, enum varve_status status)
 {
     struct problem *problem = &exchange->problem;
-    (void)exchange_fail(exchange, status);
+    const enum exchange_outcome outcome = exchange_fail(exchange, status);
     if (status == VARVE_HISTORY_CHANGED && exchange->work.routing.placement != NULL)
         (void)problem_set(problem, PROBLEM_HISTORY_CHANGED,
                           "slots have moved since this position, or the group was restored; begin "
@@ -69,7 +69,7 @@ static enum exchange_outcome fail(struct exchange *exchange, enum varve_status s
         problem->history = history.id;
         problem->oldest_revision = history.oldest_revision;
     }
-    return EXCHANGE_DONE;
+    return outcome;
 }
 
 /* Streams */

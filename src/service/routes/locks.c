@@ -174,8 +174,9 @@ static enum varve_status prepare_lock(struct exchange *exchange)
 
 static enum exchange_outcome handle_locked(struct exchange *exchange)
 {
-    if (new_lock(exchange) != VARVE_OK)
-        return exchange_refuse(exchange);
+    const enum varve_status status = new_lock(exchange);
+    if (status != VARVE_OK)
+        return exchange_refuse_or_proxy(exchange, status);
 
     exchange_task_fn *task = put_as_holder;
     if (exchange->method == METHOD_LOCK)

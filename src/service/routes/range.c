@@ -10,12 +10,11 @@
  */
 #include "service/routes/routes.h"
 
-#include "service/body/json_response.h"
 #include "service/http/exchange.h"
+#include "service/http/range_response.h"
 #include "service/http/sleep.h"
 #include "service/http/stream.h"
 #include "service/message/headers.h"
-#include "service/proxy/merge.h"
 #include "service/scan/range_query.h"
 #include "service/scan/scan.h"
 
@@ -101,87 +100,21 @@ static enum varve_status run_page(struct exchange *exchange)
     return status;
 }
 
-/* Responds with the page, or with 304 if the client has it already. The ETag is a hash of the
- * content, so writes outside the page do not change it. */
-static enum exchange_outcome respond_page(struct exchange *exchange)
-{
-    const char *type = representation_types[REPRESENTATION_JSON];
-    struct response *response = &exchange->response;
-    response->has_revision = true;
-    response->revision = exchange->scan->revision;
-    response->has_tag = true;
-    response->tag_form = ENTITY_PAGE;
-    response->page_hash = exchange->scan->page_hash;
-    enum varve_status status = exchange_check_known(exchange, response->page_hash, ENTITY_PAGE);
-    if (status != VARVE_OK && status != VARVE_CONFLICT)
-        return exchange_refuse(exchange);
-    if (status == VARVE_CONFLICT)
-        buf_clear(&response->body);
-    (void)exchange_respond(exchange, status == VARVE_OK ? HTTP_OK : HTTP_NOT_MODIFIED, type);
-    return sleep_or_respond(exchange, exchange->scan->page.count == 0,
-                            exchange->scan->expires_at_ms);
-}
-
-/* Continues a count or page request on the event loop after its scan has ended. */
-static enum exchange_outcome finish_scan(struct exchange *exchange, enum varve_status status)
-{
-    struct scan *scan = exchange->scan;
-    enum cancel_reason cut = cancel_get(&exchange->work.cancel);
-    if (status == VARVE_CANCELLED && cut != CANCEL_NONE)
-        meter_add(&exchange->loop->meter.scans_cut[cut], 1);
-    if (status == VARVE_CANCELLED && cut == CANCEL_CLIENT_GONE)
-        return EXCHANGE_DROPS;
-
-    if (status == VARVE_END)
-        status = exchange->range_form == RANGE_COUNT
-                     ? json_response_count(&exchange->response.body, scan->count,
-                                           scan->counted_bytes, scan->revision)
-                     : VARVE_OK;
-    if (status == VARVE_OK && routing_is_of_move(&exchange->work.routing))
-        return exchange_respond(exchange, HTTP_OK, representation_types[REPRESENTATION_RAW]);
-    if (status == VARVE_OK && exchange->range_form == RANGE_PAGE)
-        return respond_page(exchange);
-    if (status == VARVE_OK)
-        return exchange_respond(exchange, HTTP_OK, representation_types[REPRESENTATION_JSON]);
-    (void)scan_explain(scan, status, &exchange->problem);
-    return exchange_refuse(exchange);
-}
-
-/* Responds to HEAD for a count or stream. The range is not scanned, so the length is unknown. */
-static enum exchange_outcome respond_head(struct exchange *exchange)
-{
-    bool is_stream = exchange->range_form == RANGE_STREAM;
-    exchange->response.is_length_only = true;
-    exchange->response.length = RESPONSE_LENGTH_UNKNOWN;
-    return exchange_respond(
-        exchange, HTTP_OK,
-        representation_types[is_stream ? REPRESENTATION_NDJSON : REPRESENTATION_JSON]);
-}
-
 static enum exchange_outcome handle_range(struct exchange *exchange)
 {
-    if (begin_scan(exchange) != VARVE_OK)
-        return exchange_refuse(exchange);
+    enum varve_status status = begin_scan(exchange);
+    if (status != VARVE_OK)
+        return exchange_refuse_or_proxy(exchange, status);
     if (exchange->range_form == RANGE_PAGE)
-        return exchange_scan(exchange, run_page, finish_scan);
+        return exchange_scan(exchange, run_page, range_respond);
     if (exchange->method == METHOD_HEAD)
-        return respond_head(exchange);
+        return range_respond_head(exchange);
 
     const bool counts = exchange->range_form == RANGE_COUNT;
-    const enum varve_status status =
-        work_reserve(&exchange->work, counts ? RESOURCE_SCANS : RESOURCE_STREAMS, 1);
+    status = work_reserve(&exchange->work, counts ? RESOURCE_SCANS : RESOURCE_STREAMS, 1);
     if (status != VARVE_OK)
         return exchange_ask_driver(exchange, status);
-    return counts ? exchange_scan(exchange, run_count, finish_scan) : stream_begin(exchange);
-}
-
-static enum exchange_outcome span_groups(struct exchange *exchange)
-{
-    if (exchange->range_form == RANGE_PAGE || exchange->method != METHOD_HEAD)
-        return merge_range(exchange, finish_scan);
-    exchange_forget_attempt(exchange);
-    exchange->work.routing.has_range = false; /* no group has covered any slots */
-    return respond_head(exchange);
+    return counts ? exchange_scan(exchange, run_count, range_respond) : stream_begin(exchange);
 }
 
 const struct route range_route = {
@@ -192,5 +125,5 @@ const struct route range_route = {
     .may_be_stale = true,
     .prepare = prepare_range,
     .handle = handle_range,
-    .span_groups = span_groups,
+    .combine = COMBINE_MERGE_RANGES,
 };

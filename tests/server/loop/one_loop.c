@@ -16,6 +16,7 @@
 #include "service/config/budgets.h"
 #include "service/config/settings.h"
 #include "service/http/http.h"
+#include "service/proxy/proxy.h"
 #include "service/routes/routes.h"
 
 struct tmpdir dir;
@@ -99,6 +100,7 @@ void service_start(void)
     service = (struct service){.config = &config, .logger = &logger};
     service.loop_count = 1;
     service.router = &all_routes;
+    service.proxy = &proxy_hooks;
     service_init(&service);
     must_ok(settings_load(&config, NULL, &settings, NULL));
     service_set_settings(&service, settings);

@@ -1,0 +1,61 @@
+/* The scan holds the result, whether a scanner has read the store or the proxy has merged parts. */
+#include "service/http/range_response.h"
+
+#include "service/body/json_response.h"
+#include "service/http/sleep.h"
+#include "service/message/headers.h"
+
+/* Responds with the page, or with 304 if the client has it already. The ETag is a hash of the
+ * content, so writes outside the page do not change it. */
+static enum exchange_outcome respond_page(struct exchange *exchange)
+{
+    const char *type = representation_types[REPRESENTATION_JSON];
+    struct response *response = &exchange->response;
+    response->has_revision = true;
+    response->revision = exchange->scan->revision;
+    response->has_tag = true;
+    response->tag_form = ENTITY_PAGE;
+    response->page_hash = exchange->scan->page_hash;
+    enum varve_status status = exchange_check_known(exchange, response->page_hash, ENTITY_PAGE);
+    if (status != VARVE_OK && status != VARVE_CONFLICT)
+        return exchange_refuse(exchange);
+    if (status == VARVE_CONFLICT)
+        buf_clear(&response->body);
+    (void)exchange_respond(exchange, status == VARVE_OK ? HTTP_OK : HTTP_NOT_MODIFIED, type);
+    return sleep_or_respond(exchange, exchange->scan->page.count == 0,
+                            exchange->scan->expires_at_ms);
+}
+
+enum exchange_outcome range_respond(struct exchange *exchange, enum varve_status status)
+{
+    struct scan *scan = exchange->scan;
+    enum cancel_reason cut = cancel_get(&exchange->work.cancel);
+    if (status == VARVE_CANCELLED && cut != CANCEL_NONE)
+        meter_add(&exchange->loop->meter.scans_cut[cut], 1);
+    if (status == VARVE_CANCELLED && cut == CANCEL_CLIENT_GONE)
+        return EXCHANGE_DROPS;
+
+    if (status == VARVE_END)
+        status = exchange->range_form == RANGE_COUNT
+                     ? json_response_count(&exchange->response.body, scan->count,
+                                           scan->counted_bytes, scan->revision)
+                     : VARVE_OK;
+    if (status == VARVE_OK && routing_is_of_move(&exchange->work.routing))
+        return exchange_respond(exchange, HTTP_OK, representation_types[REPRESENTATION_RAW]);
+    if (status == VARVE_OK && exchange->range_form == RANGE_PAGE)
+        return respond_page(exchange);
+    if (status == VARVE_OK)
+        return exchange_respond(exchange, HTTP_OK, representation_types[REPRESENTATION_JSON]);
+    (void)scan_explain(scan, status, &exchange->problem);
+    return exchange_refuse(exchange);
+}
+
+enum exchange_outcome range_respond_head(struct exchange *exchange)
+{
+    bool is_stream = exchange->range_form == RANGE_STREAM;
+    exchange->response.is_length_only = true;
+    exchange->response.length = RESPONSE_LENGTH_UNKNOWN;
+    return exchange_respond(
+        exchange, HTTP_OK,
+        representation_types[is_stream ? REPRESENTATION_NDJSON : REPRESENTATION_JSON]);
+}

@@ -1,0 +1,70 @@
+/* The executor has recorded the reason in the request's routing; this file words it. */
+#include "service/proxy/refusal.h"
+
+#include "json/json_writer.h"
+
+/* Sets the problem that names another group: the one in the query, or that of the slot. */
+static enum varve_status redirect(struct exchange *exchange, struct json_writer *members)
+{
+    struct shards *shards = exchange->loop->service->shards;
+    const struct routing *routing = &exchange->work.routing;
+    const bool has_slot = routing->refusal == REFUSAL_WRONG_GROUP;
+    struct shard shard;
+    const enum varve_status status = has_slot ? shards_locate(shards, routing->slot, &shard)
+                                              : shards_find(shards, routing->group, &shard);
+    if (status != VARVE_OK)
+        return status == VARVE_NOT_FOUND ? VARVE_BUSY : status; /* the map has just changed */
+    shards_count_redirect(shards);
+    (void)problem_set(&exchange->problem, PROBLEM_WRONG_GROUP,
+                      "this is group %s; send the request to group %s",
+                      exchange->loop->service->config->cluster, shard.group.name);
+    if (has_slot)
+        json_member_uint(members, "slot", routing->slot);
+    json_member_text(members, "group", shard.group.name);
+    json_write_name(members, "urls");
+    json_write_array_begin(members);
+    for (unsigned i = 0; i < shard.group.node_count; i++)
+        json_write_text(members, shard.group.nodes[i].url);
+    json_write_array_end(members);
+    return VARVE_OK;
+}
+
+enum exchange_outcome refusal_respond(struct exchange *exchange)
+{
+    static const struct {
+        enum problem_code code;
+        const char *detail;
+    } words[] = {
+        [REFUSAL_UNKNOWN_GROUP] = {PROBLEM_INVALID_PARAMETER,
+                                   "\"group\" names no group of the map at /cluster/slots"},
+        [REFUSAL_CROSS_SLOT] = {PROBLEM_CROSS_SLOT,
+                                "give the keys one tag, as in {user1}/name, or add group=NAME if "
+                                "all their slots belong to that group; nothing was applied"},
+        [REFUSAL_NEEDS_GROUP] = {PROBLEM_NEEDS_GROUP,
+                                 "use a prefix with a whole tag, as in {user1}/, or ask each group "
+                                 "with group=NAME"},
+        [REFUSAL_WRONG_MOVE] = {PROBLEM_WRONG_MOVE, "the group's map has no move with this id"},
+        [REFUSAL_FROZEN] =
+            {PROBLEM_SLOT_MOVING,
+             "the key's slot is still being moved; nothing was written, so try again"},
+        [REFUSAL_UNCONFIRMED] = {PROBLEM_GROUP_UNAVAILABLE,
+                                 "the group has slots that are not confirmed; "
+                                 "see varve cluster status"},
+        [REFUSAL_RANGE_IN_MOVE] = {PROBLEM_SLOT_MOVING,
+                                   "while the group takes part in a move, a range can be deleted "
+                                   "only within a tag whose slot stays"},
+    };
+    const enum refusal refusal = exchange->work.routing.refusal;
+    enum varve_status status = VARVE_OK;
+    struct json_writer members;
+    json_writer_init(&members, &exchange->problem.members);
+    if (words[refusal].detail != NULL)
+        (void)problem_set(&exchange->problem, words[refusal].code, "%s", words[refusal].detail);
+    else
+        status = redirect(exchange, &members);
+    if (refusal == REFUSAL_NEEDS_GROUP)
+        json_member_text(&members, "group", exchange->loop->service->config->cluster);
+    if (status == VARVE_OK)
+        status = json_writer_status(&members);
+    return status == VARVE_OK ? exchange_refuse(exchange) : exchange_fail(exchange, status);
+}
