@@ -116,6 +116,17 @@ enum varve_status exchange_admit(struct exchange *exchange, struct varve_slice s
     return status == VARVE_OK ? VARVE_OK : exchange_set_status(exchange, status);
 }
 
+void *exchange_new_state(struct exchange *exchange, size_t size, void (*free_state)(void *state))
+{
+    if (exchange->state != NULL) /* the request has been restarted */
+        exchange->free_state(exchange->state);
+    exchange->state = calloc(1, size);
+    exchange->free_state = free_state;
+    if (exchange->state == NULL)
+        (void)exchange_set_status(exchange, status_raise(VARVE_NO_MEMORY));
+    return exchange->state;
+}
+
 enum varve_status exchange_new_scan(struct exchange *exchange)
 {
     enum varve_status status = scan_new(exchange->db, &exchange->work, &exchange->scan);
@@ -402,7 +413,6 @@ static void end_request(struct exchange *exchange)
     placement_unref(exchange->work.routing.placement);
     target_deinit(&exchange->target);
     problem_deinit(&exchange->problem);
-    json_results_deinit(&exchange->results);
     if (exchange->state != NULL)
         exchange->free_state(exchange->state);
     work_release_from(&exchange->work, RESOURCE_CONNECTIONS);
@@ -437,7 +447,8 @@ void exchange_forget_attempt(struct exchange *exchange)
     exchange_end_scan(exchange);
     transaction_clear(&exchange->transaction, 2 * KEPT_BUFFER_BYTES);
     buf_recycle(&exchange->value);
-    json_results_deinit(&exchange->results);
+    if (exchange->state != NULL && exchange->route->forget_attempt != NULL)
+        exchange->route->forget_attempt(exchange->state);
     exchange->work.read_bytes = 0;
 
     varve_value_release(&response->pinned);

@@ -115,6 +115,7 @@ struct sleeper {
     uint64_t until_ms;         /* the end of `wait`, by monotonic_ms; 0: it does not wait */
     uint64_t since_us;         /* when its last sleep began */
     struct varve_watch *watch; /* owned: of a waiting read */
+    uint64_t expires_at_ms;    /* the earliest expiry that a waiting read has seen; 0: none */
 };
 
 /* A part of a handler that uses the store, or may run on another thread. After VARVE_PAUSED the
@@ -160,22 +161,17 @@ struct exchange {
     enum resource body_resource; /* what a large one is charged to */
     struct body_digest *digest;  /* owned; NULL: the client sent none */
 
-    /* set by handlers */
+    /* set by handlers; what only one route needs belongs in its `state` */
     enum representation representation; /* format of a write's body or a read's response */
     enum value_encoding encoding;
     enum varve_sync sync;
     struct lifetime lifetime;
     uint64_t accepted_ms; /* where times to live begin; 0 until they are needed */
-    struct json_results results;
-    void *state; /* owned: state of the handler; may be NULL */
+    void *state;          /* owned: from exchange_new_state; may be NULL */
     void (*free_state)(void *state);
     enum range_form range_form;
-    struct scan *scan;      /* owned; for GET /kv/range */
-    struct stream stream;   /* state of the response if it is a stream */
-    uint64_t expires_at_ms; /* of the value that GET has found; 0: never */
-    bool waits_for_job;     /* wait for the end of a flush or compaction, not only for its start */
-    bool accepts_data_loss;
-    struct varve_slice job_start, job_end; /* range of a compaction; empty: no bound */
+    struct scan *scan;    /* owned; for GET /kv/range */
+    struct stream stream; /* state of the response if it is a stream */
 
     /* waiting for the store, a worker or a scanner */
     struct request_wait wait;
@@ -257,6 +253,10 @@ enum exchange_outcome exchange_refuse_or_proxy(struct exchange *exchange, enum v
 /* Calls transaction_admit before the request is executed. On failure the problem is set. */
 MUST_CHECK enum varve_status exchange_admit(struct exchange *exchange, struct varve_slice start,
                                             const struct varve_slice *end);
+
+/* Replaces `exchange->state` by `size` zeroed bytes, and returns them. `free_state` is called for
+ * them when the request ends. NULL: there is no memory, and the problem is set. */
+void *exchange_new_state(struct exchange *exchange, size_t size, void (*free_state)(void *state));
 
 /* Creates the exchange's scan. On failure the problem is set. */
 MUST_CHECK enum varve_status exchange_new_scan(struct exchange *exchange);

@@ -22,8 +22,8 @@ static enum exchange_outcome respond_page(struct exchange *exchange)
     if (status == VARVE_CONFLICT)
         buf_clear(&response->body);
     (void)exchange_respond(exchange, status == VARVE_OK ? HTTP_OK : HTTP_NOT_MODIFIED, type);
-    return sleep_or_respond(exchange, exchange->scan->page.count == 0,
-                            exchange->scan->expires_at_ms);
+    exchange->sleeper.expires_at_ms = exchange->scan->expires_at_ms;
+    return sleep_or_respond(exchange, exchange->scan->page.count == 0);
 }
 
 enum exchange_outcome range_respond(struct exchange *exchange, enum varve_status status)

@@ -133,8 +133,7 @@ static enum exchange_outcome read_again(struct exchange *exchange, enum varve_st
     return work_is_cancelled(&exchange->work) ? EXCHANGE_DROPS : exchange_handle(exchange);
 }
 
-enum exchange_outcome sleep_or_respond(struct exchange *exchange, bool is_empty,
-                                       uint64_t expires_at_ms)
+enum exchange_outcome sleep_or_respond(struct exchange *exchange, bool is_empty)
 {
     const bool is_held = field_set_has(exchange->fields.set, FIELD_IF_NONE_MATCH)
                              ? exchange->response.status == HTTP_NOT_MODIFIED
@@ -147,6 +146,7 @@ enum exchange_outcome sleep_or_respond(struct exchange *exchange, bool is_empty,
     if (sleep_admit(exchange) != VARVE_OK)
         return exchange_refuse(exchange);
     uint64_t until_ms = exchange->sleeper.until_ms;
+    const uint64_t expires_at_ms = exchange->sleeper.expires_at_ms;
     if (expires_at_ms != 0) {
         const uint64_t left_ms = left_of(expires_at_ms, varve_store_time_ms(exchange->db));
         until_ms = min_u64(until_ms, monotonic_ms() + min_u64(left_ms, until_ms) + 1);

@@ -48,9 +48,8 @@ void sleep_on_delivered(struct exchange *exchange);
  * `end` is NULL. On failure the problem is set. */
 MUST_CHECK enum varve_status sleep_watch(struct exchange *exchange, struct varve_slice start,
                                          const struct varve_slice *end);
-/* Holds the request if its response is a 304, or `is_empty` without If-None-Match. `expires_at_ms`
- * is the earliest expiry that the read has seen; 0: none. */
-enum exchange_outcome sleep_or_respond(struct exchange *exchange, bool is_empty,
-                                       uint64_t expires_at_ms);
+/* Holds the request if its response is a 304, or `is_empty` without If-None-Match. The sleep also
+ * ends at `sleeper.expires_at_ms`, which the handler sets. */
+enum exchange_outcome sleep_or_respond(struct exchange *exchange, bool is_empty);
 
 #endif

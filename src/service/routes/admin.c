@@ -6,6 +6,7 @@
 #include "service/routes/routes.h"
 
 #include <jansson.h>
+#include <stdlib.h>
 #include <string.h>
 
 #include <varve/stats.h>
@@ -222,10 +223,19 @@ const struct route admin_openapi_route = {
 
 /* /admin/flush and /admin/compact */
 
+/* The parameters of these two routes, and of /admin/discard-damaged. */
+struct job {
+    bool wait; /* for the end of a flush or compaction, not only for its start */
+    struct varve_slice start, end; /* range of a compaction; empty: no bound */
+    bool accept_data_loss;
+};
+
 static enum varve_status prepare_job(struct exchange *exchange)
 {
-    return query_get_bool(&exchange->target.query, "wait", &exchange->waits_for_job,
-                          &exchange->problem);
+    struct job *job = exchange_new_state(exchange, sizeof *job, free);
+    if (job == NULL)
+        return VARVE_NO_MEMORY;
+    return query_get_bool(&exchange->target.query, "wait", &job->wait, &exchange->problem);
 }
 
 static enum varve_status prepare_compact(struct exchange *exchange)
@@ -234,12 +244,12 @@ static enum varve_status prepare_compact(struct exchange *exchange)
     struct query *query = &exchange->target.query;
     bool given = false;
     enum varve_status status = prepare_job(exchange);
+    struct job *job = exchange->state;
     if (status == VARVE_OK)
-        status = query_get_bound(query, "start", "start64", &exchange->job_start, &given, problem);
+        status = query_get_bound(query, "start", "start64", &job->start, &given, problem);
     if (status == VARVE_OK)
-        status = query_get_bound(query, "end", "end64", &exchange->job_end, &given, problem);
-    if (status == VARVE_OK && exchange->job_end.size > 0 &&
-        varve_slice_compare(exchange->job_start, exchange->job_end) >= 0)
+        status = query_get_bound(query, "end", "end64", &job->end, &given, problem);
+    if (status == VARVE_OK && job->end.size > 0 && varve_slice_compare(job->start, job->end) >= 0)
         return problem_set(problem, PROBLEM_INVALID_PARAMETER,
                            "\"start\" must be less than \"end\"");
     return status;
@@ -248,17 +258,19 @@ static enum varve_status prepare_compact(struct exchange *exchange)
 /* run_flush and run_compact run on a worker thread. */
 static enum varve_status run_flush(struct exchange *exchange)
 {
-    return varve_flush(exchange->db, exchange->waits_for_job);
+    const struct job *job = exchange->state;
+    return varve_flush(exchange->db, job->wait);
 }
 
 static enum varve_status run_compact(struct exchange *exchange)
 {
-    return varve_compact_range(exchange->db, exchange->job_start, exchange->job_end,
-                               exchange->waits_for_job);
+    const struct job *job = exchange->state;
+    return varve_compact_range(exchange->db, job->start, job->end, job->wait);
 }
 
 static enum exchange_outcome finish_job(struct exchange *exchange, enum varve_status status)
 {
+    const struct job *job = exchange->state;
     if (status == VARVE_CANCELLED) {
         (void)problem_set(&exchange->problem, PROBLEM_DRAINING,
                           "the server is shutting down and stopped waiting for this operation");
@@ -266,15 +278,15 @@ static enum exchange_outcome finish_job(struct exchange *exchange, enum varve_st
     }
     if (status != VARVE_OK)
         return exchange_fail(exchange, status);
-    if (exchange->waits_for_job)
+    if (job->wait)
         return response_status(exchange, HTTP_OK, "done", NULL, NULL);
     return response_status(exchange, HTTP_ACCEPTED, "started", NULL, NULL);
 }
 
 static enum exchange_outcome start_job(struct exchange *exchange, exchange_task_fn *run)
 {
-    return exchange_work(exchange, exchange->waits_for_job ? THREAD_JOB_LOW : THREAD_JOB_HIGH, run,
-                         finish_job);
+    const struct job *job = exchange->state;
+    return exchange_work(exchange, job->wait ? THREAD_JOB_LOW : THREAD_JOB_HIGH, run, finish_job);
 }
 
 static enum exchange_outcome handle_flush(struct exchange *exchange)
@@ -312,9 +324,12 @@ const struct route admin_compact_route = {
 /* Discarding deletes keys. Without the parameter the request only reports what would be lost. */
 static enum varve_status prepare_discard(struct exchange *exchange)
 {
+    struct job *job = exchange_new_state(exchange, sizeof *job, free);
+    if (job == NULL)
+        return VARVE_NO_MEMORY;
     enum varve_status status = query_get_bool(&exchange->target.query, "accept_data_loss",
-                                              &exchange->accepts_data_loss, &exchange->problem);
-    if (status == VARVE_OK && exchange->accepts_data_loss)
+                                              &job->accept_data_loss, &exchange->problem);
+    if (status == VARVE_OK && job->accept_data_loss)
         status = access_require(&exchange->access, TOKEN_WRITE, &exchange->problem);
     return status;
 }
@@ -339,14 +354,15 @@ static void loss_write(void *context, const struct varve_loss *loss)
 /* Runs on a worker thread. */
 static enum varve_status run_discard(struct exchange *exchange)
 {
+    const struct job *job = exchange->state;
     struct json_writer w;
     json_writer_init(&w, &exchange->response.body);
     json_write_object_begin(&w);
-    json_member_bool(&w, "discarded", exchange->accepts_data_loss);
+    json_member_bool(&w, "discarded", job->accept_data_loss);
     json_write_name(&w, "losses");
     json_write_array_begin(&w);
     enum varve_status status =
-        varve_discard_damaged(exchange->db, exchange->accepts_data_loss, loss_write, &w);
+        varve_discard_damaged(exchange->db, job->accept_data_loss, loss_write, &w);
     json_write_array_end(&w);
     json_write_object_end(&w);
     return status == VARVE_OK ? json_writer_status(&w) : status;

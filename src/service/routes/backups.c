@@ -240,12 +240,10 @@ static enum exchange_outcome send_file(struct exchange *exchange, enum varve_sta
 
 enum exchange_outcome route_send_file(struct exchange *exchange, route_open_fn *open)
 {
-    struct download *download = malloc(sizeof *download);
+    struct download *download = exchange_new_state(exchange, sizeof *download, free_download);
     if (download == NULL)
-        return exchange_fail(exchange, status_raise(VARVE_NO_MEMORY));
+        return exchange_refuse(exchange);
     *download = (struct download){.open = open, .fd = -1};
-    exchange->state = download;
-    exchange->free_state = free_download;
     return exchange_work(exchange, THREAD_JOB_HIGH, run_open, send_file);
 }
 

@@ -27,14 +27,24 @@ struct batch {
     struct batch_ops ops; /* kept as long as the batch may have to be executed again */
     struct batch_traits traits;
     bool is_parsed;
-    bool is_refused; /* by an operation, which has set the problem */
-    bool has_begun;  /* this attempt has its snapshot and its checks */
-    size_t done;     /* operations executed in this attempt */
+    bool is_refused;             /* by an operation, which has set the problem */
+    bool has_begun;              /* this attempt has its snapshot and its checks */
+    size_t done;                 /* operations executed in this attempt */
+    struct json_results results; /* of those operations */
 };
+
+static void forget_batch_attempt(void *state)
+{
+    struct batch *batch = state;
+    json_results_deinit(&batch->results);
+    batch->has_begun = false;
+    batch->done = 0;
+}
 
 static void free_batch(void *state)
 {
     struct batch *batch = state;
+    forget_batch_attempt(batch);
     batch_ops_deinit(&batch->ops);
     free(batch);
 }
@@ -43,8 +53,9 @@ static void free_batch(void *state)
 static bool is_long_json(const struct exchange *exchange, struct varve_slice key,
                          struct varve_slice value, enum value_encoding encoding)
 {
+    const struct batch *batch = exchange->state;
     return exchange->work.place == WORK_ON_LOOP &&
-           json_results_bytes_max(&exchange->results) +
+           json_results_bytes_max(&batch->results) +
                    json_response_item_bytes_max(key, value.size, encoding) >
                LIMIT_INLINE_JSON_BYTES;
 }
@@ -52,8 +63,9 @@ static bool is_long_json(const struct exchange *exchange, struct varve_slice key
 static enum varve_status add_result(struct exchange *exchange, const struct varve_client_op *op,
                                     enum value_encoding encoding, const struct varve_value *value)
 {
+    struct batch *batch = exchange->state;
     const struct operation_type *type = operation_type_of(op->kind);
-    struct json_results *results = &exchange->results;
+    struct json_results *results = &batch->results;
     if (type->result == RESULT_NOTHING)
         return json_results_add(results, type->name);
     if (type->result == RESULT_TEXT)
@@ -184,7 +196,7 @@ static enum varve_status execute(struct exchange *exchange)
     /* The results wait for the next step, or for a commit, after which the response must not fail.
      * So their memory is reserved now. */
     if ((status == VARVE_OK || status == VARVE_PAUSED) &&
-        exchange_reserve_response(exchange, json_results_bytes_max(&exchange->results)) != VARVE_OK)
+        exchange_reserve_response(exchange, json_results_bytes_max(&batch->results)) != VARVE_OK)
         return VARVE_PAUSED;
 
     if (status == VARVE_OK)
@@ -202,12 +214,12 @@ static enum varve_status execute(struct exchange *exchange)
 
 static enum exchange_outcome respond(struct exchange *exchange, uint64_t revision)
 {
-    const struct batch *batch = exchange->state;
+    struct batch *batch = exchange->state;
     exchange->response.has_revision = true;
     exchange->response.revision = revision;
     enum varve_status status =
-        json_results_finish(&exchange->results, revision, &exchange->response.body);
-    json_results_deinit(&exchange->results);
+        json_results_finish(&batch->results, revision, &exchange->response.body);
+    json_results_deinit(&batch->results);
     /* Writes are committed by now, so the response must not say that they failed. */
     if (status != VARVE_OK)
         return exchange_fail(exchange, batch->traits.writes ? VARVE_OUTCOME_UNKNOWN : status);
@@ -250,6 +262,7 @@ static enum exchange_outcome handle_conflict(struct exchange *exchange)
 
 static enum exchange_outcome finish_sum(struct exchange *exchange)
 {
+    struct batch *batch = exchange->state;
     const struct varve_sum sum = varve_batch_sum(exchange->transaction.batch);
     if (sum.outcome != VARVE_SUM_WRITTEN) {
         (void)problem_set(&exchange->problem, PROBLEM_NOT_A_NUMBER,
@@ -259,7 +272,7 @@ static enum exchange_outcome finish_sum(struct exchange *exchange)
 
     char text[DIGITS_MAX + 1];
     const enum varve_status status =
-        json_results_add_text(&exchange->results, operation_type_of(VARVE_CLIENT_ADD)->name,
+        json_results_add_text(&batch->results, operation_type_of(VARVE_CLIENT_ADD)->name,
                               varve_slice_of(text, digits_write_signed(sum.number, text)),
                               varve_expiry_unix_ms(exchange->db, sum.same_expiry));
     return status == VARVE_OK ? respond(exchange, exchange_revision(exchange))
@@ -308,8 +321,6 @@ static enum varve_status prepare_batch(struct exchange *exchange)
 static enum exchange_outcome handle_batch_again(struct exchange *exchange)
 {
     struct batch *batch = exchange->state;
-    batch->has_begun = false;
-    batch->done = 0;
 
     /* Nor has it kept its body, so it cannot be forwarded. */
     if (exchange->body.size == 0)
@@ -325,11 +336,8 @@ static enum exchange_outcome handle_batch(struct exchange *exchange)
 {
     if (exchange->state != NULL)
         return handle_batch_again(exchange);
-    struct batch *batch = calloc(1, sizeof *batch);
-    if (batch == NULL)
-        return exchange_fail(exchange, status_raise(VARVE_NO_MEMORY));
-    exchange->state = batch;
-    exchange->free_state = free_batch;
+    if (exchange_new_state(exchange, sizeof(struct batch), free_batch) == NULL)
+        return exchange_refuse(exchange);
     return exchange_parse(exchange, execute, commit);
 }
 
@@ -344,4 +352,5 @@ const struct route batch_route = {
     .params = batch_params,
     .prepare = prepare_batch,
     .handle = handle_batch,
+    .forget_attempt = forget_batch_attempt,
 };

@@ -263,11 +263,9 @@ static enum varve_status prepare_changes(struct exchange *exchange)
     const enum feed_form first =
         is_of_move || query_find(query, "wait") != NULL ? FEED_POLL : FEED_NDJSON;
     size_t choice = 0;
-    struct following *following = calloc(1, sizeof *following);
+    struct following *following = exchange_new_state(exchange, sizeof *following, following_free);
     if (following == NULL)
-        return exchange_set_status(exchange, VARVE_NO_MEMORY);
-    exchange->state = following;
-    exchange->free_state = following_free;
+        return VARVE_NO_MEMORY;
     exchange->response.is_live = true;
     struct feed_query *feed = &following->follower.query;
     following->follower.reader = (struct transaction){.db = exchange->db, .work = &exchange->work};

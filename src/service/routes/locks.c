@@ -69,13 +69,11 @@ static enum varve_status new_lock(struct exchange *exchange)
     if (status != VARVE_OK)
         return exchange_set_status(exchange, status);
 
-    if (exchange->state != NULL) /* the request has been restarted */
-        free_lock(exchange->state);
-    struct lock *lock = calloc(1, sizeof *lock);
-    exchange->state = lock;
-    exchange->free_state = free_lock;
+    struct lock *lock = exchange_new_state(exchange, sizeof *lock, free_lock);
+    if (lock == NULL)
+        return VARVE_NO_MEMORY;
     exchange->transaction.will_write = true;
-    status = lock != NULL ? name_lock(key, needs_slot, &lock->key) : status_raise(VARVE_NO_MEMORY);
+    status = name_lock(key, needs_slot, &lock->key);
     return status == VARVE_OK ? VARVE_OK : exchange_set_status(exchange, status);
 }
 
