@@ -19,11 +19,10 @@
  *         fprintf(stderr, "%s\n", varve_client_failure(client)->text);
  *     varve_client_close(client);
  *
- * In a sharded store any node will do. The client sends each key straight to its group if it can
- * reach that, and otherwise lets the node forward it. Atomicity, snapshots and revisions hold
- * within a group. Where a call concerns all groups, its revision is the sum of theirs, and it fails
- * with VARVE_BUSY if one is down. The calls for status and administration concern only the node in
- * use, and its group.
+ * In a sharded store any node will do, because it forwards each request to the key's group.
+ * Atomicity, snapshots and revisions hold within a group. Where a call concerns all groups, its
+ * revision is the sum of theirs, and it fails with VARVE_BUSY if one is down. The calls for status
+ * and administration concern only the node in use, and its group.
  *
  * Every call that talks to the server may also return:
  * VARVE_UNREACHABLE: there is no server, or it did not respond in time. No write was sent.

@@ -171,7 +171,7 @@ enum varve_status varve_client_batch(struct varve_client *client, struct varve_c
     if (status == VARVE_OK)
         status = target_add_sync(client, sync);
     if (status == VARVE_OK)
-        status = groups_perform(client, &request, count > 0 ? ops[0].key : varve_slice_str(""));
+        status = request_perform(client, &request);
     if (status == VARVE_CONFLICT)
         read_failed_checks(client, ops, count);
     if (status == VARVE_OK)

@@ -166,7 +166,7 @@ enum varve_status varve_client_get(struct varve_client *client, struct varve_sli
     struct request request = {.method = "GET", .headers = {"Accept: application/octet-stream"}};
     enum varve_status status = begin_key(client, key);
     if (status == VARVE_OK)
-        status = groups_perform(client, &request, key);
+        status = request_perform(client, &request);
     if (status != VARVE_OK)
         return status;
     *ret_value = buf_slice(&client->response);
@@ -195,7 +195,7 @@ static enum varve_status write_key(struct varve_client *client, struct varve_sli
     if (how->if_absent || how->if_revision != 0)
         request->headers[REQUEST_HEADERS_MAX - 1] = how->if_absent ? "If-None-Match: *" : condition;
     if (status == VARVE_OK)
-        status = groups_perform(client, request, key);
+        status = request_perform(client, request);
     if (status == VARVE_OK && ret_revision != NULL)
         *ret_revision = request->revision;
     return status;

@@ -1,5 +1,5 @@
 /*
- * A group's map is the truth about its own slots, and a hint about the others. A request needs no
+ * A group's map is the truth about its own slots, and a hint about the others. A batch needs no
  * truth: it follows the hints, and a group refuses what is not its own. A survey, in which each
  * slot is claimed by its owner, is for those who change the maps.
  */
@@ -393,7 +393,7 @@ bool groups_may_try_again(struct varve_client *client, enum varve_status *status
 {
     /* The group may have been removed, have other addresses now, or be out of this client's reach.
      * The node that the user has named knows better. */
-    if (*status == VARVE_UNREACHABLE && group != NULL && !client->needs_forwarding) {
+    if (*status == VARVE_UNREACHABLE && !client->needs_forwarding) {
         forget(client->groups, index_of(client, group));
         client->needs_forwarding = hops > 0;
         return true;
@@ -406,27 +406,4 @@ bool groups_may_try_again(struct varve_client *client, enum varve_status *status
         sleep_us(PAUSE_US);
     *status = follow_hint(client);
     return *status == VARVE_OK;
-}
-
-enum varve_status groups_perform(struct varve_client *client, struct request *request,
-                                 struct varve_slice key)
-{
-    if (client->group != NULL)
-        return request_perform(client, request);
-
-    const uint64_t end_ms = monotonic_ms() + client->timeout_ms;
-    for (unsigned hops = 0;; hops++) {
-        struct group *group = NULL;
-        request->wants_hint = !client->needs_forwarding;
-        if (request->wants_hint && client->groups != NULL) {
-            const uint8_t owner = client->groups->owners[slot_of_key(key)];
-            group = owner != GROUP_UNKNOWN ? &client->groups->at[owner] : NULL;
-        }
-
-        client->nodes = group != NULL ? &group->nodes : &client->named;
-        enum varve_status status = request_perform(client, request);
-        client->nodes = &client->named;
-        if (!groups_may_try_again(client, &status, group, hops, end_ms))
-            return status;
-    }
 }

@@ -1,7 +1,7 @@
 /*
- * client/groups.h: what a client knows of a sharded store, and how a request finds its group. The
- * client learns that a store is sharded from its first refusal, so other stores cost nothing.
- * Failures are stored in the client. Not thread safe.
+ * client/groups.h: what a client knows of a sharded store, and to which group a part of a batch
+ * goes. The client learns that a store is sharded from its first refusal, so other stores cost
+ * nothing. Failures are stored in the client. Not thread safe.
  */
 #ifndef CLIENT_GROUPS_H
 #define CLIENT_GROUPS_H
@@ -69,14 +69,10 @@ void groups_enter(struct varve_client *client, struct group *group);
 MUST_CHECK enum varve_status groups_find_owner(struct varve_client *client, struct varve_slice key,
                                                struct group **ret_group);
 
-/* Call it after a request to `group`, which may be NULL, has ended with `*status`. Returns true if
+/* Call it after a request to `group` has ended with `*status`. Returns true if
  * nothing was done, and the client has learned something that may help. `hops` counts the earlier
  * tries, and `end_ms` limits them. */
 bool groups_may_try_again(struct varve_client *client, enum varve_status *status,
                           struct group *group, unsigned hops, uint64_t end_ms);
-
-/* Like request_perform, at the group that has `key`, or at the one that was entered. */
-MUST_CHECK enum varve_status groups_perform(struct varve_client *client, struct request *request,
-                                            struct varve_slice key);
 
 #endif

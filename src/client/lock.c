@@ -6,7 +6,7 @@
 #include <string.h>
 
 #include "base/minmax.h"
-#include "client/groups.h"
+#include "client/request.h"
 #include "os/env.h"
 #include "os/sync.h"
 
@@ -105,7 +105,7 @@ static enum varve_status wait_until_gone(struct lock *lock, struct varve_slice k
     if (status == VARVE_OK)
         status = target_add_uint(client, "wait", wait_s);
     if (status == VARVE_OK)
-        status = groups_perform(client, &request, key);
+        status = request_perform(client, &request);
     return status == VARVE_NOT_FOUND || client->failure.http_status == 304 ? VARVE_OK : status;
 }
 

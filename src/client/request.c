@@ -352,11 +352,10 @@ static enum varve_status explain_end(struct attempt *attempt, CURLcode result)
 static struct curl_slist *make_headers(struct varve_client *client, const struct request *request)
 {
     struct curl_slist *list = NULL;
-    const char *lines[REQUEST_HEADERS_MAX + 2] = {
+    const char *lines[REQUEST_HEADERS_MAX + 1] = {
         client->authorization.size > 0 ? (const char *)client->authorization.data : NULL,
-        request->wants_hint ? "X-Varve-Forward: no" : NULL,
     };
-    memcpy(lines + 2, request->headers, sizeof request->headers);
+    memcpy(lines + 1, request->headers, sizeof request->headers);
 
     for (size_t i = 0; i < ARRAY_COUNT(lines); i++) {
         const char *line = lines[i];

@@ -82,7 +82,6 @@ typedef enum varve_status (*request_part_fn)(void *context, struct varve_slice p
 struct request {
     const char *method;
     bool writes;                              /* libcurl must not resend the request */
-    bool wants_hint;                          /* a 421, instead of being forwarded */
     bool may_take_long;                       /* the timeout applies only to connecting */
     uint32_t wait_ms;                         /* if not 0, replaces the timeout after connecting */
     const atomic_bool *stops;                 /* if not NULL, ends the request when set */

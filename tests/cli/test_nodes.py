@@ -54,7 +54,7 @@ class Case(harness.Case):
                     with contextlib.suppress(OSError):
                         self.wfile.write(response[1])
 
-            do_GET = do_PUT = respond
+            do_GET = do_POST = do_PUT = respond
 
             def log_message(self, *_):
                 pass
@@ -123,21 +123,39 @@ class Failover(Case):
 class Groups(Case):
     """What real groups do is in test_groups.py."""
 
+    def import_two_keys(self, url, code):
+        lines = b'{"key": "a", "value": ""}\n{"key": "b", "value": ""}\n{"count":2}\n'
+        done = run_varve(url, "--timeout=50s", "import", given=lines)
+        self.assertEqual(done.returncode, code, done.stderr)
+
+    @staticmethod
+    def unreachable_group():
+        slots = {"groups": {"b": [{"url": "http://127.0.0.1:1"}]}, "slots": [[0, 16383, "b"]]}
+        return 200, json.dumps(slots).encode(), ("ETag", '"1"'), ("X-Varve-Group", "b")
+
+    def test_a_single_key_is_left_to_the_node(self):
+        other, asked = self.scripted((200, b"value"))
+        url, _ = self.scripted(problem("wrong_group", 421, slot=1, group="b", urls=[other]))
+        self.assertIn(b"it says wrong_group", run_varve(url, "get", "k").stderr)
+        self.assertEqual(asked, [])
+
     def test_a_group_out_of_reach_is_left_to_the_nodes(self):
-        groups = {"a": [{"url": "http://127.0.0.1:1"}], "b": [{"url": "http://127.0.0.1:1"}]}
-        slots = json.dumps({"groups": groups, "slots": [[0, 16383, "b"]]}).encode()
-        url, asked = self.scripted(
-            problem("wrong_group", 421, slot=1, group="b", urls=["http://127.0.0.1:1"]),
-            (200, slots, ("ETag", '"1"'), ("X-Varve-Group", "b")), (200, b"forwarded"))
-        self.assertEqual(self.varve([url], "get", "k"), b"forwarded")
-        self.assertEqual(asked, ["/kv?key=k", "/cluster/slots?group=b", "/kv?key=k"])
+        written = json.dumps({"revision": 1, "results": [{"op": "put"}] * 2}).encode()
+        url, asked = self.scripted(problem("cross_slot", 400),
+                                   (200, written, ("X-Varve-Revision", "1")),
+                                   slots=self.unreachable_group)
+        self.import_two_keys(url, code=0)
+        self.assertRegex(asked[1], r"^/kv/batch\?.*group=b$")
 
     def test_malformed_hints_are_refused(self):
         good = {"slot": 1, "group": "b", "urls": ["http://127.0.0.1:%d" % self.daemon.port]}
         for change in ({"slot": 16384}, {"slot": -1}, {"group": "x" * 99}, {"urls": []},
                        {"urls": [1]}, {"urls": ["file:///etc/passwd"]}, {"urls": ["http://" * 99]}):
-            url, _ = self.scripted(problem("wrong_group", 421, **good | change))
-            self.varve([url], "get", "k", code=7)
+            url, asked = self.scripted(problem("cross_slot", 400),
+                                       problem("wrong_group", 421, **good | change),
+                                       slots=self.unreachable_group)
+            self.import_two_keys(url, code=7)
+            self.assertEqual(len(asked), 2, change)
 
 
 @pytest.mark.quick
