@@ -55,7 +55,7 @@ info:
     another slot is a 421 (`wrong_group`), and a range must lie within one tag (`needs_group`). That
     always holds for `/changes`, and for a range with `wait` or in a batch. The keys of a batch must
     have one slot (`cross_slot`). A request with `group` concerns all slots of that group instead. A
-    write to a slot that is being moved waits up to `cluster_timeout_ms`, and then gets a 503
+    write to a slot that is being moved waits up to `cluster_timeout`, and then gets a 503
     (`slot_moving`). During a move, a range can be deleted only within a tag whose slot stays.
     Revisions and positions belong to one group. When its slots change, earlier positions get a 410.
 
@@ -87,7 +87,7 @@ info:
     KiB that is read too slowly is cut off, and sooner while other requests wait for its memory.
 
     A request that needs more memory than its token can have at the moment, or a stream beyond
-    `max_streams`, waits in line. After `request_timeout_ms` it gets a 503 (`busy`) that names the
+    `max_streams`, waits in line. After `request_timeout` it gets a 503 (`busy`) that names the
     limit. Bodies and responses up to 64 KiB never wait.
 
     **Access.** With a token file every request except those for `/health` and `/ui` needs a token
@@ -816,7 +816,7 @@ paths:
 
         `add` adds `by` to a decimal value, and needs the scopes `read` and `write`. An absent key is
         0. `ttl` or `ttl_ms` applies only if the key was absent; otherwise its expiry stays. Batches
-        that add to the same key take turns, for at most `request_timeout_ms`.
+        that add to the same key take turns, for at most `request_timeout`.
 
         `touch` gives a key the time to live `ttl` or `ttl_ms`, or without them none. The key keeps
         its value and its `modified_at_ms`, and gets a new revision; the feed shows a put. If the
@@ -906,7 +906,7 @@ paths:
         of a commit, applied in order, give its result; all but the last have `more`. **A line with
         `revision` and without `more` is a position to resume from; no other is.** A position that
         cannot be served is a 410, never a later start. Positions survive restarts and crashes, for
-        as long as their log is kept (`changes_keep_ms`). Expiry is no commit and sends no line.
+        as long as their log is kept (`changes_keep`). Expiry is no commit and sends no line.
 
         | `op` | meaning |
         |---|---|
@@ -921,7 +921,7 @@ paths:
         The stream is NDJSON, or with `Accept: text/event-stream` Server-Sent Events: each line is
         `data`, and positions have an `id`. Browsers give up on a 410, so there it becomes `reset`,
         and a 503 `recovering`, `draining` or `no_quorum` an empty stream that asks for a retry. A
-        client that reads nothing for `stream_idle_ms` is cut off.
+        client that reads nothing for `stream_idle` is cut off.
 
         With `wait` it is a long poll, which responds as soon as there is a change, or without one
         after `wait` or at a shutdown. It has all up to the store's revision, or ends with the commit
@@ -2746,7 +2746,7 @@ components:
           additionalProperties: true
         config:
           type: object
-          description: The settings in force, by name.
+          description: The settings in force, by name. A duration is also listed with `_ms` added.
           additionalProperties: {type: string}
         ops:
           type: object

@@ -157,7 +157,7 @@ groups:
         labels: {severity: warning}
         annotations:
           summary: '{{ $labels.instance }} has made no backup for two days'
-          description: Run varve backup to see why, and check the setting backup_interval_ms.
+          description: Run varve backup to see why, and check the setting backup_interval.
           runbook: monitoring.md#varvebackupold
       # The nodes of a cluster share a history, and one copy protects them all.
       - alert: VarveOffsiteBackupOld

@@ -163,7 +163,7 @@ static char normalize(char c)
 }
 
 /* Returns the edit distance: how many letters must be inserted, deleted or replaced. A name without
- * its last words, such as idle_timeout for idle_timeout_ms, counts as one edit. */
+ * its last words, such as max_body for max_body_bytes, counts as one edit. */
 static uint64_t count_edits(const char *from, const char *to)
 {
     uint64_t row[NAME_BYTES + 1] = {0};
@@ -255,8 +255,12 @@ static enum varve_status parse_name(struct parser *parser, const char *word)
     for (char *at = strchr(name, '-'); at != NULL; at = strchr(at, '-'))
         *at = '_';
     for (size_t i = 0; i < parser->line->flag_count; i++) {
-        if (strcmp(parser->line->flags[i].name, name) == 0)
-            return set_flag(parser, &parser->line->flags[i], equals != NULL ? equals + 1 : NULL);
+        const struct flag *flag = &parser->line->flags[i];
+        const bool is_old = flag->old_name != NULL && strcmp(flag->old_name, name) == 0;
+        if (is_old || strcmp(flag->name, name) == 0) {
+            parser->line->values[i].has_old_name = is_old;
+            return set_flag(parser, flag, equals != NULL ? equals + 1 : NULL);
+        }
     }
     return refuse_unknown(parser, word, name);
 }

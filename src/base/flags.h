@@ -41,12 +41,14 @@ struct flag {
     uint64_t least, most;     /* bounds of a number; `most` 0: no upper bound */
     const char *default_text; /* of a number or choice; NULL: 0 */
     char letter;              /* 0: none */
+    const char *old_name;     /* also accepted, but never suggested; may be NULL */
 };
 
 struct flag_value {
     bool given;       /* false also for --switch=false */
     const char *text; /* borrowed from the arguments; NULL if the flag is absent */
     uint64_t number;
+    bool has_old_name; /* `text` was given under the flag's `old_name` */
 };
 
 /* Parses the value of a flag. If it is invalid, returns false and writes the reason. */

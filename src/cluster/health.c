@@ -51,7 +51,7 @@ static const char *why_not_ready_locked(struct cluster *cluster)
                "another node";
     if (state == CLUSTER_CATCHING_UP)
         return "this node catches up with the log; wait";
-    return "this node is further behind the log than cluster_timeout_ms, and only stale reads "
+    return "this node is further behind the log than cluster_timeout, and only stale reads "
            "work; give it a faster disk or link, or write less";
 }
 

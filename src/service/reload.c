@@ -55,13 +55,13 @@ void reload_report_files(const struct logger *logger, const struct settings *set
     const size_t interval_ms = settings->config.backup_interval_ms;
     if (interval_ms > 0 && interval_ms < BACKUP_INTERVAL_SHORT_MS)
         logger_print(logger, VARVE_LOG_WARNING,
-                     "backup_interval_ms is only %zu milliseconds, so new backups soon replace all "
+                     "backup_interval is only %zu milliseconds, so new backups soon replace all "
                      "older ones; if you meant hours, add the unit, as in 24h",
                      interval_ms);
     if (interval_ms > 0 && settings->config.backup_dir[0] == '\0')
         logger_print(
             logger, VARVE_LOG_WARNING,
-            "backup_interval_ms has no effect: no folder for backups is configured (backup_dir)");
+            "backup_interval has no effect: no folder for backups is configured (backup_dir)");
 }
 
 void reload_report_overridden(const struct logger *logger, const struct service_config *config)

@@ -128,7 +128,7 @@ class Server(Directory):
 class Others(Case):
     def test_durations(self):
         said = self.well("varved", "--print-config", "--changes-keep-ms=1w1d1h30m")
-        self.assertIn(b"changes_keep_ms = 11610m\n", said)
+        self.assertIn(b"changes_keep = 11610m\n", said)
 
     def test_large_values(self):
         self.assertIn("too large", self.said(4, "put", "k", "--file", "/dev/zero"))

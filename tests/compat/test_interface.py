@@ -46,7 +46,11 @@ def symbols():
 
 
 def settings():
-    return re.findall(r"(?m)^(\w+) = ", output_of(program("varved"), "--print-config"))
+    """The names in /stats, which include old ones. varved has to accept each of them."""
+    config = json.loads(get_from(Daemon(), "/stats"))["config"]
+    output_of(program("varved"), "--print-config",
+              *(f"--{name}={value}" for name, value in config.items()))
+    return list(config)
 
 
 def commands():

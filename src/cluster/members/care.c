@@ -3,7 +3,7 @@
 
 #include <stdio.h>
 
-#define LEARNER_TIMEOUTS 12u /* times cluster_timeout_ms, so a minute by default */
+#define LEARNER_TIMEOUTS 12u /* times cluster_timeout, so a minute by default */
 #define FOREIGN_TIMEOUTS 2u
 #define DEFRAGMENT_MS 120000u
 #define DEFRAGMENT_PAUSE_MS 5000u

@@ -16,7 +16,7 @@
 #define START_PAUSE_MS_MAX 10000u
 #define STEADY_MS 30000u /* a child that has run for so long is restarted at once */
 #define WARN_EVERY_MS 15000u
-#define WATCH_TIMEOUTS 2u /* times cluster_timeout_ms, so 10 s by default */
+#define WATCH_TIMEOUTS 2u /* times cluster_timeout, so 10 s by default */
 
 /* What the node may wait for. /health shows these texts to anybody, so they name no machine. */
 static const char waits_for_cluster[] =

@@ -116,7 +116,7 @@ void driver_plan_commit(struct driver *driver, const struct transaction *transac
                         enum varve_sync sync);
 
 /* Plans a wait in line, for what work_reserve has denied, until `until_ms` of monotonic_ms, or for
- * request_timeout_ms if that is 0. It is for a request that continues where it is. So
+ * request_timeout if that is 0. It is for a request that continues where it is. So
  * driver_take_back does not restart it, and returns a status of quota_wait. */
 void driver_plan_wait_in_line(struct driver *driver, uint64_t until_ms);
 

@@ -33,7 +33,7 @@ struct varve_db;
 enum service_state {
     SERVICE_RECOVERING, /* listening; the store is not open yet */
     SERVICE_READY,
-    SERVICE_DRAINING, /* shutting down; the listener closes after drain_delay_ms */
+    SERVICE_DRAINING, /* shutting down; the listener closes after drain_delay */
 };
 
 struct service {

@@ -38,8 +38,11 @@ static void write_config(struct json_writer *w, const struct service_config *con
 {
     struct config_setting setting;
     begin_group(w, "config");
-    for (size_t i = 0; config_setting_at(config, i, &setting); i++)
+    for (size_t i = 0; config_setting_at(config, i, &setting); i++) {
         json_member_bytes_lossy(w, setting.name, varve_slice_str(setting.text));
+        if (setting.old_name != NULL) /* for clients of 0.1.0 */
+            json_member_bytes_lossy(w, setting.old_name, varve_slice_str(setting.text));
+    }
     json_write_object_end(w);
 }
 

@@ -93,7 +93,7 @@ class Settings(ReloadCase):
             self.configure(max_body_bytes="4KiB", idle_timeout_ms="90s")
             said = self.reload()
             self.assertIn("reload: max_body_bytes = 4KiB (was 1MiB)\n", said)
-            self.assertIn("reload: idle_timeout_ms = 90s (was 75s)\n", said)
+            self.assertIn("reload: idle_timeout = 90s (was 75s)\n", said)
             self.assertNotIn("restart", said)
 
             def is_refused():
@@ -175,7 +175,7 @@ class Settings(ReloadCase):
         self.assertIn(" info data_dir is %s: a flag or environment variable overrides the "
                       "configuration file\n"
                       % self.daemon.data_dir, said)
-        self.assertIn("reload: drain_delay_ms = 10ms (was 1s)", said)
+        self.assertIn("reload: drain_delay = 10ms (was 1s)", said)
         self.assertEqual(self.stats()["server"]["http_threads"], threads)
         self.assertEqual(self.stats()["config"]["max_value_bytes"], "16MiB")
         self.put("a", bytes(5000))

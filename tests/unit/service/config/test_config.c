@@ -104,6 +104,35 @@ TEST(defaults)
     ck_assert(memcmp(&config.engine, &engine, sizeof engine) == 0);
 }
 
+TEST(old_names_of_durations)
+{
+    struct service_config config;
+    struct tmpdir dir = {0};
+    static const char file[] = "idle_timeout_ms = 1500\n";
+    tmpdir_make(&dir);
+    ck_load(&config, ARGS("--config", make_file(&dir, file, strlen(file)), "--stream-idle-ms=1600"),
+            (char *[]){"VARVE_DRAIN_DELAY_MS=1700", NULL});
+    tmpdir_remove(&dir);
+    ck_assert_uint_eq(config.idle_timeout_ms, 1500);
+    ck_assert_uint_eq(config.stream_idle_ms, 1600);
+    ck_assert_uint_eq(config.drain_delay_ms, 1700);
+
+    ck_refused(ARGS("--idle-timeout=1500"), NULL, "not a duration");
+    ck_refused(ARGS("--max-connections-ms=5"), NULL, "unknown option");
+}
+
+TEST(both_names_of_a_duration)
+{
+    struct service_config config;
+    ck_load(&config, ARGS("--idle-timeout=1s", "--idle-timeout-ms=2000"),
+            (char *[]){"VARVE_DRAIN_DELAY=3s", "VARVE_DRAIN_DELAY_MS=1s", "VARVE_STREAM_IDLE_MS=1s",
+                       "VARVE_STREAM_IDLE=4s", NULL});
+    ck_assert_uint_eq(config.idle_timeout_ms, 2000);
+    ck_assert_uint_eq(config.drain_delay_ms, 3000);
+    ck_assert_uint_eq(config.stream_idle_ms, 4000);
+    ck_file_refused(varve_slice_str("idle_timeout = 1s\nidle_timeout_ms = 2s\n"), "already set");
+}
+
 TEST(other_values)
 {
     struct service_config config;
@@ -435,7 +464,7 @@ TEST(printed_form)
     ck_bytes(buf_slice(&again), buf_slice(&out));
     ck_ok(buf_append_byte(&out, 0));
     ck_assert_ptr_nonnull(strstr((char *)out.data, "\nmax_body_bytes = 1025\n"));
-    ck_assert_ptr_nonnull(strstr((char *)out.data, "\nidle_timeout_ms = 1500ms\n"));
+    ck_assert_ptr_nonnull(strstr((char *)out.data, "\nidle_timeout = 1500ms\n"));
     ck_assert_ptr_nonnull(strstr((char *)out.data, "\ntable_bytes = 1GiB\n"));
     ck_assert_ptr_nonnull(strstr((char *)out.data, "\nbody_min_rate = 0\n"));
     tmpdir_remove(&dir);

@@ -33,11 +33,12 @@ TEST(number_bounds)
         char text[64], reason[CONFIG_REASON_BYTES], shown[CONFIG_TEXT_BYTES];
         if (field->most == 0)
             continue;
+        const char *unit = field->kind == CONFIG_MILLISECONDS ? "ms" : "";
         const uint64_t good[] = {field->least, field->most};
         for (size_t g = 0; g < COUNT_OF(good); g++) {
             struct varve_error error = {0};
             config_init(&config);
-            snprintf(text, sizeof text, "%llu", (unsigned long long)good[g]);
+            snprintf(text, sizeof text, "%llu%s", (unsigned long long)good[g], unit);
             ck_assert_msg(config_field_set(field, &config, text, reason), "%s: %s", field->name,
                           reason);
             /* level0_trigger and level0_stop limit each other, so move the other one out of the
@@ -68,10 +69,10 @@ TEST(number_bounds)
             ck_assert(memcmp((char *)&config + field->offset, (char *)&back + field->offset,
                              sizeof(size_t)) == 0);
         }
-        snprintf(text, sizeof text, "%llu", (unsigned long long)field->most + 1);
+        snprintf(text, sizeof text, "%llu%s", (unsigned long long)field->most + 1, unit);
         ck_assert_msg(!config_field_set(field, &config, text, reason), "%s", field->name);
         if (field->least > 0) {
-            snprintf(text, sizeof text, "%llu", (unsigned long long)field->least - 1);
+            snprintf(text, sizeof text, "%llu%s", (unsigned long long)field->least - 1, unit);
             ck_assert_msg(!config_field_set(field, &config, text, reason), "%s", field->name);
         }
     }
@@ -117,15 +118,15 @@ TEST(sizes_and_durations)
     static const struct {
         char *text;
         size_t value;
-    } durations[] = {{"100", 100},   {"100ms", 100},  {"2s", 2000},       {"3m", 180000},
-                     {"1500", 1500}, {"2h", 7200000}, {"1h30m", 5400000}, {"1m1s1ms", 61001}};
-    const struct config_field *duration = config_field_find("idle_timeout_ms");
+    } durations[] = {{"100ms", 100},  {"2s", 2000},       {"3m", 180000},    {"1500ms", 1500},
+                     {"2h", 7200000}, {"1h30m", 5400000}, {"1m1s1ms", 61001}};
+    const struct config_field *duration = config_field_find("idle_timeout");
     for (size_t i = 0; i < COUNT_OF(durations); i++) {
         ck_assert_msg(config_field_set(duration, &config, durations[i].text, reason), "%s", reason);
         ck_assert_uint_eq(config.idle_timeout_ms, durations[i].value);
     }
-    static const char *const bad_durations[] = {"",   "s",   "1y",  "1h30", "30m1h", "1s1s",
-                                                "1S", "1 s", "-1s", "1.5s", "1sm",   "99"};
+    static const char *const bad_durations[] = {"",    "s",   "1y",   "1h30", "30m1h", "1s1s", "1S",
+                                                "1 s", "-1s", "1.5s", "1sm",  "99ms",  "1500"};
     for (size_t i = 0; i < COUNT_OF(bad_durations); i++)
         ck_assert_msg(!config_field_set(duration, &config, bad_durations[i], reason), "%s",
                       bad_durations[i]);
