@@ -23,6 +23,7 @@
 #include <sys/epoll.h>
 
 #include "service/config/budgets.h"
+#include "service/config/limits.h"
 #include "service/http/wire.h"
 
 /* libmicrohttpd's buffer for each connection. It holds the request line, the header fields, their
@@ -30,7 +31,18 @@
  * fits LIMIT_HEAD_BYTES (19 KiB, of which the API promises 18). The rest is for the response's
  * header and the Cookie field that http.c inserts. */
 #define CONNECTION_MEMORY_BYTES ((20u << 10) + 256)
+/* What libmicrohttpd needs to parse cookies: a copy of their text, and 64 bytes for each. */
+#define COOKIES_MAX 1400u
+#define COOKIE_MEMORY_BYTES (LIMIT_HEADER_BYTES + COOKIES_MAX * 64)
 #define LINGER_TURNS 32u
+
+/* Up to version 1.0.1, skip_cookies in http.c keeps libmicrohttpd from parsing cookies. Later
+ * versions may parse every Cookie field, as 1.0.10 does, and have no option against that. */
+static intptr_t connection_memory_bytes(void)
+{
+    const bool parses_cookies = strverscmp(wire_library_version(), "1.0.1") > 0;
+    return CONNECTION_MEMORY_BYTES + (parses_cookies ? COOKIE_MEMORY_BYTES : 0);
+}
 
 /* Requests that wait. */
 
@@ -276,7 +288,7 @@ enum varve_status daemon_start(struct event_loop *loop, const struct daemon_call
     struct http_loop *http = http_loop_of(loop);
     struct MHD_OptionItem options[] = {
         {MHD_OPTION_CONNECTION_LIMIT, CONFIG_CONNECTIONS_MAX + FILE_BUDGET_REFUSED, NULL},
-        {MHD_OPTION_CONNECTION_MEMORY_LIMIT, CONNECTION_MEMORY_BYTES, NULL},
+        {MHD_OPTION_CONNECTION_MEMORY_LIMIT, connection_memory_bytes(), NULL},
         {MHD_OPTION_STRICT_FOR_CLIENT, wire_library_is_strict(), NULL},
         {MHD_OPTION_UNESCAPE_CALLBACK, (intptr_t)leave_escaped, NULL},
         {MHD_OPTION_URI_LOG_CALLBACK, (intptr_t)calls->on_target, loop},

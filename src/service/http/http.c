@@ -57,7 +57,7 @@ static enum MHD_Result follow_outcome(struct exchange *exchange, enum exchange_o
 /* libmicrohttpd copies the value of the first Cookie field into the connection's memory to parse
  * it, and responds with 431 if it does not fit. varve does not use cookies, but browsers send the
  * cookies of every service on localhost. So an empty Cookie field is inserted, which libmicrohttpd
- * finds first. */
+ * finds first. For versions that parse every Cookie field, daemon.c provides the memory. */
 static const char no_cookies[] = "";
 
 static bool skip_cookies(struct MHD_Connection *connection)
