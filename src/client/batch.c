@@ -10,18 +10,18 @@
 #include "os/sync.h"
 #include "json/base64.h"
 #include "json/digits.h"
-#include "json/json_cursor.h"
 #include "json/operation.h"
+#include "json/scanner.h"
 
 static enum varve_status write_op(struct buf *body, const struct varve_client_op *op)
 {
     const struct operation_type *type = operation_type_of(op->kind);
     const bool is_item = (type->members & MEMBER_EXPIRY) && op->attributes.expires_at_ms != 0;
-    struct json_writer writer;
-    json_writer_init(&writer, body);
-    json_write_object_begin(&writer);
+    struct item_writer writer;
+    writer_init(&writer, body);
+    writer_object_begin(&writer);
     if (!is_item)
-        json_member_text(&writer, "op", type->name);
+        writer_member_text(&writer, "op", type->name);
 
     if (type->members & MEMBER_KEY)
         item_write_key(&writer, "key", op->key);
@@ -33,26 +33,26 @@ static enum varve_status write_op(struct buf *body, const struct varve_client_op
     }
 
     if (type->members & MEMBER_VALUE) {
-        json_write_name(&writer, "value");
-        json_write_base64(&writer, op->value);
+        writer_name(&writer, "value");
+        writer_base64(&writer, op->value);
     }
     if (type->members & MEMBER_BY) {
         char by[DIGITS_MAX + 1];
-        json_write_name(&writer, "by");
-        json_write_raw(&writer, varve_slice_of(by, digits_write_signed(op->by, by)));
+        writer_name(&writer, "by");
+        writer_raw(&writer, varve_slice_of(by, digits_write_signed(op->by, by)));
     }
     if (type->members & MEMBER_REVISION)
-        json_member_uint(&writer, "revision", op->revision);
+        writer_member_uint(&writer, "revision", op->revision);
 
     if ((type->members & MEMBER_MODIFIED) && op->attributes.modified_at_ms != 0)
-        json_member_uint(&writer, "modified_at_ms", op->attributes.modified_at_ms);
+        writer_member_uint(&writer, "modified_at_ms", op->attributes.modified_at_ms);
     if (is_item)
-        json_members_expiry(&writer, op->attributes.expires_at_ms);
+        writer_expiry(&writer, op->attributes.expires_at_ms);
     else if ((type->members & MEMBER_TTL) && op->ttl_ms != 0)
-        json_member_uint(&writer, "ttl_ms", op->ttl_ms);
+        writer_member_uint(&writer, "ttl_ms", op->ttl_ms);
 
-    json_write_object_end(&writer);
-    enum varve_status status = json_writer_status(&writer);
+    writer_object_end(&writer);
+    enum varve_status status = writer_status(&writer);
     return status == VARVE_OK ? buf_append_byte(body, '\n') : status;
 }
 
@@ -88,17 +88,18 @@ static enum varve_status read_values(struct buf *bytes, json_t *results,
 /* Counts the results without building a tree. Returns SIZE_MAX if the response has none. */
 static size_t count_results(struct varve_slice response)
 {
-    struct json_cursor cursor = json_cursor_of(response);
+    struct scanner cursor = scanner_of(response);
     struct varve_slice name, value;
     size_t count = 0;
-    bool has_more = json_take(&cursor, '{');
-    while (has_more && json_take_value(&cursor, &name) && json_take(&cursor, ':')) {
-        if (slice_is(name, "\"results\"") && json_take(&cursor, '[')) {
-            while ((count == 0 || json_take(&cursor, ',')) && json_take_value(&cursor, &value))
+    bool has_more = scanner_take(&cursor, '{');
+    while (has_more && scanner_take_value(&cursor, &name) && scanner_take(&cursor, ':')) {
+        if (slice_is(name, "\"results\"") && scanner_take(&cursor, '[')) {
+            while ((count == 0 || scanner_take(&cursor, ',')) &&
+                   scanner_take_value(&cursor, &value))
                 count++;
-            return json_take(&cursor, ']') ? count : SIZE_MAX;
+            return scanner_take(&cursor, ']') ? count : SIZE_MAX;
         }
-        has_more = json_take_value(&cursor, &value) && json_take(&cursor, ',');
+        has_more = scanner_take_value(&cursor, &value) && scanner_take(&cursor, ',');
     }
     return SIZE_MAX;
 }

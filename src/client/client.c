@@ -323,17 +323,17 @@ enum varve_status varve_client_discard_damaged(struct varve_client *client, bool
 enum varve_status varve_client_backup(struct varve_client *client, const char *name, unsigned flags,
                                       struct varve_client_backup *ret_backup)
 {
-    struct json_writer writer;
+    struct item_writer writer;
     json_int_t revision = 0, files = 0, bytes = 0, damaged = 0;
     const char *history = NULL;
     buf_clear(&client->body);
-    json_writer_init(&writer, &client->body);
-    json_write_object_begin(&writer);
-    json_member_bytes_lossy(&writer, "name", varve_slice_str(name));
+    writer_init(&writer, &client->body);
+    writer_object_begin(&writer);
+    writer_member_bytes_lossy(&writer, "name", varve_slice_str(name));
     if ((flags & VARVE_CLIENT_BACKUP_SALVAGE) != 0)
-        json_member_bool(&writer, "salvage", true);
-    json_write_object_end(&writer);
-    enum varve_status status = json_writer_status(&writer);
+        writer_member_bool(&writer, "salvage", true);
+    writer_object_end(&writer);
+    enum varve_status status = writer_status(&writer);
     if (status == VARVE_OK)
         status = target_begin(client, "/admin/backup");
     if (status == VARVE_OK && (flags & VARVE_CLIENT_BACKUP_STALE) != 0)

@@ -9,7 +9,7 @@
 #include "base/slice.h"
 #include "base/utf8.h"
 #include "json/base64.h"
-#include "json/json_cursor.h"
+#include "json/scanner.h"
 
 #define NAME_BYTES 16u
 #define NUMBER_END 9007199254740992.0 /* 2^53; revisions stay below it */
@@ -107,7 +107,7 @@ enum varve_status item_read(struct varve_slice line, json_t *object, struct buf 
                               .key64 = text_of(object, "key64"),
                               .encoding = text_of(object, "encoding")};
     struct varve_client_item *item = &members.item;
-    item->value = slice_is(members.encoding, "json") ? json_find_member(line, "value")
+    item->value = slice_is(members.encoding, "json") ? scanner_find_member(line, "value")
                                                      : text_of(object, "value");
     if (!item_read_number(object, "revision", &item->revision) ||
         !item_read_attributes(object, &item->attributes) ||
@@ -118,34 +118,35 @@ enum varve_status item_read(struct varve_slice line, json_t *object, struct buf 
 }
 
 /* Skips `name`, which has its quotes, and the colon, if they come next. */
-static inline bool take_name(struct json_cursor *cursor, const char *name)
+static inline bool take_name(struct scanner *cursor, const char *name)
 {
-    struct json_cursor rest = *cursor;
+    struct scanner rest = *cursor;
     const size_t size = strlen(name);
-    json_skip_blanks(&rest);
+    scanner_skip_blanks(&rest);
     if ((size_t)(rest.end - rest.at) < size || memcmp(rest.at, name, size) != 0)
         return false;
     rest.at += size;
-    if (!json_take(&rest, ':'))
+    if (!scanner_take(&rest, ':'))
         return false;
     *cursor = rest;
     return true;
 }
 
-static inline bool take_member(struct json_cursor *cursor, const char *name)
+static inline bool take_member(struct scanner *cursor, const char *name)
 {
-    struct json_cursor rest = *cursor;
-    if (!json_take(&rest, ',') || !take_name(&rest, name))
+    struct scanner rest = *cursor;
+    if (!scanner_take(&rest, ',') || !take_name(&rest, name))
         return false;
     *cursor = rest;
     return true;
 }
 
 /* Takes the bytes up to the next quote, whatever they are. */
-static bool take_string(struct json_cursor *cursor, struct varve_slice *ret_text)
+static bool take_string(struct scanner *cursor, struct varve_slice *ret_text)
 {
-    const uint8_t *quote =
-        json_take(cursor, '"') ? memchr(cursor->at, '"', (size_t)(cursor->end - cursor->at)) : NULL;
+    const uint8_t *quote = scanner_take(cursor, '"')
+                               ? memchr(cursor->at, '"', (size_t)(cursor->end - cursor->at))
+                               : NULL;
     if (quote == NULL)
         return false;
     *ret_text = varve_slice_of(cursor->at, (size_t)(quote - cursor->at));
@@ -154,9 +155,9 @@ static bool take_string(struct json_cursor *cursor, struct varve_slice *ret_text
 }
 
 /* Takes up to 15 digits without a leading zero, which stay below NUMBER_END. */
-static bool take_number(struct json_cursor *cursor, uint64_t *ret_number)
+static bool take_number(struct scanner *cursor, uint64_t *ret_number)
 {
-    json_skip_blanks(cursor);
+    scanner_skip_blanks(cursor);
     const uint8_t *first = cursor->at;
     while (cursor->at < cursor->end && *cursor->at >= '0' && *cursor->at <= '9')
         *ret_number = *ret_number * 10 + (uint64_t)(*cursor->at++ - '0');
@@ -174,12 +175,12 @@ static bool is_plain(struct varve_slice text)
 
 /* Takes the member `name`, which has its quotes, if it comes next. Returns false only if its value
  * is not a plain number. */
-static inline bool take_optional(struct json_cursor *cursor, const char *name, uint64_t *ret_number)
+static inline bool take_optional(struct scanner *cursor, const char *name, uint64_t *ret_number)
 {
     return !take_member(cursor, name) || take_number(cursor, ret_number);
 }
 
-static bool take_key_and_value(struct json_cursor *cursor, struct members *members)
+static bool take_key_and_value(struct scanner *cursor, struct members *members)
 {
     const bool has_key = take_name(cursor, "\"key\"") ? take_string(cursor, &members->item.key)
                                                       : take_name(cursor, "\"key64\"") &&
@@ -190,7 +191,7 @@ static bool take_key_and_value(struct json_cursor *cursor, struct members *membe
 }
 
 /* Takes the members of an item, in the order in which they are written. */
-static bool take_item(struct json_cursor *at, struct members *members)
+static bool take_item(struct scanner *at, struct members *members)
 {
     struct varve_client_item *item = &members->item;
     uint64_t expires_at_s = 0;
@@ -214,10 +215,10 @@ static bool decode_plain(const struct members *members, struct buf *bytes,
 
 bool item_read_plain(struct varve_slice line, struct buf *bytes, struct varve_client_item *ret_item)
 {
-    struct json_cursor at = json_cursor_of(line);
+    struct scanner at = scanner_of(line);
     struct members members = {0};
-    return json_take(&at, '{') && take_item(&at, &members) && json_take(&at, '}') &&
-           json_is_at_end(&at) && decode_plain(&members, bytes, ret_item);
+    return scanner_take(&at, '{') && take_item(&at, &members) && scanner_take(&at, '}') &&
+           scanner_is_at_end(&at) && decode_plain(&members, bytes, ret_item);
 }
 
 /* Like item_read_plain, for a put as the feed writes it. */
@@ -229,7 +230,7 @@ static bool read_plain_put(struct varve_slice line, struct buf *bytes,
     if (!slice_begins(line, begin))
         return false;
 
-    struct json_cursor at = json_cursor_of(slice_skip(line, begin.size));
+    struct scanner at = scanner_of(slice_skip(line, begin.size));
     *ret_change = (struct varve_client_change){.kind = VARVE_CLIENT_CHANGE_PUT, .json = line};
     if (!take_item(&at, &members) || members.item.revision == 0 ||
         !take_optional(&at, "\"time_ms\"", &ret_change->time_ms))
@@ -324,43 +325,43 @@ bool item_read_end(json_t *object, struct item_end *ret_end)
     return true;
 }
 
-void item_write_key(struct json_writer *writer, const char *name, struct varve_slice key)
+void item_write_key(struct item_writer *writer, const char *name, struct varve_slice key)
 {
     char name64[NAME_BYTES];
     if (utf8_is_text(key)) {
-        json_write_name(writer, name);
-        json_write_string(writer, key);
+        writer_name(writer, name);
+        writer_string(writer, key);
     } else {
         snprintf(name64, sizeof name64, "%s64", name);
-        json_write_name(writer, name64);
-        json_write_base64url(writer, key);
+        writer_name(writer, name64);
+        writer_base64url(writer, key);
     }
 }
 
-void item_write_end(struct json_writer *writer, const struct item_end *end)
+void item_write_end(struct item_writer *writer, const struct item_end *end)
 {
-    json_write_object_begin(writer);
-    json_member_uint(writer, "count", end->count);
-    json_member_uint(writer, "revision", end->revision);
-    json_member_bool(writer, "truncated", end->truncated);
+    writer_object_begin(writer);
+    writer_member_uint(writer, "count", end->count);
+    writer_member_uint(writer, "revision", end->revision);
+    writer_member_bool(writer, "truncated", end->truncated);
     if (end->damaged > 0)
-        json_member_uint(writer, "damaged", end->damaged);
-    json_write_object_end(writer);
+        writer_member_uint(writer, "damaged", end->damaged);
+    writer_object_end(writer);
 }
 
 enum varve_status item_text_write(struct buf *line, const struct varve_client_item *item)
 {
-    struct json_writer writer;
+    struct item_writer writer;
     buf_clear(line);
-    json_writer_init(&writer, line);
-    json_write_object_begin(&writer);
+    writer_init(&writer, line);
+    writer_object_begin(&writer);
     item_write_key(&writer, "key", item->key);
-    json_write_name(&writer, "value");
-    json_write_base64(&writer, item->value);
-    json_member_text(&writer, "encoding", "base64");
-    json_member_uint(&writer, "revision", item->revision);
-    json_members_attributes(&writer, &item->attributes);
-    json_write_object_end(&writer);
-    enum varve_status status = json_writer_status(&writer);
+    writer_name(&writer, "value");
+    writer_base64(&writer, item->value);
+    writer_member_text(&writer, "encoding", "base64");
+    writer_member_uint(&writer, "revision", item->revision);
+    writer_attributes(&writer, &item->attributes);
+    writer_object_end(&writer);
+    enum varve_status status = writer_status(&writer);
     return status == VARVE_OK ? buf_append_byte(line, '\n') : status;
 }

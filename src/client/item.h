@@ -13,7 +13,7 @@
 #include "base/buf.h"
 #include "base/status.h"
 #include "json/attributes.h"
-#include "json/json_writer.h"
+#include "json/item_writer.h"
 
 /* The last line of an export. */
 struct item_end {
@@ -64,10 +64,10 @@ bool item_read_attributes(json_t *object, struct varve_attributes *ret_attribute
 bool item_read_end(json_t *object, struct item_end *ret_end);
 
 /* Writes the member `name`, or `name` with 64 appended if the key is not text. */
-void item_write_key(struct json_writer *writer, const char *name, struct varve_slice key);
+void item_write_key(struct item_writer *writer, const char *name, struct varve_slice key);
 /* Replaces the content of `line` with the item as JSON and a line feed. VARVE_NO_MEMORY. */
 MUST_CHECK enum varve_status item_text_write(struct buf *line,
                                              const struct varve_client_item *item);
-void item_write_end(struct json_writer *writer, const struct item_end *end);
+void item_write_end(struct item_writer *writer, const struct item_end *end);
 
 #endif

@@ -130,13 +130,13 @@ static struct checkpoint *checkpoint_claim(struct checkpoints *checkpoints, uint
 
 static enum varve_status checkpoint_describe(const struct checkpoint *checkpoint, struct buf *out)
 {
-    struct json_writer json;
-    json_writer_init(&json, out);
-    json_write_object_begin(&json);
-    json_member_text(&json, "id", checkpoint->id);
+    struct item_writer json;
+    writer_init(&json, out);
+    writer_object_begin(&json);
+    writer_member_text(&json, "id", checkpoint->id);
     served_files_describe(&json, &checkpoint->list, (struct varve_slice){0});
-    json_write_object_end(&json);
-    return json_writer_status(&json);
+    writer_object_end(&json);
+    return writer_status(&json);
 }
 
 /* Writes the path of the newest checkpoint that is ready. False: there is none. */

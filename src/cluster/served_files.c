@@ -8,21 +8,21 @@
 #include "base/crc32c.h"
 #include "base/slice.h"
 
-static void file_describe(struct json_writer *json, const char *name, uint64_t bytes, uint32_t crc)
+static void file_describe(struct item_writer *json, const char *name, uint64_t bytes, uint32_t crc)
 {
-    json_write_object_begin(json);
-    json_member_text(json, "name", name);
-    json_member_uint(json, "bytes", bytes);
-    json_member_uint(json, "crc32c", crc);
-    json_write_object_end(json);
+    writer_object_begin(json);
+    writer_member_text(json, "name", name);
+    writer_member_uint(json, "bytes", bytes);
+    writer_member_uint(json, "crc32c", crc);
+    writer_object_end(json);
 }
 
-void served_files_describe(struct json_writer *json, const struct backup_list *list,
+void served_files_describe(struct item_writer *json, const struct backup_list *list,
                            struct varve_slice list_text)
 {
     char path[FILENAME_BYTES_MAX] = "";
-    json_write_name(json, "files");
-    json_write_array_begin(json);
+    writer_name(json, "files");
+    writer_array_begin(json);
     for (size_t i = 0; i < list->count; i++) {
         const struct backup_file *file = &list->files[i];
         (void)!filename_path(path, "", file->kind, file->id); /* a name alone always fits */
@@ -31,7 +31,7 @@ void served_files_describe(struct json_writer *json, const struct backup_list *l
     if (list_text.size > 0)
         file_describe(json, BACKUP_LIST_NAME, list_text.size,
                       crc32c_extend(0, list_text.data, list_text.size));
-    json_write_array_end(json);
+    writer_array_end(json);
 }
 
 const struct backup_file *served_files_find(const struct backup_list *list, struct varve_slice name)

@@ -8,12 +8,12 @@
 #include <varve/attributes.h>
 
 #include "base/minmax.h"
-#include "json/json_writer.h"
+#include "json/item_writer.h"
 #include "json/limits.h"
 
 /* "expires_at" has the seconds, rounded up. If they are rounded, "expires_at_ms" follows. A key
  * that never expires has neither. */
-static inline void json_members_expiry(struct json_writer *writer, uint64_t expires_at_ms)
+static inline void writer_expiry(struct item_writer *writer, uint64_t expires_at_ms)
 {
     /* The library takes later times, and setting the clock shifts them. Whatever is written here
      * must be accepted by an import. */
@@ -21,18 +21,18 @@ static inline void json_members_expiry(struct json_writer *writer, uint64_t expi
 
     const bool is_rounded = expires_at_ms % 1000 != 0;
     if (expires_at_ms > 0)
-        json_member_uint(writer, "expires_at", expires_at_ms / 1000 + (is_rounded ? 1 : 0));
+        writer_member_uint(writer, "expires_at", expires_at_ms / 1000 + (is_rounded ? 1 : 0));
     if (is_rounded)
-        json_member_uint(writer, "expires_at_ms", expires_at_ms);
+        writer_member_uint(writer, "expires_at_ms", expires_at_ms);
 }
 
 /* Leaves out a time of change that is 0, as that of a write that is not committed yet. */
-static inline void json_members_attributes(struct json_writer *writer,
-                                           const struct varve_attributes *attributes)
+static inline void writer_attributes(struct item_writer *writer,
+                                     const struct varve_attributes *attributes)
 {
     if (attributes->modified_at_ms != 0)
-        json_member_uint(writer, "modified_at_ms", attributes->modified_at_ms);
-    json_members_expiry(writer, attributes->expires_at_ms);
+        writer_member_uint(writer, "modified_at_ms", attributes->modified_at_ms);
+    writer_expiry(writer, attributes->expires_at_ms);
 }
 
 #endif

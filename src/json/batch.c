@@ -35,15 +35,15 @@ static void write_op_pointer(size_t index, char ret_pointer[OP_POINTER_BYTES])
  * Parses the next operation, and fails if `text` cannot be parsed as JSON. Valid JSON that is not a
  * valid operation returns VARVE_OK, with the errors recorded in `reader`.
  */
-static enum varve_status read_op(struct json_reader *reader, struct varve_slice text,
+static enum varve_status read_op(struct validator *reader, struct varve_slice text,
                                  const char *parent, bool is_line, struct batch_ops *batch)
 {
     struct json_members members = {0};
     reader->pointer = parent;
-    enum varve_status status = json_reader_read_members(reader, text, parent, true, &members);
+    enum varve_status status = validator_read_members(reader, text, parent, true, &members);
     reader->pointer = NULL;
     if (status == VARVE_END)
-        json_reader_complain(reader, parent, NULL, "the operation is not an object");
+        validator_report(reader, parent, NULL, "the operation is not an object");
     else if (status == VARVE_OK && !reader->full)
         operation_read(reader, parent, is_line, &members, &batch->decoded,
                        &batch->ops[batch->count], &batch->encodings[batch->count]);
@@ -61,12 +61,12 @@ void batch_ops_deinit(struct batch_ops *batch)
 
 /* Where the operations are in the body. */
 struct op_list {
-    struct json_cursor cursor; /* at the next operation to read */
-    bool in_lines;             /* one operation per line; false: the elements of an array */
+    struct scanner cursor; /* at the next operation to read */
+    bool in_lines;         /* one operation per line; false: the elements of an array */
     size_t count;
 };
 
-static bool take_line(struct json_cursor *cursor, struct varve_slice *ret_text)
+static bool take_line(struct scanner *cursor, struct varve_slice *ret_text)
 {
     if (cursor->at == cursor->end)
         return false;
@@ -79,21 +79,21 @@ static bool take_line(struct json_cursor *cursor, struct varve_slice *ret_text)
 }
 
 /* Scans the whole array to check its syntax and to count its elements. */
-static enum varve_status count_elements(struct json_reader *reader, struct json_cursor *cursor,
+static enum varve_status count_elements(struct validator *reader, struct scanner *cursor,
                                         struct op_list *list)
 {
     struct varve_slice text;
     list->cursor = *cursor;
-    if (json_take(cursor, ']'))
+    if (scanner_take(cursor, ']'))
         return VARVE_OK;
     for (;;) {
-        if (!json_take_value(cursor, &text))
-            return json_reader_refuse(reader, cursor->at, "a value is missing or incomplete");
+        if (!scanner_take_value(cursor, &text))
+            return validator_refuse(reader, cursor->at, "a value is missing or incomplete");
         list->count++;
-        if (json_take(cursor, ']'))
+        if (scanner_take(cursor, ']'))
             return VARVE_OK;
-        if (!json_take(cursor, ','))
-            return json_reader_refuse(reader, cursor->at, "\",\" or \"]\" expected");
+        if (!scanner_take(cursor, ','))
+            return validator_refuse(reader, cursor->at, "\",\" or \"]\" expected");
     }
 }
 
@@ -105,8 +105,7 @@ static enum varve_status count_elements(struct json_reader *reader, struct json_
  */
 static bool is_of_operation(const json_t *name)
 {
-    return json_string_is(name, "op") || json_string_is(name, "key") ||
-           json_string_is(name, "key64");
+    return tree_is_text(name, "op") || tree_is_text(name, "key") || tree_is_text(name, "key64");
 }
 
 struct found {
@@ -117,85 +116,84 @@ struct found {
  * Scans past the value of the top-level member `name`. For "ops", records the array's position and
  * length in `list`. Any other member is reported as unknown.
  */
-static enum varve_status take_member(struct json_reader *reader, struct json_cursor *cursor,
+static enum varve_status take_member(struct validator *reader, struct scanner *cursor,
                                      const json_t *name, struct found *found, struct op_list *list)
 {
     struct varve_slice text;
-    bool is_ops = json_string_is(name, "ops");
+    bool is_ops = tree_is_text(name, "ops");
     if (is_ops && found->ops)
-        return json_reader_refuse(reader, cursor->at, "the member \"ops\" occurs twice");
+        return validator_refuse(reader, cursor->at, "the member \"ops\" occurs twice");
     found->ops |= is_ops;
-    if (is_ops && json_take(cursor, '[')) {
+    if (is_ops && scanner_take(cursor, '[')) {
         found->array = true;
         return count_elements(reader, cursor, list);
     }
     if (!is_ops && !reader->full)
-        json_reader_complain(reader, "", json_string_value(name),
-                             "the member \"%.64s\" is unknown%s", json_string_value(name),
-                             is_of_operation(name) ? "; " LINES_HINT : "");
-    if (!json_take_value(cursor, &text))
-        return json_reader_refuse(reader, cursor->at, "a value is missing or incomplete");
+        validator_report(reader, "", json_string_value(name), "the member \"%.64s\" is unknown%s",
+                         json_string_value(name), is_of_operation(name) ? "; " LINES_HINT : "");
+    if (!scanner_take_value(cursor, &text))
+        return validator_refuse(reader, cursor->at, "a value is missing or incomplete");
     return VARVE_OK;
 }
 
-static enum varve_status take_members(struct json_reader *reader, struct json_cursor *cursor,
+static enum varve_status take_members(struct validator *reader, struct scanner *cursor,
                                       struct found *found, struct op_list *list)
 {
-    if (json_take(cursor, '}'))
+    if (scanner_take(cursor, '}'))
         return VARVE_OK;
     for (;;) {
         struct varve_slice text;
         json_t *name = NULL;
-        if (!json_is_next(cursor, '"') || !json_take_value(cursor, &text))
-            return json_reader_refuse(reader, cursor->at, "the name of a member is missing");
-        enum varve_status status = json_reader_parse(reader, text, &name);
-        if (status == VARVE_OK && !json_take(cursor, ':'))
-            status = json_reader_refuse(reader, cursor->at, "\":\" expected");
+        if (!scanner_is_next(cursor, '"') || !scanner_take_value(cursor, &text))
+            return validator_refuse(reader, cursor->at, "the name of a member is missing");
+        enum varve_status status = validator_parse(reader, text, &name);
+        if (status == VARVE_OK && !scanner_take(cursor, ':'))
+            status = validator_refuse(reader, cursor->at, "\":\" expected");
         if (status == VARVE_OK)
             status = take_member(reader, cursor, name, found, list);
         json_decref(name);
-        if (status != VARVE_OK || json_take(cursor, '}'))
+        if (status != VARVE_OK || scanner_take(cursor, '}'))
             return status;
-        if (!json_take(cursor, ','))
-            return json_reader_refuse(reader, cursor->at, "\",\" or \"}\" expected");
+        if (!scanner_take(cursor, ','))
+            return validator_refuse(reader, cursor->at, "\",\" or \"}\" expected");
     }
 }
 
 /* Finds the operations in {"ops":[…]} and checks that nothing follows. */
-static enum varve_status find_ops(struct json_reader *reader, struct op_list *list)
+static enum varve_status find_ops(struct validator *reader, struct op_list *list)
 {
-    struct json_cursor cursor = json_cursor_of(reader->body);
+    struct scanner cursor = scanner_of(reader->body);
     struct found found = {0};
-    enum varve_status status = json_reader_check_shape(reader, reader->body);
+    enum varve_status status = validator_check_shape(reader, reader->body);
     if (status != VARVE_OK)
         return status;
-    if (!json_take(&cursor, '{'))
-        return json_reader_stop(reader, JSON_FAULT_SYNTAX, "the body is not an object");
+    if (!scanner_take(&cursor, '{'))
+        return validator_stop(reader, BODY_FAULT_SYNTAX, "the body is not an object");
     status = take_members(reader, &cursor, &found, list);
     if (status != VARVE_OK)
         return status;
-    if (!json_is_at_end(&cursor))
-        return json_reader_refuse(reader, cursor.at,
-                                  *cursor.at == '{'
-                                      ? "there is another object after the first; " LINES_HINT
-                                      : "there is text after the object");
+    if (!scanner_is_at_end(&cursor))
+        return validator_refuse(reader, cursor.at,
+                                *cursor.at == '{'
+                                    ? "there is another object after the first; " LINES_HINT
+                                    : "there is text after the object");
     if (reader->full)
         return VARVE_OK;
     if (!found.ops)
-        json_reader_complain(reader, "", NULL, "the member \"ops\" is missing");
+        validator_report(reader, "", NULL, "the member \"ops\" is missing");
     else if (!found.array)
-        json_reader_complain(reader, "", "ops", "\"ops\" is not an array");
+        validator_report(reader, "", "ops", "\"ops\" is not an array");
     else if (list->count == 0)
-        json_reader_complain(reader, "", "ops", "\"ops\" is empty");
+        validator_report(reader, "", "ops", "\"ops\" is empty");
     return VARVE_OK;
 }
 
 /* Returns whether `line` is the trailer of an exported stream: its first member is "count". */
 static bool is_stream_end(struct varve_slice line)
 {
-    struct json_cursor cursor = json_cursor_of(line);
+    struct scanner cursor = scanner_of(line);
     struct varve_slice name = {0};
-    return json_take(&cursor, '{') && json_take_value(&cursor, &name) &&
+    return scanner_take(&cursor, '{') && scanner_take_value(&cursor, &name) &&
            slice_is(name, "\"count\"");
 }
 
@@ -214,50 +212,50 @@ bool batch_is_trailer_member(const char *name)
  * "limit" truncated the export or if lines are missing, because a part would be mistaken for a full
  * copy.
  */
-static enum varve_status check_stream_end(struct json_reader *reader, struct varve_slice line,
+static enum varve_status check_stream_end(struct validator *reader, struct varve_slice line,
                                           const char *pointer, size_t count)
 {
     json_t *end = NULL;
     reader->pointer = pointer;
-    enum varve_status status = json_reader_check_shape(reader, line);
+    enum varve_status status = validator_check_shape(reader, line);
     if (status == VARVE_OK)
-        status = json_reader_parse(reader, line, &end);
+        status = validator_parse(reader, line, &end);
     reader->pointer = NULL;
     if (status != VARVE_OK)
         return status;
     const json_t *truncated = json_object_get(end, "truncated");
     const json_t *counted = json_object_get(end, "count");
     if (truncated != NULL && !json_is_false(truncated))
-        json_reader_complain(reader, pointer, "truncated",
-                             "the stream is incomplete; export it without \"limit\"");
+        validator_report(reader, pointer, "truncated",
+                         "the stream is incomplete; export it without \"limit\"");
     else if (!json_is_number(counted) || json_number_value(counted) != (double)count)
-        json_reader_complain(reader, pointer, "count",
-                             "the stream has %zu lines before this one; to import a part of a "
-                             "stream, leave out its last line",
-                             count);
+        validator_report(reader, pointer, "count",
+                         "the stream has %zu lines before this one; to import a part of a "
+                         "stream, leave out its last line",
+                         count);
     for (void *at = json_object_iter(end); at != NULL && !reader->full;
          at = json_object_iter_next(end, at)) {
         const char *name = json_object_iter_key(at);
         if (!batch_is_trailer_member(name))
-            json_reader_complain(reader, pointer, name, "the member \"%.64s\" is unknown", name);
+            validator_report(reader, pointer, name, "the member \"%.64s\" is unknown", name);
     }
     json_decref(end);
     return VARVE_OK;
 }
 
 /* Finds the operations of an NDJSON body, one per line. The last line feed may be missing. */
-static enum varve_status find_lines(struct json_reader *reader, struct op_list *list)
+static enum varve_status find_lines(struct validator *reader, struct op_list *list)
 {
     char pointer[OP_POINTER_BYTES];
     struct varve_slice text = {0};
-    struct json_cursor cursor = json_cursor_of(reader->body);
+    struct scanner cursor = scanner_of(reader->body);
     list->cursor = cursor;
     list->in_lines = true;
     while (take_line(&cursor, &text)) {
         write_op_pointer(list->count++, pointer);
-        if (json_is_blank(text)) {
+        if (text_is_blank(text)) {
             reader->pointer = pointer;
-            return json_reader_refuse(reader, text.data, "the line is blank");
+            return validator_refuse(reader, text.data, "the line is blank");
         }
     }
     if (!is_stream_end(text))
@@ -266,33 +264,33 @@ static enum varve_status find_lines(struct json_reader *reader, struct op_list *
     return check_stream_end(reader, text, pointer, list->count);
 }
 
-static enum varve_status next_op(struct json_reader *reader, struct op_list *list,
+static enum varve_status next_op(struct validator *reader, struct op_list *list,
                                  struct varve_slice *ret_text)
 {
     if (list->in_lines) {
         (void)take_line(&list->cursor, ret_text);
-        return json_reader_check_shape(reader, *ret_text);
+        return validator_check_shape(reader, *ret_text);
     }
-    (void)json_take_value(&list->cursor, ret_text);
-    (void)json_take(&list->cursor, ',');
+    (void)scanner_take_value(&list->cursor, ret_text);
+    (void)scanner_take(&list->cursor, ',');
     return VARVE_OK;
 }
 
-static enum varve_status begin_ops(struct json_reader *reader, const struct op_list *list,
+static enum varve_status begin_ops(struct validator *reader, const struct op_list *list,
                                    struct batch_ops *batch)
 {
     if (list->count > LIMIT_BATCH_OPS)
-        return json_reader_too_many(reader, "a batch", LIMIT_BATCH_OPS, list->count, "operations");
+        return validator_too_many(reader, "a batch", LIMIT_BATCH_OPS, list->count, "operations");
 
     batch->ops = calloc(list->count, sizeof *batch->ops);
     batch->encodings = calloc(list->count, sizeof *batch->encodings);
     if (batch->ops == NULL || batch->encodings == NULL ||
         buf_reserve(&batch->decoded, reader->body.size + BASE64_DECODE_SLACK) != VARVE_OK)
-        return json_reader_out_of_memory(reader);
+        return validator_out_of_memory(reader);
     return VARVE_OK;
 }
 
-static enum varve_status read_ops(struct json_reader *reader, struct op_list *list,
+static enum varve_status read_ops(struct validator *reader, struct op_list *list,
                                   struct batch_ops *batch)
 {
     size_t ranges = 0;
@@ -314,21 +312,21 @@ static enum varve_status read_ops(struct json_reader *reader, struct op_list *li
     }
 
     if (ranges > VARVE_BATCH_RANGES_MAX)
-        return json_reader_too_many(reader, "a batch", VARVE_BATCH_RANGES_MAX, ranges,
-                                    "range deletions");
+        return validator_too_many(reader, "a batch", VARVE_BATCH_RANGES_MAX, ranges,
+                                  "range deletions");
     return VARVE_OK;
 }
 
 enum varve_status batch_parse(struct varve_slice body, enum batch_form form, size_t value_bytes_max,
-                              struct batch_ops *ret_ops, struct json_refusal *ret_refusal)
+                              struct batch_ops *ret_ops, struct body_refusal *ret_refusal)
 {
-    struct json_reader reader = {.body = body, .value_bytes_max = value_bytes_max};
+    struct validator reader = {.body = body, .value_bytes_max = value_bytes_max};
     struct batch_ops batch = {0};
     struct op_list list = {0};
     enum varve_status status = VARVE_OK;
 
-    if (json_is_blank(body))
-        status = json_reader_stop(&reader, JSON_FAULT_SYNTAX, "the body is empty");
+    if (text_is_blank(body))
+        status = validator_stop(&reader, BODY_FAULT_SYNTAX, "the body is empty");
     else if (form == BATCH_LINES)
         status = find_lines(&reader, &list);
     else

@@ -7,7 +7,7 @@
 
 #include "base/slice.h"
 #include "json/base64.h"
-#include "json/json_cursor.h"
+#include "json/scanner.h"
 
 static enum varve_status unescape(struct varve_slice string, struct buf *out)
 {
@@ -25,8 +25,8 @@ enum varve_status item_key_read(struct varve_slice text, struct buf *ret_key, bo
     struct varve_slice name, string;
     if (text.size == 0)
         return VARVE_END;
-    struct json_cursor cursor = json_cursor_of(text);
-    if (!json_take_member(&cursor, &name, &string))
+    struct scanner cursor = scanner_of(text);
+    if (!scanner_take_member(&cursor, &name, &string))
         return VARVE_END;
 
     const bool is_base64 = slice_is(name, "\"key64\"") || slice_is(name, "\"prefix64\"");
@@ -34,7 +34,7 @@ enum varve_status item_key_read(struct varve_slice text, struct buf *ret_key, bo
     if (!is_base64 && !*ret_is_prefix && !slice_is(name, "\"key\""))
         return VARVE_NOT_FOUND;
 
-    const struct varve_slice content = json_string_content(string);
+    const struct varve_slice content = scanner_string_content(string);
     enum varve_status status = VARVE_CORRUPT;
     buf_clear(ret_key);
     if (is_base64)

@@ -62,12 +62,12 @@ const char *deletion_check(const struct deletion *deletion)
 /* Parsing */
 
 /* Appends the bytes of a key or bound to `decoded`. Returns what is wrong with them, or NULL. */
-static const char *decode_key(struct json_reader *reader, const struct json_member *member,
+static const char *decode_key(struct validator *reader, const struct json_member *member,
                               bool is_plain, struct buf *decoded, struct varve_slice *ret_key)
 {
     if (member->kind != JSON_MEMBER_STRING)
         return "is not a string";
-    if (is_plain && json_string_has_nul(member->text))
+    if (is_plain && text_has_nul(member->text))
         return "must not contain NUL; send it as base64url, with 64 after its name";
 
     const size_t from = decoded->size;
@@ -76,7 +76,7 @@ static const char *decode_key(struct json_reader *reader, const struct json_memb
     if (status == VARVE_INVALID)
         return "is not base64url (RFC 4648 section 5)";
     if (status != VARVE_OK) {
-        (void)json_reader_out_of_memory(reader);
+        (void)validator_out_of_memory(reader);
         return NULL;
     }
 
@@ -88,7 +88,7 @@ static const char *decode_key(struct json_reader *reader, const struct json_memb
 
 /* Reads a key or bound from the member `plain`, or else from `encoded`, whose name has 64 appended.
  * Returns false if both are absent. `ret_key` stays empty after an error. */
-static bool read_bytes(struct json_reader *reader, const char *parent, const char *plain_name,
+static bool read_bytes(struct validator *reader, const char *parent, const char *plain_name,
                        const struct json_member *plain, const struct json_member *encoded,
                        struct buf *decoded, struct varve_slice *ret_key)
 {
@@ -103,24 +103,23 @@ static bool read_bytes(struct json_reader *reader, const char *parent, const cha
     if (wrong != NULL) {
         char name[sizeof "prefix64"];
         snprintf(name, sizeof name, "%s%s", plain_name, is_plain ? "" : "64");
-        json_reader_complain(reader, parent, name, "\"%s\" %s", name, wrong);
+        validator_report(reader, parent, name, "\"%s\" %s", name, wrong);
     }
     return true;
 }
 
-static void read_key(struct json_reader *reader, const char *parent,
+static void read_key(struct validator *reader, const char *parent,
                      const struct json_members *members, struct buf *decoded,
                      struct varve_slice *ret_key)
 {
     if (json_member_is_given(&members->key) == json_member_is_given(&members->key64))
-        json_reader_complain(reader, parent, NULL,
-                             "exactly one of \"key\" and \"key64\" is needed");
+        validator_report(reader, parent, NULL, "exactly one of \"key\" and \"key64\" is needed");
     else
         (void)read_bytes(reader, parent, "key", &members->key, &members->key64, decoded, ret_key);
 }
 
 /* Also decides between the two kinds of range deletion. */
-static void read_range(struct json_reader *reader, const char *parent,
+static void read_range(struct validator *reader, const char *parent,
                        const struct json_members *members, struct buf *decoded,
                        struct varve_client_op *op)
 {
@@ -134,26 +133,26 @@ static void read_range(struct json_reader *reader, const char *parent,
 
     const char *wrong = deletion_check(&keys);
     if (wrong != NULL && !reader->full)
-        json_reader_complain(reader, parent, NULL, "%s", wrong);
+        validator_report(reader, parent, NULL, "%s", wrong);
 
     op->kind = keys.has_prefix ? VARVE_CLIENT_DELETE_PREFIX : VARVE_CLIENT_DELETE_RANGE;
     op->key = keys.has_prefix ? keys.prefix : keys.start;
     op->end = keys.end;
 }
 
-static void complain_of_name(struct json_reader *reader, const char *parent)
+static void complain_of_name(struct validator *reader, const char *parent)
 {
-    char names[JSON_COMPLAINT_BYTES] = "";
+    char names[VALIDATION_DETAIL_BYTES] = "";
     for (size_t kind = 0; kind < ARRAY_COUNT(types); kind++) {
         const size_t used = strlen(names);
         if (kind != VARVE_CLIENT_DELETE_PREFIX && kind != VARVE_CLIENT_CHECK_VALUE)
             snprintf(names + used, sizeof names - used, "%s\"%s\"", used > 0 ? ", " : "",
                      types[kind].name);
     }
-    json_reader_complain(reader, parent, "op", "\"op\" must be one of %s", names);
+    validator_report(reader, parent, "op", "\"op\" must be one of %s", names);
 }
 
-static bool read_kind(struct json_reader *reader, const char *parent, const struct json_member *op,
+static bool read_kind(struct validator *reader, const char *parent, const struct json_member *op,
                       enum varve_client_op_kind *ret_kind)
 {
     for (size_t kind = 0; kind < ARRAY_COUNT(types); kind++) {
@@ -166,45 +165,45 @@ static bool read_kind(struct json_reader *reader, const char *parent, const stru
     if (json_member_is_given(op))
         complain_of_name(reader, parent);
     else
-        json_reader_complain(reader, parent, NULL, "the member \"op\" is missing");
+        validator_report(reader, parent, NULL, "the member \"op\" is missing");
     return false;
 }
 
-static void read_revision(struct json_reader *reader, const char *parent,
+static void read_revision(struct validator *reader, const char *parent,
                           const struct json_member *revision, uint64_t *ret_revision)
 {
     if (!json_member_is_given(revision))
-        json_reader_complain(reader, parent, NULL, "a check needs \"revision\" or \"value\"");
+        validator_report(reader, parent, NULL, "a check needs \"revision\" or \"value\"");
     else if (revision->kind != JSON_MEMBER_INTEGER || revision->number < 0)
-        json_reader_complain(
+        validator_report(
             reader, parent, "revision",
             "\"revision\" must be a non-negative integer; 0 means that the key is absent");
     else
         *ret_revision = (uint64_t)revision->number;
 }
 
-static void read_amount(struct json_reader *reader, const char *parent,
-                        const struct json_member *by, int64_t *ret_amount)
+static void read_amount(struct validator *reader, const char *parent, const struct json_member *by,
+                        int64_t *ret_amount)
 {
     if (!json_member_is_given(by))
         *ret_amount = 1;
     else if (by->kind == JSON_MEMBER_INTEGER)
         *ret_amount = by->number;
     else
-        json_reader_complain(reader, parent, "by", "\"by\" must be a signed integer of 64 bits");
+        validator_report(reader, parent, "by", "\"by\" must be a signed integer of 64 bits");
 }
 
-static void read_lifetime(struct json_reader *reader, const char *parent,
+static void read_lifetime(struct validator *reader, const char *parent,
                           const struct json_members *members, struct varve_client_op *op)
 {
     struct lifetime lifetime = {0};
-    json_reader_read_lifetime(reader, parent, members, &lifetime);
+    validator_read_lifetime(reader, parent, members, &lifetime);
     op->ttl_ms = lifetime.ttl_ms;
     op->attributes.expires_at_ms = lifetime.expires_at_ms;
 }
 
 /* Reports an error for each member that is given, but not among the `allowed` ones. */
-static void refuse_members(struct json_reader *reader, const char *parent, const char *op_name,
+static void refuse_members(struct validator *reader, const char *parent, const char *op_name,
                            unsigned allowed, const struct json_members *members)
 {
     const struct {
@@ -235,16 +234,16 @@ static void refuse_members(struct json_reader *reader, const char *parent, const
         if (!json_member_is_given(rules[i].member) || (allowed & rules[i].is) != 0)
             continue;
         if (rules[i].is == MEMBER_EXPIRY)
-            json_reader_complain(
+            validator_report(
                 reader, parent, name,
                 "\"%s\" is only for lines without \"op\"; use \"ttl\" or \"ttl_ms\" here", name);
         else
-            json_reader_complain(reader, parent, name, "\"%s\" is not a member of \"%s\"", name,
-                                 op_name);
+            validator_report(reader, parent, name, "\"%s\" is not a member of \"%s\"", name,
+                             op_name);
     }
 }
 
-void operation_read(struct json_reader *reader, const char *parent, bool is_line,
+void operation_read(struct validator *reader, const char *parent, bool is_line,
                     const struct json_members *members, struct buf *decoded,
                     struct varve_client_op *ret_op, enum value_encoding *ret_encoding)
 {
@@ -255,8 +254,8 @@ void operation_read(struct json_reader *reader, const char *parent, bool is_line
 
     if (ret_op->kind == VARVE_CLIENT_CHECK && json_member_is_given(&members->value)) {
         if (json_member_is_given(&members->revision)) {
-            json_reader_complain(reader, parent, "value",
-                                 "a check has \"revision\" or \"value\", but not both");
+            validator_report(reader, parent, "value",
+                             "a check has \"revision\" or \"value\", but not both");
             return;
         }
         ret_op->kind = VARVE_CLIENT_CHECK_VALUE;
@@ -277,9 +276,9 @@ void operation_read(struct json_reader *reader, const char *parent, bool is_line
         return;
 
     if (type->members & MEMBER_VALUE)
-        json_reader_read_value(reader, parent, members, decoded, &ret_op->value);
+        validator_read_value(reader, parent, members, decoded, &ret_op->value);
     else if (type->members & MEMBER_ENCODING)
-        json_reader_read_encoding(reader, parent, &members->encoding, ret_encoding);
+        validator_read_encoding(reader, parent, &members->encoding, ret_encoding);
     if (type->members & MEMBER_REVISION)
         read_revision(reader, parent, &members->revision, &ret_op->revision);
     if (type->members & MEMBER_BY)
@@ -288,6 +287,6 @@ void operation_read(struct json_reader *reader, const char *parent, bool is_line
         read_lifetime(reader, parent, members, ret_op);
     if (type->members & MEMBER_MODIFIED)
         ret_op->attributes.modified_at_ms =
-            json_reader_read_time(reader, parent, "modified_at_ms", &members->modified_at_ms,
-                                  VARVE_MODIFIED_AT_MS_MAX, "unix milliseconds");
+            validator_read_time(reader, parent, "modified_at_ms", &members->modified_at_ms,
+                                VARVE_MODIFIED_AT_MS_MAX, "unix milliseconds");
 }

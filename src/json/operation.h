@@ -12,7 +12,7 @@
 #include <varve/client.h>
 
 #include "base/buf.h"
-#include "json/json_reader.h"
+#include "json/validator.h"
 
 /* The members of an operation besides "op". Keys and bounds also have a form in base64url. */
 enum operation_member {
@@ -68,7 +68,7 @@ struct batch_traits batch_traits_of(const struct varve_client_op *ops, size_t co
  * If `is_line`, an object without "op" is an item of an export, and becomes a put. `ret_encoding`
  * is changed only if the operation asks for an encoding of its result.
  */
-void operation_read(struct json_reader *reader, const char *parent, bool is_line,
+void operation_read(struct validator *reader, const char *parent, bool is_line,
                     const struct json_members *members, struct buf *decoded,
                     struct varve_client_op *ret_op, enum value_encoding *ret_encoding);
 

@@ -8,7 +8,7 @@
 #include <string.h>
 
 #include "base/slice.h"
-#include "json/json_writer.h"
+#include "json/item_writer.h"
 
 #define NO_OWNER 0xffu
 /* Revisions stay below 2^53, and the target of a move needs room for its own. */
@@ -261,105 +261,105 @@ enum varve_status slot_map_parse(struct varve_slice json, struct slot_map *ret_m
     return status;
 }
 
-static void write_group(struct json_writer *w, const struct slot_group *group)
+static void write_group(struct item_writer *w, const struct slot_group *group)
 {
-    json_write_name(w, group->name);
-    json_write_array_begin(w);
+    writer_name(w, group->name);
+    writer_array_begin(w);
     for (unsigned i = 0; i < group->node_count; i++) {
-        json_write_object_begin(w);
-        json_member_text(w, "url", group->nodes[i].url);
+        writer_object_begin(w);
+        writer_member_text(w, "url", group->nodes[i].url);
         if (group->nodes[i].resp[0] != 0)
-            json_member_text(w, "resp", group->nodes[i].resp);
-        json_write_object_end(w);
+            writer_member_text(w, "resp", group->nodes[i].resp);
+        writer_object_end(w);
     }
-    json_write_array_end(w);
+    writer_array_end(w);
 }
 
-static void write_progress(struct json_writer *w, const struct slot_move *move, bool is_public)
+static void write_progress(struct item_writer *w, const struct slot_move *move, bool is_public)
 {
-    json_write_name(w, "progress");
-    json_write_object_begin(w);
-    json_member_text(w, "driver", move->driver);
-    json_member_uint(w, "keys", move->keys);
-    json_member_uint(w, "bytes", move->bytes);
+    writer_name(w, "progress");
+    writer_object_begin(w);
+    writer_member_text(w, "driver", move->driver);
+    writer_member_uint(w, "keys", move->keys);
+    writer_member_uint(w, "bytes", move->bytes);
     if (move->problem[0] != '\0')
-        json_member_bytes_lossy(w, "problem", varve_slice_str(move->problem));
+        writer_member_bytes_lossy(w, "problem", varve_slice_str(move->problem));
 
     /* A map that comes back without `resume` costs a new copy. Half of it would lose keys. */
     if (!is_public && move->resume.position[0] != '\0') {
-        json_write_name(w, "resume");
-        json_write_object_begin(w);
-        json_member_text(w, "position", move->resume.position);
+        writer_name(w, "resume");
+        writer_object_begin(w);
+        writer_member_text(w, "position", move->resume.position);
         if (move->resume.after64[0] != '\0')
-            json_member_text(w, "after64", move->resume.after64);
-        json_write_object_end(w);
+            writer_member_text(w, "after64", move->resume.after64);
+        writer_object_end(w);
     }
-    json_write_object_end(w);
+    writer_object_end(w);
 }
 
-static void write_move(struct json_writer *w, const struct slot_map *map, bool is_public)
+static void write_move(struct item_writer *w, const struct slot_map *map, bool is_public)
 {
     const struct slot_move *move = &map->move;
-    json_write_name(w, "move");
-    json_write_object_begin(w);
-    json_member_text(w, "id", move->id);
-    json_write_name(w, "slots");
-    json_write_array_begin(w);
-    json_write_uint(w, move->first);
-    json_write_uint(w, move->last);
-    json_write_array_end(w);
-    json_member_text(w, "from", map->groups[move->from].name);
-    json_member_text(w, "to", map->groups[move->to].name);
-    json_member_text(w, "phase", phase_names[move->phase]);
+    writer_name(w, "move");
+    writer_object_begin(w);
+    writer_member_text(w, "id", move->id);
+    writer_name(w, "slots");
+    writer_array_begin(w);
+    writer_uint(w, move->first);
+    writer_uint(w, move->last);
+    writer_array_end(w);
+    writer_member_text(w, "from", map->groups[move->from].name);
+    writer_member_text(w, "to", map->groups[move->to].name);
+    writer_member_text(w, "phase", phase_names[move->phase]);
     if (move->above != 0)
-        json_member_uint(w, "above", move->above);
+        writer_member_uint(w, "above", move->above);
     if (move->driver[0] != '\0')
         write_progress(w, move, is_public);
-    json_write_object_end(w);
+    writer_object_end(w);
 }
 
-static enum varve_status write_confirmation(struct json_writer *w, const struct slot_map *map,
+static enum varve_status write_confirmation(struct item_writer *w, const struct slot_map *map,
                                             bool is_public)
 {
     char history[17];
     snprintf(history, sizeof history, "%016" PRIx64, map->history);
     if (map->history != 0 && !is_public)
-        json_member_text(w, "history", history);
+        writer_member_text(w, "history", history);
 
     struct buf slots = {0};
     const enum varve_status status = slot_set_format(&map->unconfirmed, &slots);
     if (status == VARVE_OK && slots.size > 0)
-        json_member_bytes_lossy(w, "unconfirmed", buf_slice(&slots));
+        writer_member_bytes_lossy(w, "unconfirmed", buf_slice(&slots));
     buf_deinit(&slots);
     return status;
 }
 
 static enum varve_status write_map(const struct slot_map *map, bool is_public, struct buf *out)
 {
-    struct json_writer w;
-    json_writer_init(&w, out);
-    json_write_object_begin(&w);
-    json_write_name(&w, "groups");
-    json_write_object_begin(&w);
+    struct item_writer w;
+    writer_init(&w, out);
+    writer_object_begin(&w);
+    writer_name(&w, "groups");
+    writer_object_begin(&w);
     for (unsigned i = 0; i < map->group_count; i++)
         write_group(&w, &map->groups[i]);
-    json_write_object_end(&w);
-    json_write_name(&w, "slots");
-    json_write_array_begin(&w);
+    writer_object_end(&w);
+    writer_name(&w, "slots");
+    writer_array_begin(&w);
     for (unsigned first = 0, last; first < SLOT_COUNT; first = last + 1) {
         last = slot_map_range_end(map, first);
-        json_write_array_begin(&w);
-        json_write_uint(&w, first);
-        json_write_uint(&w, last);
-        json_write_text(&w, map->groups[map->owners[first]].name);
-        json_write_array_end(&w);
+        writer_array_begin(&w);
+        writer_uint(&w, first);
+        writer_uint(&w, last);
+        writer_text(&w, map->groups[map->owners[first]].name);
+        writer_array_end(&w);
     }
-    json_write_array_end(&w);
+    writer_array_end(&w);
     if (map->move.phase != SLOT_NO_MOVE)
         write_move(&w, map, is_public);
     const enum varve_status status = write_confirmation(&w, map, is_public);
-    json_write_object_end(&w);
-    return status == VARVE_OK ? json_writer_status(&w) : status;
+    writer_object_end(&w);
+    return status == VARVE_OK ? writer_status(&w) : status;
 }
 
 enum varve_status slot_map_write(const struct slot_map *map, struct buf *out)

@@ -7,9 +7,9 @@
 #include <jansson.h>
 
 #include "must.h"
-#include "service/body/json_body.h"
+#include "service/body/request_body.h"
 #include "json/base64.h"
-#include "json/json_reader.h"
+#include "json/validator.h"
 
 #define ROUNDS 1000
 #define VALUE_BYTES 100
@@ -21,7 +21,7 @@ static void run_parse_own(void)
 {
     static struct problem problem;
     struct lifetime lifetime = {0};
-    must_ok(json_body_parse_put(buf_slice(&body), VALUE_BYTES, &out, &lifetime, &problem));
+    must_ok(request_body_parse_put(buf_slice(&body), VALUE_BYTES, &out, &lifetime, &problem));
 }
 
 static void run_parse_library(void)

@@ -10,9 +10,9 @@
 #include "fuzz.h"
 #include "must.h"
 #include "responses.h"
-#include "service/body/json_body.h"
+#include "service/body/request_body.h"
 #include "service/config/limits.h"
-#include "json/json_reader.h"
+#include "json/validator.h"
 
 #define VALUE_BYTES_MAX 4096u
 
@@ -34,7 +34,7 @@ bool fuzz_seed(unsigned which, struct buf *out)
 {
     static bool is_set_up;
     if (!is_set_up)
-        json_body_setup();
+        request_body_setup();
     is_set_up = true;
     if (which >= sizeof seeds / sizeof seeds[0])
         return false;
@@ -47,20 +47,19 @@ static void member_check(const struct json_member *member, const json_t *value)
     must((member->kind == JSON_MEMBER_STRING) == json_is_string(value));
     must((member->kind == JSON_MEMBER_INTEGER) == json_is_integer(value));
     must(!json_is_integer(value) || member->number == json_integer_value(value));
-    must(!json_is_string(value) ||
-         varve_slice_compare(member->text, json_string_slice(value)) == 0);
+    must(!json_is_string(value) || varve_slice_compare(member->text, tree_slice(value)) == 0);
 }
 
 /* The fast parser must find the same members as jansson. */
 static void compare_readers(struct varve_slice text, bool is_operation)
 {
     struct json_members members = {0};
-    struct json_reader reader = {.body = text};
+    struct validator reader = {.body = text};
     const char *name;
     json_t *value;
-    if (json_reader_check_shape(&reader, text) == VARVE_OK) {
+    if (validator_check_shape(&reader, text) == VARVE_OK) {
         enum varve_status status =
-            json_reader_read_members(&reader, text, "", is_operation, &members);
+            validator_read_members(&reader, text, "", is_operation, &members);
         json_t *tree = json_loadb((const char *)text.data, text.size,
                                   JSON_REJECT_DUPLICATES | JSON_ALLOW_NUL | JSON_DECODE_ANY, NULL);
         bool has_nul = memchr(text.data, 0, text.size) != NULL; /* jansson ignores NUL bytes */
@@ -80,7 +79,7 @@ static void compare_readers(struct varve_slice text, bool is_operation)
         json_decref(tree);
     }
     json_members_deinit(&members);
-    json_refusal_deinit(&reader.refusal);
+    body_refusal_deinit(&reader.refusal);
 }
 
 static void try_put(struct varve_slice body)
@@ -89,7 +88,7 @@ static void try_put(struct varve_slice body)
     struct buf value = {0};
     struct lifetime lifetime = {0};
     enum varve_status status =
-        json_body_parse_put(body, VALUE_BYTES_MAX, &value, &lifetime, &problem);
+        request_body_parse_put(body, VALUE_BYTES_MAX, &value, &lifetime, &problem);
     must(status != VARVE_OK || value.size <= VALUE_BYTES_MAX);
     buf_deinit(&value);
     response_check(status, &problem);
@@ -100,7 +99,7 @@ static void try_backup(struct varve_slice body)
     struct problem problem = {0};
     char name[BACKUP_NAME_BYTES] = "";
     bool salvage = false;
-    enum varve_status status = json_body_parse_backup(body, name, &salvage, &problem);
+    enum varve_status status = request_body_parse_backup(body, name, &salvage, &problem);
     if (status == VARVE_OK)
         must(name[0] != 0 && name[0] != '.' && strchr(name, '/') == NULL);
     response_check(status, &problem);
@@ -122,7 +121,8 @@ static void try_batch(struct varve_slice body, enum batch_form form)
 {
     struct problem problem = {0};
     struct batch_ops batch = {0};
-    enum varve_status status = json_body_parse_batch(body, form, VALUE_BYTES_MAX, &batch, &problem);
+    enum varve_status status =
+        request_body_parse_batch(body, form, VALUE_BYTES_MAX, &batch, &problem);
     must(status == VARVE_OK ? batch.count > 0 || form == BATCH_LINES : batch.ops == NULL);
     for (size_t i = 0; i < batch.count; i++)
         op_check(&batch.ops[i]);

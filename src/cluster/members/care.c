@@ -96,10 +96,10 @@ static void find_foreign_hosts(struct members *members)
 
         /* A machine that was removed may have joined another group since. */
         if (answer.cluster_id != 0 && answer.cluster_id != view->cluster_id &&
-            strcmp(json_text_at(answer.view, "cluster"), members->options.name) == 0) {
+            strcmp(tree_text_at(answer.view, "cluster"), members->options.name) == 0) {
             view->foreign_count++;
             snprintf(view->foreign_url, sizeof view->foreign_url, "%s",
-                     json_text_at(answer.view, "url"));
+                     tree_text_at(answer.view, "url"));
         }
         json_decref(answer.view);
     }

@@ -145,9 +145,9 @@ static void copy_line(struct child *child, const char *line)
     /* etcd's own lines are JSON. Those of Go's runtime, such as a panic, are not. */
     char text[CHILD_WORDS_BYTES];
     json_t *object = json_loads(line, 0, NULL);
-    const char *error = json_text_at(object, "error"), *level = json_text_at(object, "level");
+    const char *error = tree_text_at(object, "error"), *level = tree_text_at(object, "level");
     snprintf(text, sizeof text, "%.150s%s%.160s",
-             object != NULL ? json_text_at(object, "msg") : line, error[0] != '\0' ? ": " : "",
+             object != NULL ? tree_text_at(object, "msg") : line, error[0] != '\0' ? ": " : "",
              error);
     const bool is_fatal = strcmp(level, "fatal") == 0 || strcmp(level, "panic") == 0 ||
                           strncmp(line, "panic", 5) == 0 || strncmp(line, "fatal", 5) == 0;

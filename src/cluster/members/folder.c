@@ -84,17 +84,17 @@ static bool decode(const json_t *root, struct membership *ret_membership)
     if (!json_is_array(members) || json_array_size(members) > CLUSTER_MEMBERS_MAX)
         return false;
 
-    ret_membership->own_id = json_id_at(root, "member_id");
+    ret_membership->own_id = tree_id_at(root, "member_id");
     ret_membership->is_founder = json_is_true(json_object_get(root, "is_founder"));
-    list->cluster_id = json_id_at(root, "cluster_id");
+    list->cluster_id = tree_id_at(root, "cluster_id");
     for (; list->count < json_array_size(members); list->count++) {
         const json_t *from = json_array_get(members, list->count);
         struct cluster_member *to = &list->at[list->count];
-        to->id = json_id_at(from, "id");
+        to->id = tree_id_at(from, "id");
         to->is_learner = json_is_true(json_object_get(from, "is_learner"));
-        snprintf(to->name, sizeof to->name, "%s", json_text_at(from, "name"));
-        snprintf(to->peer_url, sizeof to->peer_url, "%s", json_text_at(from, "peer_url"));
-        snprintf(to->client_url, sizeof to->client_url, "%s", json_text_at(from, "client_url"));
+        snprintf(to->name, sizeof to->name, "%s", tree_text_at(from, "name"));
+        snprintf(to->peer_url, sizeof to->peer_url, "%s", tree_text_at(from, "peer_url"));
+        snprintf(to->client_url, sizeof to->client_url, "%s", tree_text_at(from, "client_url"));
     }
     return true;
 }

@@ -89,15 +89,15 @@ bool hosts_parse(struct hosts *hosts, const char *text)
 
 /* Asking */
 
-const char *json_text_at(const json_t *object, const char *name)
+const char *tree_text_at(const json_t *object, const char *name)
 {
     const char *text = json_string_value(json_object_get(object, name));
     return text != NULL ? text : "";
 }
 
-uint64_t json_id_at(const json_t *object, const char *name)
+uint64_t tree_id_at(const json_t *object, const char *name)
 {
-    return strtoull(json_text_at(object, name), NULL, 16);
+    return strtoull(tree_text_at(object, name), NULL, 16);
 }
 
 static enum varve_status read_view(struct varve_client *client, json_t **ret_view)
@@ -145,8 +145,8 @@ enum varve_status host_ask(const struct cluster_options *options, const struct h
     varve_client_close(client);
 
     const json_t *etcd = json_object_get(ret_answer->view, "etcd");
-    ret_answer->cluster_id = json_id_at(etcd, "cluster_id");
-    ret_answer->member_id = json_id_at(etcd, "member_id");
+    ret_answer->cluster_id = tree_id_at(etcd, "cluster_id");
+    ret_answer->member_id = tree_id_at(etcd, "member_id");
     return status;
 }
 
@@ -159,8 +159,8 @@ const char *host_answer_member_state(const struct host_answer *answer, uint64_t 
 {
     const json_t *members = json_object_get(json_object_get(answer->view, "etcd"), "members");
     for (size_t i = 0; i < json_array_size(members); i++) {
-        if (json_id_at(json_array_get(members, i), "id") == member_id)
-            return json_text_at(json_array_get(members, i), "state");
+        if (tree_id_at(json_array_get(members, i), "id") == member_id)
+            return tree_text_at(json_array_get(members, i), "state");
     }
     return NULL;
 }

@@ -61,7 +61,7 @@ const char *host_answer_member_state(const struct host_answer *answer, uint64_t 
 
 /* The member `name` of a JSON object, as a text or as an id in hexadecimal digits. "" or 0 if it
  * has none. */
-const char *json_text_at(const json_t *object, const char *name);
-uint64_t json_id_at(const json_t *object, const char *name);
+const char *tree_text_at(const json_t *object, const char *name);
+uint64_t tree_id_at(const json_t *object, const char *name);
 
 #endif

@@ -339,7 +339,7 @@ bool probe_is_alive(struct members *members, const struct cluster_member *member
         return false;
 
     /* An earlier address of this machine may still lead to it. */
-    const bool is_self = strcmp(json_text_at(answer.view, "url"), members->options.peer_url) == 0 &&
+    const bool is_self = strcmp(tree_text_at(answer.view, "url"), members->options.peer_url) == 0 &&
                          answer.member_id == members->membership.own_id;
     json_decref(answer.view);
     return answer.member_id == member->id && !is_self;

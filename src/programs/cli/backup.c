@@ -13,7 +13,7 @@
 #include "programs/cli/command.h"
 #include "programs/cli/output.h"
 #include "programs/common/print_line.h"
-#include "json/json_writer.h"
+#include "json/item_writer.h"
 
 #define ROUTE "/admin/backups"
 #define WATCH_US 100000u
@@ -165,17 +165,17 @@ static enum varve_status print_made(const struct cli *cli, const struct backup *
         if (status == VARVE_OK)
             status = output_key(varve_slice_str(path));
     } else {
-        struct json_writer json;
+        struct item_writer json;
         struct buf text = {0};
-        json_writer_init(&json, &text);
-        json_write_object_begin(&json);
-        json_member_bytes_lossy(&json, "name", varve_slice_str(made->name));
-        json_member_bytes_lossy(&json, "path", varve_slice_str(path));
-        json_member_uint(&json, "revision", info->revision);
-        json_member_uint(&json, "files", info->files);
-        json_member_uint(&json, "bytes", info->bytes);
-        json_write_object_end(&json);
-        status = json_writer_status(&json);
+        writer_init(&json, &text);
+        writer_object_begin(&json);
+        writer_member_bytes_lossy(&json, "name", varve_slice_str(made->name));
+        writer_member_bytes_lossy(&json, "path", varve_slice_str(path));
+        writer_member_uint(&json, "revision", info->revision);
+        writer_member_uint(&json, "files", info->files);
+        writer_member_uint(&json, "bytes", info->bytes);
+        writer_object_end(&json);
+        status = writer_status(&json);
         if (status == VARVE_OK)
             status = output_json(buf_slice(&text));
         buf_deinit(&text);

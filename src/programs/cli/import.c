@@ -17,7 +17,7 @@
 #include "programs/cli/command.h"
 #include "programs/cli/output.h"
 #include "json/batch.h"
-#include "json/json_cursor.h"
+#include "json/scanner.h"
 
 #define BATCH_KEYS 5000u /* with --if-absent each key takes two operations */
 #define BATCH_BYTES ((size_t)4 << 20)
@@ -196,7 +196,7 @@ static bool read_end(json_t *object, struct item_end *ret_end)
 /* Takes a line that is no operation: the end of an export, or else a mistake. `refusal` is what the
  * parser of operations has said about it. */
 static enum cli_exit take_other(struct import *import, struct varve_slice line,
-                                const struct json_refusal *refusal)
+                                const struct body_refusal *refusal)
 {
     struct item_end end = {0};
     json_t *object = json_loadb((const char *)line.data, line.size, ITEM_JSON_FLAGS, NULL);
@@ -223,7 +223,7 @@ static enum cli_exit take_other(struct import *import, struct varve_slice line,
 static enum cli_exit take_parsed(struct import *import, struct varve_slice line)
 {
     struct batch_ops parsed = {0};
-    struct json_refusal refusal = {0};
+    struct body_refusal refusal = {0};
     enum cli_exit result = CLI_OK;
     if (batch_parse(line, BATCH_LINES, VARVE_VALUE_BYTES_MAX, &parsed, &refusal) != VARVE_OK ||
         parsed.count == 0)
@@ -232,7 +232,7 @@ static enum cli_exit take_parsed(struct import *import, struct varve_slice line)
         result = add_put(import, parsed.ops[0]);
     else
         result = fail_input(import, "import takes only puts; for other operations use varve batch");
-    json_refusal_deinit(&refusal);
+    body_refusal_deinit(&refusal);
     batch_ops_deinit(&parsed);
     return result;
 }
@@ -246,7 +246,7 @@ static enum cli_exit take_line(struct import *import, struct varve_slice line)
     /* The fast path, for a line exactly as an export has it. */
     if (item_read_plain(line, &import->decoded, &item))
         return add_item(import, &item);
-    return json_is_blank(line) ? CLI_OK : take_parsed(import, line);
+    return text_is_blank(line) ? CLI_OK : take_parsed(import, line);
 }
 
 /* CSV, as in RFC 4180 */

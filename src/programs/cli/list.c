@@ -50,24 +50,24 @@ static enum varve_status print_long(const struct varve_client_item *item)
 
 static enum varve_status print_json(struct listing *listing, const struct varve_client_item *item)
 {
-    struct json_writer writer;
+    struct item_writer writer;
     buf_clear(&listing->line);
-    json_writer_init(&writer, &listing->line);
-    json_write_object_begin(&writer);
+    writer_init(&writer, &listing->line);
+    writer_object_begin(&writer);
     item_write_key(&writer, "key", item->key);
     if (item->revision != 0 && GIVEN(listing->cli, values)) {
         const bool is_text = utf8_is_text(item->value);
-        json_write_name(&writer, "value");
-        (is_text ? json_write_string : json_write_base64)(&writer, item->value);
-        json_member_text(&writer, "encoding", is_text ? "utf8" : "base64");
+        writer_name(&writer, "value");
+        (is_text ? writer_string : writer_base64)(&writer, item->value);
+        writer_member_text(&writer, "encoding", is_text ? "utf8" : "base64");
     }
     if (item->revision != 0) {
-        json_member_uint(&writer, "size", item->value_size);
-        json_member_uint(&writer, "revision", item->revision);
+        writer_member_uint(&writer, "size", item->value_size);
+        writer_member_uint(&writer, "revision", item->revision);
     }
-    json_members_attributes(&writer, &item->attributes);
-    json_write_object_end(&writer);
-    enum varve_status status = json_writer_status(&writer);
+    writer_attributes(&writer, &item->attributes);
+    writer_object_end(&writer);
+    enum varve_status status = writer_status(&writer);
     if (status == VARVE_OK)
         status = output_json(buf_slice(&listing->line));
     return status == VARVE_OK ? output_text("\n") : status;
@@ -229,15 +229,15 @@ struct usage_listing {
 static enum varve_status print_usage_json(struct varve_slice prefix, struct usage usage)
 {
     struct buf line = {0};
-    struct json_writer writer;
-    json_writer_init(&writer, &line);
-    json_write_object_begin(&writer);
+    struct item_writer writer;
+    writer_init(&writer, &line);
+    writer_object_begin(&writer);
     item_write_key(&writer, "prefix", prefix);
-    json_member_uint(&writer, "count", usage.keys);
-    json_member_uint(&writer, "bytes", usage.bytes);
-    json_write_object_end(&writer);
+    writer_member_uint(&writer, "count", usage.keys);
+    writer_member_uint(&writer, "bytes", usage.bytes);
+    writer_object_end(&writer);
 
-    enum varve_status status = json_writer_status(&writer);
+    enum varve_status status = writer_status(&writer);
     if (status == VARVE_OK)
         status = output_json(buf_slice(&line));
     buf_deinit(&line);

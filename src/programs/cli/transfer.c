@@ -76,11 +76,11 @@ static bool looks_like_a_file(const char *name)
 
 static enum varve_status print_end(struct buf *line, const struct item_end *end)
 {
-    struct json_writer writer;
+    struct item_writer writer;
     buf_clear(line);
-    json_writer_init(&writer, line);
+    writer_init(&writer, line);
     item_write_end(&writer, end);
-    enum varve_status status = json_writer_status(&writer);
+    enum varve_status status = writer_status(&writer);
     if (status == VARVE_OK)
         status = output_json(buf_slice(line));
     return status == VARVE_OK ? output_text("\n") : status;
@@ -164,58 +164,58 @@ static enum cli_exit read_input(const char *path, const char *name, struct buf *
 }
 
 /* Prints what the server would say, with line numbers in place of JSON pointers. */
-static enum cli_exit fail_input(const char *name, const struct json_refusal *refusal)
+static enum cli_exit fail_input(const char *name, const struct body_refusal *refusal)
 {
-    if (refusal->fault != JSON_FAULT_CONTENT || refusal->complaint_count == 0)
-        return cli_fail(refusal->fault == JSON_FAULT_NO_MEMORY ? CLI_OTHER : CLI_USAGE, "%s: %s",
+    if (refusal->fault != BODY_FAULT_CONTENT || refusal->complaint_count == 0)
+        return cli_fail(refusal->fault == BODY_FAULT_NO_MEMORY ? CLI_OTHER : CLI_USAGE, "%s: %s",
                         name, refusal->detail);
 
     for (size_t i = 0; i < refusal->complaint_count; i++) {
-        const struct json_complaint *complaint = &refusal->complaints[i];
+        const struct validation_error *complaint = &refusal->complaints[i];
         const unsigned long index = strtoul(complaint->pointer + strlen("/ops/"), NULL, 10);
         (void)cli_fail(CLI_USAGE, "%s: line %lu: %s", name, index + 1, complaint->detail);
     }
     return CLI_USAGE;
 }
 
-static void write_result(struct json_writer *writer, const struct varve_client_op *op)
+static void write_result(struct item_writer *writer, const struct varve_client_op *op)
 {
     const struct operation_type *type = operation_type_of(op->kind);
-    json_write_object_begin(writer);
-    json_member_text(writer, "op", type->name);
+    writer_object_begin(writer);
+    writer_member_text(writer, "op", type->name);
 
     if (type->result == RESULT_ITEM)
-        json_member_bool(writer, "found", op->revision != 0);
+        writer_member_bool(writer, "found", op->revision != 0);
     if (type->result == RESULT_ITEM && op->revision != 0) {
-        json_write_name(writer, "value");
-        json_write_base64(writer, op->value);
-        json_member_text(writer, "encoding", "base64");
-        json_member_uint(writer, "revision", op->revision);
-        json_members_attributes(writer, &op->attributes);
+        writer_name(writer, "value");
+        writer_base64(writer, op->value);
+        writer_member_text(writer, "encoding", "base64");
+        writer_member_uint(writer, "revision", op->revision);
+        writer_attributes(writer, &op->attributes);
     }
 
     if (type->result == RESULT_TEXT) {
-        json_member_bytes_lossy(writer, "value", op->value);
-        json_member_text(writer, "encoding", "utf8");
-        json_members_expiry(writer, op->attributes.expires_at_ms);
+        writer_member_bytes_lossy(writer, "value", op->value);
+        writer_member_text(writer, "encoding", "utf8");
+        writer_expiry(writer, op->attributes.expires_at_ms);
     }
-    json_write_object_end(writer);
+    writer_object_end(writer);
 }
 
 static enum varve_status print_results(const struct batch_ops *batch, uint64_t revision)
 {
-    struct json_writer writer;
+    struct item_writer writer;
     struct buf text = {0};
-    json_writer_init(&writer, &text);
-    json_write_object_begin(&writer);
-    json_member_uint(&writer, "revision", revision);
-    json_write_name(&writer, "results");
-    json_write_array_begin(&writer);
+    writer_init(&writer, &text);
+    writer_object_begin(&writer);
+    writer_member_uint(&writer, "revision", revision);
+    writer_name(&writer, "results");
+    writer_array_begin(&writer);
     for (size_t i = 0; i < batch->count; i++)
         write_result(&writer, &batch->ops[i]);
-    json_write_array_end(&writer);
-    json_write_object_end(&writer);
-    enum varve_status status = json_writer_status(&writer);
+    writer_array_end(&writer);
+    writer_object_end(&writer);
+    enum varve_status status = writer_status(&writer);
     if (status == VARVE_OK)
         status = output_json(buf_slice(&text));
     buf_deinit(&text);
@@ -272,7 +272,7 @@ static enum cli_exit run_batch(struct cli *cli, int count, char **operands)
     const char *name = path != NULL ? path : "standard input";
     struct buf text = {0};
     struct batch_ops batch = {0};
-    struct json_refusal refusal = {0};
+    struct body_refusal refusal = {0};
 
     /* The store has its own limit for values, which may be lower. */
     enum cli_exit result = read_input(path, name, &text);
@@ -280,7 +280,7 @@ static enum cli_exit run_batch(struct cli *cli, int count, char **operands)
         batch_parse(buf_slice(&text), BATCH_LINES, VARVE_VALUE_BYTES_MAX, &batch, &refusal) !=
             VARVE_OK)
         result = fail_input(name, &refusal);
-    json_refusal_deinit(&refusal);
+    body_refusal_deinit(&refusal);
     buf_deinit(&text);
 
     if (result == CLI_OK && batch.count == 0)

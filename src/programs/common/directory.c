@@ -15,7 +15,7 @@
 #include "programs/common/key_range.h"
 #include "service/core/operations.h"
 #include "service/metrics/metrics.h"
-#include "json/json_writer.h"
+#include "json/item_writer.h"
 
 struct shared {
     struct varve_db *db;
@@ -263,17 +263,17 @@ enum varve_status directory_follow(struct directory *dir, const struct varve_cli
 static enum varve_status write_health(struct buf *out, const struct varve_stats *stats)
 {
     const char *state = stats->tables_damaged > 0 ? "damaged" : "ok";
-    struct json_writer writer;
-    json_writer_init(&writer, out);
-    json_write_object_begin(&writer);
+    struct item_writer writer;
+    writer_init(&writer, out);
+    writer_object_begin(&writer);
     if (stats->state == VARVE_STATE_OK) {
-        json_member_text(&writer, "status", state);
+        writer_member_text(&writer, "status", state);
     } else {
-        json_member_text(&writer, "status", metrics_state_name(stats->state));
-        json_member_bytes_lossy(&writer, "reason", varve_slice_str(stats->state_reason));
+        writer_member_text(&writer, "status", metrics_state_name(stats->state));
+        writer_member_bytes_lossy(&writer, "reason", varve_slice_str(stats->state_reason));
     }
-    json_write_object_end(&writer);
-    return json_writer_status(&writer);
+    writer_object_end(&writer);
+    return writer_status(&writer);
 }
 
 enum varve_status directory_read(struct directory *dir, enum varve_client_document which,

@@ -21,7 +21,7 @@
 #include "os/pages.h"
 #include "programs/common/print_line.h"
 #include "programs/tool/tool.h"
-#include "json/json_writer.h"
+#include "json/item_writer.h"
 
 #define KEY_WIDTH 20
 #define VALUE_CHARACTERS 40u
@@ -46,20 +46,20 @@ static void put(struct dump *dump, const void *data, size_t size)
 }
 
 /* Prints the line in the dump's buffer. */
-static void put_json(struct dump *dump, const struct json_writer *writer)
+static void put_json(struct dump *dump, const struct item_writer *writer)
 {
-    if (json_writer_status(writer) != VARVE_OK)
+    if (writer_status(writer) != VARVE_OK)
         dump->status = VARVE_NO_MEMORY;
     if (dump->status == VARVE_OK && !print_json_text(stdout, buf_slice(&dump->line)))
         dump->status = VARVE_IO;
     put(dump, "\n", 1);
 }
 
-static void begin_json(struct dump *dump, struct json_writer *writer)
+static void begin_json(struct dump *dump, struct item_writer *writer)
 {
     buf_clear(&dump->line);
-    json_writer_init(writer, &dump->line);
-    json_write_object_begin(writer);
+    writer_init(writer, &dump->line);
+    writer_object_begin(writer);
 }
 
 static void show_damage(struct dump *dump, uint64_t offset, const char *text)
@@ -69,11 +69,11 @@ static void show_damage(struct dump *dump, uint64_t offset, const char *text)
         print_line(stdout, "*** damaged at byte %" PRIu64 ": %s", offset, text);
         return;
     }
-    struct json_writer writer;
+    struct item_writer writer;
     begin_json(dump, &writer);
-    json_member_bytes_lossy(&writer, "damaged", varve_slice_str(text));
-    json_member_uint(&writer, "offset", offset);
-    json_write_object_end(&writer);
+    writer_member_bytes_lossy(&writer, "damaged", varve_slice_str(text));
+    writer_member_uint(&writer, "offset", offset);
+    writer_object_end(&writer);
     put_json(dump, &writer);
 }
 
@@ -88,19 +88,19 @@ static const char *kind_name(enum entry_kind kind)
  * Writes `key` as the member `name`. A binary key is base64url-encoded, and "64" is appended to the
  * name.
  */
-static void write_key(struct json_writer *writer, const char *name, struct varve_slice key)
+static void write_key(struct item_writer *writer, const char *name, struct varve_slice key)
 {
     char name64[32];
     snprintf(name64, sizeof name64, "%s64", name);
-    json_write_name(writer, utf8_is_text(key) ? name : name64);
+    writer_name(writer, utf8_is_text(key) ? name : name64);
     if (utf8_is_text(key))
-        json_write_string(writer, key);
+        writer_string(writer, key);
     else
-        json_write_base64url(writer, key);
+        writer_base64url(writer, key);
 }
 
 /* An open bound is left out. */
-static void write_bounds(struct json_writer *writer, struct varve_slice start,
+static void write_bounds(struct item_writer *writer, struct varve_slice start,
                          struct varve_slice end)
 {
     if (start.size > 0)
@@ -118,22 +118,22 @@ static void print_range(const char *what, const struct range_tombstone *range)
 
 static void show_entry_json(struct dump *dump, const struct batch_op *entry, uint64_t revision)
 {
-    struct json_writer writer;
+    struct item_writer writer;
     begin_json(dump, &writer);
     if (entry->kind == ENTRY_DELETE_RANGE)
         write_bounds(&writer, entry->key, entry->value);
     else
         write_key(&writer, "key", entry->key);
-    json_member_uint(&writer, "revision", revision);
-    json_member_text(&writer, "kind", kind_name(entry->kind));
-    json_members_expiry(&writer, entry->attributes.expires_at_ms);
+    writer_member_uint(&writer, "revision", revision);
+    writer_member_text(&writer, "kind", kind_name(entry->kind));
+    writer_expiry(&writer, entry->attributes.expires_at_ms);
     if (entry->attributes.modified_at_ms != 0)
-        json_member_uint(&writer, "modified_at_ms", entry->attributes.modified_at_ms);
+        writer_member_uint(&writer, "modified_at_ms", entry->attributes.modified_at_ms);
     if (entry->kind != ENTRY_DELETE && entry->kind != ENTRY_DELETE_RANGE && !dump->keys_only) {
-        json_write_name(&writer, "value");
-        json_write_base64(&writer, entry->value);
+        writer_name(&writer, "value");
+        writer_base64(&writer, entry->value);
     }
-    json_write_object_end(&writer);
+    writer_object_end(&writer);
     put_json(dump, &writer);
 }
 
@@ -472,23 +472,23 @@ static enum varve_status dump_log(struct dump *dump, struct varve_error *ret_err
     return status;
 }
 
-static void show_number(struct dump *dump, struct json_writer *writer, bool has, const char *name,
+static void show_number(struct dump *dump, struct item_writer *writer, bool has, const char *name,
                         uint64_t number)
 {
     if (has && dump->json) {
-        json_member_uint(writer, name, number);
+        writer_member_uint(writer, name, number);
     } else if (has) {
         printf(" %s %" PRIu64, name, number);
     }
 }
 
-static void show_table(struct dump *dump, struct json_writer *writer,
+static void show_table(struct dump *dump, struct item_writer *writer,
                        const struct manifest_table *table)
 {
     struct varve_slice smallest = entry_user_key(buf_slice(&table->smallest));
     struct varve_slice largest = entry_user_key(buf_slice(&table->largest));
     if (dump->json) {
-        json_write_object_begin(writer);
+        writer_object_begin(writer);
     } else {
         print_line(stdout, "  + table %" PRIu64 ": \"%.*s\" to \"%.*s\"", table->file_id,
                    (int)smallest.size, (const char *)smallest.data, (int)largest.size,
@@ -506,27 +506,27 @@ static void show_table(struct dump *dump, struct json_writer *writer,
     if (dump->json) {
         write_key(writer, "smallest", smallest);
         write_key(writer, "largest", largest);
-        json_write_object_end(writer);
+        writer_object_end(writer);
     } else {
         printf("\n");
     }
 }
 
-static void begin_list(const struct dump *dump, struct json_writer *writer, const char *name)
+static void begin_list(const struct dump *dump, struct item_writer *writer, const char *name)
 {
     if (dump->json) {
-        json_write_name(writer, name);
-        json_write_array_begin(writer);
+        writer_name(writer, name);
+        writer_array_begin(writer);
     }
 }
 
-static void end_list(const struct dump *dump, struct json_writer *writer)
+static void end_list(const struct dump *dump, struct item_writer *writer)
 {
     if (dump->json)
-        json_write_array_end(writer);
+        writer_array_end(writer);
 }
 
-static void show_ranges(struct dump *dump, struct json_writer *writer, bool added,
+static void show_ranges(struct dump *dump, struct item_writer *writer, bool added,
                         struct varve_slice ranges)
 {
     struct range_tombstone range;
@@ -536,19 +536,19 @@ static void show_ranges(struct dump *dump, struct json_writer *writer, bool adde
             print_range(added ? "  + range" : "  - range", &range);
             continue;
         }
-        json_write_object_begin(writer);
+        writer_object_begin(writer);
         write_bounds(writer, range.start, range.end);
-        json_member_uint(writer, "revision", range.sequence);
-        json_write_object_end(writer);
+        writer_member_uint(writer, "revision", range.sequence);
+        writer_object_end(writer);
     }
     end_list(dump, writer);
 }
 
-static void show_kept(struct dump *dump, struct json_writer *writer,
+static void show_kept(struct dump *dump, struct item_writer *writer,
                       const struct manifest_segment *segment)
 {
     if (dump->json)
-        json_write_object_begin(writer);
+        writer_object_begin(writer);
     else
         printf("  kept");
     show_number(dump, writer, true, "segment", segment->id);
@@ -557,7 +557,7 @@ static void show_kept(struct dump *dump, struct json_writer *writer,
     show_number(dump, writer, true, "last_revision", segment->last);
     show_number(dump, writer, true, "store_time_ms", segment->time_ms);
     if (dump->json)
-        json_write_object_end(writer);
+        writer_object_end(writer);
     else
         printf("\n");
 }
@@ -565,7 +565,7 @@ static void show_kept(struct dump *dump, struct json_writer *writer,
 static enum varve_status show_edit(void *context, const struct manifest_edit *edit)
 {
     struct dump *dump = context;
-    struct json_writer writer;
+    struct item_writer writer;
     begin_json(dump, &writer);
     if (!dump->json)
         printf("edit");
@@ -587,19 +587,19 @@ static enum varve_status show_edit(void *context, const struct manifest_edit *ed
     if (!dump->json)
         printf("\n");
     if (label.revision != 0 && dump->json)
-        json_member_bytes_lossy(&writer, "label", label.bytes);
+        writer_member_bytes_lossy(&writer, "label", label.bytes);
     else if (label.revision != 0)
         print_line(stdout, "  label %.*s", (int)label.bytes.size, (const char *)label.bytes.data);
     begin_list(dump, &writer, "sealed");
     for (size_t i = 0; i < edit->sealed_count; i++) {
         if (dump->json)
-            json_write_object_begin(&writer);
+            writer_object_begin(&writer);
         else
             printf("  sealed");
         show_number(dump, &writer, true, "segment", edit->sealed[i].segment_id);
         show_number(dump, &writer, true, "length", edit->sealed[i].length);
         if (dump->json)
-            json_write_object_end(&writer);
+            writer_object_end(&writer);
         else
             printf("\n");
     }
@@ -611,7 +611,7 @@ static enum varve_status show_edit(void *context, const struct manifest_edit *ed
     begin_list(dump, &writer, "removed");
     for (size_t i = 0; i < edit->removed_count; i++) {
         if (dump->json)
-            json_write_uint(&writer, edit->removed[i].file_id);
+            writer_uint(&writer, edit->removed[i].file_id);
         else
             printf("  - table %" PRIu64 "\n", edit->removed[i].file_id);
     }
@@ -622,7 +622,7 @@ static enum varve_status show_edit(void *context, const struct manifest_edit *ed
     end_list(dump, &writer);
     show_ranges(dump, &writer, true, buf_slice(&edit->ranges_added));
     show_ranges(dump, &writer, false, buf_slice(&edit->ranges_retired));
-    json_write_object_end(&writer);
+    writer_object_end(&writer);
     if (dump->json)
         put_json(dump, &writer);
     return ferror(stdout) != 0 ? VARVE_IO : VARVE_OK;

@@ -246,15 +246,15 @@ static enum varve_status check_ready(struct job *job, bool founds)
     if (host_ask(&job->options, &host, NULL, &answer, &job->error) != VARVE_OK)
         return VARVE_BUSY;
 
-    const char *state = json_text_at(answer.view, "state");
-    const char *problem = json_text_at(json_object_get(answer.view, "etcd"), "problem");
+    const char *state = tree_text_at(answer.view, "state");
+    const char *problem = tree_text_at(json_object_get(answer.view, "etcd"), "problem");
     enum varve_status status = VARVE_OK;
     if (strcmp(state, "failed") == 0)
         status = error_set(&job->error, VARVE_CORRUPT, NULL, STATUS_NO_OFFSET, "%s",
-                           json_text_at(answer.view, "reason"));
+                           tree_text_at(answer.view, "reason"));
     else if (strcmp(state, "ready") != 0)
         status = error_set(&job->error, VARVE_BUSY, NULL, STATUS_NO_OFFSET, "%s",
-                           problem[0] != '\0' ? problem : json_text_at(answer.view, "reason"));
+                           problem[0] != '\0' ? problem : tree_text_at(answer.view, "reason"));
     json_decref(answer.view);
 
     if (status != VARVE_BUSY || !founds || answer.cluster_id != 0)
@@ -596,10 +596,10 @@ static enum varve_status ask_host(struct job *job, const char *text, struct host
     hosts_add(hosts, &job->settings.own);
     for (size_t i = 0; i < json_array_size(nodes) && hosts->count < CLUSTER_MEMBERS_MAX; i++) {
         struct host host;
-        if (host_parse(varve_slice_str(json_text_at(json_array_get(nodes, i), "url")), &host))
+        if (host_parse(varve_slice_str(tree_text_at(json_array_get(nodes, i), "url")), &host))
             hosts_add(hosts, &host);
     }
-    return take_name(job, json_text_at(ret_answer->view, "cluster"), "init", job->settings.cluster);
+    return take_name(job, tree_text_at(ret_answer->view, "cluster"), "init", job->settings.cluster);
 }
 
 static bool confirm(const struct job *job, const char *host)
@@ -634,7 +634,7 @@ static bool has_store(struct job *job, const struct host *host)
     struct host_answer answer;
     if (host_ask(&job->options, host, NULL, &answer, NULL) != VARVE_OK)
         return false;
-    const bool has_history = json_id_at(answer.view, "history") != 0;
+    const bool has_history = tree_id_at(answer.view, "history") != 0;
     json_decref(answer.view);
     return has_history;
 }
@@ -690,9 +690,9 @@ static enum varve_status make_way(struct job *job, const struct host *host,
                       "name a node of that one, or first run `varve cluster remove-node` there",
                       host->name, job->settings.cluster, job->machine.config.cluster);
 
-    if (strcmp(json_text_at(answer->view, "state"), "ready") != 0)
+    if (strcmp(tree_text_at(answer->view, "state"), "ready") != 0)
         return REFUSE(job, "%s is not ready, so this machine keeps its data; there: %s", host->name,
-                      json_text_at(answer->view, "reason"));
+                      tree_text_at(answer->view, "reason"));
     if (!confirm(job, host->name))
         return REFUSE(job,
                       "this machine has data, but is not in the cluster of %s, as after a removal "

@@ -18,7 +18,7 @@
 #include "os/env.h"
 #include "programs/common/print_line.h"
 #include "programs/tool/tool.h"
-#include "json/json_writer.h"
+#include "json/item_writer.h"
 
 /*
  * The output of a verification. With `json`, findings are collected in `text`; otherwise each is
@@ -27,13 +27,13 @@
 struct findings {
     bool json;
     struct buf text;
-    struct json_writer writer;
+    struct item_writer writer;
 };
 
 static void finding_add(void *context, const struct varve_error *found, bool is_damage)
 {
     struct findings *findings = context;
-    struct json_writer *w = &findings->writer;
+    struct item_writer *w = &findings->writer;
     const char *kind = found->status == VARVE_OK ? "unfinished" : "history";
     if (is_damage)
         kind = "damaged";
@@ -44,23 +44,23 @@ static void finding_add(void *context, const struct varve_error *found, bool is_
         print_line(stdout, "%s: %s: %s%s", kind, found->path, found->text, place);
         return;
     }
-    json_write_object_begin(w);
-    json_member_text(w, "kind", kind);
-    json_member_bytes_lossy(w, "path", varve_slice_str(found->path));
+    writer_object_begin(w);
+    writer_member_text(w, "kind", kind);
+    writer_member_bytes_lossy(w, "path", varve_slice_str(found->path));
     if (found->offset != UINT64_MAX)
-        json_member_uint(w, "offset", found->offset);
-    json_member_bytes_lossy(w, "text", varve_slice_str(found->text));
-    json_write_object_end(w);
+        writer_member_uint(w, "offset", found->offset);
+    writer_member_bytes_lossy(w, "text", varve_slice_str(found->text));
+    writer_object_end(w);
 }
 
-static void json_begin(struct findings *findings, const char *path, const char *kind)
+static void findings_begin(struct findings *findings, const char *path, const char *kind)
 {
-    json_writer_init(&findings->writer, &findings->text);
-    json_write_object_begin(&findings->writer);
-    json_member_bytes_lossy(&findings->writer, "path", varve_slice_str(path));
-    json_member_text(&findings->writer, "kind", kind);
-    json_write_name(&findings->writer, "findings");
-    json_write_array_begin(&findings->writer);
+    writer_init(&findings->writer, &findings->text);
+    writer_object_begin(&findings->writer);
+    writer_member_bytes_lossy(&findings->writer, "path", varve_slice_str(path));
+    writer_member_text(&findings->writer, "kind", kind);
+    writer_name(&findings->writer, "findings");
+    writer_array_begin(&findings->writer);
 }
 
 #define FIGURES_BYTES 512 /* size of the text with all figures */
@@ -71,16 +71,16 @@ struct figure {
 };
 
 /* Completes the JSON report, prints it and frees its buffer. Returns the exit code. */
-static int json_end(struct findings *findings, enum varve_status status,
-                    const struct figure *figures, size_t count)
+static int findings_end(struct findings *findings, enum varve_status status,
+                        const struct figure *figures, size_t count)
 {
-    struct json_writer *w = &findings->writer;
-    json_write_array_end(w);
+    struct item_writer *w = &findings->writer;
+    writer_array_end(w);
     for (size_t i = 0; i < count; i++)
-        json_member_uint(w, figures[i].name, figures[i].value);
-    json_member_text(w, "status", varve_status_name(status));
-    json_write_object_end(w);
-    enum varve_status written = json_writer_status(w);
+        writer_member_uint(w, figures[i].name, figures[i].value);
+    writer_member_text(w, "status", varve_status_name(status));
+    writer_object_end(w);
+    enum varve_status written = writer_status(w);
     if (written == VARVE_OK && print_json_text(stdout, buf_slice(&findings->text)))
         putchar('\n');
     buf_deinit(&findings->text);
@@ -110,10 +110,10 @@ static int backup_run(const char *path, bool json)
         {"revision", info.revision}, {"files", info.files}, {"bytes", info.bytes}};
     size_t count = status == VARVE_OK ? ARRAY_COUNT(figures) : 0;
     if (json)
-        json_begin(&findings, path, "backup");
+        findings_begin(&findings, path, "backup");
     if (status != VARVE_OK)
         finding_add(&findings, &error, true);
-    return json ? json_end(&findings, status, figures, count)
+    return json ? findings_end(&findings, status, figures, count)
                 : text_end(path, status, figures, count);
 }
 
@@ -123,7 +123,7 @@ static int store_run(const char *path, bool json)
     struct varve_verify_report report = {0};
     struct varve_error error = {0};
     if (json)
-        json_begin(&findings, path, "store");
+        findings_begin(&findings, path, "store");
     enum varve_status status = varve_verify(path, finding_add, &findings, &report, &error);
     if (status != VARVE_OK && status != VARVE_CORRUPT) {
         buf_deinit(&findings.text);
@@ -143,7 +143,7 @@ static int store_run(const char *path, bool json)
     };
     size_t count = ARRAY_COUNT(figures);
     if (json)
-        return json_end(&findings, status, figures, count);
+        return findings_end(&findings, status, figures, count);
     if (status == VARVE_CORRUPT) {
         print_line(stdout, "only the first damage of each table is shown. The totals below leave "
                            "damaged tables out, though most of their data may be readable");

@@ -310,7 +310,7 @@ void backup_folder_tick(struct service *service)
 /* For clients */
 
 static enum varve_status entry_describe(const struct service *service, const char *name,
-                                        struct buf *path, struct json_writer *json)
+                                        struct buf *path, struct item_writer *json)
 {
     struct varve_backup_info info = {0};
     struct varve_error error = {.offset = STATUS_NO_OFFSET};
@@ -321,18 +321,18 @@ static enum varve_status entry_describe(const struct service *service, const cha
         status = varve_backup_read((const char *)path->data, &info, &error);
     if (status == VARVE_NOT_FOUND || status == VARVE_NO_MEMORY || status == VARVE_NO_FILES)
         return status == VARVE_NOT_FOUND ? VARVE_OK : status;
-    json_write_object_begin(json);
-    json_member_text(json, "name", name);
+    writer_object_begin(json);
+    writer_member_text(json, "name", name);
     if (status == VARVE_OK) {
-        json_member_uint(json, "created_at", info.store_time_ms / 1000);
-        json_member_uint(json, "revision", info.revision);
-        json_member_uint(json, "files", info.files);
-        json_member_uint(json, "bytes", info.bytes);
+        writer_member_uint(json, "created_at", info.store_time_ms / 1000);
+        writer_member_uint(json, "revision", info.revision);
+        writer_member_uint(json, "files", info.files);
+        writer_member_uint(json, "bytes", info.bytes);
     } else {
         log_failure(service, "reading backup", name, status, &error);
-        json_member_bool(json, "unreadable", true);
+        writer_member_bool(json, "unreadable", true);
     }
-    json_write_object_end(json);
+    writer_object_end(json);
     return VARVE_OK;
 }
 
@@ -345,25 +345,25 @@ enum varve_status backup_folder_list(const struct service *service, struct buf *
 {
     const char *dir = service->config->backup_dir;
     struct dirent **entries = NULL;
-    struct json_writer json;
+    struct item_writer json;
     struct buf path = {0};
     const int count = scandir(dir, &entries, is_not_lost_and_found, alphasort);
     enum varve_status status = count >= 0 ? VARVE_OK : status_of_errno(errno);
-    json_writer_init(&json, out);
-    json_write_object_begin(&json);
-    json_write_name(&json, "backups");
-    json_write_array_begin(&json);
+    writer_init(&json, out);
+    writer_object_begin(&json);
+    writer_name(&json, "backups");
+    writer_array_begin(&json);
     for (int i = 0; i < count; i++) {
         if (status == VARVE_OK)
             status = entry_describe(service, entries[i]->d_name, &path, &json);
         free(entries[i]);
     }
-    json_write_array_end(&json);
-    json_write_object_end(&json);
+    writer_array_end(&json);
+    writer_object_end(&json);
     free(entries);
     buf_deinit(&path);
     if (status == VARVE_OK)
-        return json_writer_status(&json);
+        return writer_status(&json);
     logger_print(service->logger, VARVE_LOG_WARNING, "cannot list backup_dir = %s: %s", dir,
                  status_reason(status));
     return status == VARVE_NOT_FOUND ? VARVE_IO : status;
@@ -400,19 +400,19 @@ enum varve_status backup_folder_describe(const struct service *service, const ch
                                          struct buf *out)
 {
     struct listed listed = {0};
-    struct json_writer json;
+    struct item_writer json;
     char whole[PATH_MAX];
     enum varve_status status = listed_read(service, name, &listed);
     if (status == VARVE_OK) {
         const char *path = (const char *)listed.path.data;
-        json_writer_init(&json, out);
-        json_write_object_begin(&json);
-        json_member_text(&json, "id", name);
-        json_member_bytes_lossy(&json, "path",
-                                varve_slice_str(realpath(path, whole) != NULL ? whole : path));
+        writer_init(&json, out);
+        writer_object_begin(&json);
+        writer_member_text(&json, "id", name);
+        writer_member_bytes_lossy(&json, "path",
+                                  varve_slice_str(realpath(path, whole) != NULL ? whole : path));
         served_files_describe(&json, &listed.list, buf_slice(&listed.text));
-        json_write_object_end(&json);
-        status = json_writer_status(&json);
+        writer_object_end(&json);
+        status = writer_status(&json);
     }
     listed_deinit(&listed);
     return status;

@@ -171,7 +171,7 @@ static enum varve_status write_change(struct feed_follower *follower,
 {
     const struct range_query *range = &follower->query.range;
     const bool has_value = change->kind == VARVE_CHANGE_PUT && !range->keys_only;
-    struct json_item_parts *item = &follower->item;
+    struct item_parts *item = &follower->item;
     struct buf *out = follower->out;
     const size_t before = out->size;
     enum varve_status status = VARVE_OK;
@@ -183,11 +183,11 @@ static enum varve_status write_change(struct feed_follower *follower,
         follower->in_commit = true;
         status = line_begin(follower, change->more ? NULL : &change->revision, out);
         if (has_value)
-            json_item_parts_init_change(item, change, range->encoding);
+            item_parts_init_change(item, change, range->encoding);
     }
     if (status == VARVE_OK)
-        status = has_value ? json_item_parts_write(item, out, JSON_ITEM_PART_BYTES_MIN)
-                           : json_response_change(out, change, value_bytes);
+        status = has_value ? item_parts_write(item, out, ITEM_PART_BYTES_MIN)
+                           : response_body_change(out, change, value_bytes);
     work_charge(follower->reader.work, out->size - before);
     if (status != VARVE_OK || (has_value && !item->complete))
         return status;

@@ -13,7 +13,7 @@
 
 #include "base/buf.h"
 #include "base/status.h"
-#include "service/body/json_response.h"
+#include "service/body/response_body.h"
 #include "service/core/transaction.h"
 #include "service/feed/feed_query.h"
 #include "service/scan/scan.h"
@@ -34,7 +34,7 @@ struct feed_follower {
     struct varve_change change; /* the one that is being written, if `has_change` */
     bool has_change;
     bool in_commit; /* the last line had "more" */
-    struct json_item_parts item;
+    struct item_parts item;
     struct buf *out; /* borrowed during follower_fill, which ends at `out_limit` */
     size_t out_limit;
 };

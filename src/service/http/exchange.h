@@ -15,7 +15,7 @@
 #include "base/buf.h"
 #include "base/status.h"
 #include "os/thread_pool.h"
-#include "service/body/json_response.h"
+#include "service/body/response_body.h"
 #include "service/core/driver.h"
 #include "service/core/transaction.h"
 #include "service/http/daemon.h"
@@ -29,7 +29,7 @@
 #include "service/net/connection.h"
 #include "service/scan/range_query.h"
 #include "service/scan/scan.h"
-#include "json/json_reader.h"
+#include "json/validator.h"
 
 struct body_digest;
 struct forward;

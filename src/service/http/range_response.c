@@ -1,7 +1,7 @@
 /* The scan holds the result, whether a scanner has read the store or the proxy has merged parts. */
 #include "service/http/range_response.h"
 
-#include "service/body/json_response.h"
+#include "service/body/response_body.h"
 #include "service/http/sleep.h"
 #include "service/message/headers.h"
 
@@ -37,7 +37,7 @@ enum exchange_outcome range_respond(struct exchange *exchange, enum varve_status
 
     if (status == VARVE_END)
         status = exchange->range_form == RANGE_COUNT
-                     ? json_response_count(&exchange->response.body, scan->count,
+                     ? response_body_count(&exchange->response.body, scan->count,
                                            scan->counted_bytes, scan->revision)
                      : VARVE_OK;
     if (status == VARVE_OK && routing_is_of_move(&exchange->work.routing))

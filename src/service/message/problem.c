@@ -13,7 +13,7 @@
 
 #include "service/config/limits.h"
 #include "json/digits.h"
-#include "json/json_writer.h"
+#include "json/item_writer.h"
 
 struct problem_kind {
     const char *code;
@@ -172,15 +172,15 @@ enum varve_status problem_set_status(struct problem *ret_problem, enum varve_sta
     return status;
 }
 
-enum varve_status problem_set_refusal(struct problem *ret_problem, struct json_refusal *refusal,
+enum varve_status problem_set_refusal(struct problem *ret_problem, struct body_refusal *refusal,
                                       enum problem_code too_many)
 {
     const enum problem_code codes[] = {
-        [JSON_FAULT_SYNTAX] = PROBLEM_INVALID_JSON,
-        [JSON_FAULT_CONTENT] = PROBLEM_INVALID_BODY,
-        [JSON_FAULT_TOO_MANY] = too_many,
-        [JSON_FAULT_VALUE_TOO_LARGE] = PROBLEM_VALUE_TOO_LARGE,
-        [JSON_FAULT_NO_MEMORY] = PROBLEM_OUT_OF_MEMORY,
+        [BODY_FAULT_SYNTAX] = PROBLEM_INVALID_JSON,
+        [BODY_FAULT_CONTENT] = PROBLEM_INVALID_BODY,
+        [BODY_FAULT_TOO_MANY] = too_many,
+        [BODY_FAULT_VALUE_TOO_LARGE] = PROBLEM_VALUE_TOO_LARGE,
+        [BODY_FAULT_NO_MEMORY] = PROBLEM_OUT_OF_MEMORY,
     };
     enum varve_status status =
         problem_set(ret_problem, codes[refusal->fault], "%s", refusal->detail);
@@ -190,7 +190,7 @@ enum varve_status problem_set_refusal(struct problem *ret_problem, struct json_r
     ret_problem->errors = refusal->complaints;
     ret_problem->error_count = refusal->complaint_count;
 
-    *refusal = (struct json_refusal){0};
+    *refusal = (struct body_refusal){0};
     return status;
 }
 
@@ -222,7 +222,7 @@ const char *problem_code_text(enum problem_code code)
 }
 
 /* Writes the member "type", such as "/errors/value-too-large". */
-static void write_type(struct json_writer *w, const char *code)
+static void write_type(struct item_writer *w, const char *code)
 {
     char type[64];
     snprintf(type, sizeof type, "/errors/%s", code);
@@ -230,43 +230,43 @@ static void write_type(struct json_writer *w, const char *code)
         if (*at == '_')
             *at = '-';
     }
-    json_member_text(w, "type", type);
+    writer_member_text(w, "type", type);
 }
 
-static void write_instance(struct json_writer *w, struct varve_slice request_id)
+static void write_instance(struct item_writer *w, struct varve_slice request_id)
 {
     char text[32 + LIMIT_REQUEST_ID_BYTES];
     int size = snprintf(text, sizeof text, "urn:varve:request:%.*s", (int)request_id.size,
                         (const char *)request_id.data);
-    json_member_bytes_lossy(w, "instance", varve_slice_of(text, (size_t)size));
+    writer_member_bytes_lossy(w, "instance", varve_slice_of(text, (size_t)size));
 }
 
-static void write_errors(struct json_writer *w, const struct problem *problem)
+static void write_errors(struct item_writer *w, const struct problem *problem)
 {
-    json_write_name(w, "errors");
-    json_write_array_begin(w);
+    writer_name(w, "errors");
+    writer_array_begin(w);
     for (size_t i = 0; i < problem->error_count; i++) {
-        json_write_object_begin(w);
-        json_member_bytes_lossy(w, "pointer", varve_slice_str(problem->errors[i].pointer));
-        json_member_bytes_lossy(w, "detail", varve_slice_str(problem->errors[i].detail));
-        json_write_object_end(w);
+        writer_object_begin(w);
+        writer_member_bytes_lossy(w, "pointer", varve_slice_str(problem->errors[i].pointer));
+        writer_member_bytes_lossy(w, "detail", varve_slice_str(problem->errors[i].detail));
+        writer_object_end(w);
     }
-    json_write_array_end(w);
+    writer_array_end(w);
 }
 
-static void write_failed_ops(struct json_writer *w, const struct problem *problem)
+static void write_failed_ops(struct item_writer *w, const struct problem *problem)
 {
-    json_write_name(w, "failed_ops");
-    json_write_array_begin(w);
+    writer_name(w, "failed_ops");
+    writer_array_begin(w);
     for (size_t at = 0; at < problem->failed_ops.size; at += sizeof(struct problem_failed_op)) {
         struct problem_failed_op op;
         memcpy(&op, problem->failed_ops.data + at, sizeof op);
-        json_write_object_begin(w);
-        json_member_uint(w, "index", op.index);
-        json_member_uint(w, "current_revision", op.current_revision);
-        json_write_object_end(w);
+        writer_object_begin(w);
+        writer_member_uint(w, "index", op.index);
+        writer_member_uint(w, "current_revision", op.current_revision);
+        writer_object_end(w);
     }
-    json_write_array_end(w);
+    writer_array_end(w);
 }
 
 enum varve_status problem_encode(const struct problem *problem, struct varve_slice request_id,
@@ -274,36 +274,36 @@ enum varve_status problem_encode(const struct problem *problem, struct varve_sli
 {
     assert(request_id.size <= LIMIT_REQUEST_ID_BYTES);
     const struct problem_kind *kind = kind_of(problem->code);
-    struct json_writer w;
-    json_writer_init(&w, out);
-    json_write_object_begin(&w);
+    struct item_writer w;
+    writer_init(&w, out);
+    writer_object_begin(&w);
     write_type(&w, kind->code);
-    json_member_text(&w, "title", kind->title);
-    json_member_uint(&w, "status", (uint64_t)kind->status);
+    writer_member_text(&w, "title", kind->title);
+    writer_member_uint(&w, "status", (uint64_t)kind->status);
     if (problem->detail[0] != '\0')
-        json_member_bytes_lossy(&w, "detail", varve_slice_str(problem->detail));
+        writer_member_bytes_lossy(&w, "detail", varve_slice_str(problem->detail));
     write_instance(&w, request_id);
-    json_member_text(&w, "code", kind->code);
+    writer_member_text(&w, "code", kind->code);
     if (problem->has_limit)
-        json_member_uint(&w, "limit", problem->limit);
+        writer_member_uint(&w, "limit", problem->limit);
     if (problem->has_actual)
-        json_member_uint(&w, "actual", problem->actual);
+        writer_member_uint(&w, "actual", problem->actual);
     if (problem->allow != NULL)
-        json_member_text(&w, "allow", problem->allow);
+        writer_member_text(&w, "allow", problem->allow);
     if (problem->error_count > 0)
         write_errors(&w, problem);
     if (problem->has_current_revision)
-        json_member_uint(&w, "current_revision", problem->current_revision);
+        writer_member_uint(&w, "current_revision", problem->current_revision);
     if (problem->history != 0) {
         char history[HEX_DIGITS_ALL + 1] = "";
         hex_digits_write(problem->history, history);
-        json_member_text(&w, "history", history);
-        json_member_uint(&w, "oldest_revision", problem->oldest_revision);
+        writer_member_text(&w, "history", history);
+        writer_member_uint(&w, "oldest_revision", problem->oldest_revision);
     }
     if (problem->failed_ops.size > 0)
         write_failed_ops(&w, problem);
     if (problem->members.size > 0)
-        json_write_raw(&w, buf_slice(&problem->members));
-    json_write_object_end(&w);
-    return json_writer_status(&w);
+        writer_raw(&w, buf_slice(&problem->members));
+    writer_object_end(&w);
+    return writer_status(&w);
 }

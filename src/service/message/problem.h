@@ -14,7 +14,7 @@
 
 #include "base/buf.h"
 #include "base/status.h"
-#include "json/json_reader.h"
+#include "json/validator.h"
 
 /* name, code, HTTP status, closes the connection, seconds of Retry-After (0: none), title */
 #define PROBLEM_MAP(X)                                                                             \
@@ -98,9 +98,9 @@ struct problem {
     char detail[256];
     bool has_limit, has_actual;
     uint64_t limit, actual;
-    const char *allow;             /* static: the Allow field of a 405; NULL: none */
-    const char *challenge;         /* static: WWW-Authenticate of a 401 or 403; NULL: none */
-    struct json_complaint *errors; /* owned */
+    const char *allow;               /* static: the Allow field of a 405; NULL: none */
+    const char *challenge;           /* static: WWW-Authenticate of a 401 or 403; NULL: none */
+    struct validation_error *errors; /* owned */
     size_t error_count;
     bool has_current_revision;
     uint64_t current_revision;         /* 0: the key is absent */
@@ -129,8 +129,8 @@ enum problem_code problem_code_of(enum varve_status status); /* for a failure of
 enum varve_status problem_set_status(struct problem *ret_problem, enum varve_status status);
 
 /* Sets the problem for a body that was refused, and empties `refusal`. `too_many` is the code for
- * JSON_FAULT_TOO_MANY. Returns the status, like problem_set. */
-enum varve_status problem_set_refusal(struct problem *ret_problem, struct json_refusal *refusal,
+ * BODY_FAULT_TOO_MANY. Returns the status, like problem_set. */
+enum varve_status problem_set_refusal(struct problem *ret_problem, struct body_refusal *refusal,
                                       enum problem_code too_many);
 
 /* Adds an entry to "failed_ops". VARVE_NO_MEMORY. */

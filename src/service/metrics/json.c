@@ -9,12 +9,12 @@
 
 #include "base/histogram.h"
 #include "service/metrics/metrics.h"
-#include "json/json_writer.h"
+#include "json/item_writer.h"
 
-static void begin_group(struct json_writer *w, const char *name)
+static void begin_group(struct item_writer *w, const char *name)
 {
-    json_write_name(w, name);
-    json_write_object_begin(w);
+    writer_name(w, name);
+    writer_object_begin(w);
 }
 
 /* Returns 0 if `whole` is 0. */
@@ -23,30 +23,30 @@ static double ratio(uint64_t part, uint64_t whole)
     return whole > 0 ? (double)part / (double)whole : 0;
 }
 
-static void write_group(struct json_writer *w, const char *group, const struct metrics *metrics);
+static void write_group(struct item_writer *w, const char *group, const struct metrics *metrics);
 
-static void write_server(struct json_writer *w, const struct metrics *metrics)
+static void write_server(struct item_writer *w, const struct metrics *metrics)
 {
-    json_member_text(w, "version", varve_version());
-    json_member_uint(w, "format_version", varve_format_version());
+    writer_member_text(w, "version", varve_version());
+    writer_member_uint(w, "format_version", varve_format_version());
     write_group(w, "server.scans", metrics);
     write_group(w, "server.waiting", metrics);
     write_group(w, "server.auth_failures", metrics);
 }
 
-static void write_config(struct json_writer *w, const struct service_config *config)
+static void write_config(struct item_writer *w, const struct service_config *config)
 {
     struct config_setting setting;
     begin_group(w, "config");
     for (size_t i = 0; config_setting_at(config, i, &setting); i++) {
-        json_member_bytes_lossy(w, setting.name, varve_slice_str(setting.text));
+        writer_member_bytes_lossy(w, setting.name, varve_slice_str(setting.text));
         if (setting.old_name != NULL) /* for clients of 0.1.0 */
-            json_member_bytes_lossy(w, setting.old_name, varve_slice_str(setting.text));
+            writer_member_bytes_lossy(w, setting.old_name, varve_slice_str(setting.text));
     }
-    json_write_object_end(w);
+    writer_object_end(w);
 }
 
-static void write_ops(struct json_writer *w, const struct meter *meter)
+static void write_ops(struct item_writer *w, const struct meter *meter)
 {
     static const struct {
         const char *name;
@@ -56,78 +56,78 @@ static void write_ops(struct json_writer *w, const struct meter *meter)
     for (int op = 0; op < METER_OP_COUNT; op++) {
         const struct histogram *histogram = &meter->latency_us[op];
         begin_group(w, meter_op_name((enum meter_op)op));
-        json_member_uint(w, "count", atomic_load(&histogram->count));
+        writer_member_uint(w, "count", atomic_load(&histogram->count));
         for (size_t i = 0; i < ARRAY_COUNT(percentiles); i++)
-            json_member_uint(w, percentiles[i].name,
-                             histogram_percentile(histogram, percentiles[i].percent));
-        json_member_uint(w, "max_us", atomic_load(&histogram->max));
-        json_member_uint(w, "deferred", atomic_load(&meter->deferred[op]));
-        json_write_object_end(w);
+            writer_member_uint(w, percentiles[i].name,
+                               histogram_percentile(histogram, percentiles[i].percent));
+        writer_member_uint(w, "max_us", atomic_load(&histogram->max));
+        writer_member_uint(w, "deferred", atomic_load(&meter->deferred[op]));
+        writer_object_end(w);
     }
-    json_write_object_end(w);
+    writer_object_end(w);
 }
 
-static void write_latency(struct json_writer *w, const char *name,
+static void write_latency(struct item_writer *w, const char *name,
                           const struct varve_latency_stats *latency)
 {
     begin_group(w, name);
-    json_member_uint(w, "count", latency->count);
-    json_member_uint(w, "p50_us", latency->p50_us);
-    json_member_uint(w, "p95_us", latency->p95_us);
-    json_member_uint(w, "p99_us", latency->p99_us);
-    json_member_uint(w, "p999_us", latency->p999_us);
-    json_member_uint(w, "max_us", latency->max_us);
-    json_write_object_end(w);
+    writer_member_uint(w, "count", latency->count);
+    writer_member_uint(w, "p50_us", latency->p50_us);
+    writer_member_uint(w, "p95_us", latency->p95_us);
+    writer_member_uint(w, "p99_us", latency->p99_us);
+    writer_member_uint(w, "p999_us", latency->p999_us);
+    writer_member_uint(w, "max_us", latency->max_us);
+    writer_object_end(w);
 }
 
-static void write_wal(struct json_writer *w, const struct metrics *metrics)
+static void write_wal(struct item_writer *w, const struct metrics *metrics)
 {
     const struct varve_stats *stats = &metrics->stats;
-    json_member_double(w, "batches_per_group", ratio(stats->batches, stats->wal_groups));
+    writer_member_double(w, "batches_per_group", ratio(stats->batches, stats->wal_groups));
     write_latency(w, "sync", &metrics->latency[VARVE_LATENCY_SYNC]);
     write_latency(w, "group", &metrics->latency[VARVE_LATENCY_GROUP]);
 }
 
-static void write_levels(struct json_writer *w, const struct varve_stats *stats)
+static void write_levels(struct item_writer *w, const struct varve_stats *stats)
 {
-    json_write_name(w, "levels");
-    json_write_array_begin(w);
+    writer_name(w, "levels");
+    writer_array_begin(w);
     for (unsigned level = 0; level < VARVE_LEVELS_MAX; level++) {
-        json_write_object_begin(w);
-        json_member_uint(w, "level", level);
-        json_member_uint(w, "runs", stats->levels[level].runs);
-        json_member_uint(w, "tables", stats->levels[level].tables);
-        json_member_uint(w, "bytes", stats->levels[level].bytes);
-        json_member_uint(w, "entries", stats->levels[level].entries);
-        json_write_object_end(w);
+        writer_object_begin(w);
+        writer_member_uint(w, "level", level);
+        writer_member_uint(w, "runs", stats->levels[level].runs);
+        writer_member_uint(w, "tables", stats->levels[level].tables);
+        writer_member_uint(w, "bytes", stats->levels[level].bytes);
+        writer_member_uint(w, "entries", stats->levels[level].entries);
+        writer_object_end(w);
     }
-    json_write_array_end(w);
+    writer_array_end(w);
 }
 
 /* Writes the compactions by output level and reason, without combinations that did not occur. */
-static void write_by_reason(struct json_writer *w, const struct varve_stats *stats)
+static void write_by_reason(struct item_writer *w, const struct varve_stats *stats)
 {
-    json_write_name(w, "by_reason");
-    json_write_array_begin(w);
+    writer_name(w, "by_reason");
+    writer_array_begin(w);
     for (unsigned level = 0; level < VARVE_LEVELS_MAX; level++) {
         for (size_t reason = 0; reason < VARVE_COMPACTION_REASONS; reason++) {
             const struct varve_compaction_stats *sums = &stats->compactions_by_level[level][reason];
             if (sums->count == 0)
                 continue;
-            json_write_object_begin(w);
-            json_member_uint(w, "level", level);
-            json_member_text(w, "reason", varve_compaction_reason_name(reason));
-            json_member_uint(w, "count", sums->count);
-            json_member_uint(w, "bytes_read", sums->bytes_read);
-            json_member_uint(w, "bytes_written", sums->bytes_written);
-            json_member_double(w, "seconds", (double)sums->us / 1e6);
-            json_write_object_end(w);
+            writer_object_begin(w);
+            writer_member_uint(w, "level", level);
+            writer_member_text(w, "reason", varve_compaction_reason_name(reason));
+            writer_member_uint(w, "count", sums->count);
+            writer_member_uint(w, "bytes_read", sums->bytes_read);
+            writer_member_uint(w, "bytes_written", sums->bytes_written);
+            writer_member_double(w, "seconds", (double)sums->us / 1e6);
+            writer_object_end(w);
         }
     }
-    json_write_array_end(w);
+    writer_array_end(w);
 }
 
-static void write_compaction(struct json_writer *w, const struct metrics *metrics)
+static void write_compaction(struct item_writer *w, const struct metrics *metrics)
 {
     const struct varve_stats *stats = &metrics->stats;
     write_latency(w, "flush", &metrics->latency[VARVE_LATENCY_FLUSH]);
@@ -135,43 +135,43 @@ static void write_compaction(struct json_writer *w, const struct metrics *metric
     write_by_reason(w, stats);
 }
 
-static void write_amplification(struct json_writer *w, const struct metrics *metrics)
+static void write_amplification(struct item_writer *w, const struct metrics *metrics)
 {
     const struct varve_stats *stats = &metrics->stats;
-    json_member_double(w, "read", ratio(stats->block_reads, stats->gets + stats->seeks));
+    writer_member_double(w, "read", ratio(stats->block_reads, stats->gets + stats->seeks));
 }
 
-static void write_cache(struct json_writer *w, const struct metrics *metrics)
+static void write_cache(struct item_writer *w, const struct metrics *metrics)
 {
     const struct varve_stats *stats = &metrics->stats;
-    json_member_double(w, "hit_ratio", ratio(stats->cache_hits, stats->cache_lookups));
+    writer_member_double(w, "hit_ratio", ratio(stats->cache_hits, stats->cache_lookups));
 }
 
-static void write_stalls(struct json_writer *w, const struct metrics *metrics)
+static void write_stalls(struct item_writer *w, const struct metrics *metrics)
 {
-    json_member_text(w, "state", metrics_stall_name(metrics->stats.stall));
-    json_member_text(w, "cause", metrics_stall_cause_name(metrics->stats.stall_cause));
+    writer_member_text(w, "state", metrics_stall_name(metrics->stats.stall));
+    writer_member_text(w, "cause", metrics_stall_cause_name(metrics->stats.stall_cause));
 }
 
 /* Writes `history` as a hex string, because it can exceed the precision of JavaScript numbers. */
-static void write_history(struct json_writer *w, uint64_t history)
+static void write_history(struct item_writer *w, uint64_t history)
 {
     char text[17];
     snprintf(text, sizeof text, "%016" PRIx64, history);
-    json_member_text(w, "history", text);
+    writer_member_text(w, "history", text);
 }
 
-static void write_store(struct json_writer *w, const struct metrics *metrics)
+static void write_store(struct item_writer *w, const struct metrics *metrics)
 {
-    json_member_text(w, "state", metrics_state_name(metrics->stats.state));
+    writer_member_text(w, "state", metrics_state_name(metrics->stats.state));
     write_history(w, metrics->stats.history);
-    json_member_double(w, "clock_offset_seconds", (double)metrics->stats.clock_offset_ms / 1e3);
+    writer_member_double(w, "clock_offset_seconds", (double)metrics->stats.clock_offset_ms / 1e3);
 }
 
 /* The functions that add a group's members that are not rows of metrics_figures. */
 static const struct {
     const char *group;
-    void (*write)(struct json_writer *w, const struct metrics *metrics);
+    void (*write)(struct item_writer *w, const struct metrics *metrics);
 } other_members[] = {
     {"server", write_server},
     {"store", write_store},
@@ -187,7 +187,7 @@ static bool is_in(const struct metrics_figure *figure, const char *group)
     return figure->group != NULL && strcmp(figure->group, group) == 0;
 }
 
-static void write_group(struct json_writer *w, const char *group, const struct metrics *metrics)
+static void write_group(struct item_writer *w, const char *group, const struct metrics *metrics)
 {
     const char *dot = strchr(group, '.');
     begin_group(w, dot != NULL ? dot + 1 : group);
@@ -197,19 +197,19 @@ static void write_group(struct json_writer *w, const char *group, const struct m
         if (value == NULL || !is_in(figure, group))
             continue;
         if (figure->unit == METRICS_REAL)
-            json_member_double(w, figure->member, *(const double *)value);
+            writer_member_double(w, figure->member, *(const double *)value);
         else
-            json_member_uint(w, figure->member, *(const uint64_t *)value);
+            writer_member_uint(w, figure->member, *(const uint64_t *)value);
     }
     for (size_t i = 0; i < ARRAY_COUNT(other_members); i++) {
         if (strcmp(other_members[i].group, group) == 0)
             other_members[i].write(w, metrics);
     }
-    json_write_object_end(w);
+    writer_object_end(w);
 }
 
 /* Writes one object for each outer group of metrics_figures whose first figure is known. */
-static void write_groups(struct json_writer *w, const struct metrics *metrics)
+static void write_groups(struct item_writer *w, const struct metrics *metrics)
 {
     for (size_t i = 0; i < metrics_figure_count; i++) {
         const char *group = metrics_figures[i].group;
@@ -225,9 +225,9 @@ static void write_groups(struct json_writer *w, const struct metrics *metrics)
 
 enum varve_status metrics_write_json(const struct metrics *metrics, struct buf *out)
 {
-    struct json_writer w;
-    json_writer_init(&w, out);
-    json_write_object_begin(&w);
+    struct item_writer w;
+    writer_init(&w, out);
+    writer_object_begin(&w);
     write_groups(&w, metrics);
     if (metrics->service != NULL) {
         write_config(&w, &metrics->settings->config);
@@ -235,6 +235,6 @@ enum varve_status metrics_write_json(const struct metrics *metrics, struct buf *
     }
     if (metrics->has_store)
         write_levels(&w, &metrics->stats);
-    json_write_object_end(&w);
-    return json_writer_status(&w);
+    writer_object_end(&w);
+    return writer_status(&w);
 }

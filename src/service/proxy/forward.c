@@ -7,7 +7,7 @@
 #include "base/minmax.h"
 #include "service/config/settings.h"
 #include "service/http/sleep.h"
-#include "json/json_cursor.h"
+#include "json/scanner.h"
 
 #define IDLE_CONNECTIONS_FRACTION 8u
 
@@ -63,7 +63,7 @@ static struct varve_slice problem_member(const struct forward_part *part, const 
 {
     if (part->call.state != PEER_CALL_DONE || part->call.http_status < 400)
         return (struct varve_slice){0};
-    return json_string_content(json_find_member(buf_slice(&part->call.body), name));
+    return scanner_string_content(scanner_find_member(buf_slice(&part->call.body), name));
 }
 
 /* Of a response to HEAD only the status is known, so it has all codes with that status. */

@@ -7,8 +7,8 @@
 #include <stdlib.h>
 
 #include "json/item_key.h"
-#include "json/json_cursor.h"
-#include "json/json_writer.h"
+#include "json/item_writer.h"
+#include "json/scanner.h"
 
 /* A longer page has only one item, since the first one always fits. Its end is much shorter than
  * the margin. */
@@ -17,7 +17,7 @@
 /* The items of one group. */
 struct source {
     struct peer_call *call;
-    struct json_cursor list; /* of a page: its items that have not been read */
+    struct scanner list;     /* of a page: its items that have not been read */
     struct varve_slice item; /* of a page: the text of the next one */
     size_t taken;            /* of a stream: the bytes in the call's body that have been used */
     struct buf key;          /* of the next item */
@@ -102,18 +102,18 @@ static bool has_more(const struct merge *merge)
 
 static bool says_truncated(struct varve_slice object)
 {
-    return slice_is(json_find_member(object, "truncated"), "true");
+    return slice_is(scanner_find_member(object, "truncated"), "true");
 }
 
 /* Pages and counts */
 
 static enum varve_status read_page_item(struct source *source)
 {
-    source->has_item = (json_take(&source->list, '[') || json_take(&source->list, ',')) &&
-                       json_is_next(&source->list, '{') &&
-                       json_take_value(&source->list, &source->item);
+    source->has_item = (scanner_take(&source->list, '[') || scanner_take(&source->list, ',')) &&
+                       scanner_is_next(&source->list, '{') &&
+                       scanner_take_value(&source->list, &source->item);
     if (!source->has_item)
-        return json_take(&source->list, ']') ? VARVE_OK : status_raise(VARVE_CORRUPT);
+        return scanner_take(&source->list, ']') ? VARVE_OK : status_raise(VARVE_CORRUPT);
     const enum varve_status status = item_key_read(source->item, &source->key, &source->is_prefix);
     return status == VARVE_OK || status == VARVE_NO_MEMORY ? status : status_raise(VARVE_CORRUPT);
 }
@@ -123,10 +123,10 @@ static enum varve_status open_page(struct source *source)
     const struct varve_slice page = buf_slice(&source->call->body);
     if (source->is_left_out)
         return VARVE_OK;
-    const struct varve_slice items = json_find_member(page, "items");
+    const struct varve_slice items = scanner_find_member(page, "items");
     if (items.size == 0)
         return status_raise(VARVE_CORRUPT);
-    source->list = json_cursor_of(items);
+    source->list = scanner_of(items);
     source->is_truncated = says_truncated(page);
 
     /* Only a page of a move can be truncated before its first item. It would bound no key. */
@@ -157,13 +157,13 @@ static enum varve_status merge_pages(struct exchange *exchange)
 {
     struct merge *merge = exchange->forward->merge;
     struct scan *scan = exchange->scan;
-    enum varve_status status = json_page_begin(&scan->page, &exchange->response.body);
+    enum varve_status status = item_page_begin(&scan->page, &exchange->response.body);
     for (size_t i = 0; status == VARVE_OK && i < merge->count; i++)
         status = open_page(&merge->sources[i]);
 
     while (status == VARVE_OK && scan->page.count < scan->range.limit) {
         const struct source *next = find_next(merge, scan->range.reverse);
-        status = next != NULL && !next->is_left_out ? json_page_add_text(&scan->page, next->item)
+        status = next != NULL && !next->is_left_out ? item_page_add_text(&scan->page, next->item)
                                                     : VARVE_END;
         if (status != VARVE_OK)
             break;
@@ -182,11 +182,11 @@ static enum varve_status add_counts(struct exchange *exchange)
     for (size_t i = 0; i < merge->count; i++) {
         const struct varve_slice object = buf_slice(&merge->sources[i].call->body);
         uint64_t count = 0;
-        if (!decimal_parse(json_find_member(object, "count"), &count))
+        if (!decimal_parse(scanner_find_member(object, "count"), &count))
             return status_raise(VARVE_CORRUPT);
         scan->count += count;
-        scan->counted_bytes += number_of(json_find_member(object, "bytes"));
-        scan->revision += number_of(json_find_member(object, "revision"));
+        scan->counted_bytes += number_of(scanner_find_member(object, "bytes"));
+        scan->revision += number_of(scanner_find_member(object, "revision"));
     }
     return VARVE_END;
 }
@@ -234,13 +234,13 @@ enum varve_status merge_reserve(struct exchange *exchange)
 /* Reads the first key from the beginning of a page. */
 static enum varve_status read_first_key(struct source *source)
 {
-    struct json_cursor head = json_cursor_of(buf_slice(&source->call->body));
+    struct scanner head = scanner_of(buf_slice(&source->call->body));
     struct varve_slice name;
-    if (!json_take(&head, '{') || !json_take_value(&head, &name) || !slice_is(name, "\"items\"") ||
-        !json_take(&head, ':') || !json_take(&head, '['))
+    if (!scanner_take(&head, '{') || !scanner_take_value(&head, &name) ||
+        !slice_is(name, "\"items\"") || !scanner_take(&head, ':') || !scanner_take(&head, '['))
         return status_raise(VARVE_CORRUPT);
 
-    source->has_item = json_is_next(&head, '{');
+    source->has_item = scanner_is_next(&head, '{');
     if (!source->has_item)
         return VARVE_OK;
     const enum varve_status status = item_key_read(
@@ -316,8 +316,8 @@ static enum varve_status read_line_head(struct merge *merge, struct source *sour
 
     source->has_ended = true;
     source->is_truncated = says_truncated(text);
-    merge->damaged += number_of(json_find_member(text, "damaged"));
-    return json_find_member(text, "count").size > 0 ? VARVE_OK : status_raise(VARVE_CORRUPT);
+    merge->damaged += number_of(scanner_find_member(text, "damaged"));
+    return scanner_find_member(text, "count").size > 0 ? VARVE_OK : status_raise(VARVE_CORRUPT);
 }
 
 static enum varve_status copy_line(struct merge *merge, struct buf *out)
@@ -407,7 +407,7 @@ static enum exchange_outcome refuse_partial_deletion(struct exchange *exchange)
 {
     const struct forward *forward = exchange->forward;
     const struct forward_part *failed = forward_find_failure(forward);
-    struct json_writer members;
+    struct item_writer members;
     if (failed != NULL)
         (void)problem_set(&exchange->problem, PROBLEM_OUTCOME_UNKNOWN,
                           "the range may be deleted only in part, because group %s has failed",
@@ -416,17 +416,16 @@ static enum exchange_outcome refuse_partial_deletion(struct exchange *exchange)
         (void)problem_set(&exchange->problem, PROBLEM_OUTCOME_UNKNOWN,
                           "the range may be deleted only in part, because slots have moved");
 
-    json_writer_init(&members, &exchange->problem.members);
-    json_write_name(&members, "committed");
-    json_write_array_begin(&members);
+    writer_init(&members, &exchange->problem.members);
+    writer_name(&members, "committed");
+    writer_array_begin(&members);
     for (size_t i = 0; i < forward->count; i++) {
         if (has_committed(&forward->parts[i]))
-            json_write_text(&members, forward->parts[i].group);
+            writer_text(&members, forward->parts[i].group);
     }
-    json_write_array_end(&members);
-    return json_writer_status(&members) == VARVE_OK
-               ? exchange_refuse(exchange)
-               : exchange_fail(exchange, VARVE_OUTCOME_UNKNOWN);
+    writer_array_end(&members);
+    return writer_status(&members) == VARVE_OK ? exchange_refuse(exchange)
+                                               : exchange_fail(exchange, VARVE_OUTCOME_UNKNOWN);
 }
 
 bool merge_may_have_deleted(const struct forward *forward)

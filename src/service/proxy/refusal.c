@@ -1,10 +1,10 @@
 /* The executor has recorded the reason in the request's routing; this file words it. */
 #include "service/proxy/refusal.h"
 
-#include "json/json_writer.h"
+#include "json/item_writer.h"
 
 /* Sets the problem that names another group: the one in the query, or that of the slot. */
-static enum varve_status redirect(struct exchange *exchange, struct json_writer *members)
+static enum varve_status redirect(struct exchange *exchange, struct item_writer *members)
 {
     struct shards *shards = exchange->loop->service->shards;
     const struct routing *routing = &exchange->work.routing;
@@ -19,13 +19,13 @@ static enum varve_status redirect(struct exchange *exchange, struct json_writer 
                       "this is group %s; send the request to group %s",
                       exchange->loop->service->config->cluster, shard.group.name);
     if (has_slot)
-        json_member_uint(members, "slot", routing->slot);
-    json_member_text(members, "group", shard.group.name);
-    json_write_name(members, "urls");
-    json_write_array_begin(members);
+        writer_member_uint(members, "slot", routing->slot);
+    writer_member_text(members, "group", shard.group.name);
+    writer_name(members, "urls");
+    writer_array_begin(members);
     for (unsigned i = 0; i < shard.group.node_count; i++)
-        json_write_text(members, shard.group.nodes[i].url);
-    json_write_array_end(members);
+        writer_text(members, shard.group.nodes[i].url);
+    writer_array_end(members);
     return VARVE_OK;
 }
 
@@ -56,15 +56,15 @@ enum exchange_outcome refusal_respond(struct exchange *exchange)
     };
     const enum refusal refusal = exchange->work.routing.refusal;
     enum varve_status status = VARVE_OK;
-    struct json_writer members;
-    json_writer_init(&members, &exchange->problem.members);
+    struct item_writer members;
+    writer_init(&members, &exchange->problem.members);
     if (words[refusal].detail != NULL)
         (void)problem_set(&exchange->problem, words[refusal].code, "%s", words[refusal].detail);
     else
         status = redirect(exchange, &members);
     if (refusal == REFUSAL_NEEDS_GROUP)
-        json_member_text(&members, "group", exchange->loop->service->config->cluster);
+        writer_member_text(&members, "group", exchange->loop->service->config->cluster);
     if (status == VARVE_OK)
-        status = json_writer_status(&members);
+        status = writer_status(&members);
     return status == VARVE_OK ? exchange_refuse(exchange) : exchange_fail(exchange, status);
 }

@@ -18,11 +18,11 @@
 #include "service/message/headers.h"
 #include "service/metrics/health.h"
 #include "service/metrics/metrics.h"
-#include "json/json_writer.h"
+#include "json/item_writer.h"
 
 static const char *const no_params[] = {NULL};
 
-static const char *json_media_type(void)
+static const char *media_type_json(void)
 {
     return representation_types[REPRESENTATION_JSON];
 }
@@ -32,17 +32,17 @@ static enum exchange_outcome response_status(struct exchange *exchange, unsigned
                                              const char *status, const char *reason,
                                              const char *slots)
 {
-    struct json_writer w;
-    json_writer_init(&w, &exchange->response.body);
-    json_write_object_begin(&w);
-    json_member_text(&w, "status", status);
+    struct item_writer w;
+    writer_init(&w, &exchange->response.body);
+    writer_object_begin(&w);
+    writer_member_text(&w, "status", status);
     if (reason != NULL)
-        json_member_bytes_lossy(&w, "reason", varve_slice_str(reason));
+        writer_member_bytes_lossy(&w, "reason", varve_slice_str(reason));
     if (slots != NULL)
-        json_member_text(&w, "slots", slots);
-    json_write_object_end(&w);
-    enum varve_status written = json_writer_status(&w);
-    return written == VARVE_OK ? exchange_respond(exchange, code, json_media_type())
+        writer_member_text(&w, "slots", slots);
+    writer_object_end(&w);
+    enum varve_status written = writer_status(&w);
+    return written == VARVE_OK ? exchange_respond(exchange, code, media_type_json())
                                : exchange_fail(exchange, written);
 }
 
@@ -126,7 +126,7 @@ static enum exchange_outcome respond_metrics(struct exchange *exchange, bool as_
     metrics_free(metrics);
     if (status != VARVE_OK)
         return exchange_fail(exchange, status);
-    return exchange_respond(exchange, HTTP_OK, as_text ? METRICS_CONTENT_TYPE : json_media_type());
+    return exchange_respond(exchange, HTTP_OK, as_text ? METRICS_CONTENT_TYPE : media_type_json());
 }
 
 static enum varve_status choose_stats_form(struct exchange *exchange, bool *ret_text)
@@ -181,21 +181,21 @@ const struct route admin_metrics_route = {
 
 static enum exchange_outcome handle_version(struct exchange *exchange)
 {
-    struct json_writer w;
-    json_writer_init(&w, &exchange->response.body);
-    json_write_object_begin(&w);
-    json_member_text(&w, "name", "varve");
-    json_member_text(&w, "version", varve_version());
-    json_member_uint(&w, "format_version", varve_format_version());
-    json_write_name(&w, "build");
-    json_write_object_begin(&w);
-    json_member_text(&w, "compiler", __VERSION__);
-    json_member_text(&w, "libmicrohttpd", wire_library_version());
-    json_member_text(&w, "jansson", jansson_version_str());
-    json_write_object_end(&w);
-    json_write_object_end(&w);
-    enum varve_status status = json_writer_status(&w);
-    return status == VARVE_OK ? exchange_respond(exchange, HTTP_OK, json_media_type())
+    struct item_writer w;
+    writer_init(&w, &exchange->response.body);
+    writer_object_begin(&w);
+    writer_member_text(&w, "name", "varve");
+    writer_member_text(&w, "version", varve_version());
+    writer_member_uint(&w, "format_version", varve_format_version());
+    writer_name(&w, "build");
+    writer_object_begin(&w);
+    writer_member_text(&w, "compiler", __VERSION__);
+    writer_member_text(&w, "libmicrohttpd", wire_library_version());
+    writer_member_text(&w, "jansson", jansson_version_str());
+    writer_object_end(&w);
+    writer_object_end(&w);
+    enum varve_status status = writer_status(&w);
+    return status == VARVE_OK ? exchange_respond(exchange, HTTP_OK, media_type_json())
                               : exchange_fail(exchange, status);
 }
 
@@ -210,7 +210,7 @@ static enum exchange_outcome handle_openapi(struct exchange *exchange)
 {
     enum varve_status status =
         buf_append(&exchange->response.body, openapi_json, openapi_json_size);
-    return status == VARVE_OK ? exchange_respond(exchange, HTTP_OK, json_media_type())
+    return status == VARVE_OK ? exchange_respond(exchange, HTTP_OK, media_type_json())
                               : exchange_fail(exchange, status);
 }
 
@@ -336,42 +336,42 @@ static enum varve_status prepare_discard(struct exchange *exchange)
 
 static void loss_write(void *context, const struct varve_loss *loss)
 {
-    struct json_writer *w = context;
-    json_write_object_begin(w);
-    json_member_uint(w, "table", loss->table);
-    json_member_bytes_lossy(w, "first_key", loss->first_key);
-    json_member_bytes_lossy(w, "last_key", loss->last_key);
-    json_write_name(w, "first_key64");
-    json_write_base64url(w, loss->first_key);
-    json_write_name(w, "last_key64");
-    json_write_base64url(w, loss->last_key);
-    json_member_uint(w, "first_revision", loss->first_revision);
-    json_member_uint(w, "last_revision", loss->last_revision);
-    json_member_uint(w, "keys_deleted", loss->keys_deleted);
-    json_write_object_end(w);
+    struct item_writer *w = context;
+    writer_object_begin(w);
+    writer_member_uint(w, "table", loss->table);
+    writer_member_bytes_lossy(w, "first_key", loss->first_key);
+    writer_member_bytes_lossy(w, "last_key", loss->last_key);
+    writer_name(w, "first_key64");
+    writer_base64url(w, loss->first_key);
+    writer_name(w, "last_key64");
+    writer_base64url(w, loss->last_key);
+    writer_member_uint(w, "first_revision", loss->first_revision);
+    writer_member_uint(w, "last_revision", loss->last_revision);
+    writer_member_uint(w, "keys_deleted", loss->keys_deleted);
+    writer_object_end(w);
 }
 
 /* Runs on a worker thread. */
 static enum varve_status run_discard(struct exchange *exchange)
 {
     const struct job *job = exchange->state;
-    struct json_writer w;
-    json_writer_init(&w, &exchange->response.body);
-    json_write_object_begin(&w);
-    json_member_bool(&w, "discarded", job->accept_data_loss);
-    json_write_name(&w, "losses");
-    json_write_array_begin(&w);
+    struct item_writer w;
+    writer_init(&w, &exchange->response.body);
+    writer_object_begin(&w);
+    writer_member_bool(&w, "discarded", job->accept_data_loss);
+    writer_name(&w, "losses");
+    writer_array_begin(&w);
     enum varve_status status =
         varve_discard_damaged(exchange->db, job->accept_data_loss, loss_write, &w);
-    json_write_array_end(&w);
-    json_write_object_end(&w);
-    return status == VARVE_OK ? json_writer_status(&w) : status;
+    writer_array_end(&w);
+    writer_object_end(&w);
+    return status == VARVE_OK ? writer_status(&w) : status;
 }
 
 static enum exchange_outcome finish_discard(struct exchange *exchange, enum varve_status status)
 {
     if (status == VARVE_OK)
-        return exchange_respond(exchange, HTTP_OK, json_media_type());
+        return exchange_respond(exchange, HTTP_OK, media_type_json());
     buf_clear(&exchange->response.body);
     if (status != VARVE_CORRUPT)
         return finish_job(exchange, status);

@@ -17,13 +17,13 @@
 
 #include "base/minmax.h"
 #include "os/env.h"
-#include "service/body/json_body.h"
+#include "service/body/request_body.h"
 #include "service/config/limits.h"
 #include "service/core/backup_folder.h"
 #include "service/http/exchange.h"
 #include "service/http/stream.h"
 #include "service/message/access.h"
-#include "json/json_writer.h"
+#include "json/item_writer.h"
 
 #define HISTORY_BYTES 17u /* with the NUL */
 
@@ -64,18 +64,18 @@ static enum exchange_outcome respond_info(struct exchange *exchange, const char 
                                           const struct varve_backup_info *info)
 {
     char history[HISTORY_BYTES];
-    struct json_writer w;
-    json_writer_init(&w, &exchange->response.body);
-    json_write_object_begin(&w);
-    json_member_text(&w, "name", name);
-    json_member_text(&w, "history", history_format(info->history, history));
-    json_member_uint(&w, "revision", info->revision);
-    json_member_uint(&w, "files", info->files);
-    json_member_uint(&w, "bytes", info->bytes);
+    struct item_writer w;
+    writer_init(&w, &exchange->response.body);
+    writer_object_begin(&w);
+    writer_member_text(&w, "name", name);
+    writer_member_text(&w, "history", history_format(info->history, history));
+    writer_member_uint(&w, "revision", info->revision);
+    writer_member_uint(&w, "files", info->files);
+    writer_member_uint(&w, "bytes", info->bytes);
     if (info->tables_damaged > 0)
-        json_member_uint(&w, "tables_damaged", info->tables_damaged);
-    json_write_object_end(&w);
-    enum varve_status status = json_writer_status(&w);
+        writer_member_uint(&w, "tables_damaged", info->tables_damaged);
+    writer_object_end(&w);
+    enum varve_status status = writer_status(&w);
     return status == VARVE_OK
                ? exchange_respond(exchange, HTTP_OK, representation_types[REPRESENTATION_JSON])
                : exchange_fail(exchange, status);
@@ -137,7 +137,7 @@ static enum exchange_outcome handle_backup(struct exchange *exchange)
     struct problem *problem = &exchange->problem;
     bool salvage = false;
     enum varve_status status =
-        json_body_parse_backup(buf_slice(&exchange->body), name, &salvage, problem);
+        request_body_parse_backup(buf_slice(&exchange->body), name, &salvage, problem);
     if (status == VARVE_OK)
         status = require_access(exchange, name);
     if (status == VARVE_OK)

@@ -16,8 +16,8 @@
 #include <varve/db.h>
 
 #include "base/decimal.h"
-#include "service/body/json_body.h"
-#include "service/body/json_response.h"
+#include "service/body/request_body.h"
+#include "service/body/response_body.h"
 #include "service/config/limits.h"
 #include "service/core/operations.h"
 #include "service/http/exchange.h"
@@ -27,16 +27,16 @@ struct batch {
     struct batch_ops ops; /* kept as long as the batch may have to be executed again */
     struct batch_traits traits;
     bool is_parsed;
-    bool is_refused;             /* by an operation, which has set the problem */
-    bool has_begun;              /* this attempt has its snapshot and its checks */
-    size_t done;                 /* operations executed in this attempt */
-    struct json_results results; /* of those operations */
+    bool is_refused;              /* by an operation, which has set the problem */
+    bool has_begun;               /* this attempt has its snapshot and its checks */
+    size_t done;                  /* operations executed in this attempt */
+    struct batch_results results; /* of those operations */
 };
 
 static void forget_batch_attempt(void *state)
 {
     struct batch *batch = state;
-    json_results_deinit(&batch->results);
+    batch_results_deinit(&batch->results);
     batch->has_begun = false;
     batch->done = 0;
 }
@@ -55,8 +55,8 @@ static bool is_long_json(const struct exchange *exchange, struct varve_slice key
 {
     const struct batch *batch = exchange->state;
     return exchange->work.place == WORK_ON_LOOP &&
-           json_results_bytes_max(&batch->results) +
-                   json_response_item_bytes_max(key, value.size, encoding) >
+           batch_results_bytes_max(&batch->results) +
+                   response_body_item_bytes_max(key, value.size, encoding) >
                LIMIT_INLINE_JSON_BYTES;
 }
 
@@ -65,22 +65,22 @@ static enum varve_status add_result(struct exchange *exchange, const struct varv
 {
     struct batch *batch = exchange->state;
     const struct operation_type *type = operation_type_of(op->kind);
-    struct json_results *results = &batch->results;
+    struct batch_results *results = &batch->results;
     if (type->result == RESULT_NOTHING)
-        return json_results_add(results, type->name);
+        return batch_results_add(results, type->name);
     if (type->result == RESULT_TEXT)
-        return json_results_add_text(results, type->name, value->data,
-                                     value->attributes.expires_at_ms);
+        return batch_results_add_text(results, type->name, value->data,
+                                      value->attributes.expires_at_ms);
     if (value->revision == 0)
-        return json_results_add_missing(results, type->name);
+        return batch_results_add_missing(results, type->name);
 
     /* The worker executes the operation again, which is harmless only if it has not written. */
     if (!type->writes && is_long_json(exchange, op->key, value->data, encoding))
         return work_pause(&exchange->work, RETRY_LONG_WORK);
-    struct json_stamp stamp = {value->revision, value->attributes};
+    struct item_stamp stamp = {value->revision, value->attributes};
     if (stamp.revision == TRANSACTION_OWN_REVISION)
-        stamp.revision = JSON_REVISION_OF_BATCH;
-    return json_results_add_item(results, type->name, value->data, encoding, stamp);
+        stamp.revision = REVISION_OF_BATCH;
+    return batch_results_add_item(results, type->name, value->data, encoding, stamp);
 }
 
 /* Executes the next operation, and adds its result to the response. */
@@ -109,9 +109,9 @@ static enum varve_status parse(struct exchange *exchange, struct batch *batch)
 {
     enum batch_form form =
         exchange->representation == REPRESENTATION_NDJSON ? BATCH_LINES : BATCH_OBJECT;
-    enum varve_status status = json_body_parse_batch(buf_slice(&exchange->body), form,
-                                                     exchange->transaction.max_value_bytes,
-                                                     &batch->ops, &exchange->problem);
+    enum varve_status status = request_body_parse_batch(buf_slice(&exchange->body), form,
+                                                        exchange->transaction.max_value_bytes,
+                                                        &batch->ops, &exchange->problem);
 
     /* Free the body now, because it may be large; unless another group may need it. */
     if (!exchange->work.routing.may_forward || exchange->work.routing.placement == NULL)
@@ -196,7 +196,7 @@ static enum varve_status execute(struct exchange *exchange)
     /* The results wait for the next step, or for a commit, after which the response must not fail.
      * So their memory is reserved now. */
     if ((status == VARVE_OK || status == VARVE_PAUSED) &&
-        exchange_reserve_response(exchange, json_results_bytes_max(&batch->results)) != VARVE_OK)
+        exchange_reserve_response(exchange, batch_results_bytes_max(&batch->results)) != VARVE_OK)
         return VARVE_PAUSED;
 
     if (status == VARVE_OK)
@@ -218,8 +218,8 @@ static enum exchange_outcome respond(struct exchange *exchange, uint64_t revisio
     exchange->response.has_revision = true;
     exchange->response.revision = revision;
     enum varve_status status =
-        json_results_finish(&batch->results, revision, &exchange->response.body);
-    json_results_deinit(&batch->results);
+        batch_results_finish(&batch->results, revision, &exchange->response.body);
+    batch_results_deinit(&batch->results);
     /* Writes are committed by now, so the response must not say that they failed. */
     if (status != VARVE_OK)
         return exchange_fail(exchange, batch->traits.writes ? VARVE_OUTCOME_UNKNOWN : status);
@@ -272,9 +272,9 @@ static enum exchange_outcome finish_sum(struct exchange *exchange)
 
     char text[DIGITS_MAX + 1];
     const enum varve_status status =
-        json_results_add_text(&batch->results, operation_type_of(VARVE_CLIENT_ADD)->name,
-                              varve_slice_of(text, digits_write_signed(sum.number, text)),
-                              varve_expiry_unix_ms(exchange->db, sum.same_expiry));
+        batch_results_add_text(&batch->results, operation_type_of(VARVE_CLIENT_ADD)->name,
+                               varve_slice_of(text, digits_write_signed(sum.number, text)),
+                               varve_expiry_unix_ms(exchange->db, sum.same_expiry));
     return status == VARVE_OK ? respond(exchange, exchange_revision(exchange))
                               : exchange_fail(exchange, VARVE_OUTCOME_UNKNOWN);
 }

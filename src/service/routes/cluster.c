@@ -12,7 +12,7 @@
 #include "cluster/members/members.h"
 #include "service/http/exchange.h"
 #include "service/message/headers.h"
-#include "json/json_writer.h"
+#include "json/item_writer.h"
 
 static const char *const no_params[] = {NULL};
 
@@ -69,115 +69,115 @@ static enum exchange_outcome refuse(struct exchange *exchange, enum problem_code
 /* GET /cluster */
 
 /* Leaves out an id that is not known. */
-static void write_id(struct json_writer *w, const char *name, uint64_t id)
+static void write_id(struct item_writer *w, const char *name, uint64_t id)
 {
     char text[17];
     snprintf(text, sizeof text, "%016" PRIx64, id);
     if (id != 0)
-        json_member_text(w, name, text);
+        writer_member_text(w, name, text);
 }
 
-static void write_store(struct json_writer *w, struct varve_db *db)
+static void write_store(struct item_writer *w, struct varve_db *db)
 {
     struct varve_stats stats;
     varve_stats_read(db, &stats);
     write_id(w, "history", stats.history);
-    json_member_uint(w, "revision", stats.revision);
+    writer_member_uint(w, "revision", stats.revision);
 }
 
-static void write_nodes(struct json_writer *w, struct cluster *cluster)
+static void write_nodes(struct item_writer *w, struct cluster *cluster)
 {
     struct cluster_node nodes[CLUSTER_NODES_MAX];
     const size_t count = cluster_nodes(cluster, nodes);
-    json_write_name(w, "nodes");
-    json_write_array_begin(w);
+    writer_name(w, "nodes");
+    writer_array_begin(w);
     for (const struct cluster_node *node = nodes; node < nodes + count; node++) {
-        json_write_object_begin(w);
-        json_member_text(w, "name", node->name);
-        json_member_text(w, "url", node->url);
+        writer_object_begin(w);
+        writer_member_text(w, "name", node->name);
+        writer_member_text(w, "url", node->url);
         if (node->resp[0] != '\0')
-            json_member_bytes_lossy(w, "resp", varve_slice_str(node->resp));
-        json_member_text(w, "state", cluster_state_name(node->state));
-        json_member_uint(w, "version", node->version);
-        json_member_uint(w, "synced_version", node->synced_version);
-        json_member_uint(w, "seen_ms", node->seen_ms);
-        json_member_bytes_lossy(w, "release", varve_slice_str(node->release));
-        json_member_uint(w, "newest_format", node->newest_format);
+            writer_member_bytes_lossy(w, "resp", varve_slice_str(node->resp));
+        writer_member_text(w, "state", cluster_state_name(node->state));
+        writer_member_uint(w, "version", node->version);
+        writer_member_uint(w, "synced_version", node->synced_version);
+        writer_member_uint(w, "seen_ms", node->seen_ms);
+        writer_member_bytes_lossy(w, "release", varve_slice_str(node->release));
+        writer_member_uint(w, "newest_format", node->newest_format);
         write_id(w, "member_id", node->member_id);
-        json_write_object_end(w);
+        writer_object_end(w);
     }
-    json_write_array_end(w);
+    writer_array_end(w);
 }
 
-static void write_members(struct json_writer *w, const struct members_view *view)
+static void write_members(struct item_writer *w, const struct members_view *view)
 {
-    json_write_name(w, "members");
-    json_write_array_begin(w);
+    writer_name(w, "members");
+    writer_array_begin(w);
     for (const struct member_view *member = view->at; member < view->at + view->count; member++) {
-        json_write_object_begin(w);
+        writer_object_begin(w);
         write_id(w, "id", member->listed.id);
-        json_member_bytes_lossy(w, "name", varve_slice_str(member->listed.name));
-        json_member_bytes_lossy(w, "peer_url", varve_slice_str(member->listed.peer_url));
-        json_member_text(w, "state", member_state_name(member->state));
-        json_member_bool(w, "votes", !member->listed.is_learner);
-        json_member_bytes_lossy(w, "release", varve_slice_str(member->release));
-        json_write_object_end(w);
+        writer_member_bytes_lossy(w, "name", varve_slice_str(member->listed.name));
+        writer_member_bytes_lossy(w, "peer_url", varve_slice_str(member->listed.peer_url));
+        writer_member_text(w, "state", member_state_name(member->state));
+        writer_member_bool(w, "votes", !member->listed.is_learner);
+        writer_member_bytes_lossy(w, "release", varve_slice_str(member->release));
+        writer_object_end(w);
     }
-    json_write_array_end(w);
+    writer_array_end(w);
 }
 
-static void write_etcd(struct json_writer *w, const struct service *service)
+static void write_etcd(struct item_writer *w, const struct service *service)
 {
     struct members_view view;
     members_read(service->members, &view);
-    json_write_name(w, "etcd");
-    json_write_object_begin(w);
-    json_member_bool(w, "is_child", config_runs_etcd(service->config));
+    writer_name(w, "etcd");
+    writer_object_begin(w);
+    writer_member_bool(w, "is_child", config_runs_etcd(service->config));
     write_id(w, "cluster_id", view.cluster_id);
     write_id(w, "member_id", view.own_id);
-    json_member_bool(w, "has_quorum", view.healthy_voters > 0); /* only a quorum has a leader */
+    writer_member_bool(w, "has_quorum", view.healthy_voters > 0); /* only a quorum has a leader */
     write_members(w, &view);
 
     if (view.has_corrupt_alarm || view.has_space_alarm)
-        json_member_text(w, "alarm", view.has_corrupt_alarm ? "CORRUPT" : "NOSPACE");
+        writer_member_text(w, "alarm", view.has_corrupt_alarm ? "CORRUPT" : "NOSPACE");
     if (view.foreign_count > 0)
-        json_member_bytes_lossy(w, "foreign_url", varve_slice_str(view.foreign_url));
+        writer_member_bytes_lossy(w, "foreign_url", varve_slice_str(view.foreign_url));
     if (view.problem[0] != '\0')
-        json_member_bytes_lossy(w, "problem", varve_slice_str(view.problem));
-    json_write_object_end(w);
+        writer_member_bytes_lossy(w, "problem", varve_slice_str(view.problem));
+    writer_object_end(w);
 }
 
 /* How this node is, and what it concludes about the whole. */
-static void write_state(struct json_writer *w, struct service *service)
+static void write_state(struct item_writer *w, struct service *service)
 {
     struct cluster_stats stats;
     cluster_stats_read(service->cluster, &stats);
     const bool has_failed = service->failure != NULL;
     const char *reason = has_failed ? service->failure : cluster_why_not_ready(service->cluster);
-    json_member_text(w, "state",
-                     has_failed ? "failed" : cluster_state_name(cluster_state(service->cluster)));
+    writer_member_text(w, "state",
+                       has_failed ? "failed" : cluster_state_name(cluster_state(service->cluster)));
     if (reason != NULL)
-        json_member_bytes_lossy(w, "reason", varve_slice_str(reason));
-    json_member_uint(w, "can_lose", stats.can_lose);
+        writer_member_bytes_lossy(w, "reason", varve_slice_str(reason));
+    writer_member_uint(w, "can_lose", stats.can_lose);
     if (stats.format != 0)
-        json_member_uint(w, "format", stats.format);
+        writer_member_uint(w, "format", stats.format);
 }
 
 /* Names the groups in which this node finds no healthy node. Without a map there are none. */
-static enum varve_status write_groups_down(struct json_writer *w, struct shards *shards)
+static enum varve_status write_groups_down(struct item_writer *w, struct shards *shards)
 {
     struct survey *survey = malloc(sizeof *survey);
     if (survey == NULL)
         return status_raise(VARVE_NO_MEMORY);
     const enum varve_status status = shards_survey(shards, survey);
     if (status == VARVE_OK) {
-        json_write_name(w, "groups_down");
-        json_write_array_begin(w);
+        writer_name(w, "groups_down");
+        writer_array_begin(w);
         for (unsigned i = 0; i < survey->map.group_count; i++) {
             if (survey->healthy_counts[i] == 0)
-                json_write_text(w, survey->map.groups[i].name);
+                writer_text(w, survey->map.groups[i].name);
         }
-        json_write_array_end(w);
+        writer_array_end(w);
     }
     free(survey);
     return status == VARVE_NOT_FOUND ? VARVE_OK : status;
@@ -186,14 +186,14 @@ static enum varve_status write_groups_down(struct json_writer *w, struct shards 
 static enum exchange_outcome handle_cluster(struct exchange *exchange)
 {
     struct service *service = exchange->loop->service;
-    struct json_writer w;
-    json_writer_init(&w, &exchange->response.body);
-    json_write_object_begin(&w);
-    json_member_text(&w, "cluster", service->config->cluster);
-    json_member_text(&w, "node", service->config->node_name);
-    json_member_text(&w, "url", service->config->peer_url);
+    struct item_writer w;
+    writer_init(&w, &exchange->response.body);
+    writer_object_begin(&w);
+    writer_member_text(&w, "cluster", service->config->cluster);
+    writer_member_text(&w, "node", service->config->node_name);
+    writer_member_text(&w, "url", service->config->peer_url);
     if (service->resp_address[0] != '\0')
-        json_member_text(&w, "resp", service->resp_address);
+        writer_member_text(&w, "resp", service->resp_address);
     write_state(&w, service);
     if (service_db(service) != NULL)
         write_store(&w, service_db(service));
@@ -201,8 +201,8 @@ static enum exchange_outcome handle_cluster(struct exchange *exchange)
     write_etcd(&w, service);
     const enum varve_status status =
         service_db(service) != NULL ? write_groups_down(&w, service->shards) : VARVE_OK;
-    json_write_object_end(&w);
-    return respond_json(exchange, status == VARVE_OK ? json_writer_status(&w) : status);
+    writer_object_end(&w);
+    return respond_json(exchange, status == VARVE_OK ? writer_status(&w) : status);
 }
 
 const struct route cluster_route = {

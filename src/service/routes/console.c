@@ -7,7 +7,7 @@
 #include "base/slice.h"
 #include "service/config/settings.h"
 #include "service/http/exchange.h"
-#include "json/json_writer.h"
+#include "json/item_writer.h"
 
 static const char *const no_params[] = {NULL};
 
@@ -64,21 +64,21 @@ const struct route console_file_route = {
 static enum exchange_outcome handle_token(struct exchange *exchange)
 {
     const struct access *access = &exchange->access;
-    struct json_writer w;
-    json_writer_init(&w, &exchange->response.body);
-    json_write_object_begin(&w);
-    json_member_text(&w, "name", access->name);
-    json_write_name(&w, "scopes");
-    json_write_array_begin(&w);
+    struct item_writer w;
+    writer_init(&w, &exchange->response.body);
+    writer_object_begin(&w);
+    writer_member_text(&w, "name", access->name);
+    writer_name(&w, "scopes");
+    writer_array_begin(&w);
     for (unsigned scope = TOKEN_READ; scope <= TOKEN_PEER; scope <<= 1) {
         if ((access->scopes & scope) != 0)
-            json_write_text(&w, token_scopes_text(scope));
+            writer_text(&w, token_scopes_text(scope));
     }
-    json_write_array_end(&w);
-    json_write_name(&w, "prefix64");
-    json_write_base64url(&w, access_prefix(access));
-    json_write_object_end(&w);
-    enum varve_status status = json_writer_status(&w);
+    writer_array_end(&w);
+    writer_name(&w, "prefix64");
+    writer_base64url(&w, access_prefix(access));
+    writer_object_end(&w);
+    enum varve_status status = writer_status(&w);
     return status == VARVE_OK
                ? exchange_respond(exchange, HTTP_OK, representation_types[REPRESENTATION_JSON])
                : exchange_fail(exchange, status);

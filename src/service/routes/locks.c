@@ -13,7 +13,7 @@
 
 #include <varve/db.h>
 
-#include "service/body/json_body.h"
+#include "service/body/request_body.h"
 #include "service/config/tokens.h"
 #include "service/http/exchange.h"
 #include "service/message/headers.h"
@@ -90,7 +90,7 @@ static enum varve_status read_lock(struct exchange *exchange, struct lock *lock)
         status = buf_assign(&lock->value, value.data);
     varve_value_release(&value);
     if (status == VARVE_OK)
-        status = json_body_parse_lock(buf_slice(&lock->value), &lock->holder);
+        status = request_body_parse_lock(buf_slice(&lock->value), &lock->holder);
     return status == VARVE_OK ? VARVE_OK : exchange_set_status(exchange, status);
 }
 
@@ -123,7 +123,7 @@ static enum varve_status take_lock(struct exchange *exchange)
 static enum varve_status release_lock(struct exchange *exchange)
 {
     struct lock *lock = exchange->state;
-    enum varve_status status = json_body_parse_lock(buf_slice(&exchange->body), &lock->id);
+    enum varve_status status = request_body_parse_lock(buf_slice(&exchange->body), &lock->id);
     if (status != VARVE_OK)
         return exchange_set_status(exchange, status);
     status = read_lock(exchange, lock);

@@ -9,10 +9,10 @@
 
 #include "base/slice.h"
 #include "base/utf8.h"
-#include "service/body/json_body.h"
+#include "service/body/request_body.h"
 #include "service/http/exchange.h"
 #include "service/message/headers.h"
-#include "json/json_writer.h"
+#include "json/item_writer.h"
 
 static enum exchange_outcome respond_set(struct exchange *exchange, enum varve_status status)
 {
@@ -27,8 +27,8 @@ static enum exchange_outcome respond_set(struct exchange *exchange, enum varve_s
 static enum varve_status set(struct exchange *exchange)
 {
     struct varve_slice key = {0}, value = {0};
-    enum varve_status status = json_body_parse_pair(buf_slice(&exchange->body), &exchange->value,
-                                                    &key, &value, &exchange->problem);
+    enum varve_status status = request_body_parse_pair(buf_slice(&exchange->body), &exchange->value,
+                                                       &key, &value, &exchange->problem);
     if (status != VARVE_OK)
         return status;
     status = transaction_put(&exchange->transaction, key, value, (struct varve_attributes){0});
@@ -49,16 +49,16 @@ static enum exchange_outcome handle_set(struct exchange *exchange)
 
 static enum varve_status write_text(struct exchange *exchange, struct varve_slice value)
 {
-    struct json_writer writer;
+    struct item_writer writer;
     if (!utf8_is_text(value))
         return problem_set(&exchange->problem, PROBLEM_NOT_ACCEPTABLE,
                            "the value is not text; /kv?key= returns its bytes");
-    json_writer_init(&writer, &exchange->response.body);
-    json_write_object_begin(&writer);
-    json_write_name(&writer, "value");
-    json_write_string(&writer, value);
-    json_write_object_end(&writer);
-    enum varve_status status = json_writer_status(&writer);
+    writer_init(&writer, &exchange->response.body);
+    writer_object_begin(&writer);
+    writer_name(&writer, "value");
+    writer_string(&writer, value);
+    writer_object_end(&writer);
+    enum varve_status status = writer_status(&writer);
     return status == VARVE_OK ? VARVE_OK : exchange_set_status(exchange, status);
 }
 

@@ -156,9 +156,9 @@ enum varve_status scan_visit(struct scan *scan, scan_visit_fn *visit, void *cont
     return VARVE_OK;
 }
 
-static struct json_stamp stamp_of(const struct varve_iterator *iterator)
+static struct item_stamp stamp_of(const struct varve_iterator *iterator)
 {
-    return (struct json_stamp){
+    return (struct item_stamp){
         .revision = varve_iterator_revision(iterator),
         .attributes = varve_iterator_attributes(iterator),
     };
@@ -170,7 +170,7 @@ static enum varve_status add_part(struct scan *scan, struct varve_slice value, s
     /* Set the key and the value again, because a pause may have moved them in memory. */
     scan->item.key = varve_iterator_key(scan->iterator);
     scan->item.value = value;
-    enum varve_status status = json_item_parts_write(&scan->item, out, room);
+    enum varve_status status = item_parts_write(&scan->item, out, room);
     scan->in_item = !scan->item.complete;
     return status;
 }
@@ -182,26 +182,26 @@ static enum varve_status add_item(struct scan *scan, struct buf *out, bool *ret_
     const struct range_query *range = &scan->range;
     size_t room = LIMIT_SCAN_CHUNK_BYTES > out->size ? LIMIT_SCAN_CHUNK_BYTES - out->size : 0;
     struct varve_slice key = varve_iterator_key(scan->iterator);
-    struct json_stamp stamp = stamp_of(scan->iterator);
+    struct item_stamp stamp = stamp_of(scan->iterator);
     struct varve_slice value = {0};
     enum varve_status status =
         range->keys_only ? VARVE_OK : varve_iterator_read_value(scan->iterator, &value);
     if (status != VARVE_OK)
         return status;
 
-    size_t bytes_max = json_response_item_bytes_max(key, value.size, range->encoding);
+    size_t bytes_max = response_body_item_bytes_max(key, value.size, range->encoding);
     if (!scan->in_item && bytes_max <= room) {
         status =
             range->keys_only
-                ? json_response_key(out, key, varve_iterator_value_bytes(scan->iterator), stamp)
-                : json_response_item(out, key, value, range->encoding, stamp);
+                ? response_body_key(out, key, varve_iterator_value_bytes(scan->iterator), stamp)
+                : response_body_item(out, key, value, range->encoding, stamp);
     } else if (!scan->in_item && bytes_max <= LIMIT_SCAN_CHUNK_BYTES) {
         *ret_full = true;
-    } else if (room < JSON_ITEM_PART_BYTES_MIN) {
+    } else if (room < ITEM_PART_BYTES_MIN) {
         *ret_full = true;
     } else {
         if (!scan->in_item)
-            json_item_parts_init(&scan->item, key, value, range->encoding, stamp);
+            item_parts_init(&scan->item, key, value, range->encoding, stamp);
         status = add_part(scan, value, out, room);
         *ret_full = scan->in_item;
     }
@@ -232,7 +232,7 @@ enum varve_status scan_end_stream(const struct scan *scan, bool has_more, uint64
     enum varve_status status = has_more ? next_cursor(scan, &cursor) : VARVE_OK;
     if (status == VARVE_OK)
         status =
-            json_response_stream_end(out, scan->count, scan->revision, buf_slice(&cursor), damaged);
+            response_body_stream_end(out, scan->count, scan->revision, buf_slice(&cursor), damaged);
     if (status == VARVE_OK)
         status = buf_append_byte(out, '\n');
     buf_deinit(&cursor);
@@ -293,16 +293,16 @@ static enum varve_status add_page_item(struct scan *scan, struct varve_slice pre
     if (scan->page.count == range->limit)
         return VARVE_END;
     if (prefix.size > 0)
-        return json_page_add_prefix(&scan->page, prefix);
+        return item_page_add_prefix(&scan->page, prefix);
     struct varve_slice key = varve_iterator_key(scan->iterator);
-    struct json_stamp stamp = stamp_of(scan->iterator);
+    struct item_stamp stamp = stamp_of(scan->iterator);
     if (range->keys_only)
-        return json_page_add_key(&scan->page, key, varve_iterator_value_bytes(scan->iterator),
+        return item_page_add_key(&scan->page, key, varve_iterator_value_bytes(scan->iterator),
                                  stamp);
 
     struct varve_slice value = {0};
     const enum varve_status status = varve_iterator_read_value(scan->iterator, &value);
-    return status == VARVE_OK ? json_page_add(&scan->page, key, value, range->encoding, stamp)
+    return status == VARVE_OK ? item_page_add(&scan->page, key, value, range->encoding, stamp)
                               : status;
 }
 
@@ -310,10 +310,10 @@ enum varve_status scan_end_page(struct scan *scan, bool has_more)
 {
     struct buf cursor = {0};
     enum varve_status status = has_more ? next_cursor(scan, &cursor) : VARVE_OK;
-    const struct json_page *page = &scan->page;
+    const struct item_page *page = &scan->page;
     scan->page_hash = hash_mix(hash_bytes(page->out->data, page->out->size) + has_more);
     if (status == VARVE_OK)
-        status = json_page_end(&scan->page, buf_slice(&cursor), scan->revision);
+        status = item_page_end(&scan->page, buf_slice(&cursor), scan->revision);
     buf_deinit(&cursor);
     return status == VARVE_OK ? VARVE_END : status;
 }
@@ -348,7 +348,7 @@ enum varve_status scan_page(struct scan *scan, struct buf *out)
 {
     bool has_more = false;
     enum varve_status status =
-        scan->page.out == NULL ? json_page_begin(&scan->page, out) : VARVE_OK;
+        scan->page.out == NULL ? item_page_begin(&scan->page, out) : VARVE_OK;
     if (status == VARVE_OK)
         status = begin_step(scan, true);
     while (status == VARVE_OK && !has_more && !work_is_spent(scan->work))

@@ -15,7 +15,7 @@
 
 #include "base/buf.h"
 #include "base/status.h"
-#include "service/body/json_response.h"
+#include "service/body/response_body.h"
 #include "service/core/work.h"
 #include "service/message/problem.h"
 #include "service/scan/range_query.h"
@@ -31,12 +31,12 @@ struct scan {
     uint64_t count;                  /* items counted or streamed so far */
     uint64_t counted_bytes;          /* of the keys and values that a count has passed */
     struct buf last_key;             /* owned: last key returned, for the next cursor */
-    bool is_last_prefix;         /* the last item stands for all keys that begin with last_key */
-    struct buf target;           /* owned: seek target that skips the keys with that prefix */
-    uint64_t page_hash;          /* hash of a page's content, without the snapshot's revision */
-    uint64_t expires_at_ms;      /* the earliest expiry that can change a page; 0: none */
-    struct json_page page;       /* zeroed before the page begins */
-    struct json_item_parts item; /* the large item that a stream is sending in parts */
+    bool is_last_prefix;    /* the last item stands for all keys that begin with last_key */
+    struct buf target;      /* owned: seek target that skips the keys with that prefix */
+    uint64_t page_hash;     /* hash of a page's content, without the snapshot's revision */
+    uint64_t expires_at_ms; /* the earliest expiry that can change a page; 0: none */
+    struct item_page page;  /* zeroed before the page begins */
+    struct item_parts item; /* the large item that a stream is sending in parts */
     bool in_item;
 };
 

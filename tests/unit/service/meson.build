@@ -9,7 +9,7 @@ service_tests = {
   'core': ['driver', 'quota'],
   'net': ['connection', 'event_loop', 'transport'],
   'message': ['browser', 'entity_tag', 'fields', 'headers', 'problem', 'query', 'target'],
-  'body': ['batch_body', 'json_body', 'json_response'],
+  'body': ['batch_body', 'request_body', 'response_body'],
   'scan': ['cursor', 'range_query', 'scan'],
   'http': ['exchange_pool', 'lifecycle', 'wire'],
 }

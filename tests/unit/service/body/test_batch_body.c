@@ -1,6 +1,6 @@
 /* Bodies of batches: which are accepted, which are rejected, and the position that the error
  * reports. */
-#include "service/body/json_body.h"
+#include "service/body/request_body.h"
 
 #include <stdio.h>
 
@@ -15,7 +15,7 @@ TEST(batch)
 {
     struct problem problem = {0};
     struct batch_ops ops = {0};
-    ck_ok(json_body_parse_batch(
+    ck_ok(request_body_parse_batch(
         L("{\"ops\":[{\"op\":\"put\",\"key\":\"a\",\"value\":\"aGk=\"},"
           "{\"value\":\"\xc3\xa9\",\"encoding\":\"utf8\",\"key64\":\"AP8\",\"op\":\"put\"},"
           "{\"op\":\"delete\",\"key64\":\"YQ==\"},{\"op\":\"get\",\"key\":\"\\u00e9\"},"
@@ -60,7 +60,7 @@ TEST(slices_stay_valid)
         ck_ok(buf_append_format(&body, "%s{\"op\":\"put\",\"key64\":\"%cA\",\"value\":\"%cA==\"}",
                                 i > 0 ? "," : "", digits[i % 32], digits[(i + 1) % 32]));
     ck_ok(buf_append_format(&body, "]}"));
-    ck_ok(json_body_parse_batch(buf_slice(&body), BATCH_OBJECT, VALUE_MAX, &ops, &problem));
+    ck_ok(request_body_parse_batch(buf_slice(&body), BATCH_OBJECT, VALUE_MAX, &ops, &problem));
     ck_assert_uint_eq(ops.count, LIMIT_BATCH_OPS);
     for (size_t i = 0; i < ops.count; i++) {
         ck_assert_uint_eq(ops.ops[i].key.data[0], (i % 32) << 2);
@@ -81,7 +81,7 @@ static void ck_form_refused(const char *body, enum batch_form form, enum problem
     struct batch_ops ops = {0};
     struct varve_slice copy = {0};
     uint8_t *memory = exact_copy(varve_slice_str(body), &copy);
-    enum varve_status status = json_body_parse_batch(copy, form, VALUE_MAX, &ops, &problem);
+    enum varve_status status = request_body_parse_batch(copy, form, VALUE_MAX, &ops, &problem);
     free(memory);
     ck_assert_msg(status == VARVE_INVALID, "%.200s is accepted", body);
     if (pointer == any_op)
@@ -183,8 +183,8 @@ TEST(white_space_between_tokens)
 {
     struct problem problem = {0};
     struct batch_ops ops = {0};
-    ck_ok(json_body_parse_batch(L(" \n{\t\"\\u006fps\" :\r\n[ " GET " ,\n" GET "\n] } "),
-                                BATCH_OBJECT, VALUE_MAX, &ops, &problem));
+    ck_ok(request_body_parse_batch(L(" \n{\t\"\\u006fps\" :\r\n[ " GET " ,\n" GET "\n] } "),
+                                   BATCH_OBJECT, VALUE_MAX, &ops, &problem));
     ck_assert_uint_eq(ops.count, 2);
     batch_ops_deinit(&ops);
 }
@@ -193,15 +193,15 @@ TEST(position_of_an_error)
 {
     struct problem problem = {0};
     struct batch_ops ops = {0};
-    ck_status(json_body_parse_batch(L("{\"ops\":[\n" GET ",\n  {\"op\":x}]}"), BATCH_OBJECT,
-                                    VALUE_MAX, &ops, &problem),
+    ck_status(request_body_parse_batch(L("{\"ops\":[\n" GET ",\n  {\"op\":x}]}"), BATCH_OBJECT,
+                                       VALUE_MAX, &ops, &problem),
               VARVE_INVALID);
     ck_problem(&problem, PROBLEM_INVALID_JSON, "line 3, column 9");
-    ck_status(json_body_parse_batch(L("{\"ops\":[\n" GET "\n " GET "]}"), BATCH_OBJECT, VALUE_MAX,
-                                    &ops, &problem),
+    ck_status(request_body_parse_batch(L("{\"ops\":[\n" GET "\n " GET "]}"), BATCH_OBJECT,
+                                       VALUE_MAX, &ops, &problem),
               VARVE_INVALID);
     ck_problem(&problem, PROBLEM_INVALID_JSON, "line 3, column 2");
-    ck_status(json_body_parse_batch(L(GET "\n\n" GET), BATCH_LINES, VALUE_MAX, &ops, &problem),
+    ck_status(request_body_parse_batch(L(GET "\n\n" GET), BATCH_LINES, VALUE_MAX, &ops, &problem),
               VARVE_INVALID);
     ck_problem(&problem, PROBLEM_INVALID_JSON, "line 2, column 1: the line is blank");
 }
@@ -213,8 +213,8 @@ TEST(lines)
     for (size_t i = 0; i < COUNT_OF(bodies); i++) {
         struct problem problem = {0};
         struct batch_ops ops = {0};
-        ck_ok(json_body_parse_batch(varve_slice_str(bodies[i]), BATCH_LINES, VALUE_MAX, &ops,
-                                    &problem));
+        ck_ok(request_body_parse_batch(varve_slice_str(bodies[i]), BATCH_LINES, VALUE_MAX, &ops,
+                                       &problem));
         ck_assert_uint_eq(ops.count, 2);
         ck_text(ops.ops[1].key, "a");
         batch_ops_deinit(&ops);
@@ -251,14 +251,14 @@ TEST(lines_of_a_stream)
     struct buf body = {0};
     repeat(&body, item, LIMIT_BATCH_OPS);
     ck_ok(buf_append(&body, end, strlen(end))); /* the last line is not an operation */
-    ck_ok(json_body_parse_batch(buf_slice(&body), BATCH_LINES, VALUE_MAX, &ops, &problem));
+    ck_ok(request_body_parse_batch(buf_slice(&body), BATCH_LINES, VALUE_MAX, &ops, &problem));
     ck_assert_uint_eq(ops.count, LIMIT_BATCH_OPS);
     ck_assert_int_eq(ops.ops[0].kind, VARVE_CLIENT_PUT);
     ck_assert_uint_eq(ops.ops[0].attributes.expires_at_ms, 9000);
     ck_assert_uint_eq(ops.ops[0].revision, 0);
     batch_ops_deinit(&ops);
     buf_deinit(&body);
-    ck_ok(json_body_parse_batch(L("{\"count\":0}"), BATCH_LINES, VALUE_MAX, &ops, &problem));
+    ck_ok(request_body_parse_batch(L("{\"count\":0}"), BATCH_LINES, VALUE_MAX, &ops, &problem));
     ck_assert_uint_eq(ops.count, 0);
     batch_ops_deinit(&ops);
 
@@ -286,11 +286,11 @@ TEST(limits_of_lines)
     struct batch_ops ops = {0};
     struct buf body = {0};
     repeat(&body, GET "\n", LIMIT_BATCH_OPS);
-    ck_ok(json_body_parse_batch(buf_slice(&body), BATCH_LINES, VALUE_MAX, &ops, &problem));
+    ck_ok(request_body_parse_batch(buf_slice(&body), BATCH_LINES, VALUE_MAX, &ops, &problem));
     ck_assert_uint_eq(ops.count, LIMIT_BATCH_OPS);
     batch_ops_deinit(&ops);
     ck_ok(buf_append_format(&body, "x"));
-    ck_status(json_body_parse_batch(buf_slice(&body), BATCH_LINES, VALUE_MAX, &ops, &problem),
+    ck_status(request_body_parse_batch(buf_slice(&body), BATCH_LINES, VALUE_MAX, &ops, &problem),
               VARVE_TOO_LARGE);
     ck_assert_uint_eq(problem.actual, LIMIT_BATCH_OPS + 1);
     ck_problem(&problem, PROBLEM_BATCH_TOO_LARGE, NULL);
@@ -299,7 +299,7 @@ TEST(limits_of_lines)
     buf_clear(&body);
     ck_ok(buf_append_format(&body, "{\"op\":\"?\"}\n{\"op\":"));
     repeat(&body, "[", LIMIT_JSON_DEPTH);
-    ck_status(json_body_parse_batch(buf_slice(&body), BATCH_LINES, VALUE_MAX, &ops, &problem),
+    ck_status(request_body_parse_batch(buf_slice(&body), BATCH_LINES, VALUE_MAX, &ops, &problem),
               VARVE_INVALID);
     ck_problem(&problem, PROBLEM_INVALID_JSON, "64 levels");
 
@@ -307,7 +307,7 @@ TEST(limits_of_lines)
     buf_clear(&body);
     ck_ok(buf_append_format(&body, "{\"op\":\"get}\n{\"op\":"));
     repeat(&body, "[", LIMIT_JSON_DEPTH);
-    ck_status(json_body_parse_batch(buf_slice(&body), BATCH_LINES, VALUE_MAX, &ops, &problem),
+    ck_status(request_body_parse_batch(buf_slice(&body), BATCH_LINES, VALUE_MAX, &ops, &problem),
               VARVE_INVALID);
     ck_problem(&problem, PROBLEM_INVALID_JSON, "line 1");
 
@@ -317,7 +317,7 @@ TEST(limits_of_lines)
         repeat(&body, ",0", LIMIT_JSON_VALUES * 2 / 3);
         ck_ok(buf_append_format(&body, "]}\n"));
     }
-    ck_status(json_body_parse_batch(buf_slice(&body), BATCH_LINES, VALUE_MAX, &ops, &problem),
+    ck_status(request_body_parse_batch(buf_slice(&body), BATCH_LINES, VALUE_MAX, &ops, &problem),
               VARVE_TOO_LARGE);
     ck_problem(&problem, PROBLEM_BATCH_TOO_LARGE, "JSON values");
     buf_deinit(&body);
@@ -385,7 +385,7 @@ TEST(key_length)
         ck_ok(buf_append_format(&body, "{\"ops\":[{\"op\":\"get\",\"key\":\"%*s\"}]}", (int)size,
                                 ""));
         enum varve_status status =
-            json_body_parse_batch(buf_slice(&body), BATCH_OBJECT, VALUE_MAX, &ops, &problem);
+            request_body_parse_batch(buf_slice(&body), BATCH_OBJECT, VALUE_MAX, &ops, &problem);
         if (size <= VARVE_KEY_BYTES_MAX) {
             ck_ok(status);
             ck_assert_uint_eq(ops.ops[0].key.size, size);
@@ -403,7 +403,7 @@ TEST(all_errors_are_collected_up_to_a_limit)
 {
     struct problem problem = {0};
     struct batch_ops ops = {0};
-    ck_status(json_body_parse_batch(
+    ck_status(request_body_parse_batch(
                   L("{\"ops\":[{\"op\":\"put\",\"key\":\"\",\"value\":\"?\"},{\"op\":\"get\"},"
                     "{\"op\":\"get\",\"key\":\"fine\"},{\"op\":\"get\",\"key\":1,\"x\":1}]}"),
                   BATCH_OBJECT, VALUE_MAX, &ops, &problem),
@@ -419,7 +419,7 @@ TEST(all_errors_are_collected_up_to_a_limit)
     ck_ok(buf_append_format(&body, "{\"ops\":[0"));
     repeat(&body, ",0", 1000);
     ck_ok(buf_append_format(&body, "]}"));
-    ck_status(json_body_parse_batch(buf_slice(&body), BATCH_OBJECT, VALUE_MAX, &ops, &problem),
+    ck_status(request_body_parse_batch(buf_slice(&body), BATCH_OBJECT, VALUE_MAX, &ops, &problem),
               VARVE_INVALID);
     ck_assert_uint_eq(problem.error_count, LIMIT_PROBLEM_ERRORS);
     ck_problem(&problem, PROBLEM_INVALID_BODY, NULL);
@@ -434,7 +434,7 @@ TEST(batch_limits)
     ck_ok(buf_append_format(&body, "{\"ops\":[{\"op\":\"get\",\"key\":\"a\"}"));
     repeat(&body, ",{\"op\":\"get\",\"key\":\"a\"}", LIMIT_BATCH_OPS);
     ck_ok(buf_append_format(&body, "]}"));
-    ck_status(json_body_parse_batch(buf_slice(&body), BATCH_OBJECT, VALUE_MAX, &ops, &problem),
+    ck_status(request_body_parse_batch(buf_slice(&body), BATCH_OBJECT, VALUE_MAX, &ops, &problem),
               VARVE_TOO_LARGE);
     ck_assert_uint_eq(problem.limit, LIMIT_BATCH_OPS);
     ck_assert_uint_eq(problem.actual, LIMIT_BATCH_OPS + 1);
@@ -446,7 +446,7 @@ TEST(batch_limits)
                             "{\"ops\":[0,{\"op\":\"put\",\"key\":\"a\",\"encoding\":\"utf8\","
                             "\"value\":\"%*s\"},0]}",
                             (int)VALUE_MAX + 1, ""));
-    ck_status(json_body_parse_batch(buf_slice(&body), BATCH_OBJECT, VALUE_MAX, &ops, &problem),
+    ck_status(request_body_parse_batch(buf_slice(&body), BATCH_OBJECT, VALUE_MAX, &ops, &problem),
               VARVE_TOO_LARGE);
     ck_assert_uint_eq(problem.error_count, 0);
     ck_problem(&problem, PROBLEM_VALUE_TOO_LARGE, "/ops/1");
@@ -465,7 +465,7 @@ TEST(damaged_bodies)
         struct batch_ops ops = {0};
         struct varve_slice cut = {0};
         uint8_t *memory = exact_copy(varve_slice_of(body.data, size), &cut);
-        ck_status(json_body_parse_batch(cut, BATCH_OBJECT, VALUE_MAX, &ops, &problem),
+        ck_status(request_body_parse_batch(cut, BATCH_OBJECT, VALUE_MAX, &ops, &problem),
                   VARVE_INVALID);
         ck_problem(&problem, PROBLEM_INVALID_JSON, NULL);
         free(memory);
@@ -478,7 +478,7 @@ TEST(damaged_bodies)
             uint8_t *memory = exact_copy(body, &changed);
             memory[at] = (uint8_t)c;
             enum varve_status status =
-                json_body_parse_batch(changed, BATCH_OBJECT, VALUE_MAX, &ops, &problem);
+                request_body_parse_batch(changed, BATCH_OBJECT, VALUE_MAX, &ops, &problem);
             ck_assert(status == VARVE_OK || status == VARVE_INVALID);
             ck_assert_int_eq(status == VARVE_OK, ops.count == 2);
             ck_assert_int_eq(status == VARVE_OK, problem.detail[0] == '\0');
@@ -491,6 +491,6 @@ TEST(damaged_bodies)
 
 int main(void)
 {
-    json_body_setup();
+    request_body_setup();
     return suite_run(NULL, NULL);
 }

@@ -128,12 +128,12 @@ TEST(statuses_of_the_store)
 TEST(errors)
 {
     struct problem problem = {0};
-    struct json_reader reader = {0};
+    struct validator reader = {0};
     for (size_t i = 1; i <= LIMIT_PROBLEM_ERRORS; i++) {
-        json_reader_complain(&reader, "/ops/3", NULL, "number %zu", i);
+        validator_report(&reader, "/ops/3", NULL, "number %zu", i);
         ck_assert_int_eq(reader.full, i == LIMIT_PROBLEM_ERRORS);
     }
-    json_reader_complain(&reader, "/ops/4", NULL, "one too many");
+    validator_report(&reader, "/ops/4", NULL, "one too many");
     (void)problem_set_refusal(&problem, &reader.refusal, PROBLEM_BATCH_TOO_LARGE);
     json_t *root = encode(&problem, L("x"));
     const json_t *list = json_object_get(root, "errors");
@@ -151,8 +151,8 @@ TEST(errors)
 
 static void add_error(struct problem *problem, const char *pointer, const char *detail)
 {
-    struct json_reader reader = {0};
-    json_reader_complain(&reader, pointer, NULL, "%s", detail);
+    struct validator reader = {0};
+    validator_report(&reader, pointer, NULL, "%s", detail);
     problem->errors = reader.refusal.complaints;
     problem->error_count = reader.refusal.complaint_count;
 }

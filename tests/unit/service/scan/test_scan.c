@@ -194,8 +194,8 @@ static void check_items(struct fixture *f, const char *query, enum value_encodin
         size_t at = reverse ? COUNT_OF(sizes) - 1 - i : i;
         uint8_t key[VARVE_KEY_BYTES_MAX], *value = make_value(at);
         size_t key_size = make_key(at, key);
-        struct json_stamp stamp = {at + 1, attributes};
-        ck_ok(json_response_item(&expected, varve_slice_of(key, key_size),
+        struct item_stamp stamp = {at + 1, attributes};
+        ck_ok(response_body_item(&expected, varve_slice_of(key, key_size),
                                  varve_slice_of(value, sizes[at]), encoding, stamp));
         ck_ok(buf_append_byte(&expected, '\n'));
         free(value);

@@ -1,18 +1,17 @@
 /* Reads members without building a tree, and compares the result with jansson's. */
-#include "json/json_reader.h"
+#include "json/validator.h"
 
 #include "support.h"
 
 static enum varve_status read_text(struct varve_slice text, bool is_operation,
                                    struct json_members *ret_members)
 {
-    struct json_reader reader = {.body = text};
+    struct validator reader = {.body = text};
     *ret_members = (struct json_members){0};
-    enum varve_status status =
-        json_reader_read_members(&reader, text, "", is_operation, ret_members);
+    enum varve_status status = validator_read_members(&reader, text, "", is_operation, ret_members);
     if (status == VARVE_OK)
         status = reader.status;
-    json_refusal_deinit(&reader.refusal);
+    body_refusal_deinit(&reader.refusal);
     return status;
 }
 
@@ -54,7 +53,7 @@ static void ck_member(const struct json_member *member, const json_t *value)
     if (json_is_integer(value))
         ck_assert_int_eq(member->number, json_integer_value(value));
     if (json_is_string(value))
-        ck_bytes(member->text, json_string_slice(value));
+        ck_bytes(member->text, tree_slice(value));
 }
 
 /* Fails the test unless our reader agrees with jansson about `text`, apart from NUL bytes and

@@ -3,7 +3,7 @@
  * object. Names and opening brackets clear the flag `comma`, and everything that completes a value
  * sets it. So one flag is enough for all levels.
  */
-#include "json/json_writer.h"
+#include "json/item_writer.h"
 
 #include <math.h>
 #include <stdio.h>
@@ -17,25 +17,25 @@
 
 #define NAME_FRAME_BYTES 4u /* a comma, quotes and a colon */
 
-void json_writer_init(struct json_writer *writer, struct buf *out)
+void writer_init(struct item_writer *writer, struct buf *out)
 {
-    json_writer_resume(writer, out, false);
+    writer_resume(writer, out, false);
 }
 
-void json_writer_resume(struct json_writer *writer, struct buf *out, bool comma)
+void writer_resume(struct item_writer *writer, struct buf *out, bool comma)
 {
     writer->out = out;
     writer->status = VARVE_OK;
     writer->comma = comma;
 }
 
-enum varve_status json_writer_status(const struct json_writer *writer)
+enum varve_status writer_status(const struct item_writer *writer)
 {
     return writer->status;
 }
 
 /* Has a fast path for the usual case: a few bytes that fit into the buffer. */
-static inline void append(struct json_writer *writer, const void *data, size_t size)
+static inline void append(struct item_writer *writer, const void *data, size_t size)
 {
     struct buf *out = writer->out;
     if (writer->status != VARVE_OK)
@@ -48,52 +48,52 @@ static inline void append(struct json_writer *writer, const void *data, size_t s
     writer->status = buf_append(out, data, size);
 }
 
-static inline void append_byte(struct json_writer *writer, char byte)
+static inline void append_byte(struct item_writer *writer, char byte)
 {
     append(writer, &byte, 1);
 }
 
-static void begin_value(struct json_writer *writer)
+static void begin_value(struct item_writer *writer)
 {
     if (writer->comma)
         append_byte(writer, ',');
     writer->comma = true;
 }
 
-static void begin_level(struct json_writer *writer, char bracket)
+static void begin_level(struct item_writer *writer, char bracket)
 {
     begin_value(writer);
     append_byte(writer, bracket);
     writer->comma = false;
 }
 
-static void end_level(struct json_writer *writer, char bracket)
+static void end_level(struct item_writer *writer, char bracket)
 {
     append_byte(writer, bracket);
     writer->comma = true;
 }
 
-void json_write_object_begin(struct json_writer *writer)
+void writer_object_begin(struct item_writer *writer)
 {
     begin_level(writer, '{');
 }
 
-void json_write_object_end(struct json_writer *writer)
+void writer_object_end(struct item_writer *writer)
 {
     end_level(writer, '}');
 }
 
-void json_write_array_begin(struct json_writer *writer)
+void writer_array_begin(struct item_writer *writer)
 {
     begin_level(writer, '[');
 }
 
-void json_write_array_end(struct json_writer *writer)
+void writer_array_end(struct item_writer *writer)
 {
     end_level(writer, ']');
 }
 
-void json_write_name(struct json_writer *writer, const char *name)
+void writer_name(struct item_writer *writer, const char *name)
 {
     size_t size = strlen(name);
     struct buf *out = writer->out;
@@ -129,7 +129,7 @@ static unsigned unicode_line_break(struct varve_slice text)
     return 0;
 }
 
-bool json_is_one_line(struct varve_slice json)
+bool text_is_one_line(struct varve_slice json)
 {
     for (size_t at = 0; at < json.size; at++) {
         uint8_t byte = json.data[at];
@@ -140,7 +140,7 @@ bool json_is_one_line(struct varve_slice json)
     return true;
 }
 
-static void append_escape(struct json_writer *writer, unsigned code)
+static void append_escape(struct item_writer *writer, unsigned code)
 {
     static const char short_forms[] = "\"\"\\\\\bb\ff\nn\rr\tt"; /* pairs: byte, escape letter */
     for (const char *form = short_forms; *form != '\0'; form += 2) {
@@ -161,7 +161,7 @@ static void append_escape(struct json_writer *writer, unsigned code)
 
 /* Escapes and appends the text, without enclosing quotes. Runs of characters that need no escape
  * are copied at once. */
-static void append_escaped(struct json_writer *writer, struct varve_slice utf8)
+static void append_escaped(struct item_writer *writer, struct varve_slice utf8)
 {
     size_t from = 0;
     for (size_t at = 0; at < utf8.size; at++) {
@@ -182,41 +182,41 @@ static void append_escaped(struct json_writer *writer, struct varve_slice utf8)
         append(writer, utf8.data + from, utf8.size - from);
 }
 
-void json_write_string_begin(struct json_writer *writer)
+void writer_string_begin(struct item_writer *writer)
 {
     begin_value(writer);
     append_byte(writer, '"');
 }
 
-void json_write_string_part(struct json_writer *writer, struct varve_slice utf8)
+void writer_string_part(struct item_writer *writer, struct varve_slice utf8)
 {
     append_escaped(writer, utf8);
 }
 
-void json_write_base64_part(struct json_writer *writer, struct varve_slice bytes)
+void writer_base64_part(struct item_writer *writer, struct varve_slice bytes)
 {
     if (writer->status == VARVE_OK)
         writer->status = base64_encode(bytes, writer->out);
 }
 
-void json_write_string_end(struct json_writer *writer)
+void writer_string_end(struct item_writer *writer)
 {
     append_byte(writer, '"');
 }
 
-void json_write_string(struct json_writer *writer, struct varve_slice utf8)
+void writer_string(struct item_writer *writer, struct varve_slice utf8)
 {
-    json_write_string_begin(writer);
-    json_write_string_part(writer, utf8);
-    json_write_string_end(writer);
+    writer_string_begin(writer);
+    writer_string_part(writer, utf8);
+    writer_string_end(writer);
 }
 
-void json_write_text(struct json_writer *writer, const char *utf8)
+void writer_text(struct item_writer *writer, const char *utf8)
 {
-    json_write_string(writer, varve_slice_str(utf8));
+    writer_string(writer, varve_slice_str(utf8));
 }
 
-void json_write_bytes_lossy(struct json_writer *writer, struct varve_slice bytes)
+void writer_bytes_lossy(struct item_writer *writer, struct varve_slice bytes)
 {
     static const char replacement[] = "\xef\xbf\xbd";
     begin_value(writer);
@@ -236,14 +236,14 @@ void json_write_bytes_lossy(struct json_writer *writer, struct varve_slice bytes
     append_byte(writer, '"');
 }
 
-void json_write_base64(struct json_writer *writer, struct varve_slice bytes)
+void writer_base64(struct item_writer *writer, struct varve_slice bytes)
 {
-    json_write_string_begin(writer);
-    json_write_base64_part(writer, bytes);
-    json_write_string_end(writer);
+    writer_string_begin(writer);
+    writer_base64_part(writer, bytes);
+    writer_string_end(writer);
 }
 
-void json_write_base64url(struct json_writer *writer, struct varve_slice bytes)
+void writer_base64url(struct item_writer *writer, struct varve_slice bytes)
 {
     begin_value(writer);
     append_byte(writer, '"');
@@ -252,7 +252,7 @@ void json_write_base64url(struct json_writer *writer, struct varve_slice bytes)
     append_byte(writer, '"');
 }
 
-void json_write_uint(struct json_writer *writer, uint64_t number)
+void writer_uint(struct item_writer *writer, uint64_t number)
 {
     char digits[DIGITS_MAX];
     size_t size = digits_write(number, digits);
@@ -260,10 +260,10 @@ void json_write_uint(struct json_writer *writer, uint64_t number)
     append(writer, digits, size);
 }
 
-void json_write_double(struct json_writer *writer, double number)
+void writer_double(struct item_writer *writer, double number)
 {
     if (!isfinite(number)) {
-        json_write_null(writer);
+        writer_null(writer);
         return;
     }
     char text[32];
@@ -272,19 +272,19 @@ void json_write_double(struct json_writer *writer, double number)
     append(writer, text, (size_t)size);
 }
 
-void json_write_bool(struct json_writer *writer, bool value)
+void writer_bool(struct item_writer *writer, bool value)
 {
     begin_value(writer);
     append(writer, value ? "true" : "false", value ? 4 : 5);
 }
 
-void json_write_null(struct json_writer *writer)
+void writer_null(struct item_writer *writer)
 {
     begin_value(writer);
     append(writer, "null", 4);
 }
 
-void json_write_raw(struct json_writer *writer, struct varve_slice json)
+void writer_raw(struct item_writer *writer, struct varve_slice json)
 {
     begin_value(writer);
     append(writer, json.data, json.size);

@@ -1,6 +1,6 @@
 /* JSON request bodies: which are accepted, which are rejected, and the position that the error
  * reports. */
-#include "service/body/json_body.h"
+#include "service/body/request_body.h"
 
 #include <stdio.h>
 
@@ -20,7 +20,7 @@ static void ck_put(struct varve_slice body, struct varve_slice value)
     struct varve_slice copy = {0};
     uint8_t *memory = exact_copy(body, &copy);
     ck_ok(buf_append(&out, "old", 3));
-    enum varve_status status = json_body_parse_put(copy, VALUE_MAX, &out, &lifetime, &problem);
+    enum varve_status status = request_body_parse_put(copy, VALUE_MAX, &out, &lifetime, &problem);
     ck_assert_msg(status == VARVE_OK, "%.*s: %s", (int)body.size, (const char *)body.data,
                   problem.detail);
     ck_bytes(buf_slice(&out), value);
@@ -36,7 +36,7 @@ static void ck_put_refused(struct varve_slice body, enum problem_code code, cons
     struct buf out = {0};
     struct varve_slice copy = {0};
     uint8_t *memory = exact_copy(body, &copy);
-    enum varve_status status = json_body_parse_put(copy, VALUE_MAX, &out, &lifetime, &problem);
+    enum varve_status status = request_body_parse_put(copy, VALUE_MAX, &out, &lifetime, &problem);
     ck_assert_msg(status == VARVE_INVALID, "%.*s is accepted", (int)body.size,
                   (const char *)body.data);
     ck_assert_uint_eq(problem.error_count, pointer != NULL);
@@ -167,8 +167,8 @@ TEST(unknown_member_is_named)
     struct problem problem = {0};
     struct buf out = {0};
     struct buf body = {0};
-    ck_status(json_body_parse_put(L("{\"value\":\"\",\"colour\":1}"), VALUE_MAX, &out, &lifetime,
-                                  &problem),
+    ck_status(request_body_parse_put(L("{\"value\":\"\",\"colour\":1}"), VALUE_MAX, &out, &lifetime,
+                                     &problem),
               VARVE_INVALID);
     ck_problem(&problem, PROBLEM_INVALID_BODY, "colour");
     /* Long member names are truncated in the error, including names that escaping makes too
@@ -177,7 +177,7 @@ TEST(unknown_member_is_named)
     for (int i = 0; i < 5000; i++)
         ck_ok(buf_append(&body, "~/", 2));
     ck_ok(buf_append_format(&body, "\":1,\"value\":\"\"}"));
-    ck_status(json_body_parse_put(buf_slice(&body), VALUE_MAX, &out, &lifetime, &problem),
+    ck_status(request_body_parse_put(buf_slice(&body), VALUE_MAX, &out, &lifetime, &problem),
               VARVE_INVALID);
     ck_assert_uint_lt(strlen(problem.errors[0].pointer), sizeof problem.errors[0].pointer);
     ck_problem(&problem, PROBLEM_INVALID_BODY, NULL);
@@ -191,7 +191,7 @@ TEST(value_limit)
         struct buf body = {0}, out = {0};
         ck_ok(buf_append_format(&body, "{\"encoding\":\"utf8\",\"value\":\"%*s\"}", (int)size, ""));
         enum varve_status status =
-            json_body_parse_put(buf_slice(&body), VALUE_MAX, &out, &lifetime, &problem);
+            request_body_parse_put(buf_slice(&body), VALUE_MAX, &out, &lifetime, &problem);
         if (size <= VALUE_MAX) {
             ck_ok(status);
             ck_assert_uint_eq(out.size, size);
@@ -223,7 +223,7 @@ TEST(depth)
     repeat(&body, "[", LIMIT_JSON_DEPTH);
     repeat(&body, "]", LIMIT_JSON_DEPTH);
     ck_ok(buf_append_byte(&body, '}'));
-    ck_status(json_body_parse_put(buf_slice(&body), VALUE_MAX, &out, &lifetime, &problem),
+    ck_status(request_body_parse_put(buf_slice(&body), VALUE_MAX, &out, &lifetime, &problem),
               VARVE_INVALID);
     ck_problem(&problem, PROBLEM_INVALID_JSON, "64 levels");
 
@@ -231,7 +231,7 @@ TEST(depth)
     for (size_t i = 0; i < COUNT_OF(openings); i++) {
         buf_clear(&body);
         repeat(&body, openings[i], 1000000);
-        ck_status(json_body_parse_put(buf_slice(&body), VALUE_MAX, &out, &lifetime, &problem),
+        ck_status(request_body_parse_put(buf_slice(&body), VALUE_MAX, &out, &lifetime, &problem),
                   VARVE_INVALID);
         ck_problem(&problem, PROBLEM_INVALID_JSON, "64 levels");
     }
@@ -240,7 +240,7 @@ TEST(depth)
     ck_ok(buf_append_format(&body, "{\"encoding\":\"utf8\",\"value\":\"\\\\\\\""));
     repeat(&body, "[", 2 * LIMIT_JSON_DEPTH);
     ck_ok(buf_append_format(&body, "\"}"));
-    ck_ok(json_body_parse_put(buf_slice(&body), VALUE_MAX, &out, &lifetime, &problem));
+    ck_ok(request_body_parse_put(buf_slice(&body), VALUE_MAX, &out, &lifetime, &problem));
     ck_assert_uint_eq(out.size, 2 + 2 * LIMIT_JSON_DEPTH);
     buf_deinit(&out);
     /* Brackets that have been closed again do not add to the depth. */
@@ -259,7 +259,7 @@ TEST(number_of_values)
     ck_ok(buf_append_format(&body, "{\"value\":[0"));
     repeat(&body, ",0", LIMIT_JSON_VALUES);
     ck_ok(buf_append_format(&body, "]}"));
-    ck_status(json_body_parse_put(buf_slice(&body), VALUE_MAX, &out, &lifetime, &problem),
+    ck_status(request_body_parse_put(buf_slice(&body), VALUE_MAX, &out, &lifetime, &problem),
               VARVE_TOO_LARGE);
     ck_assert_uint_eq(problem.limit, LIMIT_JSON_VALUES);
     ck_assert_uint_eq(problem.actual, LIMIT_JSON_VALUES + 2); /* counts the commas, '{' and '[' */
@@ -269,6 +269,6 @@ TEST(number_of_values)
 
 int main(void)
 {
-    json_body_setup();
+    request_body_setup();
     return suite_run(NULL, NULL);
 }

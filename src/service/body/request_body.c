@@ -1,17 +1,17 @@
 /* Parses bodies that are one small object, and turns the refusal of any body into a problem. */
-#include "service/body/json_body.h"
+#include "service/body/request_body.h"
 
 #include <string.h>
 
-#include "json/json_reader.h"
+#include "json/validator.h"
 
-void json_body_setup(void)
+void request_body_setup(void)
 {
     json_object_seed(0);
 }
 
 /* Returns the reader's status, and sets the problem if that is a failure. */
-static enum varve_status finish(struct json_reader *reader, struct problem *ret_problem)
+static enum varve_status finish(struct validator *reader, struct problem *ret_problem)
 {
     if (reader->status == VARVE_OK)
         return VARVE_OK;
@@ -20,47 +20,47 @@ static enum varve_status finish(struct json_reader *reader, struct problem *ret_
 
 /* Refuses a PUT body that is not a JSON object. Often it is a raw value that was sent without a
  * media type and therefore taken for JSON, so the error says how to send raw values. */
-static enum varve_status refuse_value(struct json_reader *reader)
+static enum varve_status refuse_value(struct validator *reader)
 {
-    return json_reader_stop(
-        reader, JSON_FAULT_SYNTAX,
+    return validator_stop(
+        reader, BODY_FAULT_SYNTAX,
         "the body is not an object like {\"value\":\"text\",\"encoding\":\"utf8\"}; "
         "to send a raw value, PUT it to /raw/KEY, or use Content-Type: "
         "application/octet-stream");
 }
 
 /* Refuses a body that is blank, is nested too deeply or has too many values. */
-static enum varve_status check_body(struct json_reader *reader)
+static enum varve_status check_body(struct validator *reader)
 {
-    if (json_is_blank(reader->body))
-        return json_reader_stop(reader, JSON_FAULT_SYNTAX, "the body is empty");
-    return json_reader_check_shape(reader, reader->body);
+    if (text_is_blank(reader->body))
+        return validator_stop(reader, BODY_FAULT_SYNTAX, "the body is empty");
+    return validator_check_shape(reader, reader->body);
 }
 
-enum varve_status json_body_parse_put(struct varve_slice body, size_t value_bytes_max,
-                                      struct buf *ret_value, struct lifetime *ret_lifetime,
-                                      struct problem *ret_problem)
+enum varve_status request_body_parse_put(struct varve_slice body, size_t value_bytes_max,
+                                         struct buf *ret_value, struct lifetime *ret_lifetime,
+                                         struct problem *ret_problem)
 {
-    struct json_reader reader = {.body = body, .value_bytes_max = value_bytes_max};
+    struct validator reader = {.body = body, .value_bytes_max = value_bytes_max};
     struct buf bytes = {0};
     struct varve_slice value = {0};
     struct json_members members = {0};
     struct lifetime lifetime = {0};
 
-    struct json_cursor cursor = json_cursor_of(body);
+    struct scanner cursor = scanner_of(body);
     enum varve_status status = check_body(&reader);
-    if (status == VARVE_OK && !json_is_next(&cursor, '{'))
+    if (status == VARVE_OK && !scanner_is_next(&cursor, '{'))
         status = refuse_value(&reader);
     if (status == VARVE_OK)
-        status = json_reader_read_members(&reader, body, "", false, &members);
+        status = validator_read_members(&reader, body, "", false, &members);
     if (status != VARVE_OK) {
         json_members_deinit(&members);
         return finish(&reader, ret_problem);
     }
     if (!reader.full)
-        json_reader_read_value(&reader, "", &members, &bytes, &value);
+        validator_read_value(&reader, "", &members, &bytes, &value);
     if (!reader.full)
-        json_reader_read_lifetime(&reader, "", &members, &lifetime);
+        validator_read_lifetime(&reader, "", &members, &lifetime);
     if (reader.status == VARVE_OK) {
         struct buf old = *ret_value;
         *ret_value = bytes;
@@ -73,22 +73,23 @@ enum varve_status json_body_parse_put(struct varve_slice body, size_t value_byte
 }
 
 /* Parses the whole body with jansson. On VARVE_OK the caller owns the object. */
-static enum varve_status parse_object(struct json_reader *reader, json_t **ret_object)
+static enum varve_status parse_object(struct validator *reader, json_t **ret_object)
 {
     enum varve_status status = check_body(reader);
     if (status == VARVE_OK)
-        status = json_reader_parse(reader, reader->body, ret_object);
+        status = validator_parse(reader, reader->body, ret_object);
     if (status != VARVE_OK || json_is_object(*ret_object))
         return status;
     json_decref(*ret_object);
-    return json_reader_stop(reader, JSON_FAULT_SYNTAX, "the body is not an object");
+    return validator_stop(reader, BODY_FAULT_SYNTAX, "the body is not an object");
 }
 
-enum varve_status json_body_parse_pair(struct varve_slice body, struct buf *bytes,
-                                       struct varve_slice *ret_key, struct varve_slice *ret_value,
-                                       struct problem *ret_problem)
+enum varve_status request_body_parse_pair(struct varve_slice body, struct buf *bytes,
+                                          struct varve_slice *ret_key,
+                                          struct varve_slice *ret_value,
+                                          struct problem *ret_problem)
 {
-    struct json_reader reader = {.body = body};
+    struct validator reader = {.body = body};
     json_t *root = NULL;
     enum varve_status status = parse_object(&reader, &root);
     if (status != VARVE_OK)
@@ -100,9 +101,9 @@ enum varve_status json_body_parse_pair(struct varve_slice body, struct buf *byte
             problem_set(ret_problem, PROBLEM_INVALID_BODY,
                         "the body must have \"key\" and \"value\", both text, and nothing else");
     } else {
-        status = buf_assign(bytes, json_string_slice(key));
+        status = buf_assign(bytes, tree_slice(key));
         if (status == VARVE_OK)
-            status = buf_append_slice(bytes, json_string_slice(value));
+            status = buf_append_slice(bytes, tree_slice(value));
         *ret_key = varve_slice_of(bytes->data, json_string_length(key));
         *ret_value = varve_slice_of(bytes->data + ret_key->size, bytes->size - ret_key->size);
         if (status != VARVE_OK)
@@ -112,11 +113,12 @@ enum varve_status json_body_parse_pair(struct varve_slice body, struct buf *byte
     return status;
 }
 
-enum varve_status json_body_parse_backup(struct varve_slice body, char ret_name[BACKUP_NAME_BYTES],
-                                         bool *ret_salvage, struct problem *ret_problem)
+enum varve_status request_body_parse_backup(struct varve_slice body,
+                                            char ret_name[BACKUP_NAME_BYTES], bool *ret_salvage,
+                                            struct problem *ret_problem)
 {
     json_t *root = NULL;
-    struct json_reader reader = {.body = body};
+    struct validator reader = {.body = body};
     const json_t *name = NULL;
     const char *member;
     json_t *value;
@@ -131,18 +133,17 @@ enum varve_status json_body_parse_backup(struct varve_slice body, char ret_name[
         else if (strcmp(member, "salvage") == 0 && json_is_boolean(value))
             *ret_salvage = json_is_true(value);
         else if (strcmp(member, "salvage") == 0)
-            json_reader_complain(&reader, "", member, "\"salvage\" must be true or false");
+            validator_report(&reader, "", member, "\"salvage\" must be true or false");
         else
-            json_reader_complain(&reader, "", member, "the member \"%.64s\" is unknown", member);
+            validator_report(&reader, "", member, "the member \"%.64s\" is unknown", member);
     }
     if (name == NULL)
-        json_reader_complain(&reader, "", NULL, "the member \"name\" is missing");
-    else if (!json_is_string(name) || !backup_name_may_be_new(json_string_slice(name)))
-        json_reader_complain(
-            &reader, "", "name",
-            "\"name\" must have 1 to %u characters of A-Z a-z 0-9 . _ - : +, and not "
-            "begin with a dot, end with .partial, or be ls, get, rm or to",
-            BACKUP_NAME_BYTES - 1);
+        validator_report(&reader, "", NULL, "the member \"name\" is missing");
+    else if (!json_is_string(name) || !backup_name_may_be_new(tree_slice(name)))
+        validator_report(&reader, "", "name",
+                         "\"name\" must have 1 to %u characters of A-Z a-z 0-9 . _ - : +, and not "
+                         "begin with a dot, end with .partial, or be ls, get, rm or to",
+                         BACKUP_NAME_BYTES - 1);
     if (reader.status == VARVE_OK) {
         memcpy(ret_name, json_string_value(name), json_string_length(name));
         ret_name[json_string_length(name)] = '\0';
@@ -151,25 +152,25 @@ enum varve_status json_body_parse_backup(struct varve_slice body, char ret_name[
     return finish(&reader, ret_problem);
 }
 
-enum varve_status json_body_parse_lock(struct varve_slice text, struct buf *ret_id)
+enum varve_status request_body_parse_lock(struct varve_slice text, struct buf *ret_id)
 {
-    struct json_reader reader = {.body = text};
+    struct validator reader = {.body = text};
     json_t *root = NULL;
     enum varve_status status = text.size > 0 ? parse_object(&reader, &root) : VARVE_INVALID;
-    json_refusal_deinit(&reader.refusal);
+    body_refusal_deinit(&reader.refusal);
     ret_id->size = 0;
     if (status != VARVE_OK)
         return status == VARVE_NO_MEMORY ? status : VARVE_OK;
-    status = buf_append_slice(ret_id, json_string_slice(json_object_get(root, "ID")));
+    status = buf_append_slice(ret_id, tree_slice(json_object_get(root, "ID")));
     json_decref(root);
     return status;
 }
 
-enum varve_status json_body_parse_batch(struct varve_slice body, enum batch_form form,
-                                        size_t value_bytes_max, struct batch_ops *ret_ops,
-                                        struct problem *ret_problem)
+enum varve_status request_body_parse_batch(struct varve_slice body, enum batch_form form,
+                                           size_t value_bytes_max, struct batch_ops *ret_ops,
+                                           struct problem *ret_problem)
 {
-    struct json_refusal refusal = {0};
+    struct body_refusal refusal = {0};
     if (batch_parse(body, form, value_bytes_max, ret_ops, &refusal) == VARVE_OK)
         return VARVE_OK;
     return problem_set_refusal(ret_problem, &refusal, PROBLEM_BATCH_TOO_LARGE);

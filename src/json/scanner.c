@@ -1,12 +1,12 @@
 /* A closing bracket ends a value here even if it does not match the opening one. jansson reports
  * that error. */
-#include "json/json_cursor.h"
+#include "json/scanner.h"
 
 #include <string.h>
 
 #include "base/slice.h"
 
-const uint8_t *json_string_end(const uint8_t *at, const uint8_t *end)
+const uint8_t *scanner_string_end(const uint8_t *at, const uint8_t *end)
 {
     const uint8_t *from = at;
     while (at < end) {
@@ -36,7 +36,7 @@ static const uint8_t *brackets_end(const uint8_t *at, const uint8_t *end)
     size_t depth = 0;
     for (; at < end; at++) {
         if (*at == '"')
-            at = json_string_end(at + 1, end);
+            at = scanner_string_end(at + 1, end);
         else if (*at == '{' || *at == '[')
             depth++;
         else if ((*at == '}' || *at == ']') && --depth == 0)
@@ -47,14 +47,14 @@ static const uint8_t *brackets_end(const uint8_t *at, const uint8_t *end)
     return NULL;
 }
 
-bool json_take_value(struct json_cursor *cursor, struct varve_slice *ret_text)
+bool scanner_take_value(struct scanner *cursor, struct varve_slice *ret_text)
 {
-    json_skip_blanks(cursor);
+    scanner_skip_blanks(cursor);
     const uint8_t *from = cursor->at, *to = NULL;
     if (from == cursor->end)
         return false;
     if (*from == '"') {
-        to = json_string_end(from + 1, cursor->end);
+        to = scanner_string_end(from + 1, cursor->end);
         to = to < cursor->end ? to + 1 : NULL;
     } else if (*from == '{' || *from == '[') {
         to = brackets_end(from, cursor->end);
@@ -68,13 +68,13 @@ bool json_take_value(struct json_cursor *cursor, struct varve_slice *ret_text)
     return true;
 }
 
-struct varve_slice json_find_member(struct varve_slice object, const char *name)
+struct varve_slice scanner_find_member(struct varve_slice object, const char *name)
 {
     if (object.size == 0)
         return object;
-    struct json_cursor cursor = json_cursor_of(object);
-    for (struct varve_slice found, value; json_take_member(&cursor, &found, &value);) {
-        if (slice_is(json_string_content(found), name))
+    struct scanner cursor = scanner_of(object);
+    for (struct varve_slice found, value; scanner_take_member(&cursor, &found, &value);) {
+        if (slice_is(scanner_string_content(found), name))
             return value;
     }
     return (struct varve_slice){0};

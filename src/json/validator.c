@@ -5,7 +5,7 @@
  * is recursive and allocates memory for every value, so the nesting depth and the number of values
  * are checked before it is called. tests/bench/codecs.sh compares the two parsers.
  */
-#include "json/json_reader.h"
+#include "json/validator.h"
 
 #include <inttypes.h>
 #include <jansson.h>
@@ -19,23 +19,23 @@
 #include "json/limits.h"
 
 #define NUMBER_DIGITS_MAX 18u /* more digits could overflow */
-#define POINTER_BYTES sizeof(((struct json_complaint *)0)->pointer)
+#define POINTER_BYTES sizeof(((struct validation_error *)0)->pointer)
 
-void json_refusal_deinit(struct json_refusal *refusal)
+void body_refusal_deinit(struct body_refusal *refusal)
 {
     free(refusal->complaints);
-    *refusal = (struct json_refusal){0};
+    *refusal = (struct body_refusal){0};
 }
 
-enum varve_status json_reader_stop(struct json_reader *reader, enum json_fault fault,
-                                   const char *format, ...)
+enum varve_status validator_stop(struct validator *reader, enum body_fault fault,
+                                 const char *format, ...)
 {
     static const enum varve_status statuses[] = {
-        [JSON_FAULT_SYNTAX] = VARVE_INVALID,      [JSON_FAULT_CONTENT] = VARVE_INVALID,
-        [JSON_FAULT_TOO_MANY] = VARVE_TOO_LARGE,  [JSON_FAULT_VALUE_TOO_LARGE] = VARVE_TOO_LARGE,
-        [JSON_FAULT_NO_MEMORY] = VARVE_NO_MEMORY,
+        [BODY_FAULT_SYNTAX] = VARVE_INVALID,      [BODY_FAULT_CONTENT] = VARVE_INVALID,
+        [BODY_FAULT_TOO_MANY] = VARVE_TOO_LARGE,  [BODY_FAULT_VALUE_TOO_LARGE] = VARVE_TOO_LARGE,
+        [BODY_FAULT_NO_MEMORY] = VARVE_NO_MEMORY,
     };
-    json_refusal_deinit(&reader->refusal);
+    body_refusal_deinit(&reader->refusal);
     reader->refusal.fault = fault;
 
     va_list args;
@@ -48,42 +48,42 @@ enum varve_status json_reader_stop(struct json_reader *reader, enum json_fault f
     return reader->status;
 }
 
-enum varve_status json_reader_too_many(struct json_reader *reader, const char *whole,
-                                       uint64_t limit, uint64_t actual, const char *parts)
+enum varve_status validator_too_many(struct validator *reader, const char *whole, uint64_t limit,
+                                     uint64_t actual, const char *parts)
 {
-    (void)json_reader_stop(reader, JSON_FAULT_TOO_MANY, "%s has at most %" PRIu64 " %s", whole,
-                           limit, parts);
+    (void)validator_stop(reader, BODY_FAULT_TOO_MANY, "%s has at most %" PRIu64 " %s", whole, limit,
+                         parts);
     reader->refusal.limit = limit;
     reader->refusal.actual = actual;
     return reader->status;
 }
 
-enum varve_status json_reader_out_of_memory(struct json_reader *reader)
+enum varve_status validator_out_of_memory(struct validator *reader)
 {
-    return json_reader_stop(reader, JSON_FAULT_NO_MEMORY, "out of memory");
+    return validator_stop(reader, BODY_FAULT_NO_MEMORY, "out of memory");
 }
 
-enum varve_status json_reader_check_shape(struct json_reader *reader, struct varve_slice text)
+enum varve_status validator_check_shape(struct validator *reader, struct varve_slice text)
 {
     if (!json_text_count(text, 0, &reader->value_count))
-        return json_reader_stop(reader, JSON_FAULT_SYNTAX,
-                                "the body has more than %u levels of nesting", LIMIT_JSON_DEPTH);
+        return validator_stop(reader, BODY_FAULT_SYNTAX,
+                              "the body has more than %u levels of nesting", LIMIT_JSON_DEPTH);
     if (reader->value_count > LIMIT_JSON_VALUES)
-        return json_reader_too_many(reader, "a body", LIMIT_JSON_VALUES, reader->value_count,
-                                    "JSON values");
+        return validator_too_many(reader, "a body", LIMIT_JSON_VALUES, reader->value_count,
+                                  "JSON values");
     return VARVE_OK;
 }
 
 /* Returns false if no further complaint can be added. Without memory this one is left out too;
  * the refusal's detail still says what is wrong. */
-static bool add_complaint(struct json_refusal *refusal, const char *pointer, const char *detail)
+static bool add_complaint(struct body_refusal *refusal, const char *pointer, const char *detail)
 {
     if (refusal->complaints == NULL)
         refusal->complaints = calloc(LIMIT_PROBLEM_ERRORS, sizeof *refusal->complaints);
     if (refusal->complaints == NULL || refusal->complaint_count == LIMIT_PROBLEM_ERRORS)
         return false;
 
-    struct json_complaint *complaint = &refusal->complaints[refusal->complaint_count++];
+    struct validation_error *complaint = &refusal->complaints[refusal->complaint_count++];
     snprintf(complaint->pointer, sizeof complaint->pointer, "%s", pointer);
     snprintf(complaint->detail, sizeof complaint->detail, "%s", detail);
     return refusal->complaint_count < LIMIT_PROBLEM_ERRORS;
@@ -105,10 +105,10 @@ static void write_pointer(const char *parent, const char *member, char ret_point
     ret_pointer[at] = '\0';
 }
 
-void json_reader_complain(struct json_reader *reader, const char *parent, const char *member,
-                          const char *format, ...)
+void validator_report(struct validator *reader, const char *parent, const char *member,
+                      const char *format, ...)
 {
-    char pointer[POINTER_BYTES], detail[JSON_COMPLAINT_BYTES];
+    char pointer[POINTER_BYTES], detail[VALIDATION_DETAIL_BYTES];
     write_pointer(parent, member, pointer);
 
     va_list args;
@@ -118,22 +118,22 @@ void json_reader_complain(struct json_reader *reader, const char *parent, const 
 
     /* The first complaint is also the detail of the whole refusal. */
     if (reader->status == VARVE_OK)
-        (void)json_reader_stop(reader, JSON_FAULT_CONTENT, "%s: %s",
-                               pointer[0] != '\0' ? pointer : "the body", detail);
+        (void)validator_stop(reader, BODY_FAULT_CONTENT, "%s: %s",
+                             pointer[0] != '\0' ? pointer : "the body", detail);
     reader->full = !add_complaint(&reader->refusal, pointer, detail);
 }
 
-static void complain_too_large(struct json_reader *reader, const char *parent, size_t actual)
+static void complain_too_large(struct validator *reader, const char *parent, size_t actual)
 {
-    (void)json_reader_stop(reader, JSON_FAULT_VALUE_TOO_LARGE,
-                           "%s/value: the value is larger than %zu bytes", parent,
-                           reader->value_bytes_max);
+    (void)validator_stop(reader, BODY_FAULT_VALUE_TOO_LARGE,
+                         "%s/value: the value is larger than %zu bytes", parent,
+                         reader->value_bytes_max);
     reader->refusal.limit = reader->value_bytes_max;
     reader->refusal.actual = actual;
 }
 
 /* Finds the line and column of `at` in the body. Both start at 1, and columns count bytes. */
-static void find_place(const struct json_reader *reader, const uint8_t *at, size_t *ret_line,
+static void find_place(const struct validator *reader, const uint8_t *at, size_t *ret_line,
                        size_t *ret_column)
 {
     const uint8_t *line = reader->body.data;
@@ -147,45 +147,43 @@ static void find_place(const struct json_reader *reader, const uint8_t *at, size
     *ret_column = (size_t)(at - line) + 1;
 }
 
-enum varve_status json_reader_refuse(struct json_reader *reader, const uint8_t *at,
-                                     const char *detail)
+enum varve_status validator_refuse(struct validator *reader, const uint8_t *at, const char *detail)
 {
     size_t line = 0, column = 0;
     find_place(reader, at, &line, &column);
-    (void)json_reader_stop(reader, JSON_FAULT_SYNTAX, "line %zu, column %zu: %s", line, column,
-                           detail);
+    (void)validator_stop(reader, BODY_FAULT_SYNTAX, "line %zu, column %zu: %s", line, column,
+                         detail);
     if (reader->pointer != NULL)
         (void)add_complaint(&reader->refusal, reader->pointer, detail);
     return reader->status;
 }
 
-enum varve_status json_reader_parse(struct json_reader *reader, struct varve_slice text,
-                                    json_t **ret_value)
+enum varve_status validator_parse(struct validator *reader, struct varve_slice text,
+                                  json_t **ret_value)
 {
     json_error_t error = {0};
     json_t *value = json_loadb((const char *)text.data, text.size, JSON_TEXT_FLAGS, &error);
     if (value == NULL && json_error_code(&error) == json_error_out_of_memory)
-        return json_reader_out_of_memory(reader);
+        return validator_out_of_memory(reader);
     if (value == NULL) {
         size_t at = error.position > 0 ? (size_t)error.position - 1 : 0;
-        return json_reader_refuse(reader, text.data + (at < text.size ? at : text.size),
-                                  error.text);
+        return validator_refuse(reader, text.data + (at < text.size ? at : text.size), error.text);
     }
     *ret_value = value;
     return VARVE_OK;
 }
 
-struct varve_slice json_string_slice(const json_t *string)
+struct varve_slice tree_slice(const json_t *string)
 {
     return varve_slice_of(json_string_value(string), json_string_length(string));
 }
 
-bool json_string_is(const json_t *value, const char *text)
+bool tree_is_text(const json_t *value, const char *text)
 {
-    return json_is_string(value) && slice_is(json_string_slice(value), text);
+    return json_is_string(value) && slice_is(tree_slice(value), text);
 }
 
-bool json_string_has_nul(struct varve_slice text)
+bool text_has_nul(struct varve_slice text)
 {
     return text.size > 0 && memchr(text.data, 0, text.size) != NULL;
 }
@@ -275,12 +273,12 @@ static bool read_member(struct varve_slice text, struct json_member *member)
     if (read_plain(text, member))
         return true;
     *member = (struct json_member){.kind = JSON_MEMBER_OTHER, .json = text};
-    if (json_string_has_nul(text)) /* jansson would not report a NUL byte */
+    if (text_has_nul(text)) /* jansson would not report a NUL byte */
         return false;
     member->owned = load(text);
     if (json_is_string(member->owned)) {
         member->kind = JSON_MEMBER_STRING;
-        member->text = json_string_slice(member->owned);
+        member->text = tree_slice(member->owned);
     } else if (json_is_integer(member->owned)) {
         member->kind = JSON_MEMBER_INTEGER;
         member->number = json_integer_value(member->owned);
@@ -303,27 +301,26 @@ static const char *put_hint(struct varve_slice name)
     return "; the data belongs in \"value\"";
 }
 
-static void complain_unknown(struct json_reader *reader, const char *parent,
-                             struct varve_slice name)
+static void complain_unknown(struct validator *reader, const char *parent, struct varve_slice name)
 {
     char text[POINTER_BYTES];
     size_t size = name.size < sizeof text ? name.size : sizeof text - 1;
     memcpy(text, name.data, size);
     text[size] = '\0';
-    json_reader_complain(reader, parent, text, "the member \"%.64s\" is unknown%s", text,
-                         parent[0] == '\0' ? put_hint(name) : "");
+    validator_report(reader, parent, text, "the member \"%.64s\" is unknown%s", text,
+                     parent[0] == '\0' ? put_hint(name) : "");
 }
 
 /* Parses a member whose name was not recognised, either because it is unknown or because it has
  * escapes. */
-static bool take_other(struct json_reader *reader, struct json_cursor *cursor,
+static bool take_other(struct validator *reader, struct scanner *cursor,
                        struct varve_slice name_text, const char *parent, bool is_operation,
                        struct json_members *members)
 {
     struct varve_slice text = {0};
     struct json_member name = {0}, unknown = {0};
-    bool is_taken = read_member(name_text, &name) && !json_string_has_nul(name.text) &&
-                    json_take_value(cursor, &text);
+    bool is_taken = read_member(name_text, &name) && !text_has_nul(name.text) &&
+                    scanner_take_value(cursor, &text);
     struct json_member *member =
         is_taken ? json_members_find(members, name.text, is_operation) : NULL;
 
@@ -340,44 +337,45 @@ static bool take_other(struct json_reader *reader, struct json_cursor *cursor,
     return is_taken;
 }
 
-static bool take_member(struct json_reader *reader, struct json_cursor *cursor, const char *parent,
+static bool take_member(struct validator *reader, struct scanner *cursor, const char *parent,
                         bool is_operation, struct json_members *members)
 {
     struct varve_slice name = {0}, text = {0};
-    if (!json_is_next(cursor, '"') || !json_take_value(cursor, &name) || !json_take(cursor, ':'))
+    if (!scanner_is_next(cursor, '"') || !scanner_take_value(cursor, &name) ||
+        !scanner_take(cursor, ':'))
         return false;
     struct varve_slice content = varve_slice_of(name.data + 1, name.size - 2);
     struct json_member *member = json_members_find(members, content, is_operation);
     if (member == NULL)
         return take_other(reader, cursor, name, parent, is_operation, members);
-    return !json_member_is_given(member) && json_take_value(cursor, &text) &&
+    return !json_member_is_given(member) && scanner_take_value(cursor, &text) &&
            read_member(text, member);
 }
 
-static bool take_object(struct json_reader *reader, struct varve_slice text, const char *parent,
+static bool take_object(struct validator *reader, struct varve_slice text, const char *parent,
                         bool is_operation, struct json_members *members)
 {
-    struct json_cursor cursor = json_cursor_of(text);
-    if (!json_take(&cursor, '{'))
+    struct scanner cursor = scanner_of(text);
+    if (!scanner_take(&cursor, '{'))
         return false;
-    if (json_take(&cursor, '}'))
-        return json_is_at_end(&cursor);
+    if (scanner_take(&cursor, '}'))
+        return scanner_is_at_end(&cursor);
     do {
         if (!take_member(reader, &cursor, parent, is_operation, members))
             return false;
-    } while (json_take(&cursor, ','));
-    return json_take(&cursor, '}') && json_is_at_end(&cursor);
+    } while (scanner_take(&cursor, ','));
+    return scanner_take(&cursor, '}') && scanner_is_at_end(&cursor);
 }
 
-enum varve_status json_reader_read_members(struct json_reader *reader, struct varve_slice text,
-                                           const char *parent, bool is_operation,
-                                           struct json_members *ret_members)
+enum varve_status validator_read_members(struct validator *reader, struct varve_slice text,
+                                         const char *parent, bool is_operation,
+                                         struct json_members *ret_members)
 {
     json_t *value = NULL;
     if (take_object(reader, text, parent, is_operation, ret_members))
         return VARVE_OK;
     /* Parse the text again with jansson, to find out what is wrong. */
-    enum varve_status status = json_reader_parse(reader, text, &value);
+    enum varve_status status = validator_parse(reader, text, &value);
     if (status != VARVE_OK)
         return status;
     bool is_object = json_is_object(value);
@@ -386,9 +384,9 @@ enum varve_status json_reader_read_members(struct json_reader *reader, struct va
         return VARVE_END;
     const uint8_t *nul = memchr(text.data, 0, text.size);
     if (nul != NULL)
-        return json_reader_refuse(reader, nul, "unexpected NUL character");
+        return validator_refuse(reader, nul, "unexpected NUL character");
     /* The object is valid, so take_object must have run out of memory. */
-    return json_reader_out_of_memory(reader);
+    return validator_out_of_memory(reader);
 }
 
 void json_members_deinit(struct json_members *members)
@@ -397,31 +395,29 @@ void json_members_deinit(struct json_members *members)
         json_decref(member_at(members, i)->owned);
 }
 
-bool json_reader_read_encoding(struct json_reader *reader, const char *parent,
-                               const struct json_member *encoding,
-                               enum value_encoding *ret_encoding)
+bool validator_read_encoding(struct validator *reader, const char *parent,
+                             const struct json_member *encoding, enum value_encoding *ret_encoding)
 {
     if (!json_member_is_given(encoding) ||
         (encoding->kind == JSON_MEMBER_STRING && value_encoding_find(encoding->text, ret_encoding)))
         return true;
-    json_reader_complain(reader, parent, "encoding", "\"encoding\" must be " VALUE_ENCODINGS);
+    validator_report(reader, parent, "encoding", "\"encoding\" must be " VALUE_ENCODINGS);
     return false;
 }
 
 /* Appends the value's bytes to `bytes`. Returns false if there was an error. */
-static bool decode_value(struct json_reader *reader, const char *parent,
+static bool decode_value(struct validator *reader, const char *parent,
                          const struct json_member *value, enum value_encoding encoding,
                          struct buf *bytes)
 {
     if (encoding != VALUE_JSON && value->kind != JSON_MEMBER_STRING) {
-        json_reader_complain(reader, parent, "value",
-                             "\"value\" is not a string; for a JSON document add "
-                             "\"encoding\":\"json\"");
+        validator_report(reader, parent, "value",
+                         "\"value\" is not a string; for a JSON document add "
+                         "\"encoding\":\"json\"");
         return false;
     }
-    if (encoding == VALUE_UTF8 && json_string_has_nul(value->text)) {
-        json_reader_complain(reader, parent, "value",
-                             "text must not contain NUL; send it as base64");
+    if (encoding == VALUE_UTF8 && text_has_nul(value->text)) {
+        validator_report(reader, parent, "value", "text must not contain NUL; send it as base64");
         return false;
     }
 
@@ -431,24 +427,24 @@ static bool decode_value(struct json_reader *reader, const char *parent,
     else
         status = buf_append_slice(bytes, encoding == VALUE_JSON ? value->json : value->text);
     if (status == VARVE_INVALID)
-        json_reader_complain(
+        validator_report(
             reader, parent, "value",
             "not base64 (RFC 4648 section 4: padded, without line breaks); for text add "
             "\"encoding\":\"utf8\"");
     else if (status != VARVE_OK)
-        (void)json_reader_out_of_memory(reader);
+        (void)validator_out_of_memory(reader);
     return status == VARVE_OK;
 }
 
-void json_reader_read_value(struct json_reader *reader, const char *parent,
-                            const struct json_members *members, struct buf *bytes,
-                            struct varve_slice *ret_value)
+void validator_read_value(struct validator *reader, const char *parent,
+                          const struct json_members *members, struct buf *bytes,
+                          struct varve_slice *ret_value)
 {
     enum value_encoding encoding = VALUE_BASE64;
-    bool is_known = json_reader_read_encoding(reader, parent, &members->encoding, &encoding);
+    bool is_known = validator_read_encoding(reader, parent, &members->encoding, &encoding);
     size_t from = bytes->size;
     if (!json_member_is_given(&members->value)) {
-        json_reader_complain(reader, parent, NULL, "the member \"value\" is missing");
+        validator_report(reader, parent, NULL, "the member \"value\" is missing");
         return;
     }
     if (!is_known || !decode_value(reader, parent, &members->value, encoding, bytes))
@@ -460,30 +456,30 @@ void json_reader_read_value(struct json_reader *reader, const char *parent,
         *ret_value = value;
 }
 
-uint64_t json_reader_read_time(struct json_reader *reader, const char *parent, const char *name,
-                               const struct json_member *member, uint64_t max, const char *unit)
+uint64_t validator_read_time(struct validator *reader, const char *parent, const char *name,
+                             const struct json_member *member, uint64_t max, const char *unit)
 {
     if (!json_member_is_given(member) || reader->full)
         return 0;
     if (member->number >= 1 && (uint64_t)member->number <= max) /* 0 if it is not an integer */
         return (uint64_t)member->number;
-    json_reader_complain(reader, parent, name,
-                         "\"%s\" must be an integer from 1 to %" PRIu64 ", in %s", name, max, unit);
+    validator_report(reader, parent, name, "\"%s\" must be an integer from 1 to %" PRIu64 ", in %s",
+                     name, max, unit);
     return 0;
 }
 
-void json_reader_read_lifetime(struct json_reader *reader, const char *parent,
-                               const struct json_members *members, struct lifetime *ret_lifetime)
+void validator_read_lifetime(struct validator *reader, const char *parent,
+                             const struct json_members *members, struct lifetime *ret_lifetime)
 {
     const uint64_t ttl_s =
-        json_reader_read_time(reader, parent, "ttl", &members->ttl, LIMIT_TTL_S, "seconds");
-    const uint64_t ttl_ms = json_reader_read_time(reader, parent, "ttl_ms", &members->ttl_ms,
-                                                  LIMIT_TTL_MS, "milliseconds");
-    const uint64_t at_s = json_reader_read_time(reader, parent, "expires_at", &members->expires_at,
-                                                LIMIT_EXPIRES_AT_S, "unix seconds");
+        validator_read_time(reader, parent, "ttl", &members->ttl, LIMIT_TTL_S, "seconds");
+    const uint64_t ttl_ms = validator_read_time(reader, parent, "ttl_ms", &members->ttl_ms,
+                                                LIMIT_TTL_MS, "milliseconds");
+    const uint64_t at_s = validator_read_time(reader, parent, "expires_at", &members->expires_at,
+                                              LIMIT_EXPIRES_AT_S, "unix seconds");
     const uint64_t at_ms =
-        json_reader_read_time(reader, parent, "expires_at_ms", &members->expires_at_ms,
-                              LIMIT_EXPIRES_AT_S * 1000, "unix milliseconds");
+        validator_read_time(reader, parent, "expires_at_ms", &members->expires_at_ms,
+                            LIMIT_EXPIRES_AT_S * 1000, "unix milliseconds");
 
     /* An item whose seconds are rounded has both forms of the time, and the exact one counts. */
     *ret_lifetime = (struct lifetime){.ttl_ms = ttl_ms > 0 ? ttl_ms : ttl_s * 1000,
@@ -496,8 +492,8 @@ void json_reader_read_lifetime(struct json_reader *reader, const char *parent,
     else if (ttl_s > 0 && ttl_ms > 0)
         second = "ttl_ms";
     if (second != NULL && !reader->full)
-        json_reader_complain(reader, parent, second, "\"%s\" and \"%s\" cannot be combined", first,
-                             second);
+        validator_report(reader, parent, second, "\"%s\" and \"%s\" cannot be combined", first,
+                         second);
 }
 
 /* jansson checks the syntax. The nesting depth and the number of values are checked first, because
@@ -508,7 +504,7 @@ bool json_text_count(struct varve_slice text, size_t depth, size_t *count)
     const uint8_t *end = text.data + text.size;
     for (const uint8_t *at = text.data; at < end; at++) {
         if (*at == '"') {
-            at = json_string_end(at + 1, end);
+            at = scanner_string_end(at + 1, end);
         } else if (*at == '{' || *at == '[') {
             ++*count;
             if (++depth > LIMIT_JSON_DEPTH)
@@ -527,10 +523,10 @@ bool json_text_count(struct varve_slice text, size_t depth, size_t *count)
 #define LEVELS_AROUND 1u
 #define VALUES_AROUND 7u
 
-bool json_text_is_document(struct varve_slice text)
+bool text_is_document(struct varve_slice text)
 {
     size_t count = VALUES_AROUND;
-    if (json_is_blank(text) || !json_text_count(text, LEVELS_AROUND, &count) ||
+    if (text_is_blank(text) || !json_text_count(text, LEVELS_AROUND, &count) ||
         count > LIMIT_JSON_VALUES || memchr(text.data, 0, text.size) != NULL)
         return false;
     json_t *value = json_loadb((const char *)text.data, text.size, JSON_TEXT_FLAGS, NULL);
