@@ -11,7 +11,6 @@
 #include "json/base64.h"
 #include "json/digits.h"
 #include "json/operation.h"
-#include "json/scanner.h"
 
 static enum varve_status write_op(struct buf *body, const struct varve_client_op *op)
 {
@@ -85,31 +84,9 @@ static enum varve_status read_values(struct buf *bytes, json_t *results,
     return status;
 }
 
-/* Counts the results without building a tree. Returns SIZE_MAX if the response has none. */
-static size_t count_results(struct varve_slice response)
-{
-    struct scanner cursor = scanner_of(response);
-    struct varve_slice name, value;
-    size_t count = 0;
-    bool has_more = scanner_take(&cursor, '{');
-    while (has_more && scanner_take_value(&cursor, &name) && scanner_take(&cursor, ':')) {
-        if (slice_is(name, "\"results\"") && scanner_take(&cursor, '[')) {
-            while ((count == 0 || scanner_take(&cursor, ',')) &&
-                   scanner_take_value(&cursor, &value))
-                count++;
-            return scanner_take(&cursor, ']') ? count : SIZE_MAX;
-        }
-        has_more = scanner_take_value(&cursor, &value) && scanner_take(&cursor, ',');
-    }
-    return SIZE_MAX;
-}
-
 static enum varve_status read_results(struct varve_client *client, struct varve_client_op *ops,
                                       size_t count)
 {
-    if (!batch_traits_of(ops, count).has_results && client->response.size > 0 &&
-        count_results(buf_slice(&client->response)) == count)
-        return VARVE_OK;
     json_t *response =
         json_loadb((const char *)client->response.data, client->response.size, 0, NULL);
     json_t *results = json_object_get(response, "results");

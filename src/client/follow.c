@@ -57,7 +57,7 @@ static enum varve_status pass_on(struct follower *follower, struct varve_client_
 /* VARVE_INVALID: the line is malformed. */
 static enum varve_status take_start(struct follower *follower, struct varve_client_change *change)
 {
-    const char *history = text_of(follower->memory.object, "history");
+    const char *history = text_of(follower->memory.envelope.tree, "history");
     if (change->kind != VARVE_CLIENT_CHANGE_START || strlen(history) != HISTORY_DIGITS ||
         strspn(history, "0123456789abcdef") != HISTORY_DIGITS)
         return status_raise(VARVE_INVALID);
@@ -107,7 +107,7 @@ static enum varve_status take_line(void *context, struct varve_slice line)
     struct follower *follower = context;
     struct varve_client_change change;
     enum varve_status status = item_read_change(line, &follower->memory, &change);
-    json_t *object = follower->memory.object;
+    json_t *object = follower->memory.envelope.tree;
     if (strcmp(text_of(object, "op"), "end") == 0) {
         snprintf(follower->end_code, sizeof follower->end_code, "%s", text_of(object, "code"));
         return VARVE_OK;

@@ -9,16 +9,13 @@
 #include "base/slice.h"
 #include "base/utf8.h"
 #include "json/base64.h"
-#include "json/scanner.h"
 
 #define NAME_BYTES 16u
 #define NUMBER_END 9007199254740992.0 /* 2^53; revisions stay below it */
 
 static struct varve_slice text_of(json_t *object, const char *name)
 {
-    json_t *text = json_object_get(object, name);
-    return json_is_string(text) ? varve_slice_of(json_string_value(text), json_string_length(text))
-                                : (struct varve_slice){0};
+    return tree_slice(json_object_get(object, name));
 }
 
 bool item_read_number(json_t *object, const char *name, uint64_t *ret_number)
@@ -34,13 +31,6 @@ bool item_read_number(json_t *object, const char *name, uint64_t *ret_number)
     return true;
 }
 
-/* An item has "expires_at_ms" only if its "expires_at" is rounded. */
-static void complete_expiry(struct varve_attributes *attributes, uint64_t expires_at_s)
-{
-    if (attributes->expires_at_ms == 0)
-        attributes->expires_at_ms = expires_at_s * 1000;
-}
-
 bool item_read_attributes(json_t *object, struct varve_attributes *ret_attributes)
 {
     uint64_t expires_at_s = 0;
@@ -49,7 +39,10 @@ bool item_read_attributes(json_t *object, struct varve_attributes *ret_attribute
         !item_read_number(object, "expires_at", &expires_at_s) ||
         !item_read_number(object, "expires_at_ms", &ret_attributes->expires_at_ms))
         return false;
-    complete_expiry(ret_attributes, expires_at_s);
+
+    /* An item has "expires_at_ms" only if its "expires_at" is rounded. */
+    if (ret_attributes->expires_at_ms == 0)
+        ret_attributes->expires_at_ms = expires_at_s * 1000;
     return true;
 }
 
@@ -71,9 +64,6 @@ static enum varve_status decode(const struct members *members, struct buf *bytes
     if ((item.key.size == 0) == (key64.size == 0))
         return status_raise(VARVE_INVALID);
     if (!is_text && !is_document && encoding.size > 0 && !slice_is(encoding, "base64"))
-        return status_raise(VARVE_INVALID);
-    /* A document is copied as it is, and jansson has not reported a NUL in it. */
-    if (is_document && value.size > 0 && memchr(value.data, 0, value.size) != NULL)
         return status_raise(VARVE_INVALID);
 
     /* Text needs no decoding, and stays where it is. */
@@ -100,146 +90,21 @@ static enum varve_status decode(const struct members *members, struct buf *bytes
     return status;
 }
 
-enum varve_status item_read(struct varve_slice line, json_t *object, struct buf *bytes,
+enum varve_status item_read(const struct envelope *envelope, struct buf *bytes,
                             struct varve_client_item *ret_item)
 {
+    json_t *object = envelope->tree;
     struct members members = {.item.key = text_of(object, "key"),
                               .key64 = text_of(object, "key64"),
                               .encoding = text_of(object, "encoding")};
     struct varve_client_item *item = &members.item;
-    item->value = slice_is(members.encoding, "json") ? scanner_find_member(line, "value")
-                                                     : text_of(object, "value");
+    item->value = slice_is(members.encoding, "json") ? envelope->value : envelope->string;
     if (!item_read_number(object, "revision", &item->revision) ||
         !item_read_attributes(object, &item->attributes) ||
         !item_read_number(object, "size", &item->value_size) ||
         (json_object_get(object, "value") != NULL) != (item->value.data != NULL))
         return status_raise(VARVE_INVALID);
     return decode(&members, bytes, ret_item);
-}
-
-/* Skips `name`, which has its quotes, and the colon, if they come next. */
-static inline bool take_name(struct scanner *cursor, const char *name)
-{
-    struct scanner rest = *cursor;
-    const size_t size = strlen(name);
-    scanner_skip_blanks(&rest);
-    if ((size_t)(rest.end - rest.at) < size || memcmp(rest.at, name, size) != 0)
-        return false;
-    rest.at += size;
-    if (!scanner_take(&rest, ':'))
-        return false;
-    *cursor = rest;
-    return true;
-}
-
-static inline bool take_member(struct scanner *cursor, const char *name)
-{
-    struct scanner rest = *cursor;
-    if (!scanner_take(&rest, ',') || !take_name(&rest, name))
-        return false;
-    *cursor = rest;
-    return true;
-}
-
-/* Takes the bytes up to the next quote, whatever they are. */
-static bool take_string(struct scanner *cursor, struct varve_slice *ret_text)
-{
-    const uint8_t *quote = scanner_take(cursor, '"')
-                               ? memchr(cursor->at, '"', (size_t)(cursor->end - cursor->at))
-                               : NULL;
-    if (quote == NULL)
-        return false;
-    *ret_text = varve_slice_of(cursor->at, (size_t)(quote - cursor->at));
-    cursor->at = quote + 1;
-    return true;
-}
-
-/* Takes up to 15 digits without a leading zero, which stay below NUMBER_END. */
-static bool take_number(struct scanner *cursor, uint64_t *ret_number)
-{
-    scanner_skip_blanks(cursor);
-    const uint8_t *first = cursor->at;
-    while (cursor->at < cursor->end && *cursor->at >= '0' && *cursor->at <= '9')
-        *ret_number = *ret_number * 10 + (uint64_t)(*cursor->at++ - '0');
-    return cursor->at > first && cursor->at - first <= 15 && *first != '0';
-}
-
-/* Whether the bytes stand for themselves in a JSON string. */
-static bool is_plain(struct varve_slice text)
-{
-    for (size_t i = 0; i < text.size; i++)
-        if (text.data[i] < ' ' || text.data[i] == '\\')
-            return false;
-    return utf8_is_valid(text);
-}
-
-/* Takes the member `name`, which has its quotes, if it comes next. Returns false only if its value
- * is not a plain number. */
-static inline bool take_optional(struct scanner *cursor, const char *name, uint64_t *ret_number)
-{
-    return !take_member(cursor, name) || take_number(cursor, ret_number);
-}
-
-static bool take_key_and_value(struct scanner *cursor, struct members *members)
-{
-    const bool has_key = take_name(cursor, "\"key\"") ? take_string(cursor, &members->item.key)
-                                                      : take_name(cursor, "\"key64\"") &&
-                                                            take_string(cursor, &members->key64);
-    return has_key && take_member(cursor, "\"value\"") &&
-           take_string(cursor, &members->item.value) &&
-           (!take_member(cursor, "\"encoding\"") || take_string(cursor, &members->encoding));
-}
-
-/* Takes the members of an item, in the order in which they are written. */
-static bool take_item(struct scanner *at, struct members *members)
-{
-    struct varve_client_item *item = &members->item;
-    uint64_t expires_at_s = 0;
-    const bool is_read =
-        take_key_and_value(at, members) && take_optional(at, "\"revision\"", &item->revision) &&
-        take_optional(at, "\"modified_at_ms\"", &item->attributes.modified_at_ms) &&
-        take_optional(at, "\"expires_at\"", &expires_at_s) &&
-        take_optional(at, "\"expires_at_ms\"", &item->attributes.expires_at_ms);
-    complete_expiry(&item->attributes, expires_at_s);
-    return is_read;
-}
-
-/* take_string knows no escapes. Base64 has no backslash, so its decoder refuses them itself. */
-static bool decode_plain(const struct members *members, struct buf *bytes,
-                         struct varve_client_item *ret_item)
-{
-    return is_plain(members->item.key) && !slice_is(members->encoding, "json") &&
-           (!slice_is(members->encoding, "utf8") || is_plain(members->item.value)) &&
-           decode(members, bytes, ret_item) == VARVE_OK;
-}
-
-bool item_read_plain(struct varve_slice line, struct buf *bytes, struct varve_client_item *ret_item)
-{
-    struct scanner at = scanner_of(line);
-    struct members members = {0};
-    return scanner_take(&at, '{') && take_item(&at, &members) && scanner_take(&at, '}') &&
-           scanner_is_at_end(&at) && decode_plain(&members, bytes, ret_item);
-}
-
-/* Like item_read_plain, for a put as the feed writes it. */
-static bool read_plain_put(struct varve_slice line, struct buf *bytes,
-                           struct varve_client_change *ret_change)
-{
-    const struct varve_slice begin = varve_slice_str("{\"op\":\"put\",");
-    struct members members = {0};
-    if (!slice_begins(line, begin))
-        return false;
-
-    struct scanner at = scanner_of(slice_skip(line, begin.size));
-    *ret_change = (struct varve_client_change){.kind = VARVE_CLIENT_CHANGE_PUT, .json = line};
-    if (!take_item(&at, &members) || members.item.revision == 0 ||
-        !take_optional(&at, "\"time_ms\"", &ret_change->time_ms))
-        return false;
-
-    const struct varve_slice end = varve_slice_of(at.at, (size_t)(at.end - at.at));
-    ret_change->more = slice_is(end, ",\"more\":true}");
-    return (ret_change->more || slice_is(end, "}")) &&
-           decode_plain(&members, bytes, &ret_change->item);
 }
 
 /* `bytes` has room for a key already. */
@@ -269,9 +134,10 @@ static enum varve_status read_bounds(json_t *object, struct buf *bytes,
     return status == VARVE_OK ? read_bound(object, "end", bytes, ret_end) : status;
 }
 
-static enum varve_status read_change(struct varve_slice line, json_t *object, struct buf *bytes,
-                                     struct varve_client_change *ret_change)
+static enum varve_status read_change(struct varve_slice line, const struct envelope *envelope,
+                                     struct buf *bytes, struct varve_client_change *ret_change)
 {
+    json_t *object = envelope->tree;
     /* In the order of enum varve_client_change_kind. */
     static const char *const ops[] = {"start",        "put",    "delete",
                                       "delete_range", "synced", "progress"};
@@ -287,7 +153,7 @@ static enum varve_status read_change(struct varve_slice line, json_t *object, st
 
     enum varve_status status = VARVE_OK;
     if (change.kind == VARVE_CLIENT_CHANGE_PUT || change.kind == VARVE_CLIENT_CHANGE_DELETE)
-        status = item_read(line, object, bytes, &change.item);
+        status = item_read(envelope, bytes, &change.item);
     if (change.kind == VARVE_CLIENT_CHANGE_DELETE_RANGE)
         status = read_bounds(object, bytes, &change.item.key, &change.end);
     *ret_change = change;
@@ -297,18 +163,16 @@ static enum varve_status read_change(struct varve_slice line, json_t *object, st
 enum varve_status item_read_change(struct varve_slice line, struct change_memory *memory,
                                    struct varve_client_change *ret_change)
 {
-    json_decref(memory->object);
-    memory->object = NULL;
-    if (read_plain_put(line, &memory->bytes, ret_change))
-        return VARVE_OK;
-
-    memory->object = json_loadb((const char *)line.data, line.size, JSON_ALLOW_NUL, NULL);
-    return read_change(line, memory->object, &memory->bytes, ret_change);
+    struct syntax_error error;
+    const enum varve_status status = envelope_parse(&memory->envelope, line, &error);
+    if (status != VARVE_OK)
+        return status;
+    return read_change(line, &memory->envelope, &memory->bytes, ret_change);
 }
 
 void change_memory_deinit(struct change_memory *memory)
 {
-    json_decref(memory->object);
+    envelope_deinit(&memory->envelope);
     buf_deinit(&memory->bytes);
     *memory = (struct change_memory){0};
 }

@@ -13,6 +13,7 @@
 #include "base/buf.h"
 #include "base/status.h"
 #include "json/attributes.h"
+#include "json/envelope.h"
 #include "json/item_writer.h"
 
 /* The last line of an export. */
@@ -26,23 +27,15 @@ struct item_end {
  * value is not an error. */
 #define ITEM_JSON_FLAGS (JSON_REJECT_DUPLICATES | JSON_ALLOW_NUL | JSON_DECODE_INT_AS_REAL)
 
-/* Parses `object` into an item. The object needs either "key" or "key64"; the other members of
- * struct varve_client_item are optional. `line` is the source text of `object`; a value that is a
- * JSON document is copied from it verbatim. Decoded bytes are stored in `bytes`; the item borrows
- * from `bytes` and `object`. Fails with VARVE_INVALID if the object is not an item, or with
- * VARVE_NO_MEMORY. */
-MUST_CHECK enum varve_status item_read(struct varve_slice line, json_t *object, struct buf *bytes,
+/* Reads an item. It needs either "key" or "key64"; the other members of struct varve_client_item
+ * are optional. Decoded bytes are stored in `bytes`; the item borrows from `bytes`, `envelope` and
+ * its text. Fails with VARVE_INVALID if the object is not an item, or with VARVE_NO_MEMORY. */
+MUST_CHECK enum varve_status item_read(const struct envelope *envelope, struct buf *bytes,
                                        struct varve_client_item *ret_item);
-
-/* Like item_read, many times faster, for a line as item_write writes it: with a value, the members
- * in their order, and no escapes. The item borrows from `bytes` and `line`. Returns false for any
- * other line, which may still be an item. */
-bool item_read_plain(struct varve_slice line, struct buf *bytes,
-                     struct varve_client_item *ret_item);
 
 /* What a change borrows from, besides its line. A zeroed struct is empty. */
 struct change_memory {
-    json_t *object; /* NULL if the line has not needed jansson */
+    struct envelope envelope;
     struct buf bytes;
 };
 void change_memory_deinit(struct change_memory *memory);

@@ -30,10 +30,10 @@ static enum varve_status pass_on(struct scan *scan, const struct varve_client_it
     return scan->each(scan->context, item);
 }
 
-static enum varve_status take_item(struct scan *scan, struct varve_slice line, json_t *object)
+static enum varve_status take_item(struct scan *scan, const struct envelope *envelope)
 {
     struct varve_client_item item = {0};
-    enum varve_status status = item_read(line, object, &scan->client->bytes, &item);
+    enum varve_status status = item_read(envelope, &scan->client->bytes, &item);
     if (status == VARVE_INVALID)
         return status_raise(VARVE_CORRUPT);
     return status == VARVE_OK ? pass_on(scan, &item) : status;
@@ -42,17 +42,19 @@ static enum varve_status take_item(struct scan *scan, struct varve_slice line, j
 static enum varve_status take_line(void *context, struct varve_slice line)
 {
     struct scan *scan = context;
-    struct varve_client_item item;
-    if (!scan->has_end && item_read_plain(line, &scan->client->bytes, &item))
-        return pass_on(scan, &item);
-    json_t *object = json_loadb((const char *)line.data, line.size, JSON_ALLOW_NUL, NULL);
-    if (object == NULL || scan->has_end) {
-        json_decref(object);
+    if (scan->has_end)
         return status_raise(VARVE_CORRUPT);
+
+    struct envelope envelope = {0};
+    struct syntax_error error;
+    enum varve_status status = envelope_parse(&envelope, line, &error);
+    if (status == VARVE_OK) {
+        scan->has_end = item_read_end(envelope.tree, &scan->end);
+        status = scan->has_end ? VARVE_OK : take_item(scan, &envelope);
+    } else if (status == VARVE_INVALID) {
+        status = status_raise(VARVE_CORRUPT);
     }
-    scan->has_end = item_read_end(object, &scan->end);
-    enum varve_status status = scan->has_end ? VARVE_OK : take_item(scan, line, object);
-    json_decref(object);
+    envelope_deinit(&envelope);
     return status;
 }
 
@@ -106,7 +108,10 @@ static enum varve_status take_page(struct scan *scan, json_t **ret_page)
                             "unexpected response; is this server varved?");
     json_array_foreach(items, at, item)
     {
-        enum varve_status status = take_item(scan, (struct varve_slice){0}, item);
+        /* Pages are requested in base64, so no value needs its JSON text. */
+        const struct envelope borrowed = {.tree = item,
+                                          .string = tree_slice(json_object_get(item, "value"))};
+        enum varve_status status = take_item(scan, &borrowed);
         if (status != VARVE_OK)
             return request_fail(scan->client, status, "%s", varve_status_text(status));
     }

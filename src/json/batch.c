@@ -1,13 +1,7 @@
 /*
- * A batch may be large, so its JSON is never parsed into one tree. A scanner that knows only
- * strings and brackets finds where each operation begins and ends. Each operation is parsed on its
- * own, by jansson unless it is simple, and its keys and values are copied into one buffer. Decoded
- * text is never longer than its JSON, so a buffer of the body's size is never reallocated and
- * slices into it stay valid.
- *
- * The parser is still strict: the scanner checks the text between the operations, and jansson
- * checks everything else. The scanner accepts mismatched brackets, such as [}, as the end of an
- * operation, and jansson then reports the error.
+ * A batch may be large, so the scanner cuts it into its operations, and jansson parses one at a
+ * time. Their keys and values are copied into one buffer. Decoded text is never longer than its
+ * JSON, so a buffer of the body's size is never reallocated and slices into it stay valid.
  */
 #include "json/batch.h"
 
@@ -38,17 +32,20 @@ static void write_op_pointer(size_t index, char ret_pointer[OP_POINTER_BYTES])
 static enum varve_status read_op(struct validator *reader, struct varve_slice text,
                                  const char *parent, bool is_line, struct batch_ops *batch)
 {
-    struct json_members members = {0};
+    struct envelope envelope = {0};
+    struct syntax_error error;
     reader->pointer = parent;
-    enum varve_status status = validator_read_members(reader, text, parent, true, &members);
+    const enum varve_status status =
+        validator_check_syntax(reader, envelope_parse(&envelope, text, &error), &error);
     reader->pointer = NULL;
-    if (status == VARVE_END)
+
+    if (status == VARVE_OK && !json_is_object(envelope.tree))
         validator_report(reader, parent, NULL, "the operation is not an object");
-    else if (status == VARVE_OK && !reader->full)
-        operation_read(reader, parent, is_line, &members, &batch->decoded,
+    else if (status == VARVE_OK)
+        operation_read(reader, parent, is_line, &envelope, &batch->decoded,
                        &batch->ops[batch->count], &batch->encodings[batch->count]);
-    json_members_deinit(&members);
-    return status == VARVE_END ? VARVE_OK : status;
+    envelope_deinit(&envelope);
+    return status;
 }
 
 void batch_ops_deinit(struct batch_ops *batch)
@@ -78,114 +75,75 @@ static bool take_line(struct scanner *cursor, struct varve_slice *ret_text)
     return true;
 }
 
-/* Scans the whole array to check its syntax and to count its elements. */
-static enum varve_status count_elements(struct validator *reader, struct scanner *cursor,
-                                        struct op_list *list)
+/* Finds and counts the elements. Returns false unless `array` is a list of values with commas
+ * between them, in square brackets. */
+static bool find_elements(struct varve_slice array, struct op_list *ret_list)
 {
-    struct varve_slice text;
-    list->cursor = *cursor;
-    if (scanner_take(cursor, ']'))
-        return VARVE_OK;
-    for (;;) {
-        if (!scanner_take_value(cursor, &text))
-            return validator_refuse(reader, cursor->at, "a value is missing or incomplete");
-        list->count++;
-        if (scanner_take(cursor, ']'))
-            return VARVE_OK;
-        if (!scanner_take(cursor, ','))
-            return validator_refuse(reader, cursor->at, "\",\" or \"]\" expected");
+    struct scanner scanner = scanner_of(array);
+    if (!scanner_take(&scanner, '['))
+        return false;
+
+    struct op_list list = {.cursor = scanner};
+    for (struct varve_slice text; !scanner_take(&scanner, ']'); list.count++) {
+        if ((list.count > 0 && !scanner_take(&scanner, ',')) ||
+            !scanner_take_value(&scanner, &text))
+            return false;
     }
+    if (!scanner_is_at_end(&scanner))
+        return false;
+    *ret_list = list;
+    return true;
 }
 
-#define LINES_HINT "to send one operation per line, use application/x-ndjson"
+#define LINES_HINT "; to send one operation per line, use application/x-ndjson"
 
-/*
- * Returns whether `name` is "op", "key" or "key64". Such a name at the top level of the body
- * suggests that the client did not wrap its operations in "ops".
- */
-static bool is_of_operation(const json_t *name)
+/* Checks the members of the body. `list` is NULL if the body has no array "ops". */
+static void check_outer_members(struct validator *reader, json_t *root, const struct op_list *list)
 {
-    return tree_is_text(name, "op") || tree_is_text(name, "key") || tree_is_text(name, "key64");
-}
-
-struct found {
-    bool ops, array;
-};
-
-/*
- * Scans past the value of the top-level member `name`. For "ops", records the array's position and
- * length in `list`. Any other member is reported as unknown.
- */
-static enum varve_status take_member(struct validator *reader, struct scanner *cursor,
-                                     const json_t *name, struct found *found, struct op_list *list)
-{
-    struct varve_slice text;
-    bool is_ops = tree_is_text(name, "ops");
-    if (is_ops && found->ops)
-        return validator_refuse(reader, cursor->at, "the member \"ops\" occurs twice");
-    found->ops |= is_ops;
-    if (is_ops && scanner_take(cursor, '[')) {
-        found->array = true;
-        return count_elements(reader, cursor, list);
+    const char *name;
+    json_t *value;
+    json_object_foreach(root, name, value)
+    {
+        /* Such a name suggests that the client did not wrap its operations in "ops". */
+        const bool is_of_operation =
+            strcmp(name, "op") == 0 || strcmp(name, "key") == 0 || strcmp(name, "key64") == 0;
+        if (strcmp(name, "ops") != 0)
+            validator_report_unknown(reader, "", name, is_of_operation ? LINES_HINT : "");
     }
-    if (!is_ops && !reader->full)
-        validator_report(reader, "", json_string_value(name), "the member \"%.64s\" is unknown%s",
-                         json_string_value(name), is_of_operation(name) ? "; " LINES_HINT : "");
-    if (!scanner_take_value(cursor, &text))
-        return validator_refuse(reader, cursor->at, "a value is missing or incomplete");
-    return VARVE_OK;
-}
 
-static enum varve_status take_members(struct validator *reader, struct scanner *cursor,
-                                      struct found *found, struct op_list *list)
-{
-    if (scanner_take(cursor, '}'))
-        return VARVE_OK;
-    for (;;) {
-        struct varve_slice text;
-        json_t *name = NULL;
-        if (!scanner_is_next(cursor, '"') || !scanner_take_value(cursor, &text))
-            return validator_refuse(reader, cursor->at, "the name of a member is missing");
-        enum varve_status status = validator_parse(reader, text, &name);
-        if (status == VARVE_OK && !scanner_take(cursor, ':'))
-            status = validator_refuse(reader, cursor->at, "\":\" expected");
-        if (status == VARVE_OK)
-            status = take_member(reader, cursor, name, found, list);
-        json_decref(name);
-        if (status != VARVE_OK || scanner_take(cursor, '}'))
-            return status;
-        if (!scanner_take(cursor, ','))
-            return validator_refuse(reader, cursor->at, "\",\" or \"}\" expected");
-    }
-}
-
-/* Finds the operations in {"ops":[…]} and checks that nothing follows. */
-static enum varve_status find_ops(struct validator *reader, struct op_list *list)
-{
-    struct scanner cursor = scanner_of(reader->body);
-    struct found found = {0};
-    enum varve_status status = validator_check_shape(reader, reader->body);
-    if (status != VARVE_OK)
-        return status;
-    if (!scanner_take(&cursor, '{'))
-        return validator_stop(reader, BODY_FAULT_SYNTAX, "the body is not an object");
-    status = take_members(reader, &cursor, &found, list);
-    if (status != VARVE_OK)
-        return status;
-    if (!scanner_is_at_end(&cursor))
-        return validator_refuse(reader, cursor.at,
-                                *cursor.at == '{'
-                                    ? "there is another object after the first; " LINES_HINT
-                                    : "there is text after the object");
-    if (reader->full)
-        return VARVE_OK;
-    if (!found.ops)
+    if (json_object_get(root, "ops") == NULL)
         validator_report(reader, "", NULL, "the member \"ops\" is missing");
-    else if (!found.array)
+    else if (list == NULL)
         validator_report(reader, "", "ops", "\"ops\" is not an array");
     else if (list->count == 0)
         validator_report(reader, "", "ops", "\"ops\" is empty");
-    return VARVE_OK;
+}
+
+/* Finds the operations in {"ops":[…]}, and parses the text around them. */
+static enum varve_status find_ops(struct validator *reader, struct op_list *list)
+{
+    struct scanner scanner = scanner_of(reader->body);
+    enum varve_status status = validator_check_shape(reader, reader->body);
+    if (status != VARVE_OK)
+        return status;
+    if (!scanner_is_next(&scanner, '{'))
+        return validator_stop(reader, BODY_FAULT_SYNTAX, "the body is not an object");
+
+    /* If the scanner cannot cut the array, jansson gets the whole body and says what is wrong. */
+    const struct varve_slice ops = scanner_find_member(reader->body, "ops");
+    const bool is_array = ops.size > 0 && find_elements(ops, list);
+    json_t *root = NULL;
+    struct syntax_error error;
+    status = tree_parse(reader->body, is_array ? ops : (struct varve_slice){0}, &root, &error);
+    if (status == VARVE_INVALID && error.code == json_error_end_of_input_expected &&
+        *error.at == '{')
+        return validator_refuse(reader, error.at,
+                                "there is another object after the first" LINES_HINT);
+
+    if (status == VARVE_OK)
+        check_outer_members(reader, root, is_array ? list : NULL);
+    json_decref(root);
+    return validator_check_syntax(reader, status, &error);
 }
 
 /* Returns whether `line` is the trailer of an exported stream: its first member is "count". */
@@ -237,7 +195,7 @@ static enum varve_status check_stream_end(struct validator *reader, struct varve
          at = json_object_iter_next(end, at)) {
         const char *name = json_object_iter_key(at);
         if (!batch_is_trailer_member(name))
-            validator_report(reader, pointer, name, "the member \"%.64s\" is unknown", name);
+            validator_report_unknown(reader, pointer, name, "");
     }
     json_decref(end);
     return VARVE_OK;

@@ -1,24 +1,12 @@
-/* Few keys have escapes, and only those need jansson. */
+/* The scanner finds the first member, and jansson parses its string. */
 #include "json/item_key.h"
-
-#include <jansson.h>
 
 #include <varve/options.h>
 
 #include "base/slice.h"
 #include "json/base64.h"
 #include "json/scanner.h"
-
-static enum varve_status unescape(struct varve_slice string, struct buf *out)
-{
-    json_t *text =
-        json_loadb((const char *)string.data, string.size, JSON_DECODE_ANY | JSON_ALLOW_NUL, NULL);
-    const enum varve_status status =
-        text != NULL ? buf_append(out, json_string_value(text), json_string_length(text))
-                     : VARVE_CORRUPT;
-    json_decref(text);
-    return status;
-}
+#include "json/tree.h"
 
 enum varve_status item_key_read(struct varve_slice text, struct buf *ret_key, bool *ret_is_prefix)
 {
@@ -34,15 +22,14 @@ enum varve_status item_key_read(struct varve_slice text, struct buf *ret_key, bo
     if (!is_base64 && !*ret_is_prefix && !slice_is(name, "\"key\""))
         return VARVE_NOT_FOUND;
 
-    const struct varve_slice content = scanner_string_content(string);
-    enum varve_status status = VARVE_CORRUPT;
+    json_t *key = NULL;
+    struct syntax_error error;
+    enum varve_status status = tree_parse(string, (struct varve_slice){0}, &key, &error);
     buf_clear(ret_key);
-    if (is_base64)
-        status = base64url_decode(content, ret_key);
-    else if (content.size > 0 && memchr(content.data, '\\', content.size) != NULL)
-        status = unescape(string, ret_key);
-    else
-        status = buf_append_slice(ret_key, content);
+    if (status == VARVE_OK && json_is_string(key))
+        status = is_base64 ? base64url_decode(tree_slice(key), ret_key)
+                           : buf_append_slice(ret_key, tree_slice(key));
+    json_decref(key);
 
     if (status == VARVE_NO_MEMORY)
         return status;

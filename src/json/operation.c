@@ -61,18 +61,42 @@ const char *deletion_check(const struct deletion *deletion)
 
 /* Parsing */
 
+/* All members besides "op". */
+static const struct {
+    const char *name;
+    enum operation_member is;
+} rules[] = {
+    {"key", MEMBER_KEY},
+    {"key64", MEMBER_KEY},
+    {"prefix", MEMBER_PREFIX},
+    {"prefix64", MEMBER_PREFIX},
+    {"start", MEMBER_BOUNDS},
+    {"start64", MEMBER_BOUNDS},
+    {"end", MEMBER_BOUNDS},
+    {"end64", MEMBER_BOUNDS},
+    {"value", MEMBER_VALUE},
+    {"ttl", MEMBER_TTL},
+    {"ttl_ms", MEMBER_TTL},
+    {"by", MEMBER_BY},
+    {"encoding", MEMBER_ENCODING},
+    {"revision", MEMBER_REVISION},
+    {"expires_at", MEMBER_EXPIRY},
+    {"expires_at_ms", MEMBER_EXPIRY},
+    {"modified_at_ms", MEMBER_MODIFIED},
+};
+
 /* Appends the bytes of a key or bound to `decoded`. Returns what is wrong with them, or NULL. */
-static const char *decode_key(struct validator *reader, const struct json_member *member,
-                              bool is_plain, struct buf *decoded, struct varve_slice *ret_key)
+static const char *decode_key(struct validator *reader, const json_t *member, bool is_plain,
+                              struct buf *decoded, struct varve_slice *ret_key)
 {
-    if (member->kind != JSON_MEMBER_STRING)
+    if (!json_is_string(member))
         return "is not a string";
-    if (is_plain && text_has_nul(member->text))
+    if (is_plain && text_has_nul(tree_slice(member)))
         return "must not contain NUL; send it as base64url, with 64 after its name";
 
     const size_t from = decoded->size;
-    enum varve_status status = is_plain ? buf_append_slice(decoded, member->text)
-                                        : base64url_decode(member->text, decoded);
+    enum varve_status status = is_plain ? buf_append_slice(decoded, tree_slice(member))
+                                        : base64url_decode(tree_slice(member), decoded);
     if (status == VARVE_INVALID)
         return "is not base64url (RFC 4648 section 5)";
     if (status != VARVE_OK) {
@@ -89,15 +113,15 @@ static const char *decode_key(struct validator *reader, const struct json_member
 /* Reads a key or bound from the member `plain`, or else from `encoded`, whose name has 64 appended.
  * Returns false if both are absent. `ret_key` stays empty after an error. */
 static bool read_bytes(struct validator *reader, const char *parent, const char *plain_name,
-                       const struct json_member *plain, const struct json_member *encoded,
-                       struct buf *decoded, struct varve_slice *ret_key)
+                       const json_t *plain, const json_t *encoded, struct buf *decoded,
+                       struct varve_slice *ret_key)
 {
-    const bool is_plain = json_member_is_given(plain);
-    const struct json_member *member = is_plain ? plain : encoded;
-    if (!json_member_is_given(member) || reader->full)
-        return json_member_is_given(member);
+    const bool is_plain = plain != NULL;
+    const json_t *member = is_plain ? plain : encoded;
+    if (member == NULL || reader->full)
+        return member != NULL;
 
-    const char *wrong = is_plain && json_member_is_given(encoded)
+    const char *wrong = is_plain && encoded != NULL
                             ? "cannot be combined with its base64url form"
                             : decode_key(reader, member, is_plain, decoded, ret_key);
     if (wrong != NULL) {
@@ -108,28 +132,27 @@ static bool read_bytes(struct validator *reader, const char *parent, const char 
     return true;
 }
 
-static void read_key(struct validator *reader, const char *parent,
-                     const struct json_members *members, struct buf *decoded,
-                     struct varve_slice *ret_key)
+static void read_key(struct validator *reader, const char *parent, const json_t *object,
+                     struct buf *decoded, struct varve_slice *ret_key)
 {
-    if (json_member_is_given(&members->key) == json_member_is_given(&members->key64))
+    const json_t *key = json_object_get(object, "key"), *key64 = json_object_get(object, "key64");
+    if ((key == NULL) == (key64 == NULL))
         validator_report(reader, parent, NULL, "exactly one of \"key\" and \"key64\" is needed");
     else
-        (void)read_bytes(reader, parent, "key", &members->key, &members->key64, decoded, ret_key);
+        (void)read_bytes(reader, parent, "key", key, key64, decoded, ret_key);
 }
 
 /* Also decides between the two kinds of range deletion. */
-static void read_range(struct validator *reader, const char *parent,
-                       const struct json_members *members, struct buf *decoded,
-                       struct varve_client_op *op)
+static void read_range(struct validator *reader, const char *parent, const json_t *object,
+                       struct buf *decoded, struct varve_client_op *op)
 {
     struct deletion keys = {0};
-    keys.has_prefix = read_bytes(reader, parent, "prefix", &members->prefix, &members->prefix64,
-                                 decoded, &keys.prefix);
-    keys.has_start = read_bytes(reader, parent, "start", &members->start, &members->start64,
-                                decoded, &keys.start);
-    keys.has_end =
-        read_bytes(reader, parent, "end", &members->end, &members->end64, decoded, &keys.end);
+    keys.has_prefix = read_bytes(reader, parent, "prefix", json_object_get(object, "prefix"),
+                                 json_object_get(object, "prefix64"), decoded, &keys.prefix);
+    keys.has_start = read_bytes(reader, parent, "start", json_object_get(object, "start"),
+                                json_object_get(object, "start64"), decoded, &keys.start);
+    keys.has_end = read_bytes(reader, parent, "end", json_object_get(object, "end"),
+                              json_object_get(object, "end64"), decoded, &keys.end);
 
     const char *wrong = deletion_check(&keys);
     if (wrong != NULL && !reader->full)
@@ -152,86 +175,63 @@ static void complain_of_name(struct validator *reader, const char *parent)
     validator_report(reader, parent, "op", "\"op\" must be one of %s", names);
 }
 
-static bool read_kind(struct validator *reader, const char *parent, const struct json_member *op,
+static bool read_kind(struct validator *reader, const char *parent, const json_t *op,
                       enum varve_client_op_kind *ret_kind)
 {
     for (size_t kind = 0; kind < ARRAY_COUNT(types); kind++) {
-        if (json_member_is(op, types[kind].name)) {
+        if (tree_is_text(op, types[kind].name)) {
             *ret_kind = (enum varve_client_op_kind)kind;
             return true;
         }
     }
 
-    if (json_member_is_given(op))
+    if (op != NULL)
         complain_of_name(reader, parent);
     else
         validator_report(reader, parent, NULL, "the member \"op\" is missing");
     return false;
 }
 
-static void read_revision(struct validator *reader, const char *parent,
-                          const struct json_member *revision, uint64_t *ret_revision)
+static void read_revision(struct validator *reader, const char *parent, const json_t *revision,
+                          uint64_t *ret_revision)
 {
-    if (!json_member_is_given(revision))
+    if (revision == NULL)
         validator_report(reader, parent, NULL, "a check needs \"revision\" or \"value\"");
-    else if (revision->kind != JSON_MEMBER_INTEGER || revision->number < 0)
+    else if (!json_is_integer(revision) || json_integer_value(revision) < 0)
         validator_report(
             reader, parent, "revision",
             "\"revision\" must be a non-negative integer; 0 means that the key is absent");
     else
-        *ret_revision = (uint64_t)revision->number;
+        *ret_revision = (uint64_t)json_integer_value(revision);
 }
 
-static void read_amount(struct validator *reader, const char *parent, const struct json_member *by,
+static void read_amount(struct validator *reader, const char *parent, const json_t *by,
                         int64_t *ret_amount)
 {
-    if (!json_member_is_given(by))
+    if (by == NULL)
         *ret_amount = 1;
-    else if (by->kind == JSON_MEMBER_INTEGER)
-        *ret_amount = by->number;
+    else if (json_is_integer(by))
+        *ret_amount = json_integer_value(by);
     else
         validator_report(reader, parent, "by", "\"by\" must be a signed integer of 64 bits");
 }
 
-static void read_lifetime(struct validator *reader, const char *parent,
-                          const struct json_members *members, struct varve_client_op *op)
+static void read_lifetime(struct validator *reader, const char *parent, const json_t *object,
+                          struct varve_client_op *op)
 {
     struct lifetime lifetime = {0};
-    validator_read_lifetime(reader, parent, members, &lifetime);
+    validator_read_lifetime(reader, parent, object, &lifetime);
     op->ttl_ms = lifetime.ttl_ms;
     op->attributes.expires_at_ms = lifetime.expires_at_ms;
 }
 
 /* Reports an error for each member that is given, but not among the `allowed` ones. */
 static void refuse_members(struct validator *reader, const char *parent, const char *op_name,
-                           unsigned allowed, const struct json_members *members)
+                           unsigned allowed, const json_t *object)
 {
-    const struct {
-        const char *name;
-        const struct json_member *member;
-        enum operation_member is;
-    } rules[] = {
-        {"key", &members->key, MEMBER_KEY},
-        {"key64", &members->key64, MEMBER_KEY},
-        {"prefix", &members->prefix, MEMBER_PREFIX},
-        {"prefix64", &members->prefix64, MEMBER_PREFIX},
-        {"start", &members->start, MEMBER_BOUNDS},
-        {"start64", &members->start64, MEMBER_BOUNDS},
-        {"end", &members->end, MEMBER_BOUNDS},
-        {"end64", &members->end64, MEMBER_BOUNDS},
-        {"value", &members->value, MEMBER_VALUE},
-        {"ttl", &members->ttl, MEMBER_TTL},
-        {"ttl_ms", &members->ttl_ms, MEMBER_TTL},
-        {"by", &members->by, MEMBER_BY},
-        {"encoding", &members->encoding, MEMBER_ENCODING},
-        {"revision", &members->revision, MEMBER_REVISION},
-        {"expires_at", &members->expires_at, MEMBER_EXPIRY},
-        {"expires_at_ms", &members->expires_at_ms, MEMBER_EXPIRY},
-        {"modified_at_ms", &members->modified_at_ms, MEMBER_MODIFIED},
-    };
     for (size_t i = 0; i < ARRAY_COUNT(rules) && !reader->full; i++) {
         const char *name = rules[i].name;
-        if (!json_member_is_given(rules[i].member) || (allowed & rules[i].is) != 0)
+        if ((allowed & rules[i].is) != 0 || json_object_get(object, name) == NULL)
             continue;
         if (rules[i].is == MEMBER_EXPIRY)
             validator_report(
@@ -243,17 +243,37 @@ static void refuse_members(struct validator *reader, const char *parent, const c
     }
 }
 
+/* Reports an error for each member that no operation has. */
+static void refuse_unknown_members(struct validator *reader, const char *parent, json_t *object)
+{
+    const char *name;
+    json_t *value;
+    json_object_foreach(object, name, value)
+    {
+        bool is_known = strcmp(name, "op") == 0;
+        for (size_t i = 0; i < ARRAY_COUNT(rules) && !is_known; i++)
+            is_known = strcmp(name, rules[i].name) == 0;
+        if (!is_known)
+            validator_report_unknown(reader, parent, name, "");
+    }
+}
+
 void operation_read(struct validator *reader, const char *parent, bool is_line,
-                    const struct json_members *members, struct buf *decoded,
+                    const struct envelope *envelope, struct buf *decoded,
                     struct varve_client_op *ret_op, enum value_encoding *ret_encoding)
 {
-    const bool is_item = is_line && !json_member_is_given(&members->op);
-    ret_op->kind = VARVE_CLIENT_PUT;
-    if (!is_item && !read_kind(reader, parent, &members->op, &ret_op->kind))
+    json_t *object = envelope->tree;
+    refuse_unknown_members(reader, parent, object);
+    if (reader->full)
         return;
 
-    if (ret_op->kind == VARVE_CLIENT_CHECK && json_member_is_given(&members->value)) {
-        if (json_member_is_given(&members->revision)) {
+    const bool is_item = is_line && json_object_get(object, "op") == NULL;
+    ret_op->kind = VARVE_CLIENT_PUT;
+    if (!is_item && !read_kind(reader, parent, json_object_get(object, "op"), &ret_op->kind))
+        return;
+
+    if (ret_op->kind == VARVE_CLIENT_CHECK && json_object_get(object, "value") != NULL) {
+        if (json_object_get(object, "revision") != NULL) {
             validator_report(reader, parent, "value",
                              "a check has \"revision\" or \"value\", but not both");
             return;
@@ -266,27 +286,27 @@ void operation_read(struct validator *reader, const char *parent, bool is_line,
      * the past. */
     unsigned allowed = is_item ? type->members | MEMBER_REVISION : type->members & ~MEMBER_EXPIRY;
     if (operation_has_range(type)) {
-        read_range(reader, parent, members, decoded, ret_op);
+        read_range(reader, parent, object, decoded, ret_op);
         allowed |= MEMBER_BOUNDS | MEMBER_PREFIX; /* read_range refuses their combination */
     } else {
-        read_key(reader, parent, members, decoded, &ret_op->key);
+        read_key(reader, parent, object, decoded, &ret_op->key);
     }
-    refuse_members(reader, parent, type->name, allowed, members);
+    refuse_members(reader, parent, type->name, allowed, object);
     if (reader->full)
         return;
 
     if (type->members & MEMBER_VALUE)
-        validator_read_value(reader, parent, members, decoded, &ret_op->value);
+        validator_read_value(reader, parent, envelope, decoded, &ret_op->value);
     else if (type->members & MEMBER_ENCODING)
-        validator_read_encoding(reader, parent, &members->encoding, ret_encoding);
+        validator_read_encoding(reader, parent, object, ret_encoding);
     if (type->members & MEMBER_REVISION)
-        read_revision(reader, parent, &members->revision, &ret_op->revision);
+        read_revision(reader, parent, json_object_get(object, "revision"), &ret_op->revision);
     if (type->members & MEMBER_BY)
-        read_amount(reader, parent, &members->by, &ret_op->by);
+        read_amount(reader, parent, json_object_get(object, "by"), &ret_op->by);
     if (type->members & MEMBER_TTL)
-        read_lifetime(reader, parent, members, ret_op);
+        read_lifetime(reader, parent, object, ret_op);
     if (type->members & MEMBER_MODIFIED)
         ret_op->attributes.modified_at_ms =
-            validator_read_time(reader, parent, "modified_at_ms", &members->modified_at_ms,
-                                VARVE_MODIFIED_AT_MS_MAX, "unix milliseconds");
+            validator_read_time(reader, parent, "modified_at_ms", object, VARVE_MODIFIED_AT_MS_MAX,
+                                "unix milliseconds");
 }

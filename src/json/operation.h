@@ -69,7 +69,7 @@ struct batch_traits batch_traits_of(const struct varve_client_op *ops, size_t co
  * is changed only if the operation asks for an encoding of its result.
  */
 void operation_read(struct validator *reader, const char *parent, bool is_line,
-                    const struct json_members *members, struct buf *decoded,
+                    const struct envelope *envelope, struct buf *decoded,
                     struct varve_client_op *ret_op, enum value_encoding *ret_encoding);
 
 /* The keys that a range deletion names, in a query or in a batch. */

@@ -1,12 +1,24 @@
-/* A closing bracket ends a value here even if it does not match the opening one. jansson reports
- * that error. */
+/* tests/fuzz/fuzz_scanner.c compares all of this with jansson. */
 #include "json/scanner.h"
 
+#include <jansson.h>
 #include <string.h>
 
 #include "base/slice.h"
+#include "base/utf8.h"
+#include "json/digits.h"
+#include "json/limits.h"
 
-const uint8_t *scanner_string_end(const uint8_t *at, const uint8_t *end)
+/* The names of an object are compared with each other, which takes quadratic time. */
+#define NAMES_MAX 64u
+/* With no more digits than these, a number cannot overflow a double. */
+#define MANTISSA_DIGITS_MAX 99
+#define EXPONENT_DIGITS_MAX 2
+
+/* Finding values */
+
+/* Returns the closing quote of the string whose content begins at `at`; `end` if there is none. */
+static const uint8_t *string_end(const uint8_t *at, const uint8_t *end)
 {
     const uint8_t *from = at;
     while (at < end) {
@@ -31,12 +43,13 @@ static const uint8_t *scalar_end(const uint8_t *at, const uint8_t *end)
     return at;
 }
 
+/* A closing bracket counts even if it does not match the opening one. jansson reports that. */
 static const uint8_t *brackets_end(const uint8_t *at, const uint8_t *end)
 {
     size_t depth = 0;
     for (; at < end; at++) {
         if (*at == '"')
-            at = scanner_string_end(at + 1, end);
+            at = string_end(at + 1, end);
         else if (*at == '{' || *at == '[')
             depth++;
         else if ((*at == '}' || *at == ']') && --depth == 0)
@@ -47,35 +60,223 @@ static const uint8_t *brackets_end(const uint8_t *at, const uint8_t *end)
     return NULL;
 }
 
-bool scanner_take_value(struct scanner *cursor, struct varve_slice *ret_text)
+bool scanner_take_value(struct scanner *scanner, struct varve_slice *ret_text)
 {
-    scanner_skip_blanks(cursor);
-    const uint8_t *from = cursor->at, *to = NULL;
-    if (from == cursor->end)
+    scanner_skip_blanks(scanner);
+    const uint8_t *from = scanner->at, *to = NULL;
+    if (from == scanner->end)
         return false;
     if (*from == '"') {
-        to = scanner_string_end(from + 1, cursor->end);
-        to = to < cursor->end ? to + 1 : NULL;
+        to = string_end(from + 1, scanner->end);
+        to = to < scanner->end ? to + 1 : NULL;
     } else if (*from == '{' || *from == '[') {
-        to = brackets_end(from, cursor->end);
+        to = brackets_end(from, scanner->end);
     } else {
-        to = scalar_end(from, cursor->end);
+        to = scalar_end(from, scanner->end);
     }
     if (to == NULL || to == from)
         return false;
-    cursor->at = to;
+    scanner->at = to;
     *ret_text = varve_slice_of(from, (size_t)(to - from));
     return true;
+}
+
+/* Returns whether `quoted`, a JSON string, stands for the ASCII text `name`. */
+static bool is_name(struct varve_slice quoted, const char *name)
+{
+    const struct varve_slice content = scanner_string_content(quoted);
+    if (content.size > strlen(name) * strlen("\\uNNNN") ||
+        memchr(content.data, '\\', content.size) == NULL)
+        return slice_is(content, name);
+
+    json_t *string = json_loadb((const char *)quoted.data, quoted.size, JSON_DECODE_ANY, NULL);
+    const bool is_equal = string != NULL && strcmp(json_string_value(string), name) == 0;
+    json_decref(string);
+    return is_equal;
 }
 
 struct varve_slice scanner_find_member(struct varve_slice object, const char *name)
 {
     if (object.size == 0)
         return object;
-    struct scanner cursor = scanner_of(object);
-    for (struct varve_slice found, value; scanner_take_member(&cursor, &found, &value);) {
-        if (slice_is(scanner_string_content(found), name))
+    struct scanner scanner = scanner_of(object);
+    for (struct varve_slice found, value; scanner_take_member(&scanner, &found, &value);) {
+        if (is_name(found, name))
             return value;
     }
     return (struct varve_slice){0};
+}
+
+bool scanner_count_values(struct varve_slice text, size_t depth, size_t *count)
+{
+    const uint8_t *end = text.data + text.size;
+    for (const uint8_t *at = text.data; at < end; at++) {
+        if (*at == '"') {
+            at = string_end(at + 1, end);
+            if (at == end)
+                break;
+        } else if (*at == '{' || *at == '[') {
+            ++*count;
+            if (++depth > LIMIT_JSON_DEPTH)
+                return false;
+        } else if ((*at == '}' || *at == ']') && depth > 0) {
+            depth--;
+        } else if (*at == ',') {
+            ++*count;
+        }
+    }
+    return true;
+}
+
+/* Checking syntax. Each skip_X moves past an X, or returns false. */
+
+static inline bool skip_word(struct scanner *scanner, const char *word)
+{
+    const size_t size = strlen(word);
+    if ((size_t)(scanner->end - scanner->at) < size || memcmp(scanner->at, word, size) != 0)
+        return false;
+    scanner->at += size;
+    return true;
+}
+
+static inline bool skip_byte(struct scanner *scanner, uint8_t byte)
+{
+    if (scanner->at == scanner->end || *scanner->at != byte)
+        return false;
+    scanner->at++;
+    return true;
+}
+
+static bool skip_digits(struct scanner *scanner, ptrdiff_t count_max)
+{
+    const uint8_t *from = scanner->at;
+    while (scanner->at < scanner->end && *scanner->at >= '0' && *scanner->at <= '9')
+        scanner->at++;
+    return scanner->at > from && scanner->at - from <= count_max;
+}
+
+static bool skip_number(struct scanner *scanner)
+{
+    (void)skip_byte(scanner, '-');
+    if (!skip_byte(scanner, '0') && !skip_digits(scanner, MANTISSA_DIGITS_MAX))
+        return false;
+    if (skip_byte(scanner, '.') && !skip_digits(scanner, MANTISSA_DIGITS_MAX))
+        return false;
+
+    if (!skip_byte(scanner, 'e') && !skip_byte(scanner, 'E'))
+        return true;
+    if (!skip_byte(scanner, '-'))
+        (void)skip_byte(scanner, '+');
+    return skip_digits(scanner, EXPONENT_DIGITS_MAX);
+}
+
+/* Skips \uNNNN. */
+static bool skip_code_unit(struct scanner *scanner, int *ret_unit)
+{
+    if (!skip_word(scanner, "\\u") || scanner->end - scanner->at < 4)
+        return false;
+    *ret_unit = 0;
+    for (int i = 0; i < 4; i++) {
+        const int digit = hex_digit_value(*scanner->at++);
+        if (digit < 0)
+            return false;
+        *ret_unit = *ret_unit * 16 + digit;
+    }
+    return true;
+}
+
+/* Begins at the backslash. */
+static bool skip_escape(struct scanner *scanner)
+{
+    static const char letters[] = "\"\\/bfnrt";
+    if (scanner->end - scanner->at >= 2 &&
+        memchr(letters, scanner->at[1], sizeof letters - 1) != NULL) {
+        scanner->at += 2;
+        return true;
+    }
+
+    int unit = 0;
+    if (!skip_code_unit(scanner, &unit))
+        return false;
+    if (unit < 0xd800 || unit > 0xdfff)
+        return true;
+    /* Surrogates come in pairs: a high one, then a low one. */
+    return unit < 0xdc00 && skip_code_unit(scanner, &unit) && unit >= 0xdc00 && unit <= 0xdfff;
+}
+
+/* Begins after the opening quote. */
+static inline bool skip_string(struct scanner *scanner, bool allow_escapes)
+{
+    for (;;) {
+        const uint8_t *at = scanner->at, *end = scanner->end;
+        while (at < end && *at != '"' && *at != '\\' && *at >= ' ')
+            at++;
+        scanner->at = at;
+
+        if (at == end || *at != '\\')
+            return skip_byte(scanner, '"');
+        if (!allow_escapes || !skip_escape(scanner))
+            return false;
+    }
+}
+
+static bool skip_value(struct scanner *scanner, size_t depth);
+
+/* Skips at least one member, and the closing brace. */
+static bool skip_members(struct scanner *scanner, size_t depth)
+{
+    struct varve_slice names[NAMES_MAX];
+    for (size_t count = 0; count < NAMES_MAX && scanner_take(scanner, '"'); count++) {
+        /* Without escapes, equal names have equal bytes. */
+        const uint8_t *name = scanner->at;
+        if (!skip_string(scanner, false))
+            return false;
+        names[count] = varve_slice_of(name, (size_t)(scanner->at - name));
+        for (size_t i = 0; i < count; i++) {
+            if (names[i].size == names[count].size &&
+                memcmp(names[i].data, name, names[i].size) == 0)
+                return false;
+        }
+
+        if (!scanner_take(scanner, ':') || !skip_value(scanner, depth))
+            return false;
+        if (!scanner_take(scanner, ','))
+            return skip_byte(scanner, '}');
+    }
+    return false;
+}
+
+/* Skips at least one element, and the closing bracket. */
+static bool skip_elements(struct scanner *scanner, size_t depth)
+{
+    while (skip_value(scanner, depth)) {
+        if (!scanner_take(scanner, ','))
+            return skip_byte(scanner, ']');
+    }
+    return false;
+}
+
+static bool skip_value(struct scanner *scanner, size_t depth)
+{
+    if (scanner_is_at_end(scanner))
+        return false;
+
+    if (skip_byte(scanner, '"'))
+        return skip_string(scanner, true);
+    if (skip_byte(scanner, '{'))
+        return depth < LIMIT_JSON_DEPTH &&
+               (scanner_take(scanner, '}') || skip_members(scanner, depth + 1));
+    if (skip_byte(scanner, '['))
+        return depth < LIMIT_JSON_DEPTH &&
+               (scanner_take(scanner, ']') || skip_elements(scanner, depth + 1));
+    if (*scanner->at >= 'a')
+        return skip_word(scanner, "true") || skip_word(scanner, "false") ||
+               skip_word(scanner, "null");
+    return skip_number(scanner);
+}
+
+bool scanner_vouches_for(struct varve_slice text, size_t depth)
+{
+    struct scanner scanner = scanner_of(text);
+    return skip_value(&scanner, depth) && scanner_is_at_end(&scanner) && utf8_is_valid(text);
 }

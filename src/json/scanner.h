@@ -1,7 +1,6 @@
 /*
- * json/scanner.h: finds where values begin and end in JSON text, without building a tree. It
- * does not check their content. The small functions are inline, because parsing a batch request
- * calls them dozens of times per operation. Thread safe.
+ * json/scanner.h: finds where values begin and end in JSON text, counts them and checks their
+ * syntax, without building a tree. Only scanner_vouches_for checks syntax. Thread safe.
  */
 #ifndef JSON_SCANNER_H
 #define JSON_SCANNER_H
@@ -9,6 +8,7 @@
 #include <stdbool.h>
 #include <stddef.h>
 #include <stdint.h>
+#include <string.h>
 
 #include <varve/slice.h>
 
@@ -22,53 +22,58 @@ static inline struct scanner scanner_of(struct varve_slice text)
     return (struct scanner){text.data, text.data + text.size};
 }
 
-static inline void scanner_skip_blanks(struct scanner *cursor)
+static inline void scanner_skip_blanks(struct scanner *scanner)
 {
-    while (cursor->at < cursor->end && (*cursor->at == ' ' || *cursor->at == '\t' ||
-                                        *cursor->at == '\r' || *cursor->at == '\n'))
-        cursor->at++;
+    while (scanner->at < scanner->end && (*scanner->at == ' ' || *scanner->at == '\t' ||
+                                          *scanner->at == '\r' || *scanner->at == '\n'))
+        scanner->at++;
 }
 
 /* Skips white space and returns whether the next character is `byte`. */
-static inline bool scanner_is_next(struct scanner *cursor, uint8_t byte)
+static inline bool scanner_is_next(struct scanner *scanner, uint8_t byte)
 {
-    scanner_skip_blanks(cursor);
-    return cursor->at < cursor->end && *cursor->at == byte;
+    scanner_skip_blanks(scanner);
+    return scanner->at < scanner->end && *scanner->at == byte;
 }
 
 /* Skips white space, then `byte` if it comes next. Returns whether `byte` was skipped. */
-static inline bool scanner_take(struct scanner *cursor, uint8_t byte)
+static inline bool scanner_take(struct scanner *scanner, uint8_t byte)
 {
-    if (!scanner_is_next(cursor, byte))
+    if (!scanner_is_next(scanner, byte))
         return false;
-    cursor->at++;
+    scanner->at++;
     return true;
 }
 
-static inline bool scanner_is_at_end(struct scanner *cursor)
+static inline bool scanner_is_at_end(struct scanner *scanner)
 {
-    scanner_skip_blanks(cursor);
-    return cursor->at == cursor->end;
+    scanner_skip_blanks(scanner);
+    return scanner->at == scanner->end;
 }
 
 static inline bool text_is_blank(struct varve_slice text)
 {
-    struct scanner cursor = scanner_of(text);
-    return scanner_is_at_end(&cursor);
+    struct scanner scanner = scanner_of(text);
+    return scanner_is_at_end(&scanner);
+}
+
+static inline bool text_has_nul(struct varve_slice text)
+{
+    return text.size > 0 && memchr(text.data, 0, text.size) != NULL;
 }
 
 /* Takes the text of the next value, of any type. Returns false if there is none or if it is
  * incomplete. */
-bool scanner_take_value(struct scanner *cursor, struct varve_slice *ret_text);
+bool scanner_take_value(struct scanner *scanner, struct varve_slice *ret_text);
 
 /* Takes the next member of an object, with the brace or comma before it. The name has its quotes.
  * Returns false if there is none or if it is incomplete. */
-static inline bool scanner_take_member(struct scanner *cursor, struct varve_slice *ret_name,
+static inline bool scanner_take_member(struct scanner *scanner, struct varve_slice *ret_name,
                                        struct varve_slice *ret_value)
 {
-    return (scanner_take(cursor, '{') || scanner_take(cursor, ',')) &&
-           scanner_take_value(cursor, ret_name) && scanner_take(cursor, ':') &&
-           scanner_take_value(cursor, ret_value);
+    return (scanner_take(scanner, '{') || scanner_take(scanner, ',')) &&
+           scanner_take_value(scanner, ret_name) && scanner_take(scanner, ':') &&
+           scanner_take_value(scanner, ret_value);
 }
 
 /* Returns the text of the member `name` of an object, or an empty slice. */
@@ -81,7 +86,14 @@ static inline struct varve_slice scanner_string_content(struct varve_slice value
                                                   : varve_slice_str("");
 }
 
-/* Returns the closing quote of the string whose content begins at `at`; `end` if there is none. */
-const uint8_t *scanner_string_end(const uint8_t *at, const uint8_t *end);
+/* Adds the number of opening brackets and commas outside strings to `count`, as an upper bound of
+ * the number of values. `depth` is the number of levels that enclose the text. Returns false if the
+ * total depth exceeds LIMIT_JSON_DEPTH. */
+bool scanner_count_values(struct varve_slice text, size_t depth, size_t *count);
+
+/* Returns true only if jansson would accept the text as one value without duplicate names, and if
+ * it stays within LIMIT_JSON_DEPTH inside of `depth` levels. After false, jansson has to decide:
+ * valid JSON may have escapes in names, huge numbers, or objects with very many members. */
+bool scanner_vouches_for(struct varve_slice text, size_t depth);
 
 #endif

@@ -1,7 +1,7 @@
 /*
- * json/validator.h: the common part of the parsers for JSON bodies. It checks JSON text
- * against the limits of requests, parses the members of an object, checks each one and collects all
- * errors. A reader is for one thread.
+ * json/validator.h: the common part of the parsers for JSON bodies. It checks text against the
+ * limits of requests, lets jansson parse it, checks the members and collects all errors. A
+ * validator is for one thread.
  */
 #ifndef JSON_VALIDATOR_H
 #define JSON_VALIDATOR_H
@@ -16,21 +16,8 @@
 #include "base/buf.h"
 #include "base/status.h"
 #include "json/encoding.h"
+#include "json/envelope.h"
 #include "json/scanner.h"
-
-/* Flags for jansson: strict, except for errors that callers report better themselves. Integers are
- * decoded as reals, so that they may exceed 64 bits. */
-#define JSON_TEXT_FLAGS                                                                            \
-    (JSON_REJECT_DUPLICATES | JSON_ALLOW_NUL | JSON_DECODE_ANY | JSON_DECODE_INT_AS_REAL)
-
-/* Returns whether the text is exactly one JSON value that, embedded in an item, stays within the
- * limits on nesting depth and number of values. */
-bool text_is_document(struct varve_slice text);
-
-/* Adds the number of opening brackets and commas outside strings to `count`, as an upper bound of
- * the number of values. `depth` is the number of levels that enclose the text. Returns false if the
- * total depth exceeds LIMIT_JSON_DEPTH. */
-bool json_text_count(struct varve_slice text, size_t depth, size_t *count);
 
 #define VALIDATION_DETAIL_BYTES 160u
 
@@ -78,6 +65,11 @@ MUST_CHECK enum varve_status validator_check_shape(struct validator *reader,
 MUST_CHECK enum varve_status validator_parse(struct validator *reader, struct varve_slice text,
                                              json_t **ret_value);
 
+/* Refuses the body unless `status`, the result of parsing a part of it, is VARVE_OK. Returns
+ * `status`. `error` is read only for VARVE_INVALID. */
+enum varve_status validator_check_syntax(struct validator *reader, enum varve_status status,
+                                         const struct syntax_error *error);
+
 /* Refuses the body as invalid JSON. `at` points to the offending byte in the body. The error
  * includes the JSON pointer `reader->pointer`, if that is set. Returns `reader->status`. */
 enum varve_status validator_refuse(struct validator *reader, const uint8_t *at, const char *detail);
@@ -95,61 +87,22 @@ enum varve_status validator_out_of_memory(struct validator *reader);
 void validator_report(struct validator *reader, const char *parent, const char *member,
                       const char *format, ...) PRINTF_LIKE(4, 5);
 
-struct varve_slice tree_slice(const json_t *string);
-bool tree_is_text(const json_t *value, const char *text);
-bool text_has_nul(struct varve_slice text);
+/* Adds the error that a member is unknown, followed by `hint`. */
+void validator_report_unknown(struct validator *reader, const char *parent, const char *member,
+                              const char *hint);
 
-enum json_member_kind {
-    JSON_MEMBER_ABSENT,
-    JSON_MEMBER_STRING,
-    JSON_MEMBER_INTEGER,
-    JSON_MEMBER_OTHER, /* any other type */
-};
-/* A zeroed struct stands for an absent member. */
-struct json_member {
-    enum json_member_kind kind;
-    struct varve_slice json; /* borrowed: the value's raw JSON text */
-    struct varve_slice text; /* the decoded string; borrowed */
-    int64_t number;          /* value of an integer */
-    json_t *owned;           /* jansson value that backs `text`; NULL if `text` is in the body */
-};
-static inline bool json_member_is_given(const struct json_member *member)
-{
-    return member->kind != JSON_MEMBER_ABSENT;
-}
-bool json_member_is(const struct json_member *member, const char *text);
-
-/* The members of an operation, or of a PUT body. */
-struct json_members {
-    struct json_member op, key, key64, value, encoding, ttl, ttl_ms, revision, by, expires_at,
-        expires_at_ms, modified_at_ms;
-    struct json_member prefix, prefix64, start, start64, end, end64;
-};
-/* Returns the member with that name, or NULL if the name is unknown. `is_operation` selects the
- * names of a batch operation instead of those of a PUT body. */
-struct json_member *json_members_find(struct json_members *members, struct varve_slice name,
-                                      bool is_operation);
-void json_members_deinit(struct json_members *members); /* accepts a zeroed struct */
-
-/* Parses an object and reports unknown members. The members borrow `text`. VARVE_END: the text is
- * valid JSON but not an object. Any other failure means invalid JSON or no memory. `ret_members`
- * must be zeroed; deinit it in any case. */
-MUST_CHECK enum varve_status validator_read_members(struct validator *reader,
-                                                    struct varve_slice text, const char *parent,
-                                                    bool is_operation,
-                                                    struct json_members *ret_members);
-
-bool validator_read_encoding(struct validator *reader, const char *parent,
-                             const struct json_member *encoding, enum value_encoding *ret_encoding);
+/* Reads the member "encoding", if there is one. Returns false after an error. */
+bool validator_read_encoding(struct validator *reader, const char *parent, const json_t *object,
+                             enum value_encoding *ret_encoding);
 /* Decodes the member "value" according to the member "encoding" and appends the result to `bytes`.
  * `ret_value` points to the appended bytes. Errors are recorded in `reader`. */
 void validator_read_value(struct validator *reader, const char *parent,
-                          const struct json_members *members, struct buf *bytes,
+                          const struct envelope *envelope, struct buf *bytes,
                           struct varve_slice *ret_value);
 
 /* Returns the member's number, from 1 to `max`. Returns 0 if it is absent, or after an error. */
 uint64_t validator_read_time(struct validator *reader, const char *parent, const char *name,
-                             const struct json_member *member, uint64_t max, const char *unit);
+                             const json_t *object, uint64_t max, const char *unit);
 
 /* How long a client wants a value to live. At most one member is set; none means for ever. */
 struct lifetime {
@@ -157,7 +110,7 @@ struct lifetime {
     uint64_t expires_at_ms; /* Unix time */
 };
 /* Reads "ttl", "ttl_ms", "expires_at" and "expires_at_ms". Errors are recorded in `reader`. */
-void validator_read_lifetime(struct validator *reader, const char *parent,
-                             const struct json_members *members, struct lifetime *ret_lifetime);
+void validator_read_lifetime(struct validator *reader, const char *parent, const json_t *object,
+                             struct lifetime *ret_lifetime);
 
 #endif

@@ -1,6 +1,6 @@
 /*
- * Fuzz target: JSON bodies of requests. Each input is parsed as every kind of body. If the fast
- * parser accepts an input, jansson must give the same result.
+ * Fuzz target: JSON bodies of requests. Each input is parsed as every kind of body. jansson must
+ * accept as a whole what was accepted in parts.
  */
 #include <string.h>
 
@@ -42,44 +42,14 @@ bool fuzz_seed(unsigned which, struct buf *out)
     return true;
 }
 
-static void member_check(const struct json_member *member, const json_t *value)
+static bool is_json(struct varve_slice body)
 {
-    must((member->kind == JSON_MEMBER_STRING) == json_is_string(value));
-    must((member->kind == JSON_MEMBER_INTEGER) == json_is_integer(value));
-    must(!json_is_integer(value) || member->number == json_integer_value(value));
-    must(!json_is_string(value) || varve_slice_compare(member->text, tree_slice(value)) == 0);
-}
-
-/* The fast parser must find the same members as jansson. */
-static void compare_readers(struct varve_slice text, bool is_operation)
-{
-    struct json_members members = {0};
-    struct validator reader = {.body = text};
-    const char *name;
-    json_t *value;
-    if (validator_check_shape(&reader, text) == VARVE_OK) {
-        enum varve_status status =
-            validator_read_members(&reader, text, "", is_operation, &members);
-        json_t *tree = json_loadb((const char *)text.data, text.size,
-                                  JSON_REJECT_DUPLICATES | JSON_ALLOW_NUL | JSON_DECODE_ANY, NULL);
-        bool has_nul = memchr(text.data, 0, text.size) != NULL; /* jansson ignores NUL bytes */
-        /* jansson may reject an object that the fast parser read, if an unknown member appears
-         * twice. The fast parser has then recorded an error in reader.status. */
-        if (status == VARVE_OK)
-            must(json_is_object(tree) || reader.status != VARVE_OK);
-        else
-            must(!json_is_object(tree) || has_nul);
-        json_object_foreach(tree, name, value)
-        {
-            struct json_member *member =
-                json_members_find(&members, varve_slice_str(name), is_operation);
-            if (member != NULL)
-                member_check(member, value);
-        }
-        json_decref(tree);
-    }
-    json_members_deinit(&members);
-    body_refusal_deinit(&reader.refusal);
+    json_t *tree =
+        json_loadb((const char *)body.data, body.size,
+                   JSON_REJECT_DUPLICATES | JSON_ALLOW_NUL | JSON_DECODE_INT_AS_REAL, NULL);
+    const bool is_parsed = tree != NULL;
+    json_decref(tree);
+    return is_parsed && !text_has_nul(body);
 }
 
 static void try_put(struct varve_slice body)
@@ -90,6 +60,7 @@ static void try_put(struct varve_slice body)
     enum varve_status status =
         request_body_parse_put(body, VALUE_BYTES_MAX, &value, &lifetime, &problem);
     must(status != VARVE_OK || value.size <= VALUE_BYTES_MAX);
+    must(status != VARVE_OK || is_json(body));
     buf_deinit(&value);
     response_check(status, &problem);
 }
@@ -126,6 +97,7 @@ static void try_batch(struct varve_slice body, enum batch_form form)
     must(status == VARVE_OK ? batch.count > 0 || form == BATCH_LINES : batch.ops == NULL);
     for (size_t i = 0; i < batch.count; i++)
         op_check(&batch.ops[i]);
+    must(status != VARVE_OK || form == BATCH_LINES || is_json(body));
     batch_ops_deinit(&batch);
     response_check(status, &problem);
 }
@@ -137,7 +109,5 @@ int LLVMFuzzerTestOneInput(const uint8_t *data, size_t size)
     try_backup(body);
     try_batch(body, BATCH_OBJECT);
     try_batch(body, BATCH_LINES);
-    compare_readers(body, false);
-    compare_readers(body, true);
     return 0;
 }

@@ -5,7 +5,6 @@
 #include <string.h>
 
 #include "base/slice.h"
-#include "client/item.h"
 #include "fuzz.h"
 #include "must.h"
 #include "offsite/objects.h"
@@ -81,31 +80,11 @@ static enum varve_status entry_check(void *context, const char *name, uint64_t b
     return VARVE_OK;
 }
 
-/* Plain puts have a fast parser. A blank in front of the line leaves it to jansson. */
-static void compare_with_jansson(const struct varve_client_change *change)
-{
-    struct buf line = {0};
-    struct change_memory memory = {0};
-    struct varve_client_change slow;
-    must_ok(buf_append_byte(&line, ' '));
-    must_ok(buf_append_slice(&line, change->json));
-    must_ok(item_read_change(buf_slice(&line), &memory, &slow));
-
-    must(memory.object != NULL && slow.kind == change->kind && slow.more == change->more);
-    must(slow.time_ms == change->time_ms && slow.item.revision == change->item.revision);
-    must(varve_slice_compare(slow.item.key, change->item.key) == 0);
-    must(varve_slice_compare(slow.item.value, change->item.value) == 0);
-    must(memcmp(&slow.item.attributes, &change->item.attributes, sizeof slow.item.attributes) == 0);
-    change_memory_deinit(&memory);
-    buf_deinit(&line);
-}
-
 static enum varve_status change_check(void *context, const struct varve_client_change *change)
 {
     uint64_t *revision = context;
     must(change->item.revision >= *revision && change->item.revision <= 45);
     must(change->kind == VARVE_CLIENT_CHANGE_DELETE_RANGE || change->item.key.size > 0);
-    compare_with_jansson(change);
     *revision = change->item.revision;
     return VARVE_OK;
 }

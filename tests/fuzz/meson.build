@@ -23,6 +23,7 @@ fuzz_targets = {
   'live': 200000,
   'manifest': 5000,
   'move_page': 200000,
+  'scanner': 20000,
   'settings': 5000,
   'slot_map': 30000,
   'sstable': 300,

@@ -451,6 +451,15 @@ def check_driver(sources):
                        f'{match[0]}: only the driver {what}', False)
 
 
+def check_prefixes(sources):
+    """No function or macro of ours looks like one of jansson's."""
+    definition = re.compile(r'^(?:#define +|\w[\w *]*[ *])?(json_\w+)\(', re.M)
+    for source in sources:
+        for match in definition.finditer(source.code) if source.is_c else ():
+            yield (source.path, source.line_of(match.start()),
+                   f'{match[1]}: the prefix json_ is for jansson', False)
+
+
 def check_gotos(sources):
     """goto jumps forward only."""
     for source in sources:
@@ -623,6 +632,7 @@ def run_checks(root):
         ('lines', list(check_lines(sources))),
         ('calls', list(check_calls(sources))),
         ('driver', list(check_driver(sources))),
+        ('prefix', list(check_prefixes(sources))),
         ('goto', list(check_gotos(sources))),
         ('built', list(check_built(sources))),
         ('words', list(check_words(texts))),

@@ -239,13 +239,8 @@ static enum cli_exit take_parsed(struct import *import, struct varve_slice line)
 
 static enum cli_exit take_line(struct import *import, struct varve_slice line)
 {
-    struct varve_client_item item = {0};
     if (slice_begins(line, varve_slice_str(BYTE_ORDER_MARK)))
         line = slice_skip(line, strlen(BYTE_ORDER_MARK));
-
-    /* The fast path, for a line exactly as an export has it. */
-    if (item_read_plain(line, &import->decoded, &item))
-        return add_item(import, &item);
     return text_is_blank(line) ? CLI_OK : take_parsed(import, line);
 }
 

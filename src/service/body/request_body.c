@@ -37,6 +37,38 @@ static enum varve_status check_body(struct validator *reader)
     return validator_check_shape(reader, reader->body);
 }
 
+/* Returns advice on an unknown member of a PUT body. It may be a member of an item that the client
+ * has read. Otherwise the body is probably the client's own document. */
+static const char *put_hint(struct varve_slice name)
+{
+    if (slice_is(name, "expires_at") || slice_is(name, "expires_at_ms"))
+        return "; a PUT takes \"ttl\" or \"ttl_ms\"";
+    if (slice_is(name, "modified_at_ms"))
+        return "; only a put in a batch can give the time of change";
+    if (slice_is(name, "revision"))
+        return "; for a condition, send If-Match";
+    if (slice_is(name, "key") || slice_is(name, "key64"))
+        return "; the key belongs in the URL";
+    return "; the data belongs in \"value\"";
+}
+
+/* Reports the members that a PUT does not have, and removes them so that nothing reads them. */
+static void refuse_unknown_members(struct validator *reader, json_t *object)
+{
+    const char *member;
+    json_t *value;
+    void *next;
+    json_object_foreach_safe(object, next, member, value)
+    {
+        const struct varve_slice name = varve_slice_str(member);
+        if (slice_is(name, "value") || slice_is(name, "encoding") || slice_is(name, "ttl") ||
+            slice_is(name, "ttl_ms"))
+            continue;
+        validator_report_unknown(reader, "", member, put_hint(name));
+        json_object_del(object, member);
+    }
+}
+
 enum varve_status request_body_parse_put(struct varve_slice body, size_t value_bytes_max,
                                          struct buf *ret_value, struct lifetime *ret_lifetime,
                                          struct problem *ret_problem)
@@ -44,7 +76,8 @@ enum varve_status request_body_parse_put(struct varve_slice body, size_t value_b
     struct validator reader = {.body = body, .value_bytes_max = value_bytes_max};
     struct buf bytes = {0};
     struct varve_slice value = {0};
-    struct json_members members = {0};
+    struct envelope envelope = {0};
+    struct syntax_error error;
     struct lifetime lifetime = {0};
 
     struct scanner cursor = scanner_of(body);
@@ -52,15 +85,17 @@ enum varve_status request_body_parse_put(struct varve_slice body, size_t value_b
     if (status == VARVE_OK && !scanner_is_next(&cursor, '{'))
         status = refuse_value(&reader);
     if (status == VARVE_OK)
-        status = validator_read_members(&reader, body, "", false, &members);
+        status = validator_check_syntax(&reader, envelope_parse(&envelope, body, &error), &error);
     if (status != VARVE_OK) {
-        json_members_deinit(&members);
+        envelope_deinit(&envelope);
         return finish(&reader, ret_problem);
     }
+
+    refuse_unknown_members(&reader, envelope.tree);
     if (!reader.full)
-        validator_read_value(&reader, "", &members, &bytes, &value);
+        validator_read_value(&reader, "", &envelope, &bytes, &value);
     if (!reader.full)
-        validator_read_lifetime(&reader, "", &members, &lifetime);
+        validator_read_lifetime(&reader, "", envelope.tree, &lifetime);
     if (reader.status == VARVE_OK) {
         struct buf old = *ret_value;
         *ret_value = bytes;
@@ -68,7 +103,7 @@ enum varve_status request_body_parse_put(struct varve_slice body, size_t value_b
         bytes = old;
     }
     buf_deinit(&bytes);
-    json_members_deinit(&members);
+    envelope_deinit(&envelope);
     return finish(&reader, ret_problem);
 }
 
@@ -135,7 +170,7 @@ enum varve_status request_body_parse_backup(struct varve_slice body,
         else if (strcmp(member, "salvage") == 0)
             validator_report(&reader, "", member, "\"salvage\" must be true or false");
         else
-            validator_report(&reader, "", member, "the member \"%.64s\" is unknown", member);
+            validator_report_unknown(&reader, "", member, "");
     }
     if (name == NULL)
         validator_report(&reader, "", NULL, "the member \"name\" is missing");

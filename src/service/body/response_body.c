@@ -11,8 +11,8 @@
 #include "base/utf8.h"
 #include "service/config/limits.h"
 #include "json/attributes.h"
+#include "json/envelope.h"
 #include "json/item_writer.h"
-#include "json/validator.h"
 
 #define REVISION_DIGITS_MAX 20u
 #define TEXT_BYTES_PER_BYTE_MAX 6u

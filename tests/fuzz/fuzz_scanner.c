@@ -1,0 +1,70 @@
+/* Fuzz target: the scanner and what is built on it must agree with jansson about any text. */
+#include "fuzz.h"
+#include "must.h"
+#include "json/envelope.h"
+#include "json/limits.h"
+#include "json/scanner.h"
+
+static const char *const seeds[] = {
+    "{\"key\":\"k\",\"value\":{\"a\":[1,-0.5e+10,true,false,null],\"b\":{},\"c\":[]},\"ttl\":1}",
+    "{\"valu\\u0065\" : \"\\u00e9\\ud83d\\ude00\\\\\\\"\\n\xc3\xa9\"}",
+    "{\"value\":\"QWRh\",\"by\":9223372036854775808}",
+    "{\"a\":1,\"b\":2,\"c\":3}",
+    "\"\\udbff\\udc00\\u0000\"",
+    "[1E99,1e308,-0,10.01]",
+};
+
+bool fuzz_seed(unsigned which, struct buf *out)
+{
+    if (which >= ARRAY_COUNT(seeds))
+        return false;
+    must_ok(buf_append_slice(out, varve_slice_str(seeds[which])));
+    return true;
+}
+
+static json_t *load(struct varve_slice text)
+{
+    const size_t flags =
+        JSON_REJECT_DUPLICATES | JSON_ALLOW_NUL | JSON_DECODE_ANY | JSON_DECODE_INT_AS_REAL;
+    return text_has_nul(text) ? NULL : json_loadb((const char *)text.data, text.size, flags, NULL);
+}
+
+static void envelope_check(struct varve_slice text, const json_t *tree)
+{
+    struct envelope envelope = {0};
+    struct syntax_error error;
+    must(envelope_parse(&envelope, text, &error) == (tree != NULL ? VARVE_OK : VARVE_INVALID));
+    must(tree != NULL || (error.at >= text.data && error.at <= text.data + text.size));
+
+    const json_t *expected = json_object_get(tree, "value");
+    if (expected != NULL) {
+        json_t *value = load(envelope.value);
+        must(json_equal(value, expected));
+        must((envelope.string.data != NULL) == json_is_string(expected));
+        must(varve_slice_compare(envelope.string, tree_slice(expected)) == 0);
+        json_decref(value);
+    }
+    must(tree == NULL || expected != NULL || envelope.value.size == 0);
+    envelope_deinit(&envelope);
+}
+
+int LLVMFuzzerTestOneInput(const uint8_t *data, size_t size)
+{
+    const struct varve_slice text = varve_slice_of(data, size);
+    size_t count = 0;
+    if (size == 0 || size > LIMIT_JSON_VALUES / 2)
+        return 0;
+    if (!scanner_count_values(text, 1, &count)) {
+        must(!text_is_document(text));
+        return 0;
+    }
+
+    json_t *tree = load(text);
+    struct scanner scanner = scanner_of(text);
+    struct varve_slice value;
+    must((scanner_take_value(&scanner, &value) && scanner_is_at_end(&scanner)) || tree == NULL);
+    must(text_is_document(text) == (tree != NULL));
+    envelope_check(text, tree);
+    json_decref(tree);
+    return 0;
+}
