@@ -323,17 +323,14 @@ enum varve_status varve_client_discard_damaged(struct varve_client *client, bool
 enum varve_status varve_client_backup(struct varve_client *client, const char *name, unsigned flags,
                                       struct varve_client_backup *ret_backup)
 {
-    struct item_writer writer;
     json_int_t revision = 0, files = 0, bytes = 0, damaged = 0;
     const char *history = NULL;
     buf_clear(&client->body);
-    writer_init(&writer, &client->body);
-    writer_object_begin(&writer);
-    writer_member_bytes_lossy(&writer, "name", varve_slice_str(name));
+    json_t *body = json_object();
+    tree_set(&body, "name", tree_text(name));
     if ((flags & VARVE_CLIENT_BACKUP_SALVAGE) != 0)
-        writer_member_bool(&writer, "salvage", true);
-    writer_object_end(&writer);
-    enum varve_status status = writer_status(&writer);
+        tree_set(&body, "salvage", json_boolean(true));
+    enum varve_status status = tree_write(body, &client->body);
     if (status == VARVE_OK)
         status = target_begin(client, "/admin/backup");
     if (status == VARVE_OK && (flags & VARVE_CLIENT_BACKUP_STALE) != 0)

@@ -130,13 +130,8 @@ static struct checkpoint *checkpoint_claim(struct checkpoints *checkpoints, uint
 
 static enum varve_status checkpoint_describe(const struct checkpoint *checkpoint, struct buf *out)
 {
-    struct item_writer json;
-    writer_init(&json, out);
-    writer_object_begin(&json);
-    writer_member_text(&json, "id", checkpoint->id);
-    served_files_describe(&json, &checkpoint->list, (struct varve_slice){0});
-    writer_object_end(&json);
-    return writer_status(&json);
+    json_t *files = served_files_describe(&checkpoint->list, (struct varve_slice){0});
+    return tree_write(json_pack("{s:s, s:o}", "id", checkpoint->id, "files", files), out);
 }
 
 /* Writes the path of the newest checkpoint that is ready. False: there is none. */

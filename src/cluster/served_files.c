@@ -8,30 +8,25 @@
 #include "base/crc32c.h"
 #include "base/slice.h"
 
-static void file_describe(struct item_writer *json, const char *name, uint64_t bytes, uint32_t crc)
+static void file_describe(json_t **files, const char *name, uint64_t bytes, uint32_t crc)
 {
-    writer_object_begin(json);
-    writer_member_text(json, "name", name);
-    writer_member_uint(json, "bytes", bytes);
-    writer_member_uint(json, "crc32c", crc);
-    writer_object_end(json);
+    tree_append(files, json_pack("{s:s, s:o, s:o}", "name", name, "bytes", tree_uint(bytes),
+                                 "crc32c", tree_uint(crc)));
 }
 
-void served_files_describe(struct item_writer *json, const struct backup_list *list,
-                           struct varve_slice list_text)
+json_t *served_files_describe(const struct backup_list *list, struct varve_slice list_text)
 {
     char path[FILENAME_BYTES_MAX] = "";
-    writer_name(json, "files");
-    writer_array_begin(json);
+    json_t *files = json_array();
     for (size_t i = 0; i < list->count; i++) {
         const struct backup_file *file = &list->files[i];
         (void)!filename_path(path, "", file->kind, file->id); /* a name alone always fits */
-        file_describe(json, path + 1, file->bytes, file->crc);
+        file_describe(&files, path + 1, file->bytes, file->crc);
     }
     if (list_text.size > 0)
-        file_describe(json, BACKUP_LIST_NAME, list_text.size,
+        file_describe(&files, BACKUP_LIST_NAME, list_text.size,
                       crc32c_extend(0, list_text.data, list_text.size));
-    writer_array_end(json);
+    return files;
 }
 
 const struct backup_file *served_files_find(const struct backup_list *list, struct varve_slice name)

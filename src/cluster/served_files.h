@@ -6,12 +6,11 @@
 #define CLUSTER_SERVED_FILES_H
 
 #include "format/backup_list.h"
-#include "json/item_writer.h"
+#include "json/tree.h"
 
-/* Writes the member "files": [{"name":"...","bytes":N,"crc32c":N}]. Unless `list_text` is empty, it
- * is the content of one more file, BACKUP. */
-void served_files_describe(struct item_writer *json, const struct backup_list *list,
-                           struct varve_slice list_text);
+/* Returns a new array [{"name":"...","bytes":N,"crc32c":N}], or NULL without memory. Unless
+ * `list_text` is empty, it is the content of one more file, BACKUP. */
+json_t *served_files_describe(const struct backup_list *list, struct varve_slice list_text);
 
 /* Returns NULL unless the list has a file of that name, which is not trusted. */
 const struct backup_file *served_files_find(const struct backup_list *list,

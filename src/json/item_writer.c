@@ -5,15 +5,13 @@
  */
 #include "json/item_writer.h"
 
-#include <math.h>
-#include <stdio.h>
 #include <string.h>
 
-#include "base/escape.h"
 #include "base/slice.h"
 #include "base/utf8.h"
 #include "json/base64.h"
 #include "json/digits.h"
+#include "json/tree.h"
 
 #define NAME_FRAME_BYTES 4u /* a comma, quotes and a colon */
 
@@ -218,22 +216,9 @@ void writer_text(struct item_writer *writer, const char *utf8)
 
 void writer_bytes_lossy(struct item_writer *writer, struct varve_slice bytes)
 {
-    static const char replacement[] = "\xef\xbf\xbd";
     begin_value(writer);
-    append_byte(writer, '"');
-    for (size_t at = 0; at < bytes.size;) {
-        size_t size = utf8_char_size(varve_slice_of(bytes.data + at, bytes.size - at));
-        struct varve_slice character = varve_slice_of(bytes.data + at, size);
-        char escaped[12]; /* \uNNNN\uNNNN */
-        if (size == 0)
-            append(writer, replacement, sizeof replacement - 1);
-        else if (size > 1 && escape_plain_size(character) == 0)
-            append(writer, escaped, escape_write(escaped, sizeof escaped, character, ESCAPE_JSON));
-        else
-            append_escaped(writer, character);
-        at += size == 0 ? 1 : size;
-    }
-    append_byte(writer, '"');
+    if (writer->status == VARVE_OK)
+        writer->status = tree_write(tree_bytes(bytes), writer->out);
 }
 
 void writer_base64(struct item_writer *writer, struct varve_slice bytes)
@@ -260,28 +245,10 @@ void writer_uint(struct item_writer *writer, uint64_t number)
     append(writer, digits, size);
 }
 
-void writer_double(struct item_writer *writer, double number)
-{
-    if (!isfinite(number)) {
-        writer_null(writer);
-        return;
-    }
-    char text[32];
-    int size = snprintf(text, sizeof text, "%.15g", number);
-    begin_value(writer);
-    append(writer, text, (size_t)size);
-}
-
 void writer_bool(struct item_writer *writer, bool value)
 {
     begin_value(writer);
     append(writer, value ? "true" : "false", value ? 4 : 5);
-}
-
-void writer_null(struct item_writer *writer)
-{
-    begin_value(writer);
-    append(writer, "null", 4);
 }
 
 void writer_raw(struct item_writer *writer, struct varve_slice json)

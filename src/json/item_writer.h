@@ -1,5 +1,8 @@
 /*
- * json/item_writer.h: writes compact JSON into a buf. The text is one line for every reader:
+ * json/item_writer.h: writes items, operations and changes into a buf, without a tree, because
+ * they are streamed and their values may be large. For other JSON, see json/tree.h.
+ *
+ * The text is one line for every reader:
  * strings also have Unicode's line breaks escaped, at which Python, Java and others split lines.
  * Commas are added automatically. The writer remembers a failed append (VARVE_NO_MEMORY), so that
  * callers check for it only once, at the end. Not thread safe.
@@ -53,10 +56,7 @@ void writer_bytes_lossy(struct item_writer *writer, struct varve_slice bytes);
 void writer_base64(struct item_writer *writer, struct varve_slice bytes);
 void writer_base64url(struct item_writer *writer, struct varve_slice bytes);
 void writer_uint(struct item_writer *writer, uint64_t number);
-/* Writes the number with up to 15 significant digits, or null if it is not finite. */
-void writer_double(struct item_writer *writer, double number);
 void writer_bool(struct item_writer *writer, bool value);
-void writer_null(struct item_writer *writer);
 /* The next four functions write a string in parts. Text may be split between characters, and bytes
  * for base64 after a multiple of three. */
 void writer_string_begin(struct item_writer *writer);
@@ -73,12 +73,6 @@ static inline void writer_member_uint(struct item_writer *writer, const char *na
 {
     writer_name(writer, name);
     writer_uint(writer, number);
-}
-
-static inline void writer_member_double(struct item_writer *writer, const char *name, double number)
-{
-    writer_name(writer, name);
-    writer_double(writer, number);
 }
 
 static inline void writer_member_bool(struct item_writer *writer, const char *name, bool value)

@@ -40,7 +40,6 @@ struct batch_traits batch_traits_of(const struct varve_client_op *ops, size_t co
         traits.writes |= type->writes;
         traits.discloses |= type->discloses;
         traits.updates |= type->reads && type->writes;
-        traits.has_results |= type->result != RESULT_NOTHING;
     }
     return traits;
 }

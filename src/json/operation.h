@@ -57,7 +57,6 @@ static inline bool operation_has_range(const struct operation_type *type)
 struct batch_traits {
     bool reads, writes, discloses;
     bool updates; /* writes the key that it has read, so that it contends with its like */
-    bool has_results;
 };
 /* All kinds must exist. */
 struct batch_traits batch_traits_of(const struct varve_client_op *ops, size_t count);

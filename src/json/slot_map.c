@@ -8,7 +8,7 @@
 #include <string.h>
 
 #include "base/slice.h"
-#include "json/item_writer.h"
+#include "json/tree.h"
 
 #define NO_OWNER 0xffu
 /* Revisions stay below 2^53, and the target of a move needs room for its own. */
@@ -261,105 +261,85 @@ enum varve_status slot_map_parse(struct varve_slice json, struct slot_map *ret_m
     return status;
 }
 
-static void write_group(struct item_writer *w, const struct slot_group *group)
+static void add_group(json_t **groups, const struct slot_group *group)
 {
-    writer_name(w, group->name);
-    writer_array_begin(w);
+    json_t *nodes = json_array();
     for (unsigned i = 0; i < group->node_count; i++) {
-        writer_object_begin(w);
-        writer_member_text(w, "url", group->nodes[i].url);
+        json_t *node = json_object();
+        tree_set(&node, "url", tree_text(group->nodes[i].url));
         if (group->nodes[i].resp[0] != 0)
-            writer_member_text(w, "resp", group->nodes[i].resp);
-        writer_object_end(w);
+            tree_set(&node, "resp", tree_text(group->nodes[i].resp));
+        tree_append(&nodes, node);
     }
-    writer_array_end(w);
+    tree_set(groups, group->name, nodes);
 }
 
-static void write_progress(struct item_writer *w, const struct slot_move *move, bool is_public)
+static void add_progress(json_t **object, const struct slot_move *move, bool is_public)
 {
-    writer_name(w, "progress");
-    writer_object_begin(w);
-    writer_member_text(w, "driver", move->driver);
-    writer_member_uint(w, "keys", move->keys);
-    writer_member_uint(w, "bytes", move->bytes);
+    json_t *progress = json_object();
+    tree_set(&progress, "driver", tree_text(move->driver));
+    tree_set(&progress, "keys", tree_uint(move->keys));
+    tree_set(&progress, "bytes", tree_uint(move->bytes));
     if (move->problem[0] != '\0')
-        writer_member_bytes_lossy(w, "problem", varve_slice_str(move->problem));
+        tree_set(&progress, "problem", tree_text(move->problem));
 
     /* A map that comes back without `resume` costs a new copy. Half of it would lose keys. */
     if (!is_public && move->resume.position[0] != '\0') {
-        writer_name(w, "resume");
-        writer_object_begin(w);
-        writer_member_text(w, "position", move->resume.position);
+        json_t *resume = json_pack("{s:s}", "position", move->resume.position);
         if (move->resume.after64[0] != '\0')
-            writer_member_text(w, "after64", move->resume.after64);
-        writer_object_end(w);
+            tree_set(&resume, "after64", tree_text(move->resume.after64));
+        tree_set(&progress, "resume", resume);
     }
-    writer_object_end(w);
+    tree_set(object, "progress", progress);
 }
 
-static void write_move(struct item_writer *w, const struct slot_map *map, bool is_public)
+static void add_move(json_t **root, const struct slot_map *map, bool is_public)
 {
     const struct slot_move *move = &map->move;
-    writer_name(w, "move");
-    writer_object_begin(w);
-    writer_member_text(w, "id", move->id);
-    writer_name(w, "slots");
-    writer_array_begin(w);
-    writer_uint(w, move->first);
-    writer_uint(w, move->last);
-    writer_array_end(w);
-    writer_member_text(w, "from", map->groups[move->from].name);
-    writer_member_text(w, "to", map->groups[move->to].name);
-    writer_member_text(w, "phase", phase_names[move->phase]);
+    json_t *object = json_object();
+    tree_set(&object, "id", tree_text(move->id));
+    tree_set(&object, "slots", json_pack("[i, i]", (int)move->first, (int)move->last));
+    tree_set(&object, "from", tree_text(map->groups[move->from].name));
+    tree_set(&object, "to", tree_text(map->groups[move->to].name));
+    tree_set(&object, "phase", tree_text(phase_names[move->phase]));
     if (move->above != 0)
-        writer_member_uint(w, "above", move->above);
+        tree_set(&object, "above", tree_uint(move->above));
     if (move->driver[0] != '\0')
-        write_progress(w, move, is_public);
-    writer_object_end(w);
+        add_progress(&object, move, is_public);
+    tree_set(root, "move", object);
 }
 
-static enum varve_status write_confirmation(struct item_writer *w, const struct slot_map *map,
-                                            bool is_public)
+static void add_confirmation(json_t **root, const struct slot_map *map, bool is_public)
 {
-    char history[17];
-    snprintf(history, sizeof history, "%016" PRIx64, map->history);
     if (map->history != 0 && !is_public)
-        writer_member_text(w, "history", history);
+        tree_set(root, "history", tree_id(map->history));
 
     struct buf slots = {0};
-    const enum varve_status status = slot_set_format(&map->unconfirmed, &slots);
-    if (status == VARVE_OK && slots.size > 0)
-        writer_member_bytes_lossy(w, "unconfirmed", buf_slice(&slots));
+    if (slot_set_format(&map->unconfirmed, &slots) != VARVE_OK)
+        tree_set(root, "unconfirmed", NULL); /* out of memory, which fails the whole tree */
+    else if (slots.size > 0)
+        tree_set(root, "unconfirmed", tree_bytes(buf_slice(&slots)));
     buf_deinit(&slots);
-    return status;
 }
 
 static enum varve_status write_map(const struct slot_map *map, bool is_public, struct buf *out)
 {
-    struct item_writer w;
-    writer_init(&w, out);
-    writer_object_begin(&w);
-    writer_name(&w, "groups");
-    writer_object_begin(&w);
+    json_t *groups = json_object();
     for (unsigned i = 0; i < map->group_count; i++)
-        write_group(&w, &map->groups[i]);
-    writer_object_end(&w);
-    writer_name(&w, "slots");
-    writer_array_begin(&w);
+        add_group(&groups, &map->groups[i]);
+
+    json_t *slots = json_array();
     for (unsigned first = 0, last; first < SLOT_COUNT; first = last + 1) {
         last = slot_map_range_end(map, first);
-        writer_array_begin(&w);
-        writer_uint(&w, first);
-        writer_uint(&w, last);
-        writer_text(&w, map->groups[map->owners[first]].name);
-        writer_array_end(&w);
+        const char *owner = map->groups[map->owners[first]].name;
+        tree_append(&slots, json_pack("[i, i, s]", (int)first, (int)last, owner));
     }
-    writer_array_end(&w);
+
+    json_t *root = json_pack("{s:o, s:o}", "groups", groups, "slots", slots);
     if (map->move.phase != SLOT_NO_MOVE)
-        write_move(&w, map, is_public);
-    const enum varve_status status = write_confirmation(&w, map, is_public);
-    writer_object_end(&w);
-    return status == VARVE_OK ? writer_status(&w) : status;
+        add_move(&root, map, is_public);
+    add_confirmation(&root, map, is_public);
+    return tree_write(root, out);
 }
 
 enum varve_status slot_map_write(const struct slot_map *map, struct buf *out)

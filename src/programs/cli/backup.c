@@ -13,7 +13,7 @@
 #include "programs/cli/command.h"
 #include "programs/cli/output.h"
 #include "programs/common/print_line.h"
-#include "json/item_writer.h"
+#include "json/tree.h"
 
 #define ROUTE "/admin/backups"
 #define WATCH_US 100000u
@@ -157,29 +157,17 @@ static enum varve_status print_made(const struct cli *cli, const struct backup *
                                     const char *path)
 {
     const struct varve_client_backup *info = &made->info;
-    enum varve_status status = VARVE_OK;
-    if (!GIVEN(cli, json)) {
-        status = output_format("revision %" PRIu64 ", %" PRIu64 " files, %" PRIu64 " bytes, %s",
-                               info->revision, info->files, info->bytes,
-                               cli->store->client != NULL ? "on the server in " : "in ");
-        if (status == VARVE_OK)
-            status = output_key(varve_slice_str(path));
-    } else {
-        struct item_writer json;
-        struct buf text = {0};
-        writer_init(&json, &text);
-        writer_object_begin(&json);
-        writer_member_bytes_lossy(&json, "name", varve_slice_str(made->name));
-        writer_member_bytes_lossy(&json, "path", varve_slice_str(path));
-        writer_member_uint(&json, "revision", info->revision);
-        writer_member_uint(&json, "files", info->files);
-        writer_member_uint(&json, "bytes", info->bytes);
-        writer_object_end(&json);
-        status = writer_status(&json);
-        if (status == VARVE_OK)
-            status = output_json(buf_slice(&text));
-        buf_deinit(&text);
-    }
+    if (GIVEN(cli, json))
+        return output_tree(json_pack("{s:o, s:o, s:o, s:o, s:o}", "name", tree_text(made->name),
+                                     "path", tree_text(path), "revision", tree_uint(info->revision),
+                                     "files", tree_uint(info->files), "bytes",
+                                     tree_uint(info->bytes)));
+
+    enum varve_status status = output_format(
+        "revision %" PRIu64 ", %" PRIu64 " files, %" PRIu64 " bytes, %s", info->revision,
+        info->files, info->bytes, cli->store->client != NULL ? "on the server in " : "in ");
+    if (status == VARVE_OK)
+        status = output_key(varve_slice_str(path));
     return status == VARVE_OK ? output_text("\n") : status;
 }
 
@@ -432,11 +420,12 @@ static enum varve_status get(const struct cli *cli, struct varve_client *client,
 
     /* The figures leave out the file BACKUP, which only lists the others. */
     if (status == VARVE_OK)
-        status = GIVEN(cli, json)
-                     ? output_format("{\"files\":%zu,\"bytes\":%" PRIu64 "}\n", copy.list.count - 1,
-                                     copy.done_bytes - copy.identity->bytes)
-                     : output_format("%zu files, %" PRIu64 " bytes; all checksums match\n",
-                                     copy.list.count - 1, copy.done_bytes - copy.identity->bytes);
+        status =
+            GIVEN(cli, json)
+                ? output_tree(json_pack("{s:o, s:o}", "files", tree_uint(copy.list.count - 1),
+                                        "bytes", tree_uint(copy.done_bytes - copy.identity->bytes)))
+                : output_format("%zu files, %" PRIu64 " bytes; all checksums match\n",
+                                copy.list.count - 1, copy.done_bytes - copy.identity->bytes);
 
     if (lock != NULL)
         env_unlock_file(env_posix(), lock);

@@ -6,14 +6,6 @@
 #include "programs/cli/output.h"
 #include "programs/common/print_line.h"
 
-static enum varve_status print_document(json_t *document)
-{
-    char *text = json_dumps(document, JSON_COMPACT);
-    enum varve_status status = text != NULL ? output_json(varve_slice_str(text)) : VARVE_NO_MEMORY;
-    free(text);
-    return status == VARVE_OK ? output_text("\n") : status;
-}
-
 static enum varve_status print_slots(const struct group *group, const struct slot_set *slots)
 {
     const struct slot_move *move = &group->map->move;
@@ -169,7 +161,7 @@ static enum cli_exit run_status(struct cli *cli, struct varve_client *client)
         result = cli_fail(CLI_REFUSED, "%s", survey.text);
 
     if (status == VARVE_OK && GIVEN(cli, json))
-        result = print_document(view) == VARVE_OK ? result : CLI_OTHER;
+        result = output_tree(json_incref(view)) == VARVE_OK ? result : CLI_OTHER;
     else if (status == VARVE_OK && client->groups == NULL)
         cluster_print_view(view, "cluster");
 

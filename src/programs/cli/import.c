@@ -392,11 +392,10 @@ static enum cli_exit report(const struct import *import, enum cli_exit result)
     const struct cli_bulk *bulk = &import->sender.bulk;
     const bool is_dry = GIVEN(import->cli, dry_run);
     if (GIVEN(import->cli, json)) {
-        enum varve_status status =
-            output_format("{\"written\":%" PRIu64 ",\"kept\":%" PRIu64 ",\"expired\":%" PRIu64
-                          ",\"complete\":%s,\"dry_run\":%s}\n",
-                          bulk->written, bulk->kept, import->expired,
-                          result == CLI_OK ? "true" : "false", is_dry ? "true" : "false");
+        enum varve_status status = output_tree(
+            json_pack("{s:o, s:o, s:o, s:b, s:b}", "written", tree_uint(bulk->written), "kept",
+                      tree_uint(bulk->kept), "expired", tree_uint(import->expired), "complete",
+                      result == CLI_OK, "dry_run", is_dry));
         return status == VARVE_OK || result != CLI_OK ? result : CLI_OTHER;
     }
     fprintf(stderr, "%" PRIu64 " key%s %s", bulk->written, bulk->written == 1 ? "" : "s",

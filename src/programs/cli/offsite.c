@@ -52,16 +52,18 @@ static enum varve_status print_spans(const struct spans *spans)
 
 static enum varve_status print_spans_json(const struct spans *spans)
 {
-    enum varve_status status = output_text("{\"spans\":[");
-    for (size_t i = 0; status == VARVE_OK && i < spans->count; i++) {
+    json_t *list = json_array();
+    for (size_t i = 0; i < spans->count; i++) {
         const struct span *span = &spans->at[i];
-        status = output_format("%s{\"history\":\"" HISTORY_FORMAT "\",\"first_revision\":%" PRIu64
-                               ",\"first_time_ms\":%" PRIu64 ",\"last_revision\":%" PRIu64
-                               ",\"last_time_ms\":%" PRIu64 ",\"bytes\":%" PRIu64 "}",
-                               i > 0 ? "," : "", span->history, span->first_revision,
-                               span->first_ms, span->last_revision, span->last_ms, span->bytes);
+        json_t *entry = json_pack("{s:o}", "history", tree_id(span->history));
+        tree_set(&entry, "first_revision", tree_uint(span->first_revision));
+        tree_set(&entry, "first_time_ms", tree_uint(span->first_ms));
+        tree_set(&entry, "last_revision", tree_uint(span->last_revision));
+        tree_set(&entry, "last_time_ms", tree_uint(span->last_ms));
+        tree_set(&entry, "bytes", tree_uint(span->bytes));
+        tree_append(&list, entry);
     }
-    return status == VARVE_OK ? output_text("]}\n") : status;
+    return output_tree(json_pack("{s:o}", "spans", list));
 }
 
 enum cli_exit cli_backup_list_bucket(struct cli *cli, const char *address)

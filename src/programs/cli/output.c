@@ -86,6 +86,16 @@ enum varve_status output_json(struct varve_slice json)
     return output_is_terminal() ? check_write(print_json_text(stdout, json)) : write_bytes(json);
 }
 
+enum varve_status output_tree(json_t *tree)
+{
+    struct buf text = {0};
+    enum varve_status status = tree_write(tree, &text);
+    if (status == VARVE_OK)
+        status = output_json(buf_slice(&text));
+    buf_deinit(&text);
+    return status == VARVE_OK ? output_text("\n") : status;
+}
+
 enum varve_status output_text(const char *text)
 {
     return write_bytes(varve_slice_str(text));

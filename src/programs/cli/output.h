@@ -12,6 +12,7 @@
 
 #include "programs/cli/command.h"
 #include "programs/common/progress.h"
+#include "json/tree.h"
 
 /* These print the exact bytes to a file or pipe. On a terminal, unprintable bytes are escaped as
  * \xNN unless `raw` is set; output_key also escapes line feeds. VARVE_IO: writing failed; see
@@ -22,6 +23,8 @@ MUST_CHECK enum varve_status output_key(struct varve_slice key);
 MUST_CHECK enum varve_status output_escaped(struct varve_slice text);
 /* On a terminal, control characters are written as \uNNNN, which is equivalent JSON. */
 MUST_CHECK enum varve_status output_json(struct varve_slice json);
+/* Prints the tree as a line, and frees it. VARVE_NO_MEMORY also if it is NULL. */
+MUST_CHECK enum varve_status output_tree(json_t *tree);
 MUST_CHECK enum varve_status output_text(const char *text);
 MUST_CHECK enum varve_status output_format(const char *format, ...) PRINTF_LIKE(1, 2);
 

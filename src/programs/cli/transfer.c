@@ -318,10 +318,10 @@ static enum cli_exit incr(struct cli *cli, int count, char **operands)
     int64_t sum = 0;
     if (!digits_read_signed(op.value, &sum))
         return cli_fail(CLI_OTHER, "the server's sum is not a number");
-    status =
-        GIVEN(cli, json)
-            ? output_format("{\"value\":\"%" PRId64 "\",\"revision\":%" PRIu64 "}\n", sum, revision)
-            : output_format("%" PRId64 "\n", sum);
+    status = GIVEN(cli, json)
+                 ? output_tree(json_pack("{s:o, s:o}", "value", json_sprintf("%" PRId64, sum),
+                                         "revision", tree_uint(revision)))
+                 : output_format("%" PRId64 "\n", sum);
     return status == VARVE_OK ? CLI_OK : CLI_OTHER;
 }
 
@@ -353,7 +353,7 @@ static enum cli_exit touch(struct cli *cli, int count, char **operands)
         return cli_fail_store(cli, status, &op.key);
 
     if (GIVEN(cli, json))
-        status = output_format("{\"revision\":%" PRIu64 "}\n", revision);
+        status = output_tree(json_pack("{s:o}", "revision", tree_uint(revision)));
     return status == VARVE_OK ? CLI_OK : CLI_OTHER;
 }
 

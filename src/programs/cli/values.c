@@ -134,7 +134,7 @@ static enum cli_exit put(struct cli *cli, int count, char **operands)
         if (status != VARVE_OK)
             result = cli_fail_store(cli, status, &key);
         else if (GIVEN(cli, json))
-            result = output_format("{\"revision\":%" PRIu64 "}\n", revision) == VARVE_OK
+            result = output_tree(json_pack("{s:o}", "revision", tree_uint(revision))) == VARVE_OK
                          ? CLI_OK
                          : CLI_OTHER;
     }

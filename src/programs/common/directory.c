@@ -15,7 +15,7 @@
 #include "programs/common/key_range.h"
 #include "service/core/operations.h"
 #include "service/metrics/metrics.h"
-#include "json/item_writer.h"
+#include "json/tree.h"
 
 struct shared {
     struct varve_db *db;
@@ -263,17 +263,14 @@ enum varve_status directory_follow(struct directory *dir, const struct varve_cli
 static enum varve_status write_health(struct buf *out, const struct varve_stats *stats)
 {
     const char *state = stats->tables_damaged > 0 ? "damaged" : "ok";
-    struct item_writer writer;
-    writer_init(&writer, out);
-    writer_object_begin(&writer);
+    json_t *health = json_object();
     if (stats->state == VARVE_STATE_OK) {
-        writer_member_text(&writer, "status", state);
+        tree_set(&health, "status", tree_text(state));
     } else {
-        writer_member_text(&writer, "status", metrics_state_name(stats->state));
-        writer_member_bytes_lossy(&writer, "reason", varve_slice_str(stats->state_reason));
+        tree_set(&health, "status", tree_text(metrics_state_name(stats->state)));
+        tree_set(&health, "reason", tree_text(stats->state_reason));
     }
-    writer_object_end(&writer);
-    return writer_status(&writer);
+    return tree_write(health, out);
 }
 
 enum varve_status directory_read(struct directory *dir, enum varve_client_document which,
@@ -291,8 +288,9 @@ enum varve_status directory_read(struct directory *dir, enum varve_client_docume
     else if (which == VARVE_CLIENT_HEALTH)
         status = write_health(&dir->document, &metrics->stats);
     else
-        status = buf_append_format(&dir->document, "{\"version\":\"%s\",\"format_version\":%u}",
-                                   varve_version(), varve_format_version());
+        status = tree_write(json_pack("{s:s, s:o}", "version", varve_version(), "format_version",
+                                      tree_uint(varve_format_version())),
+                            &dir->document);
     *ret_json = buf_slice(&dir->document);
 
     if (status != VARVE_OK)

@@ -9,7 +9,6 @@
 
 #include "base/buf.h"
 #include "base/minmax.h"
-#include "base/utf8.h"
 #include "client/item.h"
 #include "engine/table/open.h"
 #include "format/batch_codec.h"
@@ -84,29 +83,14 @@ static const char *kind_name(enum entry_kind kind)
     return kind == ENTRY_DELETE_RANGE ? "delete_range" : "put";
 }
 
-/*
- * Writes `key` as the member `name`. A binary key is base64url-encoded, and "64" is appended to the
- * name.
- */
-static void write_key(struct item_writer *writer, const char *name, struct varve_slice key)
-{
-    char name64[32];
-    snprintf(name64, sizeof name64, "%s64", name);
-    writer_name(writer, utf8_is_text(key) ? name : name64);
-    if (utf8_is_text(key))
-        writer_string(writer, key);
-    else
-        writer_base64url(writer, key);
-}
-
 /* An open bound is left out. */
 static void write_bounds(struct item_writer *writer, struct varve_slice start,
                          struct varve_slice end)
 {
     if (start.size > 0)
-        write_key(writer, "start", start);
+        item_write_key(writer, "start", start);
     if (end.size > 0)
-        write_key(writer, "end", end);
+        item_write_key(writer, "end", end);
 }
 
 static void print_range(const char *what, const struct range_tombstone *range)
@@ -123,7 +107,7 @@ static void show_entry_json(struct dump *dump, const struct batch_op *entry, uin
     if (entry->kind == ENTRY_DELETE_RANGE)
         write_bounds(&writer, entry->key, entry->value);
     else
-        write_key(&writer, "key", entry->key);
+        item_write_key(&writer, "key", entry->key);
     writer_member_uint(&writer, "revision", revision);
     writer_member_text(&writer, "kind", kind_name(entry->kind));
     writer_expiry(&writer, entry->attributes.expires_at_ms);
@@ -504,8 +488,8 @@ static void show_table(struct dump *dump, struct item_writer *writer,
     show_number(dump, writer, true, "revision_max", table->sequence_max);
     show_number(dump, writer, table->applied != 0, "applied", table->applied);
     if (dump->json) {
-        write_key(writer, "smallest", smallest);
-        write_key(writer, "largest", largest);
+        item_write_key(writer, "smallest", smallest);
+        item_write_key(writer, "largest", largest);
         writer_object_end(writer);
     } else {
         printf("\n");

@@ -18,22 +18,20 @@
 #include "os/env.h"
 #include "programs/common/print_line.h"
 #include "programs/tool/tool.h"
-#include "json/item_writer.h"
+#include "json/tree.h"
 
 /*
- * The output of a verification. With `json`, findings are collected in `text`; otherwise each is
+ * The output of a verification. With `json`, findings are collected in `list`; otherwise each is
  * printed at once.
  */
 struct findings {
     bool json;
-    struct buf text;
-    struct item_writer writer;
+    json_t *report, *list; /* owned */
 };
 
 static void finding_add(void *context, const struct varve_error *found, bool is_damage)
 {
     struct findings *findings = context;
-    struct item_writer *w = &findings->writer;
     const char *kind = found->status == VARVE_OK ? "unfinished" : "history";
     if (is_damage)
         kind = "damaged";
@@ -44,23 +42,19 @@ static void finding_add(void *context, const struct varve_error *found, bool is_
         print_line(stdout, "%s: %s: %s%s", kind, found->path, found->text, place);
         return;
     }
-    writer_object_begin(w);
-    writer_member_text(w, "kind", kind);
-    writer_member_bytes_lossy(w, "path", varve_slice_str(found->path));
+    json_t *entry = json_object();
+    tree_set(&entry, "kind", tree_text(kind));
+    tree_set(&entry, "path", tree_text(found->path));
     if (found->offset != UINT64_MAX)
-        writer_member_uint(w, "offset", found->offset);
-    writer_member_bytes_lossy(w, "text", varve_slice_str(found->text));
-    writer_object_end(w);
+        tree_set(&entry, "offset", tree_uint(found->offset));
+    tree_set(&entry, "text", tree_text(found->text));
+    tree_append(&findings->list, entry);
 }
 
 static void findings_begin(struct findings *findings, const char *path, const char *kind)
 {
-    writer_init(&findings->writer, &findings->text);
-    writer_object_begin(&findings->writer);
-    writer_member_bytes_lossy(&findings->writer, "path", varve_slice_str(path));
-    writer_member_text(&findings->writer, "kind", kind);
-    writer_name(&findings->writer, "findings");
-    writer_array_begin(&findings->writer);
+    findings->report = json_pack("{s:o, s:s}", "path", tree_text(path), "kind", kind);
+    findings->list = json_array();
 }
 
 #define FIGURES_BYTES 512 /* size of the text with all figures */
@@ -70,20 +64,20 @@ struct figure {
     uint64_t value;
 };
 
-/* Completes the JSON report, prints it and frees its buffer. Returns the exit code. */
+/* Completes the JSON report, prints it and frees it. Returns the exit code. */
 static int findings_end(struct findings *findings, enum varve_status status,
                         const struct figure *figures, size_t count)
 {
-    struct item_writer *w = &findings->writer;
-    writer_array_end(w);
+    tree_set(&findings->report, "findings", findings->list);
     for (size_t i = 0; i < count; i++)
-        writer_member_uint(w, figures[i].name, figures[i].value);
-    writer_member_text(w, "status", varve_status_name(status));
-    writer_object_end(w);
-    enum varve_status written = writer_status(w);
-    if (written == VARVE_OK && print_json_text(stdout, buf_slice(&findings->text)))
+        tree_set(&findings->report, figures[i].name, tree_uint(figures[i].value));
+    tree_set(&findings->report, "status", tree_text(varve_status_name(status)));
+
+    struct buf text = {0};
+    enum varve_status written = tree_write(findings->report, &text);
+    if (written == VARVE_OK && print_json_text(stdout, buf_slice(&text)))
         putchar('\n');
-    buf_deinit(&findings->text);
+    buf_deinit(&text);
     return tool_exit_of(written == VARVE_OK ? status : written);
 }
 
@@ -126,7 +120,8 @@ static int store_run(const char *path, bool json)
         findings_begin(&findings, path, "store");
     enum varve_status status = varve_verify(path, finding_add, &findings, &report, &error);
     if (status != VARVE_OK && status != VARVE_CORRUPT) {
-        buf_deinit(&findings.text);
+        json_decref(findings.report);
+        json_decref(findings.list);
         return tool_fail_reading("cannot verify the store", status, &error);
     }
     const struct figure figures[] = {

@@ -382,14 +382,11 @@ enum varve_status response_body_stream_end(struct buf *out, uint64_t count, uint
 enum varve_status response_body_count(struct buf *out, uint64_t count, uint64_t bytes,
                                       uint64_t revision)
 {
-    struct item_writer w;
-    writer_init(&w, out);
-    writer_object_begin(&w);
-    writer_member_uint(&w, "count", count);
-    writer_member_uint(&w, "bytes", bytes);
-    write_revision(&w, revision);
-    writer_object_end(&w);
-    return writer_status(&w);
+    json_t *body = json_object();
+    tree_set(&body, "count", tree_uint(count));
+    tree_set(&body, "bytes", tree_uint(bytes));
+    tree_set(&body, "revision", tree_uint(revision));
+    return tree_write(body, out);
 }
 
 void batch_results_deinit(struct batch_results *results)

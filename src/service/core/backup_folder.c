@@ -310,7 +310,7 @@ void backup_folder_tick(struct service *service)
 /* For clients */
 
 static enum varve_status entry_describe(const struct service *service, const char *name,
-                                        struct buf *path, struct item_writer *json)
+                                        struct buf *path, json_t **backups)
 {
     struct varve_backup_info info = {0};
     struct varve_error error = {.offset = STATUS_NO_OFFSET};
@@ -321,18 +321,18 @@ static enum varve_status entry_describe(const struct service *service, const cha
         status = varve_backup_read((const char *)path->data, &info, &error);
     if (status == VARVE_NOT_FOUND || status == VARVE_NO_MEMORY || status == VARVE_NO_FILES)
         return status == VARVE_NOT_FOUND ? VARVE_OK : status;
-    writer_object_begin(json);
-    writer_member_text(json, "name", name);
+    json_t *entry = json_object();
+    tree_set(&entry, "name", tree_text(name));
     if (status == VARVE_OK) {
-        writer_member_uint(json, "created_at", info.store_time_ms / 1000);
-        writer_member_uint(json, "revision", info.revision);
-        writer_member_uint(json, "files", info.files);
-        writer_member_uint(json, "bytes", info.bytes);
+        tree_set(&entry, "created_at", tree_uint(info.store_time_ms / 1000));
+        tree_set(&entry, "revision", tree_uint(info.revision));
+        tree_set(&entry, "files", tree_uint(info.files));
+        tree_set(&entry, "bytes", tree_uint(info.bytes));
     } else {
         log_failure(service, "reading backup", name, status, &error);
-        writer_member_bool(json, "unreadable", true);
+        tree_set(&entry, "unreadable", json_boolean(true));
     }
-    writer_object_end(json);
+    tree_append(backups, entry);
     return VARVE_OK;
 }
 
@@ -345,25 +345,21 @@ enum varve_status backup_folder_list(const struct service *service, struct buf *
 {
     const char *dir = service->config->backup_dir;
     struct dirent **entries = NULL;
-    struct item_writer json;
     struct buf path = {0};
     const int count = scandir(dir, &entries, is_not_lost_and_found, alphasort);
     enum varve_status status = count >= 0 ? VARVE_OK : status_of_errno(errno);
-    writer_init(&json, out);
-    writer_object_begin(&json);
-    writer_name(&json, "backups");
-    writer_array_begin(&json);
+    json_t *backups = json_array();
     for (int i = 0; i < count; i++) {
         if (status == VARVE_OK)
-            status = entry_describe(service, entries[i]->d_name, &path, &json);
+            status = entry_describe(service, entries[i]->d_name, &path, &backups);
         free(entries[i]);
     }
-    writer_array_end(&json);
-    writer_object_end(&json);
     free(entries);
     buf_deinit(&path);
     if (status == VARVE_OK)
-        return writer_status(&json);
+        return tree_write(json_pack("{s:o}", "backups", backups), out);
+
+    json_decref(backups);
     logger_print(service->logger, VARVE_LOG_WARNING, "cannot list backup_dir = %s: %s", dir,
                  status_reason(status));
     return status == VARVE_NOT_FOUND ? VARVE_IO : status;
@@ -400,19 +396,15 @@ enum varve_status backup_folder_describe(const struct service *service, const ch
                                          struct buf *out)
 {
     struct listed listed = {0};
-    struct item_writer json;
     char whole[PATH_MAX];
     enum varve_status status = listed_read(service, name, &listed);
     if (status == VARVE_OK) {
         const char *path = (const char *)listed.path.data;
-        writer_init(&json, out);
-        writer_object_begin(&json);
-        writer_member_text(&json, "id", name);
-        writer_member_bytes_lossy(&json, "path",
-                                  varve_slice_str(realpath(path, whole) != NULL ? whole : path));
-        served_files_describe(&json, &listed.list, buf_slice(&listed.text));
-        writer_object_end(&json);
-        status = writer_status(&json);
+        json_t *body = json_object();
+        tree_set(&body, "id", tree_text(name));
+        tree_set(&body, "path", tree_text(realpath(path, whole) != NULL ? whole : path));
+        tree_set(&body, "files", served_files_describe(&listed.list, buf_slice(&listed.text)));
+        status = tree_write(body, out);
     }
     listed_deinit(&listed);
     return status;

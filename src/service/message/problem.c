@@ -12,8 +12,7 @@
 #include <string.h>
 
 #include "service/config/limits.h"
-#include "json/digits.h"
-#include "json/item_writer.h"
+#include "json/tree.h"
 
 struct problem_kind {
     const char *code;
@@ -39,7 +38,7 @@ void problem_deinit(struct problem *problem)
 {
     free(problem->errors);
     buf_deinit(&problem->failed_ops);
-    buf_deinit(&problem->members);
+    json_decref(problem->members);
     *problem = (struct problem){0};
 }
 
@@ -221,8 +220,8 @@ const char *problem_code_text(enum problem_code code)
     return kind_of(code)->code;
 }
 
-/* Writes the member "type", such as "/errors/value-too-large". */
-static void write_type(struct item_writer *w, const char *code)
+/* Adds the member "type", such as "/errors/value-too-large". */
+static void add_type(json_t **body, const char *code)
 {
     char type[64];
     snprintf(type, sizeof type, "/errors/%s", code);
@@ -230,43 +229,41 @@ static void write_type(struct item_writer *w, const char *code)
         if (*at == '_')
             *at = '-';
     }
-    writer_member_text(w, "type", type);
+    tree_set(body, "type", tree_text(type));
 }
 
-static void write_instance(struct item_writer *w, struct varve_slice request_id)
+static void add_instance(json_t **body, struct varve_slice request_id)
 {
     char text[32 + LIMIT_REQUEST_ID_BYTES];
     int size = snprintf(text, sizeof text, "urn:varve:request:%.*s", (int)request_id.size,
                         (const char *)request_id.data);
-    writer_member_bytes_lossy(w, "instance", varve_slice_of(text, (size_t)size));
+    tree_set(body, "instance", tree_bytes(varve_slice_of(text, (size_t)size)));
 }
 
-static void write_errors(struct item_writer *w, const struct problem *problem)
+static void add_errors(json_t **body, const struct problem *problem)
 {
-    writer_name(w, "errors");
-    writer_array_begin(w);
+    json_t *errors = json_array();
     for (size_t i = 0; i < problem->error_count; i++) {
-        writer_object_begin(w);
-        writer_member_bytes_lossy(w, "pointer", varve_slice_str(problem->errors[i].pointer));
-        writer_member_bytes_lossy(w, "detail", varve_slice_str(problem->errors[i].detail));
-        writer_object_end(w);
+        json_t *error = json_object();
+        tree_set(&error, "pointer", tree_text(problem->errors[i].pointer));
+        tree_set(&error, "detail", tree_text(problem->errors[i].detail));
+        tree_append(&errors, error);
     }
-    writer_array_end(w);
+    tree_set(body, "errors", errors);
 }
 
-static void write_failed_ops(struct item_writer *w, const struct problem *problem)
+static void add_failed_ops(json_t **body, const struct problem *problem)
 {
-    writer_name(w, "failed_ops");
-    writer_array_begin(w);
+    json_t *ops = json_array();
     for (size_t at = 0; at < problem->failed_ops.size; at += sizeof(struct problem_failed_op)) {
         struct problem_failed_op op;
         memcpy(&op, problem->failed_ops.data + at, sizeof op);
-        writer_object_begin(w);
-        writer_member_uint(w, "index", op.index);
-        writer_member_uint(w, "current_revision", op.current_revision);
-        writer_object_end(w);
+        json_t *entry = json_object();
+        tree_set(&entry, "index", tree_uint(op.index));
+        tree_set(&entry, "current_revision", tree_uint(op.current_revision));
+        tree_append(&ops, entry);
     }
-    writer_array_end(w);
+    tree_set(body, "failed_ops", ops);
 }
 
 enum varve_status problem_encode(const struct problem *problem, struct varve_slice request_id,
@@ -274,36 +271,36 @@ enum varve_status problem_encode(const struct problem *problem, struct varve_sli
 {
     assert(request_id.size <= LIMIT_REQUEST_ID_BYTES);
     const struct problem_kind *kind = kind_of(problem->code);
-    struct item_writer w;
-    writer_init(&w, out);
-    writer_object_begin(&w);
-    write_type(&w, kind->code);
-    writer_member_text(&w, "title", kind->title);
-    writer_member_uint(&w, "status", (uint64_t)kind->status);
+    json_t *body = json_object();
+    add_type(&body, kind->code);
+    tree_set(&body, "title", tree_text(kind->title));
+    tree_set(&body, "status", tree_uint((uint64_t)kind->status));
     if (problem->detail[0] != '\0')
-        writer_member_bytes_lossy(&w, "detail", varve_slice_str(problem->detail));
-    write_instance(&w, request_id);
-    writer_member_text(&w, "code", kind->code);
+        tree_set(&body, "detail", tree_text(problem->detail));
+    add_instance(&body, request_id);
+    tree_set(&body, "code", tree_text(kind->code));
     if (problem->has_limit)
-        writer_member_uint(&w, "limit", problem->limit);
+        tree_set(&body, "limit", tree_uint(problem->limit));
     if (problem->has_actual)
-        writer_member_uint(&w, "actual", problem->actual);
+        tree_set(&body, "actual", tree_uint(problem->actual));
     if (problem->allow != NULL)
-        writer_member_text(&w, "allow", problem->allow);
+        tree_set(&body, "allow", tree_text(problem->allow));
     if (problem->error_count > 0)
-        write_errors(&w, problem);
+        add_errors(&body, problem);
     if (problem->has_current_revision)
-        writer_member_uint(&w, "current_revision", problem->current_revision);
+        tree_set(&body, "current_revision", tree_uint(problem->current_revision));
     if (problem->history != 0) {
-        char history[HEX_DIGITS_ALL + 1] = "";
-        hex_digits_write(problem->history, history);
-        writer_member_text(&w, "history", history);
-        writer_member_uint(&w, "oldest_revision", problem->oldest_revision);
+        tree_set(&body, "history", tree_id(problem->history));
+        tree_set(&body, "oldest_revision", tree_uint(problem->oldest_revision));
     }
     if (problem->failed_ops.size > 0)
-        write_failed_ops(&w, problem);
-    if (problem->members.size > 0)
-        writer_raw(&w, buf_slice(&problem->members));
-    writer_object_end(&w);
-    return writer_status(&w);
+        add_failed_ops(&body, problem);
+
+    const char *name;
+    json_t *value;
+    json_object_foreach(problem->members, name, value)
+    {
+        tree_set(&body, name, json_incref(value));
+    }
+    return tree_write(body, out);
 }

@@ -106,7 +106,7 @@ struct problem {
     uint64_t current_revision;         /* 0: the key is absent */
     uint64_t history, oldest_revision; /* of a 410; `history` is 0 otherwise */
     struct buf failed_ops;             /* owned: an array of struct problem_failed_op */
-    struct buf members;                /* owned: further members of the body, as JSON */
+    json_t *members; /* owned: an object with further members of the body, or NULL */
 };
 
 /* Accepts a zeroed struct. */

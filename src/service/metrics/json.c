@@ -2,20 +2,13 @@
  * GET /stats: the same figures as /metrics, grouped, and with ratios. It only formats figures, and
  * changes none.
  */
-#include <stdio.h>
 #include <string.h>
 
 #include <varve/stats.h>
 
 #include "base/histogram.h"
 #include "service/metrics/metrics.h"
-#include "json/item_writer.h"
-
-static void begin_group(struct item_writer *w, const char *name)
-{
-    writer_name(w, name);
-    writer_object_begin(w);
-}
+#include "json/tree.h"
 
 /* Returns 0 if `whole` is 0. */
 static double ratio(uint64_t part, uint64_t whole)
@@ -23,163 +16,154 @@ static double ratio(uint64_t part, uint64_t whole)
     return whole > 0 ? (double)part / (double)whole : 0;
 }
 
-static void write_group(struct item_writer *w, const char *group, const struct metrics *metrics);
+static void add_group(json_t **object, const char *group, const struct metrics *metrics);
 
-static void write_server(struct item_writer *w, const struct metrics *metrics)
+static void add_server(json_t **object, const struct metrics *metrics)
 {
-    writer_member_text(w, "version", varve_version());
-    writer_member_uint(w, "format_version", varve_format_version());
-    write_group(w, "server.scans", metrics);
-    write_group(w, "server.waiting", metrics);
-    write_group(w, "server.auth_failures", metrics);
+    tree_set(object, "version", tree_text(varve_version()));
+    tree_set(object, "format_version", tree_uint(varve_format_version()));
+    add_group(object, "server.scans", metrics);
+    add_group(object, "server.waiting", metrics);
+    add_group(object, "server.auth_failures", metrics);
 }
 
-static void write_config(struct item_writer *w, const struct service_config *config)
+static void add_config(json_t **object, const struct service_config *config)
 {
     struct config_setting setting;
-    begin_group(w, "config");
+    json_t *settings = json_object();
     for (size_t i = 0; config_setting_at(config, i, &setting); i++) {
-        writer_member_bytes_lossy(w, setting.name, varve_slice_str(setting.text));
+        tree_set(&settings, setting.name, tree_text(setting.text));
         if (setting.old_name != NULL) /* for clients of 0.1.0 */
-            writer_member_bytes_lossy(w, setting.old_name, varve_slice_str(setting.text));
+            tree_set(&settings, setting.old_name, tree_text(setting.text));
     }
-    writer_object_end(w);
+    tree_set(object, "config", settings);
 }
 
-static void write_ops(struct item_writer *w, const struct meter *meter)
+static void add_ops(json_t **object, const struct meter *meter)
 {
     static const struct {
         const char *name;
         double percent;
     } percentiles[] = {{"p50_us", 50}, {"p95_us", 95}, {"p99_us", 99}, {"p999_us", 99.9}};
-    begin_group(w, "ops");
+    json_t *ops = json_object();
     for (int op = 0; op < METER_OP_COUNT; op++) {
         const struct histogram *histogram = &meter->latency_us[op];
-        begin_group(w, meter_op_name((enum meter_op)op));
-        writer_member_uint(w, "count", atomic_load(&histogram->count));
+        json_t *entry = json_object();
+        tree_set(&entry, "count", tree_uint(atomic_load(&histogram->count)));
         for (size_t i = 0; i < ARRAY_COUNT(percentiles); i++)
-            writer_member_uint(w, percentiles[i].name,
-                               histogram_percentile(histogram, percentiles[i].percent));
-        writer_member_uint(w, "max_us", atomic_load(&histogram->max));
-        writer_member_uint(w, "deferred", atomic_load(&meter->deferred[op]));
-        writer_object_end(w);
+            tree_set(&entry, percentiles[i].name,
+                     tree_uint(histogram_percentile(histogram, percentiles[i].percent)));
+        tree_set(&entry, "max_us", tree_uint(atomic_load(&histogram->max)));
+        tree_set(&entry, "deferred", tree_uint(atomic_load(&meter->deferred[op])));
+        tree_set(&ops, meter_op_name((enum meter_op)op), entry);
     }
-    writer_object_end(w);
+    tree_set(object, "ops", ops);
 }
 
-static void write_latency(struct item_writer *w, const char *name,
-                          const struct varve_latency_stats *latency)
+static void add_latency(json_t **object, const char *name,
+                        const struct varve_latency_stats *latency)
 {
-    begin_group(w, name);
-    writer_member_uint(w, "count", latency->count);
-    writer_member_uint(w, "p50_us", latency->p50_us);
-    writer_member_uint(w, "p95_us", latency->p95_us);
-    writer_member_uint(w, "p99_us", latency->p99_us);
-    writer_member_uint(w, "p999_us", latency->p999_us);
-    writer_member_uint(w, "max_us", latency->max_us);
-    writer_object_end(w);
+    json_t *entry = json_object();
+    tree_set(&entry, "count", tree_uint(latency->count));
+    tree_set(&entry, "p50_us", tree_uint(latency->p50_us));
+    tree_set(&entry, "p95_us", tree_uint(latency->p95_us));
+    tree_set(&entry, "p99_us", tree_uint(latency->p99_us));
+    tree_set(&entry, "p999_us", tree_uint(latency->p999_us));
+    tree_set(&entry, "max_us", tree_uint(latency->max_us));
+    tree_set(object, name, entry);
 }
 
-static void write_wal(struct item_writer *w, const struct metrics *metrics)
+static void add_wal(json_t **object, const struct metrics *metrics)
 {
     const struct varve_stats *stats = &metrics->stats;
-    writer_member_double(w, "batches_per_group", ratio(stats->batches, stats->wal_groups));
-    write_latency(w, "sync", &metrics->latency[VARVE_LATENCY_SYNC]);
-    write_latency(w, "group", &metrics->latency[VARVE_LATENCY_GROUP]);
+    tree_set(object, "batches_per_group", tree_real(ratio(stats->batches, stats->wal_groups)));
+    add_latency(object, "sync", &metrics->latency[VARVE_LATENCY_SYNC]);
+    add_latency(object, "group", &metrics->latency[VARVE_LATENCY_GROUP]);
 }
 
-static void write_levels(struct item_writer *w, const struct varve_stats *stats)
+static void add_levels(json_t **object, const struct varve_stats *stats)
 {
-    writer_name(w, "levels");
-    writer_array_begin(w);
+    json_t *levels = json_array();
     for (unsigned level = 0; level < VARVE_LEVELS_MAX; level++) {
-        writer_object_begin(w);
-        writer_member_uint(w, "level", level);
-        writer_member_uint(w, "runs", stats->levels[level].runs);
-        writer_member_uint(w, "tables", stats->levels[level].tables);
-        writer_member_uint(w, "bytes", stats->levels[level].bytes);
-        writer_member_uint(w, "entries", stats->levels[level].entries);
-        writer_object_end(w);
+        json_t *entry = json_object();
+        tree_set(&entry, "level", tree_uint(level));
+        tree_set(&entry, "runs", tree_uint(stats->levels[level].runs));
+        tree_set(&entry, "tables", tree_uint(stats->levels[level].tables));
+        tree_set(&entry, "bytes", tree_uint(stats->levels[level].bytes));
+        tree_set(&entry, "entries", tree_uint(stats->levels[level].entries));
+        tree_append(&levels, entry);
     }
-    writer_array_end(w);
+    tree_set(object, "levels", levels);
 }
 
-/* Writes the compactions by output level and reason, without combinations that did not occur. */
-static void write_by_reason(struct item_writer *w, const struct varve_stats *stats)
+/* Adds the compactions by output level and reason, without combinations that did not occur. */
+static void add_by_reason(json_t **object, const struct varve_stats *stats)
 {
-    writer_name(w, "by_reason");
-    writer_array_begin(w);
+    json_t *list = json_array();
     for (unsigned level = 0; level < VARVE_LEVELS_MAX; level++) {
         for (size_t reason = 0; reason < VARVE_COMPACTION_REASONS; reason++) {
             const struct varve_compaction_stats *sums = &stats->compactions_by_level[level][reason];
             if (sums->count == 0)
                 continue;
-            writer_object_begin(w);
-            writer_member_uint(w, "level", level);
-            writer_member_text(w, "reason", varve_compaction_reason_name(reason));
-            writer_member_uint(w, "count", sums->count);
-            writer_member_uint(w, "bytes_read", sums->bytes_read);
-            writer_member_uint(w, "bytes_written", sums->bytes_written);
-            writer_member_double(w, "seconds", (double)sums->us / 1e6);
-            writer_object_end(w);
+            json_t *entry = json_object();
+            tree_set(&entry, "level", tree_uint(level));
+            tree_set(&entry, "reason", tree_text(varve_compaction_reason_name(reason)));
+            tree_set(&entry, "count", tree_uint(sums->count));
+            tree_set(&entry, "bytes_read", tree_uint(sums->bytes_read));
+            tree_set(&entry, "bytes_written", tree_uint(sums->bytes_written));
+            tree_set(&entry, "seconds", tree_real((double)sums->us / 1e6));
+            tree_append(&list, entry);
         }
     }
-    writer_array_end(w);
+    tree_set(object, "by_reason", list);
 }
 
-static void write_compaction(struct item_writer *w, const struct metrics *metrics)
+static void add_compaction(json_t **object, const struct metrics *metrics)
 {
     const struct varve_stats *stats = &metrics->stats;
-    write_latency(w, "flush", &metrics->latency[VARVE_LATENCY_FLUSH]);
-    write_latency(w, "compaction", &metrics->latency[VARVE_LATENCY_COMPACTION]);
-    write_by_reason(w, stats);
+    add_latency(object, "flush", &metrics->latency[VARVE_LATENCY_FLUSH]);
+    add_latency(object, "compaction", &metrics->latency[VARVE_LATENCY_COMPACTION]);
+    add_by_reason(object, stats);
 }
 
-static void write_amplification(struct item_writer *w, const struct metrics *metrics)
+static void add_amplification(json_t **object, const struct metrics *metrics)
 {
     const struct varve_stats *stats = &metrics->stats;
-    writer_member_double(w, "read", ratio(stats->block_reads, stats->gets + stats->seeks));
+    tree_set(object, "read", tree_real(ratio(stats->block_reads, stats->gets + stats->seeks)));
 }
 
-static void write_cache(struct item_writer *w, const struct metrics *metrics)
+static void add_cache(json_t **object, const struct metrics *metrics)
 {
     const struct varve_stats *stats = &metrics->stats;
-    writer_member_double(w, "hit_ratio", ratio(stats->cache_hits, stats->cache_lookups));
+    tree_set(object, "hit_ratio", tree_real(ratio(stats->cache_hits, stats->cache_lookups)));
 }
 
-static void write_stalls(struct item_writer *w, const struct metrics *metrics)
+static void add_stalls(json_t **object, const struct metrics *metrics)
 {
-    writer_member_text(w, "state", metrics_stall_name(metrics->stats.stall));
-    writer_member_text(w, "cause", metrics_stall_cause_name(metrics->stats.stall_cause));
+    tree_set(object, "state", tree_text(metrics_stall_name(metrics->stats.stall)));
+    tree_set(object, "cause", tree_text(metrics_stall_cause_name(metrics->stats.stall_cause)));
 }
 
-/* Writes `history` as a hex string, because it can exceed the precision of JavaScript numbers. */
-static void write_history(struct item_writer *w, uint64_t history)
+static void add_store(json_t **object, const struct metrics *metrics)
 {
-    char text[17];
-    snprintf(text, sizeof text, "%016" PRIx64, history);
-    writer_member_text(w, "history", text);
-}
-
-static void write_store(struct item_writer *w, const struct metrics *metrics)
-{
-    writer_member_text(w, "state", metrics_state_name(metrics->stats.state));
-    write_history(w, metrics->stats.history);
-    writer_member_double(w, "clock_offset_seconds", (double)metrics->stats.clock_offset_ms / 1e3);
+    tree_set(object, "state", tree_text(metrics_state_name(metrics->stats.state)));
+    tree_set(object, "history", tree_id(metrics->stats.history));
+    tree_set(object, "clock_offset_seconds",
+             tree_real((double)metrics->stats.clock_offset_ms / 1e3));
 }
 
 /* The functions that add a group's members that are not rows of metrics_figures. */
 static const struct {
     const char *group;
-    void (*write)(struct item_writer *w, const struct metrics *metrics);
+    void (*add)(json_t **object, const struct metrics *metrics);
 } other_members[] = {
-    {"server", write_server},
-    {"store", write_store},
-    {"wal", write_wal},
-    {"compaction", write_compaction},
-    {"amplification", write_amplification},
-    {"cache", write_cache},
-    {"stalls", write_stalls},
+    {"server", add_server},
+    {"store", add_store},
+    {"wal", add_wal},
+    {"compaction", add_compaction},
+    {"amplification", add_amplification},
+    {"cache", add_cache},
+    {"stalls", add_stalls},
 };
 
 static bool is_in(const struct metrics_figure *figure, const char *group)
@@ -187,29 +171,29 @@ static bool is_in(const struct metrics_figure *figure, const char *group)
     return figure->group != NULL && strcmp(figure->group, group) == 0;
 }
 
-static void write_group(struct item_writer *w, const char *group, const struct metrics *metrics)
+static void add_group(json_t **object, const char *group, const struct metrics *metrics)
 {
     const char *dot = strchr(group, '.');
-    begin_group(w, dot != NULL ? dot + 1 : group);
+    json_t *members = json_object();
     for (size_t i = 0; i < metrics_figure_count; i++) {
         const struct metrics_figure *figure = &metrics_figures[i];
         const void *value = metrics_figure_value(figure, metrics);
         if (value == NULL || !is_in(figure, group))
             continue;
         if (figure->unit == METRICS_REAL)
-            writer_member_double(w, figure->member, *(const double *)value);
+            tree_set(&members, figure->member, tree_real(*(const double *)value));
         else
-            writer_member_uint(w, figure->member, *(const uint64_t *)value);
+            tree_set(&members, figure->member, tree_uint(*(const uint64_t *)value));
     }
     for (size_t i = 0; i < ARRAY_COUNT(other_members); i++) {
         if (strcmp(other_members[i].group, group) == 0)
-            other_members[i].write(w, metrics);
+            other_members[i].add(&members, metrics);
     }
-    writer_object_end(w);
+    tree_set(object, dot != NULL ? dot + 1 : group, members);
 }
 
-/* Writes one object for each outer group of metrics_figures whose first figure is known. */
-static void write_groups(struct item_writer *w, const struct metrics *metrics)
+/* Adds one object for each outer group of metrics_figures whose first figure is known. */
+static void add_groups(json_t **object, const struct metrics *metrics)
 {
     for (size_t i = 0; i < metrics_figure_count; i++) {
         const char *group = metrics_figures[i].group;
@@ -219,22 +203,19 @@ static void write_groups(struct item_writer *w, const struct metrics *metrics)
         while (!is_in(&metrics_figures[first], group))
             first++;
         if (first == i && metrics_figure_value(&metrics_figures[i], metrics) != NULL)
-            write_group(w, group, metrics);
+            add_group(object, group, metrics);
     }
 }
 
 enum varve_status metrics_write_json(const struct metrics *metrics, struct buf *out)
 {
-    struct item_writer w;
-    writer_init(&w, out);
-    writer_object_begin(&w);
-    write_groups(&w, metrics);
+    json_t *root = json_object();
+    add_groups(&root, metrics);
     if (metrics->service != NULL) {
-        write_config(&w, &metrics->settings->config);
-        write_ops(&w, &metrics->meter);
+        add_config(&root, &metrics->settings->config);
+        add_ops(&root, &metrics->meter);
     }
     if (metrics->has_store)
-        write_levels(&w, &metrics->stats);
-    writer_object_end(&w);
-    return writer_status(&w);
+        add_levels(&root, &metrics->stats);
+    return tree_write(root, out);
 }

@@ -7,8 +7,8 @@
 #include <stdlib.h>
 
 #include "json/item_key.h"
-#include "json/item_writer.h"
 #include "json/scanner.h"
+#include "json/tree.h"
 
 /* A longer page has only one item, since the first one always fits. Its end is much shorter than
  * the margin. */
@@ -407,7 +407,6 @@ static enum exchange_outcome refuse_partial_deletion(struct exchange *exchange)
 {
     const struct forward *forward = exchange->forward;
     const struct forward_part *failed = forward_find_failure(forward);
-    struct item_writer members;
     if (failed != NULL)
         (void)problem_set(&exchange->problem, PROBLEM_OUTCOME_UNKNOWN,
                           "the range may be deleted only in part, because group %s has failed",
@@ -416,16 +415,14 @@ static enum exchange_outcome refuse_partial_deletion(struct exchange *exchange)
         (void)problem_set(&exchange->problem, PROBLEM_OUTCOME_UNKNOWN,
                           "the range may be deleted only in part, because slots have moved");
 
-    writer_init(&members, &exchange->problem.members);
-    writer_name(&members, "committed");
-    writer_array_begin(&members);
+    json_t *committed = json_array();
     for (size_t i = 0; i < forward->count; i++) {
         if (has_committed(&forward->parts[i]))
-            writer_text(&members, forward->parts[i].group);
+            tree_append(&committed, tree_text(forward->parts[i].group));
     }
-    writer_array_end(&members);
-    return writer_status(&members) == VARVE_OK ? exchange_refuse(exchange)
-                                               : exchange_fail(exchange, VARVE_OUTCOME_UNKNOWN);
+    exchange->problem.members = json_pack("{s:o}", "committed", committed);
+    return exchange->problem.members != NULL ? exchange_refuse(exchange)
+                                             : exchange_fail(exchange, VARVE_OUTCOME_UNKNOWN);
 }
 
 bool merge_may_have_deleted(const struct forward *forward)

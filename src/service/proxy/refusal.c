@@ -1,10 +1,10 @@
 /* The executor has recorded the reason in the request's routing; this file words it. */
 #include "service/proxy/refusal.h"
 
-#include "json/item_writer.h"
+#include "json/tree.h"
 
 /* Sets the problem that names another group: the one in the query, or that of the slot. */
-static enum varve_status redirect(struct exchange *exchange, struct item_writer *members)
+static enum varve_status redirect(struct exchange *exchange)
 {
     struct shards *shards = exchange->loop->service->shards;
     const struct routing *routing = &exchange->work.routing;
@@ -18,15 +18,17 @@ static enum varve_status redirect(struct exchange *exchange, struct item_writer 
     (void)problem_set(&exchange->problem, PROBLEM_WRONG_GROUP,
                       "this is group %s; send the request to group %s",
                       exchange->loop->service->config->cluster, shard.group.name);
-    if (has_slot)
-        writer_member_uint(members, "slot", routing->slot);
-    writer_member_text(members, "group", shard.group.name);
-    writer_name(members, "urls");
-    writer_array_begin(members);
+
+    json_t *urls = json_array();
     for (unsigned i = 0; i < shard.group.node_count; i++)
-        writer_text(members, shard.group.nodes[i].url);
-    writer_array_end(members);
-    return VARVE_OK;
+        tree_append(&urls, tree_text(shard.group.nodes[i].url));
+    json_t *members = json_object();
+    if (has_slot)
+        tree_set(&members, "slot", tree_uint(routing->slot));
+    tree_set(&members, "group", tree_text(shard.group.name));
+    tree_set(&members, "urls", urls);
+    exchange->problem.members = members;
+    return members != NULL ? VARVE_OK : status_raise(VARVE_NO_MEMORY);
 }
 
 enum exchange_outcome refusal_respond(struct exchange *exchange)
@@ -56,15 +58,15 @@ enum exchange_outcome refusal_respond(struct exchange *exchange)
     };
     const enum refusal refusal = exchange->work.routing.refusal;
     enum varve_status status = VARVE_OK;
-    struct item_writer members;
-    writer_init(&members, &exchange->problem.members);
     if (words[refusal].detail != NULL)
         (void)problem_set(&exchange->problem, words[refusal].code, "%s", words[refusal].detail);
     else
-        status = redirect(exchange, &members);
-    if (refusal == REFUSAL_NEEDS_GROUP)
-        writer_member_text(&members, "group", exchange->loop->service->config->cluster);
-    if (status == VARVE_OK)
-        status = writer_status(&members);
+        status = redirect(exchange);
+    if (refusal == REFUSAL_NEEDS_GROUP) {
+        exchange->problem.members =
+            json_pack("{s:s}", "group", exchange->loop->service->config->cluster);
+        if (exchange->problem.members == NULL)
+            status = status_raise(VARVE_NO_MEMORY);
+    }
     return status == VARVE_OK ? exchange_refuse(exchange) : exchange_fail(exchange, status);
 }

@@ -18,7 +18,7 @@
 #include "service/message/headers.h"
 #include "service/metrics/health.h"
 #include "service/metrics/metrics.h"
-#include "json/item_writer.h"
+#include "json/tree.h"
 
 static const char *const no_params[] = {NULL};
 
@@ -32,16 +32,13 @@ static enum exchange_outcome response_status(struct exchange *exchange, unsigned
                                              const char *status, const char *reason,
                                              const char *slots)
 {
-    struct item_writer w;
-    writer_init(&w, &exchange->response.body);
-    writer_object_begin(&w);
-    writer_member_text(&w, "status", status);
+    json_t *body = json_object();
+    tree_set(&body, "status", tree_text(status));
     if (reason != NULL)
-        writer_member_bytes_lossy(&w, "reason", varve_slice_str(reason));
+        tree_set(&body, "reason", tree_text(reason));
     if (slots != NULL)
-        writer_member_text(&w, "slots", slots);
-    writer_object_end(&w);
-    enum varve_status written = writer_status(&w);
+        tree_set(&body, "slots", tree_text(slots));
+    enum varve_status written = tree_write(body, &exchange->response.body);
     return written == VARVE_OK ? exchange_respond(exchange, code, media_type_json())
                                : exchange_fail(exchange, written);
 }
@@ -181,20 +178,11 @@ const struct route admin_metrics_route = {
 
 static enum exchange_outcome handle_version(struct exchange *exchange)
 {
-    struct item_writer w;
-    writer_init(&w, &exchange->response.body);
-    writer_object_begin(&w);
-    writer_member_text(&w, "name", "varve");
-    writer_member_text(&w, "version", varve_version());
-    writer_member_uint(&w, "format_version", varve_format_version());
-    writer_name(&w, "build");
-    writer_object_begin(&w);
-    writer_member_text(&w, "compiler", __VERSION__);
-    writer_member_text(&w, "libmicrohttpd", wire_library_version());
-    writer_member_text(&w, "jansson", jansson_version_str());
-    writer_object_end(&w);
-    writer_object_end(&w);
-    enum varve_status status = writer_status(&w);
+    json_t *build = json_pack("{s:s, s:s, s:s}", "compiler", __VERSION__, "libmicrohttpd",
+                              wire_library_version(), "jansson", jansson_version_str());
+    json_t *body = json_pack("{s:s, s:s, s:o, s:o}", "name", "varve", "version", varve_version(),
+                             "format_version", tree_uint(varve_format_version()), "build", build);
+    enum varve_status status = tree_write(body, &exchange->response.body);
     return status == VARVE_OK ? exchange_respond(exchange, HTTP_OK, media_type_json())
                               : exchange_fail(exchange, status);
 }
@@ -334,38 +322,34 @@ static enum varve_status prepare_discard(struct exchange *exchange)
     return status;
 }
 
-static void loss_write(void *context, const struct varve_loss *loss)
+static void add_loss(void *context, const struct varve_loss *loss)
 {
-    struct item_writer *w = context;
-    writer_object_begin(w);
-    writer_member_uint(w, "table", loss->table);
-    writer_member_bytes_lossy(w, "first_key", loss->first_key);
-    writer_member_bytes_lossy(w, "last_key", loss->last_key);
-    writer_name(w, "first_key64");
-    writer_base64url(w, loss->first_key);
-    writer_name(w, "last_key64");
-    writer_base64url(w, loss->last_key);
-    writer_member_uint(w, "first_revision", loss->first_revision);
-    writer_member_uint(w, "last_revision", loss->last_revision);
-    writer_member_uint(w, "keys_deleted", loss->keys_deleted);
-    writer_object_end(w);
+    json_t **losses = context;
+    json_t *entry = json_object();
+    tree_set(&entry, "table", tree_uint(loss->table));
+    tree_set(&entry, "first_key", tree_bytes(loss->first_key));
+    tree_set(&entry, "last_key", tree_bytes(loss->last_key));
+    tree_set(&entry, "first_key64", tree_base64url(loss->first_key));
+    tree_set(&entry, "last_key64", tree_base64url(loss->last_key));
+    tree_set(&entry, "first_revision", tree_uint(loss->first_revision));
+    tree_set(&entry, "last_revision", tree_uint(loss->last_revision));
+    tree_set(&entry, "keys_deleted", tree_uint(loss->keys_deleted));
+    tree_append(losses, entry);
 }
 
 /* Runs on a worker thread. */
 static enum varve_status run_discard(struct exchange *exchange)
 {
     const struct job *job = exchange->state;
-    struct item_writer w;
-    writer_init(&w, &exchange->response.body);
-    writer_object_begin(&w);
-    writer_member_bool(&w, "discarded", job->accept_data_loss);
-    writer_name(&w, "losses");
-    writer_array_begin(&w);
+    json_t *losses = json_array();
     enum varve_status status =
-        varve_discard_damaged(exchange->db, job->accept_data_loss, loss_write, &w);
-    writer_array_end(&w);
-    writer_object_end(&w);
-    return status == VARVE_OK ? writer_status(&w) : status;
+        varve_discard_damaged(exchange->db, job->accept_data_loss, add_loss, &losses);
+    if (status != VARVE_OK) {
+        json_decref(losses);
+        return status;
+    }
+    json_t *body = json_pack("{s:b, s:o}", "discarded", job->accept_data_loss, "losses", losses);
+    return tree_write(body, &exchange->response.body);
 }
 
 static enum exchange_outcome finish_discard(struct exchange *exchange, enum varve_status status)

@@ -23,7 +23,7 @@
 #include "service/http/exchange.h"
 #include "service/http/stream.h"
 #include "service/message/access.h"
-#include "json/item_writer.h"
+#include "json/tree.h"
 
 #define HISTORY_BYTES 17u /* with the NUL */
 
@@ -63,19 +63,15 @@ static enum varve_status prepare_backup(struct exchange *exchange)
 static enum exchange_outcome respond_info(struct exchange *exchange, const char *name,
                                           const struct varve_backup_info *info)
 {
-    char history[HISTORY_BYTES];
-    struct item_writer w;
-    writer_init(&w, &exchange->response.body);
-    writer_object_begin(&w);
-    writer_member_text(&w, "name", name);
-    writer_member_text(&w, "history", history_format(info->history, history));
-    writer_member_uint(&w, "revision", info->revision);
-    writer_member_uint(&w, "files", info->files);
-    writer_member_uint(&w, "bytes", info->bytes);
+    json_t *body = json_object();
+    tree_set(&body, "name", tree_text(name));
+    tree_set(&body, "history", tree_id(info->history));
+    tree_set(&body, "revision", tree_uint(info->revision));
+    tree_set(&body, "files", tree_uint(info->files));
+    tree_set(&body, "bytes", tree_uint(info->bytes));
     if (info->tables_damaged > 0)
-        writer_member_uint(&w, "tables_damaged", info->tables_damaged);
-    writer_object_end(&w);
-    enum varve_status status = writer_status(&w);
+        tree_set(&body, "tables_damaged", tree_uint(info->tables_damaged));
+    enum varve_status status = tree_write(body, &exchange->response.body);
     return status == VARVE_OK
                ? exchange_respond(exchange, HTTP_OK, representation_types[REPRESENTATION_JSON])
                : exchange_fail(exchange, status);
@@ -361,8 +357,7 @@ static enum exchange_outcome handle_offsite(struct exchange *exchange)
         atomic_store(&exchange->loop->service->offsite_ms,
                      left_of(env_wall_ms(env_posix()), age_ms));
 
-    status = buf_append_format(&exchange->response.body, "{\"accepted\":%s}",
-                               is_accepted ? "true" : "false");
+    status = tree_write(json_pack("{s:b}", "accepted", is_accepted), &exchange->response.body);
     return status == VARVE_OK
                ? exchange_respond(exchange, HTTP_OK, representation_types[REPRESENTATION_JSON])
                : exchange_fail(exchange, status);

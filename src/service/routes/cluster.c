@@ -12,7 +12,7 @@
 #include "cluster/members/members.h"
 #include "service/http/exchange.h"
 #include "service/message/headers.h"
-#include "json/item_writer.h"
+#include "json/tree.h"
 
 static const char *const no_params[] = {NULL};
 
@@ -69,115 +69,111 @@ static enum exchange_outcome refuse(struct exchange *exchange, enum problem_code
 /* GET /cluster */
 
 /* Leaves out an id that is not known. */
-static void write_id(struct item_writer *w, const char *name, uint64_t id)
+static void add_id(json_t **object, const char *name, uint64_t id)
 {
-    char text[17];
-    snprintf(text, sizeof text, "%016" PRIx64, id);
     if (id != 0)
-        writer_member_text(w, name, text);
+        tree_set(object, name, tree_id(id));
 }
 
-static void write_store(struct item_writer *w, struct varve_db *db)
+static void add_store(json_t **object, struct varve_db *db)
 {
     struct varve_stats stats;
     varve_stats_read(db, &stats);
-    write_id(w, "history", stats.history);
-    writer_member_uint(w, "revision", stats.revision);
+    add_id(object, "history", stats.history);
+    tree_set(object, "revision", tree_uint(stats.revision));
 }
 
-static void write_nodes(struct item_writer *w, struct cluster *cluster)
+static void add_nodes(json_t **object, struct cluster *cluster)
 {
     struct cluster_node nodes[CLUSTER_NODES_MAX];
     const size_t count = cluster_nodes(cluster, nodes);
-    writer_name(w, "nodes");
-    writer_array_begin(w);
+    json_t *list = json_array();
     for (const struct cluster_node *node = nodes; node < nodes + count; node++) {
-        writer_object_begin(w);
-        writer_member_text(w, "name", node->name);
-        writer_member_text(w, "url", node->url);
+        json_t *entry = json_object();
+        tree_set(&entry, "name", tree_text(node->name));
+        tree_set(&entry, "url", tree_text(node->url));
         if (node->resp[0] != '\0')
-            writer_member_bytes_lossy(w, "resp", varve_slice_str(node->resp));
-        writer_member_text(w, "state", cluster_state_name(node->state));
-        writer_member_uint(w, "version", node->version);
-        writer_member_uint(w, "synced_version", node->synced_version);
-        writer_member_uint(w, "seen_ms", node->seen_ms);
-        writer_member_bytes_lossy(w, "release", varve_slice_str(node->release));
-        writer_member_uint(w, "newest_format", node->newest_format);
-        write_id(w, "member_id", node->member_id);
-        writer_object_end(w);
+            tree_set(&entry, "resp", tree_text(node->resp));
+        tree_set(&entry, "state", tree_text(cluster_state_name(node->state)));
+        tree_set(&entry, "version", tree_uint(node->version));
+        tree_set(&entry, "synced_version", tree_uint(node->synced_version));
+        tree_set(&entry, "seen_ms", tree_uint(node->seen_ms));
+        tree_set(&entry, "release", tree_text(node->release));
+        tree_set(&entry, "newest_format", tree_uint(node->newest_format));
+        add_id(&entry, "member_id", node->member_id);
+        tree_append(&list, entry);
     }
-    writer_array_end(w);
+    tree_set(object, "nodes", list);
 }
 
-static void write_members(struct item_writer *w, const struct members_view *view)
+static void add_members(json_t **object, const struct members_view *view)
 {
-    writer_name(w, "members");
-    writer_array_begin(w);
+    json_t *list = json_array();
     for (const struct member_view *member = view->at; member < view->at + view->count; member++) {
-        writer_object_begin(w);
-        write_id(w, "id", member->listed.id);
-        writer_member_bytes_lossy(w, "name", varve_slice_str(member->listed.name));
-        writer_member_bytes_lossy(w, "peer_url", varve_slice_str(member->listed.peer_url));
-        writer_member_text(w, "state", member_state_name(member->state));
-        writer_member_bool(w, "votes", !member->listed.is_learner);
-        writer_member_bytes_lossy(w, "release", varve_slice_str(member->release));
-        writer_object_end(w);
+        json_t *entry = json_object();
+        add_id(&entry, "id", member->listed.id);
+        tree_set(&entry, "name", tree_text(member->listed.name));
+        tree_set(&entry, "peer_url", tree_text(member->listed.peer_url));
+        tree_set(&entry, "state", tree_text(member_state_name(member->state)));
+        tree_set(&entry, "votes", json_boolean(!member->listed.is_learner));
+        tree_set(&entry, "release", tree_text(member->release));
+        tree_append(&list, entry);
     }
-    writer_array_end(w);
+    tree_set(object, "members", list);
 }
 
-static void write_etcd(struct item_writer *w, const struct service *service)
+static void add_etcd(json_t **object, const struct service *service)
 {
     struct members_view view;
     members_read(service->members, &view);
-    writer_name(w, "etcd");
-    writer_object_begin(w);
-    writer_member_bool(w, "is_child", config_runs_etcd(service->config));
-    write_id(w, "cluster_id", view.cluster_id);
-    write_id(w, "member_id", view.own_id);
-    writer_member_bool(w, "has_quorum", view.healthy_voters > 0); /* only a quorum has a leader */
-    write_members(w, &view);
+    json_t *etcd = json_object();
+    tree_set(&etcd, "is_child", json_boolean(config_runs_etcd(service->config)));
+    add_id(&etcd, "cluster_id", view.cluster_id);
+    add_id(&etcd, "member_id", view.own_id);
+    /* Only a quorum has a leader. */
+    tree_set(&etcd, "has_quorum", json_boolean(view.healthy_voters > 0));
+    add_members(&etcd, &view);
 
     if (view.has_corrupt_alarm || view.has_space_alarm)
-        writer_member_text(w, "alarm", view.has_corrupt_alarm ? "CORRUPT" : "NOSPACE");
+        tree_set(&etcd, "alarm", tree_text(view.has_corrupt_alarm ? "CORRUPT" : "NOSPACE"));
     if (view.foreign_count > 0)
-        writer_member_bytes_lossy(w, "foreign_url", varve_slice_str(view.foreign_url));
+        tree_set(&etcd, "foreign_url", tree_text(view.foreign_url));
     if (view.problem[0] != '\0')
-        writer_member_bytes_lossy(w, "problem", varve_slice_str(view.problem));
-    writer_object_end(w);
+        tree_set(&etcd, "problem", tree_text(view.problem));
+    tree_set(object, "etcd", etcd);
 }
 
 /* How this node is, and what it concludes about the whole. */
-static void write_state(struct item_writer *w, struct service *service)
+static void add_state(json_t **object, struct service *service)
 {
     struct cluster_stats stats;
     cluster_stats_read(service->cluster, &stats);
     const bool has_failed = service->failure != NULL;
     const char *reason = has_failed ? service->failure : cluster_why_not_ready(service->cluster);
-    writer_member_text(w, "state",
-                       has_failed ? "failed" : cluster_state_name(cluster_state(service->cluster)));
+    const char *state = has_failed ? "failed" : cluster_state_name(cluster_state(service->cluster));
+
+    tree_set(object, "state", tree_text(state));
     if (reason != NULL)
-        writer_member_bytes_lossy(w, "reason", varve_slice_str(reason));
-    writer_member_uint(w, "can_lose", stats.can_lose);
+        tree_set(object, "reason", tree_text(reason));
+    tree_set(object, "can_lose", tree_uint(stats.can_lose));
     if (stats.format != 0)
-        writer_member_uint(w, "format", stats.format);
+        tree_set(object, "format", tree_uint(stats.format));
 }
 
 /* Names the groups in which this node finds no healthy node. Without a map there are none. */
-static enum varve_status write_groups_down(struct item_writer *w, struct shards *shards)
+static enum varve_status add_groups_down(json_t **object, struct shards *shards)
 {
     struct survey *survey = malloc(sizeof *survey);
     if (survey == NULL)
         return status_raise(VARVE_NO_MEMORY);
     const enum varve_status status = shards_survey(shards, survey);
     if (status == VARVE_OK) {
-        writer_name(w, "groups_down");
-        writer_array_begin(w);
+        json_t *names = json_array();
         for (unsigned i = 0; i < survey->map.group_count; i++) {
             if (survey->healthy_counts[i] == 0)
-                writer_text(w, survey->map.groups[i].name);
+                tree_append(&names, tree_text(survey->map.groups[i].name));
         }
-        writer_array_end(w);
+        tree_set(object, "groups_down", names);
     }
     free(survey);
     return status == VARVE_NOT_FOUND ? VARVE_OK : status;
@@ -186,23 +182,24 @@ static enum varve_status write_groups_down(struct item_writer *w, struct shards 
 static enum exchange_outcome handle_cluster(struct exchange *exchange)
 {
     struct service *service = exchange->loop->service;
-    struct item_writer w;
-    writer_init(&w, &exchange->response.body);
-    writer_object_begin(&w);
-    writer_member_text(&w, "cluster", service->config->cluster);
-    writer_member_text(&w, "node", service->config->node_name);
-    writer_member_text(&w, "url", service->config->peer_url);
+    json_t *body = json_object();
+    tree_set(&body, "cluster", tree_text(service->config->cluster));
+    tree_set(&body, "node", tree_text(service->config->node_name));
+    tree_set(&body, "url", tree_text(service->config->peer_url));
     if (service->resp_address[0] != '\0')
-        writer_member_text(&w, "resp", service->resp_address);
-    write_state(&w, service);
+        tree_set(&body, "resp", tree_text(service->resp_address));
+    add_state(&body, service);
     if (service_db(service) != NULL)
-        write_store(&w, service_db(service));
-    write_nodes(&w, service->cluster);
-    write_etcd(&w, service);
+        add_store(&body, service_db(service));
+    add_nodes(&body, service->cluster);
+    add_etcd(&body, service);
     const enum varve_status status =
-        service_db(service) != NULL ? write_groups_down(&w, service->shards) : VARVE_OK;
-    writer_object_end(&w);
-    return respond_json(exchange, status == VARVE_OK ? writer_status(&w) : status);
+        service_db(service) != NULL ? add_groups_down(&body, service->shards) : VARVE_OK;
+    if (status != VARVE_OK) {
+        json_decref(body);
+        return exchange_fail(exchange, status);
+    }
+    return respond_json(exchange, tree_write(body, &exchange->response.body));
 }
 
 const struct route cluster_route = {
@@ -314,8 +311,8 @@ static enum exchange_outcome finish_put_slots(struct exchange *exchange, enum va
     if (status != VARVE_OK)
         return exchange_fail(exchange, status);
     tag_map(exchange, exchange_revision(exchange));
-    status = buf_append_format(&exchange->response.body, "{\"revision\":%" PRIu64 "}",
-                               exchange_revision(exchange));
+    status = tree_write(json_pack("{s:o}", "revision", tree_uint(exchange_revision(exchange))),
+                        &exchange->response.body);
     return respond_json(exchange, status == VARVE_OK ? status : VARVE_OUTCOME_UNKNOWN);
 }
 
@@ -383,8 +380,7 @@ static enum varve_status run_init(struct exchange *exchange)
     const enum varve_status status = members_found(exchange->loop->service->members, &error);
     if (status != VARVE_OK && status != VARVE_EXISTS)
         return explain(exchange, status, &error);
-    return buf_append_format(&exchange->response.body, "{\"created\":%s}",
-                             status == VARVE_OK ? "true" : "false");
+    return tree_write(json_pack("{s:b}", "created", status == VARVE_OK), &exchange->response.body);
 }
 
 static enum exchange_outcome handle_init(struct exchange *exchange)
@@ -408,7 +404,8 @@ static enum varve_status run_format(struct exchange *exchange)
     const enum varve_status status = cluster_raise_format(cluster_of(exchange), &error);
     if (status != VARVE_OK)
         return explain(exchange, status, &error);
-    return buf_append_format(&exchange->response.body, "{\"format\":%u}", varve_format_version());
+    return tree_write(json_pack("{s:o}", "format", tree_uint(varve_format_version())),
+                      &exchange->response.body);
 }
 
 static enum exchange_outcome handle_format(struct exchange *exchange)

@@ -7,7 +7,7 @@
 #include "base/slice.h"
 #include "service/config/settings.h"
 #include "service/http/exchange.h"
-#include "json/item_writer.h"
+#include "json/tree.h"
 
 static const char *const no_params[] = {NULL};
 
@@ -64,21 +64,15 @@ const struct route console_file_route = {
 static enum exchange_outcome handle_token(struct exchange *exchange)
 {
     const struct access *access = &exchange->access;
-    struct item_writer w;
-    writer_init(&w, &exchange->response.body);
-    writer_object_begin(&w);
-    writer_member_text(&w, "name", access->name);
-    writer_name(&w, "scopes");
-    writer_array_begin(&w);
+    json_t *scopes = json_array();
     for (unsigned scope = TOKEN_READ; scope <= TOKEN_PEER; scope <<= 1) {
         if ((access->scopes & scope) != 0)
-            writer_text(&w, token_scopes_text(scope));
+            tree_append(&scopes, tree_text(token_scopes_text(scope)));
     }
-    writer_array_end(&w);
-    writer_name(&w, "prefix64");
-    writer_base64url(&w, access_prefix(access));
-    writer_object_end(&w);
-    enum varve_status status = writer_status(&w);
+
+    json_t *body = json_pack("{s:o, s:o, s:o}", "name", tree_text(access->name), "scopes", scopes,
+                             "prefix64", tree_base64url(access_prefix(access)));
+    enum varve_status status = tree_write(body, &exchange->response.body);
     return status == VARVE_OK
                ? exchange_respond(exchange, HTTP_OK, representation_types[REPRESENTATION_JSON])
                : exchange_fail(exchange, status);

@@ -2,7 +2,6 @@
 #include "json/item_writer.h"
 
 #include <jansson.h>
-#include <math.h>
 
 #include "support.h"
 
@@ -80,14 +79,9 @@ TEST(values_beyond_jansson)
     writer_init(&w, &out);
     writer_array_begin(&w);
     writer_uint(&w, UINT64_MAX);
-    writer_double(&w, 0.1);
-    writer_double(&w, -2.5e300);
-    writer_double(&w, NAN);
-    writer_double(&w, INFINITY);
-    writer_double(&w, 3);
     writer_array_end(&w);
     ck_ok(writer_status(&w));
-    ck_text(buf_slice(&out), "[18446744073709551615,0.1,-2.5e+300,null,null,3]");
+    ck_text(buf_slice(&out), "[18446744073709551615]");
     buf_deinit(&out);
 }
 
@@ -106,7 +100,7 @@ TEST(nested)
     writer_array_end(&w);
     writer_bool(&w, true);
     writer_bool(&w, false);
-    writer_null(&w);
+    writer_raw(&w, L("null"));
     writer_object_begin(&w);
     writer_name(&w, "a");
     writer_uint(&w, 1);
@@ -116,7 +110,7 @@ TEST(nested)
     writer_text(&w, "end");
     writer_array_end(&w);
     writer_name(&w, "last");
-    writer_null(&w);
+    writer_raw(&w, L("null"));
     writer_object_end(&w);
     ck_ok(writer_status(&w));
     ck_as_jansson(&out, json_pack("{s{}s[[]bbn{sis[ii]}s]sn}", "empty", "list", 1, 0, "a", 1, "b",
