@@ -5,7 +5,7 @@
 # libcurl only recommends ca-certificates, but without them it refuses every https:// URL.
 # shellcheck disable=SC2034 # for those who read this file
 build_packages="gcc libc6-dev binutils meson ninja-build pkgconf libmicrohttpd-dev libgnutls28-dev
-    libjansson-dev libnghttp2-dev libprotobuf-c-dev protobuf-c-compiler
+    libjansson-dev libexpat1-dev libnghttp2-dev libprotobuf-c-dev protobuf-c-compiler
     nettle-dev libgmp-dev libb64-dev libsystemd-dev libxxhash-dev liblz4-dev
     libzstd-dev libcurl4-openssl-dev ca-certificates libedit-dev scdoc
     python3-yaml"
@@ -77,6 +77,7 @@ check_package_contents() {
     libb64-dev) check_header libb64 b64/cencode.h ;;
     check) check_library check ;;
     libcurl4-openssl-dev) check_library libcurl 7.81 ;;
+    libexpat1-dev) check_library expat ;;
     libgmp-dev) check_library gmp ;;
     libgnutls28-dev) check_library gnutls ;;
     libjansson-dev) check_library jansson ;;

@@ -14,6 +14,7 @@
 #include "client/request.h"
 #include "offsite/objects.h"
 #include "offsite/utc.h"
+#include "offsite/xml.h"
 #include "os/sync.h"
 #include "json/base64.h"
 #include "json/digits.h"
@@ -27,6 +28,7 @@
 #define PAGE_BYTES_MAX ((size_t)16 << 20)
 #define PAGES_MAX 100000u /* of up to 1,000 objects; ends a listing that runs in circles */
 #define MD5_BYTES 16u
+#define CODE_BYTES 65u
 
 struct s3 {
     struct varve_client *client;
@@ -135,28 +137,13 @@ const char *s3_reason(const struct s3 *s3)
     return s3->client->failure.text;
 }
 
-/* Returns the text between the next <name> and </name>, and skips it in `xml`. The result has no
- * data if there is no such element. S3's responses need no more of XML. */
-static struct varve_slice take_element(struct varve_slice *xml, const char *name)
+/* Copies the code of an error response into `context`, which has CODE_BYTES. */
+static enum varve_status take_code(void *context, struct varve_slice path, struct varve_slice text)
 {
-    char open[40], close[40];
-    snprintf(open, sizeof open, "<%s>", name);
-    snprintf(close, sizeof close, "</%s>", name);
-    const uint8_t *begin = xml->size > 0 ? memmem(xml->data, xml->size, open, strlen(open)) : NULL;
-    if (begin == NULL)
-        return (struct varve_slice){0};
-
-    const struct varve_slice rest = slice_skip(*xml, (size_t)(begin - xml->data) + strlen(open));
-    const uint8_t *end = memmem(rest.data, rest.size, close, strlen(close));
-    if (end == NULL)
-        return (struct varve_slice){0};
-    *xml = slice_skip(rest, (size_t)(end - rest.data));
-    return varve_slice_of(rest.data, (size_t)(end - rest.data));
-}
-
-static struct varve_slice find_element(struct varve_slice xml, const char *name)
-{
-    return take_element(&xml, name);
+    if (!slice_is(path, "/Error/Code") || text.size == 0)
+        return VARVE_OK;
+    snprintf(context, CODE_BYTES, "%.*s", (int)text.size, (const char *)text.data);
+    return VARVE_END;
 }
 
 /* Before version 7.86, libcurl leaves the port and our x-amz-* fields out of a signature. */
@@ -171,9 +158,14 @@ static enum varve_status explain(struct s3 *s3)
 {
     struct varve_client *client = s3->client;
     const int http_status = client->failure.http_status;
-    const struct varve_slice code = find_element(buf_slice(&client->response), "Code");
+
+    /* A response that is not XML, such as the page of a proxy, has only its HTTP status. */
+    char code[CODE_BYTES] = "";
+    if (xml_read(buf_slice(&client->response), take_code, code) == VARVE_NO_MEMORY)
+        return request_no_memory(client);
+
     enum varve_status status = http_status >= 500 ? VARVE_IO : VARVE_INVALID;
-    if (http_status == 404 && !slice_is(code, "NoSuchBucket"))
+    if (http_status == 404 && strcmp(code, "NoSuchBucket") != 0)
         status = VARVE_NOT_FOUND;
 
     const char *hint = "";
@@ -182,11 +174,10 @@ static enum varve_status explain(struct s3 *s3)
                "session token, needs libcurl 7.86";
     else if (http_status == 401 || http_status == 403)
         hint = "; check the keys, their rights, and this machine's clock";
-    else if (http_status == 301 || slice_is(code, "AuthorizationHeaderMalformed"))
+    else if (http_status == 301 || strcmp(code, "AuthorizationHeaderMalformed") == 0)
         hint = "; check AWS_REGION";
-    return request_fail(client, status, "%s responded with %d %.*s%s", nodes_url(client->nodes),
-                        http_status, code.size < 64 ? (int)code.size : 64,
-                        code.size > 0 ? (const char *)code.data : "", hint);
+    return request_fail(client, status, "%s responded with %d %s%s", nodes_url(client->nodes),
+                        http_status, code, hint);
 }
 
 struct receiver {
@@ -284,45 +275,78 @@ enum varve_status s3_remove(struct s3 *s3, const char *name)
     return perform_on(s3, name, &(struct request){.method = "DELETE"});
 }
 
-static enum varve_status entry_decode(struct varve_slice xml, const char *prefix, s3_entry_fn each,
-                                      void *context)
+/* A page of a listing while it is read. */
+struct page {
+    const char *prefix;
+    s3_entry_fn each;
+    void *context;
+    struct buf *token;
+    bool is_last, has_next; /* both false until IsTruncated has been read */
+
+    /* The entry that is being read. */
+    struct buf key;
+    int64_t bytes;
+    uint64_t modified_ms;
+    bool has_bytes, has_time;
+};
+
+/* Passes a complete entry on, and prepares for the next. */
+static enum varve_status entry_finish(struct page *page)
 {
     char name[OBJECT_NAME_BYTES];
-    struct varve_slice key = find_element(xml, "Key");
-    int64_t bytes = 0;
-    uint64_t modified_ms = 0;
-    if (key.size == 0 || !digits_read_signed(find_element(xml, "Size"), &bytes) || bytes < 0 ||
-        !utc_parse(find_element(xml, "LastModified"), &modified_ms))
+    struct varve_slice key = buf_slice(&page->key);
+    if (key.size == 0 || !page->has_bytes || !page->has_time)
         return status_raise(VARVE_CORRUPT);
+    buf_clear(&page->key);
+    page->has_bytes = page->has_time = false;
 
     /* The bucket may have other things, too. */
-    if (!slice_begins(key, varve_slice_str(prefix)) || key.size - strlen(prefix) >= sizeof name)
+    const struct varve_slice prefix = varve_slice_str(page->prefix);
+    if (!slice_begins(key, prefix) || key.size - prefix.size >= sizeof name)
         return VARVE_OK;
-    key = slice_skip(key, strlen(prefix));
+    key = slice_skip(key, prefix.size);
     snprintf(name, sizeof name, "%.*s", (int)key.size, (const char *)key.data);
-    return each(context, name, (uint64_t)bytes, modified_ms);
+    return page->each(page->context, name, (uint64_t)page->bytes, page->modified_ms);
+}
+
+static enum varve_status take_page_element(void *context, struct varve_slice path,
+                                           struct varve_slice text)
+{
+    struct page *page = context;
+    if (slice_is(path, "/ListBucketResult/Contents"))
+        return entry_finish(page);
+    if (slice_is(path, "/ListBucketResult/Contents/Key"))
+        return buf_assign(&page->key, text);
+    if (slice_is(path, "/ListBucketResult/NextContinuationToken"))
+        return buf_assign(page->token, text);
+
+    if (slice_is(path, "/ListBucketResult/Contents/Size")) {
+        page->has_bytes = digits_read_signed(text, &page->bytes) && page->bytes >= 0;
+    } else if (slice_is(path, "/ListBucketResult/Contents/LastModified")) {
+        page->has_time = utc_parse(text, &page->modified_ms);
+    } else if (slice_is(path, "/ListBucketResult/IsTruncated")) {
+        page->is_last = slice_is(text, "false");
+        page->has_next = slice_is(text, "true");
+    }
+    return VARVE_OK;
 }
 
 enum varve_status s3_page_decode(struct varve_slice xml, const char *prefix, s3_entry_fn each,
-                                 void *context, struct varve_slice *ret_token)
+                                 void *context, struct buf *ret_token)
 {
-    /* A part of a listing must never pass for the whole: it would hide the newest changes. A token
-     * with an entity would have to be decoded, and a wrong token may skip objects. */
-    static const char end[] = "</ListBucketResult>";
-    const struct varve_slice truncated = find_element(xml, "IsTruncated");
-    const struct varve_slice token = find_element(xml, "NextContinuationToken");
-    const bool is_last = slice_is(truncated, "false");
-    const bool has_next =
-        slice_is(truncated, "true") && token.size > 0 && !memchr(token.data, '&', token.size);
-    if ((!is_last && !has_next) || memmem(xml.data, xml.size, end, strlen(end)) == NULL)
-        return status_raise(VARVE_CORRUPT);
-    *ret_token = has_next ? token : (struct varve_slice){0};
+    struct page page = {.prefix = prefix, .each = each, .context = context, .token = ret_token};
+    buf_clear(ret_token);
+    const enum varve_status status = xml_read(xml, take_page_element, &page);
+    buf_deinit(&page.key);
+    if (status != VARVE_OK)
+        return status;
 
-    enum varve_status status = VARVE_OK;
-    for (struct varve_slice entry = take_element(&xml, "Contents");
-         status == VARVE_OK && entry.data != NULL; entry = take_element(&xml, "Contents"))
-        status = entry_decode(entry, prefix, each, context);
-    return status;
+    /* A part of a listing must never pass for the whole: it would hide the newest changes. */
+    if (page.is_last)
+        buf_clear(ret_token);
+    else if (!page.has_next || ret_token->size == 0)
+        return status_raise(VARVE_CORRUPT);
+    return VARVE_OK;
 }
 
 /* Appends `text`, and then `value` encoded as a signature demands. */
@@ -358,10 +382,10 @@ static enum varve_status page_get(struct s3 *s3, struct varve_slice token, struc
 enum varve_status s3_list(struct s3 *s3, s3_entry_fn each, void *context)
 {
     struct buf page = {0};
-    struct varve_slice token = {0};
+    struct buf token = {0};
     enum varve_status status = VARVE_OK;
     for (unsigned pages = 0; status == VARVE_OK && (pages == 0 || token.size > 0); pages++) {
-        status = page_get(s3, token, &page);
+        status = page_get(s3, buf_slice(&token), &page);
         if (status != VARVE_OK)
             break;
 
@@ -374,5 +398,6 @@ enum varve_status s3_list(struct s3 *s3, s3_entry_fn each, void *context)
             (void)request_fail(s3->client, status, "%s", varve_status_text(status));
     }
     buf_deinit(&page);
+    buf_deinit(&token);
     return status;
 }

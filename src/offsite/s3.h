@@ -39,10 +39,10 @@ typedef enum varve_status (*s3_entry_fn)(void *context, const char *name, uint64
 /* VARVE_IO also if a response is no complete listing. */
 MUST_CHECK enum varve_status s3_list(struct s3 *s3, s3_entry_fn each, void *context);
 
-/* Parses one page of ListObjectsV2, and skips names without `prefix`. `ret_token` borrows from
- * `xml` what asks for the next page; it is empty after the last. VARVE_CORRUPT. */
+/* Parses one page of ListObjectsV2, and skips names without `prefix`. `ret_token` is replaced by
+ * what asks for the next page; it is empty after the last. VARVE_CORRUPT, VARVE_NO_MEMORY: `each`
+ * may have got some of the entries. */
 MUST_CHECK enum varve_status s3_page_decode(struct varve_slice xml, const char *prefix,
-                                            s3_entry_fn each, void *context,
-                                            struct varve_slice *ret_token);
+                                            s3_entry_fn each, void *context, struct buf *ret_token);
 
 #endif

@@ -451,6 +451,8 @@ class S3(ServerCase):
         self.s3.hook = lambda method, key: None if key in asked else asked.add(key) or 503
         self.assertEqual(list(self.restored()), [b"a"])
         for change in (lambda text: text[:-5], lambda text: re.sub("<Next.*Token>", "", text),
+                       lambda text: '<!DOCTYPE a [<!ENTITY b "c">]>' + text,
+                       lambda text: text.replace("<Key>", "<a>" * 999 + "</a>" * 999 + "<Key>"),
                        lambda text: "<html>Welcome</html>"):
             self.s3.change_page = change
             self.assertIn("not a complete listing", self.refused(code=3))

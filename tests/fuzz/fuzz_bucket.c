@@ -20,7 +20,7 @@ enum parser { LISTING, PACKED, BASE, CHANGES, PARSER_COUNT };
 
 static const char *const listing[] = {
     "<ListBucketResult><IsTruncated>true</IsTruncated>",
-    "<NextContinuationToken>a=</NextContinuationToken>",
+    "<NextContinuationToken>a&amp;=</NextContinuationToken>",
     ENTRY(CHANGES_NAME),
     ENTRY("5f0c3a90b7d1e246/base/0000000000000042-1772373912345.zst"),
     ENTRY("files/" DIGEST),
@@ -97,6 +97,14 @@ static enum varve_status changes_parse(struct varve_slice content)
     return changes_decode(&object, content, change_check, &revision);
 }
 
+static enum varve_status listing_parse(struct varve_slice xml)
+{
+    struct buf token = {0};
+    const enum varve_status status = s3_page_decode(xml, "shop/", entry_check, NULL, &token);
+    buf_deinit(&token);
+    return status;
+}
+
 static enum varve_status base_parse(struct varve_slice content)
 {
     struct base base = {0};
@@ -115,7 +123,7 @@ static enum varve_status parse(enum parser parser, struct varve_slice input)
 {
     struct varve_slice part = {0};
     if (parser == LISTING)
-        return s3_page_decode(input, "shop/", entry_check, NULL, &part);
+        return listing_parse(input);
     if (parser == BASE)
         return base_parse(input);
     if (parser == CHANGES)

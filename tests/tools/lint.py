@@ -67,6 +67,7 @@ SYSTEM_HEADERS = [
     (r'nghttp2/.*|protobuf-c/.*', {'cluster'}),
     (r'b64/.*', {'json'}),
     (r'jansson\.h', {'json', 'client', 'cluster', 'service', 'programs'}),
+    (r'expat\.h', {'offsite'}),
     (r'curl/.*', {'client', 'cluster'}),
     (r'histedit\.h', {'programs'}),
     (r'xxhash\.h|sys/auxv\.h', {'base'}),

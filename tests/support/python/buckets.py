@@ -209,7 +209,12 @@ class FolderAsS3(http.server.ThreadingHTTPServer):
             info = (self.root / key).stat()
             text += ("<Contents><Key>%s</Key><LastModified>%s</LastModified><Size>%d</Size>"
                      "</Contents>" % (key, utc(int(info.st_mtime * 1000)), info.st_size))
+        # XML may write any character as an entity, in names and in tokens.
+        text = text.replace("-", "&#45;")
         return self.change_page(text + "</ListBucketResult>").encode()
+
+
+NO_SUCH_KEY = b"<Error><Code>NoSuchKey</Code></Error>"
 
 
 class S3Handler(http.server.BaseHTTPRequestHandler):
@@ -229,7 +234,7 @@ class S3Handler(http.server.BaseHTTPRequestHandler):
         if self.command == "DELETE":
             path.unlink(missing_ok=True)
             return 204, b""
-        return (200, path.read_bytes()) if path.exists() else (404, b"<Code>NoSuchKey</Code>")
+        return (200, path.read_bytes()) if path.exists() else (404, NO_SUCH_KEY)
 
     def do_GET(self):
         target = urllib.parse.urlsplit(self.path)
@@ -241,7 +246,7 @@ class S3Handler(http.server.BaseHTTPRequestHandler):
         if status is None:
             status, body = self.act(key, dict(urllib.parse.parse_qsl(target.query)), body)
         else:  # like S3, it repeats parts of the request
-            body = ("<Code>Refused</Code><Message>%s</Message>"
+            body = ("<Error><Code>Refused</Code><Message>%s</Message></Error>"
                     % self.headers["Authorization"]).encode()
         self.send_response(status)
         self.send_header("Content-Length", str(len(body)))
