@@ -27,22 +27,22 @@ static void write_op_pointer(size_t index, char ret_pointer[OP_POINTER_BYTES])
 
 /*
  * Parses the next operation, and fails if `text` cannot be parsed as JSON. Valid JSON that is not a
- * valid operation returns VARVE_OK, with the errors recorded in `reader`.
+ * valid operation returns VARVE_OK, with the errors recorded in `validator`.
  */
-static enum varve_status read_op(struct validator *reader, struct varve_slice text,
+static enum varve_status read_op(struct validator *validator, struct varve_slice text,
                                  const char *parent, bool is_line, struct batch_ops *batch)
 {
     struct envelope envelope = {0};
     struct syntax_error error;
-    reader->pointer = parent;
+    validator->pointer = parent;
     const enum varve_status status =
-        validator_check_syntax(reader, envelope_parse(&envelope, text, &error), &error);
-    reader->pointer = NULL;
+        validator_check_syntax(validator, envelope_parse(&envelope, text, &error), &error);
+    validator->pointer = NULL;
 
     if (status == VARVE_OK && !json_is_object(envelope.tree))
-        validator_report(reader, parent, NULL, "the operation is not an object");
+        validator_report(validator, parent, NULL, "the operation is not an object");
     else if (status == VARVE_OK)
-        operation_read(reader, parent, is_line, &envelope, &batch->decoded,
+        operation_read(validator, parent, is_line, &envelope, &batch->decoded,
                        &batch->ops[batch->count], &batch->encodings[batch->count]);
     envelope_deinit(&envelope);
     return status;
@@ -98,7 +98,8 @@ static bool find_elements(struct varve_slice array, struct op_list *ret_list)
 #define LINES_HINT "; to send one operation per line, use application/x-ndjson"
 
 /* Checks the members of the body. `list` is NULL if the body has no array "ops". */
-static void check_outer_members(struct validator *reader, json_t *root, const struct op_list *list)
+static void check_outer_members(struct validator *validator, json_t *root,
+                                const struct op_list *list)
 {
     const char *name;
     json_t *value;
@@ -108,42 +109,42 @@ static void check_outer_members(struct validator *reader, json_t *root, const st
         const bool is_of_operation =
             strcmp(name, "op") == 0 || strcmp(name, "key") == 0 || strcmp(name, "key64") == 0;
         if (strcmp(name, "ops") != 0)
-            validator_report_unknown(reader, "", name, is_of_operation ? LINES_HINT : "");
+            validator_report_unknown(validator, "", name, is_of_operation ? LINES_HINT : "");
     }
 
     if (json_object_get(root, "ops") == NULL)
-        validator_report(reader, "", NULL, "the member \"ops\" is missing");
+        validator_report(validator, "", NULL, "the member \"ops\" is missing");
     else if (list == NULL)
-        validator_report(reader, "", "ops", "\"ops\" is not an array");
+        validator_report(validator, "", "ops", "\"ops\" is not an array");
     else if (list->count == 0)
-        validator_report(reader, "", "ops", "\"ops\" is empty");
+        validator_report(validator, "", "ops", "\"ops\" is empty");
 }
 
 /* Finds the operations in {"ops":[…]}, and parses the text around them. */
-static enum varve_status find_ops(struct validator *reader, struct op_list *list)
+static enum varve_status find_ops(struct validator *validator, struct op_list *list)
 {
-    struct scanner scanner = scanner_of(reader->body);
-    enum varve_status status = validator_check_shape(reader, reader->body);
+    struct scanner scanner = scanner_of(validator->body);
+    enum varve_status status = validator_check_shape(validator, validator->body);
     if (status != VARVE_OK)
         return status;
     if (!scanner_is_next(&scanner, '{'))
-        return validator_stop(reader, BODY_FAULT_SYNTAX, "the body is not an object");
+        return validator_stop(validator, BODY_FAULT_SYNTAX, "the body is not an object");
 
     /* If the scanner cannot cut the array, jansson gets the whole body and says what is wrong. */
-    const struct varve_slice ops = scanner_find_member(reader->body, "ops");
+    const struct varve_slice ops = scanner_find_member(validator->body, "ops");
     const bool is_array = ops.size > 0 && find_elements(ops, list);
     json_t *root = NULL;
     struct syntax_error error;
-    status = tree_parse(reader->body, is_array ? ops : (struct varve_slice){0}, &root, &error);
+    status = tree_parse(validator->body, is_array ? ops : (struct varve_slice){0}, &root, &error);
     if (status == VARVE_INVALID && error.code == json_error_end_of_input_expected &&
         *error.at == '{')
-        return validator_refuse(reader, error.at,
+        return validator_refuse(validator, error.at,
                                 "there is another object after the first" LINES_HINT);
 
     if (status == VARVE_OK)
-        check_outer_members(reader, root, is_array ? list : NULL);
+        check_outer_members(validator, root, is_array ? list : NULL);
     json_decref(root);
-    return validator_check_syntax(reader, status, &error);
+    return validator_check_syntax(validator, status, &error);
 }
 
 /* Returns whether `line` is the trailer of an exported stream: its first member is "count". */
@@ -170,99 +171,99 @@ bool batch_is_trailer_member(const char *name)
  * "limit" truncated the export or if lines are missing, because a part would be mistaken for a full
  * copy.
  */
-static enum varve_status check_stream_end(struct validator *reader, struct varve_slice line,
+static enum varve_status check_stream_end(struct validator *validator, struct varve_slice line,
                                           const char *pointer, size_t count)
 {
     json_t *end = NULL;
-    reader->pointer = pointer;
-    enum varve_status status = validator_check_shape(reader, line);
+    validator->pointer = pointer;
+    enum varve_status status = validator_check_shape(validator, line);
     if (status == VARVE_OK)
-        status = validator_parse(reader, line, &end);
-    reader->pointer = NULL;
+        status = validator_parse(validator, line, &end);
+    validator->pointer = NULL;
     if (status != VARVE_OK)
         return status;
     const json_t *truncated = json_object_get(end, "truncated");
     const json_t *counted = json_object_get(end, "count");
     if (truncated != NULL && !json_is_false(truncated))
-        validator_report(reader, pointer, "truncated",
+        validator_report(validator, pointer, "truncated",
                          "the stream is incomplete; export it without \"limit\"");
     else if (!json_is_number(counted) || json_number_value(counted) != (double)count)
-        validator_report(reader, pointer, "count",
+        validator_report(validator, pointer, "count",
                          "the stream has %zu lines before this one; to import a part of a "
                          "stream, leave out its last line",
                          count);
-    for (void *at = json_object_iter(end); at != NULL && !reader->full;
+    for (void *at = json_object_iter(end); at != NULL && !validator->full;
          at = json_object_iter_next(end, at)) {
         const char *name = json_object_iter_key(at);
         if (!batch_is_trailer_member(name))
-            validator_report_unknown(reader, pointer, name, "");
+            validator_report_unknown(validator, pointer, name, "");
     }
     json_decref(end);
     return VARVE_OK;
 }
 
 /* Finds the operations of an NDJSON body, one per line. The last line feed may be missing. */
-static enum varve_status find_lines(struct validator *reader, struct op_list *list)
+static enum varve_status find_lines(struct validator *validator, struct op_list *list)
 {
     char pointer[OP_POINTER_BYTES];
     struct varve_slice text = {0};
-    struct scanner cursor = scanner_of(reader->body);
+    struct scanner cursor = scanner_of(validator->body);
     list->cursor = cursor;
     list->in_lines = true;
     while (take_line(&cursor, &text)) {
         write_op_pointer(list->count++, pointer);
         if (text_is_blank(text)) {
-            reader->pointer = pointer;
-            return validator_refuse(reader, text.data, "the line is blank");
+            validator->pointer = pointer;
+            return validator_refuse(validator, text.data, "the line is blank");
         }
     }
     if (!is_stream_end(text))
         return VARVE_OK;
     list->count--;
-    return check_stream_end(reader, text, pointer, list->count);
+    return check_stream_end(validator, text, pointer, list->count);
 }
 
-static enum varve_status next_op(struct validator *reader, struct op_list *list,
+static enum varve_status next_op(struct validator *validator, struct op_list *list,
                                  struct varve_slice *ret_text)
 {
     if (list->in_lines) {
         (void)take_line(&list->cursor, ret_text);
-        return validator_check_shape(reader, *ret_text);
+        return validator_check_shape(validator, *ret_text);
     }
     (void)scanner_take_value(&list->cursor, ret_text);
     (void)scanner_take(&list->cursor, ',');
     return VARVE_OK;
 }
 
-static enum varve_status begin_ops(struct validator *reader, const struct op_list *list,
+static enum varve_status begin_ops(struct validator *validator, const struct op_list *list,
                                    struct batch_ops *batch)
 {
     if (list->count > LIMIT_BATCH_OPS)
-        return validator_too_many(reader, "a batch", LIMIT_BATCH_OPS, list->count, "operations");
+        return validator_too_many(validator, "a batch", LIMIT_BATCH_OPS, list->count, "operations");
 
     batch->ops = calloc(list->count, sizeof *batch->ops);
     batch->encodings = calloc(list->count, sizeof *batch->encodings);
     if (batch->ops == NULL || batch->encodings == NULL ||
-        buf_reserve(&batch->decoded, reader->body.size + BASE64_DECODE_SLACK) != VARVE_OK)
-        return validator_out_of_memory(reader);
+        buf_reserve(&batch->decoded, validator->body.size + BASE64_DECODE_SLACK) != VARVE_OK)
+        return validator_out_of_memory(validator);
     return VARVE_OK;
 }
 
-static enum varve_status read_ops(struct validator *reader, struct op_list *list,
+static enum varve_status read_ops(struct validator *validator, struct op_list *list,
                                   struct batch_ops *batch)
 {
     size_t ranges = 0;
-    enum varve_status status = begin_ops(reader, list, batch);
+    enum varve_status status = begin_ops(validator, list, batch);
     if (status != VARVE_OK)
         return status;
 
-    for (; batch->count < list->count && !reader->full; batch->count++) {
+    for (; batch->count < list->count && !validator->full; batch->count++) {
         char parent[OP_POINTER_BYTES];
         struct varve_slice text = {0};
         write_op_pointer(batch->count, parent);
-        status = next_op(reader, list, &text);
+        status = next_op(validator, list, &text);
         if (status == VARVE_OK)
-            status = read_op(reader, text, parent, list->in_lines, batch);
+            status = read_op(validator, text, parent, list->in_lines, batch);
         if (status != VARVE_OK)
             return status;
         if (operation_has_range(operation_type_of(batch->ops[batch->count].kind)))
@@ -270,7 +271,7 @@ static enum varve_status read_ops(struct validator *reader, struct op_list *list
     }
 
     if (ranges > VARVE_BATCH_RANGES_MAX)
-        return validator_too_many(reader, "a batch", VARVE_BATCH_RANGES_MAX, ranges,
+        return validator_too_many(validator, "a batch", VARVE_BATCH_RANGES_MAX, ranges,
                                   "range deletions");
     return VARVE_OK;
 }
@@ -278,26 +279,26 @@ static enum varve_status read_ops(struct validator *reader, struct op_list *list
 enum varve_status batch_parse(struct varve_slice body, enum batch_form form, size_t value_bytes_max,
                               struct batch_ops *ret_ops, struct body_refusal *ret_refusal)
 {
-    struct validator reader = {.body = body, .value_bytes_max = value_bytes_max};
+    struct validator validator = {.body = body, .value_bytes_max = value_bytes_max};
     struct batch_ops batch = {0};
     struct op_list list = {0};
     enum varve_status status = VARVE_OK;
 
     if (text_is_blank(body))
-        status = validator_stop(&reader, BODY_FAULT_SYNTAX, "the body is empty");
+        status = validator_stop(&validator, BODY_FAULT_SYNTAX, "the body is empty");
     else if (form == BATCH_LINES)
-        status = find_lines(&reader, &list);
+        status = find_lines(&validator, &list);
     else
-        status = find_ops(&reader, &list);
+        status = find_ops(&validator, &list);
     if (status == VARVE_OK && list.count > 0)
-        status = read_ops(&reader, &list, &batch);
+        status = read_ops(&validator, &list, &batch);
 
-    /* Complaints about members do not end the parsing, so only the reader knows of them. */
-    if (status == VARVE_OK && reader.status == VARVE_OK) {
+    /* Errors about members do not end the parsing, so only the validator knows of them. */
+    if (status == VARVE_OK && validator.status == VARVE_OK) {
         *ret_ops = batch;
         return VARVE_OK;
     }
     batch_ops_deinit(&batch);
-    *ret_refusal = reader.refusal;
-    return reader.status;
+    *ret_refusal = validator.refusal;
+    return validator.status;
 }

@@ -30,8 +30,8 @@ enum batch_form {
 };
 
 /*
- * Parses `body`, which the caller may free afterwards. In both forms, the JSON pointer /ops/N of a
- * complaint identifies the operation. `ret_ops` must be empty; the caller frees it with
+ * Parses `body`, which the caller may free afterwards. In both forms, the JSON pointer /ops/N of an
+ * error identifies the operation. `ret_ops` must be empty; the caller frees it with
  * batch_ops_deinit. VARVE_INVALID, VARVE_TOO_LARGE, VARVE_NO_MEMORY: `ret_refusal` is set, and the
  * caller frees that.
  */

@@ -85,7 +85,7 @@ static const struct {
 };
 
 /* Appends the bytes of a key or bound to `decoded`. Returns what is wrong with them, or NULL. */
-static const char *decode_key(struct validator *reader, const json_t *member, bool is_plain,
+static const char *decode_key(struct validator *validator, const json_t *member, bool is_plain,
                               struct buf *decoded, struct varve_slice *ret_key)
 {
     if (!json_is_string(member))
@@ -99,7 +99,7 @@ static const char *decode_key(struct validator *reader, const json_t *member, bo
     if (status == VARVE_INVALID)
         return "is not base64url (RFC 4648 section 5)";
     if (status != VARVE_OK) {
-        (void)validator_out_of_memory(reader);
+        (void)validator_out_of_memory(validator);
         return NULL;
     }
 
@@ -111,58 +111,58 @@ static const char *decode_key(struct validator *reader, const json_t *member, bo
 
 /* Reads a key or bound from the member `plain`, or else from `encoded`, whose name has 64 appended.
  * Returns false if both are absent. `ret_key` stays empty after an error. */
-static bool read_bytes(struct validator *reader, const char *parent, const char *plain_name,
+static bool read_bytes(struct validator *validator, const char *parent, const char *plain_name,
                        const json_t *plain, const json_t *encoded, struct buf *decoded,
                        struct varve_slice *ret_key)
 {
     const bool is_plain = plain != NULL;
     const json_t *member = is_plain ? plain : encoded;
-    if (member == NULL || reader->full)
+    if (member == NULL || validator->full)
         return member != NULL;
 
     const char *wrong = is_plain && encoded != NULL
                             ? "cannot be combined with its base64url form"
-                            : decode_key(reader, member, is_plain, decoded, ret_key);
+                            : decode_key(validator, member, is_plain, decoded, ret_key);
     if (wrong != NULL) {
         char name[sizeof "prefix64"];
         snprintf(name, sizeof name, "%s%s", plain_name, is_plain ? "" : "64");
-        validator_report(reader, parent, name, "\"%s\" %s", name, wrong);
+        validator_report(validator, parent, name, "\"%s\" %s", name, wrong);
     }
     return true;
 }
 
-static void read_key(struct validator *reader, const char *parent, const json_t *object,
+static void read_key(struct validator *validator, const char *parent, const json_t *object,
                      struct buf *decoded, struct varve_slice *ret_key)
 {
     const json_t *key = json_object_get(object, "key"), *key64 = json_object_get(object, "key64");
     if ((key == NULL) == (key64 == NULL))
-        validator_report(reader, parent, NULL, "exactly one of \"key\" and \"key64\" is needed");
+        validator_report(validator, parent, NULL, "exactly one of \"key\" and \"key64\" is needed");
     else
-        (void)read_bytes(reader, parent, "key", key, key64, decoded, ret_key);
+        (void)read_bytes(validator, parent, "key", key, key64, decoded, ret_key);
 }
 
 /* Also decides between the two kinds of range deletion. */
-static void read_range(struct validator *reader, const char *parent, const json_t *object,
+static void read_range(struct validator *validator, const char *parent, const json_t *object,
                        struct buf *decoded, struct varve_client_op *op)
 {
     struct deletion keys = {0};
-    keys.has_prefix = read_bytes(reader, parent, "prefix", json_object_get(object, "prefix"),
+    keys.has_prefix = read_bytes(validator, parent, "prefix", json_object_get(object, "prefix"),
                                  json_object_get(object, "prefix64"), decoded, &keys.prefix);
-    keys.has_start = read_bytes(reader, parent, "start", json_object_get(object, "start"),
+    keys.has_start = read_bytes(validator, parent, "start", json_object_get(object, "start"),
                                 json_object_get(object, "start64"), decoded, &keys.start);
-    keys.has_end = read_bytes(reader, parent, "end", json_object_get(object, "end"),
+    keys.has_end = read_bytes(validator, parent, "end", json_object_get(object, "end"),
                               json_object_get(object, "end64"), decoded, &keys.end);
 
     const char *wrong = deletion_check(&keys);
-    if (wrong != NULL && !reader->full)
-        validator_report(reader, parent, NULL, "%s", wrong);
+    if (wrong != NULL && !validator->full)
+        validator_report(validator, parent, NULL, "%s", wrong);
 
     op->kind = keys.has_prefix ? VARVE_CLIENT_DELETE_PREFIX : VARVE_CLIENT_DELETE_RANGE;
     op->key = keys.has_prefix ? keys.prefix : keys.start;
     op->end = keys.end;
 }
 
-static void complain_of_name(struct validator *reader, const char *parent)
+static void report_unknown_op(struct validator *validator, const char *parent)
 {
     char names[VALIDATION_DETAIL_BYTES] = "";
     for (size_t kind = 0; kind < ARRAY_COUNT(types); kind++) {
@@ -171,10 +171,10 @@ static void complain_of_name(struct validator *reader, const char *parent)
             snprintf(names + used, sizeof names - used, "%s\"%s\"", used > 0 ? ", " : "",
                      types[kind].name);
     }
-    validator_report(reader, parent, "op", "\"op\" must be one of %s", names);
+    validator_report(validator, parent, "op", "\"op\" must be one of %s", names);
 }
 
-static bool read_kind(struct validator *reader, const char *parent, const json_t *op,
+static bool read_kind(struct validator *validator, const char *parent, const json_t *op,
                       enum varve_client_op_kind *ret_kind)
 {
     for (size_t kind = 0; kind < ARRAY_COUNT(types); kind++) {
@@ -185,26 +185,26 @@ static bool read_kind(struct validator *reader, const char *parent, const json_t
     }
 
     if (op != NULL)
-        complain_of_name(reader, parent);
+        report_unknown_op(validator, parent);
     else
-        validator_report(reader, parent, NULL, "the member \"op\" is missing");
+        validator_report(validator, parent, NULL, "the member \"op\" is missing");
     return false;
 }
 
-static void read_revision(struct validator *reader, const char *parent, const json_t *revision,
+static void read_revision(struct validator *validator, const char *parent, const json_t *revision,
                           uint64_t *ret_revision)
 {
     if (revision == NULL)
-        validator_report(reader, parent, NULL, "a check needs \"revision\" or \"value\"");
+        validator_report(validator, parent, NULL, "a check needs \"revision\" or \"value\"");
     else if (!json_is_integer(revision) || json_integer_value(revision) < 0)
         validator_report(
-            reader, parent, "revision",
+            validator, parent, "revision",
             "\"revision\" must be a non-negative integer; 0 means that the key is absent");
     else
         *ret_revision = (uint64_t)json_integer_value(revision);
 }
 
-static void read_amount(struct validator *reader, const char *parent, const json_t *by,
+static void read_amount(struct validator *validator, const char *parent, const json_t *by,
                         int64_t *ret_amount)
 {
     if (by == NULL)
@@ -212,38 +212,38 @@ static void read_amount(struct validator *reader, const char *parent, const json
     else if (json_is_integer(by))
         *ret_amount = json_integer_value(by);
     else
-        validator_report(reader, parent, "by", "\"by\" must be a signed integer of 64 bits");
+        validator_report(validator, parent, "by", "\"by\" must be a signed integer of 64 bits");
 }
 
-static void read_lifetime(struct validator *reader, const char *parent, const json_t *object,
+static void read_lifetime(struct validator *validator, const char *parent, const json_t *object,
                           struct varve_client_op *op)
 {
     struct lifetime lifetime = {0};
-    validator_read_lifetime(reader, parent, object, &lifetime);
+    validator_read_lifetime(validator, parent, object, &lifetime);
     op->ttl_ms = lifetime.ttl_ms;
     op->attributes.expires_at_ms = lifetime.expires_at_ms;
 }
 
 /* Reports an error for each member that is given, but not among the `allowed` ones. */
-static void refuse_members(struct validator *reader, const char *parent, const char *op_name,
+static void refuse_members(struct validator *validator, const char *parent, const char *op_name,
                            unsigned allowed, const json_t *object)
 {
-    for (size_t i = 0; i < ARRAY_COUNT(rules) && !reader->full; i++) {
+    for (size_t i = 0; i < ARRAY_COUNT(rules) && !validator->full; i++) {
         const char *name = rules[i].name;
         if ((allowed & rules[i].is) != 0 || json_object_get(object, name) == NULL)
             continue;
         if (rules[i].is == MEMBER_EXPIRY)
             validator_report(
-                reader, parent, name,
+                validator, parent, name,
                 "\"%s\" is only for lines without \"op\"; use \"ttl\" or \"ttl_ms\" here", name);
         else
-            validator_report(reader, parent, name, "\"%s\" is not a member of \"%s\"", name,
+            validator_report(validator, parent, name, "\"%s\" is not a member of \"%s\"", name,
                              op_name);
     }
 }
 
 /* Reports an error for each member that no operation has. */
-static void refuse_unknown_members(struct validator *reader, const char *parent, json_t *object)
+static void refuse_unknown_members(struct validator *validator, const char *parent, json_t *object)
 {
     const char *name;
     json_t *value;
@@ -253,27 +253,27 @@ static void refuse_unknown_members(struct validator *reader, const char *parent,
         for (size_t i = 0; i < ARRAY_COUNT(rules) && !is_known; i++)
             is_known = strcmp(name, rules[i].name) == 0;
         if (!is_known)
-            validator_report_unknown(reader, parent, name, "");
+            validator_report_unknown(validator, parent, name, "");
     }
 }
 
-void operation_read(struct validator *reader, const char *parent, bool is_line,
+void operation_read(struct validator *validator, const char *parent, bool is_line,
                     const struct envelope *envelope, struct buf *decoded,
                     struct varve_client_op *ret_op, enum value_encoding *ret_encoding)
 {
     json_t *object = envelope->tree;
-    refuse_unknown_members(reader, parent, object);
-    if (reader->full)
+    refuse_unknown_members(validator, parent, object);
+    if (validator->full)
         return;
 
     const bool is_item = is_line && json_object_get(object, "op") == NULL;
     ret_op->kind = VARVE_CLIENT_PUT;
-    if (!is_item && !read_kind(reader, parent, json_object_get(object, "op"), &ret_op->kind))
+    if (!is_item && !read_kind(validator, parent, json_object_get(object, "op"), &ret_op->kind))
         return;
 
     if (ret_op->kind == VARVE_CLIENT_CHECK && json_object_get(object, "value") != NULL) {
         if (json_object_get(object, "revision") != NULL) {
-            validator_report(reader, parent, "value",
+            validator_report(validator, parent, "value",
                              "a check has \"revision\" or \"value\", but not both");
             return;
         }
@@ -285,27 +285,27 @@ void operation_read(struct validator *reader, const char *parent, bool is_line,
      * the past. */
     unsigned allowed = is_item ? type->members | MEMBER_REVISION : type->members & ~MEMBER_EXPIRY;
     if (operation_has_range(type)) {
-        read_range(reader, parent, object, decoded, ret_op);
+        read_range(validator, parent, object, decoded, ret_op);
         allowed |= MEMBER_BOUNDS | MEMBER_PREFIX; /* read_range refuses their combination */
     } else {
-        read_key(reader, parent, object, decoded, &ret_op->key);
+        read_key(validator, parent, object, decoded, &ret_op->key);
     }
-    refuse_members(reader, parent, type->name, allowed, object);
-    if (reader->full)
+    refuse_members(validator, parent, type->name, allowed, object);
+    if (validator->full)
         return;
 
     if (type->members & MEMBER_VALUE)
-        validator_read_value(reader, parent, envelope, decoded, &ret_op->value);
+        validator_read_value(validator, parent, envelope, decoded, &ret_op->value);
     else if (type->members & MEMBER_ENCODING)
-        validator_read_encoding(reader, parent, object, ret_encoding);
+        validator_read_encoding(validator, parent, object, ret_encoding);
     if (type->members & MEMBER_REVISION)
-        read_revision(reader, parent, json_object_get(object, "revision"), &ret_op->revision);
+        read_revision(validator, parent, json_object_get(object, "revision"), &ret_op->revision);
     if (type->members & MEMBER_BY)
-        read_amount(reader, parent, json_object_get(object, "by"), &ret_op->by);
+        read_amount(validator, parent, json_object_get(object, "by"), &ret_op->by);
     if (type->members & MEMBER_TTL)
-        read_lifetime(reader, parent, object, ret_op);
+        read_lifetime(validator, parent, object, ret_op);
     if (type->members & MEMBER_MODIFIED)
         ret_op->attributes.modified_at_ms =
-            validator_read_time(reader, parent, "modified_at_ms", object, VARVE_MODIFIED_AT_MS_MAX,
-                                "unix milliseconds");
+            validator_read_time(validator, parent, "modified_at_ms", object,
+                                VARVE_MODIFIED_AT_MS_MAX, "unix milliseconds");
 }

@@ -63,11 +63,11 @@ struct batch_traits batch_traits_of(const struct varve_client_op *ops, size_t co
 
 /*
  * Fills the zeroed `ret_op` from the members of the object at the JSON pointer `parent`. Errors are
- * recorded in `reader`. Keys and values are appended to `decoded`, which must have room for them.
- * If `is_line`, an object without "op" is an item of an export, and becomes a put. `ret_encoding`
- * is changed only if the operation asks for an encoding of its result.
+ * recorded in `validator`. Keys and values are appended to `decoded`, which must have room for
+ * them. If `is_line`, an object without "op" is an item of an export, and becomes a put.
+ * `ret_encoding` is changed only if the operation asks for an encoding of its result.
  */
-void operation_read(struct validator *reader, const char *parent, bool is_line,
+void operation_read(struct validator *validator, const char *parent, bool is_line,
                     const struct envelope *envelope, struct buf *decoded,
                     struct varve_client_op *ret_op, enum value_encoding *ret_encoding);
 

@@ -17,11 +17,11 @@
 
 void body_refusal_deinit(struct body_refusal *refusal)
 {
-    free(refusal->complaints);
+    free(refusal->errors);
     *refusal = (struct body_refusal){0};
 }
 
-enum varve_status validator_stop(struct validator *reader, enum body_fault fault,
+enum varve_status validator_stop(struct validator *validator, enum body_fault fault,
                                  const char *format, ...)
 {
     static const enum varve_status statuses[] = {
@@ -29,58 +29,58 @@ enum varve_status validator_stop(struct validator *reader, enum body_fault fault
         [BODY_FAULT_TOO_MANY] = VARVE_TOO_LARGE,  [BODY_FAULT_VALUE_TOO_LARGE] = VARVE_TOO_LARGE,
         [BODY_FAULT_NO_MEMORY] = VARVE_NO_MEMORY,
     };
-    body_refusal_deinit(&reader->refusal);
-    reader->refusal.fault = fault;
+    body_refusal_deinit(&validator->refusal);
+    validator->refusal.fault = fault;
 
     va_list args;
     va_start(args, format);
-    vsnprintf(reader->refusal.detail, sizeof reader->refusal.detail, format, args);
+    vsnprintf(validator->refusal.detail, sizeof validator->refusal.detail, format, args);
     va_end(args);
 
-    reader->full = true;
-    reader->status = status_raise(statuses[fault]);
-    return reader->status;
+    validator->full = true;
+    validator->status = status_raise(statuses[fault]);
+    return validator->status;
 }
 
-enum varve_status validator_too_many(struct validator *reader, const char *whole, uint64_t limit,
+enum varve_status validator_too_many(struct validator *validator, const char *whole, uint64_t limit,
                                      uint64_t actual, const char *parts)
 {
-    (void)validator_stop(reader, BODY_FAULT_TOO_MANY, "%s has at most %" PRIu64 " %s", whole, limit,
-                         parts);
-    reader->refusal.limit = limit;
-    reader->refusal.actual = actual;
-    return reader->status;
+    (void)validator_stop(validator, BODY_FAULT_TOO_MANY, "%s has at most %" PRIu64 " %s", whole,
+                         limit, parts);
+    validator->refusal.limit = limit;
+    validator->refusal.actual = actual;
+    return validator->status;
 }
 
-enum varve_status validator_out_of_memory(struct validator *reader)
+enum varve_status validator_out_of_memory(struct validator *validator)
 {
-    return validator_stop(reader, BODY_FAULT_NO_MEMORY, "out of memory");
+    return validator_stop(validator, BODY_FAULT_NO_MEMORY, "out of memory");
 }
 
-enum varve_status validator_check_shape(struct validator *reader, struct varve_slice text)
+enum varve_status validator_check_shape(struct validator *validator, struct varve_slice text)
 {
-    if (!scanner_count_values(text, 0, &reader->value_count))
-        return validator_stop(reader, BODY_FAULT_SYNTAX,
+    if (!scanner_count_values(text, 0, &validator->value_count))
+        return validator_stop(validator, BODY_FAULT_SYNTAX,
                               "the body has more than %u levels of nesting", LIMIT_JSON_DEPTH);
-    if (reader->value_count > LIMIT_JSON_VALUES)
-        return validator_too_many(reader, "a body", LIMIT_JSON_VALUES, reader->value_count,
+    if (validator->value_count > LIMIT_JSON_VALUES)
+        return validator_too_many(validator, "a body", LIMIT_JSON_VALUES, validator->value_count,
                                   "JSON values");
     return VARVE_OK;
 }
 
-/* Returns false if no further complaint can be added. Without memory this one is left out too;
+/* Returns false if no further error can be added. Without memory this one is left out too;
  * the refusal's detail still says what is wrong. */
-static bool add_complaint(struct body_refusal *refusal, const char *pointer, const char *detail)
+static bool add_error(struct body_refusal *refusal, const char *pointer, const char *detail)
 {
-    if (refusal->complaints == NULL)
-        refusal->complaints = calloc(LIMIT_PROBLEM_ERRORS, sizeof *refusal->complaints);
-    if (refusal->complaints == NULL || refusal->complaint_count == LIMIT_PROBLEM_ERRORS)
+    if (refusal->errors == NULL)
+        refusal->errors = calloc(LIMIT_PROBLEM_ERRORS, sizeof *refusal->errors);
+    if (refusal->errors == NULL || refusal->error_count == LIMIT_PROBLEM_ERRORS)
         return false;
 
-    struct validation_error *complaint = &refusal->complaints[refusal->complaint_count++];
-    snprintf(complaint->pointer, sizeof complaint->pointer, "%s", pointer);
-    snprintf(complaint->detail, sizeof complaint->detail, "%s", detail);
-    return refusal->complaint_count < LIMIT_PROBLEM_ERRORS;
+    struct validation_error *error = &refusal->errors[refusal->error_count++];
+    snprintf(error->pointer, sizeof error->pointer, "%s", pointer);
+    snprintf(error->detail, sizeof error->detail, "%s", detail);
+    return refusal->error_count < LIMIT_PROBLEM_ERRORS;
 }
 
 /* Writes `parent`/`member` as a JSON pointer (RFC 6901). */
@@ -99,7 +99,7 @@ static void write_pointer(const char *parent, const char *member, char ret_point
     ret_pointer[at] = '\0';
 }
 
-void validator_report(struct validator *reader, const char *parent, const char *member,
+void validator_report(struct validator *validator, const char *parent, const char *member,
                       const char *format, ...)
 {
     char pointer[POINTER_BYTES], detail[VALIDATION_DETAIL_BYTES];
@@ -110,27 +110,27 @@ void validator_report(struct validator *reader, const char *parent, const char *
     vsnprintf(detail, sizeof detail, format, args);
     va_end(args);
 
-    /* The first complaint is also the detail of the whole refusal. */
-    if (reader->status == VARVE_OK)
-        (void)validator_stop(reader, BODY_FAULT_CONTENT, "%s: %s",
+    /* The first error is also the detail of the whole refusal. */
+    if (validator->status == VARVE_OK)
+        (void)validator_stop(validator, BODY_FAULT_CONTENT, "%s: %s",
                              pointer[0] != '\0' ? pointer : "the body", detail);
-    reader->full = !add_complaint(&reader->refusal, pointer, detail);
+    validator->full = !add_error(&validator->refusal, pointer, detail);
 }
 
-static void complain_too_large(struct validator *reader, const char *parent, size_t actual)
+static void report_too_large(struct validator *validator, const char *parent, size_t actual)
 {
-    (void)validator_stop(reader, BODY_FAULT_VALUE_TOO_LARGE,
+    (void)validator_stop(validator, BODY_FAULT_VALUE_TOO_LARGE,
                          "%s/value: the value is larger than %zu bytes", parent,
-                         reader->value_bytes_max);
-    reader->refusal.limit = reader->value_bytes_max;
-    reader->refusal.actual = actual;
+                         validator->value_bytes_max);
+    validator->refusal.limit = validator->value_bytes_max;
+    validator->refusal.actual = actual;
 }
 
 /* Finds the line and column of `at` in the body. Both start at 1, and columns count bytes. */
-static void find_place(const struct validator *reader, const uint8_t *at, size_t *ret_line,
+static void find_place(const struct validator *validator, const uint8_t *at, size_t *ret_line,
                        size_t *ret_column)
 {
-    const uint8_t *line = reader->body.data;
+    const uint8_t *line = validator->body.data;
     *ret_line = 1;
     for (const uint8_t *c = line; c < at; c++) {
         if (*c == '\n') {
@@ -141,63 +141,66 @@ static void find_place(const struct validator *reader, const uint8_t *at, size_t
     *ret_column = (size_t)(at - line) + 1;
 }
 
-enum varve_status validator_refuse(struct validator *reader, const uint8_t *at, const char *detail)
+enum varve_status validator_refuse(struct validator *validator, const uint8_t *at,
+                                   const char *detail)
 {
     size_t line = 0, column = 0;
-    find_place(reader, at, &line, &column);
-    (void)validator_stop(reader, BODY_FAULT_SYNTAX, "line %zu, column %zu: %s", line, column,
+    find_place(validator, at, &line, &column);
+    (void)validator_stop(validator, BODY_FAULT_SYNTAX, "line %zu, column %zu: %s", line, column,
                          detail);
-    if (reader->pointer != NULL)
-        (void)add_complaint(&reader->refusal, reader->pointer, detail);
-    return reader->status;
+    if (validator->pointer != NULL)
+        (void)add_error(&validator->refusal, validator->pointer, detail);
+    return validator->status;
 }
 
-enum varve_status validator_check_syntax(struct validator *reader, enum varve_status status,
+enum varve_status validator_check_syntax(struct validator *validator, enum varve_status status,
                                          const struct syntax_error *error)
 {
     if (status == VARVE_INVALID)
-        return validator_refuse(reader, error->at, error->detail);
-    return status == VARVE_OK ? VARVE_OK : validator_out_of_memory(reader);
+        return validator_refuse(validator, error->at, error->detail);
+    return status == VARVE_OK ? VARVE_OK : validator_out_of_memory(validator);
 }
 
-enum varve_status validator_parse(struct validator *reader, struct varve_slice text,
+enum varve_status validator_parse(struct validator *validator, struct varve_slice text,
                                   json_t **ret_value)
 {
     struct syntax_error error;
     const enum varve_status status = tree_parse(text, (struct varve_slice){0}, ret_value, &error);
-    return validator_check_syntax(reader, status, &error);
+    return validator_check_syntax(validator, status, &error);
 }
 
-void validator_report_unknown(struct validator *reader, const char *parent, const char *member,
+void validator_report_unknown(struct validator *validator, const char *parent, const char *member,
                               const char *hint)
 {
-    if (!reader->full)
-        validator_report(reader, parent, member, "the member \"%.64s\" is unknown%s", member, hint);
+    if (!validator->full)
+        validator_report(validator, parent, member, "the member \"%.64s\" is unknown%s", member,
+                         hint);
 }
 
-bool validator_read_encoding(struct validator *reader, const char *parent, const json_t *object,
+bool validator_read_encoding(struct validator *validator, const char *parent, const json_t *object,
                              enum value_encoding *ret_encoding)
 {
     const json_t *encoding = json_object_get(object, "encoding");
     if (encoding == NULL || value_encoding_find(tree_slice(encoding), ret_encoding))
         return true;
-    validator_report(reader, parent, "encoding", "\"encoding\" must be " VALUE_ENCODINGS);
+    validator_report(validator, parent, "encoding", "\"encoding\" must be " VALUE_ENCODINGS);
     return false;
 }
 
 /* Appends the value's bytes to `bytes`. Returns false if there was an error. */
-static bool decode_value(struct validator *reader, const char *parent,
+static bool decode_value(struct validator *validator, const char *parent,
                          const struct envelope *envelope, enum value_encoding encoding,
                          struct buf *bytes)
 {
     if (encoding != VALUE_JSON && envelope->string.data == NULL) {
-        validator_report(reader, parent, "value",
+        validator_report(validator, parent, "value",
                          "\"value\" is not a string; for a JSON document add "
                          "\"encoding\":\"json\"");
         return false;
     }
     if (encoding == VALUE_UTF8 && text_has_nul(envelope->string)) {
-        validator_report(reader, parent, "value", "text must not contain NUL; send it as base64");
+        validator_report(validator, parent, "value",
+                         "text must not contain NUL; send it as base64");
         return false;
     }
 
@@ -209,59 +212,59 @@ static bool decode_value(struct validator *reader, const char *parent,
             buf_append_slice(bytes, encoding == VALUE_JSON ? envelope->value : envelope->string);
     if (status == VARVE_INVALID)
         validator_report(
-            reader, parent, "value",
+            validator, parent, "value",
             "not base64 (RFC 4648 section 4: padded, without line breaks); for text add "
             "\"encoding\":\"utf8\"");
     else if (status != VARVE_OK)
-        (void)validator_out_of_memory(reader);
+        (void)validator_out_of_memory(validator);
     return status == VARVE_OK;
 }
 
-void validator_read_value(struct validator *reader, const char *parent,
+void validator_read_value(struct validator *validator, const char *parent,
                           const struct envelope *envelope, struct buf *bytes,
                           struct varve_slice *ret_value)
 {
     enum value_encoding encoding = VALUE_BASE64;
-    bool is_known = validator_read_encoding(reader, parent, envelope->tree, &encoding);
+    bool is_known = validator_read_encoding(validator, parent, envelope->tree, &encoding);
     size_t from = bytes->size;
     if (envelope->value.size == 0) {
-        validator_report(reader, parent, NULL, "the member \"value\" is missing");
+        validator_report(validator, parent, NULL, "the member \"value\" is missing");
         return;
     }
-    if (!is_known || !decode_value(reader, parent, envelope, encoding, bytes))
+    if (!is_known || !decode_value(validator, parent, envelope, encoding, bytes))
         return;
     struct varve_slice value = varve_slice_of(bytes->data + from, bytes->size - from);
-    if (value.size > reader->value_bytes_max)
-        complain_too_large(reader, parent, value.size);
+    if (value.size > validator->value_bytes_max)
+        report_too_large(validator, parent, value.size);
     else
         *ret_value = value;
 }
 
-uint64_t validator_read_time(struct validator *reader, const char *parent, const char *name,
+uint64_t validator_read_time(struct validator *validator, const char *parent, const char *name,
                              const json_t *object, uint64_t max, const char *unit)
 {
     const json_t *member = json_object_get(object, name);
-    if (member == NULL || reader->full)
+    if (member == NULL || validator->full)
         return 0;
 
     const json_int_t number = json_integer_value(member); /* 0 if it is not an integer */
     if (number >= 1 && (uint64_t)number <= max)
         return (uint64_t)number;
-    validator_report(reader, parent, name, "\"%s\" must be an integer from 1 to %" PRIu64 ", in %s",
-                     name, max, unit);
+    validator_report(validator, parent, name,
+                     "\"%s\" must be an integer from 1 to %" PRIu64 ", in %s", name, max, unit);
     return 0;
 }
 
-void validator_read_lifetime(struct validator *reader, const char *parent, const json_t *object,
+void validator_read_lifetime(struct validator *validator, const char *parent, const json_t *object,
                              struct lifetime *ret_lifetime)
 {
     const uint64_t ttl_s =
-        validator_read_time(reader, parent, "ttl", object, LIMIT_TTL_S, "seconds");
+        validator_read_time(validator, parent, "ttl", object, LIMIT_TTL_S, "seconds");
     const uint64_t ttl_ms =
-        validator_read_time(reader, parent, "ttl_ms", object, LIMIT_TTL_MS, "milliseconds");
-    const uint64_t at_s = validator_read_time(reader, parent, "expires_at", object,
+        validator_read_time(validator, parent, "ttl_ms", object, LIMIT_TTL_MS, "milliseconds");
+    const uint64_t at_s = validator_read_time(validator, parent, "expires_at", object,
                                               LIMIT_EXPIRES_AT_S, "unix seconds");
-    const uint64_t at_ms = validator_read_time(reader, parent, "expires_at_ms", object,
+    const uint64_t at_ms = validator_read_time(validator, parent, "expires_at_ms", object,
                                                LIMIT_EXPIRES_AT_S * 1000, "unix milliseconds");
 
     /* An item whose seconds are rounded has both forms of the time, and the exact one counts. */
@@ -274,7 +277,7 @@ void validator_read_lifetime(struct validator *reader, const char *parent, const
         second = at_ms > 0 ? "expires_at_ms" : "expires_at";
     else if (ttl_s > 0 && ttl_ms > 0)
         second = "ttl_ms";
-    if (second != NULL && !reader->full)
-        validator_report(reader, parent, second, "\"%s\" and \"%s\" cannot be combined", first,
+    if (second != NULL && !validator->full)
+        validator_report(validator, parent, second, "\"%s\" and \"%s\" cannot be combined", first,
                          second);
 }

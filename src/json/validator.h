@@ -29,7 +29,7 @@ struct validation_error {
 
 enum body_fault {
     BODY_FAULT_SYNTAX,          /* VARVE_INVALID: the body is not JSON of the expected shape */
-    BODY_FAULT_CONTENT,         /* VARVE_INVALID: members are wrong, and `complaints` lists them */
+    BODY_FAULT_CONTENT,         /* VARVE_INVALID: members are wrong, and `errors` lists them */
     BODY_FAULT_TOO_MANY,        /* VARVE_TOO_LARGE: too many JSON values or operations */
     BODY_FAULT_VALUE_TOO_LARGE, /* VARVE_TOO_LARGE */
     BODY_FAULT_NO_MEMORY,       /* VARVE_NO_MEMORY */
@@ -39,9 +39,9 @@ enum body_fault {
 struct body_refusal {
     enum body_fault fault;
     char detail[256];
-    uint64_t limit, actual;              /* of a fault that is VARVE_TOO_LARGE */
-    struct validation_error *complaints; /* owned; at most LIMIT_PROBLEM_ERRORS */
-    size_t complaint_count;
+    uint64_t limit, actual;          /* of a fault that is VARVE_TOO_LARGE */
+    struct validation_error *errors; /* owned; at most LIMIT_PROBLEM_ERRORS */
+    size_t error_count;
 };
 void body_refusal_deinit(struct body_refusal *refusal);
 
@@ -53,55 +53,56 @@ struct validator {
     const char *pointer;         /* borrowed: JSON pointer of the parsed text; NULL: none */
     enum varve_status status;    /* VARVE_OK, or the status that goes with `refusal` */
     bool full;                   /* no more errors can be added; until then, checks continue */
-    struct body_refusal refusal; /* the reader's owner frees it */
+    struct body_refusal refusal; /* the validator's owner frees it */
 };
 
 /* Checks the nesting depth and the number of values against their limits, by counting brackets and
  * commas outside strings. */
-MUST_CHECK enum varve_status validator_check_shape(struct validator *reader,
+MUST_CHECK enum varve_status validator_check_shape(struct validator *validator,
                                                    struct varve_slice text);
 
 /* Parses any value into a tree; `text` is a part of the body. Caller frees with json_decref. */
-MUST_CHECK enum varve_status validator_parse(struct validator *reader, struct varve_slice text,
+MUST_CHECK enum varve_status validator_parse(struct validator *validator, struct varve_slice text,
                                              json_t **ret_value);
 
 /* Refuses the body unless `status`, the result of parsing a part of it, is VARVE_OK. Returns
  * `status`. `error` is read only for VARVE_INVALID. */
-enum varve_status validator_check_syntax(struct validator *reader, enum varve_status status,
+enum varve_status validator_check_syntax(struct validator *validator, enum varve_status status,
                                          const struct syntax_error *error);
 
 /* Refuses the body as invalid JSON. `at` points to the offending byte in the body. The error
- * includes the JSON pointer `reader->pointer`, if that is set. Returns `reader->status`. */
-enum varve_status validator_refuse(struct validator *reader, const uint8_t *at, const char *detail);
+ * includes the JSON pointer `validator->pointer`, if that is set. Returns `validator->status`. */
+enum varve_status validator_refuse(struct validator *validator, const uint8_t *at,
+                                   const char *detail);
 
-/* Stops the checks, and replaces the errors that were found so far. Returns `reader->status`. */
-enum varve_status validator_stop(struct validator *reader, enum body_fault fault,
+/* Stops the checks, and replaces the errors that were found so far. Returns `validator->status`. */
+enum varve_status validator_stop(struct validator *validator, enum body_fault fault,
                                  const char *format, ...) PRINTF_LIKE(3, 4);
 /* The same for BODY_FAULT_TOO_MANY: "`whole` has at most `limit` `parts`". */
-enum varve_status validator_too_many(struct validator *reader, const char *whole, uint64_t limit,
+enum varve_status validator_too_many(struct validator *validator, const char *whole, uint64_t limit,
                                      uint64_t actual, const char *parts);
 /* The same for BODY_FAULT_NO_MEMORY. */
-enum varve_status validator_out_of_memory(struct validator *reader);
+enum varve_status validator_out_of_memory(struct validator *validator);
 
 /* Adds an error about the value at `parent`/`member`; `member` may be NULL. */
-void validator_report(struct validator *reader, const char *parent, const char *member,
+void validator_report(struct validator *validator, const char *parent, const char *member,
                       const char *format, ...) PRINTF_LIKE(4, 5);
 
 /* Adds the error that a member is unknown, followed by `hint`. */
-void validator_report_unknown(struct validator *reader, const char *parent, const char *member,
+void validator_report_unknown(struct validator *validator, const char *parent, const char *member,
                               const char *hint);
 
 /* Reads the member "encoding", if there is one. Returns false after an error. */
-bool validator_read_encoding(struct validator *reader, const char *parent, const json_t *object,
+bool validator_read_encoding(struct validator *validator, const char *parent, const json_t *object,
                              enum value_encoding *ret_encoding);
 /* Decodes the member "value" according to the member "encoding" and appends the result to `bytes`.
- * `ret_value` points to the appended bytes. Errors are recorded in `reader`. */
-void validator_read_value(struct validator *reader, const char *parent,
+ * `ret_value` points to the appended bytes. Errors are recorded in `validator`. */
+void validator_read_value(struct validator *validator, const char *parent,
                           const struct envelope *envelope, struct buf *bytes,
                           struct varve_slice *ret_value);
 
 /* Returns the member's number, from 1 to `max`. Returns 0 if it is absent, or after an error. */
-uint64_t validator_read_time(struct validator *reader, const char *parent, const char *name,
+uint64_t validator_read_time(struct validator *validator, const char *parent, const char *name,
                              const json_t *object, uint64_t max, const char *unit);
 
 /* How long a client wants a value to live. At most one member is set; none means for ever. */
@@ -109,8 +110,8 @@ struct lifetime {
     uint64_t ttl_ms;
     uint64_t expires_at_ms; /* Unix time */
 };
-/* Reads "ttl", "ttl_ms", "expires_at" and "expires_at_ms". Errors are recorded in `reader`. */
-void validator_read_lifetime(struct validator *reader, const char *parent, const json_t *object,
+/* Reads "ttl", "ttl_ms", "expires_at" and "expires_at_ms". Errors are recorded in `validator`. */
+void validator_read_lifetime(struct validator *validator, const char *parent, const json_t *object,
                              struct lifetime *ret_lifetime);
 
 #endif

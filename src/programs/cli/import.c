@@ -215,8 +215,8 @@ static enum cli_exit take_other(struct import *import, struct varve_slice line,
     if (!is_json)
         return fail_input(import, "expected an export item, such as "
                                   "{\"key\":\"k\",\"value\":\"v\",\"encoding\":\"utf8\"}");
-    return fail_input(import, refusal->complaint_count > 0 ? refusal->complaints[0].detail
-                                                           : refusal->detail);
+    return fail_input(import,
+                      refusal->error_count > 0 ? refusal->errors[0].detail : refusal->detail);
 }
 
 /* Reads the line as a batch of its own, so that it means what it would mean to POST /kv/batch. */

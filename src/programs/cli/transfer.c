@@ -166,14 +166,14 @@ static enum cli_exit read_input(const char *path, const char *name, struct buf *
 /* Prints what the server would say, with line numbers in place of JSON pointers. */
 static enum cli_exit fail_input(const char *name, const struct body_refusal *refusal)
 {
-    if (refusal->fault != BODY_FAULT_CONTENT || refusal->complaint_count == 0)
+    if (refusal->fault != BODY_FAULT_CONTENT || refusal->error_count == 0)
         return cli_fail(refusal->fault == BODY_FAULT_NO_MEMORY ? CLI_OTHER : CLI_USAGE, "%s: %s",
                         name, refusal->detail);
 
-    for (size_t i = 0; i < refusal->complaint_count; i++) {
-        const struct validation_error *complaint = &refusal->complaints[i];
-        const unsigned long index = strtoul(complaint->pointer + strlen("/ops/"), NULL, 10);
-        (void)cli_fail(CLI_USAGE, "%s: line %lu: %s", name, index + 1, complaint->detail);
+    for (size_t i = 0; i < refusal->error_count; i++) {
+        const struct validation_error *error = &refusal->errors[i];
+        const unsigned long index = strtoul(error->pointer + strlen("/ops/"), NULL, 10);
+        (void)cli_fail(CLI_USAGE, "%s: line %lu: %s", name, index + 1, error->detail);
     }
     return CLI_USAGE;
 }

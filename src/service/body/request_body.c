@@ -10,31 +10,31 @@ void request_body_setup(void)
     json_object_seed(0);
 }
 
-/* Returns the reader's status, and sets the problem if that is a failure. */
-static enum varve_status finish(struct validator *reader, struct problem *ret_problem)
+/* Returns the validator's status, and sets the problem if that is a failure. */
+static enum varve_status finish(struct validator *validator, struct problem *ret_problem)
 {
-    if (reader->status == VARVE_OK)
+    if (validator->status == VARVE_OK)
         return VARVE_OK;
-    return problem_set_refusal(ret_problem, &reader->refusal, PROBLEM_BODY_TOO_LARGE);
+    return problem_set_refusal(ret_problem, &validator->refusal, PROBLEM_BODY_TOO_LARGE);
 }
 
 /* Refuses a PUT body that is not a JSON object. Often it is a raw value that was sent without a
  * media type and therefore taken for JSON, so the error says how to send raw values. */
-static enum varve_status refuse_value(struct validator *reader)
+static enum varve_status refuse_value(struct validator *validator)
 {
     return validator_stop(
-        reader, BODY_FAULT_SYNTAX,
+        validator, BODY_FAULT_SYNTAX,
         "the body is not an object like {\"value\":\"text\",\"encoding\":\"utf8\"}; "
         "to send a raw value, PUT it to /raw/KEY, or use Content-Type: "
         "application/octet-stream");
 }
 
 /* Refuses a body that is blank, is nested too deeply or has too many values. */
-static enum varve_status check_body(struct validator *reader)
+static enum varve_status check_body(struct validator *validator)
 {
-    if (text_is_blank(reader->body))
-        return validator_stop(reader, BODY_FAULT_SYNTAX, "the body is empty");
-    return validator_check_shape(reader, reader->body);
+    if (text_is_blank(validator->body))
+        return validator_stop(validator, BODY_FAULT_SYNTAX, "the body is empty");
+    return validator_check_shape(validator, validator->body);
 }
 
 /* Returns advice on an unknown member of a PUT body. It may be a member of an item that the client
@@ -53,7 +53,7 @@ static const char *put_hint(struct varve_slice name)
 }
 
 /* Reports the members that a PUT does not have, and removes them so that nothing reads them. */
-static void refuse_unknown_members(struct validator *reader, json_t *object)
+static void refuse_unknown_members(struct validator *validator, json_t *object)
 {
     const char *member;
     json_t *value;
@@ -64,7 +64,7 @@ static void refuse_unknown_members(struct validator *reader, json_t *object)
         if (slice_is(name, "value") || slice_is(name, "encoding") || slice_is(name, "ttl") ||
             slice_is(name, "ttl_ms"))
             continue;
-        validator_report_unknown(reader, "", member, put_hint(name));
+        validator_report_unknown(validator, "", member, put_hint(name));
         json_object_del(object, member);
     }
 }
@@ -73,7 +73,7 @@ enum varve_status request_body_parse_put(struct varve_slice body, size_t value_b
                                          struct buf *ret_value, struct lifetime *ret_lifetime,
                                          struct problem *ret_problem)
 {
-    struct validator reader = {.body = body, .value_bytes_max = value_bytes_max};
+    struct validator validator = {.body = body, .value_bytes_max = value_bytes_max};
     struct buf bytes = {0};
     struct varve_slice value = {0};
     struct envelope envelope = {0};
@@ -81,22 +81,23 @@ enum varve_status request_body_parse_put(struct varve_slice body, size_t value_b
     struct lifetime lifetime = {0};
 
     struct scanner cursor = scanner_of(body);
-    enum varve_status status = check_body(&reader);
+    enum varve_status status = check_body(&validator);
     if (status == VARVE_OK && !scanner_is_next(&cursor, '{'))
-        status = refuse_value(&reader);
+        status = refuse_value(&validator);
     if (status == VARVE_OK)
-        status = validator_check_syntax(&reader, envelope_parse(&envelope, body, &error), &error);
+        status =
+            validator_check_syntax(&validator, envelope_parse(&envelope, body, &error), &error);
     if (status != VARVE_OK) {
         envelope_deinit(&envelope);
-        return finish(&reader, ret_problem);
+        return finish(&validator, ret_problem);
     }
 
-    refuse_unknown_members(&reader, envelope.tree);
-    if (!reader.full)
-        validator_read_value(&reader, "", &envelope, &bytes, &value);
-    if (!reader.full)
-        validator_read_lifetime(&reader, "", envelope.tree, &lifetime);
-    if (reader.status == VARVE_OK) {
+    refuse_unknown_members(&validator, envelope.tree);
+    if (!validator.full)
+        validator_read_value(&validator, "", &envelope, &bytes, &value);
+    if (!validator.full)
+        validator_read_lifetime(&validator, "", envelope.tree, &lifetime);
+    if (validator.status == VARVE_OK) {
         struct buf old = *ret_value;
         *ret_value = bytes;
         *ret_lifetime = lifetime;
@@ -104,19 +105,19 @@ enum varve_status request_body_parse_put(struct varve_slice body, size_t value_b
     }
     buf_deinit(&bytes);
     envelope_deinit(&envelope);
-    return finish(&reader, ret_problem);
+    return finish(&validator, ret_problem);
 }
 
 /* Parses the whole body with jansson. On VARVE_OK the caller owns the object. */
-static enum varve_status parse_object(struct validator *reader, json_t **ret_object)
+static enum varve_status parse_object(struct validator *validator, json_t **ret_object)
 {
-    enum varve_status status = check_body(reader);
+    enum varve_status status = check_body(validator);
     if (status == VARVE_OK)
-        status = validator_parse(reader, reader->body, ret_object);
+        status = validator_parse(validator, validator->body, ret_object);
     if (status != VARVE_OK || json_is_object(*ret_object))
         return status;
     json_decref(*ret_object);
-    return validator_stop(reader, BODY_FAULT_SYNTAX, "the body is not an object");
+    return validator_stop(validator, BODY_FAULT_SYNTAX, "the body is not an object");
 }
 
 enum varve_status request_body_parse_pair(struct varve_slice body, struct buf *bytes,
@@ -124,11 +125,11 @@ enum varve_status request_body_parse_pair(struct varve_slice body, struct buf *b
                                           struct varve_slice *ret_value,
                                           struct problem *ret_problem)
 {
-    struct validator reader = {.body = body};
+    struct validator validator = {.body = body};
     json_t *root = NULL;
-    enum varve_status status = parse_object(&reader, &root);
+    enum varve_status status = parse_object(&validator, &root);
     if (status != VARVE_OK)
-        return finish(&reader, ret_problem);
+        return finish(&validator, ret_problem);
     json_t *key = json_object_get(root, "key"), *value = json_object_get(root, "value");
     if (json_object_size(root) != 2 || !json_is_string(key) || !json_is_string(value) ||
         json_string_length(key) == 0) {
@@ -153,14 +154,14 @@ enum varve_status request_body_parse_backup(struct varve_slice body,
                                             struct problem *ret_problem)
 {
     json_t *root = NULL;
-    struct validator reader = {.body = body};
+    struct validator validator = {.body = body};
     const json_t *name = NULL;
     const char *member;
     json_t *value;
 
-    enum varve_status status = parse_object(&reader, &root);
+    enum varve_status status = parse_object(&validator, &root);
     if (status != VARVE_OK)
-        return finish(&reader, ret_problem);
+        return finish(&validator, ret_problem);
     json_object_foreach(root, member, value)
     {
         if (strcmp(member, "name") == 0)
@@ -168,31 +169,31 @@ enum varve_status request_body_parse_backup(struct varve_slice body,
         else if (strcmp(member, "salvage") == 0 && json_is_boolean(value))
             *ret_salvage = json_is_true(value);
         else if (strcmp(member, "salvage") == 0)
-            validator_report(&reader, "", member, "\"salvage\" must be true or false");
+            validator_report(&validator, "", member, "\"salvage\" must be true or false");
         else
-            validator_report_unknown(&reader, "", member, "");
+            validator_report_unknown(&validator, "", member, "");
     }
     if (name == NULL)
-        validator_report(&reader, "", NULL, "the member \"name\" is missing");
+        validator_report(&validator, "", NULL, "the member \"name\" is missing");
     else if (!json_is_string(name) || !backup_name_may_be_new(tree_slice(name)))
-        validator_report(&reader, "", "name",
+        validator_report(&validator, "", "name",
                          "\"name\" must have 1 to %u characters of A-Z a-z 0-9 . _ - : +, and not "
                          "begin with a dot, end with .partial, or be ls, get, rm or to",
                          BACKUP_NAME_BYTES - 1);
-    if (reader.status == VARVE_OK) {
+    if (validator.status == VARVE_OK) {
         memcpy(ret_name, json_string_value(name), json_string_length(name));
         ret_name[json_string_length(name)] = '\0';
     }
     json_decref(root);
-    return finish(&reader, ret_problem);
+    return finish(&validator, ret_problem);
 }
 
 enum varve_status request_body_parse_lock(struct varve_slice text, struct buf *ret_id)
 {
-    struct validator reader = {.body = text};
+    struct validator validator = {.body = text};
     json_t *root = NULL;
-    enum varve_status status = text.size > 0 ? parse_object(&reader, &root) : VARVE_INVALID;
-    body_refusal_deinit(&reader.refusal);
+    enum varve_status status = text.size > 0 ? parse_object(&validator, &root) : VARVE_INVALID;
+    body_refusal_deinit(&validator.refusal);
     ret_id->size = 0;
     if (status != VARVE_OK)
         return status == VARVE_NO_MEMORY ? status : VARVE_OK;

@@ -186,8 +186,8 @@ enum varve_status problem_set_refusal(struct problem *ret_problem, struct body_r
     ret_problem->has_limit = ret_problem->has_actual = status == VARVE_TOO_LARGE;
     ret_problem->limit = refusal->limit;
     ret_problem->actual = refusal->actual;
-    ret_problem->errors = refusal->complaints;
-    ret_problem->error_count = refusal->complaint_count;
+    ret_problem->errors = refusal->errors;
+    ret_problem->error_count = refusal->error_count;
 
     *refusal = (struct body_refusal){0};
     return status;

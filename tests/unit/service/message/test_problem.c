@@ -153,8 +153,8 @@ static void add_error(struct problem *problem, const char *pointer, const char *
 {
     struct validator reader = {0};
     validator_report(&reader, pointer, NULL, "%s", detail);
-    problem->errors = reader.refusal.complaints;
-    problem->error_count = reader.refusal.complaint_count;
+    problem->errors = reader.refusal.errors;
+    problem->error_count = reader.refusal.error_count;
 }
 
 TEST(hostile_texts)
