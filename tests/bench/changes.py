@@ -14,7 +14,7 @@ import sys
 import tempfile
 import time
 
-from etcd import EtcdProcess
+from cluster import EtcdProcess
 from harness import Connection, Daemon, b64, free_port, make_request, parse_head, until
 
 ROUNDS, SECONDS, FEW, MANY, SAMPLES = (

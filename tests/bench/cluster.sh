@@ -1,5 +1,6 @@
 #!/bin/sh
-# A cluster of three nodes beside plain etcd with three members, all on this machine.
+# A cluster of three nodes beside plain etcd with three members, all on this machine. Both speak
+# TLS to their clients.
 #
 #   sh tests/bench/cluster.sh [rates] [near] [far] [failover] [counter] [load]     default: all
 #
@@ -9,7 +10,7 @@
 #           30 ms between etcd's members.
 # failover  the longest wait of a writer when etcd's leader is killed, and when it falls silent.
 # counter   INCR of one key at three nodes, one of them 5 ms further from etcd.
-# load      writes LOAD_MIB (1,024) while it watches etcd, and lets a fourth node fetch them.
+# load      writes LOAD_MIB (1,024) while it watches etcd, and lets an emptied node fetch them.
 #
 # The nodes have ENTRY_BYTES (256KiB) as etcd_entry_bytes. Prints Markdown tables.
 # Takes six minutes.

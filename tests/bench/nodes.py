@@ -16,9 +16,8 @@ import sys
 import threading
 import time
 
-import machines
+from cluster import Site
 from harness import make_request, until
-from machines import Machine, Site
 
 ROUNDS, SECONDS, LOAD_MIB = (int(os.environ.get(name) or default) for name, default in
                              (("ROUNDS", 3), ("SECONDS_EACH", 2), ("LOAD_MIB", 1024)))
@@ -33,6 +32,7 @@ ENTRY_BYTES = os.environ.get("ENTRY_BYTES") or "256KiB"
 # (clients, bytes of a value, kind of its content)
 DISTANT_PUTS = ((32, 100, ""), (32, 16000, ""), (16, 100000, ""), (16, 100000, " of JSON"),
                 (1, 1000000, ""))
+ELECTIONS = "--heartbeat-interval=50", "--election-timeout=500"  # as a node sets them
 MIB = 1 << 20
 
 
@@ -46,16 +46,37 @@ def run(*command):
                           text=True).stdout
 
 
-def new_group(site):
-    return site.group("bench", http_threads="auto", etcd_entry_bytes=ENTRY_BYTES)
+def new_group(site, separate_etcd=()):
+    return site.group("bench", 3, separate_etcd, http_threads="auto", etcd_entry_bytes=ENTRY_BYTES)
 
 
-def leader_of(group):
-    return until(lambda: [one for one in group.machines if one.member.is_leader()], "a leader")[0]
+def start_etcd(site, round_trip_ms=0):
+    """Returns three members. They ask for no client certificate, because h2load can show none."""
+    members = [site.new_etcd() for _ in range(3)]
+    listen_urls = [member.peer_url for member in members]
+    if round_trip_ms:
+        for member in members:
+            member.peer_url = delayed(member.peer_url, round_trip_ms / 1000)
+    for member, url in zip(members, listen_urls):
+        member.start(*ELECTIONS, "--listen-peer-urls", url, members=members, checks_clients=False)
+    return members
 
 
-def wrk(url, clients, kind):
-    found = run("wrk", "-t1", "-c%d" % clients, "-d%ds" % SECONDS, "-s", REQUESTS, url, "--", kind)
+def leader_of(members):
+    return until(lambda: [member for member in members if member.is_leader()], "a leader")[0]
+
+
+def leading_machine(group):
+    return leader_of([machine.member for machine in group.machines]).machine
+
+
+def run_wrk(node, clients, *args):
+    return run("wrk", "-t1", "-c%d" % clients, "-d%ds" % SECONDS,
+               "-H", "Authorization: Bearer " + node.token, *args)
+
+
+def wrk(node, target, clients, kind):
+    found = run_wrk(node, clients, "-s", REQUESTS, node.address_url + target, "--", kind)
     _, rate, _, _, errors = re.search(r"^RESULT (.*)", found, re.M)[1].split()
     assert errors == "0", found
     return rate
@@ -73,23 +94,20 @@ def h2load(site, member, clients, call, message):
 
 
 def rates(site):
-    ours, plain = new_group(site).start(), site.group("plain")
-    for machine in plain.machines:
-        machine.member.start()
-    node, member = leader_of(ours).node, leader_of(plain).member
+    node, member = leading_machine(new_group(site).start()).node, leader_of(start_etcd(site))
     node.request("PUT", "/raw/k", bytes(100))
     key = b"\x0a\x01k"
     for clients in ROUNDS * CLIENTS:
         before = int(member.ask("kv/range", key="AA==")["header"]["revision"])
         puts = h2load(site, member, clients, "Put", key + b"\x12\x64" + os.urandom(100))
         assert int(member.ask("kv/range", key="AA==")["header"]["revision"]) >= before + puts
-        note("rates", "put, %d clients" % clients, "varved", wrk(node.url, clients, "varved-put"))
+        note("rates", "put, %d clients" % clients, "varved", wrk(node, "", clients, "varved-put"))
         note("rates", "put, %d clients" % clients, "etcd", puts / SECONDS)
     for clients in ROUNDS * CLIENTS[:2]:
         for kind, serializable in (("linearizable", b""), ("stale", b"\x38\x01")):
             row = "%s get, %d clients" % (kind, clients)
-            target = node.url + "/kv/k?consistency=" + kind
-            note("rates", row, "varved", wrk(target, clients, "url"))
+            target = "/kv/k?consistency=" + kind
+            note("rates", row, "varved", wrk(node, target, clients, "url"))
             note("rates", row, "etcd",
                  h2load(site, member, clients, "Range", key + serializable) / SECONDS)
 
@@ -97,15 +115,17 @@ def rates(site):
 def failover(site):
     group = new_group(site).start()
     for number, row in FAILOVERS * ((signal.SIGKILL, "killed"), (signal.SIGSTOP, "silent")):
-        leader = leader_of(group)
+        leader = leading_machine(group)
         node = next(one.node for one in group.machines if one is not leader)
-        leader.member.process.send_signal(number)
+        leader.member.signal(number)
         begin = time.monotonic()
         until(lambda: node.request("PUT", "/raw/k", b"").status == 200, "a write")
         waited_ms = 1000 * (time.monotonic() - begin)
         note("figures", "failover, leader %s, ms" % row, "varved", waited_ms)
-        leader.member.kill()
-        leader.member.start()
+
+        # A node restarts its etcd with growing pauses, so the whole machine is restarted.
+        leader.kill()
+        leader.node.start()
         until(lambda: "header" in leader.member.ask("kv/range", key="AA=="), "the member is back")
 
 
@@ -137,7 +157,7 @@ def delayed(url, round_trip_s=DISTANCE_S):
 
     listener = socket.create_server(("127.0.0.1", 0))
     threading.Thread(target=serve, daemon=True).start()
-    return "http://127.0.0.1:%d" % listener.getsockname()[1]
+    return "%s:%d" % (url.rpartition(":")[0], listener.getsockname()[1])
 
 
 def increments(nodes, seconds):
@@ -169,8 +189,8 @@ def varved_puts(site, node, clients, source, size):
     """Puts per second, of values that are cut from `source`."""
     with open(site.dir + "/values", "wb") as file:
         file.write(source)
-    found = run("wrk", "-t1", "-c%d" % clients, "-d%ds" % SECONDS, "--timeout=60s", "-s", VALUES,
-                node.url, "--", file.name, size, os.urandom(4).hex())
+    found = run_wrk(node, clients, "--timeout=60s", "-s", VALUES, node.address_url,
+                    "--", file.name, size, os.urandom(4).hex())
     rate, errors = re.search(r"^RESULT (.*)", found, re.M)[1].split()
     assert errors == "0", found
     node.request("PUT", "/raw/last", b"")  # so that nothing is left to slow the next measurement
@@ -193,18 +213,13 @@ def etcd_puts(site, member, clients, value):
 
 def compare_at_distance(site, round_trip_ms):
     """Plain etcd has no counter, so it gets as many clients with small puts."""
-    ours, plain = new_group(site), site.group("plain")
-    for machine in ours.machines + plain.machines:
-        member = machine.member
-        member.flags = ["--listen-peer-urls", member.peer_url]
-        member.peer_url = delayed(member.peer_url, round_trip_ms / 1000)
-    ours.start()
-    for machine in plain.machines:
-        machine.member.start()
+    # Our etcd is separate too, because proxies have to stand between its members.
+    members, plain = start_etcd(site, round_trip_ms), start_etcd(site, round_trip_ms)
+    ours = new_group(site, members).start()
 
     sources = {"": os.urandom(4 * MIB), " of JSON": json_lines(4 * MIB)}
     for _ in range(ROUNDS):
-        node, member = leader_of(ours).node, leader_of(plain).member
+        node, member = ours.nodes[members.index(leader_of(members))], leader_of(plain)
         for clients, size, kind in DISTANT_PUTS:
             row = "%g ms: put %d B%s, %d clients" % (round_trip_ms, size, kind, clients)
             note("rates", row, "varved", varved_puts(site, node, clients, sources[kind], size))
@@ -224,7 +239,8 @@ def far(site):
 
 
 def counter(site):
-    group = new_group(site)
+    # The etcd is separate, because proxies have to stand between it and one node.
+    group = new_group(site, start_etcd(site))
     settings = group.nodes[2].settings
     settings["etcd_endpoints"] = ",".join(map(delayed, settings["etcd_endpoints"].split(",")))
     waits = increments(2 * group.start().nodes, 3 * SECONDS)
@@ -233,8 +249,8 @@ def counter(site):
     note("figures", "INCR, longest wait, ms", "varved", 1000 * max(map(max, waits)))
 
 
-def peak_mib(process):
-    with open("/proc/%d/status" % process.pid, encoding="ascii") as file:
+def peak_mib(pid):
+    with open("/proc/%d/status" % pid, encoding="ascii") as file:
         return int(re.search(r"VmHWM:\s*(\d+)", file.read())[1]) / 1024
 
 
@@ -254,7 +270,7 @@ def load(site):
 
     group, writers, disk = new_group(site).start(), 16, 0
     members = [machine.member for machine in group.machines]
-    idle_mib, begin = peak_mib(group.nodes[1].process), time.monotonic()
+    idle_mib, begin = peak_mib(group.nodes[1].process.pid), time.monotonic()
     with concurrent.futures.ThreadPoolExecutor(writers) as pool:
         jobs = [pool.submit(write, writer) for writer in range(writers)]
         while concurrent.futures.wait(jobs, timeout=1).not_done:
@@ -265,13 +281,12 @@ def load(site):
          LOAD_MIB / (time.monotonic() - begin))
     note("figures", "etcd's disk at most, MiB", "varved", disk)
     note("figures", "etcd's memory at most, MiB", "varved",
-         max(peak_mib(member.process) for member in members))
+         max(peak_mib(member.pid) for member in members))
 
-    group.nodes[2].stop()
-    group.nodes[2].empty()  # makes room on the disk
-    machine = Machine(group, "late", has_member=False)
-    machine.node.settings = group.nodes[1].settings | machine.node.settings
-    group.machines.append(machine)
+    # The third node loses its store, which also makes room on the disk.
+    machine = group.machines[2]
+    machine.node.stop()
+    machine.node.empty()
     machine.node.start(wait=False)
     begin = time.monotonic()
     while machine.node.state() != "ready":
@@ -279,14 +294,13 @@ def load(site):
         time.sleep(0.1)
     note("figures", "fetch by a new node, ms", "varved", 1000 * (time.monotonic() - begin))
     note("figures", "its memory above a new node's, MiB", "varved",
-         peak_mib(machine.node.process) - idle_mib)
+         peak_mib(machine.node.process.pid) - idle_mib)
 
 
 def main():
     measurements = {one.__name__: one for one in (rates, near, far, failover, counter, load)}
-    machines.ETCD_ENV.clear()
     for name in sys.argv[2:] or measurements:
-        with contextlib.closing(Site(isolates=False)) as site:
+        with contextlib.closing(Site()) as site:
             measurements[name](site)
 
 

@@ -120,6 +120,7 @@ function setup(thread)
 end
 
 function init(arguments)
+    JSON.Authorization = wrk.headers.Authorization -- own headers replace those of the command line
     if arguments[1] == "url" then
         request = nil
         return

@@ -10,10 +10,9 @@ import subprocess
 import sys
 import time
 
-from groups import SLOTS, slot_of, start_groups, urls_of, varve
+from cluster import SLOTS, Site, slot_of, start_groups, varve
 from harness import b64
 from history import RAW
-from machines import Site
 
 ROUNDS, SECONDS, MEGABYTES, NODES = (
     int(os.environ.get(name) or default) for name, default in
@@ -23,8 +22,7 @@ SCRIPT = """
 local keys, requests = {%s}, {}
 function init()
     for i, key in ipairs(keys) do
-        requests[i] = wrk.format("PUT", "/kv/" .. key,
-                                 {["Content-Type"] = "application/octet-stream"}, ("v"):rep(100))
+        requests[i] = wrk.format("PUT", "/kv/" .. key, nil, ("v"):rep(100))
     end
 end
 function request() return requests[math.random(#requests)] end
@@ -36,22 +34,20 @@ def note(table, row, column, value):
         print(row, column, value, sep="\t", file=file)
 
 
-def processor_seconds(programs):
+def processor_seconds(pids):
     ticks = 0
-    for program in programs:
-        with open("/proc/%d/stat" % program.process.pid, encoding="ascii") as file:
+    for pid in pids:
+        with open("/proc/%d/stat" % pid, encoding="ascii") as file:
             ticks += sum(map(int, file.read().rpartition(") ")[2].split()[11:13]))
     return ticks / os.sysconf("SC_CLK_TCK")
 
 
 def start(site, names):
-    groups = [site.group(name, nodes=NODES, members=NODES) for name in names]
-    start_groups(groups)
-    return groups
+    return start_groups([site.group(name, NODES) for name in names])
 
 
 def shard(groups):
-    varve(urls_of(groups[0]), "cluster", "shard", *map(urls_of, groups))
+    varve(groups[0], "cluster", "shard", *(group.url for group in groups))
 
 
 def load(groups, number, entrance):
@@ -62,7 +58,9 @@ def load(groups, number, entrance):
     with open(path, "w", encoding="ascii") as file:
         file.write(SCRIPT % ",".join(keys))
     text = subprocess.run(["wrk", "-t1", "-c32", "-d%d" % SECONDS, "-s", path,
-                           entrance.nodes[0].url],
+                           "-H", "Content-Type: application/octet-stream",
+                           "-H", "Authorization: Bearer " + entrance.site.token,
+                           entrance.nodes[0].address_url],
                           capture_output=True, text=True, check=True).stdout
     if "Non-2xx" in text:
         raise AssertionError(text)
@@ -71,8 +69,8 @@ def load(groups, number, entrance):
 
 def measure_writes(row, groups):
     machines = [machine for group in groups for machine in group.machines]
-    programs = {"varved": [machine.node for machine in machines],
-                "etcd": [machine.member for machine in machines]}
+    programs = {"varved": [machine.node.process.pid for machine in machines],
+                "etcd": [machine.member.pid for machine in machines]}
     before = {name: processor_seconds(some) for name, some in programs.items()}
     count = sum(load(groups, number, group) for number, group in enumerate(groups))
     note("writes", row, "PUTs per second of a group", count / SECONDS / len(groups))
@@ -83,43 +81,44 @@ def measure_writes(row, groups):
 
 def measure_forwarding(groups):
     """What the node spends that passes the requests on."""
-    before = processor_seconds(groups[0].nodes[:1])
+    before = processor_seconds([groups[0].nodes[0].process.pid])
     count = load(groups, 1, groups[0])
     note("writes", "forwarded", "PUTs per second of a group", count / SECONDS)
     note("writes", "forwarded", "us of varved for each, on a machine",
-         (processor_seconds(groups[0].nodes[:1]) - before) * 1e6 / count)
+         (processor_seconds([groups[0].nodes[0].process.pid]) - before) * 1e6 / count)
 
 
 def longest_wait(groups, command):
     """Writes one key until the command has ended."""
     longest = 0
-    while not command.done():
-        begin = time.monotonic()
-        while groups[0].nodes[0].request("PUT", "/kv/busy", b"v", [RAW]).status != 200:
-            pass
-        longest = max(longest, time.monotonic() - begin)
-        time.sleep(0.005)
+    with groups[0].nodes[0].connect() as conn:
+        while not command.done():
+            begin = time.monotonic()
+            while conn.request("PUT", "/kv/busy", b"v", [RAW]).status != 200:
+                pass
+            longest = max(longest, time.monotonic() - begin)
+            time.sleep(0.005)
     return longest
 
 
 def measure_moves(groups, value_bytes):
-    url, count = urls_of(groups[0]), MEGABYTES * 1000000 // value_bytes
-    varve(url, "import", given="".join(
+    count = MEGABYTES * 1000000 // value_bytes
+    varve(groups[0], "import", given="".join(
         '{"key":"k%09d","value":"%s"}\n' % (i, b64(random.randbytes(value_bytes)))
         for i in range(count)) + '{"count":%d}\n' % count)
     shard(groups)
     row = "values of %d bytes" % value_bytes
     for turn in range(1, ROUNDS + 1):
         with concurrent.futures.ThreadPoolExecutor() as pool:
-            command = pool.submit(varve, url, "cluster", "move", "0-%d" % (SLOTS - 1), "--json",
-                                  "--to", groups[turn % 2].name)
+            command = pool.submit(varve, groups[0], "cluster", "move", "0-%d" % (SLOTS - 1),
+                                  "--json", "--to", groups[turn % 2].name)
             note("moves", row, "longest wait of a write, ms", longest_wait(groups, command) * 1000)
         move = json.loads(command.result())
         note("moves", row, "MB per second, from start to end", MEGABYTES * 1000 / move["ms"])
 
 
 def main():
-    with contextlib.closing(Site(isolates=False)) as site:
+    with contextlib.closing(Site()) as site:
         plain, one, *three = start(site, ["plain", "one", "a", "b", "c"])
         shard([one])
         shard(three)
@@ -128,7 +127,7 @@ def main():
                 measure_writes(row, groups)
             measure_forwarding(three)
     for value_bytes in (1000, 100000):
-        with contextlib.closing(Site(isolates=False)) as site:
+        with contextlib.closing(Site()) as site:
             measure_moves(start(site, "ab"), value_bytes)
 
 

@@ -16,7 +16,7 @@ import pytest
 
 import harness
 from buckets import BucketCase, FolderAsS3, age_files, export, url_of, utc
-from cluster import Etcd, Node, shard
+from cluster import PATIENT, Node, open_site, shard, start_groups, varve
 from nemesis import fault_switches
 from programs import run_varve
 from tokens import token_lines, write_private
@@ -66,8 +66,9 @@ class ServerCase(BucketCase):
         return sender
 
     def reported_at(self, daemon=None):
-        answer = (daemon or self.daemon).request("GET", "/stats", None,
-                                                 [("Authorization", "Bearer ops")])
+        daemon = daemon or self.daemon
+        token = daemon.token if isinstance(daemon, Node) else "ops"
+        answer = daemon.request("GET", "/stats", None, [("Authorization", "Bearer " + token)])
         return answer.json()["server"]["offsite_backup_at"]
 
 
@@ -78,7 +79,7 @@ class Folder(ServerCase):
         begun = int(time.time())
         sender = self.send_until(self.put("user/2"))
         self.put("user/3")
-        before = export(url_of(self.daemon))
+        before = export(self.daemon)
         good_ms = before[b"user/3"][1]
         harness.until(lambda: time.time() * 1000 > good_ms + 2)
         wrong = int(self.daemon.request("DELETE", "/kv?prefix=user/").header("X-Varve-Revision"))
@@ -177,7 +178,7 @@ class Folder(ServerCase):
         self.send_base()
         table = max(self.objects("files"), key=os.path.getsize)
         table.write_bytes(table.read_bytes()[::-1])
-        self.assertEqual(self.restored(), export(url_of(self.daemon)))
+        self.assertEqual(self.restored(), export(self.daemon))
         self.assertIn(table.name, self.tool("drill", self.dir / "drill", code=1))
 
     def test_a_gap_is_never_hidden(self):
@@ -193,7 +194,7 @@ class Folder(ServerCase):
         self.assertIn("changes were missed", sender.log())
         self.assertEqual([(span["first_revision"], span["last_revision"]) for span in self.spans()],
                          [(1, 1), (4, 4)])
-        missed_ms = export(url_of(self.daemon))[b"b"][1]
+        missed_ms = export(self.daemon)[b"b"][1]
         for until in (missed, utc(missed_ms)):
             self.assertRegex(self.refused("--until", until), "gap.* up to revision 1 ")
         self.assertEqual(len(self.restored()), 4)
@@ -330,7 +331,7 @@ class Rollback(ServerCase):
     def assert_not_joined(self, sender):
         """The bucket had the revisions up to 3, and the server is at 5."""
         sender.until(lambda: self.has(5))
-        self.assertEqual(self.restored(), export(url_of(self.daemon)))
+        self.assertEqual(self.restored(), export(self.daemon))
         self.assertEqual(list(self.restored("--until=3")), [b"first", b"same", b"undone"])
         self.assertIn("gap", self.refused("--until=4"))
 
@@ -370,16 +371,12 @@ class Rollback(ServerCase):
         self.assert_not_joined(self.send([self.daemon]))
 
     def test_a_whole_cluster(self):
-        etcd = Etcd()
-        self.addCleanup(etcd.remove)
-        self.daemon = self.adopt(Node(etcd, "a")).start()
+        machine, = open_site(self).group("n", 1, **PATIENT).machines
+        self.daemon, etcd = self.adopt(machine.node).start(), machine.member
 
         def while_stopped(act):
             self.daemon.stop()
-            etcd.kill()
             result = act()
-            etcd.process = subprocess.Popen(etcd.process.args, stderr=subprocess.DEVNULL,
-                                            env={"PATH": os.environ["PATH"]})
             self.daemon.start()
             return result
         first = self.put("first")
@@ -392,7 +389,7 @@ class Rollback(ServerCase):
         while_stopped(lambda: [snapshot.reset() for snapshot in snapshots])
         revision = max(self.put("new%d" % number) for number in range(20))
         self.send_until(revision)
-        self.assertEqual(self.restored(), export(url_of(self.daemon)))
+        self.assertEqual(self.restored(), export(self.daemon))
 
     def test_no_base_is_ahead_of_the_changes(self):
         sender = self.send_until(1, "--every=1s", "--interval=1h")
@@ -488,7 +485,7 @@ class S3(ServerCase):
         states = {}
         for _ in range(3):
             revision = self.put_table("a")
-            states[revision] = export(url_of(self.daemon))
+            states[revision] = export(self.daemon)
             self.daemon.request("POST", "/admin/compact?wait=true")
             self.send_base()
         bases = self.objects("base")
@@ -543,12 +540,12 @@ class Clocks(ServerCase):
     def assert_mistake_is_left_out(self, writer, set_clock):
         """The mistake goes to `writer`. Then the clock is set, and self.daemon makes a base."""
         self.put("key", b"good", writer)
-        good = export(url_of(writer))
+        good = export(writer)
         good_ms = good[b"key"][1]
 
         def is_later():
             self.put("tick", b"", writer)
-            return export(url_of(writer))[b"tick"][1] > good_ms + 1
+            return export(writer)[b"tick"][1] > good_ms + 1
         harness.until(is_later)
         self.put("key", b"mistake", writer)
         set_clock()
@@ -567,23 +564,21 @@ class Clocks(ServerCase):
         self.assertIn("clock", self.assert_mistake_is_left_out(self.daemon, lambda: shift(-5400)))
 
     def test_a_node_whose_clock_is_behind_makes_the_base(self):
-        etcd = Etcd()
-        self.addCleanup(etcd.remove)
-        writer = self.adopt(Node(etcd, "a")).start()
-        self.daemon = self.adopt(Node(etcd, "b"))
-        shift = self.with_clock(self.daemon)
+        group = open_site(self).group("n", 2, **PATIENT)
+        writer, self.daemon = map(self.adopt, group.nodes)
+        group.start()
         self.send_base()
         self.assert_mistake_is_left_out(writer, lambda: None)
-        self.assert_mistake_is_left_out(writer, lambda: shift(-3600))
+        self.assert_mistake_is_left_out(writer,
+                                        lambda: self.daemon.switches.set("clock_set", -3600))
 
 
 class Shards(ServerCase):
     def start_groups(self):
-        groups = {}
-        for name in ("east", "west"):
-            etcd = Etcd()
-            self.addCleanup(etcd.remove)
-            groups[name] = self.adopt(Node(etcd, "a", cluster=name)).start()
+        site = open_site(self)
+        groups = {name: self.adopt(site.group(name, 1, **PATIENT).nodes[0])
+                  for name in ("east", "west")}
+        start_groups(site.groups)
         return groups
 
     def test_keys_that_a_group_has_given_away_are_not_restored(self):
@@ -592,7 +587,7 @@ class Shards(ServerCase):
         shard(**groups)
         given, kept = "b", "c"  # in the slots 3300 and 7365
         for key in (given, kept):
-            self.assertEqual(run_varve(url_of(east), "put", key, "v").returncode, 0)
+            varve(east, "put", key, "v")
 
         # West knows nothing of this move, so east never deletes the key.
         before = east.request("GET", "/cluster/slots")
@@ -618,11 +613,10 @@ class Shards(ServerCase):
         shard(**groups)
         keys = ["k%d" % number for number in range(20)]
         for key in keys:
-            self.assertEqual(run_varve(url_of(groups["east"]), "put", key, "v").returncode, 0)
-        moved = run_varve(url_of(groups["east"]), "cluster", "move", "0-4095", "--to", "west")
-        self.assertEqual(moved.returncode, 0, moved.stderr)
+            varve(groups["east"], "put", key, "v")
+        varve(groups["east"], "cluster", "move", "0-4095", "--to", "west")
         for key in keys:
-            self.assertEqual(run_varve(url_of(groups["east"]), "put", key, "w").returncode, 0)
+            varve(groups["east"], "put", key, "w")
 
         content = {}
         for name, node in groups.items():
@@ -633,7 +627,7 @@ class Shards(ServerCase):
             self.assertTrue(0 < len(part) < len(keys))
             self.assertFalse(content.keys() & part.keys())
             content |= part
-        self.assertEqual(content, export(url_of(groups["east"])))
+        self.assertEqual(content, export(groups["east"]))
 
         # The copy of one group does not count for another.
         both = self.send(list(groups.values()))

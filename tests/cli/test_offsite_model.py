@@ -17,7 +17,7 @@ import pytest
 
 import harness
 from buckets import KEYS, BadLink, BucketCase, age_files, utc
-from cluster import Etcd, Node
+from cluster import PATIENT, open_site
 from harness import SEED, ProtocolError, b64, url64
 
 pytestmark = pytest.mark.concurrent
@@ -255,11 +255,9 @@ class Pruning(ModelCase):
 
 class Cluster(ModelCase):
     def test_restores_equal_the_model(self):
-        etcd = Etcd()
-        self.addCleanup(etcd.remove)
-        nodes = [self.adopt(Node(etcd, name, **SETTINGS)).start(wait=False) for name in "abc"]
-        for node in nodes:
-            node.wait_ready()
+        group = open_site(self).group("n", **PATIENT, **SETTINGS)
+        nodes = [self.adopt(node) for node in group.nodes]
+        group.start()
         lost = []
 
         def lose_node():

@@ -15,7 +15,7 @@ import threading
 
 import varve
 from chromium import Browser, Tab
-from harness import TOP, WAIT_TIMEOUT_S, require_program
+from harness import TOP, WAIT_TIMEOUT_S, clean_env, client_context, require_program
 
 HERE = pathlib.Path(__file__).parent
 
@@ -68,7 +68,8 @@ def invoke(target, name, args, options):
 
 
 class PythonDriver:
-    def __init__(self):
+    def __init__(self, ca_file=None):
+        self.options = {"ssl_context": client_context(ca_file)} if ca_file else {}
         self.db, self.feed, self.locks = None, None, {}
         self.pool = concurrent.futures.ThreadPoolExecutor(16)
 
@@ -89,7 +90,7 @@ class PythonDriver:
 
     def connect(self, urls, **options):
         self.close()
-        self.db = varve.connect(urls, **options)
+        self.db = varve.connect(urls, **self.options, **options)
 
     def batch(self, ops, lock=None):
         with self.locks[lock]["entered"].result().batch() if lock else self.db.batch() as batch:
@@ -150,10 +151,11 @@ class NodeDriver(JavaScriptDriver):
         for await (const line of createInterface(process.stdin)) console.log(await perform(line));
         process.exit();"""
 
-    def __init__(self):
+    def __init__(self, ca_file=None):
         require_program("node")
         self.process = subprocess.Popen(
             ["node", "--no-warnings", "--input-type=module", "-e", self.SCRIPT], cwd=HERE,
+            env=clean_env({"NODE_EXTRA_CA_CERTS": ca_file}),
             stdin=subprocess.PIPE, stdout=subprocess.PIPE, encoding="utf-8")
 
     def close(self):

@@ -14,7 +14,7 @@ import unittest.mock
 
 import pytest
 
-from cluster import Etcd, Node, shard
+from cluster import PATIENT, open_site, shard, start_groups
 from drivers import ChromiumDriver, Failure, NodeDriver, PythonDriver, varve
 from harness import (WAIT_TIMEOUT_S, Daemon, budget_choose, client_context, free_port,
                      make_certificate, until)
@@ -27,7 +27,7 @@ ALL_BYTES = bytes(range(256)).decode("latin-1")
 
 
 def url_of(daemon):
-    return "http://127.0.0.1:%d" % daemon.port
+    return "%s://127.0.0.1:%d" % ("https" if daemon.tls else "http", daemon.port)
 
 
 def op(name, *args, **options):
@@ -70,7 +70,7 @@ class Scenarios:
 
     def lossy(self):
         """Connects through a proxy."""
-        proxy = self.enterContext(LossyProxy(self.owner.port))
+        proxy = self.enterContext(LossyProxy(self.owner.port, self.owner.tls))
         self.connect([proxy.url])
         return proxy
 
@@ -356,18 +356,22 @@ class OneNode(Scenarios):
         self.assertEqual(self.call("next_commit")["revision"], revision)
 
 
-class Cluster(Scenarios):
+class OnSite(Scenarios):
+    @classmethod
+    def setUpClass(cls):
+        cls.site = open_site(cls)
+        cls.token, cls.driver = cls.site.token, cls.Driver(cls.site.ca_file)
+        cls.addClassCleanup(cls.driver.close)
+        cls.start_store()
+
+
+class Cluster(OnSite):
     """The first node that the client knows is down, except in the test of faults."""
 
     @classmethod
     def start_store(cls):
-        etcd = Etcd()
-        cls.addClassCleanup(etcd.remove)
-        cls.nodes = [Node(etcd, name, http_threads="1") for name in "abc"]
-        for node in cls.nodes:
-            cls.addClassCleanup(node.remove)
-            node.start()
-        cls.nodes[0].args.remove("--cluster-create=true")
+        # The first of the group has etcd's leader, so it comes last here, which saves an election.
+        cls.nodes = cls.site.group("n", http_threads=1, **PATIENT).start().nodes[::-1]
         cls.nodes[0].kill()
         cls.urls, cls.owner = [url_of(node) for node in cls.nodes], cls.nodes[1]
 
@@ -421,18 +425,14 @@ class Cluster(Scenarios):
             self.assertEqual([change["value"] for change in commit["changes"]], [str(count)])
 
 
-class Shards(Scenarios):
+class Shards(OnSite):
     """The client knows only the group that does not have the test's keys."""
 
     @classmethod
     def start_store(cls):
-        cls.groups = []
-        for name in ("low", "high"):
-            etcd = Etcd()
-            cls.addClassCleanup(etcd.remove)
-            cls.groups.append(Node(etcd, "a", cluster=name, http_threads="1"))
-            cls.addClassCleanup(cls.groups[-1].remove)
-            cls.groups[-1].start()
+        start_groups([cls.site.group(name, 1, http_threads=1, **PATIENT)
+                      for name in ("low", "high")])
+        cls.groups = cls.site.nodes
         shard(low=cls.groups[0], high=cls.groups[1])
 
     def setUp(self):

@@ -17,9 +17,9 @@ import unittest
 
 import pytest
 
+from cluster import cut_power, open_site
 from drivers import HERE, TOP, varve
 from harness import clean_env, require_program, until
-from machines import CHILDREN, Site, cut_power
 from programs import varve_path
 
 pytestmark = pytest.mark.integration
@@ -35,11 +35,9 @@ Step = collections.namedtuple("Step", "token time pid kind")
 class Holders(unittest.TestCase):
     def setUp(self):
         require_program("node")
-        site = Site(isolates=False)
-        self.addCleanup(site.close)
+        site = self.site = open_site(self)
         # The changes of the whole run are read at its end.
-        self.group = site.group("locks", members=CHILDREN, http_threads=1,
-                                changes_keep_ms="2h").start()
+        self.group = site.group("locks", http_threads=1, changes_keep_ms="2h").start()
         self.urls = [node.url for node in self.group.nodes]
         self.journal = pathlib.Path(site.dir, "journal")
         self.journal.touch()
@@ -57,8 +55,8 @@ class Holders(unittest.TestCase):
                              "HOLDER_SEED": str(random.getrandbits(32)),
                              "PYTHONPATH": str(TOP / "api/clients/python/src")})
             process = self.processes[number] = subprocess.Popen(
-                [*arguments, self.journal], env=env, stdin=subprocess.DEVNULL,
-                stderr=subprocess.PIPE, text=True)
+                [*self.site.client_launcher, *arguments, self.journal], env=env,
+                stdin=subprocess.DEVNULL, stderr=subprocess.PIPE, text=True)
             if self.ends.is_set():
                 process.kill()
             errors = process.communicate()[1]
@@ -131,7 +129,8 @@ class Holders(unittest.TestCase):
         return len(tokens)
 
     def test_one_at_a_time(self):
-        db = self.enterContext(varve.connect(self.urls))
+        db = self.enterContext(varve.connect([node.address_url for node in self.group.nodes],
+                                             token=self.site.token, ssl_context=self.site.tls))
         beginning = next(db.watch(KEY)).position
         began = time.monotonic()
         with concurrent.futures.ThreadPoolExecutor(HOLDERS) as pool:

@@ -16,10 +16,9 @@ from urllib.parse import quote
 
 import pytest
 
-from groups import slot_of, start_groups, varve
+from cluster import open_site, slot_of, start_groups, varve
 from harness import b64, budget_choose, make_request, not_under_tsan, pause, until
 from history import RAW
-from machines import Site
 from tokens import token_lines, write_private
 
 pytestmark = pytest.mark.concurrent
@@ -42,10 +41,9 @@ class Store(unittest.TestCase):
 
     @classmethod
     def setUpClass(cls):
-        cls.site = Site(isolates=False)
-        cls.addClassCleanup(cls.site.close)
-        groups = [cls.site.group(name, nodes=1, members=1, http_threads=1, **cls.SETTINGS)
-                  for name in "abc"]
+        cls.site = open_site(cls)
+        groups = [cls.site.group(name, nodes=1, http_threads=1, **cls.SETTINGS) for name in "abc"]
+        cls.stand_in_tls = cls.site.stand_in_tls()
         start_groups(groups)
         cls.nodes = cls.a, cls.b, cls.c = [group.nodes[0] for group in groups]
         cls.map = {"slots": THIRDS,
@@ -73,9 +71,9 @@ class Store(unittest.TestCase):
         self.assertEqual(answer.status, status, answer)
         return answer
 
-    def held(self, resource, node=None, headers=()):
+    def held(self, resource, node=None, headers=(), holder='[^"]*'):
         text = (node or self.a).request("GET", "/metrics", None, headers).body.decode()
-        pattern = r'_used{token="[^"]*",resource="%s"} (\d+)' % resource
+        pattern = r'_used{token="%s",resource="%s"} (\d+)' % (holder, resource)
         return sum(map(int, re.findall(pattern, text)))
 
 
@@ -161,7 +159,8 @@ class Forwarding(Store):
         writes = []
 
         def serve(conn):
-            with conn, contextlib.suppress(OSError):
+            with contextlib.suppress(OSError), \
+                    self.stand_in_tls.wrap_socket(conn, server_side=True) as conn:
                 for count in itertools.count():
                     if not (text := conn.recv(65536)):
                         return
@@ -178,7 +177,7 @@ class Forwarding(Store):
         with socket.create_server(("127.0.0.1", 0)) as server:
             threading.Thread(target=accept, daemon=True).start()
             self.set_map(self.a, groups=self.map["groups"] | {
-                "b": [{"url": "http://127.0.0.1:%d" % server.getsockname()[1]}]})
+                "b": [{"url": "https://127.0.0.1:%d" % server.getsockname()[1]}]})
             self.ask(200, "DELETE", "/raw/" + key_of("b"))
             answer = self.ask(503, "DELETE", "/raw/" + key_of("b"))
         self.assertEqual((answer.json()["code"], len(writes)), ("outcome_unknown", 2))
@@ -204,7 +203,7 @@ class Forwarding(Store):
     # Ranges
 
     def fill(self, keys, size=10):
-        varve(self.a.url, "import", given="".join(
+        varve(self.a, "import", given="".join(
             json.dumps({"key64": b64(key).replace("+", "-").replace("/", "_").rstrip("="),
                         "value": b64(b"v" * size)}) + "\n" for key in keys) +
             '{"count":%d}\n' % len(keys))
@@ -302,12 +301,15 @@ class Tokens(Store):
         def waiting():
             return self.held("forwards", headers=[bearer("other")])
 
-        self.a.stop()
         tokens = self.site.dir + "/tokens"
         write_private(tokens, token_lines({name: ("read", 20 * name)
                                            for name in ("greedy", "other")}))
-        self.a.settings |= {"token_file": tokens, "max_connections": 120}
-        self.a.start()
+        for node in self.a, self.c:
+            node.stop()
+            node.settings |= {"token_file": tokens, "max_connections": 120}
+            node.start(wait=False)
+        for node in self.a, self.c:
+            node.wait_ready()
 
         # The group c has a share of 20 requests.
         pause(self.c.process)
@@ -345,7 +347,7 @@ class Failures(Store):
             with concurrent.futures.ThreadPoolExecutor() as pool:
                 for answer in pool.map(lambda request: self.a.request(*request), requests):
                     self.assertEqual(answer.status, 503, answer)
-        self.assertIn(key, varve(self.a.url, "export", "--group=b"))
+        self.assertIn(key, varve(self.a, "export", "--group=b"))
         until(lambda: self.ask(503, "DELETE", "/kv?prefix=none").json().get("committed") ==
               ["a", "b", "c"], "all groups are asked")
 
@@ -365,10 +367,11 @@ class Failures(Store):
             return problem.json()["detail"] == "group b: no leader" and waits[-1] == "0"
 
         with http.server.ThreadingHTTPServer(("127.0.0.1", 0), Refuser) as server:
+            server.socket = self.stand_in_tls.wrap_socket(server.socket, server_side=True)
             threading.Thread(target=server.serve_forever, args=(0.1,), daemon=True).start()
             try:
                 self.set_map(self.a, groups=self.map["groups"] | {
-                    "b": [{"url": "http://127.0.0.1:%d" % server.server_port}]})
+                    "b": [{"url": "https://127.0.0.1:%d" % server.server_port}]})
                 until(is_refused, "the group is named, and the wait has run out")
             finally:
                 server.shutdown()
@@ -401,17 +404,26 @@ class Failures(Store):
                     outcomes.append(answer.json()["code"])
                 is_over.wait(0.1)
 
+        def has_seen_both_refusals():
+            for group, size in itertools.product("ab", (10, 1 << 20)):
+                self.served("PUT", "/raw/" + key_of(group), bytes(size))
+
+            # Of 20 places, the group gets half, and then the token half of the rest.
+            self.assertLessEqual(self.held("forwards", holder="group:c"), 10)
+            self.assertLess(self.held("forwards"), 20)
+            self.assertLessEqual(self.held("forwarded_bytes"), 4 << 20)
+            return {"busy", "outcome_unknown"} <= set(outcomes)
+
+        # A node that hangs finishes no TLS handshake, so a write is sent to it only on a connection
+        # that is open already.
+        self.served("PUT", "/raw/" + key_of("c"), b"")
         self.c.signal(signal.SIGSTOP)
         self.addCleanup(self.c.wait_ready)
         self.addCleanup(self.c.signal, signal.SIGCONT)
         with concurrent.futures.ThreadPoolExecutor(24) as pool:
             floods = [pool.submit(flood, size) for size in [10] * 16 + [1 << 20] * 8]
             try:
-                while not {"busy", "outcome_unknown"} <= set(outcomes):
-                    for group, size in itertools.product("ab", (10, 1 << 20)):
-                        self.served("PUT", "/raw/" + key_of(group), bytes(size))
-                    self.assertLessEqual(self.held("forwards"), 10)
-                    self.assertLessEqual(self.held("forwarded_bytes"), 4 << 20)
+                until(has_seen_both_refusals, lambda: str(set(outcomes)))
             finally:
                 is_over.set()
             for one in floods:
@@ -427,4 +439,4 @@ class Failures(Store):
                 ("GET", "/kv/range"), ("DELETE", "/kv?prefix=k"),
                 ("GET", "/raw/%s?wait=1" % key_of("c"))]))
         self.served("GET", "/raw/" + key_of("b"), None, [RAW])
-        self.assertIn(key_of("b"), varve(self.a.url, "ls", "--group=b"))
+        self.assertIn(key_of("b"), varve(self.a, "ls", "--group=b"))

@@ -3,16 +3,14 @@
 import json
 import os
 import random
-import shutil
 import subprocess
 import unittest
 
 import pytest
 
-from groups import (COMMAND_TIMEOUT_S, SLOTS, export, read_map, settled_claims, slot_of,
-                    start_groups, start_varve, urls_of, varve)
+from cluster import (COMMAND_TIMEOUT_S, PATIENT, SLOTS, call, export, open_site, read_map,
+                     settled_claims, slot_of, start_groups, start_varve, varve)
 from harness import b64, require_built, until
-from machines import Site, call
 
 pytestmark = pytest.mark.integration
 
@@ -32,16 +30,13 @@ class Life(unittest.TestCase):
     """One store, from its first map to the removal of a group."""
 
     def setUp(self):
-        site = Site(isolates=False)
-        self.addCleanup(site.close)
+        site = open_site(self)
         self.groups = self.a, self.b, self.c = [
-            site.group(name, nodes=1, members=1, cluster_timeout_ms="50s", http_threads=1)
-            for name in "abc"]
+            site.group(name, nodes=1, http_threads=1, **PATIENT) for name in "abc"]
         self.c.nodes[0].settings |= {"max_body_bytes": "128KiB", "max_value_bytes": "64KiB"}
         self.backups = self.b.nodes[0].settings["backup_dir"] = site.dir + "/backups"
         os.mkdir(self.backups)
         start_groups(self.groups)
-        self.url = urls_of(self.a)
         # Long keys, so that a listing does not fit into the buffers on its way.
         self.keys = ["k/%05d/%s" % (i, "x" * 80) for i in range(KEYS)]
         self.items = [{"key": key, "value": b64(random.randbytes(i % 20)), "modified_at_ms": 1 + i,
@@ -49,7 +44,7 @@ class Life(unittest.TestCase):
                       for i, key in enumerate(self.keys)]
 
     def cluster(self, *args, code=0):
-        return varve(self.url, "cluster", *args, code=code)
+        return varve(self.a, "cluster", *args, code=code)
 
     def test_life(self):
         for stage in (self.shard, self.move_a_followed_tag, self.follow_the_map,
@@ -60,24 +55,24 @@ class Life(unittest.TestCase):
 
     def shard(self):
         self.assertIn("not sharded", self.cluster("rebalance", code=4))
-        varve(urls_of(self.b), "put", "k", "v")
-        self.assertIn("b has keys", self.cluster("shard", self.url, urls_of(self.b), code=4))
-        self.assertIn("named a", self.cluster("shard", self.url, self.url, code=4))
-        varve(urls_of(self.b), "del", "k")
+        varve(self.b, "put", "k", "v")
+        self.assertIn("b has keys", self.cluster("shard", self.a.url, self.b.url, code=4))
+        self.assertIn("named a", self.cluster("shard", self.a.url, self.a.url, code=4))
+        varve(self.b, "del", "k")
         for _ in range(2):
-            self.cluster("shard", self.url, urls_of(self.b))
+            self.cluster("shard", self.a.url, self.b.url)
         self.assertEqual(settled_claims(self.groups[:2]),
                          {"a": set(range(8192)), "b": set(range(8192, SLOTS))})
-        self.assertIn("already", self.cluster("shard", urls_of(self.c), self.url, code=4))
+        self.assertIn("already", self.cluster("shard", self.c.url, self.a.url, code=4))
         self.assertRegex(self.cluster("status"), r"(?s)group a .*0-8191\ngroup b .*8192-16383\n")
         status = json.loads(self.cluster("status", "--json"))
         self.assertEqual(status["groups"]["b"]["slots"], [[8192, 16383]])
 
     def move_a_followed_tag(self):
         """The follower is told why it ends, and how to begin again. That then works."""
-        varve(self.url, "put", "{b}1", "one")  # in the group a
+        varve(self.a, "put", "{b}1", "one")  # in the group a
         for target in "ba":
-            with start_varve(urls_of(self.b), "watch", "--initial", "{b}") as watch:
+            with start_varve(self.b, "watch", "--initial", "{b}") as watch:
                 self.addCleanup(watch.kill)
                 _, present, _ = [json.loads(watch.stdout.readline()) for _ in range(3)]
                 self.assertEqual(present["key"], "{b}1")
@@ -85,36 +80,36 @@ class Life(unittest.TestCase):
                 _, errors = watch.communicate(timeout=COMMAND_TIMEOUT_S)
             self.assertNotEqual(watch.returncode, 0)
             self.assertRegex(errors, "(?s)slots have moved.*--initial")
-        varve(self.url, "del", "{b}1")
+        varve(self.a, "del", "{b}1")
 
     def follow_the_map(self):
         given = lines_of([*self.items, {"count": KEYS}])
-        varve(self.url, "import", given=lines_of([*self.items[:50], {"count": 50}]))
-        varve(self.url, "import", "--if-absent", given=given)
-        self.assertEqual(contents(export(urls_of(self.b))), contents(self.items))
-        self.assertEqual(varve(self.url, "ls", "-r", "--limit=2500").split(), self.keys[:-2501:-1])
-        self.assertEqual(varve(self.url, "ls", "k/0001").split(), self.keys[10:20])
-        self.assertEqual(varve(self.url, "count", "--start=k/00100"), "%d\n" % (KEYS - 100))
+        varve(self.a, "import", given=lines_of([*self.items[:50], {"count": 50}]))
+        varve(self.a, "import", "--if-absent", given=given)
+        self.assertEqual(contents(export(self.b)), contents(self.items))
+        self.assertEqual(varve(self.a, "ls", "-r", "--limit=2500").split(), self.keys[:-2501:-1])
+        self.assertEqual(varve(self.a, "ls", "k/0001").split(), self.keys[10:20])
+        self.assertEqual(varve(self.a, "count", "--start=k/00100"), "%d\n" % (KEYS - 100))
         for key in ("{a}1", "{b}1"):  # in the groups b and a
-            varve(self.url, "put", key, "one")
-            varve(self.url, "batch", given=lines_of({"op": "put", "key": key + more, "value": ""}
+            varve(self.a, "put", key, "one")
+            varve(self.a, "batch", given=lines_of({"op": "put", "key": key + more, "value": ""}
                                                     for more in "xy"))
-            self.assertEqual(varve(self.url, "get", key), "one")
-            self.assertEqual(varve(self.url, "ls", key).split(), [key, key + "x", key + "y"])
+            self.assertEqual(varve(self.a, "get", key), "one")
+            self.assertEqual(varve(self.a, "ls", key).split(), [key, key + "x", key + "y"])
             for more in ((), ("--group", "ab"[slot_of(key) >= 8192])):
-                with start_varve(self.url, "watch", "--initial", "{" if more else key,
+                with start_varve(self.a, "watch", "--initial", "{" if more else key,
                                  *more) as watch:
                     lines = [json.loads(watch.stdout.readline()) for _ in range(2)]
                     watch.kill()
                 self.assertEqual(lines[1]["key"], key)
-            varve(self.url, "del", "--yes", "--prefix", key)
-            varve(self.url, "get", key, code=1)
+            varve(self.a, "del", "--yes", "--prefix", key)
+            varve(self.a, "get", key, code=1)
 
     def refuse_what_spans_groups(self):
-        varve(self.url, "batch", code=4,
+        varve(self.a, "batch", code=4,
               given=lines_of({"op": "delete", "key": key} for key in self.keys[:10]))
-        varve(self.url, "batch", code=4, given=lines_of([{"op": "delete_range", "prefix": "k"}]))
-        self.assertIn("--group", varve(self.url, "watch", code=4))
+        varve(self.a, "batch", code=4, given=lines_of([{"op": "delete_range", "prefix": "k"}]))
+        self.assertIn("--group", varve(self.a, "watch", code=4))
         self.assertIn("one owner", self.cluster("move", "8000-9000", "--to=b", code=4))
         self.assertIn("one owner", self.cluster("move", "8000-9000", "--to=a", code=4))
         self.assertIn("no group", self.cluster("move", "1", "--to=c", code=4))
@@ -122,24 +117,24 @@ class Life(unittest.TestCase):
                       ["move", "1", "--to=b", "--dry-run"], ["rebalance", "--abort"], ["other"]):
             self.cluster(*wrong, code=2)
         self.cluster("rebalance", "--empty=a,b", code=4)
-        self.assertEqual(varve(self.url, "count"), "%d\n" % KEYS)
+        self.assertEqual(varve(self.a, "count"), "%d\n" % KEYS)
 
     def rebalance(self, *args):
         moves = map(json.loads, self.cluster("rebalance", "--json", *args).splitlines())
         self.assertAlmostEqual(sum(move["slots"][1] - move["slots"][0] + 1 for move in moves),
                                SLOTS / 3, delta=1)
-        self.assertEqual(contents(export(self.url)), contents(self.items))
+        self.assertEqual(contents(export(self.a)), contents(self.items))
         return sorted(map(len, settled_claims(self.groups).values()))
 
     def grow(self):
-        varve(urls_of(self.c), "put", "k", "v")
-        self.assertIn("c has keys", self.cluster("add", urls_of(self.c), code=4))
-        varve(urls_of(self.c), "del", "k")
+        varve(self.c, "put", "k", "v")
+        self.assertIn("c has keys", self.cluster("add", self.c.url, code=4))
+        varve(self.c, "del", "k")
         for _ in range(2):
-            self.cluster("add", urls_of(self.c))
+            self.cluster("add", self.c.url)
         self.assertEqual(self.cluster("rebalance", "--dry-run").count("would move"), 2)
-        with start_varve(self.url, "ls") as listing, \
-                start_varve(self.url, "export") as stream:
+        with start_varve(self.a, "ls") as listing, \
+                start_varve(self.a, "export") as stream:
             first = stream.stdout.readline(), listing.stdout.readline()
             self.assertEqual(self.rebalance(), [5461, 5461, 5462])
             # A cursor holds after a move, and a stream has its snapshots.
@@ -153,11 +148,11 @@ class Life(unittest.TestCase):
     def shrink(self):
         slots = settled_claims(self.groups)["c"]
         key = next(key for key in map("new{}".format, range(100)) if slot_of(key) in slots)
-        with start_varve(self.url, "shell", stdin=subprocess.PIPE) as shell:
+        with start_varve(self.a, "shell", stdin=subprocess.PIPE) as shell:
             print("put %s v\nget %s" % (key, key), file=shell.stdin, flush=True)
             while shell.stdout.readline() not in ("v\n", ""):
                 pass
-            varve(self.url, "del", key)
+            varve(self.a, "del", key)
             self.assertEqual(self.rebalance("--empty=c"), [0, 8192, 8192])
             self.c.nodes[0].kill()
             # This client still believes that the key is in the group that is gone.
@@ -171,13 +166,12 @@ class Life(unittest.TestCase):
     def refuse_a_namesake(self):
         """An empty cluster that is called like a group must not get that group's requests."""
         machine, before = self.c.machines[0], read_map(self.a)
-        machine.member.kill()
-        for folder in (machine.node.data_dir, machine.member.data_dir):
-            shutil.rmtree(folder)
-        machine.node.settings |= {"cluster": "b", "cluster_create": "true"}
-        start_groups([self.c])
-        for url in (self.url, urls_of(self.b)):
-            varve(url, "cluster", "add", urls_of(self.c), code=4)
+        machine.wipe()
+        machine.node.settings["cluster"] = "b"
+        machine.node.creates_cluster = True
+        self.c.start()
+        for group in (self.a, self.b):
+            varve(group, "cluster", "add", self.c.url, code=4)
         self.assertEqual(read_map(self.a), before)
 
     @staticmethod
@@ -220,7 +214,7 @@ class Life(unittest.TestCase):
         self.assertIn("still has the keys", self.cluster("assign", slots, "--to=b", code=4))
         self.cluster("assign", slots, "--to=a")
         self.await_all_confirmed()
-        self.assertEqual(contents(export(self.url)), contents(self.items))
+        self.assertEqual(contents(export(self.a)), contents(self.items))
 
     def stop_two_owners(self):
         """A map that was written by hand gives b all slots."""
@@ -243,27 +237,24 @@ class Life(unittest.TestCase):
 
         self.assertIn("given up %d" % (SLOTS - len(own)), self.cluster("confirm", "b", "--drop"))
         self.await_all_confirmed()
-        self.assertEqual(contents(export(self.url)), contents(self.items))
+        self.assertEqual(contents(export(self.a)), contents(self.items))
 
     def restore_b(self):
         machine = self.b.machines[0]
-        machine.node.kill()
-        machine.member.kill()
-        for folder in (machine.node.data_dir, machine.member.data_dir):
-            shutil.rmtree(folder)
+        machine.wipe()
         call(require_built("VARVE_TOOL"), "restore", self.backups + "/monday",
              machine.node.data_dir)
-        machine.node.settings["cluster_create"] = "true"
-        start_groups([self.b])
+        machine.node.creates_cluster = True
+        self.b.start()
 
     def restore(self):
-        varve(urls_of(self.b), "backup", "monday")
-        varve(self.url, "put", next(key for key in map("lost{}".format, range(100))
+        varve(self.b, "backup", "monday")
+        varve(self.a, "put", next(key for key in map("lost{}".format, range(100))
                                     if slot_of(key) in settled_claims([self.a, self.b])["b"]), "")
         self.restore_b()
         until(lambda: "unconfirmed" not in read_map(self.b), "b confirms its slots")
-        self.cluster("add", urls_of(self.b))
-        self.assertEqual(contents(export(self.url)), contents(self.items))
+        self.cluster("add", self.b.url)
+        self.assertEqual(contents(export(self.a)), contents(self.items))
 
     def restore_what_is_older_than_a_move(self):
         a, b = self.a.nodes[0], self.b.nodes[0]
@@ -271,7 +262,7 @@ class Life(unittest.TestCase):
         moved, kept = [key for key in self.keys if slot_of(key) in claims][:2]
         slots = "%d-%d" % (slot_of(moved), slot_of(moved))
         self.cluster("move", slots, "--to=a")
-        varve(self.url, "put", moved, "new")
+        varve(self.a, "put", moved, "new")
 
         a.kill()
         self.restore_b()
@@ -293,12 +284,12 @@ class Life(unittest.TestCase):
         self.assertIn("--drop", self.cluster("confirm", "b", code=4))
         self.assertIn("given up 1", self.cluster("confirm", "b", "--drop"))
         self.await_all_confirmed()
-        varve(self.url, "import", given=lines_of([self.items[self.keys.index(moved)],
+        varve(self.a, "import", given=lines_of([self.items[self.keys.index(moved)],
                                                   {"count": 1}]))
-        self.assertEqual(contents(export(self.url)), contents(self.items))
+        self.assertEqual(contents(export(self.a)), contents(self.items))
 
     def delete_ranges(self):
-        varve(self.url, "del", "--yes", "--prefix=k/0")
-        self.assertEqual(contents(export(self.url)), contents(self.items[10000:]))
-        varve(self.url, "del", "--yes", "--all")
-        self.assertEqual(varve(self.url, "count"), "0\n")
+        varve(self.a, "del", "--yes", "--prefix=k/0")
+        self.assertEqual(contents(export(self.a)), contents(self.items[10000:]))
+        varve(self.a, "del", "--yes", "--all")
+        self.assertEqual(varve(self.a, "count"), "0\n")

@@ -3,7 +3,7 @@ are linearizable, no acknowledged write is lost, and all stores end equal.
 
 By default each kind of fault strikes once. MACHINES_FAULTS or VARVE_BUDGET=long asks for a number
 of random ones, and MACHINES_KINDS selects their kinds, separated by commas. With MACHINES_PLAIN=1
-no namespace is used. MACHINES_LOGS names a directory that gets the logs.
+the machines share one network and disk. MACHINES_LOGS names a directory that gets the logs.
 """
 
 import collections
@@ -17,10 +17,10 @@ import unittest
 
 import pytest
 
+from cluster import open_site
 from cluster_faults import KINDS, ClusterFaults
 from harness import SEED, budget_choose, require, require_built, until
 from linear import Violation
-from machines import CHILDREN, Site
 from order import Order
 from workload import (LASTING_S, Count, Kept, Run, check_counter, check_expiries, check_stores,
                       served)
@@ -37,11 +37,10 @@ SETTINGS = {"memtable_bytes": "128KiB", "table_bytes": "256KiB", "block_cache_by
 class Histories(unittest.TestCase):
     def setUp(self):
         require_built("FAULTS")
-        self.site = Site(isolates=not os.environ.get("MACHINES_PLAIN"))
-        self.addCleanup(self.site.close)
+        self.site = open_site(self, isolates=not os.environ.get("MACHINES_PLAIN"))
         self.seed = SEED
         self.random = random.Random(self.seed)
-        self.group = self.site.group("m", members=CHILDREN, **SETTINGS)
+        self.group = self.site.group("m", **SETTINGS)
         self.group.nodes[1].settings |= {"compaction": "leveled", "memtable_bytes": "64KiB"}
         self.group.nodes[2].settings["etcd_entry_bytes"] = "128KiB"
         self.faults = ClusterFaults(self.group, self.random, 3 if FAULTS else 1)
@@ -106,10 +105,9 @@ class Histories(unittest.TestCase):
 class Disks(unittest.TestCase):
     def test_a_node_that_cannot_apply_a_put_heals_once_the_keys_are_deleted(self):
         """The delete is behind that put in the log, so only a peer's store can help."""
-        site = Site()
-        self.addCleanup(site.close)
+        site = open_site(self, isolates=True)
         require(site.has_disks, "no file system can be mounted")
-        first, second, small = site.group("d", members=1).start().nodes
+        first, second, small = site.group("d").start().nodes
         small.disk.leave_free(16 << 20)
         for number in range(24):
             until(lambda key="/raw/bulk/%d" % number:
@@ -126,8 +124,7 @@ class Disks(unittest.TestCase):
         self.assertEqual(until(lambda: served(small, "GET", "/raw/kept")).body, b"value")
 
     def test_a_power_cut_drops_what_was_not_synced(self):
-        site = Site()
-        self.addCleanup(site.close)
+        site = open_site(self, isolates=True)
         disk = site.disk("disk", 16 << 20)
         with open(disk.path + "/file", "wb", buffering=0) as file:
             file.write(b"old")

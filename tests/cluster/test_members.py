@@ -11,28 +11,20 @@ import shutil
 import signal
 import ssl
 import struct
-import subprocess
 import threading
 import unittest
 
 import pytest
 
-from groups import urls_of, varve
-from harness import WITH_ETCD, ProtocolError, clean_env, require_built, run_varved, until
-from machines import CHILDREN, Site, new_secret, write_secret
+from cluster import cluster_tool, new_secret, open_site, varve, write_secret
+from harness import WITH_ETCD, ProtocolError, free_port, require_built, run_varved, until
 from nemesis import ALWAYS
-from programs import varve_path
 from workload import served
 
 EXIT_SETTINGS = 2
 ACTIVATE, NOSPACE = 1, 1  # as in etcd.proto
 # The waits for a namesake and for a dead learner are multiples of this timeout.
 SHORT = {"cluster_timeout_ms": "1s"}
-
-
-def tool(*args):
-    return subprocess.run([os.path.dirname(varve_path()) + "/varve-tool", "cluster", *args],
-                          env=clean_env(), check=True, capture_output=True, text=True).stdout
 
 
 def view(node):
@@ -60,9 +52,8 @@ def get(node, key):
 
 class MembersCase(unittest.TestCase):
     def make_group(self, nodes, **settings):
-        site = Site(isolates=False)
-        self.addCleanup(site.close)
-        self.group = site.group("n", nodes, CHILDREN, **settings)
+        site = open_site(self)
+        self.group = site.group("n", nodes, **settings)
         return self.group
 
     def await_can_lose(self, node, count):
@@ -97,8 +88,8 @@ class Life(MembersCase):
         self.assertIn("must run", a.node.request("POST", "/admin/cluster/init").json()["detail"])
         self.assertIn("waits for a cluster", a.node.request("GET", "/health").json()["reason"])
         c.start()
-        self.assertIn("created", varve(a.node.url, "cluster", "init"))
-        self.assertIn("already", varve(a.node.url, "cluster", "init"))
+        self.assertIn("created", varve(a.node, "cluster", "init"))
+        self.assertIn("already", varve(a.node, "cluster", "init"))
         self.assertEqual(get(c.node, "before"), b"value")
         self.await_can_lose(a.node, 1)
         self.assertNotIn("environment variable", a.node.log())
@@ -107,8 +98,8 @@ class Life(MembersCase):
         c.member.signal(signal.SIGSTOP)
         a.node.until(lambda: members(a.node)["n2"]["state"] == "down")
         self.await_can_lose(a.node, 0)
-        varve(a.node.url, "cluster", "status", code=5)
-        self.assertIn("no quorum", varve(a.node.url, "cluster", "remove-node", "n1", code=4))
+        varve(a.node, "cluster", "status", code=5)
+        self.assertIn("no quorum", varve(a.node, "cluster", "remove-node", "n1", code=4))
         c.member.kill()
         self.await_can_lose(a.node, 1)
         self.assertIn("etcd has exited", c.node.log())
@@ -123,8 +114,7 @@ class Life(MembersCase):
         health = c.node.request("GET", "/health")
         self.assertEqual((health.status, health.json()["status"]), (503, "failed"))
         self.assertEqual(c.node.request("GET", "/health/live").status, 200)
-        b.node.kill()
-        b.member.wait_end()
+        b.kill()
         put(a.node, "with-one-store")
 
         # The removed nodes exit, with or without a store, and do not come back.
@@ -138,7 +128,7 @@ class Life(MembersCase):
         self.assertEqual(get(a.node, "with-one-store"), b"value")
         a.node.stop()
 
-        tool("leave", a.node.data_dir)
+        cluster_tool("leave", a.node.data_dir)
         a.node.settings = {}
         self.assertEqual(get(a.node.start(), "before"), b"value")
         a.node.stop()
@@ -149,9 +139,10 @@ class Mistakes(MembersCase):
     def test_mistakes_change_nothing(self):
         group = self.make_group(1, **SHORT).start()
         a = group.nodes[0]
-        secret = write_secret(group.site.dir + "/wrong", new_secret())
-        for settings in ({"cluster_secret_file": secret}, {"cluster": "other"}):
-            wrong = group.add_machine(**settings).node.start(wait=False)
+        for site, name in ((open_site(self), group.name), (group.site, "other")):
+            wrong = group.add_machine(cluster_secret_file=site.secret_file, cluster=name).node
+            wrong.start(wait=False)
+            wrong.tls, wrong.token = site.tls, site.token
             wrong.until(lambda: "do not accept each other's certificates" in problem(wrong))
             wrong.stop()
 
@@ -170,7 +161,7 @@ class Mistakes(MembersCase):
         # The others cannot reach this address, so it gets no vote.
         hidden = group.add_machine().node
         address = hidden.settings["peer_url"]
-        hidden.settings["peer_url"] = address.replace("127.0.0.1", "127.0.0.2")
+        hidden.settings["peer_url"] = "https://127.0.0.2:%d" % hidden.port
         hidden.start(wait=False).until(lambda: "do not reach this one" in problem(hidden))
         self.assertEqual([one["name"] for one in members(a).values() if one["votes"]], ["n0"])
         hidden.stop()
@@ -206,19 +197,17 @@ class Mistakes(MembersCase):
         old, new = new_secret(), new_secret()
         files = {name: write_secret("%s/%s" % (group.site.dir, name), *lines) for name, lines in
                  {"old": [old], "new": [new], "a": [old, new], "b": [new, old]}.items()}
-        tls = ssl.create_default_context(cadata=tool("ca", files["a"]))
-        tls.verify_flags |= ssl.VERIFY_X509_STRICT
+        group.site.set_secrets(old, new)
         for node, name in ((a, "a"), (b, "b")):
-            node.tls = tls
-            node.settings |= {"peer_url": node.url.replace("http:", "https:"), "insecure": "false",
-                              "cluster_secret_file": files[name]}
+            node.settings["cluster_secret_file"] = files[name]
             node.start(wait=False)
 
         def bearer(name):
-            return [("Authorization", "Bearer " + tool("token", files[name]).strip())]
+            return [("Authorization", "Bearer " + cluster_tool("token", files[name]).strip())]
 
         a.until(lambda: a.answers("/health/live"))
-        self.assertEqual(a.request("POST", "/admin/cluster/init").status, 401)
+        with a.connect(anonymous=True) as conn:
+            self.assertEqual(conn.request("POST", "/admin/cluster/init").status, 401)
         a.until(lambda: a.request("POST", "/admin/cluster/init", None, bearer("old")).status == 200)
         b.wait_ready()
         for name in ("old", "new"):
@@ -256,10 +245,7 @@ class Care(MembersCase):
         before = members(b.node)
 
         # The first host must not create a second cluster.
-        a.node.kill()
-        a.member.wait_end()
-        a.node.empty()
-        a.member.empty()
+        a.wipe()
         a.node.start(wait=False).until(lambda: a.node.answers("/health/live"))
         self.assertNotIn(b"true", a.node.request("POST", "/admin/cluster/init").body)
         self.assertEqual(get(a.node, "k"), b"value")
@@ -267,8 +253,8 @@ class Care(MembersCase):
         self.assertNotEqual(members(b.node)["n0"]["id"], before["n0"]["id"])
 
         c.node.stop()
-        c.node.url = c.node.settings["peer_url"] = c.free_url(WITH_ETCD)
-        c.node.port = int(c.node.url.split(":")[2])
+        c.node.port = free_port(WITH_ETCD)
+        c.node.settings["peer_url"] = c.node.url
         put(c.node.start(), "moved")
         self.await_can_lose(b.node, 1)
         self.assertEqual(members(b.node)["n2"]["id"], before["n2"]["id"])
@@ -290,8 +276,7 @@ class Care(MembersCase):
 
     def test_one_of_two_cannot_be_replaced(self):
         a, b = self.make_group(2).start().machines
-        b.node.kill()
-        b.member.wait_end()
+        b.kill()
         b.member.empty()
         b.node.start(wait=False).until(lambda: "init --again" in problem(b.node))
         a.node.until(lambda: not view(a.node)["etcd"]["has_quorum"])
@@ -307,8 +292,8 @@ class Restore(MembersCase):
         self.assertEqual([get(machine.node, "k") for machine in (b, c)], [b"old"] * 2)
         for machine in (b, c, a):
             machine.node.stop()
-        tool("leave", a.node.data_dir)
-        a.node.settings["cluster_join"] = "127.0.0.1:%d" % a.node.port
+        cluster_tool("leave", a.node.data_dir)
+        a.node.settings["cluster_join"] = "%s:%d" % (a.host_name, a.node.port)
         a.node.start(wait=False).create_cluster()
         put(a.node, "k", b"new")
 
@@ -324,7 +309,7 @@ class Restore(MembersCase):
             node.wait_ready()
             node.until(lambda node=node: b"\nvarve_cluster_foreign_hosts 1\n"
                        in node.request("GET", "/metrics").body)
-        varve(c.node.url, "cluster", "status", code=4)
+        varve(c.node, "cluster", "status", code=4)
 
         d = group.add_machine()
         d.start()
@@ -359,8 +344,7 @@ class Restore(MembersCase):
             machine.node.stop()
         old.node.start()
         b.node.start(wait=False).until(lambda: "does not list this one" in problem(b.node))
-        old.node.kill()
-        old.member.wait_end()
+        old.kill()
         a.node.start(wait=False)
         self.assertEqual(get(b.node, "k"), b"value")
 
@@ -376,7 +360,7 @@ class Upgrade(MembersCase):
         """A client with all URLs. Any write that it cannot make fails the test."""
         count = 0
         while not ends.is_set():
-            varve(urls_of(self.group), "put", "load/%d" % count, "value")
+            varve(self.group, "put", "load/%d" % count, "value")
             count += 1
         return count
 
@@ -409,16 +393,16 @@ class Upgrade(MembersCase):
             c.program = None
             c.start()
             self.assertIn("does not read the format",
-                          varve(a.url, "cluster", "raise-format", code=4))
+                          varve(a, "cluster", "raise-format", code=4))
             self.assertEqual(self.formats(a), {old})
 
             for node in (b, c):
                 self.restart_with(node, newer)
-            self.assertIn("format %d" % (old + 1), varve(a.url, "cluster", "raise-format"))
+            self.assertIn("format %d" % (old + 1), varve(a, "cluster", "raise-format"))
             for node in nodes:
                 self.restart_with(node, newer)
                 self.assertEqual((view(node)["format"], max(self.formats(node))), (old + 1,) * 2)
-        self.assertEqual(int(varve(a.url, "count", "load/")), writer.result())
+        self.assertEqual(int(varve(a, "count", "load/")), writer.result())
 
         # Now there is no way back, and the node says so.
         c.stop()

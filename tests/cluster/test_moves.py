@@ -18,6 +18,7 @@ import json
 import os
 import random
 import re
+import select
 import signal
 import socket
 import socketserver
@@ -28,12 +29,11 @@ import unittest
 
 import pytest
 
-from groups import (COMMAND_TIMEOUT_S, claims_of, export, read_map, settled_claims, slot_of,
-                    start_groups, start_varve, urls_of, varve)
-from harness import SEED, ProtocolError, b64, budget_choose, until
+from cluster import (COMMAND_TIMEOUT_S, claims_of, export, open_site, read_map, settled_claims,
+                     slot_of, start_groups, start_varve, varve)
+from harness import SEED, ProtocolError, b64, budget_choose, free_port, until
 from history import RAW
 from linear import ABSENT, INFINITE, Op, Violation, check, expires
-from machines import Site
 from resp import ReplyError
 from workload import LASTING_S, REFUSALS, RESP_REFUSALS, RESP_UNKNOWN, Count, check_counter, served
 
@@ -59,16 +59,18 @@ class Relay(socketserver.ThreadingTCPServer):
 
     daemon_threads, block_on_close, allow_reuse_address = True, False, True
 
-    def __init__(self, node, sees):
-        super().__init__(("127.0.0.1", 0), None)
-        self.node, self.sees, self.response_bytes = node, sees, 0
-        node.settings["peer_url"] = "http://127.0.0.1:%d" % self.server_address[1]
+    def __init__(self, node, tls, sees):
+        # The relay takes the port in the node's peer_url, and the node listens on another.
+        super().__init__((node.host, node.port), None)
+        node.port = free_port()
+        self.node, self.tls, self.sees, self.response_bytes = node, tls, sees, 0
         threading.Thread(target=self.serve_forever, args=(0.1,), daemon=True).start()
 
     def finish_request(self, request, _):
         request.setsockopt(socket.IPPROTO_TCP, socket.TCP_NODELAY, 1)
-        with contextlib.suppress(OSError), request.makefile("rb") as source, \
-                self.node.connect() as node:
+        with contextlib.suppress(OSError), \
+                self.tls.wrap_socket(request, server_side=True) as request, \
+                request.makefile("rb") as source, self.node.connect(anonymous=True) as node:
             threading.Thread(target=self.respond, args=(node.socket, request), daemon=True).start()
             while head := b"".join(itertools.takewhile(bytes.strip, source)):
                 size = re.search(rb"Content-Length: (\d+)", head)
@@ -90,6 +92,12 @@ class Relay(socketserver.ThreadingTCPServer):
             connection.shutdown(socket.SHUT_RDWR)
 
 
+def is_readable(conn):
+    poll = select.poll()
+    poll.register(conn.socket, select.POLLIN)
+    return bool(poll.poll(0))
+
+
 class Client:
     """Sends HTTP requests to any node, and commands to the group that MOVED has last named."""
 
@@ -99,23 +107,36 @@ class Client:
         self.by_port = {node.resp_port: group for group in groups for node in group.nodes}
         self.owners = collections.defaultdict(lambda: groups[0])
         self.revisions = collections.Counter()
+        self.idle = {}  # connections, by the method of a node that has made them
 
-    def _call(self, nodes, connect, send):
+    def close(self):
+        while self.idle:
+            self.idle.popitem()[1].close()
+
+    def _call(self, connect, send):
+        # An idle connection is readable only if its node has closed it.
+        conn = self.idle.pop(connect, None)
+        if conn and is_readable(conn):
+            conn.close()
+            conn = None
         try:
-            conn = connect(self.random.choice(nodes))
+            conn = conn or connect()
         except OSError:
             return REFUSED
+
         try:
-            with conn:
-                return send(conn)
+            result = send(conn)
         except (OSError, ProtocolError):
+            conn.close()
             return UNKNOWN
+        self.idle[connect] = conn
+        return result
 
     def http(self, method, key, value=None, query=""):
         """Returns REFUSED, UNKNOWN, or for a GET the value or None."""
         target = "/kv/%s?%s" % (key.replace("{", "%7B").replace("}", "%7D"),
                                 "raw" if method == "GET" else query)
-        answer = self._call(self.nodes, lambda node: node.connect(), lambda conn: conn.request(
+        answer = self._call(self.random.choice(self.nodes).connect, lambda conn: conn.request(
             method, target, value, [RAW] if value else []))
         if answer in (REFUSED, UNKNOWN):
             return answer
@@ -132,7 +153,7 @@ class Client:
         return {"not_found": None, "outcome_unknown": UNKNOWN}.get(code, REFUSED)
 
     def resp(self, name, key, *more):
-        reply = self._call(self.owners[key].nodes, lambda node: node.resp(),
+        reply = self._call(self.random.choice(self.owners[key].nodes).resp,
                            lambda conn: conn.pipeline([(name, key, *more)])[0])
         if not isinstance(reply, ReplyError):
             return reply.decode() if isinstance(reply, bytes) else reply
@@ -209,6 +230,8 @@ class History:
         self.is_over = True
         for thread in self.threads:
             thread.join()
+        for client in self.clients:
+            client.close()
 
     def check(self, nodes):
         self.stop()
@@ -225,7 +248,8 @@ class History:
 
 
 def add_relays(test, nodes, sees):
-    relays = [Relay(node, sees) for node in nodes]
+    tls = nodes[0].site.stand_in_tls()
+    relays = [Relay(node, tls, sees) for node in nodes]
     for relay in relays:
         test.addCleanup(relay.server_close)
         test.addCleanup(relay.shutdown)
@@ -242,19 +266,18 @@ class Moves(unittest.TestCase):
     def setUp(self):
         self.seed = SEED
         self.random = random.Random(self.seed)
-        site = Site(isolates=False)
-        self.addCleanup(site.close)
-        self.groups = [site.group(name, nodes=3 if MOVES else 2, members=1, http_threads=1,
+        site = open_site(self)
+        self.groups = [site.group(name, nodes=3 if MOVES else 2, http_threads=1,
                                   cluster_timeout_ms="2s", memtable_bytes="64KiB")
                        for name in ("abc" if MOVES else "ab")]
         self.nodes = [node for group in self.groups for node in group.nodes]
         add_relays(self, self.nodes, self.sees)
-        self.url = ",".join(map(urls_of, self.groups))
         self.lock = threading.Lock()
         self.is_watching, self.errors, self.events, self.late = False, [], [], []
         self.figures = collections.Counter()
         self.quiet, self.doubtful, self.numbers = {}, set(), itertools.count()
         self.writer = Client(self.groups, self.random.random())
+        self.addCleanup(self.writer.close)
         # Of the present move:
         self.source = self.target = self.arguments = self.command = self.tag = self.phase = None
         self.faults, self.pool, self.pauses = [], [], []
@@ -277,7 +300,7 @@ class Moves(unittest.TestCase):
         self.write_quiet(self.pool[-1], "%016x" % self.random.getrandbits(64))
 
     def check_quiet(self):
-        items = export(self.url, "quiet/")
+        items = export(self.groups, "quiet/")
         found = [(item["key"], item["value"], "expires_at" in item) for item in items
                  if item["key"] not in self.doubtful]
         wanted = sorted((key, b64(value.encode()), key.endswith("0"))
@@ -360,15 +383,15 @@ class Moves(unittest.TestCase):
     def abort_meanwhile(self, _):
         """The sender of the request stands still meanwhile."""
         self.is_watching = False
-        with start_varve(self.url, *self.arguments, "--abort", "--timeout=1s") as other:
+        with start_varve(self.groups, *self.arguments, "--abort", "--timeout=1s") as other:
             other.communicate(timeout=COMMAND_TIMEOUT_S)
         self.is_watching = True
         return True
 
     def pause(self, program):
-        program.process.send_signal(signal.SIGSTOP)
+        program.signal(signal.SIGSTOP)
         self.pauses.append(threading.Timer(self.random.choice(PAUSES_S),
-                                           program.process.send_signal, [signal.SIGCONT]))
+                                           program.signal, [signal.SIGCONT]))
         self.pauses[-1].start()
         return True
 
@@ -383,15 +406,13 @@ class Moves(unittest.TestCase):
         return self.pause(self.random.choice(self.source.nodes))
 
     def choose_etcd(self):
-        return self.random.choice((self.source, self.target)).machines[0].member
+        return self.random.choice(self.source.machines + self.target.machines).member
 
     def pause_etcd(self, _):
         return self.pause(self.choose_etcd())
 
     def kill_etcd(self, _):
-        member = self.choose_etcd()
-        member.kill()
-        member.start()
+        self.choose_etcd().kill()  # its node starts it again
         return True
 
     def kill_driver(self, _):
@@ -432,7 +453,7 @@ class Moves(unittest.TestCase):
     def run_command(self, *more):
         with self.lock:
             self.is_watching = True
-            self.command = start_varve(self.url, *self.arguments, *more)
+            self.command = start_varve(self.groups, *self.arguments, *more)
         with self.command:
             try:
                 _, errors = self.command.communicate(timeout=COMMAND_TIMEOUT_S)
@@ -486,7 +507,8 @@ class Moves(unittest.TestCase):
         faults = self.choose_faults()
         try:
             start_groups(self.groups)
-            until(lambda: self.attempt("cluster", "shard", *map(urls_of, self.groups)), "maps")
+            urls = [group.url for group in self.groups]
+            until(lambda: self.attempt("cluster", "shard", *urls), "maps")
             for first in range(0, len(faults), MOVES_PER_HISTORY):
                 history = History(self.groups, "h%d" % first, self.random)
                 self.addCleanup(history.stop)
@@ -500,7 +522,7 @@ class Moves(unittest.TestCase):
             raise
 
     def attempt(self, *args):
-        with start_varve(self.url, *args) as command:
+        with start_varve(self.groups, *args) as command:
             self.events.append(command.communicate(timeout=COMMAND_TIMEOUT_S)[1])
         return command.returncode == 0
 
@@ -511,11 +533,10 @@ class Large(unittest.TestCase):
     VALUE_BYTES = 50000
 
     def setUp(self):
-        site = Site(isolates=False)
-        self.addCleanup(site.close)
-        self.a, self.b = self.groups = [site.group(name, nodes=nodes, members=1, http_threads=1)
-                                        for name, nodes in (("a", 1), ("b", 2))]
-        self.url, self.on_page = urls_of(self.a), lambda: None
+        site = open_site(self)
+        self.a, self.b = self.groups = [site.group(name, nodes=nodes, http_threads=1)
+                                        for name, nodes in (("a", 1), ("b", 3))]
+        self.on_page = lambda: None
         self.relay, = add_relays(self, self.a.nodes, self.sees)
         start_groups(self.groups)
 
@@ -527,17 +548,17 @@ class Large(unittest.TestCase):
     def fill(self, megabytes):
         """Returns the keys, in order."""
         keys = ["k%06d" % i for i in range(megabytes * 1000000 // self.VALUE_BYTES)]
-        with start_varve(self.url, "import", stdin=subprocess.PIPE) as command:
+        with start_varve(self.a, "import", stdin=subprocess.PIPE) as command:
             for key in keys:
                 command.stdin.write('{"key":"%s","value":"%s"}\n' % (
                     key, b64(random.randbytes(self.VALUE_BYTES))))
             errors = command.communicate('{"count":%d}\n' % len(keys))[1]
         self.assertEqual(command.returncode, 0, errors)
-        varve(self.url, "cluster", "shard", self.url, urls_of(self.b))
+        varve(self.a, "cluster", "shard", self.a.url, self.b.url)
         return keys
 
     def move(self):
-        with start_varve(self.url, "cluster", "move", "0-16383", "--to=b") as command:
+        with start_varve(self.a, "cluster", "move", "0-16383", "--to=b") as command:
             output, errors = command.communicate()
         self.assertEqual(command.returncode, 0, errors)
         self.assertFalse(settled_claims(self.groups)["a"])
@@ -556,14 +577,14 @@ class Large(unittest.TestCase):
                 driver = driver_of(self.b)
                 struck.append(keys.pop(0))
                 driver.kill()
-                varve(self.url, "del", struck[-1])
+                varve(self.a, "del", struck[-1])
                 driver.start(wait=False)
 
         self.on_page = strike
         print("%s; %d kills; %d of %d MB sent" % (self.move(), len(struck), sent() // 1000000,
                                                   MEGABYTES))
         self.assertEqual(len(struck), kills)
-        self.assertEqual(varve(self.url, "ls").split(), keys)
+        self.assertEqual(varve(self.a, "ls").split(), keys)
         self.assertLess(sent(), size + kills * 18000000)
 
     @unittest.skipIf(budget_choose(True, True, False) and not MOVES, "takes all processors")

@@ -7,9 +7,7 @@ import os
 import random
 import re
 import resource
-import select
 import signal
-import socket
 import subprocess
 import tempfile
 import time
@@ -17,14 +15,14 @@ import unittest
 
 import pytest
 
-from cluster import Etcd, Node
+from cluster import PATIENT, open_site, varve
 from contention import add_at_once, count_under_lock
-from harness import (BUDGET, Daemon, ProtocolError, b64, budget_choose, clean_env, make_request,
-                     pause, percent, require, require_built, run_varved)
+from harness import (BUDGET, Daemon, ProtocolError, b64, budget_choose, make_request, percent,
+                     require, require_built, run_varved)
+from lossy import LossyProxy
 from nemesis import ALWAYS
 from programs import run_varve
 from resp import ReplyError
-from tokens import write_private
 
 pytestmark = pytest.mark.concurrent
 
@@ -52,16 +50,44 @@ WRITING_COMMANDS = ["set k 1 nx", "set absent 1 xx", "setnx k 1", "del absent", 
 
 
 class ClusterCase(unittest.TestCase):
+    """The tests of a class share a group, which has no nodes at first."""
+
+    has_separate_etcd = False
+
     @classmethod
     def setUpClass(cls):
-        cls.etcd = Etcd()
-        cls.addClassCleanup(cls.etcd.remove)
+        cls.site = open_site(cls)
+        members = [cls.site.new_etcd().start()] if cls.has_separate_etcd else []
+        cls.group = cls.site.group("test", 0, members, **PATIENT)
 
     @classmethod
     def node(cls, name, **settings):
-        node = Node(cls.etcd, name, **settings)
-        cls.addClassCleanup(node.remove)
-        return node
+        return cls.group.add_machine(node_name=name, **settings).node
+
+    @property
+    def etcd(self):
+        """The member that the first node uses."""
+        return self.group.machines[0].member or self.group.separate_etcd[0]
+
+    def restart(self, node, **settings):
+        """The node has these settings until the test ends."""
+        def restart_with(all_settings):
+            if node.alive():
+                node.stop()
+            node.settings = all_settings
+            return node.start()
+
+        self.addCleanup(restart_with, node.settings)
+        return restart_with(node.settings | settings)
+
+    def assert_gives_up_its_store(self, node):
+        """Returns the reason. A node with a child keeps running, so that etcd keeps its vote."""
+        if self.has_separate_etcd:
+            self.assertEqual(node.wait_end(), 4)
+            return node.log().splitlines()[-1]
+        node.until(lambda: node.state() == "failed")
+        self.assertEqual(node.request("GET", "/kv/k?consistency=stale").status, 503)
+        return node.request("GET", "/cluster").json()["reason"]
 
     def resp(self, node):
         conn = node.resp()
@@ -90,22 +116,12 @@ class Three(ClusterCase):
     @classmethod
     def setUpClass(cls):
         super().setUpClass()
-        cls.nodes = cls.a, cls.b, cls.c = [cls.node(name).start(wait=False) for name in "abc"]
-        for node in cls.nodes:
-            node.wait_ready()
+        cls.nodes = cls.a, cls.b, cls.c = [cls.node(name) for name in "abc"]
+        cls.group.start()
 
     @classmethod
     def tearDownClass(cls):
-        for node in cls.nodes:
-            node.stop()
-
-    def test_the_expiry_of_each_certificate_is_shown(self):
-        def days_left():
-            text = self.a.request("GET", "/metrics").body.decode()
-            return {kind: round((int(seconds) - time.time()) / 86400)
-                    for kind, seconds in re.findall(r'{certificate="(\w+)"} (\d+)', text)}
-
-        self.a.until(lambda: days_left() == {"etcd_ca": 30, "etcd_client": 30, "etcd_server": 30})
+        cls.group.stop()
 
     def test_a_write_is_seen_on_all_nodes(self):
         conn = self.resp(self.c)
@@ -238,7 +254,7 @@ class Three(ClusterCase):
 
     def test_parts_are_read_as_they_arrive(self):
         """Else the last entry of a large value holds up all nodes."""
-        sender = self.node("sender").start()
+        sender = self.c
         read, sent = self.b.figures()["bytes_applied"], sender.figures()["entries_proposed"]
         with sender.connect() as conn:
             conn.send(make_request("PUT", "/kv/large", random.randbytes(16 << 20), RAW))
@@ -249,10 +265,9 @@ class Three(ClusterCase):
         self.put(sender.start(), "large", value)
         self.assertEqual(self.b.request("GET", "/kv/large?raw").body, value)
         self.assertEqual(self.b.request("DELETE", "/kv/large").status, 204)
-        sender.stop()
 
     def test_large_values_share_the_lanes_and_leave_no_parts(self):
-        wide = self.node("wide", etcd_entry_bytes="256KiB").start()
+        wide = self.restart(self.b, etcd_entry_bytes="256KiB")
         sizes = (57343, 65536, 114688, 229376, 262144, 700000)
         values = {"lanes/%d" % i: random.randbytes(size) for i, size in enumerate(2 * sizes)}
         with concurrent.futures.ThreadPoolExecutor(len(values)) as pool:
@@ -260,16 +275,14 @@ class Three(ClusterCase):
                           values.values()))
         for key, value in values.items():
             self.assertEqual(self.c.request("GET", "/kv/%s?raw" % key).body, value, key)
-        self.assertEqual([self.etcd.revisions("parts/%s/" % name) for name in ("a", "wide")],
+        self.assertEqual([self.etcd.revisions("parts/%s/" % name) for name in ("a", "b")],
                          [[], []])
-        wide.stop()
 
     def test_a_claim_fences_all_lanes(self):
-        node = self.node("again").start()
-        node.stop()
+        self.c.stop()
         before = int(self.etcd.read()["header"]["revision"])
-        node.start().stop()
-        self.assertEqual([revision > before for revision in self.etcd.revisions("lanes/again/")],
+        self.c.start()
+        self.assertEqual([revision > before for revision in self.etcd.revisions("lanes/c/")],
                          [True] * 7)
 
     def test_names_in_paths_are_decoded(self):
@@ -286,8 +299,8 @@ class Three(ClusterCase):
     def test_scheduled_backups_are_plain_stores(self):
         folder = self.enterContext(tempfile.TemporaryDirectory())
         self.put(self.a, "saved")
-        node = self.node("saver", backup_dir=folder, backup_interval_ms="1s", backup_keep="1")
-        node.start().log_lines("removed backup")
+        node = self.restart(self.c, backup_dir=folder, backup_interval_ms="1s", backup_keep="1")
+        node.log_lines("removed backup")
         node.stop()
         restored = Daemon()
         self.addCleanup(restored.remove)
@@ -295,6 +308,35 @@ class Three(ClusterCase):
                         restored.data_dir], check=True, capture_output=True)
         self.assertEqual(restored.start().request("GET", "/kv/saved?raw").body, b"text")
         self.put(restored, "saved")
+
+
+class SeparateEtcd(ClusterCase):
+    """What exists only with etcd_endpoints: certificates that expire, and a node that reaches etcd
+    without being a member of it. test_members.py has the namesake of a node with a child."""
+
+    has_separate_etcd = True
+
+    @classmethod
+    def setUpClass(cls):
+        super().setUpClass()
+
+        # This mode also works without a secret.
+        cls.group.settings["cluster_secret_file"] = "none"
+        cls.a = cls.node("a").start()
+
+    @classmethod
+    def node(cls, name):
+        node = super().node(name)
+        node.settings["peer_url"] = "http://127.0.0.1:%d" % node.port
+        return node
+
+    def test_the_expiry_of_each_certificate_is_shown(self):
+        def days_left():
+            text = self.a.request("GET", "/metrics").body.decode()
+            return {kind: round((int(seconds) - time.time()) / 86400)
+                    for kind, seconds in re.findall(r'{certificate="(\w+)"} (\d+)', text)}
+
+        self.a.until(lambda: days_left() == {"etcd_ca": 30, "etcd_client": 30, "etcd_server": 30})
 
     def test_a_name_that_is_used_twice_ends_the_older_process(self):
         first = self.node("d").start()
@@ -307,12 +349,12 @@ class Three(ClusterCase):
 
 
 def has_refusal(conn):
-    """Looks at what has arrived, without taking it."""
-    has_data = select.select([conn.socket], [], [], 0)[0]
-    return has_data and b"no_quorum" in conn.socket.recv(1 << 16, socket.MSG_PEEK)
+    return b"no_quorum" in conn.peek()
 
 
 class CutOff(ClusterCase):
+    has_separate_etcd = True  # etcd stays paused while the node restarts
+
     def assert_only_stale_reads(self, node, code, word):
         for method, target, body, headers in READS + [("PUT", "/kv/k", b"", RAW)]:
             self.assert_refused(node.request(method, target, body, headers), code)
@@ -330,10 +372,9 @@ class CutOff(ClusterCase):
                     self.assertRegex(str(reply), "^" + word, command)
 
     def assert_can_be_saved(self, node, code):
-        url = "http://127.0.0.1:%d" % node.port
         self.assert_refused(node.request("POST", "/admin/backup", {"name": "plain"}), code)
-        self.assertIn(b'"key":"k"', run_varve(url, "export", "--stale").stdout)
-        self.assertEqual(run_varve(url, "backup", "saved", "--stale").returncode, 0)
+        self.assertIn('"key":"k"', varve(node, "export", "--stale"))
+        varve(node, "backup", "saved", "--stale")
         self.assertEqual(node.request("DELETE", "/admin/backups/saved").status, 204)
 
     def follow(self, node, *targets):
@@ -353,10 +394,11 @@ class CutOff(ClusterCase):
         return None
 
     def test_without_etcd(self):
-        node = self.node("a", cluster_timeout_ms="3s", backup_dir=self.etcd.dir).start()
+        folder = self.enterContext(tempfile.TemporaryDirectory())
+        node = self.node("a", cluster_timeout_ms="3s", backup_dir=folder).start()
         node.until(lambda: node.request("PUT", "/kv/k", b"text", RAW).status == 200)
         stream, poll = node.until(lambda: self.follow(node, "/changes", "/changes?wait=50"))
-        pause(self.etcd.process)
+        self.etcd.signal(signal.SIGSTOP)
         self.assertIn(b'"no_quorum"', stream.response().body.splitlines()[-1])
         self.assert_refused(poll.response(), "no_quorum")
         node.until(lambda: node.request("GET", "/health").json()["status"] == "cut_off")
@@ -374,7 +416,7 @@ class CutOff(ClusterCase):
         empty.until(lambda: empty.state() == "joining")
         empty.stop()
 
-        self.etcd.process.send_signal(signal.SIGCONT)
+        self.etcd.signal(signal.SIGCONT)
         node.until(lambda: node.request("GET", "/kv/k?raw").body == b"text")
         node.stop()
 
@@ -383,7 +425,7 @@ class Health(ClusterCase):
     @classmethod
     def setUpClass(cls):
         super().setUpClass()
-        cls.a = cls.node("a").with_faults().start()
+        cls.a = cls.node("a").start()
 
     def tearDown(self):
         self.a.switches.clear()
@@ -403,16 +445,16 @@ class Health(ClusterCase):
     def test_a_node_reconnects_without_the_name_server(self):
         moves = self.a.figures()["member_changes"]
         self.a.switches.set("name_fails", ALWAYS)
-        pause(self.etcd.process)
+        self.etcd.signal(signal.SIGSTOP)
         self.a.until(lambda: self.a.figures()["member_changes"] > moves)
-        self.etcd.process.send_signal(signal.SIGCONT)
+        self.etcd.signal(signal.SIGCONT)
         self.put(self.a, "k")
 
     @unittest.skipIf(BUDGET == "small", "it waits for timeouts")
     def test_a_node_that_falls_behind_is_not_healthy(self):
         """It still applies one of its old entries every few seconds."""
         slow = self.node("slow", cluster_timeout_ms="5s", memtable_entries="1000")
-        slow.with_faults().start().switches.set("sync_slow", ALWAYS)
+        slow.start().switches.set("sync_slow", ALWAYS)
         ops = [{"op": "put", "key": "k%d" % i, "value": ""} for i in range(1000)]
 
         def is_behind():
@@ -424,20 +466,24 @@ class Health(ClusterCase):
         slow.until(is_behind)
         slow.switches.clear()
         slow.until(lambda: slow.health() == (200, 200, ""))
-        slow.stop()
+
+        # If it only stopped, the other tests would have no quorum.
+        self.a.until(lambda: self.a.request("DELETE", "/admin/cluster/nodes/slow").status
+                     in (204, 404))
+        self.assertEqual(slow.wait_end(), 2)
 
 
 @unittest.skipIf(BUDGET == "small", "it waits for an outage")
 class Clocks(ClusterCase):
+    # etcd has to outlast the nodes: an election would take longer than the jump, and so hide it.
+    has_separate_etcd = True
+
     def test_a_node_that_ran_through_an_outage_does_not_make_the_time_jump(self):
         """The other two resume as if no time had passed, because one wall clock is behind."""
-        a, b = self.node("a").with_faults(), self.node("b")
+        a, b = self.node("a"), self.node("b")
         away = self.node("away", cluster_timeout_ms="2s")
-        for node in (a, b, away):
-            node.start(wait=False)
-        for node in (a, b, away):
-            node.wait_ready()
-        away.process.send_signal(signal.SIGSTOP)
+        self.group.start()
+        away.signal(signal.SIGSTOP)
         self.put(a, "backlog", random.randbytes(2 << 20))  # it sends again before it has caught up
         for node in (a, b):
             node.stop()
@@ -448,12 +494,11 @@ class Clocks(ClusterCase):
         b.start(wait=False)
         conn = self.resp(a.start())
         conn.call("set", "lock", "", "ex", 9000)
-        away.process.send_signal(signal.SIGCONT)
+        away.signal(signal.SIGCONT)
         away.until(lambda: away.request("GET", "/kv/lock").status == 200)
         passed = 9000 - conn.call("pttl", "lock") / 1000
         self.assertLess(passed, time.monotonic() - began)
-        for node in (a, b, away):
-            node.stop()
+        self.group.stop()
 
 
 class Crowded(ClusterCase):
@@ -467,14 +512,14 @@ class Crowded(ClusterCase):
         self.put(node, "k")
 
         barriers = node.figures()["barriers"]
-        pause(self.etcd.process)
+        self.etcd.signal(signal.SIGSTOP)
         with node.connect() as stays:
             with node.connect() as reader, node.connect() as writer:
                 writer.send(make_request("PUT", "/kv/other", b"", RAW))
                 for conn in (reader, stays):
                     conn.send(make_request("GET", "/kv/k?raw"))
                 node.until(lambda: node.figures()["barriers"] == barriers + 2)
-            self.etcd.process.send_signal(signal.SIGCONT)
+            self.etcd.signal(signal.SIGCONT)
             self.assertEqual(stays.response().body, b"text")
         self.assertEqual(node.request("GET", "/kv/k?raw").body, b"text")
         node.stop()
@@ -485,10 +530,7 @@ class Trimmed(ClusterCase):
         # The others keep the log for c until it has been silent for their timeout.
         a, b = (self.node(name, etcd_keep_bytes="64KiB", cluster_timeout_ms="2s") for name in "ab")
         c = self.node("c", etcd_keep_bytes="64KiB")
-        for node in (a, b, c):
-            node.start(wait=False)
-        for node in (a, b, c):
-            node.wait_ready()
+        self.group.start()
         self.put(c, "k")  # otherwise its record may say that it catches up, and the log is kept
         c.stop()
         stopped_at = self.etcd.read()["header"]["revision"]
@@ -499,14 +541,13 @@ class Trimmed(ClusterCase):
         c.start()
         self.assertEqual(c.request("GET", "/kv/late?raw").body, value)
         self.assertIn("discards its store", c.log())
-        for node in (a, b, c):
-            node.stop()
+        self.group.stop()
 
 
 @unittest.skipIf(BUDGET == "small", "it waits for trimming")
 class SlowCheckpoint(ClusterCase):
     def test_a_peer_makes_one_checkpoint_at_a_time(self):
-        a = self.node("a").with_faults().start()
+        a = self.node("a").start()
         self.put(a, "k")
         self.assertEqual(a.request("POST", "/admin/flush?wait=true").status, 200)
 
@@ -525,16 +566,17 @@ class SlowCheckpoint(ClusterCase):
 
 class FetchWithoutSpace(ClusterCase):
     def test_health_names_the_full_disk(self):
-        a = self.node("a").start()
-        b = self.node("b").with_faults()
+        _, b = map(self.node, "ab")
+        self.group.start()
+        b.stop()
+        b.empty()
         b.switches.set("disk_full", ALWAYS)
         b.start(wait=False).until(lambda: b.answers("/health/live"))
         b.until(lambda: "a disk is too full" in b.request("GET", "/health").json()["reason"])
 
         b.switches.clear()
         b.wait_ready()
-        for node in (a, b):
-            node.stop()
+        self.group.stop()
 
 
 class SlowFetch(ClusterCase):
@@ -543,13 +585,13 @@ class SlowFetch(ClusterCase):
             a.request("PUT", "/kv/late", random.randbytes(50 << 10), RAW)  # etcd may be too full
             return "compacted" in self.etcd.read(asked_at).get("message", "")
 
-        a = self.node("a", etcd_keep_bytes="64KiB").with_faults().start()
+        a = self.node("a", etcd_keep_bytes="64KiB").start()
         self.put(a, "k")
         self.assertEqual(a.request("POST", "/admin/flush?wait=true").status, 200)
 
         # The node b stops in the middle of its download.
         a.switches.set("read_hangs", ALWAYS)
-        b = self.node("b", etcd_keep_bytes="64KiB").with_faults().start(wait=False)
+        b = self.node("b", etcd_keep_bytes="64KiB").start(wait=False)
         a.until(a.switches.failed)
         b.switches.set("sync_hangs", ALWAYS)
         a.switches.clear()
@@ -560,39 +602,37 @@ class SlowFetch(ClusterCase):
 
         b.wait_ready()
         self.assertIn("fetching what has changed", b.log())
-        for node in (a, b):
-            node.stop()
+        self.group.stop()
 
 
 @unittest.skipIf(BUDGET == "small", "it waits for timeouts")
 class Stray(ClusterCase):
+    has_separate_etcd = True  # the test points the node at members of another etcd
+
     def test_one_stray_member_is_passed_over_and_most_end_the_node(self):
-        stray = Etcd(like=self.etcd)
-        self.addCleanup(stray.remove)
+        stray = self.site.new_etcd().start()
         node = self.node("a").start()
         self.put(node, "k")
 
         def restart(*members):
             node.stop()
-            node.args[node.args.index("--etcd-endpoints") + 1] = ",".join(m.url for m in members)
+            node.settings["etcd_endpoints"] = ",".join(m.url for m in members)
             node.start()
 
         restart(stray, self.etcd)
-        pause(self.etcd.process)
+        self.etcd.signal(signal.SIGSTOP)
         moves = node.figures()["member_changes"]
         node.until(lambda: node.figures()["member_changes"] > moves + 2)
-        other = Node(stray, "a")
-        self.addCleanup(other.remove)
-        other.start().stop()
+        self.site.group("other", 1, [stray], cluster="test", node_name="a").start().stop()
         moves = node.figures()["member_changes"]
         node.until(lambda: node.figures()["member_changes"] > moves + 2)
-        self.etcd.process.send_signal(signal.SIGCONT)
+        self.etcd.signal(signal.SIGCONT)
         node.until(lambda: node.request("GET", "/kv/k?raw").body == b"text")
 
-        pause(stray.process)
+        stray.signal(signal.SIGSTOP)
         restart(self.etcd, stray, stray)
-        self.etcd.process.kill()
-        stray.process.send_signal(signal.SIGCONT)
+        self.etcd.kill()
+        stray.signal(signal.SIGCONT)
         self.assertEqual(node.wait_end(), 4)
         self.assertIn("it holds another cluster", node.log())
 
@@ -605,18 +645,19 @@ class Differs(ClusterCase):
         node.log_lines("the store of b differs")
         self.put(node, "k")
         self.etcd.forge_node("c", version)
-        self.assertEqual(node.wait_end(), 4)
-        self.assertIn("differs from those of 2 other nodes", node.log())
+        self.assertIn("differs from those of 2 other nodes", self.assert_gives_up_its_store(node))
+
+
+class DiffersWithSeparateEtcd(Differs):
+    has_separate_etcd = True  # only in this mode does the node exit
 
 
 class Space(ClusterCase):
     @classmethod
     def setUpClass(cls):
         super().setUpClass()
-        cls.nodes = cls.a, cls.b, cls.c = [cls.node(name).with_faults().start(wait=False)
-                                           for name in "abc"]
-        for node in cls.nodes:
-            node.wait_ready()
+        cls.nodes = cls.a, cls.b, cls.c = [cls.node(name) for name in "abc"]
+        cls.group.start()
 
     def test_puts_need_room_on_this_node_and_on_a_majority(self):
         def put_at(node):
@@ -638,16 +679,18 @@ class Space(ClusterCase):
             node.until(lambda node=node: put_at(node) == 200)
 
     def test_what_etcd_may_still_grow_is_no_room(self):
-        node = self.node("shares", etcd_shares_disk="true", etcd_keep_bytes="512MiB").with_faults()
+        node, = self.site.group("shares", 1, etcd_shares_disk="true", etcd_keep_bytes="512MiB",
+                                **PATIENT).nodes
         node.switches.set("free_mib", 2000)  # more than the margin
         self.assertEqual(node.start().request("PUT", "/kv/k", b"", RAW).status, 507)
         node.stop()
-        self.etcd.request("kv/deleterange", key=b64(b"varve/nodes/shares"))
 
     @unittest.skipIf(BUDGET == "small", "it waits for several syncs")
     def test_one_node_at_a_time_heals_itself(self):
-        def holder():
-            return self.etcd.request("kv/range", key=b64(b"varve/healing")).get("kvs")
+        def is_released():
+            member = self.b.machine.member  # that of a restarts with its node
+            answer = member.ask("kv/range", key=b64(b"varve/healing"))
+            return "header" in answer and "kvs" not in answer
 
         self.etcd.forge_node("x", 0)
         self.etcd.request("kv/put", key=b64(b"varve/healing"), value=b64(b"x"))
@@ -657,7 +700,7 @@ class Space(ClusterCase):
 
         self.etcd.request("kv/deleterange", key=b64(b"varve/nodes/x"))
         self.a.log_lines("discards its store")
-        self.a.until(lambda: not holder())
+        self.a.until(is_released)
         self.assertEqual(self.a.request("GET", "/kv/k?raw").body, b"text")
         self.assertEqual(self.a.health(), (200, 200, ""))
 
@@ -690,20 +733,21 @@ class Space(ClusterCase):
 @unittest.skipIf(BUDGET == "small", "it needs large values")
 class SmallDisk(ClusterCase):
     def test_a_node_keeps_its_store_if_a_peers_would_not_fit(self):
-        a, b = self.node("a").start(), self.node("b").with_faults().start()
+        a, b, c = map(self.node, "abc")
+        self.group.start()
         own_bytes = sum(os.path.getsize(path) for path in glob.glob(b.data_dir + "/*"))
         b.stop()
         for number in range(own_bytes // (1 << 20) + 4):
             self.put(a, str(number), random.randbytes(1 << 20))
         revision = self.etcd.read()["header"]["revision"]
-        self.put(a, "k")
+        for node in (a, c):  # only b may miss a part of the log
+            self.put(node, "k")
         self.etcd.request("kv/compaction", revision=revision)
 
         b.switches.set("free_mib", 1)
         b.start(wait=False).until(lambda: "would not fit" in b.log() or "discards" in b.log())
         self.assertNotIn("discards its store", b.log())
-        for node in (a, b):
-            node.stop()
+        self.group.stop()
 
 
 class Damaged(ClusterCase):
@@ -719,9 +763,12 @@ class Damaged(ClusterCase):
         for manifest in glob.glob(node.data_dir + "/manifest-*"):
             os.remove(manifest)
         node.start(wait=False)
-        self.assertEqual(node.wait_end(), 4)
-        self.assertIn("empty directory", node.log().splitlines()[-1])
+        self.assertIn("empty directory", self.assert_gives_up_its_store(node))
         self.assertNotRegex(node.log(), "repair|restore a|missing-tables")
+
+
+class DamagedWithSeparateEtcd(Damaged):
+    has_separate_etcd = True  # only in this mode does the node exit
 
 
 @unittest.skipIf(BUDGET == "small", "it needs 270 MiB of values")
@@ -767,24 +814,22 @@ class Settings(unittest.TestCase):
         self.assertEqual(result.returncode, 0, result.stderr)
 
 
-class PeerToken(unittest.TestCase):
+class PeerToken(ClusterCase):
     def test_it_does_not_follow_the_map_to_plain_http(self):
-        etcd = Etcd()
-        self.addCleanup(etcd.remove)
-        write_private(etcd.dir + "/token", "secret")
-        node = Node(etcd, "a", peer_token_file=etcd.dir + "/token")
-        self.addCleanup(node.remove)
-        node.start()
+        node = self.node("a").start()
         slots = {"slots": [[0, 16383, "far"]],
-                 "groups": {"test": [{"url": "http://127.0.0.1:%d" % node.port}],
+                 "groups": {"test": [{"url": node.url}],
                             "far": [{"url": "http://192.0.2.1:7070"}]}}
         answer = node.request("PUT", "/admin/cluster/slots", slots, [("If-None-Match", "*")])
         self.assertEqual(answer.status, 200, answer)
         self.assertIn("unencrypted", node.log_lines("cannot get the map of group far")[0])
 
         # The same holds for a client that learns the address from this node.
-        done = subprocess.run([require_built("VARVE"), "--url=http://127.0.0.1:%d" % node.port,
-                               "--token-file", etcd.dir + "/token", "get", "k"], env=clean_env(),
-                              capture_output=True, text=True, timeout=60, check=False)
-        self.assertIn("group far: the token would go to another machine unencrypted", done.stderr)
+        def errors_at(url):
+            return run_varve(url, "get", "k", launcher=self.site.client_launcher).stderr.decode()
+
+        self.assertIn("does not continue unencrypted", errors_at(node.url))
+        with LossyProxy(node.port, node.tls) as plain:
+            self.assertIn("group far: the token would go to another machine unencrypted",
+                          errors_at(plain.url))
         node.stop()

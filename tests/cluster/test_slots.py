@@ -16,8 +16,8 @@ import unittest
 
 import pytest
 
+from cluster import PATIENT, open_site, start_groups
 from harness import ClosedError, budget_choose, make_request, not_under_tsan, until
-from machines import Site
 from resp import ReplyError, pack
 
 pytestmark = pytest.mark.concurrent
@@ -89,27 +89,27 @@ class Groups(unittest.TestCase):
 
     @classmethod
     def setUpClass(cls):
-        cls.site = Site(isolates=False)
-        cls.addClassCleanup(cls.site.close)
+        cls.site = open_site(cls)
         files = {"token_file": "".join(
                      "%s %s sha256:%s\n" % (name, scopes, hashlib.sha256(
                          secret(name).encode()).hexdigest()) for name, scopes in TOKENS.items()),
-                 "peer_token_file": secret("peer")}
+                 "peer_token_file": secret("backup")}
         for name, text in files.items():
             with open(os.open(cls.site.dir + "/" + name, os.O_WRONLY | os.O_CREAT, 0o600), "w",
                       encoding="ascii") as file:
                 file.write(text)
-        groups = [cls.site.group(name, nodes=2, members=1, cluster_timeout_ms="50s",
+
+        # The group b has to survive the loss of a node.
+        groups = [cls.site.group(name, nodes, **PATIENT,
                                  **{file: cls.site.dir + "/" + file for file in files})
-                  for name in "ab"]
+                  for name, nodes in (("a", 2), ("b", 3))]
         cls.a, cls.b = (group.nodes for group in groups)
         for group in groups:
             group.nodes[1].settings["cluster_timeout_ms"] = "2s"
-            for machine in group.machines:
-                machine.start()
-        for node in cls.a + cls.b:
-            node.wait_ready()
-        cls.groups = {group.name: [{"url": node.url, "resp": node.settings["resp_listen"]}
+        start_groups(groups)
+
+        cls.groups = {group.name: [{"url": node.url,
+                                    "resp": "%s:%d" % (node.machine.host_name, node.resp_port)}
                                    for node in group.nodes] for group in groups}
         cls.unsharded = [call(cls.a[0], "GET", target).status for target in (
             "/cluster/slots", "/kv/range", "/kv/range?group=a")]
@@ -119,8 +119,8 @@ class Groups(unittest.TestCase):
 
     @classmethod
     def tearDownClass(cls):
-        for node in cls.a + cls.b:
-            node.stop()
+        for group in cls.site.groups:
+            group.stop()
 
     def setUp(self):
         for name, node in ("a", self.a[0]), ("b", self.b[0]):
@@ -146,7 +146,7 @@ class Groups(unittest.TestCase):
         return self.expect(answer, 200).json()["revision"]
 
     def resp(self, node):
-        conn = node.resp()
+        conn = node.resp(anonymous=True)
         self.addCleanup(conn.close)
         conn.call("auth", secret("all"))
         return conn
@@ -267,26 +267,30 @@ class Groups(unittest.TestCase):
         self.assert_moved(conn.pipeline([("exec",)])[0], STAYING[0], "b")
 
     def test_the_cluster_commands(self):
+        def member(group, node):
+            host, port = node["resp"].split(":")
+            node_id = hashlib.sha1(("%s/%s" % (group, node["url"])).encode()).hexdigest()
+            return [host.encode(), int(port), node_id.encode(), []]
+
         conn = self.resp(self.a[0])
-        members = {name: [[b"127.0.0.1", int(node["resp"].split(":")[1]), hashlib.sha1(
-            ("%s/%s" % (name, node["url"])).encode()).hexdigest().encode(), []] for node in nodes]
-            for name, nodes in self.groups.items()}
+        members = {name: [member(name, node) for node in nodes]
+                   for name, nodes in self.groups.items()}
         until(lambda: conn.call("cluster", "slots") == [
             [first, last, *members[name]] for first, last, name in HALVES], "all are healthy")
         own = members["a"][0]
         self.assertEqual(conn.call("cluster", "myid"), own[2])
         self.assertEqual(conn.call("cluster", "keyslot", "x{123456789}"), 0x31c3)
         self.assertIn(b"cluster_enabled:1\r\n", conn.call("info"))
-        self.assertIn(b"cluster_known_nodes:4\r\ncluster_size:2\r\n", conn.call("cluster", "info"))
-        until(lambda: b"%s 127.0.0.1:%d@0 myself,master - 0 0 1 connected 0-8191\n" % (
-            own[2], own[1]) in conn.call("cluster", "nodes"), "this node is a master")
+        self.assertIn(b"cluster_known_nodes:5\r\ncluster_size:2\r\n", conn.call("cluster", "info"))
+        until(lambda: b"%s %s:%d@0 myself,master - 0 0 1 connected 0-8191\n" % (
+            own[2], own[0], own[1]) in conn.call("cluster", "nodes"), "this node is a master")
         self.assertEqual([(shard[1], len(shard[3])) for shard in conn.call("cluster", "shards")],
-                         [([0, 8191], 2), ([8192, 16383], 2)])
+                         [([0, 8191], 2), ([8192, 16383], 3)])
         self.b[0].kill()
         try:
             until(lambda: str(conn.pipeline([("get", OTHER[0])])[0]).endswith(
-                self.groups["b"][1]["resp"]) and conn.call("cluster", "slots")[1][2:] == [
-                    members["b"][1]], "the next node is the master")
+                self.groups["b"][1]["resp"]) and conn.call("cluster", "slots")[1][2:] ==
+                members["b"][1:], "the next node is the master")
         finally:
             self.b[0].start()
 

@@ -24,7 +24,7 @@ sys.dont_write_bytecode = True
 
 import test_interface
 from buckets import Sender, url_of, utc
-from cluster import Etcd, Node
+from cluster import PATIENT, Site
 from harness import Daemon, b64, until, url64
 from test_released import DATA, export, run_program
 
@@ -150,12 +150,12 @@ class Recorder(threading.Thread):
 def freeze_cluster(folder, stack):
     """Writes an early store of a node, and all that its etcd has seen until later. Returns what the
     node has in the end."""
-    etcd = Etcd()
-    stack.callback(etcd.remove)
+    # The etcd is separate, because the recorder must watch it from before the node's first write.
+    site = stack.enter_context(contextlib.closing(Site()))
+    etcd = site.new_etcd().start()
     until(etcd.serves, etcd.log_tail)
     recorder = Recorder(etcd)
-    node = Node(etcd, "a").start()
-    stack.callback(node.remove)
+    node, = site.group("test", 1, [etcd], node_name="a", **PATIENT).start().nodes
 
     def set_map(condition, **more):
         slots = {"slots": [[0, 16383, "test"]], "groups": {"test": [{"url": url_of(node), **more}]}}

@@ -1,6 +1,7 @@
 """This build keeps the interfaces of the last release, which freeze.py has written to
 data/interface. Additions pass. config/guides/compatibility.md has the promises."""
 
+import contextlib
 import json
 import os
 import pathlib
@@ -13,7 +14,7 @@ import pytest
 
 import c_interface
 import openapi_changes
-from cluster import Etcd, Node
+from cluster import PATIENT, Site
 from harness import Daemon, clean_env, varved_path
 
 pytestmark = pytest.mark.integration
@@ -82,11 +83,8 @@ def metrics():
         single = Daemon(["--backup-dir", backups])
         single.use_tls()
         text = get_from(single, "/metrics")
-    etcd = Etcd()
-    try:
-        text += get_from(Node(etcd, "a"), "/metrics")
-    finally:
-        etcd.remove()
+    with contextlib.closing(Site()) as site:
+        text += get_from(site.group("n", 1, **PATIENT).nodes[0], "/metrics")
     return re.findall(r"(?m)^# TYPE (.*)$", text)
 
 

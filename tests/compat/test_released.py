@@ -16,7 +16,7 @@ import unittest
 
 import pytest
 
-from cluster import Etcd, Node
+from cluster import PATIENT, open_site
 from harness import Daemon, b64, clean_env, until, varved_path
 
 pytestmark = pytest.mark.quick
@@ -101,10 +101,10 @@ class Released:
 
     def start_node(self):
         """Starts the node's early store, on an etcd that has all which followed."""
-        etcd = Etcd()
-        self.addCleanup(etcd.remove)
-        node = Node(etcd, "a")
-        self.addCleanup(node.remove)
+        # The etcd is separate, because the test fills it before the node starts.
+        site = open_site(self)
+        etcd = site.new_etcd().start()
+        node, = site.group("test", 1, [etcd], node_name="a", **PATIENT).nodes
         shutil.copytree(self.folder / "node", node.data_dir)
 
         until(etcd.serves, etcd.log_tail)

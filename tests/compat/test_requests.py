@@ -10,10 +10,11 @@ import shutil
 import pytest
 
 import server_states
-from cluster import Etcd, Node
+from cluster import PATIENT, open_site
 from documents import OpenApi
 from generate import JSON, Generator, encode
 from harness import Case, Response, make_request, parse_head, require, require_module
+from tokens import token_lines, write_private
 
 pytestmark = pytest.mark.integration
 
@@ -425,14 +426,14 @@ class OfCluster(RequestCase):
             self.assert_problem(answer, 404, "no_such_path")
 
     def test_responses_of_a_node(self):
-        etcd = Etcd()
-        self.addCleanup(etcd.remove)
-        node = Node(etcd, "a")
-        self.addCleanup(node.remove)
-        node.start()
+        site = open_site(self)
+        tokens = site.dir + "/tokens"
+        write_private(tokens, token_lines({"all": ("read,write,admin,peer", "all")}))
+        node, = site.group("test", 1, node_name="a", token_file=tokens, **PATIENT).start().nodes
+        node.token = "all"  # the requests of a move need the scope peer
         operations = {operation.id: operation for operation in self.operations}
 
-        def ask(operation_id, status, body=None, headers=(), **path):
+        def ask(operation_id, status, body=None, headers=(), node=node, **path):
             operation = operations[operation_id]
             answer = node.request(operation.method, operation.path.format(**path), body, headers)
             Checker(self, self.api, operation).check(answer)
@@ -443,7 +444,13 @@ class OfCluster(RequestCase):
         ask("removeNode", 404, name="absent")
         node.until(lambda: node.figures()["nodes"] == 1)
         ask("removeNode", 409, name="a")
-        ask("initCluster", 409)
+        ask("initCluster", 200)
+
+        # A node that is not the first of its hosts, and is in no cluster, must not create one.
+        second = site.group("other", 2).nodes[1].start(wait=False)
+        second.until(lambda: second.answers("/health/live"))
+        ask("initCluster", 409, node=second)
+
         ask("raiseFormat", 200)
         checkpoint = ask("createCheckpoint", 200).json()
         for file in checkpoint["files"]:
@@ -453,7 +460,7 @@ class OfCluster(RequestCase):
         ask("getCheckpointFile", 404, id="absent", file=checkpoint["files"][0]["name"])
 
         ask("getSlots", 404)
-        slots = {"groups": {name: [{"url": "http://127.0.0.1:%d" % node.port}]
+        slots = {"groups": {name: [{"url": node.url}]
                             for name in ("test", "other")}, "slots": [[0, 16383, "test"]]}
         ask("putSlots", 428, slots)
         ask("putSlots", 400, {}, [("If-None-Match", "*")])

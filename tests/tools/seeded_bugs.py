@@ -416,7 +416,7 @@ BUGS = [
      "        if (has_room)\n            break;\n", "", "engine/test_compaction_sweep"),
     ("node-writes-without-a-fence", "cluster/etcd/log.c",
      "    request.compare = &compare;\n", "",
-     "cluster/test_replication.py::Three::test_a_name_that_is_used_twice_ends_the_older_process"),
+     "cluster/test_replication.py::SeparateEtcd"),
     ("node-reads-after-a-failed-barrier", "service/core/transaction.c",
      "work->has_barrier ? work->barrier_status :", "work->has_barrier ? VARVE_OK :",
      "cluster/test_replication.py::CutOff"),

@@ -21,7 +21,7 @@ import threading
 import time
 
 from chromium import Browser, Tab
-from cluster import Etcd, Node, shard
+from cluster import Site, shard
 from harness import Daemon, b64
 
 LOOKS = {"light": (1180, 860, "light"), "dark": (1180, 860, "dark"), "narrow": (360, 1300, "light")}
@@ -195,16 +195,14 @@ def take_troubles(tab, folder):
             tab.open(url_of(daemon))
             take("disk-full", "Disk full")
 
-        etcds = [Etcd(), Etcd()]
-        for etcd in etcds:
-            stack.callback(etcd.remove)
-        nodes = [Node(etcds[0], name, "east", cluster_timeout_ms="5s").start() for name in "abc"]
+        site = stack.enter_context(contextlib.closing(Site()))
+        nodes = site.group("east").start().nodes
         nodes[2].kill()
         fill(nodes[0], 20000, 100)
         nodes[0].request("POST", "/admin/flush?wait=true")
-        tab.open(url_of(nodes[0]))
+        tab.sign_in_at(nodes[0])
         take("cluster", "silent")
-        west = Node(etcds[1], "a", "west").start()
+        west, = site.group("west", 1).start().nodes
         shard(east=nodes[0], west=west)
         take("groups", "Groups")
         tab.go("#keys")
@@ -212,7 +210,7 @@ def take_troubles(tab, folder):
         tab.go("#status")
         west.kill()
         take("group-down", "Group west is down")
-        etcds[0].process.kill()
+        nodes[1].kill()
         take("cut-off", "No quorum")
 
 

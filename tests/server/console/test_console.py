@@ -17,7 +17,7 @@ import unittest
 import pytest
 
 from chromium import Browser, Tab
-from cluster import Etcd, Node, shard
+from cluster import PATIENT, open_site, shard, start_groups
 from harness import Case, Daemon, free_port, percent, require_built, require_program
 from nemesis import ALWAYS, fault_switches
 from tokens import digest, write_private
@@ -623,23 +623,21 @@ class Status(ConsoleCase):
 
 
 class Clusters(ConsoleCase):
-    def group(self, cluster, names):
-        etcd = Etcd()
-        self.addCleanup(etcd.remove)
-        nodes = [Node(etcd, name, cluster) for name in names]
-        for node in nodes:
-            self.addCleanup(node.remove)
-            node.start()
-        return nodes
+    def sign_in_at(self, node):
+        self.origins.append(node.address_url)
+        tab.sign_in_at(node)
 
     def test_nodes_and_groups(self):
-        (self.daemon, peer), (foreign,) = self.group("east", "ab"), self.group("west", "a")
-        self.open()
-        self.wait_for(".nodes td:nth-child(2)", ["ready", "ready"])
-        self.wait_for(".nodes td:last-child .badge", ["leader", "leader"])
-        peer.kill()
-        self.wait_for(".nodes td:nth-child(2)", ["ready", "silent"])
-        tab.see("Ready, without node b", "h1.warn")
+        site = open_site(self)
+        start_groups([site.group("east", 3, **PATIENT), site.group("west", 1, **PATIENT)])
+        self.daemon, second, third, foreign = site.nodes
+        self.sign_in_at(self.daemon)
+        self.wait_for(".nodes td:nth-child(2)", ["ready"] * 3)
+        self.daemon.until(lambda: sorted(tab.texts(".nodes td:last-child .badge")) ==
+                          ["follower", "follower", "leader"])
+        third.kill()
+        self.wait_for(".nodes td:nth-child(2)", ["ready", "ready", "silent"])
+        tab.see("Ready, without node east2", "h1.warn")
         tab.see("Start varved there")
         self.assertEqual(tab.texts(".groups"), [])
 
@@ -664,7 +662,8 @@ class Clusters(ConsoleCase):
         tab.type("dialog input", "x/")
         tab.click("Delete 2 keys", "dialog button")
         tab.see("No key begins")
-        self.open(port=foreign.port)
+        self.sign_in_at(foreign)
+        second.kill()
         self.daemon.kill()
         tab.click("Status")
         tab.see("Group east is down", "h1.bad")
@@ -678,14 +677,10 @@ class Clusters(ConsoleCase):
         tab.see("expires in")
 
     def test_without_a_quorum(self):
-        etcd = Etcd()
-        self.addCleanup(etcd.remove)
-        self.daemon = Node(etcd, "a", cluster_timeout_ms="2s")
-        self.addCleanup(self.daemon.remove)
-        self.daemon.start()
-        etcd.kill()
-        self.open()
-        tab.see("No quorum on node a", "h1.bad")
+        self.daemon, other = open_site(self).group("n", 2, cluster_timeout_ms="2s").start().nodes
+        other.kill()
+        self.sign_in_at(self.daemon)
+        tab.see("No quorum on node n0", "h1.bad")
         self.assertIn("refused", tab.texts("dd"))
         self.assertNotIn("flowing", tab.text("main"))
 

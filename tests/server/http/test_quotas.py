@@ -11,9 +11,9 @@ import unittest
 
 import pytest
 
-from cluster import Etcd, Node
+from cluster import PATIENT, open_site
 from harness import (Daemon, ProtocolError, budget_choose, chunked, free_port, make_request,
-                     not_under_tsan, pause)
+                     not_under_tsan)
 from nemesis import ALWAYS, Switches
 from resp import ReplyError, Resp, pack
 from tokens import digest, write_private
@@ -85,7 +85,7 @@ class QuotaCase(unittest.TestCase):
         return conn
 
     def resp(self, token):
-        conn = self.enterContext(Resp(self.daemon.resp_port))
+        conn = self.enterContext(Resp(self.daemon.resp_port, self.daemon.tls))
         conn.call("auth", token)
         return conn
 
@@ -315,26 +315,22 @@ class OneNode(EachResource, QuotaCase):
 class ThreeNodes(EachResource, QuotaCase):
     @classmethod
     def setUpClass(cls):
-        cls.etcd = Etcd()
-        cls.addClassCleanup(cls.etcd.remove)
-        cls.nodes = [Node(cls.etcd, name, **SETTINGS) for name in "abc"]
-        cls.daemon = cls.nodes[0]
-        cls.switches = Switches(cls.daemon.dir)
-        cls.daemon.env |= cls.switches.env()
+        cls.group = open_site(cls).group("n", **PATIENT, **SETTINGS)
+        cls.nodes = cls.group.nodes
+        cls.daemon, cls.switches = cls.nodes[0], cls.nodes[0].switches
         for node in cls.nodes:
-            cls.addClassCleanup(node.remove)
             use_tokens(node)
-            write_private(node.dir + "/peer", "root")
-            node.args += ["--peer-token-file", node.dir + "/peer"]
-            node.start()
+        cls.group.start()
         cls.store_big_value()
 
     def hold_commits(self):
         self.addCleanup(self.release_commits)
-        pause(self.etcd.process)
+        for machine in self.group.machines:
+            machine.member.signal(signal.SIGSTOP)
 
     def release_commits(self):
-        self.etcd.process.send_signal(signal.SIGCONT)
+        for machine in self.group.machines:
+            machine.member.signal(signal.SIGCONT)
 
     def assert_others_are_served(self, resource):
         super().assert_others_are_served(resource)
@@ -416,17 +412,12 @@ class EndOfAWait(QuotaCase):
         self.assertLess(len(slow.read_to_end()), 2 * BIG)
 
     def test_a_node_without_space_cuts_its_exports(self):
-        etcd = Etcd()
-        self.addCleanup(etcd.remove)
-        self.daemon = Node(etcd, "a", **SETTINGS)
-        self.addCleanup(self.daemon.remove)
-        switches = Switches(self.daemon.dir)
-        self.daemon.env |= switches.env()
+        self.daemon, = open_site(self).group("n", 1, **PATIENT, **SETTINGS).nodes
         use_tokens(self.daemon)
         self.daemon.start()
 
         self.export()
-        switches.set("disk_full", ALWAYS)
+        self.daemon.switches.set("disk_full", ALWAYS)
         self.send("DELETE", "/raw/g/k")
         self.daemon.until(lambda: b'varve_scans_cut_off_total{reason="no_space"} 1'
                           in self.request("root", "GET", "/metrics").body)

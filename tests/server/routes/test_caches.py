@@ -4,17 +4,16 @@ import concurrent.futures
 import itertools
 import os
 import random
-import select
 import signal
+import tempfile
 import threading
 import time
 import unittest
 
 import pytest
 
-from cluster import Etcd, Node, shard
+from cluster import PATIENT, Disk, call, open_site, shard, start_groups
 from harness import Daemon, b64, budget_choose, make_request, until
-from machines import Disk, call
 from resp import ReplyError, pack
 
 pytestmark = pytest.mark.concurrent
@@ -45,11 +44,6 @@ class CacheCase(unittest.TestCase):
     def start(self, daemon):
         self.addCleanup(daemon.remove)
         return daemon.start()
-
-    def etcd(self):
-        etcd = Etcd()
-        self.addCleanup(etcd.remove)
-        return etcd
 
 
 @pytest.mark.quick
@@ -118,10 +112,11 @@ class Eviction(CacheCase):
 
 class Clusters(CacheCase):
     def test_puts_wait_while_nobody_evicts(self):
-        """The node "a" is in charge, but lacks the setting. When it is gone, "b" takes over."""
-        etcd = self.etcd()
-        a = self.start(Node(etcd, "a"))
-        b = self.start(Node(etcd, "b", cache="c/ 1MiB", request_timeout_ms="1s"))
+        """Node "a" is in charge, but lacks the setting. Once it is silent, "b" takes over."""
+        group = open_site(self).group("n", **PATIENT)
+        a, b, _ = group.nodes
+        b.settings |= {"cache": "c/ 1MiB", "request_timeout_ms": "1s"}
+        group.start()
         write_aged(a, ["c/%d" % i for i in range(20)])
         b.until(lambda: b.request("PUT", "/raw/c/small", b"").status == 507)
         self.assertIn("above its size", b.request("PUT", "/raw/c/small", b"").json()["detail"])
@@ -136,30 +131,34 @@ class Clusters(CacheCase):
         def are_held_and_then_served():
             """False if a put comes before b has measured the cache, or meets its short timeout."""
             b.stop()
-            write_aged(a if a.alive() else a.start(), ["c/%d" % i for i in range(20)])
+            a.signal(signal.SIGCONT)
+            a.wait_ready()
+            write_aged(a, ["c/%d" % i for i in range(20)])
             b.start()
             with b.connect() as conn, b.resp() as client:
                 def has_response():
-                    return select.select([conn.socket, client.socket], [], [], 0)[0]
+                    return conn.peek() or client.peek()
 
                 conn.send(make_request("PUT", "/raw/c/new", b"1"))
                 client.send(pack("set", "c/too", 1))
                 b.until(lambda: figure(b, "puts_held_for_eviction") == 2 or has_response())
                 if has_response():
                     return False
-                a.kill()
+                a.signal(signal.SIGSTOP)  # its etcd runs on, so no election delays b
                 status = conn.response().status
                 self.assertIn(status, (200, 503))
                 return (status, client.reply(raises=False)) == (200, "OK")
 
-        b.env |= {"VARVE_REQUEST_TIMEOUT_MS": "50s", "VARVE_CLUSTER_TIMEOUT_MS": "2s"}
+        b.settings |= {"request_timeout_ms": "50s", "cluster_timeout_ms": "2s"}
         b.until(are_held_and_then_served)
         b.until(lambda: usage(b, more="&consistency=stale") <= MIB)
         b.stop()
 
     def test_each_group_has_the_size(self):
-        groups = {name: self.start(Node(self.etcd(), "a", cluster=name, cache="c/ 1MiB"))
+        site = open_site(self)
+        groups = {name: site.group(name, 1, cache="c/ 1MiB", **PATIENT).nodes[0]
                   for name in ("low", "high")}
+        start_groups(site.groups)
         shard(**groups)
         for i in range(40):
             for node in groups.values():
@@ -178,15 +177,13 @@ class Churn(CacheCase):
     total_bytes = budget_choose(3, 10, 10) * size
     value_bytes_max = min(2 * MIB, size // 16)
 
-    def start(self, daemon):
-        if "CACHE_MIB" in os.environ:
-            disk = Disk(daemon.dir + "/disk", 2 * self.size)
-            daemon.data_dir = disk.path + "/data"
-            self.addCleanup(daemon.remove)
-            self.addCleanup(call, "umount", disk.path)
-            self.addCleanup(daemon.kill)
-            return daemon.start()
-        return super().start(daemon)
+    def small_disk(self):
+        """Returns a data directory on a new disk, or None without CACHE_MIB."""
+        if "CACHE_MIB" not in os.environ:
+            return None
+        disk = Disk(self.enterContext(tempfile.TemporaryDirectory()) + "/disk", 2 * self.size)
+        self.addCleanup(call, "umount", "--lazy", disk.path)
+        return disk.path + "/data"
 
     def expect_ok(self, conn, method, target, body=None):
         answer = conn.request(method, target, body)
@@ -245,13 +242,22 @@ class Churn(CacheCase):
                   len(nodes), self.total_bytes / MIB, time.monotonic() - began,
                   100 * largest / self.size,
                   sum(figure(node, "puts_held_for_eviction") for node in nodes), longest))
-        for node in nodes:
+        for node in reversed(nodes):
             node.stop()
 
     def test_one_node(self):
-        self.churn([self.start(Daemon(["--cache", "c/ %d" % self.size]))])
+        daemon = Daemon(["--cache", "c/ %d" % self.size])
+        self.addCleanup(daemon.remove)
+        daemon.data_dir = self.small_disk() or daemon.data_dir
+        self.churn([daemon.start()])
 
     def test_three_nodes(self):
-        etcd = self.etcd()
-        settings = {"cache": "c/ %d" % self.size, "etcd_entry_bytes": "256KiB"}
-        self.churn([self.start(Node(etcd, name, **settings)) for name in "abc"])
+        # The disks come first, because the nodes do not see what is mounted after their site.
+        data_dirs = [self.small_disk() for _ in range(3)]
+        group = open_site(self).group("n", cache="c/ %d" % self.size, etcd_entry_bytes="256KiB",
+                                      **PATIENT)
+        for node, data_dir in zip(group.nodes, data_dirs):
+            if data_dir:
+                os.symlink(node.data_dir + "-etcd", data_dir + "-etcd")  # etcd stays where it is
+                node.data_dir = data_dir
+        self.churn(group.start().nodes)

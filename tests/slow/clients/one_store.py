@@ -10,14 +10,13 @@ import sys
 import threading
 import unittest
 
+from cluster import Site, slot_of, start_groups, varve
 from documents import COLLECTION, path_of, run_tool
-from groups import slot_of, varve
 from harness import Case, Daemon, client_context, free_port, make_certificate
-from machines import Site
 from recipes import RecipeCase
 from tokens import digest, write_private
 
-CONTRACT = ["case_" + name for name in ("keys", "values", "raw", "batch", "conditional", "counters",
+CONTRACT = ["test_" + name for name in ("keys", "values", "raw", "batch", "conditional", "counters",
                                         "expiry", "touch", "times", "range", "delete_range",
                                         "reads", "scan.Count", "scan.Stream")]
 RECIPES = ["test_recipes.WithTokens.test_curl", "test_recipes.WithTokens.test_ccache",
@@ -76,30 +75,19 @@ class Balancer(Daemon):
         self.tls = client_context(self.certificate)
         write_private(self.dir + "/both.pem", subprocess.check_output(
             ["cat", self.certificate, key], text=True))
-        write_private(self.dir + "/all", "all")
-        write_private(self.dir + "/peer", "peer")
-        write_private(self.dir + "/tokens", "all read,write,admin %s\npeer peer %s\n%s" % (
-            digest("all"), digest("peer"), "".join(
+        write_private(self.dir + "/tokens", "all read,write,admin %s\n%s" % (
+            digest("all"), "".join(
                 "%s read,write %s prefix=%s/\n" % (name, digest(name), name)
                 for name in RecipeCase.prefixes)))
 
-        groups = [site.group(name, nodes=1, members=1, tls_cert_file=self.certificate,
-                             tls_key_file=key, peer_ca_file=self.certificate,
-                             token_file=self.dir + "/tokens", peer_token_file=self.dir + "/peer")
-                  for name in "abc"]
-        self.nodes = [group.nodes[0] for group in groups]
-        for group, node in zip(groups, self.nodes):
-            node.tls = self.tls
-            node.url = node.settings["peer_url"] = node.url.replace("http:", "https:")
-            group.machines[0].start()
-        for node in self.nodes:
-            node.wait_ready()
+        start_groups([site.group(name, 1, token_file=self.dir + "/tokens") for name in "abc"])
+        self.nodes = site.nodes
         self.nodes[0].until(self.has_sharded, "the groups have their maps")
 
         self.port = free_port()
         write_private(self.dir + "/haproxy.cfg", HAPROXY % {
             "plain": self.plain.port, "tls": self.port, "dir": self.dir} + "".join(
-                "    server n%d 127.0.0.1:%d ssl ca-file %s\n" % (i, node.port, self.certificate)
+                "    server n%d 127.0.0.1:%d ssl ca-file %s\n" % (i, node.port, site.ca_file)
                 for i, node in enumerate(self.nodes)))
         with open(self.log_path, "ab") as log:
             self.process = subprocess.Popen(["haproxy", "-db", "-f", self.dir + "/haproxy.cfg"],
@@ -112,8 +100,7 @@ class Balancer(Daemon):
         return super().connect()
 
     def cluster(self, *args):
-        return varve(self.nodes[0].url, "--cacert", self.certificate, "--token-file",
-                     self.dir + "/all", "cluster", *args)
+        return varve(self.nodes[0], "cluster", *args)
 
     def has_sharded(self):
         with contextlib.suppress(AssertionError):
@@ -121,8 +108,7 @@ class Balancer(Daemon):
 
     def keep_moving(self):
         while not self.is_over.wait(0.5):
-            slots = self.nodes[0].request("GET", "/cluster/slots", None, [
-                ("Authorization", "Bearer all")]).json()["slots"]
+            slots = self.nodes[0].request("GET", "/cluster/slots").json()["slots"]
             first, last, owner = random.choice(slots)
             first = random.randrange(first, last + 1) // MOVED_SLOTS * MOVED_SLOTS
             if first <= slot_of("demo") < first + MOVED_SLOTS:
@@ -186,7 +172,7 @@ def list_runs(balancer, parts):
         yield from ((name, lambda name=name: run_test(name)) for name in RECIPES)
     if "collection" in parts:
         yield "collection", lambda: run_collection(balancer)
-    names = CONTRACT if "contract" in parts else [one for one in parts if one.startswith("case_")]
+    names = CONTRACT if "contract" in parts else [one for one in parts if one.startswith("test_")]
     for test in tests_of(unittest.defaultTestLoader.loadTestsFromNames(names)):
         if isinstance(test, Case):
             yield test.id(), lambda name=test.id(): run_test(name)
@@ -194,7 +180,7 @@ def list_runs(balancer, parts):
 
 def main(parts):
     figures = collections.Counter(passed=0, failed=0)
-    with contextlib.closing(Site(isolates=False)) as site:
+    with contextlib.closing(Site()) as site:
         balancer = Balancer(site)
         adopt(balancer)
         mover = threading.Thread(target=balancer.keep_moving, daemon=True)

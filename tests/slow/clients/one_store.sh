@@ -16,6 +16,7 @@ done
 
 prepare
 log=$build/one_store.log
+PYTHONPATH=$PYTHONPATH:$root/tests/server/routes:$root/tests/clients
 VARVE=$build/src/programs/varve python3 "$root/tests/slow/clients/one_store.py" "$@" >"$log" 2>&1 ||
     fail "the details are in $log"
 shown "$(tail -1 "$log")"

@@ -7,8 +7,7 @@ import random
 import sys
 import time
 
-import machines
-from machines import Site
+from cluster import Site
 
 WRITERS = 16
 VALUE_BYTES = 100000
@@ -56,8 +55,7 @@ def wipe_under_load(pool, wiped, others):
 
 
 def main(mib):
-    machines.ETCD_ENV.clear()
-    with contextlib.closing(Site(isolates=False)) as site, \
+    with contextlib.closing(Site()) as site, \
             concurrent.futures.ThreadPoolExecutor(WRITERS) as pool:
         nodes = site.group("load", etcd_entry_bytes="256KiB").start().nodes
         began = time.monotonic()

@@ -20,6 +20,7 @@ import unittest
 import urllib.parse
 
 import harness
+from cluster import Node
 from programs import run_varve, varve_path
 
 KEYS = {"AWS_ACCESS_KEY_ID": "AKIDOFTHETEST", "AWS_SECRET_ACCESS_KEY": "secret/of+the-test"}
@@ -31,12 +32,19 @@ def utc(time_ms):
 
 
 def url_of(*daemons):
-    return ",".join("http://127.0.0.1:%d" % daemon.port for daemon in daemons)
+    return ",".join(daemon.url if isinstance(daemon, Node) else "http://127.0.0.1:%d" % daemon.port
+                    for daemon in daemons)
+
+
+def launcher_of(daemon):
+    """The prefix of a command that is to reach this daemon."""
+    return daemon.site.client_launcher if isinstance(daemon, Node) else []
 
 
 def export(place):
-    """{key: (value, time of change, expiry)} of a server or a directory."""
-    done = run_varve(str(place), "export")
+    """{key: (value, time of change, expiry)} of a Daemon or a directory."""
+    url = url_of(place) if isinstance(place, harness.Daemon) else str(place)
+    done = run_varve(url, "export", launcher=launcher_of(place))
     assert done.returncode == 0, done.stderr
     content = {}
     for item in map(json.loads, done.stdout.splitlines()[:-1]):
@@ -56,9 +64,9 @@ def age_files(folder):
 class Sender:
     """A `varve backup to`, which can be killed and started again."""
 
-    def __init__(self, url, bucket, args, env):
-        self.command = [varve_path(), "--url", url, "backup", "to", str(bucket), "--interval=1s",
-                        *args]
+    def __init__(self, url, bucket, args, env, launcher=()):
+        self.command = [*launcher, varve_path(), "--url", url, "backup", "to", str(bucket),
+                        "--interval=1s", *args]
         self.env = harness.clean_env(env)
         self.output = tempfile.NamedTemporaryFile("ab")
         self.process = None
@@ -121,7 +129,8 @@ class BucketCase(unittest.TestCase):
         return daemon
 
     def send(self, daemons, *args):
-        sender = Sender(url_of(*daemons), self.bucket, args, self.env).start()
+        sender = Sender(url_of(*daemons), self.bucket, args, self.env,
+                        launcher_of(daemons[0])).start()
         self.addCleanup(sender.remove)
         return sender
 

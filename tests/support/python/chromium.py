@@ -101,6 +101,16 @@ class Tab:
     def call(self, method, **params):
         return self.browser.call(method, self.session, **params)
 
+    def sign_in_at(self, node):
+        """Opens the console of a cluster's node. Chromium takes no CA from a file, so this tab
+        checks no certificates from now on."""
+        self.call("Security.setIgnoreCertificateErrors", ignore=True)
+        self.open(node.address_url + "/ui")
+        self.see("Paste a token")
+        self.type("dialog input", node.token)
+        self.press("Enter")
+        self.until("!document.querySelector('dialog[open]')")
+
     def notice(self, event, params):
         if event == "Network.requestWillBeSent":
             self.requests.append((params["request"]["method"], params["request"]["url"]))

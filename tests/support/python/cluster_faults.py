@@ -18,9 +18,9 @@ import signal
 import threading
 import time
 
+from cluster import cut_power
 from harness import SANITIZER_REPORT, ProtocolError, until
 from history import RAW
-from machines import cut_power
 from nemesis import ALWAYS
 from workload import LASTING_S, served
 

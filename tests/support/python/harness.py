@@ -14,6 +14,7 @@ import pathlib
 import random
 import re
 import resource
+import select
 import shutil
 import signal
 import socket
@@ -218,20 +219,67 @@ def run_varved(*args, env=None, timeout=30):
                           timeout=timeout, check=False)
 
 
-def make_certificate(folder, name="server"):
-    """Creates a self-signed certificate for 127.0.0.1 and its key. Returns their paths."""
+def make_certificate(folder, name="server", hosts=()):
+    """Creates a self-signed certificate for 127.0.0.1 and `hosts`, and its key. Returns their
+    paths."""
     require_program("openssl")
     paths = [os.path.join(folder, name + ending) for ending in (".pem", ".key")]
     subprocess.run(["openssl", "req", "-x509", "-newkey", "ec", "-pkeyopt",
                     "ec_paramgen_curve:prime256v1", "-nodes", "-subj", "/CN=" + name, "-addext",
-                    "subjectAltName=IP:127.0.0.1", "-days", "30", "-out", paths[0],
-                    "-keyout", paths[1]], check=True, capture_output=True)
+                    ",DNS:".join(["subjectAltName=IP:127.0.0.1", *hosts]), "-days", "30",
+                    "-out", paths[0], "-keyout", paths[1]], check=True, capture_output=True)
     return paths
 
 
 def client_context(certificate):
     """A TLS context that trusts only this certificate."""
     return ssl.create_default_context(cafile=certificate)
+
+
+class SharedTlsSocket(ssl.SSLSocket):
+    """One thread may send while another receives or closes, as with a plain socket. OpenSSL allows
+    only one call at a time, so each call is made under a lock, and waits outside of it."""
+
+    POLL_MS = 100  # a thread that waits notices so soon that another has closed the socket
+
+    def __new__(cls, *args, **options):
+        self = super().__new__(cls, *args, **options)
+        self.lock = threading.Lock()  # the module ssl does not call __init__
+        return self
+
+    def _call(self, operation, *args):
+        began = time.monotonic()
+        while True:
+            poll = select.poll()
+            with self.lock:
+                timeout = self.gettimeout()
+                self.setblocking(False)
+                try:
+                    return operation(*args)
+                except ssl.SSLWantReadError:
+                    poll.register(self, select.POLLIN)
+                except ssl.SSLWantWriteError:
+                    poll.register(self, select.POLLOUT)
+                finally:
+                    self.settimeout(timeout)
+
+            if timeout is not None and time.monotonic() - began >= timeout:
+                raise TimeoutError
+            poll.poll(self.POLL_MS)
+
+    def read(self, *args):
+        return self._call(super().read, *args)
+
+    def send(self, *args):
+        return self._call(super().send, *args)
+
+    def shutdown(self, how):
+        """Keeps the state of TLS, which another thread may be using."""
+        socket.socket.shutdown(self, how)
+
+    def close(self):
+        with self.lock:
+            super().close()
 
 
 class Daemon:
@@ -451,6 +499,16 @@ class Connection:
             return False
         finally:
             self.socket.settimeout(ANSWER_TIMEOUT_S)
+
+    def peek(self):
+        """What has arrived and was not read yet. It does not wait. With TLS, select cannot tell."""
+        self.socket.settimeout(0)
+        try:
+            with contextlib.suppress(BlockingIOError, TimeoutError, ssl.SSLWantReadError):
+                self.pending += self.socket.recv(1 << 16)
+        finally:
+            self.socket.settimeout(ANSWER_TIMEOUT_S)
+        return self.pending
 
     def read_to_end(self):
         """Reads everything until the connection is closed or reset."""

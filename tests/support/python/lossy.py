@@ -8,7 +8,9 @@ import time
 
 
 class LossyProxy:
-    def __init__(self, port):
+    def __init__(self, port, tls=None):
+        """Clients speak plain HTTP to it. `tls` is the ssl.SSLContext for a server with TLS."""
+        self.tls = tls
         self.port, self.mark, self.count, self.lost = port, b"", 0, 0
         self.loses_all, self.streams = False, []
         self.bytes_per_second = None
@@ -46,10 +48,13 @@ class LossyProxy:
                 threading.Thread(target=self._serve, args=self.listener.accept()[:1],
                                  daemon=True).start()
 
+    def _connect(self):
+        server = socket.create_connection(("127.0.0.1", self.port))
+        return self.tls.wrap_socket(server, server_hostname="127.0.0.1") if self.tls else server
+
     def _serve(self, client):
         loses = threading.Event()
-        with contextlib.suppress(OSError), client, \
-                socket.create_connection(("127.0.0.1", self.port)) as server:
+        with contextlib.suppress(OSError), client, self._connect() as server:
             threading.Thread(target=self._pass_requests, args=(client, server, loses),
                              daemon=True).start()
             while (data := server.recv(1 << 16)) and not loses.is_set() and not self.loses_all:

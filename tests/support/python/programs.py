@@ -13,11 +13,11 @@ def varve_path():
     return harness.require_built("VARVE")
 
 
-def run_varve(url, *args, given=b"", **more):
+def run_varve(url, *args, given=b"", launcher=(), **more):
     """Runs a command. Its output and its errors are returned as bytes."""
     env = harness.clean_env({"VARVE_URL": url, **more.pop("env", {})})
-    return subprocess.run([varve_path(), *args], env=env, input=given, capture_output=True,
-                          timeout=TIMEOUT_S, check=False, **more)
+    return subprocess.run([*launcher, varve_path(), *args], env=env, input=given,
+                          capture_output=True, timeout=TIMEOUT_S, check=False, **more)
 
 
 def tool(*args):

@@ -11,8 +11,8 @@ import sys
 import threading
 import time
 
+from cluster import PATIENT, Site, start_groups, varve
 from harness import until
-from machines import Site
 
 HERE = os.path.dirname(os.path.abspath(__file__))
 KEYS = 40
@@ -26,26 +26,31 @@ def run(*command, script=None):
     return done.stdout + done.stderr
 
 
-def cli_rounds(port):
+def run_redis(program, node, *args, script=None):
+    return run(*node.site.client_launcher, program, "--tls", "--cacert", node.site.ca_file,
+               "-a", node.token, "-p", node.resp_port, *args, script=script)
+
+
+def cli_rounds(node):
     for number in range(1, sys.maxsize):
-        output = run("redis-cli", "-c", "-p", port,
-                     script="".join("incr cli:%d\n" % key for key in range(KEYS)))
+        output = run_redis("redis-cli", node, "-c", "--no-auth-warning",
+                           script="".join("incr cli:%d\n" % key for key in range(KEYS)))
         replies = [line for line in output.splitlines() if not line.startswith("-> Redirected")]
         assert replies == [str(number)] * KEYS, output
         yield
 
 
-def benchmark_rounds(port):
+def benchmark_rounds(node):
     while True:
-        output = run("redis-benchmark", "--cluster", "-p", port, "-q", "-t", "set,get,incr,mset",
-                     "-n", 300, "-c", 4, "-r", 1000)
+        output = run_redis("redis-benchmark", node, "--cluster", "-q", "-t", "set,get,incr,mset",
+                           "-n", 300, "-c", 4, "-r", 1000)
         assert output.count("requests per second") == 4, output
         yield
 
 
-def program_rounds(*command):
+def program_rounds(site, *command):
     """The program does a round for each line of its input, and prints "ok"."""
-    with subprocess.Popen([str(word) for word in command], stdin=subprocess.PIPE,
+    with subprocess.Popen([*site.client_launcher, *map(str, command)], stdin=subprocess.PIPE,
                           stdout=subprocess.PIPE, text=True) as program:
         while True:
             print(file=program.stdin, flush=True)
@@ -75,23 +80,22 @@ def let_each_finish_a_round(clients, when):
 
 
 def main(site):
-    a, b = (site.group(name, nodes=2, members=1, cluster_timeout_ms="50s").start() for name in "ab")
-    varve = [os.environ["VARVE"], "--url", a.nodes[0].url, "cluster"]
-    run(*varve, "shard", a.nodes[0].url, b.nodes[0].url)
-    port = a.nodes[0].resp_port
-    run(*varve[:-1], "import", script="".join(  # so that a move lasts
+    a, b = start_groups([site.group(name, 2, **PATIENT) for name in "ab"])
+    varve(a, "cluster", "shard", a.url, b.url)
+    node, port = a.nodes[0], a.nodes[0].resp_port
+    varve(a, "import", given="".join(  # so that a move lasts
         '{"key":"%d","value":"%s"}\n' % (key, "x" * 1000) for key in range(40000)) +
         '{"count":40000}\n')
     clients = [
-        Client("redis-cli", cli_rounds(port)), Client("redis-benchmark", benchmark_rounds(port)),
-        Client("redis-py", program_rounds(os.environ.get("PYTHON", "/usr/bin/python3"), "-I",
+        Client("redis-cli", cli_rounds(node)), Client("redis-benchmark", benchmark_rounds(node)),
+        Client("redis-py", program_rounds(site, os.environ.get("PYTHON", "/usr/bin/python3"), "-I",
                                           HERE + "/moves_client.py", port, KEYS)),
-        *(Client(name, program_rounds("node", HERE + "/moves_client.js", port, KEYS, name))
+        *(Client(name, program_rounds(site, "node", HERE + "/moves_client.js", port, KEYS, name))
           for name in ("ioredis", "node-redis"))]
     let_each_finish_a_round(clients, "before the moves")
     for slots, group in MOVES:
         before, began = [client.done for client in clients], time.monotonic()
-        run(*varve, "move", slots, "--to", group)
+        varve(a, "cluster", "move", slots, "--to", group)
         print("%s moved to %s in %.1f s; rounds that ended meanwhile: %s" % (
             slots, group, time.monotonic() - began, ", ".join(
                 "%s %d" % (client.name, client.done - done)
@@ -107,7 +111,7 @@ def main(site):
 
 
 if __name__ == "__main__":
-    SITE = Site(isolates=False)
+    SITE = Site()
     try:
         main(SITE)
     finally:

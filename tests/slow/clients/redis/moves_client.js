@@ -3,12 +3,17 @@ const assert = require('assert');
 const readline = require('readline');
 
 const [port, count, name] = process.argv.slice(2);
+const password = process.env.VARVE_CLIENT_TOKEN;
 
 async function connect() {
   if (name === 'ioredis') {
-    return new (require('ioredis').Cluster)([{host: '127.0.0.1', port: Number(port)}]);
+    return new (require('ioredis').Cluster)([{host: '127.0.0.1', port: Number(port)}],
+                                            {redisOptions: {password, tls: {}}});
   }
-  const client = require('redis').createCluster({rootNodes: [{url: `redis://127.0.0.1:${port}`}]});
+  const client = require('redis').createCluster({
+    rootNodes: [{url: `rediss://127.0.0.1:${port}`}],
+    defaults: {password, socket: {tls: true}},
+  });
   await client.connect();
   return client;
 }

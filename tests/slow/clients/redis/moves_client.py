@@ -1,12 +1,15 @@
 """redis-py's part of moves.py."""
 
 import logging
+import os
 import sys
 
 from redis.cluster import RedisCluster
 
 logging.disable()  # some versions log each MOVED as an exception
-client = RedisCluster(host="127.0.0.1", port=int(sys.argv[1]), decode_responses=True)
+client = RedisCluster(host="127.0.0.1", port=int(sys.argv[1]), decode_responses=True, ssl=True,
+                      ssl_ca_certs=os.environ["VARVE_CACERT"],
+                      password=os.environ["VARVE_CLIENT_TOKEN"])
 keys = ["py:%d" % key for key in range(int(sys.argv[2]))]
 for number, _ in enumerate(sys.stdin, 1):
     for key in keys:

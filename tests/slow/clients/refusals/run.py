@@ -250,7 +250,7 @@ def main(rounds):
     for name, body in BODIES.items():
         pathlib.Path(name).write_bytes(body)
     with contextlib.ExitStack() as stack:
-        port = harness.free_port()
+        port = harness.free_port(harness.WITH_ETCD)
         routes = {"direct": port}
         routes |= {name: start_proxy(stack, name, port) for name in ("nginx", "haproxy")}
         results = [result for state in PHASES for result in run_phase(state, routes, rounds)]

@@ -11,8 +11,8 @@ import struct
 import threading
 
 import harness
-from cluster import Etcd
-from harness import pause, until
+from cluster import Site
+from harness import until
 from nemesis import ALWAYS, Switches
 from tokens import TOKENS, bearer, token_lines, write_private
 
@@ -76,13 +76,15 @@ def with_a_key(server):
 
 
 def start_node(server, timeout):
-    """Starts a cluster of one node, and returns its etcd."""
-    etcd = Etcd()
-    server.callback(etcd.remove)
-    server.start("--cluster=near", "--node-name=a", "--cluster-create=true", *etcd.node_args,
-                 "--peer-url=http://127.0.0.1:%d" % server.daemon.port,
-                 "--cluster-timeout-ms=" + timeout)
-    return etcd
+    """Starts a cluster of one node, and returns its etcd. It has no TLS, because the proxies are
+    set up as in the guide, and speak plain HTTP to one port in all states."""
+    site, port = server.enter_context(contextlib.closing(Site())), server.daemon.port
+    machine, = site.group("near", 1, cluster_timeout_ms=timeout,
+                          peer_url="http://127.0.0.1:%d" % port,
+                          cluster_join="127.0.0.1:%d" % port).machines
+    machine.node.port = port
+    server.daemon = machine.node.start()
+    return machine.member
 
 
 def start_group(server, timeout):
@@ -110,7 +112,7 @@ def other_group_down(server):
 
 
 def etcd_hangs(server):
-    pause(start_node(server, "1s").process)
+    start_node(server, "1s").signal(signal.SIGSTOP)
 
 
 def with_largest_values(server):

@@ -1,0 +1,49 @@
+"""varve and varve-tool, as the operator of a cluster runs them.
+
+`target` says whose URLs varve gets: those of a Node, of a Group, or of a list of either.
+"""
+
+import json
+import os
+import subprocess
+
+from harness import clean_env, varved_path
+from programs import varve_path
+
+COMMAND_TIMEOUT_S = 200
+
+
+def cluster_tool(*args):
+    """Returns the output of `varve-tool cluster`, which must succeed."""
+    program = os.environ.get("VARVE_TOOL") or os.path.dirname(varved_path()) + "/varve-tool"
+    return subprocess.run([program, "cluster", *args], env=clean_env(), check=True,
+                          stdout=subprocess.PIPE, text=True).stdout
+
+
+def start_varve(target, *args, stdin=subprocess.DEVNULL):
+    """Returns the process. Its output and its errors are pipes of text."""
+    targets = target if isinstance(target, list) else [target]
+    command = [*targets[0].site.client_launcher, varve_path(), "--timeout=50s",
+               "--url", ",".join(one.url for one in targets), *args]
+    return subprocess.Popen(command, env=clean_env(), stdin=stdin, stdout=subprocess.PIPE,
+                            stderr=subprocess.PIPE, text=True)
+
+
+def varve(target, *args, given="", code=0):
+    """Returns the output, or after a failure the message."""
+    with start_varve(target, *args, stdin=subprocess.PIPE) as process:
+        try:
+            output, errors = process.communicate(given, COMMAND_TIMEOUT_S)
+        finally:
+            process.kill()
+    if process.returncode != code:
+        raise AssertionError("varve %s: status %d: %s" % (args, process.returncode, errors))
+    return errors if code else output
+
+
+def export(target, *args):
+    """The items, in the order in which they were printed."""
+    *items, end = map(json.loads, varve(target, "export", *args).splitlines())
+    if end["count"] != len(items):
+        raise AssertionError("%d items before %s" % (len(items), end))
+    return items

@@ -1,0 +1,194 @@
+"""Members of etcd. The program comes from PATH; tests are skipped if there is none."""
+
+import contextlib
+import glob
+import http.client
+import json
+import os
+import pathlib
+import shutil
+import signal
+import ssl
+import subprocess
+
+from harness import LOG_TAIL_BYTES, b64, free_port, pause, require_program, until
+
+DISK_BYTES = 1 << 30
+
+
+class Member:
+    """What a test can ask of any member."""
+
+    url = None  # for its clients
+    tls = None  # the ssl.SSLContext of its clients
+
+    def request(self, path, timeout=None, **request):
+        """The response of etcd's JSON gateway."""
+        address = self.url.partition("//")[2]
+        conn = (http.client.HTTPSConnection(address, timeout=timeout, context=self.tls)
+                if self.tls else http.client.HTTPConnection(address, timeout=timeout))
+        try:
+            conn.request("POST", "/v3/" + path, json.dumps(request))
+            return json.load(conn.getresponse())
+        finally:
+            conn.close()
+
+    def ask(self, path, **request):
+        """Like request, but {} if there is no response within two seconds."""
+        try:
+            return self.request(path, 2, **request)
+        except (OSError, ValueError, http.client.HTTPException):
+            return {}
+
+    def serves(self):
+        return "header" in self.ask("kv/range", key="AA==")
+
+    def is_leader(self):
+        status = self.ask("maintenance/status")
+        return "leader" in status and status["leader"] == status["header"]["member_id"]
+
+    def read(self, revision=0):
+        """The response to a read as of this revision, by default the newest."""
+        return self.request("kv/range", key="AA==", revision=revision)
+
+    def revisions(self, folder):
+        """Those of the keys under varve/FOLDER, which ends with a slash."""
+        start = b"varve/" + folder.encode()
+        found = self.request("kv/range", key=b64(start), range_end=b64(start[:-1] + b"0"),
+                             keys_only=True)
+        return [int(pair["mod_revision"]) for pair in found.get("kvs", [])]
+
+    def forge_node(self, name, version):
+        """Lists a node that has the running hash 0 at this version; see record.proto."""
+        url, varint = b"http://127.0.0.1:1", bytes([version & 127 | 128, version >> 7])
+        record = b"\x08\x01\x22%c%s\x30%s" % (len(url), url, varint)
+        self.request("kv/put", key=b64(b"varve/nodes/" + name.encode()), value=b64(record))
+
+
+class Child(Member):
+    """The member that a node runs. It ends with the node, and the node restarts it if it exits."""
+
+    def __init__(self, machine):
+        self.machine = machine
+        self.url = "https://%s:%d" % (machine.address, machine.node.port + 100)
+        self.disk = machine.site.disk(machine.name + "-etcd", DISK_BYTES)
+        self.data_dir = machine.node.data_dir + "-etcd/data"
+        os.symlink(self.disk.path, machine.node.data_dir + "-etcd")
+        machine.node.disk.sync()
+
+    def find(self):
+        """Returns the number and the environment of its process, or None."""
+        for path in glob.glob("/proc/[0-9]*"):
+            with contextlib.suppress(OSError):
+                # The name comes first, because reading an environment waits for a busy process.
+                if not pathlib.Path(path, "comm").read_bytes().startswith(b"etcd"):
+                    continue
+                text = pathlib.Path(path, "environ").read_text(errors="replace")
+                if "\0ETCD_DATA_DIR=%s\0" % self.data_dir in text:
+                    return int(path.split("/")[2]), dict(
+                        pair.split("=", 1) for pair in text.split("\0") if pair)
+        return None
+
+    @property
+    def pid(self):
+        return until(self.find, "%s's etcd runs" % self.machine.name)[0]
+
+    def signal(self, number):
+        """Does nothing if there is no process. SIGSTOP returns when all threads have stopped."""
+        if found := self.find():
+            with contextlib.suppress(ProcessLookupError):
+                os.kill(found[0], number)
+            if number == signal.SIGSTOP:
+                until(lambda: not is_running(found[0]), "etcd stops")
+
+    def kill(self):
+        self.signal(signal.SIGKILL)
+
+    def wait_end(self):
+        until(lambda: not self.find(), "%s's etcd ends with its varved" % self.machine.name)
+
+    def empty(self):
+        for name in ("data", "data.old"):
+            shutil.rmtree("%s/%s" % (self.disk.path, name), ignore_errors=True)
+        with contextlib.suppress(FileNotFoundError):
+            os.remove(self.disk.path + "/members.json")
+        self.disk.sync()
+
+    def request(self, path, timeout=None, **request):
+        """The test borrows the child's own certificate."""
+        if self.tls is None:
+            pid, env = self.find() or (0, {})
+            ca, certificate, key = (env.get("ETCD_%s_FILE" % name, "/").replace("self", str(pid))
+                                    for name in ("TRUSTED_CA", "CERT", "KEY"))
+            tls = ssl.create_default_context(cafile=ca)
+            tls.load_cert_chain(certificate, key)
+            self.tls = tls
+        return super().request(path, timeout, **request)
+
+
+def is_running(pid):
+    """Whether a thread of the process has neither stopped nor exited."""
+    for path in glob.glob("/proc/%d/task/*/stat" % pid):
+        with contextlib.suppress(OSError):  # the thread has exited
+            if pathlib.Path(path).read_text().rpartition(") ")[2][0] in "RSD":
+                return True
+    return False
+
+
+class EtcdProcess(Member):
+    """A member that the test runs. Unless `launch` is told of others, it is a cluster by itself."""
+
+    def __init__(self, name, url, peer_url, data_dir, log_path):
+        self.name, self.url, self.peer_url = name, url, peer_url
+        self.data_dir, self.log_path = data_dir, log_path
+        self.process = None
+
+    def launch(self, *flags, members=(), env=None):
+        """Does not wait until it serves. No variable of the caller's environment configures it."""
+        cluster = ",".join("%s=%s" % (one.name, one.peer_url) for one in members or [self])
+        with open(self.log_path, "ab") as log:
+            self.process = subprocess.Popen(
+                [require_program("etcd"), "--name", self.name, "--data-dir", self.data_dir,
+                 "--listen-client-urls", self.url, "--advertise-client-urls", self.url,
+                 "--listen-peer-urls", self.peer_url, "--initial-advertise-peer-urls",
+                 self.peer_url, "--initial-cluster", cluster, *flags],
+                env={"PATH": os.environ["PATH"], **(env or {})},
+                stdin=subprocess.DEVNULL, stdout=log, stderr=log)
+
+    def kill(self):
+        if self.process:
+            self.process.kill()
+            self.process.wait()
+
+    def signal(self, number):
+        if number == signal.SIGSTOP:
+            pause(self.process)
+        else:
+            self.process.send_signal(number)
+
+    def log_tail(self):
+        with open(self.log_path, encoding="utf-8", errors="replace") as file:
+            return "--- end of the log of etcd\n%s\n---" % file.read()[-LOG_TAIL_BYTES // 4:]
+
+
+class SeparateEtcd(EtcdProcess):
+    """A member on loopback, as an operator runs it for `etcd_endpoints`. It speaks TLS. It and its
+    clients use the same certificate."""
+
+    def __init__(self, path, certificate, key):
+        super().__init__(os.path.basename(path), "https://127.0.0.1:%d" % free_port(),
+                         "http://127.0.0.1:%d" % free_port(), path, path + ".log")
+        self.tls = ssl.create_default_context(cafile=certificate)
+        self.tls.load_cert_chain(certificate, key)
+        self.certificate, self.key = certificate, key
+
+    def start(self, *flags, members=(), checks_clients=True):
+        """Does not wait until it serves. `members` are all of its cluster, if it is not alone."""
+        if checks_clients:
+            flags += ("--client-cert-auth", "--trusted-ca-file", self.certificate)
+
+        # By default etcd keeps 100,000 entries in memory, however large they are.
+        self.launch("--cert-file", self.certificate, "--key-file", self.key, "--pre-vote",
+                    "--snapshot-count=1000", *flags, members=members,
+                    env={"ETCD_EXPERIMENTAL_SNAPSHOT_CATCHUP_ENTRIES": "500"})
+        return self
