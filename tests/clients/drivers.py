@@ -4,6 +4,7 @@
 driver.js. Keys and values are strings with a character for each byte, and times are in seconds.
 """
 
+import collections.abc
 import concurrent.futures
 import functools
 import http.server
@@ -54,7 +55,7 @@ def plain(result):
                     "revision": result.revision, "position": result.position, "reset": result.reset}
         case varve.BatchResult():
             return {"revision": result.revision, "sums": [str(one) for one in result.sums]}
-        case map():
+        case collections.abc.Iterator():
             return [plain(one) for one in result]
     return result
 

@@ -5,10 +5,12 @@
     with varve.connect("http://127.0.0.1:7070") as db:
         db.put("user/1", "Ada")
         print(db.get("user/1"))
+
+`varve.aio` has the same for asyncio.
 """
 
-from ._batch import Batch, BatchResult
-from ._client import Client, connect
+from ._batch import BatchResult
+from ._client import Batch, Client, Lock, connect
 from ._errors import (
     Conflict,
     LockLost,
@@ -18,7 +20,7 @@ from ._errors import (
     Unavailable,
     VarveError,
 )
-from ._lock import Lock
+from ._mirror import Mirror
 from ._models import Change, Commit, Deleted, DeletedRange, Duration, Item, Key, Value
 
 __all__ = [
@@ -36,6 +38,7 @@ __all__ = [
     "Lock",
     "LockLost",
     "LockTimeout",
+    "Mirror",
     "OutcomeUnknown",
     "Refused",
     "Unavailable",

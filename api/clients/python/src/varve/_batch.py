@@ -2,14 +2,16 @@
 
 from __future__ import annotations
 
-import base64
 import json
-from collections.abc import Callable
+from collections.abc import Awaitable, Callable, Mapping, Sequence
 from dataclasses import dataclass
-from typing import Any
+from typing import Any, TypeVar
 
-from ._models import Duration, Key, Value, encode_keys, encode_ttl, to_bytes
+from ._models import Duration, Key, Value, encode_bounds, encode_key, encode_ttl, encode_value
+from ._models import to_json
 from ._transport import Request, Response
+
+B = TypeVar("B", bound="BatchBase")
 
 
 @dataclass(frozen=True, slots=True)
@@ -20,25 +22,16 @@ class BatchResult:
     sums: tuple[int, ...]
 
 
-class Batch:
-    """Operations of which all happen, or none. Get one from `Client.batch` or `Lock.batch`.
+class BatchBase:
+    """What the batches of both clients have in common."""
 
-    A `with` block commits at its end, unless it raises, and leaves the outcome in `result`.
-    Or chain the calls, and end with `commit`.
-    """
-
-    def __init__(self, send: Callable[[Request], Response], sync: bool | None = None) -> None:
+    def __init__(
+        self, send: Callable[[Request], Awaitable[Response]], sync: bool | None = None
+    ) -> None:
         self._send = send
         self._sync = sync
         self._ops: list[dict[str, Any]] = []
         self._result: BatchResult | None = None
-
-    def __enter__(self) -> Batch:
-        return self
-
-    def __exit__(self, error_type: type[BaseException] | None, *_: object) -> None:
-        if error_type is None and self._result is None:
-            self.commit()
 
     @property
     def result(self) -> BatchResult:
@@ -47,51 +40,52 @@ class Batch:
             raise RuntimeError("the batch is not committed")
         return self._result
 
-    def put(self, key: Key, value: Value, *, ttl: Duration | None = None) -> Batch:
+    def put(self: B, key: Key, value: Value, *, ttl: Duration | None = None) -> B:
         """Write a key. Without `ttl` it never expires."""
-        return self._append("put", **encode_keys(key=key), value=_b64(value), **encode_ttl(ttl))
+        return self._append("put", **encode_key(key), value=encode_value(value), **encode_ttl(ttl))
 
-    def delete(self, key: Key) -> Batch:
+    def put_json(self: B, key: Key, value: object, *, ttl: Duration | None = None) -> B:
+        """Like `put`, with the value written as JSON."""
+        return self.put(key, to_json(value), ttl=ttl)
+
+    def delete(self: B, key: Key) -> B:
         """Delete a key, if it is there."""
-        return self._append("delete", **encode_keys(key=key))
+        return self._append("delete", **encode_key(key))
 
     def delete_range(
-        self, prefix: Key | None = None, *, start: Key | None = None, end: Key | None = None
-    ) -> Batch:
+        self: B, prefix: Key = "", *, start: Key | None = None, end: Key | None = None
+    ) -> B:
         """Delete all keys with `prefix`, or from `start` up to `end`. None of them may be empty."""
-        return self._append("delete_range", **encode_keys(prefix=prefix, start=start, end=end))
+        return self._append("delete_range", **encode_bounds(prefix, start, end))
 
-    def add(self, key: Key, by: int = 1, *, ttl: Duration | None = None) -> Batch:
+    def add(self: B, key: Key, by: int = 1, *, ttl: Duration | None = None) -> B:
         """Add to a decimal value. An absent key counts as 0, and only then does `ttl` apply."""
-        return self._append("add", **encode_keys(key=key), by=by, **encode_ttl(ttl))
+        return self._append("add", **encode_key(key), by=by, **encode_ttl(ttl))
 
-    def touch(self, key: Key, *, ttl: Duration | None) -> Batch:
+    def touch(self: B, key: Key, *, ttl: Duration | None) -> B:
         """Give a key a new time to live, or none. An absent key fails like a check."""
-        return self._append("touch", **encode_keys(key=key), **encode_ttl(ttl))
+        return self._append("touch", **encode_key(key), **encode_ttl(ttl))
 
-    def check(self, key: Key, *, revision: int | None = None, value: Value | None = None) -> Batch:
+    def check(self: B, key: Key, *, revision: int | None = None, value: Value | None = None) -> B:
         """Require that the key has this `revision` (0: is absent) or `value` before the batch."""
         if (revision is None) == (value is None):
             raise TypeError("check() takes either revision or value")
         if value is None:
-            return self._append("check", **encode_keys(key=key), revision=revision)
-        return self._append("check", **encode_keys(key=key), value=_b64(value))
+            return self._append("check", **encode_key(key), revision=revision)
+        return self._append("check", **encode_key(key), value=encode_value(value))
 
-    def commit(self) -> BatchResult:
-        """Send the batch. Raises Conflict if a check fails. An empty batch has the revision 0."""
+    async def _commit(self) -> BatchResult:
         self._require_open()
         if not self._ops:
             self._result = BatchResult(0, ())
             return self._result
 
-        body = "".join(json.dumps(op) + "\n" for op in self._ops).encode()
-        headers = {"Content-Type": "application/x-ndjson"}
-        response = self._send(Request("POST", "/kv/batch", {"sync": self._sync}, headers, body))
+        response = await self._send(batch_request(self._ops, self._sync))
         sums = (int(one["value"]) for one in response.document["results"] if one["op"] == "add")
         self._result = BatchResult(response.revision, tuple(sums))
         return self._result
 
-    def _append(self, op: str, **members: object) -> Batch:
+    def _append(self: B, op: str, **members: object) -> B:
         self._require_open()
         self._ops.append({"op": op, **members})
         return self
@@ -101,5 +95,9 @@ class Batch:
             raise RuntimeError("the batch is committed already")
 
 
-def _b64(value: Value) -> str:
-    return base64.b64encode(to_bytes(value)).decode()
+def batch_request(
+    ops: Sequence[Mapping[str, Any]], sync: bool | None = None, is_read_only: bool = False
+) -> Request:
+    body = "".join(json.dumps(op) + "\n" for op in ops).encode()
+    headers = {"Content-Type": "application/x-ndjson"}
+    return Request("POST", "/kv/batch", {"sync": sync}, headers, body, is_read_only=is_read_only)

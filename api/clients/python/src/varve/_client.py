@@ -1,26 +1,26 @@
-"""The client."""
+"""The blocking client. It runs the shared code on urllib3, and its background work in threads."""
 
 from __future__ import annotations
 
 import math
 import os
-import re
 import ssl
-from collections.abc import Generator, Iterator, Sequence
-from contextlib import AbstractContextManager
-from pathlib import Path
+import threading
+from collections.abc import Callable, Generator, Iterable, Iterator, Sequence
+from contextlib import closing, contextmanager
 from typing import Any
 
-from ._batch import Batch
-from ._errors import Refused
-from ._lock import Lock, hold
-from ._models import Commit, Duration, Item, Key, Value, decode_item, decode_key
-from ._models import encode_keys, encode_ttl, to_bytes, to_seconds
-from ._transport import Request, Transport
-from ._watch import watch
-
-_PAGE_ITEMS = 1000
-_COUNT_WAIT = 3600  # a count takes as long as its range is large
+from ._batch import BatchBase, BatchResult
+from ._errors import Unavailable
+from ._lock import Lease, Waiter
+from ._mirror import Mirror
+from ._models import Commit, Duration, Item, Key, Value, decode_item, decode_key, encode_bounds
+from ._models import to_json, uptime
+from ._settings import Settings
+from ._store import NO_CONDITION, Scan, Store
+from ._transport import T, Transport
+from ._urllib3 import BlockingNetwork, run
+from ._watch import Watch
 
 
 def connect(
@@ -30,6 +30,7 @@ def connect(
     timeout: Duration = 10,
     ssl_context: ssl.SSLContext | None = None,
     insecure: bool = False,
+    max_connections: int = 32,
 ) -> Client:
     """Return a client. It opens connections when it needs them.
 
@@ -37,30 +38,14 @@ def connect(
         urls: A server, or the nodes of a cluster, as a list or with commas between them.
             By default $VARVE_URL, or http://127.0.0.1:7070.
         token: By default the first line of $VARVE_CLIENT_TOKEN_FILE, or $VARVE_CLIENT_TOKEN.
-        timeout: How long a node may be silent, and how long a busy one is asked again.
+        timeout: How long a call waits for a server that is down, busy or silent.
             For slow links it grows by a second for each 32 KB that are sent.
         ssl_context: By default the CAs in $VARVE_CACERT are trusted, or else the system's.
         insecure: Allow the token to go to another machine over http://.
+        max_connections: Further calls wait. Watches, mirrors, waits for a lock and renewals do not
+            count, and never wait.
     """
-    if urls is None:
-        urls = os.environ.get("VARVE_URL", "http://127.0.0.1:7070")
-    if not urls:
-        raise ValueError("there is no URL")
-
-    if token is None and "VARVE_CLIENT_TOKEN_FILE" in os.environ:
-        token = Path(os.environ["VARVE_CLIENT_TOKEN_FILE"]).read_text().partition("\n")[0].strip()
-    if token is None:
-        token = os.environ.get("VARVE_CLIENT_TOKEN")
-    if token is not None and not re.fullmatch("[!-~]+", token):
-        raise ValueError("the token is empty, or has blanks or other characters than ASCII")
-
-    if ssl_context is None and "VARVE_CACERT" in os.environ:
-        certificates = Path(os.environ["VARVE_CACERT"]).read_text("ascii", errors="ignore")
-        if not certificates:  # ssl would fall back to the system's CAs
-            raise ValueError("the file in VARVE_CACERT contains no certificate")
-        ssl_context = ssl.create_default_context(cadata=certificates)
-    nodes = urls.split(",") if isinstance(urls, str) else urls
-    return Client(Transport(nodes, token, to_seconds(timeout), ssl_context, insecure))
+    return Client(Settings(urls, token, timeout, ssl_context, insecure, max_connections))
 
 
 class Client:
@@ -70,8 +55,10 @@ class Client:
     the revision of its commit. With `sync=False` it does not wait for stable storage.
     """
 
-    def __init__(self, transport: Transport) -> None:
-        self._transport = transport
+    def __init__(self, settings: Settings) -> None:
+        self._network = BlockingNetwork(settings)
+        self._transport = Transport(settings, self._network)
+        self._store = Store(self._transport)
 
     def __enter__(self) -> Client:
         return self
@@ -80,18 +67,21 @@ class Client:
         self.close()
 
     def close(self) -> None:
-        """Close all connections. That also ends each `watch`, in any thread."""
-        self._transport.close()
+        """Close the connections. That also ends each `watch`, in any thread."""
+        self._transport.closed = True
+        self._network.close()
 
     def get(self, key: Key) -> Item | None:
         """Return the item, or None if there is no such key."""
-        try:
-            response = self._transport.send(Request("GET", "/kv", encode_keys(key=key)))
-        except Refused as error:
-            if error.code == "not_found":
-                return None
-            raise
-        return decode_item(response.document)
+        return run(self._store.get(key))
+
+    def get_many(self, keys: Iterable[Key]) -> list[Item | None]:
+        """Return the item or None for each key, in their order.
+
+        They are a consistent snapshot, unless they lie in several slots of a sharded store, or
+        exceed a batch (10,000 keys, 32 MiB).
+        """
+        return run(self._store.get_many(keys))
 
     def put(
         self,
@@ -100,30 +90,50 @@ class Client:
         *,
         ttl: Duration | None = None,
         if_absent: bool = False,
-        if_revision: int | None = None,
+        if_revision: int = NO_CONDITION,
         sync: bool | None = None,
     ) -> int:
         """Write a key. Without `ttl` it never expires. Raises Conflict if a condition fails."""
-        if if_absent and if_revision is not None:
-            raise TypeError("put() takes if_absent or if_revision, but not both")
-        params: dict[str, Any] = {**encode_keys(key=key), **encode_ttl(ttl), "sync": sync}
-        headers = _condition(0 if if_absent else if_revision)
-        headers["Content-Type"] = "application/octet-stream"
-        request = Request("PUT", "/kv", params, headers, to_bytes(value))
-        return self._transport.send(request).revision
+        return run(self._store.put(key, value, ttl, if_absent, if_revision, sync))
 
-    def delete(self, key: Key, *, if_revision: int | None = None, sync: bool | None = None) -> int:
+    def put_json(
+        self,
+        key: Key,
+        value: object,
+        *,
+        ttl: Duration | None = None,
+        if_absent: bool = False,
+        if_revision: int = NO_CONDITION,
+        sync: bool | None = None,
+    ) -> int:
+        """Like `put`, with the value written as JSON. `Item.json` reads it."""
+        return run(self._store.put(key, to_json(value), ttl, if_absent, if_revision, sync))
+
+    def update(
+        self, key: Key, fn: Callable[[Item | None], Value], *, ttl: Duration | None = None
+    ) -> int:
+        """Replace a value by `fn(item)`, or create it as `fn(None)`, with compare-and-set.
+
+        If somebody else writes the key meanwhile, `fn` is called again. The key keeps its expiry;
+        `ttl` applies only to a new key. After OutcomeUnknown, a second call may apply `fn` twice.
+        """
+
+        async def change(item: Item | None) -> Value:
+            return fn(item)
+
+        return run(self._store.update(key, change, ttl))
+
+    def delete(
+        self, key: Key, *, if_revision: int = NO_CONDITION, sync: bool | None = None
+    ) -> int:
         """Delete a key, if it is there. Raises Conflict if the condition fails."""
-        params: dict[str, Any] = {**encode_keys(key=key), "sync": sync}
-        request = Request("DELETE", "/kv", params, _condition(if_revision))
-        return self._transport.send(request).revision
+        return run(self._store.delete(key, if_revision, sync))
 
     def delete_range(
-        self, prefix: Key | None = None, *, start: Key | None = None, end: Key | None = None
+        self, prefix: Key = "", *, start: Key | None = None, end: Key | None = None
     ) -> int:
         """Delete all keys with `prefix`, or from `start` up to `end`. None of them may be empty."""
-        params = encode_keys(prefix=prefix, start=start, end=end)
-        return self._transport.send(Request("DELETE", "/kv", params)).revision
+        return run(self._store.delete_range(prefix, start, end))
 
     def add(self, key: Key, by: int = 1, *, ttl: Duration | None = None) -> int:
         """Add to a counter, and return the sum. `ttl` applies only to a new counter."""
@@ -139,40 +149,42 @@ class Client:
 
     def range(
         self,
-        prefix: Key | None = None,
+        prefix: Key = "",
         *,
         start: Key | None = None,
         end: Key | None = None,
+        after: Key | None = None,
         reverse: bool = False,
         limit: int | None = None,
     ) -> Iterator[Item]:
         """Iterate over the items with `prefix`, or from `start` up to `end`, in order.
 
-        They are fetched in pages, and each page shows the store as it is at that time.
+        They are fetched in pages, and each page shows the store as it is at that time. For the
+        next page of your own, pass the last key as `after`.
         """
-        params = encode_keys(prefix=prefix, start=start, end=end)
-        return map(decode_item, self._scan(limit, reverse=reverse, **params))
+        bounds = encode_bounds(prefix, start, end, after, reverse)
+        return _iterate(Scan(self._transport, bounds, limit, reverse=reverse), decode_item)
 
     def keys(
         self,
-        prefix: Key | None = None,
+        prefix: Key = "",
         *,
         start: Key | None = None,
         end: Key | None = None,
+        after: Key | None = None,
         reverse: bool = False,
         limit: int | None = None,
     ) -> Iterator[str]:
         """Like `range`, without fetching the values."""
-        params = encode_keys(prefix=prefix, start=start, end=end)
-        return map(decode_key, self._scan(limit, reverse=reverse, keys_only=True, **params))
+        bounds = encode_bounds(prefix, start, end, after, reverse)
+        scan = Scan(self._transport, bounds, limit, reverse=reverse, keys_only=True)
+        return _iterate(scan, decode_key)
 
     def count(
-        self, prefix: Key | None = None, *, start: Key | None = None, end: Key | None = None
+        self, prefix: Key = "", *, start: Key | None = None, end: Key | None = None
     ) -> int:
         """Return the number of keys in a range."""
-        params: dict[str, Any] = encode_keys(prefix=prefix, start=start, end=end)
-        request = Request("GET", "/kv/range", params | {"count_only": True}, wait=_COUNT_WAIT)
-        return int(self._transport.send(request).document["count"])
+        return run(self._store.count(prefix, start, end))
 
     def watch(
         self,
@@ -191,11 +203,23 @@ class Client:
         With `progress`, a commit without changes comes every few seconds while the prefix is quiet.
         Its position is recent, so that a saved one does not get too old to continue from.
         """
-        return watch(self._transport, prefix, initial, since, progress)
+        with closing(Watch(self._transport, prefix, initial, since, progress)) as watch:
+            while commit := run(watch.next_commit()):
+                yield commit
 
+    @contextmanager
+    def mirror(self, prefix: Key) -> Iterator[Mirror]:
+        """Load all items with `prefix`, and keep that copy current for a `with` block."""
+        mirror = _ThreadMirror(self._transport, prefix)
+        try:
+            yield mirror
+        finally:
+            mirror._stop()
+
+    @contextmanager
     def lock(
         self, key: Key, *, ttl: Duration = 15, timeout: Duration | None = None
-    ) -> AbstractContextManager[Lock]:
+    ) -> Iterator[Lock]:
         """Wait for a lock, and hold it for a `with` block. A thread renews it meanwhile.
 
         Once the store has been reached, the wait outlasts any outage.
@@ -208,26 +232,105 @@ class Client:
             LockTimeout: On entry, if somebody else still has the lock, or is ahead in its queue.
             LockLost: On exit, if the lock was lost meanwhile. `Lock.lost` tells that earlier.
         """
-        if to_seconds(ttl) < 1:
-            raise ValueError("a lock needs a ttl of at least one second")
-        limit = math.inf if timeout is None else to_seconds(timeout)
-        return hold(self, self._transport, key, to_seconds(ttl), limit)
-
-    def _scan(self, limit: int | None, **params: Any) -> Iterator[Any]:
-        if limit is not None and limit < 0:
-            raise ValueError("limit must not be negative")
-        left = math.inf if limit is None else limit
-        while left > 0:
-            params["limit"] = min(left, _PAGE_ITEMS)
-            page = self._transport.send(Request("GET", "/kv/range", params)).document
-            yield from page["items"]
-            if "next_cursor" not in page:
-                return
-            params["cursor"] = page["next_cursor"]
-            left -= len(page["items"])
+        waiter = Waiter(self._store, key, ttl, timeout)
+        try:
+            lock = Lock(run(waiter.acquire()))
+            threading.Thread(target=lock._keep_renewing, name="varve-lock", daemon=True).start()
+            yield lock
+        finally:
+            run(waiter.leave())
+        waiter.require_held_to_the_end()
 
 
-def _condition(revision: int | None) -> dict[str, str]:
-    if revision is None:
-        return {}
-    return {"If-None-Match": "*"} if revision == 0 else {"If-Match": f'"{revision}"'}
+class Batch(BatchBase):
+    """Operations of which all happen, or none. Get one from `Client.batch` or `Lock.batch`.
+
+    A `with` block commits at its end, unless it raises, and leaves the outcome in `result`.
+    Or chain the calls, and end with `commit`.
+    """
+
+    def __enter__(self) -> Batch:
+        return self
+
+    def __exit__(self, error_type: type[BaseException] | None, *_: object) -> None:
+        if error_type is None and self._result is None:
+            self.commit()
+
+    def commit(self) -> BatchResult:
+        """Send the batch. Raises Conflict if a check fails. An empty batch has the revision 0."""
+        return run(self._commit())
+
+
+class Lock:
+    """A lock that is held. Get one from `Client.lock`.
+
+    Attributes:
+        key: The lock's key.
+        id: The holder's id, which is the key's value. It begins with host and process.
+        revision: The fencing token. Each holder has a larger one than the holder before.
+        lost: Set as soon as somebody else might get the lock, and after the release. Stop then.
+    """
+
+    def __init__(self, lease: Lease) -> None:
+        self.key, self.id, self.revision = lease.key, lease.id, lease.revision
+        self.lost: threading.Event = _LossEvent(lease)
+        self._lease = lease
+
+    def batch(self) -> Batch:
+        """Return a batch that the server applies only while this holder has the lock.
+
+        Its commit raises LockLost otherwise.
+        """
+        return Batch(self._lease.send_guarded).check(self.key, value=self.id)
+
+    def _keep_renewing(self) -> None:
+        while not self.lost.wait(self._lease.seconds_to_renewal()):
+            run(self._lease.renew())
+
+
+class _LossEvent(threading.Event):
+    """An event that also sets itself when the lease runs out, even while a renewal hangs."""
+
+    def __init__(self, lease: Lease) -> None:
+        super().__init__()
+        self._lease = lease
+        lease.on_loss = self.set
+
+    def is_set(self) -> bool:
+        return not self._lease.is_held()
+
+    def wait(self, timeout: float | None = None) -> bool:
+        # Wake every second, because timers stand still while the machine is suspended.
+        end = math.inf if timeout is None else uptime() + timeout
+        while not self.is_set() and uptime() < end:
+            super().wait(min(end - uptime(), self._lease.seconds_left(), 1))
+        return self.is_set()
+
+
+class _ThreadMirror(Mirror):
+    def __init__(self, transport: Transport, prefix: Key) -> None:
+        super().__init__(transport, prefix)
+        run(self._load())
+        self._mutexes = {os.getpid(): self._mutex}
+        self._start_thread()
+
+    def _start_thread(self) -> None:
+        thread = threading.Thread(
+            target=lambda: run(self._follow()), name="varve-mirror", daemon=True
+        )
+        thread.start()
+
+    def _before_read(self) -> None:
+        # A forked child needs its own mutex, connection and thread. setdefault is atomic, so only
+        # one of the child's threads sets them up.
+        mutex = threading.Lock()
+        self._mutex = self._mutexes.setdefault(os.getpid(), mutex)
+        if self._mutex is mutex:
+            self.error = Unavailable("the process has forked, and loads the keys again")
+            self._subscription = self._subscribe()
+            self._start_thread()
+
+
+def _iterate(scan: Scan, decode: Callable[[Any], T]) -> Iterator[T]:
+    while page := run(scan.next_page()):
+        yield from map(decode, page)

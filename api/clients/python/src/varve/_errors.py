@@ -25,7 +25,7 @@ class VarveError(Exception):
 
 
 class Refused(VarveError):
-    """The server has refused the request, and would again. Nothing was written."""
+    """The request was refused, or the server is not trusted. Nothing was written."""
 
 
 class Unavailable(VarveError):

@@ -5,6 +5,8 @@ from __future__ import annotations
 import base64
 import json
 import math
+import sys
+import time
 from collections.abc import Mapping
 from dataclasses import dataclass
 from datetime import datetime, timedelta, timezone
@@ -86,7 +88,25 @@ class Commit:
 def to_bytes(data: Value) -> bytes:
     if isinstance(data, str):
         return data.encode(errors="surrogateescape")
-    return memoryview(data).tobytes()  # bytes(5) would be five zeros, and no TypeError
+    if not isinstance(data, (bytes, bytearray, memoryview)):
+        raise TypeError(f"a key or value must be str or bytes, not {type(data).__name__}")
+    return bytes(data)
+
+
+def to_json(value: object) -> str:
+    return json.dumps(value, allow_nan=False, separators=(",", ":"))
+
+
+def check_revision(revision: int) -> None:
+    if type(revision) is not int or revision < 0:
+        raise TypeError(f"{revision!r} is no revision; that of an absent key is 0")
+
+
+def uptime() -> float:
+    """Reads a monotonic clock that continues while the machine is suspended."""
+    if sys.platform == "win32":
+        return time.monotonic()
+    return time.clock_gettime(getattr(time, "CLOCK_BOOTTIME", time.CLOCK_MONOTONIC))
 
 
 def to_seconds(duration: Duration) -> float:
@@ -97,13 +117,37 @@ def encode_ttl(ttl: Duration | None) -> dict[str, int]:
     return {} if ttl is None else {"ttl_ms": math.ceil(to_seconds(ttl) * 1000)}
 
 
-def encode_keys(**keys: Key | None) -> dict[str, str]:
-    """Returns query parameters or JSON members in base64url, which carries any bytes."""
-    return {
-        f"{name}64": base64.urlsafe_b64encode(to_bytes(key)).rstrip(b"=").decode()
-        for name, key in keys.items()
-        if key is not None
-    }
+def encode_value(value: Value) -> str:
+    return base64.b64encode(to_bytes(value)).decode()
+
+
+def encode_key(key: Key, name: str = "key") -> dict[str, str]:
+    """Returns a query parameter or JSON member in base64url, which carries any bytes."""
+    return {f"{name}64": base64.urlsafe_b64encode(to_bytes(key)).rstrip(b"=").decode()}
+
+
+def encode_bounds(
+    prefix: Key = "",
+    start: Key | None = None,
+    end: Key | None = None,
+    after: Key | None = None,
+    reverse: bool = False,
+) -> dict[str, str]:
+    # The server's `after` replaces `start`. In reverse, the next page is below the last key.
+    if after is not None:
+        if not to_bytes(after).startswith(to_bytes(prefix)):
+            raise ValueError("after must be a key with the prefix")
+        if reverse:
+            end = min(to_bytes(after), to_bytes(end or after))
+            prefix, start, after = "", prefix or start, None
+        elif start is not None:
+            start, after = (start, None) if to_bytes(after) < to_bytes(start) else (None, after)
+
+    bounds = encode_key(prefix, "prefix") if to_bytes(prefix) else {}
+    for name, key in ("start", start), ("end", end), ("after", after):
+        if key is not None:
+            bounds |= encode_key(key, name)
+    return bounds
 
 
 def decode_key(document: Mapping[str, Any], name: str = "key") -> str:
@@ -118,8 +162,13 @@ def _decode_time(ms: int) -> datetime:
     return _EPOCH + timedelta(milliseconds=min(ms, _LAST_MS))
 
 
+def expiry_ms(document: Mapping[str, Any]) -> int:
+    """Returns 0 for an item that does not expire."""
+    return int(document.get("expires_at_ms", document.get("expires_at", 0) * 1000))
+
+
 def decode_item(document: Mapping[str, Any]) -> Item:
-    expires_ms = document.get("expires_at_ms", document.get("expires_at", 0) * 1000)
+    expires_ms = expiry_ms(document)
     return Item(
         key=decode_key(document),
         value=base64.b64decode(document["value"]),

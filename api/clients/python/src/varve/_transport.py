@@ -1,33 +1,30 @@
-"""HTTP: a pool of connections, and the choice of a node.
+"""Requests, responses, the choice of a node, and the rules for retries.
 
-A request is sent again only if it has certainly written nothing.
+A request is sent again only if it has certainly written nothing. Nothing here does I/O: that is
+left to a Network, of which there is a blocking one and one for asyncio.
 """
 
 from __future__ import annotations
 
-import http.client
-import ipaddress
 import json
-import os
-import selectors
-import socket
-import ssl
-import threading
+import random
 import time
-from collections import defaultdict
-from collections.abc import Generator, Mapping, Sequence
-from contextlib import closing, suppress
+from collections.abc import Coroutine, Iterator, Mapping
+from contextlib import AbstractAsyncContextManager
 from dataclasses import dataclass, field
-from typing import Any
-from urllib.parse import urlencode, urlsplit
-from weakref import WeakSet
+from typing import Any, Protocol, TypeVar
+from urllib.parse import urlencode
 
 from ._errors import Conflict, OutcomeUnknown, Refused, Unavailable, VarveError
+from ._settings import Settings
 
-RETRY_PAUSE = 0.2
-_IDLE_CONNECTIONS = 16  # for each node
+T = TypeVar("T")
+
+IDLE_SECONDS = 4
+"""An older connection is not used again. A NAT may have forgotten it, and a write that fails on it
+could not be repeated."""
+
 _SLOW_LINK_BYTES_PER_SECOND = 32_000
-_NETWORK_ERRORS = (OSError, http.client.HTTPException)
 
 
 @dataclass(frozen=True)
@@ -39,16 +36,13 @@ class Request:
     body: bytes | None = None
     timeout: float | None = None  # None: the client's
     wait: float = 0  # for how much longer than the timeout the server may be silent
-    streams: bool = False
+    is_stream: bool = False
+    is_read_only: bool = False  # although it is no GET
+    is_limited: bool = True  # it counts against max_connections
 
     @property
-    def writes(self) -> bool:
-        return self.method != "GET"
-
-    @property
-    def sending_time(self) -> float:
-        """How long a slow link may carry the body, without any sign of progress."""
-        return len(self.body or b"") / _SLOW_LINK_BYTES_PER_SECOND
+    def is_write(self) -> bool:
+        return self.method != "GET" and not self.is_read_only
 
     @property
     def target(self) -> str:
@@ -60,208 +54,205 @@ class Request:
         return f"{self.path}?{urlencode(params)}"
 
 
-@dataclass(frozen=True)
+@dataclass
+class Attempt:
+    """One try of a request, at one node. Times are in seconds."""
+
+    request: Request
+    url: str
+    headers: dict[str, str]
+    connect_timeout: float
+    read_timeout: float
+
+
+class Stream(Protocol):
+    """The body of a response that does not end."""
+
+    async def read(self) -> bytes:
+        """Returns the next bytes, or none at the end. Raises NoResponse."""
+
+    def interrupt(self) -> None:
+        """Ends a `read` that another thread or task waits in."""
+
+    def close(self) -> None:
+        """Frees the connection."""
+
+
+@dataclass
+class Reply:
+    """A response as it has arrived. `body` is a Stream if the request has asked for one, and the
+    status is 200."""
+
+    status: int
+    headers: Mapping[str, str]
+    body: bytes | Stream
+
+
+@dataclass
 class Response:
+    url: str
     revision: int
-    document: Any  # the parsed body; of a stream, a generator of its parsed lines
+    document: Any  # the parsed body, or the Stream
 
 
-class _Pool:
-    """The connections of one process. `mutex` guards `idle` and `sockets`."""
+class NotSent(Exception):
+    """No byte of the request has left this machine."""
 
-    def __init__(self) -> None:
-        self.pid = os.getpid()
-        self.mutex = threading.Lock()
-        self.idle: defaultdict[str, list[http.client.HTTPConnection]] = defaultdict(list)
-        self.sockets: WeakSet[socket.socket] = WeakSet()
+
+class Untrusted(Exception):
+    """The server's certificate was not accepted, so nothing was sent."""
+
+
+class NoResponse(Exception):
+    """The request may have reached the server."""
+
+
+class Network(Protocol):
+    """All that waits."""
+
+    async def send(self, attempt: Attempt) -> Reply:
+        """Sends a request at most once. Raises NotSent, Untrusted or NoResponse."""
+
+    def connection_slot(self) -> AbstractAsyncContextManager[Any]:
+        """Waits until fewer than max_connections requests are inside this block."""
+
+    async def sleep(self, seconds: float) -> None:
+        """Pauses the caller."""
+
+    async def shield(self, steps: Coroutine[Any, Any, T]) -> T:
+        """Runs `steps` to their end. If the caller is cancelled, it learns that afterwards."""
+
+
+def backoff() -> Iterator[float]:
+    """Yields pauses that double up to a second. They are random, so that clients which have failed
+    together do not return together."""
+    limit = 0.01
+    while True:
+        yield random.uniform(limit / 2, limit)
+        limit = min(2 * limit, 1)
 
 
 class Transport:
-    def __init__(
-        self,
-        urls: Sequence[str],
-        token: str | None,
-        timeout: float,
-        ssl_context: ssl.SSLContext | None,
-        insecure: bool,
-    ) -> None:
-        self.timeout = timeout
+    def __init__(self, settings: Settings, network: Network) -> None:
+        self.network = network
+        self.timeout = settings.timeout
         self.closed = False
-        self.has_responded = False  # until then, a failure may well be a wrong URL
-        self._headers = {} if token is None else {"Authorization": f"Bearer {token}"}
-        self._needs_tls = token is not None and not insecure
-        self._ssl_context = ssl_context
-        self._urls = [self._check_url(url) for url in urls]
-        self._failed_at: dict[str, float] = {}
-        self._pool = _Pool()
+        self._headers = {"Authorization": f"Bearer {settings.token}"} if settings.token else {}
+        self._failed_at = dict.fromkeys(settings.urls, 0.0)
+        self._served_at = 0.0
 
-    def close(self) -> None:
-        pool = self._own_pool()
-        with pool.mutex:
-            self.closed = True
-            for sock in pool.sockets:
-                with suppress(OSError):  # wakes a thread that waits for it
-                    socket.socket.shutdown(sock, socket.SHUT_RDWR)
-            for connections in pool.idle.values():
-                while connections:
-                    connections.pop().close()
+    @property
+    def has_served(self) -> bool:
+        """Until a request has been served, a failure may well be a wrong URL."""
+        return self._served_at > 0
 
-    def send(self, request: Request) -> Response:
-        timeout = request.timeout or self.timeout
-        deadline = time.monotonic() + timeout
+    def note_failure(self, url: str) -> None:
+        """Makes this node the last one to try."""
+        self._failed_at[url] = time.monotonic()
+
+    async def send(self, request: Request) -> Response:
+        timeout, began_at = request.timeout or self.timeout, time.monotonic()
+        if not request.is_limited:
+            return await self._retry(request, timeout, began_at + timeout)
+
+        # Waiting behind requests that are being served does not use up the timeout.
+        async with self.network.connection_slot():
+            deadline = max(began_at, self._served_at) + timeout
+            if time.monotonic() >= deadline:
+                raise Unavailable("the requests before this one have got no response")
+            return await self._retry(request, timeout, deadline)
+
+    async def _retry(self, request: Request, timeout: float, deadline: float) -> Response:
+        # A dead connection or node shows only by its silence. So the first round leaves time for
+        # a second one.
+        nodes, pauses = len(self._failed_at), backoff()
+        share = timeout / (nodes + 1)
         while True:
             try:
-                return self._try_nodes(request, timeout)
-            except Unavailable as error:
-                # Without any response, nothing suggests that waiting would help.
-                if error.status is None or time.monotonic() + RETRY_PAUSE >= deadline:
+                return await self._try_nodes(request, timeout, share)
+            except Unavailable:
+                pause = next(pauses)
+                if time.monotonic() + pause >= deadline:
                     raise
-                time.sleep(RETRY_PAUSE)
+            await self.network.sleep(pause)
+            share = max(deadline - time.monotonic(), timeout / 10) / nodes
 
-    def _check_url(self, url: str) -> str:
-        parts = urlsplit(url.strip())
-        if parts.username or parts.password or parts.query:
-            raise ValueError("a server's URL must not contain a password or a query")
-        if parts.scheme not in ("http", "https") or not parts.hostname:
-            raise ValueError(f"{url!r} does not begin with http:// or https:// and a host")
-        if self._needs_tls and parts.scheme == "http" and not _is_loopback(parts.hostname):
-            raise ValueError(f"the token would go to {url} unencrypted; use https, or insecure")
-        return parts.geturl().rstrip("/")
+    async def _try_nodes(self, request: Request, timeout: float, share: float) -> Response:
+        """Tries each node once, for `share` seconds, beginning with the one that has not failed for
+        longest. A write gets the whole timeout once it is sent, since it has no second try."""
+        sending_time = len(request.body or b"") / _SLOW_LINK_BYTES_PER_SECOND
+        read_timeout = (timeout if request.is_write else share) + request.wait + sending_time
+        headers = {**self._headers, **request.headers}
 
-    def _try_nodes(self, request: Request, timeout: float) -> Response:
-        """Tries each node once, beginning with the one that has not failed for longest."""
         errors: list[VarveError] = []
-        for url in sorted(self._urls, key=lambda url: self._failed_at.get(url, 0)):
+        for url in sorted(self._failed_at, key=self._failed_at.__getitem__):
+            if self.closed:
+                raise RuntimeError("the client is closed")
             try:
-                connection = self._take_idle(url) or self._connect(url, timeout / len(self._urls))
-                connection.sock.settimeout(timeout + request.wait + request.sending_time)
-                return self._exchange(url, connection, request)
+                return await self._try_node(Attempt(request, url, headers, share, read_timeout))
             except OutcomeUnknown:
-                self._failed_at[url] = time.monotonic()
+                self.note_failure(url)
                 raise
             except VarveError as error:
-                # A node that has joined late lacks changes that the others may still have.
-                is_of_node = isinstance(error, Unavailable) or error.code == "history_gone"
-                if not is_of_node:
+                if not _concerns_one_node(error):
                     raise
-                self._failed_at[url] = time.monotonic()
+                self.note_failure(url)
                 errors.append(error)
 
         # One node's refusal says more than another's absence.
-        raise max(errors, key=lambda error: error.status or 0)
+        raise max(errors, key=lambda error: (error.status or 0, isinstance(error, Refused)))
 
-    def _own_pool(self) -> _Pool:
-        # After a fork, the sockets are shared with the parent, and the mutex may be held forever.
-        # Dropping the pool closes only this process's descriptors, and sends nothing.
-        if self._pool.pid != os.getpid():
-            self._pool = _Pool()
-        return self._pool
-
-    def _take_idle(self, url: str) -> http.client.HTTPConnection | None:
-        pool = self._own_pool()
-        with pool.mutex:
-            if self.closed:
-                raise RuntimeError("the client is closed")
-            while pool.idle[url]:
-                connection = pool.idle[url].pop()
-                if not _is_readable(connection.sock):
-                    return connection
-                connection.close()  # the server has closed its side
-        return None
-
-    def _put_back(self, url: str, connection: http.client.HTTPConnection) -> None:
-        pool = self._own_pool()
-        with pool.mutex:
-            if connection.sock and not self.closed and len(pool.idle[url]) < _IDLE_CONNECTIONS:
-                pool.idle[url].append(connection)
-            else:
-                connection.close()
-
-    def _connect(self, url: str, timeout: float) -> http.client.HTTPConnection:
-        parts = urlsplit(url)
-        connection = (
-            http.client.HTTPSConnection(parts.netloc, timeout=timeout, context=self._ssl_context)
-            if parts.scheme == "https"
-            else http.client.HTTPConnection(parts.netloc, timeout=timeout)
-        )
+    async def _try_node(self, attempt: Attempt) -> Response:
+        url, request = attempt.url, attempt.request
         try:
-            connection.connect()
-        except _NETWORK_ERRORS as error:
-            connection.close()
+            reply = await self.network.send(attempt)
+            document = _parse_body(reply)
+        except Untrusted as error:
+            message = f"the certificate of {url} is not trusted; see VARVE_CACERT: {error}"
+            raise Refused(message, problem={"code": "untrusted_certificate"}) from error
+        except NotSent as error:
             raise Unavailable(f"{url}: {error}") from error
-        pool = self._own_pool()
-        with pool.mutex:
-            pool.sockets.add(connection.sock)
-        return connection
-
-    def _exchange(
-        self, url: str, connection: http.client.HTTPConnection, request: Request
-    ) -> Response:
-        target = urlsplit(url).path + request.target
-        try:
-            # A server that refuses a large body responds without reading it.
-            with suppress(BrokenPipeError, ConnectionResetError, ssl.SSLEOFError):
-                headers = {**self._headers, **request.headers}
-                connection.request(request.method, target, request.body, headers)
-            response = connection.getresponse()
-            self.has_responded = True
-            if request.streams and response.status == 200:
-                return Response(0, self._read_lines(url, connection, response))
-            body = response.read()
-        except BaseException as error:
-            connection.close()
-            if not isinstance(error, _NETWORK_ERRORS):
-                raise
-            kind = OutcomeUnknown if request.writes else Unavailable
+        except NoResponse as error:
+            kind = OutcomeUnknown if request.is_write else Unavailable
             raise kind(f"no response from {url}: {error}") from error
 
-        self._put_back(url, connection)
-        if response.status >= 300 and response.status != 304:
-            raise _error_of(request, response, body)
-        revision = int(response.getheader("X-Varve-Revision", "0"))
-        return Response(revision, json.loads(body) if body else None)
-
-    def _read_lines(
-        self, url: str, connection: http.client.HTTPConnection, response: http.client.HTTPResponse
-    ) -> Generator[Any, None, None]:
-        pid = os.getpid()
-        with closing(connection), response:
-            try:
-                while (line := response.readline()).endswith(b"\n"):
-                    yield json.loads(line)
-                    if os.getpid() != pid:  # reading on would take lines away from the parent
-                        raise Unavailable(f"the stream from {url} belongs to the parent process")
-            except _NETWORK_ERRORS as error:
-                self._failed_at[url] = time.monotonic()
-                raise Unavailable(f"the stream from {url} has broken: {error}") from error
+        if reply.status < 500 and "Retry-After" not in reply.headers:
+            self._served_at = time.monotonic()
+        if reply.status >= 300 and reply.status != 304:
+            raise _error_of(request, reply, document or {})
+        return Response(url, int(reply.headers.get("X-Varve-Revision", 0)), document)
 
 
-def _error_of(request: Request, response: http.client.HTTPResponse, body: bytes) -> VarveError:
-    is_problem = response.getheader("Content-Type") == "application/problem+json"
-    problem = json.loads(body) if is_problem else {}
-    status, code = response.status, problem.get("code")
+def _concerns_one_node(error: VarveError) -> bool:
+    # A node that has joined late lacks changes that the others may still have.
+    return isinstance(error, Unavailable) or error.code in ("history_gone", "untrusted_certificate")
+
+
+def _parse_body(reply: Reply) -> Any:
+    if not isinstance(reply.body, bytes):
+        return reply.body
+
+    # A proxy's own errors are not JSON.
+    is_problem = reply.headers.get("Content-Type") == "application/problem+json"
+    if not reply.body or (reply.status >= 300 and not is_problem):
+        return None
+    try:
+        return json.loads(reply.body)
+    except ValueError as error:
+        raise NoResponse("what has arrived is not JSON") from error
+
+
+def _error_of(request: Request, reply: Reply, problem: Mapping[str, Any]) -> VarveError:
+    status, code = reply.status, problem.get("code")
 
     kind: type[VarveError] = Refused
     if code is None and status >= 500:
         # This is from a proxy, which may have passed the request on.
-        kind = OutcomeUnknown if request.writes else Unavailable
+        kind = OutcomeUnknown if request.is_write else Unavailable
     elif code == "outcome_unknown":
         kind = OutcomeUnknown
-    elif response.getheader("Retry-After"):
+    elif "Retry-After" in reply.headers:
         kind = Unavailable
     elif status == 412:
         kind = Conflict
     return kind(problem.get("detail", f"HTTP status {status}"), status=status, problem=problem)
-
-
-def _is_readable(sock: socket.socket) -> bool:
-    with selectors.DefaultSelector() as selector:
-        selector.register(sock, selectors.EVENT_READ)
-        return bool(selector.select(0))
-
-
-def _is_loopback(host: str) -> bool:
-    try:
-        return ipaddress.ip_address(host).is_loopback
-    except ValueError:
-        return host == "localhost"

@@ -1,0 +1,78 @@
+"""The arguments of `connect`, completed from the environment and checked."""
+
+from __future__ import annotations
+
+import ipaddress
+import math
+import os
+import re
+import ssl
+from collections.abc import Sequence
+from pathlib import Path
+from urllib.parse import urlsplit
+
+from ._models import Duration, to_seconds
+
+
+class Settings:
+    def __init__(
+        self,
+        urls: str | Sequence[str] | None,
+        token: str | None,
+        timeout: Duration,
+        ssl_context: ssl.SSLContext | None,
+        insecure: bool,
+        max_connections: int,
+    ) -> None:
+        self.token = _find_token() if token is None else token
+        if self.token is not None and not re.fullmatch("[!-~]+", self.token):
+            raise ValueError("the token is empty, or has blanks or other characters than ASCII")
+
+        if urls is None:
+            urls = os.environ.get("VARVE_URL", "http://127.0.0.1:7070")
+        if not urls:
+            raise ValueError("there is no URL")
+        nodes = urls.split(",") if isinstance(urls, str) else urls
+        self.urls = [_check_url(url, self.token is not None and not insecure) for url in nodes]
+
+        # Loading the system's CAs takes some milliseconds, so it is done only when needed.
+        self.ssl_context = ssl_context or _load_given_ca()
+        if self.ssl_context is None and any(url.startswith("https:") for url in self.urls):
+            self.ssl_context = ssl.create_default_context()
+
+        self.timeout, self.max_connections = to_seconds(timeout), max_connections
+        if not 0 < self.timeout < math.inf or max_connections < 1:
+            raise ValueError("timeout and max_connections must be positive numbers")
+
+
+def _find_token() -> str | None:
+    if "VARVE_CLIENT_TOKEN_FILE" in os.environ:
+        return Path(os.environ["VARVE_CLIENT_TOKEN_FILE"]).read_text().partition("\n")[0].strip()
+    return os.environ.get("VARVE_CLIENT_TOKEN")
+
+
+def _load_given_ca() -> ssl.SSLContext | None:
+    if "VARVE_CACERT" not in os.environ:
+        return None
+    certificates = Path(os.environ["VARVE_CACERT"]).read_text("ascii", errors="ignore")
+    if not certificates:  # ssl would fall back to the system's CAs
+        raise ValueError("the file in VARVE_CACERT contains no certificate")
+    return ssl.create_default_context(cadata=certificates)
+
+
+def _check_url(url: str, needs_tls: bool) -> str:
+    parts = urlsplit(url.strip())
+    if parts.username or parts.password or parts.query:
+        raise ValueError("a server's URL must not contain a password or a query")
+    if parts.scheme not in ("http", "https") or not parts.hostname or parts.port == 0:
+        raise ValueError(f"{url!r} does not begin with http:// or https:// and a host")
+    if needs_tls and parts.scheme == "http" and not _is_loopback(parts.hostname):
+        raise ValueError(f"the token would go to {url} unencrypted; use https, or insecure")
+    return parts.geturl().rstrip("/")
+
+
+def _is_loopback(host: str) -> bool:
+    try:
+        return ipaddress.ip_address(host).is_loopback
+    except ValueError:
+        return host == "localhost"

@@ -1,0 +1,282 @@
+"""The client for asyncio. It needs aiohttp, which the extra `async` installs.
+
+    import varve.aio
+
+    async with varve.aio.connect("http://127.0.0.1:7070") as db:
+        await db.put("user/1", "Ada")
+
+It has the interface of `varve.Client`, which documents the details, and the same items and errors.
+"""
+
+from __future__ import annotations
+
+import asyncio
+import ssl
+from collections.abc import AsyncGenerator, AsyncIterator, Awaitable, Callable, Iterable, Sequence
+from contextlib import asynccontextmanager, closing
+from typing import Any
+
+from ._aiohttp import AsyncNetwork
+from ._batch import BatchBase, BatchResult
+from ._lock import Lease, Waiter
+from ._mirror import Mirror
+from ._models import Commit, Duration, Item, Key, Value, decode_item, decode_key, encode_bounds
+from ._models import to_json
+from ._settings import Settings
+from ._store import NO_CONDITION, Scan, Store
+from ._transport import T, Transport
+from ._watch import Watch
+
+__all__ = ["Batch", "Client", "Lock", "connect"]
+
+
+def connect(
+    urls: str | Sequence[str] | None = None,
+    *,
+    token: str | None = None,
+    timeout: Duration = 10,
+    ssl_context: ssl.SSLContext | None = None,
+    insecure: bool = False,
+    max_connections: int = 32,
+) -> Client:
+    """Like `varve.connect`. It may be called before an event loop runs, and before a fork."""
+    return Client(Settings(urls, token, timeout, ssl_context, insecure, max_connections))
+
+
+class Client:
+    """A client of one store. Get one from `connect`. Any number of tasks may use it.
+
+    A write whose task is cancelled may or may not happen.
+    """
+
+    def __init__(self, settings: Settings) -> None:
+        self._network = AsyncNetwork(settings)
+        self._transport = Transport(settings, self._network)
+        self._store = Store(self._transport)
+
+    async def __aenter__(self) -> Client:
+        return self
+
+    async def __aexit__(self, *_: object) -> None:
+        await self.close()
+
+    async def close(self) -> None:
+        """Close the connections. That also ends each `watch`, in any task."""
+        self._transport.closed = True
+        await self._network.close()
+
+    async def get(self, key: Key) -> Item | None:
+        """Return the item, or None if there is no such key."""
+        return await self._store.get(key)
+
+    async def get_many(self, keys: Iterable[Key]) -> list[Item | None]:
+        """Return the item or None for each key, in their order."""
+        return await self._store.get_many(keys)
+
+    async def put(
+        self,
+        key: Key,
+        value: Value,
+        *,
+        ttl: Duration | None = None,
+        if_absent: bool = False,
+        if_revision: int = NO_CONDITION,
+        sync: bool | None = None,
+    ) -> int:
+        """Write a key. Without `ttl` it never expires. Raises Conflict if a condition fails."""
+        return await self._store.put(key, value, ttl, if_absent, if_revision, sync)
+
+    async def put_json(
+        self,
+        key: Key,
+        value: object,
+        *,
+        ttl: Duration | None = None,
+        if_absent: bool = False,
+        if_revision: int = NO_CONDITION,
+        sync: bool | None = None,
+    ) -> int:
+        """Like `put`, with the value written as JSON. `Item.json` reads it."""
+        return await self._store.put(key, to_json(value), ttl, if_absent, if_revision, sync)
+
+    async def update(
+        self,
+        key: Key,
+        fn: Callable[[Item | None], Value | Awaitable[Value]],
+        *,
+        ttl: Duration | None = None,
+    ) -> int:
+        """Replace a value by `fn(item)`, or create it as `fn(None)`, with compare-and-set."""
+
+        async def change(item: Item | None) -> Value:
+            value = fn(item)
+            return await value if isinstance(value, Awaitable) else value
+
+        return await self._store.update(key, change, ttl)
+
+    async def delete(
+        self, key: Key, *, if_revision: int = NO_CONDITION, sync: bool | None = None
+    ) -> int:
+        """Delete a key, if it is there. Raises Conflict if the condition fails."""
+        return await self._store.delete(key, if_revision, sync)
+
+    async def delete_range(
+        self, prefix: Key = "", *, start: Key | None = None, end: Key | None = None
+    ) -> int:
+        """Delete all keys with `prefix`, or from `start` up to `end`. None of them may be empty."""
+        return await self._store.delete_range(prefix, start, end)
+
+    async def add(self, key: Key, by: int = 1, *, ttl: Duration | None = None) -> int:
+        """Add to a counter, and return the sum. `ttl` applies only to a new counter."""
+        return (await self.batch().add(key, by, ttl=ttl).commit()).sums[0]
+
+    async def touch(self, key: Key, *, ttl: Duration | None) -> int:
+        """Give a key a new time to live, or none. Raises Conflict if it is absent."""
+        return (await self.batch().touch(key, ttl=ttl).commit()).revision
+
+    def batch(self, *, sync: bool | None = None) -> Batch:
+        """Return an empty batch."""
+        return Batch(self._transport.send, sync)
+
+    def range(
+        self,
+        prefix: Key = "",
+        *,
+        start: Key | None = None,
+        end: Key | None = None,
+        after: Key | None = None,
+        reverse: bool = False,
+        limit: int | None = None,
+    ) -> AsyncIterator[Item]:
+        """Iterate over the items with `prefix`, or from `start` up to `end`, in order."""
+        bounds = encode_bounds(prefix, start, end, after, reverse)
+        return _iterate(Scan(self._transport, bounds, limit, reverse=reverse), decode_item)
+
+    def keys(
+        self,
+        prefix: Key = "",
+        *,
+        start: Key | None = None,
+        end: Key | None = None,
+        after: Key | None = None,
+        reverse: bool = False,
+        limit: int | None = None,
+    ) -> AsyncIterator[str]:
+        """Like `range`, without fetching the values."""
+        bounds = encode_bounds(prefix, start, end, after, reverse)
+        scan = Scan(self._transport, bounds, limit, reverse=reverse, keys_only=True)
+        return _iterate(scan, decode_key)
+
+    async def count(
+        self, prefix: Key = "", *, start: Key | None = None, end: Key | None = None
+    ) -> int:
+        """Return the number of keys in a range."""
+        return await self._store.count(prefix, start, end)
+
+    async def watch(
+        self,
+        prefix: Key = "",
+        *,
+        initial: bool = False,
+        since: str | None = None,
+        progress: bool = False,
+    ) -> AsyncGenerator[Commit, None]:
+        """Iterate over all commits to keys with `prefix`, in order, each once."""
+        with closing(Watch(self._transport, prefix, initial, since, progress)) as watch:
+            while commit := await watch.next_commit():
+                yield commit
+
+    @asynccontextmanager
+    async def mirror(self, prefix: Key) -> AsyncIterator[Mirror]:
+        """Load all items with `prefix`, and keep that copy current for an `async with` block."""
+        mirror = Mirror(self._transport, prefix)
+        await mirror._load()
+        task = asyncio.create_task(mirror._follow())
+        try:
+            yield mirror
+        finally:
+            task.cancel()
+            mirror._stop()
+
+    @asynccontextmanager
+    async def lock(
+        self, key: Key, *, ttl: Duration = 15, timeout: Duration | None = None
+    ) -> AsyncIterator[Lock]:
+        """Wait for a lock, and hold it for an `async with` block. A task renews it meanwhile, so
+        do not block the event loop.
+
+        A task that is cancelled first gives up the lock, or its place in the queue.
+        """
+        waiter = Waiter(self._store, key, ttl, timeout)
+        tasks = []
+        try:
+            lock = Lock(await waiter.acquire())
+            tasks.append(asyncio.create_task(lock._keep_renewing()))
+            tasks.append(asyncio.create_task(lock._watch_deadline()))
+            yield lock
+        finally:
+            for task in tasks:
+                task.cancel()
+            await waiter.leave()
+        waiter.require_held_to_the_end()
+
+
+class Batch(BatchBase):
+    """Like `varve.Batch`, with `async with` or `await batch.commit()`."""
+
+    async def __aenter__(self) -> Batch:
+        return self
+
+    async def __aexit__(self, error_type: type[BaseException] | None, *_: object) -> None:
+        if error_type is None and self._result is None:
+            await self.commit()
+
+    async def commit(self) -> BatchResult:
+        """Send the batch. Raises Conflict if a check fails. An empty batch has the revision 0."""
+        return await self._commit()
+
+
+class Lock:
+    """Like `varve.Lock`, with an `asyncio.Event` as `lost`."""
+
+    def __init__(self, lease: Lease) -> None:
+        self.key, self.id, self.revision = lease.key, lease.id, lease.revision
+        self.lost: asyncio.Event = _LossEvent(lease)
+        self._lease = lease
+
+    def batch(self) -> Batch:
+        """Return a batch that the server applies only while this holder has the lock.
+
+        Its commit raises LockLost otherwise.
+        """
+        return Batch(self._lease.send_guarded).check(self.key, value=self.id)
+
+    async def _keep_renewing(self) -> None:
+        while True:
+            await asyncio.sleep(self._lease.seconds_to_renewal())
+            if not self._lease.is_held():
+                return
+            await self._lease.renew()
+
+    async def _watch_deadline(self) -> None:
+        # Wake every second, because timers stand still while the machine is suspended.
+        while self._lease.is_held():
+            await asyncio.sleep(min(self._lease.seconds_left(), 1))
+
+
+class _LossEvent(asyncio.Event):
+    """An event that also sets itself when the lease runs out, even while a renewal hangs."""
+
+    def __init__(self, lease: Lease) -> None:
+        super().__init__()
+        self._lease = lease
+        lease.on_loss = self.set
+
+    def is_set(self) -> bool:
+        return not self._lease.is_held()
+
+
+async def _iterate(scan: Scan, decode: Callable[[Any], T]) -> AsyncIterator[T]:
+    while page := await scan.next_page():
+        for document in page:
+            yield decode(document)
