@@ -1,4 +1,12 @@
-import { encodeBounds, encodeKey, encodeTtl, encodeValue, refuseOptions } from "./encoding.js";
+import {
+  BOUNDS,
+  checkOptions,
+  checkRevision,
+  encodeBounds,
+  encodeKey,
+  encodeTtl,
+  encodeValue,
+} from "./encoding.js";
 
 /** @import { Bounds, Data } from "./encoding.js" */
 /** @import { Reply, Request } from "./transport.js" */
@@ -35,9 +43,19 @@ export class Batch {
    * @param {Data} value
    * @param {{ ttlMs?: number }} [options]
    */
-  put(key, value, { ttlMs, ...unknown } = {}) {
-    refuseOptions(unknown);
+  put(key, value, options = {}) {
+    const { ttlMs } = checkOptions(options, "ttlMs");
     return this.#append("put", key, { value: encodeValue(value), ...encodeTtl(ttlMs) });
+  }
+
+  /**
+   * Like `put`, with the value written as JSON.
+   * @param {Data} key
+   * @param {unknown} value
+   * @param {{ ttlMs?: number }} [options]
+   */
+  putJson(key, value, options) {
+    return this.put(key, JSON.stringify(value), options);
   }
 
   /**
@@ -45,6 +63,7 @@ export class Batch {
    * @param {Data} key
    */
   delete(key) {
+    if (arguments.length > 1) throw new TypeError("A delete has no options; add a check");
     return this.#append("delete", key, {});
   }
 
@@ -53,6 +72,7 @@ export class Batch {
    * @param {Bounds} bounds
    */
   deleteRange(bounds) {
+    checkOptions(bounds, ...BOUNDS);
     return this.#appendLine(JSON.stringify({ op: "delete_range", ...encodeBounds(bounds) }));
   }
 
@@ -62,8 +82,8 @@ export class Batch {
    * @param {number | bigint} [by]
    * @param {{ ttlMs?: number }} [options]
    */
-  add(key, by = 1, { ttlMs, ...unknown } = {}) {
-    refuseOptions(unknown);
+  add(key, by = 1, options = {}) {
+    const { ttlMs } = checkOptions(options, "ttlMs");
 
     // JSON.stringify cannot write a bigint.
     const others = JSON.stringify({ op: "add", key64: encodeKey(key), ...encodeTtl(ttlMs) });
@@ -75,8 +95,8 @@ export class Batch {
    * @param {Data} key
    * @param {{ ttlMs?: number }} options
    */
-  touch(key, { ttlMs, ...unknown }) {
-    refuseOptions(unknown);
+  touch(key, options) {
+    const { ttlMs } = checkOptions(options, "ttlMs");
     return this.#append("touch", key, encodeTtl(ttlMs));
   }
 
@@ -86,9 +106,10 @@ export class Batch {
    * @param {{ revision: number } | { value: Data }} expected
    */
   check(key, expected) {
+    checkOptions(expected, "value" in expected ? "value" : "revision");
     return "value" in expected
       ? this.#append("check", key, { value: encodeValue(expected.value) })
-      : this.#append("check", key, { revision: expected.revision });
+      : this.#append("check", key, { revision: checkRevision(expected.revision) });
   }
 
   /**
@@ -103,13 +124,7 @@ export class Batch {
       return { revision: 0, sums: [] };
     }
 
-    const { revision, document } = await this.#send({
-      method: "POST",
-      path: "/kv/batch",
-      params: { sync: this.#sync },
-      headers: { "Content-Type": "application/x-ndjson" },
-      body: this.#lines.join("\n"),
-    });
+    const { revision, document } = await this.#send(batchRequest(this.#lines, this.#sync));
     this.#isCommitted = true;
 
     /** @type {{ op: string, value: string }[]} */
@@ -137,4 +152,14 @@ export class Batch {
   #requireOpen() {
     if (this.#isCommitted) throw new TypeError("The batch is committed already");
   }
+}
+
+/**
+ * @param {string[]} lines The operations, as JSON.
+ * @param {boolean} [sync]
+ * @returns {Request}
+ */
+export function batchRequest(lines, sync) {
+  const headers = { "Content-Type": "application/x-ndjson" };
+  return { method: "POST", path: "/kv/batch", params: { sync }, headers, body: lines.join("\n") };
 }

@@ -1,28 +1,38 @@
-import { Batch } from "./batch.js";
+import { Batch, batchRequest } from "./batch.js";
 import {
+  BOUNDS,
+  checkOptions,
+  checkRevision,
   decodeKey,
   encodeBounds,
   encodeKey,
   encodeTtl,
-  refuseOptions,
+  encodeValue,
   toBytes,
   toExactText,
 } from "./encoding.js";
+import { env, findToken, IS_BROWSER, requireUsableCa } from "./environment.js";
+import { ConflictError, OutcomeUnknownError, RefusedError } from "./errors.js";
 import { Item } from "./item.js";
 import { hold } from "./lock.js";
-import { ignoreNotFound, Transport } from "./transport.js";
+import { Mirror } from "./mirror.js";
+import { backoff, ignoreNotFound, sleep, Transport } from "./transport.js";
 import { watch } from "./watch.js";
 
 /** @import { Bounds, Data } from "./encoding.js" */
 /** @import { Lock, LockOptions } from "./lock.js" */
+/** @import { MirrorOptions } from "./mirror.js" */
 /** @import { WatchOptions } from "./watch.js" */
 
 /**
  * @typedef {object} ConnectOptions
- * @property {string} [token] In Node, by default `$VARVE_CLIENT_TOKEN`.
- * @property {number} [timeoutMs] How long a node may be silent, and how long a busy one is asked
- *   again. The default is 15,000. For slow links it grows by 1,000 for each 32 KB that are sent.
+ * @property {string} [token] In Node, by default the first line of `$VARVE_CLIENT_TOKEN_FILE`, or
+ *   `$VARVE_CLIENT_TOKEN`.
+ * @property {number} [timeoutMs] How long a call waits for a server that is down, busy or silent.
+ *   The default is 15,000. For slow links it grows by 1,000 for each 32 KB that are sent.
  * @property {boolean} [insecure] Allow the token to go to another machine over http://.
+ * @property {number} [maxConnections] Further calls wait; the default is 32. Watches, mirrors,
+ *   waits for a lock and renewals do not count, and never wait.
  * @property {typeof fetch} [fetch] In place of the global one.
  */
 
@@ -34,7 +44,11 @@ import { watch } from "./watch.js";
  * @property {boolean} [sync] False: do not wait for stable storage.
  */
 
-/** @typedef {Bounds & { reverse?: boolean, limit?: number, signal?: AbortSignal }} RangeOptions */
+/**
+ * For the next page, pass the last key as `after`.
+ * @typedef {Bounds & { after?: Data, reverse?: boolean, limit?: number, signal?: AbortSignal }
+ * } RangeOptions
+ */
 
 const PAGE_ITEMS = 1000;
 const COUNT_WAIT_MS = 3_600_000; // a count takes as long as its range is large
@@ -46,16 +60,16 @@ const COUNT_WAIT_MS = 3_600_000; // a count takes as long as its range is large
  * @param {ConnectOptions} [options]
  */
 export function connect(urls, options = {}) {
-  /** @type {Record<string, string | undefined>} */
-  const env = Reflect.get(globalThis, "process")?.env ?? {};
+  checkOptions(options, "token", "timeoutMs", "insecure", "maxConnections", "fetch");
   urls ??= env.VARVE_URL ?? "http://127.0.0.1:7070";
-  if (urls.length === 0) throw new TypeError("There is no URL");
+  if (!urls.length) throw new TypeError("The first argument has no URL");
 
-  const token = options.token ?? env.VARVE_CLIENT_TOKEN;
+  const token = options.token ?? findToken();
   if (token !== undefined && !/^[!-~]+$/.test(token)) {
     throw new TypeError("The token is empty, or has blanks or other characters than ASCII");
   }
   const nodes = typeof urls === "string" ? urls.split(",") : urls;
+  if (!options.fetch && nodes.some((url) => /^\s*https:/i.test(url))) requireUsableCa();
   return new Client(new Transport(nodes, { ...options, token }));
 }
 
@@ -78,11 +92,42 @@ export class Client {
    * @param {Data} key
    * @param {{ signal?: AbortSignal }} [options]
    */
-  async get(key, { signal } = {}) {
+  async get(key, options = {}) {
+    const { signal } = checkOptions(options, "signal");
     const reply = await this.#transport
       .send({ method: "GET", path: "/kv", params: { key64: encodeKey(key) }, signal })
       .catch(ignoreNotFound);
     return reply && new Item(reply.document);
+  }
+
+  /**
+   * Resolves to the item or null for each key, in their order. They are a consistent snapshot,
+   * unless they lie in several slots of a sharded store, or exceed a batch (10,000 keys, 32 MiB).
+   * @param {readonly Data[]} keys
+   * @param {{ signal?: AbortSignal }} [options]
+   * @returns {Promise<(Item | null)[]>}
+   */
+  async getMany(keys, options = {}) {
+    const { signal } = checkOptions(options, "signal");
+    if (!Array.isArray(keys)) throw new TypeError("Expected an array of keys");
+    const getEach = () => Promise.all(keys.map((key) => this.get(key, options)));
+    if (keys.length < 2) return getEach();
+
+    const ops = keys.map((key) => ({ op: "get", key64: encodeKey(key) }));
+    const request = batchRequest(ops.map((op) => JSON.stringify(op)));
+    try {
+      const { document } = await this.#transport.send({ ...request, isReadOnly: true, signal });
+      const { results } = document;
+      return ops.map((op, at) => results[at].found ? new Item({ ...op, ...results[at] }) : null);
+    } catch (error) {
+      if (!(error instanceof RefusedError)) throw error;
+      if (error.code === "cross_slot") return getEach(); // the keys are in several groups
+      if (error.status !== 413) throw error;
+    }
+
+    const half = keys.length >> 1;
+    const first = await this.getMany(keys.slice(0, half), options);
+    return first.concat(await this.getMany(keys.slice(half), options));
   }
 
   /**
@@ -91,20 +136,62 @@ export class Client {
    * @param {Data} value
    * @param {PutOptions} [options]
    */
-  async put(key, value, { ttlMs, ifAbsent, ifRevision, sync, ...unknown } = {}) {
-    refuseOptions(unknown);
-    if (ifAbsent && ifRevision !== undefined) {
-      throw new TypeError("ifAbsent and ifRevision cannot be combined");
-    }
-    const condition = conditionOf(ifAbsent ? 0 : ifRevision);
+  async put(key, value, options = {}) {
+    const { ttlMs, sync } = checkOptions(options, "ttlMs", "ifAbsent", "ifRevision", "sync");
     const { revision } = await this.#transport.send({
       method: "PUT",
       path: "/kv",
       params: { key64: encodeKey(key), ...encodeTtl(ttlMs), sync },
-      headers: { "Content-Type": "application/octet-stream", ...condition },
+      headers: { "Content-Type": "application/octet-stream", ...conditionOf(options) },
       body: toBytes(value),
     });
     return revision;
+  }
+
+  /**
+   * Like `put`, with the value written as JSON. `Item.json` reads it.
+   * @param {Data} key
+   * @param {unknown} value
+   * @param {PutOptions} [options]
+   */
+  async putJson(key, value, options) {
+    return this.put(key, JSON.stringify(value), options);
+  }
+
+  /**
+   * Replaces a value by `fn(item)`, or creates it as `fn(null)`, with compare-and-set.
+   *
+   * If somebody else writes the key meanwhile, `fn` is called again. The key keeps its expiry;
+   * `ttlMs` applies only to a new key. After an `OutcomeUnknownError`, a second call may apply `fn`
+   * twice.
+   * @param {Data} key
+   * @param {(item: Item | null) => Data | Promise<Data>} fn
+   * @param {{ ttlMs?: number }} [options]
+   */
+  async update(key, fn, options = {}) {
+    const { ttlMs } = checkOptions(options, "ttlMs");
+    const key64 = encodeKey(key);
+    const nextPauseMs = backoff();
+    while (true) {
+      // A line without "op" is a put, in the only form that takes a point in time.
+      const item = await this.get(key);
+      const check = { op: "check", key64, revision: item?.revision ?? 0 };
+      const expiry = item ? { expires_at_ms: item.expiresAt?.getTime() } : encodeTtl(ttlMs);
+      const put = { key64, value: encodeValue(await fn(item)), ...expiry };
+
+      try {
+        const request = batchRequest([check, put].map((op) => JSON.stringify(op)));
+        return (await this.#transport.send(request)).revision;
+      } catch (cause) {
+        if (!(cause instanceof ConflictError)) throw cause;
+
+        // A browser repeats a request whose connection has broken, and does not say so.
+        if (IS_BROWSER) {
+          throw new OutcomeUnknownError("The key has changed, perhaps by this update", { cause });
+        }
+      }
+      await sleep(nextPauseMs() / 10);
+    }
   }
 
   /**
@@ -112,13 +199,13 @@ export class Client {
    * @param {Data} key
    * @param {Pick<PutOptions, "ifRevision" | "sync">} [options]
    */
-  async delete(key, { ifRevision, sync, ...unknown } = {}) {
-    refuseOptions(unknown);
+  async delete(key, options = {}) {
+    const { sync } = checkOptions(options, "ifRevision", "sync");
     const { revision } = await this.#transport.send({
       method: "DELETE",
       path: "/kv",
       params: { key64: encodeKey(key), sync },
-      headers: conditionOf(ifRevision),
+      headers: conditionOf(options),
     });
     return revision;
   }
@@ -128,7 +215,7 @@ export class Client {
    * @param {Bounds} bounds
    */
   async deleteRange(bounds) {
-    const params = encodeBounds(bounds);
+    const params = encodeBounds(checkOptions(bounds, ...BOUNDS));
     return (await this.#transport.send({ method: "DELETE", path: "/kv", params })).revision;
   }
 
@@ -156,7 +243,8 @@ export class Client {
    * Returns an empty batch.
    * @param {Pick<PutOptions, "sync">} [options]
    */
-  batch({ sync } = {}) {
+  batch(options = {}) {
+    const { sync } = checkOptions(options, "sync");
     return new Batch((request) => this.#transport.send(request), sync);
   }
 
@@ -183,6 +271,10 @@ export class Client {
    * @returns {Promise<number>}
    */
   async count(options = {}) {
+    // A count may be silent for long, which would hide a dead connection. A short read first finds
+    // a node and a connection that work.
+    await this.#scan({ ...checkOptions(options, ...BOUNDS, "signal"), limit: 1 }, true).next();
+
     const { document } = await this.#transport.send({
       method: "GET",
       path: "/kv/range",
@@ -207,6 +299,15 @@ export class Client {
   }
 
   /**
+   * Loads all items with `prefix`, and keeps that copy current until it is closed.
+   * @param {Data} prefix
+   * @param {MirrorOptions} [options]
+   */
+  mirror(prefix, options = {}) {
+    return Mirror.open(this.#transport, prefix, options);
+  }
+
+  /**
    * Waits for a lock, holds it while `work` runs, and resolves to the result of `work`. Once the
    * store has been reached, the wait outlasts any outage.
    *
@@ -228,6 +329,7 @@ export class Client {
    * @returns {AsyncGenerator<Record<string, any>, void, undefined>}
    */
   async *#scan(options, keysOnly) {
+    checkOptions(options, ...BOUNDS, "after", "reverse", "limit", "signal");
     const bounds = encodeBounds(options);
     const { reverse, signal } = options;
     let left = options.limit ?? Infinity;
@@ -250,10 +352,16 @@ export class Client {
 }
 
 /**
- * @param {number | undefined} revision
+ * @param {PutOptions} options
  * @returns {Record<string, string>}
  */
-function conditionOf(revision) {
-  if (revision === undefined) return {};
+function conditionOf(options) {
+  if ("ifAbsent" in options && typeof options.ifAbsent !== "boolean") {
+    throw new TypeError("ifAbsent must be true or false");
+  }
+  if (!("ifRevision" in options)) return options.ifAbsent ? { "If-None-Match": "*" } : {};
+  if (options.ifAbsent) throw new TypeError("ifAbsent and ifRevision cannot be combined");
+
+  const revision = checkRevision(options.ifRevision);
   return revision === 0 ? { "If-None-Match": "*" } : { "If-Match": `"${revision}"` };
 }

@@ -10,6 +10,8 @@
  * @typedef {{ prefix?: Data, start?: Data, end?: Data }} Bounds
  */
 
+export const BOUNDS = ["prefix", "start", "end"];
+
 const encoder = new TextEncoder();
 const decoder = new TextDecoder("utf-8", { ignoreBOM: true });
 const exactDecoder = new TextDecoder("utf-8", { ignoreBOM: true, fatal: true });
@@ -81,13 +83,29 @@ export function encodeKey(key) {
   return encodeValue(key).replaceAll("+", "-").replaceAll("/", "_").replaceAll("=", "");
 }
 
-/** @param {Bounds} bounds */
+/** @param {Bounds & { after?: Data, reverse?: boolean }} bounds */
 export function encodeBounds(bounds) {
-  // Otherwise `count("user/")` would count all keys.
-  if (typeof bounds !== "object") throw new TypeError("Expected { prefix } or { start, end }");
-  const { prefix, start, end } = bounds;
-  const [prefix64, start64, end64] = [prefix, start, end].map((key) => key && encodeKey(key));
-  return { prefix64, start64, end64 };
+  let { prefix, start, end, after } = bounds;
+  if ("prefix" in bounds && prefix === undefined) {
+    throw new TypeError('The prefix is undefined; that of all keys is ""');
+  }
+
+  // The server's `after` replaces `start`. In reverse, the next page is below the last key.
+  if (after !== undefined) {
+    if (!toBinary(after).startsWith(toBinary(prefix ?? ""))) {
+      throw new RangeError("after must be a key with the prefix");
+    }
+    if (bounds.reverse) {
+      if (!end?.length || toBinary(after) < toBinary(end)) end = after;
+      [prefix, start, after] = [undefined, prefix ?? start, undefined];
+    } else if (start !== undefined) {
+      [start, after] = toBinary(after) < toBinary(start) ? [start, undefined] : [undefined, after];
+    }
+  }
+
+  const [prefix64, start64, end64, after64] = [prefix, start, end, after]
+    .map((key) => key === undefined ? undefined : encodeKey(key));
+  return { prefix64, start64, end64, after64 };
 }
 
 /**
@@ -100,12 +118,28 @@ export function decodeKey(document, name = "key") {
 }
 
 /**
- * A write must not ignore an option: with `ttl` for `ttlMs`, the key would never expire.
- * @param {object} unknown The options that are left when all known ones are taken.
+ * Returns `options` if that is an object with no other members than `names`. Otherwise a key with
+ * `ttl` for `ttlMs` would never expire, and `count(["a/"])` would count all keys.
+ * @template {object} T
+ * @param {T} options
+ * @param {...string} names
  */
-export function refuseOptions(unknown) {
-  const [name] = Object.keys(unknown);
-  if (name !== undefined) throw new TypeError(`There is no option "${name}"`);
+export function checkOptions(options, ...names) {
+  if (Object.prototype.toString.call(options) !== "[object Object]") {
+    throw new TypeError(`Expected an object with the options ${names.join(", ")}`);
+  }
+  const unknown = Object.keys(options).find((name) => !names.includes(name));
+  if (unknown !== undefined) throw new TypeError(`There is no option "${unknown}"`);
+  return options;
+}
+
+/**
+ * Refuses `item?.revision`, which would drop the condition just when the key is absent.
+ * @param {unknown} revision
+ */
+export function checkRevision(revision) {
+  if (Number.isSafeInteger(revision) && Number(revision) >= 0) return Number(revision);
+  throw new TypeError(`${revision} is no revision; that of an absent key is 0`);
 }
 
 /** @param {number | undefined} ttlMs */

@@ -19,7 +19,7 @@ export class VarveError extends Error {
   }
 }
 
-/** The server has refused the request, and would again. Nothing was written. */
+/** The request was refused, or the server is not trusted. Nothing was written. */
 export class RefusedError extends VarveError {
   name = "RefusedError";
 }

@@ -16,6 +16,7 @@ export { Client, connect } from "./client.js";
 export * from "./errors.js";
 export { Item } from "./item.js";
 export { Lock } from "./lock.js";
+export { Mirror } from "./mirror.js";
 
 /** @typedef {import("./batch.js").BatchResult} BatchResult */
 /** @typedef {import("./client.js").ConnectOptions} ConnectOptions */
@@ -24,6 +25,7 @@ export { Lock } from "./lock.js";
 /** @typedef {import("./encoding.js").Bounds} Bounds */
 /** @typedef {import("./encoding.js").Data} Data */
 /** @typedef {import("./lock.js").LockOptions} LockOptions */
+/** @typedef {import("./mirror.js").MirrorOptions} MirrorOptions */
 /** @typedef {import("./watch.js").Change} Change */
 /** @typedef {import("./watch.js").Commit} Commit */
 /** @typedef {import("./watch.js").WatchOptions} WatchOptions */

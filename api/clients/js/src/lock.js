@@ -1,7 +1,8 @@
 // Locks, by "The lock protocol" of varve's tour. The other clients follow the same rules.
 
 import { Batch } from "./batch.js";
-import { encodeKey } from "./encoding.js";
+import { checkOptions, encodeKey } from "./encoding.js";
+import { describeProcess, IS_BROWSER } from "./environment.js";
 import {
   ConflictError,
   LockLostError,
@@ -11,7 +12,7 @@ import {
   UnavailableError,
   VarveError,
 } from "./errors.js";
-import { ignoreNotFound, RETRY_PAUSE_MS, sleep } from "./transport.js";
+import { backoff, ignoreNotFound, sleep } from "./transport.js";
 
 /** @import { Client } from "./client.js" */
 /** @import { Transport } from "./transport.js" */
@@ -24,8 +25,6 @@ import { ignoreNotFound, RETRY_PAUSE_MS, sleep } from "./transport.js";
  *   there is no limit.
  * @property {AbortSignal} [signal] Ends the wait. It has no effect once the lock is held.
  */
-
-const IS_BROWSER = !("process" in globalThis);
 
 /**
  * Returns a function that tells the milliseconds since this call. The monotonic clock may stand
@@ -58,7 +57,6 @@ function ignore(...kinds) {
 
 /** The lock's key with one holder id, and the writes that keep it. */
 class Lease {
-  id = randomId();
   revision = 0;
   /** Since the last acknowledged write was sent. */
   ageMs = startStopwatch();
@@ -69,8 +67,10 @@ class Lease {
    * @param {Transport} transport
    * @param {string} key
    * @param {number} ttlMs
+   * @param {string} owner Host and process.
    */
-  constructor(transport, key, ttlMs) {
+  constructor(transport, key, ttlMs, owner) {
+    this.id = `${owner}:${randomId()}`;
     this.transport = transport;
     this.key = key;
     this.ttlMs = ttlMs;
@@ -124,7 +124,10 @@ class Lease {
   #asHolder() {
     // If a node hangs, there must be time left to try another.
     const timeoutMs = Math.min(this.transport.timeoutMs, this.ttlMs / 4);
-    const batch = new Batch((request) => this.transport.send({ ...request, timeoutMs }), true);
+    const batch = new Batch(
+      (request) => this.transport.send({ ...request, timeoutMs, isUnlimited: true }),
+      true,
+    );
     return batch.check(this.key, { value: this.id });
   }
 }
@@ -199,6 +202,7 @@ class Waiter {
     if (timeoutMs <= 0) return this.#tryToTake();
 
     const waitedMs = startStopwatch();
+    const nextPauseMs = backoff();
     let hasArrived = false;
     while (true) {
       signal?.throwIfAborted();
@@ -208,21 +212,22 @@ class Waiter {
         if (atOnce) return atOnce;
         hasArrived = true;
 
-        const ahead = await this.#standInLine();
+        const ahead = await this.#enqueue();
         const lease = ahead ? undefined : await this.#tryToTake();
         if (lease || leftMs <= 0) return lease;
         const waitMs = Math.min(leftMs, this.ticketTtlMs / 3);
         await this.#waitUntilGone(ahead ?? this.key, waitMs, signal);
       } catch (error) {
         const mayPass = error instanceof UnavailableError || error instanceof OutcomeUnknownError;
-        if (!mayPass || leftMs <= 0 || !this.transport.hasResponded) throw error;
-        await sleep(RETRY_PAUSE_MS, signal);
+        if (!mayPass || waitedMs() >= timeoutMs || !this.transport.hasServed) throw error;
+        await sleep(nextPauseMs(), signal);
       }
     }
   }
 
-  /** If that fails, the ticket expires. */
+  /** Deletes the ticket, and a lock whose creation got no response. Otherwise they expire. */
   async leaveQueue() {
+    if (!this.#doubtful?.signal.aborted) await this.#doubtful?.release();
     if (this.#ticket) await this.client.delete(this.#ticket).catch(ignore(VarveError));
   }
 
@@ -241,7 +246,7 @@ class Waiter {
 
   async #tryToTake() {
     // Each attempt has a new id. So a request that arrives late never revives a lost lock.
-    const lease = new Lease(this.transport, this.key, this.ttlMs);
+    const lease = new Lease(this.transport, this.key, this.ttlMs, await describeProcess());
     try {
       const options = { ttlMs: this.ttlMs, ifAbsent: true, sync: true };
       lease.revision = await this.client.put(this.key, lease.id, options);
@@ -262,7 +267,7 @@ class Waiter {
   }
 
   /** Writes the ticket if that is due, and returns the one before it. */
-  async #standInLine() {
+  async #enqueue() {
     if (!this.#ticket) return null;
     try {
       if (this.#ticketAgeMs() >= this.ticketTtlMs / 3) {
@@ -298,6 +303,7 @@ class Waiter {
       params: { key64: encodeKey(key), wait },
       headers: { "If-None-Match": "*" },
       waitMs: wait * 1000,
+      isUnlimited: true,
       signal,
     }).catch(ignoreNotFound);
   }
@@ -313,7 +319,11 @@ class Waiter {
  * @returns {Promise<T>}
  */
 export async function hold(client, transport, key, work, options) {
-  const { ttlMs = 15_000, timeoutMs = Infinity, signal } = options;
+  const { ttlMs = 15_000, timeoutMs = Infinity, signal } =
+    checkOptions(options, "ttlMs", "timeoutMs", "signal");
+  if (typeof key !== "string" || typeof work !== "function" || Number.isNaN(timeoutMs)) {
+    throw new TypeError("Expected lock(key, work, options), with a string and a function");
+  }
   if (!(ttlMs >= 1000)) throw new RangeError("A lock needs a ttlMs of at least 1000");
 
   // A holder keeps its ticket, so that the next waiter wakes only when the lock is free.

@@ -17,7 +17,9 @@ import {
  * @property {string | Uint8Array} [body]
  * @property {number} [timeoutMs] In place of the client's.
  * @property {number} [waitMs] For how much longer than the timeout the server may be silent.
- * @property {boolean} [streams]
+ * @property {boolean} [isStream]
+ * @property {boolean} [isReadOnly] Although it is no GET.
+ * @property {boolean} [isUnlimited] It does not count against `maxConnections`.
  * @property {AbortSignal} [signal]
  */
 
@@ -27,7 +29,7 @@ import {
  * @property {any} document The parsed body; of a stream, an async generator of its parsed lines.
  */
 
-export const RETRY_PAUSE_MS = 200;
+const MAX_CONNECTIONS = 32;
 const SLOW_LINK_BYTES_PER_MS = 32;
 
 /**
@@ -37,7 +39,8 @@ const SLOW_LINK_BYTES_PER_MS = 32;
 const TIMEOUT_MS = 15_000;
 
 /** Failures of Node's `fetch` before anything is sent. A browser tells no such reason. */
-const NOT_SENT = /^(getaddrinfo|connect|ECONNREFUSED|UND_ERR_CONNECT_TIMEOUT)$|CERT/;
+const NOT_SENT = /^(getaddrinfo|connect|ECONNREFUSED|UND_ERR_CONNECT_TIMEOUT)$|before secure TLS/;
+const UNTRUSTED = /CERT|^UNABLE_TO_VERIFY/;
 const LOOPBACK = /^(localhost|127(\.\d+){3}|\[::1\])$/;
 
 /**
@@ -56,6 +59,55 @@ export function sleep(ms, signal) {
     const timer = setTimeout(finish, signal?.aborted ? 0 : ms);
     signal?.addEventListener("abort", finish);
   });
+}
+
+/**
+ * Returns a function whose results double up to 1,000. They are random, so that clients which have
+ * failed together do not return together.
+ */
+export function backoff() {
+  let limitMs = 5;
+  return () => {
+    limitMs = Math.min(2 * limitMs, 1000);
+    return limitMs * (1 + Math.random()) / 2;
+  };
+}
+
+class Semaphore {
+  #free;
+  /** In the order of their arrival. @type {Set<() => void>} */
+  #waiters = new Set();
+
+  /** @param {number} count */
+  constructor(count) {
+    this.#free = count;
+  }
+
+  /** @param {AbortSignal} [signal] */
+  async acquire(signal) {
+    signal?.throwIfAborted();
+    if (this.#free > 0) {
+      this.#free--;
+      return;
+    }
+
+    await new Promise((resolve, reject) => {
+      const finish = () => {
+        this.#waiters.delete(finish);
+        signal?.removeEventListener("abort", finish);
+        if (signal?.aborted) reject(signal.reason);
+        else resolve(undefined);
+      };
+      this.#waiters.add(finish);
+      signal?.addEventListener("abort", finish);
+    });
+  }
+
+  release() {
+    const [next] = this.#waiters;
+    if (next) next();
+    else this.#free++;
+  }
 }
 
 /** Aborts a request if the server is silent for too long, or if the caller's signal says so. */
@@ -112,8 +164,8 @@ export class Transport {
   #fetch;
   /** @type {Map<string, number>} */
   #failedAt = new Map();
-  /** Until then, a failure may well be a wrong URL. */
-  hasResponded = false;
+  #servedAt = 0;
+  #slots;
 
   /**
    * @param {readonly string[]} urls
@@ -121,7 +173,13 @@ export class Transport {
    */
   constructor(urls, options) {
     const { token, timeoutMs = TIMEOUT_MS, insecure = false, fetch = globalThis.fetch } = options;
+    const { maxConnections = MAX_CONNECTIONS } = options;
+    if (!(Number.isFinite(timeoutMs) && timeoutMs > 0 && maxConnections >= 1)) {
+      throw new RangeError("timeoutMs and maxConnections must be positive numbers");
+    }
+
     this.timeoutMs = timeoutMs;
+    this.#slots = new Semaphore(maxConnections);
     this.#headers = token === undefined ? undefined : { Authorization: `Bearer ${token}` };
     this.#needsTls = token !== undefined && !insecure;
     this.#fetch = fetch.bind(globalThis);
@@ -134,16 +192,47 @@ export class Transport {
    */
   async send(request) {
     const timeoutMs = request.timeoutMs ?? this.timeoutMs;
-    const deadline = performance.now() + timeoutMs;
+    const beganAt = performance.now();
+    if (request.isUnlimited) return this.#retry(request, timeoutMs, beganAt + timeoutMs);
+
+    // Waiting behind requests that are being served does not use up the timeout.
+    await this.#slots.acquire(request.signal);
+    try {
+      const deadline = Math.max(beganAt, this.#servedAt) + timeoutMs;
+      if (performance.now() >= deadline) {
+        throw new UnavailableError("The requests before this one have got no response");
+      }
+      return await this.#retry(request, timeoutMs, deadline);
+    } finally {
+      this.#slots.release();
+    }
+  }
+
+  /** Until a request has been served, a failure may well be a wrong URL. */
+  get hasServed() {
+    return this.#servedAt > 0;
+  }
+
+  /**
+   * @param {Request} request
+   * @param {number} timeoutMs
+   * @param {number} deadline
+   */
+  async #retry(request, timeoutMs, deadline) {
+    // A dead connection or node shows only by its silence. So the first round of a read leaves time
+    // for a second one. A write gets the whole timeout, since it has no second try once it is sent.
+    const nextPauseMs = backoff();
+    let shareMs = timeoutMs / (this.#urls.length + 1);
     while (true) {
       try {
-        return await this.#tryNodes(request, timeoutMs);
+        return await this.#tryNodes(request, isWrite(request) ? timeoutMs : shareMs);
       } catch (error) {
-        // Without any response, nothing suggests that waiting would help.
-        if (!(error instanceof UnavailableError) || error.status === undefined) throw error;
-        if (performance.now() + RETRY_PAUSE_MS >= deadline) throw error;
-        await sleep(RETRY_PAUSE_MS, request.signal);
+        const pauseMs = nextPauseMs();
+        if (!(error instanceof UnavailableError)) throw error;
+        if (performance.now() + pauseMs >= deadline) throw error;
+        await sleep(pauseMs, request.signal);
       }
+      shareMs = Math.max(deadline - performance.now(), timeoutMs / 10) / this.#urls.length;
     }
   }
 
@@ -177,7 +266,8 @@ export class Transport {
         if (!(error instanceof VarveError)) throw error;
 
         // A node that has joined late lacks changes that the others may still have.
-        const mayGoOn = error instanceof UnavailableError || error.code === "history_gone";
+        const mayGoOn = error instanceof UnavailableError || error.code === "history_gone" ||
+          error.code === "untrusted_certificate";
         if (mayGoOn || error instanceof OutcomeUnknownError) {
           this.#failedAt.set(url, performance.now());
         }
@@ -187,7 +277,8 @@ export class Transport {
     }
 
     // One node's refusal says more than another's absence.
-    throw errors.sort((a, b) => (b.status ?? 0) - (a.status ?? 0))[0];
+    const rank = (/** @type {VarveError} */ error) => error.status ?? (error.code ? 1 : 0);
+    throw errors.sort((a, b) => rank(b) - rank(a))[0];
   }
 
   /**
@@ -211,24 +302,24 @@ export class Transport {
         headers: { ...this.#headers, ...request.headers },
         body: request.body,
         cache: "no-store",
+        redirect: "manual",
         signal: guard.signal,
       });
 
       // `fetch` shows no progress while a slow link carries the body.
       const sendingMs = (request.body?.length ?? 0) / SLOW_LINK_BYTES_PER_MS;
       response = await guard.limit(this.#fetch(`${url}${request.path}?${query}`, init), sendingMs);
-      this.hasResponded = true;
-      if (request.streams && response.ok && response.body) {
+      if (response.status < 500 && !response.headers.has("Retry-After")) {
+        this.#servedAt = performance.now();
+      }
+      if (request.isStream && response.ok && response.body) {
         return { revision: 0, document: this.#readLines(url, response.body, guard) };
       }
       text = await guard.readText(response.body);
     } catch (cause) {
       guard.release();
       request.signal?.throwIfAborted();
-      const { syscall, code, message } = Object(Object(cause).cause ?? cause);
-      const isSent = !NOT_SENT.test(syscall) && !NOT_SENT.test(code);
-      const Kind = request.method !== "GET" && isSent ? OutcomeUnknownError : UnavailableError;
-      throw new Kind(`No response from ${url}: ${message}`, { cause });
+      throw errorOfFetch(request, url, cause);
     }
 
     guard.release();
@@ -265,6 +356,30 @@ export class Transport {
   }
 }
 
+/** @param {Request} request */
+function isWrite({ method, isReadOnly }) {
+  return method !== "GET" && !isReadOnly;
+}
+
+/**
+ * @param {Request} request
+ * @param {string} url
+ * @param {unknown} cause What `fetch` has thrown.
+ */
+function errorOfFetch(request, url, cause) {
+  const { syscall, code, message } = Object(Object(cause).cause ?? cause);
+  if (UNTRUSTED.test(code)) {
+    return new RefusedError(
+      `The certificate of ${url} is not trusted; see NODE_EXTRA_CA_CERTS: ${message}`,
+      { cause, problem: { code: "untrusted_certificate" } },
+    );
+  }
+
+  const isSent = ![syscall, code, message].some((reason) => NOT_SENT.test(reason));
+  const Kind = isWrite(request) && isSent ? OutcomeUnknownError : UnavailableError;
+  return new Kind(`No response from ${url}: ${message || code}`, { cause });
+}
+
 /**
  * @param {Request} request
  * @param {Response} response
@@ -277,7 +392,7 @@ function errorOf(request, { status, headers }, text) {
   let Kind = RefusedError;
   if (problem.code === undefined && status >= 500) {
     // This is from a proxy, which may have passed the request on.
-    Kind = request.method === "GET" ? UnavailableError : OutcomeUnknownError;
+    Kind = isWrite(request) ? OutcomeUnknownError : UnavailableError;
   } else if (problem.code === "outcome_unknown") {
     Kind = OutcomeUnknownError;
   } else if (headers.has("Retry-After")) {

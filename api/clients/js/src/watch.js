@@ -1,9 +1,9 @@
 // The change feed, as whole commits.
 
-import { decodeKey, encodeKey, toBinary, toText } from "./encoding.js";
+import { checkOptions, decodeKey, encodeKey, toBinary, toText } from "./encoding.js";
 import { RefusedError, UnavailableError } from "./errors.js";
 import { Item } from "./item.js";
-import { RETRY_PAUSE_MS, sleep } from "./transport.js";
+import { backoff, sleep } from "./transport.js";
 
 /** @import { Data } from "./encoding.js" */
 /** @import { Transport } from "./transport.js" */
@@ -35,7 +35,7 @@ import { RETRY_PAUSE_MS, sleep } from "./transport.js";
  * @property {AbortSignal} [signal] Ends the iteration, without an error.
  */
 
-const HEARTBEAT_S = 5;
+export const HEARTBEAT_S = 5;
 
 /**
  * @param {Transport} transport
@@ -43,23 +43,17 @@ const HEARTBEAT_S = 5;
  * @param {WatchOptions} options
  * @returns {AsyncGenerator<Commit, void, undefined>}
  */
-export async function* watch(transport, prefix, { initial = false, since, progress, signal }) {
-  const prefix64 = encodeKey(prefix);
+export async function* watch(transport, prefix, options) {
+  const { progress, signal } = checkOptions(options, "initial", "since", "progress", "signal");
+  let { since } = options;
   let hasBegun = false; // until then, a failure may well be a wrong URL or a limit
+  let nextPauseMs = backoff();
   while (!signal?.aborted) {
-    const isNew = since === undefined;
     try {
-      const { document: lines } = await transport.send({
-        method: "GET",
-        path: "/changes",
-        params: { prefix64, since, initial: initial && isNew, heartbeat: HEARTBEAT_S },
-        waitMs: HEARTBEAT_S * 1000,
-        streams: true,
-        signal,
-      });
-      hasBegun = true;
-      for await (const commit of gatherCommits(lines, isNew)) {
+      for await (const commit of subscribe(transport, prefix, { ...options, since })) {
+        hasBegun = true;
         since = commit.position;
+        if (commit.changes.length > 0) nextPauseMs = backoff();
         if (commit.reset || commit.changes.length > 0 || progress) yield commit;
       }
     } catch (error) {
@@ -67,8 +61,30 @@ export async function* watch(transport, prefix, { initial = false, since, progre
       if (error instanceof RefusedError && error.status === 410) since = undefined;
       else if (!(error instanceof UnavailableError && hasBegun)) throw error;
     }
-    await sleep(RETRY_PAUSE_MS, signal);
+    await sleep(nextPauseMs(), signal);
   }
+}
+
+/**
+ * Yields the commits of one connection to the feed, and throws when that ends.
+ * @param {Transport} transport
+ * @param {Data} prefix
+ * @param {WatchOptions} options
+ */
+export async function* subscribe(transport, prefix, { initial = false, since, signal }) {
+  const isNew = since === undefined;
+  const prefix64 = encodeKey(prefix);
+  const { document: lines } = await transport.send({
+    method: "GET",
+    path: "/changes",
+    params: { prefix64, since, initial: initial && isNew, heartbeat: HEARTBEAT_S },
+    waitMs: HEARTBEAT_S * 1000,
+    isStream: true,
+    isUnlimited: true,
+    signal,
+  });
+  yield* gatherCommits(lines, isNew);
+  throw new UnavailableError("The server has ended the stream");
 }
 
 /**

@@ -1,0 +1,168 @@
+// A copy of a prefix in memory, which follows the change feed.
+
+import { checkOptions, toBinary } from "./encoding.js";
+import { backoff, sleep } from "./transport.js";
+import { HEARTBEAT_S, subscribe } from "./watch.js";
+
+/** @import { Data } from "./encoding.js" */
+/** @import { Item } from "./item.js" */
+/** @import { Transport } from "./transport.js" */
+/** @import { Commit } from "./watch.js" */
+
+/**
+ * @typedef {object} MirrorOptions
+ * @property {(mirror: Mirror) => void} [onChange] Called when the keys are loaded, after each
+ *   commit or expiry, and when the connection is lost.
+ * @property {AbortSignal} [signal] Closes the mirror.
+ */
+
+const EXPIRY_CHECK_MS = 1000;
+
+/** @param {Item} item */
+function hasExpired({ expiresAt }) {
+  return expiresAt !== null && expiresAt.getTime() <= Date.now();
+}
+
+/**
+ * The items with a prefix, by their whole keys, like a `Map` that cannot be written. Get one from
+ * `Client.mirror`. A key disappears when this machine's clock reaches its expiry.
+ */
+export class Mirror {
+  /** By `toBinary` of the key. @type {Map<string, Item>} */
+  #items = new Map();
+  #closing = new AbortController();
+  #currentAt = 0;
+  /** @type {MirrorOptions["onChange"]} */
+  #onChange;
+  /** That of the store when the copy was last known to be current. */
+  revision = 0;
+  /** Why the copy is stale, if that is known. @type {unknown} */
+  error;
+
+  /**
+   * @param {Transport} transport
+   * @param {Data} prefix
+   * @param {MirrorOptions} options
+   */
+  static async open(transport, prefix, options) {
+    const { onChange, signal } = checkOptions(options, "onChange", "signal");
+    signal?.throwIfAborted();
+    const mirror = new Mirror();
+    mirror.#onChange = onChange;
+    signal?.addEventListener("abort", () => mirror.close(), { signal: mirror.#closing.signal });
+
+    await new Promise((resolve, reject) => mirror.#follow(transport, prefix, resolve, reject));
+    void mirror.#dropExpired();
+    return mirror;
+  }
+
+  /**
+   * Whether changes may be missing, because the server is out of reach. The copy keeps its items
+   * then, and catches up by itself.
+   */
+  get stale() {
+    const isSilent = Date.now() > this.#currentAt + 2 * HEARTBEAT_S * 1000;
+    return this.#closing.signal.aborted || this.error !== undefined || isSilent;
+  }
+
+  get size() {
+    return [...this.values()].length;
+  }
+
+  /** @param {Data} key */
+  get(key) {
+    const item = this.#items.get(toBinary(key));
+    return item && !hasExpired(item) ? item : undefined;
+  }
+
+  /** @param {Data} key */
+  has(key) {
+    return this.get(key) !== undefined;
+  }
+
+  *values() {
+    yield* [...this.#items.values()].filter((item) => !hasExpired(item));
+  }
+
+  *keys() {
+    for (const item of this.values()) yield item.key;
+  }
+
+  /** @returns {Generator<[string, Item]>} */
+  *entries() {
+    for (const item of this.values()) yield [item.key, item];
+  }
+
+  [Symbol.iterator]() {
+    return this.entries();
+  }
+
+  /** Stops following. Until then, the mirror keeps Node from exiting. */
+  close() {
+    this.#closing.abort();
+  }
+
+  /**
+   * @param {Transport} transport
+   * @param {Data} prefix
+   * @param {(value: undefined) => void} onLoad
+   * @param {(error: unknown) => void} onFailure Called if the first load fails.
+   */
+  async #follow(transport, prefix, onLoad, onFailure) {
+    const { signal } = this.#closing;
+    let nextPauseMs = backoff();
+    while (!signal.aborted) {
+      try {
+        // Each connection loads all keys: one that resumes does not say when it has caught up.
+        for await (const commit of subscribe(transport, prefix, { initial: true, signal })) {
+          this.#apply(commit);
+          onLoad(undefined);
+          nextPauseMs = backoff();
+        }
+      } catch (error) {
+        if (this.#currentAt === 0) {
+          this.close();
+          return onFailure(error);
+        }
+        if (this.error === undefined && !signal.aborted) this.#notify();
+        this.error = error;
+      }
+      await sleep(nextPauseMs(), signal);
+    }
+  }
+
+  /** @param {Commit} commit */
+  #apply({ reset, changes, revision }) {
+    if (reset) this.#items.clear();
+    for (const change of changes) {
+      if (change.type === "put") this.#items.set(toBinary(change.item.keyBytes), change.item);
+      else if (change.type === "delete") this.#items.delete(toBinary(change.keyBytes));
+      else this.#drop((item) => change.has(item.keyBytes));
+    }
+
+    this.revision = revision;
+    this.error = undefined;
+    this.#currentAt = Date.now();
+    if (reset || changes.length > 0) this.#notify();
+  }
+
+  /** The feed does not report expiry. */
+  async #dropExpired() {
+    while (!this.#closing.signal.aborted) {
+      const before = this.#items.size;
+      this.#drop(hasExpired);
+      if (this.#items.size < before) this.#notify();
+      await sleep(EXPIRY_CHECK_MS, this.#closing.signal);
+    }
+  }
+
+  /** @param {(item: Item) => boolean} isGone */
+  #drop(isGone) {
+    for (const [key, item] of this.#items) if (isGone(item)) this.#items.delete(key);
+  }
+
+  /** As with a listener for events, an exception in the callback does not stop the mirror. */
+  #notify() {
+    queueMicrotask(() => this.#onChange?.(this));
+  }
+}
