@@ -130,20 +130,25 @@ never a pattern. *ls*, *count*, *watch* and *export* also take it as *--prefix* 
 	each commit, with the lines on standard input and the position after them in *$1*. If it fails,
 	*watch* exits with status 7 and names the position from which to try again.
 
-*lock* _KEY_ [*--ttl* _TIME_] [*--wait* _TIME_] *--* _COMMAND_...
+*lock* _KEY_ [*--ttl* _TIME_] [*--wait* _TIME_] [*--at-least* _TIME_] *--* _COMMAND_...
 	Take the lock _KEY_, run _COMMAND_, release the lock, and exit with the command's status. Waiters
 	get the lock in the order in which they came. If somebody else still has it after *--wait*, the
 	command does not run, and the exit status is 5. Without *--wait* there is no limit.
 
-	The lock is renewed while the command runs. If this machine fails, it is free again after
-	*--ttl*, by default 15s. If it cannot be renewed in time, the command's process group is killed
-	with SIGKILL before the lock expires, and the exit status is 6. That also happens if *varve* is
-	killed, or stays stopped. What the command leaves running in its process group is killed when it
-	exits. A process that leaves the group is not protected by the lock. Daemons do that, and so
-	does *timeout* in a script, unless it has *--foreground*.
+	The lock is renewed until the command and all its descendants have exited, daemons too. If this
+	machine fails, it is free again after *--ttl*, by default 15s. If it cannot be renewed in time,
+	they all get SIGTERM, and SIGKILL before the lock expires, and the exit status is 6. Between the
+	two signals lies a sixth of *--ttl*, at most 10s. They also come if *varve* is killed or stays
+	stopped, and if a renewal finds that somebody has deleted or overwritten the key. Only root can
+	kill another user's processes, so put *sudo* before *varve*, and not into the command.
 
-	The command keeps the terminal, and gets the signals that are sent to *varve*. It finds the
-	fencing token in *VARVE_LOCK_REVISION*, and the lock's value in *VARVE_LOCK_ID*.
+	With *--at-least*, the lock stays taken for that time from the command's start, even if the
+	command fails. *varve* does not wait for that; it leaves the key to expire. Together with
+	*--wait 0*, this lets a cron job run on only one of several machines.
+
+	The command keeps the terminal. It and its descendants get the signals that are sent to *varve*.
+	It finds the fencing token in *VARVE_LOCK_REVISION*, and the lock's value, _HOST_:_PID_:_RANDOM_,
+	in *VARVE_LOCK_ID*.
 
 ## Batches, export and import
 

@@ -11,6 +11,7 @@
 #include "os/sync.h"
 
 #define QUEUE ".queue/"
+#define RANDOM_BYTES 33u /* 32 hexadecimal digits and a NUL */
 #define TICKET_DIGITS 16u
 /* A dead waiter holds up the queue until its ticket expires, however long the lock would live. */
 #define TICKET_TTL_MS_MIN 3000u
@@ -22,25 +23,46 @@ static bool may_pass(enum varve_status status)
     return status == VARVE_UNREACHABLE || status == VARVE_BUSY || status == VARVE_OUTCOME_UNKNOWN;
 }
 
-static enum varve_status make_id(struct varve_client *client, char ret_id[LOCK_ID_BYTES])
+static enum varve_status make_random(struct varve_client *client, char ret_id[RANDOM_BYTES])
 {
     uint64_t random[2];
     const enum varve_status status = env_random(env_posix(), random, sizeof random);
     if (status != VARVE_OK)
         return request_fail(client, status, "cannot make a random id: %s", status_reason(status));
-    snprintf(ret_id, LOCK_ID_BYTES, "%016" PRIx64 "%016" PRIx64, random[0], random[1]);
+    snprintf(ret_id, RANDOM_BYTES, "%016" PRIx64 "%016" PRIx64, random[0], random[1]);
     return VARVE_OK;
+}
+
+static enum varve_status make_id(struct lock *lock, char ret_id[LOCK_ID_BYTES])
+{
+    char random[RANDOM_BYTES];
+    const enum varve_status status = make_random(lock->client, random);
+    if (status == VARVE_OK)
+        snprintf(ret_id, LOCK_ID_BYTES, "%s:%s", lock->owner, random);
+    return status;
 }
 
 /* The key */
 
-/* Touches or deletes the key, if it still has the holder's id. */
-static enum varve_status write_as_holder(struct lock *lock, enum varve_client_op_kind kind,
-                                         uint64_t *ret_revision)
+/* What is left of `at_least_ms`. */
+static uint64_t minimum_left_ms(const struct lock *lock)
 {
+    const uint64_t held_ms = lock->acquired_ms == 0 ? 0 : boottime_ms() - lock->acquired_ms;
+    return left_of(lock->at_least_ms, held_ms);
+}
+
+static uint64_t key_ttl_ms(const struct lock *lock)
+{
+    return max_u64(lock->ttl_ms, minimum_left_ms(lock));
+}
+
+/* If the key still has the holder's id, gives it `ttl_ms` to live. 0 deletes it. */
+static enum varve_status write_as_holder(struct lock *lock, uint64_t ttl_ms, uint64_t *ret_revision)
+{
+    const enum varve_client_op_kind kind = ttl_ms > 0 ? VARVE_CLIENT_TOUCH : VARVE_CLIENT_DELETE;
     struct varve_client_op ops[] = {
         {.kind = VARVE_CLIENT_CHECK_VALUE, .key = lock->key, .value = varve_slice_str(lock->id)},
-        {.kind = kind, .key = lock->key, .ttl_ms = lock->ttl_ms},
+        {.kind = kind, .key = lock->key, .ttl_ms = ttl_ms},
     };
 
     /* If a node hangs, there must be time left to try another. */
@@ -59,7 +81,7 @@ static enum varve_status write_as_holder(struct lock *lock, enum varve_client_op
 
 enum varve_status lock_renew(struct lock *lock)
 {
-    return write_as_holder(lock, VARVE_CLIENT_TOUCH, NULL);
+    return write_as_holder(lock, key_ttl_ms(lock), NULL);
 }
 
 /* VARVE_CONFLICT: somebody else has the lock. */
@@ -68,8 +90,8 @@ static enum varve_status try_to_take(struct lock *lock)
     /* Each attempt has a new id. So a request that arrives late never revives a lost lock. */
     char id[LOCK_ID_BYTES];
     const struct varve_client_write how = {
-        .ttl_ms = lock->ttl_ms, .if_absent = true, .sync = VARVE_CLIENT_SYNC_ON};
-    enum varve_status status = make_id(lock->client, id);
+        .ttl_ms = key_ttl_ms(lock), .if_absent = true, .sync = VARVE_CLIENT_SYNC_ON};
+    enum varve_status status = make_id(lock, id);
     lock->written_ms = boottime_ms();
     if (status == VARVE_OK)
         status =
@@ -86,7 +108,7 @@ static enum varve_status try_to_take(struct lock *lock)
     const bool is_refused = status != VARVE_OK && status != VARVE_CONFLICT && !may_pass(status);
     if (!lock->is_doubtful || is_refused)
         return status;
-    return write_as_holder(lock, VARVE_CLIENT_TOUCH, &lock->revision);
+    return write_as_holder(lock, key_ttl_ms(lock), &lock->revision);
 }
 
 /* Returns VARVE_OK when `key` is absent, or after `wait_s`. */
@@ -164,8 +186,8 @@ static enum varve_status name_ticket(struct lock *lock, struct varve_slice last)
             number = number * 10 + (uint64_t)(last.data[i] - '0');
     }
 
-    char id[LOCK_ID_BYTES], name[2 * LOCK_ID_BYTES];
-    const enum varve_status status = make_id(lock->client, id);
+    char id[RANDOM_BYTES], name[2 * RANDOM_BYTES];
+    const enum varve_status status = make_random(lock->client, id);
     if (status != VARVE_OK)
         return status;
     snprintf(name, sizeof name, "%0*" PRIu64 "-%s", (int)TICKET_DIGITS, number + 1, id);
@@ -236,11 +258,8 @@ static enum varve_status wait_for_turn(struct lock *lock, uint64_t end_ms, struc
     }
 }
 
-enum varve_status lock_acquire(struct lock *lock, uint64_t wait_ms)
+static enum varve_status wait_and_take(struct lock *lock, uint64_t wait_ms)
 {
-    if (wait_ms == 0)
-        return try_to_take(lock);
-
     const uint64_t now_ms = boottime_ms(), end_ms = now_ms + min_u64(wait_ms, UINT64_MAX - now_ms);
     struct buf ahead = {0};
     enum varve_status status = find_ahead(lock, &ahead);
@@ -263,9 +282,18 @@ enum varve_status lock_acquire(struct lock *lock, uint64_t wait_ms)
     return status;
 }
 
+enum varve_status lock_acquire(struct lock *lock, uint64_t wait_ms)
+{
+    const enum varve_status status =
+        wait_ms == 0 ? try_to_take(lock) : wait_and_take(lock, wait_ms);
+    if (status == VARVE_OK)
+        lock->acquired_ms = boottime_ms();
+    return status;
+}
+
 enum varve_status lock_release(struct lock *lock)
 {
-    const enum varve_status status = write_as_holder(lock, VARVE_CLIENT_DELETE, NULL);
+    const enum varve_status status = write_as_holder(lock, minimum_left_ms(lock), NULL);
     leave_queue(lock);
     return status;
 }

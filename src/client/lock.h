@@ -8,19 +8,23 @@
 
 #include "client/request.h"
 
-#define LOCK_ID_BYTES 33u /* 32 hexadecimal digits and a NUL */
+#define LOCK_OWNER_BYTES 80u
+#define LOCK_ID_BYTES 128u /* for HOST:PID:RANDOM and a NUL */
 #define LOCK_WAIT_FOREVER UINT64_MAX
 
-/* To initialize, zero the struct and set the first four members. */
+/* To initialize, zero the struct and set the first six members. */
 struct lock {
-    struct varve_client *client; /* borrowed */
-    struct varve_slice key;      /* borrowed */
+    struct varve_client *client;  /* borrowed */
+    struct varve_slice key;       /* borrowed */
+    char owner[LOCK_OWNER_BYTES]; /* HOST:PID, which tells an operator who has the lock */
     uint64_t ttl_ms;
+    uint64_t at_least_ms;     /* the key stays for so long, even after a release or a crash */
     const atomic_bool *stops; /* ends lock_acquire when it is set */
 
     /* While it is held. */
     char id[LOCK_ID_BYTES]; /* the key's value */
     uint64_t revision;      /* the fencing token */
+    uint64_t acquired_ms;   /* when lock_acquire succeeded */
     uint64_t written_ms;    /* when the last acknowledged write of the key was sent */
 
     /* While it waits. */
@@ -48,8 +52,8 @@ static inline uint64_t lock_renewal_due_ms(const struct lock *lock)
 /* Moves the deadline. VARVE_CONFLICT: the lock is lost. After any other failure, try again. */
 MUST_CHECK enum varve_status lock_renew(struct lock *lock);
 
-/* Also frees the memory. VARVE_CONFLICT: the lock was lost. After any other failure it expires by
- * itself. */
+/* Deletes the key, or lets it expire when `at_least_ms` is over. Also frees the memory.
+ * VARVE_CONFLICT: the lock was lost. After any other failure it expires by itself. */
 MUST_CHECK enum varve_status lock_release(struct lock *lock);
 
 #endif

@@ -7,7 +7,9 @@ import pty
 import select
 import shlex
 import signal
+import socket
 import subprocess
+import time
 
 import pytest
 
@@ -16,8 +18,11 @@ from harness import until
 from lossy import LossyProxy
 from programs import TIMEOUT_S, run_varve, varve_path
 
-# Prints its own process id and that of a child, and waits.
-FAMILY = "sleep 1000 & echo $$ $!; wait"
+# Prints its own process id, that of a child, and that of a daemon, and waits.
+FAMILY = "sleep 1000 & echo $$ $! $(setsid -f sh -c 'echo $$; exec sleep 1000 >&-'); wait"
+# Prints its process id, and survives SIGTERM.
+STUBBORN = "sh -c " + shlex.quote(
+    "trap 'echo TERM' TERM; echo $$; while :; do sleep 9 & wait; done")
 
 
 def state_of(pid):
@@ -45,10 +50,10 @@ class LockCase(harness.Case):
         self.addCleanup(process.kill)
         return process
 
-    def hold(self, *options):
+    def hold(self, *options, script=FAMILY):
         """Returns when the command runs. A short lock may be lost before that."""
         def attempt():
-            holder = self.start(FAMILY, *options)
+            holder = self.start(script, *options)
             holder.family = holder.stdout.readline().split()
             if not holder.family:
                 self.assert_lost(holder)
@@ -88,17 +93,50 @@ class Command(LockCase):
         revision, holder_id = holder.stdout.readline().split()
         self.assertEqual([(item["revision"], item["value"]) for item in self.items()],
                          [(int(revision), holder_id)])
+        self.assertEqual(holder_id.split(":")[:-1], [socket.gethostname(), str(holder.pid)])
         self.assertNotIn("no such setting", holder.communicate("\n")[1])
 
     def test_signals_reach_the_command(self):
-        holder = self.start("trap 'exit 9' TERM; sleep 1000 & echo; wait")
+        holder = self.start("sleep 1000 & trap 'exit 9' TERM; echo; wait", "--ttl=1h")
         holder.stdout.readline()
         holder.terminate()
         self.assertEqual((holder.wait(TIMEOUT_S), self.items()), (9, []))
 
-    def test_nothing_is_left_running(self):
-        done = self.run_lock("--", "sh", "-c", "sleep 1000 >&- 2>&- & echo $!")
-        until(lambda: state_of(int(done.stdout)) == "Z")
+    def outlive_command(self, wrapper):
+        """Returns when the command has exited with 3, and has left a `cat` behind."""
+        holder = self.start("exec 3<&0; (%s cat <&3 &); echo $$; exit 3" % wrapper, "--ttl=1h")
+        command = int(holder.stdout.readline())
+        until(lambda: state_of(command) == "Z")
+        print("alive", file=holder.stdin, flush=True)
+        self.assertEqual(holder.stdout.readline(), "alive\n")
+        return holder
+
+    def test_it_is_held_until_all_descendants_have_exited(self):
+        for wrapper in ("", "setsid -f", "timeout 1h"):
+            holder = self.outlive_command(wrapper)
+            self.assertEqual(self.run_lock("--wait=0s", "--", "true").returncode, 5)
+            holder.stdin.close()
+            self.assertEqual((holder.wait(TIMEOUT_S), self.items()), (3, []))
+
+    def test_signals_reach_a_daemon(self):
+        holder = self.outlive_command("setsid -f")
+        holder.terminate()
+        self.assertEqual((holder.wait(TIMEOUT_S), self.items()), (3, []))
+
+    def assert_expires_in(self, seconds):
+        self.assertAlmostEqual(self.items()[0]["expires_at"], time.time() + seconds, delta=1000)
+
+    def test_at_least(self):
+        done = self.run_lock("--ttl=9h", "--at-least=1ms", "--", "sleep", "0.01")
+        self.assertEqual((done.returncode, self.items()), (0, []))
+        for status in (1, 5):
+            done = self.run_lock("--ttl=9h", "--wait=0s", "--at-least=1h", "--", "false")
+            self.assertEqual(done.returncode, status)
+            self.assert_expires_in(3600)
+
+    def test_at_least_outlasts_a_crash(self):
+        self.hold("--ttl=1h", "--at-least=9h").kill()
+        self.assert_expires_in(9 * 3600)
 
     @pytest.mark.full_only
     def test_a_key_that_is_too_long_for_a_queue(self):
@@ -175,6 +213,29 @@ class Losing(LockCase):
         holder.send_signal(signal.SIGCONT)
         self.assert_lost(holder)
 
+    def assert_terminated_then_killed(self, script, strike):
+        def attempt():
+            """False if a busy machine has kept the processes from acting in time."""
+            holder = self.hold("--ttl=1s", script=script)
+            strike(holder)
+            until(lambda: not self.items(), "the lock is free")
+            is_in_time = state_of(holder.family[0]) == "Z"
+            self.assert_killed(holder)
+            holder.kill()
+            return is_in_time and "TERM" in holder.stdout.read()
+
+        self.assertTrue(any(attempt() for _ in range(10)))
+
+    def test_sigterm_and_sigkill_come_before_the_lock_is_free(self):
+        self.assert_terminated_then_killed("setsid -f " + STUBBORN, subprocess.Popen.kill)
+        self.assert_terminated_then_killed("timeout 1h %s; true" % STUBBORN,
+                                           lambda holder: holder.send_signal(signal.SIGSTOP))
+
+    def test_a_job_under_su(self):
+        harness.require(os.getuid() == 0, "su needs root")
+        self.assert_terminated_then_killed("su nobody -s /bin/sh -c " + shlex.quote(STUBBORN),
+                                           subprocess.Popen.kill)
+
     def test_the_server_hangs(self):
         holder = self.hold("--ttl=2s")
         self.daemon.signal(signal.SIGSTOP)
@@ -219,3 +280,11 @@ class Terminal(LockCase):
             self.type("a2\n", "b2")
             self.type("\x03", "prompt> ")
             self.assertEqual(self.items(), [])
+
+    def test_interrupting_a_daemon(self):
+        self.type("%s lock %s --ttl=1h -- setsid -f sh -c 'echo $((6 * 7)); exec sleep 1000'\n"
+                  % (shlex.quote(varve_path()), self.lock), "42\r\n")
+        holder = int(self.items()[0]["value"].split(":")[1])
+        until(lambda: os.tcgetpgrp(self.terminal) == holder, "varve takes the terminal back")
+        self.type("\x03", "prompt> ")
+        self.assertEqual(self.items(), [])

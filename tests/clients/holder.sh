@@ -2,13 +2,14 @@
 # The work of holder.py, as the command of varve lock. If varve is stopped or killed, it goes on
 # until the watchdog kills it.
 key=$1 journal=$2 steps=0
+holder=$(echo "$VARVE_LOCK_ID" | cut -d : -f 2)
 
 is_left_alone() {
-    ! grep -qs '^State:.[RSD]' "/proc/$PPID/status"
+    ! grep -qs '^State:.[RSD]' "/proc/$holder/status"
 }
 
 while [ $((steps += 1)) -le 2 ] || is_left_alone; do
-    echo "works $VARVE_LOCK_REVISION $(date +%s.%N) $PPID command" >>"$journal"
+    echo "works $VARVE_LOCK_REVISION $(date +%s.%N) $holder command" >>"$journal"
     sleep 0.05
     "$VARVE" --timeout 2s batch >/dev/null 2>&1 <<END
 {"op":"check","key":"$key","value":"$VARVE_LOCK_ID","encoding":"utf8"}

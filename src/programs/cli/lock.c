@@ -1,9 +1,12 @@
 /* varve lock: runs a command while it holds a lock. */
 #include "client/lock.h"
 
+#include <errno.h>
 #include <stdio.h>
 #include <stdlib.h>
 #include <string.h>
+#include <sys/utsname.h>
+#include <unistd.h>
 
 #include "base/minmax.h"
 #include "os/sync.h"
@@ -12,6 +15,7 @@
 
 #define TTL_DEFAULT_MS 15000u
 #define TTL_MIN_MS 1000u
+#define GRACE_MAX_MS 10000u
 #define RETRY_PAUSE_MS 100u
 
 /* Until the command runs, a signal ends the wait, so that the ticket leaves the queue. */
@@ -34,7 +38,7 @@ static int export_variables(const struct lock *lock)
     return setenv("VARVE_LOCK_ID", lock->id, 1);
 }
 
-/* Renews the lock until the command has exited or was killed, or the lock has another holder.
+/* Renews the lock until the command and its descendants are gone, or the lock is lost.
  * Returns the status of the last renewal. */
 static enum varve_status keep_renewing(struct lock *lock, struct supervisor *supervisor)
 {
@@ -56,7 +60,12 @@ static enum cli_exit supervise(struct cli *cli, struct lock *lock, char **comman
     struct supervisor supervisor;
     if (export_variables(lock) != 0)
         return cli_fail(CLI_OTHER, "out of memory");
-    const int error = supervisor_start(&supervisor, command, lock_deadline_ms(lock));
+
+    /* SIGTERM comes late enough for a second renewal after one that has timed out. */
+    const uint64_t grace_ms = min_u64(lock->ttl_ms / 6, GRACE_MAX_MS);
+    const int error = supervisor_start(&supervisor, command, lock_deadline_ms(lock), grace_ms);
+    if (error == ESRCH)
+        return cli_fail(CLI_OTHER, "/proc must be mounted, to find the command's processes");
     if (error != 0)
         return cli_fail(CLI_OTHER, "the command cannot be started: %s", strerror(error));
 
@@ -71,8 +80,11 @@ static enum cli_exit supervise(struct cli *cli, struct lock *lock, char **comman
 static enum cli_exit run_as_holder(struct cli *cli, struct lock *lock, char **command)
 {
     bool is_lost = false;
-    const enum cli_exit result =
-        interruption == 0 ? supervise(cli, lock, command, &is_lost) : CLI_INTERRUPTED;
+    enum cli_exit result = CLI_INTERRUPTED;
+    if (interruption == 0)
+        result = supervise(cli, lock, command, &is_lost);
+    else
+        lock->at_least_ms = 0; /* the command has not run, so another machine may run it */
 
     const enum varve_status status = lock_release(lock);
     if (is_lost || status == VARVE_CONFLICT)
@@ -88,6 +100,7 @@ static enum cli_exit run_lock(struct cli *cli, int count, char **operands)
     struct lock lock = {
         .client = cli->store->client,
         .ttl_ms = GIVEN(cli, ttl) ? NUMBER_OF(cli, ttl) : TTL_DEFAULT_MS,
+        .at_least_ms = GIVEN(cli, at_least) ? NUMBER_OF(cli, at_least) : 0,
         .stops = &is_interrupted,
     };
     if (lock.client == NULL)
@@ -97,6 +110,10 @@ static enum cli_exit run_lock(struct cli *cli, int count, char **operands)
     enum cli_exit result = cli_read_key(cli, operands[0], &lock.key);
     if (result != CLI_OK)
         return result;
+
+    struct utsname system = {0};
+    (void)uname(&system); /* it fails only for a bad pointer */
+    snprintf(lock.owner, sizeof lock.owner, "%s:%d", system.nodename, (int)getpid());
 
     signal_catch(SIGHUP, interrupt);
     signal_catch(SIGINT, interrupt);
@@ -121,9 +138,10 @@ static enum cli_exit run_lock(struct cli *cli, int count, char **operands)
 
 static void print_details(void)
 {
-    printf("The lock is renewed while COMMAND runs, and expires --ttl (15s) after a crash.\n"
-           "If it is lost, COMMAND's process group is killed. COMMAND finds its fencing\n"
-           "token in VARVE_LOCK_REVISION, and the lock's value in VARVE_LOCK_ID.\n"
+    printf("The lock is renewed until COMMAND and all its descendants have exited, and\n"
+           "expires --ttl (15s) after a crash. If it cannot be renewed, they get SIGTERM,\n"
+           "and SIGKILL before it expires. COMMAND finds its fencing token in\n"
+           "VARVE_LOCK_REVISION, and the lock's value in VARVE_LOCK_ID.\n"
            "The exit status is that of COMMAND, or 5 if --wait has passed, or 6 if the\n"
            "lock was lost.\n");
 }
@@ -132,7 +150,7 @@ const struct command command_lock = {
     .name = "lock",
     .operands = "KEY -- COMMAND...",
     .summary = "run a command while holding a lock",
-    .options = WITH(ttl) | WITH(wait),
+    .options = WITH(ttl) | WITH(wait) | WITH(at_least),
     .operands_min = 2,
     .operands_max = OPERANDS_MANY,
     .takes_command = true,

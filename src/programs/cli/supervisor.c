@@ -1,9 +1,8 @@
 /*
- * The watchdog is started first, and the command itself tells it the process group before exec.
- * Until then the command holds the pipe open. So there is no moment at which this process could die
- * and leave a command that the watchdog does not know.
- *
- * The command is reaped only after the watchdog, so that its process id cannot be reused earlier.
+ * This process starts the watchdog, and the watchdog starts the command. Each has its own process
+ * group. Both are subreapers, so whichever of the two is killed, the other still finds all of the
+ * command's descendants. Only the watchdog signals them while it lives: as it reaps the command, it
+ * alone knows for how long the id of that group is valid.
  */
 #include "programs/cli/supervisor.h"
 
@@ -14,80 +13,30 @@
 #include <stdio.h>
 #include <string.h>
 #include <sys/prctl.h>
-#include <sys/timerfd.h>
 #include <sys/wait.h>
-#include <time.h>
 #include <unistd.h>
 
 #include "base/macros.h"
 #include "base/minmax.h"
 #include "os/sync.h"
+#include "programs/cli/descendants.h"
+#include "programs/cli/watchdog.h"
 #include "programs/common/print_line.h"
 
-/* A message to the watchdog. */
-struct deadline {
-    int64_t group;
-    uint64_t at_ms;
-};
+/* As in a shell. */
+#define EXIT_CANNOT_RUN 126
+#define EXIT_NOT_FOUND 127
 
 static const int forwarded[] = {SIGHUP,  SIGINT,  SIGQUIT, SIGTERM,
                                 SIGUSR1, SIGUSR2, SIGTSTP, SIGWINCH};
-static volatile sig_atomic_t command_group; /* 0: there is none any more */
+static volatile sig_atomic_t request_pipe = -1; /* to the watchdog; signal handlers use it too */
 
-static struct timespec timespec_of(uint64_t ms)
+/* A failure needs no handling: supervisor_wait notices a watchdog that has exited, and one that
+ * misses a new deadline keeps the earlier one. */
+static void tell_watchdog(struct watchdog_request request)
 {
-    return (struct timespec){.tv_sec = (time_t)(ms / 1000), .tv_nsec = (long)(ms % 1000) * 1000000};
-}
-
-/* The watchdog */
-
-/* Exits with 0 when the pipe is closed, and with 1 at the deadline. */
-static _Noreturn void run_watchdog(int pipe, int timer)
-{
-    struct pollfd events[] = {{.fd = pipe, .events = POLLIN}, {.fd = timer, .events = POLLIN}};
-    struct deadline deadline = {0};
-    bool is_closed = false;
-
-    while (!is_closed && poll(events, ARRAY_COUNT(events), -1) > 0 && events[1].revents == 0) {
-        is_closed = read(pipe, &deadline, sizeof deadline) != sizeof deadline;
-        const struct itimerspec when = {.it_value = timespec_of(deadline.at_ms)};
-        if (timerfd_settime(timer, TFD_TIMER_ABSTIME, &when, NULL) != 0)
-            break;
-    }
-
-    if (deadline.group > 0)
-        (void)kill(-(pid_t)deadline.group, SIGKILL);
-    _exit(is_closed ? 0 : 1);
-}
-
-/* All signals must be blocked, and stay so in the watchdog. Returns 0 or an errno. */
-static int start_watchdog(struct supervisor *supervisor)
-{
-    int ends[2];
-    const int timer = timerfd_create(CLOCK_BOOTTIME, TFD_CLOEXEC);
-    if (timer < 0 || pipe2(ends, O_CLOEXEC) != 0)
-        return errno;
-
-    supervisor->pipe = ends[1];
-    supervisor->watchdog = fork();
-    if (supervisor->watchdog == 0) {
-        close(ends[1]);
-        run_watchdog(ends[0], timer);
-    }
-    if (supervisor->watchdog < 0)
-        return errno;
-
-    /* In a group of its own, it is not stopped or killed together with this process's job. */
-    close(timer);
-    close(ends[0]);
-    return setpgid(supervisor->watchdog, supervisor->watchdog) == 0 ? 0 : errno;
-}
-
-/* Fails if the watchdog has exited. */
-static bool tell_watchdog(const struct supervisor *supervisor, pid_t group)
-{
-    const struct deadline deadline = {.group = group, .at_ms = supervisor->deadline_ms};
-    return write(supervisor->pipe, &deadline, sizeof deadline) == sizeof deadline;
+    const ssize_t written = write(request_pipe, &request, sizeof request);
+    (void)written;
 }
 
 /* Signals and the terminal */
@@ -103,8 +52,7 @@ void signal_catch(int number, void (*handler)(int number))
 static void forward(int number)
 {
     const int error = errno;
-    if (command_group > 0)
-        (void)kill(-command_group, number);
+    tell_watchdog((struct watchdog_request){.signal = number});
     errno = error;
 }
 
@@ -136,122 +84,189 @@ static void follow_stop(struct supervisor *supervisor, int number)
         (void)raise(SIGSTOP);
     }
 
-    if (boottime_ms() < supervisor->deadline_ms)
-        (void)kill(-command, SIGCONT);
+    forward(SIGCONT);
 }
 
-/* The command */
-
-static _Noreturn void run_command(const struct supervisor *supervisor, char **arguments,
-                                  const sigset_t *mask)
+/* From now on, Ctrl-C and Ctrl-Z have to reach this process, as the command's group may be empty.
+ */
+static void take_terminal_back(struct supervisor *supervisor)
 {
+    if (supervisor->command != 0)
+        (void)pass_terminal(supervisor, supervisor->command, getpgrp());
+    supervisor->command = 0;
+    signal_catch(SIGTSTP, SIG_DFL);
+}
+
+/* The child processes */
+
+/* What the command takes over from this process. */
+struct launch {
+    char **arguments;
+    sigset_t mask;
+    pid_t job; /* this process's group */
+};
+
+static _Noreturn void run_command(const struct supervisor *supervisor, const struct launch *launch,
+                                  int reports)
+{
+    /* Report before taking the terminal, so that the supervisor can always take it back. */
+    const struct watchdog_report report = {.command = getpid(), .status = WATCHDOG_STARTED};
+    if (setpgid(0, 0) != 0 || write(reports, &report, sizeof report) != sizeof report)
+        _exit(EXIT_CANNOT_RUN);
+
     /* In a pipeline the terminal may be meant for another program. Then the command gets it only
      * when it is stopped for using it. */
-    const pid_t job = getpgrp();
-    if (setpgid(0, 0) != 0 || !tell_watchdog(supervisor, getpid()))
-        _exit(126);
     if (isatty(STDIN_FILENO) && isatty(STDOUT_FILENO))
-        (void)pass_terminal(supervisor, job, getpid());
+        (void)pass_terminal(supervisor, launch->job, getpid());
 
-    /* For the case that the watchdog is killed together with its parent. */
+    /* For the case that the watchdog is killed together with the supervisor. */
     (void)prctl(PR_SET_PDEATHSIG, SIGKILL);
 
     for (size_t i = 0; i < ARRAY_COUNT(forwarded); i++)
         signal_catch(forwarded[i], SIG_DFL);
-    sigprocmask(SIG_SETMASK, mask, NULL);
-    execvp(arguments[0], arguments);
+    sigprocmask(SIG_SETMASK, &launch->mask, NULL);
+    execvp(launch->arguments[0], launch->arguments);
 
     const int error = errno;
-    print_line(stderr, "varve: %s: %s", arguments[0], strerror(error));
-    _exit(error == ENOENT ? 127 : 126);
+    print_line(stderr, "varve: %s: %s", launch->arguments[0], strerror(error));
+    _exit(error == ENOENT ? EXIT_NOT_FOUND : EXIT_CANNOT_RUN);
 }
 
-static int start_command(struct supervisor *supervisor, char **arguments, const sigset_t *mask)
+/* Exits with 1 if the command was denied its time, and otherwise with 0. */
+static _Noreturn void run_watchdog(const struct supervisor *supervisor, const struct launch *launch,
+                                   struct watchdog *watchdog)
 {
-    supervisor->command = fork();
-    if (supervisor->command == 0)
-        run_command(supervisor, arguments, mask);
-    if (supervisor->command < 0)
-        return errno;
+    const int error = watchdog_init(watchdog);
+    if (boottime_ms() >= watchdog->deadline_ms)
+        _exit(1);
+
+    const pid_t command = error == 0 ? fork() : -1;
+    if (command == 0)
+        run_command(supervisor, launch, watchdog->reports);
+    if (command < 0) {
+        print_line(stderr, "varve: the command cannot be started: %s",
+                   strerror(error != 0 ? error : errno));
+        _exit(0); /* without a report, the status is EXIT_CANNOT_RUN */
+    }
 
     /* Both do this, so that the group exists whichever of them runs first. */
-    (void)setpgid(supervisor->command, supervisor->command);
-    command_group = supervisor->command;
-    for (size_t i = 0; i < ARRAY_COUNT(forwarded); i++)
-        signal_catch(forwarded[i], forward);
+    (void)setpgid(command, command);
+    _exit(watchdog_run(watchdog, command) ? 0 : 1);
+}
+
+/* All signals must be blocked, and stay so in the watchdog. Returns 0 or an errno. */
+static int start_watchdog(struct supervisor *supervisor, const struct launch *launch,
+                          uint64_t grace_ms)
+{
+    int requests[2], reports[2];
+    if (pipe2(requests, O_CLOEXEC | O_NONBLOCK) != 0 || pipe2(reports, O_CLOEXEC | O_NONBLOCK) != 0)
+        return errno;
+
+    supervisor->watchdog = fork();
+    if (supervisor->watchdog < 0)
+        return errno;
+    if (supervisor->watchdog == 0) {
+        struct watchdog watchdog = {
+            .requests = requests[0],
+            .reports = reports[1],
+            .deadline_ms = supervisor->deadline_ms,
+            .grace_ms = grace_ms,
+        };
+        close(requests[1]);
+        close(reports[0]);
+        run_watchdog(supervisor, launch, &watchdog);
+    }
+
+    close(requests[0]);
+    close(reports[1]);
+    request_pipe = requests[1];
+    supervisor->reports = reports[0];
     return 0;
 }
 
-int supervisor_start(struct supervisor *ret_supervisor, char **arguments, uint64_t deadline_ms)
+/* The supervisor */
+
+int supervisor_start(struct supervisor *ret_supervisor, char **arguments, uint64_t deadline_ms,
+                     uint64_t grace_ms)
 {
     *ret_supervisor = (struct supervisor){
         .terminal = open("/dev/tty", O_RDWR | O_CLOEXEC),
         .deadline_ms = deadline_ms,
+        .exit_status = EXIT_CANNOT_RUN,
     };
-    sigset_t all, mask;
+    struct launch launch = {.arguments = arguments, .job = getpgrp()};
+    sigset_t all;
     sigfillset(&all);
-    sigprocmask(SIG_SETMASK, &all, &mask);
+    sigprocmask(SIG_SETMASK, &all, &launch.mask);
     signal(SIGCHLD, SIG_DFL); /* if it were ignored, children would be reaped at once */
 
-    int error = start_watchdog(ret_supervisor);
+    int error = descendants_adopt();
     if (error == 0)
-        error = start_command(ret_supervisor, arguments, &mask);
+        error = start_watchdog(ret_supervisor, &launch, grace_ms);
+    for (size_t i = 0; error == 0 && i < ARRAY_COUNT(forwarded); i++)
+        signal_catch(forwarded[i], forward);
 
-    /* SIGCHLD is waited for. The others would come from the pipe, and from taking the terminal. */
-    sigaddset(&mask, SIGCHLD);
-    sigaddset(&mask, SIGPIPE);
-    sigaddset(&mask, SIGTTOU);
-    sigprocmask(SIG_SETMASK, &mask, NULL);
+    /* These would come from the pipe, and from taking the terminal. */
+    sigaddset(&launch.mask, SIGPIPE);
+    sigaddset(&launch.mask, SIGTTOU);
+    sigprocmask(SIG_SETMASK, &launch.mask, NULL);
     return error;
 }
 
 void supervisor_extend(struct supervisor *supervisor, uint64_t deadline_ms)
 {
     supervisor->deadline_ms = deadline_ms;
-    (void)tell_watchdog(supervisor, supervisor->command); /* supervisor_wait sees a failure */
+    tell_watchdog((struct watchdog_request){.deadline_ms = deadline_ms});
+}
+
+/* Handles the reports that have arrived. Returns false if the watchdog has exited. */
+static bool read_reports(struct supervisor *supervisor)
+{
+    struct watchdog_report report;
+    ssize_t size;
+    while ((size = read(supervisor->reports, &report, sizeof report)) == sizeof report) {
+        const int status = report.status;
+        if (status == WATCHDOG_STARTED) {
+            supervisor->command = report.command;
+        } else if (!WIFSTOPPED(status)) {
+            supervisor->exit_status =
+                WIFSIGNALED(status) ? 128 + WTERMSIG(status) : WEXITSTATUS(status);
+            take_terminal_back(supervisor);
+        } else if (request_pipe >= 0) { /* in supervisor_end, a stop is out of date */
+            follow_stop(supervisor, WSTOPSIG(status));
+        }
+    }
+    return size < 0 && errno == EAGAIN;
 }
 
 bool supervisor_wait(struct supervisor *supervisor, uint64_t until_ms)
 {
-    sigset_t child;
-    sigemptyset(&child);
-    sigaddset(&child, SIGCHLD);
-
-    for (;;) {
-        siginfo_t exited = {0}, stopped = {0};
-        if (waitid(P_ALL, 0, &exited, WEXITED | WNOHANG | WNOWAIT) != 0)
-            return false;
-        if (exited.si_pid == supervisor->command || exited.si_pid == supervisor->watchdog)
-            return false;
-        if (exited.si_pid != 0) { /* an orphan: this is the first process of a container */
-            (void)waitpid(exited.si_pid, NULL, 0);
-            continue;
-        }
-
-        if (waitid(P_PID, (id_t)supervisor->command, &stopped, WSTOPPED | WNOHANG) == 0 &&
-            stopped.si_pid != 0)
-            follow_stop(supervisor, stopped.si_status);
-
+    while (read_reports(supervisor) && boottime_ms() < supervisor->deadline_ms) {
         const uint64_t left_ms = left_of(until_ms, boottime_ms());
         if (left_ms == 0)
             return true;
 
         /* This timeout stands still while the machine is suspended, so it is kept short. */
-        const struct timespec timeout = timespec_of(min_u64(left_ms, 1000));
-        (void)sigtimedwait(&child, NULL, &timeout);
+        struct pollfd event = {.fd = supervisor->reports, .events = POLLIN};
+        (void)poll(&event, 1, (int)min_u64(left_ms, 1000));
     }
+    return false;
 }
 
 bool supervisor_end(struct supervisor *supervisor, int *ret_status)
 {
-    int of_watchdog = -1, of_command = 0;
-    command_group = 0;
-    (void)kill(-supervisor->command, SIGKILL);
-    (void)pass_terminal(supervisor, supervisor->command, getpgrp());
-    close(supervisor->pipe);
-    (void)waitpid(supervisor->watchdog, &of_watchdog, 0);
-    (void)waitpid(supervisor->command, &of_command, 0);
+    const int requests = request_pipe;
+    request_pipe = -1;
+    close(requests);
 
-    *ret_status = WIFSIGNALED(of_command) ? 128 + WTERMSIG(of_command) : WEXITSTATUS(of_command);
-    return of_watchdog == 0;
+    /* If somebody has killed or stopped the watchdog, its work is left to this process. */
+    int status = -1;
+    (void)waitpid(supervisor->watchdog, &status, WUNTRACED);
+    if (!WIFEXITED(status))
+        descendants_kill(0);
+
+    (void)read_reports(supervisor);
+    take_terminal_back(supervisor);
+    *ret_status = supervisor->exit_status;
+    return status == 0;
 }

@@ -1,7 +1,7 @@
 /*
  * programs/cli/supervisor.h: runs a command that must not outlive a deadline, whatever happens to
- * this process. The command has a process group of its own. A second process, the watchdog, kills
- * that group at the deadline, or as soon as this process dies. So kill -9 and Ctrl-Z are safe.
+ * this process. The same holds for all its descendants. They get SIGTERM shortly before the
+ * deadline, or as soon as this process dies, and then SIGKILL. So kill -9 and Ctrl-Z are safe.
  *
  * The command gets this process's signals and its terminal, and the two stop and continue together.
  * Times are those of boottime_ms. For the main thread, once in a process.
@@ -14,25 +14,31 @@
 #include <sys/types.h>
 
 struct supervisor {
-    pid_t command; /* also its process group */
     pid_t watchdog;
-    int pipe;     /* to the watchdog */
+    int reports;  /* the pipe from the watchdog */
     int terminal; /* -1: there is none */
     uint64_t deadline_ms;
+
+    /* From the reports. */
+    pid_t command;   /* also its process group; 0: it does not run */
+    int exit_status; /* as a shell gives it */
 };
 
 /* Starts `arguments`, which end with NULL, with a search in PATH. If that cannot be executed, the
- * command prints why, and exits with 126 or 127. Returns 0, or an errno if nothing was started. */
-int supervisor_start(struct supervisor *ret_supervisor, char **arguments, uint64_t deadline_ms);
+ * command prints why, and exits with 126 or 127. `grace_ms` is the time between SIGTERM and
+ * SIGKILL. Returns 0, or an errno if nothing was started; ESRCH means that /proc is missing. */
+int supervisor_start(struct supervisor *ret_supervisor, char **arguments, uint64_t deadline_ms,
+                     uint64_t grace_ms);
 
-/* Moves the deadline, unless the watchdog has seen it pass. */
+/* Moves the deadline, unless SIGTERM has been sent already. */
 void supervisor_extend(struct supervisor *supervisor, uint64_t deadline_ms);
 
-/* Waits until `until_ms`. Returns false as soon as the command or the watchdog has exited. */
+/* Waits until `until_ms`. Returns false as soon as all descendants have exited, the watchdog has
+ * died, or the deadline has passed. */
 bool supervisor_wait(struct supervisor *supervisor, uint64_t until_ms);
 
-/* Kills what is left of the command's group, and takes the terminal back. `ret_status` is the exit
- * status as a shell gives it. Returns false if the deadline has passed, or the watchdog was killed.
+/* Terminates the descendants that are left, waits for them, and takes the terminal back. Returns
+ * true if they had all exited by themselves; only then is `ret_status` the command's exit status.
  */
 bool supervisor_end(struct supervisor *supervisor, int *ret_status);
 

@@ -1,0 +1,129 @@
+/* Until the deadline, nothing here may block except poll, or SIGKILL could come too late. */
+#include "programs/cli/watchdog.h"
+
+#include <errno.h>
+#include <poll.h>
+#include <signal.h>
+#include <sys/prctl.h>
+#include <sys/signalfd.h>
+#include <sys/timerfd.h>
+#include <sys/wait.h>
+#include <unistd.h>
+
+#include "base/macros.h"
+#include "base/minmax.h"
+#include "os/sync.h"
+#include "programs/cli/descendants.h"
+
+int watchdog_init(struct watchdog *watchdog)
+{
+    /* With its own group and name, it is spared by signals to the job, and by `killall varve`. */
+    if (setpgid(0, 0) != 0 || prctl(PR_SET_NAME, "lock-watchdog") != 0)
+        return errno;
+
+    sigset_t child;
+    sigemptyset(&child);
+    sigaddset(&child, SIGCHLD);
+    watchdog->child_events = signalfd(-1, &child, SFD_CLOEXEC | SFD_NONBLOCK);
+    if (watchdog->child_events < 0)
+        return errno;
+
+    /* Unlike the timeout of poll, this timer continues while the machine is suspended. */
+    watchdog->timer = timerfd_create(CLOCK_BOOTTIME, TFD_CLOEXEC);
+    return watchdog->timer < 0 ? errno : descendants_adopt();
+}
+
+/* Failures are ignored, since printing could block. descendants_kill reports those that matter. */
+static void signal_all(const struct watchdog *watchdog, int number)
+{
+    (void)descendants_signal(watchdog->command, number);
+
+    /* A stopped process could not handle SIGTERM. */
+    if (number == SIGTERM)
+        (void)descendants_signal(watchdog->command, SIGCONT);
+}
+
+static void terminate(struct watchdog *watchdog)
+{
+    if (watchdog->is_terminating)
+        return;
+    watchdog->is_terminating = true;
+    watchdog->deadline_ms = min_u64(watchdog->deadline_ms, boottime_ms() + watchdog->grace_ms);
+    signal_all(watchdog, SIGTERM);
+}
+
+/* Reaps children, and reports on the command. Returns whether any descendant is left. */
+static bool reap(struct watchdog *watchdog)
+{
+    for (;;) {
+        int status;
+        const pid_t child = waitpid(-1, &status, WNOHANG | WUNTRACED);
+        if (child <= 0)
+            return child == 0;
+        if (child != watchdog->command)
+            continue;
+
+        if (!WIFSTOPPED(status))
+            watchdog->command = 0;
+        const struct watchdog_report report = {.command = child, .status = status};
+        if (write(watchdog->reports, &report, sizeof report) != sizeof report)
+            terminate(watchdog); /* the supervisor has died, or reads no more */
+    }
+}
+
+static void serve_request(struct watchdog *watchdog)
+{
+    struct watchdog_request request;
+    const ssize_t size = read(watchdog->requests, &request, sizeof request);
+    if (size < 0 && errno == EAGAIN)
+        return;
+
+    if (size != sizeof request)
+        terminate(watchdog);
+    else if (request.signal != 0)
+        signal_all(watchdog, (int)request.signal);
+    else
+        watchdog->deadline_ms = request.deadline_ms;
+}
+
+/* The time of the next signal: first SIGTERM, then SIGKILL. */
+static uint64_t signal_due_ms(const struct watchdog *watchdog)
+{
+    return watchdog->deadline_ms - (watchdog->is_terminating ? 0 : watchdog->grace_ms);
+}
+
+/* Waits for a child, a request, or the time of the next signal. Returns false if it cannot. */
+static bool wait_for_event(const struct watchdog *watchdog)
+{
+    const uint64_t due_ms = signal_due_ms(watchdog);
+    const struct itimerspec due = {
+        .it_value = {.tv_sec = (time_t)(due_ms / 1000), .tv_nsec = (long)(due_ms % 1000) * 1000000},
+    };
+    struct pollfd events[] = {
+        {.fd = watchdog->child_events, .events = POLLIN},
+        {.fd = watchdog->timer, .events = POLLIN},
+        {.fd = watchdog->is_terminating ? -1 : watchdog->requests, .events = POLLIN},
+    };
+    if (timerfd_settime(watchdog->timer, TFD_TIMER_ABSTIME, &due, NULL) != 0 ||
+        poll(events, ARRAY_COUNT(events), -1) < 0)
+        return false;
+
+    struct signalfd_siginfo unused;
+    return events[0].revents == 0 || read(watchdog->child_events, &unused, sizeof unused) > 0;
+}
+
+bool watchdog_run(struct watchdog *watchdog, pid_t command)
+{
+    watchdog->command = command;
+    while (wait_for_event(watchdog) && boottime_ms() < watchdog->deadline_ms) {
+        if (!reap(watchdog))
+            return !watchdog->is_terminating;
+        if (!watchdog->is_terminating)
+            serve_request(watchdog);
+        if (boottime_ms() >= signal_due_ms(watchdog))
+            terminate(watchdog);
+    }
+
+    descendants_kill(watchdog->command);
+    return false;
+}
