@@ -7,6 +7,7 @@
 
 #include <stdio.h>
 #include <stdlib.h>
+#include <string.h>
 
 #include "base/hash.h"
 #include "base/slice.h"
@@ -50,9 +51,32 @@ enum varve_status caches_set_rules(struct caches *caches, const char *text)
         if (rule.size_bytes != 0)
             caches->rw.rules[caches->rw.count++] = rule;
     }
+    for (unsigned i = 0; i < caches->rw.count; i++)
+        atomic_store(&caches->used_bytes[i], CACHE_UNMEASURED);
     atomic_store(&caches->are_set, caches->rw.count > 0);
     rwlock_write_unlock(&caches->rw.lock);
     return VARVE_OK;
+}
+
+void caches_report(struct caches *caches, struct cache_report *ret_report)
+{
+    rwlock_read_lock(&caches->rw.lock);
+    memcpy(ret_report->text, caches->rw.text, sizeof ret_report->text);
+    ret_report->count = 0;
+
+    /* Parse the copy, since the original may change once the lock is released. */
+    struct varve_slice rest = varve_slice_str(ret_report->text);
+    unsigned index = 0;
+    for (struct cache_rule rule; cache_rules_take(&rest, &rule);) {
+        if (rule.size_bytes == 0)
+            continue;
+        const uint64_t used_bytes = atomic_load(&caches->used_bytes[index++]);
+        if (used_bytes != CACHE_UNMEASURED) {
+            ret_report->rules[ret_report->count] = rule;
+            ret_report->used_bytes[ret_report->count++] = used_bytes;
+        }
+    }
+    rwlock_read_unlock(&caches->rw.lock);
 }
 
 /* Returns false if `key` is in no cache. */

@@ -27,11 +27,22 @@ struct cache_waiter {
     struct cache_waiter *next;
 };
 
+#define CACHE_UNMEASURED UINT64_MAX
+
+/* How full the caches with a size are. */
+struct cache_report {
+    char text[CONFIG_TEXT_BYTES];
+    struct cache_rule rules[CACHES_MAX]; /* they borrow from `text` */
+    uint64_t used_bytes[CACHES_MAX];
+    unsigned count;
+};
+
 struct caches {
     _Atomic bool are_set;      /* there are rules, so that requests have to look at them */
     _Atomic uint32_t overfull; /* a bit for each rule */
     _Atomic uint64_t keys_evicted, puts_held;
-    _Atomic uint64_t put_bytes[CACHES_MAX]; /* of all puts that were admitted to each rule */
+    _Atomic uint64_t put_bytes[CACHES_MAX];  /* of all puts that were admitted to each rule */
+    _Atomic uint64_t used_bytes[CACHES_MAX]; /* the evictor's estimate, or CACHE_UNMEASURED */
 
     /* Only the evictor changes these, so it reads them without the lock. */
     struct {
@@ -50,6 +61,9 @@ struct caches {
 
 void caches_init(struct caches *caches); /* for a zeroed struct */
 void caches_deinit(struct caches *caches);
+
+/* Leaves out the caches that have not been measured yet. */
+void caches_report(struct caches *caches, struct cache_report *ret_report);
 
 /* For requests */
 

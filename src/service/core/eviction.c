@@ -24,6 +24,10 @@
 #define COMMIT_KEYS 256u
 #define SCAN_TIME_FRACTION 20u /* of the time, for scans that are not urgent */
 
+/* Scans that only correct the reported size pause for a second, and one more for each megabyte. */
+#define REFRESH_PAUSE_MS 1000u
+#define REFRESH_BYTES_PER_MS 1000u
+
 /* Ages are in classes that are about 6 % apart. */
 #define CLASSES_PER_DOUBLING 16u
 #define AGE_CLASSES (64 * CLASSES_PER_DOUBLING)
@@ -36,6 +40,7 @@ struct estimate {
     uint64_t put_bytes;     /* and that of this node's puts into the cache */
     uint64_t rest_until_ms; /* no pass before this time, */
     uint64_t calm_until_ms; /* and only an urgent one before this */
+    uint64_t refresh_at_ms; /* from then on, any write to the store is reason for a pass */
     enum varve_status status;
 };
 
@@ -82,16 +87,21 @@ static uint64_t bytes_at_most(const struct evictor *evictor, const struct estima
     return estimate->bytes + (evictor->written_bytes - estimate->written_bytes);
 }
 
-static bool is_overfull(const struct evictor *evictor, unsigned index)
+/* The last measurement, and this node's puts since then. */
+static uint64_t bytes_estimated(const struct evictor *evictor, unsigned index)
 {
     const struct estimate *estimate = &evictor->estimates[index];
-    const uint64_t size = evictor->caches->rw.rules[index].size_bytes;
-    const uint64_t put_since =
-        atomic_load(&evictor->caches->put_bytes[index]) - estimate->put_bytes;
-    return estimate->is_measured && estimate->bytes + put_since > size + size / 5;
+    return estimate->bytes + atomic_load(&evictor->caches->put_bytes[index]) - estimate->put_bytes;
 }
 
-/* Tells the requests which caches are overfull now. */
+static bool is_overfull(const struct evictor *evictor, unsigned index)
+{
+    const uint64_t size = evictor->caches->rw.rules[index].size_bytes;
+    return evictor->estimates[index].is_measured &&
+           bytes_estimated(evictor, index) > size + size / 5;
+}
+
+/* Tells the requests which caches are overfull now, and the metrics how full each is. */
 static void tick(struct evictor *evictor)
 {
     struct varve_stats stats;
@@ -101,6 +111,8 @@ static void tick(struct evictor *evictor)
 
     uint32_t overfull = 0;
     for (unsigned i = 0; i < evictor->caches->rw.count; i++) {
+        if (evictor->estimates[i].is_measured)
+            atomic_store(&evictor->caches->used_bytes[i], bytes_estimated(evictor, i));
         if (is_overfull(evictor, i))
             overfull |= UINT32_C(1) << i;
     }
@@ -128,6 +140,10 @@ static bool needs_pass(const struct evictor *evictor, unsigned index)
     if (now_ms < estimate->rest_until_ms)
         return false;
     if (!estimate->is_measured)
+        return true;
+
+    /* The estimate misses deletes, and puts through other nodes. */
+    if (now_ms >= estimate->refresh_at_ms && evictor->written_bytes != estimate->written_bytes)
         return true;
 
     /* Also if its puts have failed, because only a pass ends that. */
@@ -365,6 +381,7 @@ static void run_pass(struct evictor *evictor, unsigned index)
     const uint64_t now_ms = monotonic_ms();
     estimate->rest_until_ms = status == VARVE_OK ? 0 : now_ms + FAILURE_PAUSE_MS;
     estimate->calm_until_ms = now_ms + SCAN_TIME_FRACTION * (now_ms - began_ms);
+    estimate->refresh_at_ms = now_ms + REFRESH_PAUSE_MS + estimate->bytes / REFRESH_BYTES_PER_MS;
     if (status != VARVE_OK && status != VARVE_CANCELLED && status != estimate->status)
         logger_print(evictor->service->logger, VARVE_LOG_WARNING,
                      "cache %.*s: no keys can be evicted for now: %s", (int)pass.rule->prefix.size,

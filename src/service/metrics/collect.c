@@ -18,6 +18,7 @@ static void collect_server(struct service *service, struct metrics *metrics)
     metrics->server.offsite_at = atomic_load(&service->offsite_ms) / 1000;
     metrics->server.keys_evicted = atomic_load(&service->caches.keys_evicted);
     metrics->server.cache_puts_held = atomic_load(&service->caches.puts_held);
+    caches_report(&service->caches, &metrics->caches);
     process_info_read(&metrics->process);
 
     const struct quota_figures *totals = metrics->quotas.totals;

@@ -29,6 +29,7 @@ struct metrics {
         uint64_t keys_evicted, cache_puts_held;
     } server;
     struct quota_report quotas;
+    struct cache_report caches;
     struct cluster_stats cluster; /* valid in a cluster */
     bool has_store;               /* the remaining members are valid */
     struct varve_stats stats;

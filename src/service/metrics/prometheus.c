@@ -363,6 +363,33 @@ static void add_quotas(struct text *text, const struct quota_report *report)
     }
 }
 
+/* A prefix may have any bytes. Those that a label cannot hold are percent-encoded. */
+static void add_of_prefix(struct text *text, const char *name, struct varve_slice prefix,
+                          uint64_t value)
+{
+    if (text->status == VARVE_OK)
+        text->status = buf_append_format(text->out, "%s{prefix=\"", name);
+    for (size_t i = 0; i < prefix.size && text->status == VARVE_OK; i++) {
+        const uint8_t byte = prefix.data[i];
+        const bool is_plain = byte > ' ' && byte <= '~' && strchr("\"\\%", byte) == NULL;
+        text->status = buf_append_format(text->out, is_plain ? "%c" : "%%%02X", byte);
+    }
+    if (text->status == VARVE_OK)
+        text->status = buf_append_format(text->out, "\"} %" PRIu64 "\n", value);
+}
+
+static void add_caches(struct text *text, const struct cache_report *report)
+{
+    static const char limit[] = "varve_eviction_limit_bytes", used[] = "varve_eviction_used_bytes";
+    begin_metric(text, limit, GAUGE, "The size that the setting cache gives to a prefix.");
+    for (unsigned i = 0; i < report->count; i++)
+        add_of_prefix(text, limit, report->rules[i].prefix, report->rules[i].size_bytes);
+
+    begin_metric(text, used, GAUGE, "Estimated bytes of the keys and values in a cache.");
+    for (unsigned i = 0; i < report->count; i++)
+        add_of_prefix(text, used, report->rules[i].prefix, report->used_bytes[i]);
+}
+
 static void add_certificates(struct text *text, const struct metrics *metrics)
 {
     static const char name[] = "varve_tls_certificate_expiry_timestamp_seconds";
@@ -414,6 +441,7 @@ static void add_service(struct text *text, const struct metrics *metrics)
     }
     add_http(text, meter);
     add_quotas(text, &metrics->quotas);
+    add_caches(text, &metrics->caches);
     add_certificates(text, metrics);
     /* A server that neither has backups nor schedules them has no age to alert on. */
     const uint64_t backup_ms = atomic_load(&service->backups.newest_ms);
