@@ -3,9 +3,10 @@
 import {bytesOf, json, may, request} from "./api.js";
 import {$, action, address, ask, button, changed, crumbs, el, empty, expiry, fill, keyInput,
   keyLink, report, row, table} from "./page.js";
+import {showPreviews} from "./preview.js";
 import {plural, readKey, showKey, size} from "./text.js";
 
-const COLUMNS = ["Key", "Size", "Revision", "Changed", "Expires"];
+const COLUMNS = ["Key", "Value", "Size", "Revision", "Changed", "Expires"];
 const PAGE_KEYS = 100;
 const FILTERED_KEYS = 20000; // that one page of a filter looks at
 
@@ -31,12 +32,12 @@ export async function showKeys(main, {prefix, by, has, cursor}, signal) {
     const from = by === "none" ? 0 : prefix.lastIndexOf(by ?? "/") + 1;
     const key = bytesOf(item, "key");
     if (key) {
-      return row(keyLink(key, from, by), size(item.size), item.revision, changed(item),
+      return row(keyLink(key, from, by), "", size(item.size), item.revision, changed(item),
         expiry(item));
     }
     const folder = bytesOf(item, "prefix");
     const name = showKey(folder.slice(from), 200);
-    return row(el("a.folder", {href: here({prefix: folder})}, name), "", "", "", "");
+    return row(el("a.folder", {href: here({prefix: folder})}, name), "", "", "", "", "");
   }
 
   // One folder after the other, because the server reads each of their keys.
@@ -45,7 +46,7 @@ export async function showKeys(main, {prefix, by, has, cursor}, signal) {
       const folder = bytesOf(item, "prefix");
       if (!folder) continue;
       const {count: keys, bytes} = await count(folder, stop);
-      fill(rows[at].cells[1], size(bytes), el("small", plural(keys, "key")));
+      fill(rows[at].cells[2], size(bytes), el("small", plural(keys, "key")));
     }
   }
 
@@ -117,6 +118,7 @@ export async function showKeys(main, {prefix, by, has, cursor}, signal) {
       cursor && el("a.button", {href: here()}, "First page"),
       page.truncated && el("a.button", {href: here({cursor: page.next_cursor})}, "Next page")));
     list.classList.remove("stale");
+    showPreviews(page.items, rows, !has, stop).catch(report);
   }
 
   function search() {

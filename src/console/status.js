@@ -3,8 +3,8 @@
 import {json, may, now, request, session} from "./api.js";
 import {SLOTS, STATES, drawHeadline, findTroubles} from "./headline.js";
 import {drawLayers} from "./layers.js";
-import {consoleLink, el, fill, report, rest, row, svg, table} from "./page.js";
-import {duration, latency, number, plural, size} from "./text.js";
+import {address, consoleLink, el, fill, report, rest, row, svg, table} from "./page.js";
+import {duration, fromPercent, latency, number, plural, showKey, size} from "./text.js";
 
 const WINDOW_S = 300;
 const SILENT_MS = 10000;
@@ -148,6 +148,19 @@ function drawStore(m, health) {
     drawWork(m, health));
 }
 
+function drawCaches(m) {
+  const rows = Object.entries(m).flatMap(([series, limit]) => {
+    const [, label] = series.match(/^eviction_limit_bytes\{prefix="(.*)"/) ?? [];
+    if (!label) return [];
+    const [prefix, used] = [fromPercent(label), m[`eviction_used_bytes{prefix="${label}"}`]];
+    return row(el("a", {href: address("keys", {prefix})}, showKey(prefix, 200)),
+      `${size(used)} of ${size(limit)}`,
+      [`${Math.round(100 * used / limit)} %`, gauge(["own", used / limit])]);
+  });
+  return rows.length > 0 &&
+    card("Caches", "estimated", table("caches", ["Prefix", "Used", "Full"], rows));
+}
+
 // A node that is not ready itself does not hear from its peers.
 function readNodes({node, state, nodes}) {
   return nodes.map((peer) => {
@@ -229,7 +242,7 @@ export async function showStatus(main, view, signal) {
     const focused = [...body.querySelectorAll("a")].indexOf(document.activeElement);
     fill(body, cluster && drawNodes(cluster, nodes),
       map && drawGroups(map, cluster),
-      drawTraffic(), "revision" in m && drawStore(m, health));
+      drawTraffic(), "revision" in m && drawStore(m, health), drawCaches(m));
     body.querySelectorAll("a")[focused]?.focus({preventScroll: true});
   }
 

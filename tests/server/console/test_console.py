@@ -170,11 +170,28 @@ class Keys(ConsoleCase):
         self.wait_for("tbody time", ["3 d ago"])
         self.assertFalse([url for _, url in tab.requests if "count_only" in url])
         tab.click("Folder sizes")
-        self.wait_for("tbody td:nth-child(2)", ["101 KiB2 keys", "0 B"])
+        self.wait_for("tbody td:nth-child(3)", ["101 KiB2 keys", "0 B"])
         tab.click("Count")
         tab.see("3 keys · 101 KiB")
         self.show(self.key("k"))
         self.assertIn("changed 3 d ago", tab.text("main p"))
+
+    def test_only_short_values_are_read_and_only_as_ranges(self):
+        large = bytes(500_000)
+        values = {"a-x": b'{\n  "a": 1}', "b": large, "c-x": ATTACKS[0].encode(), "d": b"\xff\0",
+                  "e/1": large, "f-x": b"y" * 1000}
+        self.batch([self.put_op(name, value) for name, value in values.items()])
+        self.open("#keys?prefix=" + self.prefix)
+        shown = ['{ "a": 1}', "", ATTACKS[0], r"\xff\x00", "", "y" * 120 + "…"]
+        self.wait_for("tbody td:nth-child(2)", shown)
+        tab.type("[aria-label=Filter]", "-x")
+        self.wait_for("tbody td:nth-child(2)", [shown[0], shown[2], shown[5]])
+
+        # A read of a single key would keep that key in a cache.
+        for _, url in tab.requests:
+            if target := re.search("/(kv|raw).*", url):
+                self.assertRegex(target[0], r"^/kv/range\?")
+                self.assertLess(len(self.request("GET", target[0]).body), 10_000)
 
     def test_the_filter_says_how_far_it_has_searched(self):
         for first in range(0, 21000, 7000):
@@ -578,6 +595,15 @@ class Status(ConsoleCase):
         self.daemon.start()
         tab.see("Ready", "h1")
         tab.until("!document.querySelector('.stale')")
+
+    def test_how_full_each_cache_is(self):
+        self.own_daemon("--cache", "'tmp/ 1h, a/ 1MiB, é%41\\/ 2GiB'").start()
+        self.put(b"a/1", bytes(512 << 10))
+        self.open()
+        other = [r'é%41\\/', "0 B of 2 GiB", "0 %"]
+        self.wait_for(".caches td", ["a/", "512 KiB of 1 MiB", "50 %", *other])
+        self.request("DELETE", "/kv?prefix=a/")
+        self.wait_for(".caches td", ["a/", "0 B of 1 MiB", "0 %", *other])
 
     def test_a_full_disk(self):
         switches = fault_switches(self.own_daemon().dir)
