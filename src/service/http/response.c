@@ -71,8 +71,12 @@ static bool add_retry_after(struct MHD_Response *out, unsigned seconds)
     return add_header(out, "Retry-After", text);
 }
 
-/* Adds the Keep-Alive header, which says how long an idle connection stays open. Only clients that
- * send "Connection: keep-alive" get it, because others do not read it. */
+/* A NAT may forget an idle connection, and a client cannot repeat a write that fails on it. Node's
+ * fetch has no option for that, and keeps its connections for as long as the server advises. */
+#define KEEP_ALIVE_S_MAX 5u
+
+/* Adds the Keep-Alive header, which says how long a client should keep an idle connection. Only
+ * clients that send "Connection: keep-alive" get it, because others do not read it. */
 static bool add_keep_alive(struct MHD_Response *out, const struct exchange *exchange)
 {
     const struct header *connection = fields_find(&exchange->fields, FIELD_CONNECTION);
@@ -82,7 +86,7 @@ static bool add_keep_alive(struct MHD_Response *out, const struct exchange *exch
         !header_value_is(slice_trim(connection->value), "keep-alive"))
         return true;
     char text[sizeof "timeout=" + DIGITS_MAX] = "timeout=";
-    (void)digits_write(timeout_s, text + strlen(text));
+    (void)digits_write(min_u64(timeout_s, KEEP_ALIVE_S_MAX), text + strlen(text));
     return add_header(out, "Keep-Alive", text) &&
            MHD_set_response_options(out, MHD_RF_SEND_KEEP_ALIVE_HEADER, MHD_RO_END) == MHD_YES;
 }

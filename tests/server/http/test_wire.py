@@ -311,7 +311,7 @@ class Versions(Case):
                 for _ in range(3):
                     answer = conn.request("GET", "/health", None, headers)
                     self.assertFalse(answer.says_close(), answer)
-                    self.assertEqual(answer.header("Keep-Alive"), "timeout=75" if headers else None)
+                    self.assertEqual(answer.header("Keep-Alive"), "timeout=5" if headers else None)
 
 
 class Floods(Case):
