@@ -26,6 +26,8 @@ import { backoff, ignoreNotFound, sleep } from "./transport.js";
  * @property {AbortSignal} [signal] Ends the wait. It has no effect once the lock is held.
  */
 
+const DELETE_TRIES = 3;
+
 /**
  * Returns a function that tells the milliseconds since this call. The monotonic clock may stand
  * still while the machine is suspended, and the wall clock may be set back, so the faster counts.
@@ -53,6 +55,36 @@ function ignore(...kinds) {
     if (kinds.some((kind) => error instanceof kind)) return undefined;
     throw error;
   };
+}
+
+/**
+ * Returns a batch that waits for no connection. If a node hangs, there is time left to try another.
+ * @param {Transport} transport
+ * @param {number} ttlMs
+ */
+function urgentBatch(transport, ttlMs) {
+  const timeoutMs = Math.min(transport.timeoutMs, ttlMs / 4);
+  return new Batch((request) => transport.send({ ...request, timeoutMs, isUnlimited: true }), true);
+}
+
+/**
+ * Deletes a lock or a ticket, which is safe to repeat. Resolves to false if the batch's check
+ * fails. After any other failure the key expires by itself.
+ * @param {Batch} batch
+ * @param {string} key
+ */
+async function commitDelete(batch, key) {
+  batch.delete(key);
+  for (let tries = 1; ; tries++) {
+    try {
+      await batch.commit();
+      return true;
+    } catch (error) {
+      if (!(error instanceof VarveError)) throw error;
+      if (error instanceof ConflictError) return tries > 1; // an earlier try may have deleted it
+      if (!(error instanceof OutcomeUnknownError) || tries === DELETE_TRIES) return true;
+    }
+  }
 }
 
 /** The lock's key with one holder id, and the writes that keep it. */
@@ -115,20 +147,11 @@ class Lease {
   async release() {
     const wasHeld = this.isHeld();
     this.lose();
-    return this.#asHolder().delete(this.key).commit().then(
-      () => wasHeld,
-      (error) => wasHeld && !(error instanceof ConflictError),
-    );
+    return await commitDelete(this.#asHolder(), this.key) && wasHeld;
   }
 
   #asHolder() {
-    // If a node hangs, there must be time left to try another.
-    const timeoutMs = Math.min(this.transport.timeoutMs, this.ttlMs / 4);
-    const batch = new Batch(
-      (request) => this.transport.send({ ...request, timeoutMs, isUnlimited: true }),
-      true,
-    );
-    return batch.check(this.key, { value: this.id });
+    return urgentBatch(this.transport, this.ttlMs).check(this.key, { value: this.id });
   }
 }
 
@@ -172,8 +195,8 @@ export class Lock {
 
 /** One attempt to get a lock. Its ticket only decides when to try; the key gives exclusion. */
 class Waiter {
-  /** The key may have been created with its id. @type {Lease | undefined} */
-  #doubtful;
+  /** The key may have been created with the id of any of them. @type {Set<Lease>} */
+  #doubtful = new Set();
   /** @type {string | undefined} */
   #ticket;
   #ticketAgeMs = () => Infinity;
@@ -227,8 +250,8 @@ class Waiter {
 
   /** Deletes the ticket, and a lock whose creation got no response. Otherwise they expire. */
   async leaveQueue() {
-    if (!this.#doubtful?.signal.aborted) await this.#doubtful?.release();
-    if (this.#ticket) await this.client.delete(this.#ticket).catch(ignore(VarveError));
+    for (const lease of this.#doubtful) if (!lease.signal.aborted) await lease.release();
+    if (this.#ticket) await commitDelete(urgentBatch(this.transport, this.ttlMs), this.#ticket);
   }
 
   /** Takes a lock that nobody holds or waits for, or else names a ticket. */
@@ -251,17 +274,17 @@ class Waiter {
       const options = { ttlMs: this.ttlMs, ifAbsent: true, sync: true };
       lease.revision = await this.client.put(this.key, lease.id, options);
       if (lease.ageMs() < this.ttlMs / 3) return lease;
-      this.#doubtful = lease;
+      this.#doubtful.add(lease);
     } catch (error) {
-      if (error instanceof OutcomeUnknownError) this.#doubtful = lease;
+      if (error instanceof OutcomeUnknownError) this.#doubtful.add(lease);
       else if (!(error instanceof ConflictError)) throw error;
     }
 
     // A response was lost or has come late. Only a renewal shows whether the key is ours.
     // A browser may have sent the request twice, so that it has conflicted with itself.
-    for (const candidate of new Set([this.#doubtful, IS_BROWSER ? lease : undefined])) {
-      const renewed = await candidate?.renew().catch(ignore(ConflictError));
-      if (candidate && renewed) return Object.assign(candidate, renewed);
+    for (const candidate of IS_BROWSER ? new Set(this.#doubtful).add(lease) : this.#doubtful) {
+      const renewed = await candidate.renew().catch(ignore(ConflictError));
+      if (renewed) return Object.assign(candidate, renewed);
     }
     return undefined;
   }
@@ -321,8 +344,11 @@ class Waiter {
 export async function hold(client, transport, key, work, options) {
   const { ttlMs = 15_000, timeoutMs = Infinity, signal } =
     checkOptions(options, "ttlMs", "timeoutMs", "signal");
-  if (typeof key !== "string" || typeof work !== "function" || Number.isNaN(timeoutMs)) {
+  if (typeof key !== "string" || typeof work !== "function") {
     throw new TypeError("Expected lock(key, work, options), with a string and a function");
+  }
+  if (typeof timeoutMs !== "number" || Number.isNaN(timeoutMs)) {
+    throw new TypeError("timeoutMs must be a number");
   }
   if (!(ttlMs >= 1000)) throw new RangeError("A lock needs a ttlMs of at least 1000");
 
