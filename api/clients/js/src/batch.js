@@ -84,6 +84,9 @@ export class Batch {
    */
   add(key, by = 1, options = {}) {
     const { ttlMs } = checkOptions(options, "ttlMs");
+    if (typeof by !== "bigint" && !Number.isSafeInteger(by)) {
+      throw new TypeError("Expected a whole number or a bigint to add");
+    }
 
     // JSON.stringify cannot write a bigint.
     const others = JSON.stringify({ op: "add", key64: encodeKey(key), ...encodeTtl(ttlMs) });

@@ -90,16 +90,29 @@ export function encodeBounds(bounds) {
     throw new TypeError('The prefix is undefined; that of all keys is ""');
   }
 
-  // The server's `after` replaces `start`. In reverse, the next page is below the last key.
+  if (prefix !== undefined && (start ?? end) !== undefined) {
+    if (toBinary(prefix) !== "") throw new TypeError("A range has a prefix, or start and end");
+    prefix = undefined;
+  }
+
+  // The server's `after` replaces `start`, and it refuses bounds that are out of order.
+  if (after !== undefined && toBinary(after) === "") after = undefined;
   if (after !== undefined) {
-    if (!toBinary(after).startsWith(toBinary(prefix ?? ""))) {
+    const last = toBinary(after);
+    if (!last.startsWith(toBinary(prefix ?? ""))) {
       throw new RangeError("after must be a key with the prefix");
     }
-    if (bounds.reverse) {
-      if (!end?.length || toBinary(after) < toBinary(end)) end = after;
+    const isBeforeStart = last < toBinary(start ?? "");
+    const isPastEnd = end !== undefined && toBinary(end) !== "" && last >= toBinary(end);
+    if (bounds.reverse) { // the next page is below the last key
+      if (!isPastEnd) end = isBeforeStart ? start : after;
       [prefix, start, after] = [undefined, prefix ?? start, undefined];
-    } else if (start !== undefined) {
-      [start, after] = toBinary(after) < toBinary(start) ? [start, undefined] : [undefined, after];
+    } else if (isPastEnd) {
+      [start, after] = [end, undefined];
+    } else if (isBeforeStart) {
+      after = undefined;
+    } else {
+      start = undefined;
     }
   }
 

@@ -295,7 +295,7 @@ export class Transport {
     }
 
     const guard = new Guard(timeoutMs + (request.waitMs ?? 0), request.signal);
-    let response, text;
+    let response, document;
     try {
       const init = /** @type {RequestInit} */ ({
         method: request.method,
@@ -315,7 +315,7 @@ export class Transport {
       if (request.isStream && response.ok && response.body) {
         return { revision: 0, document: this.#readLines(url, response.body, guard) };
       }
-      text = await guard.readText(response.body);
+      document = parseBody(response, await guard.readText(response.body));
     } catch (cause) {
       guard.release();
       request.signal?.throwIfAborted();
@@ -323,9 +323,9 @@ export class Transport {
     }
 
     guard.release();
-    if (!response.ok && response.status !== 304) throw errorOf(request, response, text);
+    if (!response.ok && response.status !== 304) throw errorOf(request, response, document);
     const revision = Number(response.headers.get("X-Varve-Revision"));
-    return { revision, document: text ? JSON.parse(text) : undefined };
+    return { revision, document };
   }
 
   /**
@@ -356,6 +356,16 @@ export class Transport {
   }
 }
 
+/**
+ * @param {Response} response
+ * @param {string} text
+ */
+function parseBody({ ok, headers }, text) {
+  // A proxy's own errors are not JSON.
+  const isJson = ok || headers.get("Content-Type") === "application/problem+json";
+  return text && isJson ? JSON.parse(text) : undefined;
+}
+
 /** @param {Request} request */
 function isWrite({ method, isReadOnly }) {
   return method !== "GET" && !isReadOnly;
@@ -383,12 +393,9 @@ function errorOfFetch(request, url, cause) {
 /**
  * @param {Request} request
  * @param {Response} response
- * @param {string} text
+ * @param {Record<string, any>} [problem]
  */
-function errorOf(request, { status, headers }, text) {
-  const isProblem = headers.get("Content-Type") === "application/problem+json";
-  const problem = isProblem ? JSON.parse(text) : {};
-
+function errorOf(request, { status, headers }, problem = {}) {
   let Kind = RefusedError;
   if (problem.code === undefined && status >= 500) {
     // This is from a proxy, which may have passed the request on.

@@ -60,6 +60,8 @@ class BatchBase:
 
     def add(self: B, key: Key, by: int = 1, *, ttl: Duration | None = None) -> B:
         """Add to a decimal value. An absent key counts as 0, and only then does `ttl` apply."""
+        if type(by) is not int:
+            raise TypeError(f"{by!r} is no whole number")
         return self._append("add", **encode_key(key), by=by, **encode_ttl(ttl))
 
     def touch(self: B, key: Key, *, ttl: Duration | None) -> B:

@@ -133,15 +133,24 @@ def encode_bounds(
     after: Key | None = None,
     reverse: bool = False,
 ) -> dict[str, str]:
-    # The server's `after` replaces `start`. In reverse, the next page is below the last key.
+    if prefix and (start is not None or end is not None):
+        raise TypeError("a range has a prefix, or start and end, but not both")
+
+    # The server's `after` replaces `start`, and it refuses bounds that are out of order.
+    after = None if after is None else to_bytes(after) or None
     if after is not None:
-        if not to_bytes(after).startswith(to_bytes(prefix)):
+        if not after.startswith(to_bytes(prefix)):
             raise ValueError("after must be a key with the prefix")
-        if reverse:
-            end = min(to_bytes(after), to_bytes(end or after))
-            prefix, start, after = "", prefix or start, None
-        elif start is not None:
-            start, after = (start, None) if to_bytes(after) < to_bytes(start) else (None, after)
+        low = to_bytes(prefix if start is None else start)
+        is_past_end = end is not None and b"" < to_bytes(end) <= after
+        if reverse:  # the next page is below the last key
+            prefix, start, end, after = "", low, end if is_past_end else max(after, low), None
+        elif is_past_end:
+            start, after = end, None
+        elif after < low:
+            after = None
+        else:
+            start = None
 
     bounds = encode_key(prefix, "prefix") if to_bytes(prefix) else {}
     for name, key in ("start", start), ("end", end), ("after", after):
