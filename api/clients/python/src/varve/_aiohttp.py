@@ -135,5 +135,9 @@ class AsyncNetwork:
     def _own_state(self) -> _LoopState:
         owner = os.getpid(), asyncio.get_running_loop()
         if owner not in self._states:
+            # Each asyncio.run has its own loop, whose sockets would otherwise stay open forever.
+            for pid, loop in list(self._states):
+                if loop.is_closed():
+                    self._states.pop((pid, loop), None)
             self._states[owner] = _LoopState(self._settings)
         return self._states[owner]

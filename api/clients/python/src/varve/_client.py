@@ -11,7 +11,7 @@ from contextlib import closing, contextmanager
 from typing import Any
 
 from ._batch import BatchBase, BatchResult
-from ._errors import Unavailable
+from ._errors import Unavailable, VarveError
 from ._lock import Lease, Waiter
 from ._mirror import Mirror
 from ._models import Commit, Duration, Item, Key, Value, decode_item, decode_key, encode_bounds
@@ -325,9 +325,17 @@ class _ThreadMirror(Mirror):
         # one of the child's threads sets them up.
         mutex = threading.Lock()
         self._mutex = self._mutexes.setdefault(os.getpid(), mutex)
-        if self._mutex is mutex:
-            self.error = Unavailable("the process has forked, and loads the keys again")
-            self._subscription = self._subscribe()
+        if self._mutex is not mutex or self._is_stopped or self._transport.closed:
+            return
+
+        # The copy is as old as the fork, which may be hours ago. So this read waits for a new one.
+        self.error = Unavailable("the process has forked, and loads the keys again")
+        self._subscription = self._subscribe()
+        try:
+            run(self._load())
+        except VarveError as error:
+            self.error, self._subscription = error, self._subscribe()
+        finally:
             self._start_thread()
 
 

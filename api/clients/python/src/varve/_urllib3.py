@@ -7,7 +7,7 @@ import socket
 import ssl
 import threading
 import time
-from collections.abc import AsyncIterator, Coroutine
+from collections.abc import AsyncIterator, Callable, Coroutine
 from contextlib import asynccontextmanager, suppress
 from typing import Any, cast
 from urllib.parse import urlsplit
@@ -44,8 +44,9 @@ class _Connection(HTTPConnection):
         self._used_at = 0.0
 
     def connect(self) -> None:
+        connect: Callable[[], None] = super().connect  # it has no types in urllib3 1.26
         try:
-            super().connect()
+            connect()
             # HTTPSConnection of urllib3 1.26 fails for an IP address if it is given a context.
             if self._tls is not None:
                 plain: Any = self.sock
