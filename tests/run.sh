@@ -69,6 +69,7 @@ packages_of() {
         echo wget rclone git # clients of /raw/
         echo chromium # for the console
         echo mypy python3-build python3-pip python3-setuptools python3-wheel # for api/clients
+        echo python3-typeshed python3-gunicorn python3-uvicorn python3-fastapi # the same
         echo iproute2 e2fsprogs mount # the links and disks of a cluster's machines
         # Node.js is installed while other parts run, unless somebody else has to install it.
         has_node || can_be_root || echo nodejs npm
@@ -85,6 +86,7 @@ packages_of() {
     echo libleveldb-dev librocksdb-dev liblmdb-dev redis-tools python3-redis
     echo ccache # for share_objects, and as a client of /raw/
     echo python3-pytest python3-pytest-xdist python3-jsonschema
+    echo python3-urllib3 python3-aiohttp # the client for Python
 }
 
 # The package would start the server when it is installed, so only the programs are extracted. In
@@ -464,7 +466,8 @@ build_with_progress() {
 run_default_suite() {
     # Only what the build needs is essential. Tests that lack a tool are skipped, and say so.
     # shellcheck disable=SC2086 # a list of names
-    install_packages $build_packages check python3-pytest curl openssl ||
+    install_packages $build_packages check python3-pytest curl openssl \
+        python3-urllib3 python3-aiohttp ||
         require_package_contents $build_packages check 2>/dev/null || return 1
     install_etcd || echo "Continuing without etcd."
     lock_builds

@@ -4,7 +4,7 @@ import * as varve from "../../api/clients/js/src/index.js";
 
 const TIMEOUT_MS = 80_000;
 const locks = {};
-let db, feed, ending;
+let db, feed, ending, copy, calls;
 
 const binary = (bytes) => Array.from(bytes, (byte) => String.fromCharCode(byte)).join("");
 const convert = (one) =>
@@ -16,13 +16,15 @@ function translate(options, each = (one) => one) {
   return Object.fromEntries(Object.entries(options).map(([name, one]) =>
     name === "ttl" || name === "timeout"
       ? [name + "Ms", one === null ? undefined : one * 1000]
-      : [camel(name), each(one)]));
+      : [camel(name), each(one ?? undefined)]));
 }
 
 function invoke(target, name, args, options) {
   const isBounds = ["range", "keys", "count", "delete_range"].includes(name);
   if (isBounds && args.length > 0) return invoke(target, name, [], { prefix: args[0], ...options });
-  return target[camel(name)](...args.map(convert), translate(options, convert));
+  const isOmitted = Object.keys(options).length === 0 && !isBounds;
+  const rest = isOmitted ? [] : [translate(options, convert)];
+  return target[camel(name)](...args.map(convert), ...rest);
 }
 
 async function plain(result) {
@@ -31,6 +33,7 @@ async function plain(result) {
       modified_at: result.modifiedAt / 1000,
       expires_at: result.expiresAt && result.expiresAt / 1000 };
   }
+  if (Array.isArray(result)) return Promise.all(result.map(plain));
   if (result?.type === "put") return plain(result.item);
   if (result?.type === "delete") return { deleted: binary(result.keyBytes) };
   if (result?.type === "deleteRange") {
@@ -53,6 +56,22 @@ const commands = {
     ending = new AbortController();
     db = varve.connect(urls, translate(options));
   },
+  begin_calls([count, name, ...args]) {
+    calls = Promise.all(Array.from({ length: count }, () => call(name, args, {})));
+    calls.catch(() => {}); // await_calls reports it
+  },
+  await_calls: () => calls,
+  increment: ([key], options) =>
+    db.update(key, (item) => String((item?.json() ?? 0) + 1), translate(options)),
+  update_to: ([key, value]) => db.update(key, () => value),
+  async mirror([prefix]) {
+    copy = await db.mirror(prefix, { signal: ending.signal });
+  },
+  read_mirror: () => ({
+    stale: copy.stale,
+    values: Object.fromEntries([...copy].map(([key, item]) => [key, item.text()])),
+  }),
+  mirror_has: ([key]) => copy.has(key),
   batch([ops], { lock }) {
     const batch = lock ? locks[lock].held.batch() : db.batch();
     for (const op of ops) invoke(batch, ...op);
@@ -91,12 +110,15 @@ const commands = {
   },
 };
 
+const call = (name, args, options) =>
+  name in commands ? commands[name](args, options) : invoke(db, name, args, options);
+
 export async function perform(line) {
   const [name, args, options] = JSON.parse(line);
   let timer;
   try {
     const result = await Promise.race([
-      name in commands ? commands[name](args, options) : invoke(db, name, args, options),
+      call(name, args, options),
       new Promise((_, reject) => timer = setTimeout(reject, TIMEOUT_MS, new Error("it hangs"))),
     ]);
     return JSON.stringify({ result: await plain(result) });

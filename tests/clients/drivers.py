@@ -1,22 +1,27 @@
-"""Lets one test call the client for Python, and the one for JavaScript in Node or in Chromium.
+"""Lets one test call the clients for Python, and the one for JavaScript in Node or in Chromium.
 
 `driver.call(NAME, ARGUMENT..., OPTION=...)` calls the method NAME of PythonDriver, or its twin in
 driver.js. Keys and values are strings with a character for each byte, and times are in seconds.
 """
 
+import asyncio
 import collections.abc
 import concurrent.futures
+import contextlib
 import functools
 import http.server
+import inspect
 import json
 import logging
 import pathlib
 import subprocess
 import threading
 
-import varve
 from chromium import Browser, Tab
-from harness import TOP, WAIT_TIMEOUT_S, clean_env, client_context, require_program
+from harness import TOP, WAIT_TIMEOUT_S, clean_env, client_context, require_module, require_program
+
+require_module("urllib3")
+varve = require_module("varve")
 
 HERE = pathlib.Path(__file__).parent
 
@@ -55,7 +60,7 @@ def plain(result):
                     "revision": result.revision, "position": result.position, "reset": result.reset}
         case varve.BatchResult():
             return {"revision": result.revision, "sums": [str(one) for one in result.sums]}
-        case collections.abc.Iterator():
+        case collections.abc.Iterator() | list():
             return [plain(one) for one in result]
     return result
 
@@ -69,12 +74,19 @@ def invoke(target, name, args, options):
 
 
 class PythonDriver:
+    open_client = staticmethod(varve.connect)
+
     def __init__(self, ca_file=None):
         self.options = {"ssl_context": client_context(ca_file)} if ca_file else {}
         self.db, self.feed, self.locks = None, None, {}
         self.pool = concurrent.futures.ThreadPoolExecutor(16)
+        self.blocks, self.copy, self.calls = contextlib.ExitStack(), None, []
 
     def close(self):
+        self.disconnect()
+
+    def disconnect(self):
+        self.blocks.close()
         if self.db:
             self.db.close()
 
@@ -90,8 +102,31 @@ class PythonDriver:
             raise Failure("Mistake", error) from error
 
     def connect(self, urls, **options):
-        self.close()
-        self.db = varve.connect(urls, **self.options, **options)
+        self.disconnect()
+        self.db = self.open_client(urls, **self.options | options)
+
+    def begin_calls(self, count, name, *args):
+        """Makes the same call so many times at once, and does not wait."""
+        self.calls = [self.pool.submit(self.call, name, *args) for _ in range(count)]
+
+    def await_calls(self):
+        return [call.result(WAIT_TIMEOUT_S) for call in self.calls]
+
+    def increment(self, key, **options):
+        return self.db.update(key, lambda item: str(item.json() + 1 if item else 1), **options)
+
+    def update_to(self, key, value):
+        return self.db.update(key, lambda _: value)
+
+    def mirror(self, prefix):
+        self.copy = self.blocks.enter_context(self.db.mirror(prefix))
+
+    def read_mirror(self):
+        return {"stale": self.copy.stale,
+                "values": {key: item.text for key, item in self.copy.items()}}
+
+    def mirror_has(self, key):
+        return key in self.copy
 
     def batch(self, ops, lock=None):
         with self.locks[lock]["entered"].result().batch() if lock else self.db.batch() as batch:
@@ -137,6 +172,59 @@ class PythonDriver:
         self.locks[name]["ended"].result(WAIT_TIMEOUT_S)
 
 
+class Blocking:
+    """Gives an object of varve.aio the blocking interface. `loop` runs in another thread."""
+
+    def __init__(self, target, loop):
+        self.target, self.loop = target, loop
+
+    def wait(self, awaitable):
+        async def run():
+            return await awaitable
+
+        return asyncio.run_coroutine_threadsafe(run(), self.loop).result(WAIT_TIMEOUT_S)
+
+    def wrap(self, result):
+        if inspect.isawaitable(result):
+            return self.wrap(self.wait(result))
+        if inspect.isasyncgen(result):
+            return iter(lambda: self.wait(anext(result, None)), None)
+        if inspect.ismethod(result):
+            return lambda *args, **options: self.wrap(result(*args, **options))
+        if isinstance(result, (contextlib.AbstractAsyncContextManager, varve.aio.Lock)):
+            return Blocking(result, self.loop)
+        return result
+
+    def __getattr__(self, name):
+        return self.wrap(getattr(self.target, name))
+
+    def __enter__(self):
+        return self.__aenter__()
+
+    def __exit__(self, *error):
+        return self.__aexit__(*error)
+
+
+class AsyncioDriver(PythonDriver):
+    def __init__(self, ca_file=None):
+        require_module("aiohttp")
+        require_module("varve.aio")
+        super().__init__(ca_file)
+        self.loop = asyncio.new_event_loop()
+        threading.Thread(target=self.loop.run_forever, daemon=True).start()
+
+    def close(self):
+        super().close()
+        asyncio.run_coroutine_threadsafe(self.loop.shutdown_asyncgens(), self.loop).result()
+        self.loop.call_soon_threadsafe(self.loop.stop)
+
+    def open_client(self, urls, **options):
+        return Blocking(varve.aio.connect(urls, **options), self.loop)
+
+    def await_loss(self, name):
+        return self.db.wait(self.locks[name]["entered"].result().lost.wait())
+
+
 class JavaScriptDriver:
     def call(self, name, *args, **options):
         reply = json.loads(self.perform(json.dumps([name, args, options])))
@@ -152,11 +240,11 @@ class NodeDriver(JavaScriptDriver):
         for await (const line of createInterface(process.stdin)) console.log(await perform(line));
         process.exit();"""
 
-    def __init__(self, ca_file=None):
+    def __init__(self, ca_file=None, **variables):
         require_program("node")
         self.process = subprocess.Popen(
             ["node", "--no-warnings", "--input-type=module", "-e", self.SCRIPT], cwd=HERE,
-            env=clean_env({"NODE_EXTRA_CA_CERTS": ca_file}),
+            env=clean_env({"NODE_EXTRA_CA_CERTS": ca_file, **variables}),
             stdin=subprocess.PIPE, stdout=subprocess.PIPE, encoding="utf-8")
 
     def close(self):

@@ -1,11 +1,11 @@
 """Each client writes under a lock and reads a range, for the default suite."""
 
+import asyncio
 import subprocess
 
 import pytest
 
-import varve
-from harness import TOP, WAIT_TIMEOUT_S, ProcessCase, require, require_program
+from harness import TOP, WAIT_TIMEOUT_S, ProcessCase, require, require_module, require_program
 
 pytestmark = [pytest.mark.quick, pytest.mark.integration]
 
@@ -24,10 +24,26 @@ class Basics(ProcessCase):
         self.put("user/1", b"Ada")
 
     def test_python(self):
+        require_module("urllib3")
+        varve = require_module("varve")
         with varve.connect(self.url, timeout=WAIT_TIMEOUT_S) as db:
             with db.lock("lock", ttl=3600):
                 db.put("user/2", "Grace")
             self.assertEqual([item.text for item in db.range("user/")], ["Ada", "Grace"])
+        self.assertIsNone(self.get("lock"))
+
+    def test_asyncio(self):
+        require_module("urllib3")
+        require_module("aiohttp")
+        aio = require_module("varve.aio")
+
+        async def main():
+            async with aio.connect(self.url, timeout=WAIT_TIMEOUT_S) as db:
+                async with db.lock("lock", ttl=3600):
+                    await db.put("user/2", "Grace")
+                return [item.text async for item in db.range("user/")]
+
+        self.assertEqual(asyncio.run(main()), ["Ada", "Grace"])
         self.assertIsNone(self.get("lock"))
 
     def test_javascript(self):

@@ -3,10 +3,13 @@
 import binascii
 import concurrent.futures
 import contextlib
+import itertools
+import json
 import multiprocessing
 import os
 import signal
 import socket
+import subprocess
 import threading
 import time
 import unittest
@@ -15,9 +18,8 @@ import unittest.mock
 import pytest
 
 from cluster import PATIENT, open_site, shard, start_groups
-from drivers import ChromiumDriver, Failure, NodeDriver, PythonDriver, varve
-from harness import (WAIT_TIMEOUT_S, Daemon, budget_choose, client_context, free_port,
-                     make_certificate, until)
+from drivers import AsyncioDriver, ChromiumDriver, Failure, NodeDriver, PythonDriver, varve
+from harness import WAIT_TIMEOUT_S, Daemon, budget_choose, free_port, until
 from lossy import LossyProxy
 from tokens import digest, write_private
 
@@ -37,26 +39,18 @@ def op(name, *args, **options):
 class Scenarios:
     """A store gives `urls`, and `owner`, a node that serves the test's keys. They share one tag."""
 
-    token = None
-
-    @classmethod
-    def setUpClass(cls):
-        cls.driver = cls.Driver()
-        cls.addClassCleanup(cls.driver.close)
-        cls.start_store()
-
     def setUp(self):
         self.p = "{%s}/" % self.id().split(".")[-1]
         self.call = self.driver.call
         self.connect(self.urls)
 
-    def connect(self, urls, timeout=50):
-        self.call("connect", urls, timeout=timeout, **({"token": self.token} if self.token else {}))
+    def connect(self, urls, timeout=50, **options):
+        self.call("connect", urls, timeout=timeout, token=self.token, **options)
         if len(urls) > 1:  # a browser learns only from a read that a node is down
             self.call("get", self.p)
 
     def fails(self, kind, *args, **options):
-        with self.assertRaises(Failure) as caught:
+        with self.assertRaises(Failure, msg=(args, options)) as caught:
             self.call(*args, **options)
         self.assertEqual(caught.exception.kind, kind, caught.exception)
         return caught.exception
@@ -68,10 +62,10 @@ class Scenarios:
     def names(self, *args, **options):
         return [key.removeprefix(self.p) for key in self.call("keys", *args, **options)]
 
-    def lossy(self):
+    def lossy(self, **options):
         """Connects through a proxy."""
         proxy = self.enterContext(LossyProxy(self.owner.port, self.owner.tls))
-        self.connect([proxy.url])
+        self.connect([proxy.url], **options)
         return proxy
 
     # Keys
@@ -95,7 +89,7 @@ class Scenarios:
             self.call("batch", [op("check", self.p + name, value=value)])
         self.assertEqual([(item["key"], item["value"]) for item in self.call("range", self.p)],
                          [(self.p + name, pairs[name]) for name in sorted(pairs)])
-        if self.Driver is not PythonDriver:  # no string stands for these keys
+        if not isinstance(self.driver, PythonDriver):  # no string stands for these keys
             self.fails("Mistake", "keys", self.p)
 
     def test_conditions(self):
@@ -126,9 +120,69 @@ class Scenarios:
         self.assertEqual(self.names(self.p, reverse=True, limit=1001), names[:-1002:-1])
         self.assertEqual(self.names(start=self.p + "0007", end=self.p + "0009"), names[7:9])
         self.assertEqual(self.names(self.p, limit=0), [])
+        self.assertEqual(self.names(self.p, after=self.p + "0007"), names[8:])
+        self.assertEqual(self.names(self.p, after=self.p + "2007", reverse=True), names[2006::-1])
         self.call("delete_range", self.p + "1")
         self.call("delete_range", start=self.p + "0", end=self.p + "05")
         self.assertEqual(self.call("count", self.p), 600)
+
+    def test_after(self):
+        keys = [self.p + name for name in ("a", "b", "b1", "b2", "b3", "c", "d")]
+        self.call("batch", [op("put", key, "") for key in keys])
+        for after, reverse in itertools.product(["", self.p + "b11", *keys], (False, True)):
+            expected = [key for key in sorted(keys[1:5], reverse=reverse)
+                        if not after or (key < after if reverse else key > after)]
+            options = {"after": after, "reverse": reverse}
+            self.assertEqual(self.call("keys", "", start=keys[1], end=keys[5], **options), expected)
+            if not after or after.startswith(keys[1]):
+                self.assertEqual(self.call("keys", keys[1], limit=2, **options), expected[:2])
+            else:
+                self.fails("Mistake", "keys", keys[1], **options)
+        self.fails("Mistake", "keys", self.p, start=keys[2], after=keys[4], reverse=True)
+
+    def test_get_many_and_put_json(self):
+        a, b, document = self.p + "a", self.p + "b", {"list": [1, None, "x"]}
+        self.call("put_json", a, document, ttl=9000)
+        self.fails("Conflict", "put_json", a, 1, if_absent=True)
+        self.call("batch", [op("put_json", b, [])])
+        self.assertEqual((json.loads(self.value("a")), self.value("b")), (document, "[]"))
+        for keys in ([], [a], [b, self.p + "absent", a, b]):
+            self.assertEqual(self.call("get_many", keys), [self.call("get", key) for key in keys])
+
+    def test_update_keeps_the_expiry(self):
+        for key, ttl in ((self.p + "a", 9000.123), (self.p + "b", None)):
+            self.call("increment", key, ttl=ttl)
+            expiry = self.call("get", key)["expires_at"]
+            self.assertEqual(expiry is None, ttl is None)
+            revision = self.call("increment", key, ttl=5)
+            item = self.call("get", key)
+            self.assertEqual((item["value"], item["revision"], item["expires_at"]),
+                             ("2", revision, expiry))
+
+    def test_update_retries_conflicts(self):
+        proxy = self.lossy()
+        proxy.hold(b"POST /kv/batch")
+        self.call("begin_calls", 4, "increment", self.p + "k")
+        until(lambda: len(proxy.held) == 4)
+        proxy.released.set()
+        if self.Driver is ChromiumDriver:  # a request may have conflicted with its own repetition
+            self.fails("OutcomeUnknown", "await_calls")
+        else:
+            self.call("await_calls")
+            self.assertEqual(self.value("k"), "4")
+
+    def test_update_with_a_fifth_of_the_responses_lost(self):
+        self.lossy().share_to_lose = 0.2
+        returned = unknown = 0
+        while returned < budget_choose(20, 20, 1000) or unknown < 3:
+            self.assertLess(returned, 2000, "no outcome is ever unknown")
+            try:
+                self.call("increment", self.p + "k")
+                returned += 1
+            except Failure as failure:
+                self.assertEqual(failure.kind, "OutcomeUnknown", failure)
+                unknown += 1
+            self.assertIn(int(self.value("k") or 0), range(returned, returned + unknown + 1))
 
     def test_batches(self):
         a, b, large = self.p + "a", self.p + "b", 2 ** 62 + 1
@@ -158,10 +212,28 @@ class Scenarios:
         self.fails("Mistake", "connect", "http://db.example", token="secret")
         self.call("connect", "http://db.example", token="secret", insecure=True)
 
+    def test_undefined_conditions_and_wrong_types(self):
+        key = self.p + "k"
+        self.call("put", key, "1")
+        for name, args, options in (
+                op("put", key, "2", if_revision=None), op("put", key, "2", if_absent=None),
+                op("put_json", key, 2, if_revision=None), op("delete", key, if_revision=None),
+                op("put", key, "2", if_absent=True, if_revision=1),
+                op("batch", [op("check", key, revision=None), op("delete", key)]),
+                op("batch", [op("delete", key, if_revision=1)]),
+                op("get", 5), op("get", None), op("get_many", key), op("get_many", [key, 5]),
+                op("count", [self.p]), op("count", []), op("count", None), op("count", prefx="a"),
+                op("keys", self.p, limit=-1), op("delete_range", [self.p]), op("mirror", None),
+                op("add", key, True), op("add", key, {"ttl": 1}), op("update_to", key, None),
+                op("increment", key, retries=1), op("connect", self.urls, max_connections=0)):
+            self.fails("Mistake", name, *args, **options)
+        self.connect(self.urls)
+        self.assertEqual(self.value("k"), "1")
+
     # Failures
 
     def test_no_server(self):
-        self.connect(["http://127.0.0.1:%d" % free_port()])
+        self.connect(["http://127.0.0.1:%d" % free_port()], timeout=0.1)
         self.fails("Unavailable", "get", self.p)
         self.call("watch", self.p)
         self.fails("Unavailable", "next_commit")
@@ -170,7 +242,7 @@ class Scenarios:
 
     def test_a_write_goes_on_if_nothing_was_sent(self):
         self.call("connect", ["http://127.0.0.1:%d" % free_port(), url_of(self.owner)],
-                  **({"token": self.token} if self.token else {}))
+                  token=self.token)
         if self.Driver is ChromiumDriver:  # fetch does not tell a page why it has failed
             self.fails("OutcomeUnknown", "add", self.p + "k", 1)
         self.assertEqual(self.call("add", self.p + "k", 1), 1)
@@ -183,6 +255,41 @@ class Scenarios:
         self.assertEqual(self.value("k"), str(proxy.lost))
         if self.Driver is not ChromiumDriver:  # it sends again by itself, as the README warns
             self.assertEqual(proxy.lost, 1)
+
+    def open_connections(self, proxy):
+        """Leaves four idle connections."""
+        proxy.hold(b"DELETE /kv")
+        self.call("begin_calls", 4, "delete", self.p + "absent")
+        until(lambda: len(proxy.held) >= 4)
+        proxy.released.set()
+        self.call("await_calls")
+
+    def test_put_and_delete_are_not_repeated(self):
+        """HTTP allows that on a connection that was used before, and aiohttp would do it."""
+        for call in (("put", self.p + "k", "v"), ("delete", self.p + "k")):
+            proxy = self.lossy()
+            self.open_connections(proxy)
+            proxy.lose_next(call[0].encode() + b" /kv", 100)
+            self.fails("OutcomeUnknown", *call)
+            if self.Driver is not ChromiumDriver:
+                self.assertEqual(proxy.lost, 1)
+
+    def test_connections_that_are_reset(self):
+        proxy = self.lossy()
+        self.open_connections(proxy)
+        proxy.forget("reset")
+        self.assertEqual(self.call("count", self.p), 0)
+
+    def test_a_wrong_token_is_an_error_at_once(self):
+        self.call("connect", self.urls, token="wrong", timeout=600)
+        self.assert_all_is_refused("invalid_token")
+
+    def assert_all_is_refused(self, code):
+        self.call("watch", self.p)
+        self.call("begin_lock", "a", self.p)
+        for call in (("next_commit",), ("await_lock", "a"), ("get", self.p), ("put", self.p, ""),
+                     ("mirror", self.p)):
+            self.assertEqual(self.fails("Refused", *call).code, code)
 
     def test_a_read_is_repeated(self):
         proxy = self.lossy()
@@ -228,6 +335,34 @@ class Scenarios:
         commit = self.call("next_commit")
         self.assertEqual((commit["reset"], commit["changes"]), (True, self.call("range", self.p)))
 
+    def mirror_is(self, stale=False, **values):
+        values = {self.p + name: value for name, value in values.items()}
+        return self.call("read_mirror") == {"stale": stale, "values": values}
+
+    def test_mirror(self):
+        self.call("batch", [op("put", self.p + name, "1") for name in ("a", "b1", "b2", "c")])
+        self.call("mirror", self.p)
+        self.assertTrue(self.mirror_is(a="1", b1="1", b2="1", c="1"))
+        self.call("batch", [op("delete", self.p + "a"), op("put", self.p + "d", "2", ttl=9000)])
+        self.call("delete_range", self.p + "b")
+        until(lambda: self.mirror_is(c="1", d="2"))
+
+        self.call("touch", self.p + "c", ttl=0.1)
+        until(lambda: self.mirror_is(d="2"), "the key expires")
+        self.assertEqual([self.call("mirror_has", self.p + name) for name in "cd"], [False, True])
+
+    def test_mirror_is_stale_until_it_has_caught_up(self):
+        proxy = self.lossy()
+        self.call("put", self.p + "a", "1")
+        self.call("mirror", self.p)
+        proxy.hold(b"GET /changes")
+        proxy.lose_streams()
+        self.call("batch", [op("delete", self.p + "a"), op("put", self.p + "b", "2")])
+        until(lambda: proxy.held)
+        self.assertTrue(self.mirror_is(stale=True, a="1"))
+        proxy.released.set()
+        until(lambda: self.mirror_is(b="2"))
+
     # Locks
 
     def lock(self, name, key=None, **options):
@@ -238,6 +373,9 @@ class Scenarios:
         lock = self.lock("a")
         item = self.call("get", self.p + "lock")
         self.assertEqual(lock, {"id": item["value"], "revision": item["revision"], "lost": False})
+        if self.Driver is not ChromiumDriver:
+            pid = self.driver.process.pid if self.Driver is NodeDriver else os.getpid()
+            self.assertEqual(lock["id"].split(":")[:-1], [socket.gethostname(), str(pid)])
         self.call("batch", [op("put", self.p + "result", "1")], lock="a")
         self.fails("Conflict", "batch", [op("check", self.p + "result", revision=0)], lock="a")
         for timeout in (0, 0.001):
@@ -289,25 +427,65 @@ class Scenarios:
         self.assertEqual((self.lock("a")["id"], proxy.lost), (self.value("lock"), 1))
         self.call("end_lock", "a")
 
+    def test_lock_after_several_lost_responses(self):
+        """The first creation has succeeded, and the second must not make the client forget it."""
+        proxy = self.lossy()
+        proxy.lose_next(b"sync=true", 3)
+        if self.Driver is ChromiumDriver:  # its preflight requests have the same URL
+            proxy.lose_next(b"PUT /kv", 3)
+        self.assertEqual(self.lock("a", timeout=30)["id"], self.value("lock"))
+        self.call("end_lock", "a")
+
+    def test_lock_is_released_on_a_dead_connection(self):
+        proxy = self.lossy()
+        self.lock("a")
+        proxy.forget("reset")
+        self.call("end_lock", "a")
+        self.assertEqual(self.names(self.p), [])
+
 
 class OneNode(Scenarios):
     token = "secret"
 
     @classmethod
-    def start_store(cls):
+    def setUpClass(cls):
         cls.owner = Daemon(["--max-value-bytes=1MiB"])
         cls.addClassCleanup(cls.owner.remove)
         write_private(cls.owner.dir + "/tokens", "app read,write %s\n" % digest(cls.token))
         cls.owner.args += ["--token-file", cls.owner.dir + "/tokens"]
-        if cls.Driver is ChromiumDriver:
-            cls.owner.args += ["--cors-origins", cls.driver.site.origin]
+        cls.driver = cls.start_driver()
+        cls.addClassCleanup(cls.driver.close)
         cls.urls = [url_of(cls.owner.start())]
 
     def test_refusals(self):
         failure = self.fails("Refused", "put", self.p, "x" * (2 << 20))
         self.assertEqual(failure.code, "value_too_large")
-        self.call("connect", self.urls, token="wrong")
-        self.assertEqual(self.fails("Refused", "get", self.p).code, "invalid_token")
+
+    def test_get_many_beyond_a_batch(self):
+        self.call("put", "10000", "v")
+        items = self.call("get_many", [str(number) for number in range(10_001)])
+        self.assertEqual(items, [None] * 10_000 + [self.call("get", "10000")])
+
+    def test_renewals_and_watches_do_not_wait_for_a_connection(self):
+        def is_renewed(key):
+            """False if the lock expires first, as it may on a busy machine."""
+            proxy = self.lossy(max_connections=2)
+            self.lock("a", key, ttl=2)
+            proxy.hold(b"DELETE /kv")
+            self.call("begin_calls", 5, "delete", self.p + "absent")
+            until(lambda: len(proxy.held) >= 2)
+
+            self.call("watch", key, progress=True)
+            self.call("next_commit")
+            renewal = self.call("next_commit")["changes"]
+            self.assertEqual(len(proxy.held), 2)
+            proxy.released.set()
+            self.call("await_calls")
+            with contextlib.suppress(Failure):  # it may be lost by now
+                self.call("end_lock", "a")
+            return renewal
+
+        self.assertTrue(any(is_renewed(self.p + name) for name in "abcde"))
 
     def test_a_time_of_change_after_the_year_9999(self):
         put = {"op": "put", "key": self.p + "k", "value": "dg==", "modified_at_ms": 2**48 - 1}
@@ -337,9 +515,14 @@ class OneNode(Scenarios):
         self.assertEqual((commit["reset"], commit["changes"]), (False, []))
 
     def test_a_watch_that_cannot_begin(self):
-        proxy = self.lossy()
-        self.call("get", self.p)
-        proxy.lose_next(b"GET /changes", 100)
+        def is_served():
+            with contextlib.suppress(Failure):  # the timeout is short
+                return self.call("get", self.p) is None
+
+        proxy = self.lossy(timeout=0.3)
+        until(is_served)
+        proxy.lose_next(b"GET /changes", 1000)
+        self.fails("Unavailable", "mirror", self.p)
         self.call("watch", self.p)
         self.fails("Unavailable", "next_commit")
 
@@ -354,6 +537,49 @@ class OneNode(Scenarios):
         self.call("get", self.p)
         revision = self.call("put", self.p + "k", "v")
         self.assertEqual(self.call("next_commit")["revision"], revision)
+
+
+class OneNodeWithTls(OneNode):
+    """Adds what a browser does not let a client do."""
+
+    @classmethod
+    def start_driver(cls):
+        cls.owner.use_tls()
+        cls.ca_file = cls.owner.dir + "/server.pem"
+        return cls.Driver(cls.ca_file)
+
+    def use_driver(self, driver):
+        self.addCleanup(driver.close)
+        self.call = driver.call
+
+    def test_a_wrong_certificate_is_an_error_at_once(self):
+        self.connect([self.urls[0].replace("127.0.0.1", "localhost")], timeout=600)
+        self.assert_all_is_refused("untrusted_certificate")
+        self.use_driver(self.Driver())
+        self.connect(self.urls, timeout=600)
+        self.assert_all_is_refused("untrusted_certificate")
+
+    def test_writes_and_a_mirror_wait_out_a_restart(self):
+        self.call("mirror", self.p)
+        self.owner.stop()
+        until(lambda: self.mirror_is(stale=True))
+        self.call("begin_calls", 3, "add", self.p + "k", 1)
+        self.owner.start()
+        self.assertCountEqual(self.call("await_calls"), [1, 2, 3])
+        until(lambda: self.mirror_is(k="3"))
+
+    def test_connections_that_are_silent(self):
+        """The read waits for half of its timeout. By then, the idle connections of a second client
+        are too old to be used for its write."""
+        calls = []
+        for _ in range(2):
+            self.use_driver(self.Driver())
+            proxy = self.lossy(timeout=12)
+            self.open_connections(proxy)
+            proxy.forget("silence")
+            calls.append(self.call)
+        self.assertIsNone(calls[1]("get", self.p))
+        self.assertEqual(calls[0]("add", self.p, 1), 1)
 
 
 class OnSite(Scenarios):
@@ -394,6 +620,7 @@ class Cluster(OnSite):
         """Returns None if the client's short timeout strikes before its first response."""
         try:
             self.connect(self.urls, timeout=1)
+            self.call("mirror", self.p)
             self.call("watch", self.p)
             return self.call("next_commit")
         except Failure as failure:
@@ -423,6 +650,7 @@ class Cluster(OnSite):
         for count in range(1, sums[-1] + 1):
             commit = self.call("next_commit")
             self.assertEqual([change["value"] for change in commit["changes"]], [str(count)])
+        until(lambda: int(self.call("read_mirror")["values"].get(self.p + "k", 0)) >= sums[-1])
 
 
 class Shards(OnSite):
@@ -446,6 +674,10 @@ class Shards(OnSite):
             self.call("put", key, key)
         self.assertEqual([self.call("get", key)["value"] for key in keys], keys)
         self.assertEqual([item["key"] for item in self.call("range", "k")], keys)
+        self.assertEqual([item["value"] for item in self.call("get_many", keys)], keys)
+        self.assertEqual(self.call("keys", "k", after="k2", limit=4), keys[3:7])
+        self.assertEqual(self.call("keys", "k", after="k5", reverse=True), keys[4::-1])
+        self.assertEqual(self.fails("Refused", "mirror", "k").code, "needs_group")
         self.call("delete_range", "k")
         self.assertEqual(self.call("count", "k"), 0)
         self.assertEqual(self.fails("Refused", "batch", [op("delete", key) for key in keys]).code,
@@ -459,21 +691,12 @@ class Shards(OnSite):
         self.call("end_lock", "b")
 
 
-class PythonOneNode(OneNode, unittest.TestCase):
+class PythonOneNode(OneNodeWithTls, unittest.TestCase):
     Driver = PythonDriver
 
-    def test_tls(self):
-        daemon = Daemon()
-        self.addCleanup(daemon.remove)
-        daemon.use_tls()
-        url = "https://127.0.0.1:%d" % daemon.start().port
-        self.call("connect", url, ssl_context=daemon.tls)
-        self.call("put", "k", "v")
+    def test_a_refusal_before_the_body_is_sent(self):
         self.assertEqual(self.fails("Refused", "put", "k", "x" * (40 << 20)).code,
                          "value_too_large")
-        other, _ = make_certificate(daemon.dir, "other")
-        self.call("connect", url, ssl_context=client_context(other))
-        self.fails("Unavailable", "put", "k", "v")
 
     def test_an_empty_ca_file_does_not_mean_the_cas_of_the_system(self):
         with unittest.mock.patch.dict(os.environ, VARVE_CACERT=os.devnull):
@@ -504,13 +727,14 @@ class PythonFork(unittest.TestCase):
     def local_address(self):
         """Makes a request, and returns the address of the client's only connection."""
         self.assertEqual(self.db.get("k").text, "v")
-        [[connection]] = self.db._transport._pool.idle.values()
+        [pool] = self.db._network._state.pools.values()
+        [connection] = filter(None, pool.pool.queue)
         return connection.sock.getsockname()
 
     def test_a_child_neither_uses_nor_closes_the_connection_of_its_parent(self):
         address = self.local_address()
         self.in_child(lambda: self.assertNotEqual(self.local_address(), address))
-        with self.db._transport._pool.mutex:  # as another thread may, during the fork
+        with self.db._network._state.mutex:  # as another thread may, during the fork
             self.in_child(self.db.close)
         self.assertEqual(self.local_address(), address)
 
@@ -521,6 +745,24 @@ class PythonFork(unittest.TestCase):
         self.in_child(lambda: self.assertEqual(next(watch).revision, revision))
         self.db.put("k", "second")
         self.assertEqual(next(watch).revision, revision)
+
+    def test_both_processes_continue_a_mirror(self):
+        def follow(value):
+            self.db.put("k", value)
+            until(lambda: mirror["k"].text == value and not mirror.stale)
+
+        with self.db.mirror("k") as mirror:
+            with mirror._mutex:  # as its thread may, during the fork
+                self.in_child(lambda: follow("child"))
+            follow("parent")
+
+    def test_the_first_read_of_a_mirror_in_a_child_is_current(self):
+        def read():
+            self.db.put("k", "new")
+            self.assertEqual(mirror["k"].text, "new")
+
+        with self.db.mirror("k") as mirror:
+            self.in_child(read)
 
     def test_a_lock_stays_with_the_parent(self):
         with contextlib.ExitStack() as block:
@@ -538,8 +780,39 @@ class PythonShards(Shards, unittest.TestCase):
     Driver = PythonDriver
 
 
-class NodeOneNode(OneNode, unittest.TestCase):
+class AsyncioOneNode(PythonOneNode):
+    Driver = AsyncioDriver
+
+
+class AsyncioCluster(Cluster, unittest.TestCase):
+    Driver = AsyncioDriver
+
+
+class AsyncioShards(Shards, unittest.TestCase):
+    Driver = AsyncioDriver
+
+
+class NodeOneNode(OneNodeWithTls, unittest.TestCase):
     Driver = NodeDriver
+
+    def test_variables(self):
+        token_file = self.owner.dir + "/token"
+        write_private(token_file, self.token + "\n")
+        variables = {"VARVE_URL": self.urls[0], "VARVE_CACERT": self.ca_file}
+        self.use_driver(NodeDriver(**variables))
+        self.assertIn("NODE_EXTRA_CA_CERTS", str(self.fails("Mistake", "connect", None)))
+
+        self.use_driver(NodeDriver(self.ca_file, **variables, VARVE_CLIENT_TOKEN=self.token))
+        self.call("connect", None)
+        self.call("put", self.p, "")
+
+        self.use_driver(NodeDriver(self.ca_file, **variables, VARVE_CLIENT_TOKEN="wrong",
+                                   VARVE_CLIENT_TOKEN_FILE=token_file))
+        if subprocess.check_output(["node", "-p", "!process.getBuiltinModule"]) == b"true\n":
+            self.assertIn("needs Node 20.16", str(self.fails("Mistake", "connect", None)))
+        else:
+            self.call("connect", None)
+            self.call("put", self.p, "")
 
     def test_a_write_goes_on_from_a_machine_that_is_off(self):
         """With the default timeout, which has to outlast Node's own for connecting."""
@@ -561,3 +834,9 @@ class NodeShards(Shards, unittest.TestCase):
 
 class ChromiumOneNode(OneNode, unittest.TestCase):
     Driver = ChromiumDriver
+
+    @classmethod
+    def start_driver(cls):
+        driver = ChromiumDriver()
+        cls.owner.args += ["--cors-origins", driver.site.origin]
+        return driver

@@ -1,9 +1,13 @@
 """The recipes of api/guides/recipes.md that need no large program, without and with tokens."""
 
+import concurrent.futures
+import contextlib
+import http.client
 import os
 import random
 import shutil
 import signal
+import socket
 import subprocess
 import sys
 import tempfile
@@ -12,13 +16,32 @@ import pytest
 
 from chromium import Browser, Tab
 from drivers import TOP, Site
-from harness import require_program
+from harness import WAIT_TIMEOUT_S, require_module, require_program, until
 from programs import varve_path
 from recipes import RecipeCase
 
 pytestmark = pytest.mark.integration
 
 PHOTO = random.Random(1).randbytes(3 << 20)
+
+# All of the client is in use before gunicorn forks its workers.
+PRELOADED = """
+import contextlib
+import varve
+
+db, blocks = varve.connect(timeout=60), contextlib.ExitStack()
+db.put("shop/visits", "0")
+flags = blocks.enter_context(db.mirror("shop/flags/"))
+
+def app(request, respond):
+    key = "shop" + request["PATH_INFO"]
+    db.put(key, key)
+    assert db.get(key).text == key
+    with db.lock("shop/lock", ttl=3600):
+        db.put_json("shop/visits", db.get("shop/visits").json() + 1)
+    respond("403 Forbidden" if "shop/flags/closed" in flags else "200 OK", [])
+    return []
+"""
 
 
 class Open(RecipeCase):
@@ -101,11 +124,14 @@ class Applications(RecipeCase):
         cls.args = ["--cors-origins", cls.site.origin]
         super().setUpClass()
 
-    def recipe(self, heading, token):
+    def use_token(self, token):
         self.env |= {"VARVE_URL": "http://127.0.0.1:%d" % self.daemon.port,
                      "VARVE_CLIENT_TOKEN": token, "PYTHONDONTWRITEBYTECODE": "1",
                      "PYTHONPATH": str(TOP / "api/clients/python/src"),
                      "PATH": os.path.dirname(varve_path()) + ":" + os.environ["PATH"]}
+
+    def recipe(self, heading, token):
+        self.use_token(token)
         return super().recipe(heading, token)
 
     def start(self, *command):
@@ -154,6 +180,78 @@ class Applications(RecipeCase):
         self.daemon.until(lambda: self.count("jobs/todo/") == 0)
         self.assertEqual(self.count("jobs/done/"), 12)
 
+    def test_bad_jobs_do_not_stop_a_worker(self):
+        program = self.recipe("A job queue", "jobs")[0].replace("ttl=15", "ttl=3600")
+        self.addCleanup(self.shell, "varve del --prefix jobs/ --yes")
+        self.write("worker.py", program + """
+db.delete_range("jobs/")
+for job in ("bad", b"\\xff", "7"): submit(job)
+for _ in range(TRIES + 1): work_once(lambda job: str(int(job) * 6))
+print([(item.key.split("/")[1], item.value) for item in db.range("jobs/")])""")
+        output = self.shell(sys.executable + " worker.py")
+        self.assertIn(str([("done", b"42"), ("failed", b"bad"), ("failed", b"\xff")]), output)
+        self.assertEqual(output.count("has failed"), 6)
+
+    def test_cron(self):
+        line = self.recipe("A cron job on several machines", "cron")[0]
+        command = line.split(maxsplit=5)[5].replace("1m", "1h")
+        self.write("report", "#!/bin/sh\necho ran >>runs\n").chmod(0o755)
+        machines = [self.start("sh", "-c", command) for _ in range(3)]
+        self.assertEqual([machine.wait() for machine in machines], [0, 0, 0])
+        self.shell(command)  # on a machine whose clock is late
+        self.assertEqual((self.home / "runs").read_text(), "ran\n")
+
+    def serve(self, module, *args):
+        """Starts a web server whose standard input is its listening socket. Returns a function that
+        posts to a path, and returns the status."""
+        require_module(module)
+        with socket.create_server(("127.0.0.1", 0)) as listener:
+            address = listener.getsockname()
+            process = subprocess.Popen([sys.executable, "-m", module, *args], cwd=self.home,
+                                       env=self.env, stdin=listener, start_new_session=True)
+        self.enterContext(process)
+        self.addCleanup(os.killpg, process.pid, signal.SIGKILL)
+
+        def post(path):
+            connection = http.client.HTTPConnection(*address, timeout=WAIT_TIMEOUT_S)
+            with contextlib.closing(connection):
+                connection.request("POST", path)
+                return connection.getresponse().status
+
+        return post
+
+    def fill_cart(self, post):
+        """Sends 40 requests, half of them while the store restarts."""
+        paths = ["/carts/ada/%d" % number for number in range(40)]
+        with concurrent.futures.ThreadPoolExecutor(10) as pool:
+            before = list(pool.map(post, paths[:20]))
+            self.daemon.stop()
+            during = pool.map(post, paths[20:])
+            self.daemon.start()
+            self.assertEqual([*before, *during], [200] * 40)
+
+    def assert_follows_the_flag(self, post):
+        self.request("PUT", "shop/flags/closed", b"")
+        self.addCleanup(self.request, "DELETE", "shop/flags/closed")
+        until(lambda: post("/carts/eve/tea") == 403)
+
+    def test_fastapi_under_uvicorn(self):
+        require_module("fastapi")
+        program = self.recipe("A FastAPI service", "shop")[0]
+        self.write("shop.py", program.replace("connect()", "connect(timeout=60)"))
+        post = self.serve("uvicorn", "--fd=0", "shop:app")
+        self.fill_cart(post)
+        self.assertCountEqual(self.request("GET", "shop/carts/ada").json(), map(str, range(40)))
+        self.assert_follows_the_flag(post)
+
+    def test_gunicorn_with_preload(self):
+        self.use_token("shop")
+        self.write("shop.py", PRELOADED)
+        post = self.serve("gunicorn", "--bind=fd://0", "--preload", "--workers=3", "shop:app")
+        self.fill_cart(post)
+        self.assertEqual(self.request("GET", "shop/visits").body, b"40")
+        self.assert_follows_the_flag(post)
+
     def test_feature_flags(self):
         page, command = self.recipe("Feature flags in a browser", "flags")
         self.write(self.pages + "/index.html", page)
@@ -161,8 +259,10 @@ class Applications(RecipeCase):
         browser = Browser()
         self.addCleanup(browser.close)
         tab = Tab(browser)
+        self.daemon.stop()
         tab.open(self.site.origin)
+        self.daemon.start()
         for change, is_hidden in ((command, "false"), ("varve del --prefix flags/ --yes", "true"),
-                                  (command, "false")):
+                                  (command, "false"), (command.strip() + " --ttl 300ms", "true")):
             self.shell(change)
             tab.until("document.querySelector('button').hidden == " + is_hidden)

@@ -47,13 +47,13 @@ class Packages(Case):
     def test_python(self):
         require_program("mypy")
         require(succeeds(lambda: subprocess.check_call(
-            [PYTHON, "-c", "import setuptools, build.env, pip, wheel"])),
-            "one of the Python modules build, pip, setuptools and wheel is not installed")
+            [PYTHON, "-c", "import setuptools, build.env, pip, wheel, urllib3, aiohttp"])),
+            "Python lacks one of build, pip, setuptools, wheel, urllib3 and aiohttp")
         self.unpack("python", "python", "py")
         self.shell(PYTHON + " -m build --no-isolation source")
-        self.shell(PYTHON + " -m pip install --no-index --target installed "
-                   "source/dist/varve-%s-py3-none-any.whl" % self.version)
-        script = 'import varve; print(varve.connect().add("p"))'
+        self.shell(PYTHON + " -m pip install --no-index --no-deps --target installed "
+                   "source/dist/varve_client-%s-py3-none-any.whl" % self.version)
+        script = 'import varve.aio; print(varve.connect().add("p"))'
         self.assertEqual(self.shell("%s -c '%s'" % (PYTHON, script)), "1\n")
 
         # The examples see the installed package, so they fail without its py.typed.

@@ -10,6 +10,8 @@ title="fifty holders of one lock"
 . "$(dirname "$0")/../../support/script.sh"
 
 prepare
+. "$root/config/packaging/dependencies.sh"
+install_packages python3-urllib3 || fail "urllib3 cannot be installed"
 log=$build/locks.log
 VARVE=${VARVE:-$build/src/programs/varve} HOLDERS=50 HOLDERS_FAULTS=${1:-120} \
     run_pytest clients/test_lock_contention.py >"$log" 2>&1 || fail "the details are in $log"

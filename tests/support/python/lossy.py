@@ -1,8 +1,10 @@
-"""A TCP proxy on loopback that can lose a response after the server has done the request, or
-be a slow link with large buffers."""
+"""A TCP proxy on loopback that can lose a response after the server has done the request,
+hold requests back, forget its connections like a NAT, or be a slow link with large buffers."""
 
 import contextlib
+import random
 import socket
+import struct
 import threading
 import time
 
@@ -14,6 +16,9 @@ class LossyProxy:
         self.port, self.mark, self.count, self.lost = port, b"", 0, 0
         self.loses_all, self.streams = False, []
         self.bytes_per_second = None
+        self.share_to_lose = 0
+        self.clients, self.forgotten = [], {}
+        self.hold_mark, self.held, self.released = None, [], threading.Event()
         self.listener = socket.create_server(("127.0.0.1", 0))
         self.url = "http://127.0.0.1:%d" % self.listener.getsockname()[1]
         threading.Thread(target=self._accept, daemon=True).start()
@@ -22,6 +27,7 @@ class LossyProxy:
         return self
 
     def __exit__(self, *_):
+        self.released.set()
         self.listener.shutdown(socket.SHUT_RDWR)
         self.listener.close()
 
@@ -36,6 +42,14 @@ class LossyProxy:
         """Closes the connections of those that follow the feed now, in place of their next line."""
         while self.streams:
             self.streams.pop().set()
+
+    def hold(self, mark):
+        """Keeps requests with these bytes in `held`, until `released` is set."""
+        self.hold_mark, self.held, self.released = mark, [], threading.Event()
+
+    def forget(self, how):
+        """What is sent on a present connection goes nowhere, and gets a "reset" or "silence"."""
+        self.forgotten = dict.fromkeys(self.clients, how)
 
     def _send(self, to, data):
         if self.bytes_per_second:
@@ -54,7 +68,10 @@ class LossyProxy:
 
     def _serve(self, client):
         loses = threading.Event()
+        self.clients.append(client)
         with contextlib.suppress(OSError), client, self._connect() as server:
+            for end in (client, server):
+                end.setsockopt(socket.IPPROTO_TCP, socket.TCP_NODELAY, 1)
             threading.Thread(target=self._pass_requests, args=(client, server, loses),
                              daemon=True).start()
             while (data := server.recv(1 << 16)) and not loses.is_set() and not self.loses_all:
@@ -64,7 +81,18 @@ class LossyProxy:
     def _pass_requests(self, client, server, loses):
         with contextlib.suppress(OSError):
             while data := client.recv(1 << 16):
-                if self.lost < self.count and self.mark in data.lower():
+                if self.forgotten.get(client) == "reset":
+                    client.setsockopt(socket.SOL_SOCKET, socket.SO_LINGER, struct.pack("ii", 1, 0))
+                    client.close()
+                    break
+                if client in self.forgotten:
+                    continue
+                if self.hold_mark and self.hold_mark in data:
+                    self.held.append(data)
+                    self.released.wait()
+
+                is_unlucky = b" HTTP/1.1" in data and random.random() < self.share_to_lose
+                if is_unlucky or (self.lost < self.count and self.mark in data.lower()):
                     self.lost += 1
                     loses.set()
                 if data.startswith(b"GET /changes"):

@@ -1,0 +1,99 @@
+"""What only varve.aio has: tasks that are cancelled, and event loops that end."""
+
+import asyncio
+import gc
+import random
+import unittest.mock
+import weakref
+
+import pytest
+
+from harness import WAIT_TIMEOUT_S, Case, budget_choose, require_module, until
+from lossy import LossyProxy
+
+pytestmark = pytest.mark.integration
+
+
+class Tasks(Case):
+    def connect(self, url=None):
+        require_module("urllib3")
+        require_module("aiohttp")
+        return require_module("varve.aio").connect(
+            url or "http://127.0.0.1:%d" % self.daemon.port, timeout=WAIT_TIMEOUT_S)
+
+    def run_with_client(self, scenario, url=None):
+        """Afterwards, neither a lock nor a ticket may be left."""
+        async def main():
+            async with self.connect(url) as db:
+                await asyncio.wait_for(scenario(db), WAIT_TIMEOUT_S)
+                self.assertEqual([key async for key in db.keys(self.prefix)], [])
+
+        asyncio.run(main())
+
+    def test_fifty_share_a_lock_while_ten_are_cancelled(self):
+        async def scenario(db):
+            holders, tokens = [], []
+
+            def cancel_one():
+                """Strikes the holder, or any task in whichever step it is."""
+                others = [task for task in tasks if not task.done() and not task.cancelling()]
+                random.choice(holders if random.random() < 0.3 else others).cancel()
+
+            async def work():
+                async with db.lock(self.prefix + "lock", ttl=3600) as lock:
+                    self.assertEqual(holders, [])
+                    holders.append(asyncio.current_task())
+                    tokens.append(lock.revision)
+                    try:
+                        if len(tokens) <= 10:
+                            cancel_one()
+                        self.assertEqual((await db.get(lock.key)).text, lock.id)
+                    finally:
+                        holders.pop()
+
+            tasks = [asyncio.create_task(work()) for _ in range(50)]
+            await asyncio.wait(tasks)
+            self.assertEqual([task.result() for task in tasks if not task.cancelled()], [None] * 40)
+            self.assertEqual(tokens, sorted(set(tokens)))
+
+        for _ in range(budget_choose(1, 3, 100)):
+            self.run_with_client(scenario)
+
+    def test_cancelled_twice_while_a_write_is_on_its_way(self):
+        proxy = self.enterContext(LossyProxy(self.daemon.port))
+
+        async def work(db):
+            async with db.lock(self.prefix + "lock", ttl=3600):
+                pass
+
+        async def scenario(db):
+            for write in (b"PUT /kv", b"POST /kv/batch"):  # the creation, and the release
+                proxy.hold(write)
+                task = asyncio.create_task(work(db))
+                await asyncio.to_thread(until, lambda: proxy.held)
+                for _ in range(2):
+                    self.assertTrue(task.cancel())
+                    await db.get(self.prefix)
+                self.assertFalse(task.done())
+                proxy.released.set()
+                await asyncio.wait([task])
+                self.assertTrue(task.cancelled())
+
+        self.run_with_client(scenario, proxy.url)
+
+    def test_a_client_keeps_nothing_of_a_loop_that_has_ended(self):
+        async def read():
+            await db.get(self.prefix)
+            return weakref.ref(asyncio.get_running_loop())
+
+        async def read_and_close():
+            async with db:
+                await read()
+
+        # aiohttp logs the unclosed session, and pytest would keep it alive through that record.
+        self.enterContext(unittest.mock.patch.object(asyncio.log.logger, "disabled", True))
+        db = self.connect()
+        first_loop = asyncio.run(read())
+        asyncio.run(read_and_close())
+        gc.collect()
+        self.assertIsNone(first_loop())
