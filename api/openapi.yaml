@@ -912,7 +912,7 @@ paths:
         |---|---|
         | `start` | the first line: the position that the stream begins after |
         | `put`, `delete` | a put is an item of a range; a delete comes also if the key was absent |
-        | `delete_range` | clipped to what is followed; an open bound is left out. A follower of one key gets a `delete` |
+        | `delete_range` | clipped to what is followed; an open bound is left out. A subscriber of one key gets a `delete` |
         | `synced` | with `initial`: the keys before it are all of its revision |
         | `progress` | all up to its revision has been sent |
         | `end` | the last line. Its `code` is that of a problem, such as `draining`, `history_gone` or `invalid_token` |
@@ -927,7 +927,7 @@ paths:
         after `wait` or at a shutdown. It has all up to the store's revision, or ends with the commit
         that reaches `limit` or 4 MiB. Ask again with `since=HISTORY.REVISION`.
 
-        Followers and waiting reads together get three quarters of `max_connections`, then a 503. One
+        Subscribers and waiting reads together get three quarters of `max_connections`, then a 503. One
         of several tokens gets at most half of that.
       parameters:
         - name: key
@@ -2737,7 +2737,7 @@ components:
               additionalProperties: {type: integer}
             waiting:
               type: object
-              description: Followers and waiting reads, now and those refused or lost.
+              description: Subscribers and waiting reads, now and those refused or lost.
               additionalProperties: {type: integer}
             scans:
               type: object

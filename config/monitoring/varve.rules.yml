@@ -110,14 +110,14 @@ groups:
         for: 5m
         labels: {severity: warning}
         annotations:
-          summary: '{{ $labels.instance }} will soon refuse followers of the change feed'
+          summary: '{{ $labels.instance }} will soon refuse subscribers of the change feed'
           description: Raise max_connections, of which they get three quarters.
           runbook: monitoring.md#varvefollowersnearlimit
       - alert: VarveFollowersLost
         expr: increase(varve_changes_followers_lost_total[15m]) > 0
         labels: {severity: warning}
         annotations:
-          summary: 'Followers of {{ $labels.instance }} fell too far behind the change feed'
+          summary: 'Subscribers of {{ $labels.instance }} fell too far behind the change feed'
           description: They have to read all keys again. Raise changes_keep_bytes.
           runbook: monitoring.md#varvefollowerslost
       - alert: VarveFilesNearLimit

@@ -87,7 +87,7 @@ struct varve_verify_report {
     /* A damaged table is not counted, except for the blocks before its damage. */
     uint64_t tables, blocks, entries, table_bytes;
     uint64_t segments, frames;
-    uint64_t kept_segments;    /* intact flushed segments that are kept for followers */
+    uint64_t kept_segments;    /* intact flushed segments that are kept for subscribers */
     uint64_t range_tombstones; /* in the manifest */
     uint64_t problems;         /* damaged places found; at most one in a table */
     uint64_t unfinished;       /* torn tails of manifest and log, which the next open truncates */

@@ -1,15 +1,16 @@
 /*
  * varve/changes.h: follows the commits of a store, and waits for a commit in a range of keys.
  *
- * A position is a revision: a follower at N has seen every commit up to N. A follower is a place in
- * the store's log, not a queue, so a slow one delays no writer. It gets every later commit once and
- * in order, or VARVE_HISTORY_GONE; never a gap. A commit can be followed as soon as varve_get can
- * see it, which for a write without sync is before it is durable. Expiry is no commit.
+ * A position is a revision: a subscriber at N has seen every commit up to N. A subscriber is a
+ * place in the store's log, not a queue, so a slow one delays no writer. It gets every later commit
+ * once and in order, or VARVE_HISTORY_GONE; never a gap. A commit can be followed as soon as
+ * varve_get can see it, which for a write without sync is before it is durable. Expiry is no
+ * commit.
  *
- * While there are followers, and for changes_keep_ms after the last one, the store keeps flushed
+ * While there are subscribers, and for changes_keep_ms after the last one, the store keeps flushed
  * log segments (varve/options.h). Positions survive restarts and crashes for as long.
  *
- * A follower or a watch is used by one thread at a time. Close all of them before varve_close.
+ * A subscriber or a watch is used by one thread at a time. Close all of them before varve_close.
  */
 #ifndef VARVE_CHANGES_H
 #define VARVE_CHANGES_H
@@ -30,7 +31,7 @@ struct varve_history {
 /* Never waits for the disk. */
 VARVE_API void varve_history_read(struct varve_db *db, struct varve_history *ret_history);
 
-/* The keys that a follower or a watch is interested in, and how it is told of a commit there. */
+/* The keys that a subscriber or a watch is interested in, and how it is told of a commit there. */
 struct varve_interest {
     /* From `start` (inclusive) to `end` (exclusive); an empty slice is no bound. Both are copied,
      * and have at most VARVE_KEY_BYTES_MAX + 1 bytes. If `end` is not above `start`, nothing is
@@ -40,13 +41,13 @@ struct varve_interest {
 
     /* May be NULL. Called on a thread of the store, with a lock held: it must be quick, and must
      * neither block nor call the store. It may be called before the call that armed it has
-     * returned, but never after the follower or watch is closed. */
+     * returned, but never after the subscriber or watch is closed. */
     void (*wake)(void *context);
     void *context;
 };
 
 /*
- * Followers.
+ * Subscribers.
  */
 
 struct varve_changes;
@@ -62,19 +63,19 @@ struct varve_changes_options {
      * varve_changes_next and _next_cached, with `selection`. */
     bool (*selects)(void *selection, struct varve_slice key);
     void *selection;
-    /* May be NULL. A follower keeps the commit that it reads in memory. Those above 32 KiB may take
-     * an eighth of the store's memory budget together; this function replaces that limit. It is
-     * called with the commit's size and `interest.context`, and may refuse it (false), which causes
-     * VARVE_BUSY. A size of 0 says that the follower has let go of it. It is called by the
-     * follower's own calls, with a lock held, and must neither block nor call the store. */
+    /* May be NULL. A subscriber keeps the commit that it reads in memory. Those above 32 KiB may
+     * take an eighth of the store's memory budget together; this function replaces that limit. It
+     * is called with the commit's size and `interest.context`, and may refuse it (false), which
+     * causes VARVE_BUSY. A size of 0 says that the subscriber has let go of it. It is called by the
+     * subscriber's own calls, with a lock held, and must neither block nor call the store. */
     bool (*may_hold)(void *context, size_t bytes);
 };
 
-/* The caller frees the follower with varve_changes_close. The first follower after a time without
- * any waits for a sync of the manifest; with `must_not_wait` it gets VARVE_WOULD_BLOCK instead.
- * VARVE_HISTORY_CHANGED: the caller has seen commits that this store does not have. `history` is
- * another one, or `since` is above the store's revision or among those that a crash has skipped.
- * In a node of a sharded store, also if its slots have changed after `since`.
+/* The caller frees the subscriber with varve_changes_close. The first subscriber after a time
+ * without any waits for a sync of the manifest; with `must_not_wait` it gets VARVE_WOULD_BLOCK
+ * instead. VARVE_HISTORY_CHANGED: the caller has seen commits that this store does not have.
+ * `history` is another one, or `since` is above the store's revision or among those that a crash
+ * has skipped. In a node of a sharded store, also if its slots have changed after `since`.
  * VARVE_HISTORY_GONE: `since` is below oldest_revision. After either, begin again with a snapshot.
  * VARVE_INVALID, VARVE_NO_MEMORY. */
 VARVE_API VARVE_MUST_CHECK enum varve_status
@@ -82,17 +83,18 @@ varve_changes_open(struct varve_db *db, const struct varve_changes_options *opti
                    struct varve_changes **ret_changes);
 VARVE_API void varve_changes_close(struct varve_changes *changes); /* accepts NULL; never waits */
 
-/* For a follower that begins empty: takes a snapshot and moves the follower to its revision. The
- * caller copies the snapshot's keys, frees it with varve_snapshot_release, and follows from there.
- * Never waits for the disk. VARVE_NO_MEMORY, VARVE_HISTORY_CHANGED (as for varve_changes_next). */
+/* For a subscriber that begins empty: takes a snapshot and moves the subscriber to its revision.
+ * The caller copies the snapshot's keys, frees it with varve_snapshot_release, and follows from
+ * there. Never waits for the disk. VARVE_NO_MEMORY, VARVE_HISTORY_CHANGED (as for
+ * varve_changes_next). */
 VARVE_API VARVE_MUST_CHECK enum varve_status
 varve_changes_snapshot(struct varve_changes *changes, const struct varve_snapshot **ret_snapshot);
 
 enum varve_change_kind {
     VARVE_CHANGE_PUT,
     VARVE_CHANGE_DELETE, /* also if the key was absent */
-    /* Deletes from `key` to `end`, clipped to the interest; an empty slice is no bound. A follower
-     * of one key gets VARVE_CHANGE_DELETE instead. */
+    /* Deletes from `key` to `end`, clipped to the interest; an empty slice is no bound. A
+     * subscriber of one key gets VARVE_CHANGE_DELETE instead. */
     VARVE_CHANGE_DELETE_RANGE,
     /* No change: the call has searched its share of the log (1 MiB), and found nothing up to
      * `revision`. Call again. Never comes inside a commit. */
@@ -116,13 +118,13 @@ struct varve_change {
  * VARVE_END: there is none up to the revision that the store had when the call began. `wake` is now
  * armed: it is called once when there may be more. Each call disarms it.
  * VARVE_HISTORY_CHANGED: only in a node of a sharded store, when its slots have changed.
- * VARVE_HISTORY_GONE: the follower has fallen behind what is kept. VARVE_BUSY: there is no room
+ * VARVE_HISTORY_GONE: the subscriber has fallen behind what is kept. VARVE_BUSY: there is no room
  * for another large commit (see `may_hold`); try again later, for `wake` is not armed. VARVE_IO,
  * VARVE_CORRUPT, VARVE_NO_MEMORY, VARVE_NO_FILES. A failure loses nothing: the call can be
  * repeated. */
 VARVE_API VARVE_MUST_CHECK enum varve_status varve_changes_next(struct varve_changes *changes,
                                                                 struct varve_change *ret_change);
-/* Like varve_changes_next, for an event loop. A follower that keeps up is served from memory.
+/* Like varve_changes_next, for an event loop. A subscriber that keeps up is served from memory.
  * VARVE_WOULD_BLOCK: it is behind, or the commit has more than 2 MiB; call varve_changes_next on
  * another thread. At VARVE_END it has seen all that was committed before it was opened; a commit of
  * the last moment may be missing, and `wake` follows. */
@@ -142,8 +144,8 @@ VARVE_API uint64_t varve_changes_position(struct varve_changes *changes);
 struct varve_watch;
 
 /* Returns an armed watch: `wake` is called once, after the next commit in the range. Commits to
- * other keys wake it only if the log cannot be read; a new label does. The caller frees it with
- * varve_watch_close. VARVE_INVALID, VARVE_NO_MEMORY. */
+ * other keys wake it only if the log cannot be read; new replica metadata does. The caller frees it
+ * with varve_watch_close. VARVE_INVALID, VARVE_NO_MEMORY. */
 VARVE_API VARVE_MUST_CHECK enum varve_status varve_watch_open(struct varve_db *db,
                                                               const struct varve_interest *interest,
                                                               struct varve_watch **ret_watch);

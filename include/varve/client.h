@@ -142,7 +142,7 @@ enum varve_client_op_kind {
     VARVE_CLIENT_ADD,
     /* Gives the key the time to live `ttl_ms`, or none if that is 0, and a new revision. Its value
      * and its time of change stay. If the key is absent, it fails like a check. It costs as much as
-     * a put: the server writes the value again, and followers get it again. The values that one
+     * a put: the server writes the value again, and subscribers get it again. The values that one
      * batch touches may have the server's `max_value_bytes` together. */
     VARVE_CLIENT_TOUCH,
     /* Requires that the key has `value` before the batch. It guards work under a lock, whose

@@ -101,7 +101,7 @@ enum varve_status download_list(const struct download *download, const char *met
     struct buf text = {0};
     struct request request = {.method = method,
                               .wait_ms = wait_ms,
-                              .stops = download->stops,
+                              .stop_requested = download->stop_requested,
                               .headers = {"Accept: application/json"},
                               .part = list_part,
                               .context = &text};
@@ -155,7 +155,7 @@ static enum varve_status file_receive(const struct download_list *list,
 {
     struct varve_client *client = to->download->client;
     struct request request = {.method = "GET",
-                              .stops = to->download->stops,
+                              .stop_requested = to->download->stop_requested,
                               .headers = {"Accept: application/octet-stream"},
                               .part = file_part,
                               .context = to};
@@ -223,7 +223,7 @@ static enum varve_status file_compare(const struct download *download,
         return status;
     for (size_t size = 1; status == VARVE_OK && size > 0 && offset <= file->bytes; offset += size) {
         size = 0;
-        status = download->stops != NULL && atomic_load(download->stops)
+        status = download->stop_requested != NULL && atomic_load(download->stop_requested)
                      ? VARVE_CANCELLED
                      : env_file_read(here, offset, piece, sizeof piece, &size);
         crc = crc32c_extend(crc, piece, size);

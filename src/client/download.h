@@ -35,10 +35,11 @@ const struct download_file *download_list_find(const struct download_list *list,
 
 struct download {
     struct varve_client *client;
-    const char *route;        /* a file is at ROUTE/ID/NAME */
-    const char *dir;          /* the directory that receives the files */
-    const atomic_bool *stops; /* ends a call within a second, with VARVE_CANCELLED; may be NULL */
-    _Atomic uint64_t *bytes;  /* counts what has been received; may be NULL */
+    const char *route; /* a file is at ROUTE/ID/NAME */
+    const char *dir;   /* the directory that receives the files */
+    const atomic_bool
+        *stop_requested;     /* ends a call within a second, with VARVE_CANCELLED; may be NULL */
+    _Atomic uint64_t *bytes; /* counts what has been received; may be NULL */
     /* Called as a file is received or compared, with its bytes so far; may be NULL. */
     void (*progress)(void *context, uint64_t bytes);
     void *context;

@@ -17,7 +17,7 @@
 #define PAUSE_MS_MIN 50u
 #define PAUSE_MS_MAX 2000u
 
-struct follower {
+struct subscriber {
     struct varve_client *client;
     varve_client_change_fn each;
     void *context;
@@ -40,125 +40,127 @@ static const char *text_of(json_t *object, const char *name)
     return text != NULL ? text : "";
 }
 
-static enum varve_status tell(struct follower *follower, struct varve_client_change *change)
+static enum varve_status tell(struct subscriber *subscriber, struct varve_client_change *change)
 {
-    change->position = follower->position;
-    return follower->stopped = follower->each(follower->context, change);
+    change->position = subscriber->position;
+    return subscriber->stopped = subscriber->each(subscriber->context, change);
 }
 
-static enum varve_status pass_on(struct follower *follower, struct varve_client_change *change)
+static enum varve_status pass_on(struct subscriber *subscriber, struct varve_client_change *change)
 {
     if (!change->more)
-        snprintf(follower->position, sizeof follower->position, "%s.%" PRIu64, follower->history,
-                 change->item.revision);
-    return tell(follower, change);
+        snprintf(subscriber->position, sizeof subscriber->position, "%s.%" PRIu64,
+                 subscriber->history, change->item.revision);
+    return tell(subscriber, change);
 }
 
 /* VARVE_INVALID: the line is malformed. */
-static enum varve_status take_start(struct follower *follower, struct varve_client_change *change)
+static enum varve_status take_start(struct subscriber *subscriber,
+                                    struct varve_client_change *change)
 {
-    const char *history = text_of(follower->memory.envelope.tree, "history");
+    const char *history = text_of(subscriber->memory.envelope.tree, "history");
     if (change->kind != VARVE_CLIENT_CHANGE_START || strlen(history) != HISTORY_DIGITS ||
         strspn(history, "0123456789abcdef") != HISTORY_DIGITS)
         return status_raise(VARVE_INVALID);
-    memcpy(follower->history, history, sizeof follower->history);
-    follower->has_started = follower->has_connected = true;
-    return follower->position[0] == '\0' ? pass_on(follower, change) : VARVE_OK;
+    memcpy(subscriber->history, history, sizeof subscriber->history);
+    subscriber->has_started = subscriber->has_connected = true;
+    return subscriber->position[0] == '\0' ? pass_on(subscriber, change) : VARVE_OK;
 }
 
-static enum varve_status pass_on_held(struct follower *follower)
+static enum varve_status pass_on_held(struct subscriber *subscriber)
 {
-    struct buf *text = &follower->held;
+    struct buf *text = &subscriber->held;
     enum varve_status status = VARVE_OK;
     for (size_t at = 0; status == VARVE_OK && at < text->size;) {
         const uint8_t *feed = memchr(text->data + at, '\n', text->size - at);
         const struct varve_slice line =
             varve_slice_of(text->data + at, (size_t)(feed - text->data) - at);
         struct varve_client_change change;
-        status = item_read_change(line, &follower->memory, &change);
+        status = item_read_change(line, &subscriber->memory, &change);
         if (status == VARVE_OK)
-            status = pass_on(follower, &change);
+            status = pass_on(subscriber, &change);
         at += line.size + 1;
     }
     buf_clear(text);
     return status;
 }
 
-static enum varve_status take_change(struct follower *follower, struct varve_client_change *change)
+static enum varve_status take_change(struct subscriber *subscriber,
+                                     struct varve_client_change *change)
 {
-    struct buf *text = &follower->held;
-    follower->pause_ms = PAUSE_MS_MIN;
+    struct buf *text = &subscriber->held;
+    subscriber->pause_ms = PAUSE_MS_MIN;
 
     /* Only a commit of several lines is held back. Without a position, these are the present keys.
      */
-    if (follower->position[0] == '\0' || (!change->more && text->size == 0))
-        return pass_on(follower, change);
+    if (subscriber->position[0] == '\0' || (!change->more && text->size == 0))
+        return pass_on(subscriber, change);
 
     if (text->size + change->json.size > 4 * REQUEST_BODY_BYTES_MAX)
         return status_raise(VARVE_TOO_LARGE);
     enum varve_status status = buf_append_slice(text, change->json);
     if (status == VARVE_OK)
         status = buf_append_byte(text, '\n');
-    return status == VARVE_OK && !change->more ? pass_on_held(follower) : status;
+    return status == VARVE_OK && !change->more ? pass_on_held(subscriber) : status;
 }
 
 static enum varve_status take_line(void *context, struct varve_slice line)
 {
-    struct follower *follower = context;
+    struct subscriber *subscriber = context;
     struct varve_client_change change;
-    enum varve_status status = item_read_change(line, &follower->memory, &change);
-    json_t *object = follower->memory.envelope.tree;
+    enum varve_status status = item_read_change(line, &subscriber->memory, &change);
+    json_t *object = subscriber->memory.envelope.tree;
     if (strcmp(text_of(object, "op"), "end") == 0) {
-        snprintf(follower->end_code, sizeof follower->end_code, "%s", text_of(object, "code"));
+        snprintf(subscriber->end_code, sizeof subscriber->end_code, "%s", text_of(object, "code"));
         return VARVE_OK;
     }
 
     if (status == VARVE_OK)
-        status = (follower->has_started ? take_change : take_start)(follower, &change);
+        status = (subscriber->has_started ? take_change : take_start)(subscriber, &change);
     return status == VARVE_INVALID ? status_raise(VARVE_CORRUPT) : status;
 }
 
 /* The server has ended the stream. VARVE_UNREACHABLE: a new request either resumes, or is refused
  * with the full reason. */
-static enum varve_status explain_end(struct follower *follower)
+static enum varve_status explain_end(struct subscriber *subscriber)
 {
     static const char *const codes[] = {
         "", "draining", "busy", "no_quorum", "invalid_token", "history_gone", "history_changed"};
-    struct varve_client *client = follower->client;
+    struct varve_client *client = subscriber->client;
     enum varve_status status =
-        strcmp(follower->end_code, "corruption") == 0 ? VARVE_CORRUPT : VARVE_IO;
+        strcmp(subscriber->end_code, "corruption") == 0 ? VARVE_CORRUPT : VARVE_IO;
     for (size_t i = 0; i < ARRAY_COUNT(codes); i++)
-        if (strcmp(codes[i], follower->end_code) == 0)
+        if (strcmp(codes[i], subscriber->end_code) == 0)
             status = VARVE_UNREACHABLE;
-    snprintf(client->failure.code, sizeof client->failure.code, "%s", follower->end_code);
+    snprintf(client->failure.code, sizeof client->failure.code, "%s", subscriber->end_code);
     return request_fail(client, status, "the server has ended the feed (%s)",
-                        follower->end_code[0] != '\0' ? follower->end_code : "no reason given");
+                        subscriber->end_code[0] != '\0' ? subscriber->end_code : "no reason given");
 }
 
 /* Reads one connection to its end, which is always a failure. */
-static enum varve_status read_feed(struct follower *follower,
+static enum varve_status read_feed(struct subscriber *subscriber,
                                    const struct varve_client_follow *follow)
 {
-    struct varve_client *client = follower->client;
+    struct varve_client *client = subscriber->client;
     const struct varve_client_range range = {.prefix = follow->prefix,
                                              .start = follow->start,
                                              .end = follow->end,
                                              .group = follow->group};
     const uint32_t heartbeat_s =
         follow->heartbeat_s != 0 ? follow->heartbeat_s : HEARTBEAT_DEFAULT_S;
-    const bool resumes = follower->position[0] != '\0';
-    const char *since = resumes ? follower->position : follow->since;
+    const bool resumes = subscriber->position[0] != '\0';
+    const char *since = resumes ? subscriber->position : follow->since;
     struct request request = {
         .method = "GET",
         .wait_ms = (uint32_t)min_u64(heartbeat_s * UINT64_C(1000) + client->timeout_ms, UINT32_MAX),
         .headers = {"Accept: application/x-ndjson"},
         .part = request_split_lines,
-        .context = &follower->lines,
+        .context = &subscriber->lines,
     };
-    buf_clear(&follower->lines.rest);
-    buf_clear(&follower->held);
-    follower->has_started = false;
-    follower->end_code[0] = '\0';
+    buf_clear(&subscriber->lines.rest);
+    buf_clear(&subscriber->held);
+    subscriber->has_started = false;
+    subscriber->end_code[0] = '\0';
 
     enum varve_status status = target_begin_range(client, "/changes?encoding=utf8", &range);
     if (status == VARVE_OK)
@@ -171,7 +173,7 @@ static enum varve_status read_feed(struct follower *follower,
         status = target_add_bytes(client, "keys_only", varve_slice_str("true"));
     if (status == VARVE_OK)
         status = request_perform(client, &request);
-    return status == VARVE_OK ? explain_end(follower) : status;
+    return status == VARVE_OK ? explain_end(subscriber) : status;
 }
 
 static bool may_pass(const struct varve_client_failure *failure)
@@ -184,26 +186,27 @@ enum varve_status varve_client_follow(struct varve_client *client,
                                       const struct varve_client_follow *follow,
                                       varve_client_change_fn each, void *context)
 {
-    struct follower follower = {
+    struct subscriber subscriber = {
         .client = client, .each = each, .context = context, .pause_ms = PAUSE_MS_MIN};
-    follower.lines = (struct request_lines){.each = take_line, .context = &follower};
+    subscriber.lines = (struct request_lines){.each = take_line, .context = &subscriber};
     if (follow->since != NULL && follow->since[0] == '\0')
         return request_fail(client, VARVE_INVALID, "the position is empty");
-    enum varve_status status = read_feed(&follower, follow);
+    enum varve_status status = read_feed(&subscriber, follow);
 
     /* A server that was never reached is a failure: its address may be wrong. */
-    while (follower.stopped == VARVE_OK && follower.has_connected && may_pass(&client->failure) &&
-           tell(&follower, &(struct varve_client_change){.kind = VARVE_CLIENT_CHANGE_RETRY}) ==
+    while (subscriber.stopped == VARVE_OK && subscriber.has_connected &&
+           may_pass(&client->failure) &&
+           tell(&subscriber, &(struct varve_client_change){.kind = VARVE_CLIENT_CHANGE_RETRY}) ==
                VARVE_OK) {
-        sleep_us(follower.pause_ms * 1000);
-        follower.pause_ms = min_u64(2 * follower.pause_ms, PAUSE_MS_MAX);
-        status = read_feed(&follower, follow);
+        sleep_us(subscriber.pause_ms * 1000);
+        subscriber.pause_ms = min_u64(2 * subscriber.pause_ms, PAUSE_MS_MAX);
+        status = read_feed(&subscriber, follow);
     }
 
-    buf_deinit(&follower.lines.rest);
-    buf_deinit(&follower.held);
-    change_memory_deinit(&follower.memory);
-    return follower.stopped != VARVE_OK
-               ? request_fail(client, follower.stopped, "%s", varve_status_text(follower.stopped))
-               : status;
+    buf_deinit(&subscriber.lines.rest);
+    buf_deinit(&subscriber.held);
+    change_memory_deinit(&subscriber.memory);
+    return subscriber.stopped != VARVE_OK ? request_fail(client, subscriber.stopped, "%s",
+                                                         varve_status_text(subscriber.stopped))
+                                          : status;
 }

@@ -1,6 +1,6 @@
 /*
  * A group's map is the truth about its own slots, and a hint about the others. A batch needs no
- * truth: it follows the hints, and a group refuses what is not its own. A survey, in which each
+ * truth: it follows the hints, and a group refuses what is not its own. A refresh, in which each
  * slot is claimed by its owner, is for those who change the maps.
  */
 #include "client/groups.h"
@@ -112,7 +112,7 @@ static enum varve_status learn(struct varve_client *client, const struct slot_ma
         if (map->owners[slot] == self || owners[slot] == indexes[self] ||
             owners[slot] == GROUP_UNKNOWN)
             owners[slot] = indexes[map->owners[slot]];
-    client->groups->is_surveyed = false;
+    client->groups->is_refreshed = false;
     return VARVE_OK;
 }
 
@@ -213,7 +213,7 @@ static bool is_claimed(const struct groups *groups, unsigned slot)
            group_claims_slot(&groups->at[groups->owners[slot]], slot);
 }
 
-/* Returns the first slot that its owner has not claimed in this survey, or SLOT_COUNT. */
+/* Returns the first slot that its owner has not claimed in this refresh, or SLOT_COUNT. */
 static unsigned find_unclaimed(const struct groups *groups)
 {
     unsigned slot = 0;
@@ -264,7 +264,7 @@ static enum varve_status fail_unclaimed(struct varve_client *client, unsigned fi
                         first, last);
 }
 
-enum varve_status groups_survey(struct varve_client *client, bool asks_all)
+enum varve_status groups_refresh(struct varve_client *client, bool asks_all)
 {
     struct varve_client_failure failure = {0};
     struct group *group = NULL;
@@ -295,7 +295,7 @@ enum varve_status groups_survey(struct varve_client *client, bool asks_all)
         groups->at[i].slots = (struct slot_set){0};
     for (unsigned i = 0; i < SLOT_COUNT; i++)
         slot_set_add(&groups->at[groups->owners[i]].slots, i, i);
-    groups->is_surveyed = true;
+    groups->is_refreshed = true;
     return VARVE_OK;
 }
 
@@ -385,7 +385,7 @@ static void forget(struct groups *groups, uint8_t index)
     for (unsigned slot = 0; slot < SLOT_COUNT; slot++)
         if (groups->owners[slot] == index)
             groups->owners[slot] = GROUP_UNKNOWN;
-    groups->is_surveyed = false;
+    groups->is_refreshed = false;
 }
 
 bool groups_may_try_again(struct varve_client *client, enum varve_status *status,

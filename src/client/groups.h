@@ -15,8 +15,8 @@ struct group {
     struct slot_group listed; /* its name and addresses */
     struct nodes nodes;
     bool is_pinned;         /* no map replaces these addresses */
-    struct slot_set slots;  /* after groups_survey: those that it has */
-    bool is_asked, is_read; /* in the last survey */
+    struct slot_set slots;  /* after groups_refresh: those that it has */
+    bool is_asked, is_read; /* in the last refresh */
     /* Its own map as it was last read, its index there, and that map's ETag. */
     struct slot_map *map;
     unsigned self;
@@ -32,7 +32,7 @@ struct groups {
     unsigned count;
     struct group at[SLOT_GROUPS_MAX];
     uint8_t owners[SLOT_COUNT]; /* indexes into `at`, or GROUP_UNKNOWN */
-    bool is_surveyed;           /* and no map has been read since */
+    bool is_refreshed;          /* and no map has been read since */
 };
 void groups_free(struct groups *groups); /* accepts NULL */
 
@@ -52,12 +52,12 @@ MUST_CHECK enum varve_status group_read(struct varve_client *client, struct grou
 MUST_CHECK enum varve_status group_write(struct varve_client *client, struct group *group);
 /* Reads the groups' maps until each slot has been claimed by its owner; with `asks_all`, those of
  * the other groups too, as far as they respond. VARVE_BUSY: no group has a slot. */
-MUST_CHECK enum varve_status groups_survey(struct varve_client *client, bool asks_all);
+MUST_CHECK enum varve_status groups_refresh(struct varve_client *client, bool asks_all);
 
-/* After a survey: returns the group that is about to take the slot in a move, or NULL. */
+/* After a refresh: returns the group that is about to take the slot in a move, or NULL. */
 const struct group *groups_find_importer(const struct groups *groups, unsigned slot);
 
-/* After a survey: returns another group that claims the slot, or else one that is moving it, or
+/* After a refresh: returns another group that claims the slot, or else one that is moving it, or
  * NULL. */
 const struct group *groups_find_contender(const struct groups *groups, const struct group *group,
                                           unsigned slot);

@@ -118,7 +118,7 @@ static enum varve_status wait_until_gone(struct lock *lock, struct varve_slice k
     struct request request = {
         .method = "GET",
         .wait_ms = (uint32_t)min_u64(client->timeout_ms + wait_s * 1000, UINT32_MAX),
-        .stops = lock->stops,
+        .stop_requested = lock->stop_requested,
         .headers = {"If-None-Match: *"},
     };
     enum varve_status status = target_begin(client, "/kv");
@@ -249,7 +249,7 @@ static enum varve_status wait_for_turn(struct lock *lock, uint64_t end_ms, struc
     for (;;) {
         const uint64_t left_ms = left_of(end_ms, boottime_ms());
         const enum varve_status status = take_turn(lock, left_ms, ahead);
-        if (status != VARVE_OK && atomic_load(lock->stops))
+        if (status != VARVE_OK && atomic_load(lock->stop_requested))
             return request_fail(lock->client, VARVE_CANCELLED, "interrupted");
         if (left_ms == 0 || (status != VARVE_CONFLICT && !may_pass(status)))
             return status;

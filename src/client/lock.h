@@ -18,8 +18,8 @@ struct lock {
     struct varve_slice key;       /* borrowed */
     char owner[LOCK_OWNER_BYTES]; /* HOST:PID, which tells an operator who has the lock */
     uint64_t ttl_ms;
-    uint64_t at_least_ms;     /* the key stays for so long, even after a release or a crash */
-    const atomic_bool *stops; /* ends lock_acquire when it is set */
+    uint64_t at_least_ms; /* the key stays for so long, even after a release or a crash */
+    const atomic_bool *stop_requested; /* ends lock_acquire when it is set */
 
     /* While it is held. */
     char id[LOCK_ID_BYTES]; /* the key's value */
@@ -35,7 +35,7 @@ struct lock {
 
 /* Waits until the lock is held. Once the store has been reached, it outlasts failures that may
  * pass. Call lock_release after a success. VARVE_CONFLICT: another holder still has it after
- * `wait_ms`, which is rounded up to seconds. VARVE_CANCELLED: by `stops`. */
+ * `wait_ms`, which is rounded up to seconds. VARVE_CANCELLED: by `stop_requested`. */
 MUST_CHECK enum varve_status lock_acquire(struct lock *lock, uint64_t wait_ms);
 
 /* All work under the lock has to end before this time. */

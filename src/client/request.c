@@ -136,7 +136,7 @@ static int on_progress(void *context, curl_off_t down_total, curl_off_t down, cu
                                                         SLOW_LINK_BYTES_PER_MS,
                                        UINT32_MAX);
 
-    if (request->stops != NULL && atomic_load(request->stops))
+    if (request->stop_requested != NULL && atomic_load(request->stop_requested))
         return 1;
     if (request->may_take_long || monotonic_ms() - attempt->moved_ms < timeout_ms)
         return 0;
@@ -333,7 +333,7 @@ static enum varve_status explain_end(struct attempt *attempt, CURLcode result)
                             "the request was sent to %s, but there was no response, so the write "
                             "may or may not have happened: %s",
                             nodes_url(client->nodes), reason);
-    if (request->stops != NULL && atomic_load(request->stops))
+    if (request->stop_requested != NULL && atomic_load(request->stop_requested))
         return request_fail(client, VARVE_CANCELLED, "%s: %s", nodes_url(client->nodes), reason);
 
     /* A stream that was cut off has told its revision, so that the caller can continue it. */
@@ -521,8 +521,8 @@ static enum varve_status try_nodes(struct varve_client *client, struct request *
 enum varve_status request_perform(struct varve_client *client, struct request *request)
 {
     uint64_t end_ms = monotonic_ms() + client->timeout_ms;
-    if (request->stops == NULL)
-        request->stops = client->stops;
+    if (request->stop_requested == NULL)
+        request->stop_requested = client->stop_requested;
     for (;;) {
         uint64_t begun_ms = monotonic_ms(), wait_ms = 0;
         uint64_t left_ms = end_ms > begun_ms ? end_ms - begun_ms : 1;

@@ -56,7 +56,8 @@ struct varve_client {
     struct buf authorization; /* the header line with the token; empty: none */
     uint32_t timeout_ms;
     bool retry, insecure;
-    const atomic_bool *stops; /* for requests without `stops` of their own; may be NULL */
+    const atomic_bool
+        *stop_requested; /* for requests without `stop_requested` of their own; may be NULL */
     /* For a client of S3 instead of varved: libcurl signs each request. Borrowed, or all NULL. */
     struct {
         const char *scope; /* as CURLOPT_AWS_SIGV4 takes it */
@@ -84,7 +85,7 @@ struct request {
     bool writes;                              /* libcurl must not resend the request */
     bool may_take_long;                       /* the timeout applies only to connecting */
     uint32_t wait_ms;                         /* if not 0, replaces the timeout after connecting */
-    const atomic_bool *stops;                 /* if not NULL, ends the request when set */
+    const atomic_bool *stop_requested;        /* if not NULL, ends the request when set */
     bool has_body;                            /* the body is client->body */
     const char *headers[REQUEST_HEADERS_MAX]; /* at least one; the others may be NULL */
     request_part_fn part;                     /* NULL: the body is stored in client->response */

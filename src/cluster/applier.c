@@ -123,7 +123,8 @@ static enum varve_status read_parts(struct applier *applier, const struct log_en
 static enum varve_status read_ahead(struct applier *applier, const struct log_entry *entry,
                                     const Record__Entry *record)
 {
-    /* Entries of different lanes may pass each other, so an earlier one may have named more. */
+    /* Entries of different proposal channels may pass each other, so an earlier one may have named
+     * more. */
     const Record__Parts *parts = record->parts;
     struct buf *bytes = &arrival_of(applier, record->boot, parts->id)->bytes;
     if ((uint64_t)parts->part_bytes * parts->count <= bytes->size)
@@ -260,7 +261,7 @@ static void record_progress_locked(struct applier *applier, const struct log_ent
 {
     struct cluster *cluster = applier->cluster;
 
-    /* The keeper compares these hashes with those of the other nodes. */
+    /* The maintenance thread compares these hashes with those of the other nodes. */
     if (cluster->mu.first_hashed == 0)
         cluster->mu.first_hashed = entry->version;
     cluster->mu.last_hashed = entry->version;
@@ -302,14 +303,14 @@ static void publish(struct applier *applier, const struct log_entry *entry,
     atomic_store_explicit(&cluster->out_of_space_ms, 0, memory_order_relaxed);
 
     /* Count the disk space that the entry has used, and admit the puts that still fit. */
-    room_note_applied(&cluster->mu.room, entry->version, written_bytes);
+    headroom_note_applied(&cluster->mu.headroom, entry->version, written_bytes);
     node_admit_locked(cluster);
 
-    /* Wake a proposer: its entry may be done, or a contended write may have won. Lane 0 also sends
-     * without requests, so it is told of its own entries and of the time. */
-    node_wake_lane_locked(cluster);
+    /* Wake a proposer: its entry may be done, or a contended write may have won. Channel 0 also
+     * sends without requests, so it is told of its own entries and of the time. */
+    node_wake_channel_locked(cluster);
     if (is_own || !knew_time)
-        cond_signal(&cluster->mu.lanes[0].wake);
+        cond_signal(&cluster->mu.channels[0].wake);
 
     record_progress_locked(applier, entry, record);
     applier->head = max_u64(applier->head, cluster->mu.nodes.revision);
@@ -322,7 +323,8 @@ static enum varve_status apply(struct applier *applier, const struct log_entry *
 {
     const uint64_t time_before_ms = applier->position.time_ms;
 
-    /* This comes first, so that a lane which sees the new position also sees the new clock. */
+    /* This comes first, so that a proposal channel which sees the new position also sees the new
+     * clock. */
     if (clock_is_resumed_by(record, time_before_ms))
         varve_replica_set_clock(applier->db, record->time_ms);
 
@@ -342,7 +344,7 @@ static enum varve_status apply(struct applier *applier, const struct log_entry *
             return VARVE_OK;
         }
 
-        /* With a damaged table the node waits for the healer. */
+        /* With a damaged table the node waits for the resync thread. */
         if (!may_pass(status) && status != VARVE_CORRUPT)
             return give_up(applier, entry, status, "apply");
         note_failure(applier->cluster, status);
@@ -374,7 +376,7 @@ static enum varve_status on_entry(void *context, const struct log_entry *entry)
                         "at entry %" PRIu64 " (revision %" PRIu64
                         "), and etcd has another entry %" PRIu64 " (revision %" PRIu64 ")",
                         at->version, at->log_revision, entry->version, entry->revision);
-    if (node_stops(applier->cluster))
+    if (node_stop_requested(applier->cluster))
         return VARVE_CANCELLED;
     if (entry->version <= at->version)
         return VARVE_OK;
@@ -482,14 +484,14 @@ void *applier_main(void *context)
     link_init(&applier.link, cluster);
     varve_replica_position(applier.db, &applier.position, NULL);
     mutex_lock(&cluster->mu.lock);
-    while (cluster_state(cluster) == CLUSTER_JOINING && !node_stops(cluster))
+    while (cluster_state(cluster) == CLUSTER_JOINING && !node_stop_requested(cluster))
         cond_wait(&cluster->mu.changed, &cluster->mu.lock);
     applier.origin_revision = cluster->mu.origin_revision;
     mutex_unlock(&cluster->mu.lock);
 
-    while (!node_stops(cluster)) {
+    while (!node_stop_requested(cluster)) {
         enum varve_status status = follow(&applier);
-        if (status == VARVE_HISTORY_GONE) { /* the healer takes over */
+        if (status == VARVE_HISTORY_GONE) { /* the resync thread takes over */
             note_failure(cluster, status);
             break;
         }
@@ -517,10 +519,10 @@ void *syncer_main(void *context)
         if (status != VARVE_OK && !may_pass(status))
             node_end(cluster, VARVE_CORRUPT, "cannot sync the store: %s", status_reason(status));
 
-        /* This may wait for the disk too, so the keeper leaves it to this thread. */
+        /* This may wait for the disk too, so the maintenance thread leaves it to this thread. */
         const enum varve_status reclaimed =
-            atomic_load(&cluster->reclaims) ? varve_replica_reclaim(db) : VARVE_OK;
-        if (reclaimed != VARVE_OK && !node_stops(cluster))
+            atomic_load(&cluster->reclaim_requested) ? varve_replica_reclaim(db) : VARVE_OK;
+        if (reclaimed != VARVE_OK && !node_stop_requested(cluster))
             node_warn(cluster, "cannot remove garbage: %s", status_reason(reclaimed));
     }
     return NULL;

@@ -1,6 +1,6 @@
 /*
- * cluster/checkpoints.h: the copies of its store that a node offers to peers (fetch.h). Each is a
- * backup in data_dir/checkpoints, which shares its files with the store. Thread safe.
+ * cluster/checkpoints.h: the copies of its store that a node offers to peers (snapshot_transfer.h).
+ * Each is a backup in data_dir/checkpoints, which shares its files with the store. Thread safe.
  */
 #ifndef CLUSTER_CHECKPOINTS_H
 #define CLUSTER_CHECKPOINTS_H

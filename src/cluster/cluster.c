@@ -11,15 +11,15 @@
 #include "base/minmax.h"
 #include "base/slice.h"
 #include "client/request.h"
-#include "cluster/fetch.h"
 #include "cluster/members/members.h"
 #include "cluster/node.h"
+#include "cluster/snapshot_transfer.h"
 #include "format/version.h"
 #include "os/sync.h"
 
 #define TICK_MS 50u
-#define FETCH_PAUSE_MS 200u
-#define FETCH_QUIET_MS 5000u
+#define TRANSFER_PAUSE_MS 200u
+#define TRANSFER_QUIET_MS 5000u
 
 /* Options */
 
@@ -114,8 +114,8 @@ enum varve_status cluster_new(const struct cluster_options *options, struct clus
         (struct grpc_tls_files){options->ca_file, options->cert_file, options->key_file};
     cluster->wait_ms = QUEUE_WAIT_MS_MIN;
     mutex_init(&cluster->mu.lock);
-    for (size_t i = 0; i < LOG_LANES; i++)
-        cond_init(&cluster->mu.lanes[i].wake);
+    for (size_t i = 0; i < LOG_PROPOSAL_CHANNELS; i++)
+        cond_init(&cluster->mu.channels[i].wake);
     cond_init(&cluster->mu.changed);
     cluster->mu.queue =
         (struct queue){options->node_name, options->timeout_ms, options->entry_bytes};
@@ -137,7 +137,7 @@ static void *timer_main(void *context)
         uint64_t now_ms = monotonic_ms();
         cluster->mu.stats.timeouts +=
             queue_expire(&cluster->mu.queue, now_ms, VARVE_NO_QUORUM, &finished);
-        node_wake_lane_locked(cluster);
+        node_wake_channel_locked(cluster);
         if (cluster_state(cluster) == CLUSTER_READY &&
             now_ms > cluster->mu.applied_sent_ms + cluster->options.timeout_ms)
             node_set_state_locked(cluster, CLUSTER_CUT_OFF);
@@ -152,15 +152,15 @@ static void start_thread(struct cluster *cluster, enum node_thread which)
     static const struct {
         void *(*main)(void *cluster);
         const char *name;
-    } threads[NODE_LANE + 1] = {[NODE_PROPOSER] = {proposer_main, "cluster-propose"},
-                                [NODE_APPLIER] = {applier_main, "cluster-apply"},
-                                [NODE_SYNCER] = {syncer_main, "cluster-sync"},
-                                [NODE_KEEPER] = {keeper_main, "cluster-keep"},
-                                [NODE_HEALER] = {healer_main, "cluster-heal"},
-                                [NODE_RESOLVER] = {resolver_main, "cluster-resolve"},
-                                [NODE_TIMER] = {timer_main, "cluster-timer"},
-                                [NODE_LANE] = {lane_main, "cluster-propose"}};
-    const size_t kind = min_u64(which, NODE_LANE);
+    } threads[NODE_CHANNEL + 1] = {[NODE_PROPOSER] = {proposer_main, "cluster-propose"},
+                                   [NODE_APPLIER] = {applier_main, "cluster-apply"},
+                                   [NODE_SYNCER] = {syncer_main, "cluster-sync"},
+                                   [NODE_MAINTENANCE] = {maintenance_main, "cluster-maint"},
+                                   [NODE_RESYNC] = {resync_main, "cluster-resync"},
+                                   [NODE_RESOLVER] = {resolver_main, "cluster-resolve"},
+                                   [NODE_TIMER] = {timer_main, "cluster-timer"},
+                                   [NODE_CHANNEL] = {channel_main, "cluster-propose"}};
+    const size_t kind = min_u64(which, NODE_CHANNEL);
     if (cluster->thread_runs[which])
         return;
     enum varve_status status = thread_start(&cluster->threads[which], threads[kind].main, cluster);
@@ -189,8 +189,8 @@ void cluster_free(struct cluster *cluster)
         return;
     checkpoints_deinit(&cluster->checkpoints);
     queue_deinit(&cluster->mu.queue);
-    for (size_t i = 0; i < LOG_LANES; i++)
-        cond_deinit(&cluster->mu.lanes[i].wake);
+    for (size_t i = 0; i < LOG_PROPOSAL_CHANNELS; i++)
+        cond_deinit(&cluster->mu.channels[i].wake);
     cond_deinit(&cluster->mu.changed);
     mutex_deinit(&cluster->mu.lock);
     free(cluster->mu.hashes);
@@ -200,12 +200,12 @@ void cluster_free(struct cluster *cluster)
 /* Opening */
 
 static enum varve_status open_store(struct cluster *cluster, const struct varve_options *given,
-                                    bool creates, struct varve_db **ret_db,
+                                    bool may_create, struct varve_db **ret_db,
                                     struct varve_error *ret_error)
 {
     struct varve_options options = *given;
     options.replica = true;
-    options.create_if_missing = creates;
+    options.create_if_missing = may_create;
     enum varve_status status = varve_open(cluster->options.data_dir, &options, ret_db, ret_error);
     if (status != VARVE_CORRUPT)
         return status;
@@ -224,7 +224,7 @@ static enum varve_status prepare_store(struct cluster *cluster, const struct var
 {
     const char *dir = cluster->options.data_dir;
     enum varve_status status = node_wait_for_members(cluster) ? VARVE_OK : VARVE_CANCELLED;
-    if (status == VARVE_OK && node_creates(cluster)) {
+    if (status == VARVE_OK && node_may_create(cluster)) {
         struct link link;
         uint64_t history = 0, revision = 0;
         link_init(&link, cluster);
@@ -256,30 +256,30 @@ static enum varve_status prepare_store(struct cluster *cluster, const struct var
                          "one; to join, move its files elsewhere");
     status = varve_close(*db);
     *db = NULL;
-    return status == VARVE_OK ? fetch_discard_store(dir, ret_error)
+    return status == VARVE_OK ? snapshot_transfer_discard_store(dir, ret_error)
                               : error_set(ret_error, status, dir, STATUS_NO_OFFSET,
                                           "cannot close the store: %s", status_reason(status));
 }
 
 /* The claim comes first: from then on the log is kept for the checkpoint. */
-static enum varve_status fetch_and_open(struct cluster *cluster,
-                                        const struct varve_options *options,
-                                        struct varve_db **ret_db, struct varve_error *ret_error)
+static enum varve_status download_and_open(struct cluster *cluster,
+                                           const struct varve_options *options,
+                                           struct varve_db **ret_db, struct varve_error *ret_error)
 {
     start_thread(cluster, NODE_PROPOSER);
-    start_thread(cluster, NODE_KEEPER);
+    start_thread(cluster, NODE_MAINTENANCE);
     mutex_lock(&cluster->mu.lock);
-    while (cluster_state(cluster) == CLUSTER_JOINING && !node_stops(cluster))
+    while (cluster_state(cluster) == CLUSTER_JOINING && !node_stop_requested(cluster))
         cond_wait(&cluster->mu.changed, &cluster->mu.lock);
     mutex_unlock(&cluster->mu.lock);
 
     const uint64_t began_ms = monotonic_ms();
     uint32_t wait_ms = 0;
-    while (!node_stops(cluster) && !node_download_snapshot(cluster, &wait_ms)) {
-        if (node_sleep(cluster, FETCH_PAUSE_MS) && monotonic_ms() > began_ms + FETCH_QUIET_MS)
+    while (!node_stop_requested(cluster) && !node_download_snapshot(cluster, &wait_ms)) {
+        if (node_sleep(cluster, TRANSFER_PAUSE_MS) && monotonic_ms() > began_ms + TRANSFER_QUIET_MS)
             node_warn(cluster, "waiting for a ready node that can give this one its store");
     }
-    if (node_stops(cluster))
+    if (node_stop_requested(cluster))
         return VARVE_CANCELLED;
     return open_store(cluster, options, false, ret_db, ret_error);
 }
@@ -312,7 +312,7 @@ enum varve_status cluster_open(struct cluster *cluster, const struct varve_optio
         (status == VARVE_OK && !varve_replica_position(db, NULL, NULL)))
         status = prepare_store(cluster, options, &db, ret_error);
     if (status == VARVE_OK && db == NULL)
-        status = fetch_and_open(cluster, options, &db, ret_error);
+        status = download_and_open(cluster, options, &db, ret_error);
 
     /* If the node has stopped by itself, its reason says more than a cancellation. */
     if (status != VARVE_OK) {
@@ -328,7 +328,7 @@ enum varve_status cluster_open(struct cluster *cluster, const struct varve_optio
 
     /* Publish the store, and start the threads that use it. */
     atomic_store(&cluster->db, db);
-    keeper_measure_room(cluster);
+    maintenance_measure_headroom(cluster);
     mutex_lock(&cluster->mu.lock);
     if (cluster_state(cluster) == CLUSTER_FETCHING)
         node_set_state_locked(cluster, CLUSTER_CATCHING_UP);
@@ -344,7 +344,7 @@ enum varve_status cluster_open(struct cluster *cluster, const struct varve_optio
 static enum varve_status prepare(struct cluster *cluster, struct varve_write_request *request)
 {
     struct varve_proposal proposal = {0};
-    if (node_stops(cluster))
+    if (node_stop_requested(cluster))
         return VARVE_CANCELLED;
     if (cluster_state(cluster) != CLUSTER_READY)
         return status_raise(VARVE_NO_QUORUM);
@@ -369,9 +369,9 @@ void cluster_submit(struct cluster *cluster, struct varve_write_request *list)
     while (list != NULL) {
         struct varve_write_request *request = list;
         list = list->next;
-        if (request->status != VARVE_OK || node_stops(cluster)) {
+        if (request->status != VARVE_OK || node_stop_requested(cluster)) {
             requests_finish(&finished, request,
-                            node_stops(cluster) ? VARVE_CANCELLED : request->status);
+                            node_stop_requested(cluster) ? VARVE_CANCELLED : request->status);
             continue;
         }
         if (request->batch == NULL)
@@ -379,7 +379,7 @@ void cluster_submit(struct cluster *cluster, struct varve_write_request *list)
         queue_add(&cluster->mu.queue, request, now_ms, &finished);
     }
 
-    node_wake_lane_locked(cluster);
+    node_wake_channel_locked(cluster);
     mutex_unlock(&cluster->mu.lock);
     requests_deliver(&finished);
 }
@@ -454,7 +454,7 @@ void cluster_stats_read(struct cluster *cluster, struct cluster_stats *ret_stats
         varve_replica_position(atomic_load(&cluster->db), &applied, &synced);
     mutex_lock(&cluster->mu.lock);
     *ret_stats = cluster->mu.stats;
-    ret_stats->room_bytes = cluster->mu.space.room_bytes;
+    ret_stats->headroom_bytes = cluster->mu.space.headroom_bytes;
     mutex_unlock(&cluster->mu.lock);
     ret_stats->ready = cluster_state(cluster) == CLUSTER_READY;
     ret_stats->version = applied.version;
@@ -470,7 +470,7 @@ void cluster_stats_read(struct cluster *cluster, struct cluster_stats *ret_stats
     ret_stats->format = atomic_load(&cluster->format);
     ret_stats->puts_refused = cluster_why_no_puts(cluster) != NULL;
     ret_stats->member_changes = atomic_load(&cluster->member_index);
-    ret_stats->fetched_bytes = atomic_load(&cluster->fetched_bytes);
+    ret_stats->transferred_bytes = atomic_load(&cluster->transferred_bytes);
 }
 
 /* The operator's requests */

@@ -28,7 +28,7 @@ struct members;
 /* Texts are borrowed until cluster_free, and are "" where they are not set. */
 struct cluster_options {
     const char *name, *node_name;
-    bool creates; /* if etcd holds no cluster yet, create it from this node's store */
+    bool may_create; /* if etcd holds no cluster yet, create it from this node's store */
     const char *data_dir;
     const char *endpoints; /* etcd's URLs with commas, nearest first, if the operator runs it */
     /* Otherwise etcd is a child of this process (members/members.h), and needs: */
@@ -104,7 +104,8 @@ uint64_t cluster_out_of_space_ms(struct cluster *cluster);
  * VARVE_OK while the node continues. Otherwise it has stopped by itself, and `ret_error` says why:
  * VARVE_INVALID: its settings or its name do not fit the cluster. VARVE_CORRUPT, VARVE_UNSUPPORTED:
  * it cannot be sure that it has the same data as its peers. VARVE_HISTORY_GONE: it cannot continue
- * with its store, and a peer has one; close the store, call fetch_discard_store, and start again.
+ * with its store, and a peer has one; close the store, call snapshot_transfer_discard_store, and
+ * start again.
  */
 MUST_CHECK enum varve_status cluster_end(struct cluster *cluster, struct varve_error *ret_error);
 
@@ -117,7 +118,7 @@ MUST_CHECK enum varve_status cluster_end(struct cluster *cluster, struct varve_e
  *
  * VARVE_NO_QUORUM: the node is not ready, or the time is up; nothing is written.
  * VARVE_OUTCOME_UNKNOWN: the time is up after the batch was sent. VARVE_NO_SPACE: it has a put, for
- * which etcd, this node or most nodes lack the room. VARVE_CANCELLED, and the failures of
+ * which etcd, this node or most nodes lack the headroom. VARVE_CANCELLED, and the failures of
  * varve_batch_encode.
  */
 void cluster_submit(struct cluster *cluster, struct varve_write_request *list);
@@ -163,12 +164,12 @@ struct cluster_stats {
     uint64_t log_bytes;       /* now: in use in etcd */
     uint64_t log_bytes_limit; /* puts are refused above it */
     uint64_t puts_refused;    /* now: 1 if etcd or the disks are nearly full */
-    uint64_t room_bytes;      /* now: the disk space that this node has for puts */
-    uint64_t needs_healing;   /* now: 1 if it would replace its store if it could */
+    uint64_t headroom_bytes;  /* now: the disk space that this node has for puts */
+    uint64_t needs_resync;    /* now: 1 if it would replace its store if it could */
     uint64_t entries_proposed, entries_applied, batches_applied, bytes_applied, barriers;
     uint64_t resends, member_changes; /* entries that were sent again; moves to another member */
     uint64_t timeouts;                /* requests that ended without a quorum or an outcome */
-    uint64_t trims, fetched_bytes;
+    uint64_t trims, transferred_bytes;
     /* Of shards_stats_read. */
     uint64_t groups, groups_down, slots, slots_moving, slots_disputed; /* now */
     uint64_t redirects, forwards, holds;

@@ -33,7 +33,7 @@ static const char *why_not_ready_locked(struct cluster *cluster)
                "the alarm NOSPACE";
     if (state == CLUSTER_JOINING)
         return "this node waits for etcd and its cluster; its server log says which is missing";
-    if (state == CLUSTER_FETCHING && cluster->mu.fetch_lacks_space)
+    if (state == CLUSTER_FETCHING && cluster->mu.transfer_lacks_space)
         return "this node cannot fetch the store of a peer, because a disk is too full; its server "
                "log says which; make room there, or remove this node";
     if (state == CLUSTER_FETCHING)
@@ -95,15 +95,15 @@ uint64_t cluster_out_of_space_ms(struct cluster *cluster)
 
 void node_admit_locked(struct cluster *cluster)
 {
-    const uint64_t allowance_bytes = room_allowance(&cluster->mu.room);
+    const uint64_t write_quota_bytes = headroom_write_quota(&cluster->mu.headroom);
     enum node_refusal refusal = NODE_TAKES_PUTS;
-    if (room_own_allowance(&cluster->mu.room) == 0)
+    if (headroom_own_write_quota(&cluster->mu.headroom) == 0)
         refusal = NODE_DISK_IS_FULL;
-    else if (allowance_bytes == 0)
+    else if (write_quota_bytes == 0)
         refusal = NODE_PEERS_ARE_FULL;
     else if (cluster->mu.stats.log_bytes > cluster->mu.stats.log_bytes_limit)
         refusal = NODE_LOG_IS_FULL;
-    cluster->mu.queue.allowance_bytes = refusal == NODE_TAKES_PUTS ? allowance_bytes : 0;
+    cluster->mu.queue.write_quota_bytes = refusal == NODE_TAKES_PUTS ? write_quota_bytes : 0;
 
     if (atomic_exchange(&cluster->refusal, refusal) == (int)refusal)
         return;

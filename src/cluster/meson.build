@@ -10,10 +10,11 @@ endforeach
 # Lowest first: a file uses only files that are listed before it.
 cluster_sources = files('etcd/grpc.c', 'etcd/log.c', 'etcd/admin.c',
   'members/secret.c', 'members/credentials.c', 'members/hosts.c', 'members/folder.c',
-  'members/child.c', 'members/probe.c', 'members/join.c', 'members/care.c', 'members/members.c',
-  'queue.c', 'clock.c', 'room.c',
-  'served_files.c', 'checkpoints.c', 'fetch.c', 'node.c', 'health.c', 'proposer.c', 'applier.c',
-  'keeper.c', 'healer.c', 'cluster.c',
+  'members/child.c', 'members/probe.c', 'members/join.c', 'members/etcd_maintenance.c',
+  'members/members.c',
+  'queue.c', 'clock.c', 'headroom.c',
+  'served_files.c', 'checkpoints.c', 'snapshot_transfer.c', 'node.c', 'health.c',
+  'proposer.c', 'applier.c', 'maintenance.c', 'resync.c', 'cluster.c',
   'shards/placement.c', 'shards/move_page.c', 'shards/copier.c', 'shards/mover.c',
   'shards/shards.c', 'shards/peer_call.c', 'shards/claims.c')
 

@@ -6,8 +6,8 @@
 
 #include "base/hash.h"
 #include "base/minmax.h"
-#include "cluster/fetch.h"
 #include "cluster/members/members.h"
+#include "cluster/snapshot_transfer.h"
 #include "format/version.h"
 #include "os/sync.h"
 
@@ -33,15 +33,15 @@ enum cluster_state cluster_state(struct cluster *cluster)
 static void announce_locked(struct cluster *cluster)
 {
     cond_broadcast(&cluster->mu.changed);
-    for (size_t i = 0; i < LOG_LANES; i++)
-        cond_signal(&cluster->mu.lanes[i].wake);
+    for (size_t i = 0; i < LOG_PROPOSAL_CHANNELS; i++)
+        cond_signal(&cluster->mu.channels[i].wake);
     if (cluster->options.changed != NULL)
         cluster->options.changed(cluster->options.context);
 }
 
 void node_set_state_locked(struct cluster *cluster, enum cluster_state state)
 {
-    if (state == cluster_state(cluster) || node_stops(cluster))
+    if (state == cluster_state(cluster) || node_stop_requested(cluster))
         return;
     atomic_store(&cluster->state, state);
     log_write(&cluster->options.log, state == CLUSTER_CUT_OFF ? VARVE_LOG_WARNING : VARVE_LOG_INFO,
@@ -50,33 +50,33 @@ void node_set_state_locked(struct cluster *cluster, enum cluster_state state)
     announce_locked(cluster);
 }
 
-void node_wake_lane_locked(struct cluster *cluster)
+void node_wake_channel_locked(struct cluster *cluster)
 {
-    const size_t lane = queue_next_lane(&cluster->mu.queue);
-    if (lane < LOG_LANES &&
-        queue_due_ms(&cluster->mu.queue, monotonic_ms()) < cluster->mu.lanes[lane].wakes_ms)
-        cond_signal(&cluster->mu.lanes[lane].wake);
+    const size_t channel = queue_next_channel(&cluster->mu.queue);
+    if (channel < LOG_PROPOSAL_CHANNELS &&
+        queue_due_ms(&cluster->mu.queue, monotonic_ms()) < cluster->mu.channels[channel].wakes_ms)
+        cond_signal(&cluster->mu.channels[channel].wake);
 }
 
 bool node_sleep(struct cluster *cluster, uint64_t ms)
 {
     uint64_t until_ms = monotonic_ms() + ms;
     mutex_lock(&cluster->mu.lock);
-    while (!node_stops(cluster) && ms > 0) {
+    while (!node_stop_requested(cluster) && ms > 0) {
         cond_wait_for(&cluster->mu.changed, &cluster->mu.lock, ms);
         ms = left_of(until_ms, monotonic_ms());
     }
     mutex_unlock(&cluster->mu.lock);
-    return !node_stops(cluster);
+    return !node_stop_requested(cluster);
 }
 
 static void stop(struct cluster *cluster, const struct varve_error *reason)
 {
     struct requests finished = {0};
     mutex_lock(&cluster->mu.lock);
-    if (!node_stops(cluster) && reason != NULL)
+    if (!node_stop_requested(cluster) && reason != NULL)
         cluster->mu.end = *reason;
-    atomic_store(&cluster->stops, true);
+    atomic_store(&cluster->stop_requested, true);
     queue_expire(&cluster->mu.queue, UINT64_MAX, VARVE_CANCELLED, &finished);
     announce_locked(cluster);
     mutex_unlock(&cluster->mu.lock);
@@ -126,10 +126,10 @@ void node_warn(struct cluster *cluster, const char *format, ...)
     log_write(&cluster->options.log, is_due ? VARVE_LOG_WARNING : VARVE_LOG_DEBUG, "%s", text);
 }
 
-bool node_creates(struct cluster *cluster)
+bool node_may_create(struct cluster *cluster)
 {
     const struct cluster_options *options = &cluster->options;
-    return options->runs_etcd ? members_is_founder(options->members) : options->creates;
+    return options->runs_etcd ? members_is_founder(options->members) : options->may_create;
 }
 
 /* The format */
@@ -167,7 +167,7 @@ enum varve_status node_follow_format(struct cluster *cluster, const struct log_n
 static bool link_is_interrupted(void *context)
 {
     struct link *link = context;
-    return node_stops(link->cluster) ||
+    return node_stop_requested(link->cluster) ||
            link->member_index != atomic_load(&link->cluster->member_index);
 }
 
@@ -232,10 +232,10 @@ static void follow_members(struct cluster *cluster)
 bool node_wait_for_members(struct cluster *cluster)
 {
     mutex_lock(&cluster->mu.lock);
-    while (cluster->member_count == 0 && !node_stops(cluster))
+    while (cluster->member_count == 0 && !node_stop_requested(cluster))
         cond_wait(&cluster->mu.changed, &cluster->mu.lock);
     mutex_unlock(&cluster->mu.lock);
-    return !node_stops(cluster);
+    return !node_stop_requested(cluster);
 }
 
 void *resolver_main(void *context)
@@ -252,7 +252,7 @@ void *resolver_main(void *context)
         member_index = atomic_load(&cluster->member_index);
         due_ms = monotonic_ms() + RESOLVE_EVERY_MS;
 
-        for (size_t i = 0; i < cluster->member_count && !node_stops(cluster); i++) {
+        for (size_t i = 0; i < cluster->member_count && !node_stop_requested(cluster); i++) {
             mutex_lock(&cluster->mu.lock);
             struct node_member member = cluster->mu.members[i];
             mutex_unlock(&cluster->mu.lock);
@@ -356,7 +356,7 @@ enum varve_status link_read_origin(struct link *link, uint64_t history, uint64_t
             return status;
         if (status != VARVE_OK)
             link_failed(link, status);
-        if (status != VARVE_OK && node_stops(cluster))
+        if (status != VARVE_OK && node_stop_requested(cluster))
             return VARVE_CANCELLED;
     }
 
@@ -397,7 +397,7 @@ static void note_checkpoint_asked(void *context)
 {
     struct cluster *cluster = context;
     mutex_lock(&cluster->mu.lock);
-    cluster->mu.fetch_revision = cluster->mu.committed.revision;
+    cluster->mu.transfer_revision = cluster->mu.committed.revision;
     mutex_unlock(&cluster->mu.lock);
 }
 
@@ -412,7 +412,7 @@ static bool is_checkpoint_too_old(void *context)
 {
     struct cluster *cluster = context;
     mutex_lock(&cluster->mu.lock);
-    const uint64_t revision = cluster->mu.fetch_revision;
+    const uint64_t revision = cluster->mu.transfer_revision;
     mutex_unlock(&cluster->mu.lock);
 
     struct link link;
@@ -430,25 +430,25 @@ static bool is_checkpoint_too_old(void *context)
 }
 
 /* Describes a download into this node's directory. The caller sets the peer's URL. */
-static struct fetch fetch_make(struct cluster *cluster, uint32_t wait_ms)
+static struct snapshot_transfer transfer_make(struct cluster *cluster, uint32_t wait_ms)
 {
     const struct cluster_options *options = &cluster->options;
     mutex_lock(&cluster->mu.lock);
     const uint64_t history = cluster->mu.history;
     mutex_unlock(&cluster->mu.lock);
 
-    return (struct fetch){.ca_file = options->peer_ca_file,
-                          .token_file = options->peer_token_file,
-                          .insecure = options->insecure,
-                          .data_dir = options->data_dir,
-                          .history = history,
-                          .stops = &cluster->stops,
-                          .bytes = &cluster->fetched_bytes,
-                          .wait_ms = wait_ms,
-                          .asks = note_checkpoint_asked,
-                          .is_too_old = is_checkpoint_too_old,
-                          .context = cluster,
-                          .log = &options->log};
+    return (struct snapshot_transfer){.ca_file = options->peer_ca_file,
+                                      .token_file = options->peer_token_file,
+                                      .insecure = options->insecure,
+                                      .data_dir = options->data_dir,
+                                      .history = history,
+                                      .stop_requested = &cluster->stop_requested,
+                                      .bytes = &cluster->transferred_bytes,
+                                      .wait_ms = wait_ms,
+                                      .before_request = note_checkpoint_asked,
+                                      .is_too_old = is_checkpoint_too_old,
+                                      .context = cluster,
+                                      .log = &options->log};
 }
 
 /* Lists the other nodes that are ready. Nodes begin with different peers, and each with the same
@@ -474,47 +474,47 @@ static void report_peer_result(struct cluster *cluster, const struct cluster_nod
                                enum varve_status status, const struct varve_error *error)
 {
     mutex_lock(&cluster->mu.lock);
-    cluster->mu.fetch_lacks_space = status == VARVE_NO_SPACE;
+    cluster->mu.transfer_lacks_space = status == VARVE_NO_SPACE;
     mutex_unlock(&cluster->mu.lock);
 
     /* These two errors concern this node's directory, so another peer would not help. */
     if (status == VARVE_LOCKED || status == VARVE_INVALID)
         node_end(cluster, status, "cannot fetch into %s: %s", cluster->options.data_dir,
                  error->text);
-    else if (status != VARVE_OK && !node_stops(cluster))
+    else if (status != VARVE_OK && !node_stop_requested(cluster))
         node_warn(cluster, "cannot fetch from %s at %s: %s", peer->name, peer->url, error->text);
 }
 
 bool node_probe_snapshot(struct cluster *cluster, uint32_t *wait_ms, uint64_t *ret_bytes)
 {
-    struct fetch fetch = fetch_make(cluster, *wait_ms);
+    struct snapshot_transfer transfer = transfer_make(cluster, *wait_ms);
     struct cluster_node peers[CLUSTER_NODES_MAX];
     const size_t count = list_ready_peers(cluster, peers);
 
     enum varve_status status = VARVE_UNREACHABLE;
-    for (size_t i = 0; i < count && status != VARVE_OK && !node_stops(cluster); i++) {
+    for (size_t i = 0; i < count && status != VARVE_OK && !node_stop_requested(cluster); i++) {
         struct varve_error error = {0};
-        fetch.url = peers[i].url;
-        status = fetch_probe(&fetch, ret_bytes, &error);
+        transfer.url = peers[i].url;
+        status = snapshot_transfer_probe(&transfer, ret_bytes, &error);
         report_peer_result(cluster, &peers[i], status, &error);
     }
-    *wait_ms = fetch.wait_ms;
+    *wait_ms = transfer.wait_ms;
     return status == VARVE_OK;
 }
 
 bool node_download_snapshot(struct cluster *cluster, uint32_t *wait_ms)
 {
-    struct fetch fetch = fetch_make(cluster, *wait_ms);
+    struct snapshot_transfer transfer = transfer_make(cluster, *wait_ms);
     struct cluster_node peers[CLUSTER_NODES_MAX];
     const size_t count = list_ready_peers(cluster, peers);
 
     enum varve_status status = VARVE_UNREACHABLE;
-    for (size_t i = 0; i < count && status != VARVE_OK && !node_stops(cluster); i++) {
+    for (size_t i = 0; i < count && status != VARVE_OK && !node_stop_requested(cluster); i++) {
         struct varve_error error = {0};
-        fetch.url = peers[i].url;
-        status = fetch_store(&fetch, &error);
+        transfer.url = peers[i].url;
+        status = snapshot_transfer_run(&transfer, &error);
         report_peer_result(cluster, &peers[i], status, &error);
     }
-    *wait_ms = fetch.wait_ms;
+    *wait_ms = transfer.wait_ms;
     return status == VARVE_OK;
 }

@@ -10,8 +10,8 @@
 
 #include "cluster/checkpoints.h"
 #include "cluster/clock.h"
+#include "cluster/headroom.h"
 #include "cluster/queue.h"
-#include "cluster/room.h"
 #include "os/sync.h"
 
 #define NODE_HASHES 65536u /* running hashes that a node remembers */
@@ -21,12 +21,12 @@ enum node_thread {
     NODE_PROPOSER,
     NODE_APPLIER,
     NODE_SYNCER,
-    NODE_KEEPER,
-    NODE_HEALER,
+    NODE_MAINTENANCE,
+    NODE_RESYNC,
     NODE_RESOLVER,
     NODE_TIMER,
-    NODE_LANE, /* and the following ones: the lanes from 1 on */
-    NODE_THREADS = NODE_LANE + LOG_LANES - 1
+    NODE_CHANNEL, /* and the following ones: the proposal channels from 1 on */
+    NODE_THREADS = NODE_CHANNEL + LOG_PROPOSAL_CHANNELS - 1
 };
 
 /* Why a node refuses puts. */
@@ -41,16 +41,17 @@ struct cluster {
 
     _Atomic(struct varve_db *) db; /* NULL until the replica is open */
     _Atomic int state;             /* enum cluster_state; written under the lock */
-    atomic_bool stops;             /* written under the lock */
+    atomic_bool stop_requested;    /* written under the lock */
     _Atomic int refusal;           /* enum node_refusal */
     _Atomic uint32_t format;       /* in which it writes; only grows. 0 until the origin is read */
     atomic_size_t member_count;    /* of `mu.members`; written under the lock */
     _Atomic uint64_t member_index; /* only grows; modulo `member_count`, the member in use */
     _Atomic uint64_t wait_ms;      /* how long a member has for an entry */
-    _Atomic uint64_t fetched_bytes;
+    _Atomic uint64_t transferred_bytes;
     _Atomic uint64_t out_of_space_ms; /* for cluster_out_of_space_ms; the applier writes it */
-    atomic_size_t started_lanes;      /* beside lane 0 */
-    atomic_bool reclaims;             /* the keeper asks the syncer to have garbage removed */
+    atomic_size_t started_channels;   /* beside channel 0 */
+    atomic_bool
+        reclaim_requested; /* the maintenance thread asks the syncer to have garbage removed */
     struct checkpoints checkpoints;
 
     struct {
@@ -58,7 +59,7 @@ struct cluster {
         struct {
             struct cond wake;  /* there may be something to send */
             uint64_t wakes_ms; /* when its thread wakes by itself; 0: it is not waiting */
-        } lanes[LOG_LANES];
+        } channels[LOG_PROPOSAL_CHANNELS];
         struct cond changed; /* the state has changed, or the node stops */
         struct queue queue;
         struct varve_error end;
@@ -79,7 +80,7 @@ struct cluster {
 
         uint64_t timed_out_index; /* the `member_index` of the last timeout, plus 1 */
 
-        uint64_t claim_revision; /* the first fence of all lanes */
+        uint64_t claim_revision; /* the first fence of all proposal channels */
         /* This process's latest entry that is known to be in the log. */
         struct {
             uint64_t number, revision, at_ms;
@@ -88,12 +89,13 @@ struct cluster {
 
         struct node_clock clock;
 
-        struct room room;
-        struct { /* the keeper's figures for this node's record; see record.proto */
-            uint64_t room_bytes, room_version, refused_bytes;
+        struct headroom headroom;
+        struct { /* the maintenance thread's figures for this node's record; see record.proto */
+            uint64_t headroom_bytes, headroom_version, refused_bytes;
         } space;
-        uint64_t fetch_revision; /* a checkpoint that it asks for is at least here; 0: none yet */
-        bool fetch_lacks_space;  /* that is why its last attempt to fetch has failed */
+        uint64_t
+            transfer_revision;     /* a checkpoint that it asks for is at least here; 0: none yet */
+        bool transfer_lacks_space; /* that is why its last attempt to fetch has failed */
 
         uint64_t *hashes; /* owned: the running hash of version v is at v % NODE_HASHES */
         uint64_t first_hashed, last_hashed;
@@ -104,18 +106,19 @@ struct cluster {
     } mu;
 };
 
-static inline bool node_stops(struct cluster *cluster)
+static inline bool node_stop_requested(struct cluster *cluster)
 {
-    return atomic_load(&cluster->stops);
+    return atomic_load(&cluster->stop_requested);
 }
 
 void node_set_state_locked(struct cluster *cluster, enum cluster_state state);
 
-/* Call it after a change of the queue. Wakes the lane whose turn it is, if it has work sooner than
- * it would wake by itself. */
-void node_wake_lane_locked(struct cluster *cluster);
+/* Call it after a change of the queue. Wakes the proposal channel whose turn it is, if it has work
+ * sooner than it would wake by itself. */
+void node_wake_channel_locked(struct cluster *cluster);
 
-/* Sets the queue's allowance and `refusal`, after the room or the size of the log has changed. */
+/* Sets the queue's write quota and `refusal`, after the headroom or the size of the log has
+ * changed. */
 void node_admit_locked(struct cluster *cluster);
 
 /* True if a node whose record has not changed for `seen_ms` is probably down or cut off. */
@@ -139,7 +142,7 @@ void node_warn(struct cluster *cluster, const char *format, ...) PRINTF_LIKE(2, 
 bool node_wait_for_members(struct cluster *cluster);
 
 /* True if the node may begin the log with its store. */
-bool node_creates(struct cluster *cluster);
+bool node_may_create(struct cluster *cluster);
 
 /* Makes the node write its entries and files in `format`, unless it uses a newer one. If this build
  * does not know that, the node ends: VARVE_CANCELLED. */
@@ -175,30 +178,31 @@ MUST_CHECK enum varve_status link_read_origin(struct link *link, uint64_t histor
 
 /* Both ask the ready peers until one has made a checkpoint, and return false if none has. The first
  * only returns the checkpoint's size, and the second downloads it. `*wait_ms` is as in struct
- * fetch. */
+ * snapshot_transfer. */
 bool node_probe_snapshot(struct cluster *cluster, uint32_t *wait_ms, uint64_t *ret_bytes);
 bool node_download_snapshot(struct cluster *cluster, uint32_t *wait_ms);
 
 /* The main functions of the threads; `cluster` is a struct cluster. */
 void *proposer_main(void *cluster);
-void *lane_main(void *cluster);
+void *channel_main(void *cluster);
 void *applier_main(void *cluster);
 void *syncer_main(void *cluster);
-void *keeper_main(void *cluster);
-void *healer_main(void *cluster);
+void *maintenance_main(void *cluster);
+void *resync_main(void *cluster);
 void *resolver_main(void *cluster);
 
-/* Measures this node's room. The keeper does that each round. Needs the store. */
-void keeper_measure_room(struct cluster *cluster);
+/* Measures this node's headroom. The maintenance thread does that each round. Needs the store. */
+void maintenance_measure_headroom(struct cluster *cluster);
 
 /* The revision up to which the log may be trimmed, by the rule in README.md. `*majority` is what
  * two nodes had synced at the previous call, and is updated. 0: trim nothing. */
-uint64_t keeper_trim_revision(const struct log_nodes *nodes, bool is_too_large, uint64_t *majority);
+uint64_t maintenance_trim_revision(const struct log_nodes *nodes, bool is_too_large,
+                                   uint64_t *majority);
 /* The oldest revision that is kept for a node which fetches or catches up; UINT64_MAX: none. */
-uint64_t keeper_spared_revision(const struct log_nodes *nodes, uint64_t trimmed_revision,
-                                uint64_t log_bytes, uint64_t keep_bytes);
+uint64_t maintenance_spared_revision(const struct log_nodes *nodes, uint64_t trimmed_revision,
+                                     uint64_t log_bytes, uint64_t keep_bytes);
 
 /* True if two nodes other than `own_name` have synced the log up to `revision`. */
-bool healer_has_witnesses(const struct log_nodes *nodes, const char *own_name, uint64_t revision);
+bool resync_has_witnesses(const struct log_nodes *nodes, const char *own_name, uint64_t revision);
 
 #endif

@@ -1,10 +1,10 @@
 /*
- * The threads that write to the log, one for each lane. That of lane 0 begins:
+ * The threads that write to the log, one for each channel. That of channel 0 begins:
  * 1. It checks that etcd holds this store's cluster, or creates that.
  * 2. It claims the node's name, which fences the previous process.
- * Then each lane sends one entry at a time, to one member after the other, until that is in the
- * log. The queue says when it is a lane's turn. Lane 0 also sends the heartbeats, and the node's
- * record.
+ * Then each channel sends one entry at a time, to one member after the other, until that is in the
+ * log. The queue says when it is a channel's turn. Channel 0 also sends the heartbeats, and the
+ * node's record.
  */
 #include "base/minmax.h"
 #include "cluster/members/members.h"
@@ -16,19 +16,19 @@
 #define HEARTBEAT_MS 1000u
 #define STARTING_HEARTBEAT_MS 250u
 #define PROGRESS_MS 60000u /* a peer may take that long to make a checkpoint */
-#define IDLE_MS 60000u     /* after this, etcd or a router may have dropped a lane's connection */
+#define IDLE_MS 60000u /* after this, etcd or a router may have dropped a channel's connection */
 #define ORIGIN_POLL_MS 200u
 #define NO_MEMORY_PAUSE_MS 100u
 
 struct proposer {
     struct link link;
     struct cluster *cluster;
-    size_t lane;
-    bool claims;
-    uint64_t fence;   /* the revision of the lane's record */
+    size_t channel;
+    bool is_claim;
+    uint64_t fence;   /* the revision of the channel's record */
     uint64_t number;  /* of the present entry */
     uint64_t sent_ms; /* when that was first sent */
-    uint64_t used_ms; /* when the lane last needed its connection */
+    uint64_t used_ms; /* when the channel last needed its connection */
     /* A figure that grows as the node fetches and applies, and when it last has. */
     uint64_t progress, progress_ms;
     struct payload payload;
@@ -57,16 +57,16 @@ static enum varve_status check_origin(struct proposer *proposer)
     /* Wait until etcd has an origin. A node that may create the cluster puts its own there. */
     if (!node_wait_for_members(cluster))
         return VARVE_CANCELLED;
-    bool creates = node_creates(cluster) && position.version == 0;
+    bool may_create = node_may_create(cluster) && position.version == 0;
     uint64_t history = 0, revision = 0;
     enum varve_status status = VARVE_OK;
     for (;;) {
         status =
-            link_read_origin(&proposer->link, creates ? stats.history : 0, &history, &revision);
+            link_read_origin(&proposer->link, may_create ? stats.history : 0, &history, &revision);
         if (status != VARVE_NOT_FOUND)
             break;
         if (position.version > 0)
-            return node_end(cluster, cluster->options.creates ? VARVE_INVALID : VARVE_CORRUPT,
+            return node_end(cluster, cluster->options.may_create ? VARVE_INVALID : VARVE_CORRUPT,
                             "this store follows a log, but etcd holds no cluster; to create a new "
                             "cluster from it, first run `varve-tool cluster leave`");
         node_warn(cluster, "etcd holds no cluster yet; %s",
@@ -106,7 +106,7 @@ static enum varve_status find_fence(struct proposer *proposer)
             status = log_read_nodes(&proposer->link.channel, until_ms, &proposer->nodes);
         if (status != VARVE_OK)
             link_failed(&proposer->link, status);
-        if (node_stops(cluster))
+        if (node_stop_requested(cluster))
             return VARVE_CANCELLED;
     }
     for (size_t i = 0; i < nodes->count; i++) {
@@ -153,7 +153,7 @@ static void set_time(struct cluster *cluster, const struct varve_position *appli
 static bool makes_progress(struct proposer *proposer, uint64_t version)
 {
     const enum cluster_state state = cluster_state(proposer->cluster);
-    const uint64_t progress = version + atomic_load(&proposer->cluster->fetched_bytes);
+    const uint64_t progress = version + atomic_load(&proposer->cluster->transferred_bytes);
     if (progress != proposer->progress || proposer->progress_ms == 0) {
         proposer->progress = progress;
         proposer->progress_ms = monotonic_ms();
@@ -173,8 +173,8 @@ static enum varve_status encode_record(struct proposer *proposer,
     record.number = proposer->number;
     buf_clear(&proposer->record);
 
-    /* The records of the other lanes are only fences. That of lane 0 describes the node. */
-    if (proposer->lane > 0)
+    /* The records of the other channels are only fences. That of channel 0 describes the node. */
+    if (proposer->channel > 0)
         return grpc_message_append(&proposer->record, &record.base);
 
     record.url = (char *)cluster->options.peer_url;
@@ -195,9 +195,10 @@ static enum varve_status encode_record(struct proposer *proposer,
     /* A node that has synced nothing yet needs the log from where its snapshot transfer began. */
     mutex_lock(&cluster->mu.lock);
     if (synced->version == 0)
-        record.needed_revision = max_u64(cluster->mu.origin_revision, cluster->mu.fetch_revision);
-    record.room_bytes = cluster->mu.space.room_bytes;
-    record.room_version = cluster->mu.space.room_version;
+        record.needed_revision =
+            max_u64(cluster->mu.origin_revision, cluster->mu.transfer_revision);
+    record.headroom_bytes = cluster->mu.space.headroom_bytes;
+    record.headroom_version = cluster->mu.space.headroom_version;
     record.refused_bytes = cluster->mu.space.refused_bytes;
     mutex_unlock(&cluster->mu.lock);
 
@@ -211,7 +212,7 @@ static enum varve_status encode_entry(struct proposer *proposer,
 
     /* Batches for which nobody waits any more stay out of further copies of the entry. */
     mutex_lock(&cluster->mu.lock);
-    size_t count = cluster->mu.queue.lanes[proposer->lane].write_count == 0
+    size_t count = cluster->mu.queue.channels[proposer->channel].write_count == 0
                        ? 0
                        : proposer->payload.batches.size / sizeof(Record__Batch);
     mutex_unlock(&cluster->mu.lock);
@@ -239,7 +240,7 @@ static enum varve_status encode_entry(struct proposer *proposer,
     return status == VARVE_OK ? grpc_message_append(&proposer->entry, &entry.base) : status;
 }
 
-/* Encodes the entry and the lane's record, as of now. */
+/* Encodes the entry and the channel's record, as of now. */
 static enum varve_status encode(struct proposer *proposer)
 {
     struct varve_db *db = atomic_load(&proposer->cluster->db);
@@ -262,7 +263,7 @@ static void attempt_failed(struct proposer *proposer, enum varve_status status, 
     if (status != VARVE_CANCELLED)
         cluster->mu.is_etcd_full = log_is_over_quota(&proposer->link.channel);
 
-    /* Lanes that time out together count once. */
+    /* Channels that time out together count once. */
     const bool is_first = proposer->link.member_index + 1 != cluster->mu.timed_out_index;
     if (status == VARVE_BUSY && is_first) {
         cluster->mu.timed_out_index = proposer->link.member_index + 1;
@@ -277,9 +278,9 @@ static void attempt_succeeded(struct proposer *proposer, uint64_t took_ms, uint6
     struct cluster *cluster = proposer->cluster;
     proposer->link.failures = 0;
     mutex_lock(&cluster->mu.lock);
-    queue_responded(&cluster->mu.queue, proposer->lane, took_ms, wait_ms);
-    atomic_store(&cluster->wait_ms,
-                 queue_wait_after_response(&cluster->mu.queue, proposer->lane, took_ms, wait_ms));
+    queue_responded(&cluster->mu.queue, proposer->channel, took_ms, wait_ms);
+    atomic_store(&cluster->wait_ms, queue_wait_after_response(&cluster->mu.queue, proposer->channel,
+                                                              took_ms, wait_ms));
     mutex_unlock(&cluster->mu.lock);
 }
 
@@ -288,7 +289,7 @@ static bool find_applied(struct proposer *proposer, struct log_fence *ret_fence)
 {
     struct cluster *cluster = proposer->cluster;
     mutex_lock(&cluster->mu.lock);
-    const uint64_t revision = cluster->mu.queue.lanes[proposer->lane].applied_revision;
+    const uint64_t revision = cluster->mu.queue.channels[proposer->channel].applied_revision;
     if (revision == 0)
         cluster->mu.stats.resends++;
     mutex_unlock(&cluster->mu.lock);
@@ -300,11 +301,11 @@ static struct log_proposal proposal_of(const struct proposer *proposer)
 {
     const struct payload *payload = &proposer->payload;
     return (struct log_proposal){.node = proposer->cluster->options.node_name,
-                                 .lane = proposer->lane,
+                                 .channel_index = proposer->channel,
                                  .fence = proposer->fence,
                                  .entry = buf_slice(&proposer->entry),
                                  .record = buf_slice(&proposer->record),
-                                 .claims = proposer->claims,
+                                 .is_claim = proposer->is_claim,
                                  .part = payload->part,
                                  .part_id = payload->parts.id,
                                  .part_index = payload->part_index,
@@ -316,7 +317,7 @@ static bool send_entry(struct proposer *proposer, struct log_fence *ret_fence)
 {
     struct cluster *cluster = proposer->cluster;
     struct link *link = &proposer->link;
-    while (!node_stops(cluster)) {
+    while (!node_stop_requested(cluster)) {
         const uint64_t wait_ms = atomic_load(&cluster->wait_ms);
         enum varve_status status = link_connect(link, wait_ms);
         if (status == VARVE_OK)
@@ -338,16 +339,16 @@ static bool send_entry(struct proposer *proposer, struct log_fence *ret_fence)
     return false;
 }
 
-/* When lane 0 sends an entry even without requests. One that is not applied in time holds up only
- * its requests, so that the other nodes still learn how this one is. */
+/* When channel 0 sends an entry even without requests. One that is not applied in time holds up
+ * only its requests, so that the other nodes still learn how this one is. */
 static uint64_t heartbeat_due_ms_locked(const struct proposer *proposer, uint64_t now_ms)
 {
     struct cluster *cluster = proposer->cluster;
-    const struct lane *lane = &cluster->mu.queue.lanes[0];
+    const struct proposal_channel *channel = &cluster->mu.queue.channels[0];
     const uint64_t heartbeat_ms = min_u64(HEARTBEAT_MS, cluster->options.timeout_ms / 3);
-    if (lane_is_awaited(lane))
+    if (channel_is_awaited(channel))
         return now_ms + heartbeat_ms; /* look again then */
-    if (lane->applied_revision == 0)
+    if (channel->applied_revision == 0)
         return proposer->sent_ms + HEARTBEAT_MS;
     if (cluster_state(cluster) != CLUSTER_READY)
         return cluster->mu.clock.knows_time ? now_ms : proposer->sent_ms + STARTING_HEARTBEAT_MS;
@@ -357,32 +358,34 @@ static uint64_t heartbeat_due_ms_locked(const struct proposer *proposer, uint64_
 static uint64_t due_ms_locked(const struct proposer *proposer, uint64_t now_ms)
 {
     const struct queue *queue = &proposer->cluster->mu.queue;
-    if (proposer->claims)
+    if (proposer->is_claim)
         return now_ms;
     const uint64_t due_ms =
-        proposer->lane == 0 ? heartbeat_due_ms_locked(proposer, now_ms) : now_ms + IDLE_MS;
-    return queue_next_lane(queue) == proposer->lane ? min_u64(due_ms, queue_due_ms(queue, now_ms))
-                                                    : due_ms;
+        proposer->channel == 0 ? heartbeat_due_ms_locked(proposer, now_ms) : now_ms + IDLE_MS;
+    return queue_next_channel(queue) == proposer->channel
+               ? min_u64(due_ms, queue_due_ms(queue, now_ms))
+               : due_ms;
 }
 
 static bool wait_until_due(struct proposer *proposer)
 {
     struct cluster *cluster = proposer->cluster;
     mutex_lock(&cluster->mu.lock);
-    while (!node_stops(cluster)) {
+    while (!node_stop_requested(cluster)) {
         const uint64_t now_ms = monotonic_ms();
         const uint64_t due_ms = due_ms_locked(proposer, now_ms);
         if (due_ms <= now_ms)
             break;
-        cluster->mu.lanes[proposer->lane].wakes_ms = due_ms;
-        cond_wait_for(&cluster->mu.lanes[proposer->lane].wake, &cluster->mu.lock, due_ms - now_ms);
+        cluster->mu.channels[proposer->channel].wakes_ms = due_ms;
+        cond_wait_for(&cluster->mu.channels[proposer->channel].wake, &cluster->mu.lock,
+                      due_ms - now_ms);
     }
-    cluster->mu.lanes[proposer->lane].wakes_ms = 0;
+    cluster->mu.channels[proposer->channel].wakes_ms = 0;
     mutex_unlock(&cluster->mu.lock);
-    return !node_stops(cluster);
+    return !node_stop_requested(cluster);
 }
 
-/* VARVE_END: another lane has taken the requests meanwhile. VARVE_NO_MEMORY. */
+/* VARVE_END: another channel has taken the requests meanwhile. VARVE_NO_MEMORY. */
 static enum varve_status take_if_due(struct proposer *proposer)
 {
     struct cluster *cluster = proposer->cluster;
@@ -391,20 +394,20 @@ static enum varve_status take_if_due(struct proposer *proposer)
     const uint64_t now_ms = monotonic_ms();
     const enum varve_status status =
         due_ms_locked(proposer, now_ms) <= now_ms
-            ? queue_take(queue, proposer->lane, now_ms, &proposer->payload)
+            ? queue_take(queue, proposer->channel, now_ms, &proposer->payload)
             : VARVE_END;
     if (status == VARVE_OK) {
         proposer->number = queue->last_number;
         proposer->sent_ms = now_ms;
         proposer->fence = max_u64(proposer->fence, cluster->mu.claim_revision);
         clock_note_sent(&cluster->mu.clock, proposer->number, now_ms);
-        node_wake_lane_locked(cluster);
+        node_wake_channel_locked(cluster);
     }
     mutex_unlock(&cluster->mu.lock);
     return status;
 }
 
-/* Waits for the lane's turn, and starts its next entry. False: the node stops. */
+/* Waits for the channel's turn, and starts its next entry. False: the node stops. */
 static bool take_entry(struct proposer *proposer)
 {
     struct cluster *cluster = proposer->cluster;
@@ -438,7 +441,7 @@ static bool has_taken_effect(const struct proposer *proposer, const struct log_f
                              fence->number == proposer->number);
 }
 
-/* Frees the lane. `revision` is that of its entry, or 0 if that can never get into the log. */
+/* Frees the channel. `revision` is that of its entry, or 0 if that can never get into the log. */
 static void note_settled(struct proposer *proposer, uint64_t revision)
 {
     struct cluster *cluster = proposer->cluster;
@@ -452,8 +455,8 @@ static void note_settled(struct proposer *proposer, uint64_t revision)
         cluster->mu.stats.entries_proposed++;
     cluster->mu.is_resending = cluster->mu.is_etcd_full = false;
 
-    queue_settled(&cluster->mu.queue, proposer->lane);
-    node_wake_lane_locked(cluster);
+    queue_settled(&cluster->mu.queue, proposer->channel);
+    node_wake_channel_locked(cluster);
     mutex_unlock(&cluster->mu.lock);
 }
 
@@ -466,14 +469,14 @@ static bool claim(struct proposer *proposer)
         varve_replica_position(db, &position, NULL);
 
     /* An entry of the previous process may still arrive, and move the fence. */
-    proposer->claims = true;
-    while (proposer->claims) {
+    proposer->is_claim = true;
+    while (proposer->is_claim) {
         struct log_fence fence;
         if (!take_entry(proposer) || !send_entry(proposer, &fence))
             return false;
         proposer->fence = fence.revision;
-        proposer->claims = !has_taken_effect(proposer, &fence);
-        note_settled(proposer, proposer->claims ? 0 : fence.revision);
+        proposer->is_claim = !has_taken_effect(proposer, &fence);
+        note_settled(proposer, proposer->is_claim ? 0 : fence.revision);
     }
 
     if (proposer->fence <= position.log_revision) {
@@ -511,14 +514,14 @@ static void propose(struct proposer *proposer)
     }
 }
 
-static void run_lane(struct cluster *cluster, size_t lane)
+static void run_channel(struct cluster *cluster, size_t channel)
 {
-    struct proposer proposer = {.cluster = cluster, .lane = lane};
+    struct proposer proposer = {.cluster = cluster, .channel = channel};
     link_init(&proposer.link, cluster);
 
-    /* The other lanes send only requests, and a node takes none before its claim. */
-    if (lane > 0 || (check_origin(&proposer) == VARVE_OK && find_fence(&proposer) == VARVE_OK &&
-                     claim(&proposer)))
+    /* The other channels send only requests, and a node takes none before its claim. */
+    if (channel > 0 || (check_origin(&proposer) == VARVE_OK && find_fence(&proposer) == VARVE_OK &&
+                        claim(&proposer)))
         propose(&proposer);
 
     grpc_close(&proposer.link.channel);
@@ -530,13 +533,13 @@ static void run_lane(struct cluster *cluster, size_t lane)
 
 void *proposer_main(void *cluster)
 {
-    run_lane(cluster, 0);
+    run_channel(cluster, 0);
     return NULL;
 }
 
-void *lane_main(void *context)
+void *channel_main(void *context)
 {
     struct cluster *cluster = context;
-    run_lane(cluster, atomic_fetch_add(&cluster->started_lanes, 1) + 1);
+    run_channel(cluster, atomic_fetch_add(&cluster->started_channels, 1) + 1);
     return NULL;
 }

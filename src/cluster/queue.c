@@ -1,7 +1,7 @@
 /*
  * An entry takes all waiting barriers, a part or the end of a large batch, and the writes that fit,
- * in their order. A write lets others pass if it does not fit the entry or the allowance, or gives
- * way to a contender. Waiting writes are concurrent, so any order of them is linearizable.
+ * in their order. A write lets others pass if it does not fit the entry or the write quota, or
+ * gives way to a contender. Waiting writes are concurrent, so any order of them is linearizable.
  */
 #include "cluster/queue.h"
 
@@ -72,9 +72,10 @@ void payload_deinit(struct payload *payload)
 void queue_deinit(struct queue *queue)
 {
     assert(queue->writes.first == NULL);
-    for (struct lane *lane = queue->lanes; lane < queue->lanes + LOG_LANES; lane++) {
-        assert(!lane_is_awaited(lane));
-        buf_deinit(&lane->writes);
+    for (struct proposal_channel *channel = queue->channels;
+         channel < queue->channels + LOG_PROPOSAL_CHANNELS; channel++) {
+        assert(!channel_is_awaited(channel));
+        buf_deinit(&channel->writes);
     }
 }
 
@@ -96,9 +97,9 @@ static uint64_t put_bytes_of(struct varve_write_request *request)
     return proposal->has_puts ? proposal->unpacked_bytes : 0;
 }
 
-static bool exceeds_allowance(const struct queue *queue, struct varve_write_request *request)
+static bool exceeds_write_quota(const struct queue *queue, struct varve_write_request *request)
 {
-    return put_bytes_of(request) > queue->allowance_bytes;
+    return put_bytes_of(request) > queue->write_quota_bytes;
 }
 
 static void refuse(struct queue *queue, struct varve_write_request *request,
@@ -111,7 +112,7 @@ static void refuse(struct queue *queue, struct varve_write_request *request,
 static void add_write(struct queue *queue, struct varve_write_request *request,
                       struct requests *finished)
 {
-    if (exceeds_allowance(queue, request)) {
+    if (exceeds_write_quota(queue, request)) {
         refuse(queue, request, finished);
     } else if (bytes_of(request).size > queue->entry_bytes) {
         push(&queue->large, request);
@@ -143,7 +144,7 @@ void queue_refuse_puts(struct queue *queue, struct requests *finished)
 
     for (size_t i = 0; i < QUEUE_UPLOADS_MAX; i++) {
         struct upload *upload = &queue->uploads[i];
-        if (upload->request != NULL && exceeds_allowance(queue, upload->request)) {
+        if (upload->request != NULL && exceeds_write_quota(queue, upload->request)) {
             refuse(queue, upload->request, finished);
             upload->request = NULL;
         }
@@ -171,19 +172,19 @@ static bool gives_way(const struct queue *queue, struct varve_write_request *req
                                              request->tries - 1, queue->node);
 }
 
-/* What is left of the allowance. */
+/* What is left of the write quota. */
 static uint64_t spare_bytes(const struct queue *queue)
 {
     uint64_t in_flight_bytes = 0;
-    for (size_t i = 0; i < LOG_LANES; i++)
-        in_flight_bytes += queue->lanes[i].put_bytes;
-    return left_of(queue->allowance_bytes, in_flight_bytes);
+    for (size_t i = 0; i < LOG_PROPOSAL_CHANNELS; i++)
+        in_flight_bytes += queue->channels[i].put_bytes;
+    return left_of(queue->write_quota_bytes, in_flight_bytes);
 }
 
 static bool is_in_doubt(const struct queue *queue)
 {
-    for (size_t i = 0; i < LOG_LANES; i++) {
-        if (queue->lanes[i].is_in_doubt)
+    for (size_t i = 0; i < LOG_PROPOSAL_CHANNELS; i++) {
+        if (queue->channels[i].is_in_doubt)
             return true;
     }
     return false;
@@ -202,9 +203,10 @@ static uint64_t writes_due_ms(const struct queue *queue, uint64_t now_ms)
 static size_t settled_parts(const struct queue *queue, const struct upload *upload)
 {
     size_t count = upload->taken_parts;
-    for (const struct lane *lane = queue->lanes; lane < queue->lanes + LOG_LANES; lane++) {
-        if (lane->is_unsettled && lane->part_id == upload->id)
-            count = min_u64(count, lane->part_index);
+    for (const struct proposal_channel *channel = queue->channels;
+         channel < queue->channels + LOG_PROPOSAL_CHANNELS; channel++) {
+        if (channel->is_unsettled && channel->part_id == upload->id)
+            count = min_u64(count, channel->part_index);
     }
     return count;
 }
@@ -230,18 +232,18 @@ static size_t next_upload(const struct queue *queue)
     return unfinished == QUEUE_UPLOADS_MAX && queue->large.first != NULL ? free : unfinished;
 }
 
-static bool lane_is_busy(const struct lane *lane)
+static bool channel_is_busy(const struct proposal_channel *channel)
 {
-    return lane->is_unsettled || lane->is_unapplied || lane_is_awaited(lane);
+    return channel->is_unsettled || channel->is_unapplied || channel_is_awaited(channel);
 }
 
-size_t queue_next_lane(const struct queue *queue)
+size_t queue_next_channel(const struct queue *queue)
 {
-    for (size_t i = 0; i <= queue->last_open_lane; i++) {
-        if (!lane_is_busy(&queue->lanes[i]))
+    for (size_t i = 0; i <= queue->last_open_channel; i++) {
+        if (!channel_is_busy(&queue->channels[i]))
             return i;
     }
-    return LOG_LANES;
+    return LOG_PROPOSAL_CHANNELS;
 }
 
 /* When one of the writes that fit an entry may go; UINT64_MAX: not by waiting alone. */
@@ -260,14 +262,14 @@ static uint64_t small_writes_due_ms(const struct queue *queue, uint64_t now_ms)
 
 uint64_t queue_due_ms(const struct queue *queue, uint64_t now_ms)
 {
-    const size_t lane = queue_next_lane(queue);
-    if (lane == LOG_LANES || is_in_doubt(queue))
+    const size_t channel = queue_next_channel(queue);
+    if (channel == LOG_PROPOSAL_CHANNELS || is_in_doubt(queue))
         return UINT64_MAX;
 
     uint64_t due_ms = queue->barriers.first != NULL ? now_ms : small_writes_due_ms(queue, now_ms);
 
     /* Beside another entry, one that is not full gathers requests for a moment. */
-    if (lane > 0 && queue->writes_bytes < queue->entry_bytes)
+    if (channel > 0 && queue->writes_bytes < queue->entry_bytes)
         due_ms = max_u64(due_ms, queue->taken_ms + QUEUE_GATHER_MS);
 
     if (next_upload(queue) < QUEUE_UPLOADS_MAX)
@@ -280,16 +282,16 @@ uint64_t queue_due_ms(const struct queue *queue, uint64_t now_ms)
 /* An entry that is being filled. queue_take has reserved all its memory. */
 struct filling {
     struct queue *queue;
-    struct lane *lane;
+    struct proposal_channel *channel;
     struct payload *payload;
     size_t used_bytes, unpacked_bytes;
     bool is_closed; /* no further batch may follow */
 };
 
-static struct varve_write_request **writes_of(struct lane *lane, size_t *ret_count)
+static struct varve_write_request **writes_of(struct proposal_channel *channel, size_t *ret_count)
 {
-    *ret_count = lane->writes.size / sizeof(struct varve_write_request *);
-    return (struct varve_write_request **)(void *)lane->writes.data;
+    *ret_count = channel->writes.size / sizeof(struct varve_write_request *);
+    return (struct varve_write_request **)(void *)channel->writes.data;
 }
 
 static struct varve_slice copy_bytes(struct filling *entry, struct varve_slice bytes)
@@ -315,14 +317,14 @@ static Record__Batch *add_batch(struct filling *entry, struct varve_write_reques
     batch->encoded.len = bytes.size;
     batch->encoded.data = (uint8_t *)copy_bytes(entry, bytes).data;
 
-    struct lane *lane = entry->lane;
+    struct proposal_channel *channel = entry->channel;
     size_t count = 0;
-    writes_of(lane, &count)[lane->write_count++] = request;
-    lane->writes.size += sizeof request;
-    lane->put_bytes += put_bytes_of(request);
+    writes_of(channel, &count)[channel->write_count++] = request;
+    channel->writes.size += sizeof request;
+    channel->put_bytes += put_bytes_of(request);
 
     entry->unpacked_bytes += proposal->unpacked_bytes;
-    entry->is_closed = proposal->ends_entry || lane->write_count == BATCHES_MAX;
+    entry->is_closed = proposal->ends_entry || channel->write_count == BATCHES_MAX;
     return batch;
 }
 
@@ -333,7 +335,7 @@ static void take_upload(struct filling *entry, struct upload *upload, uint64_t n
     struct payload *payload = entry->payload;
     const size_t part_bytes = queue->entry_bytes - queue->entry_bytes / 8;
     if (upload->id == 0) {
-        *upload = (struct upload){.id = entry->lane->number, .request = pop(&queue->large)};
+        *upload = (struct upload){.id = entry->channel->number, .request = pop(&queue->large)};
         upload->part_count = (bytes_of(upload->request).size - 1) / part_bytes;
     }
     queue->upload_ms = now_ms;
@@ -358,8 +360,8 @@ static void take_upload(struct filling *entry, struct upload *upload, uint64_t n
     if (payload->parts.count == upload->taken_parts)
         payload->parts.count++;
     payload->part = copy_bytes(entry, varve_slice_of(rest.data, part_bytes));
-    payload->part_index = entry->lane->part_index = upload->taken_parts++;
-    entry->lane->part_id = upload->id;
+    payload->part_index = entry->channel->part_index = upload->taken_parts++;
+    entry->channel->part_id = upload->id;
     upload->hash = log_hash_part(upload->hash, payload->part);
 }
 
@@ -367,7 +369,7 @@ static bool fits(const struct filling *entry, const struct varve_proposal *propo
 {
     if (entry->used_bytes + proposal->bytes.size > entry->queue->entry_bytes)
         return false;
-    return entry->lane->write_count == 0 ||
+    return entry->channel->write_count == 0 ||
            (!proposal->begins_entry &&
             entry->unpacked_bytes + proposal->unpacked_bytes <= QUEUE_UNPACKED_BYTES_MAX);
 }
@@ -433,40 +435,41 @@ static uint64_t take_abandoned(struct queue *queue)
 enum varve_status queue_take(struct queue *queue, size_t index, uint64_t now_ms,
                              struct payload *payload)
 {
-    struct lane *lane = &queue->lanes[index];
-    assert(!lane->is_unsettled && !lane_is_awaited(lane));
+    struct proposal_channel *channel = &queue->channels[index];
+    assert(!channel->is_unsettled && !channel_is_awaited(channel));
 
     /* Reuse the buffers, and reserve their full size now, so that filling the entry cannot fail. */
     *payload = (struct payload){.bytes = payload->bytes, .batches = payload->batches};
     buf_clear(&payload->batches);
     buf_clear(&payload->bytes);
-    buf_clear(&lane->writes);
+    buf_clear(&channel->writes);
     if (buf_reserve(&payload->batches, BATCHES_MAX * sizeof(Record__Batch)) != VARVE_OK ||
         buf_reserve(&payload->bytes, queue->entry_bytes) != VARVE_OK ||
-        buf_reserve(&lane->writes, BATCHES_MAX * sizeof(void *)) != VARVE_OK)
+        buf_reserve(&channel->writes, BATCHES_MAX * sizeof(void *)) != VARVE_OK)
         return VARVE_NO_MEMORY;
 
     /* Begin the entry, and note whether others are in flight beside it. */
-    *lane = (struct lane){.number = ++queue->last_number,
-                          .taken_ms = now_ms,
-                          .is_unapplied = true,
-                          .is_alone = true,
-                          .writes = lane->writes};
-    for (struct lane *other = queue->lanes; other < queue->lanes + LOG_LANES; other++) {
+    *channel = (struct proposal_channel){.number = ++queue->last_number,
+                                         .taken_ms = now_ms,
+                                         .is_unapplied = true,
+                                         .is_alone = true,
+                                         .writes = channel->writes};
+    for (struct proposal_channel *other = queue->channels;
+         other < queue->channels + LOG_PROPOSAL_CHANNELS; other++) {
         if (other->is_unsettled)
-            lane->is_alone = other->is_alone = false;
+            channel->is_alone = other->is_alone = false;
     }
-    lane->is_unsettled = true;
+    channel->is_unsettled = true;
 
     /* Leave the entry empty while an earlier write has an unknown outcome: requests must not
      * overtake that write. */
     if (!is_in_doubt(queue)) {
-        lane->barriers = queue->barriers;
+        channel->barriers = queue->barriers;
         queue->barriers = (struct requests){0};
         if (writes_due_ms(queue, now_ms) == now_ms)
-            take_batches(&(struct filling){queue, lane, payload}, now_ms);
+            take_batches(&(struct filling){queue, channel, payload}, now_ms);
     }
-    if (lane_is_awaited(lane))
+    if (channel_is_awaited(channel))
         queue->taken_ms = now_ms;
 
     /* Let the entry also delete the parts of a large batch that nobody waits for any more. */
@@ -477,29 +480,29 @@ enum varve_status queue_take(struct queue *queue, size_t index, uint64_t now_ms,
 
 /* Pace */
 
-void queue_responded(struct queue *queue, size_t lane, uint64_t took_ms, uint64_t wait_ms)
+void queue_responded(struct queue *queue, size_t channel, uint64_t took_ms, uint64_t wait_ms)
 {
     /* A lone entry has waited for no other. If it is slow, etcd's leader may be further away now.
      */
     if (queue->fastest_ms == 0 || took_ms <= queue->fastest_ms)
         queue->fastest_ms = max_u64(took_ms, 1);
-    else if (queue->lanes[lane].is_alone)
+    else if (queue->channels[channel].is_alone)
         queue->fastest_ms += 1 + (took_ms - queue->fastest_ms) / 8;
 
     const bool is_slow = took_ms > min_u64(2 * queue->fastest_ms + SLOW_RESPONSE_MS, wait_ms / 2);
-    if (is_slow && queue->last_open_lane > 0)
-        queue->last_open_lane--;
-    else if (!is_slow && lane == queue->last_open_lane && lane + 1 < LOG_LANES)
-        queue->last_open_lane++;
+    if (is_slow && queue->last_open_channel > 0)
+        queue->last_open_channel--;
+    else if (!is_slow && channel == queue->last_open_channel && channel + 1 < LOG_PROPOSAL_CHANNELS)
+        queue->last_open_channel++;
 }
 
 void queue_failed(struct queue *queue)
 {
-    queue->last_open_lane = 0;
+    queue->last_open_channel = 0;
     queue->fastest_ms = 0;
 }
 
-uint64_t queue_wait_after_response(struct queue *queue, size_t lane, uint64_t took_ms,
+uint64_t queue_wait_after_response(struct queue *queue, size_t channel, uint64_t took_ms,
                                    uint64_t wait_ms)
 {
     queue->timed_out_ms = 0;
@@ -510,7 +513,7 @@ uint64_t queue_wait_after_response(struct queue *queue, size_t lane, uint64_t to
         return max_u64(wait_ms / 2, QUEUE_WAIT_MS_MIN);
 
     /* Only an entry that has queued behind no other shows the distance. */
-    if (took_ms > wait_ms / 4 && queue->lanes[lane].is_alone && 2 * wait_ms <= long_ms)
+    if (took_ms > wait_ms / 4 && queue->channels[channel].is_alone && 2 * wait_ms <= long_ms)
         return min_u64(2 * wait_ms, QUEUE_WAIT_MS_MAX);
     return wait_ms;
 }
@@ -524,9 +527,9 @@ uint64_t queue_wait_after_timeout(struct queue *queue, uint64_t wait_ms)
 
 /* Ending */
 
-void queue_settled(struct queue *queue, size_t lane)
+void queue_settled(struct queue *queue, size_t channel)
 {
-    queue->lanes[lane].is_unsettled = queue->lanes[lane].is_in_doubt = false;
+    queue->channels[channel].is_unsettled = queue->channels[channel].is_in_doubt = false;
 }
 
 static void note_contender(struct queue *queue, const char *node, uint32_t tries,
@@ -547,11 +550,11 @@ static void note_contender(struct queue *queue, const char *node, uint32_t tries
     }
 }
 
-static void finish_lane(struct lane *lane, size_t batch_count, const struct varve_applied *results,
-                        struct requests *finished)
+static void finish_channel(struct proposal_channel *channel, size_t batch_count,
+                           const struct varve_applied *results, struct requests *finished)
 {
     size_t count = 0;
-    struct varve_write_request **writes = writes_of(lane, &count);
+    struct varve_write_request **writes = writes_of(channel, &count);
 
     /* An entry with other batches than the in-flight one leaves their outcome unknown. */
     for (size_t i = 0; count == batch_count && i < count; i++) {
@@ -562,10 +565,10 @@ static void finish_lane(struct lane *lane, size_t batch_count, const struct varv
         requests_finish(finished, writes[i], results[i].status);
         writes[i]->revision = results[i].revision;
         writes[i] = NULL;
-        lane->write_count--;
+        channel->write_count--;
     }
-    while (lane->barriers.first != NULL)
-        requests_finish(finished, pop(&lane->barriers), VARVE_OK);
+    while (channel->barriers.first != NULL)
+        requests_finish(finished, pop(&channel->barriers), VARVE_OK);
 }
 
 void queue_applied(struct queue *queue, const Record__Entry *entry, uint64_t own_revision,
@@ -574,13 +577,14 @@ void queue_applied(struct queue *queue, const Record__Entry *entry, uint64_t own
     for (size_t i = 0; i < entry->n_batches; i++)
         note_contender(queue, entry->node, entry->batches[i]->tries, results[i].status, now_ms);
 
-    for (struct lane *lane = queue->lanes; lane < queue->lanes + LOG_LANES; lane++) {
-        if (own_revision == 0 || entry->number != lane->number)
+    for (struct proposal_channel *channel = queue->channels;
+         channel < queue->channels + LOG_PROPOSAL_CHANNELS; channel++) {
+        if (own_revision == 0 || entry->number != channel->number)
             continue;
-        lane->applied_revision = own_revision;
-        lane->is_unapplied = false;
-        lane->put_bytes = 0;
-        finish_lane(lane, entry->n_batches, results, finished);
+        channel->applied_revision = own_revision;
+        channel->is_unapplied = false;
+        channel->put_bytes = 0;
+        finish_channel(channel, entry->n_batches, results, finished);
     }
 }
 
@@ -589,23 +593,23 @@ static bool first_is_overdue(const struct requests *list, uint64_t now_ms)
     return list->first != NULL && waiting_of(list->first)->until_ms <= now_ms;
 }
 
-static void expire_lane(struct lane *lane, uint64_t now_ms, enum varve_status status,
-                        struct requests *expired)
+static void expire_channel(struct proposal_channel *channel, uint64_t now_ms,
+                           enum varve_status status, struct requests *expired)
 {
-    if (now_ms >= lane->taken_ms + QUEUE_APPLY_MS)
-        lane->is_unapplied = false;
-    while (first_is_overdue(&lane->barriers, now_ms))
-        requests_finish(expired, pop(&lane->barriers), status);
+    if (now_ms >= channel->taken_ms + QUEUE_APPLY_MS)
+        channel->is_unapplied = false;
+    while (first_is_overdue(&channel->barriers, now_ms))
+        requests_finish(expired, pop(&channel->barriers), status);
 
     size_t count = 0;
-    struct varve_write_request **writes = writes_of(lane, &count);
+    struct varve_write_request **writes = writes_of(channel, &count);
     for (size_t i = 0; i < count; i++) {
         if (writes[i] == NULL || waiting_of(writes[i])->until_ms > now_ms)
             continue;
         requests_finish(expired, writes[i], VARVE_OUTCOME_UNKNOWN);
         writes[i] = NULL;
-        lane->write_count--;
-        lane->is_in_doubt = lane->is_unsettled;
+        channel->write_count--;
+        channel->is_in_doubt = channel->is_unsettled;
     }
 }
 
@@ -634,8 +638,8 @@ size_t queue_expire(struct queue *queue, uint64_t now_ms, enum varve_status stat
         requests_finish(&expired, pop(&queue->writes), status);
     }
     expire_large(queue, now_ms, status, &expired);
-    for (size_t i = 0; i < LOG_LANES; i++)
-        expire_lane(&queue->lanes[i], now_ms, status, &expired);
+    for (size_t i = 0; i < LOG_PROPOSAL_CHANNELS; i++)
+        expire_channel(&queue->channels[i], now_ms, status, &expired);
 
     size_t count = 0;
     for (; expired.first != NULL; count++)

@@ -1,8 +1,8 @@
 /*
  * cluster/queue.h: the requests that wait for the log, which of them the next entry takes, and in
- * which lane. It has no lock, thread or clock: the caller provides these. A request is in exactly
- * one place: in a list of the queue, in an upload, in a lane, or in a list of finished requests
- * that the caller delivers.
+ * which channel. It has no lock, thread or clock: the caller provides these. A request is in
+ * exactly one place: in a list of the queue, in an upload, in a channel, or in a list of finished
+ * requests that the caller delivers.
  */
 #ifndef CLUSTER_QUEUE_H
 #define CLUSTER_QUEUE_H
@@ -14,11 +14,11 @@
 #define QUEUE_CONFLICTS_MAX 3u /* after this many, other batches give way to one */
 #define QUEUE_GIVE_WAY_MS 100u
 #define QUEUE_UNPACKED_BYTES_MAX (4u << 20) /* of an entry with several batches */
-#define QUEUE_UPLOADS_MAX (2 * LOG_LANES)
+#define QUEUE_UPLOADS_MAX (2 * LOG_PROPOSAL_CHANNELS)
 #define QUEUE_WAIT_MS_MIN 250u /* how long a member has for an entry */
 #define QUEUE_WAIT_MS_MAX 4000u
-#define QUEUE_GATHER_MS 4u   /* how long a further lane waits for its entry to fill */
-#define QUEUE_APPLY_MS 1000u /* how long a lane waits for an entry that no request awaits */
+#define QUEUE_GATHER_MS 4u   /* how long a further channel waits for its entry to fill */
+#define QUEUE_APPLY_MS 1000u /* how long a channel waits for an entry that no request awaits */
 /* A queue that is slowed takes writes only in the first half of each such period. */
 #define QUEUE_SLOW_PERIOD_MS 40u
 
@@ -42,12 +42,12 @@ struct payload {
 };
 void payload_deinit(struct payload *payload);
 
-/* The last entry that a lane has taken. */
-struct lane {
+/* The last entry that a channel has taken. */
+struct proposal_channel {
     uint64_t number, taken_ms;
     bool is_unsettled;         /* it is not known to be in the log yet */
     bool is_in_doubt;          /* and a client has been told that its outcome is unknown */
-    bool is_unapplied;         /* for at most QUEUE_APPLY_MS; the lane waits for that */
+    bool is_unapplied;         /* for at most QUEUE_APPLY_MS; the channel waits for that */
     bool is_alone;             /* no other entry has been unsettled since it was taken */
     uint64_t applied_revision; /* 0: it is not applied */
 
@@ -71,11 +71,11 @@ struct upload {
 struct queue {
     const char *node;
     uint64_t timeout_ms;
-    size_t entry_bytes;       /* of the batches and the part of one entry */
-    uint64_t allowance_bytes; /* for puts that are sent and not yet applied */
+    size_t entry_bytes;         /* of the batches and the part of one entry */
+    uint64_t write_quota_bytes; /* for puts that are sent and not yet applied */
     bool is_slowed;
 
-    /* The largest put that has exceeded the allowance. The caller resets it. */
+    /* The largest put that has exceeded the write quota. The caller resets it. */
     uint64_t refused_bytes;
 
     struct requests writes, barriers, large; /* each in the order of their deadlines */
@@ -84,10 +84,10 @@ struct queue {
     struct upload uploads[QUEUE_UPLOADS_MAX];
     uint64_t upload_ms; /* when one last advanced. That restarts the time of all large batches. */
 
-    struct lane lanes[LOG_LANES];
+    struct proposal_channel channels[LOG_PROPOSAL_CHANNELS];
     uint64_t last_number; /* of the entry that was taken last */
     uint64_t taken_ms;    /* when an entry last took requests */
-    size_t last_open_lane;
+    size_t last_open_channel;
     uint64_t fastest_ms;   /* about the shortest time that etcd has needed lately; 0: not known */
     uint64_t timed_out_ms; /* the sum of the waits that were in vain since the last response */
 
@@ -102,40 +102,40 @@ void queue_deinit(struct queue *queue); /* it must hold no requests */
 /* Stores the encoded batch in the request, for queue_add. Needs no lock. */
 void queue_prepare(struct varve_write_request *request, const struct varve_proposal *proposal);
 /* Adds a prepared request, or a barrier. Finishes it with VARVE_NO_SPACE if its puts exceed the
- * allowance. */
+ * write quota. */
 void queue_add(struct queue *queue, struct varve_write_request *request, uint64_t now_ms,
                struct requests *finished);
-/* Does the same to waiting requests, after the allowance has shrunk. */
+/* Does the same to waiting requests, after the write quota has shrunk. */
 void queue_refuse_puts(struct queue *queue, struct requests *finished);
 
-/* The lane whose turn it is to take requests; LOG_LANES: none. */
-size_t queue_next_lane(const struct queue *queue);
-/* When that lane would have something to carry: `now_ms`, a later time, or UINT64_MAX. */
+/* The channel whose turn it is to take requests; LOG_PROPOSAL_CHANNELS: none. */
+size_t queue_next_channel(const struct queue *queue);
+/* When that channel would have something to carry: `now_ms`, a later time, or UINT64_MAX. */
 uint64_t queue_due_ms(const struct queue *queue, uint64_t now_ms);
 
-static inline bool lane_is_awaited(const struct lane *lane)
+static inline bool channel_is_awaited(const struct proposal_channel *channel)
 {
-    return lane->write_count > 0 || lane->barriers.first != NULL;
+    return channel->write_count > 0 || channel->barriers.first != NULL;
 }
 
-/* Starts the lane's next entry, and moves the requests into it that may go now. They count as sent
- * from now on. The lane's previous entry must be settled, and nobody may await it. VARVE_NO_MEMORY
- * changes nothing. */
-MUST_CHECK enum varve_status queue_take(struct queue *queue, size_t lane, uint64_t now_ms,
+/* Starts the channel's next entry, and moves the requests into it that may go now. They count as
+ * sent from now on. The channel's previous entry must be settled, and nobody may await it.
+ * VARVE_NO_MEMORY changes nothing. */
+MUST_CHECK enum varve_status queue_take(struct queue *queue, size_t channel, uint64_t now_ms,
                                         struct payload *payload);
 
-/* Notes that etcd has responded to a lane after `took_ms` of the `wait_ms` that it had, or that an
- * attempt has failed. These open and close lanes. */
-void queue_responded(struct queue *queue, size_t lane, uint64_t took_ms, uint64_t wait_ms);
+/* Notes that etcd has responded to a channel after `took_ms` of the `wait_ms` that it had, or that
+ * an attempt has failed. These open and close channels. */
+void queue_responded(struct queue *queue, size_t channel, uint64_t took_ms, uint64_t wait_ms);
 void queue_failed(struct queue *queue);
 
 /* These return the wait in milliseconds for the attempts that follow one which had `wait_ms`. */
-uint64_t queue_wait_after_response(struct queue *queue, size_t lane, uint64_t took_ms,
+uint64_t queue_wait_after_response(struct queue *queue, size_t channel, uint64_t took_ms,
                                    uint64_t wait_ms);
 uint64_t queue_wait_after_timeout(struct queue *queue, uint64_t wait_ms);
 
-/* Notes that the lane's entry is in the log, or can never get there. */
-void queue_settled(struct queue *queue, size_t lane);
+/* Notes that the channel's entry is in the log, or can never get there. */
+void queue_settled(struct queue *queue, size_t channel);
 
 /* Notes that an entry has been applied with these results. `own_revision` is its revision if it is
  * this process's, and otherwise 0. Finishes its requests if they still wait. */

@@ -195,7 +195,7 @@ enum varve_status varve_backup_create(struct varve_db *db, const char *path, uns
     if (flags != 0 && flags != VARVE_BACKUP_SALVAGE)
         return error_set(ret_error, VARVE_INVALID, path, STATUS_NO_OFFSET, "unknown flags: %#x",
                          flags);
-    const struct backup_kind kind = {.salvages = flags == VARVE_BACKUP_SALVAGE};
+    const struct backup_kind kind = {.salvage = flags == VARVE_BACKUP_SALVAGE};
     return backup_create(&db->copies, path, kind, ret_info, ret_error);
 }
 
@@ -210,7 +210,7 @@ void varve_history_read(struct varve_db *db, struct varve_history *ret_history)
         return;
     const struct wal_bounds bounds = wal_segments_bounds(&db->wal.segments);
     ret_history->oldest_revision =
-        max_u64(bounds.first.before, atomic_load(&db->versions.label.epoch));
+        max_u64(bounds.first.before, atomic_load(&db->versions.metadata.epoch));
     ret_history->revision = bounds.last.last;
 }
 
@@ -268,7 +268,7 @@ enum varve_status varve_replica_sync(struct varve_db *db)
     return status == VARVE_OK ? replica_sync(&db->replica) : status;
 }
 
-uint64_t varve_replica_room_bytes(struct varve_db *db)
+uint64_t varve_replica_headroom_bytes(struct varve_db *db)
 {
     return replica_check(db) == VARVE_OK ? write_space_room_bytes(&db->space) : 0;
 }
@@ -329,25 +329,26 @@ struct varve_time_estimates varve_replica_estimate_time(struct varve_db *db)
         .by_wall_clock_ms = replica_clock_estimate_ms(clock, core_store_time_ms(&db->core))};
 }
 
-uint64_t varve_label_revision(struct varve_db *db)
+uint64_t varve_metadata_revision(struct varve_db *db)
 {
-    return atomic_load(&db->versions.label.revision);
+    return atomic_load(&db->versions.metadata.revision);
 }
 
-const struct varve_label *varve_label_acquire(struct varve_db *db)
+const struct varve_metadata *varve_metadata_acquire(struct varve_db *db)
 {
     if (core_is_forked(&db->core))
         return NULL;
-    mutex_lock(&db->versions.label.mu.lock);
-    const struct manifest_label *label = manifest_label_ref(db->versions.label.mu.label);
-    mutex_unlock(&db->versions.label.mu.lock);
-    return label != NULL ? &label->shown : NULL;
+    mutex_lock(&db->versions.metadata.mu.lock);
+    const struct manifest_metadata *metadata =
+        manifest_metadata_ref(db->versions.metadata.mu.metadata);
+    mutex_unlock(&db->versions.metadata.mu.lock);
+    return metadata != NULL ? &metadata->shown : NULL;
 }
 
-void varve_label_release(const struct varve_label *label)
+void varve_metadata_release(const struct varve_metadata *metadata)
 {
-    if (label != NULL)
-        manifest_label_unref(container_of((uintptr_t)label, struct manifest_label, shown));
+    if (metadata != NULL)
+        manifest_metadata_unref(container_of((uintptr_t)metadata, struct manifest_metadata, shown));
 }
 
 enum varve_status varve_batch_encode(struct varve_db *db, struct varve_batch *batch,

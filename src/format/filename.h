@@ -54,7 +54,7 @@ bool filename_parse(const char *name, enum file_kind *ret_kind, uint64_t *ret_id
 /* The content of CURRENT while a repair replaces the files of a store. */
 #define CURRENT_IN_REPAIR "unfinished repair of a varve store\n"
 /* The content of CURRENT until a node of a cluster has fetched a store. */
-#define CURRENT_IN_FETCH "varve replica, not fetched yet\n"
+#define CURRENT_IN_TRANSFER "varve replica, not fetched yet\n"
 size_t current_encode(char ret_text[CURRENT_BYTES_MAX], uint64_t manifest_id);
 /* Recognizes two special contents of CURRENT, and sets *ret_text to a message for each. Returns
  * VARVE_UNSUPPORTED for a LevelDB or RocksDB store, VARVE_CORRUPT for CURRENT_UNFINISHED, and

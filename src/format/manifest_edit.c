@@ -36,7 +36,7 @@ enum edit_tag {
     TAG_NEEDED_SEQUENCE = 23,
     TAG_REPLICA = 24,
     TAG_POSITION = 25,
-    TAG_LABEL = 26,
+    TAG_METADATA = 26,
 };
 
 static bool tag_is_repeatable(uint64_t tag)
@@ -53,32 +53,32 @@ void manifest_table_deinit(struct manifest_table *table)
     buf_deinit(&table->largest);
 }
 
-enum varve_status manifest_label_new(const struct varve_label *content,
-                                     struct manifest_label **ret_label)
+enum varve_status manifest_metadata_new(const struct varve_metadata *content,
+                                        struct manifest_metadata **ret_metadata)
 {
-    struct manifest_label *label = malloc(sizeof *label + content->bytes.size);
-    if (label == NULL)
+    struct manifest_metadata *metadata = malloc(sizeof *metadata + content->bytes.size);
+    if (metadata == NULL)
         return status_raise(VARVE_NO_MEMORY);
-    slice_copy(label->bytes, content->bytes);
-    label->shown = *content;
-    label->shown.bytes.data = label->bytes;
-    atomic_init(&label->references, 1);
-    *ret_label = label;
+    slice_copy(metadata->bytes, content->bytes);
+    metadata->shown = *content;
+    metadata->shown.bytes.data = metadata->bytes;
+    atomic_init(&metadata->references, 1);
+    *ret_metadata = metadata;
     return VARVE_OK;
 }
 
-struct manifest_label *manifest_label_ref(struct manifest_label *label)
+struct manifest_metadata *manifest_metadata_ref(struct manifest_metadata *metadata)
 {
-    if (label != NULL)
-        atomic_fetch_add_explicit(&label->references, 1, memory_order_relaxed);
-    return label;
+    if (metadata != NULL)
+        atomic_fetch_add_explicit(&metadata->references, 1, memory_order_relaxed);
+    return metadata;
 }
 
-void manifest_label_unref(struct manifest_label *label)
+void manifest_metadata_unref(struct manifest_metadata *metadata)
 {
-    if (label != NULL &&
-        atomic_fetch_sub_explicit(&label->references, 1, memory_order_acq_rel) == 1)
-        free(label);
+    if (metadata != NULL &&
+        atomic_fetch_sub_explicit(&metadata->references, 1, memory_order_acq_rel) == 1)
+        free(metadata);
 }
 
 void manifest_edit_deinit(struct manifest_edit *edit)
@@ -93,7 +93,7 @@ void manifest_edit_deinit(struct manifest_edit *edit)
     free(edit->kept);
     buf_deinit(&edit->ranges_added);
     buf_deinit(&edit->ranges_retired);
-    manifest_label_unref(edit->label);
+    manifest_metadata_unref(edit->metadata);
     *edit = (struct manifest_edit){0};
 }
 
@@ -288,11 +288,11 @@ static enum varve_status replica_encode(const struct manifest_edit *edit, struct
     if (edit->has_position && status == VARVE_OK)
         status = NUMBERS_ENCODE(out, TAG_POSITION, p->version, p->log_revision, p->time_ms,
                                 p->entry_hash, p->running_hash, (uint64_t)p->clock_offset_ms);
-    if (edit->label != NULL && status == VARVE_OK)
-        status =
-            NUMBERS_ENCODE(out, TAG_LABEL, edit->label->shown.revision, edit->label->shown.epoch);
-    if (edit->label != NULL && status == VARVE_OK)
-        status = buf_append_prefixed(out, edit->label->shown.bytes);
+    if (edit->metadata != NULL && status == VARVE_OK)
+        status = NUMBERS_ENCODE(out, TAG_METADATA, edit->metadata->shown.revision,
+                                edit->metadata->shown.epoch);
+    if (edit->metadata != NULL && status == VARVE_OK)
+        status = buf_append_prefixed(out, edit->metadata->shown.bytes);
     return status;
 }
 
@@ -436,15 +436,15 @@ static enum varve_status position_decode(struct varve_slice *in, struct manifest
     return VARVE_OK;
 }
 
-static enum varve_status label_decode(struct varve_slice *in, struct manifest_edit *edit)
+static enum varve_status metadata_decode(struct varve_slice *in, struct manifest_edit *edit)
 {
-    struct varve_label label = {0};
-    if (!slice_take_varint(in, &label.revision) || !slice_take_varint(in, &label.epoch) ||
-        !slice_take_prefixed(in, &label.bytes) || label.revision == 0 ||
-        label.revision > edit->last_sequence || label.epoch > label.revision ||
-        label.bytes.size == 0 || label.bytes.size > VARVE_LABEL_BYTES_MAX)
+    struct varve_metadata metadata = {0};
+    if (!slice_take_varint(in, &metadata.revision) || !slice_take_varint(in, &metadata.epoch) ||
+        !slice_take_prefixed(in, &metadata.bytes) || metadata.revision == 0 ||
+        metadata.revision > edit->last_sequence || metadata.epoch > metadata.revision ||
+        metadata.bytes.size == 0 || metadata.bytes.size > VARVE_METADATA_BYTES_MAX)
         return status_raise(VARVE_CORRUPT);
-    return manifest_label_new(&label, &edit->label);
+    return manifest_metadata_new(&metadata, &edit->metadata);
 }
 
 static enum varve_status single_decode(struct varve_slice *in, uint64_t tag,
@@ -520,8 +520,8 @@ static enum varve_status field_decode(struct varve_slice *in, uint64_t tag,
         return flag_decode(in, &edit->has_replica, &edit->replica);
     case TAG_POSITION:
         return position_decode(in, edit);
-    case TAG_LABEL:
-        return label_decode(in, edit);
+    case TAG_METADATA:
+        return metadata_decode(in, edit);
 
     /* To ignore a field of a newer version could lose data. */
     default:

@@ -21,7 +21,7 @@
  *    23 needed sequence   24 the store is a replica (1 byte, 0 or 1)
  *    25 position:         version, log revision, log time ms, entry hash, running hash,
  *           clock offset ms
- *    26 label:            revision, epoch, its bytes (varint length, bytes)
+ *    26 replica metadata:            revision, epoch, its bytes (varint length, bytes)
  *
  * Numbers are varints. All fields of an edit take effect together, in one step. Not thread safe.
  */
@@ -78,18 +78,18 @@ struct manifest_segment {
     uint64_t time_ms; /* the store time at which it was flushed */
 };
 
-/* A label of format/replica.h. Immutable, so threads may share it. */
-struct manifest_label {
-    struct varve_label shown;
+/* Replica metadata of format/replica.h. Immutable, so threads may share it. */
+struct manifest_metadata {
+    struct varve_metadata shown;
     _Atomic uint32_t references;
     uint8_t bytes[];
 };
 /* Copies the bytes. The caller owns the one reference. VARVE_NO_MEMORY. */
-MUST_CHECK enum varve_status manifest_label_new(const struct varve_label *content,
-                                                struct manifest_label **ret_label);
+MUST_CHECK enum varve_status manifest_metadata_new(const struct varve_metadata *content,
+                                                   struct manifest_metadata **ret_metadata);
 /* Both accept NULL. */
-struct manifest_label *manifest_label_ref(struct manifest_label *label);
-void manifest_label_unref(struct manifest_label *label);
+struct manifest_metadata *manifest_metadata_ref(struct manifest_metadata *metadata);
+void manifest_metadata_unref(struct manifest_metadata *metadata);
 
 /* Every field is optional: it is absent if its has_* flag is false or its count is 0. A zeroed
  * struct is an empty edit. */
@@ -119,15 +119,15 @@ struct manifest_edit {
     struct buf ranges_added, ranges_retired;
 
     bool has_feed_in_use, has_first_kept_segment;
-    bool feed_in_use;            /* flushed segments are kept for followers */
+    bool feed_in_use;            /* flushed segments are kept for subscribers */
     uint64_t first_kept_segment; /* earlier ones are not kept any more */
     struct manifest_segment *kept;
     size_t kept_count;
 
     bool has_replica, has_position;
     bool replica;
-    struct varve_position position; /* all commits up to it are in tables and sealed segments */
-    struct manifest_label *label;   /* holds a reference; NULL: absent */
+    struct varve_position position;     /* all commits up to it are in tables and sealed segments */
+    struct manifest_metadata *metadata; /* holds a reference; NULL: absent */
 };
 void manifest_edit_deinit(struct manifest_edit *edit); /* a zeroed edit is allowed */
 /* VARVE_NO_MEMORY leaves the edit unchanged. */

@@ -59,7 +59,7 @@ MUST_CHECK enum varve_status varve_replica_sync(struct varve_db *db);
 /* The disk space that further entries may take. It includes what the store frees on demand, and
  * excludes what it needs to flush its memtables and to keep deletes possible. 0 while it refuses
  * puts. May wait for the disk. */
-uint64_t varve_replica_room_bytes(struct varve_db *db);
+uint64_t varve_replica_headroom_bytes(struct varve_db *db);
 /* Starts to remove garbage as on a full disk. Call it every second or so while there is too little
  * room. Fails like varve_flush. */
 MUST_CHECK enum varve_status varve_replica_reclaim(struct varve_db *db);
@@ -87,41 +87,44 @@ struct varve_time_estimates {
 struct varve_time_estimates varve_replica_estimate_time(struct varve_db *db);
 
 /*
- * The label: a few bytes that are replicated beside the keys, and say which keys belong here. The
- * store does not interpret them. Every batch names the revision of the label for which it was made,
- * and is applied only while the store has that label. Checkpoints and backups keep it.
+ * The replica metadata: a few bytes that are replicated beside the keys, and say which keys belong
+ * here. The store does not interpret them. Every batch names the revision of the replica metadata
+ * for which it was made, and is applied only while the store has that replica metadata. Checkpoints
+ * and backups keep it.
  */
 
-#define VARVE_LABEL_BYTES_MAX (60u << 10)
+#define VARVE_METADATA_BYTES_MAX (60u << 10)
 
-struct varve_label {
+struct varve_metadata {
     uint64_t revision; /* of the commit that set it */
     uint64_t epoch;    /* of the last such commit with `begins_epoch`; 0: none */
     struct varve_slice bytes;
 };
 
-/* The revision of the label; 0: there is none. If it is the same before and after a read, the read
- * has seen a state with that label. */
-uint64_t varve_label_revision(struct varve_db *db);
+/* The revision of the replica metadata; 0: there is none. If it is the same before and after a
+ * read, the read has seen a state with that replica metadata. */
+uint64_t varve_metadata_revision(struct varve_db *db);
 /* NULL: there is none. Later reads see at least its revision. Never waits for the disk. The caller
- * frees it with varve_label_release, which accepts NULL. */
-const struct varve_label *varve_label_acquire(struct varve_db *db);
-void varve_label_release(const struct varve_label *label);
+ * frees it with varve_metadata_release, which accepts NULL. */
+const struct varve_metadata *varve_metadata_acquire(struct varve_db *db);
+void varve_metadata_release(const struct varve_metadata *metadata);
 
-/* Names the label for which the batch is made. An empty batch is for a store without one. */
-void varve_batch_require_label(struct varve_batch *batch, uint64_t revision);
+/* Names the replica metadata for which the batch is made. An empty batch is for a store without
+ * one. */
+void varve_batch_require_metadata(struct varve_batch *batch, uint64_t revision);
 
-struct varve_relabel {
-    struct varve_slice bytes; /* copied; 1 to VARVE_LABEL_BYTES_MAX */
+struct varve_metadata_change {
+    struct varve_slice bytes; /* copied; 1 to VARVE_METADATA_BYTES_MAX */
     uint64_t above;           /* the commit's revision exceeds this one; below 2^52 */
-    /* Open followers, and positions before this commit, get VARVE_HISTORY_CHANGED. */
+    /* Open subscribers, and positions before this commit, get VARVE_HISTORY_CHANGED. */
     bool begins_epoch;
 };
-/* Makes the batch replace the label. It must get neither operations nor checks. Its commit is
- * durable when it has been applied, and wakes all followers and watches. VARVE_INVALID,
+/* Makes the batch replace the replica metadata. It must get neither operations nor checks. Its
+ * commit is durable when it has been applied, and wakes all subscribers and watches. VARVE_INVALID,
  * VARVE_NO_MEMORY. */
-MUST_CHECK enum varve_status varve_batch_relabel(struct varve_batch *batch,
-                                                 const struct varve_relabel *relabel);
+MUST_CHECK enum varve_status
+varve_batch_set_metadata(struct varve_batch *batch,
+                         const struct varve_metadata_change *metadata_change);
 
 /*
  * Makes the batch a sum. It must have exactly one put, and no checks. When it is applied, the put's
@@ -166,7 +169,7 @@ void varve_batch_copy_results(struct varve_batch *batch, const struct varve_batc
 struct varve_applied {
     struct varve_batch *batch; /* from varve_batch_decode; borrowed during the call */
     enum varve_status
-        status;        /* result: VARVE_OK, VARVE_CONFLICT, or VARVE_MOVED for another label */
+        status; /* result: VARVE_OK, VARVE_CONFLICT, or VARVE_MOVED for other replica metadata */
     uint64_t revision; /* result: 0 unless it is accepted */
 };
 

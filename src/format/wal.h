@@ -31,7 +31,7 @@
 #define WAL_MAGIC_BYTES 8u
 #define WAL_HEADER_BLOCK_BYTES 4096u
 /* Every segment is preallocated to at least this size before it is used. */
-#define WAL_BYTES_LEAST ((uint64_t)16 << 10)
+#define WAL_BYTES_MIN ((uint64_t)16 << 10)
 #define WAL_FRAME_HEADER_BYTES 56u
 #define WAL_FRAME_ALIGN 8u
 #define WAL_BATCH_PREFIX_BYTES 4u

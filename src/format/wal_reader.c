@@ -144,7 +144,7 @@ static enum varve_status window_load(struct wal_reader *reader, uint64_t offset,
         return status;
     window->size = want;
 
-    if (reader->salvages)
+    if (reader->salvage)
         status =
             env_file_salvage(reader->file, offset, window->data, want, &reader->unreadable_end);
     else
@@ -451,7 +451,7 @@ enum varve_status wal_reader_open_damaged(struct wal_reader *reader, struct env 
                                           uint64_t sealed_length, struct varve_error *ret_error)
 {
     enum varve_status status = file_open(reader, env, path, segment_id, ret_error);
-    reader->salvages = true;
+    reader->salvage = true;
     reader->sealed = sealed_length != 0;
     reader->limit = reader->sealed ? sealed_length : reader->file_bytes;
     if (status == VARVE_OK) {

@@ -35,7 +35,7 @@ struct wal_reader {
     struct buf window; /* read buffer */
     uint64_t window_offset;
     size_t readahead_bytes;  /* the caller may lower it */
-    bool salvages;           /* unreadable sectors count as zeros */
+    bool salvage;            /* unreadable sectors count as zeros */
     uint64_t unreadable_end; /* end of the last unreadable sector so far; 0: none */
 };
 

@@ -50,7 +50,7 @@ void wal_writer_shrink(struct wal_writer *writer, uint64_t until)
 
 void wal_writer_trim(struct wal_writer *writer)
 {
-    uint64_t used = (writer->offset + WAL_BYTES_LEAST - 1) / WAL_BYTES_LEAST * WAL_BYTES_LEAST;
+    uint64_t used = (writer->offset + WAL_BYTES_MIN - 1) / WAL_BYTES_MIN * WAL_BYTES_MIN;
     if (writer->file != NULL && !writer->damaged)
         wal_writer_shrink(writer, used);
     writer->was_trimmed = true;
@@ -116,7 +116,7 @@ enum varve_status wal_writer_open(struct wal_writer *writer, struct env *env, co
         goto out;
     if (w.written_until < WAL_HEADER_BLOCK_BYTES)
         w.written_until = WAL_HEADER_BLOCK_BYTES;
-    status = zero_fill(&w, WAL_BYTES_LEAST, ZERO_PIECE_BYTES);
+    status = zero_fill(&w, WAL_BYTES_MIN, ZERO_PIECE_BYTES);
     if (status != VARVE_OK)
         goto out;
     status = env_file_sync(w.file);

@@ -54,7 +54,7 @@ MUST_CHECK enum varve_status wal_writer_extend(struct wal_writer *writer, uint64
 /* Frees the preallocated space from `until` on; no frame may extend past `until`. */
 void wal_writer_shrink(struct wal_writer *writer, uint64_t until);
 /* Frees unused preallocated space: truncates the file to the end of its frames, rounded up to a
- * multiple of WAL_BYTES_LEAST. Does nothing if the writer is closed or damaged. */
+ * multiple of WAL_BYTES_MIN. Does nothing if the writer is closed or damaged. */
 void wal_writer_trim(struct wal_writer *writer);
 
 /* begin and add build a frame in memory, and commit writes it. If begin or add returns

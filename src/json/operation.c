@@ -13,16 +13,16 @@ static const struct operation_type types[] = {
                               MEMBER_MODIFIED,
                           .writes = true},
     [VARVE_CLIENT_DELETE] = {"delete", MEMBER_KEY, .writes = true},
-    [VARVE_CLIENT_GET] = {"get", MEMBER_KEY | MEMBER_ENCODING, .reads = true, .discloses = true,
-                          .result = RESULT_ITEM},
+    [VARVE_CLIENT_GET] = {"get", MEMBER_KEY | MEMBER_ENCODING, .reads = true,
+                          .discloses_value = true, .result = RESULT_ITEM},
     /* Each of the next two pairs has one name in JSON, where their members tell them apart. */
     [VARVE_CLIENT_CHECK] = {"check", MEMBER_KEY | MEMBER_REVISION},
     [VARVE_CLIENT_CHECK_VALUE] = {"check", MEMBER_KEY | MEMBER_VALUE | MEMBER_ENCODING,
-                                  .reads = true, .discloses = true},
+                                  .reads = true, .discloses_value = true},
     [VARVE_CLIENT_DELETE_RANGE] = {"delete_range", MEMBER_BOUNDS, .writes = true},
     [VARVE_CLIENT_DELETE_PREFIX] = {"delete_range", MEMBER_PREFIX, .writes = true},
     [VARVE_CLIENT_ADD] = {"add", MEMBER_KEY | MEMBER_BY | MEMBER_TTL, .reads = true, .writes = true,
-                          .discloses = true, .result = RESULT_TEXT},
+                          .discloses_value = true, .result = RESULT_TEXT},
     [VARVE_CLIENT_TOUCH] = {"touch", MEMBER_KEY | MEMBER_TTL, .reads = true, .writes = true},
 };
 
@@ -38,7 +38,7 @@ struct batch_traits batch_traits_of(const struct varve_client_op *ops, size_t co
         const struct operation_type *type = &types[ops[i].kind];
         traits.reads |= type->reads;
         traits.writes |= type->writes;
-        traits.discloses |= type->discloses;
+        traits.discloses_value |= type->discloses_value;
         traits.updates |= type->reads && type->writes;
     }
     return traits;

@@ -16,13 +16,13 @@ struct base_request {
     uint64_t history;            /* which the server must still have */
     const struct log *log;
     struct job *job;
-    uint64_t connection; /* the follower's; it is open before the base is made */
+    uint64_t connection; /* the subscriber's; it is open before the base is made */
     bool is_made;        /* result: the server has done the work of a backup, whatever came of it */
 };
 
 /* Fails like varve_client_backup and bucket_put. VARVE_HISTORY_CHANGED: the server has another
- * store. VARVE_UNREACHABLE also if the follower's connection ends before it has sent the changes up
- * to the base. */
+ * store. VARVE_UNREACHABLE also if the subscriber's connection ends before it has sent the changes
+ * up to the base. */
 MUST_CHECK enum varve_status base_send(struct base_request *request, struct varve_error *ret_error);
 
 /* Removes from each node the backup that an earlier base for this bucket has left. Fails only if a

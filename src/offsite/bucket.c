@@ -61,8 +61,8 @@ bool bucket_is_at(const char *address)
     return is_bucket;
 }
 
-enum varve_status bucket_open(struct bucket *bucket, const char *address, const atomic_bool *stops,
-                              struct varve_error *ret_error)
+enum varve_status bucket_open(struct bucket *bucket, const char *address,
+                              const atomic_bool *stop_requested, struct varve_error *ret_error)
 {
     const bool is_s3 = strncmp(address, S3_SCHEME, strlen(S3_SCHEME)) == 0;
     size_t size = strlen(address);
@@ -75,7 +75,8 @@ enum varve_status bucket_open(struct bucket *bucket, const char *address, const 
     while (size > (is_s3 ? strlen(S3_SCHEME) : 1) && address[size - 1] == '/')
         size--;
     memcpy(bucket->address, address, size);
-    return is_s3 ? s3_open(bucket->address + strlen(S3_SCHEME), stops, &bucket->s3, ret_error)
+    return is_s3 ? s3_open(bucket->address + strlen(S3_SCHEME), stop_requested, &bucket->s3,
+                           ret_error)
                  : VARVE_OK;
 }
 

@@ -21,10 +21,11 @@ struct bucket {
 /* Whether `address` is a URL, or a folder that has the objects of a bucket. */
 bool bucket_is_at(const char *address);
 
-/* `address` is s3://BUCKET/PREFIX or a path. `stops` is that of s3_open. This only checks the
- * settings. VARVE_INVALID. Call bucket_close even after a failure. */
+/* `address` is s3://BUCKET/PREFIX or a path. `stop_requested` is that of s3_open. This only checks
+ * the settings. VARVE_INVALID. Call bucket_close even after a failure. */
 MUST_CHECK enum varve_status bucket_open(struct bucket *bucket, const char *address,
-                                         const atomic_bool *stops, struct varve_error *ret_error);
+                                         const atomic_bool *stop_requested,
+                                         struct varve_error *ret_error);
 void bucket_close(struct bucket *bucket);
 
 /* Creates a folder if it is missing; its parent must exist. No other call does that, so a disk that

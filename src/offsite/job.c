@@ -1,4 +1,5 @@
-/* Threads poll instead of waiting for a condition, because a signal handler sets `stops`. */
+/* Threads poll instead of waiting for a condition, because a signal handler sets `stop_requested`.
+ */
 #include "offsite/job.h"
 
 #include "base/minmax.h"
@@ -56,10 +57,10 @@ void job_set_restorable(struct job *job, struct span_id span, bool is_restorable
 
 bool job_wait(const struct job *job, uint64_t ms)
 {
-    for (uint64_t waited = 0; waited < ms && !atomic_load(job->options->stops);
+    for (uint64_t waited = 0; waited < ms && !atomic_load(job->options->stop_requested);
          waited += JOB_TICK_MS)
         sleep_us(JOB_TICK_MS * UINT64_C(1000));
-    return !atomic_load(job->options->stops);
+    return !atomic_load(job->options->stop_requested);
 }
 
 bool job_wait_sent(struct job *job, uint64_t connection, uint64_t revision)
@@ -83,7 +84,7 @@ uint64_t job_next_pause_ms(uint64_t pause_ms)
 
 void job_warn(const struct job *job, const char *what, const struct varve_error *error)
 {
-    if (!atomic_load(job->options->stops))
+    if (!atomic_load(job->options->stop_requested))
         log_write(&job->options->log, VARVE_LOG_WARNING, "%s: %s%s%s", what, error->path,
                   error->path[0] != '\0' ? ": " : "", error->text);
 }

@@ -11,15 +11,15 @@
 #include "os/sync.h"
 
 struct job_options {
-    const char *address;  /* of the bucket */
-    uint64_t interval_ms; /* the longest that a commit waits to be sent */
-    uint64_t every_ms;    /* between two bases */
-    uint64_t keep_ms;     /* how far back a restore stays possible */
-    struct log log;       /* called by all threads */
-    atomic_bool *stops;   /* set it to end the job */
+    const char *address;         /* of the bucket */
+    uint64_t interval_ms;        /* the longest that a commit waits to be sent */
+    uint64_t every_ms;           /* between two bases */
+    uint64_t keep_ms;            /* how far back a restore stays possible */
+    struct log log;              /* called by all threads */
+    atomic_bool *stop_requested; /* set it to end the job */
 };
 
-/* Names the span that the follower is extending. */
+/* Names the span that the subscriber is extending. */
 struct span_id {
     uint64_t history; /* 0: nothing is being followed */
     /* Where it began after a gap; only a base at or above this revision leads into it. 0: it
@@ -28,14 +28,14 @@ struct span_id {
 };
 
 struct job_state {
-    struct span_id span; /* from the follower */
-    uint64_t sent_ms;    /* from the follower: time of the newest state that it has sent; 0: none */
-    bool is_restorable;  /* from the maintainer: a complete base and changes lead to that state */
+    struct span_id span; /* from the subscriber */
+    uint64_t sent_ms; /* from the subscriber: time of the newest state that it has sent; 0: none */
+    bool is_restorable; /* from the maintainer: a complete base and changes lead to that state */
 
-    /* From the follower: the number of its open connection to the feed, or 0. The revision of the
+    /* From the subscriber: the number of its open connection to the feed, or 0. The revision of the
      * state that it has sent counts only if it was sent on that connection. */
     uint64_t connection, sent_connection, sent_revision;
-    bool is_refused; /* from the follower: the bucket has not taken its last changes */
+    bool is_refused; /* from the subscriber: the bucket has not taken its last changes */
 };
 
 struct job {
@@ -48,12 +48,12 @@ struct job {
 
 struct job_state job_read(struct job *job);
 
-/* For the follower. A span that differs from the current one is not restorable yet. */
+/* For the subscriber. A span that differs from the current one is not restorable yet. */
 void job_set_span(struct job *job, struct span_id span);
 void job_set_connection(struct job *job, uint64_t connection);
 void job_set_sent(struct job *job, uint64_t revision, uint64_t sent_ms);
 void job_set_refused(struct job *job); /* until the next job_set_sent */
-/* For the maintainer. Does nothing if the follower has left `span` meanwhile. */
+/* For the maintainer. Does nothing if the subscriber has left `span` meanwhile. */
 void job_set_restorable(struct job *job, struct span_id span, bool is_restorable);
 
 static inline bool span_id_equals(struct span_id a, struct span_id b)
@@ -66,8 +66,8 @@ static inline bool span_id_equals(struct span_id a, struct span_id b)
 /* Waits. Returns false as soon as the job is to end. */
 bool job_wait(const struct job *job, uint64_t ms);
 
-/* Waits until the follower has sent `revision` on this connection. Returns false if the connection
- * or the job ends first, or the bucket refuses changes. */
+/* Waits until the subscriber has sent `revision` on this connection. Returns false if the
+ * connection or the job ends first, or the bucket refuses changes. */
 bool job_wait_sent(struct job *job, uint64_t connection, uint64_t revision);
 
 /* Returns the pause after one more failure: 250 ms, and then twice the last, up to 30 seconds. */

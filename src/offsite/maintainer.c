@@ -17,7 +17,7 @@ struct maintainer {
     struct varve_client *client;
     struct bucket *bucket;
     struct span_id span; /* of this round */
-    uint64_t connection; /* the follower's, when this round began */
+    uint64_t connection; /* the subscriber's, when this round began */
 
     /* What the last inspection has found. */
     struct catalog catalog;
@@ -155,7 +155,8 @@ void maintainer_run(struct job *job, struct varve_client *client, struct bucket 
     struct maintainer maintainer = {.job = job, .client = client, .bucket = bucket};
     uint64_t next_round_ms = 0, pause_ms = 0;
     while (job_wait(job, JOB_TICK_MS)) {
-        /* A base is of use only if changes are sent from before it, so the follower comes first. */
+        /* A base is of use only if changes are sent from before it, so the subscriber comes first.
+         */
         const struct job_state state = job_read(job);
         const bool is_known = state.connection == maintainer.connection;
         if (state.connection == 0 || (is_known && monotonic_ms() < next_round_ms))

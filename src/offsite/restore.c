@@ -304,15 +304,15 @@ static enum varve_status slots_delete(struct restore *restore, const struct slot
 static enum varve_status foreign_keys_delete(struct restore *restore, const char *path,
                                              struct varve_error *ret_error)
 {
-    if (varve_label_revision(restore->db) == 0)
+    if (varve_metadata_revision(restore->db) == 0)
         return VARVE_OK; /* the store is not sharded */
     struct slot_map *map = malloc(sizeof *map);
     if (map == NULL)
         return error_no_memory(ret_error);
 
-    const struct varve_label *label = varve_label_acquire(restore->db);
-    enum varve_status status = slot_map_parse(label->bytes, map, NULL);
-    varve_label_release(label);
+    const struct varve_metadata *metadata = varve_metadata_acquire(restore->db);
+    enum varve_status status = slot_map_parse(metadata->bytes, map, NULL);
+    varve_metadata_release(metadata);
 
     /* A map from an earlier history may be in a store that has been a single server since. */
     if (status == VARVE_OK && map->history == restore->request->history->id &&

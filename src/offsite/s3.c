@@ -91,7 +91,7 @@ static const char *settings_check(const char *place, const char *region)
     return NULL;
 }
 
-enum varve_status s3_open(const char *place, const atomic_bool *stops, struct s3 **ret_s3,
+enum varve_status s3_open(const char *place, const atomic_bool *stop_requested, struct s3 **ret_s3,
                           struct varve_error *ret_error)
 {
     const char *region = variable("AWS_REGION", "AWS_DEFAULT_REGION");
@@ -118,7 +118,7 @@ enum varve_status s3_open(const char *place, const atomic_bool *stops, struct s3
     s3->client->signing.scope = s3->scope;
     s3->client->signing.key_id = getenv("AWS_ACCESS_KEY_ID");
     s3->client->signing.secret = getenv("AWS_SECRET_ACCESS_KEY");
-    s3->client->stops = stops;
+    s3->client->stop_requested = stop_requested;
     *ret_s3 = s3;
     return VARVE_OK;
 }

@@ -16,9 +16,9 @@
 struct s3;
 
 /* `place` is BUCKET or BUCKET/PREFIX, without a slash at its end. Endpoint and keys come from the
- * AWS_* variables. `stops` ends a request when it is set, and may be NULL. Sends nothing. The
- * caller frees the result with s3_close. VARVE_INVALID: `place` or a variable is wrong. */
-MUST_CHECK enum varve_status s3_open(const char *place, const atomic_bool *stops,
+ * AWS_* variables. `stop_requested` ends a request when it is set, and may be NULL. Sends nothing.
+ * The caller frees the result with s3_close. VARVE_INVALID: `place` or a variable is wrong. */
+MUST_CHECK enum varve_status s3_open(const char *place, const atomic_bool *stop_requested,
                                      struct s3 **ret_s3, struct varve_error *ret_error);
 void s3_close(struct s3 *s3); /* accepts NULL */
 

@@ -20,9 +20,9 @@
 #define HEARTBEAT_S 1u                   /* so the callback also runs while nobody writes */
 #define REPORT_MS_MAX 10000u
 
-/* The follower */
+/* The subscriber */
 
-struct follower {
+struct subscriber {
     struct job *job;
     struct varve_client *client;
     struct bucket bucket;
@@ -40,82 +40,82 @@ struct follower {
 };
 
 /* Puts the next object, and begins the one after it. */
-static enum varve_status changes_put(struct follower *follower, struct varve_error *ret_error)
+static enum varve_status changes_put(struct subscriber *subscriber, struct varve_error *ret_error)
 {
-    struct object *next = &follower->next;
-    if (follower->whole_bytes == 0) /* there is no commit whose time it could have */
+    struct object *next = &subscriber->next;
+    if (subscriber->whole_bytes == 0) /* there is no commit whose time it could have */
         next->time_ms = env_wall_ms(env_posix());
     object_name_write(next);
     const enum varve_status status =
-        catalog_put(&follower->bucket, next,
-                    varve_slice_of(follower->lines.data, follower->whole_bytes), ret_error);
+        catalog_put(&subscriber->bucket, next,
+                    varve_slice_of(subscriber->lines.data, subscriber->whole_bytes), ret_error);
     if (status != VARVE_OK)
         return status;
 
     next->since = next->last;
-    follower->whole_bytes = 0;
-    buf_deinit(&follower->lines);
+    subscriber->whole_bytes = 0;
+    buf_deinit(&subscriber->lines);
     return VARVE_OK;
 }
 
 /* Sends what has been collected, however long that takes. Fails only if the job ends first. */
-static enum varve_status changes_flush(struct follower *follower, struct varve_error *ret_error)
+static enum varve_status changes_flush(struct subscriber *subscriber, struct varve_error *ret_error)
 {
-    if (follower->next.last == follower->next.since)
+    if (subscriber->next.last == subscriber->next.since)
         return VARVE_OK;
 
     for (uint64_t pause_ms = 0;;) {
-        const enum varve_status status = changes_put(follower, ret_error);
+        const enum varve_status status = changes_put(subscriber, ret_error);
         if (status == VARVE_OK)
             break;
-        job_set_refused(follower->job);
-        job_warn(follower->job, "changes are waiting; trying again", ret_error);
+        job_set_refused(subscriber->job);
+        job_warn(subscriber->job, "changes are waiting; trying again", ret_error);
         pause_ms = job_next_pause_ms(pause_ms);
-        if (!job_wait(follower->job, pause_ms))
+        if (!job_wait(subscriber->job, pause_ms))
             return status;
     }
-    job_set_sent(follower->job, follower->next.last, follower->current_ms);
+    job_set_sent(subscriber->job, subscriber->next.last, subscriber->current_ms);
     return VARVE_OK;
 }
 
 /* Extends the next object to the position of a whole commit, or of a heartbeat. */
-static void position_take(struct follower *follower, const struct varve_client_change *change)
+static void position_take(struct subscriber *subscriber, const struct varve_client_change *change)
 {
-    struct object *next = &follower->next;
+    struct object *next = &subscriber->next;
     if (next->last == next->since)
-        follower->begun_ms = monotonic_ms();
+        subscriber->begun_ms = monotonic_ms();
     next->last = max_u64(next->last, change->item.revision);
 
     /* A heartbeat says that there is nothing newer. A commit may come from a long backlog. */
-    follower->current_ms = env_wall_ms(env_posix());
+    subscriber->current_ms = env_wall_ms(env_posix());
     if (change->kind != VARVE_CLIENT_CHANGE_PROGRESS) {
-        follower->current_ms = min_u64(follower->current_ms, change->time_ms);
-        next->time_ms = max_u64(follower->whole_bytes > 0 ? next->time_ms : 0, change->time_ms);
-        follower->whole_bytes = follower->lines.size;
+        subscriber->current_ms = min_u64(subscriber->current_ms, change->time_ms);
+        next->time_ms = max_u64(subscriber->whole_bytes > 0 ? next->time_ms : 0, change->time_ms);
+        subscriber->whole_bytes = subscriber->lines.size;
     }
 }
 
 static enum varve_status change_take(void *context, const struct varve_client_change *change)
 {
-    struct follower *follower = context;
-    const struct job_options *options = follower->job->options;
+    struct subscriber *subscriber = context;
+    const struct job_options *options = subscriber->job->options;
     struct varve_error error = {0};
     enum varve_status status = VARVE_OK;
 
     if (change->kind == VARVE_CLIENT_CHANGE_START) {
-        job_set_connection(follower->job, ++follower->connections);
+        job_set_connection(subscriber->job, ++subscriber->connections);
         return VARVE_OK;
     }
     /* The client must not resume by itself: the server may come back with other commits. */
     if (change->kind == VARVE_CLIENT_CHANGE_RETRY) {
-        (void)server_fail(follower->client, VARVE_UNREACHABLE, &error);
-        job_warn(follower->job, "the feed is interrupted; trying again", &error);
+        (void)server_fail(subscriber->client, VARVE_UNREACHABLE, &error);
+        job_warn(subscriber->job, "the feed is interrupted; trying again", &error);
         return VARVE_END;
     }
 
     /* A connection begins with a commit that the bucket has already. If the server's differs, the
      * store was rolled back. */
-    struct overlap *overlap = &follower->overlap;
+    struct overlap *overlap = &subscriber->overlap;
     if (overlap->state == OVERLAP_COMPARING)
         overlap_compare(overlap, change);
     if (overlap->state == OVERLAP_COMPARING)
@@ -127,37 +127,37 @@ static enum varve_status change_take(void *context, const struct varve_client_ch
     if (change->kind != VARVE_CLIENT_CHANGE_PROGRESS) {
         if (overlap->state == OVERLAP_NONE)
             return VARVE_HISTORY_GONE;
-        status = buf_append_slice(&follower->lines, change->json);
+        status = buf_append_slice(&subscriber->lines, change->json);
         if (status == VARVE_OK)
-            status = buf_append_byte(&follower->lines, '\n');
+            status = buf_append_byte(&subscriber->lines, '\n');
         if (status != VARVE_OK || change->more)
             return status;
     }
 
     /* A commit is complete. Upload the buffer when it is large or old enough. */
-    position_take(follower, change);
-    if (follower->next.last == follower->next.since)
-        job_set_sent(follower->job, follower->next.last, follower->current_ms);
-    else if (follower->lines.size >= CHANGES_BYTES ||
-             monotonic_ms() - follower->begun_ms >= options->interval_ms)
-        status = changes_flush(follower, &error);
+    position_take(subscriber, change);
+    if (subscriber->next.last == subscriber->next.since)
+        job_set_sent(subscriber->job, subscriber->next.last, subscriber->current_ms);
+    else if (subscriber->lines.size >= CHANGES_BYTES ||
+             monotonic_ms() - subscriber->begun_ms >= options->interval_ms)
+        status = changes_flush(subscriber, &error);
     return status;
 }
 
 /* Follows from `since`, or with NULL from now on. */
-static enum varve_status follow(struct follower *follower, const char *since,
+static enum varve_status follow(struct subscriber *subscriber, const char *since,
                                 varve_client_change_fn each)
 {
-    const struct varve_client_follow what = {.since = since,
-                                             .heartbeat_s = HEARTBEAT_S,
-                                             .group = follower->group[0] != '\0' ? follower->group
-                                                                                 : NULL};
-    return varve_client_follow(follower->client, &what, each, follower);
+    const struct varve_client_follow what = {
+        .since = since,
+        .heartbeat_s = HEARTBEAT_S,
+        .group = subscriber->group[0] != '\0' ? subscriber->group : NULL};
+    return varve_client_follow(subscriber->client, &what, each, subscriber);
 }
 
 static enum varve_status start_take(void *context, const struct varve_client_change *change)
 {
-    struct object *next = &((struct follower *)context)->next;
+    struct object *next = &((struct subscriber *)context)->next;
     if (change->kind != VARVE_CLIENT_CHANGE_START ||
         sscanf(change->position, "%" SCNx64 ".%" SCNu64, &next->history, &next->last) != 2)
         return status_raise(VARVE_CORRUPT);
@@ -165,83 +165,84 @@ static enum varve_status start_take(void *context, const struct varve_client_cha
     return VARVE_END;
 }
 
-/* Asks the server for its group, and sets follower->next to its present position. */
-static enum varve_status server_ask(struct follower *follower, struct varve_error *ret_error)
+/* Asks the server for its group, and sets subscriber->next to its present position. */
+static enum varve_status server_ask(struct subscriber *subscriber, struct varve_error *ret_error)
 {
-    struct varve_client *client = follower->client;
+    struct varve_client *client = subscriber->client;
     struct group *group = NULL;
     enum varve_status status = groups_read(client, &client->named, &group);
-    snprintf(follower->group, sizeof follower->group, "%s",
+    snprintf(subscriber->group, sizeof subscriber->group, "%s",
              status == VARVE_OK ? group->listed.name : "");
     if (status == VARVE_OK || client->failure.http_status == 404)
-        status = follow(follower, NULL, start_take);
+        status = follow(subscriber, NULL, start_take);
     return status == VARVE_END ? VARVE_OK : server_fail(client, status, ret_error);
 }
 
 /* Chooses the position to follow from: the end of the changes in the bucket, if the server can
  * continue them. Otherwise it stays the server's present position, and the gap shows in the bucket
  * at once, by an object without commits. */
-static enum varve_status position_choose(struct follower *follower, const struct catalog *catalog,
+static enum varve_status position_choose(struct subscriber *subscriber,
+                                         const struct catalog *catalog,
                                          const struct history *history,
                                          struct varve_error *ret_error)
 {
-    struct object *next = &follower->next;
+    struct object *next = &subscriber->next;
     const uint64_t end = history != NULL ? history->highest : 0;
 
     const bool is_refused =
-        next->history == follower->refused_history && end <= follower->refused_revision;
+        next->history == subscriber->refused_history && end <= subscriber->refused_revision;
     if (history != NULL && !is_refused) {
         next->since = next->last = end;
-        job_set_span(follower->job, (struct span_id){.history = next->history});
-        return overlap_read(catalog, history, end, &follower->overlap, ret_error);
+        job_set_span(subscriber->job, (struct span_id){.history = next->history});
+        return overlap_read(catalog, history, end, &subscriber->overlap, ret_error);
     }
 
     /* Its commits would be sorted in between those that it has lost, or seem to continue them. */
     if (history != NULL && next->last <= end)
-        return bucket_fail(&follower->bucket, NULL, VARVE_HISTORY_CHANGED, ret_error,
+        return bucket_fail(&subscriber->bucket, NULL, VARVE_HISTORY_CHANGED, ret_error,
                            "has commits up to revision %" PRIu64
                            " that the store, at revision %" PRIu64
                            ", lacks. Was it rolled back? Then back it up to another place",
                            end, next->last);
-    follower->overlap = (struct overlap){.state = OVERLAP_PASSED}; /* nothing is continued */
-    const enum varve_status status = changes_put(follower, ret_error);
+    subscriber->overlap = (struct overlap){.state = OVERLAP_PASSED}; /* nothing is continued */
+    const enum varve_status status = changes_put(subscriber, ret_error);
     if (status == VARVE_OK)
-        job_set_span(follower->job, (struct span_id){next->history, next->last});
+        job_set_span(subscriber->job, (struct span_id){next->history, next->last});
     return status;
 }
 
-static enum varve_status span_begin(struct follower *follower, bool is_first,
+static enum varve_status span_begin(struct subscriber *subscriber, bool is_first,
                                     struct varve_error *ret_error)
 {
     struct catalog catalog = {0};
-    follower->whole_bytes = follower->lines.size = 0;
-    enum varve_status status = server_ask(follower, ret_error);
+    subscriber->whole_bytes = subscriber->lines.size = 0;
+    enum varve_status status = server_ask(subscriber, ret_error);
     if (status == VARVE_OK)
-        status = catalog_read(&catalog, &follower->bucket, ret_error);
+        status = catalog_read(&catalog, &subscriber->bucket, ret_error);
 
     /* Only at the start: a folder that loses its mark later is no longer the same folder. */
     if (status == VARVE_OK && is_first && catalog_find(&catalog, OBJECT_MARK_NAME) == NULL)
-        status = bucket_put(&follower->bucket, OBJECT_MARK_NAME, varve_slice_str(""), ret_error);
+        status = bucket_put(&subscriber->bucket, OBJECT_MARK_NAME, varve_slice_str(""), ret_error);
 
-    const struct history *history = catalog_find_history(&catalog, follower->next.history);
+    const struct history *history = catalog_find_history(&catalog, subscriber->next.history);
     if (status == VARVE_OK && history == NULL && catalog.history_count > 0)
-        log_write(&follower->job->options->log, VARVE_LOG_WARNING,
+        log_write(&subscriber->job->options->log, VARVE_LOG_WARNING,
                   "the server has another store than the bucket, with the history " HISTORY_FORMAT
                   ". Unless you have restored or replaced it, it has lost its data",
-                  follower->next.history);
+                  subscriber->next.history);
     if (status == VARVE_OK)
-        status = position_choose(follower, &catalog, history, ret_error);
+        status = position_choose(subscriber, &catalog, history, ret_error);
     catalog_deinit(&catalog);
     return status;
 }
 
 /* Follows one connection to its end. VARVE_END: it was interrupted. */
-static enum varve_status connection_follow(struct follower *follower, uint64_t revision)
+static enum varve_status connection_follow(struct subscriber *subscriber, uint64_t revision)
 {
     char since[64];
-    snprintf(since, sizeof since, HISTORY_FORMAT ".%" PRIu64, follower->next.history, revision);
-    const enum varve_status status = follow(follower, since, change_take);
-    job_set_connection(follower->job, 0);
+    snprintf(since, sizeof since, HISTORY_FORMAT ".%" PRIu64, subscriber->next.history, revision);
+    const enum varve_status status = follow(subscriber, since, change_take);
+    job_set_connection(subscriber->job, 0);
     return status;
 }
 
@@ -251,81 +252,82 @@ static bool is_gap(enum varve_status status)
 }
 
 /* Subscribes to the changes after those in the bucket, and returns when the connection ends. */
-static enum varve_status span_resume(struct follower *follower)
+static enum varve_status span_resume(struct subscriber *subscriber)
 {
-    struct overlap *overlap = &follower->overlap;
+    struct overlap *overlap = &subscriber->overlap;
     if (overlap->state != OVERLAP_COMPARING)
-        return connection_follow(follower, follower->next.since);
+        return connection_follow(subscriber, subscriber->next.since);
 
     /* Begin early, to check that the server has the same last commit as the bucket. */
-    const enum varve_status status = connection_follow(follower, overlap->since);
+    const enum varve_status status = connection_follow(subscriber, overlap->since);
     if (!is_gap(status) || overlap->state != OVERLAP_COMPARING)
         return status;
 
     /* The server no longer keeps that commit. The span can still continue while the store is idle,
      * and change_take ends it at the next commit. */
     overlap->state = OVERLAP_NONE;
-    return connection_follow(follower, follower->next.since);
+    return connection_follow(subscriber, subscriber->next.since);
 }
 
 /* Ends the span, because the server cannot continue it. The next span begins with a new base. */
-static void span_end_at_gap(struct follower *follower, enum varve_status status,
+static void span_end_at_gap(struct subscriber *subscriber, enum varve_status status,
                             struct varve_error *ret_error)
 {
     /* Replace the server's message, whose advice is meant for clients that keep a copy. */
-    const struct object *next = &follower->next;
+    const struct object *next = &subscriber->next;
     (void)error_set(ret_error, status, NULL, STATUS_NO_OFFSET, "%s " HISTORY_FORMAT ".%" PRIu64,
-                    follower->overlap.state == OVERLAP_DIFFERS
+                    subscriber->overlap.state == OVERLAP_DIFFERS
                         ? "the store was rolled back, and has other commits up to"
                         : "it cannot continue after",
                     next->history, next->last);
-    job_warn(follower->job, "changes were missed, so a new base is needed", ret_error);
+    job_warn(subscriber->job, "changes were missed, so a new base is needed", ret_error);
 
-    follower->refused_history = next->history;
-    follower->refused_revision = next->last;
-    job_set_span(follower->job, (struct span_id){0});
+    subscriber->refused_history = next->history;
+    subscriber->refused_revision = next->last;
+    job_set_span(subscriber->job, (struct span_id){0});
 }
 
 /* Sends changes until the connection or the job ends. Fails only if commits stay unsent. */
-static enum varve_status span_follow(struct follower *follower, struct varve_error *ret_error)
+static enum varve_status span_follow(struct subscriber *subscriber, struct varve_error *ret_error)
 {
-    log_write(&follower->job->options->log, VARVE_LOG_INFO,
+    log_write(&subscriber->job->options->log, VARVE_LOG_INFO,
               "sending the changes after " HISTORY_FORMAT ".%" PRIu64 " to %s",
-              follower->next.history, follower->next.since, follower->bucket.address);
+              subscriber->next.history, subscriber->next.since, subscriber->bucket.address);
 
-    const enum varve_status status = span_resume(follower);
+    const enum varve_status status = span_resume(subscriber);
     if (is_gap(status)) {
-        span_end_at_gap(follower, status, ret_error);
+        span_end_at_gap(subscriber, status, ret_error);
     } else if (status != VARVE_END) {
-        (void)server_fail(follower->client, status, ret_error);
-        job_warn(follower->job, "the feed has failed", ret_error);
+        (void)server_fail(subscriber->client, status, ret_error);
+        job_warn(subscriber->job, "the feed has failed", ret_error);
     }
 
     /* Upload the buffered commits now: if the server is lost, they exist only here. */
-    return changes_flush(follower, ret_error);
+    return changes_flush(subscriber, ret_error);
 }
 
-static enum varve_status follower_run(struct follower *follower, struct varve_error *ret_error)
+static enum varve_status subscriber_run(struct subscriber *subscriber,
+                                        struct varve_error *ret_error)
 {
-    enum varve_status status = span_begin(follower, true, ret_error);
+    enum varve_status status = span_begin(subscriber, true, ret_error);
     if (status != VARVE_OK)
         return status;
 
     for (uint64_t pause_ms = 0;;) {
         const uint64_t begun_ms = monotonic_ms();
         if (status == VARVE_OK) {
-            status = span_follow(follower, ret_error);
+            status = span_follow(subscriber, ret_error);
             if (status != VARVE_OK)
                 return status;
         } else {
-            job_warn(follower->job, "no changes are sent; trying again", ret_error);
+            job_warn(subscriber->job, "no changes are sent; trying again", ret_error);
         }
 
         /* Failures count as a row only while nothing works in between. */
         pause_ms = job_next_pause_ms(monotonic_ms() - begun_ms > HEARTBEAT_S * 1000 ? 0 : pause_ms);
-        if (!job_wait(follower->job, pause_ms))
+        if (!job_wait(subscriber->job, pause_ms))
             return VARVE_OK;
-        status = span_begin(follower, false, ret_error);
+        status = span_begin(subscriber, false, ret_error);
     }
 }
 
@@ -358,7 +360,7 @@ static bool report(struct varve_client *client, const struct job_state *state,
     return is_accepted;
 }
 
-/* A thread beside the follower. */
+/* A thread beside the subscriber. */
 struct helper {
     struct job *job;
     struct varve_client *client;
@@ -403,7 +405,7 @@ static enum varve_status client_make(struct varve_client *model, const struct jo
 {
     if (client_copy(model, ret_client) != VARVE_OK)
         return error_no_memory(ret_error);
-    (*ret_client)->stops = options->stops;
+    (*ret_client)->stop_requested = options->stop_requested;
     (*ret_client)->retry = false;
     return VARVE_OK;
 }
@@ -430,16 +432,18 @@ enum varve_status sender_run(struct varve_client *client, const struct job_optio
                              struct varve_error *ret_error)
 {
     struct job job = {.options = options};
-    struct follower follower = {.job = &job, .next.kind = OBJECT_CHANGES};
+    struct subscriber subscriber = {.job = &job, .next.kind = OBJECT_CHANGES};
     struct helper maintainer = {.job = &job}, reporter = {.job = &job};
     mutex_init(&job.mu.lock);
 
-    /* The follower's bucket ignores `stops`, because the last commits are sent after that. */
-    enum varve_status status = bucket_open(&follower.bucket, options->address, NULL, ret_error);
+    /* The subscriber's bucket ignores `stop_requested`, because the last commits are sent after
+     * that. */
+    enum varve_status status = bucket_open(&subscriber.bucket, options->address, NULL, ret_error);
     if (status == VARVE_OK)
-        status = bucket_open(&maintainer.bucket, options->address, options->stops, ret_error);
+        status =
+            bucket_open(&maintainer.bucket, options->address, options->stop_requested, ret_error);
     if (status == VARVE_OK)
-        status = client_make(client, options, &follower.client, ret_error);
+        status = client_make(client, options, &subscriber.client, ret_error);
     if (status == VARVE_OK)
         status = client_make(client, options, &maintainer.client, ret_error);
     if (status == VARVE_OK)
@@ -448,20 +452,20 @@ enum varve_status sender_run(struct varve_client *client, const struct job_optio
     if (status == VARVE_OK)
         status = base_clear(maintainer.client, &maintainer.bucket, ret_error);
     if (status == VARVE_OK)
-        status = bucket_create(&follower.bucket, ret_error);
+        status = bucket_create(&subscriber.bucket, ret_error);
     if (status == VARVE_OK)
         status = helper_start(&maintainer, maintainer_main, ret_error);
     if (status == VARVE_OK)
         status = helper_start(&reporter, reporter_main, ret_error);
     if (status == VARVE_OK)
-        status = follower_run(&follower, ret_error);
+        status = subscriber_run(&subscriber, ret_error);
 
-    atomic_store(options->stops, true);
+    atomic_store(options->stop_requested, true);
     helper_end(&maintainer);
     helper_end(&reporter);
-    varve_client_close(follower.client);
-    bucket_close(&follower.bucket);
-    buf_deinit(&follower.lines);
+    varve_client_close(subscriber.client);
+    bucket_close(&subscriber.bucket);
+    buf_deinit(&subscriber.lines);
     mutex_deinit(&job.mu.lock);
     return status == VARVE_CANCELLED ? VARVE_OK : status;
 }

@@ -55,7 +55,7 @@ static void chunk_free(struct arena_chunk *chunk)
 }
 
 /* The smallest page size of any system. */
-#define PAGE_BYTES_LEAST 4096u
+#define PAGE_BYTES_MIN 4096u
 
 /* Turns huge pages on or off for a chunk whose total size is a multiple of the huge page size. The
  * system may ignore the advice and use small pages anyway. */
@@ -95,7 +95,7 @@ enum varve_status arena_chunks_add(struct arena_chunks *chunks, size_t chunk_byt
     if (chunk == NULL)
         return status_raise(VARVE_NO_MEMORY);
     volatile uint8_t *bytes = chunk->data;
-    for (size_t at = 0; at < chunk_bytes; at += PAGE_BYTES_LEAST)
+    for (size_t at = 0; at < chunk_bytes; at += PAGE_BYTES_MIN)
         bytes[at] = 0;
     chunks_push(chunks, chunk);
     return VARVE_OK;

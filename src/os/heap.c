@@ -14,13 +14,13 @@
 #include <malloc.h>
 
 #define ARENAS_MAX 4
-#define MAPPED_BYTES_LEAST (256 << 10)
+#define MAPPED_BYTES_MIN (256 << 10)
 #define TRIM_BYTES (1 << 20)
 
 void heap_set_up(void)
 {
     (void)mallopt(M_ARENA_MAX, ARENAS_MAX);
-    (void)mallopt(M_MMAP_THRESHOLD, MAPPED_BYTES_LEAST);
+    (void)mallopt(M_MMAP_THRESHOLD, MAPPED_BYTES_MIN);
     (void)mallopt(M_TRIM_THRESHOLD, TRIM_BYTES);
 }
 

@@ -18,7 +18,7 @@
 #include "os/libc_compat.h"
 
 #define WINDOW_BYTES ((size_t)1 << 20)
-#define PAGE_BYTES_MOST ((uint64_t)65536) /* a multiple of all page sizes */
+#define PAGE_BYTES_MAX ((uint64_t)65536) /* a multiple of all page sizes */
 
 /* Tells the SIGBUS handler which part of a window this thread is copying into. */
 struct guarded_copy {
@@ -120,12 +120,12 @@ static void *map_writable(int fd, uint64_t offset, size_t size)
     return NULL;
 }
 
-/* Moves the window to `offset`, rounded down to a multiple of PAGE_BYTES_MOST. Maps WINDOW_BYTES,
+/* Moves the window to `offset`, rounded down to a multiple of PAGE_BYTES_MAX. Maps WINDOW_BYTES,
  * or more if needed to reach offset + size, but never past the end of the file. */
 static enum varve_status window_move(struct mmap_window *window, int fd, uint64_t offset,
                                      size_t size)
 {
-    const uint64_t begin = offset & ~(PAGE_BYTES_MOST - 1);
+    const uint64_t begin = offset & ~(PAGE_BYTES_MAX - 1);
     window_retire(window, fd, begin);
 
     /* A mapping needs the handler for SIGBUS, and cannot extend the file. */

@@ -11,7 +11,7 @@
 #include <stddef.h>
 #include <unistd.h>
 
-#define FD_LEAST 3 /* above standard input, output and error */
+#define FD_MIN 3 /* above standard input, output and error */
 
 unsigned process_forks;
 
@@ -55,9 +55,9 @@ void process_watch_forks(void)
 
 int process_move_fd(int fd)
 {
-    if (fd < 0 || fd >= FD_LEAST)
+    if (fd < 0 || fd >= FD_MIN)
         return fd;
-    int moved = fcntl(fd, F_DUPFD_CLOEXEC, FD_LEAST);
+    int moved = fcntl(fd, F_DUPFD_CLOEXEC, FD_MIN);
     int error = errno;
     close(fd);
     errno = error;
@@ -131,7 +131,7 @@ void process_open_stdio(void)
     int fd = -1;
     do
         fd = open("/dev/null", O_RDWR);
-    while (fd >= 0 && fd < FD_LEAST);
+    while (fd >= 0 && fd < FD_MIN);
     if (fd >= 0)
         close(fd);
 }

@@ -87,7 +87,7 @@ int LLVMFuzzerTestOneInput(const uint8_t *data, size_t size)
     enum varve_status at_once = pattern_match(&match, pattern, text, &work), in_steps = VARVE_OK;
     size_t literal = pattern_prefix(pattern).size;
     must(at_once != VARVE_OK || literal == 0 || memcmp(data, text.data, literal) == 0);
-    work = (struct work){.spent = WORK_TURN_BYTES}; /* pauses after each step */
+    work = (struct work){.spent = WORK_TIME_SLICE_BYTES}; /* pauses after each step */
     do
         in_steps = pattern_match(&match, pattern, text, &work);
     while (in_steps == VARVE_PAUSED);

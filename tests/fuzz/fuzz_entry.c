@@ -64,7 +64,8 @@ bool fuzz_seed(unsigned which, struct buf *out)
                        : varve_batch_delete_range(batch, S("a"), S("b")));
     if (which == 2) {
         varve_batch_clear(batch);
-        must_ok(varve_batch_relabel(batch, &(struct varve_relabel){S("label"), 1 << 20, true}));
+        must_ok(varve_batch_set_metadata(
+            batch, &(struct varve_metadata_change){S("label"), 1 << 20, true}));
     }
     if (which == 3) {
         varve_batch_clear(batch);
@@ -106,7 +107,7 @@ static uint64_t node_run(const Record__Entry *entry, struct varve_applied *batch
     }
     must(varve_replica_position(node.db, &recovered, NULL));
     must(recovered.version == (status == VARVE_OK ? 2 : 1));
-    uint64_t result = recovered.running_hash + varve_label_revision(node.db);
+    uint64_t result = recovered.running_hash + varve_metadata_revision(node.db);
     must_ok(varve_iterator_new(node.db, NULL, &it));
     for (status = varve_iterator_seek_first(it); status == VARVE_OK;
          status = varve_iterator_next(it))

@@ -109,13 +109,13 @@ OWNED_CALLS = [
      'src/service/core/transaction.c', 'keys are followed through a transaction'),
 ]
 
-# The folders of the service's protocols, and what they leave to src/service/core/driver.c.
+# The folders of the service's protocols, and what they leave to src/service/core/scheduler.c.
 PROTOCOL_FOLDERS = {'resp', 'message', 'body', 'scan', 'feed', 'http', 'proxy', 'routes'}
-DRIVER_NAMES = [
+SCHEDULER_NAMES = [
     (r'service_submit|service_wait_for_barrier|mailbox_gather|has_barrier|barrier_status|'
-     r'DRIVER_TO_BARRIER', 'submits commits and barriers'),
-    (r'shards_hold|routing_forget_waits|DRIVER_TO_SLOT', 'holds a request for a slot'),
-    (r'quota_wait', 'puts a request in line'),
+     r'SCHEDULER_TO_BARRIER', 'submits commits and barriers'),
+    (r'shards_hold|routing_forget_waits|SCHEDULER_TO_SLOT', 'holds a request for a slot'),
+    (r'quota_wait', 'enqueues a request'),
     (r'thread_pool_submit', 'hands a request to another thread'),
 ]
 
@@ -440,16 +440,16 @@ def check_calls(sources):
                     yield source.path, source.line_of(match.start()), what, False
 
 
-def check_driver(sources):
+def check_scheduler(sources):
     """No file of a protocol waits for a barrier, a slot or another thread by itself."""
     for source in sources:
         if source.layer != 'service' or not source.is_c \
                 or folder_of(source.part) not in PROTOCOL_FOLDERS:
             continue
-        for names, what in DRIVER_NAMES:
+        for names, what in SCHEDULER_NAMES:
             for match in re.finditer(r'\b(?:%s)\b' % names, source.code):
                 yield (source.path, source.line_of(match.start()),
-                       f'{match[0]}: only the driver {what}', False)
+                       f'{match[0]}: only the scheduler {what}', False)
 
 
 def check_prefixes(sources):
@@ -632,7 +632,7 @@ def run_checks(root):
         ('function-size', list(check_function_sizes(sources))),
         ('lines', list(check_lines(sources))),
         ('calls', list(check_calls(sources))),
-        ('driver', list(check_driver(sources))),
+        ('scheduler', list(check_scheduler(sources))),
         ('prefix', list(check_prefixes(sources))),
         ('goto', list(check_gotos(sources))),
         ('built', list(check_built(sources))),

@@ -83,23 +83,24 @@ class LintTest(unittest.TestCase):
                 self.assertEqual(self.findings(), set())
                 self.assert_found('calls', 'src/service/core/row.c', text)
 
-    def test_protocols_leave_waiting_to_the_driver(self):
+    def test_protocols_leave_waiting_to_the_scheduler(self):
         statements = ('shards_hold(row)', 'service_wait_for_barrier(row)', 'service_submit(row)',
                       'mailbox_gather(row)', 'row->has_barrier = true', 'thread_pool_submit(row)',
-                      'driver_plan(row, DRIVER_TO_BARRIER)', 'driver_plan(row, DRIVER_TO_SLOT)')
+                      'scheduler_plan(row, SCHEDULER_TO_BARRIER)',
+                      'scheduler_plan(row, SCHEDULER_TO_SLOT)')
         folders = ('resp', 'message', 'body', 'scan', 'feed', 'http', 'routes')
-        self.put('src/service/meson.build', "files('core/driver.c',\n%s)\n"
+        self.put('src/service/meson.build', "files('core/scheduler.c',\n%s)\n"
                  % ',\n'.join(f"  '{folder}/row.c'" for folder in folders))
         cases = [('http', statement) for statement in statements]
         cases += [(folder, statements[0]) for folder in folders]
         for folder, statement in cases:
             text = '/* Rows. */\nvoid row_wait(struct row *row)\n{\n    %s;\n}\n' % statement
             with self.subTest(folder=folder, statement=statement):
-                self.put('src/service/core/driver.c', text.replace('row_wait', 'driver_wait'))
+                self.put('src/service/core/scheduler.c', text.replace('row_wait', 'scheduler_wait'))
                 for each in folders:
                     self.put(f'src/service/{each}/row.c', '/* Rows. */\n')
                 self.assertEqual(self.findings(), set())
-                self.assert_found('driver', f'src/service/{folder}/row.c', text)
+                self.assert_found('scheduler', f'src/service/{folder}/row.c', text)
 
     def test_clean_tree(self):
         self.assertEqual(self.findings(), set())

@@ -76,13 +76,13 @@ bool grpc_address_parse(struct varve_slice url, struct grpc_address *ret_address
 
 /* The callbacks of libnghttp2. A call that has been ended is no longer its stream's user data. */
 
-static ssize_t read_request(nghttp2_session *session, int32_t stream, uint8_t *to, size_t room,
+static ssize_t read_request(nghttp2_session *session, int32_t stream, uint8_t *to, size_t headroom,
                             uint32_t *flags, nghttp2_data_source *source, void *context)
 {
     struct grpc_call *call = source->ptr;
     if (call->stream != stream)
         return NGHTTP2_ERR_TEMPORAL_CALLBACK_FAILURE;
-    size_t size = min_u64(room, call->request.size - call->request_sent);
+    size_t size = min_u64(headroom, call->request.size - call->request_sent);
     if (size == 0 && call->is_streaming)
         return NGHTTP2_ERR_DEFERRED;
     memcpy(to, call->request.data + call->request_sent, size);

@@ -11,10 +11,10 @@
 
 #define ORIGIN_KEY "varve/origin"
 #define LOG_KEY "varve/log"
-#define HEALING_KEY "varve/healing"
+#define RESYNC_KEY "varve/healing"
 #define NODES_PREFIX "varve/nodes/"
 #define NODES_END "varve/nodes0"
-#define LANES_PREFIX "varve/lanes/"
+#define CHANNELS_PREFIX "varve/lanes/"
 #define PARTS_PREFIX "varve/parts/"
 #define KEY_BYTES 96u
 #define READS_AT_ONCE 32u /* entries, and the parts of one of them */
@@ -114,7 +114,9 @@ static enum varve_status read_range(struct grpc_channel *channel, const Etcd__Ra
 
 /* Transactions */
 
-#define WRITES_MAX (LOG_LANES + 4) /* the lanes, the entry, a part, and deletions of parts */
+#define WRITES_MAX                                                                                 \
+    (LOG_PROPOSAL_CHANNELS +                                                                       \
+     4) /* the proposal channels, the entry, a part, and deletions of parts */
 
 /* The puts and deletes of a transaction. Keys are copied, and values borrowed. */
 struct writes {
@@ -162,12 +164,12 @@ static void add_delete(struct writes *writes, const char *key)
     }
 }
 
-static const char *lane_key(char ret_key[KEY_BYTES], const char *node, size_t lane)
+static const char *channel_key(char ret_key[KEY_BYTES], const char *node, size_t channel_index)
 {
-    if (lane == 0)
+    if (channel_index == 0)
         snprintf(ret_key, KEY_BYTES, NODES_PREFIX "%s", node);
     else
-        snprintf(ret_key, KEY_BYTES, LANES_PREFIX "%s/%zu", node, lane);
+        snprintf(ret_key, KEY_BYTES, CHANNELS_PREFIX "%s/%zu", node, channel_index);
     return ret_key;
 }
 
@@ -292,10 +294,10 @@ static void add_proposal(struct writes *writes, const struct log_proposal *propo
     char key[KEY_BYTES];
     const char *node = proposal->node;
     add_put(writes, LOG_KEY, proposal->entry);
-    add_put(writes, lane_key(key, node, proposal->lane), proposal->record);
-    if (proposal->claims) {
-        for (size_t lane = 1; lane < LOG_LANES; lane++)
-            add_put(writes, lane_key(key, node, lane), proposal->record);
+    add_put(writes, channel_key(key, node, proposal->channel_index), proposal->record);
+    if (proposal->is_claim) {
+        for (size_t channel_index = 1; channel_index < LOG_PROPOSAL_CHANNELS; channel_index++)
+            add_put(writes, channel_key(key, node, channel_index), proposal->record);
         add_delete_parts(writes, node, 0);
     }
 
@@ -311,7 +313,7 @@ enum varve_status log_propose(struct grpc_channel *channel, const struct log_pro
 {
     char key[KEY_BYTES];
     struct writes writes = {0};
-    lane_key(key, proposal->node, proposal->lane);
+    channel_key(key, proposal->node, proposal->channel_index);
     add_proposal(&writes, proposal);
 
     Etcd__TxnResponse *response = NULL;
@@ -323,7 +325,7 @@ enum varve_status log_propose(struct grpc_channel *channel, const struct log_pro
     if (status == VARVE_OK && response->succeeded)
         *ret_fence = (struct log_fence){(uint64_t)response->header->revision, .is_new = true};
 
-    /* The fence has not held. The lane's record says who has written last. */
+    /* The fence has not held. The proposal channel's record says who has written last. */
     if (found != NULL)
         record = record__node__unpack(NULL, found->value.len, found->value.data);
     if (record != NULL)
@@ -348,9 +350,9 @@ enum varve_status log_forget(struct grpc_channel *channel, const char *node, uin
     struct writes writes = {0};
     Etcd__TxnResponse *response = NULL;
     Etcd__KeyValue *found = NULL;
-    snprintf(key, sizeof key, LANES_PREFIX "%s/", node);
+    snprintf(key, sizeof key, CHANNELS_PREFIX "%s/", node);
     add_delete(&writes, key);
-    add_delete(&writes, lane_key(key, node, 0));
+    add_delete(&writes, channel_key(key, node, 0));
     add_delete_parts(&writes, node, 0);
     enum varve_status status = write_if(channel, key, fence, &writes, until_ms, &response, &found);
     if (found != NULL)
@@ -591,8 +593,8 @@ static bool decode_node(const Etcd__KeyValue *kv, struct log_node *ret_node)
                                       .format_in_use = record->format_in_use,
                                       .needed_revision = record->needed_revision,
                                       .clock_offset_ms = record->clock_offset_ms,
-                                      .room_bytes = min_u64(record->room_bytes, INT64_MAX),
-                                      .room_version = record->room_version,
+                                      .headroom_bytes = min_u64(record->headroom_bytes, INT64_MAX),
+                                      .headroom_version = record->headroom_version,
                                       .refused_bytes = record->refused_bytes,
                                       .makes_progress = record->makes_progress};
         slice_copy((uint8_t *)ret_node->listed.name, name);
@@ -627,7 +629,7 @@ enum varve_status log_read_nodes(struct grpc_channel *channel, uint64_t until_ms
     return status;
 }
 
-/* Healing */
+/* Resync */
 
 struct holder {
     char name[CLUSTER_NAME_BYTES];
@@ -639,7 +641,7 @@ static enum varve_status read_holder(struct grpc_channel *channel, uint64_t unti
 {
     Etcd__RangeRequest request = ETCD__RANGE_REQUEST__INIT;
     Etcd__RangeResponse *range = NULL;
-    request.key = text(HEALING_KEY);
+    request.key = text(RESYNC_KEY);
     *ret_holder = (struct holder){0};
     enum varve_status status = read_range(channel, &request, until_ms, &range);
     if (status == VARVE_OK && range->n_kvs > 0) {
@@ -648,7 +650,7 @@ static enum varve_status read_holder(struct grpc_channel *channel, uint64_t unti
         if (log_name_is_valid(name))
             slice_copy((uint8_t *)ret_holder->name, name);
         else
-            status = grpc_fail(channel, VARVE_CORRUPT, "cannot decode " HEALING_KEY);
+            status = grpc_fail(channel, VARVE_CORRUPT, "cannot decode " RESYNC_KEY);
     }
     grpc_message_free(range);
     return status;
@@ -661,7 +663,7 @@ static enum varve_status replace_holder(struct grpc_channel *channel, const stru
     Etcd__TxnResponse *response = NULL;
     Etcd__KeyValue *found = NULL;
     enum varve_status status =
-        write_if(channel, HEALING_KEY, holder->revision, writes, until_ms, &response, &found);
+        write_if(channel, RESYNC_KEY, holder->revision, writes, until_ms, &response, &found);
     if (status == VARVE_OK && !response->succeeded)
         status = VARVE_CONFLICT;
     grpc_message_free(response);
@@ -677,8 +679,8 @@ static bool is_forgotten(const struct holder *holder, const struct log_nodes *li
     return listed->revision >= holder->revision; /* an older list may not have it yet */
 }
 
-enum varve_status log_begin_healing(struct grpc_channel *channel, const char *node,
-                                    const struct log_nodes *listed, uint64_t until_ms)
+enum varve_status log_begin_resync(struct grpc_channel *channel, const char *node,
+                                   const struct log_nodes *listed, uint64_t until_ms)
 {
     struct holder holder;
     struct writes writes = {0};
@@ -688,11 +690,11 @@ enum varve_status log_begin_healing(struct grpc_channel *channel, const char *no
     if (holder.revision != 0 && strcmp(holder.name, node) != 0 && !is_forgotten(&holder, listed))
         return VARVE_CONFLICT;
 
-    add_put(&writes, HEALING_KEY, varve_slice_str(node));
+    add_put(&writes, RESYNC_KEY, varve_slice_str(node));
     return replace_holder(channel, &holder, &writes, until_ms);
 }
 
-enum varve_status log_end_healing(struct grpc_channel *channel, const char *node, uint64_t until_ms)
+enum varve_status log_end_resync(struct grpc_channel *channel, const char *node, uint64_t until_ms)
 {
     struct holder holder;
     struct writes writes = {0};
@@ -700,7 +702,7 @@ enum varve_status log_end_healing(struct grpc_channel *channel, const char *node
     if (status != VARVE_OK || strcmp(holder.name, node) != 0)
         return status;
 
-    add_delete(&writes, HEALING_KEY);
+    add_delete(&writes, RESYNC_KEY);
     status = replace_holder(channel, &holder, &writes, until_ms);
     return status == VARVE_CONFLICT ? VARVE_OK : status;
 }

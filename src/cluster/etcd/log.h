@@ -14,7 +14,7 @@
 #include "cluster/etcd/grpc.h"
 #include "cluster/record.pb-c.h"
 
-#define LOG_LANES 8u
+#define LOG_PROPOSAL_CHANNELS 8u
 
 /* Reads the origin. `ret_revision` is that of its put. If there is none, puts `if_absent` first,
  * unless that is NULL: VARVE_NOT_FOUND. Caller frees `ret_origin` with grpc_message_free. */
@@ -30,25 +30,26 @@ MUST_CHECK enum varve_status log_check_origin(struct grpc_channel *channel, uint
 
 struct log_proposal {
     const char *node;
-    size_t lane;
-    uint64_t fence; /* the revision of the lane's record; 0: it has none */
+    size_t channel_index;
+    uint64_t fence; /* the revision of the proposal channel's record; 0: it has none */
     struct varve_slice entry, record;
-    bool claims; /* from lane 0: puts the records of all lanes, and deletes all parts of the node */
+    bool is_claim; /* from channel 0: puts the records of all proposal channels, and deletes all
+                      parts of the node */
     struct varve_slice part; /* empty: none */
     uint64_t part_id;
     size_t part_index;
     uint64_t dropped_id; /* the parts with this id are deleted; 0: none. Not `part_id`. */
 };
 
-/* The lane's record after a proposal. All zero: it has none. */
+/* The proposal channel's record after a proposal. All zero: it has none. */
 struct log_fence {
     uint64_t revision;
     bool is_new;           /* this call has written it; otherwise: */
     uint64_t boot, number; /* who has */
 };
 
-/* Appends the entry and replaces the lane's record, both only if that is at `fence`. So a proposal
- * takes effect at most once, however often it is sent. */
+/* Appends the entry and replaces the proposal channel's record, both only if that is at `fence`. So
+ * a proposal takes effect at most once, however often it is sent. */
 MUST_CHECK enum varve_status log_propose(struct grpc_channel *channel,
                                          const struct log_proposal *proposal, uint64_t until_ms,
                                          struct log_fence *ret_fence);
@@ -103,9 +104,9 @@ struct log_node {
     uint64_t running_hash, needed_revision;
     uint32_t format_in_use;
     int64_t clock_offset_ms;
-    uint64_t room_bytes, room_version, refused_bytes; /* as in record.proto */
+    uint64_t headroom_bytes, headroom_version, refused_bytes; /* as in record.proto */
     bool makes_progress;
-    bool is_silent; /* set by the keeper: the record has not changed for long */
+    bool is_silent; /* set by the maintenance thread: the record has not changed for long */
 };
 struct log_nodes {
     struct log_node at[CLUSTER_NODES_MAX]; /* sorted by name */
@@ -115,18 +116,19 @@ struct log_nodes {
 MUST_CHECK enum varve_status log_read_nodes(struct grpc_channel *channel, uint64_t until_ms,
                                             struct log_nodes *ret_nodes);
 
-/* Deletes a node's record, lanes and parts. VARVE_CONFLICT: the record is not at `fence` any more.
+/* Deletes a node's record, proposal channels and parts. VARVE_CONFLICT: the record is not at
+ * `fence` any more.
  */
 MUST_CHECK enum varve_status log_forget(struct grpc_channel *channel, const char *node,
                                         uint64_t fence, uint64_t until_ms);
 
 /* Makes `node` the one that may discard its store. VARVE_CONFLICT: another node is that, unless it
  * is missing from `listed` because it has been forgotten. */
-MUST_CHECK enum varve_status log_begin_healing(struct grpc_channel *channel, const char *node,
-                                               const struct log_nodes *listed, uint64_t until_ms);
+MUST_CHECK enum varve_status log_begin_resync(struct grpc_channel *channel, const char *node,
+                                              const struct log_nodes *listed, uint64_t until_ms);
 /* Undoes that. Does nothing if `node` is not that one. */
-MUST_CHECK enum varve_status log_end_healing(struct grpc_channel *channel, const char *node,
-                                             uint64_t until_ms);
+MUST_CHECK enum varve_status log_end_resync(struct grpc_channel *channel, const char *node,
+                                            uint64_t until_ms);
 
 /* True if `name` may name a cluster or a node. */
 bool log_name_is_valid(struct varve_slice name);

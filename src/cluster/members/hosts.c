@@ -118,7 +118,7 @@ static enum varve_status read_view(struct varve_client *client, json_t **ret_vie
 }
 
 enum varve_status host_ask(const struct cluster_options *options, const struct host *host,
-                           const atomic_bool *stops, struct host_answer *ret_answer,
+                           const atomic_bool *stop_requested, struct host_answer *ret_answer,
                            struct varve_error *ret_error)
 {
     /* All nodes of a cluster speak TLS, or none does. */
@@ -138,7 +138,7 @@ enum varve_status host_ask(const struct cluster_options *options, const struct h
         return status;
 
     client->is_direct = true;
-    client->stops = stops;
+    client->stop_requested = stop_requested;
     status = read_view(client, &ret_answer->view);
     if (status != VARVE_OK)
         (void)error_set(ret_error, status, NULL, STATUS_NO_OFFSET, "%s", client->failure.text);

@@ -46,10 +46,10 @@ struct host_answer {
     uint64_t cluster_id, member_id; /* etcd's; 0: it is in no cluster */
 };
 
-/* Asks as the node of `options` would, for at most a few seconds. `stops` may be NULL. Fails like
- * a request of the client library; the answer is then zeroed. */
+/* Asks as the node of `options` would, for at most a few seconds. `stop_requested` may be NULL.
+ * Fails like a request of the client library; the answer is then zeroed. */
 MUST_CHECK enum varve_status host_ask(const struct cluster_options *options,
-                                      const struct host *host, const atomic_bool *stops,
+                                      const struct host *host, const atomic_bool *stop_requested,
                                       struct host_answer *ret_answer,
                                       struct varve_error *ret_error);
 

@@ -65,7 +65,7 @@ static void wait_for(struct members *members, const char *reason, const char *fo
 
     /* Most waits are over in seconds, and are no cause for a warning. */
     const bool is_new = reason != members->logged_reason;
-    if (atomic_load(&members->stops) ||
+    if (atomic_load(&members->stop_requested) ||
         (!is_new && monotonic_ms() < members->logged_ms + WARN_EVERY_MS))
         return;
     members->logged_reason = reason;
@@ -92,7 +92,7 @@ static void end(struct members *members, enum varve_status status, const char *f
 
     mutex_lock(&members->mu.lock);
     members->mu.end = reason;
-    atomic_store(&members->stops, true);
+    atomic_store(&members->stop_requested, true);
     cond_broadcast(&members->mu.changed);
     mutex_unlock(&members->mu.lock);
     members->options.changed(members->options.context);
@@ -168,7 +168,7 @@ static void set_member(struct members *members, bool is_member)
     mutex_lock(&members->mu.lock);
     members->mu.is_member = is_member;
     members->mu.is_founder = members->membership.is_founder;
-    members->mu.founds = false;
+    members->mu.bootstrap = false;
     members->mu.view.cluster_id = members->membership.list.cluster_id;
     members->mu.view.own_id = members->membership.own_id;
     cond_broadcast(&members->mu.changed);
@@ -363,9 +363,9 @@ static void become_member(struct members *members)
     mutex_lock(&members->mu.lock);
     const enum members_store store = members->mu.store;
     const uint64_t history = members->mu.history;
-    const bool founds = members->mu.founds;
+    const bool bootstrap = members->mu.bootstrap;
     mutex_unlock(&members->mu.lock);
-    if (founds) {
+    if (bootstrap) {
         found_cluster(members);
         return;
     }
@@ -492,7 +492,7 @@ static bool is_reached(struct members *members, const struct member_list *list)
         struct host host;
         struct host_answer answer;
         if (list->at[i].is_learner || !host_of_member(&list->at[i], &host) ||
-            host_ask(&members->options, &host, &members->stops, &answer, NULL) != VARVE_OK)
+            host_ask(&members->options, &host, &members->stop_requested, &answer, NULL) != VARVE_OK)
             continue;
         const char *state = host_answer_member_state(&answer, members->membership.own_id);
         is_reached = state != NULL && strcmp(state, member_state_name(MEMBER_LEARNER)) == 0;

@@ -49,7 +49,7 @@ static void run_round(struct members *members)
     probe_members(members);
     publish(members);
     if (runs_etcd) {
-        care_for_cluster(members, source);
+        maintain_etcd(members, source);
         publish(members);
     }
     contacts_end_round(members);
@@ -69,10 +69,10 @@ static void *members_main(void *context)
 {
     struct members *members = context;
     const uint64_t began_ms = monotonic_ms();
-    while (!atomic_load(&members->stops)) {
+    while (!atomic_load(&members->stop_requested)) {
         run_round(members);
         mutex_lock(&members->mu.lock);
-        if (!atomic_load(&members->stops))
+        if (!atomic_load(&members->stop_requested))
             cond_wait_for(&members->mu.changed, &members->mu.lock, pause_ms(members, began_ms));
         mutex_unlock(&members->mu.lock);
     }
@@ -196,7 +196,7 @@ void members_free(struct members *members)
     if (members == NULL)
         return;
     mutex_lock(&members->mu.lock);
-    atomic_store(&members->stops, true);
+    atomic_store(&members->stop_requested, true);
     cond_broadcast(&members->mu.changed);
     mutex_unlock(&members->mu.lock);
     if (members->thread_runs)
@@ -306,7 +306,8 @@ static enum varve_status check_hosts(struct members *members, struct varve_error
     for (const struct host *host = hosts->at + 1; host < hosts->at + hosts->count; host++) {
         struct host_answer answer;
         struct varve_error error = {0};
-        if (host_ask(&members->options, host, &members->stops, &answer, &error) != VARVE_OK)
+        if (host_ask(&members->options, host, &members->stop_requested, &answer, &error) !=
+            VARVE_OK)
             return REFUSE(ret_error, VARVE_BUSY,
                           "all hosts of cluster_join must run, but %s:%u does not respond: %s",
                           host->name, host->port, error.text);
@@ -336,7 +337,7 @@ static enum varve_status check_self_locked(struct members *members, struct varve
     return VARVE_OK;
 }
 
-enum varve_status members_found(struct members *members, struct varve_error *ret_error)
+enum varve_status members_bootstrap(struct members *members, struct varve_error *ret_error)
 {
     mutex_lock(&members->mu.lock);
     enum varve_status status = check_self_locked(members, ret_error);
@@ -349,13 +350,14 @@ enum varve_status members_found(struct members *members, struct varve_error *ret
     /* The child must be started by the thread that lives as long as it does. */
     const uint64_t until_ms = monotonic_ms() + REQUEST_MS;
     mutex_lock(&members->mu.lock);
-    members->mu.founds = !members->mu.is_member;
+    members->mu.bootstrap = !members->mu.is_member;
     cond_broadcast(&members->mu.changed);
-    while (members->mu.founds && !atomic_load(&members->stops) && monotonic_ms() < until_ms)
+    while (members->mu.bootstrap && !atomic_load(&members->stop_requested) &&
+           monotonic_ms() < until_ms)
         cond_wait_for(&members->mu.changed, &members->mu.lock, left_of(until_ms, monotonic_ms()));
 
     /* What the hosts have said will be out of date later on. */
-    members->mu.founds = false;
+    members->mu.bootstrap = false;
     if (!members->mu.is_member)
         status = REFUSE(ret_error, VARVE_BUSY, "etcd has not started; see /cluster");
     mutex_unlock(&members->mu.lock);
@@ -379,7 +381,7 @@ static void await_removal(struct members *members, uint64_t id)
     const uint64_t until_ms = monotonic_ms() + REQUEST_MS;
     mutex_lock(&members->mu.lock);
     cond_broadcast(&members->mu.changed); /* begins a round at once */
-    while (is_shown_locked(members, id) && !atomic_load(&members->stops) &&
+    while (is_shown_locked(members, id) && !atomic_load(&members->stop_requested) &&
            monotonic_ms() < until_ms)
         cond_wait_for(&members->mu.changed, &members->mu.lock, left_of(until_ms, monotonic_ms()));
     mutex_unlock(&members->mu.lock);

@@ -106,7 +106,8 @@ size_t members_endpoints(struct members *members,
 
 /* Creates a cluster whose only member is this machine's. VARVE_EXISTS: it is a member already.
  * VARVE_CONFLICT: it must not. VARVE_BUSY: not yet. */
-MUST_CHECK enum varve_status members_found(struct members *members, struct varve_error *ret_error);
+MUST_CHECK enum varve_status members_bootstrap(struct members *members,
+                                               struct varve_error *ret_error);
 
 /* Removes the member with this name, through `channel`, and waits some seconds for the view to lack
  * it. VARVE_NOT_FOUND: there is none, or etcd is the operator's. VARVE_CONFLICT: the others would

@@ -82,7 +82,7 @@ void probe_certificates(struct members *members)
 static bool is_interrupted(void *context)
 {
     const struct members *members = context;
-    return atomic_load(&members->stops);
+    return atomic_load(&members->stop_requested);
 }
 
 /* There are enough contacts for all URLs of a round. If the previous round has left too many of
@@ -335,7 +335,7 @@ bool probe_is_alive(struct members *members, const struct cluster_member *member
     struct host host;
     struct host_answer answer;
     if (!host_of_member(member, &host) ||
-        host_ask(&members->options, &host, &members->stops, &answer, NULL) != VARVE_OK)
+        host_ask(&members->options, &host, &members->stop_requested, &answer, NULL) != VARVE_OK)
         return false;
 
     /* An earlier address of this machine may still lead to it. */

@@ -1,7 +1,7 @@
 /*
  * cluster/members/round.h: what the parts of the thread "cluster-members" share. Internal to this
- * folder. Only that thread uses the struct, except for `mu`, `stops` and what never changes.
- * `mu.lock` is a leaf lock.
+ * folder. Only that thread uses the struct, except for `mu`, `stop_requested` and what never
+ * changes. `mu.lock` is a leaf lock.
  */
 #ifndef CLUSTER_MEMBERS_ROUND_H
 #define CLUSTER_MEMBERS_ROUND_H
@@ -48,7 +48,7 @@ struct members {
 
     pthread_t thread;
     bool thread_runs;
-    atomic_bool stops;
+    atomic_bool stop_requested;
 
     struct membership membership;
     struct contact contacts[ROUND_CONTACTS];
@@ -65,7 +65,7 @@ struct members {
     const char *logged_reason;
     uint64_t logged_ms;
 
-    /* care.c */
+    /* etcd_maintenance.c */
     struct suspect learner;
     uint64_t foreign_due_ms, defragment_due_ms;
 
@@ -78,7 +78,7 @@ struct members {
         enum members_store store;
         uint64_t history; /* of the store */
         bool is_member, is_founder;
-        bool founds; /* members_found asks for a new cluster */
+        bool bootstrap; /* members_bootstrap asks for a new cluster */
         char endpoints[CLUSTER_MEMBERS_MAX][CLUSTER_URL_BYTES];
         size_t endpoint_count;
     } mu;
@@ -122,8 +122,8 @@ void join_run_child(struct members *members);
 void join_follow_list(struct members *members, struct contact *source,
                       const struct member_list *list);
 
-/* care.c: what an operator of etcd would do. `source` is as above. */
+/* etcd_maintenance.c: what an operator of etcd would do. `source` is as above. */
 
-void care_for_cluster(struct members *members, struct contact *source);
+void maintain_etcd(struct members *members, struct contact *source);
 
 #endif

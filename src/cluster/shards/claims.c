@@ -78,7 +78,7 @@ unsigned claims_describe(const struct claims *claims, const struct placement *pl
 static uint64_t read_all_maps(struct varve_client *client)
 {
     uint64_t sum = 0;
-    (void)!groups_survey(client, true); /* it also fails for a slot without an owner */
+    (void)!groups_refresh(client, true); /* it also fails for a slot without an owner */
     for (unsigned i = 0; client->groups != NULL && i < client->groups->count; i++) {
         if (!client->groups->at[i].is_read)
             return 0;
@@ -132,7 +132,7 @@ static void stop_doubled(const struct group_node *node, const struct placement *
                          struct varve_client *client)
 {
     /* If this group's map is the same after the others were read, it has held beside each. */
-    (void)!groups_survey(client, true); /* a group that does not respond is no reason to wait */
+    (void)!groups_refresh(client, true); /* a group that does not respond is no reason to wait */
     struct group *own = groups_find(client, node->options->name);
     if (own == NULL || group_read(client, own) != VARVE_OK ||
         own->map_revision != placement_revision(placement))

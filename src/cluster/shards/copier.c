@@ -81,7 +81,7 @@ static enum varve_status submit(struct copier *copier)
         return VARVE_OK;
 
     varve_batch_free(copier->write.batch);
-    varve_batch_require_label(copier->filling, copier->map_revision);
+    varve_batch_require_metadata(copier->filling, copier->map_revision);
     copier->write =
         (struct varve_write_request){.batch = copier->filling, .receiver = &copier->receiver};
     copier->filling = NULL;

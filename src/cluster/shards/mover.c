@@ -67,7 +67,7 @@ enum varve_status group_node_connect(const struct group_node *node, const char *
     const enum varve_status status = varve_client_open(&options, ret_client, ret_error);
     if (status == VARVE_OK) {
         (*ret_client)->is_direct = true;
-        (*ret_client)->stops = node->stops;
+        (*ret_client)->stop_requested = node->stop_requested;
     }
     return status;
 }
@@ -122,7 +122,7 @@ static enum varve_status save_if_due(struct mover *mover, bool has_copied)
 {
     const struct copier *copier = &mover->copier;
     struct slot_move *move = &mover->map.move;
-    if (atomic_load(mover->node.stops))
+    if (atomic_load(mover->node.stop_requested))
         return request_fail(mover->client, VARVE_CANCELLED, "the node stops");
 
     const bool has_news =
@@ -388,7 +388,7 @@ static enum varve_status check_taken(struct mover *mover, const struct group *re
         return VARVE_OK;
 
     /* The receiver may have passed the slots on. A group that does not respond claims nothing. */
-    (void)!groups_survey(client, true);
+    (void)!groups_refresh(client, true);
     if (claims_all(client->groups, move))
         return VARVE_OK;
     return request_fail(client, VARVE_BUSY,
@@ -403,7 +403,7 @@ static enum varve_status clean_up(struct mover *mover)
     struct group *receiver = NULL;
     enum varve_status status = read_partner(mover, mover->map.move.to, &receiver);
     while (status == VARVE_OK && has_same_move(mover, receiver)) {
-        if (monotonic_ms() >= end_ms || atomic_load(mover->node.stops))
+        if (monotonic_ms() >= end_ms || atomic_load(mover->node.stop_requested))
             return request_fail(mover->client, VARVE_BUSY, "group %s has not taken the slots",
                                 receiver->listed.name);
         sleep_us(TICK_MS * 1000);
@@ -423,7 +423,7 @@ static void note_failure(struct mover *mover, enum varve_status status, const ch
     const struct cluster_options *options = mover->node.options;
     struct slot_move *move = &mover->map.move;
     mover->failures++;
-    if (status == VARVE_MOVED || atomic_load(mover->node.stops))
+    if (status == VARVE_MOVED || atomic_load(mover->node.stop_requested))
         return;
     if (mover->failures <= FAILURES_UNTOLD)
         log_write(&options->log, VARVE_LOG_WARNING, "the move is interrupted: %s", text);
@@ -523,7 +523,7 @@ static void *mover_main(void *context)
 {
     struct mover *mover = context;
     struct varve_write_request barrier = {0};
-    for (uint64_t next_ms = 0; !atomic_load(mover->node.stops); sleep_us(TICK_MS * 1000)) {
+    for (uint64_t next_ms = 0; !atomic_load(mover->node.stop_requested); sleep_us(TICK_MS * 1000)) {
         resolve_claims_if_due(mover);
 
         /* With an old map, a takeover would only disturb the driver that there is. */

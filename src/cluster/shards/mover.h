@@ -16,7 +16,7 @@ struct group_node {
     const struct cluster_options *options;
     struct placements *placements;
     struct varve_db *db;
-    const atomic_bool *stops;
+    const atomic_bool *stop_requested;
     const atomic_bool *sees_two_owners; /* by the claims that the monitors have read */
 };
 
@@ -38,7 +38,7 @@ struct mover;
 
 /* Starts the thread. VARVE_NO_MEMORY, VARVE_NO_THREADS. */
 MUST_CHECK enum varve_status mover_start(const struct group_node *node, struct mover **ret_mover);
-/* Waits for the thread, and frees it. Call it after `stops` is set. Accepts NULL. */
+/* Waits for the thread, and frees it. Call it after `stop_requested` is set. Accepts NULL. */
 void mover_join(struct mover *mover);
 
 #endif

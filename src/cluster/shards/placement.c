@@ -13,7 +13,7 @@ void placement_unref(struct placement *placement)
     if (placement == NULL ||
         atomic_fetch_sub_explicit(&placement->references, 1, memory_order_acq_rel) != 1)
         return;
-    varve_label_release(placement->label);
+    varve_metadata_release(placement->metadata);
     free(placement);
 }
 
@@ -41,7 +41,7 @@ static void find_confirmed(struct placement *placement, uint64_t history)
     map->unconfirmed = claimed;
     slot_set_subtract(&map->unconfirmed, &placement->own);
     placement->has_unconfirmed = slot_set_count(&map->unconfirmed) > 0;
-    map->history = 0; /* it stands only in the label */
+    map->history = 0; /* it stands only in the replica metadata */
 }
 
 static enum varve_status placement_read(struct varve_db *db, const char *group,
@@ -52,8 +52,8 @@ static enum varve_status placement_read(struct varve_db *db, const char *group,
         return status_raise(VARVE_NO_MEMORY);
     struct slot_map *map = &placement->map;
     atomic_init(&placement->references, 1);
-    placement->label = varve_label_acquire(db);
-    const enum varve_status status = slot_map_parse(placement->label->bytes, map, NULL);
+    placement->metadata = varve_metadata_acquire(db);
+    const enum varve_status status = slot_map_parse(placement->metadata->bytes, map, NULL);
     if (status != VARVE_OK) {
         placement_unref(placement);
         return status == VARVE_NO_MEMORY ? status : status_raise(VARVE_CORRUPT);
@@ -87,10 +87,10 @@ enum varve_status placement_follow(struct placements *placements, struct varve_d
                                    struct placement **held)
 {
     enum varve_status status = VARVE_OK;
-    if (placement_revision(*held) == varve_label_revision(db))
+    if (placement_revision(*held) == varve_metadata_revision(db))
         return status;
     mutex_lock(&placements->mu.lock);
-    if (placement_revision(placements->mu.newest) != varve_label_revision(db))
+    if (placement_revision(placements->mu.newest) != varve_metadata_revision(db))
         status = placement_read(db, placements->group, &placements->mu.newest);
     if (status == VARVE_OK) {
         placement_unref(*held);
@@ -121,15 +121,15 @@ enum varve_status placement_propose(const struct placement *current, const char 
     slot_set_subtract(&own, &map->unconfirmed);
     map->history = history_of(db);
     enum varve_status status = slot_map_write(map, &json);
-    const struct varve_relabel relabel = {
+    const struct varve_metadata_change metadata_change = {
         .bytes = buf_slice(&json),
         .above = imports ? move->above : 0,
         .begins_epoch = current == NULL || memcmp(&own, &current->own, sizeof own) != 0};
     if (status == VARVE_OK)
         status = json.size <= SLOT_MAP_BYTES_MAX
-                     ? varve_batch_relabel(batch, &relabel)
+                     ? varve_batch_set_metadata(batch, &metadata_change)
                      : REFUSE_MAP("the map has more than %u bytes", SLOT_MAP_BYTES_MAX);
-    varve_batch_require_label(batch, placement_revision(current));
+    varve_batch_require_metadata(batch, placement_revision(current));
     buf_deinit(&json);
     return status;
 }
@@ -246,7 +246,8 @@ enum varve_status routing_check_range(struct routing *routing, struct varve_slic
 
 enum varve_status routing_confirm(struct routing *routing, struct varve_db *db)
 {
-    return !routing->is_node || placement_revision(routing->placement) == varve_label_revision(db)
+    return !routing->is_node ||
+                   placement_revision(routing->placement) == varve_metadata_revision(db)
                ? VARVE_OK
                : refuse(routing, REFUSAL_OUTDATED);
 }

@@ -1,7 +1,7 @@
 /*
- * cluster/shards/placement.h: which keys this group serves, by the map in its store's label, and
- * the rules by which a request is refused. README.md has the argument. This file waits for nothing,
- * and uses no network.
+ * cluster/shards/placement.h: which keys this group serves, by the map in its store's replica
+ * metadata, and the rules by which a request is refused. README.md has the argument. This file
+ * waits for nothing, and uses no network.
  */
 #ifndef CLUSTER_SHARDS_PLACEMENT_H
 #define CLUSTER_SHARDS_PLACEMENT_H
@@ -15,9 +15,9 @@
 /* One revision of the group's map. Immutable, so threads may share it. */
 struct placement {
     _Atomic uint32_t references;
-    const struct varve_label *label; /* owned: the map as JSON, and its revision */
-    int self;                        /* this group's index; -1 if the map is another group's */
-    struct slot_set own, moving;     /* `own` lacks the slots that are not confirmed */
+    const struct varve_metadata *metadata; /* owned: the map as JSON, and its revision */
+    int self;                    /* this group's index; -1 if the map is another group's */
+    struct slot_set own, moving; /* `own` lacks the slots that are not confirmed */
     bool has_unconfirmed;
     struct slot_map map;
 };
@@ -25,7 +25,7 @@ void placement_unref(struct placement *placement); /* accepts NULL */
 
 static inline uint64_t placement_revision(const struct placement *placement)
 {
-    return placement != NULL ? placement->label->revision : 0;
+    return placement != NULL ? placement->metadata->revision : 0;
 }
 
 /* The newest placement of a store, so that each revision is parsed once. Thread safe. */
@@ -40,7 +40,7 @@ void placements_init(struct placements *placements, const char *group);
 void placements_deinit(struct placements *placements);
 
 /* Replaces the reference `*held` if it is not the store's map. NULL: the store is not sharded.
- * VARVE_NO_MEMORY. VARVE_CORRUPT: the label is no map. */
+ * VARVE_NO_MEMORY. VARVE_CORRUPT: the replica metadata is no map. */
 MUST_CHECK enum varve_status placement_follow(struct placements *placements, struct varve_db *db,
                                               struct placement **held);
 
@@ -112,7 +112,7 @@ MUST_CHECK enum varve_status routing_check_range(struct routing *routing, struct
 /* Call it after a read: checks that the attempt's map is that of the state which was read. */
 MUST_CHECK enum varve_status routing_confirm(struct routing *routing, struct varve_db *db);
 
-/* Whether the driver of a move has sent the request. It gets pages of move_page.h. */
+/* Whether the scheduler of a move has sent the request. It gets pages of move_page.h. */
 static inline bool routing_is_of_move(const struct routing *routing)
 {
     return routing->move.data != NULL;

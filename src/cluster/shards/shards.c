@@ -44,7 +44,7 @@ struct shards {
     struct cluster_options options;
     struct placements placements;
     _Atomic(struct varve_db *) db;
-    atomic_bool stops; /* written under the lock */
+    atomic_bool stop_requested; /* written under the lock */
     atomic_bool sees_two_owners;
     _Atomic uint64_t redirects, forwards, holds;
     bool has_supervisor;
@@ -93,7 +93,7 @@ static enum varve_status follow_locked(struct shards *shards)
 {
     struct varve_db *db = atomic_load(&shards->db);
     struct placement *old = shards->mu.placement, *next = NULL;
-    if (db == NULL || placement_revision(old) == varve_label_revision(db))
+    if (db == NULL || placement_revision(old) == varve_metadata_revision(db))
         return old != NULL ? VARVE_OK : VARVE_NOT_FOUND;
     const enum varve_status status = placement_follow(&shards->placements, db, &next);
     if (status != VARVE_OK)
@@ -214,18 +214,18 @@ enum varve_status shards_list_owners(struct shards *shards, struct shard_names *
     return status;
 }
 
-enum varve_status shards_survey(struct shards *shards, struct survey *ret_survey)
+enum varve_status shards_read_overview(struct shards *shards, struct shards_overview *ret_overview)
 {
-    struct slot_map *map = &ret_survey->map;
+    struct slot_map *map = &ret_overview->map;
     mutex_lock(&shards->mu.lock);
     const enum varve_status status = follow_locked(shards);
     if (status == VARVE_OK) {
-        ret_survey->revision = placement_revision(shards->mu.placement);
+        ret_overview->revision = placement_revision(shards->mu.placement);
         map->group_count = shards->mu.placement->map.group_count;
         map->move = shards->mu.placement->map.move;
         memcpy(map->owners, shards->mu.owners, sizeof map->owners);
         for (unsigned i = 0; i < map->group_count; i++)
-            ret_survey->healthy_counts[i] = copy_group_locked(shards, i, &map->groups[i]);
+            ret_overview->healthy_counts[i] = copy_group_locked(shards, i, &map->groups[i]);
     }
     mutex_unlock(&shards->mu.lock);
     return status;
@@ -368,8 +368,8 @@ static bool is_at_source(const struct monitor *monitor, const struct placement *
 static enum varve_status read_map(struct monitor *monitor)
 {
     enum varve_status status = VARVE_OK;
-    for (unsigned i = 0; i < monitor->group.node_count && !atomic_load(&monitor->shards->stops);
-         i++) {
+    for (unsigned i = 0;
+         i < monitor->group.node_count && !atomic_load(&monitor->shards->stop_requested); i++) {
         status = get(monitor, monitor->informant, "/cluster/slots", MAP_WAIT_MS);
         if (status == VARVE_OK)
             status = slot_map_parse(buf_slice(&monitor->clients[monitor->informant]->response),
@@ -384,7 +384,7 @@ static enum varve_status read_map(struct monitor *monitor)
             note_health(monitor, monitor->informant, false);
         monitor->informant = (monitor->informant + 1) % monitor->group.node_count;
     }
-    if (!monitor->has_warned && !atomic_load(&monitor->shards->stops))
+    if (!monitor->has_warned && !atomic_load(&monitor->shards->stop_requested))
         log_write(&monitor->shards->options.log, VARVE_LOG_WARNING,
                   "cannot get the map of group %s: %s", monitor->group.name, monitor->failure.text);
     monitor->has_warned = true;
@@ -457,7 +457,7 @@ static void *monitor_main(void *context)
 {
     struct monitor *monitor = context;
     struct shards *shards = monitor->shards;
-    for (unsigned node = 0; !atomic_load(&shards->stops);) {
+    for (unsigned node = 0; !atomic_load(&shards->stop_requested);) {
         const bool has_group = placement_follow(&shards->placements, atomic_load(&shards->db),
                                                 &monitor->placement) == VARVE_OK &&
                                monitor->index < monitor->placement->map.group_count;
@@ -474,7 +474,7 @@ static void *monitor_main(void *context)
         mutex_lock(&shards->mu.lock);
         const bool is_asked = has_group && is_at_source(monitor, monitor->placement) &&
                               shards->mu.ask_wanted > shards->mu.ask_begun;
-        if (!is_asked && !atomic_load(&shards->stops))
+        if (!is_asked && !atomic_load(&shards->stop_requested))
             (void)cond_wait_for(&shards->mu.monitors_wake, &shards->mu.lock, TICK_MS);
         mutex_unlock(&shards->mu.lock);
     }
@@ -495,8 +495,8 @@ void shards_hold(struct shards *shards, struct routing *routing,
     request->status = VARVE_OK;
     request->next = NULL;
     mutex_lock(&shards->mu.lock);
-    const bool stops = atomic_load(&shards->stops);
-    routing->is_overdue = stops;
+    const bool stop_requested = atomic_load(&shards->stop_requested);
+    routing->is_overdue = stop_requested;
     *hold_of(request) = (struct hold){routing, UINT64_MAX};
 
     /* For an incoming slot, only a question that the source gets after this request counts. */
@@ -505,14 +505,14 @@ void shards_hold(struct shards *shards, struct routing *routing,
         cond_broadcast(&shards->mu.monitors_wake);
     }
 
-    if (!stops) {
+    if (!stop_requested) {
         if (shards->mu.held == NULL)
             cond_signal(&shards->mu.supervisor_wake);
         request->next = shards->mu.held;
         shards->mu.held = request;
     }
     mutex_unlock(&shards->mu.lock);
-    if (stops)
+    if (stop_requested)
         request->receiver->deliver(request->receiver, request);
 }
 
@@ -520,13 +520,13 @@ void shards_hold(struct shards *shards, struct routing *routing,
 static struct varve_write_request *release_locked(struct shards *shards)
 {
     const uint64_t now_ms = monotonic_ms(),
-                   revision = varve_label_revision(atomic_load(&shards->db));
+                   revision = varve_metadata_revision(atomic_load(&shards->db));
     struct varve_write_request *released = NULL;
     for (struct varve_write_request **link = &shards->mu.held; *link != NULL;) {
         struct varve_write_request *request = *link;
         struct routing *routing = hold_of(request)->routing;
         routing->has_asked = shards->mu.ask_done >= hold_of(request)->ask;
-        routing->is_overdue = now_ms >= routing->until_ms || atomic_load(&shards->stops);
+        routing->is_overdue = now_ms >= routing->until_ms || atomic_load(&shards->stop_requested);
         if (!routing->has_asked && !routing->is_overdue &&
             placement_revision(routing->placement) == revision) {
             link = &request->next;
@@ -560,12 +560,12 @@ static void *supervisor_main(void *context)
 {
     struct shards *shards = context;
     enum varve_status reported = VARVE_OK;
-    for (bool stops = false; !stops;) {
+    for (bool stop_requested = false; !stop_requested;) {
         mutex_lock(&shards->mu.lock);
-        if (!atomic_load(&shards->stops))
+        if (!atomic_load(&shards->stop_requested))
             (void)cond_wait_for(&shards->mu.supervisor_wake, &shards->mu.lock,
                                 shards->mu.held != NULL ? HOLD_TICK_MS : TICK_MS);
-        stops = atomic_load(&shards->stops);
+        stop_requested = atomic_load(&shards->stop_requested);
 
         /* Take up the newest map, compare it with what the other groups claim, and collect the
          * requests that no longer have to wait for a slot. */
@@ -619,23 +619,23 @@ enum varve_status shards_new(struct cluster *cluster, const struct cluster_optio
 
 enum varve_status shards_start(struct shards *shards, struct varve_db *db)
 {
-    shards->node =
-        (struct group_node){shards->cluster, &shards->options,        &shards->placements, db,
-                            &shards->stops,  &shards->sees_two_owners};
+    shards->node = (struct group_node){shards->cluster,         &shards->options,
+                                       &shards->placements,     db,
+                                       &shards->stop_requested, &shards->sees_two_owners};
     atomic_store(&shards->db, db);
     const enum varve_status status = thread_start(&shards->supervisor, supervisor_main, shards);
     shards->has_supervisor = status == VARVE_OK;
     if (shards->has_supervisor)
         pthread_setname_np(shards->supervisor, "cluster-shards");
     else
-        atomic_store(&shards->stops, true); /* nobody could deliver a held request */
+        atomic_store(&shards->stop_requested, true); /* nobody could deliver a held request */
     return status;
 }
 
 void shards_join(struct shards *shards)
 {
     mutex_lock(&shards->mu.lock);
-    atomic_store(&shards->stops, true);
+    atomic_store(&shards->stop_requested, true);
     cond_signal(&shards->mu.supervisor_wake);
     cond_broadcast(&shards->mu.monitors_wake);
     mutex_unlock(&shards->mu.lock);

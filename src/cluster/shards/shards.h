@@ -61,12 +61,13 @@ MUST_CHECK enum varve_status shards_list_owners(struct shards *shards,
                                                 struct shard_names *ret_owners);
 
 /* The map with the newest claims, and with the nodes ordered as in struct shard. */
-struct survey {
+struct shards_overview {
     uint64_t revision;
     unsigned healthy_counts[SLOT_GROUPS_MAX];
     struct slot_map map;
 };
-MUST_CHECK enum varve_status shards_survey(struct shards *shards, struct survey *ret_survey);
+MUST_CHECK enum varve_status shards_read_overview(struct shards *shards,
+                                                  struct shards_overview *ret_overview);
 
 #define SHARDS_DISPUTE_BYTES 200u
 /* Returns how many slots have two owners or none, or are this group's and not confirmed. If there

@@ -83,7 +83,7 @@ static enum varve_status list_add_table(struct core *core, const char *dir,
 static bool may_be_left_out(const struct checkpoint *checkpoint, const struct table *table,
                             enum varve_status status)
 {
-    return checkpoint->salvages && table_is_quarantined(table) && status == VARVE_NOT_FOUND;
+    return checkpoint->salvage && table_is_quarantined(table) && status == VARVE_NOT_FOUND;
 }
 
 static enum varve_status list_fill(struct core *core, const char *dir,
@@ -157,7 +157,7 @@ enum varve_status backup_create(const struct checkpoint_source *source, const ch
                                 struct varve_error *ret_error)
 {
     struct staged_dir dir = {0};
-    struct checkpoint checkpoint = {.salvages = kind.salvages, .is_replica = kind.is_replica};
+    struct checkpoint checkpoint = {.salvage = kind.salvage, .is_replica = kind.is_replica};
     struct backup_list list = {0}, earlier = {0};
     struct core *core = source->core;
 
@@ -174,7 +174,7 @@ enum varve_status backup_create(const struct checkpoint_source *source, const ch
 
     /* Read every block, so that a backup does not preserve damage unnoticed. */
     if (status == VARVE_OK)
-        status = store_verify_copy(core, source->tables, dir.env, dir.partial, kind.salvages,
+        status = store_verify_copy(core, source->tables, dir.env, dir.partial, kind.salvage,
                                    &earlier, ret_error);
     /* The files are hard links, so the damage is in the store itself. Name that file. */
     if (status == VARVE_CORRUPT && !checkpoint.copies)

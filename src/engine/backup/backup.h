@@ -14,7 +14,7 @@ struct backup_list;
 struct checkpoint_source;
 
 struct backup_kind {
-    bool salvages, is_replica;
+    bool salvage, is_replica;
     const char *earlier_path; /* of a backup whose tables are not read again; NULL: none */
 };
 

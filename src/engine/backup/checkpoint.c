@@ -165,7 +165,7 @@ static enum varve_status table_keep(const struct checkpoint_source *source, cons
                                     const struct checkpoint *checkpoint, const struct table *table)
 {
     const struct manifest_table *meta = &table->meta;
-    if (checkpoint->salvages && table_is_quarantined(table))
+    if (checkpoint->salvage && table_is_quarantined(table))
         return table_salvage(source->core, dir, checkpoint, meta);
     enum varve_status status =
         file_keep(source->core, dir, checkpoint, FILE_TABLE, meta->file_id, meta->file_bytes);
@@ -209,7 +209,7 @@ enum varve_status checkpoint_fill(const struct checkpoint_source *source,
     const char *dir = staged->partial, *what = "testing hard links";
     *checkpoint = (struct checkpoint){.format = atomic_load(&source->core->format),
                                       .env = staged->env,
-                                      .salvages = checkpoint->salvages,
+                                      .salvage = checkpoint->salvage,
                                       .is_replica = checkpoint->is_replica};
     enum varve_status status = links_try(source->core, dir, checkpoint);
     if (status == VARVE_OK && checkpoint->copies) {

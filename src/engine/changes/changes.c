@@ -1,5 +1,5 @@
 /*
- * A follower looks one change ahead, because each change says whether its commit has more. Its
+ * A subscriber looks one change ahead, because each change says whether its commit has more. Its
  * position moves only when the last change of a commit has been returned.
  */
 #include "engine/changes/changes.h"
@@ -27,10 +27,10 @@ struct varve_watch {
 struct varve_changes {
     struct feed *feed;
     struct iterators *iterators;
-    struct follower follower;
+    struct subscriber subscriber;
     bool one_key;
     uint64_t opened_revision;
-    uint64_t epoch; /* of the label, when it was opened */
+    uint64_t epoch; /* of the replica metadata, when it was opened */
     bool (*selects)(void *selection, struct varve_slice key);
     void *selection;
     struct varve_slice rest;    /* the batches of the chunk that are still to be read */
@@ -109,7 +109,7 @@ static uint64_t store_revision(const struct varve_changes *changes)
  * later revision. */
 static uint64_t store_epoch(const struct varve_changes *changes)
 {
-    return atomic_load(&changes->iterators->versions->label.epoch);
+    return atomic_load(&changes->iterators->versions->metadata.epoch);
 }
 
 enum varve_status changes_open(struct feed *feed, struct iterators *iterators,
@@ -125,19 +125,19 @@ enum varve_status changes_open(struct feed *feed, struct iterators *iterators,
 
     changes->feed = feed;
     changes->iterators = iterators;
-    changes->follower.listener = listener_of(&options->interest, changes->bounds);
-    changes->follower.may_hold = options->may_hold;
+    changes->subscriber.listener = listener_of(&options->interest, changes->bounds);
+    changes->subscriber.may_hold = options->may_hold;
     changes->one_key = options->interest.one_key;
     changes->opened_revision = store_revision(changes);
     changes->selects = options->selects;
     changes->selection = options->selection;
 
-    enum varve_status status = feed_join(feed, &changes->follower, options);
+    enum varve_status status = feed_join(feed, &changes->subscriber, options);
     changes->epoch = store_epoch(changes);
 
     /* Before the epoch, the store had other keys. That matters more than a segment that is gone. */
     if ((status == VARVE_OK || status == VARVE_HISTORY_GONE) &&
-        changes->follower.position < changes->epoch)
+        changes->subscriber.position < changes->epoch)
         status = status_raise(VARVE_HISTORY_CHANGED);
 
     if (status == VARVE_OK)
@@ -151,7 +151,7 @@ void varve_changes_close(struct varve_changes *changes)
 {
     if (changes == NULL || core_is_forked(changes->feed->core))
         return;
-    feed_leave(changes->feed, &changes->follower);
+    feed_leave(changes->feed, &changes->subscriber);
     free(changes);
 }
 
@@ -168,7 +168,7 @@ enum varve_status varve_changes_snapshot(struct varve_changes *changes,
         *ret_snapshot = NULL;
         return status_raise(VARVE_HISTORY_CHANGED);
     }
-    changes->follower.position = (*ret_snapshot)->sequence;
+    changes->subscriber.position = (*ret_snapshot)->sequence;
     changes->rest = (struct varve_slice){0};
     changes->has_ahead = false;
     return VARVE_OK;
@@ -176,34 +176,34 @@ enum varve_status varve_changes_snapshot(struct varve_changes *changes,
 
 uint64_t varve_changes_position(struct varve_changes *changes)
 {
-    if (changes->follower.chunk == NULL && !core_is_forked(changes->feed->core))
-        feed_catch_up(changes->feed, &changes->follower);
+    if (changes->subscriber.chunk == NULL && !core_is_forked(changes->feed->core))
+        feed_catch_up(changes->feed, &changes->subscriber);
     /* Nobody may resume in an epoch without having been told of it. */
     const uint64_t epoch = store_epoch(changes);
-    return min_u64(changes->follower.position, epoch == changes->epoch ? UINT64_MAX : epoch - 1);
+    return min_u64(changes->subscriber.position, epoch == changes->epoch ? UINT64_MAX : epoch - 1);
 }
 
 static bool is_concerned(const struct varve_changes *changes, const struct batch_op *op)
 {
-    return interval_is_touched(&changes->follower.listener.interval, op) &&
+    return interval_is_touched(&changes->subscriber.listener.interval, op) &&
            (changes->selects == NULL || op->kind == ENTRY_DELETE_RANGE ||
             changes->selects(changes->selection, op->key));
 }
 
-/* Finds the batch's next operation that concerns the follower. If there is none, the follower is
- * done with this commit. */
+/* Finds the batch's next operation that concerns the subscriber. If there is none, the subscriber
+ * is done with this commit. */
 static void ahead_find(struct varve_changes *changes)
 {
     do
         changes->has_ahead = batch_reader_next(&changes->reader, &changes->ahead) == VARVE_OK;
     while (changes->has_ahead && !is_concerned(changes, &changes->ahead));
     if (!changes->has_ahead)
-        changes->follower.position = changes->revision;
+        changes->subscriber.position = changes->revision;
 }
 
 static struct varve_change change_of(const struct varve_changes *changes, const struct batch_op *op)
 {
-    const struct interval *range = &changes->follower.listener.interval;
+    const struct interval *range = &changes->subscriber.listener.interval;
     struct varve_change change = {.kind = VARVE_CHANGE_DELETE,
                                   .revision = changes->revision,
                                   .key = op->key,
@@ -230,13 +230,13 @@ static struct varve_change change_of(const struct varve_changes *changes, const 
 static bool is_in_large_chunk(const struct varve_changes *changes)
 {
     return (changes->has_ahead || changes->rest.size > 0) &&
-           changes->follower.chunk->batches.size > CACHED_CHUNK_BYTES_MAX;
+           changes->subscriber.chunk->batches.size > CACHED_CHUNK_BYTES_MAX;
 }
 
 static enum varve_status changes_find(struct varve_changes *changes, bool must_not_wait,
                                       struct varve_change *ret_change)
 {
-    struct follower *follower = &changes->follower;
+    struct subscriber *subscriber = &changes->subscriber;
     size_t searched = 0;
 
     if (core_is_forked(changes->feed->core))
@@ -249,31 +249,31 @@ static enum varve_status changes_find(struct varve_changes *changes, bool must_n
         if (changes->has_ahead)
             break;
 
-        /* Return after a bounded search, so that a follower of rare keys cannot occupy its
+        /* Return after a bounded search, so that a subscriber of rare keys cannot occupy its
          * thread. */
         if (searched >= SEARCH_BYTES) {
             *ret_change = (struct varve_change){.kind = VARVE_CHANGE_PROGRESS,
-                                                .revision = follower->position,
+                                                .revision = subscriber->position,
                                                 .read_bytes = searched};
             return VARVE_OK;
         }
 
-        /* Search the chunk's next batch, unless the follower has seen it already. */
+        /* Search the chunk's next batch, unless the subscriber has seen it already. */
         if (chunk_take_batch(&changes->rest, &changes->reader)) {
             searched += BATCH_HEADER_BYTES + changes->reader.rest.size;
-            if (++changes->revision > follower->position)
+            if (++changes->revision > subscriber->position)
                 ahead_find(changes);
             continue;
         }
 
         enum varve_status status =
-            feed_next_chunk(changes->feed, follower, revision, must_not_wait);
+            feed_next_chunk(changes->feed, subscriber, revision, must_not_wait);
         if (status != VARVE_OK)
             return status;
         searched += CHUNK_COST_BYTES;
-        changes->rest = buf_slice(&follower->chunk->batches);
-        changes->revision = follower->chunk->before;
-        follower->position = max_u64(follower->position, changes->revision);
+        changes->rest = buf_slice(&subscriber->chunk->batches);
+        changes->revision = subscriber->chunk->before;
+        subscriber->position = max_u64(subscriber->position, changes->revision);
     }
 
     /* Look one change ahead, to tell the caller whether this commit has more. */
@@ -284,7 +284,7 @@ static enum varve_status changes_find(struct varve_changes *changes, bool must_n
     return VARVE_OK;
 }
 
-/* A follower that is armed after a new epoch has woken the others learns of it here. */
+/* A subscriber that is armed after a new epoch has woken the others learns of it here. */
 static enum varve_status changes_next(struct varve_changes *changes, bool must_not_wait,
                                       struct varve_change *ret_change)
 {

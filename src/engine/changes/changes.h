@@ -1,5 +1,5 @@
 /*
- * engine/changes/changes.h: implements varve/changes.h: picks the changes that concern a follower
+ * engine/changes/changes.h: implements varve/changes.h: picks the changes that concern a subscriber
  * out of the chunks of the feed.
  */
 #ifndef ENGINE_CHANGES_CHANGES_H

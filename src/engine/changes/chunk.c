@@ -95,7 +95,7 @@ static enum varve_status frames_take(struct wal_reader *reader, uint64_t positio
         if (is_first && last <= position)
             continue;
 
-        /* A gap in the sequences would make the follower miss commits. */
+        /* A gap in the sequences would make the subscriber miss commits. */
         if (is_first ? frame.first_sequence > position + 1
                      : frame.first_sequence != chunk->end.revision + 1)
             return status_raise(VARVE_CORRUPT);
@@ -161,7 +161,7 @@ static enum varve_status failure_resolve(struct wal_set *wal, uint64_t id, enum 
             id)
         log_write(&wal->core->log, VARVE_LOG_WARNING,
                   "%s: flushed WAL segment %" PRIu64
-                  " is %s, so followers cannot resume before its "
+                  " is %s, so subscribers cannot resume before its "
                   "end; no data is lost",
                   wal->core->dir, id, status == VARVE_CORRUPT ? "damaged" : "missing");
     if (wal_segments_bounds(&wal->segments).first.id > id)

@@ -32,7 +32,7 @@ struct chunk {
     struct buf batches; /* all are valid; read them with chunk_take_batch */
 
     /* Guarded by feed.lock. */
-    size_t holders; /* followers that read it */
+    size_t holders; /* subscribers that read it */
     bool is_recent;
     struct chunk *next_large;
 };

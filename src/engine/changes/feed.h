@@ -1,5 +1,5 @@
 /*
- * engine/changes/feed.h: what the followers and watches of a store share: one reader of new
+ * engine/changes/feed.h: what the subscribers and watches of a store share: one reader of new
  * commits, which wakes them, the chunks that it has read lately, and the decision to keep flushed
  * log. Read README.md first. Thread safe.
  */
@@ -17,7 +17,7 @@
 
 #define FEED_RECENT_MAX 512u
 
-/* What a watch and a follower have in common. Whatever changes is guarded by feed.lock. */
+/* What a watch and a subscriber have in common. Whatever changes is guarded by feed.lock. */
 struct listener {
     struct interval interval;
     void (*wake)(void *context);
@@ -25,11 +25,11 @@ struct listener {
     bool is_armed; /* it is in the tree */
 };
 
-struct follower {
+struct subscriber {
     struct listener listener;
-    struct follower *previous, *next; /* guarded by feed.lock */
+    struct subscriber *previous, *next; /* guarded by feed.lock */
 
-    /* These belong to the follower's thread. */
+    /* These belong to the subscriber's thread. */
     uint64_t position;      /* the listener's follows it with a delay, or leads while armed */
     struct chunk *chunk;    /* the one that it holds, or NULL */
     struct log_place place; /* the end of its last chunk */
@@ -43,13 +43,13 @@ struct feed {
     struct thread_job job;
     atomic_bool is_queued;  /* the job is queued or running */
     struct mutex save_lock; /* held while the manifest is told whether the feed is in use */
-    _Atomic uint64_t followers, watches;
+    _Atomic uint64_t subscribers, watches;
     atomic_bool is_saved; /* the manifest agrees with figures.feed_in_use; set under `lock` */
     _Atomic uint64_t tended_ms;
     struct {
         struct mutex lock;
         struct interval *armed;
-        struct follower *followers;
+        struct subscriber *subscribers;
         struct log_place read; /* how far the reader has read */
         uint64_t matched;      /* every listener that a commit up to this one concerns is woken */
         bool is_reading;
@@ -58,12 +58,12 @@ struct feed {
         size_t recent_first, recent_count, recent_bytes;
         struct chunk *large; /* held chunks above CHUNK_BYTES */
         size_t large_bytes;
-        uint64_t used_ms; /* the store time at which the last follower left */
+        uint64_t used_ms; /* the store time at which the last subscriber left */
     } mu;
 };
 
 void feed_init(struct feed *feed, struct core *core, struct wal_set *wal);
-void feed_deinit(struct feed *feed); /* no follower or watch may be left, and no job */
+void feed_deinit(struct feed *feed); /* no subscriber or watch may be left, and no job */
 /* Call it after recovery. */
 void feed_open(struct feed *feed);
 /* Wakes the reader. For wal_segments.grew. */
@@ -75,20 +75,20 @@ void feed_wake_all(struct feed *feed);
 /* Arms a watch for the commits from now on, or disarms it. */
 void feed_watch(struct feed *feed, struct listener *listener, bool arms);
 
-/* Puts the feed in use, and the follower at the position that `options` name. Fails like
+/* Puts the feed in use, and the subscriber at the position that `options` name. Fails like
  * varve_changes_open. Call feed_leave even after a failure. */
-MUST_CHECK enum varve_status feed_join(struct feed *feed, struct follower *follower,
+MUST_CHECK enum varve_status feed_join(struct feed *feed, struct subscriber *subscriber,
                                        const struct varve_changes_options *options);
-void feed_leave(struct feed *feed, struct follower *follower);
+void feed_leave(struct feed *feed, struct subscriber *subscriber);
 
-/* Replaces the follower's chunk by the one that continues its position. VARVE_END: the follower has
- * caught up with the reader and with `revision`, and is armed. Fails like varve_changes_next, or
- * with `must_not_wait` like varve_changes_next_cached. */
-MUST_CHECK enum varve_status feed_next_chunk(struct feed *feed, struct follower *follower,
+/* Replaces the subscriber's chunk by the one that continues its position. VARVE_END: the subscriber
+ * has caught up with the reader and with `revision`, and is armed. Fails like varve_changes_next,
+ * or with `must_not_wait` like varve_changes_next_cached. */
+MUST_CHECK enum varve_status feed_next_chunk(struct feed *feed, struct subscriber *subscriber,
                                              uint64_t revision, bool must_not_wait);
-/* Advances the follower's position over the commits that the reader has found to be of no
+/* Advances the subscriber's position over the commits that the reader has found to be of no
  * concern. */
-void feed_catch_up(struct feed *feed, struct follower *follower);
+void feed_catch_up(struct feed *feed, struct subscriber *subscriber);
 
 /* feed_tend drops the kept segments that have had their time, and ends the use of the feed. It may
  * wait for the disk, so a job calls it whenever feed_is_due says so. */

@@ -72,7 +72,7 @@ static enum varve_status manual_queue_locked(struct background *background,
         return VARVE_CANCELLED;
 
     for (; *link != NULL; link = &(*link)->next, count++)
-        if (!(*link)->begun && !(*link)->discards && !request->discards &&
+        if (!(*link)->begun && !(*link)->discard_damaged && !request->discard_damaged &&
             varve_slice_compare(buf_slice(&(*link)->start), buf_slice(&request->start)) == 0 &&
             varve_slice_compare(buf_slice(&(*link)->end), buf_slice(&request->end)) == 0)
             break;
@@ -168,7 +168,7 @@ enum varve_status manual_flush_wait(const struct manual *manual, uint64_t segmen
 /* The parameters of a request, apart from its key range. */
 struct manual_extent {
     uint64_t sequence, segment_id;
-    bool for_reads, discards;
+    bool for_reads, discard_damaged;
 };
 
 /* Queues a request. The caller gets a reference to *ret_queued. */
@@ -185,7 +185,7 @@ static enum varve_status manual_queue(const struct manual *manual, struct varve_
     request->time_ms = core_store_time_ms(manual->core);
     request->segment_id = extent.segment_id;
     request->for_reads = extent.for_reads;
-    request->discards = extent.discards;
+    request->discard_damaged = extent.discard_damaged;
     mutex_lock(&background->mu.lock);
     status = manual_queue_locked(background, request, ret_queued);
     manual_drop_locked(request);
@@ -273,7 +273,7 @@ enum varve_status manual_discard(const struct manual *manual, struct buf *ret_lo
     const struct varve_slice all = {0};
     struct manual_compaction *queued = NULL;
     enum varve_status status =
-        manual_queue(manual, all, all, (struct manual_extent){.discards = true}, &queued);
+        manual_queue(manual, all, all, (struct manual_extent){.discard_damaged = true}, &queued);
     if (status != VARVE_OK)
         return status;
     status = manual_wait(manual, queued);

@@ -173,7 +173,7 @@ static void progress_check(struct background *background, bool with_memtables)
               "%s, but no job is scheduled; scheduling one now. Please report this bug", stuck);
     if (getenv(BACKGROUND_ABORT_VARIABLE) != NULL)
         abort();
-    background->core->nudge(background->core);
+    background->core->wake(background->core);
 }
 
 void background_check_level0(struct background *background)

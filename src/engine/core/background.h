@@ -34,10 +34,10 @@ struct manual_compaction {
     /* The visible sequence and the store time of the request. The compaction need not cover later
      * writes; otherwise it might never finish. */
     uint64_t sequence, time_ms;
-    uint64_t segment_id; /* the log must be flushed up to this segment first */
-    bool for_reads;      /* requested by housekeeping, to drop garbage */
-    bool discards;       /* only gives up the damage in quarantined tables (discard.h) */
-    struct buf losses;   /* what that has lost so far */
+    uint64_t segment_id;  /* the log must be flushed up to this segment first */
+    bool for_reads;       /* requested by housekeeping, to drop garbage */
+    bool discard_damaged; /* only gives up the damage in quarantined tables (discard.h) */
+    struct buf losses;    /* what that has lost so far */
     bool begun, done;
     enum varve_status status; /* the result, valid once it is done */
 };

@@ -207,7 +207,7 @@ uint64_t core_store_time_ms(struct core *core)
         return atomic_load(&core->positions.applied_ms);
     uint64_t time_ms = store_clock_ms(&core->clock, &stepped);
     if (stepped)
-        core->nudge(core); /* housekeeping saves the clock jump in the manifest */
+        core->wake(core); /* housekeeping saves the clock jump in the manifest */
     return time_ms;
 }
 
@@ -223,7 +223,7 @@ enum varve_status core_expiry_seen(struct core *core, uint64_t expires_ms, bool 
         core->save_time(core);
     } else if (core_store_time_ms(core) >= saved_ms + STORE_CLOCK_LEASE_MS / 2 &&
                !atomic_exchange_explicit(&core->clock.unsaved, true, memory_order_relaxed)) {
-        core->nudge(core); /* the lease is renewed in the background, before a read has to wait */
+        core->wake(core); /* the lease is renewed in the background, before a read has to wait */
     }
     return VARVE_OK;
 }

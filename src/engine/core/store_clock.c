@@ -114,10 +114,10 @@ static struct clock_step step_look_locked(struct store_clock *clock)
     }
 
     /* When store time was read, the wall clock was between `before_ms` and `after_ms`. */
-    int64_t least_ms = now_us / 1000 - after_ms, most_ms = now_us / 1000 - before_ms;
-    if (clock_offset_ms < least_ms - STEP_MS_MIN || clock_offset_ms > most_ms + STEP_MS_MIN) {
-        step.set_ms = clock_offset_ms - least_ms;
-        set_offset_locked(clock, least_ms);
+    int64_t min_ms = now_us / 1000 - after_ms, max_ms = now_us / 1000 - before_ms;
+    if (clock_offset_ms < min_ms - STEP_MS_MIN || clock_offset_ms > max_ms + STEP_MS_MIN) {
+        step.set_ms = clock_offset_ms - min_ms;
+        set_offset_locked(clock, min_ms);
     }
     return step;
 }

@@ -252,7 +252,7 @@ static void sample_job_run(struct thread_job *job)
     }
     own->sample.next_us += SAMPLE_PAUSE_FACTOR * (env_mono_us(core->env) - began_us);
     atomic_store(&own->sample.is_running, false);
-    core->nudge(core);
+    core->wake(core);
 }
 
 static void sample_start(struct housekeeping *own)

@@ -96,10 +96,11 @@ enum varve_status store_check_current(const struct store_files *files, uint64_t 
     if (status == VARVE_OK)
         status = current_decode(content.data, content.size, ret_manifest_id);
 
-    /* A repair and the fetch of a replica each mark their unfinished work in CURRENT. */
+    /* A repair and the snapshot transfer of a replica each mark their unfinished work in CURRENT.
+     */
     if (status == VARVE_CORRUPT && slice_is(buf_slice(&content), CURRENT_IN_REPAIR))
         text = "a repair was interrupted; run varve-tool repair again";
-    if (slice_is(buf_slice(&content), CURRENT_IN_FETCH)) {
+    if (slice_is(buf_slice(&content), CURRENT_IN_TRANSFER)) {
         status = VARVE_INVALID;
         text = "a node of a cluster has not finished fetching this store: start it with that "
                "cluster's settings, or empty the directory";

@@ -23,7 +23,7 @@ struct store_files {
 
 /* Reads the manifest id from CURRENT. Returns VARVE_NOT_FOUND, without setting `ret_error`, if the
  * directory has no store or only the leftovers of an interrupted creation. VARVE_INVALID: it
- * has the leftovers of a fetch. */
+ * has the leftovers of a snapshot transfer. */
 MUST_CHECK enum varve_status store_check_current(const struct store_files *files,
                                                  uint64_t *ret_manifest_id,
                                                  struct varve_error *ret_error);

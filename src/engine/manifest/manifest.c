@@ -20,7 +20,7 @@
 /* A new file is begun when the current one exceeds both this size (or its share of a small disk)
  * and twice its initial size. The second bound keeps a large state from being rewritten for every
  * edit. */
-#define MANIFEST_FILE_BYTES_LEAST ((uint64_t)8 << 20)
+#define MANIFEST_FILE_BYTES_MIN ((uint64_t)8 << 20)
 
 enum varve_status manifest_state_init(struct manifest_state *state)
 {
@@ -33,7 +33,7 @@ void manifest_state_deinit(struct manifest_state *state)
     version_unref(state->version);
     free(state->sealed);
     free(state->kept);
-    manifest_label_unref(state->label);
+    manifest_metadata_unref(state->metadata);
     *state = (struct manifest_state){0};
 }
 
@@ -135,9 +135,9 @@ void manifest_state_apply(struct manifest_state *state, const struct manifest_ed
         state->replica = edit->replica;
     if (edit->has_position)
         state->position = edit->position;
-    if (edit->label != NULL) {
-        manifest_label_unref(state->label);
-        state->label = manifest_label_ref(edit->label);
+    if (edit->metadata != NULL) {
+        manifest_metadata_unref(state->metadata);
+        state->metadata = manifest_metadata_ref(edit->metadata);
     }
 
     /* Add the newly sealed segments, and forget those that have been flushed. */
@@ -200,7 +200,7 @@ enum varve_status manifest_state_copy(const struct manifest_state *state,
         return status_raise(VARVE_NO_MEMORY);
     }
     version_ref(copy.version);
-    manifest_label_ref(copy.label);
+    manifest_metadata_ref(copy.metadata);
     *ret_copy = copy;
     return VARVE_OK;
 }
@@ -234,7 +234,7 @@ enum varve_status manifest_state_to_edit(const struct manifest_state *state, uin
     edit->has_feed_in_use = edit->feed_in_use = state->feed_in_use;
     edit->has_replica = edit->has_position = edit->replica = state->replica;
     edit->position = state->position;
-    edit->label = manifest_label_ref(state->label);
+    edit->metadata = manifest_metadata_ref(state->metadata);
 
     /* Then the lists: WAL segments, tables and range tombstones. */
     enum varve_status status = VARVE_OK;
@@ -362,7 +362,7 @@ enum varve_status manifest_log_locked(struct manifest *manifest, const struct ma
     enum varve_status status = VARVE_OK;
 
     uint64_t bytes_max = 2 * manifest->mu.begun_bytes;
-    bytes_max = max_u64(bytes_max, min_u64(MANIFEST_FILE_BYTES_LEAST, manifest->mu.max_file_bytes));
+    bytes_max = max_u64(bytes_max, min_u64(MANIFEST_FILE_BYTES_MIN, manifest->mu.max_file_bytes));
     *ret_begun = false;
     if (manifest->mu.broken || manifest->mu.writer.offset > bytes_max)
         status = manifest_rotate_locked(manifest);

@@ -28,8 +28,8 @@ struct manifest_state {
     bool copy;        /* a checkpoint that has never been opened */
     bool feed_in_use;
     bool replica;
-    struct varve_position position; /* of a replica, at its last seal */
-    struct manifest_label *label;   /* holds a reference; NULL: none */
+    struct varve_position position;     /* of a replica, at its last seal */
+    struct manifest_metadata *metadata; /* holds a reference; NULL: none */
     /* Kept segments, sorted by id. Any of them may have been removed since: see store_check_kept.
      */
     struct manifest_segment *kept;

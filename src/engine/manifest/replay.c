@@ -7,7 +7,7 @@
 
 #include <stdlib.h>
 
-#define STEPS_LEAST 64u
+#define STEPS_MIN 64u
 
 struct replay_step {
     uint64_t file_id;
@@ -27,7 +27,7 @@ void manifest_replay_deinit(struct manifest_replay *replay)
 static enum varve_status step_add(struct manifest_replay *replay, struct replay_step step)
 {
     if (replay->step_count == replay->step_capacity) {
-        size_t capacity = replay->step_capacity == 0 ? STEPS_LEAST : 2 * replay->step_capacity;
+        size_t capacity = replay->step_capacity == 0 ? STEPS_MIN : 2 * replay->step_capacity;
         struct replay_step *steps = realloc(replay->steps, capacity * sizeof *steps);
         if (steps == NULL)
             return status_raise(VARVE_NO_MEMORY);

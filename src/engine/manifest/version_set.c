@@ -10,12 +10,12 @@
 #include "base/minmax.h"
 #include "engine/plan/planners.h"
 
-void label_slot_set_locked(struct label_slot *slot, struct manifest_label *label)
+void metadata_slot_set_locked(struct metadata_slot *slot, struct manifest_metadata *metadata)
 {
-    manifest_label_unref(slot->mu.label);
-    slot->mu.label = manifest_label_ref(label);
-    atomic_store(&slot->revision, label->shown.revision);
-    atomic_store(&slot->epoch, label->shown.epoch);
+    manifest_metadata_unref(slot->mu.metadata);
+    slot->mu.metadata = manifest_metadata_ref(metadata);
+    atomic_store(&slot->revision, metadata->shown.revision);
+    atomic_store(&slot->epoch, metadata->shown.epoch);
 }
 
 void version_set_init(struct version_set *versions, struct core *core, struct table_owner *owner,
@@ -26,15 +26,15 @@ void version_set_init(struct version_set *versions, struct core *core, struct ta
     live_files_init(&versions->live);
     snapshots_init(&versions->snapshots);
     read_state_slot_init(&versions->read_state);
-    mutex_init(&versions->label.mu.lock);
+    mutex_init(&versions->metadata.mu.lock);
     manifest_init(&versions->manifest, core->env, core->dir, owner, &core->format);
 }
 
 void version_set_deinit(struct version_set *versions)
 {
     read_state_slot_deinit(&versions->read_state);
-    manifest_label_unref(versions->label.mu.label);
-    mutex_deinit(&versions->label.mu.lock);
+    manifest_metadata_unref(versions->metadata.mu.metadata);
+    mutex_deinit(&versions->metadata.mu.lock);
     manifest_deinit(&versions->manifest);
     buf_deinit(&versions->undecided_tables);
     snapshots_deinit(&versions->snapshots);
@@ -186,8 +186,8 @@ void version_set_begin(struct version_set *versions, struct read_state *read_sta
                        uint64_t visible)
 {
     atomic_store(&versions->read_state.visible, visible);
-    if (versions->manifest.mu.state.label != NULL) /* there is no other thread yet */
-        label_slot_set_locked(&versions->label, versions->manifest.mu.state.label);
+    if (versions->manifest.mu.state.metadata != NULL) /* there is no other thread yet */
+        metadata_slot_set_locked(&versions->metadata, versions->manifest.mu.state.metadata);
     (void)read_state_slot_replace(&versions->read_state, read_state);
     log_figures_update(versions);
     figures_update(versions, read_state);

@@ -14,20 +14,21 @@
 
 struct table_cache;
 
-/* The label that readers see. It follows the manifest's when its revision becomes visible. */
-struct label_slot {
+/* The replica metadata that readers see. It follows the manifest's when its revision becomes
+ * visible. */
+struct metadata_slot {
     _Atomic uint64_t revision, epoch; /* written under the lock */
     struct {
-        struct mutex lock;            /* only wal.segments.lock is taken under it */
-        struct manifest_label *label; /* holds a reference; NULL: none */
+        struct mutex lock;                  /* only wal.segments.lock is taken under it */
+        struct manifest_metadata *metadata; /* holds a reference; NULL: none */
     } mu;
 };
-void label_slot_set_locked(struct label_slot *slot, struct manifest_label *label);
+void metadata_slot_set_locked(struct metadata_slot *slot, struct manifest_metadata *metadata);
 
 struct version_set {
     struct snapshots snapshots;
     struct read_state_slot read_state;
-    struct label_slot label;
+    struct metadata_slot metadata;
     struct manifest manifest;
     struct live_files live;
     struct core *core;

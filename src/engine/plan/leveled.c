@@ -93,9 +93,9 @@ static double level_score(const struct version *version, const struct compaction
 {
     if (level == 0) {
         double score = (double)version->levels[0].run_count / (double)policy->level0_trigger;
-        bool stops =
+        bool stop_requested =
             policy->level0_stop != 0 && compaction_level0_runs(version) >= policy->level0_stop;
-        return stops ? LEVEL0_STOP_WEIGHT * score : score;
+        return stop_requested ? LEVEL0_STOP_WEIGHT * score : score;
     }
     return (double)version_level_bytes(version, level) /
            (double)compaction_level_target(policy, level);

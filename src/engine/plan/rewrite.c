@@ -49,7 +49,7 @@ static size_t deepest_level(const struct version *version)
 }
 
 /* The number of garbage entries at which a table is rewritten. */
-static uint64_t garbage_least(const struct manifest_table *meta, enum compaction_mode mode)
+static uint64_t garbage_min(const struct manifest_table *meta, enum compaction_mode mode)
 {
     uint64_t percent =
         mode == COMPACTION_WHEN_IDLE ? COMPACTION_IDLE_GARBAGE_PERCENT : COMPACTION_GARBAGE_PERCENT;
@@ -59,14 +59,14 @@ static uint64_t garbage_least(const struct manifest_table *meta, enum compaction
 
 bool table_is_garbage(const struct table *table, const struct compaction_policy *policy)
 {
-    return table_garbage(table, policy) >= garbage_least(&table->meta, policy->mode);
+    return table_garbage(table, policy) >= garbage_min(&table->meta, policy->mode);
 }
 
 /* The time at which enough entries have expired for table_is_garbage to be true in an idle store;
  * 0: never. Includes a short delay, because many entries may expire at about the same time. */
 static uint64_t table_due_ms(const struct manifest_table *meta)
 {
-    uint64_t least = garbage_least(meta, COMPACTION_WHEN_IDLE);
+    uint64_t least = garbage_min(meta, COMPACTION_WHEN_IDLE);
     if (meta->expiring_count < least)
         return 0;
     uint64_t range_ms = meta->expiry_max_ms - meta->expiry_min_ms;

@@ -23,7 +23,7 @@ struct unit_choice {
     const struct compaction_policy *policy;
     size_t tier, output;
     const struct key_range *under; /* if not NULL, only units that overlap this range qualify */
-    size_t depth_least;
+    size_t depth_min;
     bool found;
     struct unit unit;
     double score;
@@ -70,7 +70,7 @@ static void unit_choose(void *context, const struct unit *unit)
 {
     struct unit_choice *choice = context;
     double score = (double)unit->upper_bytes / (double)(unit->lower_bytes + 1);
-    if (unit->upper_depth < choice->depth_least || (choice->found && score <= choice->score) ||
+    if (unit->upper_depth < choice->depth_min || (choice->found && score <= choice->score) ||
         !unit_is_wanted(choice, unit) || !unit_is_free(choice, unit))
         return;
     choice->found = true;
@@ -130,14 +130,10 @@ static enum varve_status plan_level0(const struct version *version,
  * compacted first. */
 static enum varve_status plan_into_last(const struct version *version,
                                         const struct compaction_policy *policy, size_t tier,
-                                        size_t last, size_t depth_least,
-                                        struct compaction_plan *plan)
+                                        size_t last, size_t depth_min, struct compaction_plan *plan)
 {
-    struct unit_choice choice = {.version = version,
-                                 .policy = policy,
-                                 .tier = tier,
-                                 .output = last,
-                                 .depth_least = depth_least};
+    struct unit_choice choice = {
+        .version = version, .policy = policy, .tier = tier, .output = last, .depth_min = depth_min};
     struct key_range under = {0};
 
     /* Descend until no deeper tier has keys of the chosen unit, so that newer entries never pass
@@ -177,13 +173,13 @@ static enum varve_status plan_into_last(const struct version *version,
 /* Plans to compact a unit of `tier` into a run of the next tier. */
 static enum varve_status plan_down(const struct version *version,
                                    const struct compaction_policy *policy, size_t tier, size_t last,
-                                   size_t depth_least, struct compaction_plan *plan)
+                                   size_t depth_min, struct compaction_plan *plan)
 {
     struct unit_choice choice = {.version = version,
                                  .policy = policy,
                                  .tier = tier,
                                  .output = tier + 1,
-                                 .depth_least = depth_least};
+                                 .depth_min = depth_min};
     enum varve_status status = units_walk(version, tier, VARVE_LEVELS_MAX, unit_choose, &choice);
     if (status != VARVE_OK || !choice.found)
         return status;

@@ -66,7 +66,7 @@ static void snapshot_remove(struct version_set *versions, struct varve_snapshot 
     if (snapshots_remove(&versions->snapshots, &versions->read_state.visible, snapshot) &&
         atomic_load_explicit(&core->figures.idle_compaction_pays, memory_order_relaxed) &&
         !atomic_exchange_explicit(&core->figures.garbage_changed, true, memory_order_relaxed))
-        core->nudge(core);
+        core->wake(core);
 }
 
 enum varve_status iterators_snapshot(struct iterators *iterators,
@@ -349,7 +349,7 @@ static void source_found_garbage(struct entry_source *base, struct varve_slice f
      * the commit thread sees the new `garbage`. */
     const uint64_t tolerated = atomic_load(&iterators->garbage_tolerated);
     if (before <= tolerated && before + count > tolerated)
-        core->nudge(core);
+        core->wake(core);
 }
 
 bool iterators_take_garbage(struct iterators *iterators, struct buf *ret_first,

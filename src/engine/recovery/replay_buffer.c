@@ -18,7 +18,7 @@
 #include "base/crc32c.h"
 
 #define CHUNK_BYTES ((size_t)2 << 20)
-#define ITEMS_LEAST 1024u
+#define ITEMS_MIN 1024u
 #define PIECE_BYTES 7u /* key bytes packed into replay_item.number */
 #define VALUE_BYTES_COPIED_MAX 512u
 
@@ -92,7 +92,7 @@ enum varve_status replay_buffer_log(struct replay_buffer *buffer, struct env *en
 
 static enum varve_status items_grow(struct replay_buffer *buffer)
 {
-    size_t capacity = buffer->capacity == 0 ? ITEMS_LEAST : 2 * buffer->capacity;
+    size_t capacity = buffer->capacity == 0 ? ITEMS_MIN : 2 * buffer->capacity;
     struct replay_item *items = realloc(buffer->items, capacity * sizeof *items);
     if (items == NULL)
         return status_raise(VARVE_NO_MEMORY);

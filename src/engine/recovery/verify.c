@@ -15,7 +15,7 @@ struct verify {
     struct store_files files;
     struct core *core;           /* the store whose copy is verified, or NULL */
     struct table_cache *tables;  /* that store's table cache */
-    bool salvages;               /* skip tables in quarantine */
+    bool salvage;                /* skip tables in quarantine */
     struct backup_list verified; /* borrowed; skip these tables */
     varve_verify_fn each;
     void *context;
@@ -84,7 +84,7 @@ static enum varve_status manifest_check(struct verify *verify, struct varve_erro
 static bool is_skipped(const struct verify *verify, const struct table *table)
 {
     if (table_is_quarantined(table))
-        return verify->salvages;
+        return verify->salvage;
     return backup_list_find_table(&verify->verified, table->meta.file_id) != NULL;
 }
 
@@ -159,7 +159,7 @@ static enum varve_status kept_check(struct verify *verify, const struct manifest
     }
 
     (void)error_set(&what, status, path, has_header ? reader.offset : 0,
-                    "a flushed segment that is kept for followers: %s; no data is lost",
+                    "a flushed segment that is kept for subscribers: %s; no data is lost",
                     status_reason(status));
     if (status == VARVE_NO_MEMORY || status == VARVE_NO_FILES)
         return damage_report(verify, status, &what);
@@ -229,14 +229,14 @@ enum varve_status store_verify(struct env *env, const char *dir, varve_verify_fn
 }
 
 enum varve_status store_verify_copy(struct core *core, struct table_cache *tables, struct env *env,
-                                    const char *dir, bool salvages,
+                                    const char *dir, bool salvage,
                                     const struct backup_list *verified,
                                     struct varve_error *ret_error)
 {
     struct verify verify = {.files = {.env = env, .dir = dir},
                             .core = core,
                             .tables = tables,
-                            .salvages = salvages,
+                            .salvage = salvage,
                             .verified = *verified,
                             .error = ret_error};
     return verify_run(&verify);

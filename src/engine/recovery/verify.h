@@ -27,10 +27,10 @@ MUST_CHECK enum varve_status store_verify(struct env *env, const char *dir, varv
                                           struct varve_error *ret_error);
 
 /* Verifies a copy that an open store has just written to `dir`. Reports damaged tables to `tables`,
- * that store's table cache. Skips tables in quarantine if `salvages` is set, and those in
+ * that store's table cache. Skips tables in quarantine if `salvage` is set, and those in
  * `verified`, unless they are in quarantine by now. VARVE_CANCELLED: the store was interrupted. */
 MUST_CHECK enum varve_status store_verify_copy(struct core *core, struct table_cache *tables,
-                                               struct env *env, const char *dir, bool salvages,
+                                               struct env *env, const char *dir, bool salvage,
                                                const struct backup_list *verified,
                                                struct varve_error *ret_error);
 

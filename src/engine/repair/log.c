@@ -99,7 +99,7 @@ static enum varve_status frame_found(void *context, const struct wal_frame *fram
     enum varve_status status = damage_report(log, frame->first_sequence - 1);
     repair_saw(log->job, frame->first_sequence + frame->batch_count - 1, frame->time.store_ms);
     if (frame->batch_count > 0 && frame->first_sequence < log->next_sequence)
-        log->job->merges = true; /* the frame is not newer than all earlier data */
+        log->job->must_merge = true; /* the frame is not newer than all earlier data */
     log->next_sequence = log->job->last_sequence + 1;
     return status == VARVE_OK && log->buffer.bytes >= BUFFER_BYTES ? buffer_flush(log) : status;
 }

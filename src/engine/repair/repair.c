@@ -70,7 +70,7 @@ static enum varve_status manifest_load(struct repair_job *job, uint64_t id, bool
                                          job->error);
 
     /* After a torn record, tables that the manifest does not name may hold live data. */
-    job->adopts = torn_offset != UINT64_MAX;
+    job->adopt_orphans = torn_offset != UINT64_MAX;
     if (status != VARVE_OK || !lacks_files(job))
         return status;
 
@@ -78,7 +78,7 @@ static enum varve_status manifest_load(struct repair_job *job, uint64_t id, bool
     if (is_guess || torn_offset != UINT64_MAX || job->live.next_file_id > job->next_file_id)
         return error_set(job->error, VARVE_CORRUPT, NULL, STATUS_NO_OFFSET,
                          "the manifest is older than the other files");
-    job->adopts = !job->state.clean_shutdown;
+    job->adopt_orphans = !job->state.clean_shutdown;
     return VARVE_OK;
 }
 
@@ -90,7 +90,7 @@ static enum varve_status manifest_discard(struct repair_job *job, enum file_kind
     if (status == VARVE_OK && id_list_has(&job->files.scan.manifests, id))
         status = repair_traces_read(&job->traces, &job->files, id, &job->state);
     job->manifest_id = 0;
-    job->adopts = true;
+    job->adopt_orphans = true;
     if (status != VARVE_OK)
         return status;
     return note(job, kind, id,
@@ -158,7 +158,7 @@ static enum varve_status state_write(struct repair_job *job)
         .first_live_segment = segment + 1,
         .last_segment = segment + 1,
         .history = max_u64(random[1], 1),
-        .label = manifest_label_ref(state->label),
+        .metadata = manifest_metadata_ref(state->metadata),
     };
 
     if (status == VARVE_OK)
@@ -169,7 +169,7 @@ static enum varve_status state_write(struct repair_job *job)
         status = filename_path(path, job->stage, FILE_WAL, next.last_segment);
     if (status == VARVE_OK)
         status = wal_writer_open(&wal, job->env, path, next.last_segment, env_wall_ms(job->env),
-                                 WAL_BYTES_LEAST, format_version_newest());
+                                 WAL_BYTES_MIN, format_version_newest());
     if (status == VARVE_OK)
         status = manifest_create(job->env, job->stage, manifest_id, format_version_newest(),
                                  &job->tables, &manifest);
@@ -187,7 +187,7 @@ static enum varve_status ranges_keep(struct repair_job *job)
     struct buf *ranges = &job->tables.ranges_added;
     struct range_tombstone tombstone;
     enum varve_status status = range_list_encode(job->state.version->ranges, ranges);
-    if (status == VARVE_OK && job->adopts)
+    if (status == VARVE_OK && job->adopt_orphans)
         status = buf_append_slice(ranges, job->live.ranges);
     for (struct varve_slice rest = buf_slice(ranges); range_tombstone_take(&rest, &tombstone);)
         repair_saw(job, tombstone.sequence, 0);
@@ -202,7 +202,7 @@ static enum varve_status tables_keep_exactly(struct repair_job *job)
         return repair_refuse_to_stop(job, "the manifest is lost");
 
     /* Tables that the manifest does not name may have writes from after the damage. */
-    job->adopts = false;
+    job->adopt_orphans = false;
     enum varve_status status = repair_tables(job);
     if (status == VARVE_OK && job->losses > 0)
         return repair_refuse_to_stop(job, "data of tables is lost");
@@ -239,7 +239,7 @@ static enum varve_status job_run(struct repair_job *job)
     if (status == VARVE_OK && job->losses > 0 && job->options->mode == REPAIR_LOSSLESS)
         status = error_set(job->error, VARVE_CORRUPT, job->files.dir, STATUS_NO_OFFSET,
                            "data would be lost, so nothing was changed");
-    if (status == VARVE_OK && job->stage != NULL && job->merges)
+    if (status == VARVE_OK && job->stage != NULL && job->must_merge)
         status = repair_merge(job);
     if (status == VARVE_OK && job->stage != NULL)
         status = state_write(job);
@@ -309,7 +309,7 @@ enum varve_status store_repair(struct env *env, const char *path,
         (void)error_set(&error, status, path, STATUS_NO_OFFSET, "%s", status_reason(status));
     if (status != VARVE_OK && ret_error != NULL)
         *ret_error = error;
-    ret_result->is_uncertain = job.adopts && job.manifest_id == 0;
+    ret_result->is_uncertain = job.adopt_orphans && job.manifest_id == 0;
     ret_result->losses = job.losses;
 
     buf_deinit(&job.report);

@@ -276,7 +276,7 @@ static bool may_be_replaced(const struct repair_job *job, const struct table_tra
     for (size_t i = files->count; i > 0 && files->ids[i - 1] > trace->file_id; i--) {
         const struct table_trace *later = repair_traces_find(&job->traces, files->ids[i - 1]);
         if (!live_list_excludes(&job->live, files->ids[i - 1]) &&
-            (later == NULL || (later->replaces && later->gaps > trace->gaps)))
+            (later == NULL || (later->replaces_tables && later->gaps > trace->gaps)))
             return true;
     }
     return false;
@@ -321,13 +321,13 @@ enum varve_status repair_tables(struct repair_job *job)
 
     /* Adopt the tables that lost records may have added, unless they are known to be obsolete.
      * Their place in the order of age is unknown, so all tables must be merged. */
-    for (size_t i = 0; status == VARVE_OK && job->adopts && i < files->count; i++) {
+    for (size_t i = 0; status == VARVE_OK && job->adopt_orphans && i < files->count; i++) {
         uint64_t id = files->ids[i];
         const struct table_trace *trace = repair_traces_find(&job->traces, id);
         if (manifest_knows(job, id) || live_list_excludes(&job->live, id) ||
             (trace != NULL && trace->is_removed))
             continue;
-        job->merges = true;
+        job->must_merge = true;
         status =
             table_repair(job, id, trace != NULL ? &job->traces.edit.added[trace->table] : NULL);
     }

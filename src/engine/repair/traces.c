@@ -41,8 +41,9 @@ static enum varve_status edit_follow(void *context, const struct manifest_edit *
         status = trace_add(
             traces, (struct table_trace){.file_id = edit->removed[i].file_id, .is_removed = true});
     for (size_t i = 0; status == VARVE_OK && i < edit->added_count; i++) {
-        status = trace_add(traces, (struct table_trace){.file_id = edit->added[i].file_id,
-                                                        .replaces = edit->removed_count > 0});
+        status =
+            trace_add(traces, (struct table_trace){.file_id = edit->added[i].file_id,
+                                                   .replaces_tables = edit->removed_count > 0});
         if (status == VARVE_OK)
             status = manifest_edit_add_table(&traces->edit, &edit->added[i]);
     }

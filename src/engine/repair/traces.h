@@ -10,10 +10,10 @@
 struct table_trace {
     uint64_t file_id;
     size_t order;
-    size_t gaps;     /* number of gaps before the record */
-    size_t table;    /* index in repair_traces.edit.added, unless is_removed */
-    bool is_removed; /* the table is obsolete */
-    bool replaces;   /* the record that added this table also removed tables */
+    size_t gaps;          /* number of gaps before the record */
+    size_t table;         /* index in repair_traces.edit.added, unless is_removed */
+    bool is_removed;      /* the table is obsolete */
+    bool replaces_tables; /* the record that added this table also removed tables */
 };
 
 /* A zeroed struct is empty. */

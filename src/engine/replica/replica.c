@@ -79,7 +79,7 @@ enum varve_status replica_begin(struct replication *replica)
     if (status != VARVE_OK)
         return status;
     feed_tend(replica->feed);
-    core->nudge(core); /* the commit thread sleeps less from now on */
+    core->wake(core); /* the commit thread sleeps less from now on */
     return VARVE_OK;
 }
 
@@ -87,25 +87,26 @@ enum varve_status replica_begin(struct replication *replica)
  * Batches in the log.
  */
 
-void varve_batch_require_label(struct varve_batch *batch, uint64_t revision)
+void varve_batch_require_metadata(struct varve_batch *batch, uint64_t revision)
 {
-    batch->label.required = revision;
+    batch->metadata.required = revision;
 }
 
-enum varve_status varve_batch_relabel(struct varve_batch *batch,
-                                      const struct varve_relabel *relabel)
+enum varve_status varve_batch_set_metadata(struct varve_batch *batch,
+                                           const struct varve_metadata_change *metadata_change)
 {
-    if (relabel->bytes.size == 0 || relabel->bytes.size > VARVE_LABEL_BYTES_MAX ||
-        relabel->above >= ABOVE_END)
+    if (metadata_change->bytes.size == 0 ||
+        metadata_change->bytes.size > VARVE_METADATA_BYTES_MAX ||
+        metadata_change->above >= ABOVE_END)
         return status_raise(VARVE_INVALID);
-    batch->label.above = relabel->above;
-    batch->label.begins_epoch = relabel->begins_epoch;
-    return buf_assign(&batch->label.bytes, relabel->bytes);
+    batch->metadata.above = metadata_change->above;
+    batch->metadata.begins_epoch = metadata_change->begins_epoch;
+    return buf_assign(&batch->metadata.bytes, metadata_change->bytes);
 }
 
-static bool relabels(const struct varve_batch *batch)
+static bool sets_metadata(const struct varve_batch *batch)
 {
-    return batch->label.bytes.size > 0;
+    return batch->metadata.bytes.size > 0;
 }
 
 /* Writes what precedes the operations into the batch's `scratch`. */
@@ -117,8 +118,8 @@ static enum varve_status encoding_begin(struct varve_batch *batch)
 }
 
 /* What stands in place of the operations begins with a count of 0, which no batch has. */
-static enum varve_status relabel_encode(struct varve_batch *batch,
-                                        struct varve_proposal *ret_proposal)
+static enum varve_status metadata_change_encode(struct varve_batch *batch,
+                                                struct varve_proposal *ret_proposal)
 {
     struct buf *out = &batch->scratch;
     if (batch->count > 0 || batch->conditions.count > 0)
@@ -127,25 +128,25 @@ static enum varve_status relabel_encode(struct varve_batch *batch,
     if (status == VARVE_OK)
         status = buf_append_zeros(out, BATCH_HEADER_BYTES);
     if (status == VARVE_OK)
-        status = buf_append_byte(out, batch->label.begins_epoch);
+        status = buf_append_byte(out, batch->metadata.begins_epoch);
     if (status == VARVE_OK)
-        status = buf_append_varint(out, batch->label.above);
+        status = buf_append_varint(out, batch->metadata.above);
     if (status == VARVE_OK)
-        status = buf_append_slice(out, buf_slice(&batch->label.bytes));
+        status = buf_append_slice(out, buf_slice(&batch->metadata.bytes));
     *ret_proposal = (struct varve_proposal){.ends_entry = true, .begins_entry = true};
     return status;
 }
 
-static enum varve_status relabel_decode(struct varve_batch *batch, struct varve_slice in)
+static enum varve_status metadata_change_decode(struct varve_batch *batch, struct varve_slice in)
 {
-    struct varve_relabel relabel = {0};
+    struct varve_metadata_change metadata_change = {0};
     uint8_t begins_epoch = 0;
     if (batch->conditions.count > 0 || !slice_take_byte(&in, &begins_epoch) || begins_epoch > 1 ||
-        !slice_take_varint(&in, &relabel.above))
+        !slice_take_varint(&in, &metadata_change.above))
         return status_raise(VARVE_CORRUPT);
-    relabel.bytes = in;
-    relabel.begins_epoch = begins_epoch;
-    const enum varve_status status = varve_batch_relabel(batch, &relabel);
+    metadata_change.bytes = in;
+    metadata_change.begins_epoch = begins_epoch;
+    const enum varve_status status = varve_batch_set_metadata(batch, &metadata_change);
     return status == VARVE_INVALID ? status_raise(VARVE_CORRUPT) : status;
 }
 
@@ -216,8 +217,8 @@ enum varve_status replica_encode(struct replication *replica, struct varve_batch
 {
     if (!sum_is_valid(batch))
         return status_raise(VARVE_INVALID);
-    enum varve_status status = relabels(batch) ? relabel_encode(batch, ret_proposal)
-                                               : writes_encode(replica, batch, ret_proposal);
+    enum varve_status status = sets_metadata(batch) ? metadata_change_encode(batch, ret_proposal)
+                                                    : writes_encode(replica, batch, ret_proposal);
     if (status != VARVE_OK)
         return status;
 
@@ -231,10 +232,10 @@ static enum varve_status unpacked_decode(struct varve_batch *batch, struct varve
 {
     enum varve_status status = bytes.size <= ENCODED_BYTES_MAX ? conditions_decode(batch, &bytes)
                                                                : status_raise(VARVE_CORRUPT);
-    /* A batch without operations carries a new label. */
+    /* A batch without operations carries new replica metadata. */
     if (status == VARVE_OK)
         status = bytes.size >= BATCH_HEADER_BYTES && fixed32_decode(bytes.data) == 0
-                     ? relabel_decode(batch, slice_skip(bytes, BATCH_HEADER_BYTES))
+                     ? metadata_change_decode(batch, slice_skip(bytes, BATCH_HEADER_BYTES))
                      : batch_assign(batch, bytes);
     if (status == VARVE_OK && !sum_is_valid(batch))
         status = status_raise(VARVE_CORRUPT);
@@ -287,9 +288,9 @@ static void hash_add(struct entry *entry, uint64_t number)
     entry->position.running_hash = hash_mix(entry->position.running_hash + 1) ^ hash_mix(number);
 }
 
-static bool has_label(const struct commit_write *write, const struct varve_batch *batch)
+static bool has_metadata(const struct commit_write *write, const struct varve_batch *batch)
 {
-    return batch->label.required == atomic_load(&write->wal->versions->label.revision);
+    return batch->metadata.required == atomic_load(&write->wal->versions->metadata.revision);
 }
 
 static enum varve_status sum_validate(const struct commit_write *write, struct entry *entry,
@@ -353,8 +354,9 @@ static enum varve_status entry_validate(const struct commit_write *write, struct
         request->batch = applied->batch;
         batch_resolve_durations(applied->batch, entry->position.time_ms);
 
-        /* A batch that was prepared for another label may have keys that have moved away. */
-        const bool belongs = has_label(write, applied->batch);
+        /* A batch that was prepared for other replica metadata may have keys that have moved away.
+         */
+        const bool belongs = has_metadata(write, applied->batch);
         if (belongs)
             status = batch_validate(write, entry, applied->batch, &pending, &holds);
         if (status == VARVE_OK)
@@ -427,8 +429,9 @@ static enum varve_status entry_commit_locked(struct commit_write *write, struct 
     return failure_resolve(env->core, status);
 }
 
-/* Commits a label by an edit of the manifest; README.md has the steps. */
-static enum varve_status label_commit_locked(struct commit_write *write, struct manifest_edit *edit)
+/* Commits replica metadata by an edit of the manifest; README.md has the steps. */
+static enum varve_status metadata_commit_locked(struct commit_write *write,
+                                                struct manifest_edit *edit)
 {
     struct core *core = write->env.core;
     struct wal_set *wal = write->wal;
@@ -450,23 +453,23 @@ static enum varve_status label_commit_locked(struct commit_write *write, struct 
     core_position_applied(core, &edit->position);
     core_position_synced(core, &edit->position);
     wal->last_sequence = edit->last_sequence;
-    mutex_lock(&versions->label.mu.lock);
-    label_slot_set_locked(&versions->label, edit->label);
+    mutex_lock(&versions->metadata.mu.lock);
+    metadata_slot_set_locked(&versions->metadata, edit->metadata);
     wal_segments_skip(&wal->segments, edit->last_sequence, &versions->read_state.visible);
-    mutex_unlock(&versions->label.mu.lock);
+    mutex_unlock(&versions->metadata.mu.lock);
     return VARVE_OK;
 }
 
-static enum varve_status entry_relabel(struct replication *replica, struct entry *entry)
+static enum varve_status entry_set_metadata(struct replication *replica, struct entry *entry)
 {
     struct commit_write *write = replica->write;
     struct varve_applied *applied = entry->batches;
     const struct varve_batch *batch = applied->batch;
     const uint64_t before = atomic_load(&write->env.read_state->visible);
-    const bool holds = has_label(write, batch);
+    const bool holds = has_metadata(write, batch);
 
     applied->status = holds ? VARVE_OK : VARVE_MOVED;
-    applied->revision = holds ? max_u64(before, batch->label.above) + 1 : 0;
+    applied->revision = holds ? max_u64(before, batch->metadata.above) + 1 : 0;
     hash_add(entry, entry->position.entry_hash);
     hash_add(entry, before);
     hash_add(entry, applied->revision);
@@ -474,15 +477,15 @@ static enum varve_status entry_relabel(struct replication *replica, struct entry
                                  .last_sequence = applied->revision,
                                  .has_position = true,
                                  .position = entry->position};
-    const struct varve_label label = {
+    const struct varve_metadata metadata = {
         .revision = applied->revision,
-        .epoch = batch->label.begins_epoch ? applied->revision
-                                           : atomic_load(&write->wal->versions->label.epoch),
-        .bytes = buf_slice(&batch->label.bytes)};
-    enum varve_status status = holds ? manifest_label_new(&label, &edit.label) : VARVE_OK;
+        .epoch = batch->metadata.begins_epoch ? applied->revision
+                                              : atomic_load(&write->wal->versions->metadata.epoch),
+        .bytes = buf_slice(&batch->metadata.bytes)};
+    enum varve_status status = holds ? manifest_metadata_new(&metadata, &edit.metadata) : VARVE_OK;
     mutex_lock(write->env.lock);
     if (status == VARVE_OK)
-        status = holds ? label_commit_locked(write, &edit) : entry_commit_locked(write, entry);
+        status = holds ? metadata_commit_locked(write, &edit) : entry_commit_locked(write, entry);
     mutex_unlock(write->env.lock);
     manifest_edit_deinit(&edit);
     if (status == VARVE_OK && holds)
@@ -527,8 +530,8 @@ enum varve_status replica_apply(struct replication *replica, struct varve_positi
     entry.position.clock_offset_ms = store_clock_offset_ms(&core->clock);
 
     atomic_store(&env->stall->busy_since_us, entry.group.began_us);
-    const enum varve_status status = count == 1 && relabels(batches->batch)
-                                         ? entry_relabel(replica, &entry)
+    const enum varve_status status = count == 1 && sets_metadata(batches->batch)
+                                         ? entry_set_metadata(replica, &entry)
                                          : entry_write(replica->write, &entry);
     atomic_store(&env->stall->busy_since_us, 0);
 

@@ -132,7 +132,7 @@ static enum varve_status end_classify(const struct log_replay *replay, struct wa
 
     /* Each segment has this size before the manifest names it. Without a manifest, a repair may
      * meet one whose creation a crash has interrupted. */
-    if (reader->file_bytes < WAL_BYTES_LEAST &&
+    if (reader->file_bytes < WAL_BYTES_MIN &&
         (replay->found == NULL || reader->segment_id <= replay->state->last_segment))
         return error_set(ret_error, VARVE_CORRUPT, reader->path, reader->file_bytes,
                          "the segment is truncated: it is shorter than when it was created");

@@ -1,6 +1,6 @@
 /*
  * The list is short and changes once per memtable, so it is an array. Its lock is the only one that
- * writers share with followers, and nobody holds it for more than a search.
+ * writers share with subscribers, and nobody holds it for more than a search.
  */
 #include "engine/wal/segments.h"
 

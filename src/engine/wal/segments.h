@@ -1,5 +1,5 @@
 /*
- * engine/wal/segments.h: the segments that followers can read, and the revisions in each. First
+ * engine/wal/segments.h: the segments that subscribers can read, and the revisions in each. First
  * come the kept ones, which are flushed, then the live ones. Their ids have no gap. See "What is
  * kept" in engine/changes/README.md. Thread safe.
  */
@@ -45,12 +45,12 @@ void wal_segments_clear(struct wal_segments *segments);
  * wal_segments_begin appends an empty segment that follows `revision`, unless the list has it. */
 MUST_CHECK enum varve_status wal_segments_reserve(struct wal_segments *segments);
 void wal_segments_begin(struct wal_segments *segments, uint64_t id, uint64_t revision);
-/* Shows a commit group, which ends at `length` in the last segment, to followers and sets
+/* Shows a commit group, which ends at `length` in the last segment, to subscribers and sets
  * `*visible` for all other readers, in one step. */
 void wal_segments_publish(struct wal_segments *segments, uint64_t length, uint64_t revision,
                           _Atomic uint64_t *visible);
 /* The same for a commit without a frame: the last segment, which is empty, now follows `revision`.
- * The caller holds wal.lock, and wakes the followers. */
+ * The caller holds wal.lock, and wakes the subscribers. */
 void wal_segments_skip(struct wal_segments *segments, uint64_t revision, _Atomic uint64_t *visible);
 
 /* The first and the last segment, at one moment. */
@@ -78,7 +78,7 @@ bool wal_segments_keep(struct wal_segments *segments, uint64_t id, uint64_t file
 struct wal_drop_rules {
     uint64_t max_bytes;  /* all together are larger than this */
     uint64_t through_id; /* its id is at most this */
-    /* It has been kept since before `expired_ms`, and a follower at `position` can do without. */
+    /* It has been kept since before `expired_ms`, and a subscriber at `position` can do without. */
     uint64_t expired_ms, position;
 };
 /* Removes the oldest kept segment from the list and returns its id; 0: it stays. */

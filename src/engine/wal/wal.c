@@ -90,7 +90,7 @@ static bool wal_pins_defer(struct wal_pins *pins, uint64_t id)
 
 /* Spare segments may total at most an eighth of the free disk space. */
 #define SPARES_FREE_FRACTION 8u
-/* So may the segments that are kept for followers. */
+/* So may the segments that are kept for subscribers. */
 #define KEPT_FREE_FRACTION 8u
 
 static void wal_spares_init(struct wal_spares *spares, struct core *core)
@@ -275,9 +275,8 @@ uint64_t wal_zero_step_bytes(struct wal_set *wal, uint64_t free_bytes)
     if (step > ZERO_STEP_BYTES_MAX)
         step = ZERO_STEP_BYTES_MAX;
     if (step > free_bytes / ZERO_STEP_FREE_FRACTION)
-        step = free_bytes / ZERO_STEP_FREE_FRACTION / WAL_BYTES_LEAST * WAL_BYTES_LEAST;
-    return step < WAL_BYTES_LEAST || core_state(wal->core) != VARVE_STATE_OK ? WAL_BYTES_LEAST
-                                                                             : step;
+        step = free_bytes / ZERO_STEP_FREE_FRACTION / WAL_BYTES_MIN * WAL_BYTES_MIN;
+    return step < WAL_BYTES_MIN || core_state(wal->core) != VARVE_STATE_OK ? WAL_BYTES_MIN : step;
 }
 
 static uint64_t zero_step_bytes(struct wal_set *wal)
@@ -318,7 +317,7 @@ enum varve_status wal_create_segment(struct wal_set *wal, uint64_t id,
         return status;
     if (spare_rename(wal, path))
         COUNT(wal->core->counters.wal_segments_recycled, 1);
-    else if (wal_cannot_grow(wal, WAL_BYTES_LEAST))
+    else if (wal_cannot_grow(wal, WAL_BYTES_MIN))
         return status_raise(VARVE_NO_SPACE);
     status = wal_writer_open(&writer, wal->core->env, path, id, core_store_time_ms(wal->core),
                              zero_step_bytes(wal), atomic_load(&wal->core->format));
@@ -546,8 +545,8 @@ bool wal_can_trim(const struct wal_set *wal)
     const uint64_t used = atomic_load(&figures->active_bytes);
     const uint64_t step = min_u64((WAL_GROWTH_FACTOR - 1) * used, ZERO_STEP_BYTES_MAX);
     return atomic_load(&wal->spares.bytes) > 0 ||
-           atomic_load(&figures->next_allocated_bytes) > WAL_BYTES_LEAST ||
-           atomic_load(&figures->active_allocated_bytes) > used + step + WAL_BYTES_LEAST;
+           atomic_load(&figures->next_allocated_bytes) > WAL_BYTES_MIN ||
+           atomic_load(&figures->active_allocated_bytes) > used + step + WAL_BYTES_MIN;
 }
 
 void wal_trim(struct wal_set *wal)

@@ -28,7 +28,7 @@ void batch_deinit(struct varve_batch *batch)
     buf_deinit(&batch->scratch);
     buf_deinit(&batch->conditions.bytes);
     buf_deinit(&batch->conditions.checks);
-    buf_deinit(&batch->label.bytes);
+    buf_deinit(&batch->metadata.bytes);
     *batch = (struct varve_batch){0};
 }
 
@@ -55,8 +55,8 @@ void varve_batch_clear(struct varve_batch *batch)
     buf_clear(&batch->conditions.checks);
     batch->conditions.count = 0;
     batch->conditions.may_go_on = NULL;
-    batch->label.required = 0;
-    buf_clear(&batch->label.bytes);
+    batch->metadata.required = 0;
+    buf_clear(&batch->metadata.bytes);
     batch->sum.is_set = false;
 }
 

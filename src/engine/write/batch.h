@@ -32,11 +32,11 @@ struct varve_batch {
         void *context;
     } conditions;
     struct {               /* for a replica */
-        uint64_t required; /* the revision of the label for which the batch is made */
-        struct buf bytes;  /* the next label; empty: it stays */
+        uint64_t required; /* the revision of the replica metadata for which the batch is made */
+        struct buf bytes;  /* the next replica metadata; empty: it stays */
         uint64_t above;
         bool begins_epoch;
-    } label;
+    } metadata;
     struct { /* for a replica */
         bool is_set;
         int64_t amount;

@@ -20,7 +20,7 @@ void commit_group_count(struct commit_group *group, struct varve_write_request *
 {
     struct pending *pending = pending_of(request);
     struct write_size *size = &group->size;
-    pending->verdict = COMMIT_ACCEPTED;
+    pending->decision = COMMIT_ACCEPTED;
     group->conditional = group->conditional || request->batch->conditions.count > 0;
     size->count++;
     size->bytes += pending->sealed.bytes.size;
@@ -42,7 +42,7 @@ static void group_keep_deletes(struct commit_group *group, bool sync_by_default)
             commit_group_count(&deletes, r, sync_by_default);
             continue;
         }
-        pending_of(r)->verdict = COMMIT_REFUSED;
+        pending_of(r)->decision = COMMIT_REFUSED;
         r->status = status_raise(VARVE_NO_SPACE);
     }
     *group = deletes;
@@ -57,20 +57,20 @@ static enum varve_status group_find_room_locked(struct commit_env *env, struct c
     return group->size.count > 0 ? env->find_room(env, &group->size) : status;
 }
 
-/* Validates the conditions of one request. If the read of its condition keys is stale, the verdict
+/* Validates the conditions of one request. If the read of its condition keys is stale, the decision
  * is COMMIT_AGAIN; after CONDITION_READS_MAX reads, this function rereads the keys itself. */
 static enum varve_status member_validate_locked(struct commit_env *env, struct varve_batch *batch,
                                                 const struct read_state *read_state,
                                                 uint64_t last_sequence,
                                                 const struct key_index *pending,
-                                                enum commit_verdict *ret_verdict)
+                                                enum commit_decision *ret_decision)
 {
     enum varve_status status = VARVE_OK;
     bool hold = false;
 
     if (!conditions_are_covered(batch, read_state, last_sequence)) {
         if (batch->conditions.reads < CONDITION_READS_MAX) {
-            *ret_verdict = COMMIT_AGAIN;
+            *ret_decision = COMMIT_AGAIN;
             return VARVE_OK;
         }
         status = env->observe(env, batch, false);
@@ -79,7 +79,7 @@ static enum varve_status member_validate_locked(struct commit_env *env, struct v
         status =
             conditions_validate(batch, read_state, pending, core_store_time_ms(env->core), &hold);
     if (status == VARVE_OK)
-        *ret_verdict = hold ? COMMIT_ACCEPTED : COMMIT_CONFLICT;
+        *ret_decision = hold ? COMMIT_ACCEPTED : COMMIT_CONFLICT;
     return status;
 }
 
@@ -95,9 +95,9 @@ static void group_validate_locked(struct commit_env *env, struct commit_group *g
     struct read_state *read_state = read_state_slot_acquire(env->read_state, &last_sequence);
 
     for (struct varve_write_request *r = group->requests.first; r != NULL; r = r->next) {
-        enum commit_verdict verdict = COMMIT_ACCEPTED;
+        enum commit_decision decision = COMMIT_ACCEPTED;
         enum varve_status status = VARVE_OK;
-        if (pending_of(r)->verdict == COMMIT_REFUSED)
+        if (pending_of(r)->decision == COMMIT_REFUSED)
             continue;
 
         if (pending_of(r)->sealed.ranges > 0 && read_state_range_count(read_state) +
@@ -107,17 +107,17 @@ static void group_validate_locked(struct commit_env *env, struct commit_group *g
             status = status_raise(VARVE_BUSY);
         else if (r->batch->conditions.count > 0)
             status = member_validate_locked(env, r->batch, read_state, last_sequence, &pending,
-                                            &verdict);
+                                            &decision);
 
         /* The conditions of later members must see what this one writes. */
-        if (status == VARVE_OK && verdict == COMMIT_ACCEPTED && group->conditional)
+        if (status == VARVE_OK && decision == COMMIT_ACCEPTED && group->conditional)
             status = key_index_set_batch(&pending, pending_of(r)->sealed.bytes,
                                          last_sequence + accepted.size.count + 1);
-        if (status == VARVE_OK && verdict == COMMIT_ACCEPTED)
+        if (status == VARVE_OK && decision == COMMIT_ACCEPTED)
             commit_group_count(&accepted, r, env->core->options.sync_writes);
 
         r->status = status;
-        pending_of(r)->verdict = status == VARVE_OK ? verdict : COMMIT_REFUSED;
+        pending_of(r)->decision = status == VARVE_OK ? decision : COMMIT_REFUSED;
     }
 
     key_index_deinit(&pending);
@@ -128,12 +128,12 @@ static void group_validate_locked(struct commit_env *env, struct commit_group *g
 static void results_set(struct commit_group *group, enum varve_status status)
 {
     for (struct varve_write_request *r = group->requests.first; r != NULL; r = r->next) {
-        enum commit_verdict verdict = pending_of(r)->verdict;
+        enum commit_decision decision = pending_of(r)->decision;
         /* If the group failed, conflicting requests get its error too: the conflict may be with an
          * earlier member that was never committed. */
-        if (verdict == COMMIT_ACCEPTED || (verdict == COMMIT_CONFLICT && status != VARVE_OK))
+        if (decision == COMMIT_ACCEPTED || (decision == COMMIT_CONFLICT && status != VARVE_OK))
             r->status = status;
-        else if (verdict == COMMIT_CONFLICT)
+        else if (decision == COMMIT_CONFLICT)
             r->status = VARVE_CONFLICT;
         if (r->status != VARVE_OK)
             r->revision = 0;
@@ -185,7 +185,8 @@ struct request_list commit_group_take_again(struct commit_group *group, size_t *
     /* A blocking caller rereads its keys itself, so its request is returned like the others. */
     while (group->requests.first != NULL) {
         struct varve_write_request *request = request_list_pop(&group->requests);
-        bool goes_again = request->receiver != NULL && pending_of(request)->verdict == COMMIT_AGAIN;
+        bool goes_again =
+            request->receiver != NULL && pending_of(request)->decision == COMMIT_AGAIN;
         request_list_push(goes_again ? &again : &done, request);
         if (goes_again)
             count++;

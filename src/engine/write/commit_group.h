@@ -62,7 +62,7 @@ void commit_group_account(struct commit_env *env, const struct commit_group *gro
                           enum varve_status status);
 
 /* Removes and returns the asynchronous requests whose condition keys must be reread. If there are
- * any, *ret_count is their number. Blocking callers check the verdict and requeue their own
+ * any, *ret_count is their number. Blocking callers check the decision and requeue their own
  * requests. */
 struct request_list commit_group_take_again(struct commit_group *group, size_t *ret_count);
 

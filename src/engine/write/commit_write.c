@@ -86,7 +86,7 @@ static enum varve_status frame_append(struct commit_write *write, const struct c
     enum varve_status status = wal_writer_begin(writer, wal->last_sequence + 1, write->time);
     for (struct varve_write_request *r = group->requests.first; status == VARVE_OK && r != NULL;
          r = r->next)
-        if (pending_of(r)->verdict == COMMIT_ACCEPTED)
+        if (pending_of(r)->decision == COMMIT_ACCEPTED)
             status = wal_writer_add(writer, pending_of(r)->sealed.bytes);
     if (status == VARVE_OK && group->position != NULL)
         status = wal_writer_add_position(writer, group->position);
@@ -119,7 +119,7 @@ static enum varve_status ranges_prepare(struct commit_write *write,
     enum varve_status status = read_state_new(&write->read_state);
     for (struct varve_write_request *r = group->requests.first; status == VARVE_OK && r != NULL;
          r = r->next)
-        if (pending_of(r)->verdict == COMMIT_ACCEPTED)
+        if (pending_of(r)->decision == COMMIT_ACCEPTED)
             status = batch_ranges_encode(pending_of(r)->sealed.bytes, ++sequence, &added);
 
     /* The tombstones of the previous such group are visible by now, so they may cover older ones.
@@ -201,7 +201,7 @@ static void group_publish(struct commit_env *env, const struct commit_group *gro
     struct counters *counters = &env->core->counters;
     uint64_t sequence = wal->last_sequence;
     for (struct varve_write_request *r = group->requests.first; r != NULL; r = r->next) {
-        if (pending_of(r)->verdict != COMMIT_ACCEPTED)
+        if (pending_of(r)->decision != COMMIT_ACCEPTED)
             continue;
         r->revision = ++sequence;
         batch_insert(write, pending_of(r)->sealed.bytes, sequence);

@@ -111,7 +111,7 @@ bool key_index_get(const struct key_index *index, struct varve_slice key,
 #define NON_BLOCKING_BYTES_MAX (1u << 20)
 
 /* Kinds of an encoded condition, beside 0 and 1. */
-#define KIND_LABEL 2u
+#define KIND_METADATA 2u
 #define KIND_SUM 3u
 
 static struct varve_slice condition_key(const struct varve_batch *batch,
@@ -152,17 +152,17 @@ enum varve_status varve_batch_check(struct varve_batch *batch, const struct varv
 
 enum varve_status conditions_encode(const struct varve_batch *batch, struct buf *out)
 {
-    const bool has_label = batch->label.required != 0;
+    const bool has_metadata = batch->metadata.required != 0;
     enum varve_status status =
-        buf_append_varint(out, batch->conditions.count + has_label + batch->sum.is_set);
+        buf_append_varint(out, batch->conditions.count + has_metadata + batch->sum.is_set);
     if (status == VARVE_OK && batch->sum.is_set)
         status = buf_append_byte(out, KIND_SUM);
     if (status == VARVE_OK && batch->sum.is_set)
         status = buf_append_fixed64(out, (uint64_t)batch->sum.amount);
-    if (status == VARVE_OK && has_label)
-        status = buf_append_byte(out, KIND_LABEL);
-    if (status == VARVE_OK && has_label)
-        status = buf_append_varint(out, batch->label.required);
+    if (status == VARVE_OK && has_metadata)
+        status = buf_append_byte(out, KIND_METADATA);
+    if (status == VARVE_OK && has_metadata)
+        status = buf_append_varint(out, batch->metadata.required);
 
     for (size_t i = 0; status == VARVE_OK && i < batch->conditions.count; i++) {
         const struct condition *condition = condition_at(batch, i);
@@ -199,9 +199,9 @@ static enum varve_status condition_decode(struct varve_batch *batch, struct varv
         return status_raise(VARVE_UNSUPPORTED);
     if (kind == KIND_SUM)
         return amount_decode(batch, in);
-    if (kind == KIND_LABEL)
-        return batch->label.required == 0 && slice_take_varint(in, &batch->label.required) &&
-                       batch->label.required != 0
+    if (kind == KIND_METADATA)
+        return batch->metadata.required == 0 && slice_take_varint(in, &batch->metadata.required) &&
+                       batch->metadata.required != 0
                    ? VARVE_OK
                    : status_raise(VARVE_CORRUPT);
     if (!slice_take_prefixed(in, &check.key) || !slice_take_varint(in, &count))

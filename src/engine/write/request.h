@@ -29,7 +29,7 @@ void commit_waiter_wake(struct commit_waiter *waiter, enum commit_waiter_state s
 enum commit_waiter_state commit_waiter_wait(struct commit_waiter *waiter);
 
 /* What happens to a member of a commit group. */
-enum commit_verdict {
+enum commit_decision {
     COMMIT_ACCEPTED,
     COMMIT_CONFLICT, /* a condition does not hold, so the batch is not written to the WAL */
     COMMIT_REFUSED,  /* its conditions could not be validated; see the request's status */
@@ -46,7 +46,7 @@ enum request_place {
 struct pending {
     struct batch_sealed sealed;
     struct commit_waiter *waiter; /* NULL: asynchronous */
-    enum commit_verdict verdict;
+    enum commit_decision decision;
     enum request_place place;
 };
 _Static_assert(sizeof(struct pending) <= sizeof(((struct varve_write_request *)0)->reserved),

@@ -19,7 +19,7 @@
 #define SEGMENT_TABLES 2u
 
 /* The space for a new segment and the edit of the manifest. */
-#define ROTATION_BYTES (2 * WAL_BYTES_LEAST)
+#define ROTATION_BYTES (2 * WAL_BYTES_MIN)
 
 /* How many times a write on a full disk may wait for background jobs. */
 #define FULL_WAITS_OF_DELETES 50u
@@ -179,7 +179,7 @@ static bool jobs_may_free_space(struct background *background)
 bool write_space_free_locked(struct write_space *space, const struct write_size *size,
                              unsigned *waits)
 {
-    /* The cheapest space is that of spare segments, and of those kept for followers. */
+    /* The cheapest space is that of spare segments, and of those kept for subscribers. */
     if (wal_free_space(space->wal))
         return true;
 

@@ -31,7 +31,7 @@ struct write_space {
     struct reserve *reserve;
 };
 
-/* As varve_replica_room_bytes. Needs no lock. */
+/* As varve_replica_headroom_bytes. Needs no lock. */
 uint64_t write_space_room_bytes(const struct write_space *space);
 
 /* Refuses puts with VARVE_NO_SPACE while the reserve is in use or a memtable cannot be flushed. */

@@ -145,10 +145,10 @@ static enum cli_exit run_status(struct cli *cli, struct varve_client *client)
     /* A 404 says that the store is not sharded. Once there are groups, each shows its own failure.
      */
     enum varve_status status = cluster_read_view(client, &client->named, &view);
-    if (status == VARVE_OK && view_is_ready(view) && groups_survey(client, true) != VARVE_OK &&
+    if (status == VARVE_OK && view_is_ready(view) && groups_refresh(client, true) != VARVE_OK &&
         client->groups == NULL && client->failure.http_status != 404)
         status = client->failure.status;
-    const struct varve_client_failure survey = client->failure;
+    const struct varve_client_failure refresh = client->failure;
 
     enum cli_exit result = CLI_OK;
     if (status != VARVE_OK)
@@ -158,7 +158,7 @@ static enum cli_exit run_status(struct cli *cli, struct varve_client *client)
     else
         result = cluster_health_of(view);
     if (status == VARVE_OK && client->groups != NULL && has_lost_slots(client->groups))
-        result = cli_fail(CLI_REFUSED, "%s", survey.text);
+        result = cli_fail(CLI_REFUSED, "%s", refresh.text);
 
     if (status == VARVE_OK && GIVEN(cli, json))
         result = output_tree(json_incref(view)) == VARVE_OK ? result : CLI_OTHER;

@@ -41,7 +41,7 @@ enum varve_status cluster_read_view(struct varve_client *client, struct nodes *n
 
 enum varve_status cluster_read_maps(struct varve_client *client, const char *spared)
 {
-    enum varve_status status = groups_survey(client, true);
+    enum varve_status status = groups_refresh(client, true);
     for (unsigned i = 0; status == VARVE_OK && i < client->groups->count; i++) {
         struct group *group = &client->groups->at[i];
         if (!group->is_read && strcmp(group->listed.name, spared) != 0)
@@ -260,7 +260,7 @@ enum varve_status cluster_add(struct varve_client *client, const char *urls)
 
     group->is_pinned = true;
     status = cluster_read_maps(client, listed.name);
-    /* The survey may have read it at the client's URL, and `urls` may be those of a namesake. */
+    /* The refresh may have read it at the client's URL, and `urls` may be those of a namesake. */
     if (status == VARVE_OK)
         status = group->is_read ? group_read(client, group) : inspect(client, group, &has_keys);
     if (status == VARVE_OK && has_keys)
@@ -305,10 +305,10 @@ static bool give_up(struct slot_map *map, unsigned slot, const struct group *con
 }
 
 /* Reads all maps as far as their groups respond, and last that of the group with this name. */
-static enum varve_status survey_for(struct varve_client *client, const char *name,
-                                    struct group **ret_group)
+static enum varve_status refresh_and_find(struct varve_client *client, const char *name,
+                                          struct group **ret_group)
 {
-    const enum varve_status status = groups_survey(client, true);
+    const enum varve_status status = groups_refresh(client, true);
     if (client->groups == NULL)
         return status;
     *ret_group = groups_find(client, name);
@@ -320,7 +320,7 @@ static enum varve_status survey_for(struct varve_client *client, const char *nam
 enum varve_status cluster_confirm(struct varve_client *client, const char *name, bool drops)
 {
     struct group *group = NULL;
-    enum varve_status status = survey_for(client, name, &group);
+    enum varve_status status = refresh_and_find(client, name, &group);
     if (status != VARVE_OK)
         return status;
 
@@ -381,7 +381,7 @@ enum varve_status cluster_assign(struct varve_client *client, unsigned first, un
                                  const char *name)
 {
     struct group *group = NULL;
-    enum varve_status status = survey_for(client, name, &group);
+    enum varve_status status = refresh_and_find(client, name, &group);
     for (unsigned slot = first; status == VARVE_OK && slot <= last; slot++)
         status = check_unowned(client, group, slot);
     if (status != VARVE_OK)

@@ -293,9 +293,9 @@ enum varve_status cluster_move(struct cli *cli, unsigned first, unsigned last)
     struct varve_client *client = cli->store->client;
     struct mover mover = {.client = client, .first = first, .last = last};
     /* An unfinished move may have left slots without an owner, and other groups may be down. */
-    const enum varve_status surveyed = groups_survey(client, true);
+    const enum varve_status refreshed = groups_refresh(client, true);
     if (client->groups == NULL)
-        return surveyed;
+        return refreshed;
     mover.to = groups_find(client, TEXT_OF(cli, to));
     if (mover.to == NULL)
         return request_fail(client, VARVE_INVALID, "the store has no group %s", TEXT_OF(cli, to));
@@ -304,7 +304,7 @@ enum varve_status cluster_move(struct cli *cli, unsigned first, unsigned last)
     if (mover.from != NULL && mover.from != mover.to)
         return run(cli, mover, GIVEN(cli, abort));
     /* There is nothing to do, unless a silent group has such a move. */
-    enum varve_status status = surveyed == VARVE_OK ? cluster_read_maps(client, "") : surveyed;
+    enum varve_status status = refreshed == VARVE_OK ? cluster_read_maps(client, "") : refreshed;
     if (status == VARVE_OK && !GIVEN(cli, abort) && !has_slots(&mover, mover.to))
         return request_fail(client, VARVE_INVALID,
                             "slots %u-%u do not have one owner; move the part of each group "
@@ -320,7 +320,7 @@ enum varve_status cluster_move(struct cli *cli, unsigned first, unsigned last)
 /* Waits for the moves that run, and for the targets of those that were aborted. */
 static enum varve_status await_moves(const struct cli *cli, struct varve_client *client)
 {
-    enum varve_status status = groups_survey(client, true);
+    enum varve_status status = groups_refresh(client, true);
     if (client->groups == NULL)
         return status;
     status = VARVE_OK;

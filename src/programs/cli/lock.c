@@ -101,7 +101,7 @@ static enum cli_exit run_lock(struct cli *cli, int count, char **operands)
         .client = cli->store->client,
         .ttl_ms = GIVEN(cli, ttl) ? NUMBER_OF(cli, ttl) : TTL_DEFAULT_MS,
         .at_least_ms = GIVEN(cli, at_least) ? NUMBER_OF(cli, at_least) : 0,
-        .stops = &is_interrupted,
+        .stop_requested = &is_interrupted,
     };
     if (lock.client == NULL)
         return cli_fail(CLI_USAGE, "a lock needs a server, not a directory");

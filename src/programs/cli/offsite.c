@@ -7,11 +7,11 @@
 #include "programs/cli/output.h"
 #include "programs/common/print_line.h"
 
-static atomic_bool stops;
+static atomic_bool stop_requested;
 
 static void on_signal(int number)
 {
-    atomic_store(&stops, true);
+    atomic_store(&stop_requested, true);
 }
 
 static void log_line(void *context, enum varve_log_level level, const char *text)
@@ -26,7 +26,7 @@ enum cli_exit cli_backup_to(struct cli *cli, const char *address)
                                         .every_ms = NUMBER_OF(cli, every),
                                         .keep_ms = NUMBER_OF(cli, keep),
                                         .log = {.write = log_line},
-                                        .stops = &stops};
+                                        .stop_requested = &stop_requested};
     struct varve_error error = {0};
     if (cli->store->client == NULL || cli->in_shell)
         return cli_fail(CLI_USAGE, "varve backup to needs a server, and does not run in the shell");

@@ -322,11 +322,11 @@ enum varve_status directory_discard_damaged(struct directory *dir, bool accept_d
 enum varve_status directory_backup(struct directory *dir, const char *name, unsigned flags,
                                    struct varve_client_backup *ret_backup)
 {
-    const bool salvages = (flags & VARVE_CLIENT_BACKUP_SALVAGE) != 0;
+    const bool salvage = (flags & VARVE_CLIENT_BACKUP_SALVAGE) != 0;
     struct varve_backup_info info = {0};
     struct varve_error error = {0};
     enum varve_status status =
-        varve_backup_create(dir->db, name, salvages ? VARVE_BACKUP_SALVAGE : 0, &info, &error);
+        varve_backup_create(dir->db, name, salvage ? VARVE_BACKUP_SALVAGE : 0, &info, &error);
     if (status != VARVE_OK)
         return fail(dir, status, error.text);
     *ret_backup = (struct varve_client_backup){.revision = info.revision,

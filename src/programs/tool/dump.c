@@ -564,16 +564,17 @@ static enum varve_status show_edit(void *context, const struct manifest_edit *ed
     show_number(dump, &writer, edit->has_feed_in_use, "feed_in_use", edit->feed_in_use);
     show_number(dump, &writer, edit->has_first_kept_segment, "first_kept_segment",
                 edit->first_kept_segment);
-    const struct varve_label label =
-        edit->label != NULL ? edit->label->shown : (struct varve_label){0};
-    show_number(dump, &writer, label.revision != 0, "label_revision", label.revision);
-    show_number(dump, &writer, label.revision != 0, "label_epoch", label.epoch);
+    const struct varve_metadata metadata =
+        edit->metadata != NULL ? edit->metadata->shown : (struct varve_metadata){0};
+    show_number(dump, &writer, metadata.revision != 0, "label_revision", metadata.revision);
+    show_number(dump, &writer, metadata.revision != 0, "label_epoch", metadata.epoch);
     if (!dump->json)
         printf("\n");
-    if (label.revision != 0 && dump->json)
-        writer_member_bytes_lossy(&writer, "label", label.bytes);
-    else if (label.revision != 0)
-        print_line(stdout, "  label %.*s", (int)label.bytes.size, (const char *)label.bytes.data);
+    if (metadata.revision != 0 && dump->json)
+        writer_member_bytes_lossy(&writer, "label", metadata.bytes);
+    else if (metadata.revision != 0)
+        print_line(stdout, "  label %.*s", (int)metadata.bytes.size,
+                   (const char *)metadata.bytes.data);
     begin_list(dump, &writer, "sealed");
     for (size_t i = 0; i < edit->sealed_count; i++) {
         if (dump->json)

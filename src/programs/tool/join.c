@@ -239,7 +239,7 @@ static long send_request(struct job *job, const struct host *host, const char *m
 
 /* VARVE_BUSY: not yet, and the error says what it waits for. VARVE_CORRUPT: its store has failed.
  */
-static enum varve_status check_ready(struct job *job, bool founds)
+static enum varve_status check_ready(struct job *job, bool bootstrap)
 {
     const struct host host = local_host(job);
     struct host_answer answer;
@@ -257,7 +257,7 @@ static enum varve_status check_ready(struct job *job, bool founds)
                            problem[0] != '\0' ? problem : tree_text_at(answer.view, "reason"));
     json_decref(answer.view);
 
-    if (status != VARVE_BUSY || !founds || answer.cluster_id != 0)
+    if (status != VARVE_BUSY || !bootstrap || answer.cluster_id != 0)
         return status;
 
     /* Any failure but a conflict may pass. */
@@ -265,14 +265,14 @@ static enum varve_status check_ready(struct job *job, bool founds)
                                                                           : VARVE_BUSY;
 }
 
-static enum varve_status wait_until_ready(struct job *job, bool founds)
+static enum varve_status wait_until_ready(struct job *job, bool bootstrap)
 {
     const uint64_t until_ms = monotonic_ms() + job->values[CLUSTER_FLAG_TIMEOUT].number;
     uint64_t told_ms = monotonic_ms();
     for (;;) {
         enum varve_status status = machine_check_unit(&job->error);
         if (status == VARVE_OK)
-            status = check_ready(job, founds);
+            status = check_ready(job, bootstrap);
         if (status != VARVE_BUSY || monotonic_ms() >= until_ms)
             return status;
 
@@ -293,11 +293,11 @@ static void revert(struct job *job)
 }
 
 /* Restarts varved as a node, and reverts that if varved refuses. */
-static enum varve_status start_node(struct job *job, bool founds)
+static enum varve_status start_node(struct job *job, bool bootstrap)
 {
     enum varve_status status = machine_configure(&job->machine, &job->settings, &job->error);
     if (status == VARVE_OK)
-        status = wait_until_ready(job, founds);
+        status = wait_until_ready(job, bootstrap);
     if (status == VARVE_INVALID)
         revert(job);
     return status;

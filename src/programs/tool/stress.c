@@ -204,7 +204,7 @@ static void run_worker(struct thread_job *job)
 {
     struct worker *worker = (struct worker *)(void *)job;
     struct stress_model *model = worker->stress->model;
-    while (!atomic_load(&model->stops)) {
+    while (!atomic_load(&model->stop_requested)) {
         if (is_ahead_of_rate(worker->stress)) {
             sleep_until_tick();
             continue;
@@ -222,7 +222,7 @@ static void run_worker(struct thread_job *job)
             run_scan(worker, kind == 999);
         uint64_t done = atomic_fetch_add(&model->operations, 1) + 1;
         if (worker->stress->operations != 0 && done >= worker->stress->operations)
-            atomic_store(&model->stops, true);
+            atomic_store(&model->stop_requested, true);
     }
 }
 
@@ -360,7 +360,7 @@ static uint64_t run_all_processes(const struct stress *stress)
         }
         has_ended = wait_process(stress, child, is_last ? end_ms : until_ms);
         if (!has_ended && is_last) {
-            atomic_store(&stress->model->stops, true);
+            atomic_store(&stress->model->stop_requested, true);
             has_ended = wait_process(stress, child, UINT64_MAX);
         } else if (!has_ended) {
             kill_process(stress, child);

@@ -70,7 +70,7 @@ void stress_fail(struct stress_model *model, const char *format, ...)
     va_start(args, format);
     vsnprintf(model->failure, sizeof model->failure, format, args);
     va_end(args);
-    atomic_store(&model->stops, true);
+    atomic_store(&model->stop_requested, true);
 }
 
 static bool has_version(struct stress_model *model, uint32_t slot, uint32_t version,

@@ -30,8 +30,8 @@ struct stress_slot {
 struct stress_model {
     uint64_t seed;
     uint32_t keys, workers;
-    atomic_bool stops;        /* asks the workers to end */
-    atomic_bool kill_is_near; /* lifts the rate limit, so that the kill hits a busy process */
+    atomic_bool stop_requested; /* asks the workers to end */
+    atomic_bool kill_is_near;   /* lifts the rate limit, so that the kill hits a busy process */
     _Atomic uint64_t operations, checks;
     _Atomic uint64_t increments; /* acknowledged increments of the counter */
     atomic_bool has_failed;

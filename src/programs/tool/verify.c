@@ -221,7 +221,7 @@ struct pass {
     uint64_t problems;
 };
 
-static void complain(struct pass *pass, struct varve_slice key, const char *what)
+static void report_key(struct pass *pass, struct varve_slice key, const char *what)
 {
     if (pass->problems++ < 10)
         print_line(stdout, "damaged: key \"%.*s\": %s", (int)key.size, (const char *)key.data,
@@ -236,10 +236,10 @@ static void check_get(struct varve_db *db, const struct varve_snapshot *snapshot
     struct varve_value value = {0};
     enum varve_status status = varve_get(db, key, snapshot, &value);
     if (status != VARVE_OK)
-        complain(pass, key, varve_status_text(status));
+        report_key(pass, key, varve_status_text(status));
     else if (value.revision != varve_iterator_revision(it) ||
              varve_slice_compare(value.data, varve_iterator_value(it)) != 0)
-        complain(pass, key, "a scan and a get return different values");
+        report_key(pass, key, "a scan and a get return different values");
     varve_value_release(&value);
 }
 
@@ -257,7 +257,7 @@ static enum varve_status run_pass(struct varve_db *db, const struct varve_snapsh
         struct varve_slice key = varve_iterator_key(it);
         int order = varve_slice_compare(buf_slice(&last), key);
         if (pass->keys > 0 && (backwards ? order <= 0 : order >= 0))
-            complain(pass, key, "is out of order");
+            report_key(pass, key, "is out of order");
         pass->keys++;
         pass->sum += hash_mix(hash_slice(key) + varve_iterator_revision(it));
         if (!backwards)

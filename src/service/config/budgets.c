@@ -13,18 +13,18 @@
 
 #include "base/minmax.h"
 
-#define BESIDE_LEAST 40u
-#define BESIDE_MOST 256u
+#define BESIDE_MIN 40u
+#define BESIDE_MAX 256u
 #define FILES_A_LOOP 5u
-#define TABLES_LEAST 16u /* smallest valid max_open_tables */
+#define TABLES_MIN 16u /* smallest valid max_open_tables */
 
 struct file_budget file_budget_divide(size_t files, size_t loops, size_t connections, size_t tables)
 {
     const size_t beside =
-        max_u64(min_u64(files / 4, BESIDE_MOST), BESIDE_LEAST + FILES_A_LOOP * loops);
+        max_u64(min_u64(files / 4, BESIDE_MAX), BESIDE_MIN + FILES_A_LOOP * loops);
     const size_t rest = left_of(files, beside);
     const size_t left = left_of(rest, connections + FILE_BUDGET_REFUSED);
-    const size_t granted = max_u64(min_u64(tables, max_u64(left, rest / 2)), TABLES_LEAST);
+    const size_t granted = max_u64(min_u64(tables, max_u64(left, rest / 2)), TABLES_MIN);
     return (struct file_budget){
         .tables = granted,
         .connections = max_u64(left_of(rest, granted), 2),

@@ -19,15 +19,17 @@
 #define LIMIT_CERTIFICATE_FILE_BYTES (256u << 10) /* a certificate with its chain, or its key */
 #define LIMIT_INLINE_JSON_BYTES (64u << 10)       /* JSON above this size is handled by a worker */
 #define LIMIT_CONFLICTS 20u                       /* of a request, before it may be given up */
-#define LIMIT_UNCHARGED_BYTES (64u << 10)         /* larger bodies and responses may wait in line */
-#define LIMIT_BATCH_RESPONSE_BYTES (32u << 20)    /* response to a batch; 413 if exceeded */
-#define LIMIT_RANGE_ITEMS_DEFAULT 100u            /* page size without `limit` */
+#define LIMIT_UNCHARGED_BYTES (64u << 10)      /* larger bodies and responses may wait in a queue */
+#define LIMIT_BATCH_RESPONSE_BYTES (32u << 20) /* response to a batch; 413 if exceeded */
+#define LIMIT_RANGE_ITEMS_DEFAULT 100u         /* page size without `limit` */
 #define LIMIT_RANGE_ITEMS_MAX 1000u
 #define LIMIT_RANGE_PAGE_BYTES (4u << 20)   /* encoded items of a page; one item always fits */
 #define LIMIT_SCAN_STEP_HIDDEN 4096u        /* deleted and expired keys per step of a scan */
 #define LIMIT_SCAN_CHUNK_BYTES (128u << 10) /* size of each of a stream's two chunks */
-#define LIMIT_FEED_CHUNK_BYTES (16u << 10)  /* a follower's chunk ends with the line beyond this */
-#define LIMIT_WAIT_S 300u                   /* `wait` of a read or a long poll */
+#define LIMIT_FEED_CHUNK_BYTES                                                                     \
+    (16u << 10)           /* a subscriber's chunk ends with the line beyond this                   \
+                           */
+#define LIMIT_WAIT_S 300u /* `wait` of a read or a long poll */
 #define LIMIT_HEARTBEAT_S_DEFAULT 15u
 #define LIMIT_HEARTBEAT_S_MAX 60u
 

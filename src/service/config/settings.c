@@ -84,7 +84,7 @@ struct cluster_options settings_of_cluster(const struct service_config *config,
 {
     struct cluster_options options = {.name = config->cluster,
                                       .node_name = config->node_name,
-                                      .creates = config->cluster_create,
+                                      .may_create = config->cluster_create,
                                       .data_dir = config->data_dir,
                                       .endpoints = config->etcd_endpoints,
                                       .runs_etcd = config_runs_etcd(config),

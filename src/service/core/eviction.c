@@ -58,7 +58,7 @@ struct evictor {
     struct {
         struct mutex lock;
         struct cond wake;
-        bool stops, is_delivered;
+        bool stop_requested, is_delivered;
     } mu;
 };
 
@@ -123,14 +123,14 @@ static void tick(struct evictor *evictor)
 static bool keep_ticking(struct evictor *evictor, uint64_t wait_ms)
 {
     mutex_lock(&evictor->mu.lock);
-    if (wait_ms > 0 && !evictor->mu.stops)
+    if (wait_ms > 0 && !evictor->mu.stop_requested)
         (void)cond_wait_for(&evictor->mu.wake, &evictor->mu.lock, wait_ms);
-    const bool stops = evictor->mu.stops;
+    const bool stop_requested = evictor->mu.stop_requested;
     mutex_unlock(&evictor->mu.lock);
 
     if (monotonic_ms() >= evictor->ticked_ms + TICK_MS)
         tick(evictor);
-    return !stops;
+    return !stop_requested;
 }
 
 static bool needs_pass(const struct evictor *evictor, unsigned index)
@@ -457,7 +457,7 @@ void evictor_free(struct evictor *evictor)
     if (evictor == NULL)
         return;
     mutex_lock(&evictor->mu.lock);
-    evictor->mu.stops = true;
+    evictor->mu.stop_requested = true;
     cond_signal(&evictor->mu.wake);
     mutex_unlock(&evictor->mu.lock);
     pthread_join(evictor->thread, NULL);

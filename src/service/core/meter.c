@@ -134,7 +134,7 @@ void meter_merge(struct meter *into, const struct meter *from)
     counter_merge(&into->streams_started, &from->streams_started);
     counter_merge(&into->stream_items, &from->stream_items);
     counter_merge(&into->changes_sent, &from->changes_sent);
-    counter_merge(&into->followers_lost, &from->followers_lost);
+    counter_merge(&into->subscribers_lost, &from->subscribers_lost);
     for (int cut = 0; cut < CANCEL_REASON_COUNT; cut++)
         counter_merge(&into->scans_cut[cut], &from->scans_cut[cut]);
     for (int op = 0; op < METER_OP_COUNT; op++)

@@ -1,6 +1,6 @@
 /*
  * One lock guards everything. It is taken for a new connection and for large requests, but not for
- * a small request. Whenever something is given back, serve_lines_locked passes it on.
+ * a small request. Whenever something is given back, serve_queues_locked passes it on.
  */
 #include "service/core/quota.h"
 
@@ -124,9 +124,10 @@ static bool is_within_share_locked(const struct quotas *quotas, const struct quo
     return !is_shared || others == 0 || others + amount <= free_for_locked(pool, reservation);
 }
 
-/* Lines */
+/* Wait queues */
 
-/* Takes the waiter that follows `before`, or the first, out of the line. It is then the loop's. */
+/* Takes the waiter that follows `before`, or the first, out of the wait queue. It is then the
+ * loop's. */
 static void end_wait_locked(struct quotas *quotas, struct quota_account *account,
                             struct quota_waiter *before, enum varve_status status)
 {
@@ -145,9 +146,9 @@ static void end_wait_locked(struct quotas *quotas, struct quota_account *account
 }
 
 /* Serves the requests that hold a part already, such as a body of unknown length. They stand at the
- * front of their line. If they all waited until the rest fits, none of them might ever end. So one
- * continues as soon as the other requests leave any room, which is always so for the one that has
- * grown last. */
+ * front of their wait queue. If they all waited until the rest fits, none of them might ever end.
+ * So one continues as soon as the other requests leave any room, which is always so for the one
+ * that has grown last. */
 static void serve_holders_locked(struct quotas *quotas, struct quota_pool *pool,
                                  struct quota_account *account)
 {
@@ -165,22 +166,22 @@ static void serve_holders_locked(struct quotas *quotas, struct quota_pool *pool,
     }
 }
 
-/* Returns the line that has waited longest for its turn, or NULL. The line of a token that is at
- * its share is passed over, so it holds up nobody else. */
-static struct quota_account *next_line_locked(const struct quotas *quotas, struct quota_pool *pool)
+/* Returns the wait queue that has waited longest for its turn, or NULL. The wait queue of a token
+ * that is at its share is passed over, so it holds up nobody else. */
+static struct quota_account *next_queue_locked(const struct quotas *quotas, struct quota_pool *pool)
 {
     struct quota_account *next = NULL;
     for (unsigned token = 0; token < quotas->mu.token_count; token++) {
         struct quota_account *account = &pool->accounts[token];
         const struct quota_waiter *first = account->first;
-        if (first != NULL && (next == NULL || account->turn < next->turn) &&
+        if (first != NULL && (next == NULL || account->served_at < next->served_at) &&
             is_within_share_locked(quotas, pool, first->reservation, first->amount))
             next = account;
     }
     return next;
 }
 
-static void serve_lines_locked(struct quotas *quotas, enum resource resource)
+static void serve_queues_locked(struct quotas *quotas, enum resource resource)
 {
     struct quota_pool *pool = &quotas->mu.pools[resource];
     pool->is_blocked = false;
@@ -191,7 +192,7 @@ static void serve_lines_locked(struct quotas *quotas, enum resource resource)
         serve_holders_locked(quotas, pool, &pool->accounts[token]);
 
     for (;;) {
-        struct quota_account *account = next_line_locked(quotas, pool);
+        struct quota_account *account = next_queue_locked(quotas, pool);
         if (account == NULL)
             return;
 
@@ -201,7 +202,7 @@ static void serve_lines_locked(struct quotas *quotas, enum resource resource)
         if (pool->is_blocked)
             return;
 
-        account->turn = ++pool->turns;
+        account->served_at = ++pool->serve_count;
         charge_locked(pool, first->reservation, first->amount);
         end_wait_locked(quotas, account, NULL, VARVE_OK);
     }
@@ -223,12 +224,12 @@ void quota_wait(struct quotas *quotas, struct quota_waiter *waiter)
     account->waiting++;
     quotas->waiting[resource]++;
 
-    serve_lines_locked(quotas, resource); /* something may have become free since quota_take */
+    serve_queues_locked(quotas, resource); /* something may have become free since quota_take */
     mutex_unlock(&quotas->mu.lock);
 }
 
-static void expire_line_locked(struct quotas *quotas, struct quota_account *account,
-                               uint64_t now_ms)
+static void expire_queue_locked(struct quotas *quotas, struct quota_account *account,
+                                uint64_t now_ms)
 {
     struct quota_waiter *before = NULL, *waiter = account->first;
     while (waiter != NULL) {
@@ -252,8 +253,8 @@ void quotas_expire(struct quotas *quotas, uint64_t now_ms)
             continue;
         mutex_lock(&quotas->mu.lock);
         for (unsigned token = 0; token < quotas->mu.token_count; token++)
-            expire_line_locked(quotas, &quotas->mu.pools[resource].accounts[token], now_ms);
-        serve_lines_locked(quotas, (enum resource)resource);
+            expire_queue_locked(quotas, &quotas->mu.pools[resource].accounts[token], now_ms);
+        serve_queues_locked(quotas, (enum resource)resource);
         mutex_unlock(&quotas->mu.lock);
     }
 }
@@ -293,7 +294,7 @@ void quota_set(struct quotas *quotas, enum resource resource, const char *token,
     mutex_lock(&quotas->mu.lock);
     (void)open_account_locked(quotas, resource, token, reservation);
     charge_locked(&quotas->mu.pools[resource], reservation, amount);
-    serve_lines_locked(quotas, resource);
+    serve_queues_locked(quotas, resource);
     mutex_unlock(&quotas->mu.lock);
 }
 
@@ -303,7 +304,7 @@ void quotas_set_limit(struct quotas *quotas, enum resource resource, size_t limi
 {
     mutex_lock(&quotas->mu.lock);
     quotas->mu.pools[resource].limit = limit;
-    serve_lines_locked(quotas, resource);
+    serve_queues_locked(quotas, resource);
     mutex_unlock(&quotas->mu.lock);
 }
 

@@ -1,7 +1,7 @@
 /*
  * service/core/quota.h: the resources that all clients share, and what each token may hold of them.
- * Both ports charge everything here. A request that does not fit waits in its token's line, and
- * the lines take turns. "Shared resources" in README.md has the argument. Thread safe; a
+ * Both ports charge everything here. A request that does not fit waits in its token's wait queue,
+ * and the wait queues take turns. "Shared resources" in README.md has the argument. Thread safe; a
  * reservation is changed by one thread at a time.
  */
 #ifndef SERVICE_CORE_QUOTA_H
@@ -24,8 +24,8 @@
  * order, so two requests never wait for each other. */
 #define RESOURCE_MAP(X)                                                                            \
     X(CONNECTIONS, "connections", "the limit of connections (max_connections)")                    \
-    X(FOLLOWERS, "followers",                                                                      \
-      "the limit of followers and waiting reads (three quarters of max_connections)")              \
+    X(SUBSCRIBERS, "followers",                                                                    \
+      "the limit of subscribers and waiting reads (three quarters of max_connections)")            \
     X(FORWARDS, "forwards",                                                                        \
       "the limit of requests that wait for other groups (a third of max_connections)")             \
     X(FORWARDED, "forwarded_bytes",                                                                \
@@ -33,7 +33,7 @@
     X(BODIES, "body_bytes", "the memory limit for request bodies (bodies_in_flight_bytes)")        \
     X(STREAMS, "streams", "the limit of streams (max_streams)")                                    \
     X(SCANS, "scans", "the limit of long scans (max_streams)")                                     \
-    X(FEED, "feed_bytes", "the memory limit for large commits that followers read")                \
+    X(FEED, "feed_bytes", "the memory limit for large commits that subscribers read")              \
     X(RESPONSES, "response_bytes", "the memory limit for responses (responses_in_flight_bytes)")   \
     X(COMMITS, "commit_bytes", "the limit of large writes that wait for their commit")             \
     X(RANGE_TOMBSTONES, "range_tombstones",                                                        \
@@ -53,10 +53,10 @@ const char *resource_limit_text(enum resource resource);
 /* What one token holds of one resource, and its requests that wait for more. */
 struct quota_account {
     size_t used;
-    struct quota_waiter *first, *last; /* the line; `last` is valid if there is a first */
+    struct quota_waiter *first, *last; /* the wait queue; `last` is valid if there is a first */
     size_t waiting;
-    uint64_t turn;    /* when the line was last served, by quota_pool.turns */
-    uint64_t refused; /* requests that have not got what they asked for */
+    uint64_t served_at; /* when the wait queue was last served, by quota_pool.serve_count */
+    uint64_t refused;   /* requests that have not got what they asked for */
 };
 
 /* What one request or connection holds of one resource. A zeroed one holds nothing. */
@@ -65,7 +65,7 @@ struct reservation {
     unsigned token;        /* whom `amount` is charged to: an index into quotas.mu.names */
 };
 
-/* A request in a line. */
+/* A request in a wait queue. */
 struct quota_waiter {
     /* Set by quota_take, when it fails. All pointers are borrowed. */
     enum resource resource;
@@ -96,7 +96,7 @@ struct quotas {
             size_t limit, used;
             bool is_memory;  /* so it may be exceeded; a number of places may not */
             bool is_blocked; /* the request whose turn it is does not fit, and none may pass it */
-            uint64_t turns;
+            uint64_t serve_count;
             struct quota_account accounts[QUOTA_TOKENS_MAX];
         } pools[RESOURCE_COUNT];
     } mu;
@@ -131,9 +131,9 @@ static inline void quota_reduce(struct quotas *quotas, enum resource resource,
         quota_set(quotas, resource, "", reservation, amount);
 }
 
-/* Puts a request into its token's line. `waiter->request` is delivered exactly once, perhaps before
- * this returns, and until then the waiter and its reservation belong to the line. VARVE_OK: the
- * reservation holds the amount. VARVE_BUSY: the time is up. VARVE_CANCELLED. */
+/* Puts a request into its token's wait queue. `waiter->request` is delivered exactly once, perhaps
+ * before this returns, and until then the waiter and its reservation belong to the wait queue.
+ * VARVE_OK: the reservation holds the amount. VARVE_BUSY: the time is up. VARVE_CANCELLED. */
 void quota_wait(struct quotas *quotas, struct quota_waiter *waiter);
 /* Ends the waits that are cancelled, or whose time is up. Call it regularly. */
 void quotas_expire(struct quotas *quotas, uint64_t now_ms);

@@ -9,7 +9,7 @@
 #include "service/config/settings.h"
 #include "service/core/transaction.h"
 
-/* Large commits that followers read may take this part of the store's memory budget, and so may
+/* Large commits that subscribers read may take this part of the store's memory budget, and so may
  * large batches that wait for their commit. */
 #define STORE_MEMORY_FRACTION 8u
 
@@ -73,11 +73,12 @@ static void set_limits(struct service *service, const struct settings *settings)
     struct quotas *quotas = &service->quotas;
     quotas_set_shared(quotas, settings->tokens != NULL && token_list_count(settings->tokens) > 1);
 
-    /* Followers leave a quarter of the connections to others, such as the writers they wait for. */
+    /* Subscribers leave a quarter of the connections to others, such as the writers they wait for.
+     */
     const size_t connections =
         file_budget_served(service->connection_files, config->max_connections);
     quotas_set_limit(quotas, RESOURCE_CONNECTIONS, connections);
-    quotas_set_limit(quotas, RESOURCE_FOLLOWERS, connections * 3 / 4);
+    quotas_set_limit(quotas, RESOURCE_SUBSCRIBERS, connections * 3 / 4);
     quotas_set_limit(quotas, RESOURCE_STREAMS, config->max_streams);
     quotas_set_limit(quotas, RESOURCE_SCANS, config->max_streams);
 

@@ -102,7 +102,7 @@ void service_deinit(struct service *service);
 /* Publishes the store, once it is open. */
 void service_set_store(struct service *service, struct varve_db *db);
 
-/* Each event loop calls this twice a second. It ends the waits in line that are overdue, or for
+/* Each event loop calls this twice a second. It ends the waits in a queue that are overdue, or for
  * which the store has made room. */
 void service_tick(struct service *service, uint64_t now_ms);
 

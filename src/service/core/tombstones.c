@@ -64,7 +64,8 @@ void tombstones_count(struct tombstones *tombstones, struct varve_db *db)
         }
     }
 
-    /* Charge before giving back, because what is given back goes to the next in line at once. */
+    /* Charge before giving back, because what is given back goes to the next in a wait queue at
+     * once. */
     quota_set(tombstones->quotas, RESOURCE_RANGE_TOMBSTONES, "", &tombstones->mu.unknown, unknown);
     size_t kept = 0;
     for (size_t i = 0; i < tombstones->mu.commit_count; i++) {

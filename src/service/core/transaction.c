@@ -664,7 +664,7 @@ static enum varve_status admit_interest(struct transaction *transaction,
     return admit(transaction, interest->start, interest->one_key ? NULL : &interest->end, false);
 }
 
-/* A group's slots stay the same as long as the store lets a follower continue. */
+/* A group's slots stay the same as long as the store lets a subscriber continue. */
 static bool is_covered(void *routing, struct varve_slice key)
 {
     return slot_set_has(routing_cover(routing), slot_of_key(key));
@@ -818,7 +818,7 @@ enum varve_status transaction_fill(const struct transaction *transaction,
     else
         varve_batch_clear(*batch);
     if (status == VARVE_OK && transaction->map_revision != 0)
-        varve_batch_require_label(*batch, transaction->map_revision);
+        varve_batch_require_metadata(*batch, transaction->map_revision);
     for (size_t i = begin.conditions; status == VARVE_OK && i < end.conditions; i++) {
         struct varve_check check = check_of(&conditions_of(transaction)[i]);
         status = varve_batch_check(*batch, &check);

@@ -6,7 +6,7 @@
  *
  * Functions that take a key or a range begin with transaction_admit, and fail like it. They also
  * return VARVE_READS_TOO_LARGE beyond WORK_READ_BYTES, and in a sharded store VARVE_MOVED. After
- * that status and after VARVE_PAUSED, the driver (driver.h) says how the request continues.
+ * that status and after VARVE_PAUSED, the scheduler (scheduler.h) says how the request continues.
  */
 #ifndef SERVICE_CORE_TRANSACTION_H
 #define SERVICE_CORE_TRANSACTION_H
@@ -135,7 +135,7 @@ MUST_CHECK enum varve_status transaction_pass_foreign(struct work *work,
                                                       struct varve_iterator *iterator, bool reverse,
                                                       enum varve_status status);
 
-/* Following. The follower or watch may outlive the transaction. */
+/* Following. The subscriber or watch may outlive the transaction. */
 
 /* Like varve_changes_open. VARVE_PAUSED: as for transaction_read. */
 MUST_CHECK enum varve_status transaction_follow(struct transaction *transaction,
@@ -255,7 +255,7 @@ MUST_CHECK enum varve_status transaction_fill(const struct transaction *transact
  * Submits writes to a store that is no replica: a list on an event loop, one write elsewhere. Each
  * is delivered to its receiver exactly once; a write without a receiver is finished when the call
  * returns. On an event loop a write may come back with VARVE_WOULD_BLOCK, because its conditions
- * need the disk. The driver then has a worker submit it again.
+ * need the disk. The scheduler then has a worker submit it again.
  */
 void transaction_submit(struct varve_db *db, struct varve_write_request *list,
                         enum work_place place);

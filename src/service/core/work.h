@@ -19,7 +19,8 @@
 #include "service/core/quota.h"
 #include "service/core/tombstones.h"
 
-#define WORK_TURN_BYTES (1u << 20)   /* the budget of a connection in one turn of an event loop */
+#define WORK_TIME_SLICE_BYTES                                                                      \
+    (1u << 20) /* the budget of a connection in one time slice of an event loop */
 #define WORK_STEP_BYTES (4u << 20)   /* the budget of one job on a worker or scanner */
 #define WORK_ENTRY_BYTES 256u        /* the cost of a key that is read, written or visited */
 #define WORK_READ_BYTES (256u << 20) /* the values that a request may look up in all its steps */
@@ -30,7 +31,7 @@ enum work_place {
     WORK_UNBOUNDED, /* in a program that serves nobody else */
 };
 
-/* Why a request has to run again. `decide` in driver.c says what follows from each. */
+/* Why a request has to run again. `decide` in scheduler.c says what follows from each. */
 enum retry_reason {
     RETRY_NONE,
 
@@ -39,10 +40,11 @@ enum retry_reason {
     RETRY_LONG_WORK,    /* something that cannot be divided takes too long for an event loop */
     RETRY_SCAN,         /* it visits many keys */
     RETRY_CACHE_FULL,   /* it puts a key into a cache that is overfull */
-    RETRY_BUDGET,       /* its turn or step is over */
+    RETRY_BUDGET,       /* its time slice or step is over */
     RETRY_BARRIER,      /* it reads on a node, and has passed no barrier yet */
     RETRY_QUOTA,        /* it needs more of a shared resource than it can have now */
-    RETRY_WAIT_IS_OVER, /* it is back from a barrier, from its line, or from the wait for a slot */
+    RETRY_WAIT_IS_OVER, /* it is back from a barrier, from its wait queue, or from the wait for a
+                           slot */
 
     /* A read or a write has failed with VARVE_MOVED. */
     RETRY_MAP_CHANGED,
@@ -59,9 +61,10 @@ enum retry_reason {
 struct work {
     const struct access *access; /* borrowed: the client's rights; NULL: all */
     enum work_place place;
-    size_t spent;             /* in this turn or step */
+    size_t spent;             /* in this time slice or step */
     size_t read_bytes;        /* counted against WORK_READ_BYTES */
-    bool shares_turn;         /* earlier requests of its connection have used a part of this turn */
+    bool shares_time_slice;   /* earlier requests of its connection have used a part of this time
+                                 slice */
     enum retry_reason reason; /* of the last VARVE_PAUSED */
     struct caches *caches;    /* borrowed; NULL: no prefix has a size */
     struct cache_waiter cache_waiter;
@@ -77,18 +80,18 @@ struct work {
     struct tombstones *tombstones; /* borrowed; set if `quotas` is */
     struct reservation held[RESOURCE_COUNT];
     struct quota_waiter waiter; /* what it has last been denied */
-    bool has_given_up;          /* its wait in line has ended without success */
-    bool must_wait_in_line;     /* work_check pauses for `waiter` instead of for the budget */
+    bool has_given_up;          /* its wait in a queue has ended without success */
+    bool must_enqueue;          /* work_check pauses for `waiter` instead of for the budget */
 };
 
-/* Begins a turn or a step, with a new budget. */
+/* Begins a time slice or a step, with a new budget. */
 static inline void work_begin(struct work *work, enum work_place place)
 {
     work->place = place;
     work->spent = 0;
 }
 
-/* Returns the status with which a handler asks the driver to run it again. */
+/* Returns the status with which a handler asks the scheduler to run it again. */
 MUST_CHECK static inline enum varve_status work_pause(struct work *work, enum retry_reason reason)
 {
     work->reason = reason;
@@ -110,7 +113,7 @@ static inline void work_charge(struct work *work, size_t bytes)
 static inline bool work_is_spent(const struct work *work)
 {
     return work->place != WORK_UNBOUNDED &&
-           work->spent >= (work->place == WORK_ON_LOOP ? WORK_TURN_BYTES : WORK_STEP_BYTES);
+           work->spent >= (work->place == WORK_ON_LOOP ? WORK_TIME_SLICE_BYTES : WORK_STEP_BYTES);
 }
 
 static inline bool work_is_cancelled(const struct work *work)
@@ -134,7 +137,7 @@ MUST_CHECK static inline enum varve_status work_check(struct work *work)
         return VARVE_CANCELLED;
     if (!work_is_spent(work))
         return VARVE_OK;
-    return work_pause(work, work->must_wait_in_line ? RETRY_QUOTA : RETRY_BUDGET);
+    return work_pause(work, work->must_enqueue ? RETRY_QUOTA : RETRY_BUDGET);
 }
 
 /* Replaces `text`, which describes the request's failure with `status`, if the request has a more
@@ -144,7 +147,7 @@ void work_explain(const struct work *work, enum varve_status status, char *text,
 /* Shared resources */
 
 /* Makes the request hold at least `amount` of the resource, charged to its token. VARVE_PAUSED: it
- * has to wait in line for that. It keeps what it holds when it is restarted. */
+ * has to wait in a queue for that. It keeps what it holds when it is restarted. */
 MUST_CHECK enum varve_status work_reserve(struct work *work, enum resource resource, size_t amount);
 
 /* The same for memory, of which a small amount needs no reservation. */

@@ -8,7 +8,7 @@
  * first. libmicrohttpd then calls the handler of such a lingering connection again in every
  * iteration, and reports a timeout of 0. The loop sleeps nevertheless once a run of the daemon has
  * called only handlers of lingering connections. If libmicrohttpd has other work left after such a
- * run, the next run does it, at the latest when the commit is delivered. After LINGER_TURNS
+ * run, the next run does it, at the latest when the commit is delivered. After LINGER_ITERATIONS
  * iterations the connection is suspended, so that many long waits do not make every iteration
  * expensive. libmicrohttpd may close a lingering connection; its request then exists without a
  * connection until the store has delivered the commit.
@@ -34,7 +34,7 @@
 /* What libmicrohttpd needs to parse cookies: a copy of their text, and 64 bytes for each. */
 #define COOKIES_MAX 1400u
 #define COOKIE_MEMORY_BYTES (LIMIT_HEADER_BYTES + COOKIES_MAX * 64)
-#define LINGER_TURNS 32u
+#define LINGER_ITERATIONS 32u
 
 /* Up to version 1.0.1, skip_cookies in http.c keeps libmicrohttpd from parsing cookies. Later
  * versions may parse every Cookie field, as 1.0.10 does, and have no option against that. */
@@ -61,13 +61,13 @@ void request_wait_suspend(struct request_wait *wait)
 void request_wait_linger(struct event_loop *loop, struct request_wait *wait)
 {
     lifecycle_linger(&wait->life);
-    wait->turns = 0;
+    wait->iterations = 0;
     http_loop_of(loop)->lingering++;
 }
 
 void request_wait_linger_on(struct event_loop *loop, struct request_wait *wait)
 {
-    if (++wait->turns < LINGER_TURNS)
+    if (++wait->iterations < LINGER_ITERATIONS)
         return;
     http_loop_of(loop)->lingering--;
     request_wait_suspend(wait);

@@ -84,7 +84,7 @@ struct http_connection *daemon_begin_request(struct event_loop *loop,
 struct request_wait {
     struct lifecycle life; /* state of the request and its connection */
     struct MHD_Connection *connection;
-    unsigned turns; /* loop iterations since request_wait_linger */
+    unsigned iterations; /* loop iterations since request_wait_linger */
 };
 
 /* Records that the request now belongs to the store or another thread, which must deliver it to

@@ -1,7 +1,7 @@
 /*
- * The driver (service/core/driver.h) decides when a request waits or runs again. This file suspends
- * the connection meanwhile, and discards an attempt before the next one. Commits finish soon, so
- * suspending their connections is delayed (request_wait_linger).
+ * The scheduler (service/core/scheduler.h) decides when a request waits or runs again. This file
+ * suspends the connection meanwhile, and discards an attempt before the next one. Commits finish
+ * soon, so suspending their connections is delayed (request_wait_linger).
  */
 #include "service/http/exchange.h"
 
@@ -189,16 +189,16 @@ void exchange_suspend(struct exchange *exchange, exchange_then_fn *then)
 
 /* A store commits soon. A cluster takes longer than a connection usually lingers, so there it only
  * pays beside many connections: to resume one, libmicrohttpd walks all suspended ones, such as idle
- * followers. */
+ * subscribers. */
 static bool lingering_pays(const struct exchange *exchange)
 {
     if (exchange->loop->service->cluster == NULL)
-        return exchange->driver.destination == DRIVER_TO_STORE;
-    return driver_submits_on_loop(&exchange->driver) &&
+        return exchange->scheduler.destination == SCHEDULER_TO_STORE;
+    return scheduler_submits_on_loop(&exchange->scheduler) &&
            exchange->loop->connections.count > NODE_LINGERS_ABOVE_CONNECTIONS;
 }
 
-/* Suspends the request, and gives it to the driver's destination. */
+/* Suspends the request, and gives it to the scheduler's destination. */
 static enum exchange_outcome hand_over(struct exchange *exchange)
 {
     begin_wait(exchange);
@@ -206,46 +206,46 @@ static enum exchange_outcome hand_over(struct exchange *exchange)
         request_wait_linger(exchange->loop, &exchange->wait);
     else
         request_wait_suspend(&exchange->wait);
-    driver_hand_over(&exchange->driver);
+    scheduler_hand_over(&exchange->scheduler);
     return EXCHANGE_WAITS;
 }
 
 /* Running again */
 
-enum exchange_outcome exchange_obey(struct exchange *exchange, enum driver_verdict verdict,
-                                    enum varve_status status)
+enum exchange_outcome exchange_dispatch(struct exchange *exchange, enum scheduler_action action,
+                                        enum varve_status status)
 {
-    switch (verdict) {
-    case DRIVER_FINISH:
+    switch (action) {
+    case SCHEDULER_FINISH:
         break;
-    case DRIVER_RESTART:
+    case SCHEDULER_RESTART:
         exchange_forget_attempt(exchange);
         return exchange_handle(exchange);
-    case DRIVER_WAIT:
+    case SCHEDULER_WAIT:
         exchange_forget_attempt(exchange);
-        if (exchange->driver.reason == RETRY_QUOTA) /* it may keep only what comes before */
+        if (exchange->scheduler.reason == RETRY_QUOTA) /* it may keep only what comes before */
             work_release_from(&exchange->work, exchange->work.waiter.resource);
         return hand_over(exchange);
-    case DRIVER_OFFLOAD:
+    case SCHEDULER_OFFLOAD:
         /* The metric counts the requests that would have blocked the loop with their reads. */
-        if (exchange->driver.reason != RETRY_LONG_WORK)
+        if (exchange->scheduler.reason != RETRY_LONG_WORK)
             meter_record_deferred(&exchange->loop->meter, exchange->route->meter, exchange->method);
         return hand_over(exchange);
     }
     return exchange_fail(exchange, status);
 }
 
-enum exchange_outcome exchange_ask_driver(struct exchange *exchange, enum varve_status status)
+enum exchange_outcome exchange_ask_scheduler(struct exchange *exchange, enum varve_status status)
 {
-    const enum driver_verdict verdict = driver_decide(&exchange->driver, &status);
-    return exchange_obey(exchange, verdict, status);
+    const enum scheduler_action action = scheduler_decide(&exchange->scheduler, &status);
+    return exchange_dispatch(exchange, action, status);
 }
 
 /* Continues after a task, a commit or a wait. */
 static enum exchange_outcome follow_status(struct exchange *exchange, enum varve_status status)
 {
     if (status == VARVE_PAUSED || status == VARVE_WOULD_BLOCK)
-        return exchange_ask_driver(exchange, status);
+        return exchange_ask_scheduler(exchange, status);
     if (status == VARVE_MOVED)
         return EXCHANGE_NOT_LOCAL;
     return exchange->then(exchange, status);
@@ -253,16 +253,17 @@ static enum exchange_outcome follow_status(struct exchange *exchange, enum varve
 
 enum exchange_outcome exchange_resume(struct exchange *exchange)
 {
-    return follow_status(exchange, driver_take_back(&exchange->driver));
+    return follow_status(exchange, scheduler_take_back(&exchange->scheduler));
 }
 
-enum exchange_outcome exchange_after_conflict(struct exchange *exchange, bool takes_turns)
+enum exchange_outcome exchange_after_conflict(struct exchange *exchange, bool is_contended)
 {
     enum varve_status status = VARVE_CONFLICT;
-    exchange->driver.takes_turns = takes_turns;
-    const enum driver_verdict verdict = driver_decide_commit(&exchange->driver, &status, false);
-    if (verdict != DRIVER_FINISH)
-        return exchange_obey(exchange, verdict, status);
+    exchange->scheduler.is_contended = is_contended;
+    const enum scheduler_action action =
+        scheduler_decide_commit(&exchange->scheduler, &status, false);
+    if (action != SCHEDULER_FINISH)
+        return exchange_dispatch(exchange, action, status);
     (void)problem_set(
         &exchange->problem, PROBLEM_BUSY,
         "too many concurrent changes to the keys that the request reads; nothing was applied");
@@ -285,7 +286,7 @@ enum exchange_outcome exchange_handle(struct exchange *exchange)
     if (status == VARVE_OK && exchange->route->needs_barrier)
         status = transaction_check_barrier(exchange->db, &exchange->work);
     if (status == VARVE_PAUSED)
-        return exchange_ask_driver(exchange, status);
+        return exchange_ask_scheduler(exchange, status);
     return status == VARVE_OK ? exchange->route->handle(exchange) : exchange_fail(exchange, status);
 }
 
@@ -298,20 +299,20 @@ enum exchange_outcome exchange_execute(struct exchange *exchange, exchange_task_
     return follow_status(exchange, task(exchange));
 }
 
-/* The driver's step. */
-static enum varve_status run_task(struct driver *driver)
+/* The scheduler's step. */
+static enum varve_status run_task(struct scheduler *scheduler)
 {
-    struct exchange *exchange = container_of(driver, struct exchange, driver);
+    struct exchange *exchange = container_of(scheduler, struct exchange, scheduler);
     return exchange->task(exchange);
 }
 
 static enum exchange_outcome start_task(struct exchange *exchange,
-                                        enum driver_destination destination, exchange_task_fn *task,
-                                        exchange_then_fn *then)
+                                        enum scheduler_destination destination,
+                                        exchange_task_fn *task, exchange_then_fn *then)
 {
     exchange->task = task;
     exchange->then = then;
-    driver_plan(&exchange->driver, destination);
+    scheduler_plan(&exchange->scheduler, destination);
     return hand_over(exchange);
 }
 
@@ -319,8 +320,8 @@ enum exchange_outcome exchange_work(struct exchange *exchange, enum thread_job_p
                                     exchange_task_fn *task, exchange_then_fn *then)
 {
     return start_task(exchange,
-                      priority == THREAD_JOB_LOW ? DRIVER_TO_SLOW_WORKER : DRIVER_TO_WORKER, task,
-                      then);
+                      priority == THREAD_JOB_LOW ? SCHEDULER_TO_SLOW_WORKER : SCHEDULER_TO_WORKER,
+                      task, then);
 }
 
 enum exchange_outcome exchange_parse(struct exchange *exchange, exchange_task_fn *task,
@@ -335,22 +336,22 @@ enum exchange_outcome exchange_scan(struct exchange *exchange, exchange_task_fn 
                                     exchange_then_fn *then)
 {
     exchange->peer->is_scan = true;
-    return start_task(exchange, DRIVER_TO_SCANNER, task, then);
+    return start_task(exchange, SCHEDULER_TO_SCANNER, task, then);
 }
 
 enum exchange_outcome exchange_commit(struct exchange *exchange, exchange_then_fn *then)
 {
     exchange->then = then;
     exchange->address = exchange->peer->address;
-    driver_plan_commit(&exchange->driver, &exchange->transaction, exchange->sync);
+    scheduler_plan_commit(&exchange->scheduler, &exchange->transaction, exchange->sync);
     return hand_over(exchange);
 }
 
-enum exchange_outcome exchange_wait_in_line(struct exchange *exchange, uint64_t until_ms,
-                                            exchange_then_fn *then)
+enum exchange_outcome exchange_enqueue(struct exchange *exchange, uint64_t until_ms,
+                                       exchange_then_fn *then)
 {
     exchange->then = then;
-    driver_plan_wait_in_line(&exchange->driver, until_ms);
+    scheduler_plan_enqueue(&exchange->scheduler, until_ms);
     return hand_over(exchange);
 }
 
@@ -358,8 +359,8 @@ void exchange_submit_scan(struct exchange *exchange, exchange_task_fn *task)
 {
     exchange->task = task;
     request_wait_offload(exchange->loop, &exchange->wait);
-    driver_plan(&exchange->driver, DRIVER_TO_SCANNER);
-    driver_hand_over(&exchange->driver);
+    scheduler_plan(&exchange->scheduler, SCHEDULER_TO_SCANNER);
+    scheduler_hand_over(&exchange->scheduler);
 }
 
 static enum varve_status close_scan(struct exchange *exchange)
@@ -401,7 +402,7 @@ struct exchange *exchange_take(struct event_loop *loop)
         return NULL;
     exchange->loop = loop;
     exchange->work.access = &exchange->access;
-    driver_init(&exchange->driver, loop->service, &loop->mailbox, &exchange->work, run_task);
+    scheduler_init(&exchange->scheduler, loop->service, &loop->mailbox, &exchange->work, run_task);
     http->exchanges++;
     return exchange;
 }

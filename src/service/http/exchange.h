@@ -16,7 +16,7 @@
 #include "base/status.h"
 #include "os/thread_pool.h"
 #include "service/body/response_body.h"
-#include "service/core/driver.h"
+#include "service/core/scheduler.h"
 #include "service/core/transaction.h"
 #include "service/http/daemon.h"
 #include "service/http/lifecycle.h"
@@ -119,7 +119,8 @@ struct sleeper {
 };
 
 /* A part of a handler that uses the store, or may run on another thread. After VARVE_PAUSED the
- * driver either has it called again, on a worker and with a new budget, or restarts the request. */
+ * scheduler either has it called again, on a worker and with a new budget, or restarts the request.
+ */
 typedef enum varve_status exchange_task_fn(struct exchange *exchange);
 
 struct exchange {
@@ -178,7 +179,7 @@ struct exchange {
     exchange_then_fn *then; /* called when the wait is over */
     exchange_task_fn *task; /* what runs before `then` */
     struct work work;
-    struct driver driver;
+    struct scheduler scheduler;
     struct sleeper sleeper;
     struct forward *forward; /* owned by the proxy; NULL: the request has not been forwarded */
     bool is_proxied;         /* the present attempt was sent to other nodes */
@@ -201,7 +202,7 @@ static inline bool exchange_streams_scan(const struct exchange *exchange)
 /* Returns the revision of the commit that the exchange has waited for. */
 static inline uint64_t exchange_revision(const struct exchange *exchange)
 {
-    return exchange->driver.write.revision;
+    return exchange->scheduler.write.revision;
 }
 
 /* Discards the transaction and the response, so that exchange_handle can begin again. The
@@ -276,8 +277,8 @@ MUST_CHECK enum varve_status exchange_put(struct exchange *exchange, struct varv
 /* Each function below that takes `then` makes the request wait, and later calls `then` with the
  * resulting status. After VARVE_MOVED the proxy gets the request instead. */
 
-/* Runs `task` on the event loop. If it pauses, the driver decides how the request continues; it may
- * call the route's handler again. */
+/* Runs `task` on the event loop. If it pauses, the scheduler decides how the request continues; it
+ * may call the route's handler again. */
 enum exchange_outcome exchange_execute(struct exchange *exchange, exchange_task_fn *task,
                                        exchange_then_fn *then);
 /* Like exchange_execute, but begins on a worker. Pass THREAD_JOB_LOW for a task that may wait for a
@@ -292,17 +293,17 @@ enum exchange_outcome exchange_scan(struct exchange *exchange, exchange_task_fn 
                                     exchange_then_fn *then);
 /* Commits the sealed transaction. exchange_revision then returns its revision. */
 enum exchange_outcome exchange_commit(struct exchange *exchange, exchange_then_fn *then);
-/* After work_reserve has paused: waits in line, as driver_plan_wait_in_line says. */
-enum exchange_outcome exchange_wait_in_line(struct exchange *exchange, uint64_t until_ms,
-                                            exchange_then_fn *then);
-/* Waits until somebody calls driver_deliver. */
+/* After work_reserve has paused: waits in a queue, as scheduler_plan_enqueue says. */
+enum exchange_outcome exchange_enqueue(struct exchange *exchange, uint64_t until_ms,
+                                       exchange_then_fn *then);
+/* Waits until somebody calls scheduler_deliver. */
 void exchange_suspend(struct exchange *exchange, exchange_then_fn *then);
 /* Does nothing. Pass it as `then` if the task itself sets the response or the problem. */
 enum exchange_outcome exchange_is_done(struct exchange *exchange, enum varve_status status);
 
 /* Call it if a commit has failed because a key that the task has read has changed. Restarts the
- * request, or refuses it after too many conflicts. `takes_turns` is as in struct driver. */
-enum exchange_outcome exchange_after_conflict(struct exchange *exchange, bool takes_turns);
+ * request, or refuses it after too many conflicts. `is_contended` is as in struct scheduler. */
+enum exchange_outcome exchange_after_conflict(struct exchange *exchange, bool is_contended);
 
 /* Runs `task` on a scanner while the response is being sent. The request does not wait. */
 void exchange_submit_scan(struct exchange *exchange, exchange_task_fn *task);
@@ -319,11 +320,11 @@ void exchange_free_spares(struct event_loop *loop);
 
 /* Calls the route's handler. */
 enum exchange_outcome exchange_handle(struct exchange *exchange);
-/* Asks the driver what follows `status`, and does that. */
-enum exchange_outcome exchange_ask_driver(struct exchange *exchange, enum varve_status status);
-/* Does what the driver has decided. With DRIVER_FINISH the request fails with `status`. */
-enum exchange_outcome exchange_obey(struct exchange *exchange, enum driver_verdict verdict,
-                                    enum varve_status status);
+/* Asks the scheduler what follows `status`, and does that. */
+enum exchange_outcome exchange_ask_scheduler(struct exchange *exchange, enum varve_status status);
+/* Does what the scheduler has decided. With SCHEDULER_FINISH the request fails with `status`. */
+enum exchange_outcome exchange_dispatch(struct exchange *exchange, enum scheduler_action action,
+                                        enum varve_status status);
 /* Continues a request whose wait is over. */
 enum exchange_outcome exchange_resume(struct exchange *exchange);
 /*

@@ -28,7 +28,7 @@
 #define FIELD_MEMORY_BYTES 64u /* libmicrohttpd's memory overhead per header field */
 
 /* The size of some responses is known only when they are built, such as that of a page. A GET
- * without state of its own can drop its response, wait in line, and build it again. */
+ * without state of its own can drop its response, wait in a queue, and build it again. */
 static enum exchange_outcome reserve_built(struct exchange *exchange)
 {
     if (exchange->has_problem || exchange->method != METHOD_GET || exchange->state != NULL ||
@@ -36,7 +36,7 @@ static enum exchange_outcome reserve_built(struct exchange *exchange)
         return EXCHANGE_DONE;
     const enum varve_status status =
         exchange_reserve_response(exchange, response_bytes(&exchange->response).size);
-    return status == VARVE_OK ? EXCHANGE_DONE : exchange_ask_driver(exchange, status);
+    return status == VARVE_OK ? EXCHANGE_DONE : exchange_ask_scheduler(exchange, status);
 }
 
 static enum MHD_Result follow_outcome(struct exchange *exchange, enum exchange_outcome outcome)
@@ -177,7 +177,7 @@ static enum MHD_Result begin(struct exchange *exchange, const char *method, cons
  * response says that, whatever the handler makes of it. */
 static enum exchange_outcome resume(struct exchange *exchange)
 {
-    const bool is_revoked = exchange->driver.write.status == VARVE_CANCELLED &&
+    const bool is_revoked = exchange->scheduler.write.status == VARVE_CANCELLED &&
                             cancel_get(&exchange->work.cancel) == CANCEL_REVOKED;
     const enum exchange_outcome outcome = exchange_resume(exchange);
     if (!is_revoked || outcome == EXCHANGE_WAITS)
@@ -293,14 +293,14 @@ static void audit_deletion(struct exchange *exchange)
         .prefix =
             varve_slice_of(transaction->deleted_prefix.data, transaction->deleted_prefix.size),
     };
-    event_loop_audit_deletion(exchange->loop, &exchange->address, exchange->driver.write.status,
+    event_loop_audit_deletion(exchange->loop, &exchange->address, exchange->scheduler.write.status,
                               line);
 }
 
 static void on_delivered(struct event_loop *loop, struct varve_write_request *request)
 {
-    struct exchange *exchange = container_of(request, struct exchange, driver.write);
-    if (driver_is_committing(&exchange->driver) && request->status != VARVE_WOULD_BLOCK) {
+    struct exchange *exchange = container_of(request, struct exchange, scheduler.write);
+    if (scheduler_is_committing(&exchange->scheduler) && request->status != VARVE_WOULD_BLOCK) {
         audit_deletion(exchange);
         work_end_commit(&exchange->work, request->status, request->revision);
     }

@@ -24,9 +24,9 @@ struct proxy_hooks {
     void (*close_calls)(struct event_loop *loop);
 };
 
-/* Ends the followers and the waiting requests that an HTTP loop has now. Streams get an "end" line
- * with the code, and the others that problem; but for PROBLEM_DRAINING they respond as if their
- * time were over. Returns at once. Any thread. */
+/* Ends the subscribers and the waiting requests that an HTTP loop has now. Streams get an "end"
+ * line with the code, and the others that problem; but for PROBLEM_DRAINING they respond as if
+ * their time were over. Returns at once. Any thread. */
 void http_end_waits(struct event_loop *loop, enum problem_code code);
 
 #endif

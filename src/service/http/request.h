@@ -16,13 +16,13 @@
  * already have checked the header's syntax. On failure the problem is set. */
 MUST_CHECK enum varve_status request_admit(struct exchange *exchange);
 /* Buffers the next part of the body. Discards it if the request has already been refused or the
- * route takes no body. May suspend the connection, to wait in line for the body's memory. */
+ * route takes no body. May suspend the connection, to wait in a queue for the body's memory. */
 void request_body_take(struct exchange *exchange, const char *data, size_t size);
 /* Checks the digest when the body is complete, and that the token is still valid. On failure the
  * problem is set. */
 MUST_CHECK enum varve_status request_body_end(struct exchange *exchange);
 
-/* Call it when a request whose body has waited in line is back at its loop. */
+/* Call it when a request whose body has waited in a queue is back at its loop. */
 void request_body_continue(struct exchange *exchange);
 
 #endif

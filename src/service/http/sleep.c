@@ -57,15 +57,16 @@ enum exchange_outcome sleep_refuse(struct exchange *exchange, enum problem_code 
 enum varve_status sleep_admit(struct exchange *exchange)
 {
     struct event_loop *loop = exchange->loop;
-    struct reservation *place = &exchange->work.held[RESOURCE_FOLLOWERS];
+    struct reservation *place = &exchange->work.held[RESOURCE_SUBSCRIBERS];
     if (place->amount > 0)
         return VARVE_OK;
 
-    /* It cannot wait in line for this, since that would take the connection that is to stay free.
+    /* It cannot wait in a queue for this, since that would take the connection that is to stay
+     * free.
      */
-    if (!quota_take(&loop->service->quotas, RESOURCE_FOLLOWERS, exchange->access.name, place, 1,
+    if (!quota_take(&loop->service->quotas, RESOURCE_SUBSCRIBERS, exchange->access.name, place, 1,
                     NULL))
-        return exchange_set_busy(exchange, RESOURCE_FOLLOWERS);
+        return exchange_set_busy(exchange, RESOURCE_SUBSCRIBERS);
     if (!event_loop_watch(loop, exchange->peer, EPOLLRDHUP | EPOLLONESHOT))
         return exchange_set_status(exchange, VARVE_NO_MEMORY);
     return VARVE_OK;
@@ -81,7 +82,7 @@ enum exchange_outcome sleep_until(struct exchange *exchange, uint64_t until_ms,
         event_loop_set_alarm(exchange->loop, exchange->peer, until_ms);
     exchange_suspend(exchange, then);
     if (!atomic_compare_exchange_strong(&exchange->sleeper.state, &state, ASLEEP))
-        driver_deliver(&exchange->driver, VARVE_OK);
+        scheduler_deliver(&exchange->scheduler, VARVE_OK);
     return EXCHANGE_WAITS;
 }
 
@@ -89,7 +90,7 @@ void sleep_wake(void *context)
 {
     struct exchange *exchange = context;
     if (atomic_exchange(&exchange->sleeper.state, WOKEN) == ASLEEP)
-        driver_deliver(&exchange->driver, VARVE_OK);
+        scheduler_deliver(&exchange->scheduler, VARVE_OK);
 }
 
 void sleep_on_delivered(struct exchange *exchange)
@@ -154,6 +155,6 @@ enum exchange_outcome sleep_or_respond(struct exchange *exchange, bool is_empty)
     exchange_forget_attempt(exchange);
     work_release_from(&exchange->work, RESOURCE_STREAMS);
     buf_deinit(&exchange->response.body); /* many requests may sleep, and for long */
-    driver_forget_waits(&exchange->driver);
+    scheduler_forget_waits(&exchange->scheduler);
     return sleep_until(exchange, until_ms, read_again);
 }

@@ -1,5 +1,5 @@
 /*
- * service/http/sleep.h: requests that wait for a commit or for a time: followers, long polls and
+ * service/http/sleep.h: requests that wait for a commit or for a time: subscribers, long polls and
  * waiting reads. A request that sleeps holds no thread, and has no deadline but its own. README.md
  * has the argument. For the event loop's thread only, except for sleep_wake.
  */

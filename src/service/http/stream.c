@@ -89,14 +89,15 @@ enum exchange_outcome stream_begin(struct exchange *exchange)
     return stream_begin_bytes(exchange, fill_from_scan);
 }
 
-/* Begins the stream once it has the memory for its chunks. `status` is that of a wait in line. */
+/* Begins the stream once it has the memory for its chunks. `status` is that of a wait in a queue.
+ */
 static enum exchange_outcome fill_first(struct exchange *exchange, enum varve_status status)
 {
     const size_t size = 2 * (LIMIT_SCAN_CHUNK_BYTES + CHUNK_SLACK_BYTES);
     if (status != VARVE_OK)
         return exchange_fail(exchange, status);
     if (exchange_reserve_response(exchange, size) != VARVE_OK)
-        return exchange_wait_in_line(exchange, 0, fill_first);
+        return exchange_enqueue(exchange, 0, fill_first);
     return exchange_scan(exchange, fill_next, finish_first);
 }
 
@@ -139,7 +140,7 @@ static ssize_t read_followed(struct exchange *exchange, char *buffer, size_t siz
         return 0;
     exchange->then = NULL;
     if (then != NULL) {
-        outcome = then(exchange, exchange->driver.write.status);
+        outcome = then(exchange, exchange->scheduler.write.status);
     } else if (stream->sent == stream_chunk(exchange)->size) {
         if (stream->ended)
             return STREAM_END;
@@ -175,7 +176,7 @@ ssize_t stream_read(struct exchange *exchange, char *buffer, size_t size)
 
 void stream_on_filled(struct exchange *exchange)
 {
-    enum varve_status status = exchange->driver.write.status;
+    enum varve_status status = exchange->scheduler.write.status;
     exchange->peer->starved = false;
     take_chunk(exchange, status);
     if (status_failed(status) && cancel_get(&exchange->work.cancel) == CANCEL_NONE) {

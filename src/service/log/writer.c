@@ -33,7 +33,7 @@ struct log_writer {
     log_writer_lost_fn lost;
     void *context;
     pthread_t thread;
-    atomic_bool stops;                         /* tells the thread to stop waiting for the reader */
+    atomic_bool stop_requested;                /* tells the thread to stop waiting for the reader */
     atomic_bool ended;                         /* the thread has ended */
     _Atomic uint64_t queued_bytes, done_bytes; /* totals; equal when the queue has drained */
     _Atomic uint64_t dropped;                  /* lines dropped so far */
@@ -54,7 +54,7 @@ static bool wait_writable(const struct log_writer *writer)
     struct pollfd polled = {.fd = writer->fd, .events = POLLOUT};
     int ready = 0;
     while (ready == 0 || (ready < 0 && errno == EINTR)) {
-        if (atomic_load(&writer->stops))
+        if (atomic_load(&writer->stop_requested))
             return false;
         ready = poll(&polled, 1, POLL_MS);
     }
@@ -181,7 +181,7 @@ bool log_writer_free(struct log_writer *writer, uint64_t timeout_ms)
     if (writer == NULL)
         return true;
     (void)log_writer_flush(writer, timeout_ms);
-    atomic_store(&writer->stops, true);
+    atomic_store(&writer->stop_requested, true);
     mutex_lock(&writer->mu.lock);
     writer->mu.stopping = true;
     cond_signal(&writer->mu.filled);

@@ -163,7 +163,7 @@ void connection_limit_input(struct connection *connection)
         connection_shut(connection);
 }
 
-static enum connection_verdict overdue_if(bool overdue)
+static enum connection_action overdue_if(bool overdue)
 {
     return overdue ? CONNECTION_OVERDUE : CONNECTION_STAYS;
 }
@@ -180,14 +180,14 @@ static bool extend_once(struct connection *connection)
 /* If data is waiting to be read, the delay may be the server's fault, for example because the
  * process was paused. So the deadline is extended to the next check. This happens only once,
  * because a client could keep sending data to avoid the timeout. */
-static enum connection_verdict request_overdue_if(struct connection *connection, bool overdue)
+static enum connection_action request_overdue_if(struct connection *connection, bool overdue)
 {
     return overdue_if(overdue && !(connection_has_unread(connection) && extend_once(connection)));
 }
 
-static enum connection_verdict check_header(struct connection *connection,
-                                            const struct service_config *config, uint64_t now_ms,
-                                            uint64_t age_ms)
+static enum connection_action check_header(struct connection *connection,
+                                           const struct service_config *config, uint64_t now_ms,
+                                           uint64_t age_ms)
 {
     struct tcp_view view = read_tcp_state(connection, age_ms);
     if (view.peer_ended && !connection_has_unread(connection))
@@ -219,9 +219,9 @@ static bool is_too_slow(uint64_t age_ms, uint64_t grace_ms, uint64_t bytes, uint
     return bytes_per_s > 0 && age_ms > grace_ms + bytes * 1000 / bytes_per_s;
 }
 
-static enum connection_verdict check_body(struct connection *connection,
-                                          const struct service_config *config, uint64_t age_ms,
-                                          bool is_awaited)
+static enum connection_action check_body(struct connection *connection,
+                                         const struct service_config *config, uint64_t age_ms,
+                                         bool is_awaited)
 {
     const uint64_t bytes = connection->body_bytes;
     if (age_ms > config->request_timeout_ms ||
@@ -269,9 +269,9 @@ static bool token_is_overdue(const struct connection *connection, uint64_t now_m
            (shortage->of_connections && now_ms > connection->unauthenticated_ms + FIRST_REQUEST_MS);
 }
 
-enum connection_verdict connection_check(struct connection *connection,
-                                         const struct service_config *config, uint64_t now_ms,
-                                         const struct shortage *shortage)
+enum connection_action connection_check(struct connection *connection,
+                                        const struct service_config *config, uint64_t now_ms,
+                                        const struct shortage *shortage)
 {
     const uint64_t age_ms = phase_age_ms(connection, now_ms);
     if (connection->is_unauthenticated && token_is_overdue(connection, now_ms, shortage))
@@ -310,15 +310,15 @@ static bool peer_has_gone(const struct connection *connection, uint64_t age_ms)
 /*
  * Updates how many milliseconds a client lags behind a stream's minimum rate. The lag grows while
  * data is waiting to be sent, and shrinks as the client receives bytes. A burst can put the client
- * at most `most_ms` ahead. Only the result is limited, not what the bytes earn: after a late check,
+ * at most `max_ms` ahead. Only the result is limited, not what the bytes earn: after a late check,
  * they have to make up for any time that has passed.
  */
 static void follow_lag(int64_t *lag_ms, uint64_t passed_ms, uint64_t taken_bytes,
-                       uint64_t bytes_per_s, uint64_t most_ms)
+                       uint64_t bytes_per_s, uint64_t max_ms)
 {
     if (bytes_per_s == 0)
         return;
-    int64_t most = (int64_t)most_ms;
+    int64_t most = (int64_t)max_ms;
     uint64_t earned_ms =
         taken_bytes / bytes_per_s * 1000 + taken_bytes % bytes_per_s * 1000 / bytes_per_s;
     int64_t lag = *lag_ms + (int64_t)passed_ms - (int64_t)earned_ms;
@@ -352,11 +352,11 @@ static enum cancel_reason check_stream(struct connection *connection,
     return is_slow ? CANCEL_SLOW : CANCEL_NONE;
 }
 
-/* A follower only has to read, unless it holds what others wait for. One that has taken all it was
- * sent costs no system call. */
-static enum cancel_reason check_follower(struct connection *connection,
-                                         const struct service_config *config, uint64_t now_ms,
-                                         bool is_awaited)
+/* A subscriber only has to read, unless it holds what others wait for. One that has taken all it
+ * was sent costs no system call. */
+static enum cancel_reason check_subscriber(struct connection *connection,
+                                           const struct service_config *config, uint64_t now_ms,
+                                           bool is_awaited)
 {
     if (connection->taken_bytes == connection->response_bytes || unsent_bytes(connection) == 0) {
         connection->taken_bytes = connection->response_bytes;
@@ -377,8 +377,8 @@ enum cancel_reason connection_check_work(struct connection *connection,
     if (connection->cancel == NULL || connection->phase < CONNECTION_WORK)
         return CANCEL_NONE;
     if (connection->phase == CONNECTION_FOLLOW)
-        return check_follower(connection, config, now_ms,
-                              shortage->of_feed || shortage->of_streams);
+        return check_subscriber(connection, config, now_ms,
+                                shortage->of_feed || shortage->of_streams);
     if (connection->alarm_ms != 0)
         return CANCEL_NONE;
     if (age_ms > config->stream_timeout_ms)

@@ -104,7 +104,7 @@ void connection_enter_charged_response(struct connection *connection, uint64_t n
  */
 void connection_list_skip_pause(struct connection_list *list, uint64_t checked_ms, uint64_t now_ms);
 
-enum connection_verdict {
+enum connection_action {
     CONNECTION_STAYS,
     CONNECTION_GONE,    /* the client has disconnected before it sent a whole request */
     CONNECTION_OVERDUE, /* the connection has exceeded a time limit */
@@ -122,9 +122,9 @@ struct shortage {
 };
 
 /* Checks the time limits of a connection. Also detects that an idle one has begun a request. */
-enum connection_verdict connection_check(struct connection *connection,
-                                         const struct service_config *config, uint64_t now_ms,
-                                         const struct shortage *shortage);
+enum connection_action connection_check(struct connection *connection,
+                                        const struct service_config *config, uint64_t now_ms,
+                                        const struct shortage *shortage);
 /* Returns why the work that runs for the connection has to be cancelled, or CANCEL_NONE. */
 enum cancel_reason connection_check_work(struct connection *connection,
                                          const struct service_config *config, uint64_t now_ms,

@@ -40,7 +40,7 @@
 
 #define HALF_CLOSED_MAX 64u          /* at the limit, a new socket replaces the oldest */
 #define HALF_CLOSED_QUIET_MS 5000u   /* a socket is closed after this long without input */
-#define HALF_CLOSED_BYTES (1u << 20) /* input that is discarded in one turn */
+#define HALF_CLOSED_BYTES (1u << 20) /* input that is discarded in one time slice */
 
 bool event_loop_watch(struct event_loop *loop, struct connection *connection, uint32_t events)
 {
@@ -371,13 +371,13 @@ void event_loop_audit_deletion(struct event_loop *loop, const union connection_a
 
 /* Accepting. */
 
-static void watch_listener(struct event_loop *loop, bool accepts)
+static void watch_listener(struct event_loop *loop, bool is_accepting)
 {
     struct epoll_event event = {.events = EPOLLIN, .data.ptr = &loop->listen_fd};
-    if (loop->listen_fd >= 0 && accepts != loop->accepts &&
-        epoll_ctl(loop->epoll_fd, accepts ? EPOLL_CTL_ADD : EPOLL_CTL_DEL, loop->listen_fd,
+    if (loop->listen_fd >= 0 && is_accepting != loop->is_accepting &&
+        epoll_ctl(loop->epoll_fd, is_accepting ? EPOLL_CTL_ADD : EPOLL_CTL_DEL, loop->listen_fd,
                   &event) == 0)
-        loop->accepts = accepts;
+        loop->is_accepting = is_accepting;
 }
 
 /* The listener stays readable while its connections cannot be accepted, so the loop ignores it
@@ -539,11 +539,11 @@ static void check_connection(struct event_loop *loop, struct connection *connect
         connection_limit_input(connection);
     if (connection->shut)
         return;
-    const enum connection_verdict verdict =
+    const enum connection_action action =
         connection_check(connection, config, loop->now_ms, &shortage);
-    if (verdict != CONNECTION_STAYS)
+    if (action != CONNECTION_STAYS)
         connection_shut(connection);
-    if (verdict == CONNECTION_OVERDUE)
+    if (action == CONNECTION_OVERDUE)
         meter_add(&loop->meter.connections_timed_out, 1);
 }
 
@@ -657,7 +657,7 @@ static enum varve_status open_files(struct event_loop *loop)
         epoll_ctl(loop->epoll_fd, EPOLL_CTL_ADD, loop->mailbox.wake_fd, &event) != 0)
         return status_of_epoll(errno);
     watch_listener(loop, true);
-    return loop->accepts ? VARVE_OK : status_of_epoll(errno);
+    return loop->is_accepting ? VARVE_OK : status_of_epoll(errno);
 }
 
 enum varve_status event_loop_new(const struct protocol *protocol, struct service *service,

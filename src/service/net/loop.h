@@ -43,8 +43,8 @@ struct protocol {
     void (*on_event)(struct event_loop *loop, struct connection *connection, uint32_t events);
     /* Called for each request that the store or a worker has delivered to the mailbox. */
     void (*on_delivered)(struct event_loop *loop, struct varve_write_request *request);
-    /* Gives each connection that is ready one turn, and removes those that have ended. Returns true
-     * if it has more to do without a further event. */
+    /* Gives each connection that is ready one time slice, and removes those that have ended.
+     * Returns true if it has more to do without a further event. */
     bool (*serve)(struct event_loop *loop);
     /* Called for each connection twice a second. It must not remove any connection. May be NULL. */
     void (*on_tick)(struct event_loop *loop, struct connection *connection);
@@ -85,8 +85,8 @@ struct event_loop {
     pthread_t thread;
     bool has_thread;
     int epoll_fd;
-    int listen_fd; /* owned; -1 after it was closed */
-    bool accepts;  /* epoll watches the listener */
+    int listen_fd;     /* owned; -1 after it was closed */
+    bool is_accepting; /* epoll watches the listener */
     struct log_limit accept_warnings, denials[METER_DENIAL_COUNT];
     struct deletion_limit deletions[LIMIT_TOKENS];
     struct connection_list connections, half_closed;

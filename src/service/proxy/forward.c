@@ -444,7 +444,7 @@ static struct forward *forward_new(struct exchange *exchange)
         return NULL;
     forward->writes = exchange->method != METHOD_GET && exchange->method != METHOD_HEAD;
     forward->sleeps = exchange->sleeper.until_ms != 0 || exchange->route->meter == METER_CHANGES;
-    forward->resource = forward->sleeps ? RESOURCE_FOLLOWERS : RESOURCE_FORWARDS;
+    forward->resource = forward->sleeps ? RESOURCE_SUBSCRIBERS : RESOURCE_FORWARDS;
     forward->until_ms = exchange->loop->now_ms + timeout_ms_of(exchange);
     shards_count_forward(shards_of(exchange));
     return forward;

@@ -66,7 +66,7 @@ static enum exchange_outcome retry(struct exchange *exchange)
     merge_end(forward);
     forward_end_attempt(exchange);
     exchange_forget_attempt(exchange);
-    driver_forget_waits(&exchange->driver);
+    scheduler_forget_waits(&exchange->scheduler);
 
     forward->retry_at_ms =
         exchange->loop->now_ms + min_u64(forward->attempts * BACKOFF_STEP_MS, BACKOFF_MS_MAX);
@@ -235,7 +235,7 @@ static enum exchange_outcome advance(struct exchange *exchange, enum varve_statu
         if (status == VARVE_OK)
             return enter(exchange, FORWARD_AWAITING_BODIES);
         if (status == VARVE_PAUSED)
-            return exchange_wait_in_line(exchange, 0, advance);
+            return exchange_enqueue(exchange, 0, advance);
         break;
     case FORWARD_AWAITING_BODIES:
         return failed != NULL ? handle_failure(exchange, failed) : merge_when_complete(exchange);
@@ -267,9 +267,9 @@ static enum exchange_outcome take_over(struct exchange *exchange)
 
     /* The scheduler comes first: with a newer map or after a move, the request may be local. */
     enum varve_status status = VARVE_MOVED;
-    const enum driver_verdict action = driver_decide(&exchange->driver, &status);
-    if (action != DRIVER_FINISH || status != VARVE_MOVED)
-        return exchange_obey(exchange, action, status);
+    const enum scheduler_action action = scheduler_decide(&exchange->scheduler, &status);
+    if (action != SCHEDULER_FINISH || status != VARVE_MOVED)
+        return exchange_dispatch(exchange, action, status);
 
     if (routing_is_forwarded(routing))
         return begin_attempt(exchange, COMBINE_RELAY);

@@ -27,7 +27,7 @@ enum varve_status client_echo(struct call *call)
 enum varve_status client_quit(struct call *call)
 {
     reply_ok(call->reply);
-    call->session->closes = true;
+    call->session->close_after_reply = true;
     return VARVE_OK;
 }
 
@@ -91,7 +91,7 @@ static bool identify(struct call *call, struct varve_slice user, struct varve_sl
         return false;
     }
     if (!event_loop_identify(session->loop, &session->peer, token, false)) {
-        session->closes = true;
+        session->close_after_reply = true;
         (void)call_refuse(call, "ERR max number of clients reached");
         return false;
     }

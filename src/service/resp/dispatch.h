@@ -23,20 +23,20 @@ static inline bool transaction_is_full(const struct transaction *transaction)
 enum commands_outcome {
     COMMANDS_SERVED,    /* one command was served, and there may be more */
     COMMANDS_NONE_LEFT, /* the next command is not complete */
-    COMMANDS_ENOUGH,    /* other clients should have their turn */
+    COMMANDS_ENOUGH,    /* other clients should have their time slice */
     COMMANDS_FULL,      /* too many replies are unsent: wait for the client to read */
     COMMANDS_WAIT,      /* the next command must wait for a commit to finish */
-    COMMANDS_SUSPEND,   /* the driver's verdict on the next command is DRIVER_WAIT */
-    COMMANDS_OFFLOAD,   /* it is DRIVER_OFFLOAD */
+    COMMANDS_SUSPEND,   /* the scheduler's action on the next command is SCHEDULER_WAIT */
+    COMMANDS_OFFLOAD,   /* it is SCHEDULER_OFFLOAD */
     COMMANDS_BROWSER,   /* the client is a web page: close the connection */
 };
 
 extern const struct command_table all_commands;
 
 /*
- * Executes the session's commands, for one turn of its event loop. Writes go to `transaction`,
- * which all sessions of the loop share. If it is NULL, for example during a commit, execution stops
- * at the first command that writes.
+ * Executes the session's commands, for one time slice of its event loop. Writes go to
+ * `transaction`, which all sessions of the loop share. If it is NULL, for example during a commit,
+ * execution stops at the first command that writes.
  */
 enum commands_outcome commands_serve(struct session *session, struct transaction *transaction);
 
@@ -44,11 +44,11 @@ enum commands_outcome commands_serve(struct session *session, struct transaction
  * transaction. VARVE_OK: it has replied, perhaps with an error. VARVE_PAUSED, VARVE_MOVED. */
 MUST_CHECK enum varve_status commands_run_step(struct session *session);
 
-/* Replies with the error for a command that has waited in line in vain. */
+/* Replies with the error for a command that has waited in a queue in vain. */
 void commands_reply_busy(struct session *session);
 
 /* Continues a command that has come back to the loop without a reply. `status` is that of
- * driver_take_back. */
+ * scheduler_take_back. */
 enum commands_outcome commands_resume(struct session *session, enum varve_status status);
 
 /* Ends the command of a session that `awaits_sum`, when its write has been delivered. */

@@ -30,14 +30,14 @@ void pipelines_init(struct pipelines *pipelines, struct event_loop *loop,
     session_list_init(&pipelines->members);
     session_list_init(&pipelines->waiting);
     for (size_t i = 0; i < COMMAND_PARTS_MAX; i++)
-        driver_init(&pipelines->parts[i].driver, loop->service, &loop->mailbox, NULL, NULL);
+        scheduler_init(&pipelines->parts[i].scheduler, loop->service, &loop->mailbox, NULL, NULL);
 }
 
 void pipelines_deinit(struct pipelines *pipelines)
 {
     transaction_deinit(&pipelines->transaction);
     for (size_t i = 0; i < COMMAND_PARTS_MAX; i++)
-        varve_batch_free(pipelines->parts[i].driver.write.batch);
+        varve_batch_free(pipelines->parts[i].scheduler.write.batch);
 }
 
 struct transaction *pipelines_open(struct pipelines *pipelines)
@@ -72,7 +72,7 @@ void pipelines_add(struct pipelines *pipelines, struct session *session)
     part->begin = part > pipelines->parts ? part[-1].end : (struct transaction_mark){0};
     part->end = transaction_mark(&pipelines->transaction);
     part->member_count = 1;
-    part->conflicts = session->driver.conflicts;
+    part->conflicts = session->scheduler.conflicts;
     for (; part > pipelines->parts && !can_split(pipelines, part - 1, part);
          part--, pipelines->part_count--) {
         part[-1].end = part->end;
@@ -91,7 +91,7 @@ static void clear(struct pipelines *pipelines)
 {
     transaction_clear(&pipelines->transaction, 2 * COMMANDS_TRANSACTION_BYTES);
     for (size_t i = 0; i < pipelines->part_count; i++) {
-        struct varve_batch **batch = &pipelines->parts[i].driver.write.batch;
+        struct varve_batch **batch = &pipelines->parts[i].scheduler.write.batch;
         size_t kept_bytes =
             i == 0 ? COMMANDS_TRANSACTION_BYTES : COMMANDS_TRANSACTION_BYTES / COMMAND_PARTS_MAX;
         if (*batch != NULL && varve_batch_bytes(*batch) > kept_bytes) {
@@ -112,7 +112,7 @@ static void clear(struct pipelines *pipelines)
 static void end_pipeline(struct pipelines *pipelines, struct session *session,
                          const struct varve_write_request *commit, bool is_shared)
 {
-    struct driver *driver = &session->driver;
+    struct scheduler *scheduler = &session->scheduler;
     enum varve_status status = commit->status;
     session_audit_deletion(session, status);
     work_end_commit(&session->work, status, commit->revision);
@@ -123,7 +123,7 @@ static void end_pipeline(struct pipelines *pipelines, struct session *session,
 
     /* Either way its commands are served once more: to run again, or to report the failure. */
     session->outcome = COMMANDS_ENOUGH;
-    if (driver_decide_commit(driver, &status, is_shared) == DRIVER_FINISH) {
+    if (scheduler_decide_commit(scheduler, &status, is_shared) == SCHEDULER_FINISH) {
         session_refuse_pipeline(session, status);
         return;
     }
@@ -131,8 +131,8 @@ static void end_pipeline(struct pipelines *pipelines, struct session *session,
 
     /* In a batch of its own, no other client can make it fail. */
     const bool keeps_losing =
-        driver->reason == RETRY_CONFLICT && driver->conflicts % CONFLICTS_MAX == 0;
-    if (is_shared && (driver->reason == RETRY_SHARED_FAILURE || keeps_losing))
+        scheduler->reason == RETRY_CONFLICT && scheduler->conflicts % CONFLICTS_MAX == 0;
+    if (is_shared && (scheduler->reason == RETRY_SHARED_FAILURE || keeps_losing))
         pipelines->alone++;
 }
 
@@ -145,10 +145,10 @@ static void finish(struct pipelines *pipelines)
 
     for (size_t i = 0; i < pipelines->part_count; i++) {
         const struct command_part *part = &pipelines->parts[i];
-        if (part->driver.write.status == VARVE_CONFLICT)
+        if (part->scheduler.write.status == VARVE_CONFLICT)
             meter_add(&pipelines->loop->meter.command_conflicts, 1);
         for (size_t member = 0; member < part->member_count; member++) {
-            end_pipeline(pipelines, session, &part->driver.write, part->member_count > 1);
+            end_pipeline(pipelines, session, &part->scheduler.write, part->member_count > 1);
             session_list_add_ready(pipelines->ready, session);
             session = session->next_waiting;
         }
@@ -162,7 +162,7 @@ static void finish(struct pipelines *pipelines)
  */
 static void gather(struct pipelines *pipelines, struct command_part *part)
 {
-    struct varve_write_request *write = &part->driver.write;
+    struct varve_write_request *write = &part->scheduler.write;
     if (transaction_write_count(&pipelines->transaction) == 0) {
         write->status = transaction_validate_reads(&pipelines->transaction);
         return;
@@ -174,8 +174,8 @@ static void gather(struct pipelines *pipelines, struct command_part *part)
 
     write->tries = part->end.conditions > part->begin.conditions ? part->conflicts + 1 : 0;
     pipelines->pending++;
-    driver_plan(&part->driver, DRIVER_TO_STORE);
-    driver_hand_over(&part->driver);
+    scheduler_plan(&part->scheduler, SCHEDULER_TO_STORE);
+    scheduler_hand_over(&part->scheduler);
 }
 
 size_t pipelines_commit(struct pipelines *pipelines)
@@ -199,10 +199,10 @@ bool pipelines_on_delivered(struct pipelines *pipelines, struct varve_write_requ
         return false;
 
     /* A worker may have to submit the batch again. Any other failure concerns each member. */
-    struct driver *driver = container_of(write, struct driver, write);
-    enum varve_status status = driver_take_back(driver);
-    if (status == VARVE_WOULD_BLOCK && driver_decide(driver, &status) == DRIVER_OFFLOAD) {
-        driver_hand_over(driver);
+    struct scheduler *scheduler = container_of(write, struct scheduler, write);
+    enum varve_status status = scheduler_take_back(scheduler);
+    if (status == VARVE_WOULD_BLOCK && scheduler_decide(scheduler, &status) == SCHEDULER_OFFLOAD) {
+        scheduler_hand_over(scheduler);
         return true;
     }
 
@@ -214,9 +214,9 @@ bool pipelines_on_delivered(struct pipelines *pipelines, struct varve_write_requ
 
 /* Commands on other threads */
 
-enum varve_status pipelines_run_step(struct driver *driver)
+enum varve_status pipelines_run_step(struct scheduler *scheduler)
 {
-    struct session *session = container_of(driver, struct session, driver);
+    struct session *session = container_of(scheduler, struct session, scheduler);
     struct transaction *transaction = &session->transaction;
     enum varve_status status = commands_run_step(session);
     if (work_has_next_step(&session->work, status))
@@ -227,7 +227,7 @@ enum varve_status pipelines_run_step(struct driver *driver)
     if (writes)
         status = transaction_seal(transaction);
     if (writes && status == VARVE_OK) {
-        driver_plan_commit(driver, transaction, VARVE_SYNC_DEFAULT);
+        scheduler_plan_commit(scheduler, transaction, VARVE_SYNC_DEFAULT);
         transaction->batch = NULL; /* pipelines_take_back frees it */
     }
     transaction_deinit(transaction);
@@ -236,13 +236,13 @@ enum varve_status pipelines_run_step(struct driver *driver)
 
 enum varve_status pipelines_take_back(struct pipelines *pipelines, struct session *session)
 {
-    struct driver *driver = &session->driver;
-    const enum varve_status status = driver_take_back(driver);
-    varve_batch_free(driver->write.batch);
-    driver->write.batch = NULL;
+    struct scheduler *scheduler = &session->scheduler;
+    const enum varve_status status = scheduler_take_back(scheduler);
+    varve_batch_free(scheduler->write.batch);
+    scheduler->write.batch = NULL;
     if (!session->is_joined)
         return status;
 
-    end_pipeline(pipelines, session, &driver->write, false);
+    end_pipeline(pipelines, session, &scheduler->write, false);
     return VARVE_OK;
 }

@@ -11,7 +11,7 @@
 #include <stdbool.h>
 #include <stddef.h>
 
-#include "service/core/driver.h"
+#include "service/core/scheduler.h"
 #include "service/core/transaction.h"
 #include "service/resp/session.h"
 
@@ -19,7 +19,7 @@
 
 /* Consecutive pipelines that are committed as one batch. */
 struct command_part {
-    struct driver driver; /* only commits; owns the batch of its `write`, which may be NULL */
+    struct scheduler scheduler; /* only commits; owns the batch of its `write`, which may be NULL */
     struct transaction_mark begin, end;
     size_t member_count;
     unsigned conflicts; /* the most that one of its members has had in a row */
@@ -57,9 +57,9 @@ size_t pipelines_commit(struct pipelines *pipelines);
 /* Call it for each request that arrives in the mailbox. Returns false unless it is a part's. */
 bool pipelines_on_delivered(struct pipelines *pipelines, struct varve_write_request *write);
 
-/* The step of a session's driver. If the command writes, it is a pipeline of its own, and the step
- * plans its commit. */
-driver_step_fn pipelines_run_step;
+/* The step of a session's scheduler. If the command writes, it is a pipeline of its own, and the
+ * step plans its commit. */
+scheduler_step_fn pipelines_run_step;
 /* Takes back a session that has been handed over, and ends its pipeline if it has one. Returns
  * VARVE_OK, or the status for commands_resume. */
 MUST_CHECK enum varve_status pipelines_take_back(struct pipelines *pipelines,

@@ -214,7 +214,7 @@ static bool read_cursor(struct call *call, struct buf *ret_start, enum varve_sta
 }
 
 /* Appends the key's size and the key to the walk's results. VARVE_NO_MEMORY. VARVE_PAUSED: the
- * command has to wait in line for the memory, and then begins again. */
+ * command has to wait in a queue for the memory, and then begins again. */
 static enum varve_status add_found(struct call *call, struct varve_slice key)
 {
     struct session_walk *walk = &call->session->progress.walk;

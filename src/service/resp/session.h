@@ -21,7 +21,7 @@
 #include "base/buf.h"
 #include "base/status.h"
 #include "service/config/tokens.h"
-#include "service/core/driver.h"
+#include "service/core/scheduler.h"
 #include "service/core/transaction.h"
 #include "service/log/logger.h"
 #include "service/net/loop.h"
@@ -99,9 +99,9 @@ struct session {
     /* output; unsent replies begin at out_at */
     struct reply reply;
     size_t out_at;
-    bool lacks_reply_memory; /* the next command waits in line once the client has read enough */
+    bool lacks_reply_memory; /* the next command waits in a queue once the client has read enough */
     bool is_writable;        /* session_send has stopped although the socket may take more */
-    bool closes;             /* close the connection after its replies have been sent */
+    bool close_after_reply;  /* close the connection after its replies have been sent */
     size_t served;           /* served commands not yet added to the metrics */
 
     /* the current pipeline */
@@ -117,19 +117,19 @@ struct session {
     enum varve_status refusal;
     size_t refused_in;
 
-    struct work work; /* of this turn, or of the command that another thread executes */
+    struct work work; /* of this time slice, or of the command that another thread executes */
     struct session_queue queue;
     struct session_progress progress;
     struct transaction transaction; /* for a command that is not in the loop's transaction */
 
-    struct driver driver;
-    bool input_is_in_line; /* it was handed over to wait for the memory of its input */
-    bool awaits_sum;       /* the driver's write is the sum of the current command */
-    bool is_offloaded;     /* the driver has handed the session over, and it is not back yet */
+    struct scheduler scheduler;
+    bool input_is_enqueued; /* it was handed over to wait for the memory of its input */
+    bool awaits_sum;        /* the scheduler's write is the sum of the current command */
+    bool is_offloaded;      /* the scheduler has handed the session over, and it is not back yet */
     /* The connection is broken or being closed. If a worker has the session, it is freed only after
      * the worker returns it. */
     bool is_gone;
-    int outcome; /* of its last turn: enum commands_outcome */
+    int outcome; /* of its last time slice: enum commands_outcome */
 
     struct session *next_ready, *next_waiting; /* links for the loop's lists */
     bool is_ready;
@@ -152,9 +152,9 @@ static inline struct session *session_of_connection(struct connection *connectio
     return (struct session *)(void *)connection;
 }
 
-/* `step` is for its driver. Returns NULL if there is no memory. Caller frees with session_free,
+/* `step` is for its scheduler. Returns NULL if there is no memory. Caller frees with session_free,
  * which does not close `fd`. */
-struct session *session_new(struct event_loop *loop, int fd, uint64_t id, driver_step_fn *step);
+struct session *session_new(struct event_loop *loop, int fd, uint64_t id, scheduler_step_fn *step);
 void session_free(struct session *session);
 
 /* Discards the MULTI queue, the watched keys, the name and the authentication, as on a new
@@ -183,8 +183,8 @@ void session_pack_input(struct session *session);
  * not be called while a pipeline is open. */
 bool session_receive_ahead(struct session *session);
 
-/* Sends the replies that do not wait for a commit, as far as one turn allows. Returns false if some
- * of them are left. */
+/* Sends the replies that do not wait for a commit, as far as one time slice allows. Returns false
+ * if some of them are left. */
 bool session_send(struct session *session);
 /* Reserves memory for `size` more bytes of replies, and fails like work_reserve. */
 MUST_CHECK enum varve_status session_reserve_reply(struct session *session, size_t size);

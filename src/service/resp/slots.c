@@ -26,7 +26,7 @@ struct members {
 bool slots_are_enabled(const struct call *call)
 {
     return call->session->loop->service->shards != NULL && call->db != NULL &&
-           varve_label_revision(call->db) != 0;
+           varve_metadata_revision(call->db) != 0;
 }
 
 static void make_id(const char *group, const char *url, char ret_id[2 * ID_BYTES + 1])
@@ -48,11 +48,11 @@ static void read_address(const char *resp, struct member *member)
     member->port = (int)strtol(colon + 1, NULL, 10);
 }
 
-static void list_members(const struct call *call, const struct survey *survey, unsigned index,
-                         struct members *ret_members)
+static void list_members(const struct call *call, const struct shards_overview *overview,
+                         unsigned index, struct members *ret_members)
 {
     const struct service_config *config = call->session->loop->service->config;
-    const struct slot_group *group = &survey->map.groups[index];
+    const struct slot_group *group = &overview->map.groups[index];
     ret_members->count = 0;
     for (unsigned i = 0; i < group->node_count; i++) {
         const struct slot_node *node = &group->nodes[i];
@@ -61,7 +61,7 @@ static void list_members(const struct call *call, const struct survey *survey, u
         struct member *member = &ret_members->at[ret_members->count++];
         make_id(group->name, node->url, member->id);
         read_address(node->resp, member);
-        member->is_healthy = i < survey->healthy_counts[index];
+        member->is_healthy = i < overview->healthy_counts[index];
         member->is_self =
             strcmp(group->name, config->cluster) == 0 && strcmp(node->url, config->peer_url) == 0;
         work_charge(&call->session->work, WORK_ENTRY_BYTES);
@@ -109,7 +109,7 @@ void slots_reply_refusal(struct call *call)
 
 struct report {
     struct call *call;
-    struct survey survey;
+    struct shards_overview overview;
     struct members groups[SLOT_GROUPS_MAX];
     struct buf text;
 };
@@ -125,7 +125,7 @@ static unsigned count_shown(const struct members *members)
 
 static enum varve_status report_slots(struct report *report)
 {
-    const struct slot_map *map = &report->survey.map;
+    const struct slot_map *map = &report->overview.map;
     struct reply *reply = report->call->reply;
     size_t ranges = 0;
     for (unsigned first = 0; first < SLOT_COUNT; first = slot_map_range_end(map, first) + 1) {
@@ -172,7 +172,7 @@ static void reply_member(struct call *call, const struct member *member, bool is
 
 static enum varve_status report_shards(struct report *report)
 {
-    const struct slot_map *map = &report->survey.map;
+    const struct slot_map *map = &report->overview.map;
     struct reply *reply = report->call->reply;
     reply_array(reply, map->group_count);
     for (unsigned group = 0; group < map->group_count; group++) {
@@ -208,7 +208,7 @@ static enum varve_status add_node_line(struct report *report, unsigned group, un
         member->is_healthy ? "" : ",fail", index == 0 ? "-" : master->id, group + 1,
         member->is_healthy ? "" : "dis");
     if (index == 0)
-        slot_map_slots_of(&report->survey.map, group, &slots);
+        slot_map_slots_of(&report->overview.map, group, &slots);
     for (unsigned first, last, from = 0;
          status == VARVE_OK && slot_set_next(&slots, from, &first, &last); from = last + 1)
         status = first == last ? buf_append_format(&report->text, " %u", first)
@@ -219,7 +219,7 @@ static enum varve_status add_node_line(struct report *report, unsigned group, un
 static enum varve_status report_nodes(struct report *report)
 {
     enum varve_status status = VARVE_OK;
-    for (unsigned group = 0; group < report->survey.map.group_count; group++) {
+    for (unsigned group = 0; group < report->overview.map.group_count; group++) {
         for (unsigned i = 0; status == VARVE_OK && i < report->groups[group].count; i++)
             status = add_node_line(report, group, i);
     }
@@ -229,12 +229,12 @@ static enum varve_status report_nodes(struct report *report)
 /* The state is always ok: the slots of a group that is down do not keep the others from serving. */
 static enum varve_status report_info(struct report *report)
 {
-    const struct survey *survey = &report->survey;
+    const struct shards_overview *overview = &report->overview;
     unsigned failed = 0, nodes = 0, owners = 0;
-    for (unsigned group = 0; group < survey->map.group_count; group++) {
+    for (unsigned group = 0; group < overview->map.group_count; group++) {
         struct slot_set slots;
-        slot_map_slots_of(&survey->map, group, &slots);
-        failed += survey->healthy_counts[group] == 0 ? slot_set_count(&slots) : 0;
+        slot_map_slots_of(&overview->map, group, &slots);
+        failed += overview->healthy_counts[group] == 0 ? slot_set_count(&slots) : 0;
         if (slot_set_count(&slots) > 0)
             owners++;
         nodes += report->groups[group].count;
@@ -244,7 +244,8 @@ static enum varve_status report_info(struct report *report)
         "cluster_state:ok\r\ncluster_slots_assigned:%u\r\ncluster_slots_ok:%u\r\n"
         "cluster_slots_pfail:0\r\ncluster_slots_fail:%u\r\ncluster_known_nodes:%u\r\n"
         "cluster_size:%u\r\ncluster_current_epoch:%" PRIu64 "\r\ncluster_my_epoch:%" PRIu64 "\r\n",
-        SLOT_COUNT, SLOT_COUNT - failed, failed, nodes, owners, survey->revision, survey->revision);
+        SLOT_COUNT, SLOT_COUNT - failed, failed, nodes, owners, overview->revision,
+        overview->revision);
     return status == VARVE_OK ? call_reply_value(report->call, buf_slice(&report->text)) : status;
 }
 
@@ -255,9 +256,10 @@ static enum varve_status run_report(struct call *call, enum varve_status (*run)(
         return status_raise(VARVE_NO_MEMORY);
     report->call = call;
     report->text = (struct buf){0};
-    enum varve_status status = shards_survey(call->session->loop->service->shards, &report->survey);
-    for (unsigned i = 0; status == VARVE_OK && i < report->survey.map.group_count; i++) {
-        list_members(call, &report->survey, i, &report->groups[i]);
+    enum varve_status status =
+        shards_read_overview(call->session->loop->service->shards, &report->overview);
+    for (unsigned i = 0; status == VARVE_OK && i < report->overview.map.group_count; i++) {
+        list_members(call, &report->overview, i, &report->groups[i]);
         work_charge(&call->session->work, SLOT_COUNT);
     }
     if (status == VARVE_OK)

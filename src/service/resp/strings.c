@@ -33,7 +33,7 @@ enum varve_status string_get(struct call *call)
 /* SET */
 
 struct set_options {
-    bool if_absent, if_present, gets, keeps_ttl, has_expiry;
+    bool if_absent, if_present, return_old_value, keeps_ttl, has_expiry;
     struct command_expiry expiry;
 };
 
@@ -77,7 +77,7 @@ static bool read_set_options(struct call *call, struct set_options *options)
         else if (call_is(call, at, "xx"))
             options->if_present = true;
         else if (call_is(call, at, "get"))
-            options->gets = true;
+            options->return_old_value = true;
         else if (call_is(call, at, "keepttl"))
             options->keeps_ttl = true;
         else if (!options->has_expiry && at + 1 < call->count && find_unit(call, at, &unit)) {
@@ -101,7 +101,7 @@ static enum varve_status set_if(struct call *call, struct set_options *options)
 {
     struct varve_slice key = call_argument(call, 1);
     struct varve_value old = {0};
-    enum varve_status status = options->gets
+    enum varve_status status = options->return_old_value
                                    ? transaction_read(call->transaction, key, &old)
                                    : transaction_read_metadata(call->transaction, key, &old);
     if (status != VARVE_OK && status != VARVE_NOT_FOUND)
@@ -111,9 +111,9 @@ static enum varve_status set_if(struct call *call, struct set_options *options)
 
     /* With GET the reply is the old value, whether or not the new one is written. */
     status = VARVE_OK;
-    if (options->gets && is_present)
+    if (options->return_old_value && is_present)
         status = call_reply_value(call, old.data);
-    else if (options->gets || !writes)
+    else if (options->return_old_value || !writes)
         reply_null(call->reply);
     else
         reply_ok(call->reply);
@@ -131,7 +131,7 @@ enum varve_status string_set(struct call *call)
     struct set_options options = {0};
     if (call->count > 3 && !read_set_options(call, &options))
         return VARVE_OK;
-    if (options.if_absent || options.if_present || options.gets || options.keeps_ttl)
+    if (options.if_absent || options.if_present || options.return_old_value || options.keeps_ttl)
         return set_if(call, &options);
     reply_ok(call->reply);
     return call_put(call, call_argument(call, 1), call_argument(call, 2), &options.expiry);
@@ -170,7 +170,7 @@ enum varve_status string_psetex(struct call *call)
 
 enum varve_status string_getset(struct call *call)
 {
-    struct set_options options = {.gets = true};
+    struct set_options options = {.return_old_value = true};
     return set_if(call, &options);
 }
 

@@ -123,7 +123,7 @@ static enum varve_status parse(struct exchange *exchange, struct batch *batch)
     const bool is_write = batch->traits.writes || batch->ops.count == 0;
     if (status == VARVE_OK && is_write)
         status = access_require(&exchange->access, TOKEN_WRITE, &exchange->problem);
-    if (status == VARVE_OK && (batch->traits.discloses || !is_write))
+    if (status == VARVE_OK && (batch->traits.discloses_value || !is_write))
         status = access_require(&exchange->access, TOKEN_READ, &exchange->problem);
 
     if (status == VARVE_OK && batch->traits.writes && exchange->work.reads_stale)
@@ -316,8 +316,8 @@ static enum varve_status prepare_batch(struct exchange *exchange)
     return status;
 }
 
-/* The driver has restarted the request. A batch that was made before the first map has not kept its
- * operations. */
+/* The scheduler has restarted the request. A batch that was made before the first map has not kept
+ * its operations. */
 static enum exchange_outcome handle_batch_again(struct exchange *exchange)
 {
     struct batch *batch = exchange->state;

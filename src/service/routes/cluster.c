@@ -163,19 +163,19 @@ static void add_state(json_t **object, struct service *service)
 /* Names the groups in which this node finds no healthy node. Without a map there are none. */
 static enum varve_status add_groups_down(json_t **object, struct shards *shards)
 {
-    struct survey *survey = malloc(sizeof *survey);
-    if (survey == NULL)
+    struct shards_overview *overview = malloc(sizeof *overview);
+    if (overview == NULL)
         return status_raise(VARVE_NO_MEMORY);
-    const enum varve_status status = shards_survey(shards, survey);
+    const enum varve_status status = shards_read_overview(shards, overview);
     if (status == VARVE_OK) {
         json_t *names = json_array();
-        for (unsigned i = 0; i < survey->map.group_count; i++) {
-            if (survey->healthy_counts[i] == 0)
-                tree_append(&names, tree_text(survey->map.groups[i].name));
+        for (unsigned i = 0; i < overview->map.group_count; i++) {
+            if (overview->healthy_counts[i] == 0)
+                tree_append(&names, tree_text(overview->map.groups[i].name));
         }
         tree_set(object, "groups_down", names);
     }
-    free(survey);
+    free(overview);
     return status == VARVE_NOT_FOUND ? VARVE_OK : status;
 }
 
@@ -377,7 +377,7 @@ static enum exchange_outcome finish_change(struct exchange *exchange, enum varve
 static enum varve_status run_init(struct exchange *exchange)
 {
     struct varve_error error = {0};
-    const enum varve_status status = members_found(exchange->loop->service->members, &error);
+    const enum varve_status status = members_bootstrap(exchange->loop->service->members, &error);
     if (status != VARVE_OK && status != VARVE_EXISTS)
         return explain(exchange, status, &error);
     return tree_write(json_pack("{s:b}", "created", status == VARVE_OK), &exchange->response.body);

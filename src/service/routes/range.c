@@ -49,7 +49,7 @@ static enum varve_status check_epoch(struct exchange *exchange, struct range_que
 {
     const struct routing *routing = &exchange->work.routing;
     const uint64_t of_cursor = range->epoch;
-    range->epoch = routing->group.data != NULL ? routing->placement->label->epoch : 0;
+    range->epoch = routing->group.data != NULL ? routing->placement->metadata->epoch : 0;
     if (of_cursor == 0 || range->epoch == 0 || of_cursor == range->epoch)
         return VARVE_OK;
     return problem_set(&exchange->problem, PROBLEM_HISTORY_CHANGED,
@@ -86,8 +86,8 @@ static enum varve_status run_count(struct exchange *exchange)
     return scan_count(exchange->scan);
 }
 
-/* A page that needs another step becomes a long scan. If it has to wait in line for that, it gives
- * up its iterator, and begins again afterwards. */
+/* A page that needs another step becomes a long scan. If it has to wait in a queue for that, it
+ * gives up its iterator, and begins again afterwards. */
 static enum varve_status run_page(struct exchange *exchange)
 {
     struct buf *body = &exchange->response.body;
@@ -113,7 +113,7 @@ static enum exchange_outcome handle_range(struct exchange *exchange)
     const bool counts = exchange->range_form == RANGE_COUNT;
     status = work_reserve(&exchange->work, counts ? RESOURCE_SCANS : RESOURCE_STREAMS, 1);
     if (status != VARVE_OK)
-        return exchange_ask_driver(exchange, status);
+        return exchange_ask_scheduler(exchange, status);
     return counts ? exchange_scan(exchange, run_count, range_respond) : stream_begin(exchange);
 }
 

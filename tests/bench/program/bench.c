@@ -124,7 +124,7 @@ static void report_place(struct bench *bench, struct report *report)
     report->space_bytes = process_directory_bytes(bench->path);
     report->table_space_bytes = process_table_bytes(bench->path);
     report->rss_bytes = process_rss_bytes();
-    report->rss_most_bytes = process_rss_most_bytes();
+    report->rss_max_bytes = process_rss_max_bytes();
 }
 
 /* The number of operations of a run; 0 if it is not known in advance. */
@@ -142,7 +142,7 @@ static uint64_t ops_of(const struct bench *bench, const struct workload *workloa
 /* Runs a workload. During the run, samples the size of the tables (--watch) and shows the progress
  * if stderr is a terminal and the workload is not silent. */
 static enum varve_status run_watched(struct bench *bench, const struct run_config *config,
-                                     uint64_t *ret_table_space_most_bytes)
+                                     uint64_t *ret_table_space_max_bytes)
 {
     const struct bench_options *options = bench->options;
     bool is_timed = workload_is_drawn(config->workload) && options->duration_ms != 0;
@@ -164,7 +164,7 @@ static enum varve_status run_watched(struct bench *bench, const struct run_confi
         return error_set(bench->ret_error, status, NULL, STATUS_NO_OFFSET,
                          "cannot start monitoring the run: %s", status_reason(status));
     status = runner_run(config, &bench->result, bench->ret_error);
-    *ret_table_space_most_bytes = watch_stop(watch);
+    *ret_table_space_max_bytes = watch_stop(watch);
     return status;
 }
 
@@ -188,8 +188,8 @@ static enum varve_status run_workload(struct bench *bench, const struct workload
     struct engine_written before = {0}, after = {0};
     bench->engine->written(bench->store, &before);
     uint64_t device_before = process_device_write_bytes();
-    uint64_t table_space_most_bytes = 0;
-    enum varve_status status = run_watched(bench, &config, &table_space_most_bytes);
+    uint64_t table_space_max_bytes = 0;
+    enum varve_status status = run_watched(bench, &config, &table_space_max_bytes);
     if (status != VARVE_OK)
         return status;
     bench->engine->written(bench->store, &after);
@@ -213,7 +213,7 @@ static enum varve_status run_workload(struct bench *bench, const struct workload
         .table_bytes = after.table_bytes - before.table_bytes,
         .all_bytes = after.all_bytes - before.all_bytes,
         .device_bytes = process_device_write_bytes() - device_before,
-        .table_space_most_bytes = table_space_most_bytes,
+        .table_space_max_bytes = table_space_max_bytes,
     };
     report_place(bench, &report);
     report_print(bench->out, bench->options->json, &report);

@@ -31,7 +31,7 @@ uint64_t process_rss_bytes(void)
     return resident * (uint64_t)sysconf(_SC_PAGESIZE);
 }
 
-uint64_t process_rss_most_bytes(void)
+uint64_t process_rss_max_bytes(void)
 {
     struct rusage usage;
     if (getrusage(RUSAGE_SELF, &usage) != 0)

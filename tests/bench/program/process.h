@@ -12,7 +12,7 @@ uint64_t process_now_ns(void);
 
 /* Each returns 0 if the kernel does not provide the value. Thread safe. */
 uint64_t process_rss_bytes(void);          /* resident memory */
-uint64_t process_rss_most_bytes(void);     /* peak of resident memory */
+uint64_t process_rss_max_bytes(void);      /* peak of resident memory */
 uint64_t process_written_bytes(void);      /* bytes passed to write calls */
 uint64_t process_device_write_bytes(void); /* bytes written to the device */
 

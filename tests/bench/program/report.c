@@ -104,7 +104,7 @@ static void print_json(FILE *out, const struct report *report)
     fprintf(out, ",\"written_bytes\":%lu,\"written_device_bytes\":%lu", report->all_bytes,
             report->device_bytes);
     fprintf(out, ",\"space_bytes\":%lu,\"rss_bytes\":%lu", report->space_bytes, report->rss_bytes);
-    fprintf(out, ",\"rss_most_bytes\":%lu", report->rss_most_bytes);
+    fprintf(out, ",\"rss_most_bytes\":%lu", report->rss_max_bytes);
     fprintf(out, ",\"table_space_bytes\":%lu", report->table_space_bytes);
     fprintf(out, ",\"rate\":%s", ratio((double)report->rate, report->rate != 0, 0, "null", text));
     fprintf(out, ",\"longest_pause_us\":%s",
@@ -112,8 +112,8 @@ static void print_json(FILE *out, const struct report *report)
                   text));
     fprintf(out, ",\"silent_seconds\":%s",
             ratio((double)report->silent_seconds, report->has_pauses, 0, "null", text));
-    if (report->table_space_most_bytes != 0)
-        fprintf(out, ",\"table_space_most_bytes\":%lu", report->table_space_most_bytes);
+    if (report->table_space_max_bytes != 0)
+        fprintf(out, ",\"table_space_most_bytes\":%lu", report->table_space_max_bytes);
     if (report->stats != NULL) {
         fprintf(out, ",\"stats\":");
         print_json_text(out, report->stats);

@@ -25,8 +25,8 @@ struct report {
     uint64_t puts, put_bytes;
     uint64_t table_bytes, all_bytes, device_bytes; /* bytes written during the workload */
     uint64_t space_bytes, rss_bytes;
-    uint64_t rss_most_bytes;                            /* peak RSS since the process started */
-    uint64_t table_space_bytes, table_space_most_bytes; /* final size; peak size (--watch only) */
+    uint64_t rss_max_bytes;                            /* peak RSS since the process started */
+    uint64_t table_space_bytes, table_space_max_bytes; /* final size; peak size (--watch only) */
 };
 
 void report_print_head(FILE *out, bool json);

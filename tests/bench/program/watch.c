@@ -15,7 +15,7 @@ struct watch {
     struct thread_pool *pool;
     const char *path;          /* may be NULL */
     struct progress *progress; /* may be NULL */
-    uint64_t most_bytes;       /* peak size of all tables; private to the thread until it ends */
+    uint64_t max_bytes;        /* peak size of all tables; private to the thread until it ends */
     struct {
         struct mutex lock;
         struct cond ends;
@@ -26,8 +26,8 @@ struct watch {
 static void look(struct watch *watch)
 {
     uint64_t bytes = watch->path != NULL ? process_table_bytes(watch->path) : 0;
-    if (bytes > watch->most_bytes)
-        watch->most_bytes = bytes;
+    if (bytes > watch->max_bytes)
+        watch->max_bytes = bytes;
     if (watch->progress != NULL)
         progress_show(watch->progress, process_now_ns());
 }
@@ -87,9 +87,9 @@ uint64_t watch_stop(struct watch *watch)
     thread_pool_free(watch->pool); /* waits for the last measurement */
     if (watch->progress != NULL)
         progress_clear(watch->progress);
-    uint64_t most_bytes = watch->most_bytes;
+    uint64_t max_bytes = watch->max_bytes;
     watch_free(watch);
-    return most_bytes;
+    return max_bytes;
 }
 
 /* Uses a carriage return and the escape sequence that erases the rest of a line, which all

@@ -1,5 +1,5 @@
 /*
- * Followers and watches of a store without threads: what they see, whom a commit wakes, and what
+ * Subscribers and watches of a store without threads: what they see, whom a commit wakes, and what
  * they cost. The reader runs only when the test runs the jobs.
  */
 #include <inttypes.h>
@@ -153,7 +153,7 @@ TEST(bad_arguments_are_refused)
     tear_down(&f);
 }
 
-TEST(a_follower_that_keeps_up_never_waits)
+TEST(a_subscriber_that_keeps_up_never_waits)
 {
     struct fixture f;
     struct varve_changes *changes = NULL;
@@ -183,7 +183,7 @@ TEST(a_follower_that_keeps_up_never_waits)
     expect_changes(changes, true, "+a=1@1 +c=2@2 +b=3@3 +bb=4@4 ");
     ck_assert_uint_eq(fault_env_calls(f.fault, FAULT_ANY), reads);
 
-    /* What was committed before a follower was opened is never left to a later wake-up. */
+    /* What was committed before a subscriber was opened is never left to a later wake-up. */
     struct varve_change change = {0};
     rig_put(f.db, "b", "5", VARVE_SYNC_OFF);
     struct varve_changes *late = follow_since(&f, 4);
@@ -212,7 +212,7 @@ TEST(a_failed_commit_is_not_shown)
     crash_env_free(f.crash);
 }
 
-TEST(a_sleeping_follower_costs_writers_nothing)
+TEST(a_sleeping_subscriber_costs_writers_nothing)
 {
     struct fixture f;
     unsigned wakes = 0;
@@ -280,7 +280,7 @@ TEST(large_commits_are_shared_and_limited)
     struct varve_change change = {0};
     struct varve_changes *same[10];
 
-    set_up(&f, 40 << 20); /* followers may hold 5 MiB */
+    set_up(&f, 40 << 20); /* subscribers may hold 5 MiB */
     sized_put(&f, "a", LARGE);
     sized_put(&f, "b", LARGE);
     sized_put(&f, "c", 10);

@@ -104,7 +104,7 @@ TEST(segments_are_kept_for_a_time_and_while_they_are_needed)
     time_pass(&f, KEEP_MS);
     ck_assert(oldest(&f) == 40 && rig_stats(f.db).changes_kept_bytes == 0);
 
-    /* The feed stays in use after the last follower, and after an open in that time. */
+    /* The feed stays in use after the last subscriber, and after an open in that time. */
     replica_detach(&replica);
     time_pass(&f, KEEP_MS - 1000);
     shut(&f);
@@ -177,7 +177,7 @@ TEST(positions_survive_restarts_and_crashes)
     fixture_deinit(&f);
 }
 
-/* The first follower makes the feed's use durable, with no flush or later write to help. */
+/* The first subscriber makes the feed's use durable, with no flush or later write to help. */
 TEST(a_lost_commit_that_was_seen_changes_the_history)
 {
     struct fixture f;
@@ -339,7 +339,7 @@ static void reopen_without_space(struct fixture *f)
 
 /*
  * An open on a full disk cannot record a skip of revisions. Then the disk gets space, and after
- * `_i` / 2 steps of work the store is closed or loses power. The follower always resumes.
+ * `_i` / 2 steps of work the store is closed or loses power. The subscriber always resumes.
  */
 TEST_LOOP(an_open_on_a_full_disk_shows_only_what_the_next_one_keeps, 0, 16)
 {
@@ -390,7 +390,7 @@ TEST_LOOP(an_open_on_a_full_disk_shows_only_what_the_next_one_keeps, 0, 16)
     fixture_deinit(&f);
 }
 
-/* The follower has seen every commit, but not the skip, when the last segment before it goes. */
+/* The subscriber has seen every commit, but not the skip, when the last segment before it goes. */
 TEST(a_position_just_before_a_skip_needs_no_segment)
 {
     struct fixture f;

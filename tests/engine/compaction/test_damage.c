@@ -742,7 +742,7 @@ TEST_LOOP(test_damage_under_load, 0, 4)
 {
     if (!budget_includes(_i))
         return;
-    const bool discards = _i >= 2;
+    const bool discard_damaged = _i >= 2;
     struct tmpdir dir;
     struct varve_options options;
     struct writer writers[WRITERS] = {0};
@@ -763,14 +763,14 @@ TEST_LOOP(test_damage_under_load, 0, 4)
         for (; done < before + WRITER_WRITES / 4;
              done = atomic_load(&db->versions.read_state.visible))
             sleep_us(100);
-        const enum varve_status status = varve_discard_damaged(db, discards, NULL, NULL);
+        const enum varve_status status = varve_discard_damaged(db, discard_damaged, NULL, NULL);
         ck_assert(status == VARVE_OK || status == VARVE_CORRUPT);
         damage_file(db, &prng);
     }
     for (unsigned i = 0; i < WRITERS; i++)
         must(pthread_join(writers[i].thread, NULL) == 0);
     for (unsigned i = 0; i < WRITERS; i++)
-        expect_writer(&writers[i], discards);
+        expect_writer(&writers[i], discard_damaged);
     ck_assert_int_eq(varve_close(db), VARVE_OK);
     tmpdir_remove(&dir);
 }

@@ -342,8 +342,8 @@ TEST_LOOP(store_time_is_monotonic_for_all_threads, 0, 2)
     /* Store time may run ahead by the largest accepted clock step (23 hours), but only once.
      * Without steps it must not run ahead at all. */
     uint64_t passed_ms = env_wall_ms(env) - began_ms;
-    uint64_t most_ms = began_ms + passed_ms + (_i == 1 ? 23 * HOUR_S * 1000 + passed_ms : 0);
-    ck_assert_uint_le(readers.latest, most_ms);
+    uint64_t max_ms = began_ms + passed_ms + (_i == 1 ? 23 * HOUR_S * 1000 + passed_ms : 0);
+    ck_assert_uint_le(readers.latest, max_ms);
     store_clock_deinit(&readers.clock);
     fault_env_free(fault);
 }

@@ -310,7 +310,7 @@ TEST_LOOP(store_with_threads_recovers_from_a_full_disk, 0, 3)
 }
 
 #define DESCRIPTORS 80u
-#define TABLES_LEAST DESCRIPTORS
+#define TABLES_MIN DESCRIPTORS
 
 /* Puts a value that nearly fills a table of the minimum size. */
 static void put_table(struct varve_db *db, unsigned i)
@@ -349,13 +349,13 @@ TEST(few_descriptors)
     options.memtable_bytes = options.table_bytes = 64 << 10;
     options.block_cache_bytes = 1 << 20;
     ck_assert_int_eq(varve_open(tmpdir_path(&dir, "store"), &options, &db, NULL), VARVE_OK);
-    for (unsigned i = 0; i < 2 * TABLES_LEAST; i++)
+    for (unsigned i = 0; i < 2 * TABLES_MIN; i++)
         put_table(db, i);
     ck_assert_int_eq(varve_compact(db, true), VARVE_OK);
-    for (unsigned i = 0; i < 2 * TABLES_LEAST; i++)
+    for (unsigned i = 0; i < 2 * TABLES_MIN; i++)
         get_table(db, i);
     struct varve_stats stats = rig_stats(db);
-    ck_assert_uint_ge(stats.tables, TABLES_LEAST);
+    ck_assert_uint_ge(stats.tables, TABLES_MIN);
     ck_assert_uint_le(stats.tables_open, DESCRIPTORS / 4 * 3);
     ck_assert_int_eq(varve_close(db), VARVE_OK);
     must(setrlimit(RLIMIT_NOFILE, &before) == 0);

@@ -562,8 +562,8 @@ static const unsigned worker_counts[] = {1, 4};
 /* Most histories take a second or two. Those with many keys in random order can take minutes. */
 static bool fits_the_budget(const struct habits *habits)
 {
-    const uint64_t least_bytes = budget_choose(100000, habits->random_keys ? 10000 : 0, 0);
-    return habits->value_max >= least_bytes;
+    const uint64_t min_bytes = budget_choose(100000, habits->random_keys ? 10000 : 0, 0);
+    return habits->value_max >= min_bytes;
 }
 
 /* Seeds that are too slow for the budget are passed over, unless VARVE_HISTORIES is set. */

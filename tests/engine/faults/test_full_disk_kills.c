@@ -14,7 +14,7 @@
 
 #define DISK_BYTES ((uint64_t)768 << 10)
 #define KEYS 150u
-#define VALUE_BYTES_MOST 2000u /* limits the live data to 300 KiB */
+#define VALUE_BYTES_MAX 2000u /* limits the live data to 300 KiB */
 #define LIVES 40u
 #define WRITES 400u
 
@@ -38,7 +38,7 @@ static void disk_take_over(struct fixture *f)
 
 static enum varve_status write_any(struct fixture *f, struct prng *prng)
 {
-    char key[32], value[VALUE_BYTES_MOST];
+    char key[32], value[VALUE_BYTES_MAX];
     snprintf(key, sizeof key, "key-%06u", (unsigned)prng_below(prng, KEYS));
     if (prng_chance(prng, 20))
         return varve_delete(f->db, varve_slice_str(key), VARVE_SYNC_ON, NULL);

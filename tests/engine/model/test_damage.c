@@ -28,7 +28,7 @@
 /* The revision of each key; 0 if it is absent. */
 struct state {
     uint64_t revisions[KEYS];
-    uint64_t discarded[KEYS]; /* the revision that was discarded last; a follower keeps it */
+    uint64_t discarded[KEYS]; /* the revision that was discarded last; a subscriber keeps it */
 };
 
 struct totals {

@@ -182,7 +182,7 @@ TEST(frames_after_the_sealed_end_are_rejected)
     uint64_t sequence = atomic_load(&f.db->versions.read_state.visible);
     shut(&f);
     id = id + 1; /* closing flushed the memtable, which rotated the WAL */
-    must_ok(wal_writer_open(&writer, f.env, segment_path(id + 1), id + 1, 1, WAL_BYTES_LEAST,
+    must_ok(wal_writer_open(&writer, f.env, segment_path(id + 1), id + 1, 1, WAL_BYTES_MIN,
                             FORMAT_VERSION));
     must_ok(wal_writer_begin(&writer, sequence + 7, (struct commit_time){1, 1}));
     must_ok(wal_writer_commit(&writer));

@@ -97,7 +97,7 @@ static void expect_reported_loss(struct fixture *f, const struct report *report)
 TEST_LOOP(a_damaged_log_is_refused_until_it_is_repaired, 0, 2 * DAMAGES)
 {
     const enum damage damage = (enum damage)(_i % DAMAGES);
-    const bool stops = _i >= DAMAGES;
+    const bool stop_requested = _i >= DAMAGES;
     struct fixture f;
     struct report report = {0};
     second_write_damage(&f, damage);
@@ -110,15 +110,15 @@ TEST_LOOP(a_damaged_log_is_refused_until_it_is_repaired, 0, 2 * DAMAGES)
 
     /* A damaged header loses no write, so there is nothing to stop at. */
     const bool loses = damage != HEADER_DAMAGED;
-    ck_ok(repair(f.env, REPAIR_DRY_RUN, stops, &report));
+    ck_ok(repair(f.env, REPAIR_DRY_RUN, stop_requested, &report));
     ck_assert(!report.is_lost[1]);
     ck_assert_int_eq(report.is_lost[2], loses);
-    ck_assert_int_eq(report.is_lost[3], loses && stops);
+    ck_assert_int_eq(report.is_lost[3], loses && stop_requested);
     if (loses)
-        ck_status(repair(f.env, REPAIR_LOSSLESS, stops, &report), VARVE_CORRUPT);
+        ck_status(repair(f.env, REPAIR_LOSSLESS, stop_requested, &report), VARVE_CORRUPT);
     ck_assert_uint_eq(files_sum(&f), before);
 
-    ck_ok(repair(f.env, REPAIR_ACCEPT_LOSS, stops, &report));
+    ck_ok(repair(f.env, REPAIR_ACCEPT_LOSS, stop_requested, &report));
     expect_reported_loss(&f, &report);
 
     /* Clients may know the revisions of the dropped writes, so none is used again. */
@@ -130,8 +130,8 @@ TEST_LOOP(a_damaged_log_is_refused_until_it_is_repaired, 0, 2 * DAMAGES)
 
 TEST_LOOP(a_repair_of_the_log_survives_power_cuts, 0, 2)
 {
-    const bool stops = _i == 1;
-    const struct report expected = {.is_lost = {[2] = true, [3] = stops}};
+    const bool stop_requested = _i == 1;
+    const struct report expected = {.is_lost = {[2] = true, [3] = stop_requested}};
     struct report ignored = {0};
     struct fixture base;
     bool done = false;
@@ -140,14 +140,15 @@ TEST_LOOP(a_repair_of_the_log_survives_power_cuts, 0, 2)
     for (uint64_t k = 0; !done; k++) {
         struct crash_env *crash = crash_env_clone(base.crash);
         crash_env_set_cut_after(crash, crash_env_operations(crash) + k);
-        done = repair(crash_env_env(crash), REPAIR_ACCEPT_LOSS, stops, &ignored) == VARVE_OK &&
+        done = repair(crash_env_env(crash), REPAIR_ACCEPT_LOSS, stop_requested, &ignored) ==
+                   VARVE_OK &&
                !crash_env_is_cut(crash);
 
         for (int mode = CRASH_CUT_NONE; mode <= CRASH_CUT_RANDOM; mode++) {
             struct fixture f = {.crash = crash_env_cut(crash, k + 1, (enum crash_cut)mode),
                                 .options = base.options};
             f.env = crash_env_env(f.crash);
-            ck_ok(repair(f.env, REPAIR_ACCEPT_LOSS, stops, &ignored));
+            ck_ok(repair(f.env, REPAIR_ACCEPT_LOSS, stop_requested, &ignored));
             expect_reported_loss(&f, &expected);
             fixture_deinit(&f);
         }
@@ -159,7 +160,8 @@ TEST_LOOP(a_repair_of_the_log_survives_power_cuts, 0, 2)
 /* Repairs a copy of `base` while `rule` makes a file operation fail or a read return a changed
  * byte, and then repairs it again. A repair cannot tell a failed read from damage, so it may lose
  * more than b, but it must say so. Returns false if the rule matched no operation. */
-static bool failure_try(const struct fixture *base, const struct fault_rule *rule, bool stops)
+static bool failure_try(const struct fixture *base, const struct fault_rule *rule,
+                        bool stop_requested)
 {
     struct report first = {0}, second = {0};
     struct fixture f = {.crash = crash_env_clone(base->crash), .options = base->options};
@@ -167,15 +169,15 @@ static bool failure_try(const struct fixture *base, const struct fault_rule *rul
     struct fault_env *fault = fault_env_new(f.env);
 
     fault_env_set_rule(fault, rule);
-    (void)repair(fault_env_env(fault), REPAIR_ACCEPT_LOSS, stops, &first);
+    (void)repair(fault_env_env(fault), REPAIR_ACCEPT_LOSS, stop_requested, &first);
     const bool chosen = fault_env_chosen(fault) > 0;
     ck_assert_uint_eq(fault_env_handles(fault), 0);
     fault_env_free(fault);
 
     /* The second repair finds the damage only if the first has changed nothing. */
-    ck_ok(repair(f.env, REPAIR_ACCEPT_LOSS, stops, &second));
+    ck_ok(repair(f.env, REPAIR_ACCEPT_LOSS, stop_requested, &second));
     const struct report *report = second.is_lost[2] ? &second : &first;
-    ck_assert(!stops || report->is_lost[3]);
+    ck_assert(!stop_requested || report->is_lost[3]);
     expect_reported_loss(&f, report);
     fixture_deinit(&f);
     return chosen;

@@ -176,7 +176,7 @@ static bool is_unnoticeable(const struct trial *t, size_t at)
         return false;
     return manifest_state_sealed_length(&scene->state, file.id) == 0 &&
            env_info(t->env, scene_path(file), &info) == VARVE_OK &&
-           info.size_bytes >= WAL_BYTES_LEAST;
+           info.size_bytes >= WAL_BYTES_MIN;
 }
 
 /*
@@ -627,7 +627,7 @@ TEST(a_damaged_last_frame_is_named)
  */
 TEST(a_blank_segment_is_named_without_a_manifest)
 {
-    static const uint8_t zeros[WAL_BYTES_LEAST];
+    static const uint8_t zeros[WAL_BYTES_MIN];
     struct scene *scene = scene_new(2);
     const struct scene_file segment = {FILE_WAL, scene->state.first_live_segment};
     struct scene_file manifest = {FILE_MANIFEST, 0};

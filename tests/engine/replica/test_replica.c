@@ -207,7 +207,7 @@ TEST(puts_within_the_room_fit_and_reclaiming_brings_it_back)
 {
     unsigned count = 0;
     crash_env_set_capacity(f.crash, DISK_BYTES);
-    while (varve_replica_room_bytes(f.db) > DISK_BYTES / 20)
+    while (varve_replica_headroom_bytes(f.db) > DISK_BYTES / 20)
         ck_ok(put_numbered(count++));
     ck_assert_uint_gt((uint64_t)count * VALUE_BYTES, DISK_BYTES / 4);
 
@@ -217,7 +217,7 @@ TEST(puts_within_the_room_fit_and_reclaiming_brings_it_back)
         ck_ok(varve_replica_reclaim(f.db));
         rig_run_jobs(f.db);
     }
-    ck_assert_uint_gt(varve_replica_room_bytes(f.db), DISK_BYTES / 2);
+    ck_assert_uint_gt(varve_replica_headroom_bytes(f.db), DISK_BYTES / 2);
 }
 
 TEST(an_admitted_put_may_use_the_reserve)
@@ -226,7 +226,7 @@ TEST(an_admitted_put_may_use_the_reserve)
     crash_env_set_capacity(f.crash, DISK_BYTES);
     while (rig_stats(f.db).state == VARVE_STATE_OK)
         ck_ok(put_numbered(count++));
-    ck_assert_uint_eq(varve_replica_room_bytes(f.db), 0);
+    ck_assert_uint_eq(varve_replica_headroom_bytes(f.db), 0);
 }
 
 TEST(the_limit_on_range_tombstones_applies_before_proposing)
@@ -310,7 +310,7 @@ TEST(an_expiry_is_kept_while_the_wall_clock_is_set)
     expect_expiry_at("a", WALL_MS + 10000);
 }
 
-TEST(a_follower_resumes_after_a_power_cut)
+TEST(a_subscriber_resumes_after_a_power_cut)
 {
     struct varve_changes *changes = NULL;
     struct varve_change change = {0};

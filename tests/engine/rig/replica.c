@@ -28,7 +28,7 @@ static void range_read(struct replica *replica, const struct varve_snapshot *sna
     varve_iterator_free(it);
 }
 
-static enum varve_status follower_open(struct replica *replica, bool resumes)
+static enum varve_status subscriber_open(struct replica *replica, bool resumes)
 {
     const struct varve_changes_options options = {
         .interest = {.start = replica->start,
@@ -60,11 +60,11 @@ enum varve_status replica_attach(struct replica *replica, struct varve_db *db)
 {
     replica->db = db;
     const enum varve_status status =
-        replica->history != 0 ? follower_open(replica, true) : VARVE_OK;
+        replica->history != 0 ? subscriber_open(replica, true) : VARVE_OK;
     if (replica->changes != NULL)
         return status;
     must(status == VARVE_OK || status == VARVE_HISTORY_GONE || status == VARVE_HISTORY_CHANGED);
-    must_ok(follower_open(replica, false));
+    must_ok(subscriber_open(replica, false));
     begin_again(replica);
     return status;
 }

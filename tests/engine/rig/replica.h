@@ -1,6 +1,6 @@
 /*
- * tests/engine/rig/replica.h: a copy of a range of a store, kept in step by a follower, as a client
- * would keep it. It outlives the store's handle. Wrong results fail the test.
+ * tests/engine/rig/replica.h: a copy of a range of a store, kept in step by a subscriber, as a
+ * client would keep it. It outlives the store's handle. Wrong results fail the test.
  */
 #ifndef TESTS_ENGINE_RIG_REPLICA_H
 #define TESTS_ENGINE_RIG_REPLICA_H

@@ -54,7 +54,7 @@ enum varve_status rig_delete_range(struct varve_db *db, const char *start, const
 void rig_expect(struct varve_db *db, const char *key, const char *value);
 
 struct varve_stats rig_stats(struct varve_db *db);
-/* Opens and closes a follower, so that flushed segments are kept from now on. */
+/* Opens and closes a subscriber, so that flushed segments are kept from now on. */
 void rig_use_feed(struct varve_db *db);
 
 /* Runs background jobs until none is left. */

@@ -84,7 +84,7 @@ static enum varve_status write_frame(struct commit_env *env, const struct commit
     for (struct varve_write_request *r = group->requests.first; r != NULL; r = r->next) {
         struct batch_reader reader = {0};
         struct batch_op op = {0};
-        if (pending_of(r)->verdict != COMMIT_ACCEPTED)
+        if (pending_of(r)->decision != COMMIT_ACCEPTED)
             continue;
         must_ok(batch_reader_init(&reader, pending_of(r)->sealed.bytes));
         must_ok(batch_reader_next(&reader, &op));
@@ -104,7 +104,7 @@ static void publish(struct commit_env *env, const struct commit_group *group)
     for (struct varve_write_request *r = group->requests.first; r != NULL; r = r->next) {
         struct batch_reader reader = {0};
         struct batch_op op = {0};
-        if (pending_of(r)->verdict != COMMIT_ACCEPTED)
+        if (pending_of(r)->decision != COMMIT_ACCEPTED)
             continue;
         r->revision = ++sequence;
         must_ok(memtable_reserve(world->memtable, 1, pending_of(r)->sealed.entry_bytes));

@@ -23,8 +23,8 @@ static void begin_blocked_put(const char *target)
         sleep_us(500);
 }
 
-/* The commit lasts more than LINGER_TURNS iterations of the event loop, so the loop suspends the
- * connection. The client must still get its response. */
+/* The commit lasts more than LINGER_ITERATIONS iterations of the event loop, so the loop suspends
+ * the connection. The client must still get its response. */
 TEST(slow_commit_is_answered)
 {
     begin_blocked_put("/kv/late");

@@ -235,8 +235,8 @@ TEST(page_over_deleted_keys_does_not_block_the_loop)
     expect_response(200, "\"items\":[{\"key\":\"hot\"");
 }
 
-/* A page that takes several steps is charged as a response and as a long scan. While it waits in
- * line for either, it has no iterator. */
+/* A page that takes several steps is charged as a response and as a long scan. While it waits in a
+ * queue for either, it has no iterator. */
 TEST_LOOP(slow_page_waits_in_line, 0, 2)
 {
     const enum resource resource = _i == 0 ? RESOURCE_RESPONSES : RESOURCE_SCANS;

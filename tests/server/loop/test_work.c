@@ -31,36 +31,36 @@
 #define LARGE_COUNT 64u          /* three steps */
 #define MANY_COUNT 40000u        /* more than two steps */
 
-/* An item may begin with the last byte of a budget. A turn that writes reads its keys once more to
- * validate them, or copies its values once more into the batch. */
-#define TURN_MAX (2 * (WORK_TURN_BYTES + 2 * LARGE_BYTES))
+/* An item may begin with the last byte of a budget. A time slice that writes reads its keys once
+ * more to validate them, or copies its values once more into the batch. */
+#define TIME_SLICE_MAX (2 * (WORK_TIME_SLICE_BYTES + 2 * LARGE_BYTES))
 #define STEP_MAX (WORK_STEP_BYTES + 2 * LARGE_BYTES)
 
 /* Counters */
 
 static _Thread_local bool is_loop;
-static _Thread_local size_t counted; /* in this turn or step */
-static atomic_size_t largest_turn, comparisons;
+static _Thread_local size_t counted; /* in this time slice or step */
+static atomic_size_t largest_time_slice, comparisons;
 static size_t largest_step, steps;
 static size_t search_bytes; /* in the feed, one item is a search of so much log */
 
-/* What a turn does besides using the store. */
+/* What a time slice does besides using the store. */
 enum tally { REQUESTS, BYTES_SENT, TALLY_KINDS };
 static _Thread_local size_t tallies[TALLY_KINDS];
-static atomic_size_t most_tallies[TALLY_KINDS];
+static atomic_size_t max_tallies[TALLY_KINDS];
 
 static void tally_add(enum tally kind, size_t more)
 {
     tallies[kind] += more;
-    if (is_loop && tallies[kind] > atomic_load(&most_tallies[kind]))
-        atomic_store(&most_tallies[kind], tallies[kind]);
+    if (is_loop && tallies[kind] > atomic_load(&max_tallies[kind]))
+        atomic_store(&max_tallies[kind], tallies[kind]);
 }
 
 static void count(size_t bytes)
 {
     counted += WORK_ENTRY_BYTES + bytes;
-    if (is_loop && counted > atomic_load(&largest_turn))
-        atomic_store(&largest_turn, counted);
+    if (is_loop && counted > atomic_load(&largest_time_slice))
+        atomic_store(&largest_time_slice, counted);
 }
 
 #define WRAP(type, name, ...)                                                                      \
@@ -68,7 +68,7 @@ static void count(size_t bytes)
     type __wrap_##name(__VA_ARGS__);                                                               \
     type __wrap_##name(__VA_ARGS__)
 
-/* Each turn of an event loop begins by emptying its mailbox. */
+/* Each time slice of an event loop begins by emptying its mailbox. */
 WRAP(void, mailbox_take, struct mailbox *mailbox,
      void (*each)(void *, struct varve_write_request *), void *context)
 {
@@ -98,7 +98,7 @@ WRAP(enum MHD_Result, MHD_queue_response, struct MHD_Connection *connection, uns
     return __real_MHD_queue_response(connection, status, response);
 }
 
-/* Counts what the turn would have sent if the socket had taken all. */
+/* Counts what the time slice would have sent if the socket had taken all. */
 WRAP(ssize_t, transport_send, struct transport *transport, const void *data, size_t size)
 {
     ssize_t sent = __real_transport_send(transport, data, size);
@@ -237,8 +237,8 @@ static void fill_live(enum data data)
     fill(data, varve_expiry_after_ms(service_db(&service), 100000000));
 }
 
-/* Sends `request`, and runs jobs until the server has closed the connection. Fails if a turn or a
- * step has exceeded its budget. */
+/* Sends `request`, and runs jobs until the server has closed the connection. Fails if a time slice
+ * or a step has exceeded its budget. */
 static void converse(const char *address, const char *what)
 {
     static char buffer[1 << 16];
@@ -246,9 +246,9 @@ static void converse(const char *address, const char *what)
     uint64_t until_ms = monotonic_ms() + DEADLINE_S * 1000;
     client_open(&client, address);
     answer.bytes = largest_step = steps = 0;
-    atomic_store(&largest_turn, 0);
+    atomic_store(&largest_time_slice, 0);
     for (size_t kind = 0; kind < TALLY_KINDS; kind++)
-        atomic_store(&most_tallies[kind], 0);
+        atomic_store(&max_tallies[kind], 0);
     for (ssize_t size = -1, sent = 0; size != 0;) {
         size_t rest = request.bytes - (size_t)sent;
         size = send(client.fd, request.data + sent, rest, MSG_DONTWAIT | MSG_NOSIGNAL);
@@ -263,10 +263,11 @@ static void converse(const char *address, const char *what)
     http_client_close(&client);
     text_append(&answer, "", 1);
     request.bytes = 0;
-    ck_assert_msg(atomic_load(&largest_turn) <= TURN_MAX, "%s: a turn of %zu bytes", what,
-                  atomic_load(&largest_turn));
-    ck_assert_uint_le(atomic_load(&most_tallies[REQUESTS]), WORK_TURN_BYTES / WORK_ENTRY_BYTES);
-    ck_assert_uint_le(atomic_load(&most_tallies[BYTES_SENT]), 3 * WORK_TURN_BYTES);
+    ck_assert_msg(atomic_load(&largest_time_slice) <= TIME_SLICE_MAX, "%s: a turn of %zu bytes",
+                  what, atomic_load(&largest_time_slice));
+    ck_assert_uint_le(atomic_load(&max_tallies[REQUESTS]),
+                      WORK_TIME_SLICE_BYTES / WORK_ENTRY_BYTES);
+    ck_assert_uint_le(atomic_load(&max_tallies[BYTES_SENT]), 3 * WORK_TIME_SLICE_BYTES);
     ck_assert_msg(largest_step <= STEP_MAX + search_bytes, "%s: a step of %zu bytes", what,
                   largest_step);
 }
@@ -558,13 +559,13 @@ TEST(pipelines_of_refused_requests_take_turns)
     for (unsigned i = 0; i < MANY_COUNT; i++)
         text_append(&request, "x\n\n", 3);
     (void)run_commands("unknown commands and empty lines");
-    ck_assert_uint_gt(atomic_load(&most_tallies[REQUESTS]), 0);
+    ck_assert_uint_gt(atomic_load(&max_tallies[REQUESTS]), 0);
     for (unsigned i = 0; i < 1000; i++)
         text_append_request(&request, "GET", "/x", NULL, NULL, 0);
     text_format(&request, "GET /x HTTP/1.0\r\n\r\n");
     converse(loop_address, "unknown paths");
-    ck_assert_uint_gt(atomic_load(&most_tallies[REQUESTS]), 0);
-    ck_assert_uint_le(atomic_load(&most_tallies[REQUESTS]), 4);
+    ck_assert_uint_gt(atomic_load(&max_tallies[REQUESTS]), 0);
+    ck_assert_uint_le(atomic_load(&max_tallies[REQUESTS]), 4);
 }
 
 TEST(pattern_is_matched_in_steps)
@@ -699,8 +700,8 @@ TEST(paused_requests_need_room_in_the_memory_budgets)
     struct reservation others = {0};
     struct text body = {0};
     fill_live(LARGE);
-    quotas_set_limit(&service.quotas, RESOURCE_BODIES, WORK_TURN_BYTES);
-    quota_set(&service.quotas, RESOURCE_BODIES, "", &others, WORK_TURN_BYTES);
+    quotas_set_limit(&service.quotas, RESOURCE_BODIES, WORK_TIME_SLICE_BYTES);
+    quota_set(&service.quotas, RESOURCE_BODIES, "", &others, WORK_TIME_SLICE_BYTES);
     atomic_store(&service.request_timeout_ms, 1);
     add_line("MULTI");
     for (unsigned i = 0; i < LARGE_COUNT; i++) {
@@ -710,7 +711,7 @@ TEST(paused_requests_need_room_in_the_memory_budgets)
     add_line("EXEC\r\nSTRLEN k00000");
     ck_assert_ptr_nonnull(
         strstr(run_commands("EXEC"), "(bodies_in_flight_bytes) is reached\r\n:204800\r\n"));
-    ck_assert_uint_eq(steps, 2); /* one before its wait in line, and one after it */
+    ck_assert_uint_eq(steps, 2); /* one before its wait in a queue, and one after it */
     quota_reduce(&service.quotas, RESOURCE_BODIES, &others, 0);
 
     text_append(&body, "", 1);

@@ -1,4 +1,4 @@
-foreach name : ['clock', 'fetch', 'grpc', 'queue', 'room', 'trim']
+foreach name : ['clock', 'snapshot_transfer', 'grpc', 'queue', 'headroom', 'trim']
   test('unit-cluster-' + name,
     executable('test_cluster_' + name, 'test_' + name + '.c',
       dependencies: [cluster_parts_dep, testlib_dep]),

@@ -53,15 +53,15 @@ static Record__Batch *payload_batch(size_t index)
     return (Record__Batch *)(void *)payload.batches.data + index;
 }
 
-/* Starts the next entry in this lane, and returns the number of its batches. */
-static size_t take_in(size_t lane)
+/* Starts the next entry in this channel, and returns the number of its batches. */
+static size_t take_in(size_t channel)
 {
-    ck_ok(queue_take(&queue, lane, now_ms, &payload));
+    ck_ok(queue_take(&queue, channel, now_ms, &payload));
     number = queue.last_number;
     return payload.batches.size / sizeof(Record__Batch);
 }
 
-/* The same in lane 0, for an entry that is in the log at once. */
+/* The same in channel 0, for an entry that is in the log at once. */
 static size_t take(void)
 {
     const size_t count = take_in(0);
@@ -256,7 +256,7 @@ TEST(small_writes_pass_one_that_does_not_fit_and_that_is_first_in_the_next)
     pass(TIMEOUT_MS);
 }
 
-TEST(each_lane_gets_the_results_of_its_own_entry)
+TEST(each_channel_gets_the_results_of_its_own_entry)
 {
     struct varve_write_request *first = add(10, 0, false);
     take_in(0);
@@ -286,13 +286,13 @@ TEST(no_request_can_overtake_a_write_of_unknown_outcome)
     ck_assert(status_of(write) == VARVE_OK && status_of(barrier) == VARVE_OK);
 }
 
-TEST(a_further_lane_waits_for_a_full_entry_or_a_moment)
+TEST(a_further_channel_waits_for_a_full_entry_or_a_moment)
 {
-    queue.last_open_lane = 1;
+    queue.last_open_channel = 1;
     add(10, 0, false);
     take_in(0);
     add(10, 0, false);
-    ck_assert_uint_eq(queue_next_lane(&queue), 1);
+    ck_assert_uint_eq(queue_next_channel(&queue), 1);
     ck_assert_uint_eq(queue_due_ms(&queue, now_ms), now_ms + QUEUE_GATHER_MS);
     add(ENTRY_BYTES, 0, false);
     ck_assert_uint_eq(queue_due_ms(&queue, now_ms), now_ms);
@@ -301,27 +301,27 @@ TEST(a_further_lane_waits_for_a_full_entry_or_a_moment)
     pass(TIMEOUT_MS);
 }
 
-TEST(fast_responses_open_lanes_and_slow_ones_close_them)
+TEST(fast_responses_open_channels_and_slow_ones_close_them)
 {
-    for (size_t i = 0; i < 2 * LOG_LANES; i++)
+    for (size_t i = 0; i < 2 * LOG_PROPOSAL_CHANNELS; i++)
         queue_responded(&queue, 0, 30, 250);
-    ck_assert_uint_eq(queue.last_open_lane, 1);
-    for (size_t i = 0; i < 2 * LOG_LANES; i++)
-        queue_responded(&queue, queue.last_open_lane, 70, 250);
-    ck_assert_uint_eq(queue.last_open_lane, LOG_LANES - 1);
+    ck_assert_uint_eq(queue.last_open_channel, 1);
+    for (size_t i = 0; i < 2 * LOG_PROPOSAL_CHANNELS; i++)
+        queue_responded(&queue, queue.last_open_channel, 70, 250);
+    ck_assert_uint_eq(queue.last_open_channel, LOG_PROPOSAL_CHANNELS - 1);
 
     queue_responded(&queue, 0, 71, 250);
     queue_responded(&queue, 0, 60, 100);
-    ck_assert_uint_eq(queue.last_open_lane, LOG_LANES - 3);
+    ck_assert_uint_eq(queue.last_open_channel, LOG_PROPOSAL_CHANNELS - 3);
     queue_failed(&queue);
-    ck_assert_uint_eq(queue.last_open_lane, 0);
+    ck_assert_uint_eq(queue.last_open_channel, 0);
 }
 
 TEST(the_wait_follows_the_distance_but_leaves_time_for_further_attempts)
 {
     queue.timeout_ms = 5000;
     ck_assert_uint_eq(queue_wait_after_response(&queue, 0, 200, 250), 250); /* it was not alone */
-    queue.lanes[0].is_alone = true;
+    queue.channels[0].is_alone = true;
     ck_assert_uint_eq(queue_wait_after_response(&queue, 0, 200, 500), 1000);
     ck_assert_uint_eq(queue_wait_after_response(&queue, 0, 900, 1000), 1000);
     ck_assert_uint_eq(queue_wait_after_response(&queue, 0, 600, 2000), 1000);
@@ -341,9 +341,9 @@ TEST(timeouts_lengthen_the_wait_once_an_election_would_be_over)
     ck_assert_uint_eq(queue_wait_after_timeout(&queue, 500), 1000);
 }
 
-TEST(the_allowance_is_for_all_lanes_together)
+TEST(the_write_quota_is_for_all_channels_together)
 {
-    queue.allowance_bytes = 100;
+    queue.write_quota_bytes = 100;
     add(60, 0, false);
     take_in(1);
     const uint64_t first = number;
@@ -389,9 +389,9 @@ TEST(sums_give_way_to_a_transaction_of_their_own_node)
     ck_assert_uint_eq(commit(), 1);
 }
 
-TEST(puts_stay_within_the_allowance_and_deletes_pass)
+TEST(puts_stay_within_the_write_quota_and_deletes_pass)
 {
-    queue.allowance_bytes = 100;
+    queue.write_quota_bytes = 100;
     ck_status(status_of(add(101, 0, false)), VARVE_NO_SPACE);
     add(60, 0, false);
     struct varve_write_request *waits = add(10, 0, false);
@@ -400,7 +400,7 @@ TEST(puts_stay_within_the_allowance_and_deletes_pass)
     add(500, 0, true);
     ck_assert_uint_eq(commit(), 2);
 
-    queue.allowance_bytes = 50;
+    queue.write_quota_bytes = 50;
     ck_assert_uint_eq(queue_due_ms(&queue, now_ms), UINT64_MAX);
     struct requests finished = {0};
     queue_refuse_puts(&queue, &finished);

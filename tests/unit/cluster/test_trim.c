@@ -13,8 +13,8 @@ static uint64_t trim(bool is_too_large, size_t count, const int *revisions)
     for (size_t i = 0; i < count; i++)
         nodes.at[i] = (struct log_node){.listed.synced_version = revisions[i] > 0,
                                         .needed_revision = (uint64_t)abs(revisions[i])};
-    uint64_t first = keeper_trim_revision(&nodes, is_too_large, &majority);
-    uint64_t second = keeper_trim_revision(&nodes, is_too_large, &majority);
+    uint64_t first = maintenance_trim_revision(&nodes, is_too_large, &majority);
+    uint64_t second = maintenance_trim_revision(&nodes, is_too_large, &majority);
     ck_assert_uint_le(first, second);
     return second;
 }
@@ -55,7 +55,7 @@ TEST(a_node_that_syncs_a_moment_later_is_not_left_out)
         for (size_t i = 0; i < nodes.count; i++)
             nodes.at[i] = (struct log_node){.listed.synced_version = 1,
                                             .needed_revision = i == 0 ? head - 500 : head};
-        ck_assert_uint_eq(keeper_trim_revision(&nodes, true, &majority), head - 500);
+        ck_assert_uint_eq(maintenance_trim_revision(&nodes, true, &majority), head - 500);
     }
 }
 
@@ -64,9 +64,9 @@ TEST(the_log_is_kept_for_a_fetch_until_puts_would_be_refused)
     static struct log_nodes nodes = {
         .at = {{.needed_revision = 5}, {.needed_revision = 20, .makes_progress = true}},
         .count = 2};
-    ck_assert_uint_eq(keeper_spared_revision(&nodes, 20, 3000, 1000), 20);
-    ck_assert_uint_eq(keeper_spared_revision(&nodes, 20, 3001, 1000), UINT64_MAX);
-    ck_assert_uint_eq(keeper_spared_revision(&nodes, 21, 2000, 1000), UINT64_MAX);
+    ck_assert_uint_eq(maintenance_spared_revision(&nodes, 20, 3000, 1000), 20);
+    ck_assert_uint_eq(maintenance_spared_revision(&nodes, 20, 3001, 1000), UINT64_MAX);
+    ck_assert_uint_eq(maintenance_spared_revision(&nodes, 21, 2000, 1000), UINT64_MAX);
     nodes.at[1].is_silent = true;
-    ck_assert_uint_eq(keeper_spared_revision(&nodes, 20, 2000, 1000), UINT64_MAX);
+    ck_assert_uint_eq(maintenance_spared_revision(&nodes, 20, 2000, 1000), UINT64_MAX);
 }

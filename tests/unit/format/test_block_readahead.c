@@ -8,11 +8,11 @@
 #include "support.h"
 
 #define BLOCK_BYTES 4096u
-#define BLOCKS_LEAST 100u
+#define BLOCKS_MIN 100u
 
 static struct fixture f;
 static uint64_t accounted_blocks, accounted_bytes;
-static int64_t held_bytes, held_bytes_most;
+static int64_t held_bytes, held_bytes_max;
 
 static void account(struct block_fetcher *fetcher, uint64_t blocks, uint64_t bytes,
                     int64_t more_held)
@@ -20,7 +20,7 @@ static void account(struct block_fetcher *fetcher, uint64_t blocks, uint64_t byt
     accounted_blocks += blocks;
     accounted_bytes += bytes;
     held_bytes += more_held;
-    held_bytes_most = held_bytes > held_bytes_most ? held_bytes : held_bytes_most;
+    held_bytes_max = held_bytes > held_bytes_max ? held_bytes : held_bytes_max;
 }
 
 static void setup(enum compression compression)
@@ -37,7 +37,7 @@ static void setup(enum compression compression)
     table_open(&f);
     f.fetcher.base.account = account;
     accounted_blocks = accounted_bytes = 0;
-    held_bytes = held_bytes_most = 0;
+    held_bytes = held_bytes_max = 0;
 }
 
 static void teardown(void)
@@ -71,22 +71,22 @@ TEST_LOOP(scan_of_a_whole_table, 0, 2)
 {
     setup(_i == 0 ? COMPRESSION_NONE : COMPRESSION_LZ4);
     const size_t blocks = sstable_reader_index(f.reader)->count;
-    ck_assert_uint_ge(blocks, BLOCKS_LEAST);
+    ck_assert_uint_ge(blocks, BLOCKS_MIN);
     struct entry_iterator *it = iterator();
     it->ops->seek_first(it);
     ck_goes_on(it, 0);
     ck_assert_uint_eq(f.fetcher.fetched + accounted_blocks, blocks);
     if (_i == 0) { /* skipped for LZ4, which shrinks the table to a tenth of its size */
         ck_assert_uint_le(f.fetcher.fetched, blocks / 5);
-        ck_assert_int_gt(held_bytes_most, 64 << 10);
+        ck_assert_int_gt(held_bytes_max, 64 << 10);
     }
     ck_assert_uint_gt(accounted_bytes, 0);
     /* Reads into the readahead buffer issue prefetch hints, as block fetches do. */
     uint64_t advices = 0, advised = 0;
     fault_env_advices(f.fault, &advices, &advised);
     ck_assert_uint_ge(advised, accounted_bytes);
-    ck_assert_int_gt(held_bytes_most, 0);
-    ck_assert_int_le(held_bytes_most, 128 << 10);
+    ck_assert_int_gt(held_bytes_max, 0);
+    ck_assert_int_le(held_bytes_max, 128 << 10);
     entry_iterator_free(it);
     teardown();
 }

@@ -176,13 +176,13 @@ TEST(large_frames_and_zero_fill)
 {
     struct fixture f;
     fixture_open(&f);
-    ck_assert_uint_eq(f.writer.written_until, WAL_BYTES_LEAST);
-    ck_ok(frame_put(&f.writer, 1, 1, WAL_BYTES_LEAST));
-    ck_assert_uint_eq(f.writer.written_until, 2 * WAL_BYTES_LEAST); /* the file size doubles */
-    ck_ok(frame_put(&f.writer, 2, 1, WAL_BYTES_LEAST));
-    ck_assert_uint_eq(f.writer.written_until, 4 * WAL_BYTES_LEAST);
+    ck_assert_uint_eq(f.writer.written_until, WAL_BYTES_MIN);
+    ck_ok(frame_put(&f.writer, 1, 1, WAL_BYTES_MIN));
+    ck_assert_uint_eq(f.writer.written_until, 2 * WAL_BYTES_MIN); /* the file size doubles */
+    ck_ok(frame_put(&f.writer, 2, 1, WAL_BYTES_MIN));
+    ck_assert_uint_eq(f.writer.written_until, 4 * WAL_BYTES_MIN);
     wal_writer_trim(&f.writer);
-    ck_assert_uint_eq(f.writer.written_until, 3 * WAL_BYTES_LEAST);
+    ck_assert_uint_eq(f.writer.written_until, 3 * WAL_BYTES_MIN);
     ck_ok(frame_put(&f.writer, 3, 1, 2 * STEP_BYTES)); /* larger than a preallocation step */
     ck_assert_uint_eq(f.writer.written_until, f.writer.offset);
     uint64_t bytes = 0;

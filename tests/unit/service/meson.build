@@ -6,7 +6,7 @@ service_tests = {
   'config': ['authority', 'config', 'config_field', 'config_value', 'file_budget',
     'memory_budget', 'tokens'],
   'log': ['log_writer', 'logger'],
-  'core': ['driver', 'quota'],
+  'core': ['scheduler', 'quota'],
   'net': ['connection', 'event_loop', 'transport'],
   'message': ['browser', 'entity_tag', 'fields', 'headers', 'problem', 'query', 'target'],
   'body': ['batch_body', 'request_body', 'response_body'],

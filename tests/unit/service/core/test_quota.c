@@ -68,7 +68,7 @@ static void end(struct request *request)
     quota_reduce(&quotas, BODIES, &request->held, 0);
 }
 
-/* Returns how much the token gets. Its last request stays in line. */
+/* Returns how much the token gets. Its last request stays in a wait queue. */
 static size_t take_all(const char *token)
 {
     size_t taken = 0;

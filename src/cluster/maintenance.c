@@ -1,6 +1,6 @@
 /*
  * The thread that looks after the cluster, once a second: it reads the records of all nodes,
- * compares their hashes with its own, trims the log, and measures the room for puts. No
+ * compares their hashes with its own, trims the log, and measures the headroom for puts. No
  * request waits for it, so its failures do not move the node to another member.
  */
 #include "base/minmax.h"
@@ -16,13 +16,14 @@
 #define BUSY_TRIM_EVERY_MS 2000u /* while etcd holds over a quarter of keep_bytes */
 #define RETURN_EVERY_MS 10000u
 #define LOG_FULL_FACTOR 4u
-#define LOG_SPARED_FACTOR 3u /* less, so that a fetch is given up before puts are refused */
+#define LOG_SPARED_FACTOR                                                                          \
+    3u /* less, so that a snapshot transfer is given up before puts are refused */
 #define MARGIN_DIVISOR 20u
 #define MARGIN_BYTES_MAX ((uint64_t)1 << 30)
 #define REFUSAL_SHOWN_MS 10000u /* long enough for all nodes to see it in this one's record */
 #define RECLAIM_MS 30000u       /* after a shortage, so that it does not return with the next put */
 
-struct keeper {
+struct maintenance {
     struct link link;
     struct cluster *cluster;
     struct log_nodes nodes;
@@ -70,8 +71,8 @@ static uint64_t log_bytes_limit(const struct cluster *cluster)
     return LOG_FULL_FACTOR * cluster->options.keep_bytes;
 }
 
-uint64_t keeper_spared_revision(const struct log_nodes *nodes, uint64_t trimmed_revision,
-                                uint64_t log_bytes, uint64_t keep_bytes)
+uint64_t maintenance_spared_revision(const struct log_nodes *nodes, uint64_t trimmed_revision,
+                                     uint64_t log_bytes, uint64_t keep_bytes)
 {
     uint64_t revision = UINT64_MAX;
     if (log_bytes > LOG_SPARED_FACTOR * keep_bytes)
@@ -85,36 +86,39 @@ uint64_t keeper_spared_revision(const struct log_nodes *nodes, uint64_t trimmed_
     return revision;
 }
 
-static uint64_t spared_revision(const struct keeper *keeper)
+static uint64_t spared_revision(const struct maintenance *maintenance)
 {
-    return keeper_spared_revision(&keeper->nodes, keeper->trimmed_revision, keeper->log_bytes,
-                                  keeper->cluster->options.keep_bytes);
+    return maintenance_spared_revision(&maintenance->nodes, maintenance->trimmed_revision,
+                                       maintenance->log_bytes,
+                                       maintenance->cluster->options.keep_bytes);
 }
 
-static void publish_nodes(struct keeper *keeper)
+static void publish_nodes(struct maintenance *maintenance)
 {
-    struct cluster *cluster = keeper->cluster;
+    struct cluster *cluster = maintenance->cluster;
     uint64_t seen_at_ms[CLUSTER_NODES_MAX] = {0};
     mutex_lock(&cluster->mu.lock);
-    for (size_t i = 0; i < keeper->nodes.count; i++) {
+    for (size_t i = 0; i < maintenance->nodes.count; i++) {
         seen_at_ms[i] = monotonic_ms();
         for (size_t old = 0; old < cluster->mu.nodes.count; old++) {
-            if (cluster->mu.nodes.at[old].revision == keeper->nodes.at[i].revision)
+            if (cluster->mu.nodes.at[old].revision == maintenance->nodes.at[i].revision)
                 seen_at_ms[i] = cluster->mu.seen_at_ms[old];
         }
-        keeper->nodes.at[i].is_silent = node_is_silent(cluster, monotonic_ms() - seen_at_ms[i]);
+        maintenance->nodes.at[i].is_silent =
+            node_is_silent(cluster, monotonic_ms() - seen_at_ms[i]);
     }
-    cluster->mu.nodes = keeper->nodes;
+    cluster->mu.nodes = maintenance->nodes;
     memcpy(cluster->mu.seen_at_ms, seen_at_ms, sizeof seen_at_ms);
-    cluster->mu.stats.log_bytes = keeper->log_bytes;
+    cluster->mu.stats.log_bytes = maintenance->log_bytes;
     cluster->mu.stats.log_bytes_limit = log_bytes_limit(cluster);
-    room_set_nodes(&cluster->mu.room, &keeper->nodes);
-    cluster->mu.queue.is_slowed =
-        keeper->log_bytes > cluster->options.keep_bytes && spared_revision(keeper) != UINT64_MAX;
+    headroom_set_nodes(&cluster->mu.headroom, &maintenance->nodes);
+    cluster->mu.queue.is_slowed = maintenance->log_bytes > cluster->options.keep_bytes &&
+                                  spared_revision(maintenance) != UINT64_MAX;
     mutex_unlock(&cluster->mu.lock);
 }
 
-uint64_t keeper_trim_revision(const struct log_nodes *nodes, bool is_too_large, uint64_t *majority)
+uint64_t maintenance_trim_revision(const struct log_nodes *nodes, bool is_too_large,
+                                   uint64_t *majority)
 {
     uint64_t lowest = UINT64_MAX, highest = 0, second = 0;
     for (const struct log_node *node = nodes->at; node < nodes->at + nodes->count; node++) {
@@ -129,23 +133,25 @@ uint64_t keeper_trim_revision(const struct log_nodes *nodes, bool is_too_large, 
     return min_u64(*majority, is_too_large ? max_u64(lowest, before) : lowest);
 }
 
-static enum varve_status trim_if_due(struct keeper *keeper)
+static enum varve_status trim_if_due(struct maintenance *maintenance)
 {
-    struct cluster *cluster = keeper->cluster;
+    struct cluster *cluster = maintenance->cluster;
     uint64_t keep_bytes = cluster->options.keep_bytes, now_ms = monotonic_ms();
-    uint64_t every_ms = keeper->log_bytes > keep_bytes / 4 ? BUSY_TRIM_EVERY_MS : TRIM_EVERY_MS;
-    if (now_ms < keeper->trimmed_ms + every_ms)
+    uint64_t every_ms =
+        maintenance->log_bytes > keep_bytes / 4 ? BUSY_TRIM_EVERY_MS : TRIM_EVERY_MS;
+    if (now_ms < maintenance->trimmed_ms + every_ms)
         return VARVE_OK;
-    keeper->trimmed_ms = now_ms;
-    uint64_t revision =
-        keeper_trim_revision(&keeper->nodes, keeper->log_bytes > keep_bytes, &keeper->majority);
-    revision = min_u64(revision, spared_revision(keeper));
-    if (revision <= keeper->trimmed_revision)
+    maintenance->trimmed_ms = now_ms;
+    uint64_t revision = maintenance_trim_revision(
+        &maintenance->nodes, maintenance->log_bytes > keep_bytes, &maintenance->majority);
+    revision = min_u64(revision, spared_revision(maintenance));
+    if (revision <= maintenance->trimmed_revision)
         return VARVE_OK;
-    enum varve_status status = log_trim(&keeper->link.channel, revision, now_ms + NODE_CALL_MS);
+    enum varve_status status =
+        log_trim(&maintenance->link.channel, revision, now_ms + NODE_CALL_MS);
     if (status != VARVE_OK)
         return status;
-    keeper->trimmed_revision = revision;
+    maintenance->trimmed_revision = revision;
     mutex_lock(&cluster->mu.lock);
     cluster->mu.stats.trims++;
     mutex_unlock(&cluster->mu.lock);
@@ -161,7 +167,7 @@ static uint64_t margin_bytes(const struct cluster *cluster)
     return min_u64(total_bytes / MARGIN_DIVISOR, MARGIN_BYTES_MAX);
 }
 
-void keeper_measure_room(struct cluster *cluster)
+void maintenance_measure_headroom(struct cluster *cluster)
 {
     struct varve_db *db = atomic_load(&cluster->db);
     struct varve_position position = {0};
@@ -169,113 +175,115 @@ void keeper_measure_room(struct cluster *cluster)
     /* The position comes first. An entry that is applied in between then counts twice, not never.
      */
     varve_replica_position(db, &position, NULL);
-    uint64_t bytes = left_of(varve_replica_room_bytes(db), margin_bytes(cluster));
+    uint64_t bytes = left_of(varve_replica_headroom_bytes(db), margin_bytes(cluster));
 
     const bool shares_disk = members_share_disk(cluster->options.members);
     mutex_lock(&cluster->mu.lock);
     if (shares_disk)
         bytes = left_of(bytes, left_of(log_bytes_limit(cluster), cluster->mu.stats.log_bytes));
-    cluster->mu.space.room_bytes = bytes;
-    cluster->mu.space.room_version = position.version;
-    room_set_own(&cluster->mu.room, position.version, bytes);
+    cluster->mu.space.headroom_bytes = bytes;
+    cluster->mu.space.headroom_version = position.version;
+    headroom_set_own(&cluster->mu.headroom, position.version, bytes);
     node_admit_locked(cluster);
     mutex_unlock(&cluster->mu.lock);
 }
 
-/* Measures the room, and has garbage removed if there is too little. */
-static void check_room(struct keeper *keeper)
+/* Measures the headroom, and has garbage removed if there is too little. */
+static void check_headroom(struct maintenance *maintenance)
 {
-    struct cluster *cluster = keeper->cluster;
+    struct cluster *cluster = maintenance->cluster;
     struct requests finished = {0};
     const uint64_t now_ms = monotonic_ms();
-    keeper_measure_room(cluster);
+    maintenance_measure_headroom(cluster);
 
     mutex_lock(&cluster->mu.lock);
     queue_refuse_puts(&cluster->mu.queue, &finished);
     if (cluster->mu.queue.refused_bytes > 0)
-        keeper->refused_ms = now_ms;
-    if (cluster->mu.queue.refused_bytes > 0 || now_ms > keeper->refused_ms + REFUSAL_SHOWN_MS)
+        maintenance->refused_ms = now_ms;
+    if (cluster->mu.queue.refused_bytes > 0 || now_ms > maintenance->refused_ms + REFUSAL_SHOWN_MS)
         cluster->mu.space.refused_bytes = cluster->mu.queue.refused_bytes;
     cluster->mu.queue.refused_bytes = 0;
-    const uint64_t allowance_bytes = room_own_allowance(&cluster->mu.room);
-    const uint64_t room_bytes = cluster->mu.space.room_bytes;
+    const uint64_t write_quota_bytes = headroom_own_write_quota(&cluster->mu.headroom);
+    const uint64_t headroom_bytes = cluster->mu.space.headroom_bytes;
     mutex_unlock(&cluster->mu.lock);
     requests_deliver(&finished);
 
     /* Another node may have refused a put because of this one's disk. */
-    bool is_short = allowance_bytes == 0;
-    for (size_t i = 0; i < keeper->nodes.count; i++) {
-        const struct log_node *node = &keeper->nodes.at[i];
-        if (!node->is_silent && node->refused_bytes > allowance_bytes)
+    bool is_short = write_quota_bytes == 0;
+    for (size_t i = 0; i < maintenance->nodes.count; i++) {
+        const struct log_node *node = &maintenance->nodes.at[i];
+        if (!node->is_silent && node->refused_bytes > write_quota_bytes)
             is_short = true;
     }
     if (is_short)
-        keeper->reclaims_until_ms = now_ms + RECLAIM_MS;
-    atomic_store(&cluster->reclaims, is_short || (now_ms < keeper->reclaims_until_ms &&
-                                                  room_bytes < margin_bytes(cluster)));
+        maintenance->reclaims_until_ms = now_ms + RECLAIM_MS;
+    atomic_store(&cluster->reclaim_requested,
+                 is_short || (now_ms < maintenance->reclaims_until_ms &&
+                              headroom_bytes < margin_bytes(cluster)));
 }
 
 /* Moves the node back to the nearest member once that has a quorum again. */
-static void return_if_due(struct keeper *keeper)
+static void return_if_due(struct maintenance *maintenance)
 {
-    struct cluster *cluster = keeper->cluster;
-    struct grpc_channel *channel = &keeper->link.channel;
-    uint64_t member_index = keeper->link.member_index, now_ms = monotonic_ms();
+    struct cluster *cluster = maintenance->cluster;
+    struct grpc_channel *channel = &maintenance->link.channel;
+    uint64_t member_index = maintenance->link.member_index, now_ms = monotonic_ms();
     const size_t count = atomic_load(&cluster->member_count), member = member_index % count;
     if (member == 0)
-        keeper->returned_ms = now_ms;
-    if (now_ms < keeper->returned_ms + RETURN_EVERY_MS)
+        maintenance->returned_ms = now_ms;
+    if (now_ms < maintenance->returned_ms + RETURN_EVERY_MS)
         return;
-    keeper->returned_ms = now_ms;
-    if (link_connect_to(&keeper->link, 0, QUEUE_WAIT_MS_MIN) == VARVE_OK &&
-        log_read_nodes(channel, monotonic_ms() + QUEUE_WAIT_MS_MIN, &keeper->nodes) == VARVE_OK)
+    maintenance->returned_ms = now_ms;
+    if (link_connect_to(&maintenance->link, 0, QUEUE_WAIT_MS_MIN) == VARVE_OK &&
+        log_read_nodes(channel, monotonic_ms() + QUEUE_WAIT_MS_MIN, &maintenance->nodes) ==
+            VARVE_OK)
         atomic_compare_exchange_strong(&cluster->member_index, &member_index,
                                        member_index - member + count);
     grpc_close(channel);
 }
 
-static enum varve_status run_round(struct keeper *keeper)
+static enum varve_status run_round(struct maintenance *maintenance)
 {
-    struct grpc_channel *channel = &keeper->link.channel;
+    struct grpc_channel *channel = &maintenance->link.channel;
     struct member_status member;
-    enum varve_status status = link_connect(&keeper->link, NODE_CALL_MS);
+    enum varve_status status = link_connect(&maintenance->link, NODE_CALL_MS);
     uint64_t until_ms = monotonic_ms() + NODE_CALL_MS;
     if (status == VARVE_OK)
-        status = log_read_nodes(channel, until_ms, &keeper->nodes);
+        status = log_read_nodes(channel, until_ms, &maintenance->nodes);
     if (status == VARVE_OK)
         status = admin_status(channel, until_ms, &member);
     if (status == VARVE_OK)
-        status = node_follow_format(keeper->cluster, &keeper->nodes);
+        status = node_follow_format(maintenance->cluster, &maintenance->nodes);
     if (status != VARVE_OK)
         return status;
 
-    keeper->log_bytes = member.used_bytes;
-    compare_hashes(keeper->cluster);
-    publish_nodes(keeper);
-    status = trim_if_due(keeper);
+    maintenance->log_bytes = member.used_bytes;
+    compare_hashes(maintenance->cluster);
+    publish_nodes(maintenance);
+    status = trim_if_due(maintenance);
     if (status == VARVE_OK)
-        return_if_due(keeper);
+        return_if_due(maintenance);
     return status;
 }
 
-void *keeper_main(void *context)
+void *maintenance_main(void *context)
 {
     struct cluster *cluster = context;
-    struct keeper keeper = {.cluster = cluster, .returned_ms = monotonic_ms()};
-    link_init(&keeper.link, cluster);
+    struct maintenance maintenance = {.cluster = cluster, .returned_ms = monotonic_ms()};
+    link_init(&maintenance.link, cluster);
     do {
         /* Before the claim, this may be another cluster's etcd. */
         enum varve_status status =
-            cluster_state(cluster) == CLUSTER_JOINING ? VARVE_OK : run_round(&keeper);
+            cluster_state(cluster) == CLUSTER_JOINING ? VARVE_OK : run_round(&maintenance);
         if (status != VARVE_OK)
-            grpc_close(&keeper.link.channel);
+            grpc_close(&maintenance.link.channel);
         if (status != VARVE_OK && status != VARVE_CANCELLED)
-            node_warn(cluster, "cannot read or trim etcd: %s", keeper.link.channel.error);
+            node_warn(cluster, "cannot read or trim etcd: %s", maintenance.link.channel.error);
         if (atomic_load(&cluster->db) != NULL)
-            check_room(&keeper);
+            check_headroom(&maintenance);
         checkpoints_tend(&cluster->checkpoints, monotonic_ms());
     } while (
         node_sleep(cluster, cluster_state(cluster) < CLUSTER_READY ? STARTING_ROUND_MS : ROUND_MS));
-    grpc_close(&keeper.link.channel);
+    grpc_close(&maintenance.link.channel);
     return NULL;
 }

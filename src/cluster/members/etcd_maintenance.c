@@ -91,7 +91,8 @@ static void find_foreign_hosts(struct members *members)
     for (size_t i = 0; i < hosts.count; i++) {
         struct host_answer answer;
         if (has_healthy_member(view, &hosts.at[i]) ||
-            host_ask(&members->options, &hosts.at[i], &members->stops, &answer, NULL) != VARVE_OK)
+            host_ask(&members->options, &hosts.at[i], &members->stop_requested, &answer, NULL) !=
+                VARVE_OK)
             continue;
 
         /* A machine that was removed may have joined another group since. */
@@ -113,7 +114,7 @@ static void find_foreign_hosts(struct members *members)
             view->foreign_url, members->options.name);
 }
 
-void care_for_cluster(struct members *members, struct contact *source)
+void maintain_etcd(struct members *members, struct contact *source)
 {
     if (members->view.cluster_id != 0)
         find_foreign_hosts(members);

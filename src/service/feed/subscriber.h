@@ -1,10 +1,10 @@
 /*
- * service/feed/follower.h: turns the store's change feed into the text of a response to
- * GET /changes. A follower accesses the store, but neither the request nor a clock. All functions
+ * service/feed/subscriber.h: turns the store's change feed into the text of a response to
+ * GET /changes. A subscriber accesses the store, but neither the request nor a clock. All functions
  * with a buf append to it, and may fail with VARVE_NO_MEMORY. For one thread at a time.
  */
-#ifndef SERVICE_FEED_FOLLOWER_H
-#define SERVICE_FEED_FOLLOWER_H
+#ifndef SERVICE_FEED_SUBSCRIBER_H
+#define SERVICE_FEED_SUBSCRIBER_H
 
 #include <stdbool.h>
 #include <stdint.h>
@@ -19,7 +19,7 @@
 #include "service/scan/scan.h"
 
 /* To initialize, zero the struct and set the first two members. */
-struct feed_follower {
+struct feed_subscriber {
     struct feed_query query;   /* owned */
     struct transaction reader; /* owned: `db` and `work` are set; holds the snapshot for `scan` */
 
@@ -35,28 +35,28 @@ struct feed_follower {
     bool has_change;
     bool in_commit; /* the last line had "more" */
     struct item_parts item;
-    struct buf *out; /* borrowed during follower_fill, which ends at `out_limit` */
+    struct buf *out; /* borrowed during subscriber_fill, which ends at `out_limit` */
     size_t out_limit;
 };
 
-void follower_deinit(struct feed_follower *follower); /* free its scan first */
+void subscriber_deinit(struct feed_subscriber *subscriber); /* free its scan first */
 
 /* Opens the store's feed, and fails like transaction_follow. `wake`, `may_hold` and their
  * `context` are as in struct varve_changes_options. An event stream whose position is refused
  * begins as if it had none. */
-MUST_CHECK enum varve_status follower_open(struct feed_follower *follower,
-                                           void (*wake)(void *context),
-                                           bool (*may_hold)(void *context, size_t bytes),
-                                           void *context);
+MUST_CHECK enum varve_status subscriber_open(struct feed_subscriber *subscriber,
+                                             void (*wake)(void *context),
+                                             bool (*may_hold)(void *context, size_t bytes),
+                                             void *context);
 
-static inline bool follower_needs_scan(const struct feed_follower *follower)
+static inline bool subscriber_needs_scan(const struct feed_subscriber *subscriber)
 {
-    return follower->query.initial && !follower->query.since.is_given;
+    return subscriber->query.initial && !subscriber->query.since.is_given;
 }
 
-/* Writes the beginning of the response. `scan` is a new one if follower_needs_scan, else NULL. */
-MUST_CHECK enum varve_status follower_begin(struct feed_follower *follower, struct scan *scan,
-                                            struct buf *out);
+/* Writes the beginning of the response. `scan` is a new one if subscriber_needs_scan, else NULL. */
+MUST_CHECK enum varve_status subscriber_begin(struct feed_subscriber *subscriber, struct scan *scan,
+                                              struct buf *out);
 
 /*
  * Writes about LIMIT_FEED_CHUNK_BYTES, within the budget of the work. A line may continue in the
@@ -66,17 +66,19 @@ MUST_CHECK enum varve_status follower_begin(struct feed_follower *follower, stru
  * VARVE_BUSY: `may_hold` has refused. Other statuses are those of transaction_next_change and of
  * scans.
  */
-MUST_CHECK enum varve_status follower_fill(struct feed_follower *follower, struct buf *out);
+MUST_CHECK enum varve_status subscriber_fill(struct feed_subscriber *subscriber, struct buf *out);
 
 /* Returns whether the text ends with a position, and so may continue with a later one. */
-bool follower_is_at_position(const struct feed_follower *follower);
+bool subscriber_is_at_position(const struct feed_subscriber *subscriber);
 
 /* Writes a "progress" line. Only at a position. */
-MUST_CHECK enum varve_status follower_progress(struct feed_follower *follower, struct buf *out);
+MUST_CHECK enum varve_status subscriber_progress(struct feed_subscriber *subscriber,
+                                                 struct buf *out);
 /* Writes the last line of a stream. Not inside a line. */
-MUST_CHECK enum varve_status follower_end_stream(struct feed_follower *follower,
-                                                 enum problem_code code, struct buf *out);
+MUST_CHECK enum varve_status subscriber_end_stream(struct feed_subscriber *subscriber,
+                                                   enum problem_code code, struct buf *out);
 /* Completes the document of a long poll, and closes the feed. Only at a position. */
-MUST_CHECK enum varve_status follower_end_poll(struct feed_follower *follower, struct buf *out);
+MUST_CHECK enum varve_status subscriber_end_poll(struct feed_subscriber *subscriber,
+                                                 struct buf *out);
 
 #endif

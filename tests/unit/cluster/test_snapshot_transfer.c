@@ -8,7 +8,7 @@
 #include <varve/varve.h>
 
 #include "cluster/checkpoints.h"
-#include "cluster/fetch.h"
+#include "cluster/snapshot_transfer.h"
 #include "format/replica.h"
 #include "must.h"
 #include "os/env.h"
@@ -30,9 +30,9 @@ static struct {
     _Atomic int lie;              /* about the manifest, which comes last */
     _Atomic(const char *) list;   /* replaces the true one */
     _Atomic(const char *) delays; /* for each request in turn: 'h' hangs, 'b' is busy */
-    atomic_bool stops;
+    atomic_bool stop_requested;
     _Atomic uint64_t bytes;
-    struct fetch fetch;
+    struct snapshot_transfer transfer;
 } peer;
 
 static void file_send(int fd, const char *id, const char *name)
@@ -47,7 +47,7 @@ static void file_send(int fd, const char *id, const char *name)
     dprintf(fd, "HTTP/1.1 200 OK\r\nConnection: close\r\nContent-Length: %" PRIu64 "\r\n\r\n",
             bytes);
     if (lie == SILENCE) {
-        peer.stops = true;
+        peer.stop_requested = true;
         (void)!read(fd, &(char){0}, 1);
     } else if (lie == LONG_FILE || lie == OTHER_BYTES) {
         (void)!write(fd, zeros, bytes);
@@ -126,9 +126,9 @@ static void setup(void)
     snprintf(peer.url, sizeof peer.url, "http://127.0.0.1:%u", ntohs(address.sin_port));
     ck_ok(thread_start(&peer.thread, serve, NULL));
     varve_stats_read(peer.db, &stats);
-    peer.fetch =
-        (struct fetch){peer.url, "", "", peer.new_dir, stats.history, &peer.stops, &peer.bytes};
-    peer.fetch.log = &log;
+    peer.transfer = (struct snapshot_transfer){
+        peer.url, "", "", peer.new_dir, stats.history, &peer.stop_requested, &peer.bytes};
+    peer.transfer.log = &log;
 }
 
 static void teardown(void)
@@ -153,15 +153,15 @@ static bool fetch_and_check(void)
 
     ck_status(store_open(peer.new_dir, false, &db), VARVE_NOT_FOUND);
     peer.bytes = 0;
-    ck_assert_msg(fetch_store(&peer.fetch, &error) == VARVE_OK, "%s", error.text);
+    ck_assert_msg(snapshot_transfer_run(&peer.transfer, &error) == VARVE_OK, "%s", error.text);
     ck_ok(store_open(peer.new_dir, false, &db));
-    ck_status(fetch_store(&peer.fetch, NULL), VARVE_LOCKED);
+    ck_status(snapshot_transfer_run(&peer.transfer, NULL), VARVE_LOCKED);
     ck_assert(varve_replica_position(db, &position, NULL) && position.version == 1);
     ck_ok(varve_get(db, S("a"), NULL, &value));
     ck_assert(value.revision == 1 && value.data.size == TABLE_BYTES);
     varve_value_release(&value);
     ck_ok(varve_close(db));
-    ck_status(fetch_store(&peer.fetch, NULL), VARVE_INVALID);
+    ck_status(snapshot_transfer_run(&peer.transfer, NULL), VARVE_INVALID);
     return peer.bytes > TABLE_BYTES;
 }
 
@@ -178,12 +178,12 @@ static enum varve_status table_damage(void *dir, const char *name)
 TEST(the_tables_of_a_discarded_store_are_kept_if_they_match)
 {
     struct varve_db *db = NULL;
-    ck_ok(fetch_probe(&peer.fetch, &(uint64_t){0}, NULL));
+    ck_ok(snapshot_transfer_probe(&peer.transfer, &(uint64_t){0}, NULL));
     ck_assert(fetch_and_check());
-    ck_ok(fetch_discard_store(peer.new_dir, NULL));
+    ck_ok(snapshot_transfer_discard_store(peer.new_dir, NULL));
     ck_status(varve_open(peer.new_dir, NULL, &db, NULL), VARVE_INVALID);
     ck_assert(!fetch_and_check());
-    ck_ok(fetch_discard_store(peer.new_dir, NULL));
+    ck_ok(snapshot_transfer_discard_store(peer.new_dir, NULL));
     ck_ok(env_list(env_posix(), peer.new_dir, table_damage, peer.new_dir));
     ck_assert(fetch_and_check());
 }
@@ -191,9 +191,10 @@ TEST(the_tables_of_a_discarded_store_are_kept_if_they_match)
 TEST_LOOP(a_failed_fetch_leaves_no_store_and_is_continued, SHORT_FILE, SILENCE + 1)
 {
     peer.lie = _i;
-    ck_status(fetch_store(&peer.fetch, NULL), _i == SILENCE ? VARVE_CANCELLED : VARVE_CORRUPT);
+    ck_status(snapshot_transfer_run(&peer.transfer, NULL),
+              _i == SILENCE ? VARVE_CANCELLED : VARVE_CORRUPT);
     peer.lie = HONEST;
-    peer.stops = false;
+    peer.stop_requested = false;
     ck_assert(!fetch_and_check());
 }
 
@@ -212,9 +213,9 @@ TEST(a_further_round_does_not_read_the_tables_of_the_last_one)
     struct varve_db *db = NULL;
     struct varve_position position = {0};
     unsigned rounds = 0;
-    peer.fetch.is_too_old = damage_after_the_first_round;
-    peer.fetch.context = &rounds;
-    ck_ok(fetch_store(&peer.fetch, NULL));
+    peer.transfer.is_too_old = damage_after_the_first_round;
+    peer.transfer.context = &rounds;
+    ck_ok(snapshot_transfer_run(&peer.transfer, NULL));
     ck_assert_uint_lt(peer.bytes, 2 * TABLE_BYTES);
 
     ck_ok(store_open(peer.new_dir, false, &db));
@@ -242,32 +243,32 @@ static const char *expected_delays;
 /* Waits briefly for a request that is going to hang, and otherwise as long as usual. */
 static void wait_choose(void *unused)
 {
-    peer.fetch.wait_ms = *expected_delays == 'h' ? 100 : 0;
+    peer.transfer.wait_ms = *expected_delays == 'h' ? 100 : 0;
     if (*expected_delays != '\0')
         expected_delays++;
 }
 
 TEST(a_node_stays_with_a_peer_that_is_at_work_on_a_checkpoint)
 {
-    peer.fetch.asks = wait_choose;
+    peer.transfer.before_request = wait_choose;
     peer.delays = expected_delays = "hbh";
-    ck_ok(fetch_probe(&peer.fetch, &(uint64_t){0}, NULL));
+    ck_ok(snapshot_transfer_probe(&peer.transfer, &(uint64_t){0}, NULL));
     ck_assert_str_eq(expected_delays, "");
 }
 
 TEST(a_peer_that_hangs_twice_in_a_row_is_given_up)
 {
-    peer.fetch.asks = wait_choose;
+    peer.transfer.before_request = wait_choose;
     peer.delays = expected_delays = "hh";
-    ck_assert_int_ne(fetch_probe(&peer.fetch, &(uint64_t){0}, NULL), VARVE_OK);
+    ck_assert_int_ne(snapshot_transfer_probe(&peer.transfer, &(uint64_t){0}, NULL), VARVE_OK);
     ck_assert_str_eq(expected_delays, "");
 }
 
 TEST(another_history_is_refused)
 {
-    peer.fetch.history++;
-    ck_status(fetch_store(&peer.fetch, NULL), VARVE_CORRUPT);
-    peer.fetch.history--;
+    peer.transfer.history++;
+    ck_status(snapshot_transfer_run(&peer.transfer, NULL), VARVE_CORRUPT);
+    peer.transfer.history--;
     (void)fetch_and_check();
 }
 
@@ -286,10 +287,10 @@ TEST(hostile_lists_are_refused)
                                         LIST_WITH(FILE_OF("000001.sst", "-1"))};
     for (size_t i = 0; i < COUNT_OF(lists); i++) {
         peer.list = lists[i];
-        ck_status(fetch_store(&peer.fetch, NULL), VARVE_CORRUPT);
+        ck_status(snapshot_transfer_run(&peer.transfer, NULL), VARVE_CORRUPT);
     }
     peer.list = LIST_WITH(FILE_OF("000001.sst", "9223372036854775807"));
-    ck_status(fetch_store(&peer.fetch, NULL), VARVE_NO_SPACE);
+    ck_status(snapshot_transfer_run(&peer.transfer, NULL), VARVE_NO_SPACE);
 }
 
 TEST(checkpoints_are_few_and_do_not_last)

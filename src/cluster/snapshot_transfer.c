@@ -8,7 +8,7 @@
  *    are not read again, so the rounds get shorter.
  * 5. The files must be a whole replica of this cluster. Then the peer's CURRENT takes its place.
  */
-#include "cluster/fetch.h"
+#include "cluster/snapshot_transfer.h"
 
 #include <stdio.h>
 #include <stdlib.h>
@@ -29,7 +29,7 @@
 #define ASK_AGAIN_MS 500u /* while the peer is busy */
 
 struct job {
-    struct fetch *fetch;
+    struct snapshot_transfer *transfer;
     struct varve_error *error;
     struct download download;
     struct download_list list;
@@ -50,7 +50,7 @@ static enum varve_status disk_failed(struct varve_error *ret_error, enum varve_s
 /* No failure of a peer is VARVE_INVALID or VARVE_LOCKED, which are about the directory. */
 static enum varve_status peer_failed(struct job *job, enum varve_status status, const char *text)
 {
-    if (atomic_load(job->fetch->stops))
+    if (atomic_load(job->transfer->stop_requested))
         status = VARVE_CANCELLED;
     else if (status == VARVE_INVALID || status == VARVE_LOCKED)
         status = VARVE_IO;
@@ -82,18 +82,20 @@ static bool list_is_of_store(const struct download_list *list)
 
 static enum varve_status client_open(struct job *job)
 {
-    const struct fetch *fetch = job->fetch;
+    const struct snapshot_transfer *transfer = job->transfer;
     struct varve_client_options options;
     struct varve_error error = {0};
 
     varve_client_options_init(&options);
-    options.url = fetch->url;
-    options.ca_file = fetch->ca_file[0] != '\0' ? fetch->ca_file : NULL;
-    options.token_file = fetch->token_file[0] != '\0' ? fetch->token_file : NULL;
-    options.insecure = fetch->insecure;
+    options.url = transfer->url;
+    options.ca_file = transfer->ca_file[0] != '\0' ? transfer->ca_file : NULL;
+    options.token_file = transfer->token_file[0] != '\0' ? transfer->token_file : NULL;
+    options.insecure = transfer->insecure;
     options.retry = false;
-    job->download = (struct download){
-        .route = ROUTE, .dir = fetch->data_dir, .stops = fetch->stops, .bytes = fetch->bytes};
+    job->download = (struct download){.route = ROUTE,
+                                      .dir = transfer->data_dir,
+                                      .stop_requested = transfer->stop_requested,
+                                      .bytes = transfer->bytes};
     const enum varve_status status = varve_client_open(&options, &job->download.client, &error);
     if (status != VARVE_OK)
         return peer_failed(job, status, error.text);
@@ -104,17 +106,17 @@ static enum varve_status client_open(struct job *job)
 /* Sends one request. `*ret_timed_out` says whether the peer has not responded in time. */
 static enum varve_status checkpoint_request(struct job *job, bool *ret_timed_out)
 {
-    struct fetch *fetch = job->fetch;
-    if (fetch->asks != NULL)
-        fetch->asks(fetch->context);
+    struct snapshot_transfer *transfer = job->transfer;
+    if (transfer->before_request != NULL)
+        transfer->before_request(transfer->context);
 
     const uint64_t began_ms = monotonic_ms();
-    const uint32_t wait_ms = fetch->wait_ms != 0 ? fetch->wait_ms : WAIT_MS_FIRST;
+    const uint32_t wait_ms = transfer->wait_ms != 0 ? transfer->wait_ms : WAIT_MS_FIRST;
     const enum varve_status status = download_list(&job->download, "POST", wait_ms, &job->list);
     const uint64_t waited_ms = monotonic_ms() - began_ms;
 
     if (waited_ms > wait_ms / 2)
-        fetch->wait_ms = (uint32_t)min_u64(2 * wait_ms, WAIT_MS_MAX);
+        transfer->wait_ms = (uint32_t)min_u64(2 * wait_ms, WAIT_MS_MAX);
     *ret_timed_out = status != VARVE_OK && waited_ms >= wait_ms;
     return status;
 }
@@ -123,7 +125,7 @@ static enum varve_status checkpoint_request(struct job *job, bool *ret_timed_out
  * would have to read its whole store too. */
 static enum varve_status checkpoint_await(struct job *job)
 {
-    const struct fetch *fetch = job->fetch;
+    const struct snapshot_transfer *transfer = job->transfer;
     const uint64_t until_ms = monotonic_ms() + WAIT_MS_MAX;
     bool last_timed_out = false, is_logged = false;
 
@@ -136,13 +138,13 @@ static enum varve_status checkpoint_await(struct job *job)
         /* After a timeout the peer may be at work, or hang. The next request tells which. */
         const bool is_busy = strcmp(varve_client_failure(job->download.client)->code, "busy") == 0;
         const bool may_be_at_work = is_busy || (timed_out && !last_timed_out);
-        if (!may_be_at_work || atomic_load(fetch->stops) || monotonic_ms() > until_ms)
+        if (!may_be_at_work || atomic_load(transfer->stop_requested) || monotonic_ms() > until_ms)
             return request_failed(job, status);
 
         if (is_busy && !is_logged) {
-            log_write(fetch->log, VARVE_LOG_INFO,
+            log_write(transfer->log, VARVE_LOG_INFO,
                       "waiting for %s to make a checkpoint, for which it reads its whole store",
-                      fetch->url);
+                      transfer->url);
             is_logged = true;
         }
         last_timed_out = timed_out;
@@ -166,10 +168,10 @@ static void job_deinit(struct job *job)
     varve_client_close(job->download.client);
 }
 
-enum varve_status fetch_probe(struct fetch *fetch, uint64_t *ret_bytes,
-                              struct varve_error *ret_error)
+enum varve_status snapshot_transfer_probe(struct snapshot_transfer *transfer, uint64_t *ret_bytes,
+                                          struct varve_error *ret_error)
 {
-    struct job job = {.fetch = fetch, .error = ret_error};
+    struct job job = {.transfer = transfer, .error = ret_error};
     enum varve_status status = client_open(&job);
     if (status == VARVE_OK)
         status = checkpoint_ask(&job);
@@ -194,11 +196,12 @@ static enum varve_status placeholder_write(const struct store_dir *dir,
     if (status == VARVE_OK || status == VARVE_NOT_FOUND)
         status = filename_path(path, dir->path, FILE_CURRENT, 0);
     if (status == VARVE_OK)
-        status = env_replace_file(dir->env, dir->path, path, varve_slice_str(CURRENT_IN_FETCH));
+        status = env_replace_file(dir->env, dir->path, path, varve_slice_str(CURRENT_IN_TRANSFER));
     return disk_failed(ret_error, status, dir->path);
 }
 
-enum varve_status fetch_discard_store(const char *data_dir, struct varve_error *ret_error)
+enum varve_status snapshot_transfer_discard_store(const char *data_dir,
+                                                  struct varve_error *ret_error)
 {
     struct store_dir dir = {0};
     enum varve_status status = store_dir_open(&dir, env_posix(), data_dir, false, ret_error);
@@ -213,7 +216,7 @@ static enum varve_status dir_take(struct job *job)
 {
     uint64_t manifest_id = 0;
     enum varve_status status =
-        store_dir_open(&job->dir, env_posix(), job->fetch->data_dir, true, job->error);
+        store_dir_open(&job->dir, env_posix(), job->transfer->data_dir, true, job->error);
     if (status != VARVE_OK)
         return status == VARVE_NOT_FOUND ? VARVE_INVALID : status;
     struct store_files files = {.env = job->dir.env, .dir = job->dir.path};
@@ -260,8 +263,8 @@ static enum varve_status stale_remove(void *context, const char *name)
     return status == VARVE_NOT_FOUND ? VARVE_OK : status;
 }
 
-static enum varve_status file_fetch(struct job *job, const struct download_file *file,
-                                    const char *path)
+static enum varve_status file_download(struct job *job, const struct download_file *file,
+                                       const char *path)
 {
     return request_failed(job, download_file(&job->download, &job->list, file, path));
 }
@@ -273,7 +276,7 @@ static bool is_in_place(const struct job *job, const struct download_file *file)
     return same != NULL && same->bytes == file->bytes && same->crc == file->crc;
 }
 
-static enum varve_status files_fetch(struct job *job)
+static enum varve_status files_download(struct job *job)
 {
     char path[FILENAME_BYTES_MAX] = "";
     struct env_file_info info = {0};
@@ -287,27 +290,28 @@ static enum varve_status files_fetch(struct job *job)
         status = disk_failed(job->error, path_of(job, job->list.files[i].name, path), path);
         was_here[i] = status == VARVE_OK && env_info(job->dir.env, path, &info) == VARVE_OK;
         if (status == VARVE_OK && !was_here[i])
-            status = file_fetch(job, &job->list.files[i], path);
+            status = file_download(job, &job->list.files[i], path);
     }
     for (size_t i = 0; status == VARVE_OK && i < job->list.count; i++) {
         if (!was_here[i] || is_in_place(job, &job->list.files[i]))
             continue;
         status = path_of(job, job->list.files[i].name, path);
         if (status == VARVE_OK)
-            status = file_fetch(job, &job->list.files[i], path);
+            status = file_download(job, &job->list.files[i], path);
     }
     free(was_here);
     return status;
 }
 
-static enum varve_status rounds_fetch(struct job *job)
+static enum varve_status rounds_download(struct job *job)
 {
-    const struct fetch *fetch = job->fetch;
+    const struct snapshot_transfer *transfer = job->transfer;
     for (;;) {
         enum varve_status status = checkpoint_ask(job);
         if (status == VARVE_OK)
-            status = files_fetch(job);
-        if (status != VARVE_OK || fetch->is_too_old == NULL || !fetch->is_too_old(fetch->context))
+            status = files_download(job);
+        if (status != VARVE_OK || transfer->is_too_old == NULL ||
+            !transfer->is_too_old(transfer->context))
             return status;
 
         download_list_deinit(&job->previous);
@@ -329,8 +333,9 @@ static enum varve_status replica_check(struct job *job, const struct store_files
     enum varve_status status = manifest_state_init(&state);
     if (status == VARVE_OK)
         status = store_check_manifest(files, manifest_id, &manifest, &torn_offset, &error);
-    if (status == VARVE_OK && (!state.replica || state.copy || !state.clean_shutdown ||
-                               torn_offset != UINT64_MAX || state.history != job->fetch->history))
+    if (status == VARVE_OK &&
+        (!state.replica || state.copy || !state.clean_shutdown || torn_offset != UINT64_MAX ||
+         state.history != job->transfer->history))
         status = error_set(&error, VARVE_CORRUPT, NULL, STATUS_NO_OFFSET,
                            "its checkpoint is not a replica of this cluster");
     if (status == VARVE_OK)
@@ -373,14 +378,15 @@ static enum varve_status current_install(struct job *job)
     return disk_failed(job->error, status, files.dir);
 }
 
-enum varve_status fetch_store(struct fetch *fetch, struct varve_error *ret_error)
+enum varve_status snapshot_transfer_run(struct snapshot_transfer *transfer,
+                                        struct varve_error *ret_error)
 {
-    struct job job = {.fetch = fetch, .error = ret_error};
+    struct job job = {.transfer = transfer, .error = ret_error};
     enum varve_status status = dir_take(&job);
     if (status == VARVE_OK)
         status = client_open(&job);
     if (status == VARVE_OK)
-        status = rounds_fetch(&job);
+        status = rounds_download(&job);
     if (status == VARVE_OK)
         status = current_install(&job);
     job_deinit(&job);

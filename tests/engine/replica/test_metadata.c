@@ -1,4 +1,5 @@
-/* The label of a replica: its condition, its durability, and what it does to followers. */
+/* The replica metadata of a replica: its condition, its durability, and what it does to
+ * subscribers. */
 #include <stdio.h>
 
 #include "base/slice.h"
@@ -42,12 +43,12 @@ static uint64_t version(void)
 }
 
 /* Applies `batch` as an entry of its own. */
-static enum varve_status propose(uint64_t label_revision)
+static enum varve_status propose(uint64_t metadata_revision)
 {
     struct varve_proposal proposal = {0};
     struct varve_position next = {version() + 1};
     struct varve_applied applied = {decoded};
-    varve_batch_require_label(batch, label_revision);
+    varve_batch_require_metadata(batch, metadata_revision);
     ck_ok(varve_batch_encode(f.db, batch, &proposal));
     ck_ok(varve_batch_decode(decoded, proposal.bytes));
     varve_batch_clear(batch);
@@ -58,23 +59,25 @@ static enum varve_status propose(uint64_t label_revision)
 static void put(const char *key)
 {
     ck_ok(varve_batch_put(batch, S(key), S("v")));
-    ck_ok(propose(varve_label_revision(f.db)));
+    ck_ok(propose(varve_metadata_revision(f.db)));
 }
 
-static enum varve_status relabel(const char *text, uint64_t above, bool begins_epoch)
+static enum varve_status metadata_change(const char *text, uint64_t above, bool begins_epoch)
 {
-    ck_ok(varve_batch_relabel(batch, &(struct varve_relabel){S(text), above, begins_epoch}));
-    return propose(varve_label_revision(f.db));
+    ck_ok(varve_batch_set_metadata(batch,
+                                   &(struct varve_metadata_change){S(text), above, begins_epoch}));
+    return propose(varve_metadata_revision(f.db));
 }
 
-static void label_expect(struct varve_db *db, const char *text, uint64_t revision, uint64_t epoch)
+static void metadata_expect(struct varve_db *db, const char *text, uint64_t revision,
+                            uint64_t epoch)
 {
-    const struct varve_label *label = varve_label_acquire(db);
-    ck_assert_ptr_nonnull(label);
-    ck_assert(slice_is(label->bytes, text));
-    ck_assert_uint_eq(label->revision, revision);
-    ck_assert_uint_eq(label->epoch, epoch);
-    varve_label_release(label);
+    const struct varve_metadata *metadata = varve_metadata_acquire(db);
+    ck_assert_ptr_nonnull(metadata);
+    ck_assert(slice_is(metadata->bytes, text));
+    ck_assert_uint_eq(metadata->revision, revision);
+    ck_assert_uint_eq(metadata->epoch, epoch);
+    varve_metadata_release(metadata);
 }
 
 static enum varve_status follow(uint64_t since, struct varve_changes **ret_changes)
@@ -91,31 +94,32 @@ static void next_expect(struct varve_changes *changes, const char *key, uint64_t
     ck_assert_uint_eq(change.revision, revision);
 }
 
-TEST(a_batch_is_applied_only_with_its_label)
+TEST(a_batch_is_applied_only_with_its_metadata)
 {
     put("a");
-    ck_assert_ptr_null(varve_label_acquire(f.db));
-    ck_ok(relabel("one", 0, true));
+    ck_assert_ptr_null(varve_metadata_acquire(f.db));
+    ck_ok(metadata_change("one", 0, true));
     for (uint64_t other = 0; other < 4; other += 1 + (other == 1)) {
         ck_ok(varve_batch_put(batch, S("b"), S("v")));
         ck_status(propose(other), VARVE_MOVED);
-        ck_ok(varve_batch_relabel(batch, &(struct varve_relabel){S("two")}));
+        ck_ok(varve_batch_set_metadata(batch, &(struct varve_metadata_change){S("two")}));
         ck_status(propose(other), VARVE_MOVED);
     }
     rig_expect(f.db, "b", NULL);
-    label_expect(f.db, "one", 2, 2);
+    metadata_expect(f.db, "one", 2, 2);
     put("b");
     ck_assert_uint_eq(rig_stats(f.db).revision, 3);
     ck_assert_uint_eq(version(), 9);
 }
 
-TEST(a_label_is_alone_in_its_batch_and_its_entry)
+TEST(a_metadata_is_alone_in_its_batch_and_its_entry)
 {
     struct varve_proposal proposal = {0};
-    ck_status(varve_batch_relabel(batch, &(struct varve_relabel){0}), VARVE_INVALID);
-    ck_status(varve_batch_relabel(batch, &(struct varve_relabel){S("x"), (uint64_t)1 << 52}),
-              VARVE_INVALID);
-    ck_ok(varve_batch_relabel(batch, &(struct varve_relabel){S("one")}));
+    ck_status(varve_batch_set_metadata(batch, &(struct varve_metadata_change){0}), VARVE_INVALID);
+    ck_status(
+        varve_batch_set_metadata(batch, &(struct varve_metadata_change){S("x"), (uint64_t)1 << 52}),
+        VARVE_INVALID);
+    ck_ok(varve_batch_set_metadata(batch, &(struct varve_metadata_change){S("one")}));
     ck_ok(varve_batch_encode(f.db, batch, &proposal));
     ck_assert(proposal.begins_entry && proposal.ends_entry && !proposal.has_puts);
     ck_ok(varve_batch_decode(decoded, proposal.bytes));
@@ -128,9 +132,9 @@ TEST(a_label_is_alone_in_its_batch_and_its_entry)
 TEST_LOOP(every_position_survives_a_restart, 0, 4)
 {
     put("a");
-    ck_ok(relabel("one", 0, false));
-    ck_ok(relabel("two", FAR, false));
-    ck_ok(relabel("three", FAR, false));
+    ck_ok(metadata_change("one", 0, false));
+    ck_ok(metadata_change("two", FAR, false));
+    ck_ok(metadata_change("three", FAR, false));
     if (_i == 3)
         rig_run_jobs(f.db);
     if (_i == 2)
@@ -142,7 +146,7 @@ TEST_LOOP(every_position_survives_a_restart, 0, 4)
     ck_assert_uint_eq(report.revision, FAR + 2);
     f.options.recovery_mode = VARVE_RECOVERY_STRICT;
     reopen(&f);
-    label_expect(f.db, "three", FAR + 2, 0);
+    metadata_expect(f.db, "three", FAR + 2, 0);
     ck_assert_uint_eq(version(), 4);
     put("b");
     const uint64_t positions[] = {1, 2, FAR + 1, FAR + 2};
@@ -158,7 +162,7 @@ TEST_LOOP(every_position_survives_a_restart, 0, 4)
 TEST(a_rotation_after_a_skip_leaves_no_torn_tail)
 {
     put("a");
-    ck_ok(relabel("one", FAR, false));
+    ck_ok(metadata_change("one", FAR, false));
     mutex_lock(&f.db->wal.lock);
     ck_ok(wal_rotate_locked(&f.db->wal));
     mutex_unlock(&f.db->wal.lock);
@@ -170,7 +174,7 @@ TEST(a_rotation_after_a_skip_leaves_no_torn_tail)
 }
 
 /* Fails each call of the commit in turn. Then the store goes on, or loses power. */
-TEST_LOOP(label_and_position_change_together, 0, 4)
+TEST_LOOP(metadata_and_position_change_together, 0, 4)
 {
     bool has_failed = true;
     for (uint64_t k = 1; has_failed; k++) {
@@ -179,18 +183,18 @@ TEST_LOOP(label_and_position_change_together, 0, 4)
         shut(&f);
         struct fault_env *fault = fault_env_new(f.env);
         f.db = rig_open(fault_env_env(fault), &f.options);
-        ck_ok(relabel("one", 0, true));
+        ck_ok(metadata_change("one", 0, true));
         put("a");
         fault_env_set_rule(fault,
                            &(struct fault_rule){.operations = FAULT_ANY,
                                                 .at = k,
                                                 .for_good = _i != 2,
                                                 .status = _i < 2 ? VARVE_IO : VARVE_NO_SPACE});
-        enum varve_status status = relabel("two", FAR, true);
+        enum varve_status status = metadata_change("two", FAR, true);
         has_failed = fault_env_chosen(fault) > 0;
         if (status == VARVE_NO_SPACE && _i == 2) {
-            label_expect(f.db, "one", 1, 1);
-            ck_ok(status = relabel("two", FAR, true));
+            metadata_expect(f.db, "one", 1, 1);
+            ck_ok(status = metadata_change("two", FAR, true));
         }
         power_cut(&f, _i % 2 == 0 ? CRASH_CUT_NONE : CRASH_CUT_ALL);
         fault_env_free(fault);
@@ -199,18 +203,18 @@ TEST_LOOP(label_and_position_change_together, 0, 4)
         if (version() == 1)
             put("a");
         if (version() == 2)
-            ck_ok(relabel("two", FAR, true));
-        label_expect(f.db, "two", FAR + 1, FAR + 1);
+            ck_ok(metadata_change("two", FAR, true));
+        metadata_expect(f.db, "two", FAR + 1, FAR + 1);
         ck_assert_uint_eq(rig_stats(f.db).revision, FAR + 1);
         rig_expect(f.db, "a", "v");
     }
 }
 
-TEST(copies_and_repairs_keep_the_label)
+TEST(copies_and_repairs_keep_the_metadata)
 {
     struct repair_result result;
     put("a");
-    ck_ok(relabel("one", FAR, true));
+    ck_ok(metadata_change("one", FAR, true));
     put("b");
     ck_ok(varve_backup_create(f.db, "/backup", 0, NULL, NULL));
     ck_ok(backup_restore("/backup", "/restored", f.env, NULL, NULL));
@@ -223,7 +227,7 @@ TEST(copies_and_repairs_keep_the_label)
     for (size_t i = 0; i < ARRAY_COUNT(paths); i++) {
         struct varve_db *db = NULL;
         ck_ok(db_open(paths[i], &f.options, f.env, true, &db, NULL));
-        label_expect(db, "one", FAR + 1, FAR + 1);
+        metadata_expect(db, "one", FAR + 1, FAR + 1);
         rig_expect(db, "b", "v");
         ck_ok(varve_close(db));
     }
@@ -234,7 +238,7 @@ static void count_wake(void *context)
     ++*(unsigned *)context;
 }
 
-TEST(an_epoch_ends_followers_and_every_label_wakes_watches)
+TEST(an_epoch_ends_subscribers_and_every_metadata_wakes_watches)
 {
     unsigned wakes = 0;
     const struct varve_interest interest = {S("k"), .one_key = true, count_wake, &wakes};
@@ -246,12 +250,12 @@ TEST(an_epoch_ends_followers_and_every_label_wakes_watches)
     ck_ok(varve_watch_open(f.db, &interest, &watch));
     ck_ok(varve_changes_open(f.db, &(struct varve_changes_options){interest}, &changes));
     ck_status(varve_changes_next(changes, &change), VARVE_END);
-    ck_ok(relabel("one", 0, false));
+    ck_ok(metadata_change("one", 0, false));
     ck_assert_uint_eq(wakes, 2);
     ck_status(varve_changes_next(changes, &change), VARVE_END);
     ck_assert_uint_eq(varve_changes_position(changes), 1);
 
-    ck_ok(relabel("two", 0, true));
+    ck_ok(metadata_change("two", 0, true));
     ck_assert_uint_eq(wakes, 3);
     put("k");
     ck_status(varve_changes_next(changes, &change), VARVE_HISTORY_CHANGED);
