@@ -124,7 +124,7 @@ WORDS = [
     (r'\bTO[D]O\b|\bFIX[M]E\b|\bX{3}\b', 'work left open'),
     (r'(?i)\bst[u]bs?\b|\bnot imple[m]ented\b', 'work left out'),
     (r'(?i)(?<![a-z])(?:stran[g]er|car[g]o|ri[v]al)s?(?![a-z])|\bstruct sha[r]e\b',
-     'a retired word; the glossary in src/README.md has the term'),
+     'a retired word; src/GLOSSARY.md has the term'),
     (r'\bSTART_[T]EST\b', 'a test that never runs; use TEST of tests/support/c/suite.h'),
     (r'(?m)^(?:<{7}|>{7})(?: |$)', 'a conflict that was not settled'),
     (r'(?<![\w./])/(?:home|root|work|Users)/\w', 'a path of one machine'),
