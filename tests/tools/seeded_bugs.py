@@ -388,7 +388,7 @@ BUGS = [
      "shortage->of_space_ms != 0;", "false;",
      "server/http/test_quotas.py::EndOfAWait::test_a_node_without_space_cuts_its_exports"),
     ("other-keys-overfill-a-cache", "service/core/eviction.c",
-     "estimate->bytes + put_since >", "bytes_at_most(evictor, estimate) + put_since >",
+     "bytes_estimated(evictor, index) >", "bytes_at_most(evictor, &evictor->estimates[index]) >",
      "server/routes/test_caches.py::Eviction::test_writes_of_other_keys_hold_up_no_put"),
     ("tombstones-are-nobodys", "service/core/work.c",
      "status == VARVE_OK && ranges->amount > 0", "status == VARVE_OK && ranges->amount > 100",
