@@ -72,10 +72,10 @@ enum varve_status tree_parse(struct varve_slice text, struct varve_slice hole, j
     /* jansson overlooks a NUL byte after a number or a literal. */
     for (size_t i = 0; i < ARRAY_COUNT(input.parts); i++) {
         const struct varve_slice part = input.parts[i];
-        if (text_has_nul(part)) {
+        const uint8_t *nul = part.size > 0 ? memchr(part.data, 0, part.size) : NULL;
+        if (nul != NULL) {
             *ret_error =
-                (struct syntax_error){memchr(part.data, 0, part.size), json_error_null_character,
-                                      "unexpected NUL character"};
+                (struct syntax_error){nul, json_error_null_character, "unexpected NUL character"};
             return status_raise(VARVE_INVALID);
         }
     }
