@@ -17,6 +17,7 @@
 #include "os/sync.h"
 #include "service/http/http.h"
 #include "service/net/listener.h"
+#include "service/proxy/proxy.h"
 #include "service/resp/resp.h"
 #include "support.h"
 
@@ -115,7 +116,7 @@ static void service_setup(void)
     struct settings *settings = NULL;
     config_init(&config);
     logger = (struct logger){.fd = STDERR_FILENO, .level = VARVE_LOG_ERROR};
-    service = (struct service){.config = &config, .logger = &logger};
+    service = (struct service){.config = &config, .logger = &logger, .proxy = &proxy_hooks};
     service_init(&service);
     must_ok(settings_load(&config, NULL, &settings, NULL));
     service_set_settings(&service, settings);
