@@ -824,9 +824,10 @@ class PeerToken(ClusterCase):
         self.assertEqual(answer.status, 200, answer)
         self.assertIn("unencrypted", node.log_lines("cannot get the map of group far")[0])
 
-        # The same holds for a client that learns the address from this node.
+        # The same holds for an import, which learns the address from this node and goes there.
         def errors_at(url):
-            return run_varve(url, "get", "k", launcher=self.site.client_launcher).stderr.decode()
+            return run_varve(url, "import", given=b'{"key":"k","value":"dg=="}\n',
+                             launcher=self.site.client_launcher).stderr.decode()
 
         self.assertIn("does not continue unencrypted", errors_at(node.url))
         with LossyProxy(node.port, node.tls) as plain:
