@@ -817,16 +817,18 @@ class Settings(unittest.TestCase):
 class PeerToken(ClusterCase):
     def test_it_does_not_follow_the_map_to_plain_http(self):
         node = self.node("a").start()
-        slots = {"slots": [[0, 16383, "far"]],
+        slots = {"slots": [[0, 8191, "test"], [8192, 16383, "far"]],
                  "groups": {"test": [{"url": node.url}],
                             "far": [{"url": "http://192.0.2.1:7070"}]}}
         answer = node.request("PUT", "/admin/cluster/slots", slots, [("If-None-Match", "*")])
         self.assertEqual(answer.status, 200, answer)
         self.assertIn("unencrypted", node.log_lines("cannot get the map of group far")[0])
 
-        # The same holds for an import, which learns the address from this node and goes there.
+        # The same holds for an import, which reads the map once a batch has keys of both groups.
+        items = b"".join(b'{"key":"k%d","value":"dg=="}\n' % i for i in range(20))
+
         def errors_at(url):
-            return run_varve(url, "import", given=b'{"key":"k","value":"dg=="}\n',
+            return run_varve(url, "import", given=items,
                              launcher=self.site.client_launcher).stderr.decode()
 
         self.assertIn("does not continue unencrypted", errors_at(node.url))
