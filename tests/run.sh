@@ -7,7 +7,7 @@
 #          plain `meson test` there. A test is skipped, with its reason, if the machine lacks what
 #          it needs. Takes about two minutes on two cores.
 #   all    Every test, in several builds. What the machine lacks is a failure, so this needs root.
-#          Takes about 20 minutes on two cores once the packages are installed.
+#          Takes about 40 minutes on two cores once the packages are installed.
 #   long   The same, but tests with random cases run for hours, and from a new seed, which is
 #          printed. The other suites have fixed seeds.
 #
@@ -46,14 +46,14 @@ budget_of() {
     clang) echo 180 ;;
     asan) echo 750 ;;
     tsan) echo 400 ;;
-    integration) echo 370 ;;
+    integration) echo 600 ;;
     install) echo 80 ;;
     readme) echo 120 ;;
     systemd) echo 250 ;;
     coverage) echo 900 ;;
     esac
 }
-all_s=2765 # the sum of the times of $parts
+all_s=2995 # the sum of the times of $parts
 all_limit_s=$((4 * all_s))
 long_s=$((24 * 3600))
 
@@ -562,8 +562,8 @@ for part in $parts coverage; do
     rm -f "build-log/$part.counts"
 done
 
-# Two lists of parts run at the same time. The parts at the end of the lists wait more than they
-# compute, and use what the part gcc has built and what was installed meanwhile.
+# A light list of parts runs beside a heavy one. Parts that start clusters take turns, because each
+# of them keeps two cores busy. The later ones use what gcc has built and what was installed.
 rows=
 trap 'test -z "$rows" || kill $rows; exit 130' INT TERM HUP
 fetching=
@@ -583,10 +583,13 @@ run_parts asan tsan &
 heavy=$!
 rows="$fetching $heavy"
 [ -z "$fetching" ] || wait "$fetching"
-run_parts integration install readme systemd coverage &
+run_parts install readme &
 light=$!
 rows="$heavy $light"
 wait "$heavy" "$light"
+run_parts integration systemd coverage &
+rows=$!
+wait "$rows"
 
 # shellcheck disable=SC2046 # three numbers
 set -- $(for part in $chosen; do cat "build-log/$part.counts" || echo 0 1 0; done |

@@ -7,7 +7,7 @@
 #
 # The default is bookworm and trixie, each with the users root, sudo and plain. SUITE holds the
 # arguments of tests/run.sh: each system takes about five minutes with quick (the default), and
-# twenty with all. SHOW_LOGS names a directory that keeps the logs of the suites.
+# forty with all. SHOW_LOGS names a directory that keeps the logs of the suites.
 title="Debian"
 . "$(dirname "$0")/../../support/script.sh"
 . "$(dirname "$0")/systems.sh"
