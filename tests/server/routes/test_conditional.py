@@ -52,7 +52,7 @@ class ConditionalReads(Case):
     def test_several_fields_and_both_conditions(self):
         revision = self.put(self.key(), b"v")
         tag = ("If-Match", '"%d"' % revision)
-        other = ("If-Match", '"1"')
+        other = ("If-Match", '"9000001"')
         known = ("If-None-Match", '"%d-json"' % revision)
         for headers, status in (([other, tag], 200), ([tag, other], 200), ([other, other], 412),
                                 ([tag, known], 304), ([other, known], 412)):
@@ -146,7 +146,7 @@ class ConditionalWrites(Case):
 
     def test_weak_tag_in_if_match(self):
         """A proxy has made the ETag of the key weak. The response explains that."""
-        for form in ('W/"%d"', 'W/"%d-json"', '"1", W/"%d"'):
+        for form in ('W/"%d"', 'W/"%d-json"', '"9000001", W/"%d"'):
             revision = self.put(self.key("a"), b"old")
             field = ("If-Match", form % revision)
             self.fails("a", revision, field)
@@ -156,18 +156,18 @@ class ConditionalWrites(Case):
 
     def test_several_fields_are_one_list(self):
         revision = self.put(self.key("a"), b"old")
-        self.fails("a", revision, ("If-Match", '"1"'), ("If-Match", '"2"'))
-        self.holds("a", ("If-Match", '"1"'), ("If-Match", '"%d"' % revision))
-        for fields in ((("If-Match", "*"), ("If-Match", '"1"')),
-                       (("If-Match", '"1"'), ("If-Match", "*"))):
+        self.fails("a", revision, ("If-Match", '"9000001"'), ("If-Match", '"9000002"'))
+        self.holds("a", ("If-Match", '"9000001"'), ("If-Match", '"%d"' % revision))
+        for fields in ((("If-Match", "*"), ("If-Match", '"9000001"')),
+                       (("If-Match", '"9000001"'), ("If-Match", "*"))):
             self.assert_problem(self.write("PUT", "a", *fields), 400)
 
     def test_both(self):
         revision = self.put(self.key("a"), b"old")
         tag = '"%d"' % revision
         self.fails("a", revision, ("If-Match", tag), ("If-None-Match", tag))
-        self.fails("a", revision, ("If-Match", '"1"'), ("If-None-Match", '"1"'))
-        self.holds("a", ("If-Match", tag), ("If-None-Match", '"1"'))
+        self.fails("a", revision, ("If-Match", '"9000001"'), ("If-None-Match", '"9000001"'))
+        self.holds("a", ("If-Match", tag), ("If-None-Match", '"9000001"'))
 
     def test_malformed(self):
         self.put(self.key("a"), b"old")
@@ -181,7 +181,7 @@ class ConditionalWrites(Case):
     def test_json_body_and_key_in_the_query(self):
         target = "/kv?key64=" + url64(self.key("a"))
         for condition, status in ((("If-None-Match", "*"), 200), (("If-None-Match", "*"), 412),
-                                  (("If-Match", "*"), 200), (("If-Match", '"1"'), 412)):
+                                  (("If-Match", "*"), 200), (("If-Match", '"9000001"'), 412)):
             answer = self.request("PUT", target, {"value": "aGk="}, [condition])
             self.assertEqual(answer.status, status, condition)
 
