@@ -306,6 +306,8 @@ allow_mounts() {
 part_integration() {
     allow_mounts
     select_python integration
+    # Clusters under faults have short timeouts, and never settle if too many share the processors.
+    PYTEST_ADDOPTS="$PYTEST_ADDOPTS --maxprocesses=3"
     step integration-build build_release && run_tests integration build-gcc --suite python
 }
 

@@ -249,6 +249,7 @@ class Terminal(LockCase):
         env = harness.clean_env({"VARVE_URL": self.url, "PS1": "prompt> ", "TERM": "dumb"})
         pid, self.terminal = pty.fork()
         if pid == 0:
+            signal.signal(signal.SIGINT, signal.SIG_DFL)  # a job in the background ignores it
             os.execvpe("bash", ["bash", "--norc", "--noediting", "+o", "history"], env)
         self.addCleanup(os.waitpid, pid, 0)
         self.addCleanup(os.close, self.terminal)
