@@ -33,10 +33,9 @@ static enum varve_status read_op(struct validator *validator, struct varve_slice
                                  const char *parent, bool is_line, struct batch_ops *batch)
 {
     struct envelope envelope = {0};
-    struct syntax_error error;
     validator->pointer = parent;
     const enum varve_status status =
-        validator_check_syntax(validator, envelope_parse(&envelope, text, &error), &error);
+        validator_parse_envelope(validator, parent, text, operation_is_member, &envelope);
     validator->pointer = NULL;
 
     if (status == VARVE_OK && !json_is_object(envelope.tree))
@@ -97,6 +96,11 @@ static bool find_elements(struct varve_slice array, struct op_list *ret_list)
 
 #define LINES_HINT "; to send one operation per line, use application/x-ndjson"
 
+static bool is_outer_member(struct varve_slice name)
+{
+    return slice_is(name, "ops");
+}
+
 /* Checks the members of the body. `list` is NULL if the body has no array "ops". */
 static void check_outer_members(struct validator *validator, json_t *root,
                                 const struct op_list *list)
@@ -108,7 +112,7 @@ static void check_outer_members(struct validator *validator, json_t *root,
         /* Such a name suggests that the client did not wrap its operations in "ops". */
         const bool is_of_operation =
             strcmp(name, "op") == 0 || strcmp(name, "key") == 0 || strcmp(name, "key64") == 0;
-        if (strcmp(name, "ops") != 0)
+        if (!is_outer_member(varve_slice_str(name)))
             validator_report_unknown(validator, "", name, is_of_operation ? LINES_HINT : "");
     }
 
@@ -140,6 +144,9 @@ static enum varve_status find_ops(struct validator *validator, struct op_list *l
         *error.at == '{')
         return validator_refuse(validator, error.at,
                                 "there is another object after the first" LINES_HINT);
+    if (status == VARVE_INVALID &&
+        validator_blame_unknown(validator, "", validator->body, &error, is_outer_member, true))
+        return status;
 
     if (status == VARVE_OK)
         check_outer_members(validator, root, is_array ? list : NULL);

@@ -5,6 +5,7 @@
 
 #include <varve/options.h>
 
+#include "base/slice.h"
 #include "json/base64.h"
 
 static const struct operation_type types[] = {
@@ -242,6 +243,14 @@ static void refuse_members(struct validator *validator, const char *parent, cons
     }
 }
 
+bool operation_is_member(struct varve_slice name)
+{
+    bool is_known = slice_is(name, "op");
+    for (size_t i = 0; i < ARRAY_COUNT(rules) && !is_known; i++)
+        is_known = slice_is(name, rules[i].name);
+    return is_known;
+}
+
 /* Reports an error for each member that no operation has. */
 static void refuse_unknown_members(struct validator *validator, const char *parent, json_t *object)
 {
@@ -249,10 +258,7 @@ static void refuse_unknown_members(struct validator *validator, const char *pare
     json_t *value;
     json_object_foreach(object, name, value)
     {
-        bool is_known = strcmp(name, "op") == 0;
-        for (size_t i = 0; i < ARRAY_COUNT(rules) && !is_known; i++)
-            is_known = strcmp(name, rules[i].name) == 0;
-        if (!is_known)
+        if (!operation_is_member(varve_slice_str(name)))
             validator_report_unknown(validator, parent, name, "");
     }
 }

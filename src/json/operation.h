@@ -62,6 +62,9 @@ struct batch_traits {
 /* All kinds must exist. */
 struct batch_traits batch_traits_of(const struct varve_client_op *ops, size_t count);
 
+/* True if some operation has a member of this name. */
+bool operation_is_member(struct varve_slice name);
+
 /*
  * Fills the zeroed `ret_op` from the members of the object at the JSON pointer `parent`. Errors are
  * recorded in `validator`. Keys and values are appended to `decoded`, which must have room for

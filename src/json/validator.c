@@ -177,6 +177,43 @@ void validator_report_unknown(struct validator *validator, const char *parent, c
                          hint);
 }
 
+bool validator_blame_unknown(struct validator *validator, const char *parent,
+                             struct varve_slice object, const struct syntax_error *error,
+                             bool (*is_known)(struct varve_slice name), bool includes_value)
+{
+    struct scanner scanner = scanner_of(object);
+    struct varve_slice quoted, value;
+    if (error->code == json_error_premature_end_of_input)
+        return false;
+    do {
+        if (!scanner_take_member(&scanner, &quoted, &value) || error->at < quoted.data)
+            return false;
+    } while (error->at >= (includes_value ? scanner.at : value.data));
+
+    json_t *name =
+        json_loadb((const char *)quoted.data, quoted.size, JSON_DECODE_ANY | JSON_ALLOW_NUL, NULL);
+    const bool is_unknown = json_is_string(name) && !is_known(tree_slice(name));
+    if (is_unknown)
+        validator_report_unknown(validator, parent, json_string_value(name), "");
+    json_decref(name);
+    return is_unknown;
+}
+
+enum varve_status validator_parse_envelope(struct validator *validator, const char *parent,
+                                           struct varve_slice text,
+                                           bool (*is_known)(struct varve_slice name),
+                                           struct envelope *ret_envelope)
+{
+    struct syntax_error error;
+    const enum varve_status status = envelope_parse(ret_envelope, text, &error);
+
+    /* A member that is unknown is refused as that, however often it occurs. */
+    if (status == VARVE_INVALID && error.code == json_error_duplicate_key &&
+        validator_blame_unknown(validator, parent, text, &error, is_known, false))
+        return status;
+    return validator_check_syntax(validator, status, &error);
+}
+
 bool validator_read_encoding(struct validator *validator, const char *parent, const json_t *object,
                              enum value_encoding *ret_encoding)
 {

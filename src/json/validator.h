@@ -88,6 +88,20 @@ enum varve_status validator_out_of_memory(struct validator *validator);
 void validator_report(struct validator *validator, const char *parent, const char *member,
                       const char *format, ...) PRINTF_LIKE(4, 5);
 
+/* Reports the member of `object` in which jansson has found `error` as unknown, if it is: removing
+ * that member is the fix then. Returns false if the error lies elsewhere. An error in the member's
+ * value counts only with `includes_value`. */
+bool validator_blame_unknown(struct validator *validator, const char *parent,
+                             struct varve_slice object, const struct syntax_error *error,
+                             bool (*is_known)(struct varve_slice name), bool includes_value);
+
+/* Parses an object of the body that may have a "value". `is_known` says which members it may have,
+ * but the caller still has to report the others. Like validator_check_syntax otherwise. */
+enum varve_status validator_parse_envelope(struct validator *validator, const char *parent,
+                                           struct varve_slice text,
+                                           bool (*is_known)(struct varve_slice name),
+                                           struct envelope *ret_envelope);
+
 /* Adds the error that a member is unknown, followed by `hint`. */
 void validator_report_unknown(struct validator *validator, const char *parent, const char *member,
                               const char *hint);

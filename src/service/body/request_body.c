@@ -52,6 +52,12 @@ static const char *put_hint(struct varve_slice name)
     return "; the data belongs in \"value\"";
 }
 
+static bool is_put_member(struct varve_slice name)
+{
+    return slice_is(name, "value") || slice_is(name, "encoding") || slice_is(name, "ttl") ||
+           slice_is(name, "ttl_ms");
+}
+
 /* Reports the members that a PUT does not have, and removes them so that nothing reads them. */
 static void refuse_unknown_members(struct validator *validator, json_t *object)
 {
@@ -61,8 +67,7 @@ static void refuse_unknown_members(struct validator *validator, json_t *object)
     json_object_foreach_safe(object, next, member, value)
     {
         const struct varve_slice name = varve_slice_str(member);
-        if (slice_is(name, "value") || slice_is(name, "encoding") || slice_is(name, "ttl") ||
-            slice_is(name, "ttl_ms"))
+        if (is_put_member(name))
             continue;
         validator_report_unknown(validator, "", member, put_hint(name));
         json_object_del(object, member);
@@ -77,7 +82,6 @@ enum varve_status request_body_parse_put(struct varve_slice body, size_t value_b
     struct buf bytes = {0};
     struct varve_slice value = {0};
     struct envelope envelope = {0};
-    struct syntax_error error;
     struct lifetime lifetime = {0};
 
     struct scanner cursor = scanner_of(body);
@@ -85,8 +89,7 @@ enum varve_status request_body_parse_put(struct varve_slice body, size_t value_b
     if (status == VARVE_OK && !scanner_is_next(&cursor, '{'))
         status = refuse_value(&validator);
     if (status == VARVE_OK)
-        status =
-            validator_check_syntax(&validator, envelope_parse(&envelope, body, &error), &error);
+        status = validator_parse_envelope(&validator, "", body, is_put_member, &envelope);
     if (status != VARVE_OK) {
         envelope_deinit(&envelope);
         return finish(&validator, ret_problem);

@@ -295,6 +295,24 @@ class Batch(BatchCase):
                              ["put", "get", "delete", "check"])
             self.assertEqual(document["results"][1]["revision"], document["revision"])
 
+    def test_an_unknown_member_that_is_also_repeated_or_malformed(self):
+        put, batch = ("PUT", "/kv/a"), ("POST", "/kv/batch")
+        ops = '"ops":[{"op":"get","key":"a"}]'
+        for route, body, code in (
+                (put, '{"value":"","x":1,"x":2}', "invalid_body"),
+                (put, '{"value":"","ttl":1,"ttl":2}', "invalid_json"),
+                (put, '{"value":"","x":{"a":1,"a":2}}', "invalid_json"),
+                (put, r'{"value":"","x\u0000":1}', "invalid_json"),
+                (batch, '{"ops":[{"op":"get","key":"a","x":1,"x":2}]}', "invalid_body"),
+                (batch, '{"ops":[{"op":"get","key":"a","key":"b"}]}', "invalid_json"),
+                (batch, '{"x":1,%s,"x":2}' % ops, "invalid_body"),
+                (batch, '{%s,"x":tru}' % ops, "invalid_body"),
+                (batch, r'{%s,"ops\u0000":1}' % ops, "invalid_body"),
+                (batch, '{%s,%s}' % (ops, ops), "invalid_json"),
+                (batch, '{%s,"x":1' % ops, "invalid_json")):
+            answer = self.daemon.request(*route, body, [("Content-Type", "application/json")])
+            self.assertEqual((answer.status, answer.json()["code"]), (400, code), body)
+
     def test_lines_that_are_refused(self):
         good = json.dumps(self.put_op("a", b"1"))
         for body in ("", "\n", good + "\n\n", "\n" + good, good + "\n  \n" + good, good + good,
