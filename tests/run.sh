@@ -68,6 +68,7 @@ packages_of() {
         echo check python3 curl openssl
         echo wget rclone git # clients of /raw/
         echo chromium # for the console
+        echo spin # checks the model of a cluster's reads
         echo mypy python3-build python3-pip python3-setuptools python3-wheel # for api/clients
         echo python3-typeshed python3-gunicorn python3-uvicorn python3-fastapi # the same
         echo iproute2 e2fsprogs mount # the links and disks of a cluster's machines

@@ -312,6 +312,9 @@ static void publish(struct applier *applier, const struct log_entry *entry,
     if (is_own || !knew_time)
         cond_signal(&cluster->mu.channels[0].wake);
 
+    if (cluster->mu.queue.taken_reads.first != NULL)
+        cond_signal(&cluster->mu.reader_wake);
+
     record_progress_locked(applier, entry, record);
     applier->head = max_u64(applier->head, cluster->mu.nodes.revision);
     mutex_unlock(&cluster->mu.lock);

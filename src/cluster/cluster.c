@@ -117,6 +117,7 @@ enum varve_status cluster_new(const struct cluster_options *options, struct clus
     for (size_t i = 0; i < LOG_PROPOSAL_CHANNELS; i++)
         cond_init(&cluster->mu.channels[i].wake);
     cond_init(&cluster->mu.changed);
+    cond_init(&cluster->mu.reader_wake);
     cluster->mu.queue =
         (struct queue){options->node_name, options->timeout_ms, options->entry_bytes};
     cluster->mu.hashes = hashes;
@@ -154,6 +155,7 @@ static void start_thread(struct cluster *cluster, enum node_thread which)
         const char *name;
     } threads[NODE_CHANNEL + 1] = {[NODE_PROPOSER] = {proposer_main, "cluster-propose"},
                                    [NODE_APPLIER] = {applier_main, "cluster-apply"},
+                                   [NODE_READER] = {reader_main, "cluster-read"},
                                    [NODE_SYNCER] = {syncer_main, "cluster-sync"},
                                    [NODE_MAINTENANCE] = {maintenance_main, "cluster-maint"},
                                    [NODE_RESYNC] = {resync_main, "cluster-resync"},
@@ -192,6 +194,7 @@ void cluster_free(struct cluster *cluster)
     for (size_t i = 0; i < LOG_PROPOSAL_CHANNELS; i++)
         cond_deinit(&cluster->mu.channels[i].wake);
     cond_deinit(&cluster->mu.changed);
+    cond_deinit(&cluster->mu.reader_wake);
     mutex_deinit(&cluster->mu.lock);
     free(cluster->mu.hashes);
     free(cluster);
@@ -379,6 +382,8 @@ void cluster_submit(struct cluster *cluster, struct varve_write_request *list)
         queue_add(&cluster->mu.queue, request, now_ms, &finished);
     }
 
+    if (cluster->mu.queue.reads.first != NULL)
+        cond_signal(&cluster->mu.reader_wake);
     node_wake_channel_locked(cluster);
     mutex_unlock(&cluster->mu.lock);
     requests_deliver(&finished);

@@ -114,7 +114,8 @@ MUST_CHECK enum varve_status cluster_end(struct cluster *cluster, struct varve_e
  * once, after this node has applied it. Never waits, and never delivers VARVE_WOULD_BLOCK.
  *
  * A request without a batch is a read barrier: when it is delivered with VARVE_OK, the store has
- * every write that was acknowledged, by any node, before this call.
+ * every write that was acknowledged, by any node, before this call. Log time has also reached this
+ * node's clock as of this call, unless `sync` is VARVE_SYNC_OFF, which may save an entry.
  *
  * VARVE_NO_QUORUM: the node is not ready, or the time is up; nothing is written.
  * VARVE_OUTCOME_UNKNOWN: the time is up after the batch was sent. VARVE_NO_SPACE: it has a put, for
@@ -167,6 +168,7 @@ struct cluster_stats {
     uint64_t headroom_bytes;  /* now: the disk space that this node has for puts */
     uint64_t needs_resync;    /* now: 1 if it would replace its store if it could */
     uint64_t entries_proposed, entries_applied, batches_applied, bytes_applied, barriers;
+    uint64_t follower_reads;          /* barriers that have needed no entry */
     uint64_t resends, member_changes; /* entries that were sent again; moves to another member */
     uint64_t timeouts;                /* requests that ended without a quorum or an outcome */
     uint64_t trims, transferred_bytes;

@@ -33,6 +33,7 @@ enum cluster_state cluster_state(struct cluster *cluster)
 static void announce_locked(struct cluster *cluster)
 {
     cond_broadcast(&cluster->mu.changed);
+    cond_signal(&cluster->mu.reader_wake);
     for (size_t i = 0; i < LOG_PROPOSAL_CHANNELS; i++)
         cond_signal(&cluster->mu.channels[i].wake);
     if (cluster->options.changed != NULL)

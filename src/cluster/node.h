@@ -20,6 +20,7 @@
 enum node_thread {
     NODE_PROPOSER,
     NODE_APPLIER,
+    NODE_READER,
     NODE_SYNCER,
     NODE_MAINTENANCE,
     NODE_RESYNC,
@@ -60,7 +61,8 @@ struct cluster {
             struct cond wake;  /* there may be something to send */
             uint64_t wakes_ms; /* when its thread wakes by itself; 0: it is not waiting */
         } channels[LOG_PROPOSAL_CHANNELS];
-        struct cond changed; /* the state has changed, or the node stops */
+        struct cond changed;     /* the state has changed, or the node stops */
+        struct cond reader_wake; /* reads have arrived, or an entry has been applied */
         struct queue queue;
         struct varve_error end;
         uint64_t warned_ms;
@@ -186,6 +188,7 @@ bool node_download_snapshot(struct cluster *cluster, uint32_t *wait_ms);
 void *proposer_main(void *cluster);
 void *channel_main(void *cluster);
 void *applier_main(void *cluster);
+void *reader_main(void *cluster);
 void *syncer_main(void *cluster);
 void *maintenance_main(void *cluster);
 void *resync_main(void *cluster);

@@ -122,14 +122,33 @@ static void add_write(struct queue *queue, struct varve_write_request *request,
     }
 }
 
+static bool is_in_doubt(const struct queue *queue)
+{
+    for (size_t i = 0; i < LOG_PROPOSAL_CHANNELS; i++) {
+        if (queue->channels[i].is_in_doubt)
+            return true;
+    }
+    return false;
+}
+
+/* A read must not overtake a write of unknown outcome, and only an entry waits for that. Beside
+ * writes that wait, an entry costs nothing more. */
+static bool goes_to_reader(const struct queue *queue, const struct varve_write_request *barrier)
+{
+    return barrier->sync == VARVE_SYNC_OFF && queue->has_reader && !is_in_doubt(queue) &&
+           queue->writes.first == NULL;
+}
+
 void queue_add(struct queue *queue, struct varve_write_request *request, uint64_t now_ms,
                struct requests *finished)
 {
     waiting_of(request)->until_ms = now_ms + queue->timeout_ms;
-    if (request->batch == NULL)
-        push(&queue->barriers, request);
-    else
+    if (request->batch != NULL)
         add_write(queue, request, finished);
+    else if (goes_to_reader(queue, request))
+        push(&queue->reads, request);
+    else
+        push(&queue->barriers, request);
 }
 
 void queue_refuse_puts(struct queue *queue, struct requests *finished)
@@ -149,6 +168,43 @@ void queue_refuse_puts(struct queue *queue, struct requests *finished)
             upload->request = NULL;
         }
     }
+}
+
+/* Reads without an entry */
+
+bool queue_take_reads(struct queue *queue)
+{
+    assert(queue->taken_reads.first == NULL);
+    queue->taken_reads = queue->reads;
+    queue->reads = (struct requests){0};
+    return queue->taken_reads.first != NULL;
+}
+
+size_t queue_finish_reads(struct queue *queue, struct requests *finished)
+{
+    size_t count = 0;
+    for (; queue->taken_reads.first != NULL; count++)
+        requests_finish(finished, pop(&queue->taken_reads), VARVE_OK);
+    return count;
+}
+
+/* Moves all of `from` into `to`, and keeps the order of their deadlines. */
+static void merge(struct requests *to, struct requests *from)
+{
+    struct requests rest = *to;
+    *to = (struct requests){0};
+    while (rest.first != NULL || from->first != NULL) {
+        const uint64_t rest_ms = rest.first != NULL ? waiting_of(rest.first)->until_ms : UINT64_MAX;
+        const bool is_earlier = from->first != NULL && waiting_of(from->first)->until_ms <= rest_ms;
+        push(to, pop(is_earlier ? from : &rest));
+    }
+}
+
+void queue_lose_reader(struct queue *queue)
+{
+    queue->has_reader = false;
+    merge(&queue->barriers, &queue->reads);
+    merge(&queue->barriers, &queue->taken_reads);
 }
 
 /* What may go */
@@ -179,15 +235,6 @@ static uint64_t spare_bytes(const struct queue *queue)
     for (size_t i = 0; i < LOG_PROPOSAL_CHANNELS; i++)
         in_flight_bytes += queue->channels[i].put_bytes;
     return left_of(queue->write_quota_bytes, in_flight_bytes);
-}
-
-static bool is_in_doubt(const struct queue *queue)
-{
-    for (size_t i = 0; i < LOG_PROPOSAL_CHANNELS; i++) {
-        if (queue->channels[i].is_in_doubt)
-            return true;
-    }
-    return false;
 }
 
 /* When writes may be taken: `now_ms`, or in a queue that is slowed, the start of the next period.
@@ -631,8 +678,11 @@ size_t queue_expire(struct queue *queue, uint64_t now_ms, enum varve_status stat
                     struct requests *finished)
 {
     struct requests expired = {0};
-    while (first_is_overdue(&queue->barriers, now_ms))
-        requests_finish(&expired, pop(&queue->barriers), status);
+    struct requests *const barriers[] = {&queue->barriers, &queue->taken_reads, &queue->reads};
+    for (size_t i = 0; i < ARRAY_COUNT(barriers); i++) {
+        while (first_is_overdue(barriers[i], now_ms))
+            requests_finish(&expired, pop(barriers[i]), status);
+    }
     while (first_is_overdue(&queue->writes, now_ms)) {
         queue->writes_bytes -= bytes_of(queue->writes.first).size;
         requests_finish(&expired, pop(&queue->writes), status);

@@ -79,6 +79,8 @@ struct queue {
     uint64_t refused_bytes;
 
     struct requests writes, barriers, large; /* each in the order of their deadlines */
+    struct requests reads, taken_reads; /* barriers that wait for the reader; that it has taken */
+    bool has_reader;                    /* the reader sets it while it can serve them */
     size_t writes_bytes;
     bool writes_go_first; /* a large batch has kept some out of the last entry */
     struct upload uploads[QUEUE_UPLOADS_MAX];
@@ -107,6 +109,12 @@ void queue_add(struct queue *queue, struct varve_write_request *request, uint64_
                struct requests *finished);
 /* Does the same to waiting requests, after the write quota has shrunk. */
 void queue_refuse_puts(struct queue *queue, struct requests *finished);
+
+/* For the reader (reader.c). It takes the reads that wait, or returns false if there are none. Then
+ * it either finishes them, which returns their number, or leaves all reads to the next entry. */
+bool queue_take_reads(struct queue *queue);
+size_t queue_finish_reads(struct queue *queue, struct requests *finished);
+void queue_lose_reader(struct queue *queue);
 
 /* The channel whose turn it is to take requests; LOG_PROPOSAL_CHANNELS: none. */
 size_t queue_next_channel(const struct queue *queue);

@@ -313,6 +313,11 @@ uint64_t varve_replica_clock_ms(struct varve_db *db, int64_t *ret_clock_offset_m
     return replica_clock_ms(&db->core.clock);
 }
 
+uint64_t varve_replica_expiry_now(struct varve_db *db)
+{
+    return expiry_mark(replica_clock_ms(&db->core.clock));
+}
+
 void varve_replica_set_clock(struct varve_db *db, uint64_t time_ms)
 {
     if (replica_check(db) == VARVE_OK)

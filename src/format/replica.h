@@ -75,6 +75,8 @@ MUST_CHECK enum varve_status varve_replica_raise_format(struct varve_db *db, uns
  * it only while the node knows the time. The new entry carries both the result and
  * `*ret_clock_offset_ms`. */
 uint64_t varve_replica_clock_ms(struct varve_db *db, int64_t *ret_clock_offset_ms);
+/* The expiry of a key that expires just now by that clock, for varve_expiry_unix_ms. */
+uint64_t varve_replica_expiry_now(struct varve_db *db);
 /* Sets that clock, also back: the log may have resumed at an earlier time than it shows. Log time
  * does not change. */
 void varve_replica_set_clock(struct varve_db *db, uint64_t time_ms);

@@ -19,7 +19,9 @@ const struct cluster_member *member_list_find(const struct member_list *list, ui
 
 /* What a member says about itself. Its alarms are those of the whole cluster. */
 struct member_status {
-    uint64_t cluster_id, member_id;
+    uint64_t cluster_id, member_id, leader_id;
+    uint64_t revision;                       /* etcd reads this before the next two */
+    uint64_t committed_index, applied_index; /* in Raft's log */
     bool is_leader, is_learner;
     bool has_space_alarm, has_corrupt_alarm;
     uint64_t file_bytes, used_bytes; /* of its database */

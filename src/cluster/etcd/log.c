@@ -376,6 +376,22 @@ enum varve_status log_head(struct grpc_channel *channel, uint64_t until_ms, uint
     return status;
 }
 
+enum varve_status log_version(struct grpc_channel *channel, uint64_t until_ms,
+                              uint64_t *ret_version)
+{
+    Etcd__RangeRequest request = ETCD__RANGE_REQUEST__INIT;
+    Etcd__RangeResponse *range = NULL;
+    request.key = text(LOG_KEY);
+    request.keys_only = true;
+    enum varve_status status = read_range(channel, &request, until_ms, &range);
+    if (status == VARVE_OK && range->n_kvs != 1)
+        status = malformed(channel, "the log");
+    else if (status == VARVE_OK)
+        *ret_version = (uint64_t)range->kvs[0]->version;
+    grpc_message_free(range);
+    return status;
+}
+
 /* A series of reads of past revisions, several of which are under way at once. The past is the same
  * on all members, so they need no quorum. */
 struct series {

@@ -70,6 +70,11 @@ typedef enum varve_status (*log_entry_fn)(void *context, const struct log_entry 
 MUST_CHECK enum varve_status log_head(struct grpc_channel *channel, uint64_t until_ms,
                                       uint64_t *ret_revision);
 
+/* The version of the newest entry, by etcd's linearizable read. "Reads" in ../README.md says when
+ * that can be trusted. */
+MUST_CHECK enum varve_status log_version(struct grpc_channel *channel, uint64_t until_ms,
+                                         uint64_t *ret_version);
+
 /* For each revision from `first` to `last`, passes the newest entry as of that revision, if there
  * is one. So an entry may come twice. `wait_ms` applies to each. */
 MUST_CHECK enum varve_status log_read(struct grpc_channel *channel, uint64_t first, uint64_t last,

@@ -240,7 +240,7 @@ static enum varve_status scan_step(struct pass *pass, visit_fn *visit)
 
     for (unsigned keys = 0; keys < STEP_KEYS && transaction_write_count(transaction) < COMMIT_KEYS;
          keys++) {
-        status = transaction_pass_foreign(&pass->work, iterator, false, status);
+        status = transaction_finish_move(transaction->db, &pass->work, iterator, false, status);
         if (status == VARVE_OK)
             status = visit(pass, iterator);
         if (status != VARVE_OK)

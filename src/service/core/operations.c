@@ -16,9 +16,9 @@ enum varve_status operations_begin(struct transaction *transaction, struct varve
             status = routing_note_key(routing, ops[i].key);
     }
 
+    transaction->will_write = traits.writes;
     if (status == VARVE_OK && traits.reads)
         status = transaction_snapshot(transaction);
-    transaction->will_write = traits.writes;
 
     for (size_t i = 0; status == VARVE_OK && i < count; i++) {
         ops[i].failed = false;

@@ -221,7 +221,7 @@ void scheduler_forget_conflicts(struct scheduler *scheduler)
 
 void scheduler_forget_waits(struct scheduler *scheduler)
 {
-    scheduler->work->has_barrier = false;
+    scheduler->work->has_barrier = scheduler->work->needs_time = false;
     scheduler->work->has_given_up = false;
     routing_forget_waits(&scheduler->work->routing);
     scheduler->work->cache_waiter.outcome = CACHE_NOT_WAITED;
@@ -339,6 +339,7 @@ void scheduler_hand_over(struct scheduler *scheduler)
         break;
     case SCHEDULER_TO_BARRIER:
         scheduler->write.batch = NULL; /* a barrier is a write without a batch */
+        scheduler->write.sync = scheduler->work->needs_time ? VARVE_SYNC_ON : VARVE_SYNC_OFF;
         mailbox_gather(scheduler->mailbox, &scheduler->write);
         break;
     case SCHEDULER_TO_SLOT:
@@ -356,10 +357,9 @@ enum varve_status scheduler_take_back(struct scheduler *scheduler)
     scheduler->destination = SCHEDULER_TO_NOBODY;
 
     /* If the barrier has failed, the request's next read fails with that status. */
-    if (origin == SCHEDULER_TO_BARRIER) {
-        scheduler->work->has_barrier = true;
-        scheduler->work->barrier_status = scheduler->write.status;
-    }
+    if (origin == SCHEDULER_TO_BARRIER)
+        transaction_note_barrier(service_db(scheduler->service), scheduler->work,
+                                 &scheduler->write);
 
     /* If it has waited in vain, its next attempt is its last. */
     if (origin == SCHEDULER_TO_WAIT_QUEUE)

@@ -98,6 +98,17 @@ MUST_CHECK enum varve_status transaction_admit(struct work *work, struct varve_s
  * barrier. */
 MUST_CHECK enum varve_status transaction_check_barrier(struct varve_db *db, struct work *work);
 
+/* The same, for a request that could not begin again after its first read, such as a stream. Other
+ * requests pause for a second barrier if they meet a key that is due to expire. */
+MUST_CHECK enum varve_status transaction_require_time(struct varve_db *db, struct work *work);
+
+/* Notes that the request's barrier has been delivered. `db` is NULL if the store has closed. */
+void transaction_note_barrier(struct varve_db *db, struct work *work,
+                              const struct varve_write_request *barrier);
+
+/* The Unix time from which the remaining life of a key counts, if the request has just read it. */
+uint64_t transaction_time_ms(struct varve_db *db, const struct work *work);
+
 /* Makes all further reads see the present state, unless there is a snapshot already.
  * VARVE_NO_MEMORY. */
 MUST_CHECK enum varve_status transaction_snapshot(struct transaction *transaction);
@@ -130,10 +141,11 @@ MUST_CHECK enum varve_status transaction_iterate(struct transaction *transaction
                                                  struct varve_iterator **ret_iterator);
 
 /* Call it with the status of each move of such an iterator: passes over the keys of slots that the
- * request does not cover. If the budget is spent on them, pauses the iterator with VARVE_BUSY. */
-MUST_CHECK enum varve_status transaction_pass_foreign(struct work *work,
-                                                      struct varve_iterator *iterator, bool reverse,
-                                                      enum varve_status status);
+ * request does not cover. If the budget is spent on them, pauses the iterator with VARVE_BUSY.
+ * VARVE_PAUSED: the key is due to expire, so the request has to begin again after a barrier. */
+MUST_CHECK enum varve_status transaction_finish_move(struct varve_db *db, struct work *work,
+                                                     struct varve_iterator *iterator, bool reverse,
+                                                     enum varve_status status);
 
 /* Following. The subscriber or watch may outlive the transaction. */
 

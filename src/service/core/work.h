@@ -41,7 +41,7 @@ enum retry_reason {
     RETRY_SCAN,         /* it visits many keys */
     RETRY_CACHE_FULL,   /* it puts a key into a cache that is overfull */
     RETRY_BUDGET,       /* its time slice or step is over */
-    RETRY_BARRIER,      /* it reads on a node, and has passed no barrier yet */
+    RETRY_BARRIER,      /* it reads on a node, and needs a barrier first */
     RETRY_QUOTA,        /* it needs more of a shared resource than it can have now */
     RETRY_WAIT_IS_OVER, /* it is back from a barrier, from its wait queue, or from the wait for a
                            slot */
@@ -72,8 +72,11 @@ struct work {
     bool reads_stale;                 /* the client has asked for this node's own state */
     bool has_barrier;                 /* one that was sent after the request arrived is back, */
     enum varve_status barrier_status; /* with this result */
-    struct routing routing;           /* its owner releases `routing.placement` */
-    _Atomic int cancel;               /* for cancel_set */
+    bool needs_time;                  /* its barrier is an entry, which advances log time */
+    /* Otherwise, the node's clock when the barrier came back: as an expiry, and in Unix time. */
+    uint64_t barrier_expiry, barrier_unix_ms;
+    struct routing routing; /* its owner releases `routing.placement` */
+    _Atomic int cancel;     /* for cancel_set */
 
     /* Shared resources; see work_reserve. The owner ends with work_release_from. */
     struct quotas *quotas;         /* borrowed; NULL: nothing is charged */

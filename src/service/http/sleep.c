@@ -149,7 +149,8 @@ enum exchange_outcome sleep_or_respond(struct exchange *exchange, bool is_empty)
     uint64_t until_ms = exchange->sleeper.until_ms;
     const uint64_t expires_at_ms = exchange->sleeper.expires_at_ms;
     if (expires_at_ms != 0) {
-        const uint64_t left_ms = left_of(expires_at_ms, varve_store_time_ms(exchange->db));
+        const uint64_t left_ms =
+            left_of(expires_at_ms, transaction_time_ms(exchange->db, &exchange->work));
         until_ms = min_u64(until_ms, monotonic_ms() + min_u64(left_ms, until_ms) + 1);
     }
     exchange_forget_attempt(exchange);

@@ -127,7 +127,8 @@ static enum varve_status walk_begin(struct call *call, struct varve_slice start)
  * memory until then, because other threads may need it. */
 static enum varve_status walk_rest(struct call *call, enum varve_status status)
 {
-    if (status != VARVE_PAUSED && status != VARVE_BUSY)
+    const bool starts_over = call->transaction->work->reason == RETRY_BARRIER;
+    if (starts_over || (status != VARVE_PAUSED && status != VARVE_BUSY))
         return status;
     varve_iterator_pause(call->session->progress.walk.iterator);
     return work_pause(call->transaction->work, RETRY_BUDGET);
@@ -144,12 +145,13 @@ static enum varve_status walk(struct call *call, struct varve_slice start,
     struct work *work = call->transaction->work;
     enum varve_status status = walk_begin(call, start);
     struct varve_iterator *iterator = call->session->progress.walk.iterator;
-    status = transaction_pass_foreign(work, iterator, false, status);
+    status = transaction_finish_move(call->db, work, iterator, false, status);
     while (status == VARVE_OK) {
         status = visit(call, varve_iterator_key(iterator), context);
         work_charge_entry(work, iterator);
         if (status == VARVE_OK)
-            status = transaction_pass_foreign(work, iterator, false, varve_iterator_next(iterator));
+            status = transaction_finish_move(call->db, work, iterator, false,
+                                             varve_iterator_next(iterator));
         if (status == VARVE_OK)
             status = work_check(work);
     }
@@ -366,13 +368,14 @@ enum varve_status walk_randomkey(struct call *call)
     struct work *work = call->transaction->work;
 
     /* The keys found so far say which seek is being resumed. Only the second one goes backwards. */
-    status = transaction_pass_foreign(work, iterator, first->size > 0 && last->size == 0, status);
+    status = transaction_finish_move(call->db, work, iterator, first->size > 0 && last->size == 0,
+                                     status);
 
     if (status == VARVE_OK && first->size == 0) {
         status = buf_assign(first, varve_iterator_key(iterator));
         if (status == VARVE_OK)
-            status =
-                transaction_pass_foreign(work, iterator, true, varve_iterator_seek_last(iterator));
+            status = transaction_finish_move(call->db, work, iterator, true,
+                                             varve_iterator_seek_last(iterator));
     }
 
     if (status == VARVE_OK && last->size == 0) {
@@ -380,8 +383,8 @@ enum varve_status walk_randomkey(struct call *call)
         if (status == VARVE_OK)
             status = choose_place(first, last, &place);
         if (status == VARVE_OK)
-            status = transaction_pass_foreign(work, iterator, false,
-                                              varve_iterator_seek(iterator, buf_slice(&place)));
+            status = transaction_finish_move(call->db, work, iterator, false,
+                                             varve_iterator_seek(iterator, buf_slice(&place)));
         buf_deinit(&place);
     }
 

@@ -102,7 +102,18 @@ static enum varve_status run_page(struct exchange *exchange)
 
 static enum exchange_outcome handle_range(struct exchange *exchange)
 {
-    enum varve_status status = begin_scan(exchange);
+    /* Pages and counts begin again if they meet a key that is due to expire. The others cannot. */
+    const bool needs_time =
+        exchange->range_form == RANGE_STREAM || routing_is_of_move(&exchange->work.routing);
+    enum varve_status status = needs_time
+                                   ? transaction_require_time(exchange->db, &exchange->work)
+                                   : transaction_check_barrier(exchange->db, &exchange->work);
+    if (status == VARVE_PAUSED)
+        return exchange_ask_scheduler(exchange, status);
+    if (status != VARVE_OK)
+        return exchange_fail(exchange, status);
+
+    status = begin_scan(exchange);
     if (status != VARVE_OK)
         return exchange_refuse_or_proxy(exchange, status);
     if (exchange->range_form == RANGE_PAGE)
@@ -121,7 +132,6 @@ const struct route range_route = {
     .meter = METER_RANGE,
     .scopes = TOKEN_READ,
     .needs_store = true,
-    .needs_barrier = true,
     .may_be_stale = true,
     .prepare = prepare_range,
     .handle = handle_range,

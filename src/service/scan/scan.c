@@ -54,7 +54,8 @@ static enum varve_status note_pause(struct scan *scan, enum varve_status status)
 {
     /* The page of a move of slots passes over other keys by itself, since it may end there. */
     if (!routing_is_of_move(&scan->work->routing))
-        status = transaction_pass_foreign(scan->work, scan->iterator, scan->range.reverse, status);
+        status = transaction_finish_move(scan->db, scan->work, scan->iterator, scan->range.reverse,
+                                         status);
     scan->paused = status == VARVE_BUSY;
     return status;
 }

@@ -37,6 +37,7 @@ KINDS = {
     "kill_node": (6, "node"), "kill_member": (5, "etcd"), "pause_node": (5, "node"),
     "pause_member": (4, "etcd"), "pause_machine": (2, "node etcd"), "full_disk": (4, "disk"),
     "failing_disk": (3, "node disk"), "set_clock": (4, "all clock"), "power_cut": (5, EVERYTHING),
+    "pause_leader": (6, "all etcd"), "grow_and_shrink": (1, "copies"),
     "all_disks_fill_up": (1, "all node disk"),
     "suspend_machine": (2, "node etcd"), "restart_with_wrong_clock": (2, "all clock node"),
     "power_cut_of_all": (2, "all " + EVERYTHING), "rolling_restart": (1, "all " + EVERYTHING),
@@ -57,6 +58,11 @@ class ClusterFaults:
         """A fault lasts up to `longest_s`, apart from the time that its cure takes."""
         self.group, self.site, self.machines = group, group.site, group.machines
         self.random, self.longest_s = source, longest_s
+
+        # No client uses these two, and the group does not start them.
+        self.spares = [group.add_machine(), group.add_machine()]
+        del group.machines[-2:], group.nodes[-2:]
+
         self.active = {}   # thread: what it holds
         self.waiting = {}  # thread: since when it waits for the cluster
         self.errors = []
@@ -200,6 +206,11 @@ class ClusterFaults:
 
     def pause_member(self, machine):
         self._pause(machine.member)
+
+    def pause_leader(self, machine):
+        """The others elect a new one. It wakes up to reads, and takes itself for the leader."""
+        leader = next((one for one in self.machines if one.member.is_leader()), machine)
+        self._pause(leader.member, at_least_s=1.5)
 
     def pause_machine(self, machine):
         self._pause(*machine.programs)
@@ -403,6 +414,18 @@ class ClusterFaults:
             node.settings["node_name"] = "%s-%d" % (machine.name, node.starts)
         node.start(wait=False)
         self._wait_ready(machine)
+
+    def grow_and_shrink(self, _):
+        """Two more machines join, and are removed again. Other faults continue meanwhile."""
+        self._wait_for_copies()
+        for spare in self.spares:
+            spare.start()
+            self._wait_ready(spare)
+        self._last()
+        for spare in self.spares:
+            self._until(lambda spare=spare: self._remove(spare, self.random.choice(self.machines)),
+                        "the node is removed")
+            spare.wipe()
 
     def power_cut_during_join(self, machine):
         """It strikes the joining machine, another one, or all, at the next of JOIN_STEPS."""

@@ -103,6 +103,65 @@ static void pass(uint64_t ms)
     requests_deliver(&finished);
 }
 
+/* Adds a barrier that needs no entry. */
+static struct varve_write_request *add_read(void)
+{
+    struct varve_write_request *request = &requests[request_count++];
+    *request = (struct varve_write_request){.receiver = receivers, .sync = VARVE_SYNC_OFF};
+    queue_add(&queue, request, now_ms, NULL);
+    return request;
+}
+
+TEST(the_reader_finishes_only_the_reads_that_it_has_taken)
+{
+    queue.has_reader = true;
+    struct varve_write_request *early = add_read();
+    ck_assert(queue_take_reads(&queue));
+    struct varve_write_request *late = add_read();
+    ck_assert_uint_eq(queue_due_ms(&queue, now_ms), UINT64_MAX);
+
+    struct requests finished = {0};
+    ck_assert_uint_eq(queue_finish_reads(&queue, &finished), 1);
+    requests_deliver(&finished);
+    ck_ok(status_of(early));
+    ck_assert_int_eq(status_of(late), WAITS);
+    pass(TIMEOUT_MS);
+    ck_assert_int_eq(status_of(late), VARVE_NO_QUORUM);
+}
+
+TEST(reads_that_lose_the_reader_keep_their_deadlines)
+{
+    queue.has_reader = true;
+    struct varve_write_request *first = add_read();
+    ck_assert(queue_take_reads(&queue));
+    pass(1);
+    struct varve_write_request *second = add(0, 0, false);
+    pass(1);
+    struct varve_write_request *third = add_read();
+    queue_lose_reader(&queue);
+
+    pass(TIMEOUT_MS - 2);
+    ck_assert_int_eq(status_of(first), VARVE_NO_QUORUM);
+    pass(1);
+    ck_assert_int_eq(status_of(second), VARVE_NO_QUORUM);
+    commit();
+    ck_ok(status_of(third));
+}
+
+TEST(a_read_waits_for_a_write_of_unknown_outcome)
+{
+    queue.has_reader = true;
+    add(10, 0, false);
+    take_in(0);
+    pass(TIMEOUT_MS);
+
+    struct varve_write_request *read = add_read();
+    ck_assert(!queue_take_reads(&queue));
+    queue_settled(&queue, 0);
+    commit();
+    ck_ok(status_of(read));
+}
+
 TEST(an_entry_takes_all_that_waits)
 {
     ck_assert_uint_eq(queue_due_ms(&queue, now_ms), UINT64_MAX);
