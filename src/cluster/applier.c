@@ -20,6 +20,7 @@
 #define BEHIND_ENTRIES 500u
 #define IDLE_MS 50u
 #define SYNC_EVERY_MS 1000u
+#define IDLE_SYNC_EVERY_MS 5000u
 #define RETRY_MS 100u
 #define KEPT_BATCH_BYTES 4096u /* larger decoded batches are freed after use */
 #define LARGE_BATCH_BYTES_MAX ((uint64_t)1 << 32)
@@ -267,6 +268,12 @@ static void record_progress_locked(struct applier *applier, const struct log_ent
     cluster->mu.last_hashed = entry->version;
     cluster->mu.hashes[entry->version % NODE_HASHES] = applier->position.running_hash;
 
+    /* An entry without a time is from a node that is starting. */
+    if (record->time_ms != 0 && record->resumes_from_ms == 0)
+        cluster->mu.time_applied_ms = applier->progress_ms;
+    if (record->n_batches > 0 || record->time_ms == 0)
+        cluster->mu.active_ms = applier->progress_ms;
+
     cluster->mu.stats.entries_applied++;
     cluster->mu.stats.batches_applied += record->n_batches;
     cluster->mu.stats.bytes_applied += entry->bytes.size + applier->part_bytes;
@@ -512,11 +519,21 @@ void *syncer_main(void *context)
 {
     struct cluster *cluster = context;
     struct varve_db *db = atomic_load(&cluster->db);
+    uint64_t synced_ms = 0;
     while (node_sleep(cluster, SYNC_EVERY_MS)) {
+        /* Heartbeats are small, so etcd can keep them for longer. */
+        const uint64_t now_ms = monotonic_ms();
+        mutex_lock(&cluster->mu.lock);
+        const bool is_due =
+            !node_is_idle_locked(cluster, now_ms) || now_ms >= synced_ms + IDLE_SYNC_EVERY_MS;
+        mutex_unlock(&cluster->mu.lock);
+        if (is_due)
+            synced_ms = now_ms;
+
         struct varve_position applied = {0}, synced = {0};
         varve_replica_position(db, &applied, &synced);
         const enum varve_status status =
-            synced.version < applied.version ? varve_replica_sync(db) : VARVE_OK;
+            is_due && synced.version < applied.version ? varve_replica_sync(db) : VARVE_OK;
 
         /* Until a failure passes, etcd keeps more of the log. */
         if (status != VARVE_OK && !may_pass(status))

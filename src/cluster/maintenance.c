@@ -14,6 +14,7 @@
 #define STARTING_ROUND_MS 100u /* a node that has to fetch waits for the list */
 #define TRIM_EVERY_MS 10000u
 #define BUSY_TRIM_EVERY_MS 2000u /* while etcd holds over a quarter of keep_bytes */
+#define IDLE_TRIM_EVERY_MS 60000u
 #define RETURN_EVERY_MS 10000u
 #define LOG_FULL_FACTOR 4u
 #define LOG_SPARED_FACTOR                                                                          \
@@ -139,6 +140,12 @@ static enum varve_status trim_if_due(struct maintenance *maintenance)
     uint64_t keep_bytes = cluster->options.keep_bytes, now_ms = monotonic_ms();
     uint64_t every_ms =
         maintenance->log_bytes > keep_bytes / 4 ? BUSY_TRIM_EVERY_MS : TRIM_EVERY_MS;
+
+    /* Once an idle log has been trimmed, trimming again would write more than it frees. */
+    mutex_lock(&cluster->mu.lock);
+    if (every_ms == TRIM_EVERY_MS && node_is_idle_locked(cluster, maintenance->trimmed_ms))
+        every_ms = IDLE_TRIM_EVERY_MS;
+    mutex_unlock(&cluster->mu.lock);
     if (now_ms < maintenance->trimmed_ms + every_ms)
         return VARVE_OK;
     maintenance->trimmed_ms = now_ms;

@@ -15,6 +15,7 @@
 #include "os/sync.h"
 
 #define NODE_HASHES 65536u /* running hashes that a node remembers */
+#define NODE_IDLE_AFTER_MS 5000u
 #define NODE_CALL_MS 2000u /* the deadline of calls that no request waits for */
 
 enum node_thread {
@@ -88,6 +89,8 @@ struct cluster {
             uint64_t number, revision, at_ms;
         } committed;
         uint64_t applied_sent_ms; /* when its newest applied entry was sent */
+        uint64_t time_applied_ms; /* when it last applied any node's entry that had a time */
+        uint64_t active_ms; /* when it last applied a batch, or saw a node that was starting */
 
         struct node_clock clock;
 
@@ -127,6 +130,12 @@ void node_admit_locked(struct cluster *cluster);
 static inline bool node_is_silent(const struct cluster *cluster, uint64_t seen_ms)
 {
     return seen_ms > cluster->options.timeout_ms + NODE_CALL_MS;
+}
+
+/* True if nothing has happened lately that the nodes' records would have to report soon. */
+static inline bool node_is_idle_locked(const struct cluster *cluster, uint64_t now_ms)
+{
+    return now_ms > cluster->mu.active_ms + NODE_IDLE_AFTER_MS;
 }
 
 /* Sleeps. Returns false, possibly early, if the node stops. */

@@ -14,6 +14,8 @@
 #include "os/sync.h"
 
 #define HEARTBEAT_MS 1000u
+#define IDLE_HEARTBEAT_MS 3000u
+#define HEAD_START_DIVISOR 20u
 #define STARTING_HEARTBEAT_MS 250u
 #define PROGRESS_MS 60000u /* a peer may take that long to make a checkpoint */
 #define IDLE_MS 60000u /* after this, etcd or a router may have dropped a channel's connection */
@@ -339,6 +341,19 @@ static bool send_entry(struct proposer *proposer, struct log_fence *ret_fence)
     return false;
 }
 
+/* An idle cluster needs one entry a second for its time, but not one from each node. The node that
+ * has been silent for longest gets a head start, so that they take turns. */
+static uint64_t idle_heartbeat_due_ms_locked(const struct proposer *proposer)
+{
+    const struct cluster *cluster = proposer->cluster;
+    const uint64_t last_ms = max_u64(cluster->mu.time_applied_ms, proposer->sent_ms);
+    const uint64_t head_start_ms = (last_ms - proposer->sent_ms) / HEAD_START_DIVISOR;
+
+    /* The node stays ready only by entries of its own. */
+    const uint64_t silence_ms_max = min_u64(IDLE_HEARTBEAT_MS, cluster->options.timeout_ms / 3);
+    return min_u64(last_ms + HEARTBEAT_MS - head_start_ms, proposer->sent_ms + silence_ms_max);
+}
+
 /* When channel 0 sends an entry even without requests. One that is not applied in time holds up
  * only its requests, so that the other nodes still learn how this one is. */
 static uint64_t heartbeat_due_ms_locked(const struct proposer *proposer, uint64_t now_ms)
@@ -352,6 +367,8 @@ static uint64_t heartbeat_due_ms_locked(const struct proposer *proposer, uint64_
         return proposer->sent_ms + HEARTBEAT_MS;
     if (cluster_state(cluster) != CLUSTER_READY)
         return cluster->mu.clock.knows_time ? now_ms : proposer->sent_ms + STARTING_HEARTBEAT_MS;
+    if (node_is_idle_locked(cluster, now_ms))
+        return idle_heartbeat_due_ms_locked(proposer);
     return proposer->sent_ms + heartbeat_ms;
 }
 

@@ -12,7 +12,7 @@
 #define NO_SPACE_MS 10000u        /* sweeps and compactions often end a shortage sooner */
 #define TOO_LARGE_PAUSE_MS 60000u /* each checkpoint makes a peer read its whole store */
 #define KEY_PAUSE_MS 2000u        /* another node may hold the key for hours */
-#define WITNESS_MS 10000u         /* an entry, its sync and the news of that take a second each */
+#define WITNESS_MS 15000u         /* an entry, its sync and the news of that, in an idle cluster */
 #define RELEASE_EVERY_MS 10000u
 #define SPARE_DIVISOR 16u /* a store needs this part of its size again, for its reserve */
 
