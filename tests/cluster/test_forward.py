@@ -17,7 +17,7 @@ from urllib.parse import quote
 import pytest
 
 from cluster import open_site, slot_of, start_groups, varve
-from harness import ClosedError, b64, budget_choose, make_request, not_under_tsan, pause, until
+from harness import b64, budget_choose, make_request, not_under_tsan, pause, until
 from history import RAW
 from tokens import token_lines, write_private
 
@@ -399,8 +399,7 @@ class Failures(Store):
 
         def flood(size):
             while not is_over.is_set():
-                # The node may drop such a connection. With TLS, a reset can read as its end.
-                with contextlib.suppress(OSError, ClosedError):
+                with contextlib.suppress(OSError):
                     answer = self.a.request("PUT", "/raw/" + key_of("c"), bytes(size))
                     outcomes.append(answer.json()["code"])
                 is_over.wait(0.1)

@@ -84,6 +84,10 @@ void connection_list_skip_pause(struct connection_list *list, uint64_t checked_m
  */
 #define SHORTAGE_GRACE_MS 2000u
 
+/* Less than the kernel buffers for a socket, and more than a slow client sends between two checks.
+ */
+#define BACKLOG_BYTES (32u << 10)
+
 struct tcp_view {
     bool is_tcp;
     bool peer_ended;
@@ -224,9 +228,13 @@ static enum connection_action check_body(struct connection *connection,
                                          bool is_awaited)
 {
     const uint64_t bytes = connection->body_bytes;
-    if (age_ms > config->request_timeout_ms ||
+    const bool is_slow =
         is_too_slow(age_ms, config->header_timeout_ms, bytes, config->body_min_rate) ||
-        (is_awaited && is_too_slow(age_ms, SHORTAGE_GRACE_MS, bytes, config->response_min_rate)))
+        (is_awaited && is_too_slow(age_ms, SHORTAGE_GRACE_MS, bytes, config->response_min_rate));
+
+    /* While much of the body waits in the socket, the server is the slow one. */
+    if (age_ms > config->request_timeout_ms ||
+        (is_slow && unread_bytes(connection) < BACKLOG_BYTES))
         return request_overdue_if(connection, true);
     if (!read_tcp_state(connection, age_ms).peer_ended || connection_has_unread(connection))
         return CONNECTION_STAYS;

@@ -4,6 +4,9 @@
  */
 #include "service/net/connection.h"
 
+#include <sys/socket.h>
+#include <unistd.h>
+
 #include "support.h"
 
 #define IDLE_MS 200u
@@ -53,4 +56,24 @@ TEST(burst_puts_a_slow_client_ahead_by_at_most_the_idle_time)
     for (int check = 0; check < 4; check++)
         ck_assert_int_eq(check_after(IDLE_MS / 2 + 1, 1), CANCEL_NONE);
     ck_assert_int_eq(check_after(IDLE_MS / 2 + 1, 1), CANCEL_SLOW);
+}
+
+TEST(an_upload_is_not_cut_off_for_what_the_server_has_not_read)
+{
+    static char bytes[64u << 10];
+    const struct service_config limits = {.request_timeout_ms = 60000, .body_min_rate = MIN_RATE};
+    const struct shortage none = {0};
+    int fds[2];
+    ck_assert_int_eq(socketpair(AF_UNIX, SOCK_STREAM, 0, fds), 0);
+    connection = (struct connection){.fd = fds[0]};
+    connection_enter(&connection, CONNECTION_BODY, 0);
+
+    ck_assert_int_eq(write(fds[1], bytes, sizeof bytes), sizeof bytes);
+    for (uint64_t at_ms = 1000; at_ms < 5000; at_ms += 1000)
+        ck_assert_int_eq(connection_check(&connection, &limits, at_ms, &none), CONNECTION_STAYS);
+
+    ck_assert_int_eq(recv(fds[0], bytes, sizeof bytes, MSG_WAITALL), sizeof bytes);
+    ck_assert_int_eq(connection_check(&connection, &limits, 5000, &none), CONNECTION_OVERDUE);
+    close(fds[0]);
+    close(fds[1]);
 }
