@@ -9,16 +9,26 @@
 #include <string.h>
 #include <sys/socket.h>
 
+#include <gnutls/crypto.h>
 #include <gnutls/x509.h>
 
 #include "base/buf.h"
+#include "os/env.h"
 #include "os/secret_file.h"
+#include "os/sync.h"
 #include "service/config/limits.h"
+
+#define TICKET_KEY_BYTES 64u /* GnuTLS requires this size */
+#define TICKET_KEY_S 3600
 
 struct tls {
     gnutls_certificate_credentials_t credentials;
     struct buf certificate, key; /* contents of the files, with a NUL at the end */
     time_t expires_at;
+
+    struct mutex lock; /* a leaf lock, for the next two */
+    uint8_t ticket_key[TICKET_KEY_BYTES];
+    uint64_t ticket_key_until_ms; /* uptime; 0: there is no key yet */
 };
 
 static enum varve_status read_text(const char *path, enum secret_file_rule rule, struct buf *text,
@@ -86,6 +96,8 @@ enum varve_status tls_load(const char *certificate_path, const char *key_path, s
     struct tls *tls = calloc(1, sizeof *tls);
     if (tls == NULL)
         return error_no_memory(ret_error);
+    mutex_init(&tls->lock);
+
     enum varve_status status =
         read_text(certificate_path, SECRET_FILE_ANY, &tls->certificate, ret_error);
     if (status == VARVE_OK)
@@ -128,6 +140,8 @@ void tls_free(struct tls *tls)
         gnutls_certificate_free_credentials(tls->credentials);
     if (tls->key.size > 0)
         gnutls_memset(tls->key.data, 0, tls->key.size);
+    gnutls_memset(tls->ticket_key, 0, sizeof tls->ticket_key);
+    mutex_deinit(&tls->lock);
     buf_deinit(&tls->certificate);
     buf_deinit(&tls->key);
     free(tls);
@@ -148,11 +162,33 @@ static int on_key_update(gnutls_session_t session, unsigned type, unsigned when,
     return 0;
 }
 
-enum varve_status tls_use(const struct tls *tls, gnutls_session_t session)
+/* Whoever gets the ticket key can decrypt the recorded TLS 1.2 sessions that it was used for.
+ * GnuTLS only derives its rotating keys from ours, so ours is replaced each hour. That costs each
+ * client one full handshake. Returns a GnuTLS result code. */
+static int enable_tickets(struct tls *tls, gnutls_session_t session)
+{
+    const uint64_t now_ms = env_uptime_us(env_posix()) / 1000;
+    int result = 0;
+    mutex_lock(&tls->lock);
+    if (now_ms >= tls->ticket_key_until_ms) {
+        result = gnutls_rnd(GNUTLS_RND_KEY, tls->ticket_key, sizeof tls->ticket_key);
+        tls->ticket_key_until_ms = result == 0 ? now_ms + TICKET_KEY_S * 1000 : 0;
+    }
+
+    const gnutls_datum_t key = {tls->ticket_key, sizeof tls->ticket_key};
+    gnutls_db_set_cache_expiration(session, TICKET_KEY_S);
+    if (result == 0)
+        result = gnutls_session_ticket_enable_server(session, &key); /* copies the key */
+    mutex_unlock(&tls->lock);
+    return result;
+}
+
+enum varve_status tls_use(struct tls *tls, gnutls_session_t session)
 {
     gnutls_handshake_set_hook_function(session, GNUTLS_HANDSHAKE_KEY_UPDATE, GNUTLS_HOOK_POST,
                                        on_key_update);
-    if (gnutls_credentials_set(session, GNUTLS_CRD_CERTIFICATE, tls->credentials) != 0)
+    if (gnutls_credentials_set(session, GNUTLS_CRD_CERTIFICATE, tls->credentials) != 0 ||
+        enable_tickets(tls, session) != 0)
         return status_raise(VARVE_NO_MEMORY);
     return VARVE_OK;
 }

@@ -1,6 +1,6 @@
 /*
- * service/config/tls.h: a certificate with its key, ready for use. It is immutable and not tied to
- * a connection. Thread safe.
+ * service/config/tls.h: a certificate with its key, ready for use. It is not tied to a
+ * connection. Thread safe.
  */
 #ifndef SERVICE_CONFIG_TLS_H
 #define SERVICE_CONFIG_TLS_H
@@ -29,9 +29,9 @@ void tls_free(struct tls *tls); /* accepts NULL */
  * without brackets. False also if the file cannot be read, which tls_load reports. */
 bool tls_lacks_host(const char *certificate_path, const char *host);
 
-/* Sets the certificate of a GnuTLS session before its handshake. `tls` must outlive the session.
- * VARVE_NO_MEMORY. */
-MUST_CHECK enum varve_status tls_use(const struct tls *tls, gnutls_session_t session);
+/* Sets the certificate of a GnuTLS session before its handshake, and lets the client resume with
+ * a session ticket of this `tls`. That must outlive the session. VARVE_NO_MEMORY. */
+MUST_CHECK enum varve_status tls_use(struct tls *tls, gnutls_session_t session);
 
 /* Makes edge-triggered epoll report the session's socket again if it has unread data. GnuTLS may
  * return GNUTLS_E_AGAIN before the socket is empty: amid a handshake message of many records, and
