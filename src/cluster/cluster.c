@@ -119,7 +119,8 @@ enum varve_status cluster_new(const struct cluster_options *options, struct clus
     cond_init(&cluster->mu.changed);
     cond_init(&cluster->mu.reader_wake);
     cluster->mu.queue =
-        (struct queue){options->node_name, options->timeout_ms, options->entry_bytes};
+        (struct queue){options->node_name, options->timeout_ms,
+                       options->adapts_entries ? CLUSTER_ENTRY_BYTES_MIN : options->entry_bytes};
     cluster->mu.hashes = hashes;
     checkpoints_init(&cluster->checkpoints, options->data_dir, &cluster->options.log);
     *ret_cluster = cluster;

@@ -17,6 +17,8 @@
 #define CLUSTER_NAME_BYTES 33u /* with the NUL */
 #define CLUSTER_URL_BYTES 256u
 #define CLUSTER_RELEASE_BYTES 24u
+#define CLUSTER_ENTRY_BYTES_MIN (64u << 10)
+#define CLUSTER_ENTRY_BYTES_MAX (256u << 10)
 #define CLUSTER_NODES_MAX 64u
 #define CLUSTER_MEMBERS_MAX 16u
 
@@ -45,6 +47,7 @@ struct cluster_options {
     uint64_t timeout_ms; /* how long a request waits for the log */
     uint64_t keep_bytes; /* how much log is kept for a node that is behind */
     size_t entry_bytes;  /* of the batches in one entry; 64 to 256 KiB */
+    bool adapts_entries; /* it uses the smallest `entry_bytes` of all nodes */
     bool shares_disk;    /* a member of etcd has its data on the disk of `data_dir` */
     struct log log;
     /* Called when cluster_state or cluster_end has changed, on any thread and with locks held. It

@@ -195,6 +195,15 @@ void maintenance_measure_headroom(struct cluster *cluster)
     mutex_unlock(&cluster->mu.lock);
 }
 
+/* Every member of etcd keeps all entries in memory, so the smallest machine decides their size. */
+static size_t agreed_entry_bytes(const struct log_nodes *nodes)
+{
+    size_t bytes = nodes->count > 0 ? CLUSTER_ENTRY_BYTES_MAX : 0;
+    for (size_t i = 0; i < nodes->count; i++)
+        bytes = min_u64(bytes, nodes->at[i].entry_bytes);
+    return max_u64(bytes, CLUSTER_ENTRY_BYTES_MIN);
+}
+
 /* Measures the headroom, and has garbage removed if there is too little. */
 static void check_headroom(struct maintenance *maintenance)
 {
@@ -204,6 +213,8 @@ static void check_headroom(struct maintenance *maintenance)
     maintenance_measure_headroom(cluster);
 
     mutex_lock(&cluster->mu.lock);
+    if (cluster->options.adapts_entries)
+        cluster->mu.queue.entry_bytes = agreed_entry_bytes(&cluster->mu.nodes);
     queue_refuse_puts(&cluster->mu.queue, &finished);
     if (cluster->mu.queue.refused_bytes > 0)
         maintenance->refused_ms = now_ms;

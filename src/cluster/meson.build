@@ -14,8 +14,7 @@ cluster_sources = files('etcd/grpc.c', 'etcd/log.c', 'etcd/admin.c',
   'members/members.c',
   'queue.c', 'clock.c', 'headroom.c',
   'served_files.c', 'checkpoints.c', 'snapshot_transfer.c', 'node.c', 'health.c',
-  'proposer.c', 'applier.c',
-  'reader.c', 'maintenance.c', 'resync.c', 'cluster.c',
+  'proposer.c', 'applier.c', 'reader.c', 'maintenance.c', 'resync.c', 'cluster.c',
   'shards/placement.c', 'shards/move_page.c', 'shards/copier.c', 'shards/mover.c',
   'shards/shards.c', 'shards/peer_call.c', 'shards/claims.c')
 

@@ -185,6 +185,7 @@ static enum varve_status encode_record(struct proposer *proposer,
     record.release = (char *)varve_version();
     record.format_in_use = atomic_load(&cluster->format);
     record.member_id = members_own_id(cluster->options.members);
+    record.entry_bytes = (uint32_t)cluster->options.entry_bytes;
     record.state = cluster_state(cluster);
     record.makes_progress = makes_progress(proposer, applied->version);
 

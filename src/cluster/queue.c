@@ -380,11 +380,12 @@ static void take_upload(struct filling *entry, struct upload *upload, uint64_t n
 {
     struct queue *queue = entry->queue;
     struct payload *payload = entry->payload;
-    const size_t part_bytes = queue->entry_bytes - queue->entry_bytes / 8;
     if (upload->id == 0) {
         *upload = (struct upload){.id = entry->channel->number, .request = pop(&queue->large)};
-        upload->part_count = (bytes_of(upload->request).size - 1) / part_bytes;
+        upload->part_bytes = queue->entry_bytes - queue->entry_bytes / 8;
+        upload->part_count = (bytes_of(upload->request).size - 1) / upload->part_bytes;
     }
+    const size_t part_bytes = upload->part_bytes; /* stays, even if the size of entries changes */
     queue->upload_ms = now_ms;
 
     const struct varve_slice rest =
@@ -491,7 +492,7 @@ enum varve_status queue_take(struct queue *queue, size_t index, uint64_t now_ms,
     buf_clear(&payload->bytes);
     buf_clear(&channel->writes);
     if (buf_reserve(&payload->batches, BATCHES_MAX * sizeof(Record__Batch)) != VARVE_OK ||
-        buf_reserve(&payload->bytes, queue->entry_bytes) != VARVE_OK ||
+        buf_reserve(&payload->bytes, CLUSTER_ENTRY_BYTES_MAX) != VARVE_OK ||
         buf_reserve(&channel->writes, BATCHES_MAX * sizeof(void *)) != VARVE_OK)
         return VARVE_NO_MEMORY;
 

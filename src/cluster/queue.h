@@ -63,7 +63,7 @@ struct proposal_channel {
 struct upload {
     uint64_t id;                         /* 0: this place is free */
     struct varve_write_request *request; /* NULL: it is abandoned */
-    size_t part_count, taken_parts;
+    size_t part_bytes, part_count, taken_parts;
     uint64_t hash; /* of the parts taken */
 };
 
@@ -107,7 +107,8 @@ void queue_prepare(struct varve_write_request *request, const struct varve_propo
  * write quota. */
 void queue_add(struct queue *queue, struct varve_write_request *request, uint64_t now_ms,
                struct requests *finished);
-/* Does the same to waiting requests, after the write quota has shrunk. */
+/* Does the same to waiting requests, after the write quota has shrunk. Also call it right after a
+ * change of `entry_bytes`, which decides what is a large batch. */
 void queue_refuse_puts(struct queue *queue, struct requests *finished);
 
 /* For the reader (reader.c). It takes the reads that wait, or returns false if there are none. Then

@@ -13,15 +13,17 @@
 #ifdef __GLIBC__
 #include <malloc.h>
 
-#define ARENAS_MAX 4
 #define MAPPED_BYTES_MIN (256 << 10)
 #define TRIM_BYTES (1 << 20)
+#define KEEPING_FACTOR 16
 
-void heap_set_up(void)
+void heap_set_up(size_t arenas, bool keep_large_buffers)
 {
-    (void)mallopt(M_ARENA_MAX, ARENAS_MAX);
-    (void)mallopt(M_MMAP_THRESHOLD, MAPPED_BYTES_MIN);
-    (void)mallopt(M_TRIM_THRESHOLD, TRIM_BYTES);
+    /* A buffer that is mapped anew for each request costs a page fault for every 4 KiB. */
+    const int factor = keep_large_buffers ? KEEPING_FACTOR : 1;
+    (void)mallopt(M_ARENA_MAX, (int)arenas);
+    (void)mallopt(M_MMAP_THRESHOLD, factor * MAPPED_BYTES_MIN);
+    (void)mallopt(M_TRIM_THRESHOLD, factor * TRIM_BYTES);
 }
 
 void heap_trim(void)
@@ -29,7 +31,7 @@ void heap_trim(void)
     (void)malloc_trim(0);
 }
 #else
-void heap_set_up(void)
+void heap_set_up(size_t arenas, bool keep_large_buffers)
 {
 }
 

@@ -4,13 +4,14 @@
 #ifndef OS_HEAP_H
 #define OS_HEAP_H
 
+#include <stdbool.h>
 #include <stdlib.h>
 #include <string.h>
 
 /* Keeps resident memory close to what is allocated. Call it once, before starting threads. It only
  * tunes and cannot fail. For programs only: a library must not configure the heap of its process.
- */
-void heap_set_up(void);
+ * With `keep_large_buffers`, each of the arenas may keep 16 MiB of freed memory for reuse. */
+void heap_set_up(size_t arenas, bool keep_large_buffers);
 
 /* Returns free pages in the middle of the heap to the system. Takes milliseconds, during which
  * other threads may wait for memory. The library calls it only when it frees a large cache. */

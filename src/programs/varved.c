@@ -14,6 +14,7 @@
 #include "programs/common/commit.h"
 #include "programs/common/print_line.h"
 #include "service/config/config.h"
+#include "service/config/machine.h"
 #include "service/config/settings.h"
 #include "service/log/logger.h"
 #include "service/net/listener.h"
@@ -112,7 +113,6 @@ int main(int count, char **arguments)
     enum config_action action = CONFIG_RUN;
     server_defer_reloads();
     process_open_stdio();
-    heap_set_up();
     if (config_load(&config, count, arguments, environ, &action, &error) != VARVE_OK)
         return refuse(&error);
     switch (action) {
@@ -129,6 +129,10 @@ int main(int count, char **arguments)
     case CONFIG_RUN:
         break;
     }
+
+    const struct machine_defaults defaults = machine_defaults_of(&config);
+    heap_set_up(defaults.workers, defaults.keep_large_buffers);
+
     struct reload_sources sources = {count, arguments, environ};
     int result = serve(&config, &sources);
     return result == SERVER_EXIT_RESTART ? restart(count, arguments) : result;

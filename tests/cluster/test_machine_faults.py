@@ -42,6 +42,7 @@ class Histories(unittest.TestCase):
         self.random = random.Random(self.seed)
         self.group = self.site.group("m", **SETTINGS)
         self.group.nodes[1].settings |= {"compaction": "leveled", "memtable_bytes": "64KiB"}
+        self.group.nodes[0].settings["etcd_entry_bytes"] = "64KiB"
         self.group.nodes[2].settings["etcd_entry_bytes"] = "128KiB"
         self.faults = ClusterFaults(self.group, self.random, 3 if FAULTS else 1)
         self.order, self.kept, self.figures = Order(), {}, collections.Counter()

@@ -58,7 +58,7 @@ class ClusterCase(unittest.TestCase):
     def setUpClass(cls):
         cls.site = open_site(cls)
         members = [cls.site.new_etcd().start()] if cls.has_separate_etcd else []
-        cls.group = cls.site.group("test", 0, members, **PATIENT)
+        cls.group = cls.site.group("test", 0, members, etcd_entry_bytes="64KiB", **PATIENT)
 
     @classmethod
     def node(cls, name, **settings):
@@ -836,3 +836,19 @@ class PeerToken(ClusterCase):
             self.assertIn("group far: the token would go to another machine unencrypted",
                           errors_at(plain.url))
         node.stop()
+
+
+class EntrySize(ClusterCase):
+    def test_the_machine_with_the_least_memory_decides(self):
+        def entries_for_2_mib():
+            before = large.figures()["entries_proposed"]
+            self.put(large, "large", random.randbytes(2 << 20))
+            return large.figures()["entries_proposed"] - before
+
+        large, small = (self.node(name, etcd_entry_bytes="auto") for name in ("large", "small"))
+        large.switches.set("memory_mib", 16 << 10)
+        small.switches.set("memory_mib", 4 << 10)
+
+        large.start().until(lambda: entries_for_2_mib() < 15)
+        small.start()
+        large.until(lambda: entries_for_2_mib() > 35)

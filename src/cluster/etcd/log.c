@@ -612,6 +612,7 @@ static bool decode_node(const Etcd__KeyValue *kv, struct log_node *ret_node)
                                       .headroom_bytes = min_u64(record->headroom_bytes, INT64_MAX),
                                       .headroom_version = record->headroom_version,
                                       .refused_bytes = record->refused_bytes,
+                                      .entry_bytes = record->entry_bytes,
                                       .makes_progress = record->makes_progress};
         slice_copy((uint8_t *)ret_node->listed.name, name);
         slice_copy((uint8_t *)ret_node->listed.url, varve_slice_str(record->url));

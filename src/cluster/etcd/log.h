@@ -107,7 +107,7 @@ struct log_node {
     struct cluster_node listed; /* without `seen_ms` */
     uint64_t revision;          /* of the record */
     uint64_t running_hash, needed_revision;
-    uint32_t format_in_use;
+    uint32_t format_in_use, entry_bytes;
     int64_t clock_offset_ms;
     uint64_t headroom_bytes, headroom_version, refused_bytes; /* as in record.proto */
     bool makes_progress;

@@ -200,3 +200,23 @@ size_t memory_budget_in_flight(uint64_t limit, size_t asked, size_t least)
         return asked;
     return (size_t)min_u64(asked, max_u64(limit / IN_FLIGHT_PART, least));
 }
+
+#define MEMORY_A_CORE ((uint64_t)256 << 20)
+#define AMPLE_MEMORY ((uint64_t)3 << 30)
+#define CORES_MAX 32u
+#define WORKERS_MIN 4u /* they also wait for the disk */
+#define CORES_A_COMPACTION 4u
+
+struct machine_defaults machine_defaults_choose(size_t cores, uint64_t limit, size_t store_budget)
+{
+    /* An operator who limits the store expects a small process, whatever the machine has. */
+    const uint64_t memory = store_budget != 0 ? min_u64(limit, 2 * (uint64_t)store_budget) : limit;
+
+    /* Each thread has buffers and an arena, so a container with little memory uses few cores. */
+    const size_t usable = min_u64(min_u64(cores, CORES_MAX), memory / MEMORY_A_CORE);
+    return (struct machine_defaults){
+        .workers = max_u64(usable, WORKERS_MIN),
+        .compaction_workers = max_u64(usable / CORES_A_COMPACTION, 1),
+        .keep_large_buffers = memory >= AMPLE_MEMORY,
+    };
+}

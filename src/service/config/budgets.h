@@ -56,4 +56,13 @@ bool memory_budget_fit(uint64_t limit, struct varve_options *options);
  * the memory `limit`, but not below `least`. If `asked` exceeds the default, it is not reduced. */
 size_t memory_budget_in_flight(uint64_t limit, size_t asked, size_t least);
 
+/* The defaults that follow the machine. */
+struct machine_defaults {
+    size_t workers; /* also the number of malloc arenas */
+    size_t compaction_workers;
+    bool keep_large_buffers;
+};
+/* `limit` is the process's memory, and `store_budget` the setting memory_budget or 0, in bytes. */
+struct machine_defaults machine_defaults_choose(size_t cores, uint64_t limit, size_t store_budget);
+
 #endif

@@ -37,7 +37,7 @@ static enum scheduler_action wait_for(struct scheduler *scheduler,
 
 static enum varve_status check_barrier(struct scheduler *scheduler)
 {
-    return transaction_check_barrier(service_db(scheduler->service), scheduler->work);
+    return barrier_check(service_db(scheduler->service), scheduler->work);
 }
 
 /* A request that is known to read passes its barrier before it leaves the loop. Otherwise the other
@@ -358,8 +358,7 @@ enum varve_status scheduler_take_back(struct scheduler *scheduler)
 
     /* If the barrier has failed, the request's next read fails with that status. */
     if (origin == SCHEDULER_TO_BARRIER)
-        transaction_note_barrier(service_db(scheduler->service), scheduler->work,
-                                 &scheduler->write);
+        barrier_note_delivered(service_db(scheduler->service), scheduler->work, &scheduler->write);
 
     /* If it has waited in vain, its next attempt is its last. */
     if (origin == SCHEDULER_TO_WAIT_QUEUE)

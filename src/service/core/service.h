@@ -91,6 +91,7 @@ struct service {
     uint64_t memory_limit;
 
     _Atomic size_t connections; /* open sockets of all event loops, also those that are refused */
+    _Atomic size_t shared_connections; /* of the loops that share systemd's listener */
     struct quotas quotas;
     struct tombstones tombstones;
 };

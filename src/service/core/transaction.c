@@ -371,61 +371,11 @@ static struct varve_check check_of(const struct transaction_condition *condition
 
 /* Reading */
 
-enum varve_status transaction_check_barrier(struct varve_db *db, struct work *work)
-{
-    if (work->reads_stale || !varve_replica_position(db, NULL, NULL))
-        return VARVE_OK;
-    return work->has_barrier ? work->barrier_status : work_pause(work, RETRY_BARRIER);
-}
-
-enum varve_status transaction_require_time(struct varve_db *db, struct work *work)
-{
-    if (work->barrier_expiry != 0)
-        work->has_barrier = false;
-    work->needs_time = true;
-    return transaction_check_barrier(db, work);
-}
-
-void transaction_note_barrier(struct varve_db *db, struct work *work,
-                              const struct varve_write_request *barrier)
-{
-    work->has_barrier = true;
-    work->barrier_status = barrier->status;
-
-    const bool lacks_time =
-        barrier->status == VARVE_OK && barrier->sync == VARVE_SYNC_OFF && db != NULL;
-    work->barrier_expiry = lacks_time ? varve_replica_expiry_now(db) : 0;
-    work->barrier_unix_ms = lacks_time ? varve_expiry_unix_ms(db, work->barrier_expiry) : 0;
-}
-
-uint64_t transaction_time_ms(struct varve_db *db, const struct work *work)
-{
-    const uint64_t time_ms = varve_store_time_ms(db);
-    if (work->barrier_expiry == 0)
-        return time_ms;
-    return max_u64(time_ms, varve_expiry_unix_ms(db, work->barrier_expiry));
-}
-
-/* Log time may be a second behind after a barrier without an entry, so the store may show a key
- * that has expired by the node's clock. Hiding it here would let it come back at a node whose clock
- * is behind. So the request asks for an entry, which expires the key for all nodes. */
-static enum varve_status check_expiry(struct varve_db *db, struct work *work,
-                                      uint64_t expires_at_ms)
-{
-    if (work->barrier_expiry == 0 || expires_at_ms == 0)
-        return VARVE_OK;
-
-    /* If the wall clock has been set since the barrier, the key's expiry may be by either one. */
-    const uint64_t due_ms =
-        max_u64(work->barrier_unix_ms, varve_expiry_unix_ms(db, work->barrier_expiry));
-    return expires_at_ms > due_ms ? VARVE_OK : transaction_require_time(db, work);
-}
-
 /* A transaction that writes compares its own expiries with log time, so that has to be current. */
 static enum varve_status check_barrier(struct transaction *transaction)
 {
-    return transaction->will_write ? transaction_require_time(transaction->db, transaction->work)
-                                   : transaction_check_barrier(transaction->db, transaction->work);
+    return transaction->will_write ? barrier_require_time(transaction->db, transaction->work)
+                                   : barrier_check(transaction->db, transaction->work);
 }
 
 /* Takes the status of a call that must not wait for the disk. */
@@ -467,7 +417,7 @@ static enum varve_status read_store(struct transaction *transaction, struct varv
         flags |= VARVE_GET_CACHED;
     status = varve_get_with(transaction->db, key, transaction->snapshot, flags, ret_value);
     if (status == VARVE_OK)
-        status = check_expiry(transaction->db, work, ret_value->attributes.expires_at_ms);
+        status = barrier_check_expiry(transaction->db, work, ret_value->attributes.expires_at_ms);
     if (status == VARVE_PAUSED) {
         varve_value_release(ret_value);
         return status;
@@ -634,7 +584,7 @@ enum varve_status transaction_iterate(struct transaction *transaction,
 {
     enum varve_status status = admit(transaction, options->start, &options->end, false);
     if (status == VARVE_OK)
-        status = transaction_check_barrier(transaction->db, transaction->work);
+        status = barrier_check(transaction->db, transaction->work);
     if (status == VARVE_OK)
         status = varve_iterator_new(transaction->db, options, ret_iterator);
     if (status != VARVE_OK)
@@ -666,7 +616,7 @@ enum varve_status transaction_finish_move(struct varve_db *db, struct work *work
 
     if (status != VARVE_OK || work->barrier_expiry == 0)
         return status;
-    return check_expiry(db, work, varve_iterator_attributes(iterator).expires_at_ms);
+    return barrier_check_expiry(db, work, varve_iterator_attributes(iterator).expires_at_ms);
 }
 
 /* Counters */
@@ -735,7 +685,7 @@ enum varve_status transaction_follow(struct transaction *transaction,
 {
     enum varve_status status = admit_interest(transaction, &options.interest);
     if (status == VARVE_OK)
-        status = transaction_require_time(transaction->db, transaction->work);
+        status = barrier_require_time(transaction->db, transaction->work);
     options.must_not_wait = transaction->work->place == WORK_ON_LOOP;
     options.selection = &transaction->work->routing;
     options.selects = routing_cover(options.selection) != NULL ? is_covered : NULL;

@@ -22,6 +22,7 @@
 #include "base/buf.h"
 #include "base/status.h"
 #include "format/replica.h"
+#include "service/core/barrier.h"
 #include "service/core/work.h"
 
 /* A hash table over the keys of a transaction's writes or conditions. */
@@ -92,22 +93,6 @@ MUST_CHECK enum varve_status transaction_admit(struct work *work, struct varve_s
                                                const struct varve_slice *end);
 
 /* Reading */
-
-/* Decides whether the request may read; all reads begin with it, and fail like it. A store that is
- * no replica may always be read. VARVE_PAUSED: it needs a barrier. Any other failure is that of its
- * barrier. */
-MUST_CHECK enum varve_status transaction_check_barrier(struct varve_db *db, struct work *work);
-
-/* The same, for a request that could not begin again after its first read, such as a stream. Other
- * requests pause for a second barrier if they meet a key that is due to expire. */
-MUST_CHECK enum varve_status transaction_require_time(struct varve_db *db, struct work *work);
-
-/* Notes that the request's barrier has been delivered. `db` is NULL if the store has closed. */
-void transaction_note_barrier(struct varve_db *db, struct work *work,
-                              const struct varve_write_request *barrier);
-
-/* The Unix time from which the remaining life of a key counts, if the request has just read it. */
-uint64_t transaction_time_ms(struct varve_db *db, const struct work *work);
 
 /* Makes all further reads see the present state, unless there is a snapshot already.
  * VARVE_NO_MEMORY. */

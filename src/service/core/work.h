@@ -68,7 +68,7 @@ struct work {
     enum retry_reason reason; /* of the last VARVE_PAUSED */
     struct caches *caches;    /* borrowed; NULL: no prefix has a size */
     struct cache_waiter cache_waiter;
-    /* In a cluster; see transaction_check_barrier. */
+    /* In a cluster; see barrier_check. */
     bool reads_stale;                 /* the client has asked for this node's own state */
     bool has_barrier;                 /* one that was sent after the request arrived is back, */
     enum varve_status barrier_status; /* with this result */

@@ -284,7 +284,7 @@ enum exchange_outcome exchange_handle(struct exchange *exchange)
 
     enum varve_status status = service_route(service, &exchange->work);
     if (status == VARVE_OK && exchange->route->needs_barrier)
-        status = transaction_require_time(exchange->db, &exchange->work);
+        status = barrier_require_time(exchange->db, &exchange->work);
     if (status == VARVE_PAUSED)
         return exchange_ask_scheduler(exchange, status);
     return status == VARVE_OK ? exchange->route->handle(exchange) : exchange_fail(exchange, status);

@@ -150,7 +150,7 @@ enum exchange_outcome sleep_or_respond(struct exchange *exchange, bool is_empty)
     const uint64_t expires_at_ms = exchange->sleeper.expires_at_ms;
     if (expires_at_ms != 0) {
         const uint64_t left_ms =
-            left_of(expires_at_ms, transaction_time_ms(exchange->db, &exchange->work));
+            left_of(expires_at_ms, barrier_time_ms(exchange->db, &exchange->work));
         until_ms = min_u64(until_ms, monotonic_ms() + min_u64(left_ms, until_ms) + 1);
     }
     exchange_forget_attempt(exchange);

@@ -210,11 +210,16 @@ enum varve_status listener_open(const struct service_config *config, size_t coun
     return end_opening(status, count, ret_fds, ret_address);
 }
 
+bool listener_is_inherited(int fd)
+{
+    struct stat info;
+    return fstat(fd, &info) == 0 && info.st_ino == inherited_inode;
+}
+
 void listener_close(int fd)
 {
     /* A child has copies of all descriptors between fork and exec, which would go on listening. */
-    struct stat info;
-    if (fstat(fd, &info) == 0 && info.st_ino != inherited_inode)
+    if (!listener_is_inherited(fd))
         (void)shutdown(fd, SHUT_RDWR); /* cannot fail for a socket that listens */
     close(fd);
 }

@@ -45,4 +45,7 @@ void listener_close(int fd);
  * a node of a cluster keeps that socket and its variables for this. */
 void listener_hand_on(void);
 
+/* True if this is systemd's socket, which all loops of the port share. */
+bool listener_is_inherited(int fd);
+
 #endif

@@ -33,6 +33,7 @@
 #define SLEEP_MS 250
 #define DRAIN_SLEEP_MS 20
 #define DELIVERY_SLEEP_MS 1
+#define YIELD_MS 1u
 #define ALARM_STEP_MS 20u
 #define REVOKED_MS 500u /* for a request whose token was revoked to say so, before it is cut */
 /* Accepts per iteration. Few, because a descriptor over the limit stays open until step 4. */
@@ -205,6 +206,8 @@ bool event_loop_add(struct event_loop *loop, struct connection *connection, int 
         !half_closed_end_oldest(loop) && !shut_oldest_unserved(loop) && others >= limit + allowance)
         connection_shut(connection);
     connection_list_add(&loop->connections, connection);
+    if (loop->shares_listener)
+        atomic_fetch_add_explicit(&service->shared_connections, 1, memory_order_relaxed);
     const bool is_admitted =
         !connection->shut && (connection->is_unauthenticated || take_place(loop, connection, ""));
     meter_add(is_admitted ? &loop->meter.connections_accepted : &loop->meter.connections_refused,
@@ -215,6 +218,8 @@ bool event_loop_add(struct event_loop *loop, struct connection *connection, int 
 void event_loop_remove(struct event_loop *loop, struct connection *connection, bool may_send)
 {
     connection_list_remove(&loop->connections, connection);
+    if (loop->shares_listener)
+        atomic_fetch_sub_explicit(&loop->service->shared_connections, 1, memory_order_relaxed);
     event_loop_unwatch(loop, connection);
     leave_place(loop, connection);
     if (connection->shut || !may_send || !half_closed_begin(loop, connection->fd))
@@ -381,19 +386,35 @@ static void watch_listener(struct event_loop *loop, bool is_accepting)
 }
 
 /* The listener stays readable while its connections cannot be accepted, so the loop ignores it
- * until the next tick. */
+ * for a while. */
 static void pause_accepting(struct event_loop *loop, int error)
 {
-    watch_listener(loop, false);
+    loop->accept_at_ms = loop->now_ms + CONNECTION_CHECK_MS;
     if (log_limit_passes(&loop->accept_warnings, loop->now_ms))
         logger_print(loop->service->logger, VARVE_LOG_WARNING,
                      "cannot accept a connection: %s; trying again", strerror(error));
+}
+
+/* The kernel spreads connections only over separate listeners. At a shared one, the loop that is
+ * awake would take them all. So a loop with more than the average leaves them to the others, of
+ * which at least one has no more than that. Loops never block, so that one takes them soon. */
+static bool has_its_share(const struct event_loop *loop)
+{
+    const struct service *service = loop->service;
+    const size_t all = atomic_load_explicit(&service->shared_connections, memory_order_relaxed);
+    return loop->shares_listener && atomic_load(&loop->drain_until_ms) == 0 &&
+           loop->connections.count > all / service->loop_count + 1;
 }
 
 /* Returns true if more connections may be waiting. */
 static bool accept_some(struct event_loop *loop)
 {
     for (unsigned i = 0; i < ACCEPTS_MAX; i++) {
+        if (has_its_share(loop)) {
+            loop->accept_at_ms = loop->now_ms + YIELD_MS;
+            return false;
+        }
+
         struct sockaddr_storage storage;
         struct sockaddr *address = (struct sockaddr *)&storage;
         socklen_t size = sizeof storage;
@@ -585,7 +606,6 @@ static void tick(struct event_loop *loop)
     }
     service_tick(loop->service, loop->now_ms);
     half_closed_check(loop);
-    watch_listener(loop, true);
     report_left_out(loop, loop->now_ms);
 }
 
@@ -634,6 +654,11 @@ static void *run(void *context)
         const int sleep_ms = until_ms != 0 ? DRAIN_SLEEP_MS : SLEEP_MS;
         timeout_ms = has_more ? 0 : sleep_ms;
         timeout_ms = (int)min_u64((uint64_t)timeout_ms, left_of(loop->alarm_ms, loop->now_ms));
+
+        const uint64_t pause_ms = left_of(loop->accept_at_ms, loop->now_ms);
+        watch_listener(loop, pause_ms == 0);
+        if (pause_ms > 0)
+            timeout_ms = (int)min_u64((uint64_t)timeout_ms, pause_ms);
     }
     report_left_out(loop, UINT64_MAX);
     return NULL;
@@ -672,6 +697,7 @@ enum varve_status event_loop_new(const struct protocol *protocol, struct service
     loop->service = service;
     loop->index = index;
     loop->listen_fd = listen_fd;
+    loop->shares_listener = listener_is_inherited(listen_fd);
     loop->library_fd = loop->peer_fd = loop->epoll_fd = loop->mailbox.wake_fd = -1;
     refresh(loop);
     loop->ticked_ms = loop->now_ms;

@@ -85,8 +85,10 @@ struct event_loop {
     pthread_t thread;
     bool has_thread;
     int epoll_fd;
-    int listen_fd;     /* owned; -1 after it was closed */
-    bool is_accepting; /* epoll watches the listener */
+    int listen_fd;         /* owned; -1 after it was closed */
+    bool is_accepting;     /* epoll watches the listener */
+    bool shares_listener;  /* with the other loops of its port */
+    uint64_t accept_at_ms; /* when a pause in accepting ends */
     struct log_limit accept_warnings, denials[METER_DENIAL_COUNT];
     struct deletion_limit deletions[LIMIT_TOKENS];
     struct connection_list connections, half_closed;

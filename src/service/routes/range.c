@@ -105,9 +105,8 @@ static enum exchange_outcome handle_range(struct exchange *exchange)
     /* Pages and counts begin again if they meet a key that is due to expire. The others cannot. */
     const bool needs_time =
         exchange->range_form == RANGE_STREAM || routing_is_of_move(&exchange->work.routing);
-    enum varve_status status = needs_time
-                                   ? transaction_require_time(exchange->db, &exchange->work)
-                                   : transaction_check_barrier(exchange->db, &exchange->work);
+    enum varve_status status = needs_time ? barrier_require_time(exchange->db, &exchange->work)
+                                          : barrier_check(exchange->db, &exchange->work);
     if (status == VARVE_PAUSED)
         return exchange_ask_scheduler(exchange, status);
     if (status != VARVE_OK)

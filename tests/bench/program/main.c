@@ -35,7 +35,7 @@ int main(int count, char **arguments)
     if (options.help)
         return print_help();
     if (options.engine == &engine_varve) /* tune malloc as varved does, only for varve */
-        heap_set_up();
+        heap_set_up(4, false);
     if (options.software_crc)
         crc32c_use_software();
     if (bench_run(&options, stdout, &error) != VARVE_OK)

@@ -1,6 +1,7 @@
 """TLS: versions, certificates and files; and on which addresses the daemon listens."""
 
 import contextlib
+import itertools
 import os
 import random
 import re
@@ -15,7 +16,9 @@ from pathlib import Path
 import pytest
 
 from harness import (RAW, Connection, TlsCase, clean_env, client_context, free_port,
-                     make_certificate, require_ipv6, run_varved, socket_path, varved_path)
+                     make_certificate, make_request, require_ipv6, run_varved, socket_path,
+                     varved_path)
+from nemesis import Switches
 from tokens import TOKENS, bearer, token_lines, write_private
 
 HAND_OVER = """
@@ -91,6 +94,34 @@ class BothPortsCase(TlsCase):
         self.resp_port = free_port()
         self.args = ("--resp-listen", "127.0.0.1:%d" % self.resp_port)
         super().setUp()
+
+
+class Resumption(BothPortsCase):
+    def connect(self, port, context, session=None):
+        """Returns the session, and whether it was resumed. A ticket may follow the handshake."""
+        with socket.create_connection(("127.0.0.1", port)) as plain, \
+                context.wrap_socket(plain, server_hostname="127.0.0.1", session=session) as conn:
+            conn.sendall(b"PING\r\n" if port == self.resp_port else make_request("GET", "/health"))
+            self.assertTrue(conn.recv(100))
+            return conn.session, conn.session_reused
+
+    def test_sessions_resume_until_the_key_is_an_hour_old(self):
+        switches = Switches(self.daemon.dir)
+        self.daemon.stop()
+        self.daemon.env = switches.env()
+        self.daemon.start()
+
+        cases = itertools.product((self.daemon.port, self.resp_port),
+                                  (ssl.TLSVersion.TLSv1_2, ssl.TLSVersion.TLSv1_3))
+        for hours, (port, version) in enumerate(cases, 1):
+            context = client_context(self.path("server.pem"))
+            context.maximum_version = version
+            session, _ = self.connect(port, context)
+            session, is_resumed = self.connect(port, context, session)
+            self.assertTrue(is_resumed, (port, version))
+
+            switches.set("uptime_lost", -hours * 3_600_000)
+            self.assertFalse(self.connect(port, context, session)[1], (port, version))
 
 
 class RecordsThatArriveTogether(BothPortsCase):
@@ -250,6 +281,22 @@ class Starting(TlsCase):
                                 env=clean_env(), pass_fds=[peer.fileno()],
                                 stdin=subprocess.DEVNULL, stdout=subprocess.DEVNULL,
                                 stderr=subprocess.PIPE, text=True)
+
+    def test_the_connections_of_an_inherited_socket_are_spread_over_the_loops(self):
+        with socket.create_server(("127.0.0.1", 0)) as peer:
+            # All are waiting when the first loop starts, which would take them.
+            conns = [self.enterContext(Connection(peer.getsockname()[1])) for _ in range(64)]
+            process = self.enterContext(self.start_with(peer, "--http-threads=4"))
+            self.addCleanup(process.kill)
+        for conn in conns:
+            self.assertEqual(conn.request("GET", "/health/live").status, 200)
+
+        # Each loop has its sockets in an epoll set.
+        sizes = []
+        for path in Path("/proc/%d/fdinfo" % process.pid).iterdir():
+            with contextlib.suppress(FileNotFoundError):  # the store has closed a file
+                sizes.append(path.read_text().count("tfd:"))
+        self.assertIn(max(sizes), range(16, 21))
 
     def test_several_inherited_sockets_are_rejected(self):
         with socket.socket() as peer:

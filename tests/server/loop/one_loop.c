@@ -69,6 +69,7 @@ static void store_open(void)
     /* On a small disk the store flushes early, and tests count on what is in the memtable. */
     fault_env_set_disk_bytes(disk, UINT64_C(100) << 30);
     cache = fault_env_new(fault_env_env(disk));
+    config.engine.compaction_workers = 1;
     (void)memory_budget_fit(UINT64_MAX, &config.engine);
     must_ok(db_open(tmpdir_path(&dir, "store"), &config.engine, fault_env_env(cache), false, &db,
                     NULL));

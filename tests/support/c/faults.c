@@ -13,6 +13,7 @@
 #include <errno.h>
 #include <fcntl.h>
 #include <netdb.h>
+#include <sched.h>
 #include <stdarg.h>
 #include <stdatomic.h>
 #include <stdbool.h>
@@ -23,6 +24,7 @@
 #include <sys/mman.h>
 #include <sys/statvfs.h>
 #include <sys/syscall.h>
+#include <sys/sysinfo.h>
 #include <sys/uio.h>
 #include <time.h>
 #include <unistd.h>
@@ -41,10 +43,12 @@ enum kind {
     OPEN_FAILS,   /* opening any file fails with EMFILE */
     CLOCK_JUMPS,  /* the wall clock jumps ahead by a minute whenever it is read */
     CLOCK_SET,    /* the wall clock is off by `per_million` seconds, as a signed number */
-    UPTIME_LOST,  /* the uptime is behind by `per_million` milliseconds */
+    UPTIME_LOST,  /* the uptime is behind by `per_million` milliseconds, likewise */
     NAME_FAILS,   /* getaddrinfo fails with EAI_AGAIN */
     FREE_MIB,     /* statvfs shows `per_million` MiB as free */
     EXEC_HANGS,   /* execve blocks until the switch is cleared */
+    CORES,        /* sched_getaffinity shows `per_million` cores */
+    MEMORY_MIB,   /* sysinfo shows `per_million` MiB of memory */
     KINDS,
 };
 
@@ -244,9 +248,41 @@ int clock_gettime(clockid_t id, struct timespec *now)
         now->tv_sec += (int32_t)atomic_load(&switches[CLOCK_SET].per_million);
 
     if (result == 0 && id == CLOCK_BOOTTIME) {
-        const int64_t ns = (int64_t)now->tv_sec * 1000000000 + now->tv_nsec -
-                           (int64_t)atomic_load(&switches[UPTIME_LOST].per_million) * 1000000;
+        const int64_t ns =
+            (int64_t)now->tv_sec * 1000000000 + now->tv_nsec -
+            (int64_t)(int32_t)atomic_load(&switches[UPTIME_LOST].per_million) * 1000000;
         *now = (struct timespec){.tv_sec = ns / 1000000000, .tv_nsec = ns % 1000000000};
     }
     return result;
+}
+
+int sched_getaffinity(pid_t pid, size_t size, cpu_set_t *set)
+{
+    NEXT(sched_getaffinity);
+    const uint32_t cores = atomic_load(&switches[CORES].per_million);
+    if (cores == 0)
+        return next(pid, size, set);
+
+    CPU_ZERO_S(size, set);
+    for (uint32_t i = 0; i < cores; i++)
+        CPU_SET_S(i, size, set);
+    return 0;
+}
+
+int sysinfo(struct sysinfo *info)
+{
+    NEXT(sysinfo);
+    const int result = next(info);
+    const uint64_t mib = atomic_load(&switches[MEMORY_MIB].per_million);
+    if (result == 0 && mib != 0)
+        info->totalram = (mib << 20) / info->mem_unit;
+    return result;
+}
+
+/* On a machine of pretended size, the limits of the test's own container must not count. */
+FILE *fopen64(const char *path, const char *mode)
+{
+    NEXT(fopen64);
+    const bool pretends = atomic_load(&switches[MEMORY_MIB].per_million) != 0;
+    return next(pretends && strcmp(path, "/proc/self/cgroup") == 0 ? "/dev/null" : path, mode);
 }

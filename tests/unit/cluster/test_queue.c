@@ -162,6 +162,23 @@ TEST(a_read_waits_for_a_write_of_unknown_outcome)
     ck_ok(status_of(read));
 }
 
+TEST(batches_get_through_when_entries_shrink)
+{
+    queue.entry_bytes = 2 * ENTRY_BYTES;
+    struct varve_write_request *begun = add(3 * ENTRY_BYTES, 0, false);
+    commit();
+    struct varve_write_request *waiting = add(2 * ENTRY_BYTES, 0, false);
+
+    queue.entry_bytes = ENTRY_BYTES;
+    queue_refuse_puts(&queue, NULL);
+    ck_assert_uint_eq(commit(), 1);
+    ck_assert_uint_eq(payload_batch(0)->encoded.len, 3 * ENTRY_BYTES - 2 * PART_BYTES);
+    ck_ok(status_of(begun));
+    for (int i = 0; i < 3; i++)
+        commit();
+    ck_ok(status_of(waiting));
+}
+
 TEST(an_entry_takes_all_that_waits)
 {
     ck_assert_uint_eq(queue_due_ms(&queue, now_ms), UINT64_MAX);

@@ -100,7 +100,7 @@ TEST(defaults)
     ck_assert_uint_eq(config.drain_delay_ms, 1000);
     ck_assert_uint_eq(config.drain_timeout_ms, 7000);
     /* The library and the service have the same default for each other option. */
-    engine.block_cache_bytes = 0; /* auto */
+    engine.block_cache_bytes = engine.compaction_workers = 0; /* auto */
     ck_assert(memcmp(&config.engine, &engine, sizeof engine) == 0);
 }
 
@@ -531,7 +531,7 @@ TEST(help)
                                         "--help",
                                         "--print-config",
                                         "--check-config",
-                                        "--compaction-workers=1"};
+                                        "--compaction-workers=auto"};
     for (size_t i = 0; i < COUNT_OF(words); i++)
         ck_assert_msg(strstr((char *)out.data, words[i]) != NULL, "no %s", words[i]);
     buf_deinit(&out);

@@ -48,6 +48,8 @@ TEST(number_bounds)
                 config.engine.level0_stop = 1024;
                 ck_assert(config_field_set(field, &config, text, reason));
             }
+            if (config.engine.compaction_workers == 0) /* auto */
+                config.engine.compaction_workers = 1;
             if (config.engine.block_cache_bytes == 0) /* auto */
                 config.engine.block_cache_bytes = 1 << 20;
             /* Shrink the memtable and the block cache, so that they fit into the budget. */

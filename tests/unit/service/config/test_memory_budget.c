@@ -135,3 +135,22 @@ TEST(test_requests_in_flight)
     ck_assert_uint_eq(memory_budget_in_flight(MIB(80), MIB(256), MIB(32)), MIB(32));
     ck_assert_uint_eq(memory_budget_in_flight(MIB(800), MIB(300), MIB(32)), MIB(300));
 }
+
+TEST(test_threads_follow_the_cores_that_have_memory)
+{
+    const struct {
+        size_t cores, mib, budget_mib;
+        struct machine_defaults expected;
+    } cases[] = {
+        {1, 1024, 0, {4, 1, false}},   {2, 24576, 0, {4, 1, true}},
+        {16, 65536, 0, {16, 4, true}}, {64, 262144, 0, {32, 8, true}},
+        {64, 512, 0, {4, 1, false}},   {64, 262144, 64, {4, 1, false}},
+    };
+    for (size_t i = 0; i < COUNT_OF(cases); i++) {
+        const struct machine_defaults found =
+            machine_defaults_choose(cases[i].cores, MIB(cases[i].mib), MIB(cases[i].budget_mib));
+        ck_assert_uint_eq(found.workers, cases[i].expected.workers);
+        ck_assert_uint_eq(found.compaction_workers, cases[i].expected.compaction_workers);
+        ck_assert_int_eq(found.keep_large_buffers, cases[i].expected.keep_large_buffers);
+    }
+}

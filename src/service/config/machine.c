@@ -1,0 +1,57 @@
+/* The limits of a container count as well as those of the hardware. */
+#include "service/config/machine.h"
+
+#include <sched.h>
+#include <unistd.h>
+
+#include "base/minmax.h"
+#include "cluster/cluster.h"
+
+#define ETCD_ENTRIES_IN_MEMORY 16384u /* it keeps several copies of 6,000 */
+
+/* Returns how many cores the process may use, according to its affinity and its control groups. */
+static size_t core_count(void)
+{
+    cpu_set_t set;
+    const long cores = sched_getaffinity(0, sizeof set, &set) == 0 ? CPU_COUNT(&set)
+                                                                   : sysconf(_SC_NPROCESSORS_ONLN);
+    return max_u64(min_u64(cores > 0 ? (uint64_t)cores : 1,
+                           core_limit_read("/proc/self/cgroup", "/sys/fs/cgroup")),
+                   1);
+}
+
+size_t machine_loop_count(const struct service_config *config)
+{
+    return config->http_threads > 0 ? config->http_threads
+                                    : min_u64((core_count() + 1) / 2, CONFIG_LOOPS_MAX);
+}
+
+/* Returns how much memory the process may use, according to the machine and its control groups. */
+static uint64_t usable_memory(void)
+{
+    return min_u64(memory_limit_read("/proc/self/cgroup", "/sys/fs/cgroup"), memory_of_machine());
+}
+
+size_t machine_entry_bytes(const struct service_config *config)
+{
+    if (config->etcd_entry_bytes != 0)
+        return config->etcd_entry_bytes;
+    const bool fits = usable_memory() / 2 / ETCD_ENTRIES_IN_MEMORY >= CLUSTER_ENTRY_BYTES_MAX;
+    return config_runs_etcd(config) && fits ? CLUSTER_ENTRY_BYTES_MAX : CLUSTER_ENTRY_BYTES_MIN;
+}
+
+uint64_t machine_memory_limit(const struct service_config *config)
+{
+    const uint64_t limit = usable_memory();
+    if (!config_runs_etcd(config) || limit == UINT64_MAX)
+        return limit;
+
+    /* On a small machine, etcd cannot be given all that it may need. */
+    return limit - min_u64(ETCD_ENTRIES_IN_MEMORY * machine_entry_bytes(config), limit / 2);
+}
+
+struct machine_defaults machine_defaults_of(const struct service_config *config)
+{
+    return machine_defaults_choose(core_count(), machine_memory_limit(config),
+                                   config->engine.memory_budget_bytes);
+}

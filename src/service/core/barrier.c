@@ -1,0 +1,55 @@
+/* "Reads" in cluster/README.md has the argument. */
+#include "service/core/barrier.h"
+
+#include "base/minmax.h"
+#include "format/replica.h"
+
+enum varve_status barrier_check(struct varve_db *db, struct work *work)
+{
+    if (work->reads_stale || !varve_replica_position(db, NULL, NULL))
+        return VARVE_OK;
+    return work->has_barrier ? work->barrier_status : work_pause(work, RETRY_BARRIER);
+}
+
+enum varve_status barrier_require_time(struct varve_db *db, struct work *work)
+{
+    if (work->barrier_expiry != 0)
+        work->has_barrier = false;
+    work->needs_time = true;
+    return barrier_check(db, work);
+}
+
+void barrier_note_delivered(struct varve_db *db, struct work *work,
+                            const struct varve_write_request *barrier)
+{
+    work->has_barrier = true;
+    work->barrier_status = barrier->status;
+
+    const bool lacks_time =
+        barrier->status == VARVE_OK && barrier->sync == VARVE_SYNC_OFF && db != NULL;
+    work->barrier_expiry = lacks_time ? varve_replica_expiry_now(db) : 0;
+    work->barrier_unix_ms = lacks_time ? varve_expiry_unix_ms(db, work->barrier_expiry) : 0;
+}
+
+uint64_t barrier_time_ms(struct varve_db *db, const struct work *work)
+{
+    const uint64_t time_ms = varve_store_time_ms(db);
+    if (work->barrier_expiry == 0)
+        return time_ms;
+    return max_u64(time_ms, varve_expiry_unix_ms(db, work->barrier_expiry));
+}
+
+/* Log time may be a second behind after a barrier without an entry, so the store may show a key
+ * that has expired by the node's clock. Hiding it here would let it come back at a node whose clock
+ * is behind. So the request asks for an entry, which expires the key for all nodes. */
+enum varve_status barrier_check_expiry(struct varve_db *db, struct work *work,
+                                       uint64_t expires_at_ms)
+{
+    if (work->barrier_expiry == 0 || expires_at_ms == 0)
+        return VARVE_OK;
+
+    /* If the wall clock has been set since the barrier, the key's expiry may be by either one. */
+    const uint64_t due_ms =
+        max_u64(work->barrier_unix_ms, varve_expiry_unix_ms(db, work->barrier_expiry));
+    return expires_at_ms > due_ms ? VARVE_OK : barrier_require_time(db, work);
+}

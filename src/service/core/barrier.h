@@ -1,0 +1,31 @@
+/*
+ * service/core/barrier.h: which barrier a request has to pass before it may read on a node of a
+ * cluster. The scheduler submits that. For the thread that runs the request.
+ */
+#ifndef SERVICE_CORE_BARRIER_H
+#define SERVICE_CORE_BARRIER_H
+
+#include "service/core/work.h"
+
+/* Decides whether the request may read; all reads begin with it, and fail like it. A store that is
+ * no replica may always be read. VARVE_PAUSED: it needs a barrier. Any other failure is that of its
+ * barrier. */
+MUST_CHECK enum varve_status barrier_check(struct varve_db *db, struct work *work);
+
+/* The same, for a request that could not begin again after its first read, such as a stream. Other
+ * requests pause for a second barrier if they meet a key that is due to expire. */
+MUST_CHECK enum varve_status barrier_require_time(struct varve_db *db, struct work *work);
+
+/* Notes that the request's barrier has been delivered. `db` is NULL if the store has closed. */
+void barrier_note_delivered(struct varve_db *db, struct work *work,
+                            const struct varve_write_request *barrier);
+
+/* The Unix time from which the remaining life of a key counts, if the request has just read it. */
+uint64_t barrier_time_ms(struct varve_db *db, const struct work *work);
+
+/* Call it for each key that the request finds, with its expiry in Unix time, or 0. VARVE_PAUSED:
+ * the key is due to expire, so the request has to begin again after another barrier. */
+MUST_CHECK enum varve_status barrier_check_expiry(struct varve_db *db, struct work *work,
+                                                  uint64_t expires_at_ms);
+
+#endif
