@@ -4,7 +4,7 @@
 #
 #   sh tests/bench/cluster.sh [rates] [near] [far] [failover] [counter] [load]     default: all
 #
-# rates     durable puts of 100 bytes and reads, for SECONDS_EACH (2), at the leader's machine: wrk
+# rates     durable puts and reads, for SECONDS_EACH (2), mostly at the leader's machine: wrk
 #           for varved, and h2load for etcd's gRPC. Medians of ROUNDS (3).
 # near, far puts of 100 bytes to 1 MB, and INCR, in the same way, with a round trip of 1 ms and of
 #           30 ms between etcd's members.
@@ -12,7 +12,7 @@
 # counter   INCR of one key at three nodes, one of them 5 ms further from etcd.
 # load      writes LOAD_MIB (1,024) while it watches etcd, and lets an emptied node fetch them.
 #
-# The nodes have ENTRY_BYTES (256KiB) as etcd_entry_bytes. Prints Markdown tables.
+# The nodes have default settings; ENTRY_BYTES sets etcd_entry_bytes. Prints Markdown tables.
 # Takes six minutes.
 title="cluster"
 . "$(dirname "$0")/../support/script.sh"

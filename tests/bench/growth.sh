@@ -32,6 +32,10 @@ for line in open(path, encoding="utf-8"):
     row = run["workload"] + (", compacted" if compacted else "")
     figure = run["seconds"] if run["workload"] == "compact" else run["us_per_op"]
     print(f"{row.replace('compact, compacted', 'compact, seconds')}\t{column}\t{figure}")
+
+    # Gets that miss the page cache measure the disk.
+    if run["workload"] == "readrandom":
+        print(f"{row}: bytes from the device\t{column}\t{run['read_device_bytes'] / run['ops']}")
 PY
 }
 

@@ -28,7 +28,7 @@ DISTANCE_S = 0.005
 VALUE_BYTES = 16 << 10
 REQUESTS = os.path.join(os.path.dirname(os.path.abspath(__file__)), "requests.lua")
 VALUES = os.path.join(os.path.dirname(REQUESTS), "values.lua")
-ENTRY_BYTES = os.environ.get("ENTRY_BYTES") or "256KiB"
+ENTRY_BYTES = os.environ.get("ENTRY_BYTES") or "auto"
 # (clients, bytes of a value, kind of its content)
 DISTANT_PUTS = ((32, 100, ""), (32, 16000, ""), (16, 100000, ""), (16, 100000, " of JSON"),
                 (1, 1000000, ""))
@@ -94,7 +94,10 @@ def h2load(site, member, clients, call, message):
 
 
 def rates(site):
-    node, member = leading_machine(new_group(site).start()).node, leader_of(start_etcd(site))
+    group, members = new_group(site).start(), start_etcd(site)
+    node, member = leading_machine(group).node, leader_of(members)
+    follower = next(one for one in group.nodes if one is not node)
+    plain_follower = next(one for one in members if one is not member)
     node.request("PUT", "/raw/k", bytes(100))
     key = b"\x0a\x01k"
     for clients in ROUNDS * CLIENTS:
@@ -110,6 +113,15 @@ def rates(site):
             note("rates", row, "varved", wrk(node, target, clients, "url"))
             note("rates", row, "etcd",
                  h2load(site, member, clients, "Range", key + serializable) / SECONDS)
+
+        row = "linearizable get at a follower, %d clients" % clients
+        note("rates", row, "varved", wrk(follower, "/kv/k", clients, "url"))
+        note("rates", row, "etcd", h2load(site, plain_follower, clients, "Range", key) / SECONDS)
+
+    source, row = os.urandom(4 * MIB), "put 16000 B, 32 clients"
+    for _ in range(ROUNDS):
+        note("rates", row, "varved", varved_puts(site, node, 32, source, 16000))
+        note("rates", row, "etcd", etcd_puts(site, member, 32, source[:16000]))
 
 
 def failover(site):

@@ -48,7 +48,10 @@ GOALS = [
                          ("put 100000 B of JSON, 16 clients", 0.7),
                          ("put 1000000 B, 1 clients", 0.25), ("INCR, 1 client", 0.75),
                          ("INCR, 2 clients at each node", 0.5))),
-    ("cluster: bulk load, MiB per second", ">= 50", "cluster", "load of 1024 MiB, MiB/s", "varved"),
+    *((f"cluster: {what}, beside etcd", f">= {goal}", "cluster", what, "vs. etcd")
+      for what, goal in (("linearizable get at a follower, 1 clients", 0.5),
+                         ("linearizable get at a follower, 32 clients", 1.5),
+                         ("put 16000 B, 32 clients", 0.6))),
     ("failover, etcd's leader killed, ms", "<= 1000", "cluster", "failover, leader killed, ms",
      "varved"),
     ("fetch of 1 GiB, ms", "<= 15000", "cluster", "fetch by a new node, ms", "varved"),

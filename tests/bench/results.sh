@@ -2,7 +2,9 @@
 # Runs benchmarks in their short forms, and puts their tables into RESULTS.md. The goals there, the
 # table in README.md and the picture follow.
 #
-#   sh tests/bench/results.sh [engine|lmdb|http|raw|resp|ingest|import|changes|cluster|shards]...
+#   sh tests/bench/results.sh [NAME]...
+#
+# The names are engine, lmdb, http, ycsb, raw, resp, ingest, import, changes, cluster and shards.
 #
 # Without arguments it runs all, which takes twenty minutes on two processors. ROUNDS overrides
 # the number of rounds. The machine should run nothing else.
@@ -15,13 +17,13 @@ settings_of() {
     http) echo "ROUNDS=${ROUNDS:-3} SECONDS_EACH=1 CONNECTIONS='32 256'" ;;
     resp) echo "ROUNDS=${ROUNDS:-3} REQUESTS=50000" ;;
     ingest) echo "KEYS=3000000 SECONDS_MOST=15 SECONDS_STEADY=30 SHARE=50" ;;
-    lmdb | raw | import | changes | cluster) echo "ROUNDS=${ROUNDS:-3}" ;;
+    lmdb | ycsb | raw | import | changes | cluster) echo "ROUNDS=${ROUNDS:-3}" ;;
     shards) echo "ROUNDS=${ROUNDS:-2}" ;;
     *) return 1 ;;
     esac
 }
 
-[ $# -gt 0 ] || set -- engine lmdb http raw resp ingest import changes cluster shards
+[ $# -gt 0 ] || set -- engine lmdb http ycsb raw resp ingest import changes cluster shards
 prepare
 export SHOW_BUILD="$build"
 failed=

@@ -188,6 +188,7 @@ static enum varve_status run_workload(struct bench *bench, const struct workload
     struct engine_written before = {0}, after = {0};
     bench->engine->written(bench->store, &before);
     uint64_t device_before = process_device_write_bytes();
+    uint64_t device_read_before = process_device_read_bytes();
     uint64_t table_space_max_bytes = 0;
     enum varve_status status = run_watched(bench, &config, &table_space_max_bytes);
     if (status != VARVE_OK)
@@ -213,6 +214,7 @@ static enum varve_status run_workload(struct bench *bench, const struct workload
         .table_bytes = after.table_bytes - before.table_bytes,
         .all_bytes = after.all_bytes - before.all_bytes,
         .device_bytes = process_device_write_bytes() - device_before,
+        .device_read_bytes = process_device_read_bytes() - device_read_before,
         .table_space_max_bytes = table_space_max_bytes,
     };
     report_place(bench, &report);

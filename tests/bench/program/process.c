@@ -64,6 +64,11 @@ uint64_t process_device_write_bytes(void)
     return io_figure("write_bytes");
 }
 
+uint64_t process_device_read_bytes(void)
+{
+    return io_figure("read_bytes");
+}
+
 static bool is_any(const FTSENT *entry)
 {
     return true;

@@ -15,6 +15,7 @@ uint64_t process_rss_bytes(void);          /* resident memory */
 uint64_t process_rss_max_bytes(void);      /* peak of resident memory */
 uint64_t process_written_bytes(void);      /* bytes passed to write calls */
 uint64_t process_device_write_bytes(void); /* bytes written to the device */
+uint64_t process_device_read_bytes(void);  /* bytes that the page cache did not have */
 
 /* The disk space of all files in a directory and below it. Ignores files that vanish meanwhile. */
 uint64_t process_directory_bytes(const char *path);

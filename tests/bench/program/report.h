@@ -24,6 +24,7 @@ struct report {
     uint64_t silent_seconds;
     uint64_t puts, put_bytes;
     uint64_t table_bytes, all_bytes, device_bytes; /* bytes written during the workload */
+    uint64_t device_read_bytes;
     uint64_t space_bytes, rss_bytes;
     uint64_t rss_max_bytes;                            /* peak RSS since the process started */
     uint64_t table_space_bytes, table_space_max_bytes; /* final size; peak size (--watch only) */

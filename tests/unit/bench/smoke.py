@@ -18,9 +18,9 @@ NUM = 2000
 FIELDS = ['engine', 'workload', 'threads', 'ops', 'seconds', 'us_per_op', 'mb_per_s', 'p50_us',
           'p99_us', 'p999_us', 'max_us', 'puts', 'write_amplification',
           'write_amplification_with_wal', 'write_amplification_device', 'user_bytes', 'put_bytes',
-          'written_table_bytes', 'written_bytes', 'written_device_bytes', 'space_bytes',
-          'rss_bytes', 'rss_most_bytes', 'table_space_bytes', 'rate', 'longest_pause_us',
-          'silent_seconds']
+          'written_table_bytes', 'read_device_bytes', 'written_bytes', 'written_device_bytes',
+          'space_bytes', 'rss_bytes', 'rss_most_bytes', 'table_space_bytes', 'rate',
+          'longest_pause_us', 'silent_seconds']
 WORKLOADS = ['fillseq', 'readseq', 'fillrandom', 'readseq', 'filluniquerandom', 'overwrite',
              'readrandom', 'readmissing', 'readseq', 'seekrandom', 'readwhilewriting', 'compact',
              'readrandom', 'readseq', 'readreverse', 'readhot', 'deleterandom', 'readseq',
