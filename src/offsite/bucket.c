@@ -75,7 +75,8 @@ enum varve_status bucket_open(struct bucket *bucket, const char *address,
     while (size > (is_s3 ? strlen(S3_SCHEME) : 1) && address[size - 1] == '/')
         size--;
     memcpy(bucket->address, address, size);
-    return is_s3 ? s3_open(bucket->address + strlen(S3_SCHEME), stop_requested, &bucket->s3,
+    return is_s3 ? s3_open(bucket->address + strlen(S3_SCHEME),
+                           &(struct retry_policy){.stop_requested = stop_requested}, &bucket->s3,
                            ret_error)
                  : VARVE_OK;
 }

@@ -10,11 +10,14 @@
 #include <stdlib.h>
 #include <string.h>
 
+#include "base/minmax.h"
 #include "base/slice.h"
 #include "client/request.h"
+#include "offsite/credentials.h"
 #include "offsite/objects.h"
 #include "offsite/utc.h"
 #include "offsite/xml.h"
+#include "os/env.h"
 #include "os/sync.h"
 #include "json/base64.h"
 #include "json/digits.h"
@@ -23,8 +26,7 @@
 #define PLACE_BYTES 400u
 #define REGION_BYTES 64u
 #define TIMEOUT_MS 30000u
-#define TRIES 5u
-#define FIRST_PAUSE_MS 100u
+#define RENEW_MS_MIN 1000u
 #define PAGE_BYTES_MAX ((size_t)16 << 20)
 #define PAGES_MAX 100000u /* of up to 1,000 objects; ends a listing that runs in circles */
 #define MD5_BYTES 16u
@@ -35,17 +37,15 @@ struct s3 {
     char root[PLACE_BYTES + 2];   /* the path of the bucket; empty if the host names it */
     char prefix[PLACE_BYTES + 2]; /* empty, or with a slash at its end */
     char scope[REGION_BYTES + sizeof "aws:amz::s3"];
-    struct buf session; /* the header line with AWS_SESSION_TOKEN; empty: there is none */
-};
+    struct retry_policy policy;
 
-/* Returns the first of two variables that is set and not empty, or NULL. `other` may be NULL. */
-static const char *variable(const char *name, const char *other)
-{
-    const char *text = getenv(name);
-    if (text != NULL && text[0] != '\0')
-        return text;
-    return other != NULL ? variable(other, NULL) : NULL;
-}
+    /* Of the last response, if that was an error: such as 404 and NoSuchKey. */
+    int http_status;
+    char code[CODE_BYTES];
+
+    struct credentials credentials;
+    uint64_t renew_ms; /* when to read them again, by monotonic_ms */
+};
 
 static bool consists_of(const char *text, const char *characters, size_t max_bytes)
 {
@@ -57,19 +57,19 @@ static enum varve_status client_open(struct s3 *s3, const char *place, const cha
 {
     char amazon[PLACE_BYTES + REGION_BYTES + sizeof "https://.s3..amazonaws.com"];
     const int size = (int)strcspn(place, "/");
-    struct varve_client_options options = {.url =
-                                               variable("AWS_ENDPOINT_URL_S3", "AWS_ENDPOINT_URL"),
-                                           .ca_file = variable("AWS_CA_BUNDLE", NULL),
-                                           .timeout_ms = TIMEOUT_MS};
+    struct varve_client_options options = {
+        .url = aws_variable("AWS_ENDPOINT_URL_S3", "AWS_ENDPOINT_URL"),
+        .ca_file = aws_variable("AWS_CA_BUNDLE", NULL),
+        .timeout_ms = TIMEOUT_MS};
     if (place[size] != '\0')
         snprintf(s3->prefix, sizeof s3->prefix, "%s/", place + size + 1);
 
     /* Amazon prefers the bucket in the host, but its certificate covers no name with a dot there.
      * Other servers expect the bucket in the path. */
     if (options.url == NULL && memchr(place, '.', (size_t)size) == NULL) {
-        snprintf(amazon, sizeof amazon, "https://%.*s.s3.%s.amazonaws.com", size, place, region);
+        snprintf(amazon, sizeof amazon, "https://%.*s.s3.%.63s.amazonaws.com", size, place, region);
     } else {
-        snprintf(amazon, sizeof amazon, "https://s3.%s.amazonaws.com", region);
+        snprintf(amazon, sizeof amazon, "https://s3.%.63s.amazonaws.com", region);
         snprintf(s3->root, sizeof s3->root, "/%.*s", size, place);
     }
     if (options.url == NULL)
@@ -77,48 +77,50 @@ static enum varve_status client_open(struct s3 *s3, const char *place, const cha
     return varve_client_open(&options, &s3->client, ret_error);
 }
 
-/* Returns what is wrong with the settings, or NULL. No text repeats what may be a secret. */
-static const char *settings_check(const char *place, const char *region)
+/* Reads the credentials, and plans to do so again after half of the time that they have left. */
+static enum varve_status credentials_renew(struct s3 *s3, struct varve_error *ret_error)
 {
-    if (!consists_of(place, NAME_CHARACTERS "/", PLACE_BYTES) || place[0] == '/' ||
-        strstr(place, "//") != NULL || strstr(place, "/.") != NULL)
-        return "write s3://BUCKET/PREFIX, with letters, digits and . _ - /";
-    if (!consists_of(region, NAME_CHARACTERS, REGION_BYTES))
-        return "AWS_REGION is not the name of a region";
-    if (variable("AWS_ACCESS_KEY_ID", NULL) == NULL ||
-        variable("AWS_SECRET_ACCESS_KEY", NULL) == NULL)
-        return "S3 needs the variables AWS_ACCESS_KEY_ID and AWS_SECRET_ACCESS_KEY";
-    return NULL;
+    const enum varve_status status = credentials_read(&s3->credentials, ret_error);
+    const uint64_t left_ms = left_of(s3->credentials.expires_ms, env_wall_ms(env_posix()));
+    s3->renew_ms = s3->credentials.expires_ms != 0
+                       ? monotonic_ms() + max_u64(left_ms / 2, RENEW_MS_MIN)
+                       : UINT64_MAX;
+    return status;
 }
 
-enum varve_status s3_open(const char *place, const atomic_bool *stop_requested, struct s3 **ret_s3,
+enum varve_status s3_open(const char *place, const struct retry_policy *policy, struct s3 **ret_s3,
                           struct varve_error *ret_error)
 {
-    const char *region = variable("AWS_REGION", "AWS_DEFAULT_REGION");
-    const char *session = variable("AWS_SESSION_TOKEN", NULL);
-    if (region == NULL)
-        region = "us-east-1";
-    const char *wrong = settings_check(place, region);
-    if (wrong != NULL)
-        return error_set(ret_error, VARVE_INVALID, NULL, STATUS_NO_OFFSET, "%s", wrong);
+    /* The message does not repeat the address, which may have a secret. */
+    if (!consists_of(place, NAME_CHARACTERS "/", PLACE_BYTES) || place[0] == '/' ||
+        strstr(place, "//") != NULL || strstr(place, "/.") != NULL)
+        return error_set(ret_error, VARVE_INVALID, NULL, STATUS_NO_OFFSET,
+                         "write s3://BUCKET/PREFIX, with letters, digits and . _ - /");
 
     struct s3 *s3 = calloc(1, sizeof *s3);
     if (s3 == NULL)
         return error_no_memory(ret_error);
-    enum varve_status status = client_open(s3, place, region, ret_error);
-    if (status == VARVE_OK && session != NULL &&
-        buf_append_format(&s3->session, "x-amz-security-token: %s", session) != VARVE_OK)
-        status = error_no_memory(ret_error);
+    enum varve_status status = credentials_renew(s3, ret_error);
+
+    const char *region = aws_variable("AWS_REGION", "AWS_DEFAULT_REGION");
+    if (region == NULL)
+        region = s3->credentials.region[0] != '\0' ? s3->credentials.region : "us-east-1";
+    if (status == VARVE_OK && !consists_of(region, NAME_CHARACTERS, REGION_BYTES))
+        status = error_set(ret_error, VARVE_INVALID, NULL, STATUS_NO_OFFSET,
+                           "AWS_REGION, or the profile's region, is not the name of a region");
+    if (status == VARVE_OK)
+        status = client_open(s3, place, region, ret_error);
     if (status != VARVE_OK) {
         s3_close(s3);
         return status;
     }
 
-    snprintf(s3->scope, sizeof s3->scope, "aws:amz:%s:s3", region);
+    snprintf(s3->scope, sizeof s3->scope, "aws:amz:%.63s:s3", region);
     s3->client->signing.scope = s3->scope;
-    s3->client->signing.key_id = getenv("AWS_ACCESS_KEY_ID");
-    s3->client->signing.secret = getenv("AWS_SECRET_ACCESS_KEY");
-    s3->client->stop_requested = stop_requested;
+    s3->client->signing.key_id = s3->credentials.key_id;
+    s3->client->signing.secret = s3->credentials.secret;
+    s3->client->stop_requested = policy->stop_requested;
+    s3->policy = *policy;
     *ret_s3 = s3;
     return VARVE_OK;
 }
@@ -128,7 +130,6 @@ void s3_close(struct s3 *s3)
     if (s3 == NULL)
         return;
     varve_client_close(s3->client);
-    buf_deinit(&s3->session);
     free(s3);
 }
 
@@ -160,7 +161,7 @@ static enum varve_status explain(struct s3 *s3)
     const int http_status = client->failure.http_status;
 
     /* A response that is not XML, such as the page of a proxy, has only its HTTP status. */
-    char code[CODE_BYTES] = "";
+    char *code = s3->code;
     if (xml_read(buf_slice(&client->response), take_code, code) == VARVE_NO_MEMORY)
         return request_no_memory(client);
 
@@ -169,7 +170,9 @@ static enum varve_status explain(struct s3 *s3)
         status = VARVE_NOT_FOUND;
 
     const char *hint = "";
-    if (http_status == 403 && !curl_signs_all_fields())
+    if (strcmp(code, "ExpiredToken") == 0 && !s3->credentials.is_renewable)
+        hint = "; keys in the environment cannot be renewed, so use a profile";
+    else if (http_status == 403 && !curl_signs_all_fields())
         hint = "; check the keys, their rights, and this machine's clock; a URL with a port, or a "
                "session token, needs libcurl 7.86";
     else if (http_status == 401 || http_status == 403)
@@ -192,10 +195,49 @@ static enum varve_status receive(void *context, struct varve_slice part)
                                                      : buf_append_slice(to->out, part);
 }
 
-static bool may_pass(const struct varve_client_failure *failure)
+static bool may_pass(const struct s3 *s3)
 {
-    return failure->status == VARVE_UNREACHABLE || failure->http_status >= 500 ||
-           failure->http_status == 429 || failure->http_status == 408;
+    const struct varve_client_failure *failure = &s3->client->failure;
+    return failure->status == VARVE_UNREACHABLE || s3->http_status >= 500 ||
+           s3->http_status == 429 || s3->http_status == 408 ||
+           strcmp(s3->code, "RequestTimeout") == 0 ||
+           (strcmp(s3->code, "ExpiredToken") == 0 && s3->credentials.is_renewable);
+}
+
+/* Sends the request once, with the present credentials. */
+static enum varve_status send_signed(struct s3 *s3, struct request request)
+{
+    char session[sizeof "x-amz-security-token: " + CREDENTIAL_BYTES];
+    snprintf(session, sizeof session, "x-amz-security-token: %s", s3->credentials.token);
+    if (s3->credentials.token[0] != '\0')
+        request.headers[REQUEST_HEADERS_MAX - 1] = session;
+
+    struct receiver *to = request.context;
+    if (to != NULL)
+        buf_clear(to->out);
+    const enum varve_status status = request_perform(s3->client, &request);
+    s3->code[0] = '\0';
+    s3->http_status = status != VARVE_OK ? s3->client->failure.http_status : 0;
+    return s3->http_status != 0 ? explain(s3) : status;
+}
+
+/* Sends the request, and renews the credentials if they are about to expire, or are refused. */
+static enum varve_status attempt(struct s3 *s3, const struct request *request)
+{
+    /* If this fails, the old keys may still work. Once they do not, the failure shows below. */
+    if (monotonic_ms() >= s3->renew_ms)
+        (void)credentials_renew(s3, NULL);
+
+    /* A file does not say when its keys expire, and servers have different codes for that. */
+    const enum varve_status status = send_signed(s3, *request);
+    if (status != VARVE_INVALID || s3->http_status > 403 || !s3->credentials.is_renewable)
+        return status;
+
+    struct varve_error error = {0};
+    if (credentials_renew(s3, &error) != VARVE_OK)
+        return request_fail(s3->client, VARVE_UNREACHABLE, "the keys cannot be renewed: %s%s%s",
+                            error.path, error.path[0] != '\0' ? ": " : "", error.text);
+    return send_signed(s3, *request);
 }
 
 /* Sends client->target. `request` leaves its first header to this function. Repeating it is
@@ -203,7 +245,6 @@ static bool may_pass(const struct varve_client_failure *failure)
 static enum varve_status perform(struct s3 *s3, struct request *request)
 {
     struct varve_client *client = s3->client;
-    struct receiver *to = request->context;
     struct varve_error error = {0};
     char digest[DIGEST_DIGITS + 1], header[sizeof "x-amz-content-sha256: " + DIGEST_DIGITS];
     enum varve_status status = object_digest(
@@ -212,18 +253,13 @@ static enum varve_status perform(struct s3 *s3, struct request *request)
         return request_fail(client, status, "%s", error.text);
     snprintf(header, sizeof header, "x-amz-content-sha256: %s", digest);
     request->headers[0] = header;
-    request->headers[REQUEST_HEADERS_MAX - 1] = (const char *)s3->session.data;
 
-    for (unsigned tries = 1;; tries++) {
-        if (to != NULL)
-            buf_clear(to->out);
-        status = request_perform(client, request);
-        if (status == VARVE_OK || tries == TRIES || !may_pass(&client->failure))
-            break;
-        sleep_us(UINT64_C(1000) * FIRST_PAUSE_MS << (tries - 1));
-    }
+    struct retry retry = {0};
+    do
+        status = attempt(s3, request);
+    while (status != VARVE_OK && may_pass(s3) && retry_wait(&retry, &s3->policy, s3_reason(s3)));
     request->headers[0] = NULL;
-    return status != VARVE_OK && client->failure.http_status != 0 ? explain(s3) : status;
+    return status;
 }
 
 static enum varve_status perform_on(struct s3 *s3, const char *name, struct request *request)

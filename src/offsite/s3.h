@@ -2,23 +2,22 @@
  * offsite/s3.h: the four requests to S3 that a bucket needs. The server is not trusted. Not thread
  * safe.
  *
- * Every request is repeated a few times if the failure may pass. Then it fails with
+ * Every request is repeated by the policy if the failure may pass. Then it fails with
  * VARVE_UNREACHABLE (no response), VARVE_INVALID (the server refuses), VARVE_IO (it fails),
  * VARVE_CANCELLED or VARVE_NO_MEMORY, and s3_reason says why.
  */
 #ifndef OFFSITE_S3_H
 #define OFFSITE_S3_H
 
-#include <stdatomic.h>
-
 #include "base/buf.h"
+#include "offsite/retry.h"
 
 struct s3;
 
-/* `place` is BUCKET or BUCKET/PREFIX, without a slash at its end. Endpoint and keys come from the
- * AWS_* variables. `stop_requested` ends a request when it is set, and may be NULL. Sends nothing.
- * The caller frees the result with s3_close. VARVE_INVALID: `place` or a variable is wrong. */
-MUST_CHECK enum varve_status s3_open(const char *place, const atomic_bool *stop_requested,
+/* `place` is BUCKET or BUCKET/PREFIX, without a slash at its end. The endpoint comes from the
+ * AWS_* variables. `policy` is copied. Sends nothing. The caller frees the result with s3_close.
+ * VARVE_INVALID: `place` or a variable is wrong. Fails also like credentials_read. */
+MUST_CHECK enum varve_status s3_open(const char *place, const struct retry_policy *policy,
                                      struct s3 **ret_s3, struct varve_error *ret_error);
 void s3_close(struct s3 *s3); /* accepts NULL */
 

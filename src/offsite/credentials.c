@@ -1,0 +1,236 @@
+/* Roles, single sign-on and instance metadata are left to AWS's tool, as a `credential_process`. */
+#include "offsite/credentials.h"
+
+#include <errno.h>
+#include <fcntl.h>
+#include <poll.h>
+#include <signal.h>
+#include <spawn.h>
+#include <stdio.h>
+#include <stdlib.h>
+#include <sys/wait.h>
+#include <unistd.h>
+
+#include "base/minmax.h"
+#include "base/slice.h"
+#include "format/filename.h"
+#include "offsite/utc.h"
+#include "os/secret_file.h"
+#include "os/sync.h"
+#include "json/tree.h"
+
+#define TEXT_BYTES_MAX ((size_t)1 << 20) /* of a file, and of the output of a process */
+#define PROCESS_TIMEOUT_MS 60000u
+
+struct search {
+    const char *profile;
+    struct credentials found;
+    char command[CREDENTIAL_BYTES];
+    bool has_role;
+    bool is_malformed; /* a value is too long, or could end a header line */
+    struct varve_error *error;
+};
+
+const char *aws_variable(const char *name, const char *other)
+{
+    const char *text = getenv(name);
+    if (text != NULL && text[0] != '\0')
+        return text;
+    return other != NULL ? aws_variable(other, NULL) : NULL;
+}
+
+static void value_set(struct search *search, char to[CREDENTIAL_BYTES], struct varve_slice value)
+{
+    for (size_t i = 0; i < value.size; i++)
+        if (value.data[i] < ' ' || i + 1 >= CREDENTIAL_BYTES)
+            search->is_malformed = true;
+    snprintf(to, CREDENTIAL_BYTES, "%.*s", (int)value.size, (const char *)value.data);
+}
+
+/* `token` may be NULL. */
+static void keys_set(struct search *search, const char *key_id, const char *secret,
+                     const char *token)
+{
+    value_set(search, search->found.key_id, varve_slice_str(key_id));
+    value_set(search, search->found.secret, varve_slice_str(secret));
+    value_set(search, search->found.token, varve_slice_str(token != NULL ? token : ""));
+}
+
+/* Takes the profile's settings from a shared file: `name = value` under `[section]`. */
+static void profile_parse(struct search *search, char *text)
+{
+    bool is_inside = false;
+    for (char *line; (line = strsep(&text, "\r\n")) != NULL;) {
+        char name[256];
+        int value_at = 0;
+        if (sscanf(line, " [profile%*[ ]%255[^]]", name) == 1 ||
+            sscanf(line, " [%255[^]]", name) == 1)
+            is_inside = slice_is(slice_trim(varve_slice_str(name)), search->profile);
+        if (!is_inside || sscanf(line, " %255[^= \t] =%n", name, &value_at) != 1 || value_at == 0)
+            continue;
+
+        const struct varve_slice value = slice_trim(varve_slice_str(line + value_at));
+        if (strcasecmp(name, "aws_access_key_id") == 0)
+            value_set(search, search->found.key_id, value);
+        else if (strcasecmp(name, "aws_secret_access_key") == 0)
+            value_set(search, search->found.secret, value);
+        else if (strcasecmp(name, "aws_session_token") == 0)
+            value_set(search, search->found.token, value);
+        else if (strcasecmp(name, "region") == 0)
+            value_set(search, search->found.region, value);
+        else if (strcasecmp(name, "credential_process") == 0)
+            value_set(search, search->command, value);
+        else if (strcasecmp(name, "role_arn") == 0)
+            search->has_role = true;
+    }
+}
+
+/* Reads the file that `variable` names, or else ~/.aws/`leaf`. It need not exist. */
+static enum varve_status file_read(struct search *search, const char *variable, const char *leaf)
+{
+    char in_home[FILENAME_BYTES_MAX];
+    const char *path = aws_variable(variable, NULL), *home = aws_variable("HOME", NULL);
+    if (path == NULL && home == NULL)
+        return VARVE_OK;
+    if (path == NULL) {
+        snprintf(in_home, sizeof in_home, "%s/.aws/%s", home, leaf);
+        path = in_home;
+    }
+
+    struct buf text = {0};
+    enum varve_status status =
+        secret_file_read(path, SECRET_FILE_ANY, TEXT_BYTES_MAX, &text, search->error);
+    if (status == VARVE_OK && buf_append_byte(&text, 0) != VARVE_OK)
+        status = error_no_memory(search->error);
+    if (status == VARVE_OK)
+        profile_parse(search, (char *)text.data);
+    buf_deinit(&text);
+    return status == VARVE_NOT_FOUND ? VARVE_OK : status;
+}
+
+/* Reads a pipe to its end. Returns 0 or an errno. */
+static int pipe_drain(int fd, struct buf *out)
+{
+    const uint64_t deadline_ms = monotonic_ms() + PROCESS_TIMEOUT_MS;
+    while (out->size <= TEXT_BYTES_MAX) {
+        char piece[4096];
+        struct pollfd waited = {.fd = fd, .events = POLLIN};
+        const int ready = poll(&waited, 1, (int)left_of(deadline_ms, monotonic_ms()));
+        if (ready <= 0)
+            return ready == 0 ? ETIMEDOUT : errno;
+
+        const ssize_t size = read(fd, piece, sizeof piece);
+        if (size <= 0)
+            return size == 0 ? 0 : errno;
+        if (buf_append(out, piece, (size_t)size) != VARVE_OK)
+            return ENOMEM;
+    }
+    return EMSGSIZE;
+}
+
+/* Runs a command, and collects its standard output. Returns why that has failed, or NULL. */
+static const char *command_run(char *command, struct buf *out)
+{
+    posix_spawn_file_actions_t actions;
+    pid_t pid = 0;
+    int fds[2], ending = 0;
+    if (pipe2(fds, O_CLOEXEC) != 0)
+        return strerror(errno);
+
+    int error = posix_spawn_file_actions_init(&actions);
+    if (error == 0) {
+        error = posix_spawn_file_actions_adddup2(&actions, fds[1], STDOUT_FILENO);
+        if (error == 0)
+            error = posix_spawn(&pid, "/bin/sh", &actions, NULL,
+                                (char *[]){"sh", "-c", command, NULL}, environ);
+        posix_spawn_file_actions_destroy(&actions);
+    }
+    close(fds[1]);
+
+    if (error == 0) {
+        error = pipe_drain(fds[0], out);
+        if (error != 0)
+            kill(pid, SIGKILL);
+        while (waitpid(pid, &ending, 0) < 0 && errno == EINTR)
+            continue;
+    }
+    close(fds[0]);
+    if (error != 0)
+        return strerror(error);
+    return ending != 0 ? "its exit status is not 0" : NULL;
+}
+
+static enum varve_status process_ask(struct search *search)
+{
+    struct buf output = {0};
+    const char *wrong = command_run(search->command, &output);
+    json_t *json = json_loadb((const char *)output.data, output.size, 0, NULL);
+    const char *key_id = json_string_value(json_object_get(json, "AccessKeyId"));
+    const char *secret = json_string_value(json_object_get(json, "SecretAccessKey"));
+    const char *expiry = json_string_value(json_object_get(json, "Expiration"));
+
+    if (wrong == NULL && (json_integer_value(json_object_get(json, "Version")) != 1 ||
+                          key_id == NULL || secret == NULL))
+        wrong = "it must print JSON with Version 1, AccessKeyId and SecretAccessKey";
+    if (wrong == NULL && expiry != NULL &&
+        !utc_parse(varve_slice_str(expiry), &search->found.expires_ms))
+        wrong = "its Expiration is not a time with a zone";
+    if (wrong == NULL)
+        keys_set(search, key_id, secret, json_string_value(json_object_get(json, "SessionToken")));
+    json_decref(json);
+    buf_deinit(&output);
+
+    if (wrong != NULL)
+        return error_set(search->error, VARVE_INVALID, NULL, STATUS_NO_OFFSET,
+                         "the credential_process of the profile %s has failed: %s", search->profile,
+                         wrong);
+    return VARVE_OK;
+}
+
+static enum varve_status profile_read(struct search *search)
+{
+    /* The second file takes precedence. */
+    enum varve_status status = file_read(search, "AWS_CONFIG_FILE", "config");
+    if (status == VARVE_OK)
+        status = file_read(search, "AWS_SHARED_CREDENTIALS_FILE", "credentials");
+    if (status != VARVE_OK)
+        return status;
+
+    /* Any keys in such a profile belong to the user who assumes the role. */
+    if (search->has_role)
+        return error_set(search->error, VARVE_INVALID, NULL, STATUS_NO_OFFSET,
+                         "for a role, use a second profile with credential_process = aws configure "
+                         "export-credentials --profile %s",
+                         search->profile);
+    search->found.is_renewable = true;
+    return search->found.key_id[0] == '\0' && search->command[0] != '\0' ? process_ask(search)
+                                                                         : VARVE_OK;
+}
+
+enum varve_status credentials_read(struct credentials *credentials, struct varve_error *ret_error)
+{
+    const char *profile = aws_variable("AWS_PROFILE", "AWS_DEFAULT_PROFILE");
+    const char *key_id = aws_variable("AWS_ACCESS_KEY_ID", NULL);
+    const char *secret = aws_variable("AWS_SECRET_ACCESS_KEY", NULL);
+    struct search search = {.profile = profile != NULL ? profile : "default", .error = ret_error};
+    enum varve_status status = VARVE_OK;
+
+    /* Half a pair in the environment is a mistake, and must not select other keys. */
+    if (key_id != NULL && secret != NULL)
+        keys_set(&search, key_id, secret, aws_variable("AWS_SESSION_TOKEN", NULL));
+    else if (key_id == NULL && secret == NULL)
+        status = profile_read(&search);
+    if (status != VARVE_OK)
+        return status;
+
+    if (search.is_malformed)
+        return error_set(ret_error, VARVE_INVALID, NULL, STATUS_NO_OFFSET,
+                         "a credential for S3 is too long, or has a control character");
+    if (search.found.key_id[0] == '\0' || search.found.secret[0] == '\0')
+        return error_set(ret_error, VARVE_INVALID, NULL, STATUS_NO_OFFSET,
+                         "S3 needs both AWS_ACCESS_KEY_ID and AWS_SECRET_ACCESS_KEY, or else keys "
+                         "or a credential_process in the profile %s of AWS's shared files",
+                         search.profile);
+    *credentials = search.found;
+    return VARVE_OK;
+}
