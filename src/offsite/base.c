@@ -116,7 +116,10 @@ static enum varve_status file_send(struct upload *upload, const struct backup_fi
         if (status == VARVE_OK)
             status = file_fetch(upload, path + strlen("/"));
         if (status == VARVE_OK)
-            status = object_digest(buf_slice(&upload->bytes), digest, upload->error);
+            status = upload->bucket->is_encrypted
+                         ? cipher_digest(&upload->bucket->cipher, buf_slice(&upload->bytes), digest,
+                                         upload->error)
+                         : object_digest(buf_slice(&upload->bytes), digest, upload->error);
         if (status == VARVE_OK)
             status = file_put(upload, name);
         if (status != VARVE_OK)

@@ -9,6 +9,7 @@
 #include <stdio.h>
 #include <string.h>
 #include <sys/stat.h>
+#include <unistd.h>
 
 #include "offsite/objects.h"
 #include "os/env.h"
@@ -48,10 +49,18 @@ static enum varve_status explain(const struct bucket *bucket, const char *name, 
                                           : status_reason(env_needed(status)));
 }
 
+/* Whether other programs would take the address for a remote place: a URL, b2:shop or host:dir. */
+static bool looks_remote(const char *address)
+{
+    return address[strcspn(address, ":/")] == ':' || strstr(address, "://") != NULL;
+}
+
 bool bucket_is_at(const char *address)
 {
     static const char *const signs[] = {OBJECT_MARK_NAME, OBJECT_FILE_PREFIX};
-    bool is_bucket = strstr(address, "://") != NULL;
+
+    /* The directory of a single backup may have a time with colons as its name. */
+    bool is_bucket = looks_remote(address) && access(address, F_OK) != 0;
     for (size_t i = 0; !is_bucket && i < ARRAY_COUNT(signs); i++) {
         char path[PATH_BYTES];
         struct env_file_info info;
@@ -61,22 +70,33 @@ bool bucket_is_at(const char *address)
     return is_bucket;
 }
 
-enum varve_status bucket_open(struct bucket *bucket, const char *address,
-                              const atomic_bool *stop_requested, struct varve_error *ret_error)
+enum varve_status bucket_open(struct bucket *bucket, const struct bucket_options *options,
+                              struct varve_error *ret_error)
 {
+    const char *address = options->address;
     const bool is_s3 = strncmp(address, S3_SCHEME, strlen(S3_SCHEME)) == 0;
     size_t size = strlen(address);
-    *bucket = (struct bucket){0};
-    if (size == 0 || size >= sizeof bucket->address || (!is_s3 && strstr(address, "://") != NULL))
-        return error_set(ret_error, VARVE_INVALID, NULL, STATUS_NO_OFFSET,
-                         "a bucket is s3://BUCKET/PREFIX or a folder, in at most %u bytes",
-                         BUCKET_ADDRESS_BYTES - 1);
+    *bucket = (struct bucket){.retry = options->retry, .mark = OBJECT_MARK_NAME};
+    if (size == 0 || size >= sizeof bucket->address || (!is_s3 && looks_remote(address)))
+        return error_set(
+            ret_error, VARVE_INVALID, NULL, STATUS_NO_OFFSET,
+            "a bucket is s3://BUCKET/PREFIX or a folder, in at most %u bytes. For another "
+            "provider, set AWS_ENDPOINT_URL; for a folder with a colon, begin with ./",
+            BUCKET_ADDRESS_BYTES - 1);
+
+    if (options->key_file != NULL) {
+        const enum varve_status status = cipher_load(options->key_file, &bucket->cipher, ret_error);
+        if (status != VARVE_OK)
+            return status;
+        bucket->is_encrypted = true;
+        snprintf(bucket->mark, sizeof bucket->mark, OBJECT_MARK_ENCRYPTED "%.32s",
+                 bucket->cipher.id);
+    }
 
     while (size > (is_s3 ? strlen(S3_SCHEME) : 1) && address[size - 1] == '/')
         size--;
     memcpy(bucket->address, address, size);
-    return is_s3 ? s3_open(bucket->address + strlen(S3_SCHEME),
-                           &(struct retry_policy){.stop_requested = stop_requested}, &bucket->s3,
+    return is_s3 ? s3_open(bucket->address + strlen(S3_SCHEME), &bucket->retry, &bucket->s3,
                            ret_error)
                  : VARVE_OK;
 }
@@ -143,31 +163,74 @@ static enum varve_status folder_put(const struct bucket *bucket, const char *nam
     return env_sync_dir(env_posix(), dir);
 }
 
+static enum varve_status raw_put(struct bucket *bucket, const char *name, struct varve_slice bytes,
+                                 struct varve_error *ret_error)
+{
+    const enum varve_status status =
+        bucket->s3 != NULL ? s3_put(bucket->s3, name, bytes) : folder_put(bucket, name, bytes);
+    return explain(bucket, name, "written", status, ret_error);
+}
+
+enum varve_status bucket_mark(struct bucket *bucket, struct varve_error *ret_error)
+{
+    return raw_put(bucket, bucket->mark, varve_slice_str(""), ret_error);
+}
+
+static enum varve_status encrypted_put(struct bucket *bucket, const char *name,
+                                       struct varve_slice bytes, struct varve_error *ret_error)
+{
+    struct buf copy = {0};
+    enum varve_status status = buf_assign(&copy, bytes);
+    if (status == VARVE_OK)
+        status = cipher_encrypt(&bucket->cipher, name, &copy);
+    if (status == VARVE_OK)
+        status = raw_put(bucket, name, buf_slice(&copy), ret_error);
+    else
+        (void)bucket_fail(bucket, name, status, ret_error, "cannot be encrypted: %s",
+                          status_reason(status));
+    buf_deinit(&copy);
+    return status;
+}
+
 enum varve_status bucket_put(struct bucket *bucket, const char *name, struct varve_slice bytes,
                              struct varve_error *ret_error)
 {
     /* An unmounted disk leaves its mount point behind, as an empty folder on another disk. */
     char path[PATH_BYTES];
     struct env_file_info info;
-    if (bucket->s3 == NULL && strcmp(name, OBJECT_MARK_NAME) != 0 &&
-        env_info(env_posix(), path_of(bucket, OBJECT_MARK_NAME, path), &info) == VARVE_NOT_FOUND)
-        return bucket_fail(bucket, OBJECT_MARK_NAME, VARVE_IO, ret_error,
+    if (bucket->s3 == NULL &&
+        env_info(env_posix(), path_of(bucket, bucket->mark, path), &info) == VARVE_NOT_FOUND)
+        return bucket_fail(bucket, bucket->mark, VARVE_IO, ret_error,
                            "is missing. Is the disk mounted? If the folder was emptied, start the "
                            "command again");
+    return (bucket->is_encrypted ? encrypted_put : raw_put)(bucket, name, bytes, ret_error);
+}
 
-    const enum varve_status status =
-        bucket->s3 != NULL ? s3_put(bucket->s3, name, bytes) : folder_put(bucket, name, bytes);
-    return explain(bucket, name, "written", status, ret_error);
+static enum varve_status decrypt(const struct bucket *bucket, const char *name, struct buf *bytes,
+                                 struct varve_error *ret_error)
+{
+    const enum varve_status status = cipher_decrypt(&bucket->cipher, name, bytes);
+    if (status == VARVE_OK)
+        return VARVE_OK;
+    return bucket_fail(bucket, name, status, ret_error, "%s",
+                       status == VARVE_CORRUPT ? "is damaged: it was truncated, altered or renamed"
+                                               : "this system does not allow AES-256-GCM");
 }
 
 enum varve_status bucket_get(struct bucket *bucket, const char *name, size_t max_bytes,
                              struct buf *out, struct varve_error *ret_error)
 {
     char path[PATH_BYTES];
+    if (bucket->is_encrypted)
+        max_bytes += CIPHER_OVERHEAD_BYTES;
     const enum varve_status status =
         bucket->s3 != NULL
             ? s3_get(bucket->s3, name, max_bytes, out)
             : env_read_file(env_posix(), path_of(bucket, name, path), max_bytes, out);
+    if (status == VARVE_OK)
+        return bucket->is_encrypted ? decrypt(bucket, name, out, ret_error) : VARVE_OK;
+
+    buf_clear(out);
     if (status == VARVE_NOT_FOUND)
         return bucket_fail(bucket, name, VARVE_CORRUPT, ret_error, "is missing");
     if (status == VARVE_TOO_LARGE)

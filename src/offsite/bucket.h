@@ -1,7 +1,7 @@
 /*
  * offsite/bucket.h: a place for named objects, in S3 or in a folder. An object appears whole or not
- * at all, and is durable when it has been put. It does not know what objects contain. Not thread
- * safe; each thread opens its own.
+ * at all, and is durable when it has been put. With a key, objects are encrypted on their way. It
+ * does not know what they contain. Not thread safe; each thread opens its own.
  *
  * Every failure sets `ret_error`, whose path is the address of the object. The statuses are those
  * of offsite/s3.h and os/env.h.
@@ -9,22 +9,33 @@
 #ifndef OFFSITE_BUCKET_H
 #define OFFSITE_BUCKET_H
 
+#include "offsite/cipher.h"
 #include "offsite/s3.h"
 
 #define BUCKET_ADDRESS_BYTES 400u
 
+struct bucket_options {
+    const char *address;  /* s3://BUCKET/PREFIX or a path */
+    const char *key_file; /* NULL: the bucket is not encrypted */
+    struct retry_policy retry;
+};
+
 struct bucket {
     char address[BUCKET_ADDRESS_BYTES]; /* without a slash at its end */
     struct s3 *s3;                      /* NULL: the address is a folder */
+    struct retry_policy retry;
+    char mark[OBJECT_NAME_BYTES]; /* the name of the mark that it must have */
+    bool is_encrypted;
+    struct cipher cipher;
 };
 
-/* Whether `address` is a URL, or a folder that has the objects of a bucket. */
+/* Whether `address` is meant as a remote place, or is a folder that has the objects of a bucket. */
 bool bucket_is_at(const char *address);
 
-/* `address` is s3://BUCKET/PREFIX or a path. `stop_requested` is that of s3_open. This only checks
- * the settings. VARVE_INVALID. Call bucket_close even after a failure. */
-MUST_CHECK enum varve_status bucket_open(struct bucket *bucket, const char *address,
-                                         const atomic_bool *stop_requested,
+/* This only checks the settings; catalog_read checks that the key is the bucket's. Fails like
+ * cipher_load and s3_open. Call bucket_close even after a failure. */
+MUST_CHECK enum varve_status bucket_open(struct bucket *bucket,
+                                         const struct bucket_options *options,
                                          struct varve_error *ret_error);
 void bucket_close(struct bucket *bucket);
 
@@ -32,10 +43,14 @@ void bucket_close(struct bucket *bucket);
  * is unmounted later leads to errors, and not to a second copy on the wrong disk. */
 MUST_CHECK enum varve_status bucket_create(struct bucket *bucket, struct varve_error *ret_error);
 
-/* VARVE_IO also for a folder that lacks OBJECT_MARK_NAME, so put that first. */
+/* Writes the mark, which comes before all other objects. */
+MUST_CHECK enum varve_status bucket_mark(struct bucket *bucket, struct varve_error *ret_error);
+
+/* VARVE_IO also for a folder that lacks its mark. */
 MUST_CHECK enum varve_status bucket_put(struct bucket *bucket, const char *name,
                                         struct varve_slice bytes, struct varve_error *ret_error);
-/* Replaces the content of `out`. VARVE_CORRUPT: it is missing, or has more than `max_bytes`. */
+/* Replaces the content of `out`. VARVE_CORRUPT: it is missing, has more than `max_bytes`, or
+ * cannot be decrypted. After any failure `out` is empty. */
 MUST_CHECK enum varve_status bucket_get(struct bucket *bucket, const char *name, size_t max_bytes,
                                         struct buf *out, struct varve_error *ret_error);
 /* Succeeds also if there is no such object. */

@@ -5,6 +5,9 @@
 #include <string.h>
 
 #include "base/minmax.h"
+#include "base/slice.h"
+
+#define PROBES_MAX 8u
 
 void catalog_deinit(struct catalog *catalog)
 {
@@ -50,16 +53,55 @@ static enum varve_status history_add(struct buf *histories, const struct object 
     return VARVE_OK;
 }
 
+/* Refuses the mark of another version, or of another key than the one that was given. */
+static enum varve_status mark_check(const struct bucket *bucket, const char *name,
+                                    struct varve_error *ret_error)
+{
+    if (strcmp(name, bucket->mark) == 0)
+        return VARVE_OK;
+    if (strcmp(name, OBJECT_MARK_NAME) == 0)
+        return bucket_fail(bucket, NULL, VARVE_INVALID, ret_error,
+                           "is not encrypted. Leave out --key-file, or begin an encrypted backup "
+                           "in a new place");
+    if (slice_begins(varve_slice_str(name), varve_slice_str(OBJECT_MARK_ENCRYPTED)))
+        return bucket_fail(bucket, NULL, VARVE_INVALID, ret_error, "is encrypted%s",
+                           bucket->is_encrypted ? " with another key"
+                                                : "; give its key with --key-file");
+    return bucket_fail(bucket, name, VARVE_UNSUPPORTED, ret_error,
+                       "another version of varve writes to this bucket; this one knows "
+                       "only " OBJECT_MARK_NAME);
+}
+
+/* Checks the key of a bucket that has lost its mark, by reading one of the newest objects. The mark
+ * is the oldest object, so a lifecycle rule removes it first. */
+static enum varve_status key_probe(const struct catalog *catalog, struct varve_error *ret_error)
+{
+    const struct history *history = &catalog->histories[0];
+    const size_t count = history->base_count + history->changes_count;
+    struct buf memory = {0};
+    struct varve_slice content = {0};
+    enum varve_status status = VARVE_CORRUPT;
+    for (size_t i = 1; status == VARVE_CORRUPT && i <= min_u64(count, PROBES_MAX); i++)
+        status = catalog_get(catalog, &history->bases[count - i], &memory, &content, ret_error);
+    buf_deinit(&memory);
+
+    if (status == VARVE_CORRUPT)
+        return bucket_fail(catalog->bucket, NULL, VARVE_INVALID, ret_error,
+                           "has no mark, and its objects cannot be read %s",
+                           catalog->bucket->is_encrypted ? "with this key" : "without a key");
+    return status;
+}
+
 static enum varve_status histories_find(struct catalog *catalog, struct varve_error *ret_error)
 {
     struct buf histories = {0};
     enum varve_status status = VARVE_OK;
     for (size_t i = 0; status == VARVE_OK && i < catalog->count; i++) {
-        const struct object *object = &catalog->objects[i];
-        if (object->kind == OBJECT_MARK && strcmp(object->name, OBJECT_MARK_NAME) != 0)
-            status = bucket_fail(catalog->bucket, object->name, VARVE_UNSUPPORTED, ret_error,
-                                 "another version of varve writes to this bucket; this one knows "
-                                 "only " OBJECT_MARK_NAME);
+        struct object *object = &catalog->objects[i];
+        if (catalog->bucket->is_encrypted)
+            object->bytes = left_of(object->bytes, CIPHER_OVERHEAD_BYTES);
+        if (object->kind == OBJECT_MARK)
+            status = mark_check(catalog->bucket, object->name, ret_error);
         else if (object->history != 0 && history_add(&histories, object) != VARVE_OK)
             status = error_no_memory(ret_error);
     }
@@ -81,6 +123,9 @@ enum varve_status catalog_read(struct catalog *catalog, struct bucket *bucket,
         qsort(catalog->objects, catalog->count, sizeof *catalog->objects, name_compare);
         status = histories_find(catalog, ret_error);
     }
+    if (status == VARVE_OK && catalog->history_count > 0 &&
+        catalog_find(catalog, bucket->mark) == NULL)
+        status = key_probe(catalog, ret_error);
     if (status != VARVE_OK)
         catalog_deinit(catalog);
     return status;

@@ -27,7 +27,8 @@ struct catalog {
 void catalog_deinit(struct catalog *catalog);
 
 /* Replaces the content of `catalog`; after a failure it is empty. Fails like bucket_list.
- * VARVE_UNSUPPORTED: the bucket has another version. */
+ * VARVE_UNSUPPORTED: the bucket has another version. VARVE_INVALID: the key is wrong or missing, or
+ * the bucket has none. */
 MUST_CHECK enum varve_status catalog_read(struct catalog *catalog, struct bucket *bucket,
                                           struct varve_error *ret_error);
 

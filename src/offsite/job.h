@@ -12,6 +12,7 @@
 
 struct job_options {
     const char *address;         /* of the bucket */
+    const char *key_file;        /* NULL: it is not encrypted */
     uint64_t interval_ms;        /* the longest that a commit waits to be sent */
     uint64_t every_ms;           /* between two bases */
     uint64_t keep_ms;            /* how far back a restore stays possible */

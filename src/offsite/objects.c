@@ -78,6 +78,12 @@ bool object_name_parse(const char *name, struct object *ret_object)
     return snprintf(ret_object->name, sizeof ret_object->name, "%s", name) < (int)OBJECT_NAME_BYTES;
 }
 
+void digest_format(const uint8_t digest[DIGEST_DIGITS / 2], char ret_digits[DIGEST_DIGITS + 1])
+{
+    for (size_t i = 0; i < DIGEST_DIGITS / 2; i++)
+        snprintf(ret_digits + 2 * i, 3, "%02x", digest[i]);
+}
+
 enum varve_status object_digest(struct varve_slice bytes, char ret_digits[DIGEST_DIGITS + 1],
                                 struct varve_error *ret_error)
 {
@@ -85,8 +91,7 @@ enum varve_status object_digest(struct varve_slice bytes, char ret_digits[DIGEST
     if (gnutls_hash_fast(GNUTLS_DIG_SHA256, bytes.data, bytes.size, digest) != 0)
         return error_set(ret_error, VARVE_UNSUPPORTED, NULL, STATUS_NO_OFFSET,
                          "this system does not allow SHA-256");
-    for (size_t i = 0; i < sizeof digest; i++)
-        snprintf(ret_digits + 2 * i, 3, "%02x", digest[i]);
+    digest_format(digest, ret_digits);
     return VARVE_OK;
 }
 

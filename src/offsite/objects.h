@@ -14,6 +14,7 @@
 
 #define OBJECT_MARK_PREFIX "varve-bucket-"
 #define OBJECT_MARK_NAME OBJECT_MARK_PREFIX "1" /* the number is the version of the layout */
+#define OBJECT_MARK_ENCRYPTED OBJECT_MARK_PREFIX "1-encrypted-" /* the key's id follows */
 #define OBJECT_FILE_PREFIX "files/"
 #define OBJECT_TEMPORARY_PREFIX "tmp/"
 #define OBJECT_NAME_BYTES 96u /* with the NUL */
@@ -26,7 +27,7 @@
 #define DIGEST_DIGITS 64u /* SHA-256, in hexadecimal */
 
 enum object_kind {
-    OBJECT_MARK,      /* says which version the bucket has */
+    OBJECT_MARK,      /* says which version and which key the bucket has */
     OBJECT_FILE,      /* a file of a store */
     OBJECT_TEMPORARY, /* an object of a folder that is not written completely */
     OBJECT_BASE,
@@ -41,7 +42,7 @@ struct object {
     uint64_t history, since, last;
     uint64_t time_ms; /* in Unix milliseconds; of changes, the latest of any commit */
 
-    uint64_t bytes, modified_ms; /* as the bucket lists it */
+    uint64_t bytes, modified_ms; /* as the bucket lists it, but without what encryption adds */
 };
 
 /* Sets the name of a base or of changes from the other members. */
@@ -49,6 +50,8 @@ void object_name_write(struct object *object);
 /* Returns false for a name that is not varve's. */
 bool object_name_parse(const char *name, struct object *ret_object);
 
+/* Writes the bytes in hexadecimal, with a NUL. */
+void digest_format(const uint8_t digest[DIGEST_DIGITS / 2], char ret_digits[DIGEST_DIGITS + 1]);
 /* Writes the digest with a NUL. VARVE_UNSUPPORTED: the system's policy forbids SHA-256. */
 MUST_CHECK enum varve_status object_digest(struct varve_slice bytes,
                                            char ret_digits[DIGEST_DIGITS + 1],

@@ -145,6 +145,10 @@ static enum varve_status file_get(struct restore *restore, size_t index,
     enum varve_status status =
         bucket_get(catalog->bucket, base_file_name(&restore->base, index, name),
                    restore->base.list.files[index].bytes, &restore->memory, ret_error);
+
+    /* Decryption has already proved that the content belongs to the name. */
+    if (status == VARVE_OK && catalog->bucket->is_encrypted)
+        return VARVE_OK;
     if (status == VARVE_OK)
         status = object_digest(buf_slice(&restore->memory), digest, ret_error);
     if (status == VARVE_OK && strcmp(digest, name + strlen(OBJECT_FILE_PREFIX)) != 0)
@@ -473,7 +477,8 @@ enum varve_status restore_from_bucket(const struct restore_request *request, con
         ret_result->is_ambiguous = is_ambiguous(request, late);
         if (!is_damaged)
             return status;
-        log_write(&request->log, VARVE_LOG_WARNING, "%s: %s", ret_error->path, ret_error->text);
+        log_write(&request->log, VARVE_LOG_WARNING, "a base cannot be used: %s: %s",
+                  ret_error->path, ret_error->text);
     }
     return bucket_fail(
         bucket, NULL, VARVE_CORRUPT, ret_error,

@@ -221,8 +221,8 @@ static enum varve_status span_begin(struct subscriber *subscriber, bool is_first
         status = catalog_read(&catalog, &subscriber->bucket, ret_error);
 
     /* Only at the start: a folder that loses its mark later is no longer the same folder. */
-    if (status == VARVE_OK && is_first && catalog_find(&catalog, OBJECT_MARK_NAME) == NULL)
-        status = bucket_put(&subscriber->bucket, OBJECT_MARK_NAME, varve_slice_str(""), ret_error);
+    if (status == VARVE_OK && is_first && catalog_find(&catalog, subscriber->bucket.mark) == NULL)
+        status = bucket_mark(&subscriber->bucket, ret_error);
 
     const struct history *history = catalog_find_history(&catalog, subscriber->next.history);
     if (status == VARVE_OK && history == NULL && catalog.history_count > 0)
@@ -438,10 +438,11 @@ enum varve_status sender_run(struct varve_client *client, const struct job_optio
 
     /* The subscriber's bucket ignores `stop_requested`, because the last commits are sent after
      * that. */
-    enum varve_status status = bucket_open(&subscriber.bucket, options->address, NULL, ret_error);
+    struct bucket_options place = {.address = options->address, .key_file = options->key_file};
+    enum varve_status status = bucket_open(&subscriber.bucket, &place, ret_error);
+    place.retry.stop_requested = options->stop_requested;
     if (status == VARVE_OK)
-        status =
-            bucket_open(&maintainer.bucket, options->address, options->stop_requested, ret_error);
+        status = bucket_open(&maintainer.bucket, &place, ret_error);
     if (status == VARVE_OK)
         status = client_make(client, options, &subscriber.client, ret_error);
     if (status == VARVE_OK)

@@ -45,7 +45,8 @@ static enum varve_status history_add(const struct catalog *catalog, const struct
         if (status == VARVE_OK) {
             base_add(spans, history, &history->bases[i], &base);
         } else if (status == VARVE_CORRUPT) {
-            log_write(log, VARVE_LOG_WARNING, "%s: %s", ret_error->path, ret_error->text);
+            log_write(log, VARVE_LOG_WARNING, "a base cannot be used: %s: %s", ret_error->path,
+                      ret_error->text);
             spans->damaged_bases++;
             status = VARVE_OK;
         }

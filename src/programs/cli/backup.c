@@ -436,7 +436,7 @@ static enum varve_status get(const struct cli *cli, struct varve_client *client,
 /* Returns the number of operands of a subcommand, with its name; 0 if there is no such one. */
 static int count_operands(const char *subcommand)
 {
-    if (strcmp(subcommand, "ls") == 0)
+    if (strcmp(subcommand, "ls") == 0 || strcmp(subcommand, "key") == 0)
         return 1;
     if (strcmp(subcommand, "rm") == 0 || strcmp(subcommand, "to") == 0)
         return 2;
@@ -468,15 +468,19 @@ static enum cli_exit fail_usage(void)
 {
     return cli_fail(CLI_USAGE,
                     "usage: varve backup [NAME] [--salvage] [--stale] | ls [BUCKET] | get "
-                    "NAME DIR | rm NAME | to BUCKET [--interval|--every|--keep TIME]");
+                    "NAME DIR | rm NAME | to BUCKET [--interval|--every|--keep TIME] | key");
 }
 
-/* Some options are only for making a backup, and others only for sending to a bucket. */
-static bool options_fit(const struct cli *cli, bool makes, bool sends)
+#define WITH_MAKE (WITH(salvage) | WITH(stale))
+#define WITH_SEND (WITH(key_file) | WITH(interval) | WITH(every) | WITH(keep))
+
+/* Whether no option was given but the global ones and those in `allowed`. */
+static bool options_fit(const struct cli *cli, uint64_t allowed)
 {
-    const bool has_of_make = GIVEN(cli, salvage) || GIVEN(cli, stale);
-    const bool has_of_send = GIVEN(cli, interval) || GIVEN(cli, every) || GIVEN(cli, keep);
-    return (makes || !has_of_make) && (sends || !has_of_send);
+    for (size_t i = 0; i < OPTION_COUNT; i++)
+        if (cli->options[i].given && ((allowed | WITH_GLOBAL) >> i & 1) == 0)
+            return false;
+    return true;
 }
 
 static enum cli_exit backup(struct cli *cli, int count, char **operands)
@@ -488,17 +492,16 @@ static enum cli_exit backup(struct cli *cli, int count, char **operands)
                         "a backup is a directory; varve export writes to standard output");
 
     /* Any word that is no subcommand is the name of a new backup. */
-    const bool makes = needed == 0 && count <= 1, sends = strcmp(first, "to") == 0;
-    if (!options_fit(cli, makes, sends))
-        return fail_usage();
-    if (makes)
-        return make(cli, count > 0 ? first : NULL);
+    if (needed == 0 && count <= 1)
+        return options_fit(cli, WITH_MAKE) ? make(cli, count > 0 ? first : NULL) : fail_usage();
 
-    if (count == 2 && sends)
+    if (count == 2 && strcmp(first, "to") == 0 && options_fit(cli, WITH_SEND))
         return cli_backup_to(cli, operands[1]);
-    if (count == 2 && strcmp(first, "ls") == 0)
+    if (count == 2 && strcmp(first, "ls") == 0 && options_fit(cli, WITH(key_file)))
         return cli_backup_list_bucket(cli, operands[1]);
-    return count == needed ? manage(cli, count, operands) : fail_usage();
+    if (count != needed || !options_fit(cli, 0))
+        return fail_usage();
+    return strcmp(first, "key") == 0 ? cli_backup_key() : manage(cli, count, operands);
 }
 
 static void print_details(void)
@@ -509,16 +512,18 @@ static void print_details(void)
            "  backup rm NAME       remove one\n"
            "  backup to BUCKET     copy the store and all its changes, until interrupted\n"
            "  backup ls BUCKET     show the times that varve-tool restore can bring back\n"
+           "  backup key           print a new key, for --key-file\n"
            "\n"
            "BUCKET is a folder, or s3://NAME/PREFIX. S3 takes its keys from AWS_ACCESS_KEY_ID and\n"
-           "AWS_SECRET_ACCESS_KEY, and its address from AWS_REGION or AWS_ENDPOINT_URL.\n");
+           "AWS_SECRET_ACCESS_KEY or from AWS_PROFILE, and its address from AWS_REGION or\n"
+           "AWS_ENDPOINT_URL.\n");
 }
 
 const struct command command_backup = {
     .name = "backup",
     .operands = "[NAME]",
     .summary = "make a backup; or back up continuously: backup to BUCKET",
-    .options = WITH(salvage) | WITH(stale) | WITH(interval) | WITH(every) | WITH(keep),
+    .options = WITH_MAKE | WITH_SEND,
     .operands_max = 3,
     .needs = NEEDS_STORE,
     .run = backup,

@@ -1,4 +1,4 @@
-/* varve backup to, and varve backup ls for a bucket. The work is done in src/offsite. */
+/* varve backup to and key, and varve backup ls for a bucket. The work is done in src/offsite. */
 #include <stdlib.h>
 
 #include "offsite/sender.h"
@@ -19,9 +19,19 @@ static void log_line(void *context, enum varve_log_level level, const char *text
     print_line(stderr, "varve: %s%s", level <= VARVE_LOG_WARNING ? "warning: " : "", text);
 }
 
+enum cli_exit cli_backup_key(void)
+{
+    char key[CIPHER_KEY_TEXT_BYTES];
+    const enum varve_status status = cipher_key_generate(key);
+    if (status != VARVE_OK)
+        return cli_fail(CLI_OTHER, "cannot make a key: %s", status_reason(status));
+    return output_format("%s\n", key) == VARVE_OK ? CLI_OK : CLI_OTHER;
+}
+
 enum cli_exit cli_backup_to(struct cli *cli, const char *address)
 {
     const struct job_options options = {.address = address,
+                                        .key_file = TEXT_OF(cli, key_file),
                                         .interval_ms = NUMBER_OF(cli, interval),
                                         .every_ms = NUMBER_OF(cli, every),
                                         .keep_ms = NUMBER_OF(cli, keep),
@@ -72,7 +82,8 @@ enum cli_exit cli_backup_list_bucket(struct cli *cli, const char *address)
     struct catalog catalog = {0};
     struct spans spans = {0};
     struct varve_error error = {0};
-    enum varve_status status = bucket_open(&bucket, address, NULL, &error);
+    const struct bucket_options place = {.address = address, .key_file = TEXT_OF(cli, key_file)};
+    enum varve_status status = bucket_open(&bucket, &place, &error);
     if (status == VARVE_OK)
         status = catalog_read(&catalog, &bucket, &error);
     if (status == VARVE_OK)

@@ -27,6 +27,7 @@ static const struct flag flags[CLUSTER_FLAG_COUNT] = {
     [CLUSTER_FLAG_HISTORY] = {"history", FLAG_TEXT, "ID", "with --from, as for restore"},
     [CLUSTER_FLAG_ABOVE] = {"above", FLAG_COUNT, "REVISION", "with --from, as for restore", 0,
                             (UINT64_C(1) << 52) - 1},
+    [CLUSTER_FLAG_KEY_FILE] = {"key_file", FLAG_TEXT, "FILE", "with --from, as for restore"},
 };
 
 static int print_text(enum varve_status status, struct buf *text, const struct varve_error *error)
@@ -103,7 +104,7 @@ static int run_leave(const char *path, const struct flag_value *values)
 
 #define WITH(flag) (1u << CLUSTER_FLAG_##flag)
 #define WITH_NODE (WITH(NAME) | WITH(ADDRESS) | WITH(SECRET_FILE) | WITH(TIMEOUT) | WITH(AGAIN))
-#define WITH_MOMENT (WITH(UNTIL) | WITH(HISTORY) | WITH(ABOVE))
+#define WITH_MOMENT (WITH(UNTIL) | WITH(HISTORY) | WITH(ABOVE) | WITH(KEY_FILE))
 
 static const struct action {
     const char *name;
@@ -139,7 +140,7 @@ static int run(char **operands, const struct flag_value *values)
     if ((given & WITH(FROM)) != 0 && (given & WITH(AGAIN)) == 0)
         return tool_refuse(&tool_cluster, "--from replaces the store, so it needs --again");
     if ((given & WITH_MOMENT) != 0 && (given & WITH(FROM)) == 0)
-        return tool_refuse(&tool_cluster, "--until, --history and --above need --from");
+        return tool_refuse(&tool_cluster, "--until, --history, --above and --key-file need --from");
     return action->run(operands[1], values);
 }
 

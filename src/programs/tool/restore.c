@@ -19,13 +19,14 @@
 #include "programs/tool/tool.h"
 #include "json/digits.h"
 
-enum { UNTIL, HISTORY, ABOVE }; /* `cluster init` passes its own in this order */
+enum { UNTIL, HISTORY, ABOVE, KEY_FILE }; /* `cluster init` passes its own in this order */
 static const struct flag flags[] = {
     [UNTIL] = {"until", FLAG_TEXT, "WHEN",
                "stop at this time (2026-03-01T14:05Z) or revision of a bucket"},
     [HISTORY] = {"history", FLAG_TEXT, "ID", "which store to restore, if the bucket has several"},
     [ABOVE] = {"above", FLAG_COUNT, "REVISION", "let new revisions continue far above this one", 0,
                (UINT64_C(1) << 52) - 1},
+    [KEY_FILE] = {"key_file", FLAG_TEXT, "FILE", "the key of an encrypted bucket"},
 };
 
 struct restoration {
@@ -46,9 +47,11 @@ static int restore_backup(struct restoration *job)
     const struct flag_value *above = &job->values[ABOVE];
 
     /* If the path is wrong, that is the more useful thing to say. */
-    if ((job->values[UNTIL].given || job->values[HISTORY].given) && access(job->source, F_OK) == 0)
-        return tool_refuse(job->command,
-                           "--until and --history need a bucket that varve backup to has written");
+    if ((job->values[UNTIL].given || job->values[HISTORY].given || job->values[KEY_FILE].given) &&
+        access(job->source, F_OK) == 0)
+        return tool_refuse(
+            job->command,
+            "--until, --history and --key-file need a bucket that varve backup to has written");
 
     const enum varve_status status =
         above->given ? restore_above(job->source, job->store, above->number, &info, &error)
@@ -63,7 +66,7 @@ static int restore_backup(struct restoration *job)
 
 static void log_line(void *context, enum varve_log_level level, const char *text)
 {
-    print_line(stderr, "varve-tool: a base cannot be used: %s", text);
+    print_line(stderr, "varve-tool: %s", text);
 }
 
 static void progress_show(void *context, uint64_t done_bytes, uint64_t total_bytes)
@@ -160,7 +163,8 @@ static int restore_bucket(struct restoration *job)
                            "--until takes a revision, or a time with its zone, such as "
                            "2026-03-01T14:05:30Z or 2026-03-01T15:05+01:00");
 
-    enum varve_status status = bucket_open(&bucket, job->source, NULL, &error);
+    enum varve_status status = bucket_open(
+        &bucket, &(struct bucket_options){job->source, job->values[KEY_FILE].text}, &error);
     if (status == VARVE_OK)
         status = catalog_read(&catalog, &bucket, &error);
     if (status == VARVE_OK && catalog.history_count == 0)
