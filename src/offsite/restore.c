@@ -5,6 +5,9 @@
  */
 #include "offsite/restore.h"
 
+#include <errno.h>
+#include <ftw.h>
+#include <stdio.h>
 #include <stdlib.h>
 #include <string.h>
 
@@ -13,6 +16,7 @@
 
 #include "base/minmax.h"
 #include "engine/backup/staged_dir.h"
+#include "engine/repair/repair.h"
 #include "format/replica.h"
 #include "offsite/utc.h"
 #include "json/slot_map.h"
@@ -24,6 +28,7 @@ struct restore {
     const struct restore_request *request;
     const struct object *base_object;
     struct base base;
+    bool salvage;  /* this attempt accepts loss */
     bool has_base; /* its files are in place, so a later failure is not one of the base */
     uint64_t done_bytes, total_bytes;
     struct buf memory; /* of the object in hand */
@@ -122,7 +127,7 @@ static enum varve_status plan(struct restore *restore, struct varve_error *ret_e
     while (chain.revision < request->until_revision && chain.time_ms <= request->until_ms) {
         const struct object *changes = chain_next(&chain);
         if (changes == NULL)
-            return end_check(request, &chain, ret_error);
+            return restore->salvage ? VARVE_OK : end_check(request, &chain, ret_error);
         restore->total_bytes += changes->bytes;
     }
     return VARVE_OK;
@@ -156,8 +161,60 @@ static enum varve_status file_get(struct restore *restore, size_t index,
                              "is damaged: its SHA-256 differs from its name");
 
     /* Older bases share most files. Those that need this one then fail without a download. */
-    if (status == VARVE_CORRUPT)
+    if (status == VARVE_CORRUPT && !restore->salvage)
         catalog_find(catalog, name)->bytes = SIZE_OF_DAMAGED;
+    return status;
+}
+
+/* Whether a salvage continues after this failure to read an object. If so, logs the failure. */
+static bool is_tolerated(const struct restore *restore, enum varve_status status,
+                         const struct varve_error *error)
+{
+    if (!restore->salvage || status != VARVE_CORRUPT || restore->write_status != VARVE_OK)
+        return false;
+    log_write(&restore->request->log, VARVE_LOG_WARNING, "%s: %s", error->path, error->text);
+    return true;
+}
+
+/* Reports that a salvage lacks the commits after `since`, up to `last`. */
+static void commits_lose(struct restore *restore, uint64_t since, uint64_t last)
+{
+    restore->result.has_loss = true;
+    log_write(&restore->request->log, VARVE_LOG_WARNING,
+              "LOST: the revisions %" PRIu64 " to %" PRIu64 ". Their keys may be missing, have an "
+              "older value, or be back after a delete",
+              since + 1, last);
+}
+
+static void finding_log(void *context, const struct finding *finding, const char *line)
+{
+    struct restore *restore = context;
+    restore->result.has_loss |= finding->is_loss || finding->is_doubt;
+    log_write(&restore->request->log, VARVE_LOG_WARNING, "%s", line);
+}
+
+static int entry_remove(const char *path, const struct stat *info, int kind, struct FTW *walk)
+{
+    return remove(path);
+}
+
+/* Repairs the files of a damaged base. */
+static enum varve_status base_repair(struct restore *restore, const char *path, uint64_t above,
+                                     struct varve_error *ret_error)
+{
+    const struct repair_options options = {.mode = REPAIR_ACCEPT_LOSS,
+                                           .revisions_above = above,
+                                           .found = finding_log,
+                                           .context = restore};
+    struct repair_result result = {0};
+    const enum varve_status status = store_repair(env_posix(), path, &options, &result, ret_error);
+    restore->result.has_loss |= result.is_uncertain;
+
+    /* A repair keeps the damaged originals, but the bucket has those already. */
+    char lost[FILENAME_BYTES_MAX];
+    if (filename_path(lost, path, FILE_LOST_DIR, 0) == VARVE_OK &&
+        nftw(lost, entry_remove, 4, FTW_DEPTH | FTW_PHYS) != 0 && errno != ENOENT)
+        return store_fail(lost, status_of_errno(errno), ret_error);
     return status;
 }
 
@@ -168,8 +225,12 @@ static enum varve_status files_fetch(struct restore *restore, const char *dir,
         const struct backup_file *file = &restore->base.list.files[i];
         char path[FILENAME_BYTES_MAX];
         enum varve_status status = file_get(restore, i, ret_error);
-        if (status != VARVE_OK)
+        if (status != VARVE_OK && !is_tolerated(restore, status, ret_error))
             return status;
+
+        /* The repair takes the intact blocks of a damaged file, and reports a missing one. */
+        if (status != VARVE_OK && restore->memory.size == 0)
+            continue;
 
         status = filename_path(path, dir, file->kind, file->id);
         if (status == VARVE_OK)
@@ -259,6 +320,10 @@ static enum varve_status changes_apply(struct restore *restore, const struct obj
                                      : "is damaged: a line is not a valid change");
     }
     progress_add(restore, object->bytes);
+    if (is_tolerated(restore, status, ret_error)) {
+        commits_lose(restore, max_u64(object->since, result->revision), object->last);
+        return VARVE_OK;
+    }
     if (status == VARVE_CORRUPT && restore->write_status == VARVE_OK)
         return advise(result->revision, result->time_ms, ret_error);
     return status;
@@ -267,10 +332,20 @@ static enum varve_status changes_apply(struct restore *restore, const struct obj
 static enum varve_status chain_apply(struct restore *restore, struct varve_error *ret_error)
 {
     const struct restore_request *request = restore->request;
-    struct chain chain = chain_begin(request->history, restore->base_object);
+    const struct history *history = request->history;
+    struct chain chain = chain_begin(history, restore->base_object);
     enum varve_status status = VARVE_OK;
     while (status == VARVE_OK && chain.revision < request->until_revision) {
         const struct object *changes = chain_next(&chain);
+        if (changes == NULL && restore->salvage && chain.revision < history->highest) {
+            /* Continue behind the gap. */
+            const uint64_t since = chain.revision;
+            chain.revision = chain.next < history->changes_count
+                                 ? history->changes[chain.next].since
+                                 : history->highest;
+            commits_lose(restore, since, chain.revision);
+            continue;
+        }
         if (changes == NULL) {
             restore->result.is_at_end = true;
             return end_check(request, &chain, ret_error);
@@ -340,6 +415,8 @@ static enum varve_status store_build(void *context, const char *path, struct var
 
     enum varve_status status = files_fetch(restore, path, ret_error);
     restore->has_base = status == VARVE_OK;
+    if (status == VARVE_OK && restore->salvage)
+        status = base_repair(restore, path, above, ret_error);
     if (status == VARVE_OK)
         status = store_open(path, above, &restore->db, ret_error);
     if (status == VARVE_OK && varve_batch_new(&restore->batch) != VARVE_OK)
@@ -359,17 +436,19 @@ static enum varve_status store_build(void *context, const char *path, struct var
 
 /* Restores from `object`. Sets `*ret_is_damaged` if the fault lies with that base. */
 static enum varve_status base_try(const struct restore_request *request,
-                                  const struct object *object, const char *store_path,
+                                  const struct object *object, bool salvage, const char *store_path,
                                   struct restore_result *ret_result, bool *ret_is_damaged,
                                   struct varve_error *ret_error)
 {
     struct restore restore = {.request = request,
                               .base_object = object,
+                              .salvage = salvage,
                               .result = {.revision = object->last,
                                          .time_ms = object->time_ms,
                                          .base_revision = object->last}};
-    enum varve_status status =
-        catalog_get_complete_base(request->catalog, object, &restore.base, ret_error);
+    enum varve_status status = catalog_get_base(request->catalog, object, &restore.base, ret_error);
+    if (status == VARVE_OK && !salvage)
+        status = catalog_check_base(request->catalog, &restore.base, ret_error);
     *ret_is_damaged = status == VARVE_CORRUPT;
 
     if (status == VARVE_OK)
@@ -382,6 +461,28 @@ static enum varve_status base_try(const struct restore_request *request,
     base_deinit(&restore.base);
     buf_deinit(&restore.memory);
     return status;
+}
+
+/* Tries the first `count` bases, the newest first. An older one leads to the same state, with more
+ * changes. */
+static enum varve_status bases_try(const struct restore_request *request, size_t count,
+                                   bool salvage, const char *store_path,
+                                   struct restore_result *ret_result, struct varve_error *ret_error)
+{
+    for (size_t damaged = 0; damaged < count; damaged++) {
+        bool is_damaged = false;
+        const enum varve_status status =
+            base_try(request, &request->history->bases[count - 1 - damaged], salvage, store_path,
+                     ret_result, &is_damaged, ret_error);
+        ret_result->damaged_bases = damaged;
+        if (!is_damaged)
+            return status;
+        log_write(&request->log, VARVE_LOG_WARNING, "a base cannot be used: %s: %s",
+                  ret_error->path, ret_error->text);
+    }
+    return bucket_fail(
+        request->catalog->bucket, NULL, VARVE_CORRUPT, ret_error,
+        "no restore is possible up to then: each base that is old enough is damaged");
 }
 
 struct late_search {
@@ -468,21 +569,12 @@ enum varve_status restore_from_bucket(const struct restore_request *request, con
                            "the oldest state that it has is revision %" PRIu64 " (%s)",
                            history->bases[0].last, utc_format(history->bases[0].time_ms, time));
 
-    /* An older base leads to the same state, with more changes. */
-    for (size_t damaged = 0; damaged < count; damaged++) {
-        bool is_damaged = false;
-        status = base_try(request, &history->bases[count - 1 - damaged], store_path, ret_result,
-                          &is_damaged, ret_error);
-        ret_result->damaged_bases = damaged;
-        ret_result->is_ambiguous = is_ambiguous(request, late);
-        if (!is_damaged)
-            return status;
-        log_write(&request->log, VARVE_LOG_WARNING, "a base cannot be used: %s: %s",
-                  ret_error->path, ret_error->text);
-    }
-    return bucket_fail(
-        bucket, NULL, VARVE_CORRUPT, ret_error,
-        "no restore is possible up to then: each base that is old enough is damaged");
+    /* Even a salvage tries the exact restore first, because an older base may be intact. */
+    status = bases_try(request, count, false, store_path, ret_result, ret_error);
+    if (status == VARVE_CORRUPT && request->salvage)
+        status = bases_try(request, count, true, store_path, ret_result, ret_error);
+    ret_result->is_ambiguous = is_ambiguous(request, late);
+    return status;
 }
 
 struct plain_restore {

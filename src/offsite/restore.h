@@ -19,7 +19,9 @@ struct restore_request {
     uint64_t until_revision, until_ms;
     /* Revisions continue far above this one, and above all that the bucket has. */
     uint64_t above;
-    struct log log; /* is told of each damaged base that the restore passes over */
+    bool salvage; /* if no exact restore is possible, repair the base and skip lost changes */
+    struct log
+        log; /* is told of each damaged base that the restore passes over, and of each loss */
     /* Called with the bytes that are read from the bucket so far, and in all. May be NULL. */
     void (*progress)(void *context, uint64_t done_bytes, uint64_t total_bytes);
     void *context;
@@ -30,6 +32,7 @@ struct restore_result {
     uint64_t base_revision;
     bool is_at_end;       /* the bucket has no later commit */
     bool is_ambiguous;    /* a clock has gone back: after the limit, the bucket has earlier times */
+    bool has_loss;        /* of a salvage: data is lost, or that cannot be ruled out */
     size_t damaged_bases; /* newer ones that could not be used */
 };
 

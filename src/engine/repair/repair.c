@@ -152,7 +152,8 @@ static enum varve_status state_write(struct repair_job *job)
     enum varve_status status = env_random(job->env, random, sizeof random);
     struct manifest_state next = {
         .next_run_id = state->next_run_id,
-        .last_sequence = lineage_after_copy(job->last_sequence, random[0]),
+        .last_sequence = lineage_after_copy(
+            max_u64(job->last_sequence, job->options->revisions_above), random[0]),
         .store_time_ms = job->time_ms,
         .wall_time_ms = state->wall_time_ms + (job->time_ms - state->store_time_ms),
         .first_live_segment = segment + 1,

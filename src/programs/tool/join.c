@@ -440,7 +440,9 @@ static enum varve_status restore_store(struct job *job)
     if (status != VARVE_OK)
         return status;
 
-    /* The flags from --until on are those of restore, in its order. */
+    /* The flags from --until on are those of restore, in its order. A cluster does not begin with
+     * --salvage, which comes next there, and is unset here. */
+    _Static_assert(CLUSTER_FLAG_COUNT < TOOL_FLAGS_MAX, "restore reads one more value");
     char *operands[] = {(char *)TEXT_OF(job, FROM), path, NULL};
     if (tool_restore.run(operands, &job->values[CLUSTER_FLAG_UNTIL]) != TOOL_OK) {
         (void)rmdir(path); /* a restore that fails leaves it empty */
