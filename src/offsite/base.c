@@ -20,7 +20,7 @@
 #define PROGRESS_MS 10000u
 
 struct upload {
-    const struct base_request *request;
+    struct base_request *request;
     struct bucket *bucket;
     struct download download;
     struct download_list served;
@@ -36,6 +36,31 @@ enum varve_status server_fail(const struct varve_client *client, enum varve_stat
     if (status == VARVE_OK)
         return VARVE_OK;
     return error_set(ret_error, status, NULL, STATUS_NO_OFFSET, "%s", client->failure.text);
+}
+
+static enum varve_status start_take(void *context, const struct varve_client_change *change)
+{
+    struct server_position *position = context;
+    if (change->kind != VARVE_CLIENT_CHANGE_START ||
+        sscanf(change->position, "%" SCNx64 ".%" SCNu64, &position->history, &position->revision) !=
+            2)
+        return status_raise(VARVE_CORRUPT);
+    return VARVE_END;
+}
+
+enum varve_status server_ask(struct varve_client *client, struct server_position *ret_position,
+                             struct varve_error *ret_error)
+{
+    struct group *group = NULL;
+    enum varve_status status = groups_read(client, &client->named, &group);
+    snprintf(ret_position->group, sizeof ret_position->group, "%s",
+             status == VARVE_OK ? group->listed.name : "");
+
+    const struct varve_client_follow what = {
+        .heartbeat_s = 1, .group = status == VARVE_OK ? ret_position->group : NULL};
+    if (status == VARVE_OK || client->failure.http_status == 404)
+        status = varve_client_follow(client, &what, start_take, ret_position);
+    return status == VARVE_END ? VARVE_OK : server_fail(client, status, ret_error);
 }
 
 /* Writes the path of the backup on the server. Returns its name, which is the end of that. */
@@ -95,7 +120,7 @@ static const struct object *table_find(const struct base_request *request,
 static enum varve_status file_put(struct upload *upload, const char *name)
 {
     const struct object *there = catalog_find(upload->request->catalog, name);
-    if (there != NULL && there->bytes == upload->bytes.size &&
+    if (there != NULL && !there->is_archived && there->bytes == upload->bytes.size &&
         left_of(env_wall_ms(env_posix()), there->modified_ms) < PRUNE_GRACE_MS / 7)
         return VARVE_OK;
     upload->sent_bytes += upload->bytes.size;
@@ -109,7 +134,7 @@ static enum varve_status file_send(struct upload *upload, const struct backup_fi
     char *digest = name + strlen(OBJECT_FILE_PREFIX);
     const struct object *known = table_find(upload->request, file);
 
-    if (known != NULL && known->bytes == file->bytes) {
+    if (known != NULL && !known->is_archived && known->bytes == file->bytes) {
         memcpy(name, known->name, sizeof name);
     } else {
         enum varve_status status = filename_path(path, "", file->kind, file->id);
@@ -175,6 +200,7 @@ static enum varve_status base_put(struct upload *upload)
                             .last = list->revision,
                             .time_ms = list->store_time_ms};
     object_name_write(&object);
+    upload->request->sent = object;
     buf_clear(&upload->bytes);
     if (base_encode(&upload->base, &upload->bytes) != VARVE_OK)
         return error_no_memory(upload->error);

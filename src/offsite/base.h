@@ -5,6 +5,7 @@
 #ifndef OFFSITE_BASE_H
 #define OFFSITE_BASE_H
 
+#include "client/groups.h"
 #include "offsite/catalog.h"
 #include "offsite/job.h"
 #include "os/log.h"
@@ -18,6 +19,7 @@ struct base_request {
     struct job *job;
     uint64_t connection; /* the subscriber's; it is open before the base is made */
     bool is_made;        /* result: the server has done the work of a backup, whatever came of it */
+    struct object sent;  /* result: the new base */
 };
 
 /* Fails like varve_client_backup and bucket_put. VARVE_HISTORY_CHANGED: the server has another
@@ -28,6 +30,15 @@ MUST_CHECK enum varve_status base_send(struct base_request *request, struct varv
 /* Removes from each node the backup that an earlier base for this bucket has left. Fails only if a
  * node refuses for a reason that will not pass: a wrong token, or no folder for backups. */
 MUST_CHECK enum varve_status base_clear(struct varve_client *client, const struct bucket *bucket,
+                                        struct varve_error *ret_error);
+
+struct server_position {
+    char group[SLOT_NAME_BYTES]; /* empty: the store is not sharded */
+    uint64_t history, revision;
+};
+/* Asks the server for its present position. Fails like varve_client_follow. */
+MUST_CHECK enum varve_status server_ask(struct varve_client *client,
+                                        struct server_position *ret_position,
                                         struct varve_error *ret_error);
 
 /* Like error_set, with the client's last failure. Returns VARVE_OK as it is. */

@@ -11,6 +11,7 @@
 #include <sys/stat.h>
 #include <unistd.h>
 
+#include "base/hash.h"
 #include "offsite/objects.h"
 #include "os/env.h"
 
@@ -171,9 +172,51 @@ static enum varve_status raw_put(struct bucket *bucket, const char *name, struct
     return explain(bucket, name, "written", status, ret_error);
 }
 
+/* Identifies the disk of a folder by the inode of its mark. 0: there is no mark, or no folder. */
+static uint64_t disk_identify(const struct bucket *bucket)
+{
+    char path[PATH_BYTES];
+    struct stat info;
+    if (bucket->s3 != NULL || stat(path_of(bucket, bucket->mark, path), &info) != 0)
+        return 0;
+
+    /* Two disks can have the same device and inode numbers, so the inode's time counts too. */
+    const uint64_t parts[] = {info.st_dev, info.st_ino, (uint64_t)info.st_ctim.tv_sec,
+                              (uint64_t)info.st_ctim.tv_nsec};
+    return hash_slice(varve_slice_of(parts, sizeof parts)) | 1;
+}
+
+enum varve_status bucket_check_disk(const struct bucket *bucket, struct varve_error *ret_error)
+{
+    /* An unmounted disk leaves its mount point behind, as an empty folder on another disk. */
+    const uint64_t disk = disk_identify(bucket);
+    if (bucket->s3 == NULL && disk == 0)
+        return bucket_fail(bucket, bucket->mark, VARVE_IO, ret_error,
+                           "%s. Is the disk mounted? If the folder was emptied, start the "
+                           "command again",
+                           strerror(errno));
+    if (disk != bucket->disk)
+        return bucket_fail(bucket, NULL, VARVE_CONFLICT, ret_error, "is on another disk now");
+    return VARVE_OK;
+}
+
 enum varve_status bucket_mark(struct bucket *bucket, struct varve_error *ret_error)
 {
-    return raw_put(bucket, bucket->mark, varve_slice_str(""), ret_error);
+    if (bucket->s3 != NULL)
+        return raw_put(bucket, bucket->mark, varve_slice_str(""), ret_error);
+
+    /* Keep a mark that a second command has just made, which would take a new one for a new disk.
+     */
+    char path[PATH_BYTES];
+    struct env_file *file = NULL;
+    enum varve_status status = env_open(env_posix(), path_of(bucket, bucket->mark, path),
+                                        ENV_OPEN_WRITE | ENV_OPEN_CREATE, &file);
+    if (status == VARVE_OK)
+        status = env_file_close(file);
+    if (status == VARVE_OK)
+        status = env_sync_dir(env_posix(), bucket->address);
+    bucket->disk = disk_identify(bucket);
+    return explain(bucket, bucket->mark, "written", status, ret_error);
 }
 
 static enum varve_status encrypted_put(struct bucket *bucket, const char *name,
@@ -195,15 +238,31 @@ static enum varve_status encrypted_put(struct bucket *bucket, const char *name,
 enum varve_status bucket_put(struct bucket *bucket, const char *name, struct varve_slice bytes,
                              struct varve_error *ret_error)
 {
-    /* An unmounted disk leaves its mount point behind, as an empty folder on another disk. */
+    enum varve_status status = bucket_check_disk(bucket, ret_error);
+    if (status == VARVE_OK)
+        status = (bucket->is_encrypted ? encrypted_put : raw_put)(bucket, name, bytes, ret_error);
+    return status == VARVE_OK ? bucket_check_disk(bucket, ret_error) : status;
+}
+
+/* Reads an object of a folder. If the disk has gone since the listing, this waits for it, so that
+ * its objects do not pass for lost. VARVE_CORRUPT: the disk is there, but cannot read the object.
+ */
+static enum varve_status folder_get(const struct bucket *bucket, const char *name, size_t max_bytes,
+                                    struct buf *out)
+{
     char path[PATH_BYTES];
-    struct env_file_info info;
-    if (bucket->s3 == NULL &&
-        env_info(env_posix(), path_of(bucket, bucket->mark, path), &info) == VARVE_NOT_FOUND)
-        return bucket_fail(bucket, bucket->mark, VARVE_IO, ret_error,
-                           "is missing. Is the disk mounted? If the folder was emptied, start the "
-                           "command again");
-    return (bucket->is_encrypted ? encrypted_put : raw_put)(bucket, name, bytes, ret_error);
+    struct retry retry = {0};
+    while (!retry_is_stopped(&bucket->retry)) {
+        const uint64_t disk = disk_identify(bucket);
+        const enum varve_status status =
+            env_read_file(env_posix(), path_of(bucket, name, path), max_bytes, out);
+        const bool is_bad_sector = status == VARVE_IO && errno == EIO;
+        if (status == VARVE_OK || bucket->disk == 0 || (disk != 0 && disk_identify(bucket) == disk))
+            return is_bad_sector ? VARVE_CORRUPT : status;
+        if (!retry_wait(&retry, &bucket->retry, "the folder of the bucket has gone"))
+            return env_needed(status);
+    }
+    return status_raise(VARVE_CANCELLED);
 }
 
 static enum varve_status decrypt(const struct bucket *bucket, const char *name, struct buf *bytes,
@@ -220,19 +279,18 @@ static enum varve_status decrypt(const struct bucket *bucket, const char *name, 
 enum varve_status bucket_get(struct bucket *bucket, const char *name, size_t max_bytes,
                              struct buf *out, struct varve_error *ret_error)
 {
-    char path[PATH_BYTES];
     if (bucket->is_encrypted)
         max_bytes += CIPHER_OVERHEAD_BYTES;
-    const enum varve_status status =
-        bucket->s3 != NULL
-            ? s3_get(bucket->s3, name, max_bytes, out)
-            : env_read_file(env_posix(), path_of(bucket, name, path), max_bytes, out);
+    const enum varve_status status = bucket->s3 != NULL ? s3_get(bucket->s3, name, max_bytes, out)
+                                                        : folder_get(bucket, name, max_bytes, out);
     if (status == VARVE_OK)
         return bucket->is_encrypted ? decrypt(bucket, name, out, ret_error) : VARVE_OK;
 
     buf_clear(out);
     if (status == VARVE_NOT_FOUND)
         return bucket_fail(bucket, name, VARVE_CORRUPT, ret_error, "is missing");
+    if (status == VARVE_CORRUPT && bucket->s3 == NULL)
+        return bucket_fail(bucket, name, status, ret_error, "is damaged: %s", strerror(EIO));
     if (status == VARVE_TOO_LARGE)
         return bucket_fail(bucket, name, VARVE_CORRUPT, ret_error,
                            "is damaged: it has more than %zu bytes", max_bytes);
@@ -243,9 +301,12 @@ enum varve_status bucket_remove(struct bucket *bucket, const char *name,
                                 struct varve_error *ret_error)
 {
     char path[PATH_BYTES];
-    const enum varve_status status = bucket->s3 != NULL
-                                         ? s3_remove(bucket->s3, name)
-                                         : env_remove(env_posix(), path_of(bucket, name, path));
+    enum varve_status status = bucket_check_disk(bucket, ret_error);
+    if (status != VARVE_OK)
+        return status;
+
+    status = bucket->s3 != NULL ? s3_remove(bucket->s3, name)
+                                : env_remove(env_posix(), path_of(bucket, name, path));
     return status == VARVE_NOT_FOUND ? VARVE_OK
                                      : explain(bucket, name, "removed", status, ret_error);
 }
@@ -272,8 +333,8 @@ static enum varve_status walk_entry(void *context, const char *leaf)
         return errno == ENOENT ? VARVE_OK : status_of_errno(errno);
 
     if (S_ISREG(info.st_mode))
-        return walk->each(walk->context, name, (uint64_t)info.st_size,
-                          (uint64_t)info.st_mtime * 1000);
+        return walk->each(walk->context, &(struct s3_entry){name, (uint64_t)info.st_size,
+                                                            (uint64_t)info.st_mtime * 1000});
     if (!S_ISDIR(info.st_mode) || walk->depth == FOLDER_DEPTH_MAX)
         return VARVE_OK;
 
@@ -288,6 +349,7 @@ enum varve_status bucket_list(struct bucket *bucket, s3_entry_fn each, void *con
                               struct varve_error *ret_error)
 {
     struct walk walk = {.bucket = bucket, .prefix = "", .each = each, .context = context};
+    bucket->disk = disk_identify(bucket);
     const enum varve_status status =
         bucket->s3 != NULL ? s3_list(bucket->s3, each, context)
                            : env_list(env_posix(), bucket->address, walk_entry, &walk);

@@ -25,6 +25,7 @@ struct bucket {
     struct s3 *s3;                      /* NULL: the address is a folder */
     struct retry_policy retry;
     char mark[OBJECT_NAME_BYTES]; /* the name of the mark that it must have */
+    uint64_t disk; /* identifies the disk that a folder had at its last listing; or 0 */
     bool is_encrypted;
     struct cipher cipher;
 };
@@ -46,11 +47,15 @@ MUST_CHECK enum varve_status bucket_create(struct bucket *bucket, struct varve_e
 /* Writes the mark, which comes before all other objects. */
 MUST_CHECK enum varve_status bucket_mark(struct bucket *bucket, struct varve_error *ret_error);
 
-/* VARVE_IO also for a folder that lacks its mark. */
+/* Checks that a folder is still the one that was last listed; bucket_put and bucket_remove do that
+ * too. VARVE_IO: it has no mark. VARVE_CONFLICT: it is on another disk, so list it again. */
+MUST_CHECK enum varve_status bucket_check_disk(const struct bucket *bucket,
+                                               struct varve_error *ret_error);
+
 MUST_CHECK enum varve_status bucket_put(struct bucket *bucket, const char *name,
                                         struct varve_slice bytes, struct varve_error *ret_error);
-/* Replaces the content of `out`. VARVE_CORRUPT: it is missing, has more than `max_bytes`, or
- * cannot be decrypted. After any failure `out` is empty. */
+/* Replaces the content of `out`. VARVE_CORRUPT: it is missing or archived, has more than
+ * `max_bytes`, or cannot be decrypted. After any failure `out` is empty. */
 MUST_CHECK enum varve_status bucket_get(struct bucket *bucket, const char *name, size_t max_bytes,
                                         struct buf *out, struct varve_error *ret_error);
 /* Succeeds also if there is no such object. */

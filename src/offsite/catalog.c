@@ -1,4 +1,4 @@
-/* Sorted by name, the objects of a history stand together: first its bases, then its changes. */
+/* Sorted by name, the objects of a history stand together: its bases, changes and forks. */
 #include "offsite/catalog.h"
 
 #include <stdlib.h>
@@ -16,14 +16,14 @@ void catalog_deinit(struct catalog *catalog)
     *catalog = (struct catalog){0};
 }
 
-static enum varve_status object_add(void *objects, const char *name, uint64_t bytes,
-                                    uint64_t modified_ms)
+static enum varve_status object_add(void *objects, const struct s3_entry *entry)
 {
     struct object object;
-    if (!object_name_parse(name, &object))
+    if (!object_name_parse(entry->name, &object))
         return VARVE_OK;
-    object.bytes = bytes;
-    object.modified_ms = modified_ms;
+    object.bytes = entry->bytes;
+    object.modified_ms = entry->modified_ms;
+    object.is_archived = entry->is_archived;
     return buf_append(objects, &object, sizeof object);
 }
 
@@ -32,7 +32,7 @@ static int name_compare(const void *a, const void *b)
     return strcmp(a, b);
 }
 
-/* Adds a base or changes to the last of `histories`, or to a new one. */
+/* Adds an object to the last of `histories`, or to a new one. */
 static enum varve_status history_add(struct buf *histories, const struct object *object)
 {
     struct history *last = NULL;
@@ -46,8 +46,10 @@ static enum varve_status history_add(struct buf *histories, const struct object 
 
     if (object->kind == OBJECT_BASE)
         last->base_count++;
-    else
+    else if (object->kind == OBJECT_CHANGES)
         last->changes_count++;
+    else
+        last->fork = object;
     last->changes = last->bases + last->base_count;
     last->highest = max_u64(last->highest, object->last);
     return VARVE_OK;
@@ -179,6 +181,23 @@ enum varve_status catalog_get(const struct catalog *catalog, const struct object
     return status;
 }
 
+enum varve_status catalog_get_changes(const struct catalog *catalog, const struct object *object,
+                                      varve_client_change_fn each, void *context,
+                                      struct varve_error *ret_error)
+{
+    struct buf memory = {0};
+    struct varve_slice content = {0};
+    enum varve_status status = catalog_get(catalog, object, &memory, &content, ret_error);
+    if (status == VARVE_OK) {
+        status = changes_decode(object, content, each, context);
+        if (status_failed(status))
+            (void)bucket_fail(catalog->bucket, object->name, status, ret_error,
+                              "its changes cannot be used: %s", varve_status_text(status));
+    }
+    buf_deinit(&memory);
+    return status;
+}
+
 enum varve_status catalog_get_base(const struct catalog *catalog, const struct object *object,
                                    struct base *base, struct varve_error *ret_error)
 {
@@ -200,6 +219,13 @@ enum varve_status catalog_get_base(const struct catalog *catalog, const struct o
     return status;
 }
 
+static enum varve_status archived_fail(const struct catalog *catalog, const struct object *object,
+                                       struct varve_error *ret_error)
+{
+    return bucket_fail(catalog->bucket, object->name, VARVE_CORRUPT, ret_error,
+                       "is archived; exempt this prefix from the bucket's lifecycle rule");
+}
+
 enum varve_status catalog_check_base(const struct catalog *catalog, const struct base *base,
                                      struct varve_error *ret_error)
 {
@@ -210,6 +236,8 @@ enum varve_status catalog_check_base(const struct catalog *catalog, const struct
             return bucket_fail(catalog->bucket, name, VARVE_CORRUPT, ret_error,
                                "is %s, and the base at revision %" PRIu64 " needs it",
                                file == NULL ? "missing" : "damaged", base->list.revision);
+        if (file->is_archived)
+            return archived_fail(catalog, file, ret_error);
     }
     return VARVE_OK;
 }
@@ -219,6 +247,8 @@ enum varve_status catalog_get_complete_base(const struct catalog *catalog,
                                             struct varve_error *ret_error)
 {
     const enum varve_status status = catalog_get_base(catalog, object, base, ret_error);
+    if (status == VARVE_OK && object->is_archived) /* retrieved, but only for some days */
+        return archived_fail(catalog, object, ret_error);
     return status == VARVE_OK ? catalog_check_base(catalog, base, ret_error) : status;
 }
 
@@ -251,7 +281,10 @@ const struct object *chain_next(struct chain *chain)
 struct chain chain_end(const struct history *history, const struct object *base)
 {
     struct chain chain = chain_begin(history, base);
-    while (chain_next(&chain) != NULL)
-        continue;
-    return chain;
+    for (;;) {
+        const struct chain reached = chain;
+        const struct object *changes = chain_next(&chain);
+        if (changes == NULL || changes->is_archived)
+            return reached;
+    }
 }

@@ -13,7 +13,8 @@ struct history {
     uint64_t id;
     const struct object *bases, *changes; /* adjacent; by revision, and by `since` */
     size_t base_count, changes_count;
-    uint64_t highest; /* revision of any of them */
+    const struct object *fork; /* NULL: no sender has recorded one */
+    uint64_t highest;          /* revision of any of them */
 };
 
 /* A zeroed struct is empty. */
@@ -45,11 +46,16 @@ MUST_CHECK enum varve_status catalog_put(struct bucket *bucket, const struct obj
 MUST_CHECK enum varve_status catalog_get(const struct catalog *catalog, const struct object *object,
                                          struct buf *memory, struct varve_slice *ret_content,
                                          struct varve_error *ret_error);
+/* Like catalog_get, followed by changes_decode. */
+MUST_CHECK enum varve_status catalog_get_changes(const struct catalog *catalog,
+                                                 const struct object *object,
+                                                 varve_client_change_fn each, void *context,
+                                                 struct varve_error *ret_error);
 /* Like catalog_get, and replaces `base` by the content; after a failure it is empty. */
 MUST_CHECK enum varve_status catalog_get_base(const struct catalog *catalog,
                                               const struct object *object, struct base *base,
                                               struct varve_error *ret_error);
-/* VARVE_CORRUPT: a file of the base is not listed, or not with its size. Reads nothing. */
+/* VARVE_CORRUPT: a file of the base is not listed with its size, or is archived. Reads nothing. */
 MUST_CHECK enum varve_status catalog_check_base(const struct catalog *catalog,
                                                 const struct base *base,
                                                 struct varve_error *ret_error);
@@ -69,7 +75,7 @@ struct chain chain_begin(const struct history *history, const struct object *bas
 /* Returns the changes that lead furthest from chain->revision, and moves to their end. They may
  * begin before that revision. NULL: the chain ends here. */
 const struct object *chain_next(struct chain *chain);
-/* Returns the chain of `base` at its end. */
+/* Returns the chain of `base` at its end, or before the first archived changes. */
 struct chain chain_end(const struct history *history, const struct object *base);
 
 #endif

@@ -5,7 +5,6 @@
 #include "base/minmax.h"
 
 #define PAUSE_MS_MIN 250u
-#define PAUSE_MS_MAX 30000u
 
 struct job_state job_read(struct job *job)
 {
@@ -77,9 +76,9 @@ bool job_wait_sent(struct job *job, uint64_t connection, uint64_t revision)
     return false;
 }
 
-uint64_t job_next_pause_ms(uint64_t pause_ms)
+uint64_t job_next_pause_ms(uint64_t pause_ms, uint64_t max_ms)
 {
-    return min_u64(max_u64(2 * pause_ms, PAUSE_MS_MIN), PAUSE_MS_MAX);
+    return min_u64(max_u64(2 * pause_ms, PAUSE_MS_MIN), max_ms);
 }
 
 void job_warn(const struct job *job, const char *what, const struct varve_error *error)

@@ -26,11 +26,14 @@ struct span_id {
     /* Where it began after a gap; only a base at or above this revision leads into it. 0: it
      * continues what the bucket had. */
     uint64_t begin;
+    uint64_t disk; /* that of struct bucket */
 };
 
 struct job_state {
     struct span_id span; /* from the subscriber */
-    uint64_t sent_ms; /* from the subscriber: time of the newest state that it has sent; 0: none */
+    /* From the subscriber: the time of the newest state that it has sent, by monotonic_ms; 0: none.
+     * It wraps around for a state from before the machine's start, so use only differences. */
+    uint64_t sent_ms;
     bool is_restorable; /* from the maintainer: a complete base and changes lead to that state */
 
     /* From the subscriber: the number of its open connection to the feed, or 0. The revision of the
@@ -59,7 +62,7 @@ void job_set_restorable(struct job *job, struct span_id span, bool is_restorable
 
 static inline bool span_id_equals(struct span_id a, struct span_id b)
 {
-    return a.history == b.history && a.begin == b.begin;
+    return a.history == b.history && a.begin == b.begin && a.disk == b.disk;
 }
 
 #define JOB_TICK_MS 50u /* how often a waiting thread looks at the shared state */
@@ -71,8 +74,12 @@ bool job_wait(const struct job *job, uint64_t ms);
  * connection or the job ends first, or the bucket refuses changes. */
 bool job_wait_sent(struct job *job, uint64_t connection, uint64_t revision);
 
-/* Returns the pause after one more failure: 250 ms, and then twice the last, up to 30 seconds. */
-uint64_t job_next_pause_ms(uint64_t pause_ms);
+/* The longest pauses while the backup is not current. A listing may cost hundreds of requests. */
+#define JOB_PAUSE_MS_MAX 30000u
+#define JOB_LISTING_PAUSE_MS_MAX 300000u
+
+/* Returns the pause after one more failure: 250 ms, and then twice the last, up to `max_ms`. */
+uint64_t job_next_pause_ms(uint64_t pause_ms, uint64_t max_ms);
 
 /* Logs "WHAT: ERROR", unless the job is ending, which cancels requests. */
 void job_warn(const struct job *job, const char *what, const struct varve_error *error);

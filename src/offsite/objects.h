@@ -32,20 +32,22 @@ enum object_kind {
     OBJECT_TEMPORARY, /* an object of a folder that is not written completely */
     OBJECT_BASE,
     OBJECT_CHANGES,
+    OBJECT_FORK, /* a server was at this revision while the bucket had higher ones */
 };
 
 struct object {
     char name[OBJECT_NAME_BYTES]; /* first, so that strcmp compares objects */
     enum object_kind kind;
 
-    /* Changes have the commits after `since` up to `last`. For a base, both are its revision. */
+    /* Changes have the commits after `since` up to `last`. Otherwise both are the revision. */
     uint64_t history, since, last;
     uint64_t time_ms; /* in Unix milliseconds; of changes, the latest of any commit */
 
     uint64_t bytes, modified_ms; /* as the bucket lists it, but without what encryption adds */
+    bool is_archived;
 };
 
-/* Sets the name of a base or of changes from the other members. */
+/* Sets the name of a base, a fork or changes from the other members. */
 void object_name_write(struct object *object);
 /* Returns false for a name that is not varve's. */
 bool object_name_parse(const char *name, struct object *ret_object);

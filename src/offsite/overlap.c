@@ -4,7 +4,7 @@
 #include "base/hash.h"
 
 /* It leaves out the expiry, which depends on the clock of the node that sends the line. */
-static uint64_t hash_add(uint64_t hash, const struct varve_client_change *change)
+uint64_t change_hash_add(uint64_t hash, const struct varve_client_change *change)
 {
     const uint64_t parts[] = {hash,
                               change->kind,
@@ -23,7 +23,7 @@ static enum varve_status last_commit_take(void *context, const struct varve_clie
         overlap->expected = 0;
     overlap->state = OVERLAP_COMPARING;
     overlap->since = change->item.revision - 1;
-    overlap->expected = hash_add(overlap->expected, change);
+    overlap->expected = change_hash_add(overlap->expected, change);
     return VARVE_OK;
 }
 
@@ -45,36 +45,31 @@ enum varve_status overlap_read(const struct catalog *catalog, const struct histo
                                uint64_t end, struct overlap *ret_overlap,
                                struct varve_error *ret_error)
 {
-    struct buf memory = {0};
     enum varve_status status = VARVE_OK;
     *ret_overlap = (struct overlap){.end = end};
 
     /* Where revisions jump, changes have no commit. Go back over those, but not over a gap. */
     const struct object *changes = latest_find(history, end, end);
     while (changes != NULL) {
-        struct varve_slice content = {0};
-        status = catalog_get(catalog, changes, &memory, &content, ret_error);
-        if (status == VARVE_OK)
-            status = changes_decode(changes, content, last_commit_take, ret_overlap);
+        status = catalog_get_changes(catalog, changes, last_commit_take, ret_overlap, ret_error);
         if (changes->since == 0) /* all stores are alike before their first commit */
             ret_overlap->state = OVERLAP_COMPARING;
         if (status != VARVE_OK || ret_overlap->state == OVERLAP_COMPARING)
             break;
         changes = latest_find(history, changes->since, changes->last - 1);
     }
-    buf_deinit(&memory);
 
     if (status == VARVE_CORRUPT) {
         ret_overlap->state = OVERLAP_NONE;
         return VARVE_OK;
     }
-    return status == VARVE_NO_MEMORY ? error_no_memory(ret_error) : status;
+    return status;
 }
 
 void overlap_compare(struct overlap *overlap, const struct varve_client_change *change)
 {
     if (change->kind != VARVE_CLIENT_CHANGE_PROGRESS && change->item.revision <= overlap->end)
-        overlap->seen = hash_add(overlap->seen, change);
+        overlap->seen = change_hash_add(overlap->seen, change);
     else if (overlap->seen == overlap->expected && change->item.revision >= overlap->end)
         overlap->state = OVERLAP_PASSED;
     else

@@ -31,4 +31,7 @@ MUST_CHECK enum varve_status overlap_read(const struct catalog *catalog,
  * that is no repetition changes the state. */
 void overlap_compare(struct overlap *overlap, const struct varve_client_change *change);
 
+/* Extends the hash of a sequence of changes, which begins as 0. */
+uint64_t change_hash_add(uint64_t hash, const struct varve_client_change *change);
+
 #endif

@@ -78,6 +78,7 @@ static bool is_obsolete(const struct pruner *pruner, const struct object *object
     case OBJECT_TEMPORARY:
         return !pruner->is_named[object - pruner->catalog->objects] &&
                left_of(pruner->now_ms, object->modified_ms) > PRUNE_GRACE_MS;
+    case OBJECT_FORK:
     case OBJECT_MARK:
         break;
     }

@@ -551,6 +551,10 @@ enum varve_status restore_from_bucket(const struct restore_request *request, con
     const struct bucket *bucket = request->catalog->bucket;
     char time[UTC_TEXT_BYTES];
 
+    /* A retrieved object is still listed as archived, so only reading it tells. */
+    for (size_t i = 0; i < request->catalog->count; i++)
+        request->catalog->objects[i].is_archived = false;
+
     uint64_t late = RESTORE_NO_LIMIT;
     enum varve_status status = late_find(request, &late, ret_error);
     if (status != VARVE_OK)

@@ -165,6 +165,10 @@ static enum varve_status explain(struct s3 *s3)
     if (xml_read(buf_slice(&client->response), take_code, code) == VARVE_NO_MEMORY)
         return request_no_memory(client);
 
+    if (strcmp(code, "InvalidObjectState") == 0)
+        return request_fail(client, VARVE_CORRUPT,
+                            "it is archived; retrieve it first, as with aws s3api restore-object");
+
     enum varve_status status = http_status >= 500 ? VARVE_IO : VARVE_INVALID;
     if (http_status == 404 && strcmp(code, "NoSuchBucket") != 0)
         status = VARVE_NOT_FOUND;
@@ -323,7 +327,7 @@ struct page {
     struct buf key;
     int64_t bytes;
     uint64_t modified_ms;
-    bool has_bytes, has_time;
+    bool has_bytes, has_time, is_archived;
 };
 
 /* Passes a complete entry on, and prepares for the next. */
@@ -334,7 +338,9 @@ static enum varve_status entry_finish(struct page *page)
     if (key.size == 0 || !page->has_bytes || !page->has_time)
         return status_raise(VARVE_CORRUPT);
     buf_clear(&page->key);
-    page->has_bytes = page->has_time = false;
+    const struct s3_entry entry = {name, (uint64_t)page->bytes, page->modified_ms,
+                                   page->is_archived};
+    page->has_bytes = page->has_time = page->is_archived = false;
 
     /* The bucket may have other things, too. */
     const struct varve_slice prefix = varve_slice_str(page->prefix);
@@ -342,7 +348,7 @@ static enum varve_status entry_finish(struct page *page)
         return VARVE_OK;
     key = slice_skip(key, prefix.size);
     snprintf(name, sizeof name, "%.*s", (int)key.size, (const char *)key.data);
-    return page->each(page->context, name, (uint64_t)page->bytes, page->modified_ms);
+    return page->each(page->context, &entry);
 }
 
 static enum varve_status take_page_element(void *context, struct varve_slice path,
@@ -360,6 +366,8 @@ static enum varve_status take_page_element(void *context, struct varve_slice pat
         page->has_bytes = digits_read_signed(text, &page->bytes) && page->bytes >= 0;
     } else if (slice_is(path, "/ListBucketResult/Contents/LastModified")) {
         page->has_time = utc_parse(text, &page->modified_ms);
+    } else if (slice_is(path, "/ListBucketResult/Contents/StorageClass")) {
+        page->is_archived = slice_is(text, "GLACIER") || slice_is(text, "DEEP_ARCHIVE");
     } else if (slice_is(path, "/ListBucketResult/IsTruncated")) {
         page->is_last = slice_is(text, "false");
         page->has_next = slice_is(text, "true");

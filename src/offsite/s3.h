@@ -25,16 +25,21 @@ void s3_close(struct s3 *s3); /* accepts NULL */
 const char *s3_reason(const struct s3 *s3);
 
 MUST_CHECK enum varve_status s3_put(struct s3 *s3, const char *name, struct varve_slice bytes);
-/* Replaces the content of `out`. VARVE_NOT_FOUND. VARVE_TOO_LARGE: it has more than `max_bytes`. */
+/* Replaces the content of `out`. VARVE_NOT_FOUND. VARVE_TOO_LARGE: it has more than `max_bytes`.
+ * VARVE_CORRUPT: it is archived. */
 MUST_CHECK enum varve_status s3_get(struct s3 *s3, const char *name, size_t max_bytes,
                                     struct buf *out);
 /* May fail with VARVE_NOT_FOUND. */
 MUST_CHECK enum varve_status s3_remove(struct s3 *s3, const char *name);
 
-/* Called for each object, with its name after the prefix and its time in Unix milliseconds. Any
- * status but VARVE_OK ends the listing. */
-typedef enum varve_status (*s3_entry_fn)(void *context, const char *name, uint64_t bytes,
-                                         uint64_t modified_ms);
+struct s3_entry {
+    const char *name; /* after the prefix */
+    uint64_t bytes;
+    uint64_t modified_ms; /* in Unix milliseconds */
+    bool is_archived;     /* its storage class serves no request until the object is retrieved */
+};
+/* Called for each object, which is borrowed. Any status but VARVE_OK ends the listing. */
+typedef enum varve_status (*s3_entry_fn)(void *context, const struct s3_entry *entry);
 /* VARVE_IO also if a response is no complete listing. */
 MUST_CHECK enum varve_status s3_list(struct s3 *s3, s3_entry_fn each, void *context);
 

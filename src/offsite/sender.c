@@ -10,8 +10,8 @@
 
 #include "base/minmax.h"
 #include "base/slice.h"
-#include "client/groups.h"
 #include "offsite/base.h"
+#include "offsite/lines.h"
 #include "offsite/maintainer.h"
 #include "offsite/overlap.h"
 #include "os/env.h"
@@ -26,25 +26,25 @@ struct subscriber {
     struct job *job;
     struct varve_client *client;
     struct bucket bucket;
-    char group[SLOT_NAME_BYTES];                /* empty: the store is not sharded */
-    uint64_t connections;                       /* to the feed, so far */
-    struct overlap overlap;                     /* of the present connection */
+    struct server_position server; /* before the present connection */
+    bool has_listed_s3;            /* for the present connection, or the attempt at one */
+    uint64_t connections;          /* to the feed, so far */
+    struct overlap overlap;        /* of the present connection */
     uint64_t refused_history, refused_revision; /* a position that the server cannot continue */
 
     /* The next object. It is empty while `last` equals `since`. */
     struct object next;
     struct buf lines;
-    size_t whole_bytes;  /* of `lines`, up to the end of the last commit */
-    uint64_t begun_ms;   /* when it stopped being empty, by monotonic_ms */
-    uint64_t current_ms; /* the store is known to have been at next.last at this wall-clock time */
+    size_t whole_bytes; /* of `lines`, up to the end of the last commit */
+    uint64_t begun_ms;  /* when it stopped being empty, by monotonic_ms */
+    uint64_t
+        current_ms; /* the store is known to have been at next.last then; like job_state.sent_ms */
 };
 
 /* Puts the next object, and begins the one after it. */
 static enum varve_status changes_put(struct subscriber *subscriber, struct varve_error *ret_error)
 {
     struct object *next = &subscriber->next;
-    if (subscriber->whole_bytes == 0) /* there is no commit whose time it could have */
-        next->time_ms = env_wall_ms(env_posix());
     object_name_write(next);
     const enum varve_status status =
         catalog_put(&subscriber->bucket, next,
@@ -58,7 +58,8 @@ static enum varve_status changes_put(struct subscriber *subscriber, struct varve
     return VARVE_OK;
 }
 
-/* Sends what has been collected, however long that takes. Fails only if the job ends first. */
+/* Sends what has been collected, however long that takes. Fails only if the job ends first, or with
+ * VARVE_CONFLICT if the bucket is on another disk. */
 static enum varve_status changes_flush(struct subscriber *subscriber, struct varve_error *ret_error)
 {
     if (subscriber->next.last == subscriber->next.since)
@@ -68,9 +69,11 @@ static enum varve_status changes_flush(struct subscriber *subscriber, struct var
         const enum varve_status status = changes_put(subscriber, ret_error);
         if (status == VARVE_OK)
             break;
+        if (status == VARVE_CONFLICT)
+            return status;
         job_set_refused(subscriber->job);
         job_warn(subscriber->job, "changes are waiting; trying again", ret_error);
-        pause_ms = job_next_pause_ms(pause_ms);
+        pause_ms = job_next_pause_ms(pause_ms, JOB_PAUSE_MS_MAX);
         if (!job_wait(subscriber->job, pause_ms))
             return status;
     }
@@ -87,12 +90,29 @@ static void position_take(struct subscriber *subscriber, const struct varve_clie
     next->last = max_u64(next->last, change->item.revision);
 
     /* A heartbeat says that there is nothing newer. A commit may come from a long backlog. */
-    subscriber->current_ms = env_wall_ms(env_posix());
+    const uint64_t now_ms = env_wall_ms(env_posix());
+    subscriber->current_ms = monotonic_ms();
     if (change->kind != VARVE_CLIENT_CHANGE_PROGRESS) {
-        subscriber->current_ms = min_u64(subscriber->current_ms, change->time_ms);
+        subscriber->current_ms -= left_of(now_ms, change->time_ms);
         next->time_ms = max_u64(subscriber->whole_bytes > 0 ? next->time_ms : 0, change->time_ms);
         subscriber->whole_bytes = subscriber->lines.size;
+    } else if (subscriber->whole_bytes == 0) { /* there is no commit whose time it could have */
+        next->time_ms = now_ms;
     }
+}
+
+/* Notes that the bucket is current while there is nothing to send, unless its disk has gone.
+ * VARVE_CONFLICT: it is on another disk. */
+static enum varve_status idle_confirm(struct subscriber *subscriber, struct varve_error *ret_error)
+{
+    const enum varve_status status = bucket_check_disk(&subscriber->bucket, ret_error);
+    if (status == VARVE_OK) {
+        job_set_sent(subscriber->job, subscriber->next.last, subscriber->current_ms);
+    } else if (!job_read(subscriber->job).is_refused) {
+        job_set_refused(subscriber->job);
+        job_warn(subscriber->job, "the backup is not current", ret_error);
+    }
+    return status == VARVE_CONFLICT ? status : VARVE_OK;
 }
 
 static enum varve_status change_take(void *context, const struct varve_client_change *change)
@@ -137,45 +157,11 @@ static enum varve_status change_take(void *context, const struct varve_client_ch
     /* A commit is complete. Upload the buffer when it is large or old enough. */
     position_take(subscriber, change);
     if (subscriber->next.last == subscriber->next.since)
-        job_set_sent(subscriber->job, subscriber->next.last, subscriber->current_ms);
+        status = idle_confirm(subscriber, &error);
     else if (subscriber->lines.size >= CHANGES_BYTES ||
              monotonic_ms() - subscriber->begun_ms >= options->interval_ms)
         status = changes_flush(subscriber, &error);
     return status;
-}
-
-/* Follows from `since`, or with NULL from now on. */
-static enum varve_status follow(struct subscriber *subscriber, const char *since,
-                                varve_client_change_fn each)
-{
-    const struct varve_client_follow what = {
-        .since = since,
-        .heartbeat_s = HEARTBEAT_S,
-        .group = subscriber->group[0] != '\0' ? subscriber->group : NULL};
-    return varve_client_follow(subscriber->client, &what, each, subscriber);
-}
-
-static enum varve_status start_take(void *context, const struct varve_client_change *change)
-{
-    struct object *next = &((struct subscriber *)context)->next;
-    if (change->kind != VARVE_CLIENT_CHANGE_START ||
-        sscanf(change->position, "%" SCNx64 ".%" SCNu64, &next->history, &next->last) != 2)
-        return status_raise(VARVE_CORRUPT);
-    next->since = next->last;
-    return VARVE_END;
-}
-
-/* Asks the server for its group, and sets subscriber->next to its present position. */
-static enum varve_status server_ask(struct subscriber *subscriber, struct varve_error *ret_error)
-{
-    struct varve_client *client = subscriber->client;
-    struct group *group = NULL;
-    enum varve_status status = groups_read(client, &client->named, &group);
-    snprintf(subscriber->group, sizeof subscriber->group, "%s",
-             status == VARVE_OK ? group->listed.name : "");
-    if (status == VARVE_OK || client->failure.http_status == 404)
-        status = follow(subscriber, NULL, start_take);
-    return status == VARVE_END ? VARVE_OK : server_fail(client, status, ret_error);
 }
 
 /* Chooses the position to follow from: the end of the changes in the bucket, if the server can
@@ -193,7 +179,8 @@ static enum varve_status position_choose(struct subscriber *subscriber,
         next->history == subscriber->refused_history && end <= subscriber->refused_revision;
     if (history != NULL && !is_refused) {
         next->since = next->last = end;
-        job_set_span(subscriber->job, (struct span_id){.history = next->history});
+        job_set_span(subscriber->job,
+                     (struct span_id){.history = next->history, .disk = subscriber->bucket.disk});
         return overlap_read(catalog, history, end, &subscriber->overlap, ret_error);
     }
 
@@ -202,12 +189,15 @@ static enum varve_status position_choose(struct subscriber *subscriber,
         return bucket_fail(&subscriber->bucket, NULL, VARVE_HISTORY_CHANGED, ret_error,
                            "has commits up to revision %" PRIu64
                            " that the store, at revision %" PRIu64
-                           ", lacks. Was it rolled back? Then back it up to another place",
+                           ", lacks. Was it rolled back? Has a clone of it written here? Then back "
+                           "it up to another place",
                            end, next->last);
     subscriber->overlap = (struct overlap){.state = OVERLAP_PASSED}; /* nothing is continued */
+    next->time_ms = lines_begin_time(history, env_wall_ms(env_posix()));
     const enum varve_status status = changes_put(subscriber, ret_error);
     if (status == VARVE_OK)
-        job_set_span(subscriber->job, (struct span_id){next->history, next->last});
+        job_set_span(subscriber->job,
+                     (struct span_id){next->history, next->last, subscriber->bucket.disk});
     return status;
 }
 
@@ -216,13 +206,18 @@ static enum varve_status span_begin(struct subscriber *subscriber, bool is_first
 {
     struct catalog catalog = {0};
     subscriber->whole_bytes = subscriber->lines.size = 0;
-    enum varve_status status = server_ask(subscriber, ret_error);
+    enum varve_status status = server_ask(subscriber->client, &subscriber->server, ret_error);
+    subscriber->next.history = subscriber->server.history;
+    subscriber->next.since = subscriber->next.last = subscriber->server.revision;
     if (status == VARVE_OK)
         status = catalog_read(&catalog, &subscriber->bucket, ret_error);
+    subscriber->has_listed_s3 = status == VARVE_OK && subscriber->bucket.s3 != NULL;
 
     /* Only at the start: a folder that loses its mark later is no longer the same folder. */
     if (status == VARVE_OK && is_first && catalog_find(&catalog, subscriber->bucket.mark) == NULL)
         status = bucket_mark(&subscriber->bucket, ret_error);
+    if (status == VARVE_OK)
+        status = bucket_check_disk(&subscriber->bucket, ret_error);
 
     const struct history *history = catalog_find_history(&catalog, subscriber->next.history);
     if (status == VARVE_OK && history == NULL && catalog.history_count > 0)
@@ -241,7 +236,11 @@ static enum varve_status connection_follow(struct subscriber *subscriber, uint64
 {
     char since[64];
     snprintf(since, sizeof since, HISTORY_FORMAT ".%" PRIu64, subscriber->next.history, revision);
-    const enum varve_status status = follow(subscriber, since, change_take);
+    const char *group = subscriber->server.group;
+    const struct varve_client_follow what = {
+        .since = since, .heartbeat_s = HEARTBEAT_S, .group = group[0] != '\0' ? group : NULL};
+    const enum varve_status status =
+        varve_client_follow(subscriber->client, &what, change_take, subscriber);
     job_set_connection(subscriber->job, 0);
     return status;
 }
@@ -294,16 +293,22 @@ static enum varve_status span_follow(struct subscriber *subscriber, struct varve
               "sending the changes after " HISTORY_FORMAT ".%" PRIu64 " to %s",
               subscriber->next.history, subscriber->next.since, subscriber->bucket.address);
 
-    const enum varve_status status = span_resume(subscriber);
+    enum varve_status status = span_resume(subscriber);
     if (is_gap(status)) {
         span_end_at_gap(subscriber, status, ret_error);
-    } else if (status != VARVE_END) {
+    } else if (status != VARVE_END && status != VARVE_CONFLICT) {
         (void)server_fail(subscriber->client, status, ret_error);
         job_warn(subscriber->job, "the feed has failed", ret_error);
     }
 
     /* Upload the buffered commits now: if the server is lost, they exist only here. */
-    return changes_flush(subscriber, ret_error);
+    status = changes_flush(subscriber, ret_error);
+    if (status != VARVE_CONFLICT)
+        return status;
+
+    /* The next connection continues what the other disk has, and gets these commits again. */
+    job_warn(subscriber->job, "the backup is not current", ret_error);
+    return VARVE_OK;
 }
 
 static enum varve_status subscriber_run(struct subscriber *subscriber,
@@ -324,7 +329,9 @@ static enum varve_status subscriber_run(struct subscriber *subscriber,
         }
 
         /* Failures count as a row only while nothing works in between. */
-        pause_ms = job_next_pause_ms(monotonic_ms() - begun_ms > HEARTBEAT_S * 1000 ? 0 : pause_ms);
+        pause_ms = job_next_pause_ms(monotonic_ms() - begun_ms > HEARTBEAT_S * 1000 ? 0 : pause_ms,
+                                     subscriber->has_listed_s3 ? JOB_LISTING_PAUSE_MS_MAX
+                                                               : JOB_PAUSE_MS_MAX);
         if (!job_wait(subscriber->job, pause_ms))
             return VARVE_OK;
         status = span_begin(subscriber, false, ret_error);
@@ -342,7 +349,7 @@ static bool report(struct varve_client *client, const struct job_state *state,
         char target[96];
         const char *url = nodes_url(&client->named);
         snprintf(target, sizeof target, "/offsite?history=" HISTORY_FORMAT "&age_ms=%" PRIu64,
-                 state->span.history, left_of(env_wall_ms(env_posix()), state->sent_ms));
+                 state->span.history, monotonic_ms() - state->sent_ms);
         enum varve_status status = target_begin(client, target);
         if (status == VARVE_OK)
             status = request_perform_in_turn(

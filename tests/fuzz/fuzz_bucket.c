@@ -69,9 +69,9 @@ bool fuzz_seed(unsigned which, struct buf *out)
 }
 
 /* No accepted name leaves a folder, and each has one spelling. */
-static enum varve_status entry_check(void *context, const char *name, uint64_t bytes,
-                                     uint64_t modified_ms)
+static enum varve_status entry_check(void *context, const struct s3_entry *entry)
 {
+    const char *name = entry->name;
     struct object object;
     if (object_name_parse(name, &object)) {
         must(strcmp(object.name, name) == 0 && object.since <= object.last);

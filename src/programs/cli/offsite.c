@@ -1,6 +1,7 @@
 /* varve backup to and key, and varve backup ls for a bucket. The work is done in src/offsite. */
 #include <stdlib.h>
 
+#include "offsite/lines.h"
 #include "offsite/sender.h"
 #include "offsite/spans.h"
 #include "programs/cli/command.h"
@@ -97,6 +98,12 @@ enum cli_exit cli_backup_list_bucket(struct cli *cli, const char *address)
         result = CLI_OTHER;
     else if (spans.count == 0)
         result = cli_fail(CLI_ABSENT, "%s has nothing that can be restored", bucket.address);
+
+    /* The spans do not show that a restore would have to be told a line. */
+    for (size_t i = 0; status == VARVE_OK && i < catalog.history_count; i++)
+        if (lines_check(&catalog, &catalog.histories[i], &(struct log){.write = log_line},
+                        &error) != VARVE_OK)
+            result = cli_fail(CLI_OTHER, "%s: %s", error.path, error.text);
 
     free(spans.at);
     catalog_deinit(&catalog);

@@ -6,6 +6,7 @@
 
 #include "base/flags.h"
 #include "base/minmax.h"
+#include "offsite/lines.h"
 #include "offsite/spans.h"
 #include "offsite/utc.h"
 #include "os/env.h"
@@ -100,7 +101,8 @@ static enum varve_status history_restore(struct bucket_restore *job, struct cata
     return VARVE_OK;
 }
 
-/* Restores the history that the user has named, or else the only one. */
+/* Restores the history or the line (HISTORY.REVISION) that the user has named, or else the only
+ * one. */
 static enum varve_status catalog_restore(struct bucket_restore *job, struct catalog *catalog,
                                          const char *store_path, struct varve_error *ret_error)
 {
@@ -108,9 +110,27 @@ static enum varve_status catalog_restore(struct bucket_restore *job, struct cata
     const struct history *history = catalog->history_count == 1 ? &catalog->histories[0] : NULL;
     if (job->history != NULL)
         history = catalog_find_history(catalog, strtoull(job->history, &rest, 16));
-    if (history == NULL || *rest != '\0')
+    int64_t end = 0;
+    const bool names_line = *rest == '.' && digits_read_signed(varve_slice_str(rest + 1), &end);
+    if (history == NULL || (*rest != '\0' && !names_line))
         return histories_offer(job, catalog, ret_error);
-    return history_restore(job, catalog, history, store_path, ret_error);
+
+    struct buf memory = {0};
+    struct history line = *history;
+    enum varve_status status =
+        names_line ? lines_select(catalog, history, (uint64_t)end, &memory, &line, ret_error)
+                   : lines_check(catalog, history, &job->request.log, ret_error);
+    if (status == VARVE_OK) {
+        status = history_restore(job, catalog, &line, store_path, ret_error);
+    } else if (status == VARVE_CONFLICT && !names_line) {
+        SAY(job,
+            "a server and its clone have both written to %s; choose one of these lines with "
+            "--history",
+            job->address);
+        status = VARVE_END;
+    }
+    buf_deinit(&memory);
+    return status;
 }
 
 enum varve_status bucket_restore_run(struct bucket_restore *job, const char *store_path,

@@ -1,0 +1,31 @@
+/*
+ * offsite/lines.h: finds out whether two servers, such as a machine and its clone, have continued
+ * one history in different ways, and separates their lines. "Two lines of one history" in README.md
+ * has the argument. Not thread safe.
+ */
+#ifndef OFFSITE_LINES_H
+#define OFFSITE_LINES_H
+
+#include "offsite/catalog.h"
+#include "os/log.h"
+
+/* Succeeds if the history has one line. VARVE_CONFLICT: it has several, and `log` has been told the
+ * end of each. Reads changes only where they overlap. Fails like bucket_get, but not on damage. */
+MUST_CHECK enum varve_status lines_check(const struct catalog *catalog,
+                                         const struct history *history, const struct log *log,
+                                         struct varve_error *ret_error);
+
+/* Sets `ret_line` to the part of `history` that leads to the revision `end` without a gap. It
+ * borrows from `memory`, which is empty at first, and which the caller frees. VARVE_CONFLICT: two
+ * lines have used the same revision, so their objects cannot be told apart. Fails like lines_check.
+ */
+MUST_CHECK enum varve_status lines_select(const struct catalog *catalog,
+                                          const struct history *history, uint64_t end,
+                                          struct buf *memory, struct history *ret_line,
+                                          struct varve_error *ret_error);
+
+/* Returns the time for the object that begins a span after a gap: `now_ms`, or the time of the
+ * changes before the gap if that is later. `history` may be NULL. */
+uint64_t lines_begin_time(const struct history *history, uint64_t now_ms);
+
+#endif
