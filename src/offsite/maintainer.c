@@ -182,8 +182,8 @@ static enum varve_status prune_and_inspect(struct maintainer *maintainer,
 {
     const struct job_options *options = maintainer->job->options;
     size_t removed = 0;
-    if (prune(&maintainer->catalog, maintainer->history, options->keep_ms, &removed, ret_error) !=
-        VARVE_OK)
+    if (prune(&maintainer->catalog, maintainer->history, options->keep_ms, options->every_ms,
+              &removed, ret_error) != VARVE_OK)
         job_warn(maintainer->job, "pruning has stopped", ret_error);
     if (removed == 0)
         return VARVE_OK;

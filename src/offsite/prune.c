@@ -35,17 +35,25 @@ static enum varve_status base_keep(struct pruner *pruner, const struct object *o
     return status;
 }
 
-/* Returns how many bases, from the oldest on, are from before the retention period. That period
- * ends with the newest base, so a clock that has jumped ahead here does not empty the bucket. */
-static size_t old_bases_count(const struct pruner *pruner, uint64_t keep_ms)
+/* Returns how many bases, from the oldest on, are from before the retention period. A clock can
+ * jump, so the age of a base is the sum of the steps from it to the newest one. No step counts for
+ * more than `every_ms`, and the longest, which may be a jump, does not count at all. */
+static size_t old_bases_count(const struct pruner *pruner, uint64_t keep_ms, uint64_t every_ms)
 {
-    const struct history *history = pruner->history;
-    const uint64_t end_ms =
-        min_u64(pruner->now_ms, history->bases[history->base_count - 1].time_ms);
-    size_t count = 0;
-    while (count < history->base_count && history->bases[count].time_ms <= left_of(end_ms, keep_ms))
-        count++;
-    return count;
+    const struct object *bases = pruner->history->bases;
+    uint64_t sum_ms = 0, longest_ms = 0;
+    for (size_t count = pruner->history->base_count - 1; count > 0; count--) {
+        const uint64_t time_ms = bases[count - 1].time_ms;
+        const uint64_t step_ms = min_u64(left_of(bases[count].time_ms, time_ms), every_ms);
+        sum_ms += step_ms;
+        longest_ms = max_u64(longest_ms, step_ms);
+
+        /* This machine's clock can still keep a base, but not one from its future. */
+        const bool is_recent = time_ms <= pruner->now_ms && pruner->now_ms - time_ms < keep_ms;
+        if (sum_ms - longest_ms >= keep_ms && !is_recent)
+            return count;
+    }
+    return 0;
 }
 
 /* Keeps the bases of a history from the newest back to the anchor. The first `old_count` may be the
@@ -102,7 +110,8 @@ static enum varve_status kind_remove(struct pruner *pruner, enum object_kind kin
 }
 
 enum varve_status prune(const struct catalog *catalog, const struct history *history,
-                        uint64_t keep_ms, size_t *ret_removed, struct varve_error *ret_error)
+                        uint64_t keep_ms, uint64_t every_ms, size_t *ret_removed,
+                        struct varve_error *ret_error)
 {
     /* Bases go first, so that no base is ever left without its files or its changes. */
     static const enum object_kind order[] = {OBJECT_BASE, OBJECT_CHANGES, OBJECT_FILE,
@@ -117,7 +126,8 @@ enum varve_status prune(const struct catalog *catalog, const struct history *his
     /* Another history keeps all that it has: it may be the only copy of a lost store. */
     for (size_t i = 0; status == VARVE_OK && i < catalog->history_count; i++) {
         const struct history *each = &catalog->histories[i];
-        status = bases_keep(&pruner, each, each == history ? old_bases_count(&pruner, keep_ms) : 0);
+        status = bases_keep(&pruner, each,
+                            each == history ? old_bases_count(&pruner, keep_ms, every_ms) : 0);
     }
     for (size_t i = 0; status == VARVE_OK && i < ARRAY_COUNT(order); i++)
         status = kind_remove(&pruner, order[i]);

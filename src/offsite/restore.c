@@ -18,6 +18,7 @@
 #include "engine/backup/staged_dir.h"
 #include "engine/repair/repair.h"
 #include "format/replica.h"
+#include "offsite/until.h"
 #include "offsite/utc.h"
 #include "json/slot_map.h"
 
@@ -26,6 +27,7 @@
 
 struct restore {
     const struct restore_request *request;
+    const struct until *until;
     const struct object *base_object;
     struct base base;
     bool salvage;  /* this attempt accepts loss */
@@ -79,9 +81,10 @@ static enum varve_status store_close(const char *path, struct varve_db *db,
     return status == VARVE_OK && closed != VARVE_OK ? store_fail(path, closed, ret_error) : status;
 }
 
-static bool is_past(const struct restore_request *request, uint64_t revision, uint64_t time_ms)
+static bool is_past(const struct restore *restore, uint64_t revision, uint64_t time_ms)
 {
-    return revision > request->until_revision || time_ms > request->until_ms;
+    return revision > restore->request->until_revision ||
+           (revision > restore->until->corrected && time_ms > restore->until->time_ms);
 }
 
 /* Adds to the error up to when a restore is possible. */
@@ -124,7 +127,8 @@ static enum varve_status plan(struct restore *restore, struct varve_error *ret_e
     struct chain chain = chain_begin(request->history, restore->base_object);
     restore->total_bytes = base_bytes(&restore->base);
 
-    while (chain.revision < request->until_revision && chain.time_ms <= request->until_ms) {
+    while (chain.revision < request->until_revision &&
+           !is_past(restore, chain.revision, chain.time_ms)) {
         const struct object *changes = chain_next(&chain);
         if (changes == NULL)
             return restore->salvage ? VARVE_OK : end_check(request, &chain, ret_error);
@@ -276,7 +280,7 @@ static enum varve_status change_apply(void *context, const struct varve_client_c
         restore->is_joined = restore->is_joined || revision == result->revision;
         return VARVE_OK;
     }
-    if (is_past(restore->request, revision, change->time_ms))
+    if (is_past(restore, revision, change->time_ms))
         return VARVE_END;
     if (!restore->is_joined)
         return status_raise(VARVE_HISTORY_CHANGED);
@@ -435,12 +439,13 @@ static enum varve_status store_build(void *context, const char *path, struct var
 }
 
 /* Restores from `object`. Sets `*ret_is_damaged` if the fault lies with that base. */
-static enum varve_status base_try(const struct restore_request *request,
+static enum varve_status base_try(const struct restore_request *request, const struct until *until,
                                   const struct object *object, bool salvage, const char *store_path,
                                   struct restore_result *ret_result, bool *ret_is_damaged,
                                   struct varve_error *ret_error)
 {
     struct restore restore = {.request = request,
+                              .until = until,
                               .base_object = object,
                               .salvage = salvage,
                               .result = {.revision = object->last,
@@ -465,15 +470,15 @@ static enum varve_status base_try(const struct restore_request *request,
 
 /* Tries the first `count` bases, the newest first. An older one leads to the same state, with more
  * changes. */
-static enum varve_status bases_try(const struct restore_request *request, size_t count,
-                                   bool salvage, const char *store_path,
+static enum varve_status bases_try(const struct restore_request *request, const struct until *until,
+                                   size_t count, bool salvage, const char *store_path,
                                    struct restore_result *ret_result, struct varve_error *ret_error)
 {
     for (size_t damaged = 0; damaged < count; damaged++) {
         bool is_damaged = false;
         const enum varve_status status =
-            base_try(request, &request->history->bases[count - 1 - damaged], salvage, store_path,
-                     ret_result, &is_damaged, ret_error);
+            base_try(request, until, &request->history->bases[count - 1 - damaged], salvage,
+                     store_path, ret_result, &is_damaged, ret_error);
         ret_result->damaged_bases = damaged;
         if (!is_damaged)
             return status;
@@ -483,64 +488,6 @@ static enum varve_status bases_try(const struct restore_request *request, size_t
     return bucket_fail(
         request->catalog->bucket, NULL, VARVE_CORRUPT, ret_error,
         "no restore is possible up to then: each base that is old enough is damaged");
-}
-
-struct late_search {
-    uint64_t until_ms;
-    uint64_t revision; /* result; RESTORE_NO_LIMIT: no commit is later */
-};
-
-static enum varve_status late_take(void *context, const struct varve_client_change *change)
-{
-    struct late_search *search = context;
-    if (change->time_ms <= search->until_ms)
-        return VARVE_OK;
-    search->revision = change->item.revision;
-    return VARVE_END;
-}
-
-/* Finds the first commit that is later than the limit. No base may contain it, and the time of a
- * base does not prove that: the clock may have been set back, or be that of another node. */
-static enum varve_status late_find(const struct restore_request *request, uint64_t *ret_revision,
-                                   struct varve_error *ret_error)
-{
-    const struct history *history = request->history;
-    struct late_search search = {.until_ms = request->until_ms, .revision = RESTORE_NO_LIMIT};
-    struct buf memory = {0};
-    enum varve_status status = VARVE_OK;
-    for (size_t i = 0; status == VARVE_OK && i < history->changes_count; i++) {
-        const struct object *changes = &history->changes[i];
-        struct varve_slice content = {0};
-        if (changes->time_ms <= request->until_ms || changes->since == changes->last)
-            continue;
-
-        status = catalog_get(request->catalog, changes, &memory, &content, ret_error);
-        if (status == VARVE_OK)
-            status = changes_decode(changes, content, late_take, &search);
-
-        /* Any of its commits may be the one. A restore that gets there reports the damage. */
-        if (status == VARVE_CORRUPT) {
-            search.revision = changes->since + 1;
-            status = VARVE_END;
-        }
-    }
-    buf_deinit(&memory);
-    *ret_revision = search.revision;
-    if (status == VARVE_NO_MEMORY)
-        return error_no_memory(ret_error);
-    return status == VARVE_END ? VARVE_OK : status;
-}
-
-/* Whether anything from the revision `late` on has a time that is within the limit. */
-static bool is_ambiguous(const struct restore_request *request, uint64_t late)
-{
-    const struct history *history = request->history;
-    for (size_t i = 0; i < history->base_count + history->changes_count; i++) {
-        const struct object *object = &history->bases[i]; /* the changes follow the bases */
-        if (object->since >= late && object->time_ms <= request->until_ms)
-            return true;
-    }
-    return false;
 }
 
 enum varve_status restore_from_bucket(const struct restore_request *request, const char *store_path,
@@ -555,16 +502,12 @@ enum varve_status restore_from_bucket(const struct restore_request *request, con
     for (size_t i = 0; i < request->catalog->count; i++)
         request->catalog->objects[i].is_archived = false;
 
-    uint64_t late = RESTORE_NO_LIMIT;
-    enum varve_status status = late_find(request, &late, ret_error);
+    struct until until = {.time_ms = request->until_ms};
+    enum varve_status status = until_find(request->catalog, history, &until, ret_error);
     if (status != VARVE_OK)
         return status;
 
-    /* These bases are not past the limit. */
-    size_t count = 0;
-    while (count < history->base_count && history->bases[count].last < late &&
-           !is_past(request, history->bases[count].last, history->bases[count].time_ms))
-        count++;
+    const size_t count = until_count_bases(&until, history, request->until_revision);
     if (history->base_count == 0)
         return bucket_fail(bucket, NULL, VARVE_NOT_FOUND, ret_error,
                            "has no base of the history " HISTORY_FORMAT, history->id);
@@ -574,10 +517,11 @@ enum varve_status restore_from_bucket(const struct restore_request *request, con
                            history->bases[0].last, utc_format(history->bases[0].time_ms, time));
 
     /* Even a salvage tries the exact restore first, because an older base may be intact. */
-    status = bases_try(request, count, false, store_path, ret_result, ret_error);
+    status = bases_try(request, &until, count, false, store_path, ret_result, ret_error);
     if (status == VARVE_CORRUPT && request->salvage)
-        status = bases_try(request, count, true, store_path, ret_result, ret_error);
-    ret_result->is_ambiguous = is_ambiguous(request, late);
+        status = bases_try(request, &until, count, true, store_path, ret_result, ret_error);
+    ret_result->is_ambiguous = until_is_ambiguous(&until, history);
+    ret_result->passed_future = until.corrected != 0;
     return status;
 }
 

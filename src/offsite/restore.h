@@ -32,6 +32,7 @@ struct restore_result {
     uint64_t base_revision;
     bool is_at_end;       /* the bucket has no later commit */
     bool is_ambiguous;    /* a clock has gone back: after the limit, the bucket has earlier times */
+    bool passed_future;   /* it has applied commits with later times, from a clock that was ahead */
     bool has_loss;        /* of a salvage: data is lost, or that cannot be ruled out */
     size_t damaged_bases; /* newer ones that could not be used */
 };

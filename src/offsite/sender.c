@@ -14,6 +14,7 @@
 #include "offsite/lines.h"
 #include "offsite/maintainer.h"
 #include "offsite/overlap.h"
+#include "offsite/until.h"
 #include "os/env.h"
 
 #define CHANGES_BYTES ((size_t)16 << 20) /* an object ends with the commit that reaches this */
@@ -147,7 +148,13 @@ static enum varve_status change_take(void *context, const struct varve_client_ch
     if (change->kind != VARVE_CLIENT_CHANGE_PROGRESS) {
         if (overlap->state == OVERLAP_NONE)
             return VARVE_HISTORY_GONE;
-        status = buf_append_slice(&subscriber->lines, change->json);
+
+        /* End the object if the clock was set back, so that the names in the bucket show that. */
+        if (subscriber->whole_bytes > 0 &&
+            change->time_ms + UNTIL_SKEW_MS < subscriber->next.time_ms)
+            status = changes_flush(subscriber, &error);
+        if (status == VARVE_OK)
+            status = buf_append_slice(&subscriber->lines, change->json);
         if (status == VARVE_OK)
             status = buf_append_byte(&subscriber->lines, '\n');
         if (status != VARVE_OK || change->more)

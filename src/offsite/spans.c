@@ -23,7 +23,8 @@ static void base_add(struct spans *spans, const struct history *history,
                               .last_revision = end.revision,
                               .last_ms = end.time_ms};
     }
-    span->last_ms = max_u64(span->last_ms, object->time_ms);
+    if (object->last == span->last_revision) /* nobody has written since */
+        span->last_ms = max_u64(span->last_ms, object->time_ms);
 
     /* A store that was empty at its base has all its data in the changes. */
     span->bytes = base_bytes(base);

@@ -213,9 +213,11 @@ class Folder(ServerCase):
         forge(1, 2, 3)
         self.assertEqual(list(self.restored()), [b"a", b"k2", b"k3"])
         forge(2, 9000)
-        self.assertRegex(self.refused(), "does not continue.* up to revision 3 ")
+        self.assertRegex(self.refused(code=2), r"(?s)line \w+\.3 ends.*line \w+\.9000 ends")
+        self.assertEqual(list(self.restored("--history", history + ".3")), [b"a", b"k2", b"k3"])
 
         # Objects that overlap and agree are fine.
+        self.objects("changes")[-1].unlink()
         forge(2, 3, 9001)
         self.assertEqual(list(self.restored()), [b"a", b"k2", b"k3", b"k9001"])
 
@@ -431,7 +433,7 @@ class S3(ServerCase):
         sender.until(lambda: self.has(revision) and self.reported_at() > written + 1)
 
     def test_a_full_bucket_is_pruned_and_keeps_no_backup_on_the_server(self):
-        for _ in range(3):  # the newest one and the one before it stay
+        for _ in range(5):  # the newest three stay, or four if a step is just under a second
             self.send_base()
         self.s3.hook = lambda method, key: 403 if method == "PUT" else None
         self.put("waits")
@@ -488,10 +490,13 @@ class S3(ServerCase):
             states[revision] = export(self.daemon)
             self.daemon.request("POST", "/admin/compact?wait=true")
             self.send_base()
+        for _ in range(2):  # --keep is at least a second
+            self.send_base()
         bases = self.objects("base")
         times = [int(base.stem.split("-")[1]) for base in bases]
         anchor = max(i for i, base in enumerate(bases) if int(base.name[:16]) < revision)
-        keep_ms = max(times[-1] - times[anchor], 1000)
+        steps = [later - earlier for earlier, later in zip(times[anchor:], times[anchor + 1:])]
+        keep_ms = sum(steps) - max(steps)  # the longest step may be a jump of the clock
         age_files(self.folder)
         before = self.objects("files")
 

@@ -90,6 +90,9 @@ static enum varve_status history_restore(struct bucket_restore *job, struct cata
     if (status != VARVE_OK)
         return status;
 
+    if (job->result.passed_future)
+        SAY(job, "warning: a clock was ahead, and was set back before that time. The restore "
+                 "includes the commits of that period; to stop before them, give a revision");
     if (job->result.is_ambiguous)
         SAY(job, "warning: a clock was set back, so that time has occurred twice. "
                  "The restore stops at the first; for the second, give a revision");
