@@ -306,6 +306,15 @@ void cli_warn_of_pattern(struct cli *cli, struct varve_slice prefix)
                            "--prefix only the beginning of the keys");
 }
 
+bool cli_confirm(const char *question)
+{
+    char answer[16] = "";
+    fprintf(stderr, "%s [y/N] ", question);
+    if (fgets(answer, sizeof answer, stdin) == NULL)
+        fputc('\n', stderr);
+    return strcasecmp(answer, "y\n") == 0 || strcasecmp(answer, "yes\n") == 0;
+}
+
 enum varve_client_sync cli_sync(const struct cli *cli)
 {
     return GIVEN(cli, no_sync) ? VARVE_CLIENT_SYNC_OFF : VARVE_CLIENT_SYNC_DEFAULT;
@@ -316,7 +325,7 @@ static size_t op_bytes(const struct varve_client_op *op)
     return op->key.size + op->value.size + OP_SYNTAX_BYTES;
 }
 
-/* Drops the check and the put of each key whose check has failed, because it exists. Moves the
+/* Drops the check and the put of each key whose check has failed. Moves the
  * others to the end, and returns their number. */
 static size_t drop_kept(struct varve_client_op *ops, size_t count)
 {
@@ -331,13 +340,15 @@ static size_t drop_kept(struct varve_client_op *ops, size_t count)
 }
 
 /* Writes one key without the JSON around it, which makes a value a third larger. A PUT cannot give
- * a time of change, so the key gets a new one. */
-static enum varve_status write_alone(struct cli *cli, const struct varve_client_op *op)
+ * a time of change, so the key gets a new one. `check` may be NULL. */
+static enum varve_status write_alone(struct cli *cli, const struct varve_client_op *check,
+                                     const struct varve_client_op *op)
 {
     const uint64_t now_ms = env_wall_ms(env_posix());
     struct varve_client_write how = {
         .ttl_ms = op->ttl_ms,
-        .if_absent = GIVEN(cli, if_absent),
+        .if_absent = check != NULL && check->revision == 0,
+        .if_revision = check != NULL ? check->revision : 0,
         .sync = cli_sync(cli),
     };
     if (op->attributes.expires_at_ms != 0)
@@ -365,7 +376,7 @@ enum cli_exit cli_write_bulk(struct cli_bulk *bulk, struct varve_client_op *ops,
 {
     struct cli *cli = bulk->cli;
     struct store *store = cli->store;
-    const size_t step = GIVEN(cli, if_absent) ? 2 : 1;
+    const size_t step = count > 0 && ops[0].kind == VARVE_CLIENT_CHECK ? 2 : 1;
     while (count > 0 && !cli_interrupted) {
         /* In a sharded store, the batch shrinks to the keys of one group. */
         size_t bytes = 0, part = measure_batch(bulk, ops, count, step, &bytes);
@@ -380,11 +391,12 @@ enum cli_exit cli_write_bulk(struct cli_bulk *bulk, struct varve_client_op *ops,
             continue;
         }
         if (status == VARVE_TOO_LARGE) {
-            status = write_alone(cli, &ops[step - 1]);
+            status = write_alone(cli, step == 2 ? &ops[0] : NULL, &ops[step - 1]);
             ops[0].failed = status == VARVE_CONFLICT;
         }
 
-        /* A conflict writes nothing. The keys that exist are done, and the others are sent again.
+        /* A conflict writes nothing. Keys with a failed check are done, and the others are sent
+         * again.
          */
         size_t done = 0;
         if (status == VARVE_OK) {

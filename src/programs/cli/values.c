@@ -162,13 +162,12 @@ static enum varve_status show_key(void *context, const struct varve_client_item 
     return VARVE_OK;
 }
 
-/* Asks for confirmation on the terminal. Everything except yes means no, including the end of the
- * input. */
+/* Shows the first keys, and asks for confirmation. */
 static enum cli_exit ask(struct cli *cli, struct varve_slice prefix, uint64_t count)
 {
     const struct varve_client_range first = {
         .prefix = prefix, .keys_only = true, .paged = true, .limit = SHOWN_KEYS};
-    char answer[16] = "", text[ESCAPE_SHORT_BYTES];
+    char text[ESCAPE_SHORT_BYTES];
     fprintf(stderr, "%" PRIu64 " keys begin with \"%s\":\n", count, escape_short(prefix, text));
     enum varve_status status = STORE_CALL(cli->store, range, &first, show_key, NULL, NULL);
     if (status != VARVE_OK)
@@ -177,10 +176,7 @@ static enum cli_exit ask(struct cli *cli, struct varve_slice prefix, uint64_t co
         fprintf(stderr, "  ...\n");
     if (isatty(STDIN_FILENO) != 1)
         return cli_fail(CLI_USAGE, "nothing was deleted: add --yes to delete them");
-    fprintf(stderr, "Delete them? [y/N] ");
-    if (fgets(answer, sizeof answer, stdin) == NULL)
-        fputc('\n', stderr);
-    if (strcasecmp(answer, "y\n") == 0 || strcasecmp(answer, "yes\n") == 0)
+    if (cli_confirm("Delete them?"))
         return CLI_OK;
     return cli_fail(CLI_USAGE, "nothing was deleted");
 }
