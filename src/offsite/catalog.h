@@ -5,8 +5,8 @@
 #ifndef OFFSITE_CATALOG_H
 #define OFFSITE_CATALOG_H
 
-#include "offsite/bucket.h"
-#include "offsite/objects.h"
+#include "offsite/storage/bucket.h"
+#include "offsite/storage/objects.h"
 
 /* The objects of one store. They are borrowed from the catalog. */
 struct history {

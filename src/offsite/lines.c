@@ -5,7 +5,7 @@
 
 #include "base/minmax.h"
 #include "offsite/overlap.h"
-#include "offsite/utc.h"
+#include "offsite/storage/utc.h"
 
 /* The hash of the commits after `since`, up to `last`. */
 struct range_hash {

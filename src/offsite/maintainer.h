@@ -7,8 +7,8 @@
 
 #include <varve/client.h>
 
-#include "offsite/bucket.h"
 #include "offsite/job.h"
+#include "offsite/storage/bucket.h"
 
 /* Runs until the job ends. It logs failures, and tries again. No other thread uses `client` and
  * `bucket` meanwhile. */

@@ -1,7 +1,8 @@
 # Backups in a bucket, for varve and varve-tool.
-offsite_sources = files('utc.c', 'objects.c', 'xml.c', 'credentials.c', 'retry.c', 's3.c',
-  'cipher.c', 'bucket.c', 'catalog.c', 'spans.c', 'prune.c', 'overlap.c', 'lines.c', 'base.c',
-  'until.c', 'job.c', 'maintainer.c', 'sender.c', 'restore.c')
+offsite_sources = files('storage/utc.c', 'storage/objects.c', 'storage/xml.c',
+  'storage/credentials.c', 'storage/retry.c', 'storage/s3.c', 'storage/cipher.c',
+  'storage/bucket.c', 'catalog.c', 'spans.c', 'prune.c', 'overlap.c', 'lines.c', 'until.c',
+  'base.c', 'job.c', 'maintainer.c', 'sender.c', 'restore.c')
 offsite_deps = [client_dep, engine_dep, dependency('gnutls'), dependency('expat')]
 offsite_lib = static_library('varve-offsite', offsite_sources, include_directories: lib_inc,
   implicit_include_directories: false, dependencies: offsite_deps)

@@ -18,8 +18,8 @@
 #include "engine/backup/staged_dir.h"
 #include "engine/repair/repair.h"
 #include "format/replica.h"
+#include "offsite/storage/utc.h"
 #include "offsite/until.h"
-#include "offsite/utc.h"
 #include "json/slot_map.h"
 
 #define BATCH_BYTES ((size_t)1 << 20)

@@ -6,7 +6,7 @@
 #include <stdlib.h>
 
 #include "base/minmax.h"
-#include "offsite/utc.h"
+#include "offsite/storage/utc.h"
 
 /* Adds a complete base to the last span, or begins another. `spans` has room for it. */
 static void base_add(struct spans *spans, const struct history *history,

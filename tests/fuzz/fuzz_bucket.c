@@ -7,8 +7,8 @@
 #include "base/slice.h"
 #include "fuzz.h"
 #include "must.h"
-#include "offsite/objects.h"
-#include "offsite/s3.h"
+#include "offsite/storage/objects.h"
+#include "offsite/storage/s3.h"
 
 enum parser { LISTING, PACKED, BASE, CHANGES, PARSER_COUNT };
 

@@ -12,7 +12,7 @@
 #include "base/escape.h"
 #include "base/minmax.h"
 #include "base/slice.h"
-#include "offsite/utc.h"
+#include "offsite/storage/utc.h"
 #include "os/env.h"
 #include "programs/cli/output.h"
 #include "programs/common/bucket_restore.h"

@@ -8,7 +8,7 @@
 #include "base/minmax.h"
 #include "offsite/lines.h"
 #include "offsite/spans.h"
-#include "offsite/utc.h"
+#include "offsite/storage/utc.h"
 #include "os/env.h"
 #include "programs/common/print_line.h"
 #include "programs/common/progress.h"

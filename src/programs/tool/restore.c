@@ -8,7 +8,7 @@
 #include <varve/iterator.h>
 
 #include "engine/core/store_dir.h"
-#include "offsite/utc.h"
+#include "offsite/storage/utc.h"
 #include "programs/common/bucket_restore.h"
 #include "programs/common/print_line.h"
 #include "programs/tool/tool.h"

@@ -1,5 +1,5 @@
 /* Pauses double from 0.1 to 6.4 seconds. */
-#include "offsite/retry.h"
+#include "offsite/storage/retry.h"
 
 #include "base/minmax.h"
 #include "os/sync.h"

@@ -1,9 +1,10 @@
 /*
- * offsite/credentials.h: finds the keys for S3 where AWS's own tools look: in the environment, then
- * in a profile of the shared files, then from that profile's `credential_process`. Thread safe.
+ * offsite/storage/credentials.h: finds the keys for S3 where AWS's own tools look: in the
+ * environment, then in a profile of the shared files, then from that profile's
+ * `credential_process`. Thread safe.
  */
-#ifndef OFFSITE_CREDENTIALS_H
-#define OFFSITE_CREDENTIALS_H
+#ifndef OFFSITE_STORAGE_CREDENTIALS_H
+#define OFFSITE_STORAGE_CREDENTIALS_H
 
 #include "base/status.h"
 

@@ -3,7 +3,7 @@
  * version 8.3, libcurl signs a URL as it is written. So paths have only characters that need no
  * encoding, and a query is sorted and encoded here.
  */
-#include "offsite/s3.h"
+#include "offsite/storage/s3.h"
 
 #include <gnutls/crypto.h>
 #include <stdio.h>
@@ -13,10 +13,10 @@
 #include "base/minmax.h"
 #include "base/slice.h"
 #include "client/request.h"
-#include "offsite/credentials.h"
-#include "offsite/objects.h"
-#include "offsite/utc.h"
-#include "offsite/xml.h"
+#include "offsite/storage/credentials.h"
+#include "offsite/storage/objects.h"
+#include "offsite/storage/utc.h"
+#include "offsite/storage/xml.h"
 #include "os/env.h"
 #include "os/sync.h"
 #include "json/base64.h"

@@ -1,9 +1,9 @@
 /*
- * offsite/objects.h: the names and the contents of the objects in a bucket. "A bucket" in
+ * offsite/storage/objects.h: the names and the contents of the objects in a bucket. "A bucket" in
  * format/FORMAT.md specifies them. All input is untrusted. Thread safe.
  */
-#ifndef OFFSITE_OBJECTS_H
-#define OFFSITE_OBJECTS_H
+#ifndef OFFSITE_STORAGE_OBJECTS_H
+#define OFFSITE_STORAGE_OBJECTS_H
 
 #include <inttypes.h>
 

@@ -2,7 +2,7 @@
  * In a folder, an object is written under a random name in tmp/, synced and renamed. So two writers
  * do not disturb each other, and a kill leaves no half object.
  */
-#include "offsite/bucket.h"
+#include "offsite/storage/bucket.h"
 
 #include <errno.h>
 #include <stdarg.h>
@@ -12,7 +12,7 @@
 #include <unistd.h>
 
 #include "base/hash.h"
-#include "offsite/objects.h"
+#include "offsite/storage/objects.h"
 #include "os/env.h"
 
 #define S3_SCHEME "s3://"

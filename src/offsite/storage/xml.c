@@ -1,5 +1,5 @@
 /* expat may still call a handler after it was told to stop, so handlers check the status first. */
-#include "offsite/xml.h"
+#include "offsite/storage/xml.h"
 
 #include <expat.h>
 #include <limits.h>

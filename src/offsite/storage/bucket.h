@@ -1,16 +1,16 @@
 /*
- * offsite/bucket.h: a place for named objects, in S3 or in a folder. An object appears whole or not
- * at all, and is durable when it has been put. With a key, objects are encrypted on their way. It
- * does not know what they contain. Not thread safe; each thread opens its own.
+ * offsite/storage/bucket.h: a place for named objects, in S3 or in a folder. An object appears
+ * whole or not at all, and is durable when it has been put. With a key, objects are encrypted on
+ * their way. It does not know what they contain. Not thread safe; each thread opens its own.
  *
  * Every failure sets `ret_error`, whose path is the address of the object. The statuses are those
- * of offsite/s3.h and os/env.h.
+ * of offsite/storage/s3.h and os/env.h.
  */
-#ifndef OFFSITE_BUCKET_H
-#define OFFSITE_BUCKET_H
+#ifndef OFFSITE_STORAGE_BUCKET_H
+#define OFFSITE_STORAGE_BUCKET_H
 
-#include "offsite/cipher.h"
-#include "offsite/s3.h"
+#include "offsite/storage/cipher.h"
+#include "offsite/storage/s3.h"
 
 #define BUCKET_ADDRESS_BYTES 400u
 

@@ -1,14 +1,14 @@
 /*
- * offsite/cipher.h: the key of an encrypted bucket, and the encryption of its objects. "An
+ * offsite/storage/cipher.h: the key of an encrypted bucket, and the encryption of its objects. "An
  * encrypted bucket" in format/FORMAT.md specifies it. Thread safe.
  *
  * Each function fails with VARVE_UNSUPPORTED if GnuTLS refuses an algorithm. No error repeats a
  * key.
  */
-#ifndef OFFSITE_CIPHER_H
-#define OFFSITE_CIPHER_H
+#ifndef OFFSITE_STORAGE_CIPHER_H
+#define OFFSITE_STORAGE_CIPHER_H
 
-#include "offsite/objects.h"
+#include "offsite/storage/objects.h"
 
 #define CIPHER_KEY_BYTES 32u
 #define CIPHER_OVERHEAD_BYTES 48u /* by which encryption makes an object larger */

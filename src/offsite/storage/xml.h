@@ -1,8 +1,8 @@
 /*
- * offsite/xml.h: reads the elements of an XML document, with expat. Thread safe.
+ * offsite/storage/xml.h: reads the elements of an XML document, with expat. Thread safe.
  */
-#ifndef OFFSITE_XML_H
-#define OFFSITE_XML_H
+#ifndef OFFSITE_STORAGE_XML_H
+#define OFFSITE_STORAGE_XML_H
 
 #include <varve/slice.h>
 

@@ -2,7 +2,7 @@
  * An object is its ciphertext, a random salt and the tag of AES-256-GCM. The salt gives each object
  * a key that encrypts nothing else, so the nonce can be constant.
  */
-#include "offsite/cipher.h"
+#include "offsite/storage/cipher.h"
 
 #include <gnutls/crypto.h>
 

@@ -1,16 +1,16 @@
 /*
- * offsite/s3.h: the four requests to S3 that a bucket needs. The server is not trusted. Not thread
- * safe.
+ * offsite/storage/s3.h: the four requests to S3 that a bucket needs. The server is not trusted. Not
+ * thread safe.
  *
  * Every request is repeated by the policy if the failure may pass. Then it fails with
  * VARVE_UNREACHABLE (no response), VARVE_INVALID (the server refuses), VARVE_IO (it fails),
  * VARVE_CANCELLED or VARVE_NO_MEMORY, and s3_reason says why.
  */
-#ifndef OFFSITE_S3_H
-#define OFFSITE_S3_H
+#ifndef OFFSITE_STORAGE_S3_H
+#define OFFSITE_STORAGE_S3_H
 
 #include "base/buf.h"
-#include "offsite/retry.h"
+#include "offsite/storage/retry.h"
 
 struct s3;
 

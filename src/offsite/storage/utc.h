@@ -1,8 +1,8 @@
 /*
- * offsite/utc.h: times as text, in the form of RFC 3339. Thread safe.
+ * offsite/storage/utc.h: times as text, in the form of RFC 3339. Thread safe.
  */
-#ifndef OFFSITE_UTC_H
-#define OFFSITE_UTC_H
+#ifndef OFFSITE_STORAGE_UTC_H
+#define OFFSITE_STORAGE_UTC_H
 
 #include <stdbool.h>
 #include <stdint.h>

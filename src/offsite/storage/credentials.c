@@ -1,5 +1,5 @@
 /* Roles, single sign-on and instance metadata are left to AWS's tool, as a `credential_process`. */
-#include "offsite/credentials.h"
+#include "offsite/storage/credentials.h"
 
 #include <errno.h>
 #include <fcntl.h>
@@ -14,7 +14,7 @@
 #include "base/minmax.h"
 #include "base/slice.h"
 #include "format/filename.h"
-#include "offsite/utc.h"
+#include "offsite/storage/utc.h"
 #include "os/secret_file.h"
 #include "os/sync.h"
 #include "json/tree.h"

@@ -1,8 +1,8 @@
 /*
- * offsite/retry.h: the pauses between attempts to reach a bucket. Not thread safe.
+ * offsite/storage/retry.h: the pauses between attempts to reach a bucket. Not thread safe.
  */
-#ifndef OFFSITE_RETRY_H
-#define OFFSITE_RETRY_H
+#ifndef OFFSITE_STORAGE_RETRY_H
+#define OFFSITE_STORAGE_RETRY_H
 
 #include <stdatomic.h>
 

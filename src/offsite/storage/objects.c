@@ -2,7 +2,7 @@
  * A name is parsed leniently, written again and compared. So it has one spelling, and since its
  * numbers have a fixed width, names sort by their revisions.
  */
-#include "offsite/objects.h"
+#include "offsite/storage/objects.h"
 
 #include <gnutls/crypto.h>
 #include <stdio.h>
