@@ -2,6 +2,7 @@
  * meanwhile. */
 #include <stdlib.h>
 
+#include "os/env.h"
 #include "service/metrics/metrics.h"
 
 static void collect_server(struct service *service, struct metrics *metrics)
@@ -15,7 +16,11 @@ static void collect_server(struct service *service, struct metrics *metrics)
     metrics->server.log_lines_dropped = logger_dropped(service->logger);
     metrics->server.disk_size_bytes = atomic_load(&service->disk_space.size_bytes);
     metrics->server.disk_free_bytes = atomic_load(&service->disk_space.free_bytes);
-    metrics->server.offsite_at = atomic_load(&service->offsite_ms) / 1000;
+
+    /* A report from before the clock was set back would look fresh until the clock gets there. */
+    const uint64_t offsite_at = atomic_load(&service->offsite_ms) / 1000;
+    metrics->server.offsite_at = offsite_at <= env_wall_ms(env_posix()) / 1000 ? offsite_at : 0;
+
     metrics->server.keys_evicted = atomic_load(&service->caches.keys_evicted);
     metrics->server.cache_puts_held = atomic_load(&service->caches.puts_held);
     caches_report(&service->caches, &metrics->caches);
