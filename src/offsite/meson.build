@@ -1,6 +1,6 @@
 # Backups in a bucket, for varve and varve-tool.
 offsite_sources = files('storage/utc.c', 'storage/objects.c', 'storage/xml.c',
-  'storage/credentials.c', 'storage/retry.c', 'storage/s3.c', 'storage/cipher.c',
+  'storage/aws_credentials.c', 'storage/retry.c', 'storage/s3.c', 'storage/cipher.c',
   'storage/bucket.c', 'catalog.c', 'spans.c', 'prune.c', 'overlap.c', 'lines.c', 'until.c',
   'base.c', 'job.c', 'maintainer.c', 'sender.c', 'restore.c')
 offsite_deps = [client_dep, engine_dep, dependency('gnutls'), dependency('expat')]

@@ -13,7 +13,7 @@
 #include "base/minmax.h"
 #include "base/slice.h"
 #include "client/request.h"
-#include "offsite/storage/credentials.h"
+#include "offsite/storage/aws_credentials.h"
 #include "offsite/storage/objects.h"
 #include "offsite/storage/utc.h"
 #include "offsite/storage/xml.h"
@@ -43,7 +43,7 @@ struct s3 {
     int http_status;
     char code[CODE_BYTES];
 
-    struct credentials credentials;
+    struct aws_credentials credentials;
     uint64_t renew_ms; /* when to read them again, by monotonic_ms */
 };
 
@@ -80,7 +80,7 @@ static enum varve_status client_open(struct s3 *s3, const char *place, const cha
 /* Reads the credentials, and plans to do so again after half of the time that they have left. */
 static enum varve_status credentials_renew(struct s3 *s3, struct varve_error *ret_error)
 {
-    const enum varve_status status = credentials_read(&s3->credentials, ret_error);
+    const enum varve_status status = aws_credentials_read(&s3->credentials, ret_error);
     const uint64_t left_ms = left_of(s3->credentials.expires_ms, env_wall_ms(env_posix()));
     s3->renew_ms = s3->credentials.expires_ms != 0
                        ? monotonic_ms() + max_u64(left_ms / 2, RENEW_MS_MIN)

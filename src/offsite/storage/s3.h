@@ -16,7 +16,7 @@ struct s3;
 
 /* `place` is BUCKET or BUCKET/PREFIX, without a slash at its end. The endpoint comes from the
  * AWS_* variables. `policy` is copied. Sends nothing. The caller frees the result with s3_close.
- * VARVE_INVALID: `place` or a variable is wrong. Fails also like credentials_read. */
+ * VARVE_INVALID: `place` or a variable is wrong. Fails also like aws_credentials_read. */
 MUST_CHECK enum varve_status s3_open(const char *place, const struct retry_policy *policy,
                                      struct s3 **ret_s3, struct varve_error *ret_error);
 void s3_close(struct s3 *s3); /* accepts NULL */

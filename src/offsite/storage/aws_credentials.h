@@ -1,17 +1,17 @@
 /*
- * offsite/storage/credentials.h: finds the keys for S3 where AWS's own tools look: in the
+ * offsite/storage/aws_credentials.h: finds the keys for S3 where AWS's own tools look: in the
  * environment, then in a profile of the shared files, then from that profile's
  * `credential_process`. Thread safe.
  */
-#ifndef OFFSITE_STORAGE_CREDENTIALS_H
-#define OFFSITE_STORAGE_CREDENTIALS_H
+#ifndef OFFSITE_STORAGE_AWS_CREDENTIALS_H
+#define OFFSITE_STORAGE_AWS_CREDENTIALS_H
 
 #include "base/status.h"
 
 #define CREDENTIAL_BYTES 8192u /* with the NUL; a session token has some thousands */
 
 /* Each text is empty if it is not set, and has no control characters. */
-struct credentials {
+struct aws_credentials {
     char key_id[CREDENTIAL_BYTES], secret[CREDENTIAL_BYTES], token[CREDENTIAL_BYTES];
     char region[CREDENTIAL_BYTES]; /* of the profile */
     uint64_t expires_ms;           /* in Unix milliseconds; 0: not known */
@@ -21,8 +21,8 @@ struct credentials {
 /* Replaces `credentials`, or leaves them as they are after a failure. Waits up to a minute for a
  * process. VARVE_INVALID: there are no keys, or they are malformed. VARVE_IO, VARVE_NO_MEMORY. No
  * error repeats a key. */
-MUST_CHECK enum varve_status credentials_read(struct credentials *credentials,
-                                              struct varve_error *ret_error);
+MUST_CHECK enum varve_status aws_credentials_read(struct aws_credentials *credentials,
+                                                  struct varve_error *ret_error);
 
 /* Returns the first of two variables that is set and not empty, or NULL. `other` may be NULL. */
 const char *aws_variable(const char *name, const char *other);

@@ -1,5 +1,5 @@
 /* Roles, single sign-on and instance metadata are left to AWS's tool, as a `credential_process`. */
-#include "offsite/storage/credentials.h"
+#include "offsite/storage/aws_credentials.h"
 
 #include <errno.h>
 #include <fcntl.h>
@@ -24,7 +24,7 @@
 
 struct search {
     const char *profile;
-    struct credentials found;
+    struct aws_credentials found;
     char command[CREDENTIAL_BYTES];
     bool has_role;
     bool is_malformed; /* a value is too long, or could end a header line */
@@ -207,7 +207,8 @@ static enum varve_status profile_read(struct search *search)
                                                                          : VARVE_OK;
 }
 
-enum varve_status credentials_read(struct credentials *credentials, struct varve_error *ret_error)
+enum varve_status aws_credentials_read(struct aws_credentials *credentials,
+                                       struct varve_error *ret_error)
 {
     const char *profile = aws_variable("AWS_PROFILE", "AWS_DEFAULT_PROFILE");
     const char *key_id = aws_variable("AWS_ACCESS_KEY_ID", NULL);
