@@ -4,6 +4,7 @@
  */
 #include "offsite/storage/cipher.h"
 
+#include <ctype.h>
 #include <gnutls/crypto.h>
 
 #include "base/slice.h"
@@ -39,12 +40,14 @@ enum varve_status cipher_key_generate(char ret_text[CIPHER_KEY_TEXT_BYTES])
 
 static bool key_parse(struct varve_slice text, uint8_t ret_key[CIPHER_KEY_BYTES])
 {
-    size_t size = CIPHER_KEY_BYTES;
-    return text.size == CIPHER_KEY_TEXT_BYTES - 1 &&
-           slice_begins(text, varve_slice_str(CIPHER_KEY_PREFIX)) &&
-           gnutls_hex2bin((const char *)text.data + strlen(CIPHER_KEY_PREFIX), DIGEST_DIGITS,
-                          ret_key, &size) == 0 &&
-           size == CIPHER_KEY_BYTES;
+    while (text.size > 0 && isspace(text.data[text.size - 1]))
+        text.size--;
+    if (text.size != CIPHER_KEY_TEXT_BYTES - 1 ||
+        !slice_begins(text, varve_slice_str(CIPHER_KEY_PREFIX)))
+        return false;
+    const gnutls_datum_t digits = {(uint8_t *)(uintptr_t)text.data + strlen(CIPHER_KEY_PREFIX),
+                                   DIGEST_DIGITS};
+    return gnutls_hex_decode(&digits, ret_key, &(size_t){CIPHER_KEY_BYTES}) == 0;
 }
 
 enum varve_status cipher_load(const char *path, struct cipher *ret_cipher,
@@ -61,7 +64,7 @@ enum varve_status cipher_load(const char *path, struct cipher *ret_cipher,
     struct varve_error cause = {.text = "is not a key as varve backup key prints it"};
     const bool is_read = secret_file_read(path, SECRET_FILE_PRIVATE, KEY_FILE_BYTES_MAX, &text,
                                           &cause) == VARVE_OK &&
-                         key_parse(slice_trim(buf_slice(&text)), key);
+                         key_parse(buf_slice(&text), key);
     buf_deinit(&text);
     if (!is_read)
         return error_set(ret_error, VARVE_INVALID, path, STATUS_NO_OFFSET, "%s", cause.text);
