@@ -20,8 +20,8 @@ struct restore_request {
     /* Revisions continue far above this one, and above all that the bucket has. */
     uint64_t above;
     bool salvage; /* if no exact restore is possible, repair the base and skip lost changes */
-    struct log
-        log; /* is told of each damaged base that the restore passes over, and of each loss */
+    /* Is told of each damaged base that the restore passes over, and of each loss. */
+    struct log log;
     /* Called with the bytes that are read from the bucket so far, and in all. May be NULL. */
     void (*progress)(void *context, uint64_t done_bytes, uint64_t total_bytes);
     void *context;

@@ -38,8 +38,8 @@ struct subscriber {
     struct buf lines;
     size_t whole_bytes; /* of `lines`, up to the end of the last commit */
     uint64_t begun_ms;  /* when it stopped being empty, by monotonic_ms */
-    uint64_t
-        current_ms; /* the store is known to have been at next.last then; like job_state.sent_ms */
+    /* The store is known to have been at next.last then; like job_state.sent_ms. */
+    uint64_t current_ms;
 };
 
 /* Puts the next object, and begins the one after it. */

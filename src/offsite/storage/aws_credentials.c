@@ -116,10 +116,12 @@ static int pipe_drain(int fd, struct buf *out)
         char piece[4096];
         struct pollfd waited = {.fd = fd, .events = POLLIN};
         const int ready = poll(&waited, 1, (int)left_of(deadline_ms, monotonic_ms()));
-        if (ready <= 0)
-            return ready == 0 ? ETIMEDOUT : errno;
+        if (ready == 0)
+            return ETIMEDOUT;
 
-        const ssize_t size = read(fd, piece, sizeof piece);
+        const ssize_t size = ready > 0 ? read(fd, piece, sizeof piece) : -1;
+        if (size < 0 && errno == EINTR)
+            continue;
         if (size <= 0)
             return size == 0 ? 0 : errno;
         if (buf_append(out, piece, (size_t)size) != VARVE_OK)
@@ -128,23 +130,43 @@ static int pipe_drain(int fd, struct buf *out)
     return EMSGSIZE;
 }
 
+/* Starts a command without this thread's blocked signals, and without the standard input, on which
+ * the user may be asked later. Returns 0 or an errno. */
+static int command_start(char *command, int output_fd, pid_t *ret_pid)
+{
+    posix_spawn_file_actions_t actions;
+    posix_spawnattr_t attributes;
+    sigset_t none;
+    int error = posix_spawn_file_actions_init(&actions);
+    if (error != 0)
+        return error;
+
+    /* These calls allocate nothing, and fail only for wrong arguments. */
+    sigemptyset(&none);
+    posix_spawnattr_init(&attributes);
+    posix_spawnattr_setsigmask(&attributes, &none);
+    posix_spawnattr_setflags(&attributes, POSIX_SPAWN_SETSIGMASK);
+
+    error = posix_spawn_file_actions_adddup2(&actions, output_fd, STDOUT_FILENO);
+    if (error == 0)
+        error = posix_spawn_file_actions_addopen(&actions, STDIN_FILENO, "/dev/null", O_RDONLY, 0);
+    if (error == 0)
+        error = posix_spawn(ret_pid, "/bin/sh", &actions, &attributes,
+                            (char *[]){"sh", "-c", command, NULL}, environ);
+    posix_spawnattr_destroy(&attributes);
+    posix_spawn_file_actions_destroy(&actions);
+    return error;
+}
+
 /* Runs a command, and collects its standard output. Returns why that has failed, or NULL. */
 static const char *command_run(char *command, struct buf *out)
 {
-    posix_spawn_file_actions_t actions;
     pid_t pid = 0;
     int fds[2], ending = 0;
     if (pipe2(fds, O_CLOEXEC) != 0)
         return strerror(errno);
 
-    int error = posix_spawn_file_actions_init(&actions);
-    if (error == 0) {
-        error = posix_spawn_file_actions_adddup2(&actions, fds[1], STDOUT_FILENO);
-        if (error == 0)
-            error = posix_spawn(&pid, "/bin/sh", &actions, NULL,
-                                (char *[]){"sh", "-c", command, NULL}, environ);
-        posix_spawn_file_actions_destroy(&actions);
-    }
+    int error = command_start(command, fds[1], &pid);
     close(fds[1]);
 
     if (error == 0) {
