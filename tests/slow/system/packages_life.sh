@@ -65,12 +65,15 @@ printf 'BACKUP_TO=/mnt/safe/shop\nBACKUP_OPTIONS="--every 24h --keep 14d"\n' >/e
 chmod 600 /etc/varve/backup.env
 mkdir /etc/systemd/system/varve-backup.service.d
 block backup.md DynamicUser=no >/etc/systemd/system/varve-backup.service.d/override.conf
+cp -r /etc/systemd/system/varve-backup.service.d /etc/systemd/system/varve-drill.service.d
 systemctl daemon-reload
 systemctl enable --now varve-backup
 wait_until varve backup ls /mnt/safe/shop
 varve put user/3 Barbara
 revision=$(curl -s http://127.0.0.1:7070/metrics | sed -n 's/^varve_revision //p')
 wait_until sh -c "varve backup ls /mnt/safe/shop | grep ' to $revision$'"
+[ "$(systemctl is-enabled varve-drill.timer)" = disabled ]
+systemctl start varve-drill
 systemctl disable --now varve-backup
 [ "$(systemctl show -P Result varve-backup)" = success ]
 systemctl stop varved
