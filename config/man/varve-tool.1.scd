@@ -54,15 +54,31 @@ time, applies the later commits, and prints the revision and the time that it ha
 
 If an object is missing or damaged, the restore names it, says up to when a restore is possible, and
 creates no store. If a base is damaged, it tries an older one; *drill* then exits with 1.
+A request that fails for a passing reason is repeated for five minutes.
 
 *--until* _WHEN_
 	Stop before the first commit that is later than this time, or above this revision. A time needs
-	its zone: 2026-03-01T14:05Z or 2026-03-01T15:05:10.250+01:00. The default is the end of the
-	bucket.
+	its zone: 2026-03-01T14:05Z or 2026-03-01T15:05:10.250+01:00. A duration such as 90m means that
+	long ago. The default is the end of the bucket.
 
 *--history* _ID_
 	Which store to restore. It is required if the bucket has several, because the newest may be an
 	empty one that has started in place of the lost one.
+
+	If a server and its clone have both written to the bucket, the restore lists their lines as
+	_ID_._REVISION_. Give one of those.
+
+*--key-file* _FILE_
+	The key of an encrypted bucket, from *varve backup key*.
+
+*--salvage*
+	Only for *restore* from a bucket. If no exact restore is possible, repair the base, skip changes
+	that cannot be read, and print what is lost. If anything is or may be lost, the store is created,
+	and the exit status is 1.
+
+*--max-age* _TIME_
+	Only for *drill*. Exit with 1 if the restored state is older than this. The unit
+	*varve-drill.timer* runs such a drill every month.
 
 *--above* _REVISION_
 	Let new revisions continue far above this one, so that fencing tokens keep growing. Give the

@@ -289,7 +289,21 @@ The guide is _backup.md_.
 *backup ls* _BUCKET_
 	List the periods that can be restored: the store's history id, the first and last time, the size,
 	and the revisions. It needs no server. It finds missing objects, but only *varve-tool drill* finds
-	altered ones. The exit status is 1 if there is nothing, and 7 if a base is incomplete.
+	altered ones. The exit status is 1 if there is nothing, and 7 if a base is incomplete or a
+	history has several lines.
+
+*backup undo* _BUCKET_ _PREFIX_ *--until* _WHEN_ [*--overwrite*] [*--yes*] [*--history* _ID_] [*--group* _NAME_]
+	Bring keys back into the server as they were at _WHEN_: a time ago such as 1h, a time with its
+	zone, or a revision. It shows how many keys are missing, changed and new, and asks, unless you
+	give *--yes*. It restores the missing ones, and with *--overwrite* the changed ones too.
+
+	It deletes nothing, and skips a key that has expired, or that somebody writes meanwhile. The token
+	must read and write _PREFIX_. It needs room for the whole store in *TMPDIR*, or else in
+	_/var/tmp_. *--history* is that of *varve-tool*(1).
+
+*backup key*
+	Print a new key for an encrypted bucket. Keep it in a private file, and give that to every command
+	for the bucket, with *--key-file* _FILE_. Without the key, nothing can be restored.
 
 ## Maintenance
 
@@ -352,6 +366,11 @@ is down. With *--group* _NAME_, *ls*, *count* and *export* read only that group.
 
 *AWS_ACCESS_KEY_ID*, *AWS_SECRET_ACCESS_KEY*, *AWS_SESSION_TOKEN*
 	The keys for a bucket in S3. They are read once, so temporary ones are not renewed.
+
+*AWS_PROFILE*, *AWS_SHARED_CREDENTIALS_FILE*, *AWS_CONFIG_FILE*
+	Without those keys: the profile and its files, by default *default* in _~/.aws/credentials_ and
+	_~/.aws/config_. The profile has keys or a *credential_process*, and may have a *region*. It is
+	read again before its keys expire, and when they are refused.
 
 *AWS_REGION*, *AWS_ENDPOINT_URL*, *AWS_CA_BUNDLE*
 	Its region, by default us-east-1; the URL of a server other than Amazon's; certificates to trust.
