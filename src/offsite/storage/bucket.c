@@ -205,8 +205,7 @@ enum varve_status bucket_mark(struct bucket *bucket, struct varve_error *ret_err
     if (bucket->s3 != NULL)
         return raw_put(bucket, bucket->mark, varve_slice_str(""), ret_error);
 
-    /* Keep a mark that a second command has just made, which would take a new one for a new disk.
-     */
+    /* Never replace the mark: a second command would take that for a swapped disk. */
     char path[PATH_BYTES];
     struct env_file *file = NULL;
     enum varve_status status = env_open(env_posix(), path_of(bucket, bucket->mark, path),
@@ -245,8 +244,7 @@ enum varve_status bucket_put(struct bucket *bucket, const char *name, struct var
 }
 
 /* Reads an object of a folder. If the disk has gone since the listing, this waits for it, so that
- * its objects do not pass for lost. VARVE_CORRUPT: the disk is there, but cannot read the object.
- */
+ * its objects do not pass for lost. VARVE_CORRUPT: the disk has a bad sector. */
 static enum varve_status folder_get(const struct bucket *bucket, const char *name, size_t max_bytes,
                                     struct buf *out)
 {

@@ -395,9 +395,7 @@ enum cli_exit cli_write_bulk(struct cli_bulk *bulk, struct varve_client_op *ops,
             ops[0].failed = status == VARVE_CONFLICT;
         }
 
-        /* A conflict writes nothing. Keys with a failed check are done, and the others are sent
-         * again.
-         */
+        /* A conflict writes nothing. Drop the keys whose check has failed, and resend the rest. */
         size_t done = 0;
         if (status == VARVE_OK) {
             done = part;
