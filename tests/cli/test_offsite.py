@@ -3,7 +3,6 @@
 import json
 import os
 import pathlib
-import random
 import re
 import shutil
 import signal
@@ -15,8 +14,8 @@ import time
 import pytest
 
 import harness
-from buckets import BucketCase, FolderAsS3, age_files, export, url_of, utc
-from cluster import PATIENT, Node, open_site, shard, start_groups, varve
+from buckets import FolderAsS3, ServerCase, age_files, export, url_of, utc
+from cluster import PATIENT, open_site, shard, start_groups, varve
 from nemesis import fault_switches
 from programs import run_varve
 from tokens import token_lines, write_private
@@ -28,48 +27,6 @@ def pack(name, lines):
                      for line in [{"object": name}, *lines])
     return (b"\x28\xb5\x2f\xfd\xa0" + struct.pack("<I", len(plain)) +
             struct.pack("<I", len(plain) << 3 | 1)[:3] + plain)
-
-
-class ServerCase(BucketCase):
-    def setUp(self):
-        super().setUp()
-        self.daemon = self.adopt(harness.Daemon()).start()
-
-    def put(self, key, value=b"v", daemon=None):
-        """Returns the revision."""
-        answer = (daemon or self.daemon).request("PUT", "/raw/" + key, value)
-        self.assertLess(answer.status, 300, answer)
-        return int(answer.header("X-Varve-Revision"))
-
-    def put_table(self, key):
-        revision = self.put(key, random.randbytes(100000))
-        self.daemon.request("POST", "/admin/flush?wait=true")
-        return revision
-
-    def objects(self, kind):
-        return sorted(self.folder.glob("files/*" if kind == "files" else "*/%s/*" % kind))
-
-    def send_until(self, revision, *args, daemons=None):
-        sender = self.send(daemons or [self.daemon], *args)
-        sender.until(lambda: self.has(revision))
-        return sender
-
-    def send_base(self):
-        """Runs the command until it has added a base and the changes up to it."""
-        count = len(self.objects("base"))
-        sender = self.send([self.daemon], "--every=1s")
-        sender.until(lambda: "sending the changes" in sender.log())
-        revision = self.put("base")  # a later run can continue only after a commit
-        sender.until(lambda: len(self.objects("base")) > count and
-                     int(self.objects("changes")[-1].name.split("-")[1]) >= revision)
-        sender.stop()
-        return sender
-
-    def reported_at(self, daemon=None):
-        daemon = daemon or self.daemon
-        token = daemon.token if isinstance(daemon, Node) else "ops"
-        answer = daemon.request("GET", "/stats", None, [("Authorization", "Bearer " + token)])
-        return answer.json()["server"]["offsite_backup_at"]
 
 
 class Folder(ServerCase):
@@ -271,7 +228,11 @@ class Folder(ServerCase):
                 (attempt("to", self.dir / "no/where"), (7, "cannot be created")),
                 (attempt("ls", self.dir / "nowhere"), (7, "cannot be listed")),
                 (attempt("to", "gs://bucket"), (4, "s3://")),
-                (attempt("to", "s3://bucket", AWS_ACCESS_KEY_ID=""), (4, "AWS_ACCESS_KEY_ID")),
+                (attempt("to", "s3://bucket", AWS_ACCESS_KEY_ID="", HOME=str(self.dir)),
+                 (4, "AWS_ACCESS_KEY_ID")),
+                (attempt("to", "b2:shop"), (4, "begin with ./")),
+                (attempt("ls", "user@host:dir/shop"), (4, "begin with ./")),
+                (attempt("to", "s3:/bucket"), (4, "s3://")),
                 (attempt("to", "s3://id:secret@bucket"), (4, "s3://BUCKET/PREFIX")),
                 (attempt("to", self.folder), (7, "another version")),
                 (attempt("to", self.folder, url="http://127.0.0.1:1"), (3, "127.0.0.1:1")),
@@ -567,6 +528,49 @@ class Clocks(ServerCase):
         self.assertNotIn("clock", self.assert_mistake_is_left_out(self.daemon, lambda: None))
         self.assert_mistake_is_left_out(self.daemon, lambda: shift(-3600))
         self.assertIn("clock", self.assert_mistake_is_left_out(self.daemon, lambda: shift(-5400)))
+
+    def test_a_clock_that_was_ahead_for_a_while(self):
+        self.daemon.stop()
+        shift = self.with_clock(self.daemon)
+        right, self.env = self.env, self.daemon.env  # the command is on the same machine
+        sender = self.send([self.daemon], "--every=1s", "--keep=1h")
+        self.env = right
+
+        def two_more_bases():
+            goal = sender.log().count("is complete") + 2
+            sender.until(lambda: sender.log().count("is complete") >= goal)
+
+        def put_in_own_millisecond(key):
+            self.put(key)
+            return utc(export(self.daemon)[key.encode()][1])
+
+        two_more_bases()
+        before = put_in_own_millisecond("a")
+        shift(365 * 86400)
+        self.put("b")
+        two_more_bases()
+        self.put("c")
+        shift(0)
+        after = put_in_own_millisecond("d")
+        self.put_and_send(sender, "mistake")
+        two_more_bases()
+
+        self.assertNotIn("pruned", sender.log())
+        self.assertEqual(list(self.restored("--until", before)), [b"a"])
+        self.assertEqual(list(self.restored("--until", after)), [b"a", b"b", b"c", b"d"])
+
+        # A report from the future must not stay fresh after the command has died.
+        shift(365 * 86400)
+        sender.until(lambda: self.reported_at() > time.time() + 86400)
+        two_more_bases()
+        sender.stop()
+        shift(0)
+        self.assertLessEqual(self.reported_at(), time.time())
+        self.assertIn("Check the clocks", self.tool("drill", "--max-age=1d", code=1))
+
+        # The newest base is from the future, and that does not postpone the next one.
+        sender = self.send([self.daemon])
+        sender.until(lambda: "is complete" in sender.log())
 
     def test_a_node_whose_clock_is_behind_makes_the_base(self):
         group = open_site(self).group("n", 2, **PATIENT)

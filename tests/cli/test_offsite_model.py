@@ -2,11 +2,13 @@
 have failed at random while a client wrote.
 
 OFFSITE_RESTORES sets the number of restores, and with it the number of faults. With
-OFFSITE_RCLONE=PROGRAM the bucket is a real S3 server behind a bad link, and otherwise a folder.
+OFFSITE_S3=minio or rclone, the bucket is encrypted, and on that real S3 server behind a bad link.
 """
 
 import os
 import random
+import shutil
+import signal
 import socket
 import subprocess
 import sys
@@ -16,9 +18,10 @@ import time
 import pytest
 
 import harness
-from buckets import KEYS, BadLink, BucketCase, age_files, utc
+from buckets import KEYS, BadLink, BucketCase, FolderAsS3, Lifecycle, age_files, utc
 from cluster import PATIENT, open_site
 from harness import SEED, ProtocolError, b64, url64
+from nemesis import fault_switches
 
 pytestmark = pytest.mark.concurrent
 
@@ -119,20 +122,28 @@ class ModelCase(BucketCase):
         print("seed", SEED, file=sys.stderr)
         self.random = random.Random(SEED)
         self.link = None
-        if os.environ.get("OFFSITE_RCLONE"):
-            self.start_rclone(os.environ["OFFSITE_RCLONE"])
+        if os.environ.get("OFFSITE_S3"):
+            self.encrypt()
+            self.start_s3(os.environ["OFFSITE_S3"])
 
-    def start_rclone(self, program):
+    def start_s3(self, program):
         port = harness.free_port()
         self.folder = self.dir / "s3/bucket/shop"
-        (self.folder / "0").mkdir(parents=True)
-        for number in range(1001):  # so varve's objects are on the second page of a listing
-            (self.folder / "0" / ("other %d" % number)).touch()
-        rclone = subprocess.Popen([program, "serve", "s3", "--quiet", "--addr=127.0.0.1:%d" % port,
-                                   "--auth-key", ",".join(KEYS.values()), self.dir / "s3"],
-                                  stderr=subprocess.DEVNULL)
-        self.addCleanup(rclone.wait)
-        self.addCleanup(rclone.kill)
+        self.folder.parent.mkdir(parents=True)
+        if program == "minio":
+            args = ["server", "--address=127.0.0.1:%d" % port, "--certs-dir", self.dir / "certs"]
+        else:
+            args = ["serve", "s3", "--addr=127.0.0.1:%d" % port,
+                    "--auth-key", ",".join(KEYS.values())]
+            (self.folder / "0").mkdir(parents=True)
+            for number in range(1001):  # so varve's objects are on the second page of a listing
+                (self.folder / "0" / ("other %d" % number)).touch()
+        env = dict(zip(("MINIO_ROOT_USER", "MINIO_ROOT_PASSWORD"), KEYS.values()),
+                   MINIO_BROWSER="off", MINIO_UPDATE="off")
+        server = subprocess.Popen([program, *args, "--quiet", self.dir / "s3"],
+                                  env=harness.clean_env(env), stderr=subprocess.DEVNULL)
+        self.addCleanup(server.wait)
+        self.addCleanup(server.kill)
 
         def listens():
             with socket.socket() as probe:
@@ -268,3 +279,110 @@ class Cluster(ModelCase):
             lost[-1].kill()
         moments = self.run_faults(nodes, [self.send(nodes, "--every=2s")], lose_node)
         self.compare(moments, moments)
+
+
+class Freshness(ModelCase):
+    """Whenever the metric is fresh, a plain restore gives the server's state. A fault that only a
+    listing shows has until the next listing."""
+
+    def setUp(self):
+        super().setUp()
+        self.encrypt()
+        self.daemon = self.adopt(harness.Daemon())
+        self.switches, self.offset_s = fault_switches(self.daemon.dir), 0
+        self.daemon.env = self.switches.env()
+        self.daemon.start()
+        self.model, self.checks, self.sender = {}, 0, None
+
+    def begin(self):
+        """Backs up to a new place. A folder's command has the server's clock."""
+        self.bucket = "%s%d" % (str(self.bucket).rstrip("0123456789"), self.checks)
+        right = self.env
+        if not self.bucket.startswith("s3:"):
+            self.env = right | self.daemon.env
+        self.sender = self.send([self.daemon], "--every=1s")
+        self.env = right
+        self.check()
+
+    def write(self):
+        for _ in range(self.random.randrange(4)):  # at times the server stays idle
+            key, value = "k%d" % self.random.randrange(20), self.random.randbytes(5000)
+            self.assertLess(self.daemon.request("PUT", "/raw/" + key, value).status, 300)
+            self.model[key.encode()] = value
+        if self.random.random() < 0.5:
+            self.daemon.request("POST", "/admin/flush?wait=true")
+
+    def is_fresh(self, since):
+        stats = self.daemon.request("GET", "/stats").json()
+        return stats["server"]["offsite_backup_at"] > since + self.offset_s
+
+    def check(self):
+        now = time.time() + 1  # a report may be delayed
+        self.sender.until(lambda: self.is_fresh(now))
+        self.assertEqual({key: item[0] for key, item in self.restored().items()}, self.model,
+                         self.sender.log())
+        self.checks += 1
+
+    def wait_for_log(self, text, count):
+        goal = self.sender.log().count(text) + count
+        self.sender.until(lambda: self.sender.log().count(text) >= goal)
+
+    def set_clock(self):
+        offsets = {0, 7200, -7200, 365 * 86400, -365 * 86400} - {self.offset_s}
+        self.offset_s = self.random.choice(sorted(offsets))
+        self.switches.set("clock_set", self.offset_s)
+        self.wait_for_log("is complete", 2)
+        self.assertNotIn("pruned", self.sender.log())
+
+    def run_clone(self):
+        clone = self.clone(self.daemon)
+        self.write()
+        clone.request("PUT", "/raw/of-the-clone", b"")
+        other = self.send([clone])
+        self.wait_for_log("back up to another place", 1)
+        noticed = time.time()
+        other.kill()
+        clone.kill()
+
+        self.write()
+        harness.until(lambda: time.time() > noticed + 3)  # reports come every second
+        self.assertFalse(self.is_fresh(noticed + 1), self.sender.log())
+        self.assertIn("choose one of these lines", self.refused(code=2))
+        self.sender.stop()
+        self.begin()
+
+    def run_rounds(self, *faults):
+        self.write()
+        self.begin()
+        faults = [self.set_clock, self.run_clone, *faults]
+        for _ in range(max(RESTORES // 10, 1)):
+            for fault in self.random.sample(faults, len(faults)):
+                self.write()
+                fault()
+                self.write()
+                self.check()
+        print("%d restores with a fresh metric are equal" % self.checks, file=sys.stderr)
+
+    def test_in_a_folder(self):
+        def swap_disk():
+            """The other disk has an earlier state."""
+            harness.pause(self.sender.process)
+            other = shutil.copytree(self.bucket, self.dir / "other")
+            self.sender.process.send_signal(signal.SIGCONT)
+            self.write()
+            self.check()
+            os.rename(self.bucket, self.dir / ("removed%d" % self.checks))
+            os.rename(other, self.bucket)
+
+        self.bucket = self.dir / "disk"
+        self.run_rounds(swap_disk)
+
+    def test_in_s3(self):
+        port = self.link.port if self.link else self.serve(FolderAsS3(self.dir)).server_port
+        rule = self.serve(Lifecycle(port))
+
+        def apply_rule(keys):
+            keys.update(key for key in list(rule.keys) if self.random.random() < 0.7)
+            self.wait_for_log("making ", 2)  # the first may follow an earlier listing
+
+        self.run_rounds(lambda: apply_rule(rule.archived), lambda: apply_rule(rule.expired))

@@ -4,11 +4,15 @@ import base64
 import contextlib
 import datetime
 import hashlib
+import html
+import http.client
 import http.server
 import json
 import os
 import pathlib
 import random
+import re
+import shutil
 import signal
 import socket
 import socketserver
@@ -22,8 +26,11 @@ import urllib.parse
 import harness
 from cluster import Node
 from programs import run_varve, varve_path
+from tokens import write_private
 
 KEYS = {"AWS_ACCESS_KEY_ID": "AKIDOFTHETEST", "AWS_SECRET_ACCESS_KEY": "secret/of+the-test"}
+BUCKET_KEY = hashlib.sha256(b"of the test").hexdigest()
+SECRETS = [*KEYS.values(), BUCKET_KEY]  # no output may have them
 
 
 def utc(time_ms):
@@ -103,7 +110,7 @@ class Sender:
         log = self.log()
         self.output.close()
         assert not harness.SANITIZER_REPORT.search(log), log
-        for text in KEYS.values():
+        for text in SECRETS:
             assert text not in log, log
 
 
@@ -118,6 +125,7 @@ class BucketCase(unittest.TestCase):
         self.dir = pathlib.Path(directory.name)
         self.bucket = self.folder = self.dir / "shop"
         self.env = {}
+        self.key_args = []  # for all commands
         self.listed = None, []  # what `has` has last seen: the objects and their spans
 
     def adopt(self, daemon):
@@ -128,15 +136,34 @@ class BucketCase(unittest.TestCase):
         daemon.args += ["--backup-dir", daemon.backup_dir]
         return daemon
 
+    def encrypt(self):
+        write_private(self.dir / "key", "varve-backup-key-%s\n" % BUCKET_KEY)
+        self.key_args = ["--key-file", str(self.dir / "key")]
+
+    def clone(self, daemon):
+        """Starts a second server on a snapshot of the disk of `daemon`, which is stopped or idle.
+        By a manifest that is a new file, the store would recognize a copy, so that is a link."""
+        def copy(source, target):
+            is_manifest = os.path.basename(source).startswith("manifest")
+            (os.link if is_manifest else shutil.copy)(source, target)
+
+        clone = self.adopt(harness.Daemon())
+        if daemon.process.poll() is None:
+            harness.pause(daemon.process)
+        shutil.copytree(daemon.data_dir, clone.data_dir, copy_function=copy)
+        clone.start()  # this replaces its manifest
+        daemon.process.send_signal(signal.SIGCONT)
+        return clone
+
     def send(self, daemons, *args):
-        sender = Sender(url_of(*daemons), self.bucket, args, self.env,
+        sender = Sender(url_of(*daemons), self.bucket, [*args, *self.key_args], self.env,
                         launcher_of(daemons[0])).start()
         self.addCleanup(sender.remove)
         return sender
 
     def spans(self):
         done = run_varve("http://127.0.0.1:1", "backup", "ls", str(self.bucket), "--json",
-                         env=self.env)
+                         *self.key_args, env=self.env)
         return json.loads(done.stdout)["spans"] if done.stdout else []
 
     def has(self, revision):
@@ -157,7 +184,7 @@ class BucketCase(unittest.TestCase):
 
     def tool_command(self, command, *args):
         return [os.path.join(os.path.dirname(varve_path()), "varve-tool"), command,
-                str(self.bucket), *map(str, args)]
+                str(self.bucket), *map(str, args), *self.key_args]
 
     def tool(self, command, *args, code=0):
         """Runs restore or drill on the bucket, and returns all that it prints."""
@@ -166,7 +193,7 @@ class BucketCase(unittest.TestCase):
                               timeout=300, check=False)
         self.assertEqual(done.returncode, code, done.stdout)
         self.assertNotRegex(done.stdout, harness.SANITIZER_REPORT)
-        for text in KEYS.values():
+        for text in SECRETS:
             self.assertNotIn(text, done.stdout)
         return done.stdout
 
@@ -191,6 +218,63 @@ class BucketCase(unittest.TestCase):
         self.bucket = "s3://bucket/shop"
         self.env |= {**KEYS, "AWS_ENDPOINT_URL": "http://127.0.0.1:%d" % server.server_address[1]}
         return server
+
+
+class ServerCase(BucketCase):
+    def setUp(self):
+        super().setUp()
+        self.daemon = self.adopt(harness.Daemon()).start()
+
+    def put(self, key, value=b"v", daemon=None):
+        """Returns the revision."""
+        answer = (daemon or self.daemon).request("PUT", "/raw/" + key, value)
+        self.assertLess(answer.status, 300, answer)
+        return int(answer.header("X-Varve-Revision"))
+
+    def put_table(self, key):
+        revision = self.put(key, random.randbytes(100000))
+        self.daemon.request("POST", "/admin/flush?wait=true")
+        return revision
+
+    def objects(self, kind):
+        return sorted(self.folder.glob("files/*" if kind == "files" else "*/%s/*" % kind))
+
+    def send_until(self, revision, *args, daemons=None):
+        sender = self.send(daemons or [self.daemon], *args)
+        sender.until(lambda: self.has(revision))
+        return sender
+
+    def put_and_send(self, sender, key, daemon=None):
+        """Waits until an object of changes ends with this write. Returns the revision."""
+        before = set(self.objects("changes"))
+        revision = self.put(key, daemon=daemon)
+        sender.until(lambda: set(self.folder.glob("*/changes/*-%016d-*" % revision)) - before)
+        return revision
+
+    def wait_fresh(self, sender, daemon=None):
+        """Waits until the metric covers all that was written."""
+        now = time.time()
+        sender.until(lambda: self.reported_at(daemon) > now)
+
+    def serve_with_lifecycle(self):
+        return self.serve(Lifecycle(self.serve(FolderAsS3(self.dir)).server_port))
+
+    def send_base(self):
+        """Runs the command until it has added a base and the changes up to it."""
+        count = len(self.objects("base"))
+        sender = self.send([self.daemon], "--every=1s")
+        sender.until(lambda: "sending the changes" in sender.log())
+        revision = self.put("base")  # a later run can continue only after a commit
+        sender.until(lambda: len(self.objects("base")) > count and
+                     int(self.objects("changes")[-1].name.split("-")[1]) >= revision)
+        sender.stop()
+        return sender
+
+    def reported_at(self, daemon=None):
+        daemon = daemon or self.daemon
+        token = daemon.token if isinstance(daemon, Node) else "ops"
+        answer = daemon.request("GET", "/stats", None, [("Authorization", "Bearer " + token)])
+        return answer.json()["server"]["offsite_backup_at"]
 
 
 class FolderAsS3(http.server.ThreadingHTTPServer):
@@ -257,6 +341,64 @@ class S3Handler(http.server.BaseHTTPRequestHandler):
         else:  # like S3, it repeats parts of the request
             body = ("<Error><Code>Refused</Code><Message>%s</Message></Error>"
                     % self.headers["Authorization"]).encode()
+        self.send_response(status)
+        self.send_header("Content-Length", str(len(body)))
+        self.end_headers()
+        self.wfile.write(body)
+
+    do_PUT = do_DELETE = do_GET
+
+
+class Lifecycle(http.server.ThreadingHTTPServer):
+    """Stands before an S3 server, and lets the objects in `archived` and `expired` look as a
+    lifecycle rule leaves them, until they are put again. Keys begin with the prefix."""
+
+    def __init__(self, port):
+        super().__init__(("127.0.0.1", 0), LifecycleHandler)
+        self.port, self.keys, self.archived, self.expired = port, [], set(), set()
+        self.is_retrieved = False  # archived objects can be read, as after restore-object
+        self.token = None  # if set, any other session token has expired
+
+    def handle_error(self, request, client_address):
+        """Clients are killed in the middle of requests."""
+
+    def change_entry(self, entry):
+        key = html.unescape(re.search("<Key>(.*)</Key>", entry[0])[1])
+        if key in self.expired:
+            return ""
+        name = "GLACIER" if key in self.archived else "GLACIER_IR"  # the second can be read
+        return re.sub("<StorageClass>.*</StorageClass>", "", entry[0]).replace(
+            "</Key>", "</Key><StorageClass>%s</StorageClass>" % name)
+
+
+class LifecycleHandler(http.server.BaseHTTPRequestHandler):
+    def log_message(self, *_):
+        pass
+
+    def act(self, key, body):
+        rule = self.server
+        if rule.token not in (None, self.headers["x-amz-security-token"]):
+            return 400, b"<Error><Code>ExpiredToken</Code></Error>"
+        if self.command == "GET" and key in rule.expired:
+            return 404, NO_SUCH_KEY
+        if self.command == "GET" and key in rule.archived and not rule.is_retrieved:
+            return 403, b"<Error><Code>InvalidObjectState</Code></Error>"
+
+        with contextlib.closing(http.client.HTTPConnection("127.0.0.1", rule.port)) as far:
+            far.request(self.command, self.path, body or None, dict(self.headers))
+            response = far.getresponse()
+            body = response.read()
+        if self.command == "PUT" and response.status == 200:
+            rule.keys.append(key)
+            rule.archived.discard(key)
+            rule.expired.discard(key)
+        if not key:
+            body = re.sub("(?s)<Contents>.*?</Contents>", rule.change_entry, body.decode()).encode()
+        return response.status, body
+
+    def do_GET(self):
+        key = urllib.parse.urlsplit(self.path).path.removeprefix("/bucket").lstrip("/")
+        status, body = self.act(key, self.rfile.read(int(self.headers.get("Content-Length", 0))))
         self.send_response(status)
         self.send_header("Content-Length", str(len(body)))
         self.end_headers()

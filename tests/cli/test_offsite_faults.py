@@ -1,0 +1,220 @@
+"""A bucket after clones, lifecycle rules, swapped disks, damage, outages and expired keys."""
+
+import json
+import os
+import random
+import re
+import shutil
+import time
+
+from buckets import KEYS, FolderAsS3, ServerCase, export, utc
+from programs import run_varve, tool
+
+
+class Clones(ServerCase):
+    def lines(self):
+        """The keys of each line that a plain restore offers."""
+        return sorted(b"".join(self.restored("--history", line))
+                      for line in re.findall(r"the line (\S+)", self.refused(code=2)))
+
+    def begin(self):
+        sender = self.send_until(0)
+        self.put_and_send(sender, "a")
+        return sender
+
+    def run_clone(self, clone):
+        other = self.send([clone])
+        self.wait_fresh(other, clone)
+        self.put_and_send(other, "x", clone)
+        other.stop()
+
+    def test_a_clone_that_continues_the_changes(self):
+        sender = self.begin()
+        self.run_clone(self.clone(self.daemon))
+        self.put_and_send(sender, "b")
+        self.assertEqual(self.lines(), [b"ab", b"ax"])
+        self.tool("drill", code=2)
+        self.assertEqual(run_varve("http://127.0.0.1:1", "backup", "ls", self.bucket).returncode, 7)
+
+    def test_a_clone_that_begins_after_a_gap(self):
+        sender = self.begin()
+        clone = self.clone(self.daemon)
+        self.put_and_send(sender, "b")
+        self.run_clone(clone)
+        self.put_and_send(sender, "c")
+        self.assertEqual(self.lines(), [b"abc", b"ax"])
+
+    def test_an_idle_server_notices_that_the_bucket_is_ahead(self):
+        self.begin().stop()
+        sender = self.send([self.daemon], "--every=1s")
+        self.wait_fresh(sender)
+        self.send([self.clone(self.daemon)])
+        sender.until(lambda: "Stop the clone" in sender.log())
+        noticed, count = time.time(), sender.log().count("Stop the clone")
+        sender.until(lambda: sender.log().count("Stop the clone") >= count + 2)
+        self.assertLessEqual(self.reported_at(), noticed + 1)
+        self.assertEqual(self.lines(), [b"a", b"a"])
+
+    def test_lines_with_the_same_revisions_are_not_mixed(self):
+        self.begin().stop()
+        self.daemon.stop()
+        clone = self.clone(self.daemon)
+        sender = self.send([self.daemon.start()])
+        self.wait_fresh(sender)
+        self.run_clone(clone)
+        of_clone = self.objects("changes")[-1]
+        self.assertEqual([self.put_and_send(sender, key) for key in "bc"], [2, 3])
+
+        line = re.findall(r"the line (\S+)", self.refused(code=2))[-1]
+        self.assertIn(of_clone.name, self.refused("--history", line, code=3))
+        of_clone.unlink()
+        self.assertEqual(self.restored(), export(self.daemon))
+
+
+class Listing(ServerCase):
+    def test_a_swapped_disk_is_brought_up_to_date_without_a_write(self):
+        sender = self.send_until(self.put("a"))
+        self.put_and_send(sender, "b")
+        shutil.copytree(self.folder, self.dir / "second")
+        self.put_and_send(sender, "c")
+        self.folder.rename(self.dir / "first")
+        (self.dir / "second").rename(self.folder)
+        self.wait_fresh(sender)
+        self.assertEqual(self.restored(), export(self.daemon))
+
+    def test_archived_objects_are_sent_again_and_can_be_retrieved(self):
+        rule = self.serve_with_lifecycle()
+        self.send_until(self.put_table("a")).stop()
+        rule.archived = {key for key in rule.keys if "/files/" in key}
+        self.assertIn("restore-object", self.refused())
+        rule.is_retrieved = True
+        self.assertEqual(self.restored(), export(self.daemon))
+
+        rule.is_retrieved = False
+        sender = self.send([self.daemon])
+        self.wait_fresh(sender)
+        self.assertIn("lifecycle rule", sender.log())
+        self.assertEqual(self.restored(), export(self.daemon))
+
+    def test_the_last_changes_vanish_while_bases_fail(self):
+        sender = self.send_until(self.put("a"), "--every=2s")
+        os.rename(self.daemon.backup_dir, self.dir / "gone")
+        sender.until(lambda: "not up to date" in sender.log())
+        failed = time.monotonic()
+        self.put_and_send(sender, "b")
+        self.objects("changes")[-1].unlink()
+        sender.until(lambda: "the backup is not current" in sender.log())
+
+        # The attempts come after 1, 5 and 21 seconds.
+        sender.until(lambda: time.monotonic() > failed + 5)
+        attempts = len(re.findall("not up to date|not current", sender.log()))
+        self.assertLessEqual(4 ** (attempts - 2), 2 * (time.monotonic() - failed), sender.log())
+
+
+class Restores(ServerCase):
+    def salvaged(self, code):
+        store = self.dir / ("salvaged-%d" % len(os.listdir(self.dir)))
+        message = self.tool("restore", store, "--salvage", "--above", 2 ** 50, code=code)
+        self.assertEqual(tool("verify", store).returncode, 0)
+        content = export(store)
+        written = json.loads(run_varve(str(store), "put", "new", "v", "--json").stdout)
+        self.assertGreater(written["revision"], 2 ** 50)
+        self.assertLessEqual(content.items(), export(self.daemon).items())
+        return b"".join(content), message
+
+    def test_a_salvage_gives_what_is_intact_and_names_the_rest(self):
+        self.put("a", random.Random(1).randbytes(100000))
+        sender = self.send_until(self.put_table("b"))
+        for key in "cde":
+            self.put_and_send(sender, key)
+        sender.stop()
+        self.assertEqual(self.salvaged(0)[0], b"abcde")
+
+        # A bad bit in CURRENT, or in the header of an empty WAL, loses nothing.
+        current, manifest, *logs, table = sorted(self.objects("files"), key=os.path.getsize)
+        for path in (current, manifest, *logs, table):
+            whole = path.read_bytes()
+            at = 50000 if path == table else 20
+            path.write_bytes(whole[:at] + bytes([whole[at] ^ 1]) + whole[at + 1:])
+            self.assertIn("--salvage", self.refused())
+            keys, message = self.salvaged(1 if path in (manifest, table) else 0)
+            self.assertEqual(keys, b"bcde" if path == table else b"abcde")
+            self.assertIn(path.name, message)
+            path.write_bytes(whole)
+
+        table.unlink()
+        middle = self.objects("changes")[-2]
+        for damage in (lambda: middle.write_bytes(middle.read_bytes()[:-1]), middle.unlink):
+            damage()
+            keys, message = self.salvaged(1)
+            self.assertEqual(keys, b"ce")
+            self.assertRegex(message, r'(?s)\.sst.*"a".*"b".*LOST: the revisions 4 to 4.*WITH LOSS')
+
+    def test_an_outage_throws_nothing_away(self):
+        s3 = self.serve(FolderAsS3(self.dir))
+        self.send_until(self.put_table("a")).stop()
+        statuses = [503, 500, 429, 503, 503]
+        s3.hook = lambda method, key: statuses.pop() if statuses and "/files/" in key else None
+        self.assertRegex(self.tool("drill"), r"trying again for \d\d\d seconds")
+
+    def test_times_ago(self):
+        self.send_until(self.put("a")).stop()
+        self.tool("drill", "--max-age=1h")
+        self.assertIn("Are backups still made?", self.tool("drill", "--max-age=1ms", code=1))
+        self.assertEqual(list(self.restored("--until=1ms")), [b"a"])
+        self.assertIn("oldest state", self.refused("--until=1h30m", code=3))
+
+
+class Credentials(ServerCase):
+    def setUp(self):
+        super().setUp()
+        self.rule = self.serve_with_lifecycle()
+        self.env |= dict.fromkeys([*KEYS, "AWS_CONFIG_FILE", "AWS_SHARED_CREDENTIALS_FILE"])
+        self.env |= {"HOME": str(self.dir), "AWS_PROFILE": "shop"}
+        (self.dir / ".aws").mkdir()
+
+    def write(self, name, text):
+        (self.dir / "new").write_text(text)
+        (self.dir / "new").rename(self.dir / ".aws" / name)
+
+    def print_keys(self, **more):
+        self.write("config", "[profile shop]\ncredential_process = cat ~/.aws/json; echo >>~/runs")
+        self.write("json", json.dumps(
+            {"Version": 1, **dict(zip(("AccessKeyId", "SecretAccessKey"), KEYS.values())), **more}))
+
+    def test_a_file_is_read_again_when_its_keys_are_refused(self):
+        def issue(token):
+            self.write("credentials", "[shop] # ours\r\n%s\naws_session_token=%s\n"
+                       "#aws_session_token = old\n[default]\naws_session_token = other\n"
+                       % ("\n".join("%s = %s" % pair for pair in KEYS.items()), token))
+            self.rule.token = token
+
+        issue("first")
+        sender = self.send_until(self.put("a"))
+        issue("long" * 500 + "==")
+        self.put_and_send(sender, "b")
+
+    def test_a_process_is_run_again_before_its_keys_expire(self):
+        self.rule.token = "t"
+        self.print_keys(SessionToken="t", Expiration=utc(int(time.time() + 2) * 1000))
+        sender = self.send_until(self.put("a"))
+        (self.dir / "runs").unlink()
+        sender.until(lambda: self.put("b") and (self.dir / "runs").exists())
+        sender.stop()
+
+        (self.dir / "runs").unlink()
+        self.print_keys(SessionToken="t", Expiration="2999-01-01T00:00:00+00:00")
+        self.tool("drill")
+        self.assertEqual((self.dir / "runs").read_text(), "\n")
+
+    def test_mistakes_are_explained(self):
+        for more, expected in (({"Version": 2}, "Version 1"), ({"Expiration": "x"}, "Expiration"),
+                               ({"SessionToken": "a\r\nHost: b"}, "control character"),
+                               ({"SessionToken": "a" * 9000}, "too long")):
+            self.print_keys(**more)
+            self.assertIn(expected, self.tool("drill", code=3))
+        for line, expected in (("credential_process = false", "exit status"),
+                               ("credential_process = yes", "Message too"),
+                               ("role_arn = r", "export-credentials"), ("", "the profile shop")):
+            self.write("config", "[profile shop]\n" + line)
+            self.assertIn(expected, self.tool("drill", code=3))
