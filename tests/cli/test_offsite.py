@@ -14,7 +14,7 @@ import time
 import pytest
 
 import harness
-from buckets import FolderAsS3, ServerCase, age_files, export, url_of, utc
+from buckets import FolderAsS3, ServerCase, age_files, export, launcher_of, url_of, utc
 from cluster import PATIENT, open_site, shard, start_groups, varve
 from nemesis import fault_switches
 from programs import run_varve
@@ -627,15 +627,24 @@ class Shards(ServerCase):
         for key in keys:
             varve(groups["east"], "put", key, "w")
 
-        content = {}
+        content, revisions = {}, {}
         for name, node in groups.items():
             self.bucket = self.dir / name
-            revision = node.request("GET", "/stats").json()["store"]["revision"]
+            revision = revisions[name] = node.request("GET", "/stats").json()["store"]["revision"]
             senders[name].until(lambda: self.has(revision))
             part = self.restored()
             self.assertTrue(0 < len(part) < len(keys))
             self.assertFalse(content.keys() & part.keys())
             content |= part
+        self.assertEqual(content, export(groups["east"]))
+
+        # So an undo needs a run for each group, and says so.
+        varve(groups["east"], "del", "--prefix", "k", "--yes")
+        for name, revision in revisions.items():
+            done = run_varve(url_of(groups["east"]), "backup", "undo", self.dir / name, "k", "-y",
+                             "--until=%d" % revision, "--group", name,
+                             launcher=launcher_of(groups["east"]))
+            self.assertRegex(done.stderr, b"(?s)only one group.*\n0 new")
         self.assertEqual(content, export(groups["east"]))
 
         # The copy of one group does not count for another.

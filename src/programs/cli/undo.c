@@ -12,6 +12,7 @@
 #include "base/escape.h"
 #include "base/minmax.h"
 #include "base/slice.h"
+#include "format/replica.h"
 #include "offsite/storage/utc.h"
 #include "os/env.h"
 #include "programs/cli/output.h"
@@ -241,6 +242,19 @@ static enum varve_status summary_print(const struct undo *undo, bool is_complete
     return output_tree(tree);
 }
 
+/* Creates a file without a name, beside the temporary store. NULL: errno says why. */
+static FILE *plan_open(const char *store_path)
+{
+    char path[FILENAME_BYTES_MAX + sizeof "/plan"];
+    snprintf(path, sizeof path, "%s/plan", store_path);
+    FILE *file = fopen(path, "w+xe");
+    if (file != NULL && unlink(path) != 0) {
+        (void)fclose(file);
+        return NULL;
+    }
+    return file;
+}
+
 /* Does all the work that needs the temporary store. */
 static enum cli_exit undo_from(struct undo *undo, const char *path)
 {
@@ -249,11 +263,16 @@ static enum cli_exit undo_from(struct undo *undo, const char *path)
     if (varve_open(path, NULL, &db, &error) != VARVE_OK)
         return cli_fail_error(&error);
 
+    /* The metadata of a store is its map of slots. */
+    if (varve_metadata_revision(db) != 0)
+        (void)cli_fail(CLI_OK, "warning: this bucket holds only one group of a sharded store; run "
+                               "undo for the bucket of each group, with --group");
+
     uint8_t end[VARVE_KEY_BYTES_MAX];
     const struct varve_iterator_options options = {.start = undo->range.prefix,
                                                    .end = slice_prefix_end(undo->range.prefix, end),
                                                    .fill_cache = true};
-    undo->plan = tmpfile();
+    undo->plan = plan_open(path);
     const enum varve_status status =
         undo->plan != NULL ? varve_iterator_new(db, &options, &undo->old) : status_of_errno(errno);
 
