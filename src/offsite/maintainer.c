@@ -232,7 +232,11 @@ static uint64_t round_pause_ms(struct maintainer *maintainer, enum varve_status 
     const bool may_wait = maintainer->is_restorable || status == VARVE_CONFLICT;
     maintainer->failure_pause_ms = min_u64(max_u64(4 * maintainer->failure_pause_ms, PAUSE_MS_MIN),
                                            may_wait ? HOUR_MS : JOB_LISTING_PAUSE_MS_MAX);
-    return maintainer->failure_pause_ms;
+
+    /* Two commands that make a base at the same time both fail, so they must not retry in step. */
+    uint64_t random = 0;
+    (void)!env_random(env_posix(), &random, sizeof random); /* without it, there is no jitter */
+    return maintainer->failure_pause_ms - random % (maintainer->failure_pause_ms / 4);
 }
 
 void maintainer_run(struct job *job, struct varve_client *client, struct bucket *bucket)

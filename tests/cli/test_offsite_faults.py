@@ -105,7 +105,7 @@ class Listing(ServerCase):
         self.objects("changes")[-1].unlink()
         sender.until(lambda: "the backup is not current" in sender.log())
 
-        # The attempts come after 1, 5 and 21 seconds.
+        # The attempts come after about 1, 5 and 21 seconds.
         sender.until(lambda: time.monotonic() > failed + 5)
         attempts = len(re.findall("not up to date|not current", sender.log()))
         self.assertLessEqual(4 ** (attempts - 2), 2 * (time.monotonic() - failed), sender.log())

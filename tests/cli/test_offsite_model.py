@@ -194,8 +194,8 @@ class ModelCase(BucketCase):
         for sender in senders:
             sender.start()
 
-    def run_faults(self, daemons, senders, fail_server):
-        """Returns the moments, once the bucket has the last of them."""
+    def run_faults(self, daemons, senders, fail_server, is_enough=lambda: True):
+        """Writes until `is_enough`. Returns the moments, once the bucket has the last of them."""
         senders[0].until(lambda: self.has(0))
         writer = Writer(daemons)
         writer.start()
@@ -206,7 +206,7 @@ class ModelCase(BucketCase):
             for fault in self.random.sample(faults, len(faults)):
                 self.let_write(writer, senders)
                 fault()
-        self.let_write(writer, senders)
+        harness.until(lambda: self.let_write(writer, senders) or is_enough(), senders[0].log)
         writer.finish()
 
         def has_all():
@@ -256,7 +256,8 @@ class Pruning(ModelCase):
         daemon, crash = self.single_node()
         keep_ms = 250 * RESTORES + 1000
         senders = [self.send([daemon], "--every=1s", "--keep=%dms" % keep_ms) for _ in range(2)]
-        moments = self.run_faults([daemon], senders, crash)
+        moments = self.run_faults([daemon], senders, crash,  # until the first base is pruned
+                                  lambda: not any(self.folder.glob("*/base/%016d-*" % 0)))
 
         newest_ms = max(int(path.stem.split("-")[1]) for path in self.folder.glob("*/base/*.zst"))
         self.compare(moments, [moment for moment in moments if moment[1] >= newest_ms - keep_ms]
