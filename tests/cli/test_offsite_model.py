@@ -296,21 +296,27 @@ class Freshness(ModelCase):
         self.model, self.checks, self.sender = {}, 0, None
 
     def begin(self):
-        """Backs up to a new place. A folder's command has the server's clock."""
+        """Backs up to a new place."""
         self.bucket = "%s%d" % (str(self.bucket).rstrip("0123456789"), self.checks)
+        self.restart("--every=1s")
+
+    def restart(self, every):
+        """The command for a folder has the server's clock."""
+        if self.sender:
+            self.sender.stop()
         right = self.env
         if not self.bucket.startswith("s3:"):
             self.env = right | self.daemon.env
-        self.sender = self.send([self.daemon], "--every=1s")
+        self.sender = self.send([self.daemon], every)
         self.env = right
         self.check()
 
-    def write(self):
-        for _ in range(self.random.randrange(4)):  # at times the server stays idle
+    def write(self, surely=False):
+        for _ in range(self.random.randrange(surely, 4)):  # at times the server stays idle
             key, value = "k%d" % self.random.randrange(20), self.random.randbytes(5000)
             self.assertLess(self.daemon.request("PUT", "/raw/" + key, value).status, 300)
             self.model[key.encode()] = value
-        if self.random.random() < 0.5:
+        if surely or self.random.random() < 0.5:
             self.daemon.request("POST", "/admin/flush?wait=true")
 
     def is_fresh(self, since):
@@ -349,7 +355,6 @@ class Freshness(ModelCase):
         harness.until(lambda: time.time() > noticed + 3)  # reports come every second
         self.assertFalse(self.is_fresh(noticed + 1), self.sender.log())
         self.assertIn("choose one of these lines", self.refused(code=2))
-        self.sender.stop()
         self.begin()
 
     def run_rounds(self, *faults):
@@ -366,14 +371,18 @@ class Freshness(ModelCase):
 
     def test_in_a_folder(self):
         def swap_disk():
-            """The other disk has an earlier state."""
+            """The other disk has an earlier state. No base is due that would hide that."""
+            self.restart("--every=24h")
             harness.pause(self.sender.process)
             other = shutil.copytree(self.bucket, self.dir / "other")
             self.sender.process.send_signal(signal.SIGCONT)
-            self.write()
+            self.write(surely=True)
             self.check()
             os.rename(self.bucket, self.dir / ("removed%d" % self.checks))
             os.rename(other, self.bucket)
+            self.write()
+            self.check()
+            self.restart("--every=1s")
 
         self.bucket = self.dir / "disk"
         self.run_rounds(swap_disk)
@@ -383,7 +392,11 @@ class Freshness(ModelCase):
         rule = self.serve(Lifecycle(port))
 
         def apply_rule(keys):
-            keys.update(key for key in list(rule.keys) if self.random.random() < 0.7)
+            """It takes all files, which later bases would use again, and some other objects."""
+            self.write(surely=True)
+            self.wait_for_log("is complete", 2)
+            luck = random.Random(self.random.random())  # the number of objects varies
+            keys.update(key for key in list(rule.keys) if "/files/" in key or luck.random() < 0.5)
             self.wait_for_log("making ", 2)  # the first may follow an earlier listing
 
         self.run_rounds(lambda: apply_rule(rule.archived), lambda: apply_rule(rule.expired))
