@@ -5,7 +5,7 @@ _varve_tool() {
     if [ "$COMP_CWORD" = 1 ]; then
         words=$(varve-tool --help | awk '/^  [a-z]/ { print $1 }')
     elif [[ $COMP_CWORD = 2 && ${COMP_WORDS[1]} = cluster ]]; then
-        words="init join leave secret ca token"
+        words="init join leave position secret ca token"
     elif [[ $2 = -* ]]; then
         words=$(varve-tool --help | grep -F "  ${COMP_WORDS[1]} " | grep -o -e '--[a-z-]*')
     fi

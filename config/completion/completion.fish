@@ -9,7 +9,7 @@ if test $program = varve-tool
         end
     end
     complete -c varve-tool -n 'test (commandline -opc)[-1] = cluster' -f \
-        -a "init join leave secret ca token"
+        -a "init join leave position secret ca token"
 else
     for option in ($program --help | string match -r '(?<=^  --)[a-z0-9-]+')
         complete -c $program -l $option

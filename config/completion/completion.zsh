@@ -5,7 +5,7 @@ if [[ $service != varve-tool ]]; then
 elif ((CURRENT == 2)); then
     compadd -- $(varve-tool --help | awk '/^  [a-z]/ { print $1 }')
 elif ((CURRENT == 3)) && [[ $words[2] = cluster ]]; then
-    compadd init join leave secret ca token
+    compadd init join leave position secret ca token
 elif [[ $PREFIX = -* ]]; then
     compadd -- $(varve-tool --help | grep -F "  $words[2] " | grep -o -e '--[a-z-]*')
 else

@@ -19,9 +19,16 @@ These actions need root. They write the cluster's secret and a drop-in for *varv
 it, and wait until the node is ready. Each can be run again. _cluster.md_ is the guide, and
 *varve-tool cluster --help* lists the options.
 
+Without systemd, stop *varved*, and run *init --again*, *join* or *leave* as its user and with its
+settings: *--config* _FILE_, or its variables, which must include *VARVE_DATA_DIR*. They then only
+prepare the data for its next start. _cluster.md_ has examples.
+
 *cluster init* [*--again* [*--from* _BACKUP_]]
 	Create a cluster from this machine's *varved* and its data, and print the secret. With *--again*,
 	replace the current cluster. Use that after the loss of most machines, or for a restore.
+	Unless it restores, it asks the other machines, also at the new addresses in *--hosts*. It
+	refuses if one has a newer store, and asks you if one does not respond. *--accept-data-loss*
+	overrides both.
 
 *cluster join* [*--again*] _HOST_
 	Add this machine to the cluster of _HOST_. The secret is read from the terminal, standard input or
@@ -29,6 +36,10 @@ it, and wait until the node is ready. Each can be run again. _cluster.md_ is the
 
 *cluster leave*
 	Make this machine a single server again. The secret stays as _cluster.secret.old_.
+
+*cluster position* _STORE_
+	Print the revision and the history of a stopped store. Of the stores with one history, that
+	with the highest revision is the newest.
 
 *cluster secret*, *cluster ca* [_FILE_], *cluster token* [_FILE_]
 	*secret* prints a new secret, *ca* the CA certificate for clients, and *token* the first
@@ -38,7 +49,7 @@ it, and wait until the node is ready. Each can be run again. _cluster.md_ is the
 
 The store of a node opens only with its cluster's settings. *cluster leave* _STORE_ turns it into a
 plain store, which a single *varved* can serve, or from which you can create a new cluster. It has
-only the writes that this node had applied, so choose the node that is furthest ahead.
+only the writes that this node had applied, so choose the newest by *cluster position*.
 
 The store gets a new history id, skips some revisions, and cannot return to its cluster. The same
 happens with *restore*, and with a *repair* that changes anything. *backup*, *verify*, *check* and

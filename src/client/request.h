@@ -63,11 +63,12 @@ struct varve_client {
         const char *scope; /* as CURLOPT_AWS_SIGV4 takes it */
         const char *key_id, *secret;
     } signing;
-    bool is_direct;          /* ignores http_proxy and the like, as always for loopback */
-    struct buf target, body; /* path with query, and body of the request */
-    struct buf header_lines; /* of the response, each with a NUL at its end */
-    struct buf response;     /* body of the response; results borrow from it */
-    struct buf bytes;        /* decoded values; results borrow from it */
+    bool is_direct;                /* ignores http_proxy and the like, as always for loopback */
+    struct curl_slist *connect_to; /* borrowed; for CURLOPT_CONNECT_TO, or NULL */
+    struct buf target, body;       /* path with query, and body of the request */
+    struct buf header_lines;       /* of the response, each with a NUL at its end */
+    struct buf response;           /* body of the response; results borrow from it */
+    struct buf bytes;              /* decoded values; results borrow from it */
     struct varve_client_failure failure;
 };
 

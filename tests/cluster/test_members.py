@@ -12,64 +12,15 @@ import signal
 import ssl
 import struct
 import threading
-import unittest
 
 import pytest
 
 from cluster import cluster_tool, new_secret, open_site, varve, write_secret
-from harness import WITH_ETCD, ProtocolError, free_port, require_built, run_varved, until
+from harness import WITH_ETCD, free_port, require_built, run_varved, until
+from membership import EXIT_SETTINGS, SHORT, MembersCase, get, members, problem, put, view
 from nemesis import ALWAYS
-from workload import served
 
-EXIT_SETTINGS = 2
 ACTIVATE, NOSPACE = 1, 1  # as in etcd.proto
-# The waits for a namesake and for a dead learner are multiples of this timeout.
-SHORT = {"cluster_timeout_ms": "1s"}
-
-
-def view(node):
-    """{} while it does not listen."""
-    with contextlib.suppress(OSError, ProtocolError):
-        return node.request("GET", "/cluster").json()
-    return {}
-
-
-def members(node):
-    return {one["name"]: one for one in view(node).get("etcd", {}).get("members", [])}
-
-
-def problem(node):
-    return view(node).get("etcd", {}).get("problem", "")
-
-
-def put(node, key, value=b"value"):
-    until(lambda: served(node, "PUT", "/raw/" + key, value), node.log_tail)
-
-
-def get(node, key):
-    return until(lambda: served(node, "GET", "/raw/" + key), node.log_tail).body
-
-
-class MembersCase(unittest.TestCase):
-    def make_group(self, nodes, **settings):
-        site = open_site(self)
-        self.group = site.group("n", nodes, **settings)
-        return self.group
-
-    def await_can_lose(self, node, count):
-        node.until(lambda: (seen := view(node)).get("state") == "ready" and
-                   seen["can_lose"] == count, "it can lose %d" % count)
-
-    def assert_exits(self, machine, text):
-        machine.node.until(lambda: not machine.node.alive(), "it exits")
-        self.assertEqual(machine.node.process.returncode, EXIT_SETTINGS, machine.node.log_tail())
-        self.assertIn(text, machine.node.log_tail())
-        self.assertIsNone(machine.member.find())
-
-    def remove(self, asked, name):
-        asked.until(lambda: asked.request("DELETE", "/admin/cluster/nodes/" + name).status
-                    in (204, 404))
-        self.assertNotIn(name, members(asked))
 
 
 @pytest.mark.concurrent

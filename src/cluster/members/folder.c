@@ -86,6 +86,7 @@ static bool decode(const json_t *root, struct membership *ret_membership)
 
     ret_membership->own_id = tree_id_at(root, "member_id");
     ret_membership->is_founder = json_is_true(json_object_get(root, "is_founder"));
+    ret_membership->must_create = json_is_true(json_object_get(root, "must_create"));
     list->cluster_id = tree_id_at(root, "cluster_id");
     for (; list->count < json_array_size(members); list->count++) {
         const json_t *from = json_array_get(members, list->count);
@@ -110,8 +111,7 @@ enum varve_status folder_read(const struct folder *folder, struct membership *re
     if (status == VARVE_OK) {
         json_t *root = json_loadb((const char *)text.data, text.size, 0, NULL);
         if (!decode(root, ret_membership))
-            status = error_set(ret_error, VARVE_INVALID, path, STATUS_NO_OFFSET,
-                               "is damaged; delete it, and the node asks its etcd again");
+            status = error_set(ret_error, VARVE_CORRUPT, path, STATUS_NO_OFFSET, "is damaged");
         json_decref(root);
     }
     buf_deinit(&text);
@@ -139,8 +139,9 @@ static json_t *encode(const struct membership *membership)
             return NULL;
         }
     }
-    return json_pack("{s:o, s:o, s:b, s:o}", "cluster_id", encode_id(list->cluster_id), "member_id",
-                     encode_id(membership->own_id), "is_founder", membership->is_founder, "members",
+    return json_pack("{s:o, s:o, s:b, s:b, s:o}", "cluster_id", encode_id(list->cluster_id),
+                     "member_id", encode_id(membership->own_id), "is_founder",
+                     membership->is_founder, "must_create", membership->must_create, "members",
                      members);
 }
 
@@ -170,19 +171,37 @@ static int remove_entry(const char *path, const struct stat *info, int type, str
     return remove(path);
 }
 
+enum varve_status folder_discard_data(const struct folder *folder, struct varve_error *ret_error)
+{
+    if (nftw(folder->data_path, remove_entry, WALK_FDS, FTW_DEPTH | FTW_PHYS) != 0 &&
+        errno != ENOENT)
+        return fail(folder->data_path, "remove it", ret_error);
+    return VARVE_OK;
+}
+
+enum varve_status folder_put_data_aside(const struct folder *folder, struct varve_error *ret_error)
+{
+    char name[32];
+    struct stat info;
+    unsigned number = 1;
+    do
+        snprintf(name, sizeof name, "data.old-%u", number++);
+    while (fstatat(folder->fd, name, &info, AT_SYMLINK_NOFOLLOW) == 0);
+
+    if (renameat(folder->fd, "data", folder->fd, name) != 0)
+        return errno == ENOENT ? VARVE_OK : fail(folder->data_path, "put it aside", ret_error);
+    return fsync(folder->fd) == 0 ? VARVE_OK : fail(folder->path, "sync it", ret_error);
+}
+
 enum varve_status folder_clear(const struct folder *folder, struct varve_error *ret_error)
 {
-    char old[PATH_MAX], file[PATH_MAX];
-    path_of(folder, "data.old", old);
+    char file[PATH_MAX];
     path_of(folder, MEMBERS_FILE, file);
 
     /* The data goes first. A membership without data counts for nothing, so a crash is harmless. */
-    if (access(folder->data_path, F_OK) == 0) {
-        if (nftw(old, remove_entry, WALK_FDS, FTW_DEPTH | FTW_PHYS) != 0 && errno != ENOENT)
-            return fail(old, "remove it", ret_error);
-        if (rename(folder->data_path, old) != 0 || fsync(folder->fd) != 0)
-            return fail(folder->data_path, "put it aside", ret_error);
-    }
+    const enum varve_status status = folder_put_data_aside(folder, ret_error);
+    if (status != VARVE_OK)
+        return status;
     if ((unlink(file) != 0 && errno != ENOENT) || fsync(folder->fd) != 0)
         return fail(file, "remove it", ret_error);
     return VARVE_OK;

@@ -3,7 +3,7 @@
  * name with "-etcd" appended:
  *
  *   data/          etcd's own files
- *   data.old/      those of the membership before, if there was one
+ *   data.old-N/    those of earlier memberships; only the operator deletes them
  *   members.json   what the node remembers of its membership
  *
  * For one thread at a time. Failures are those of the file system, and set `ret_error`.
@@ -23,6 +23,7 @@ struct folder {
 struct membership {
     uint64_t own_id;         /* 0: not known yet */
     bool is_founder;         /* this node's store begins the cluster */
+    bool must_create;        /* `init --again` has asked the next start to create a cluster */
     struct member_list list; /* the last one; its cluster id is 0 if there was none yet */
 };
 
@@ -35,7 +36,7 @@ void folder_close(struct folder *folder);
 /* True once etcd has written its identity there. Also true if that cannot be found out. */
 bool folder_has_data(const struct folder *folder);
 
-/* Without a file, the membership is zeroed. VARVE_INVALID: the file is malformed. */
+/* Without a file, the membership is zeroed. So it is after VARVE_CORRUPT: the file is malformed. */
 MUST_CHECK enum varve_status folder_read(const struct folder *folder,
                                          struct membership *ret_membership,
                                          struct varve_error *ret_error);
@@ -44,7 +45,15 @@ MUST_CHECK enum varve_status folder_write(const struct folder *folder,
                                           const struct membership *membership,
                                           struct varve_error *ret_error);
 
-/* Puts etcd's data aside, and forgets the membership. The folder is open, and etcd has ended. */
+/* For the following ones, the folder is open and etcd has exited. No data is no failure. */
+
+/* Renames etcd's data to the first name data.old-N that is free. */
+MUST_CHECK enum varve_status folder_put_data_aside(const struct folder *folder,
+                                                   struct varve_error *ret_error);
+/* Deletes etcd's data. That is only for a learner, on whose data no write has ever depended. */
+MUST_CHECK enum varve_status folder_discard_data(const struct folder *folder,
+                                                 struct varve_error *ret_error);
+/* Puts etcd's data aside, and forgets the membership. */
 MUST_CHECK enum varve_status folder_clear(const struct folder *folder,
                                           struct varve_error *ret_error);
 

@@ -117,9 +117,9 @@ static enum varve_status read_view(struct varve_client *client, json_t **ret_vie
     return request_fail(client, VARVE_CORRUPT, "unexpected response; is this server varved?");
 }
 
-enum varve_status host_ask(const struct cluster_options *options, const struct host *host,
-                           const atomic_bool *stop_requested, struct host_answer *ret_answer,
-                           struct varve_error *ret_error)
+static enum varve_status ask(const struct cluster_options *options, const struct host *host,
+                             struct curl_slist *connect_to, const atomic_bool *stop_requested,
+                             struct host_answer *ret_answer, struct varve_error *ret_error)
 {
     /* All nodes of a cluster speak TLS, or none does. */
     char url[CLUSTER_URL_BYTES];
@@ -138,6 +138,7 @@ enum varve_status host_ask(const struct cluster_options *options, const struct h
         return status;
 
     client->is_direct = true;
+    client->connect_to = connect_to;
     client->stop_requested = stop_requested;
     status = read_view(client, &ret_answer->view);
     if (status != VARVE_OK)
@@ -148,6 +149,23 @@ enum varve_status host_ask(const struct cluster_options *options, const struct h
     ret_answer->cluster_id = tree_id_at(etcd, "cluster_id");
     ret_answer->member_id = tree_id_at(etcd, "member_id");
     return status;
+}
+
+enum varve_status host_ask(const struct cluster_options *options, const struct host *host,
+                           const atomic_bool *stop_requested, struct host_answer *ret_answer,
+                           struct varve_error *ret_error)
+{
+    return ask(options, host, NULL, stop_requested, ret_answer, ret_error);
+}
+
+enum varve_status host_ask_moved(const struct cluster_options *options, const struct host *host,
+                                 struct host_answer *ret_answer)
+{
+    char rule[CLUSTER_URL_BYTES];
+    snprintf(rule, sizeof rule, "::%s:%u", host->name, host->port);
+    struct curl_slist connect_to = {.data = rule};
+    const struct host any = {"localhost", host->port};
+    return ask(options, &any, &connect_to, NULL, ret_answer, NULL);
 }
 
 bool host_error_is_distrust(const char *text)

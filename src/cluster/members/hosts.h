@@ -53,6 +53,12 @@ MUST_CHECK enum varve_status host_ask(const struct cluster_options *options,
                                       struct host_answer *ret_answer,
                                       struct varve_error *ret_error);
 
+/* The same for a machine whose settings, and so its certificate, still have an earlier address.
+ * This accepts the certificate of any node, by the name localhost that they all have. */
+MUST_CHECK enum varve_status host_ask_moved(const struct cluster_options *options,
+                                            const struct host *host,
+                                            struct host_answer *ret_answer);
+
 /* True if the text of a failed request or call says that a certificate was refused. */
 bool host_error_is_distrust(const char *text);
 

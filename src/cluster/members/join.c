@@ -365,7 +365,10 @@ static void become_member(struct members *members)
     const uint64_t history = members->mu.history;
     const bool bootstrap = members->mu.bootstrap;
     mutex_unlock(&members->mu.lock);
-    if (bootstrap) {
+
+    /* The wish of `init --again` is void if the store has been exchanged for a replica since. */
+    const bool has_own_store = store == STORE_PLAIN || store == STORE_EMPTY;
+    if (bootstrap || (members->membership.must_create && has_own_store)) {
         found_cluster(members);
         return;
     }
@@ -466,7 +469,7 @@ static void note_removal(struct members *members, const struct contact *source)
     /* A learner that took too long begins again. */
     struct varve_error error = {0};
     child_stop(&members->child);
-    if (folder_clear(&members->folder, &error) != VARVE_OK)
+    if (folder_discard_data(&members->folder, &error) != VARVE_OK)
         wait_for(members, waits_for_child, "%s: %s", error.path, error.text);
 }
 

@@ -131,6 +131,11 @@ static enum varve_status prepare_child(struct members *members, struct varve_err
         status = folder_open(&members->folder, ret_error);
     if (status == VARVE_OK)
         status = folder_read(&members->folder, membership, ret_error);
+    if (status == VARVE_CORRUPT) {
+        log_write(&options->log, VARVE_LOG_WARNING,
+                  "%s is damaged, so this node asks its etcd again", ret_error->path);
+        status = VARVE_OK;
+    }
     if (status != VARVE_OK || !folder_has_data(&members->folder))
         return status;
 
@@ -333,7 +338,7 @@ static enum varve_status check_self_locked(struct members *members, struct varve
     if (members->mu.store == STORE_REPLICA)
         return REFUSE(ret_error, VARVE_CONFLICT,
                       "this store belongs to an earlier cluster; stop varved, and run `varve-tool "
-                      "cluster leave` first");
+                      "cluster init --again`");
     return VARVE_OK;
 }
 

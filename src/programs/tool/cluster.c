@@ -5,6 +5,7 @@
 #include "programs/common/print_line.h"
 #include "programs/tool/join.h"
 #include "programs/tool/machine.h"
+#include "programs/tool/recovery.h"
 
 static const struct flag flags[CLUSTER_FLAG_COUNT] = {
     [CLUSTER_FLAG_NAME] = {"name", FLAG_TEXT, "NAME",
@@ -21,6 +22,13 @@ static const struct flag flags[CLUSTER_FLAG_COUNT] = {
                           "join: do not ask before earlier data is put aside", .letter = 'y'},
     [CLUSTER_FLAG_CLUSTER] = {"cluster", FLAG_TEXT, "NAME",
                               "init: the cluster's name; by default varve"},
+    [CLUSTER_FLAG_CONFIG] = {"config", FLAG_TEXT, "FILE",
+                             "without systemd: the settings of the stopped varved"},
+    [CLUSTER_FLAG_HOSTS] = {"hosts", FLAG_TEXT, "HOST,...",
+                            "init --again: new addresses of the other machines"},
+    [CLUSTER_FLAG_ACCEPT_DATA_LOSS] =
+        {"accept_data_loss", FLAG_SWITCH, NULL,
+         "init --again: continue even if this store is not the newest"},
     [CLUSTER_FLAG_FROM] = {"from", FLAG_TEXT, "BACKUP",
                            "init --again: restore this backup or bucket"},
     [CLUSTER_FLAG_UNTIL] = {"until", FLAG_TEXT, "WHEN", "with --from, as for restore"},
@@ -46,7 +54,7 @@ static enum varve_status load_secret(const char *path, struct secret *ret_secret
     if (path != NULL)
         return secret_load(path, ret_secret, ret_error);
 
-    enum varve_status status = machine_read(&machine, ret_error);
+    enum varve_status status = machine_read(&machine, NULL, ret_error);
     if (status == VARVE_OK)
         status = secret_load(machine.secret_path, ret_secret, ret_error);
     machine_deinit(&machine);
@@ -99,11 +107,27 @@ static int run_leave(const char *path, const struct flag_value *values)
     if (status != VARVE_OK)
         return tool_fail("cannot leave the cluster", status, &error);
     print_line(stdout, "%s has left its cluster, and begins a new history when it is opened", path);
+    print_line(stdout, "Writes that only other nodes have applied are lost to this store.");
+    return TOOL_OK;
+}
+
+static int run_position(const char *path, const struct flag_value *values)
+{
+    struct store_position position = {0};
+    struct varve_error error = {0};
+    const enum varve_status status = recovery_read_position(path, &position, &error);
+    if (status != VARVE_OK)
+        return tool_fail("cannot read the position", status, &error);
+
+    print_line(stdout, "revision %" PRIu64 " of history %016" PRIx64 "%s", position.revision,
+               position.history, position.is_replica ? "" : ", which belongs to no cluster");
     return TOOL_OK;
 }
 
 #define WITH(flag) (1u << CLUSTER_FLAG_##flag)
-#define WITH_NODE (WITH(NAME) | WITH(ADDRESS) | WITH(SECRET_FILE) | WITH(TIMEOUT) | WITH(AGAIN))
+#define WITH_NODE                                                                                  \
+    (WITH(NAME) | WITH(ADDRESS) | WITH(SECRET_FILE) | WITH(TIMEOUT) | WITH(AGAIN) | WITH(CONFIG))
+#define WITH_RECOVERY (WITH(HOSTS) | WITH(ACCEPT_DATA_LOSS))
 #define WITH_MOMENT (WITH(UNTIL) | WITH(HISTORY) | WITH(ABOVE) | WITH(KEY_FILE))
 
 static const struct action {
@@ -112,9 +136,11 @@ static const struct action {
     unsigned flags;
     int (*run)(const char *operand, const struct flag_value *values);
 } actions[] = {
-    {"init", false, false, WITH_NODE | WITH(CLUSTER) | WITH(FROM) | WITH_MOMENT, join_run_init},
+    {"init", false, false, WITH_NODE | WITH(CLUSTER) | WITH(FROM) | WITH_MOMENT | WITH_RECOVERY,
+     join_run_init},
     {"join", true, true, WITH_NODE | WITH(YES), join_run_join},
-    {"leave", false, true, 0, run_leave},
+    {"leave", false, true, WITH(CONFIG), run_leave},
+    {"position", true, true, 0, run_position},
     {"secret", false, false, 0, run_secret},
     {"ca", false, true, 0, run_ca},
     {"token", false, true, 0, run_token},
@@ -139,6 +165,8 @@ static int run(char **operands, const struct flag_value *values)
         return tool_refuse(&tool_cluster, "an option does not belong to this action");
     if ((given & WITH(FROM)) != 0 && (given & WITH(AGAIN)) == 0)
         return tool_refuse(&tool_cluster, "--from replaces the store, so it needs --again");
+    if ((given & WITH_RECOVERY) != 0 && (given & WITH(AGAIN)) == 0)
+        return tool_refuse(&tool_cluster, "--hosts and --accept-data-loss need --again");
     if ((given & WITH_MOMENT) != 0 && (given & WITH(FROM)) == 0)
         return tool_refuse(&tool_cluster, "--until, --history, --above and --key-file need --from");
     return action->run(operands[1], values);
@@ -152,6 +180,7 @@ const struct tool_command tool_cluster = {
                "  join HOST       add this machine to the cluster of HOST\n"
                "  leave [STORE]   make this machine a single server, or a stopped node's store "
                "a plain one\n"
+               "  position STORE  print the revision of a stopped store, to find the newest\n"
                "  secret          print a new secret\n"
                "  ca [FILE]       print the CA for clients, of this machine's secret or of FILE\n"
                "  token [FILE]    print the first administrator's token, likewise\n",

@@ -1,6 +1,7 @@
 /*
  * varve-tool cluster init, join and leave. They check what they can before they change anything,
- * write the settings, restart varved, and wait. The joining itself is varved's.
+ * write the settings, restart varved, and wait. The joining itself is varved's. Without systemd
+ * they only prepare the data of a stopped varved.
  */
 #include "programs/tool/join.h"
 
@@ -9,6 +10,7 @@
 #include <netdb.h>
 #include <stdio.h>
 #include <stdlib.h>
+#include <sys/stat.h>
 #include <unistd.h>
 
 #include "client/request.h"
@@ -21,6 +23,7 @@
 #include "os/sync.h"
 #include "programs/common/print_line.h"
 #include "programs/tool/machine.h"
+#include "programs/tool/recovery.h"
 #include "service/config/tls.h"
 
 #define CLUSTER_DEFAULT "varve"
@@ -37,6 +40,7 @@ struct job {
     struct machine machine;
     struct node_settings settings;
     struct membership membership; /* zeroed if the machine has none of etcd's data */
+    struct member_list last_list; /* what it has saved, even if that data is gone */
     bool has_new_secret;
     bool has_moved_data; /* so there is no way back to the settings before */
 
@@ -163,10 +167,38 @@ static enum varve_status choose_names(struct job *job)
                      "--cluster", settings->cluster);
 }
 
+/* Without systemd the settings are the operator's, and nobody corrects the owner of a new folder.
+ */
+static enum varve_status check_without_unit(struct job *job)
+{
+    struct stat folder;
+    if (!config_is_node(&job->machine.config))
+        return REFUSE(job, "these settings are not those of a node; see cluster.md");
+    if (GIVEN(job, NAME) || GIVEN(job, ADDRESS) || GIVEN(job, CLUSTER) || GIVEN(job, SECRET_FILE))
+        return REFUSE(job, "without systemd, change node_name, peer_url, cluster and the secret in "
+                           "varved's own settings");
+    if (stat(job->machine.config.data_dir, &folder) == 0 && geteuid() == 0 && folder.st_uid != 0)
+        return REFUSE(job, "run this as the user %u, who owns the store", (unsigned)folder.st_uid);
+    return machine_stop(&job->machine, &job->error);
+}
+
+static enum varve_status read_membership(struct job *job)
+{
+    struct membership saved;
+    const enum varve_status status = folder_read(&job->machine.folder, &saved, &job->error);
+    job->last_list = saved.list;
+    if (folder_has_data(&job->machine.folder) || saved.must_create)
+        job->membership = saved;
+
+    /* As in varved, a damaged file counts as a lost one. */
+    return status == VARVE_CORRUPT ? VARVE_OK : status;
+}
+
 static enum varve_status prepare(struct job *job, bool may_generate)
 {
     const struct service_config *config = &job->machine.config;
-    enum varve_status status = machine_read(&job->machine, &job->error);
+    enum varve_status status =
+        machine_read(&job->machine, GIVEN(job, CONFIG) ? TEXT_OF(job, CONFIG) : NULL, &job->error);
     if (status != VARVE_OK)
         return status;
     if (config->etcd_endpoints[0] != '\0')
@@ -176,8 +208,10 @@ static enum varve_status prepare(struct job *job, bool may_generate)
         return REFUSE(job, "this machine has a certificate of its own (tls_cert_file); set "
                            "peer_ca_file to its CA in varved.conf, on all machines");
 
-    if (folder_has_data(&job->machine.folder))
-        status = folder_read(&job->machine.folder, &job->membership, &job->error);
+    if (!job->machine.has_unit)
+        status = check_without_unit(job);
+    if (status == VARVE_OK)
+        status = read_membership(job);
     if (status == VARVE_OK)
         status = choose_names(job);
     if (status == VARVE_OK && GIVEN(job, ADDRESS))
@@ -191,7 +225,8 @@ static enum varve_status prepare(struct job *job, bool may_generate)
     status = credentials_new(&job->settings.secret, &options, &job->credentials, &job->error);
     if (status == VARVE_OK)
         job->options = (struct cluster_options){
-            .peer_url = "https:",
+            .peer_url = job->machine.has_unit ? "https:" : config->peer_url,
+            .insecure = config->insecure,
             .peer_ca_file = job->credentials->paths[CREDENTIAL_PEER_CA],
             .peer_token_file = job->credentials->paths[CREDENTIAL_PEER_TOKEN]};
     return status;
@@ -288,13 +323,18 @@ static enum varve_status wait_until_ready(struct job *job, bool bootstrap)
 static void revert(struct job *job)
 {
     struct varve_error error = {0};
-    if (!job->has_moved_data && machine_revert(&job->machine, &error) != VARVE_OK)
+    if (job->machine.has_unit && !job->has_moved_data &&
+        machine_revert(&job->machine, &error) != VARVE_OK)
         (void)tool_fail("cannot put the settings back", error.status, &error);
 }
 
-/* Restarts varved as a node, and reverts that if varved refuses. */
+/* Restarts varved as a node, and reverts that if varved refuses. Without a unit, the operator
+ * starts it. */
 static enum varve_status start_node(struct job *job, bool bootstrap)
 {
+    if (!job->machine.has_unit)
+        return bootstrap ? machine_request_cluster(&job->machine, &job->error) : VARVE_OK;
+
     enum varve_status status = machine_configure(&job->machine, &job->settings, &job->error);
     if (status == VARVE_OK)
         status = wait_until_ready(job, bootstrap);
@@ -341,20 +381,14 @@ enum varve_status join_leave_store(const char *path, struct varve_error *ret_err
 }
 
 /* Stops varved, and makes its store one of its own. That may have happened in an earlier run. */
-static enum varve_status stop_and_leave(struct job *job, bool needs_store)
+static enum varve_status stop_and_leave(struct job *job)
 {
     const char *path = job->machine.config.data_dir;
-    enum varve_status status = machine_stop(&job->error);
+    enum varve_status status = machine_stop(&job->machine, &job->error);
     if (status != VARVE_OK)
         return status;
 
     status = join_leave_store(path, &job->error);
-    if (status == VARVE_NOT_FOUND && needs_store) {
-        revert(job);
-        return REFUSE(job, "this machine has no store, so the new cluster would be empty; run this "
-                           "on a machine that has one, or restore a backup with --from");
-    }
-
     job->has_moved_data = true;
     if (status == VARVE_INVALID || status == VARVE_NOT_FOUND)
         return machine_clear_etcd(path, &job->error);
@@ -374,47 +408,25 @@ static enum varve_status replace_store(struct job *job, const char *path)
     return VARVE_OK;
 }
 
-enum presence {
-    NODE_SILENT,
-    NODE_DISTRUSTS,  /* it runs, but the two machines do not accept each other's secrets */
-    NODE_ELSEWHERE,  /* it is in another cluster, or in none */
-    NODE_IN_CLUSTER, /* but no longer lists this machine */
-    NODE_LISTS_THIS_ONE
-};
-
-/* Asks another machine of this one's cluster. One that is silent may only be cut off, which the
- * operator has to rule out. */
-static enum presence ask_node(struct job *job, const struct host *host, const char *name)
+/* Asks another member's node. One that is silent may only be cut off, which the operator has to
+ * rule out. */
+static bool lists_this_machine(struct job *job, const struct cluster_member *member)
 {
+    struct host host;
     struct host_answer answer;
-    struct varve_error error = {0};
-    const enum varve_status status = host_ask(&job->options, host, NULL, &answer, &error);
-    if (status == VARVE_UNREACHABLE && !host_error_is_distrust(error.text)) {
+    if (member->id == job->membership.own_id || !host_of_member(member, &host))
+        return false;
+    if (host_ask(&job->options, &host, NULL, &answer, NULL) != VARVE_OK) {
         print_line(stderr,
                    "varve-tool: warning: the node %s does not respond, so this assumes "
                    "that it is off",
-                   name);
-        return NODE_SILENT;
+                   member->name);
+        return false;
     }
-    if (status != VARVE_OK)
-        return NODE_DISTRUSTS;
 
     const bool lists_it = host_answer_member_state(&answer, job->membership.own_id) != NULL;
     json_decref(answer.view);
-
-    /* Without etcd's data this machine does not know its cluster's id, so any cluster counts. */
-    const uint64_t own_id = job->membership.list.cluster_id;
-    if (answer.cluster_id == 0 || (own_id != 0 && answer.cluster_id != own_id))
-        return NODE_ELSEWHERE;
-    return lists_it ? NODE_LISTS_THIS_ONE : NODE_IN_CLUSTER;
-}
-
-static enum presence ask_member(struct job *job, const struct cluster_member *member)
-{
-    struct host host;
-    if (member->id == job->membership.own_id || !host_of_member(member, &host))
-        return NODE_ELSEWHERE;
-    return ask_node(job, &host, member->name);
+    return lists_it && answer.cluster_id == job->membership.list.cluster_id;
 }
 
 /* A member that simply vanishes may take the others' quorum along. */
@@ -422,13 +434,23 @@ static enum varve_status check_may_leave(struct job *job)
 {
     const struct member_list *list = &job->membership.list;
     for (const struct cluster_member *one = list->at; one < list->at + list->count; one++) {
-        if (ask_member(job, one) == NODE_LISTS_THIS_ONE)
+        if (lists_this_machine(job, one))
             return REFUSE(job,
                           "the node %s still counts on this one; first run `varve cluster "
                           "remove-node`, for this node or for all others",
                           one->name);
     }
     return VARVE_OK;
+}
+
+/* Without a terminal, the answer is no. */
+static bool ask_operator(const char *question)
+{
+    char line[16] = "";
+    if (!isatty(STDIN_FILENO))
+        return false;
+    fprintf(stderr, "%s [y/N] ", question);
+    return fgets(line, sizeof line, stdin) != NULL && tolower((unsigned char)line[0]) == 'y';
 }
 
 /* init */
@@ -440,6 +462,9 @@ static enum varve_status restore_store(struct job *job)
     if (status != VARVE_OK)
         return status;
 
+    print_line(stdout, "The new cluster has only what is restored, so later writes are lost. Nodes "
+                       "that do not respond must stay off until they have joined it.");
+
     /* The flags from --until on are those of restore, in its order. A cluster does not begin with
      * --salvage, which comes next there, and is unset here. */
     _Static_assert(CLUSTER_FLAG_COUNT < TOOL_FLAGS_MAX, "restore reads one more value");
@@ -449,46 +474,88 @@ static enum varve_status restore_store(struct job *job)
         return REFUSE(job, "nothing was changed");
     }
 
-    status = machine_stop(&job->error);
+    status = machine_stop(&job->machine, &job->error);
     if (status == VARVE_OK)
         status = replace_store(job, path);
     return status == VARVE_OK ? machine_clear_etcd(job->machine.config.data_dir, &job->error)
                               : status;
 }
 
-/* Two old members that run would continue as the old cluster. */
-static enum varve_status check_is_off(struct job *job, enum presence presence, const char *name)
+/* A running varved is asked and not stopped, so that a refusal changes nothing. */
+static enum varve_status read_own_position(struct job *job, struct store_position *ret_position)
 {
-    if (presence == NODE_DISTRUSTS)
-        return REFUSE(job,
-                      "the node %s is running, but it and this machine do not accept each other; "
-                      "compare their files cluster.secret",
-                      name);
-    if (presence == NODE_IN_CLUSTER || presence == NODE_LISTS_THIS_ONE)
-        return REFUSE(job,
-                      "the node %s of the present cluster is running; first run `systemctl stop "
-                      "varved` on all other machines",
-                      name);
+    enum varve_status status =
+        recovery_read_position(job->machine.config.data_dir, ret_position, &job->error);
+    if (status == VARVE_NOT_FOUND)
+        return REFUSE(job, "this machine has no store, so the new cluster would be empty; run this "
+                           "on a machine that has one, or restore a backup with --from");
+    if (status != VARVE_LOCKED)
+        return status;
+
+    /* The store of a single server is no replica. */
+    if (!config_is_node(&job->machine.config))
+        return VARVE_OK;
+
+    struct host host = local_host(job);
+    struct host_answer answer;
+    host.port = job->machine.config.listen_port;
+    status = host_ask(&job->options, &host, NULL, &answer, NULL);
+    *ret_position = recovery_position_of(&answer);
+    json_decref(answer.view);
+    if (status != VARVE_OK || ret_position->history == 0)
+        return REFUSE(job, "varved does not say how new its store is; stop it, and run this again");
     return VARVE_OK;
+}
+
+/* Refuses a store that is not known to be the newest, unless the operator accepts the loss. */
+static enum varve_status check_is_newest(struct job *job, const struct recovery *recovery)
+{
+    struct store_position own = {0};
+    enum varve_status status = read_own_position(job, &own);
+    if (status != VARVE_OK)
+        return status;
+
+    /* A single server has no peers. Neither has a store that an earlier run has made a plain one.
+     */
+    if (!own.is_replica && job->last_list.count == 0)
+        return VARVE_OK;
+
+    struct varve_error loss = {0};
+    status = recovery_compare(recovery, &own, &loss);
+    if (status == VARVE_OK)
+        return status;
+    if (status == VARVE_CONFLICT && !GIVEN(job, ACCEPT_DATA_LOSS))
+        return REFUSE(job, "%s; run this there, or add --accept-data-loss", loss.text);
+
+    print_line(stderr, "varve-tool: warning: %s", loss.text);
+    if (GIVEN(job, ACCEPT_DATA_LOSS) || ask_operator("Create the cluster from this store anyway?"))
+        return VARVE_OK;
+    return REFUSE(job, "nothing was changed; start the other nodes, and give new addresses with "
+                       "--hosts, or compare the stores with `varve-tool cluster position`; to "
+                       "continue from this store, add --accept-data-loss");
 }
 
 static enum varve_status begin_anew(struct job *job, const struct hosts *earlier_hosts)
 {
-    const struct member_list *list = &job->membership.list;
-    enum varve_status status = VARVE_OK;
-    for (size_t i = 0; status == VARVE_OK && i < list->count; i++)
-        status = check_is_off(job, ask_member(job, &list->at[i]), list->at[i].name);
-
-    /* A machine that has lost etcd's data knows the others only from its settings. */
-    for (size_t i = 0; status == VARVE_OK && list->count == 0 && i < earlier_hosts->count; i++) {
-        const struct host *host = &earlier_hosts->at[i];
-        if (!host_equals(host, &job->settings.own))
-            status = check_is_off(job, ask_node(job, host, host->name), host->name);
+    struct recovery recovery = {&job->options, &job->last_list, job->machine.config.node_name};
+    for (size_t i = 0; i < earlier_hosts->count; i++) {
+        if (!host_equals(&earlier_hosts->at[i], &job->settings.own))
+            hosts_add(&recovery.hosts, &earlier_hosts->at[i]);
     }
+    if (GIVEN(job, HOSTS) && !hosts_parse(&recovery.hosts, TEXT_OF(job, HOSTS)))
+        return REFUSE(job, "--hosts takes HOST or HOST:PORT, separated by commas");
 
-    if (status != VARVE_OK)
-        return status;
-    return GIVEN(job, FROM) ? restore_store(job) : stop_and_leave(job, true);
+    /* A restore goes back on purpose, so it compares no stores, and needs no node to be running. */
+    enum varve_status status = recovery_ask(&recovery, &job->error);
+    if (status == VARVE_OK)
+        status = recovery_check_quorum(&recovery, GIVEN(job, FROM), &job->error);
+    if (status == VARVE_OK && !GIVEN(job, FROM))
+        status = check_is_newest(job, &recovery);
+
+    if (status == VARVE_OK)
+        status = GIVEN(job, FROM) ? restore_store(job) : stop_and_leave(job);
+    recovery_deinit(&recovery);
+    return status;
 }
 
 static bool machine_has_store(const struct machine *machine)
@@ -504,6 +571,9 @@ static bool machine_has_store(const struct machine *machine)
 static enum varve_status check_may_continue(struct job *job)
 {
     const struct machine *machine = &job->machine;
+    if (!machine->has_unit)
+        return REFUSE(job, "without systemd, start all nodes and run `varve cluster init`; to "
+                           "replace a cluster, add --again");
     if (machine->old_drop_in.size == 0)
         return VARVE_OK;
 
@@ -525,6 +595,15 @@ static enum varve_status check_may_continue(struct job *job)
 static void print_next_steps(const struct job *job)
 {
     const struct host *own = &job->settings.own;
+    if (!job->machine.has_unit) {
+        print_line(
+            stdout,
+            "Start varved, which then creates the cluster. On each other machine, stop varved, "
+            "run `varve-tool cluster join %s:%u`, and start it again.",
+            own->name, own->port);
+        return;
+    }
+
     print_line(stdout, "The node %s of the cluster %s is ready. On each other machine, run:",
                job->settings.name, job->settings.cluster);
     printf("\n    sudo varve-tool cluster join %s:%u\n\n", own->name, own->port);
@@ -604,21 +683,6 @@ static enum varve_status ask_host(struct job *job, const char *text, struct host
     return take_name(job, tree_text_at(ret_answer->view, "cluster"), "init", job->settings.cluster);
 }
 
-static bool confirm(const struct job *job, const char *host)
-{
-    char line[16] = "";
-    if (GIVEN(job, YES) || GIVEN(job, AGAIN))
-        return true;
-    if (!isatty(STDIN_FILENO))
-        return false;
-    fprintf(stderr,
-            "This machine has data, but is not in the cluster of %s, as after a removal or a "
-            "restore.\n"
-            "Put its store aside, and fetch that of %s? [y/N] ",
-            host, host);
-    return fgets(line, sizeof line, stdin) != NULL && tolower((unsigned char)line[0]) == 'y';
-}
-
 /* True if this machine was a voter, but is none in the cluster of `answer`. Its store may then have
  * writes that this cluster lacks. A learner, and a node that has lost its ids, help themselves. */
 static bool is_outsider(const struct job *job, const struct host_answer *answer)
@@ -626,7 +690,7 @@ static bool is_outsider(const struct job *job, const struct host_answer *answer)
     const struct membership *membership = &job->membership;
     const struct cluster_member *own = member_list_find(&membership->list, membership->own_id);
     if (own == NULL)
-        return false;
+        return membership->must_create; /* it has left by `init --again` */
     return membership->list.cluster_id != answer->cluster_id ||
            (!own->is_learner && host_answer_member_state(answer, own->id) == NULL);
 }
@@ -657,7 +721,7 @@ static enum varve_status put_data_aside(struct job *job, const struct host *host
     if (status != VARVE_OK)
         return status;
 
-    status = machine_stop(&job->error);
+    status = machine_stop(&job->machine, &job->error);
     if (status == VARVE_OK && !has_store(job, host))
         status = REFUSE(job, "%s has no store now, so this machine keeps its own", host->name);
     if (status != VARVE_OK) {
@@ -695,7 +759,9 @@ static enum varve_status make_way(struct job *job, const struct host *host,
     if (strcmp(tree_text_at(answer->view, "state"), "ready") != 0)
         return REFUSE(job, "%s is not ready, so this machine keeps its data; there: %s", host->name,
                       tree_text_at(answer->view, "reason"));
-    if (!confirm(job, host->name))
+    if (!GIVEN(job, YES) && !GIVEN(job, AGAIN) &&
+        !ask_operator("This machine has data, but is not in that cluster, as after a removal or a "
+                      "restore.\nPut its store aside, and fetch the cluster's?"))
         return REFUSE(job,
                       "this machine has data, but is not in the cluster of %s, as after a removal "
                       "or a restore; with --yes, its data is put aside",
@@ -725,7 +791,9 @@ int join_run_join(const char *operand, const struct flag_value *values)
 
     if (status == VARVE_OK)
         status = start_node(&job, false);
-    if (status == VARVE_OK)
+    if (status == VARVE_OK && !job.machine.has_unit)
+        print_line(stdout, "Start varved, which then joins by its setting cluster_join.");
+    else if (status == VARVE_OK)
         print_line(stdout, "The node %s of the cluster %s is ready.", job.settings.name,
                    job.settings.cluster);
     return finish(&job, "cannot join", status);
@@ -738,15 +806,19 @@ int join_run_leave(const char *host, const struct flag_value *values)
     static struct job job;
     job.values = values;
     enum varve_status status = prepare(&job, true);
-    if (status == VARVE_OK && job.machine.old_drop_in.size == 0)
+    if (status == VARVE_OK && job.machine.has_unit && job.machine.old_drop_in.size == 0)
         status = REFUSE(&job, "neither init nor join has run on this machine");
     if (status == VARVE_OK)
         status = check_may_leave(&job);
     if (status == VARVE_OK)
-        status = stop_and_leave(&job, false);
-    if (status == VARVE_OK)
+        status = stop_and_leave(&job);
+    if (status == VARVE_OK && job.machine.has_unit)
         status = machine_unconfigure(&job.machine, &job.error);
-    if (status == VARVE_OK)
+
+    if (status == VARVE_OK && !job.machine.has_unit)
+        print_line(stdout,
+                   "The store has a new history. Start varved without the cluster's settings.");
+    else if (status == VARVE_OK)
         print_line(stdout, "varved is a single server again, with the settings that it had before "
                            "it joined. Its store has a new history.");
     return finish(&job, "cannot leave the cluster", status);

@@ -98,8 +98,8 @@ static enum varve_status load_config(struct machine *machine, char *command, cha
     char *flag = strstr(command, CONFIG_FLAG);
     if (flag == NULL)
         return FAIL(ret_error, VARVE_INVALID, NULL,
-                    UNIT " is not installed, or has no " CONFIG_FLAG "; without systemd, see "
-                         "\"Run it in containers\" in cluster.md");
+                    UNIT " is not installed, or has no " CONFIG_FLAG
+                         "; without systemd, give varved's settings with --config");
     flag[strcspn(flag, " ")] = '\0';
 
     char *variables[VARIABLES_MAX] = {0}, *rest = NULL;
@@ -128,10 +128,36 @@ static enum varve_status read_old(const char *path, struct buf *out, struct varv
     return status == VARVE_NOT_FOUND ? VARVE_OK : status;
 }
 
-enum varve_status machine_read(struct machine *ret_machine, struct varve_error *ret_error)
+static enum varve_status read_without_unit(struct machine *machine, const char *config_path,
+                                           struct varve_error *ret_error)
+{
+    struct service_config *config = &machine->config;
+    char *const arguments[] = {"varved", "--config", (char *)config_path};
+    enum config_action action = CONFIG_RUN;
+    const enum varve_status status =
+        config_load(config, config_path != NULL ? 3 : 1, arguments, environ, &action, ret_error);
+    if (status != VARVE_OK)
+        return status;
+    if (config->cluster_secret_file[0] == '\0')
+        return FAIL(
+            ret_error, VARVE_INVALID, NULL,
+            "the settings in --config and the variables VARVE_* name no secret; to use " UNIT
+            ", unset VARVE_DATA_DIR");
+
+    snprintf(machine->secret_path, sizeof machine->secret_path, "%s", config->cluster_secret_file);
+    folder_locate(&machine->folder, config->data_dir);
+    return secret_file_read(machine->secret_path, SECRET_FILE_ANY, FILE_BYTES_MAX,
+                            &machine->old_secret, ret_error);
+}
+
+enum varve_status machine_read(struct machine *ret_machine, const char *config_path,
+                               struct varve_error *ret_error)
 {
     struct buf command = {0}, environment = {0}, state = {0};
-    *ret_machine = (struct machine){0};
+    *ret_machine =
+        (struct machine){.has_unit = config_path == NULL && getenv("VARVE_DATA_DIR") == NULL};
+    if (!ret_machine->has_unit)
+        return read_without_unit(ret_machine, config_path, ret_error);
     if (geteuid() != 0)
         return FAIL(ret_error, VARVE_INVALID, NULL, "this needs root; try sudo");
 
@@ -253,9 +279,19 @@ static enum varve_status write_drop_in(const struct machine *machine,
     return status;
 }
 
-enum varve_status machine_stop(struct varve_error *ret_error)
+enum varve_status machine_stop(const struct machine *machine, struct varve_error *ret_error)
 {
-    return RUN(ret_error, "systemctl", "stop", UNIT);
+    if (machine->has_unit)
+        return RUN(ret_error, "systemctl", "stop", UNIT);
+
+    /* A node holds the lock of this folder even if it has no store. */
+    struct folder folder = machine->folder;
+    const enum varve_status status = folder_open(&folder, ret_error);
+    folder_close(&folder);
+    if (status == VARVE_LOCKED)
+        return FAIL(ret_error, status, NULL,
+                    "varved is running; stop it first, as cluster.md shows");
+    return status;
 }
 
 /* A node counts as started only when it has a store, which may take hours. So this does not wait.
@@ -280,7 +316,7 @@ static enum varve_status stop_with(const struct machine *machine, const struct b
         status = put_file(DROP_IN, drop_in, 0644, ret_error);
     if (status == VARVE_OK)
         status = RUN(ret_error, "systemctl", "daemon-reload");
-    return status == VARVE_OK ? machine_stop(ret_error) : status;
+    return status == VARVE_OK ? machine_stop(machine, ret_error) : status;
 }
 
 enum varve_status machine_configure(struct machine *machine, const struct node_settings *settings,
@@ -354,6 +390,12 @@ enum varve_status machine_clear_etcd(const char *data_dir, struct varve_error *r
         status = folder_clear(&folder, ret_error);
     folder_close(&folder);
     return status;
+}
+
+enum varve_status machine_request_cluster(const struct machine *machine,
+                                          struct varve_error *ret_error)
+{
+    return folder_write(&machine->folder, &(struct membership){.must_create = true}, ret_error);
 }
 
 /* systemd's folder of a store is a link. */

@@ -1,6 +1,7 @@
 /*
  * programs/tool/machine.h: this machine's varved.service, as `varve-tool cluster` changes it: the
- * secret, one drop-in, and systemctl. Failures set `ret_error`. Not thread safe.
+ * secret, one drop-in, and systemctl. Without systemd, as in a container, the operator writes the
+ * settings, and stops and starts varved. Failures set `ret_error`. Not thread safe.
  */
 #ifndef PROGRAMS_TOOL_MACHINE_H
 #define PROGRAMS_TOOL_MACHINE_H
@@ -16,11 +17,13 @@ struct machine {
     struct folder folder;               /* of its etcd; not open */
     struct buf old_drop_in, old_secret; /* as they were found; empty: there was none */
     bool was_running;
+    bool has_unit; /* false: varved does not run under systemd */
 };
 
-/* VARVE_INVALID: the caller is not root, or there is no such unit. Call machine_deinit in any case.
- */
-MUST_CHECK enum varve_status machine_read(struct machine *ret_machine,
+/* With `config_path`, or if the environment has VARVE_DATA_DIR as in the image, the settings come
+ * from that file and the environment. Otherwise they are the unit's. VARVE_INVALID: the caller is
+ * not root, or there is no such unit. Call machine_deinit in any case. */
+MUST_CHECK enum varve_status machine_read(struct machine *ret_machine, const char *config_path,
                                           struct varve_error *ret_error);
 void machine_deinit(struct machine *machine);
 
@@ -43,7 +46,9 @@ MUST_CHECK enum varve_status machine_revert(struct machine *machine, struct varv
 MUST_CHECK enum varve_status machine_unconfigure(const struct machine *machine,
                                                  struct varve_error *ret_error);
 
-MUST_CHECK enum varve_status machine_stop(struct varve_error *ret_error);
+/* Without a unit, it only checks that varved is stopped: VARVE_LOCKED. */
+MUST_CHECK enum varve_status machine_stop(const struct machine *machine,
+                                          struct varve_error *ret_error);
 
 /* VARVE_INVALID: varved has exited, and is not restarted; the text is its own. */
 MUST_CHECK enum varve_status machine_check_unit(struct varve_error *ret_error);
@@ -53,6 +58,10 @@ MUST_CHECK enum varve_status machine_check_unit(struct varve_error *ret_error);
 /* Puts the data of the etcd beside this store aside, if there is any. */
 MUST_CHECK enum varve_status machine_clear_etcd(const char *data_dir,
                                                 struct varve_error *ret_error);
+
+/* Makes the next start of varved create a cluster. etcd's data has been put aside. */
+MUST_CHECK enum varve_status machine_request_cluster(const struct machine *machine,
+                                                     struct varve_error *ret_error);
 
 /* Creates an empty folder beside the store, with the same owner. VARVE_INVALID: the store is a
  * mount point, so machine_replace_store would fail. */

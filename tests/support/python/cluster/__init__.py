@@ -16,7 +16,7 @@ A Site has Groups, a Group has Machines, and a Machine has a Node (varved) and a
     isolation.py   namespaces for host names and links, and disks that can lose power
 """
 
-from .commands import COMMAND_TIMEOUT_S, cluster_tool, export, start_varve, varve
+from .commands import COMMAND_TIMEOUT_S, cluster_tool, export, node_tool, start_varve, varve
 from .etcd import EtcdProcess
 from .isolation import Disk, call
 from .node import Node

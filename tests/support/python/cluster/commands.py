@@ -13,11 +13,27 @@ from programs import varve_path
 COMMAND_TIMEOUT_S = 200
 
 
+def tool_path():
+    return os.environ.get("VARVE_TOOL") or os.path.dirname(varved_path()) + "/varve-tool"
+
+
 def cluster_tool(*args):
     """Returns the output of `varve-tool cluster`, which must succeed."""
-    program = os.environ.get("VARVE_TOOL") or os.path.dirname(varved_path()) + "/varve-tool"
-    return subprocess.run([program, "cluster", *args], env=clean_env(), check=True,
+    return subprocess.run([tool_path(), "cluster", *args], env=clean_env(), check=True,
                           stdout=subprocess.PIPE, text=True).stdout
+
+
+def node_tool(node, *args, code=0, stdin=subprocess.DEVNULL):
+    """Runs `varve-tool cluster` with a node's settings, as without systemd. Returns all that it
+    has printed."""
+    settings = node.settings | {"data_dir": node.data_dir}
+    env = {"VARVE_" + name.upper(): str(value) for name, value in settings.items()}
+    done = subprocess.run([*node.launcher, tool_path(), "cluster", *args], env=clean_env(env),
+                          stdin=stdin, stdout=subprocess.PIPE, stderr=subprocess.STDOUT, text=True,
+                          timeout=COMMAND_TIMEOUT_S, check=False)
+    if done.returncode != code:
+        raise AssertionError("%s: status %d: %s" % (args, done.returncode, done.stdout))
+    return done.stdout
 
 
 def start_varve(target, *args, stdin=subprocess.DEVNULL):

@@ -107,9 +107,13 @@ class Child(Member):
     def wait_end(self):
         until(lambda: not self.find(), "%s's etcd ends with its varved" % self.machine.name)
 
+    def old_data(self):
+        """The folders that have been put aside."""
+        return sorted(glob.glob(self.data_dir + ".old-*"))
+
     def empty(self):
-        for name in ("data", "data.old"):
-            shutil.rmtree("%s/%s" % (self.disk.path, name), ignore_errors=True)
+        for path in (self.data_dir, *self.old_data()):
+            shutil.rmtree(path, ignore_errors=True)
         with contextlib.suppress(FileNotFoundError):
             os.remove(self.disk.path + "/members.json")
         self.disk.sync()

@@ -1,0 +1,55 @@
+/*
+ * programs/tool/recovery.h: what `cluster init --again` finds out before it replaces a cluster:
+ * which other machines there are, and whether one has a newer store. "Recovery" in
+ * cluster/members/README.md has the argument. Failures set `ret_error`. Not thread safe.
+ */
+#ifndef PROGRAMS_TOOL_RECOVERY_H
+#define PROGRAMS_TOOL_RECOVERY_H
+
+#include "cluster/etcd/admin.h"
+#include "cluster/members/hosts.h"
+
+/* Of two replicas with the same history, the one with the higher revision has all that the other
+ * has. */
+struct store_position {
+    uint64_t history, revision;
+    bool is_replica; /* false: the store belongs to no cluster */
+};
+
+/* Reads the position of a store that no process has open. Fails like varve_open. */
+MUST_CHECK enum varve_status recovery_read_position(const char *path,
+                                                    struct store_position *ret_position,
+                                                    struct varve_error *ret_error);
+/* The position of a running node. Its history is 0 if the node has no open store. */
+struct store_position recovery_position_of(const struct host_answer *answer);
+
+/* The other machines of a cluster. Zero it, and set the members up to `hosts`. */
+struct recovery {
+    const struct cluster_options *options; /* borrowed; for host_ask */
+    const struct member_list *list;        /* borrowed; the last that this machine saved */
+    const char *own_name;                  /* borrowed */
+    struct hosts hosts;                    /* where to ask; recovery_ask adds those of the lists */
+
+    /* The response of each of `hosts`. `view` is NULL if there was none, or it is this node's. */
+    struct host_answer answers[HOSTS_MAX];
+    json_t *names; /* an object whose keys are the nodes that any list has, this one included */
+};
+
+/* Asks all hosts, and the members that they list. A silent host is no failure. VARVE_INVALID: a
+ * host runs, but refuses this machine. Call recovery_deinit in any case. */
+MUST_CHECK enum varve_status recovery_ask(struct recovery *recovery, struct varve_error *ret_error);
+void recovery_deinit(struct recovery *recovery);
+
+/* VARVE_INVALID: the machines that run could continue as the old cluster. With `must_be_off`, any
+ * running node of that cluster is refused. */
+MUST_CHECK enum varve_status recovery_check_quorum(const struct recovery *recovery,
+                                                   bool must_be_off, struct varve_error *ret_error);
+
+/* Prints which writes a new cluster from the store at `own` may lack. VARVE_CONFLICT: a machine has
+ * a newer store, and the error names the newest. VARVE_UNREACHABLE: none that has responded does,
+ * but some stores could not be compared. */
+MUST_CHECK enum varve_status recovery_compare(const struct recovery *recovery,
+                                              const struct store_position *own,
+                                              struct varve_error *ret_error);
+
+#endif
