@@ -1,6 +1,7 @@
 /* Read `decide` first: it has a case for each reason why a request runs again. */
 #include "service/core/scheduler.h"
 
+#include "base/hash.h"
 #include "os/sync.h"
 #include "service/config/limits.h"
 
@@ -283,6 +284,10 @@ static void run_step(struct thread_job *job)
 static void submit_job(struct scheduler *scheduler, struct thread_pool *pool,
                        enum thread_job_priority priority, void (*run)(struct thread_job *job))
 {
+    /* Tokens take turns, so that many jobs of one token do not delay those of another. */
+    const struct access *access = scheduler->work != NULL ? scheduler->work->access : NULL;
+    scheduler->job.owner = access != NULL ? hash_slice(varve_slice_str(access->name)) : 0;
+
     scheduler->job.run = run;
     scheduler->job.priority = priority;
     thread_pool_submit(pool, &scheduler->job);

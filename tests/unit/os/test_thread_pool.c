@@ -355,3 +355,30 @@ int main(void)
 {
     return suite_run(setup, teardown);
 }
+
+static struct thread_job *last_run;
+
+static void note_last_run(struct thread_job *job)
+{
+    last_run = job;
+}
+
+TEST(owners_take_turns)
+{
+    static const uint64_t owners[] = {7, 7, 7, 8, 9, 8};
+    static const size_t order[] = {0, 3, 4, 1, 5, 2};
+    struct thread_job jobs[ARRAY_COUNT(owners)];
+    struct thread_pool *pool = NULL;
+    ck_assert_int_eq(thread_pool_new(&(struct thread_pool_options){"turns"}, &pool), VARVE_OK);
+    for (size_t i = 0; i < ARRAY_COUNT(jobs); i++) {
+        jobs[i] = (struct thread_job){.run = note_last_run, .owner = owners[i]};
+        thread_pool_submit(pool, &jobs[i]);
+    }
+
+    for (size_t i = 0; i < ARRAY_COUNT(order); i++) {
+        ck_assert(thread_pool_step(pool));
+        ck_assert_ptr_eq(last_run, &jobs[order[i]]);
+    }
+    ck_assert(!thread_pool_step(pool));
+    thread_pool_free(pool);
+}
