@@ -104,7 +104,7 @@ listen = 127.0.0.1:$((7070 + $1))
 cluster = $group
 node_name = $node
 peer_url = http://127.0.0.1:$((7070 + $1))
-cluster_secret_file = $PWD/secret
+secret_file = $PWD/secret
 cluster_join = $(seq -s , -f 127.0.0.1:%g $((7070 + first)) $((7072 + first)))
 END
     [ "$groups" -eq 1 ] || echo "resp_listen = 127.0.0.1:$((6380 + $1))" >>"$node.conf"

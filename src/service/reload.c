@@ -49,7 +49,7 @@ void reload_report_files(const struct logger *logger, const struct settings *set
     else if (has_token_file)
         logger_print(logger, VARVE_LOG_INFO, "%zu tokens in %s%s",
                      token_list_count(settings->tokens), settings->config.token_file,
-                     settings->credentials != NULL ? " and from the cluster's secret" : "");
+                     settings->credentials != NULL ? " and from the secret" : "");
     if (settings->config.tls_cert_file[0] != '\0')
         report_certificate(logger, settings);
     const size_t interval_ms = settings->config.backup_interval_ms;

@@ -129,7 +129,7 @@ class Mistakes(MembersCase):
         group = self.make_group(0)
         secret = "--cluster-secret-file=" + group.settings["cluster_secret_file"]
         token = write_secret(group.site.dir + "/token", "5ec2e7" * 10)
-        for flags, text in (([], "needs cluster_secret_file"),
+        for flags, text in (([], "needs secret_file"),
                             ([secret, "--cluster-create"], "varve cluster init"),
                             ([secret, "--cluster-join=a b"], "cluster_join must be"),
                             ([secret, "--peer-url=https://a.example:65400"], "port too high"),

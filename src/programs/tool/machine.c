@@ -138,13 +138,13 @@ static enum varve_status read_without_unit(struct machine *machine, const char *
         config_load(config, config_path != NULL ? 3 : 1, arguments, environ, &action, ret_error);
     if (status != VARVE_OK)
         return status;
-    if (config->cluster_secret_file[0] == '\0')
+    if (config->secret_file[0] == '\0')
         return FAIL(
             ret_error, VARVE_INVALID, NULL,
             "the settings in --config and the variables VARVE_* name no secret; to use " UNIT
             ", unset VARVE_DATA_DIR");
 
-    snprintf(machine->secret_path, sizeof machine->secret_path, "%s", config->cluster_secret_file);
+    snprintf(machine->secret_path, sizeof machine->secret_path, "%s", config->secret_file);
     folder_locate(&machine->folder, config->data_dir);
     return secret_file_read(machine->secret_path, SECRET_FILE_ANY, FILE_BYTES_MAX,
                             &machine->old_secret, ret_error);

@@ -20,13 +20,15 @@
 #define PORT_MAX 65535u
 #define NO_TEXT "none"
 
-/* In 0.1.0 the name of every duration ended in _ms. */
-#define OLD_NAME(kind, name) ((kind) == CONFIG_MILLISECONDS ? name "_ms" : NULL)
+/* In 0.1.0 the name of every duration ended in _ms, and only a cluster had a secret. */
+#define RENAMED(name) (CONFIG_AT_##name == CONFIG_AT_secret_file ? "cluster_secret_file" : NULL)
+#define OLD_NAME(kind, name) ((kind) == CONFIG_MILLISECONDS ? #name "_ms" : RENAMED(name))
 
 const struct config_field config_fields[CONFIG_FIELD_COUNT] = {
 #define CONFIG_FIELD(kind, name, member, standard, least, most, choices, help)                     \
-    {#name,   CONFIG_##kind, offsetof(struct service_config, member), standard, least, most,       \
-     choices, help,          OLD_NAME(CONFIG_##kind, #name)},
+    {#name,    CONFIG_##kind, offsetof(struct service_config, member),                             \
+     standard, least,         most,                                                                \
+     choices,  help,          OLD_NAME(CONFIG_##kind, name)},
     CONFIG_MAP(CONFIG_FIELD)
 #undef CONFIG_FIELD
 };

@@ -16,17 +16,18 @@ enum varve_status settings_derive_credentials(const struct service_config *confi
 {
     struct secret secret;
     *ret_credentials = NULL;
-    if (config->cluster_secret_file[0] == '\0')
+    if (config->secret_file[0] == '\0')
         return VARVE_OK;
-    const enum varve_status status = secret_load(config->cluster_secret_file, &secret, ret_error);
+    const enum varve_status status = secret_load(config->secret_file, &secret, ret_error);
     if (status != VARVE_OK)
         return status;
 
-    /* The certificates have each name by which the node may be reached. cluster_check refuses a
-     * malformed peer_url. */
+    /* The certificates have each name by which the server may be reached. Only a node needs a
+     * peer_url, and cluster_check refuses a malformed one. */
     struct host own = {0};
     char names[3 * CONFIG_TEXT_BYTES];
-    (void)host_parse(varve_slice_str(config->peer_url), &own);
+    if (!host_parse(varve_slice_str(config->peer_url), &own))
+        (void)gethostname(own.name, sizeof own.name - 1); /* after a failure it stays empty */
     snprintf(names, sizeof names, "%s,%s,%s", own.name, config->listen_host, config->server_names);
     const struct credentials_options options = {config->cluster, names, config->peer_ca_file};
     return credentials_new(&secret, &options, ret_credentials, ret_error);
@@ -138,7 +139,7 @@ enum varve_status settings_check(const struct service_config *config, struct var
     leave_out_hidden(seen.tls_cert_file);
     if (seen.tls_key_file[0] == '\0') /* the certificate cannot be checked without its key */
         seen.tls_cert_file[0] = '\0';
-    leave_out_hidden(seen.cluster_secret_file);
+    leave_out_hidden(seen.secret_file);
     leave_out_hidden(seen.peer_ca_file);
 
     struct credentials *credentials = NULL;

@@ -20,12 +20,12 @@
 struct settings {
     _Atomic size_t references;
     struct service_config config;
-    const struct credentials *credentials; /* borrowed; NULL: there is no cluster secret */
+    const struct credentials *credentials; /* borrowed; NULL: there is no secret */
     struct token_list *tokens;             /* owned; NULL: clients need no token */
     struct tls *tls;                       /* owned; NULL: plain HTTP */
 };
 
-/* Derives a node's credentials from the cluster's secret; NULL if the settings name none. That
+/* Derives the server's credentials from its secret; NULL if the settings name none. That
  * happens once, so a reload does not change them. Fails like secret_load and credentials_new. */
 MUST_CHECK enum varve_status settings_derive_credentials(const struct service_config *config,
                                                          struct credentials **ret_credentials,
