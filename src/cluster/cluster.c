@@ -113,6 +113,7 @@ enum varve_status cluster_new(const struct cluster_options *options, struct clus
     cluster->tls_files =
         (struct grpc_tls_files){options->ca_file, options->cert_file, options->key_file};
     cluster->wait_ms = QUEUE_WAIT_MS_MIN;
+    mutex_init(&cluster->tokens_lock);
     mutex_init(&cluster->mu.lock);
     for (size_t i = 0; i < LOG_PROPOSAL_CHANNELS; i++)
         cond_init(&cluster->mu.channels[i].wake);
@@ -197,6 +198,7 @@ void cluster_free(struct cluster *cluster)
     cond_deinit(&cluster->mu.changed);
     cond_deinit(&cluster->mu.reader_wake);
     mutex_deinit(&cluster->mu.lock);
+    mutex_deinit(&cluster->tokens_lock);
     free(cluster->mu.hashes);
     free(cluster);
 }
@@ -360,7 +362,8 @@ static enum varve_status prepare(struct cluster *cluster, struct varve_write_req
     return status;
 }
 
-void cluster_submit(struct cluster *cluster, struct varve_write_request *list)
+void cluster_submit(struct cluster *cluster, struct varve_write_request *list,
+                    uint64_t token_generation)
 {
     struct requests finished = {0};
 
@@ -373,6 +376,8 @@ void cluster_submit(struct cluster *cluster, struct varve_write_request *list)
     while (list != NULL) {
         struct varve_write_request *request = list;
         list = list->next;
+        if (request->status == VARVE_OK && token_generation < cluster->mu.tokens.generation)
+            request->status = VARVE_MOVED;
         if (request->status != VARVE_OK || node_stop_requested(cluster)) {
             requests_finish(&finished, request,
                             node_stop_requested(cluster) ? VARVE_CANCELLED : request->status);
@@ -413,12 +418,19 @@ enum varve_status cluster_submit_and_wait(struct cluster *cluster,
     mutex_init(&waiter.lock);
     cond_init_untimed(&waiter.wake);
     request->receiver = &waiter.receiver;
-    request->next = NULL;
-    cluster_submit(cluster, request);
-    mutex_lock(&waiter.lock);
-    while (!waiter.is_done)
-        cond_wait(&waiter.wake, &waiter.lock);
-    mutex_unlock(&waiter.lock);
+
+    /* A new list of tokens rejects all requests. Only a barrier is repeated here, because a batch
+     * gets the same status from a new map. */
+    do {
+        request->next = NULL;
+        cluster_submit(cluster, request, CLUSTER_NO_TOKEN);
+        mutex_lock(&waiter.lock);
+        while (!waiter.is_done)
+            cond_wait(&waiter.wake, &waiter.lock);
+        waiter.is_done = false;
+        mutex_unlock(&waiter.lock);
+    } while (request->status == VARVE_MOVED && request->batch == NULL);
+
     cond_deinit(&waiter.wake);
     mutex_deinit(&waiter.lock);
     request->receiver = NULL;
@@ -435,6 +447,30 @@ struct checkpoints *cluster_checkpoints(struct cluster *cluster)
 bool cluster_node_is_ready(const struct cluster *cluster, const struct cluster_node *node)
 {
     return node->state == CLUSTER_READY && !node_is_silent(cluster, node->seen_ms);
+}
+
+void cluster_set_settings(struct cluster *cluster, struct cluster_settings settings)
+{
+    mutex_lock(&cluster->mu.lock);
+    cluster->mu.settings = settings;
+    mutex_unlock(&cluster->mu.lock);
+}
+
+unsigned cluster_node_differences(struct cluster *cluster, const struct cluster_node *node)
+{
+    /* This node's own record lags behind a reload. */
+    if (strcmp(node->name, cluster->options.node_name) == 0)
+        return 0;
+
+    /* A setting that one of the two releases does not report counts as agreeing. */
+    unsigned differences = 0;
+    mutex_lock(&cluster->mu.lock);
+    for (size_t i = 0; i < min_u64(node->settings.count, cluster->mu.settings.count); i++) {
+        if (node->settings.digests[i] != cluster->mu.settings.digests[i])
+            differences |= 1u << i;
+    }
+    mutex_unlock(&cluster->mu.lock);
+    return differences;
 }
 
 static void read_member_stats(struct cluster *cluster, struct cluster_stats *stats)
@@ -469,6 +505,8 @@ void cluster_stats_read(struct cluster *cluster, struct cluster_stats *ret_stats
     for (size_t i = 0; i < count; i++) {
         if (cluster_node_is_ready(cluster, &nodes[i]))
             ret_stats->nodes_ready++;
+        if (cluster_node_differences(cluster, &nodes[i]) != 0)
+            ret_stats->nodes_differing++;
         ret_stats->lag_entries =
             max_u64(ret_stats->lag_entries, left_of(nodes[i].version, applied.version));
     }

@@ -7,6 +7,7 @@
 
 #include <varve/varve.h>
 
+#include "base/buf.h"
 #include "base/status.h"
 #include "os/log.h"
 
@@ -21,6 +22,9 @@
 #define CLUSTER_ENTRY_BYTES_MAX (256u << 10)
 #define CLUSTER_NODES_MAX 64u
 #define CLUSTER_MEMBERS_MAX 16u
+#define CLUSTER_SETTINGS_MAX 16u
+#define CLUSTER_FILE_TOKENS_MAX 128u
+#define CLUSTER_CACHE_BYTES 512u
 
 struct checkpoints;
 struct cluster;
@@ -54,6 +58,16 @@ struct cluster_options {
      * must be quick and must not call the cluster. May be NULL. */
     void (*changed)(void *context);
     void *context;
+
+    /* The list of managed tokens. To the cluster it is only a text; an empty one is no list. */
+    struct {
+        /* For a cluster that this node creates. Borrowed only until the first call of `take`. */
+        struct varve_slice first;
+        /* Makes the server use a list. `generation` is above 0, and grows with each call. Calls
+         * come on any thread, one at a time, and may wait for the disk. VARVE_NO_MEMORY. */
+        enum varve_status (*take)(void *context, struct varve_slice text, uint64_t generation);
+        void *context;
+    } tokens;
 };
 
 /* The numbers are stored in etcd. */
@@ -124,15 +138,32 @@ MUST_CHECK enum varve_status cluster_end(struct cluster *cluster, struct varve_e
  * VARVE_OUTCOME_UNKNOWN: the time is up after the batch was sent. VARVE_NO_SPACE: it has a put, for
  * which etcd, this node or most nodes lack the headroom. VARVE_CANCELLED, and the failures of
  * varve_batch_encode.
+ *
+ * `token_generation` is that of the oldest list of tokens by which a request was admitted.
+ * VARVE_MOVED, also for a barrier: the list has changed; nothing is written.
  */
-void cluster_submit(struct cluster *cluster, struct varve_write_request *list);
+void cluster_submit(struct cluster *cluster, struct varve_write_request *list,
+                    uint64_t token_generation);
+#define CLUSTER_NO_TOKEN UINT64_MAX /* the generation of the server's own requests */
 
-/* Submits one request without a receiver, and waits for it. Returns its status. */
+/* Submits one of the server's own requests, without a receiver, and waits for it. Returns its
+ * status, which for a barrier is never VARVE_MOVED. */
 enum varve_status cluster_submit_and_wait(struct cluster *cluster,
                                           struct varve_write_request *request);
 
 /* What this node offers to peers that fetch (checkpoints.h); borrowed until cluster_free. */
 struct checkpoints *cluster_checkpoints(struct cluster *cluster);
+
+/* What a node tells the others of its settings. Only the service interprets it. */
+struct cluster_settings {
+    uint32_t digests[CLUSTER_SETTINGS_MAX];
+    size_t count;
+    char cache[CLUSTER_CACHE_BYTES];               /* the setting; not checked */
+    uint32_t file_tokens[CLUSTER_FILE_TOKENS_MAX]; /* a fingerprint of each one in token_file */
+    size_t file_token_count;
+};
+/* Call it before cluster_open, and after each change. `count` must not be 0. */
+void cluster_set_settings(struct cluster *cluster, struct cluster_settings settings);
 
 /* A node, as its record in etcd said at most about a second ago. */
 struct cluster_node {
@@ -144,7 +175,14 @@ struct cluster_node {
     char release[CLUSTER_RELEASE_BYTES]; /* the version of its varved; not checked */
     uint32_t newest_format;              /* that it reads */
     uint64_t member_id;                  /* of its own member of etcd, or the nearest; 0: unknown */
+    struct cluster_settings settings;
 };
+
+/* `release` cannot tell that, because builds between two releases have the older one's number. */
+static inline bool cluster_node_runs_0_1_0(const struct cluster_node *node)
+{
+    return node->settings.count == 0;
+}
 
 /* A member of etcd, as etcd lists it. The texts are not checked. */
 struct cluster_member {
@@ -175,6 +213,7 @@ struct cluster_stats {
     uint64_t resends, member_changes; /* entries that were sent again; moves to another member */
     uint64_t timeouts;                /* requests that ended without a quorum or an outcome */
     uint64_t trims, transferred_bytes;
+    uint64_t nodes_differing; /* now: with other settings than this one */
     /* Of shards_stats_read. */
     uint64_t groups, groups_down, slots, slots_moving, slots_disputed; /* now */
     uint64_t redirects, forwards, holds;
@@ -187,6 +226,9 @@ size_t cluster_nodes(struct cluster *cluster, struct cluster_node ret_nodes[CLUS
 /* Returns whether one of those nodes has been seen as ready within `timeout_ms`. */
 bool cluster_node_is_ready(const struct cluster *cluster, const struct cluster_node *node);
 
+/* Returns a bit for each digest in which one of those nodes differs from this node. */
+unsigned cluster_node_differences(struct cluster *cluster, const struct cluster_node *node);
+
 /* The next two wait for etcd, and set `ret_error`. VARVE_CONFLICT: it is refused. VARVE_NO_QUORUM:
  * it may or may not have happened, and can be repeated. */
 
@@ -198,5 +240,21 @@ MUST_CHECK enum varve_status cluster_remove_node(struct cluster *cluster, struct
 /* Makes the cluster write the newest format of this build, if all nodes read that. */
 MUST_CHECK enum varve_status cluster_raise_format(struct cluster *cluster,
                                                   struct varve_error *ret_error);
+
+/* Replaces `text` by an edit of the list that `tokens.take` got last. `may_be_done`: an earlier
+ * edit for the same change may have taken effect. Any status but VARVE_OK ends the change. */
+typedef enum varve_status cluster_edit_fn(void *context, bool may_be_done, struct buf *text);
+
+/*
+ * Changes the list of tokens by compare-and-set, and waits until the nodes use the new list. Fills
+ * `unconfirmed` with the names of those that do not say so in time, each with a NUL. The node must
+ * have been ready.
+ *
+ * Returns the status of `edit`, or else sets `ret_error`. VARVE_CONFLICT: a node runs 0.1.0.
+ * VARVE_NO_QUORUM, VARVE_NO_MEMORY: nothing has changed. VARVE_OUTCOME_UNKNOWN.
+ */
+MUST_CHECK enum varve_status cluster_change_tokens(struct cluster *cluster, cluster_edit_fn *edit,
+                                                   void *context, struct buf *unconfirmed,
+                                                   struct varve_error *ret_error);
 
 #endif

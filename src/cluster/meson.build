@@ -13,10 +13,10 @@ cluster_sources = files('etcd/grpc.c', 'etcd/log.c', 'etcd/admin.c',
   'members/child.c', 'members/probe.c', 'members/join.c', 'members/etcd_maintenance.c',
   'members/members.c',
   'queue.c', 'clock.c', 'headroom.c',
-  'served_files.c', 'checkpoints.c', 'snapshot_transfer.c', 'node.c', 'health.c',
+  'served_files.c', 'checkpoints.c', 'snapshot_transfer.c', 'node.c', 'health.c', 'tokens.c',
   'proposer.c', 'applier.c', 'reader.c', 'maintenance.c', 'resync.c', 'cluster.c',
   'shards/placement.c', 'shards/move_page.c', 'shards/copier.c', 'shards/mover.c',
-  'shards/shards.c', 'shards/peer_call.c', 'shards/claims.c')
+  'shards/shards.c', 'shards/peer_call.c', 'shards/claims.c', 'shards/broadcast.c')
 
 cluster_deps = [engine_dep, client_dep, dependency('libnghttp2'), dependency('gnutls'),
   dependency('hogweed'), dependency('nettle'), dependency('gmp'), dependency('libprotobuf-c'),

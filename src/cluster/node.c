@@ -351,8 +351,8 @@ enum varve_status link_read_origin(struct link *link, uint64_t history, uint64_t
         enum varve_status status = link_connect(link, NODE_CALL_MS);
         uint64_t until_ms = monotonic_ms() + NODE_CALL_MS;
         if (status == VARVE_OK)
-            status = log_origin(&link->channel, history != 0 ? &own : NULL, until_ms, &origin,
-                                ret_revision);
+            status = log_origin(&link->channel, history != 0 ? &own : NULL,
+                                cluster->options.tokens.first, until_ms, &origin, ret_revision);
         if (status == VARVE_NOT_FOUND)
             return status;
         if (status != VARVE_OK)

@@ -55,6 +55,7 @@ struct cluster {
     atomic_bool
         reclaim_requested; /* the maintenance thread asks the syncer to have garbage removed */
     struct checkpoints checkpoints;
+    struct mutex tokens_lock; /* held while the node takes a new list; comes before `mu.lock` */
 
     struct {
         struct mutex lock;
@@ -91,6 +92,13 @@ struct cluster {
         uint64_t applied_sent_ms; /* when its newest applied entry was sent */
         uint64_t time_applied_ms; /* when it last applied any node's entry that had a time */
         uint64_t active_ms; /* when it last applied a batch, or saw a node that was starting */
+
+        /* The list of tokens in use. Written under both locks. */
+        struct {
+            uint64_t revision;   /* of its put */
+            uint64_t generation; /* the revision as of which it was read; 0: none was read yet */
+        } tokens;
+        struct cluster_settings settings;
 
         struct node_clock clock;
 
@@ -186,6 +194,10 @@ void link_failed(struct link *link, enum varve_status status);
  * origin is another cluster's. */
 MUST_CHECK enum varve_status link_read_origin(struct link *link, uint64_t history,
                                               uint64_t *ret_history, uint64_t *ret_revision);
+
+/* Reads the newest list of tokens through a connected link. If the node has another, it takes this
+ * one, and rejects its queued requests. Returns the list's revision. Fails like log_read_tokens. */
+MUST_CHECK enum varve_status link_refresh_tokens(struct link *link, uint64_t *ret_revision);
 
 /* Both ask the ready peers until one has made a checkpoint, and return false if none has. The first
  * only returns the checkpoint's size, and the second downloads it. `*wait_ms` is as in struct

@@ -1,7 +1,7 @@
 /*
  * The threads that write to the log, one for each channel. That of channel 0 begins:
  * 1. It checks that etcd holds this store's cluster, or creates that.
- * 2. It claims the node's name, which fences the previous process.
+ * 2. It reads the list of tokens, and claims the node's name, which fences the previous process.
  * Then each channel sends one entry at a time, to one member after the other, until that is in the
  * log. The queue says when it is a channel's turn. Channel 0 also sends the heartbeats, and the
  * node's record.
@@ -27,10 +27,11 @@ struct proposer {
     struct cluster *cluster;
     size_t channel;
     bool is_claim;
-    uint64_t fence;   /* the revision of the channel's record */
-    uint64_t number;  /* of the present entry */
-    uint64_t sent_ms; /* when that was first sent */
-    uint64_t used_ms; /* when the channel last needed its connection */
+    uint64_t fence;           /* the revision of the channel's record */
+    uint64_t number;          /* of the present entry */
+    uint64_t sent_ms;         /* when that was first sent */
+    uint64_t used_ms;         /* when the channel last needed its connection */
+    uint64_t tokens_revision; /* of the list that has admitted the entry's requests */
     /* A figure that grows as the node fetches and applies, and when it last has. */
     uint64_t progress, progress_ms;
     struct payload payload;
@@ -96,7 +97,8 @@ static enum varve_status check_origin(struct proposer *proposer)
     return VARVE_OK;
 }
 
-/* Finds the fence for the claim, and makes sure that the list has room for this node. */
+/* Finds the fence for the claim and the list of tokens. Makes sure that the cluster has room for
+ * this node. */
 static enum varve_status find_fence(struct proposer *proposer)
 {
     struct cluster *cluster = proposer->cluster;
@@ -106,6 +108,8 @@ static enum varve_status find_fence(struct proposer *proposer)
         uint64_t until_ms = monotonic_ms() + NODE_CALL_MS;
         if (status == VARVE_OK)
             status = log_read_nodes(&proposer->link.channel, until_ms, &proposer->nodes);
+        if (status == VARVE_OK)
+            status = link_refresh_tokens(&proposer->link, &proposer->tokens_revision);
         if (status != VARVE_OK)
             link_failed(&proposer->link, status);
         if (node_stop_requested(cluster))
@@ -203,8 +207,14 @@ static enum varve_status encode_record(struct proposer *proposer,
     record.headroom_bytes = cluster->mu.space.headroom_bytes;
     record.headroom_version = cluster->mu.space.headroom_version;
     record.refused_bytes = cluster->mu.space.refused_bytes;
+    struct cluster_settings settings = cluster->mu.settings;
     mutex_unlock(&cluster->mu.lock);
 
+    record.setting_digests = settings.digests;
+    record.n_setting_digests = settings.count;
+    record.file_tokens = settings.file_tokens;
+    record.n_file_tokens = settings.file_token_count;
+    record.cache = (ProtobufCBinaryData){strlen(settings.cache), (uint8_t *)settings.cache};
     return grpc_message_append(&proposer->record, &record.base);
 }
 
@@ -306,6 +316,7 @@ static struct log_proposal proposal_of(const struct proposer *proposer)
     return (struct log_proposal){.node = proposer->cluster->options.node_name,
                                  .channel_index = proposer->channel,
                                  .fence = proposer->fence,
+                                 .tokens_revision = proposer->tokens_revision,
                                  .entry = buf_slice(&proposer->entry),
                                  .record = buf_slice(&proposer->record),
                                  .is_claim = proposer->is_claim,
@@ -313,6 +324,25 @@ static struct log_proposal proposal_of(const struct proposer *proposer)
                                  .part_id = payload->parts.id,
                                  .part_index = payload->part_index,
                                  .dropped_id = payload->dropped_id};
+}
+
+/* Handles an entry that etcd has refused because the list of tokens has changed. The node takes
+ * the new list first, so that the entry's requests meet it when they run again. */
+static enum varve_status drop_requests(struct proposer *proposer)
+{
+    struct cluster *cluster = proposer->cluster;
+    struct requests finished = {0};
+    uint64_t revision = 0;
+    const enum varve_status status = link_refresh_tokens(&proposer->link, &revision);
+    if (status != VARVE_OK)
+        return status;
+
+    mutex_lock(&cluster->mu.lock);
+    queue_reject_taken(&cluster->mu.queue, proposer->channel, &finished);
+    mutex_unlock(&cluster->mu.lock);
+    requests_deliver(&finished);
+    proposer->tokens_revision = revision;
+    return VARVE_OK;
 }
 
 /* Sends the present entry until a member says what has become of it. False: the node stops. */
@@ -334,6 +364,12 @@ static bool send_entry(struct proposer *proposer, struct log_fence *ret_fence)
             attempt_succeeded(proposer, monotonic_ms() - began_ms, wait_ms);
             return true;
         }
+
+        /* The entry is sent again without its requests, since it may be a heartbeat or a claim. */
+        if (status == VARVE_MOVED)
+            status = drop_requests(proposer);
+        if (status == VARVE_OK)
+            continue;
 
         attempt_failed(proposer, status, wait_ms);
         if (find_applied(proposer, ret_fence))
@@ -417,6 +453,7 @@ static enum varve_status take_if_due(struct proposer *proposer)
     if (status == VARVE_OK) {
         proposer->number = queue->last_number;
         proposer->sent_ms = now_ms;
+        proposer->tokens_revision = cluster->mu.tokens.revision;
         proposer->fence = max_u64(proposer->fence, cluster->mu.claim_revision);
         clock_note_sent(&cluster->mu.clock, proposer->number, now_ms);
         node_wake_channel_locked(cluster);

@@ -675,20 +675,26 @@ static void expire_large(struct queue *queue, uint64_t now_ms, enum varve_status
     }
 }
 
+static void expire_waiting(struct queue *queue, uint64_t now_ms, enum varve_status status,
+                           struct requests *expired)
+{
+    struct requests *const barriers[] = {&queue->barriers, &queue->taken_reads, &queue->reads};
+    for (size_t i = 0; i < ARRAY_COUNT(barriers); i++) {
+        while (first_is_overdue(barriers[i], now_ms))
+            requests_finish(expired, pop(barriers[i]), status);
+    }
+    while (first_is_overdue(&queue->writes, now_ms)) {
+        queue->writes_bytes -= bytes_of(queue->writes.first).size;
+        requests_finish(expired, pop(&queue->writes), status);
+    }
+    expire_large(queue, now_ms, status, expired);
+}
+
 size_t queue_expire(struct queue *queue, uint64_t now_ms, enum varve_status status,
                     struct requests *finished)
 {
     struct requests expired = {0};
-    struct requests *const barriers[] = {&queue->barriers, &queue->taken_reads, &queue->reads};
-    for (size_t i = 0; i < ARRAY_COUNT(barriers); i++) {
-        while (first_is_overdue(barriers[i], now_ms))
-            requests_finish(&expired, pop(barriers[i]), status);
-    }
-    while (first_is_overdue(&queue->writes, now_ms)) {
-        queue->writes_bytes -= bytes_of(queue->writes.first).size;
-        requests_finish(&expired, pop(&queue->writes), status);
-    }
-    expire_large(queue, now_ms, status, &expired);
+    expire_waiting(queue, now_ms, status, &expired);
     for (size_t i = 0; i < LOG_PROPOSAL_CHANNELS; i++)
         expire_channel(&queue->channels[i], now_ms, status, &expired);
 
@@ -696,4 +702,25 @@ size_t queue_expire(struct queue *queue, uint64_t now_ms, enum varve_status stat
     for (; expired.first != NULL; count++)
         push(finished, pop(&expired));
     return count;
+}
+
+void queue_reject_waiting(struct queue *queue, struct requests *finished)
+{
+    expire_waiting(queue, UINT64_MAX, VARVE_MOVED, finished);
+}
+
+void queue_reject_taken(struct queue *queue, size_t index, struct requests *finished)
+{
+    struct proposal_channel *channel = &queue->channels[index];
+    while (channel->barriers.first != NULL)
+        requests_finish(finished, pop(&channel->barriers), VARVE_MOVED);
+
+    size_t count = 0;
+    struct varve_write_request **writes = writes_of(channel, &count);
+    for (size_t i = 0; i < count; i++) {
+        if (writes[i] != NULL)
+            requests_finish(finished, writes[i], VARVE_MOVED);
+        writes[i] = NULL;
+    }
+    channel->write_count = 0;
 }

@@ -156,4 +156,9 @@ void queue_applied(struct queue *queue, const Record__Entry *entry, uint64_t own
 size_t queue_expire(struct queue *queue, uint64_t now_ms, enum varve_status status,
                     struct requests *finished);
 
+/* These finish requests with VARVE_MOVED, because the list of tokens has changed: all that no entry
+ * has taken, or those of a channel's entry that cannot get into the log as it is. */
+void queue_reject_waiting(struct queue *queue, struct requests *finished);
+void queue_reject_taken(struct queue *queue, size_t channel, struct requests *finished);
+
 #endif

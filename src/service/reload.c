@@ -6,6 +6,7 @@
 #include "service/reload.h"
 
 #include "service/config/settings.h"
+#include "service/tokens/managed_tokens.h"
 
 #define BACKUP_INTERVAL_SHORT_MS 60000u /* below this, the user probably forgot the unit */
 
@@ -44,7 +45,8 @@ void reload_report_files(const struct logger *logger, const struct settings *set
 {
     const bool has_token_file = settings->config.token_file[0] != '\0';
     if (has_token_file && token_list_count(settings->tokens) == 0)
-        logger_print(logger, VARVE_LOG_WARNING, "%s has no token, so every client is refused",
+        logger_print(logger, VARVE_LOG_WARNING,
+                     "%s has no token, so every client is refused, unless it has a managed token",
                      settings->config.token_file);
     else if (has_token_file)
         logger_print(logger, VARVE_LOG_INFO, "%zu tokens in %s%s",
@@ -100,16 +102,18 @@ static enum varve_status load(const struct settings *running, const struct reloa
 void reload_run(struct service *service, const struct reload_sources *sources,
                 struct logger *logger)
 {
-    struct service_config before = service->mu.settings->config, fresh;
+    struct service_config before = service->loaded->config, fresh;
     struct settings *settings = NULL;
     struct varve_error error = {0};
-    if (load(service->mu.settings, sources, &fresh, &settings, &error) != VARVE_OK) {
+    if (load(service->loaded, sources, &fresh, &settings, &error) != VARVE_OK ||
+        managed_tokens_set_settings(service, settings, &error) != VARVE_OK) {
         atomic_fetch_add_explicit(&service->reloads_failed, 1, memory_order_relaxed);
         report_failure(logger, &error);
         return;
     }
     atomic_store_explicit(&logger->level, settings->config.log_level, memory_order_relaxed);
-    service_set_settings(service, settings);
+    if (service->cluster != NULL)
+        cluster_set_settings(service->cluster, settings_to_compare(settings));
     atomic_fetch_add_explicit(&service->reloads, 1, memory_order_relaxed);
     config_take_over(&before, &fresh, report_change, (void *)(uintptr_t)logger);
     reload_report_overridden(logger, &fresh);

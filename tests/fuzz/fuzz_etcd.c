@@ -63,7 +63,7 @@ static enum varve_status perform(struct grpc_channel *channel, enum call call, s
     struct grpc_call *watch = NULL;
     switch (call) {
     case ORIGIN:
-        status = log_origin(channel, NULL, never, &origin, &number);
+        status = log_origin(channel, NULL, (struct varve_slice){0}, never, &origin, &number);
         grpc_message_free(origin);
         return status;
     case PROPOSE:

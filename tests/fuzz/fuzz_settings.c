@@ -10,7 +10,7 @@
 #include "must.h"
 #include "service/config/config.h"
 #include "service/config/limits.h"
-#include "service/config/tokens.h"
+#include "service/config/managed_list.h"
 
 #define LINE_BYTES_MAX 198
 
@@ -83,6 +83,20 @@ static void try_tokens(struct varve_slice text)
         must(token_list_count(list) <= LIMIT_TOKENS);
     else
         must(error.text[0] != 0);
+
+    /* As a managed list, the tokens come back unchanged, and a cut is noticed. */
+    struct buf encoded = {0};
+    struct token_list *decoded = NULL;
+    if (list != NULL && token_list_anonymous(list) == NULL) {
+        must(managed_list_encode(list, 7, &encoded) == VARVE_OK);
+        must(managed_list_decode(buf_slice(&encoded), &decoded) == VARVE_OK);
+        must(token_list_count(decoded) == token_list_count(list));
+        for (size_t i = 0; i < token_list_count(list); i++)
+            must(token_list_has(decoded, token_list_at(list, i)));
+        must(managed_list_version(varve_slice_of(encoded.data, text.size % encoded.size)) == 0);
+    }
+    buf_deinit(&encoded);
+    token_list_free(decoded);
     token_list_free(list);
 }
 

@@ -28,8 +28,8 @@ USERS = {'json': {'client', 'offsite', 'cluster', 'service', 'programs'},
 FOLDERS = {
     'engine': ['core', 'range', 'memtable', 'table', 'plan', 'manifest', 'wal', 'read', 'write',
                'changes', 'compaction', 'replica', 'jobs', 'recovery', 'backup', 'repair'],
-    'service': ['config', 'log', 'core', 'net', 'metrics', 'resp', 'message', 'body', 'scan',
-                'feed', 'http', 'proxy', 'routes'],
+    'service': ['config', 'log', 'core', 'tokens', 'net', 'metrics', 'resp', 'message', 'body',
+                'scan', 'feed', 'http', 'proxy', 'routes'],
     'programs': ['common', 'cli', 'tool'],
 }
 # Folders that a folder may not use, although they stand before it.

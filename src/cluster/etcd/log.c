@@ -12,6 +12,7 @@
 #define ORIGIN_KEY "varve/origin"
 #define LOG_KEY "varve/log"
 #define RESYNC_KEY "varve/healing"
+#define TOKENS_KEY "varve/tokens"
 #define NODES_PREFIX "varve/nodes/"
 #define NODES_END "varve/nodes0"
 #define CHANNELS_PREFIX "varve/lanes/"
@@ -120,6 +121,7 @@ static enum varve_status read_range(struct grpc_channel *channel, const Etcd__Ra
 
 /* The puts and deletes of a transaction. Keys are copied, and values borrowed. */
 struct writes {
+    const uint64_t *tokens_revision; /* if not NULL, the list of tokens must have it */
     size_t count;
     Etcd__RequestOp *list[WRITES_MAX];
     struct write {
@@ -190,23 +192,34 @@ static void add_delete_parts(struct writes *writes, const char *node, uint64_t i
     add_delete(writes, prefix);
 }
 
-/* Makes the writes if `key` is at `revision`, and otherwise reads it: `*ret_found` then points into
- * the response, or is NULL if there is no such key. Caller frees the response in any case. */
-static enum varve_status write_if(struct grpc_channel *channel, const char *key, uint64_t revision,
-                                  struct writes *writes, uint64_t until_ms,
-                                  Etcd__TxnResponse **ret_response, Etcd__KeyValue **ret_found)
+static Etcd__Compare has_revision(const char *key, uint64_t revision)
 {
     Etcd__Compare compare = ETCD__COMPARE__INIT;
     compare.target = ETCD__COMPARE__TARGET__MOD;
     compare.key = text(key);
     compare.equals_case = ETCD__COMPARE__EQUALS_MOD_REVISION;
     compare.mod_revision = (int64_t)revision;
+    return compare;
+}
+
+/* Makes the writes if `key` is at `revision`, and otherwise reads it: `*ret_found` then points into
+ * the response, or is NULL if there is no such key. Caller frees the response in any case. */
+static enum varve_status write_if(struct grpc_channel *channel, const char *key, uint64_t revision,
+                                  struct writes *writes, uint64_t until_ms,
+                                  Etcd__TxnResponse **ret_response, Etcd__KeyValue **ret_found)
+{
+    Etcd__Compare compares[2] = {has_revision(key, revision)};
+    size_t compare_count = 1;
+    if (writes->tokens_revision != NULL)
+        compares[compare_count++] = has_revision(TOKENS_KEY, *writes->tokens_revision);
+
     Etcd__RangeRequest read = ETCD__RANGE_REQUEST__INIT;
     read.key = text(key);
     Etcd__RequestOp failure = ETCD__REQUEST_OP__INIT;
     failure.range = &read;
     Etcd__TxnRequest request = ETCD__TXN_REQUEST__INIT;
-    request.compare = &compare;
+    request.compare = (Etcd__Compare *[]){&compares[0], &compares[1]};
+    request.n_compare = compare_count;
     request.success = writes->list;
     request.n_success = writes->count;
     request.failure = &failure;
@@ -227,7 +240,7 @@ static enum varve_status write_if(struct grpc_channel *channel, const char *key,
 }
 
 static enum varve_status put_origin(struct grpc_channel *channel, const Record__Origin *origin,
-                                    uint64_t until_ms)
+                                    struct varve_slice tokens, uint64_t until_ms)
 {
     struct buf bytes = {0};
     struct writes writes = {0};
@@ -236,6 +249,8 @@ static enum varve_status put_origin(struct grpc_channel *channel, const Record__
     if (grpc_message_append(&bytes, &origin->base) != VARVE_OK)
         return grpc_no_memory(channel);
     add_put(&writes, ORIGIN_KEY, buf_slice(&bytes));
+    if (tokens.size > 0)
+        add_put(&writes, TOKENS_KEY, tokens);
     enum varve_status status =
         write_if(channel, ORIGIN_KEY, 0, &writes, until_ms, &response, &found);
     grpc_message_free(response);
@@ -266,10 +281,11 @@ static enum varve_status read_origin(struct grpc_channel *channel, bool is_seria
 }
 
 enum varve_status log_origin(struct grpc_channel *channel, const Record__Origin *if_absent,
-                             uint64_t until_ms, Record__Origin **ret_origin, uint64_t *ret_revision)
+                             struct varve_slice tokens, uint64_t until_ms,
+                             Record__Origin **ret_origin, uint64_t *ret_revision)
 {
     enum varve_status status =
-        if_absent != NULL ? put_origin(channel, if_absent, until_ms) : VARVE_OK;
+        if_absent != NULL ? put_origin(channel, if_absent, tokens, until_ms) : VARVE_OK;
     return status == VARVE_OK ? read_origin(channel, false, until_ms, ret_origin, ret_revision)
                               : status;
 }
@@ -312,7 +328,7 @@ enum varve_status log_propose(struct grpc_channel *channel, const struct log_pro
                               uint64_t until_ms, struct log_fence *ret_fence)
 {
     char key[KEY_BYTES];
-    struct writes writes = {0};
+    struct writes writes = {.tokens_revision = &proposal->tokens_revision};
     channel_key(key, proposal->node, proposal->channel_index);
     add_proposal(&writes, proposal);
 
@@ -325,7 +341,7 @@ enum varve_status log_propose(struct grpc_channel *channel, const struct log_pro
     if (status == VARVE_OK && response->succeeded)
         *ret_fence = (struct log_fence){(uint64_t)response->header->revision, .is_new = true};
 
-    /* The fence has not held. The proposal channel's record says who has written last. */
+    /* Nothing was written. The proposal channel's record says who has written last. */
     if (found != NULL)
         record = record__node__unpack(NULL, found->value.len, found->value.data);
     if (record != NULL)
@@ -333,6 +349,10 @@ enum varve_status log_propose(struct grpc_channel *channel, const struct log_pro
                                         .number = record->number};
     else if (found != NULL)
         status = grpc_fail(channel, VARVE_CORRUPT, "cannot decode %s", key);
+
+    /* If the record is still at the fence, the other comparison has failed. */
+    if (status == VARVE_OK && !ret_fence->is_new && ret_fence->revision == proposal->fence)
+        status = VARVE_MOVED;
     grpc_message_free(record);
     grpc_message_free(response);
     return status;
@@ -583,7 +603,60 @@ enum varve_status log_trim(struct grpc_channel *channel, uint64_t revision, uint
     return status == VARVE_HISTORY_GONE ? VARVE_OK : status;
 }
 
+/* The list of tokens */
+
+enum varve_status log_read_tokens(struct grpc_channel *channel, uint64_t until_ms,
+                                  struct log_tokens *tokens)
+{
+    Etcd__RangeRequest request = ETCD__RANGE_REQUEST__INIT;
+    Etcd__RangeResponse *range = NULL;
+    request.key = text(TOKENS_KEY);
+    enum varve_status status = read_range(channel, &request, until_ms, &range);
+    if (status == VARVE_OK)
+        tokens->read_revision = (uint64_t)range->header->revision;
+
+    if (status == VARVE_OK && range->n_kvs > 0) {
+        tokens->revision = (uint64_t)range->kvs[0]->mod_revision;
+        if (buf_assign(&tokens->text, slice_of(range->kvs[0]->value)) != VARVE_OK)
+            status = grpc_no_memory(channel);
+    }
+    grpc_message_free(range);
+    return status;
+}
+
+enum varve_status log_replace_tokens(struct grpc_channel *channel, struct varve_slice list,
+                                     uint64_t until_ms, uint64_t *revision)
+{
+    struct writes writes = {0};
+    Etcd__TxnResponse *response = NULL;
+    Etcd__KeyValue *found = NULL;
+    add_put(&writes, TOKENS_KEY, list);
+    enum varve_status status =
+        write_if(channel, TOKENS_KEY, *revision, &writes, until_ms, &response, &found);
+    if (status == VARVE_OK && !response->succeeded)
+        status = grpc_fail(channel, VARVE_CONFLICT, "others keep changing the list");
+    else if (status == VARVE_OK)
+        *revision = (uint64_t)response->header->revision;
+    grpc_message_free(response);
+    return status;
+}
+
 /* The nodes */
+
+/* A newer release may have more digests, or a longer `cache`, which then counts as empty. */
+static void decode_settings(const Record__Node *record, struct cluster_settings *settings)
+{
+    settings->count = min_u64(record->n_setting_digests, CLUSTER_SETTINGS_MAX);
+    for (size_t i = 0; i < settings->count; i++)
+        settings->digests[i] = record->setting_digests[i];
+
+    settings->file_token_count = min_u64(record->n_file_tokens, CLUSTER_FILE_TOKENS_MAX);
+    for (size_t i = 0; i < settings->file_token_count; i++)
+        settings->file_tokens[i] = record->file_tokens[i];
+
+    if (record->cache.len < sizeof settings->cache)
+        slice_copy((uint8_t *)settings->cache, slice_of(record->cache));
+}
 
 static bool decode_node(const Etcd__KeyValue *kv, struct log_node *ret_node)
 {
@@ -618,6 +691,7 @@ static bool decode_node(const Etcd__KeyValue *kv, struct log_node *ret_node)
         slice_copy((uint8_t *)ret_node->listed.url, varve_slice_str(record->url));
         slice_copy((uint8_t *)ret_node->listed.resp, varve_slice_str(record->resp));
         snprintf(ret_node->listed.release, sizeof ret_node->listed.release, "%s", record->release);
+        decode_settings(record, &ret_node->listed.settings);
     }
     grpc_message_free(record);
     return is_valid;
@@ -644,6 +718,15 @@ enum varve_status log_read_nodes(struct grpc_channel *channel, uint64_t until_ms
     }
     grpc_message_free(range);
     return status;
+}
+
+const char *log_nodes_find_0_1_0(const struct log_nodes *nodes)
+{
+    for (const struct log_node *node = nodes->at; node < nodes->at + nodes->count; node++) {
+        if (cluster_node_runs_0_1_0(&node->listed))
+            return node->listed.name;
+    }
+    return NULL;
 }
 
 /* Resync */

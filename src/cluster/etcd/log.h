@@ -17,10 +17,12 @@
 #define LOG_PROPOSAL_CHANNELS 8u
 
 /* Reads the origin. `ret_revision` is that of its put. If there is none, puts `if_absent` first,
- * unless that is NULL: VARVE_NOT_FOUND. Caller frees `ret_origin` with grpc_message_free. */
+ * unless that is NULL: VARVE_NOT_FOUND. The list `tokens` is put with it, unless that is empty.
+ * Caller frees `ret_origin` with grpc_message_free. */
 MUST_CHECK enum varve_status log_origin(struct grpc_channel *channel,
-                                        const Record__Origin *if_absent, uint64_t until_ms,
-                                        Record__Origin **ret_origin, uint64_t *ret_revision);
+                                        const Record__Origin *if_absent, struct varve_slice tokens,
+                                        uint64_t until_ms, Record__Origin **ret_origin,
+                                        uint64_t *ret_revision);
 
 /* VARVE_NOT_FOUND: the member has no origin, or one with another history. */
 MUST_CHECK enum varve_status log_check_origin(struct grpc_channel *channel, uint64_t history,
@@ -31,7 +33,8 @@ MUST_CHECK enum varve_status log_check_origin(struct grpc_channel *channel, uint
 struct log_proposal {
     const char *node;
     size_t channel_index;
-    uint64_t fence; /* the revision of the proposal channel's record; 0: it has none */
+    uint64_t fence;           /* the revision of the proposal channel's record; 0: it has none */
+    uint64_t tokens_revision; /* that the list of tokens must have */
     struct varve_slice entry, record;
     bool is_claim; /* from channel 0: puts the records of all proposal channels, and deletes all
                       parts of the node */
@@ -49,7 +52,8 @@ struct log_fence {
 };
 
 /* Appends the entry and replaces the proposal channel's record, both only if that is at `fence`. So
- * a proposal takes effect at most once, however often it is sent. */
+ * a proposal takes effect at most once, however often it is sent. VARVE_MOVED: it has not taken
+ * effect and never will, because the list of tokens has changed; the channel stays usable. */
 MUST_CHECK enum varve_status log_propose(struct grpc_channel *channel,
                                          const struct log_proposal *proposal, uint64_t until_ms,
                                          struct log_fence *ret_fence);
@@ -101,6 +105,21 @@ MUST_CHECK enum varve_status log_next(struct grpc_channel *channel, struct grpc_
 MUST_CHECK enum varve_status log_trim(struct grpc_channel *channel, uint64_t revision,
                                       uint64_t until_ms);
 
+/* The list of tokens */
+
+struct log_tokens {
+    struct buf text;        /* the caller frees it */
+    uint64_t revision;      /* of its put; 0: there is no list */
+    uint64_t read_revision; /* as of which it was read */
+};
+/* A linearizable read. `tokens` must be zeroed. */
+MUST_CHECK enum varve_status log_read_tokens(struct grpc_channel *channel, uint64_t until_ms,
+                                             struct log_tokens *tokens);
+/* Replaces the list if it has `*revision`, and updates that. VARVE_CONFLICT: it has another. */
+MUST_CHECK enum varve_status log_replace_tokens(struct grpc_channel *channel,
+                                                struct varve_slice text, uint64_t until_ms,
+                                                uint64_t *revision);
+
 /* The nodes */
 
 struct log_node {
@@ -120,6 +139,9 @@ struct log_nodes {
 };
 MUST_CHECK enum varve_status log_read_nodes(struct grpc_channel *channel, uint64_t until_ms,
                                             struct log_nodes *ret_nodes);
+
+/* Returns the name of a node that runs 0.1.0, or did so when it last ran. NULL: there is none. */
+const char *log_nodes_find_0_1_0(const struct log_nodes *nodes);
 
 /* Deletes a node's record, proposal channels and parts. VARVE_CONFLICT: the record is not at
  * `fence` any more.

@@ -343,8 +343,8 @@ static bool has_history(struct members *members, struct contact *source, uint64_
 {
     Record__Origin *origin = NULL;
     uint64_t revision = 0;
-    if (!contact_note(source, log_origin(&source->channel, NULL, monotonic_ms() + ROUND_CALL_MS,
-                                         &origin, &revision))) {
+    if (!contact_note(source, log_origin(&source->channel, NULL, (struct varve_slice){0},
+                                         monotonic_ms() + ROUND_CALL_MS, &origin, &revision))) {
         wait_for_contact(members, waits_for_cluster, source);
         return false;
     }

@@ -88,7 +88,7 @@ static enum varve_status submit(struct copier *copier)
     copier->filled_bytes = 0;
 
     copier->mu.is_writing = true; /* nothing is in flight, so no other thread looks */
-    cluster_submit(copier->cluster, &copier->write);
+    cluster_submit(copier->cluster, &copier->write, CLUSTER_NO_TOKEN);
     return VARVE_OK;
 }
 

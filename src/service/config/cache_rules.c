@@ -116,3 +116,13 @@ uint64_t cache_rules_ttl_ms(const char *list, struct varve_slice key)
     }
     return found.ttl_ms;
 }
+
+uint64_t cache_rules_size(const char *list, struct varve_slice prefix)
+{
+    struct varve_slice rest = varve_slice_str(list);
+    for (struct cache_rule rule; cache_rules_take(&rest, &rule);) {
+        if (varve_slice_compare(rule.prefix, prefix) == 0)
+            return rule.size_bytes;
+    }
+    return 0;
+}

@@ -31,4 +31,8 @@ bool cache_rules_take(struct varve_slice *rest, struct cache_rule *ret_rule);
 /* Returns the time to live of the longest prefix of `key` that has one, or 0. */
 uint64_t cache_rules_ttl_ms(const char *list, struct varve_slice key);
 
+/* Returns the size of exactly this prefix, or 0. A list that is not valid counts up to its mistake.
+ */
+uint64_t cache_rules_size(const char *list, struct varve_slice prefix);
+
 #endif

@@ -8,7 +8,10 @@
 #include <string.h>
 #include <unistd.h>
 
+#include "base/crc32c.h"
 #include "cluster/members/hosts.h"
+#include "service/config/limits.h"
+#include "service/config/managed_list.h"
 
 enum varve_status settings_derive_credentials(const struct service_config *config,
                                               struct credentials **ret_credentials,
@@ -62,6 +65,89 @@ enum varve_status settings_load(const struct service_config *config,
     }
     *ret_settings = settings;
     return VARVE_OK;
+}
+
+enum varve_status settings_add_managed(struct settings *base, struct varve_slice text,
+                                       uint64_t generation, struct settings **ret_settings)
+{
+    struct settings *settings = malloc(sizeof *settings);
+    if (settings == NULL)
+        return status_raise(VARVE_NO_MEMORY);
+    *settings = (struct settings){.references = 1,
+                                  .config = base->config,
+                                  .credentials = base->credentials,
+                                  .tls = base->tls,
+                                  .base = settings_ref(base),
+                                  .managed_version = managed_list_version(text),
+                                  .token_generation = generation};
+
+    /* Whether clients need a token depends on `base` alone, whatever the text is. */
+    const bool has_tokens = base->tokens != NULL;
+    if (has_tokens)
+        settings->tokens = token_list_copy(base->tokens);
+    const enum varve_status decoded = managed_list_decode(text, &settings->managed);
+    if (decoded == VARVE_NO_MEMORY || (has_tokens && settings->tokens == NULL)) {
+        settings_unref(settings);
+        return status_raise(VARVE_NO_MEMORY);
+    }
+
+    const size_t count =
+        has_tokens && decoded == VARVE_OK ? token_list_count(settings->managed) : 0;
+    for (size_t i = 0; i < count; i++) {
+        struct token token = *token_list_at(settings->managed, i);
+        token.source = TOKEN_MANAGED;
+        (void)token_list_add(settings->tokens, &token); /* the caller reports what is left out */
+    }
+    *ret_settings = settings;
+    return VARVE_OK;
+}
+
+/* Nodes of different releases compare these by position, so only append to the list. */
+static const enum config_place compared[] = {
+    CONFIG_AT_token_file,         CONFIG_AT_cache,           CONFIG_AT_server_names,
+    CONFIG_AT_cors_origins,       CONFIG_AT_insecure,        CONFIG_AT_simple_paths,
+    CONFIG_AT_max_body_bytes,     CONFIG_AT_max_value_bytes, CONFIG_AT_changes_keep,
+    CONFIG_AT_changes_keep_bytes,
+};
+_Static_assert(ARRAY_COUNT(compared) <= CLUSTER_SETTINGS_MAX, "a digest for each setting");
+_Static_assert(LIMIT_TOKENS <= CLUSTER_FILE_TOKENS_MAX, "room for each token");
+_Static_assert(CONFIG_TEXT_BYTES == CLUSTER_CACHE_BYTES, "room for the setting cache");
+
+/* Lists the file's tokens, and returns one digest of them all. The file's path, its comments and
+ * the order of its lines make no difference. */
+static uint32_t describe_token_file(const struct token_list *tokens, struct cluster_settings *out)
+{
+    uint32_t sum = tokens != NULL; /* an empty list is the opposite of none */
+    for (size_t i = 0; tokens != NULL && i < token_list_count(tokens); i++) {
+        const struct token *token = token_list_at(tokens, i);
+        if (token->source != TOKEN_FROM_FILE)
+            continue;
+        out->file_tokens[out->file_token_count++] = token_fingerprint(token);
+
+        uint32_t crc = crc32c_extend(token->scopes, token->digest, sizeof token->digest);
+        crc = crc32c_extend(crc, token->name, strlen(token->name) + 1);
+        sum += crc32c_extend(crc, token->prefix.data, token->prefix.size);
+    }
+    return sum;
+}
+
+struct cluster_settings settings_to_compare(const struct settings *settings)
+{
+    struct cluster_settings result = {.count = ARRAY_COUNT(compared)};
+    for (size_t i = 0; i < result.count; i++) {
+        char text[CONFIG_TEXT_BYTES];
+        config_field_format(&config_fields[compared[i]], &settings->config, text);
+        result.digests[i] = compared[i] == CONFIG_AT_token_file
+                                ? describe_token_file(settings->tokens, &result)
+                                : crc32c_extend(0, text, strlen(text));
+    }
+    memcpy(result.cache, settings->config.cache, sizeof result.cache);
+    return result;
+}
+
+const char *settings_compared_name(size_t index)
+{
+    return config_fields[compared[index]].name;
 }
 
 /* Clears `path` if it names an unreadable systemd credential. The settings check runs as an
@@ -163,6 +249,9 @@ void settings_unref(struct settings *settings)
         atomic_fetch_sub_explicit(&settings->references, 1, memory_order_acq_rel) > 1)
         return;
     token_list_free(settings->tokens);
-    tls_free(settings->tls);
+    token_list_free(settings->managed);
+    if (settings->base == NULL)
+        tls_free(settings->tls);
+    settings_unref(settings->base);
     free(settings);
 }

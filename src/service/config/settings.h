@@ -23,6 +23,12 @@ struct settings {
     const struct credentials *credentials; /* borrowed; NULL: there is no secret */
     struct token_list *tokens;             /* owned; NULL: clients need no token */
     struct tls *tls;                       /* owned; NULL: plain HTTP */
+
+    /* Only settings_add_managed sets these. `tls` is then borrowed from `base`. */
+    struct settings *base;      /* holds a reference: the same without the managed tokens */
+    struct token_list *managed; /* owned; NULL: their list is damaged */
+    uint64_t managed_version;
+    uint64_t token_generation; /* grows with each list that this process takes */
 };
 
 /* Derives the server's credentials from its secret; NULL if the settings name none. That
@@ -38,6 +44,17 @@ MUST_CHECK enum varve_status settings_load(const struct service_config *config,
                                            const struct credentials *credentials,
                                            struct settings **ret_settings,
                                            struct varve_error *ret_error);
+
+/* Makes settings whose `tokens` also have those of the managed list `text`, unless clients need no
+ * token. A token that clashes with one of `base` is left out. VARVE_NO_MEMORY. */
+MUST_CHECK enum varve_status settings_add_managed(struct settings *base, struct varve_slice text,
+                                                  uint64_t generation,
+                                                  struct settings **ret_settings);
+
+/* Sums up the settings that affect data or access, and so should be the same on all nodes. */
+struct cluster_settings settings_to_compare(const struct settings *settings);
+/* Returns the name of the setting that has this index among those digests. */
+const char *settings_compared_name(size_t index);
 
 /* Reads the files that the settings name, like settings_load, but only to check them. */
 MUST_CHECK enum varve_status settings_check(const struct service_config *config,

@@ -6,6 +6,7 @@
 #include "service/config/tokens.h"
 
 #include <stdbool.h>
+#include <stdio.h>
 #include <stdlib.h>
 #include <string.h>
 
@@ -13,6 +14,7 @@
 #include <gnutls/gnutls.h>
 
 #include "base/buf.h"
+#include "base/crc32c.h"
 #include "base/slice.h"
 #include "os/secret_file.h"
 #include "service/config/limits.h"
@@ -22,6 +24,8 @@
 #define DIGEST_PREFIX "sha256:"
 #define ANONYMOUS "anonymous"
 #define PREFIX_NAME "prefix="
+#define WRONG_PREFIX_SIZE "a prefix must have 1 to 256 bytes"
+#define RANDOM_BYTES 32u
 #define FIELDS 4 /* the last one is optional */
 
 struct token_list {
@@ -75,10 +79,12 @@ static size_t split(struct varve_slice line, struct varve_slice fields[FIELDS])
     }
 }
 
-/* The parse_* functions, add_token and take_line return NULL on success, or an error text. */
+/* The parse_* functions, token_list_add and take_line return NULL on success, or an error text. */
 
-static const char *parse_name(struct varve_slice field, char ret_name[TOKEN_NAME_BYTES])
+const char *token_parse_name(struct varve_slice field, char ret_name[TOKEN_NAME_BYTES])
 {
+    if (field.size == 0)
+        return "the name is empty";
     if (field.size >= TOKEN_NAME_BYTES)
         return "the name is too long";
     for (size_t i = 0; i < field.size; i++) {
@@ -93,7 +99,7 @@ static const char *parse_name(struct varve_slice field, char ret_name[TOKEN_NAME
     return NULL;
 }
 
-static unsigned scope_find(struct varve_slice name)
+unsigned token_scope_find(struct varve_slice name)
 {
     for (size_t i = 0; i < ARRAY_COUNT(scope_names); i++) {
         if (slice_is(name, scope_names[i].name))
@@ -110,7 +116,7 @@ static const char *parse_scopes(struct varve_slice field, unsigned *ret_scopes)
         size_t size = field.size;
         struct varve_slice name = take_until(&field, ',');
         more = name.size < size;
-        unsigned scope = scope_find(name);
+        unsigned scope = token_scope_find(name);
         if (scope == 0 || (scopes & scope) != 0)
             return "expected a comma-separated list of different scopes (read, write, admin, "
                    "backup, peer)";
@@ -149,7 +155,7 @@ static const char *parse_digest(struct varve_slice field, uint8_t ret_digest[TOK
 static const char *parse_token(const struct varve_slice fields[FIELDS], struct token *ret_token)
 {
     struct token token = {.is_anonymous = slice_is(fields[2], ANONYMOUS)};
-    const char *wrong = parse_name(fields[0], token.name);
+    const char *wrong = token_parse_name(fields[0], token.name);
     if (wrong == NULL)
         wrong = parse_scopes(fields[1], &token.scopes);
     if (wrong == NULL && !token.is_anonymous)
@@ -164,8 +170,6 @@ static const char *parse_prefix(struct varve_slice field, struct token *token)
     struct token_prefix *prefix = &token->prefix;
     if (!slice_begins(field, varve_slice_str(PREFIX_NAME)))
         return "only " PREFIX_NAME " may follow the digest";
-    if ((token->scopes & (TOKEN_ADMIN | TOKEN_BACKUP | TOKEN_PEER)) != 0)
-        return "a token with a prefix cannot have the scope admin, backup or peer";
     size_t at = strlen(PREFIX_NAME);
     for (; at < field.size && prefix->size < TOKEN_PREFIX_BYTES_MAX; at++) {
         int byte = field.data[at];
@@ -179,24 +183,24 @@ static const char *parse_prefix(struct varve_slice field, struct token *token)
         }
         prefix->data[prefix->size++] = (uint8_t)byte;
     }
-    return prefix->size > 0 && at == field.size ? NULL : "a prefix must have 1 to 256 bytes";
+    return prefix->size > 0 && at == field.size ? NULL : WRONG_PREFIX_SIZE;
 }
 
-static const char *add_token(struct token_list *list, const struct token *token)
+const char *token_list_add(struct token_list *list, const struct token *token)
 {
     if (list->count == LIMIT_TOKENS)
-        return "there are too many tokens";
+        return "there are too many tokens; a server has at most 128";
+    if (token->prefix.size > 0 && (token->scopes & (TOKEN_ADMIN | TOKEN_BACKUP | TOKEN_PEER)) != 0)
+        return "a token with a prefix cannot have the scope admin, backup or peer";
     if (token->is_anonymous && (token->scopes != TOKEN_READ || token->prefix.size == 0))
         return "an " ANONYMOUS " line must have a prefix, and only the scope read";
     if (token->is_anonymous && token_list_anonymous(list) != NULL)
         return "only one line may be " ANONYMOUS;
 
-    for (size_t i = 0; i < list->count; i++) {
-        if (strcmp(list->tokens[i].name, token->name) == 0)
-            return "an earlier token has the same name";
-        if (memcmp(list->tokens[i].digest, token->digest, TOKEN_DIGEST_BYTES) == 0)
-            return "an earlier token has the same digest";
-    }
+    if (token_list_named(list, token->name) != NULL)
+        return "an earlier token has the same name";
+    if (token_list_alias(list, token) != NULL)
+        return "an earlier token has the same digest";
     list->tokens[list->count++] = *token;
     return NULL;
 }
@@ -216,7 +220,7 @@ static const char *take_line(struct token_list *list, struct varve_slice line)
     const char *wrong = parse_token(fields, &token);
     if (wrong == NULL && count == FIELDS)
         wrong = parse_prefix(fields[FIELDS - 1], &token);
-    return wrong != NULL ? wrong : add_token(list, &token);
+    return wrong != NULL ? wrong : token_list_add(list, &token);
 }
 
 enum varve_status token_list_parse(struct varve_slice text, struct token_list **ret_list,
@@ -262,6 +266,12 @@ enum varve_status token_list_load(const char *path, struct varve_slice more,
             (void)error_set(ret_error, status, path, STATUS_NO_OFFSET, "%s", error.text);
     }
     buf_deinit(&text);
+
+    /* Each line of `more` has become one of the last tokens. */
+    for (size_t at = 0, lines = 0; status == VARVE_OK && at < more.size; at++) {
+        if (more.data[at] == '\n')
+            (*ret_list)->tokens[(*ret_list)->count - ++lines].source = TOKEN_FROM_SECRET;
+    }
     return status;
 }
 
@@ -270,22 +280,56 @@ void token_list_free(struct token_list *list)
     free(list);
 }
 
+struct token_list *token_list_copy(const struct token_list *list)
+{
+    struct token_list *copy = calloc(1, sizeof *copy);
+    if (copy != NULL && list != NULL)
+        *copy = *list;
+    return copy;
+}
+
+void token_list_remove(struct token_list *list, const struct token *token)
+{
+    const size_t index = (size_t)(token - list->tokens);
+    list->count--;
+    memmove(&list->tokens[index], token + 1, (list->count - index) * sizeof *token);
+}
+
 size_t token_list_count(const struct token_list *list)
 {
     return list->count;
 }
 
-const struct token *token_list_find(const struct token_list *list, struct varve_slice text)
+const struct token *token_list_at(const struct token_list *list, size_t index)
 {
-    uint8_t digest[TOKEN_DIGEST_BYTES];
-    const struct token *found = NULL;
-    if (gnutls_hash_fast(GNUTLS_DIG_SHA256, text.data, text.size, digest) != 0)
-        return NULL;
+    return &list->tokens[index];
+}
+
+const struct token *token_list_named(const struct token_list *list, const char *name)
+{
     for (size_t i = 0; i < list->count; i++) {
-        if (gnutls_memcmp(list->tokens[i].digest, digest, sizeof digest) == 0)
+        if (strcmp(list->tokens[i].name, name) == 0)
+            return &list->tokens[i];
+    }
+    return NULL;
+}
+
+const struct token *token_list_alias(const struct token_list *list, const struct token *token)
+{
+    const struct token *found = NULL;
+    for (size_t i = 0; i < list->count; i++) {
+        if (gnutls_memcmp(list->tokens[i].digest, token->digest, TOKEN_DIGEST_BYTES) == 0)
             found = &list->tokens[i];
     }
     return found;
+}
+
+const struct token *token_list_find(const struct token_list *list, struct varve_slice text)
+{
+    struct token shown;
+    if (gnutls_hash_fast(GNUTLS_DIG_SHA256, text.data, text.size, shown.digest) != 0)
+        return NULL;
+    return token_list_alias(list, &shown);
 }
 
 const struct token *token_list_anonymous(const struct token_list *list)
@@ -299,14 +343,60 @@ const struct token *token_list_anonymous(const struct token_list *list)
 
 bool token_list_has(const struct token_list *list, const struct token *token)
 {
-    for (size_t i = 0; i < list->count; i++) {
-        const struct token *other = &list->tokens[i];
-        if (strcmp(other->name, token->name) == 0)
-            return other->scopes == token->scopes && other->prefix.size == token->prefix.size &&
-                   memcmp(other->prefix.data, token->prefix.data, token->prefix.size) == 0 &&
-                   gnutls_memcmp(other->digest, token->digest, sizeof other->digest) == 0;
+    const struct token *other = token_list_named(list, token->name);
+    return other != NULL && other->scopes == token->scopes &&
+           other->prefix.size == token->prefix.size &&
+           memcmp(other->prefix.data, token->prefix.data, token->prefix.size) == 0 &&
+           gnutls_memcmp(other->digest, token->digest, sizeof other->digest) == 0;
+}
+
+const char *token_generate(struct varve_slice name, unsigned scopes, struct varve_slice prefix,
+                           struct token *ret_token, char ret_text[TOKEN_TEXT_BYTES])
+{
+    if (prefix.data != NULL && (prefix.size == 0 || prefix.size > TOKEN_PREFIX_BYTES_MAX))
+        return WRONG_PREFIX_SIZE;
+    *ret_token = (struct token){.scopes = scopes, .prefix.size = (uint16_t)prefix.size};
+    slice_copy(ret_token->prefix.data, prefix);
+
+    uint8_t bytes[RANDOM_BYTES];
+    if (gnutls_rnd(GNUTLS_RND_KEY, bytes, sizeof bytes) != 0)
+        return "the server has no random numbers";
+    size_t size = (size_t)snprintf(ret_text, TOKEN_TEXT_BYTES, "varve-");
+    for (size_t i = 0; i < sizeof bytes; i++)
+        size += (size_t)snprintf(ret_text + size, TOKEN_TEXT_BYTES - size, "%02x", bytes[i]);
+
+    if (gnutls_hash_fast(GNUTLS_DIG_SHA256, ret_text, size, ret_token->digest) != 0)
+        return "the server cannot compute a digest";
+    return token_parse_name(name, ret_token->name);
+}
+
+enum varve_status token_append_line(const struct token *token, struct buf *out)
+{
+    enum varve_status status = buf_append_format(out, "%s", token->name);
+    char separator = ' ';
+    for (size_t i = 0; status == VARVE_OK && i < ARRAY_COUNT(scope_names); i++) {
+        if ((token->scopes & scope_names[i].scope) == 0)
+            continue;
+        status = buf_append_format(out, "%c%s", separator, scope_names[i].name);
+        separator = ',';
     }
-    return false;
+
+    for (size_t i = 0; status == VARVE_OK && i < TOKEN_DIGEST_BYTES; i++)
+        status =
+            buf_append_format(out, "%s%02x", i == 0 ? " " DIGEST_PREFIX : "", token->digest[i]);
+
+    for (size_t i = 0; status == VARVE_OK && i < token->prefix.size; i++) {
+        const uint8_t byte = token->prefix.data[i];
+        const bool is_plain = byte > ' ' && byte < 0x7f && byte != '%';
+        status = buf_append_format(out, is_plain ? "%s%c" : "%s%%%02X",
+                                   i == 0 ? " " PREFIX_NAME : "", byte);
+    }
+    return status == VARVE_OK ? buf_append_byte(out, '\n') : status;
+}
+
+uint32_t token_fingerprint(const struct token *token)
+{
+    return crc32c_extend(0, token->digest, sizeof token->digest);
 }
 
 const char *token_scopes_text(unsigned scopes)

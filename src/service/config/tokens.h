@@ -12,8 +12,8 @@
  * may have `anonymous` in place of the digest. It gives the rights of requests without a token.
  *
  * A name has 1 to TOKEN_NAME_BYTES - 1 characters of A-Z a-z 0-9 . _ - and identifies the token in
- * the log. Fields are separated by blanks; lines that begin with # are comments. A list is
- * immutable and thread safe.
+ * the log. Fields are separated by blanks; lines that begin with # are comments. Any number of
+ * threads may read a list, while none changes it.
  */
 #ifndef SERVICE_CONFIG_TOKENS_H
 #define SERVICE_CONFIG_TOKENS_H
@@ -24,6 +24,7 @@
 
 #include <varve/slice.h>
 
+#include "base/buf.h"
 #include "base/slice.h"
 #include "base/status.h"
 
@@ -46,12 +47,15 @@ struct token_prefix {
     uint8_t data[TOKEN_PREFIX_BYTES_MAX];
 };
 
+enum token_source { TOKEN_FROM_FILE, TOKEN_FROM_SECRET, TOKEN_MANAGED };
+
 struct token {
     char name[TOKEN_NAME_BYTES];
     unsigned scopes;                    /* enum token_scope, or-ed */
     uint8_t digest[TOKEN_DIGEST_BYTES]; /* zeroed if it is anonymous */
     struct token_prefix prefix;
     bool is_anonymous;
+    enum token_source source;
 };
 
 struct token_list;
@@ -63,15 +67,28 @@ struct token_list;
 MUST_CHECK enum varve_status token_list_parse(struct varve_slice text, struct token_list **ret_list,
                                               struct varve_error *ret_error);
 
-/* Reads the tokens from a file, unless `path` is "", and then from the lines `more`. The file must
- * belong to the process's user or to root, and be accessible only to its owner. Returns the errors
- * of secret_file_read and token_list_parse. */
+/* Reads the tokens from a file, unless `path` is "", and then from the secret's lines `more`. The
+ * file must belong to the process's user or to root, and be accessible only to its owner. Returns
+ * the errors of secret_file_read and token_list_parse. */
 MUST_CHECK enum varve_status token_list_load(const char *path, struct varve_slice more,
                                              struct token_list **ret_list,
                                              struct varve_error *ret_error);
 void token_list_free(struct token_list *list); /* accepts NULL */
 
+/* Returns NULL if there is no memory. The copy of NULL is an empty list. */
+struct token_list *token_list_copy(const struct token_list *list);
+
+/* Returns NULL, or a static text that says why the token does not fit the list. */
+const char *token_list_add(struct token_list *list, const struct token *token);
+/* `token` points into the list. */
+void token_list_remove(struct token_list *list, const struct token *token);
+
 size_t token_list_count(const struct token_list *list);
+const struct token *token_list_at(const struct token_list *list, size_t index);
+
+/* These return a token with that name, or with the same digest; NULL: there is none. */
+const struct token *token_list_named(const struct token_list *list, const char *name);
+const struct token *token_list_alias(const struct token_list *list, const struct token *token);
 
 /* Returns the token with that text, or NULL. The time that this takes does not reveal how much of a
  * digest matched. */
@@ -82,6 +99,25 @@ const struct token *token_list_anonymous(const struct token_list *list);
 
 /* Returns whether the list contains a token with the same name, scopes, digest and prefix. */
 bool token_list_has(const struct token_list *list, const struct token *token);
+
+#define TOKEN_TEXT_BYTES 71u /* "varve-", 64 hexadecimal digits, and a NUL */
+
+/* Makes a random token. `scopes` is a mask, and `prefix` is not encoded; without data, there is
+ * none. Returns NULL, or a static text that says what is wrong. */
+const char *token_generate(struct varve_slice name, unsigned scopes, struct varve_slice prefix,
+                           struct token *ret_token, char ret_text[TOKEN_TEXT_BYTES]);
+
+/* Checks and copies a name. Returns NULL, or a static text that says what is wrong. */
+const char *token_parse_name(struct varve_slice text, char ret_name[TOKEN_NAME_BYTES]);
+
+/* Appends the token's line of a token file. It must not be anonymous. VARVE_NO_MEMORY. */
+MUST_CHECK enum varve_status token_append_line(const struct token *token, struct buf *out);
+
+/* 32 bits of the digest, by which nodes recognize a token. */
+uint32_t token_fingerprint(const struct token *token);
+
+/* Returns the scope with this name, or 0. */
+unsigned token_scope_find(struct varve_slice name);
 
 /* "read", "write", "admin", "read write" and so on; static text. */
 const char *token_scopes_text(unsigned scopes);

@@ -295,7 +295,7 @@ void backup_folder_open(struct service *service)
 
 void backup_folder_tick(struct service *service)
 {
-    uint64_t interval_ms = service->mu.settings->config.backup_interval_ms;
+    uint64_t interval_ms = service->loaded->config.backup_interval_ms;
     if (interval_ms == 0 || service->config->backup_dir[0] == '\0' ||
         atomic_load(&service->backups.is_busy) ||
         (service->cluster != NULL && cluster_state(service->cluster) != CLUSTER_READY) ||

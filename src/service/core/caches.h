@@ -28,10 +28,12 @@ struct cache_waiter {
 };
 
 #define CACHE_UNMEASURED UINT64_MAX
+/* The setting `cache`, with each size written out in up to 20 digits. */
+#define CACHE_RULES_BYTES (CONFIG_TEXT_BYTES + 20 * CACHES_MAX)
 
 /* How full the caches with a size are. */
 struct cache_report {
-    char text[CONFIG_TEXT_BYTES];
+    char text[CACHE_RULES_BYTES];
     struct cache_rule rules[CACHES_MAX]; /* they borrow from `text` */
     uint64_t used_bytes[CACHES_MAX];
     unsigned count;
@@ -47,7 +49,7 @@ struct caches {
     /* Only the evictor changes these, so it reads them without the lock. */
     struct {
         struct rwlock lock;
-        char text[CONFIG_TEXT_BYTES];
+        char text[CACHE_RULES_BYTES];
         struct cache_rule rules[CACHES_MAX]; /* those with a size; they borrow from `text` */
         unsigned count;
         _Atomic uint64_t *reads; /* owned; NULL until there has been a rule */

@@ -7,6 +7,7 @@
  */
 #include "service/core/eviction.h"
 
+#include <stdio.h>
 #include <stdlib.h>
 #include <string.h>
 
@@ -186,7 +187,7 @@ static enum varve_status submit_and_wait(struct evictor *evictor, struct varve_b
 {
     struct varve_write_request write = {
         .batch = batch, .receiver = &evictor->receiver, .sync = VARVE_SYNC_OFF};
-    service_submit(evictor->service, &write, WORK_ON_WORKER);
+    service_submit(evictor->service, &write, WORK_ON_WORKER, CLUSTER_NO_TOKEN);
 
     mutex_lock(&evictor->mu.lock);
     while (!evictor->mu.is_delivered) {
@@ -391,11 +392,48 @@ static void run_pass(struct evictor *evictor, unsigned index)
 
 /* The thread */
 
+/* Returns the largest size that the nodes give to the rule's prefix, or 0 if one gives it none. */
+static uint64_t agreed_size(const struct cache_rule *rule, const struct cluster_node *nodes,
+                            size_t count)
+{
+    uint64_t size = count > 0 ? rule->size_bytes : 0; /* the nodes may not be known yet */
+    for (size_t i = 0; size > 0 && i < count; i++) {
+        if (cluster_node_runs_0_1_0(&nodes[i]))
+            continue;
+        const uint64_t theirs = cache_rules_size(nodes[i].settings.cache, rule->prefix);
+        size = theirs > 0 ? max_u64(size, theirs) : 0;
+    }
+    return size;
+}
+
+/* Writes the rules by which no node would keep a key that this one evicts. */
+static void agree_on_rules(struct cluster *cluster, const char *own,
+                           char ret_text[CACHE_RULES_BYTES])
+{
+    struct cluster_node nodes[CLUSTER_NODES_MAX];
+    const size_t count = cluster_nodes(cluster, nodes);
+    struct varve_slice rest = varve_slice_str(own);
+    ret_text[0] = '\0';
+    for (struct cache_rule rule; cache_rules_take(&rest, &rule);) {
+        const uint64_t size = agreed_size(&rule, nodes, count);
+        const size_t used = strlen(ret_text);
+        if (size > 0)
+            snprintf(ret_text + used, CACHE_RULES_BYTES - used, "%.*s %" PRIu64 ",",
+                     (int)rule.prefix.size, (const char *)rule.prefix.data, size);
+    }
+}
+
 /* If there is no memory for new rules, it tries again at its next call. */
 static void follow_settings(struct evictor *evictor)
 {
     service_follow_settings(evictor->service, &evictor->settings);
     const char *text = evictor->settings->config.cache;
+    char agreed[CACHE_RULES_BYTES];
+    if (evictor->service->cluster != NULL) {
+        agree_on_rules(evictor->service->cluster, text, agreed);
+        text = agreed;
+    }
+
     if (strcmp(text, evictor->caches->rw.text) != 0 &&
         caches_set_rules(evictor->caches, text) == VARVE_OK)
         memset(evictor->estimates, 0, sizeof evictor->estimates);
@@ -444,7 +482,7 @@ static enum varve_status start(struct service *service, struct evictor **ret_evi
 
 void evictor_start_if_needed(struct service *service, struct evictor **evictor)
 {
-    if (*evictor != NULL || service->mu.settings->config.cache[0] == '\0')
+    if (*evictor != NULL || service->loaded->config.cache[0] == '\0')
         return;
     const enum varve_status status = start(service, evictor);
     if (status != VARVE_OK)

@@ -49,8 +49,11 @@ void mailbox_deinit(struct mailbox *mailbox)
     mailbox->wake_fd = -1;
 }
 
-void mailbox_gather(struct mailbox *mailbox, struct varve_write_request *request)
+void mailbox_gather(struct mailbox *mailbox, struct varve_write_request *request,
+                    uint64_t token_generation)
 {
+    if (mailbox->gathered == NULL || token_generation < mailbox->token_generation)
+        mailbox->token_generation = token_generation;
     request->next = NULL;
     *mailbox->gathered_end = request;
     mailbox->gathered_end = &request->next;
@@ -63,7 +66,7 @@ void mailbox_submit(struct mailbox *mailbox, struct service *service)
         return;
     mailbox->gathered = NULL;
     mailbox->gathered_end = &mailbox->gathered;
-    service_submit(service, list, WORK_ON_LOOP);
+    service_submit(service, list, WORK_ON_LOOP, mailbox->token_generation);
 }
 
 bool mailbox_clear_signal(struct mailbox *mailbox)

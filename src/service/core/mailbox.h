@@ -23,6 +23,7 @@ struct mailbox {
     int wake_fd; /* an eventfd: written by mailbox_signal and by a delivery */
     /* writes of this iteration */
     struct varve_write_request *gathered, **gathered_end;
+    uint64_t token_generation; /* the oldest of theirs */
 };
 
 /* VARVE_NO_FILES, VARVE_NO_MEMORY. Call mailbox_deinit in any case. */
@@ -32,8 +33,10 @@ void mailbox_deinit(struct mailbox *mailbox);
 /* Wakes the loop up. Any thread. */
 void mailbox_signal(struct mailbox *mailbox);
 
-/* Queues a write or a barrier for this iteration's mailbox_submit. */
-void mailbox_gather(struct mailbox *mailbox, struct varve_write_request *request);
+/* Queues a write or a barrier for this iteration's mailbox_submit. `token_generation` is as for
+ * cluster_submit. */
+void mailbox_gather(struct mailbox *mailbox, struct varve_write_request *request,
+                    uint64_t token_generation);
 void mailbox_submit(struct mailbox *mailbox, struct service *service);
 
 /* Makes `wake_fd` unreadable until the next signal. Returns false if a request has been delivered

@@ -263,7 +263,8 @@ void scheduler_deliver(struct scheduler *scheduler, enum varve_status status)
 static void run_commit(struct thread_job *job)
 {
     struct scheduler *scheduler = container_of(job, struct scheduler, job);
-    service_submit(scheduler->service, &scheduler->write, WORK_ON_WORKER);
+    service_submit(scheduler->service, &scheduler->write, WORK_ON_WORKER,
+                   scheduler->token_generation);
 }
 
 /* Runs on a worker or scanner. */
@@ -327,6 +328,12 @@ void scheduler_hand_over(struct scheduler *scheduler)
     case SCHEDULER_TO_SCANNER:
         submit_job(scheduler, service->scanners, THREAD_JOB_HIGH, run_step);
         break;
+    case SCHEDULER_TO_TOKENS:
+        submit_job(scheduler, service->token_workers, THREAD_JOB_HIGH, run_step);
+        break;
+    case SCHEDULER_TO_TOKENS_OF_ALL: /* on the same threads, two groups could wait for each other */
+        submit_job(scheduler, service->token_workers, THREAD_JOB_LOW, run_step);
+        break;
     case SCHEDULER_TO_STORE:
         /* A node compresses a batch when it is submitted, which may take longer than a time slice.
          */
@@ -334,7 +341,7 @@ void scheduler_hand_over(struct scheduler *scheduler)
             varve_batch_bytes(scheduler->write.batch) > WORK_TIME_SLICE_BYTES / 4)
             submit_job(scheduler, service->workers, THREAD_JOB_HIGH, run_commit);
         else
-            mailbox_gather(scheduler->mailbox, &scheduler->write);
+            mailbox_gather(scheduler->mailbox, &scheduler->write, scheduler->token_generation);
         break;
     case SCHEDULER_TO_STORE_BY_WORKER:
         submit_job(scheduler, service->workers, THREAD_JOB_HIGH, run_commit);
@@ -345,7 +352,7 @@ void scheduler_hand_over(struct scheduler *scheduler)
     case SCHEDULER_TO_BARRIER:
         scheduler->write.batch = NULL; /* a barrier is a write without a batch */
         scheduler->write.sync = scheduler->work->needs_time ? VARVE_SYNC_ON : VARVE_SYNC_OFF;
-        mailbox_gather(scheduler->mailbox, &scheduler->write);
+        mailbox_gather(scheduler->mailbox, &scheduler->write, scheduler->token_generation);
         break;
     case SCHEDULER_TO_SLOT:
         shards_hold(service->shards, &scheduler->work->routing, &scheduler->write);
@@ -361,8 +368,9 @@ enum varve_status scheduler_take_back(struct scheduler *scheduler)
     const enum scheduler_destination origin = scheduler->destination;
     scheduler->destination = SCHEDULER_TO_NOBODY;
 
-    /* If the barrier has failed, the request's next read fails with that status. */
-    if (origin == SCHEDULER_TO_BARRIER)
+    /* If the barrier has failed, the request's next read fails with that status. But after a
+     * change of the tokens, it asks for another barrier. */
+    if (origin == SCHEDULER_TO_BARRIER && scheduler->write.status != VARVE_MOVED)
         barrier_note_delivered(service_db(scheduler->service), scheduler->work, &scheduler->write);
 
     /* If it has waited in vain, its next attempt is its last. */

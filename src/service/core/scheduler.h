@@ -43,6 +43,8 @@ enum scheduler_destination {
     SCHEDULER_TO_WORKER,
     SCHEDULER_TO_SLOW_WORKER, /* with low priority, for a step that may wait for a very long time */
     SCHEDULER_TO_SCANNER,
+    SCHEDULER_TO_TOKENS,          /* a change of the managed tokens */
+    SCHEDULER_TO_TOKENS_OF_ALL,   /* one that waits for such changes in other groups */
     SCHEDULER_TO_STORE,           /* a commit, with the other writes of the loop's iteration */
     SCHEDULER_TO_STORE_BY_WORKER, /* a commit whose submission is too slow for the loop */
     SCHEDULER_TO_CACHE,           /* until the cache of its put has room */
@@ -67,6 +69,9 @@ struct scheduler {
     /* Set by the protocol: the request competes with other writers of its keys, as a counter does.
      * It then survives conflicts for longer. */
     bool is_contended;
+    /* Set by the protocol for each attempt: that of a list by which the request's token is valid.
+     */
+    uint64_t token_generation;
 
     enum retry_reason reason; /* of the last action */
     enum scheduler_destination destination;

@@ -16,6 +16,7 @@
 void service_init(struct service *service)
 {
     mutex_init(&service->mu.lock);
+    mutex_init(&service->managed.lock);
     quotas_init(&service->quotas);
     tombstones_init(&service->tombstones, &service->quotas);
 }
@@ -23,6 +24,9 @@ void service_init(struct service *service)
 void service_deinit(struct service *service)
 {
     settings_unref(service->mu.settings);
+    settings_unref(service->loaded);
+    buf_deinit(&service->managed.text);
+    mutex_deinit(&service->managed.lock);
     tombstones_deinit(&service->tombstones);
     quotas_deinit(&service->quotas);
     mutex_deinit(&service->mu.lock);
@@ -49,7 +53,7 @@ void service_tick(struct service *service, uint64_t now_ms)
 }
 
 void service_submit(struct service *service, struct varve_write_request *list,
-                    enum work_place place)
+                    enum work_place place, uint64_t token_generation)
 {
     if (service->cluster == NULL) {
         transaction_submit(service_db(service), list, place);
@@ -57,7 +61,7 @@ void service_submit(struct service *service, struct varve_write_request *list,
     }
     if (place != WORK_ON_LOOP)
         list->next = NULL;
-    cluster_submit(service->cluster, list);
+    cluster_submit(service->cluster, list, token_generation);
 }
 
 enum varve_status service_wait_for_barrier(struct service *service)

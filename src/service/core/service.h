@@ -1,8 +1,8 @@
 /*
  * service/core/service.h: the state that all event loops and handlers share: the store, the
  * settings, the quotas. It has no per-request state. The server owns it. Apart from `mu`,
- * `disk_space`, `backups`, `quotas` and `tombstones`, fields that are not atomic do not change
- * while an event loop runs.
+ * `managed`, `loaded`, `disk_space`, `backups`, `quotas` and `tombstones`, fields that are not
+ * atomic do not change while an event loop runs.
  */
 #ifndef SERVICE_CORE_SERVICE_H
 #define SERVICE_CORE_SERVICE_H
@@ -47,6 +47,7 @@ struct service {
     struct scan_cursors *scan_cursors; /* shared, because SCAN may continue on any connection */
     struct thread_pool *workers;       /* for requests that would block an event loop */
     struct thread_pool *scanners;      /* runs scans, one step per job */
+    struct thread_pool *token_workers; /* for changes of tokens; NULL: clients need no token */
     /* File descriptor budget for connections (config/budgets.h); 0: unlimited. */
     size_t connection_files;
     uint64_t random;                      /* identifies this process */
@@ -61,6 +62,16 @@ struct service {
     _Atomic(struct settings *) settings_now; /* equals mu.settings; to detect changes lock-free */
     /* Copies of two settings, for worker threads, which hold no reference to the settings. */
     _Atomic size_t max_body_bytes, request_timeout_ms;
+
+    /* Holds a reference: the settings of the last reload, without the managed tokens. The main
+     * thread writes it under `managed.lock`, so only other threads need that to read it. */
+    struct settings *loaded;
+    struct {
+        struct mutex lock; /* comes before `mu.lock`, and is held while the file is written */
+        struct buf text;
+        uint64_t generation;
+        atomic_bool is_unsaved; /* a node's mirror lacks the text */
+    } managed;                  /* for managed_tokens.c */
 
     struct cluster *cluster; /* NULL: a single node; outlives the event loops */
     struct shards *shards;   /* the same */
@@ -107,7 +118,7 @@ void service_set_store(struct service *service, struct varve_db *db);
  * which the store has made room. */
 void service_tick(struct service *service, uint64_t now_ms);
 
-/* Replaces the current settings. Takes ownership of the reference. */
+/* Replaces the current settings. Takes ownership of the reference. One thread at a time. */
 void service_set_settings(struct service *service, struct settings *settings);
 /* Returns a reference to the current settings. Caller releases it with settings_unref. */
 struct settings *service_get_settings(struct service *service);
@@ -139,7 +150,7 @@ static inline bool service_is_joining(struct service *service)
 /* The way of all writes: like transaction_submit, or in a cluster like cluster_submit, where a
  * request without a batch is a read barrier. Every request has a receiver. */
 void service_submit(struct service *service, struct varve_write_request *list,
-                    enum work_place place);
+                    enum work_place place, uint64_t token_generation);
 /* Waits for a barrier, if this is a node. Not for an event loop. Fails like cluster_submit. */
 MUST_CHECK enum varve_status service_wait_for_barrier(struct service *service);
 

@@ -47,7 +47,7 @@ enum retry_reason {
                            slot */
 
     /* A read or a write has failed with VARVE_MOVED. */
-    RETRY_MAP_CHANGED,
+    RETRY_MAP_CHANGED, /* or the list of tokens */
     RETRY_SLOT_FROZEN,
     RETRY_NOT_HERE, /* by this node's map, which may be behind */
 

@@ -10,6 +10,7 @@
 
 #include "service/config/limits.h"
 #include "service/config/settings.h"
+#include "service/message/access.h"
 #include "service/message/body_digest.h"
 #include "service/message/headers.h"
 
@@ -275,12 +276,26 @@ enum exchange_outcome exchange_after_conflict(struct exchange *exchange, bool is
 enum exchange_outcome exchange_handle(struct exchange *exchange)
 {
     struct service *service = exchange->loop->service;
+
+    /* The token of a request that has not been cancelled is valid by the loop's present list. */
+    if (cancel_get(&exchange->work.cancel) == CANCEL_REVOKED) {
+        (void)access_refuse_token(&exchange->problem);
+        return exchange_refuse(exchange);
+    }
+    if (work_is_cancelled(&exchange->work))
+        return exchange_fail(exchange, VARVE_CANCELLED);
+    exchange->scheduler.token_generation = exchange->loop->settings->token_generation;
+
     if (exchange->db == NULL)
         return exchange->route->handle(exchange);
 
     exchange->transaction.db = exchange->db;
     exchange->transaction.work = &exchange->work;
     exchange->transaction.max_value_bytes = service->config->engine.max_value_bytes;
+
+    /* An administrator's barrier is an entry, because only that checks the list of tokens. */
+    if (exchange->route->meter == METER_ADMIN)
+        exchange->work.needs_time = true;
 
     enum varve_status status = service_route(service, &exchange->work);
     if (status == VARVE_OK && exchange->route->needs_barrier)
@@ -306,9 +321,9 @@ static enum varve_status run_task(struct scheduler *scheduler)
     return exchange->task(exchange);
 }
 
-static enum exchange_outcome start_task(struct exchange *exchange,
-                                        enum scheduler_destination destination,
-                                        exchange_task_fn *task, exchange_then_fn *then)
+enum exchange_outcome exchange_start_task(struct exchange *exchange,
+                                          enum scheduler_destination destination,
+                                          exchange_task_fn *task, exchange_then_fn *then)
 {
     exchange->task = task;
     exchange->then = then;
@@ -319,9 +334,9 @@ static enum exchange_outcome start_task(struct exchange *exchange,
 enum exchange_outcome exchange_work(struct exchange *exchange, enum thread_job_priority priority,
                                     exchange_task_fn *task, exchange_then_fn *then)
 {
-    return start_task(exchange,
-                      priority == THREAD_JOB_LOW ? SCHEDULER_TO_SLOW_WORKER : SCHEDULER_TO_WORKER,
-                      task, then);
+    return exchange_start_task(
+        exchange, priority == THREAD_JOB_LOW ? SCHEDULER_TO_SLOW_WORKER : SCHEDULER_TO_WORKER, task,
+        then);
 }
 
 enum exchange_outcome exchange_parse(struct exchange *exchange, exchange_task_fn *task,
@@ -336,7 +351,7 @@ enum exchange_outcome exchange_scan(struct exchange *exchange, exchange_task_fn 
                                     exchange_then_fn *then)
 {
     exchange->peer->is_scan = true;
-    return start_task(exchange, SCHEDULER_TO_SCANNER, task, then);
+    return exchange_start_task(exchange, SCHEDULER_TO_SCANNER, task, then);
 }
 
 enum exchange_outcome exchange_commit(struct exchange *exchange, exchange_then_fn *then)

@@ -285,6 +285,10 @@ enum exchange_outcome exchange_execute(struct exchange *exchange, exchange_task_
  * very long time. */
 enum exchange_outcome exchange_work(struct exchange *exchange, enum thread_job_priority priority,
                                     exchange_task_fn *task, exchange_then_fn *then);
+/* The same on the threads that `destination` names. */
+enum exchange_outcome exchange_start_task(struct exchange *exchange,
+                                          enum scheduler_destination destination,
+                                          exchange_task_fn *task, exchange_then_fn *then);
 /* For a task that parses the body as JSON: begins on a worker if the body is long. */
 enum exchange_outcome exchange_parse(struct exchange *exchange, exchange_task_fn *task,
                                      exchange_then_fn *then);

@@ -138,6 +138,7 @@ static enum varve_status check_wire(struct exchange *exchange, const char *versi
 static enum MHD_Result begin(struct exchange *exchange, const char *method, const char *version)
 {
     struct event_loop *loop = exchange->loop;
+    event_loop_follow_settings(loop);
     exchange->phase = EXCHANGE_BODY;
     exchange->method_text = method;
     exchange->method = request_method_parse(method);

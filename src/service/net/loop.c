@@ -307,6 +307,14 @@ static void revoke_tokens(struct event_loop *loop)
     }
 }
 
+void event_loop_follow_settings(struct event_loop *loop)
+{
+    const struct settings *before = loop->settings;
+    service_follow_settings(loop->service, &loop->settings);
+    if (loop->settings != before)
+        revoke_tokens(loop);
+}
+
 /* Auditing. */
 
 static const char *name_in_log(const char *token)
@@ -473,13 +481,10 @@ static int wait_for_events(struct event_loop *loop, int timeout_ms, struct epoll
 /* Updates the time, the heartbeat and the settings. */
 static void refresh(struct event_loop *loop)
 {
-    const struct settings *before = loop->settings;
     loop->now_us = monotonic_us();
     loop->now_ms = loop->now_us / 1000;
     atomic_store_explicit(&loop->heartbeat_ms, loop->now_ms, memory_order_relaxed);
-    service_follow_settings(loop->service, &loop->settings);
-    if (loop->settings != before)
-        revoke_tokens(loop);
+    event_loop_follow_settings(loop);
 }
 
 /* Accepts last, because that may free a half-closed connection which `events` still names. */

@@ -136,7 +136,7 @@ size_t event_loop_connections_max(const struct event_loop *loop);
  * the connection to it. Returns false if the token has all the connections that it can have; the
  * connection then stays unauthenticated. With `is_exempt`, it is let in without a place instead.
  *
- * When a reload removes or changes the token, the loop sets the connection's `cancel` to
+ * When new settings lack the token or change it, the loop sets the connection's `cancel` to
  * CANCEL_REVOKED and makes it unauthenticated. One that is amid a request has half a second to end
  * it.
  */
@@ -147,6 +147,11 @@ bool event_loop_identify(struct event_loop *loop, struct connection *connection,
  */
 void event_loop_forget_token(struct event_loop *loop, struct connection *connection,
                              uint64_t timeout_ms);
+
+/* Takes up new settings, which invalidates pointers into the old ones. Each iteration begins with
+ * it. A protocol also calls it between receiving a request and checking its token, because the
+ * request may have been sent after a change that the iteration has not seen. */
+void event_loop_follow_settings(struct event_loop *loop);
 
 /* Writes an audit line, to which it adds the client's address. `denial` is METER_DENIAL_COUNT if
  * access was granted. Otherwise it is counted, and the rate of its lines is limited. A missing

@@ -73,6 +73,9 @@ void pipelines_add(struct pipelines *pipelines, struct session *session)
     part->end = transaction_mark(&pipelines->transaction);
     part->member_count = 1;
     part->conflicts = session->scheduler.conflicts;
+
+    /* Generations only grow, so a part that takes in later ones already has the oldest. */
+    part->scheduler.token_generation = session->scheduler.token_generation;
     for (; part > pipelines->parts && !can_split(pipelines, part - 1, part);
          part--, pipelines->part_count--) {
         part[-1].end = part->end;

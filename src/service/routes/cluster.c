@@ -10,6 +10,7 @@
 #include "base/slice.h"
 #include "cluster/checkpoints.h"
 #include "cluster/members/members.h"
+#include "service/config/settings.h"
 #include "service/http/exchange.h"
 #include "service/message/headers.h"
 #include "json/tree.h"
@@ -83,7 +84,30 @@ static void add_store(json_t **object, struct varve_db *db)
     tree_set(object, "revision", tree_uint(stats.revision));
 }
 
-static void add_nodes(json_t **object, struct cluster *cluster)
+/* Names the settings in which a node differs from this one, if there are any. */
+static void add_differences(json_t **object, unsigned differences)
+{
+    if (differences == 0)
+        return;
+    json_t *names = json_array();
+    for (size_t i = 0; i < CLUSTER_SETTINGS_MAX; i++) {
+        if ((differences >> i & 1) != 0)
+            tree_append(&names, tree_text(settings_compared_name(i)));
+    }
+    tree_set(object, "differs_in", names);
+}
+
+/* Lets a client compare the nodes of different groups, which do not see each other's records. */
+static void add_digests(json_t **object, const struct settings *settings)
+{
+    const struct cluster_settings own = settings_to_compare(settings);
+    json_t *digests = json_object();
+    for (size_t i = 0; i < own.count; i++)
+        tree_set(&digests, settings_compared_name(i), tree_uint(own.digests[i]));
+    tree_set(object, "setting_digests", digests);
+}
+
+static void add_nodes(json_t **object, struct cluster *cluster, const struct settings *settings)
 {
     struct cluster_node nodes[CLUSTER_NODES_MAX];
     const size_t count = cluster_nodes(cluster, nodes);
@@ -101,6 +125,9 @@ static void add_nodes(json_t **object, struct cluster *cluster)
         tree_set(&entry, "release", tree_text(node->release));
         tree_set(&entry, "newest_format", tree_uint(node->newest_format));
         add_id(&entry, "member_id", node->member_id);
+        add_differences(&entry, cluster_node_differences(cluster, node));
+        if (cluster_node_runs_0_1_0(node) && settings->managed_version != 0)
+            tree_set(&entry, "lacks_managed_tokens", json_true());
         tree_append(&list, entry);
     }
     tree_set(object, "nodes", list);
@@ -191,7 +218,8 @@ static enum exchange_outcome handle_cluster(struct exchange *exchange)
     add_state(&body, service);
     if (service_db(service) != NULL)
         add_store(&body, service_db(service));
-    add_nodes(&body, service->cluster);
+    add_nodes(&body, service->cluster, exchange->loop->settings);
+    add_digests(&body, exchange->loop->settings);
     add_etcd(&body, service);
     const enum varve_status status =
         service_db(service) != NULL ? add_groups_down(&body, service->shards) : VARVE_OK;
@@ -417,6 +445,7 @@ const struct route cluster_format_route = {
     .meter = METER_ADMIN,
     .scopes = TOKEN_ADMIN,
     .needs_store = true,
+    .needs_barrier = true, /* which checks the token by the present list */
     .params = no_params,
     .prepare = prepare,
     .handle = handle_format,
@@ -445,6 +474,7 @@ const struct route cluster_remove_node_route = {
     .meter = METER_ADMIN,
     .scopes = TOKEN_ADMIN,
     .needs_store = true,
+    .needs_barrier = true, /* which checks the token by the present list */
     .params = no_params,
     .prepare = prepare_remove_node,
     .handle = handle_remove_node,

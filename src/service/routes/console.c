@@ -63,15 +63,7 @@ const struct route console_file_route = {
 
 static enum exchange_outcome handle_token(struct exchange *exchange)
 {
-    const struct access *access = &exchange->access;
-    json_t *scopes = json_array();
-    for (unsigned scope = TOKEN_READ; scope <= TOKEN_PEER; scope <<= 1) {
-        if ((access->scopes & scope) != 0)
-            tree_append(&scopes, tree_text(token_scopes_text(scope)));
-    }
-
-    json_t *body = json_pack("{s:o, s:o, s:o}", "name", tree_text(access->name), "scopes", scopes,
-                             "prefix64", tree_base64url(access_prefix(access)));
+    json_t *body = route_describe_access(&exchange->access);
     enum varve_status status = tree_write(body, &exchange->response.body);
     return status == VARVE_OK
                ? exchange_respond(exchange, HTTP_OK, representation_types[REPRESENTATION_JSON])

@@ -3,6 +3,7 @@
 import concurrent.futures
 import itertools
 import os
+import pathlib
 import random
 import signal
 import tempfile
@@ -112,12 +113,27 @@ class Eviction(CacheCase):
 
 class Clusters(CacheCase):
     def test_puts_wait_while_nobody_evicts(self):
-        """Node "a" is in charge, but lacks the setting. Once it is silent, "b" takes over."""
-        group = open_site(self).group("n", **PATIENT)
-        a, b, _ = group.nodes
-        b.settings |= {"cache": "c/ 1MiB", "request_timeout_ms": "1s"}
-        group.start()
-        write_aged(a, ["c/%d" % i for i in range(20)])
+        """Node "a" is in charge. It runs 0.1.0, so nobody knows that it lacks the setting. Once it
+        is silent, "b" takes over."""
+        b, = open_site(self).group("n", 1, cache="c/ 1MiB", cluster_timeout_ms="15s").nodes
+        b.settings["config"] = pathlib.Path(b.dir, "conf")
+        b.settings["config"].write_text("request_timeout = 1s\n")
+        b.start()
+
+        is_silent = threading.Event()
+
+        def send_heartbeats():
+            while not is_silent.wait(0.5):
+                b.machine.member.forge_node("a", 0, is_ready=True)
+
+        heart = threading.Thread(target=send_heartbeats)
+        heart.start()
+        self.addCleanup(heart.join)
+        self.addCleanup(is_silent.set)
+        b.until(lambda: b.figures()["nodes_ready"] == 2)
+
+        write_aged(b, ["c/0"])
+        self.assertEqual(b.request("PUT", "/raw/c/huge", bytes(2 * MIB)).status, 200)
         b.until(lambda: b.request("PUT", "/raw/c/small", b"").status == 507)
         self.assertIn("above its size", b.request("PUT", "/raw/c/small", b"").json()["detail"])
         self.assertEqual(b.request("PUT", "/raw/other", b"").status, 200)
@@ -128,29 +144,16 @@ class Clusters(CacheCase):
             self.assertIsNone(client.call("GET", "lost"))
         self.assertEqual(figure(b, "keys_evicted"), 0)
 
-        def are_held_and_then_served():
-            """False if a put comes before b has measured the cache, or meets its short timeout."""
-            b.stop()
-            a.signal(signal.SIGCONT)
-            a.wait_ready()
-            write_aged(a, ["c/%d" % i for i in range(20)])
-            b.start()
-            with b.connect() as conn, b.resp() as client:
-                def has_response():
-                    return conn.peek() or client.peek()
-
-                conn.send(make_request("PUT", "/raw/c/new", b"1"))
-                client.send(pack("set", "c/too", 1))
-                b.until(lambda: figure(b, "puts_held_for_eviction") == 2 or has_response())
-                if has_response():
-                    return False
-                a.signal(signal.SIGSTOP)  # its etcd runs on, so no election delays b
-                status = conn.response().status
-                self.assertIn(status, (200, 503))
-                return (status, client.reply(raises=False)) == (200, "OK")
-
-        b.settings |= {"request_timeout_ms": "50s", "cluster_timeout_ms": "2s"}
-        b.until(are_held_and_then_served)
+        b.settings["config"].write_text("request_timeout = 50s\n")
+        b.signal(signal.SIGHUP)
+        b.log_lines("reload: done")
+        held = figure(b, "puts_held_for_eviction")
+        with b.connect() as conn, b.resp() as client:
+            conn.send(make_request("PUT", "/raw/c/new", b"1"))
+            client.send(pack("set", "c/too", 1))
+            b.until(lambda: figure(b, "puts_held_for_eviction") == held + 2)
+            is_silent.set()
+            self.assertEqual((conn.response().status, client.reply()), (200, "OK"))
         b.until(lambda: usage(b, more="&consistency=stale") <= MIB)
         b.stop()
 

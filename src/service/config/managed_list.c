@@ -1,0 +1,143 @@
+/* The first line is a comment, so the whole text is also a valid token file. */
+#include "service/config/managed_list.h"
+
+#include <fcntl.h>
+#include <stdio.h>
+#include <stdlib.h>
+#include <sys/stat.h>
+#include <unistd.h>
+
+#include "base/crc32c.h"
+#include "base/minmax.h"
+#include "os/env.h"
+#include "service/config/limits.h"
+
+#define TITLE "# varve tokens, checksum "
+#define HEAD_BYTES (sizeof TITLE - 1 + 8) /* up to the end of the checksum */
+#define VERSION_LABEL ", version "
+
+/* Writes how a text of at least HEAD_BYTES has to begin. */
+static void make_head(struct varve_slice text, char ret_head[HEAD_BYTES + 1])
+{
+    snprintf(ret_head, HEAD_BYTES + 1, TITLE "%08" PRIx32,
+             crc32c_extend(0, text.data + HEAD_BYTES, text.size - HEAD_BYTES));
+}
+
+enum varve_status managed_list_encode(const struct token_list *list, uint64_t version,
+                                      struct buf *out)
+{
+    buf_clear(out);
+    enum varve_status status =
+        buf_append_format(out, TITLE "00000000" VERSION_LABEL "%" PRIu64 "\n", version);
+    for (size_t i = 0; status == VARVE_OK && i < token_list_count(list); i++)
+        status = token_append_line(token_list_at(list, i), out);
+    if (status != VARVE_OK)
+        return status;
+
+    char head[HEAD_BYTES + 1];
+    make_head(buf_slice(out), head);
+    memcpy(out->data, head, HEAD_BYTES);
+    return VARVE_OK;
+}
+
+uint64_t managed_list_version(struct varve_slice text)
+{
+    char head[HEAD_BYTES + 1], digits[19] = ""; /* too few for a version that could overflow */
+    const size_t version_at = HEAD_BYTES + strlen(VERSION_LABEL);
+    if (text.size <= version_at)
+        return 0;
+    make_head(text, head);
+    if (memcmp(text.data, head, HEAD_BYTES) != 0)
+        return 0;
+
+    memcpy(digits, text.data + version_at, min_u64(text.size - version_at, sizeof digits - 1));
+    return strtoull(digits, NULL, 10);
+}
+
+enum varve_status managed_list_decode(struct varve_slice text, struct token_list **ret_list)
+{
+    if (text.size > 0 && managed_list_version(text) == 0)
+        return status_raise(VARVE_INVALID);
+    return token_list_parse(text, ret_list, NULL);
+}
+
+/* The file */
+
+struct managed_file managed_file_locate(const char *data_dir)
+{
+    struct managed_file file = {.data_dir = data_dir};
+    size_t size = strlen(data_dir);
+    while (size > 1 && data_dir[size - 1] == '/')
+        size--;
+    snprintf(file.dir, sizeof file.dir, "%.*s-tokens", (int)size, data_dir);
+    snprintf(file.path, sizeof file.path, "%.*s-tokens/list", (int)size, data_dir);
+    return file;
+}
+
+enum varve_status managed_file_read(const struct managed_file *file, struct buf *text,
+                                    struct varve_error *ret_error)
+{
+    enum varve_status status = env_read_file(env_posix(), file->path, LIMIT_TOKEN_FILE_BYTES, text);
+
+    /* No empty file is ever written, so one must count as damaged. */
+    if (status == VARVE_OK && text->size == 0)
+        status = buf_append_byte(text, '\n');
+    if (status == VARVE_OK || status == VARVE_NOT_FOUND)
+        return VARVE_OK;
+    return error_set(ret_error, status, file->path, STATUS_NO_OFFSET,
+                     "cannot read the list of tokens: %s", status_reason(status));
+}
+
+/* In a container, a new folder beside a volume would vanish with the container. */
+static bool lacks_durable_folder(const struct managed_file *file)
+{
+    struct statx store;
+    return access(file->dir, F_OK) != 0 && statx(AT_FDCWD, file->data_dir, 0, 0, &store) == 0 &&
+           (store.stx_attributes & STATX_ATTR_MOUNT_ROOT) != 0;
+}
+
+static enum varve_status make_folder(const struct managed_file *file)
+{
+    char parent[sizeof file->path];
+    snprintf(parent, sizeof parent, "%s/..", file->dir);
+    const enum varve_status status = env_make_dir(env_posix(), file->dir);
+    if (status == VARVE_EXISTS)
+        return VARVE_OK;
+    return status == VARVE_OK ? env_sync_dir(env_posix(), parent) : status;
+}
+
+/* The folder is held, so that root follows no link which the server's user has made. */
+static enum varve_status replace_file(const struct managed_file *file, struct varve_slice text)
+{
+    struct env *env = NULL;
+    enum varve_status status = env_hold_dir(env_posix(), file->dir, 0, &env);
+    if (status != VARVE_OK)
+        return status;
+
+    status = text.size > 0 ? env_replace_file(env, file->dir, file->path, text)
+                           : env_remove(env, file->path);
+    if (status == VARVE_OK && text.size == 0)
+        status = env_sync_dir(env, file->dir);
+    env_release_dir(env);
+    return status;
+}
+
+enum varve_status managed_file_write(const struct managed_file *file, struct varve_slice text,
+                                     struct varve_error *ret_error)
+{
+    if (text.size > 0 && lacks_durable_folder(file))
+        return error_set(ret_error, VARVE_IO, NULL, STATUS_NO_OFFSET,
+                         "data_dir is a mount point, so create or mount the folder %s, for the "
+                         "list of tokens",
+                         file->dir);
+
+    enum varve_status status = text.size > 0 ? make_folder(file) : VARVE_OK;
+    if (status == VARVE_OK)
+        status = replace_file(file, text);
+    if (status == VARVE_NOT_FOUND && text.size == 0)
+        return VARVE_OK;
+    if (status == VARVE_OK)
+        return status;
+    return error_set(ret_error, status == VARVE_NO_SPACE ? status : VARVE_IO, NULL,
+                     STATUS_NO_OFFSET, "cannot write %s: %s", file->path, status_reason(status));
+}

@@ -1,0 +1,399 @@
+/* The service's settings are always made of two parts: what was loaded, and the list's text. One
+ * lock covers both, so a reload and a change of tokens cannot undo each other. */
+#include "service/tokens/managed_tokens.h"
+
+#include <stdio.h>
+
+#include "base/minmax.h"
+#include "cluster/shards/broadcast.h"
+#include "os/env.h"
+#include "service/config/limits.h"
+#include "service/config/managed_list.h"
+#include "service/config/settings.h"
+
+#define REFUSE(change, status, ...)                                                                \
+    error_set(&(change)->error, status, NULL, STATUS_NO_OFFSET, __VA_ARGS__)
+
+/* The list in use */
+
+enum varve_status managed_tokens_open(struct service *service, struct varve_error *ret_error)
+{
+    const struct service_config *config = service->config;
+    const struct managed_file file = managed_file_locate(config->data_dir);
+    struct buf *text = &service->managed.text;
+    if (!config_has_tokens(config) && !config_is_node(config))
+        return VARVE_OK;
+
+    /* A node starts with a damaged file, because etcd has the list. */
+    const enum varve_status status = managed_file_read(&file, text, ret_error);
+    if (status != VARVE_OK || config_is_node(config) || text->size == 0 ||
+        managed_list_version(buf_slice(text)) != 0)
+        return status;
+    return error_set(ret_error, VARVE_INVALID, file.path, STATUS_NO_OFFSET,
+                     "the list of tokens is damaged, or was edited; move the file away, start "
+                     "varved, and give the right lines to `varve token import`");
+}
+
+/* Logs the managed tokens that do not work, and publishes the settings. */
+static void publish_locked(struct service *service, struct settings *settings)
+{
+    const bool uses_list = settings->tokens != NULL && settings->managed != NULL;
+    if (settings->managed == NULL)
+        logger_print(service->logger, VARVE_LOG_ERROR, MANAGED_DAMAGE_ADVICE);
+    for (size_t i = 0; uses_list && i < token_list_count(settings->managed); i++) {
+        const struct token *token = token_list_at(settings->managed, i);
+        if (!token_list_has(settings->tokens, token))
+            logger_print(service->logger, VARVE_LOG_ERROR,
+                         "the managed token %s is ignored: token_file has its name or its digest, "
+                         "or there are over %u tokens",
+                         token->name, LIMIT_TOKENS);
+    }
+    service_set_settings(service, settings);
+}
+
+enum varve_status managed_tokens_set_settings(struct service *service, struct settings *loaded,
+                                              struct varve_error *ret_error)
+{
+    struct settings *settings = NULL;
+    mutex_lock(&service->managed.lock);
+    const enum varve_status status = settings_add_managed(loaded, buf_slice(&service->managed.text),
+                                                          service->managed.generation, &settings);
+    if (status == VARVE_OK) {
+        settings_unref(service->loaded);
+        service->loaded = settings_ref(loaded);
+        publish_locked(service, settings);
+    }
+    mutex_unlock(&service->managed.lock);
+
+    settings_unref(loaded);
+    return status == VARVE_OK ? status : error_no_memory(ret_error);
+}
+
+/* VARVE_NO_MEMORY changes nothing. */
+static enum varve_status use_text_locked(struct service *service, struct varve_slice text,
+                                         uint64_t generation)
+{
+    struct settings *settings = NULL;
+    struct buf copy = {0};
+    if (buf_assign(&copy, text) != VARVE_OK ||
+        settings_add_managed(service->loaded, text, generation, &settings) != VARVE_OK) {
+        buf_deinit(&copy);
+        return VARVE_NO_MEMORY;
+    }
+
+    buf_deinit(&service->managed.text);
+    service->managed.text = copy;
+    service->managed.generation = generation;
+    publish_locked(service, settings);
+    return VARVE_OK;
+}
+
+/* A node's mirror */
+
+static void write_mirror_locked(struct service *service)
+{
+    const struct managed_file file = managed_file_locate(service->config->data_dir);
+    struct varve_error error = {0};
+    const bool has_failed =
+        managed_file_write(&file, buf_slice(&service->managed.text), &error) != VARVE_OK;
+    const bool had_failed = atomic_exchange(&service->managed.is_unsaved, has_failed);
+    if (!has_failed || had_failed)
+        return;
+
+    /* After a restart without a quorum, the outdated file would bring revoked tokens back. */
+    const bool is_gone = managed_file_write(&file, (struct varve_slice){0}, NULL) == VARVE_OK;
+    logger_print(service->logger, VARVE_LOG_ERROR, "%s; until that works, this machine has %s",
+                 error.text, is_gone ? "no copy of the tokens" : "an outdated copy of the tokens");
+}
+
+/* Saves a list that is newer than the cluster's, since this may be its only copy. */
+static void keep_newer_list_locked(struct service *service)
+{
+    struct managed_file file = managed_file_locate(service->config->data_dir);
+    struct varve_error error = {0};
+    memcpy(file.path + strlen(file.path), ".old", sizeof ".old");
+    const bool is_kept =
+        managed_file_write(&file, buf_slice(&service->managed.text), &error) == VARVE_OK;
+    logger_print(service->logger, VARVE_LOG_WARNING,
+                 "the cluster's list of tokens replaces a newer one of this machine, so check "
+                 "`varve token ls`; %s%s",
+                 is_kept ? "that one is now in " : "", is_kept ? file.path : error.text);
+}
+
+enum varve_status managed_tokens_take(void *context, struct varve_slice text, uint64_t generation)
+{
+    struct service *service = context;
+    mutex_lock(&service->managed.lock);
+    const struct varve_slice before = buf_slice(&service->managed.text);
+    const bool has_changed = varve_slice_compare(text, before) != 0;
+    if (managed_list_version(text) < managed_list_version(before))
+        keep_newer_list_locked(service);
+
+    const enum varve_status status = use_text_locked(service, text, generation);
+    if (status == VARVE_OK && has_changed)
+        write_mirror_locked(service);
+    mutex_unlock(&service->managed.lock);
+    return status;
+}
+
+void managed_tokens_tick(struct service *service)
+{
+    if (!atomic_load(&service->managed.is_unsaved))
+        return;
+    mutex_lock(&service->managed.lock);
+    write_mirror_locked(service);
+    mutex_unlock(&service->managed.lock);
+}
+
+/* Editing */
+
+static enum varve_status check_grant(struct token_change *change, const struct token *token)
+{
+    unsigned allowed = change->caller.scopes;
+    if ((allowed & TOKEN_READ) != 0) /* every caller has admin */
+        allowed |= TOKEN_BACKUP;
+
+    if ((token->scopes & TOKEN_PEER) != 0 || token->is_anonymous)
+        return REFUSE(change, VARVE_DENIED,
+                      "%s: only token_file can have the scope peer, or an anonymous line",
+                      token->name);
+    if ((token->scopes & ~allowed) != 0)
+        return REFUSE(change, VARVE_DENIED, "%s: the token %s cannot grant a scope that it lacks",
+                      token->name, change->caller.name);
+    return VARVE_OK;
+}
+
+/* Adds the token to the managed ones and to all of the server's. A list that has the very same
+ * token stays as it is. So an import can be repeated, and can take over the lines of token_file. */
+static enum varve_status add_token(struct token_change *change, const struct token *token,
+                                   struct token_list *managed, struct token_list *all)
+{
+    const enum varve_status status = check_grant(change, token);
+    if (status != VARVE_OK)
+        return status;
+
+    const char *wrong = token_list_has(all, token) ? NULL : token_list_add(all, token);
+    if (wrong == NULL && !token_list_has(managed, token))
+        wrong = token_list_add(managed, token);
+    if (wrong != NULL && token_list_named(all, token->name) != NULL)
+        wrong = "a token of this name exists; revoke it, or choose another name";
+    return wrong == NULL ? VARVE_OK : REFUSE(change, VARVE_CONFLICT, "%s: %s", token->name, wrong);
+}
+
+/* Refuses to revoke a token that the token_file of another node would still admit. */
+static enum varve_status check_other_files(struct token_change *change, const struct token *token)
+{
+    struct service *service = change->service;
+    struct cluster_node nodes[CLUSTER_NODES_MAX];
+    const size_t count = service->cluster != NULL ? cluster_nodes(service->cluster, nodes) : 0;
+    for (const struct cluster_node *node = nodes; node < nodes + count; node++) {
+        for (size_t i = 0; i < node->settings.file_token_count; i++) {
+            if (node->settings.file_tokens[i] == token_fingerprint(token))
+                return REFUSE(change, VARVE_CONFLICT,
+                              "%s is also in the token_file of the node %s; delete its line there "
+                              "and reload varved, or remove that node",
+                              token->name, node->name);
+        }
+    }
+    return VARVE_OK;
+}
+
+/* `fixed` are the tokens of token_file and of the secret. */
+static enum varve_status remove_token(struct token_change *change, struct token_list *managed,
+                                      const struct token_list *fixed, bool may_be_done)
+{
+    /* A revocation must not succeed if the token would still work, even under another name. */
+    const struct token *token = token_list_named(managed, change->name);
+    const struct token *twin = token_list_named(fixed, change->name);
+    if (twin == NULL && token != NULL)
+        twin = token_list_alias(fixed, token);
+    if (twin != NULL)
+        return REFUSE(
+            change, VARVE_CONFLICT, "%s %s", twin->name,
+            twin->source == TOKEN_FROM_SECRET
+                ? "follows from the secret, so only a new secret revokes it"
+                : "is in token_file; delete its line on every machine, and reload varved");
+
+    if (token == NULL)
+        return may_be_done ? VARVE_OK
+                           : REFUSE(change, VARVE_NOT_FOUND, "there is no token %s", change->name);
+    const enum varve_status status = check_other_files(change, token);
+    if (status == VARVE_OK)
+        token_list_remove(managed, token);
+    return status;
+}
+
+static enum varve_status edit_list(struct token_change *change, const struct settings *settings,
+                                   bool may_be_done, struct token_list *managed)
+{
+    /* The request was admitted by an older list. */
+    if (!token_list_has(settings->tokens, &change->caller))
+        return REFUSE(change, VARVE_DENIED, "the token %s has been revoked", change->caller.name);
+    if (settings->managed == NULL && change->kind != TOKENS_IMPORT)
+        return REFUSE(change, VARVE_CORRUPT, MANAGED_DAMAGE_ADVICE);
+    if (change->kind == TOKENS_REVOKE)
+        return remove_token(change, managed, settings->base->tokens, may_be_done);
+
+    struct token_list *all = token_list_copy(settings->tokens);
+    enum varve_status status = all != NULL ? VARVE_OK : error_no_memory(&change->error);
+    for (size_t i = 0; status == VARVE_OK && i < token_list_count(change->added); i++) {
+        const struct token *token = token_list_at(change->added, i);
+        change->is_new[i] |= !token_list_has(managed, token);
+        status = add_token(change, token, managed, all);
+    }
+    token_list_free(all);
+    return status;
+}
+
+/* A cluster_edit_fn. VARVE_END: a dry run has passed. */
+static enum varve_status edit_text(void *context, bool may_be_done, struct buf *text)
+{
+    struct token_change *change = context;
+    struct settings *settings = service_get_settings(change->service);
+    struct token_list *managed = token_list_copy(settings->managed);
+    enum varve_status status = managed != NULL ? edit_list(change, settings, may_be_done, managed)
+                                               : error_no_memory(&change->error);
+
+    /* With the clock, versions also order the lists of a cluster and of its predecessor. */
+    const uint64_t version = max_u64(settings->managed_version + 1, env_wall_ms(env_posix()));
+    if (status == VARVE_OK && managed_list_encode(managed, version, text) != VARVE_OK)
+        status = error_no_memory(&change->error);
+
+    token_list_free(managed);
+    settings_unref(settings);
+    return status == VARVE_OK && change->is_dry_run ? VARVE_END : status;
+}
+
+/* Changing */
+
+static enum varve_status change_single_server(struct token_change *change)
+{
+    struct service *service = change->service;
+    const struct managed_file file = managed_file_locate(service->config->data_dir);
+    struct buf text = {0};
+
+    mutex_lock(&service->managed.lock);
+    enum varve_status status = edit_text(change, false, &text);
+    if (status == VARVE_OK)
+        status = managed_file_write(&file, buf_slice(&text), &change->error);
+    if (status == VARVE_OK &&
+        use_text_locked(service, buf_slice(&text), service->managed.generation + 1) != VARVE_OK)
+        status = REFUSE(change, VARVE_OUTCOME_UNKNOWN,
+                        "out of memory: the change is saved, but not in effect; repeat it");
+    mutex_unlock(&service->managed.lock);
+
+    buf_deinit(&text);
+    return status;
+}
+
+/* The request's own audit line lacks the names, and is not written if its client has gone. */
+static void audit(const struct token_change *change, enum varve_status status)
+{
+    static const char *const verbs[] = {"created", "imported", "revoked"};
+    const bool revokes = change->kind == TOKENS_REVOKE;
+    for (size_t i = 0; i < (revokes ? 1 : token_list_count(change->added)); i++) {
+        char text[64 + 2 * TOKEN_NAME_BYTES];
+        if (!revokes && !change->is_new[i])
+            continue;
+        snprintf(text, sizeof text, "audit: %s the token %s: token=%s outcome=%s",
+                 verbs[change->kind],
+                 revokes ? change->name : token_list_at(change->added, i)->name,
+                 change->caller.name, status == VARVE_OK ? "ok" : "outcome_unknown");
+        logger_write(change->service->logger, VARVE_LOG_INFO, text);
+    }
+}
+
+static enum varve_status change_own_list(struct token_change *change)
+{
+    struct cluster *cluster = change->service->cluster;
+    const enum varve_status status =
+        cluster != NULL ? cluster_change_tokens(cluster, edit_text, change, &change->unconfirmed,
+                                                &change->error)
+                        : change_single_server(change);
+    if (status == VARVE_OK || status == VARVE_OUTCOME_UNKNOWN)
+        audit(change, status);
+    return status == VARVE_END ? VARVE_OK : status;
+}
+
+/* Other groups */
+
+/* A created token travels as an import of its digest, so no other group sees its text. */
+static enum varve_status send_change(struct token_change *change, struct broadcast *others,
+                                     const char *group, struct varve_error *ret_error)
+{
+    const bool revokes = change->kind == TOKENS_REVOKE;
+    char target[64 + TOKEN_NAME_BYTES];
+    snprintf(target, sizeof target, "/admin/%s%s?local=true%s", revokes ? "tokens/" : "token-list",
+             change->name, change->is_dry_run ? "&dry_run=true" : "");
+
+    struct buf text = {0};
+    json_t *response = NULL;
+    enum varve_status status = revokes ? VARVE_OK : managed_list_encode(change->added, 1, &text);
+    const struct broadcast_request request = {revokes ? "DELETE" : "POST", target,
+                                              buf_slice(&text)};
+    if (status == VARVE_OK)
+        status = broadcast_send(others, group, &request, &response, ret_error);
+    buf_deinit(&text);
+
+    const json_t *names = json_object_get(response, "unconfirmed");
+    for (size_t i = 0; status == VARVE_OK && json_is_string(json_array_get(names, i)); i++)
+        status = buf_append_format(&change->unconfirmed, "%s/%s%c", group,
+                                   json_string_value(json_array_get(names, i)), '\0');
+    json_decref(response);
+    return status == VARVE_NO_MEMORY ? error_no_memory(ret_error) : status;
+}
+
+static enum varve_status explain_failure(struct token_change *change, const char *group,
+                                         const struct varve_error *error)
+{
+    if (change->is_dry_run)
+        return REFUSE(change, error->status, "nothing was changed, because of group %s: %s", group,
+                      error->text);
+
+    /* Nobody gets the text of a token that was created only in part, but it occupies its name. */
+    const char *advice = change->kind == TOKENS_CREATE ? "revoke the name, and repeat" : "repeat";
+    return REFUSE(change, VARVE_OUTCOME_UNKNOWN,
+                  "group %s has not confirmed the change, so %s it: %s", group, advice,
+                  error->text);
+}
+
+static enum varve_status change_each_group(struct token_change *change, struct broadcast *others)
+{
+    /* A revocation that is repeated finds its token only in some groups. */
+    enum varve_status result = change_own_list(change);
+    if (result != VARVE_OK && result != VARVE_NOT_FOUND)
+        return result;
+
+    /* Continue after a failure, so that a revocation reaches all groups that it can. */
+    for (unsigned i = 0; i < others->count; i++) {
+        struct varve_error error = {0};
+        const enum varve_status status = send_change(change, others, others->groups[i], &error);
+        if (status == VARVE_OK && result == VARVE_NOT_FOUND)
+            result = VARVE_OK;
+        else if (status != VARVE_OK && status != VARVE_NOT_FOUND)
+            result = explain_failure(change, others->groups[i], &error);
+    }
+    return result;
+}
+
+enum varve_status managed_tokens_change(struct token_change *change)
+{
+    if (change->authorization.size == 0)
+        return change_own_list(change);
+
+    struct broadcast others;
+    enum varve_status status = broadcast_init(&others, change->service->cluster,
+                                              buf_slice(&change->authorization), &change->error);
+
+    /* No group gets a new token unless all would take it. */
+    if (status == VARVE_OK && change->kind != TOKENS_REVOKE && !change->is_dry_run) {
+        change->is_dry_run = true;
+        status = change_each_group(change, &others);
+        change->is_dry_run = false;
+    }
+
+    if (status == VARVE_OK)
+        status = change_each_group(change, &others);
+    broadcast_deinit(&others);
+    return status;
+}
