@@ -120,6 +120,10 @@ struct env {
 /* The real environment of the process. Static storage. */
 struct env *env_posix(void);
 
+/* For code that needs a real directory's descriptor. Returns a readable one, or -1 with errno.
+ * ELOOP: the caller is root, and a user's link leads to a directory that is not that user's. */
+int env_posix_open_dir(const char *path);
+
 enum env_hold_flags {
     /* For directories that others may write to: rejects symbolic links in place of the directory or
      * of files in it. */

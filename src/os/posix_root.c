@@ -114,3 +114,13 @@ int posix_open_dir(const struct posix_name *at, bool no_links)
         return posix_open_at(at, flags);
     return no_links ? posix_call_as_owner(at, posix_open_at, flags) : walk(at, strlen(at->name));
 }
+
+int env_posix_open_dir(const char *path)
+{
+    const int dir_fd = posix_open_dir(&(struct posix_name){AT_FDCWD, path}, false);
+    if (dir_fd < 0)
+        return -1;
+    const int fd = posix_open_at(&(struct posix_name){dir_fd, "."}, O_RDONLY | O_DIRECTORY);
+    (void)fail(dir_fd, errno);
+    return fd;
+}

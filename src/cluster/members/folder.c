@@ -45,7 +45,7 @@ enum varve_status folder_open(struct folder *folder, struct varve_error *ret_err
 {
     if (mkdir(folder->path, 0700) != 0 && errno != EEXIST)
         return fail(folder->path, "create the folder for etcd", ret_error);
-    folder->fd = open(folder->path, O_RDONLY | O_DIRECTORY | O_CLOEXEC);
+    folder->fd = env_posix_open_dir(folder->path);
     if (folder->fd < 0)
         return fail(folder->path, "open the folder for etcd", ret_error);
     if (flock(folder->fd, LOCK_EX | LOCK_NB) != 0)
@@ -202,7 +202,7 @@ enum varve_status folder_clear(const struct folder *folder, struct varve_error *
     const enum varve_status status = folder_put_data_aside(folder, ret_error);
     if (status != VARVE_OK)
         return status;
-    if ((unlink(file) != 0 && errno != ENOENT) || fsync(folder->fd) != 0)
+    if ((unlinkat(folder->fd, MEMBERS_FILE, 0) != 0 && errno != ENOENT) || fsync(folder->fd) != 0)
         return fail(file, "remove it", ret_error);
     return VARVE_OK;
 }

@@ -370,7 +370,10 @@ enum varve_status join_leave_store(const char *path, struct varve_error *ret_err
         return error_set(ret_error, VARVE_INVALID, path, STATUS_NO_OFFSET,
                          "give a path that ends with the name of the store's folder");
 
-    enum varve_status status = varve_replica_leave(path, ret_error);
+    /* A folder that cannot be cleared is found before the store changes. */
+    enum varve_status status = machine_check_etcd(path, ret_error);
+    if (status == VARVE_OK)
+        status = varve_replica_leave(path, ret_error);
     if (status != VARVE_OK)
         return status;
     status = checkpoints_clear(path);

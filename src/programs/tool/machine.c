@@ -378,6 +378,19 @@ enum varve_status machine_check_unit(struct varve_error *ret_error)
 
 /* Folders */
 
+enum varve_status machine_check_etcd(const char *data_dir, struct varve_error *ret_error)
+{
+    struct folder folder;
+    folder_locate(&folder, data_dir);
+    folder.fd = env_posix_open_dir(folder.path);
+    if (folder.fd < 0 && errno == ELOOP)
+        return FAIL(
+            ret_error, VARVE_IO, folder.path,
+            "a user's link leads to a folder that is not theirs, so root does not follow it");
+    folder_close(&folder);
+    return VARVE_OK;
+}
+
 enum varve_status machine_clear_etcd(const char *data_dir, struct varve_error *ret_error)
 {
     struct folder folder;

@@ -55,6 +55,10 @@ MUST_CHECK enum varve_status machine_check_unit(struct varve_error *ret_error);
 
 /* These need a stopped varved. */
 
+/* VARVE_IO: the folder of the etcd beside this store is a link that root must not follow. */
+MUST_CHECK enum varve_status machine_check_etcd(const char *data_dir,
+                                                struct varve_error *ret_error);
+
 /* Puts the data of the etcd beside this store aside, if there is any. */
 MUST_CHECK enum varve_status machine_clear_etcd(const char *data_dir,
                                                 struct varve_error *ret_error);
