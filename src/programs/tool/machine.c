@@ -1,27 +1,21 @@
-/* systemd is asked where the unit has its settings, so that those of other drop-ins count too. */
+/* Secret and drop-in are read before they are replaced, so that a failure can put them back. */
 #include "programs/tool/machine.h"
 
 #include <errno.h>
 #include <fcntl.h>
 #include <grp.h>
 #include <libgen.h>
-#include <spawn.h>
 #include <stdio.h>
 #include <stdlib.h>
 #include <sys/stat.h>
-#include <sys/wait.h>
 #include <unistd.h>
 
 #include "os/env.h"
 #include "os/secret_file.h"
+#include "programs/common/unit.h"
 
-#define UNIT "varved.service"
-#define DROP_IN_DIR "/etc/systemd/system/" UNIT ".d"
-#define DROP_IN DROP_IN_DIR "/10-cluster.conf" /* early, so that the operator's own ones win */
 #define TOKENS_GROUP "varve-tokens"
-#define CONFIG_FLAG "--config="
 #define FILE_BYTES_MAX (64u << 10)
-#define VARIABLES_MAX 128u
 #define SUFFIX_BYTES 24u
 
 #define FAIL(ret_error, status, path, ...)                                                         \
@@ -37,89 +31,16 @@ static enum varve_status fail_errno(const char *path, const char *what,
 
 /* Programs */
 
-/* Runs a program from PATH. Its errors go to the terminal, and its output to `out`, with a NUL in
- * place of the last line feed. */
-static enum varve_status run(char *const *arguments, struct buf *out, struct varve_error *ret_error)
-{
-    int fds[2];
-    if (pipe2(fds, O_CLOEXEC) != 0)
-        return fail_errno(arguments[0], "create a pipe", ret_error);
-
-    posix_spawn_file_actions_t actions;
-    pid_t pid = 0;
-    posix_spawn_file_actions_init(&actions);
-    posix_spawn_file_actions_adddup2(&actions, fds[1], STDOUT_FILENO);
-    const int error = posix_spawnp(&pid, arguments[0], &actions, NULL, arguments, environ);
-    posix_spawn_file_actions_destroy(&actions);
-    close(fds[1]);
-
-    char piece[4096];
-    enum varve_status status = VARVE_OK;
-    buf_clear(out);
-    for (ssize_t size = 1; error == 0 && status == VARVE_OK && size > 0;) {
-        size = read(fds[0], piece, sizeof piece);
-        status = size > 0 ? buf_append(out, piece, (size_t)size) : buf_append_byte(out, '\0');
-    }
-    close(fds[0]);
-    if (error != 0)
-        return FAIL(ret_error, VARVE_INVALID, arguments[0], "cannot run it: %s", strerror(error));
-
-    int result = 0;
-    if (waitpid(pid, &result, 0) != pid || !WIFEXITED(result) || WEXITSTATUS(result) != 0)
-        return FAIL(ret_error, VARVE_IO, NULL, "%s %s has failed", arguments[0], arguments[1]);
-    if (status != VARVE_OK)
-        return error_no_memory(ret_error);
-    if (out->size >= 2 && out->data[out->size - 2] == '\n')
-        out->data[out->size - 2] = '\0';
-    return VARVE_OK;
-}
-
 #define RUN(ret_error, ...) run_quietly((char *const[]){__VA_ARGS__, NULL}, ret_error)
 static enum varve_status run_quietly(char *const *arguments, struct varve_error *ret_error)
 {
     struct buf out = {0};
-    const enum varve_status status = run(arguments, &out, ret_error);
+    const enum varve_status status = unit_run(arguments, &out, ret_error);
     buf_deinit(&out);
     return status;
 }
 
-static enum varve_status show(const char *property, struct buf *out, struct varve_error *ret_error)
-{
-    char flag[64];
-    snprintf(flag, sizeof flag, "--property=%s", property);
-    return run((char *const[]){"systemctl", "show", flag, "--value", UNIT, NULL}, out, ret_error);
-}
-
 /* Reading */
-
-static enum varve_status load_config(struct machine *machine, char *command, char *environment,
-                                     struct varve_error *ret_error)
-{
-    char *flag = strstr(command, CONFIG_FLAG);
-    if (flag == NULL)
-        return FAIL(ret_error, VARVE_INVALID, NULL,
-                    UNIT " is not installed, or has no " CONFIG_FLAG
-                         "; without systemd, give varved's settings with --config");
-    flag[strcspn(flag, " ")] = '\0';
-
-    char *variables[VARIABLES_MAX] = {0}, *rest = NULL;
-    size_t count = 0;
-    for (char *one = strtok_r(environment, " ", &rest); one != NULL && count < VARIABLES_MAX - 1;
-         one = strtok_r(NULL, " ", &rest)) {
-        /* systemctl quotes a value with a blank. Only the store's place must not be missed. */
-        if (strncmp(one, "\"VARVE_DATA_DIR=", 16) == 0)
-            return FAIL(ret_error, VARVE_INVALID, NULL, "VARVE_DATA_DIR must have no blank");
-        variables[count++] = one;
-    }
-
-    enum config_action action = CONFIG_RUN;
-    const enum varve_status status =
-        config_load(&machine->config, 2, (char *[]){"varved", flag}, variables, &action, ret_error);
-    const char *dir = dirname(flag + strlen(CONFIG_FLAG));
-    snprintf(machine->secret_path, sizeof machine->secret_path, "%s/cluster.secret", dir);
-    snprintf(machine->tokens_path, sizeof machine->tokens_path, "%s/tokens", dir);
-    return status;
-}
 
 static enum varve_status read_old(const char *path, struct buf *out, struct varve_error *ret_error)
 {
@@ -153,7 +74,7 @@ static enum varve_status read_without_unit(struct machine *machine, const char *
 enum varve_status machine_read(struct machine *ret_machine, const char *config_path,
                                struct varve_error *ret_error)
 {
-    struct buf command = {0}, environment = {0}, state = {0};
+    struct buf state = {0};
     *ret_machine =
         (struct machine){.has_unit = config_path == NULL && getenv("VARVE_DATA_DIR") == NULL};
     if (!ret_machine->has_unit)
@@ -161,18 +82,14 @@ enum varve_status machine_read(struct machine *ret_machine, const char *config_p
     if (geteuid() != 0)
         return FAIL(ret_error, VARVE_INVALID, NULL, "this needs root; try sudo");
 
-    enum varve_status status = show("ExecStart", &command, ret_error);
+    char dir[CONFIG_TEXT_BYTES] = "";
+    enum varve_status status = unit_load_config(&ret_machine->config, dir, ret_error);
+    snprintf(ret_machine->secret_path, sizeof ret_machine->secret_path, "%s/" UNIT_SECRET, dir);
+    snprintf(ret_machine->tokens_path, sizeof ret_machine->tokens_path, "%s/tokens", dir);
     if (status == VARVE_OK)
-        status = show("Environment", &environment, ret_error);
-    if (status == VARVE_OK)
-        status =
-            load_config(ret_machine, (char *)command.data, (char *)environment.data, ret_error);
-    if (status == VARVE_OK)
-        status = show("ActiveState", &state, ret_error);
+        status = unit_show("ActiveState", &state, ret_error);
     if (status == VARVE_OK)
         ret_machine->was_running = strncmp((const char *)state.data, "activ", 5) == 0; /* -ating */
-    buf_deinit(&command);
-    buf_deinit(&environment);
     buf_deinit(&state);
 
     folder_locate(&ret_machine->folder, ret_machine->config.data_dir);
@@ -365,9 +282,9 @@ enum varve_status machine_unconfigure(const struct machine *machine, struct varv
 enum varve_status machine_check_unit(struct varve_error *ret_error)
 {
     struct buf text = {0};
-    enum varve_status status = show("ActiveState", &text, ret_error);
+    enum varve_status status = unit_show("ActiveState", &text, ret_error);
     if (status == VARVE_OK && strcmp((const char *)text.data, "failed") == 0) {
-        status = show("StatusText", &text, ret_error);
+        status = unit_show("StatusText", &text, ret_error);
         if (status == VARVE_OK)
             status = FAIL(ret_error, VARVE_INVALID, NULL, "%s",
                           text.size > 2 ? (const char *)text.data : "see journalctl -u varved");

@@ -1,0 +1,103 @@
+/* systemd is asked where the unit has its settings, so that those of other drop-ins count too. */
+#include "programs/common/unit.h"
+
+#include <errno.h>
+#include <fcntl.h>
+#include <libgen.h>
+#include <spawn.h>
+#include <stdio.h>
+#include <sys/wait.h>
+#include <unistd.h>
+
+#define CONFIG_FLAG "--config="
+#define VARIABLES_MAX 128u
+
+#define FAIL(ret_error, status, path, ...)                                                         \
+    error_set(ret_error, status, path, STATUS_NO_OFFSET, __VA_ARGS__)
+
+enum varve_status unit_run(char *const *arguments, struct buf *out, struct varve_error *ret_error)
+{
+    int fds[2];
+    if (pipe2(fds, O_CLOEXEC) != 0)
+        return FAIL(ret_error, status_of_errno(errno), arguments[0], "cannot create a pipe: %s",
+                    strerror(errno));
+
+    posix_spawn_file_actions_t actions;
+    pid_t pid = 0;
+    posix_spawn_file_actions_init(&actions);
+    posix_spawn_file_actions_adddup2(&actions, fds[1], STDOUT_FILENO);
+    const int error = posix_spawnp(&pid, arguments[0], &actions, NULL, arguments, environ);
+    posix_spawn_file_actions_destroy(&actions);
+    close(fds[1]);
+
+    char piece[4096];
+    enum varve_status status = VARVE_OK;
+    buf_clear(out);
+    for (ssize_t size = 1; error == 0 && status == VARVE_OK && size > 0;) {
+        size = read(fds[0], piece, sizeof piece);
+        status = size > 0 ? buf_append(out, piece, (size_t)size) : buf_append_byte(out, '\0');
+    }
+    close(fds[0]);
+    if (error != 0)
+        return FAIL(ret_error, VARVE_INVALID, arguments[0], "cannot run it: %s", strerror(error));
+
+    int result = 0;
+    if (waitpid(pid, &result, 0) != pid || !WIFEXITED(result) || WEXITSTATUS(result) != 0)
+        return FAIL(ret_error, VARVE_IO, NULL, "%s %s has failed", arguments[0], arguments[1]);
+    if (status != VARVE_OK)
+        return error_no_memory(ret_error);
+    if (out->size >= 2 && out->data[out->size - 2] == '\n')
+        out->data[out->size - 2] = '\0';
+    return VARVE_OK;
+}
+
+enum varve_status unit_show(const char *property, struct buf *out, struct varve_error *ret_error)
+{
+    char flag[64];
+    snprintf(flag, sizeof flag, "--property=%s", property);
+    return unit_run((char *const[]){"systemctl", "show", flag, "--value", UNIT, NULL}, out,
+                    ret_error);
+}
+
+static enum varve_status load_config(char *command, char *environment,
+                                     struct service_config *ret_config,
+                                     char ret_dir[CONFIG_TEXT_BYTES], struct varve_error *ret_error)
+{
+    char *flag = strstr(command, CONFIG_FLAG);
+    if (flag == NULL)
+        return FAIL(ret_error, VARVE_INVALID, NULL,
+                    UNIT " is not installed, or has no " CONFIG_FLAG
+                         "; without systemd, give varved's settings with --config");
+    flag[strcspn(flag, " ")] = '\0';
+
+    char *variables[VARIABLES_MAX] = {0}, *rest = NULL;
+    size_t count = 0;
+    for (char *one = strtok_r(environment, " ", &rest); one != NULL && count < VARIABLES_MAX - 1;
+         one = strtok_r(NULL, " ", &rest)) {
+        /* systemctl quotes a value with a blank. Only the store's place must not be missed. */
+        if (strncmp(one, "\"VARVE_DATA_DIR=", 16) == 0)
+            return FAIL(ret_error, VARVE_INVALID, NULL, "VARVE_DATA_DIR must have no blank");
+        variables[count++] = one;
+    }
+
+    enum config_action action = CONFIG_RUN;
+    const enum varve_status status =
+        config_load(ret_config, 2, (char *[]){"varved", flag}, variables, &action, ret_error);
+    snprintf(ret_dir, CONFIG_TEXT_BYTES, "%s", dirname(flag + strlen(CONFIG_FLAG)));
+    return status;
+}
+
+enum varve_status unit_load_config(struct service_config *ret_config,
+                                   char ret_dir[CONFIG_TEXT_BYTES], struct varve_error *ret_error)
+{
+    struct buf command = {0}, environment = {0};
+    enum varve_status status = unit_show("ExecStart", &command, ret_error);
+    if (status == VARVE_OK)
+        status = unit_show("Environment", &environment, ret_error);
+    if (status == VARVE_OK)
+        status = load_config((char *)command.data, (char *)environment.data, ret_config, ret_dir,
+                             ret_error);
+    buf_deinit(&command);
+    buf_deinit(&environment);
+    return status;
+}

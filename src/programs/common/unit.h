@@ -1,0 +1,30 @@
+/*
+ * programs/common/unit.h: asks systemd about this machine's varved.service. Failures set
+ * `ret_error`. Not thread safe.
+ */
+#ifndef PROGRAMS_COMMON_UNIT_H
+#define PROGRAMS_COMMON_UNIT_H
+
+#include "service/config/config.h"
+
+#define UNIT "varved.service"
+#define DROP_IN_DIR "/etc/systemd/system/" UNIT ".d"
+#define DROP_IN DROP_IN_DIR "/10-cluster.conf" /* early, so that the operator's own ones win */
+#define UNIT_SECRET "cluster.secret"           /* beside the settings */
+
+/* Runs a program from PATH. Its errors go to the terminal, and its output to `out`, with a NUL in
+ * place of the last line feed. */
+MUST_CHECK enum varve_status unit_run(char *const *arguments, struct buf *out,
+                                      struct varve_error *ret_error);
+
+/* Reads a property of the unit into `out`, in the same form. */
+MUST_CHECK enum varve_status unit_show(const char *property, struct buf *out,
+                                       struct varve_error *ret_error);
+
+/* Loads the settings with which the unit would start now, and names the folder of their file.
+ * VARVE_INVALID: there is no such unit. Also fails like config_load. */
+MUST_CHECK enum varve_status unit_load_config(struct service_config *ret_config,
+                                              char ret_dir[CONFIG_TEXT_BYTES],
+                                              struct varve_error *ret_error);
+
+#endif
