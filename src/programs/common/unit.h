@@ -10,7 +10,11 @@
 #define UNIT "varved.service"
 #define DROP_IN_DIR "/etc/systemd/system/" UNIT ".d"
 #define DROP_IN DROP_IN_DIR "/10-cluster.conf" /* early, so that the operator's own ones win */
-#define UNIT_SECRET "cluster.secret"           /* beside the settings */
+#define UNIT_CREDENTIAL "cluster-secret"       /* systemd's copy of the secret */
+
+/* Files beside the settings. */
+#define UNIT_SECRET "cluster.secret"
+#define UNIT_CA "varve-ca.pem" /* public */
 
 /* Runs a program from PATH. Its errors go to the terminal, and its output to `out`, with a NUL in
  * place of the last line feed. */

@@ -190,3 +190,28 @@ const struct tool_command tool_cluster = {
     .flag_count = CLUSTER_FLAG_COUNT,
     .run = run,
 };
+
+/* varve-tool secure */
+
+static const struct flag secure_flags[] = {
+    {"address", FLAG_TEXT, "HOST[:PORT]", "where clients reach it; by default the host name"},
+    {"secret_file", FLAG_TEXT, "FILE", "the secret; by default the machine's own, or a new one"},
+    {"timeout", FLAG_DURATION, "TIME", "how long to wait until the server is ready", 1, 0, "2m"},
+};
+
+static int run_secure(char **operands, const struct flag_value *values)
+{
+    const struct flag_value all[CLUSTER_FLAG_COUNT] = {[CLUSTER_FLAG_ADDRESS] = values[0],
+                                                       [CLUSTER_FLAG_SECRET_FILE] = values[1],
+                                                       [CLUSTER_FLAG_TIMEOUT] = values[2]};
+    return join_run_secure(NULL, all);
+}
+
+const struct tool_command tool_secure = {
+    .name = "secure",
+    .arguments = "[OPTION...]",
+    .summary = "open this machine's server to the network, with TLS and tokens",
+    .flags = secure_flags,
+    .flag_count = ARRAY_COUNT(secure_flags),
+    .run = run_secure,
+};

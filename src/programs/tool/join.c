@@ -1,7 +1,7 @@
 /*
- * varve-tool cluster init, join and leave. They check what they can before they change anything,
- * write the settings, restart varved, and wait. The joining itself is varved's. Without systemd
- * they only prepare the data of a stopped varved.
+ * varve-tool secure, and cluster init, join and leave. They check what they can before they change
+ * anything, write the settings, restart varved, and wait. The joining itself is varved's. Without
+ * systemd they only prepare the data of a stopped varved.
  */
 #include "programs/tool/join.h"
 
@@ -24,6 +24,7 @@
 #include "programs/common/print_line.h"
 #include "programs/tool/machine.h"
 #include "programs/tool/recovery.h"
+#include "service/config/managed_list.h"
 #include "service/config/tls.h"
 
 #define CLUSTER_DEFAULT "varve"
@@ -41,6 +42,7 @@ struct job {
     struct node_settings settings;
     struct membership membership; /* zeroed if the machine has none of etcd's data */
     struct member_list last_list; /* what it has saved, even if that data is gone */
+    bool is_single;               /* the machine is to be a secure server without a cluster */
     bool has_new_secret;
     bool has_moved_data; /* so there is no way back to the settings before */
 
@@ -66,13 +68,29 @@ static enum varve_status ask_for_secret(struct job *job)
     return secret_parse(varve_slice_str(text), &job->settings.secret, &job->error);
 }
 
+static bool is_secured_alone(const struct machine *machine)
+{
+    return machine->is_secured && !config_is_node(&machine->config);
+}
+
+/* True if init or join has written the unit's settings. */
+static bool was_made_node(const struct machine *machine)
+{
+    return machine->old_drop_in.size > 0 && !is_secured_alone(machine);
+}
+
 static enum varve_status choose_secret(struct job *job, bool may_generate)
 {
     struct secret *secret = &job->settings.secret;
     if (GIVEN(job, SECRET_FILE))
         return secret_load(TEXT_OF(job, SECRET_FILE), secret, &job->error);
-    if (job->machine.old_secret.size > 0)
-        return secret_load(job->machine.secret_path, secret, &job->error);
+
+    /* A single server keeps its secret, and so its CA, unless it joins another's cluster. */
+    const struct machine *machine = &job->machine;
+    if (machine->old_secret.size > 0 && (may_generate || !is_secured_alone(machine)))
+        return secret_load(machine->secret_path, secret, &job->error);
+    if (may_generate && machine->old_drop_in.size == 0 && machine->config.secret_file[0] != '\0')
+        return secret_load(machine->config.secret_file, secret, &job->error);
 
     job->has_new_secret = may_generate;
     return may_generate ? secret_generate(secret, &job->error) : ask_for_secret(job);
@@ -156,6 +174,8 @@ static enum varve_status choose_names(struct job *job)
     const char *own = choose(&job->values[CLUSTER_FLAG_ADDRESS], config->peer_url, address);
     if (!host_parse(varve_slice_str(own), &settings->own))
         return REFUSE(job, "\"%s\" is not HOST or HOST:PORT; give one with --address", own);
+    if (job->is_single)
+        return VARVE_OK;
 
     const enum varve_status status =
         take_name(job, choose(&job->values[CLUSTER_FLAG_NAME], config->node_name, host), "--name",
@@ -194,6 +214,24 @@ static enum varve_status read_membership(struct job *job)
     return status == VARVE_CORRUPT ? VARVE_OK : status;
 }
 
+static enum varve_status derive_credentials(struct job *job)
+{
+    const struct service_config *config = &job->machine.config;
+    credentials_free(job->credentials);
+    job->credentials = NULL;
+
+    const struct credentials_options options = {job->settings.cluster, "", config->peer_ca_file};
+    const enum varve_status status =
+        credentials_new(&job->settings.secret, &options, &job->credentials, &job->error);
+    if (status == VARVE_OK)
+        job->options = (struct cluster_options){
+            .peer_url = job->machine.has_unit ? "https:" : config->peer_url,
+            .insecure = config->insecure,
+            .peer_ca_file = job->credentials->paths[CREDENTIAL_PEER_CA],
+            .peer_token_file = job->credentials->paths[CREDENTIAL_PEER_TOKEN]};
+    return status;
+}
+
 static enum varve_status prepare(struct job *job, bool may_generate)
 {
     const struct service_config *config = &job->machine.config;
@@ -201,6 +239,10 @@ static enum varve_status prepare(struct job *job, bool may_generate)
         machine_read(&job->machine, GIVEN(job, CONFIG) ? TEXT_OF(job, CONFIG) : NULL, &job->error);
     if (status != VARVE_OK)
         return status;
+    if (job->is_single && !job->machine.has_unit)
+        return REFUSE(job, "without systemd, the setting secret_file does this; see access.md");
+    if (job->is_single && config_is_node(config))
+        return REFUSE(job, "this machine is a node of a cluster, which has set up its access");
     if (config->etcd_endpoints[0] != '\0')
         return REFUSE(job,
                       "etcd_endpoints is set, so this node uses an etcd that you run yourself");
@@ -218,18 +260,7 @@ static enum varve_status prepare(struct job *job, bool may_generate)
         status = check_address(job);
     if (status == VARVE_OK)
         status = choose_secret(job, may_generate);
-    if (status != VARVE_OK)
-        return status;
-
-    const struct credentials_options options = {job->settings.cluster, "", config->peer_ca_file};
-    status = credentials_new(&job->settings.secret, &options, &job->credentials, &job->error);
-    if (status == VARVE_OK)
-        job->options = (struct cluster_options){
-            .peer_url = job->machine.has_unit ? "https:" : config->peer_url,
-            .insecure = config->insecure,
-            .peer_ca_file = job->credentials->paths[CREDENTIAL_PEER_CA],
-            .peer_token_file = job->credentials->paths[CREDENTIAL_PEER_TOKEN]};
-    return status;
+    return status == VARVE_OK ? derive_credentials(job) : status;
 }
 
 /* Waiting */
@@ -277,6 +308,9 @@ static long send_request(struct job *job, const struct host *host, const char *m
 static enum varve_status check_ready(struct job *job, bool bootstrap)
 {
     const struct host host = local_host(job);
+    if (job->is_single)
+        return send_request(job, &host, "GET", "/admin/tokens") == 200 ? VARVE_OK : VARVE_BUSY;
+
     struct host_answer answer;
     if (host_ask(&job->options, &host, NULL, &answer, &job->error) != VARVE_OK)
         return VARVE_BUSY;
@@ -328,8 +362,8 @@ static void revert(struct job *job)
         (void)tool_fail("cannot put the settings back", error.status, &error);
 }
 
-/* Restarts varved as a node, and reverts that if varved refuses. Without a unit, the operator
- * starts it. */
+/* Restarts varved with the new settings, and reverts that if varved refuses. Without a unit, the
+ * operator starts it. */
 static enum varve_status start_node(struct job *job, bool bootstrap)
 {
     if (!job->machine.has_unit)
@@ -340,6 +374,8 @@ static enum varve_status start_node(struct job *job, bool bootstrap)
         status = wait_until_ready(job, bootstrap);
     if (status == VARVE_INVALID)
         revert(job);
+    if (status == VARVE_OK)
+        status = machine_publish_ca(&job->machine, &job->settings.secret, &job->error);
     return status;
 }
 
@@ -577,7 +613,7 @@ static enum varve_status check_may_continue(struct job *job)
     if (!machine->has_unit)
         return REFUSE(job, "without systemd, start all nodes and run `varve cluster init`; to "
                            "replace a cluster, add --again");
-    if (machine->old_drop_in.size == 0)
+    if (!was_made_node(machine))
         return VARVE_OK;
 
     if (folder_has_data(&machine->folder))
@@ -617,6 +653,10 @@ static void print_next_steps(const struct job *job)
                "    %s\n",
                (const char *)text.data);
     print_line(stdout, "The secret is in %s.", job->machine.secret_path);
+    print_line(
+        stdout,
+        "Set up a firewall, so that only the cluster's machines reach etcd's ports %u and %u.",
+        own->port + HOST_ETCD_CLIENT, own->port + HOST_ETCD_PEER);
     buf_deinit(&text);
 }
 
@@ -661,7 +701,8 @@ static enum varve_status ask_host(struct job *job, const char *text, struct host
     if (host_ask(&job->options, ret_host, NULL, ret_answer, &error) != VARVE_OK) {
         const char *advice = "check the name, and that init or join has run there";
         if (host_error_is_distrust(error.text))
-            advice = job->machine.old_secret.size > 0 && !GIVEN(job, SECRET_FILE)
+            advice = job->machine.old_secret.size > 0 && !is_secured_alone(&job->machine) &&
+                             !GIVEN(job, SECRET_FILE)
                          ? "either it has another secret than this machine, so give that with "
                            "--secret-file, " OTHER_CAUSES_OF_DISTRUST
                          : "either the secret is wrong, " OTHER_CAUSES_OF_DISTRUST;
@@ -802,25 +843,85 @@ int join_run_join(const char *operand, const struct flag_value *values)
     return finish(&job, "cannot join", status);
 }
 
+/* secure */
+
+static void print_client_settings(const struct job *job)
+{
+    char url[CLUSTER_URL_BYTES];
+    const struct machine *machine = &job->machine;
+    const bool has_own_certificate = machine->config.tls_cert_file[0] != '\0';
+    printf("varved serves the network, with TLS and tokens. A client needs:\n\n");
+    print_line(stdout, "    the URL   %s", host_url(&job->settings.own, HOST_VARVED, url));
+    print_line(stdout, "    the CA    %s",
+               has_own_certificate ? machine->config.peer_ca_file : machine->ca_path);
+    printf("    a token   sudo varve token create NAME --scopes read,write\n\n");
+    print_line(stdout, "Whoever has the secret in %s owns this server.", machine->secret_path);
+}
+
+int join_run_secure(const char *host, const struct flag_value *values)
+{
+    static struct job job = {.is_single = true};
+    job.values = values;
+    enum varve_status status = prepare(&job, true);
+    if (status == VARVE_OK)
+        status = check_certificate(&job);
+    if (status == VARVE_OK)
+        status = start_node(&job, false);
+    if (status == VARVE_OK)
+        print_client_settings(&job);
+    return finish(&job, "cannot secure the server", status);
+}
+
 /* leave */
+
+/* A machine that was secured, or that has managed tokens, keeps demanding tokens. */
+static enum varve_status start_single_server(struct job *job, bool was_last)
+{
+    const struct managed_file tokens = managed_file_locate(job->machine.config.data_dir);
+    job->is_single = job->machine.is_secured || access(tokens.path, F_OK) == 0;
+    if (!job->is_single)
+        return machine_unconfigure(&job->machine, &job->error);
+
+    /* If the cluster may continue elsewhere, its clients must not mistake this server for a node.
+     * A new secret gives it a CA that they do not trust. */
+    enum varve_status status = VARVE_OK;
+    job->settings.cluster[0] = '\0';
+    if (!was_last) {
+        print_line(stdout,
+                   "The cluster has other nodes, so this machine gets a new secret and CA.");
+        status = secret_generate(&job->settings.secret, &job->error);
+    }
+    if (status == VARVE_OK)
+        status = derive_credentials(job);
+    return status == VARVE_OK ? start_node(job, false) : status;
+}
 
 int join_run_leave(const char *host, const struct flag_value *values)
 {
     static struct job job;
     job.values = values;
     enum varve_status status = prepare(&job, true);
-    if (status == VARVE_OK && job.machine.has_unit && job.machine.old_drop_in.size == 0)
+    if (status == VARVE_OK && job.machine.has_unit && !was_made_node(&job.machine))
         status = REFUSE(&job, "neither init nor join has run on this machine");
     if (status == VARVE_OK)
         status = check_may_leave(&job);
+
+    /* The saved list lags behind a removal. But no other node has confirmed this one's membership,
+     * so if it still has a quorum, it is the whole cluster. */
+    const struct host own = local_host(&job);
+    const bool was_last =
+        status == VARVE_OK && (job.membership.list.count == 1 || has_quorum(&job, &own));
     if (status == VARVE_OK)
         status = stop_and_leave(&job);
     if (status == VARVE_OK && job.machine.has_unit)
-        status = machine_unconfigure(&job.machine, &job.error);
+        status = start_single_server(&job, was_last);
 
     if (status == VARVE_OK && !job.machine.has_unit)
         print_line(stdout,
                    "The store has a new history. Start varved without the cluster's settings.");
+    else if (status == VARVE_OK && job.is_single)
+        print_line(stdout, "varved is a single server again, still with TLS and its tokens. Its "
+                           "store has a new history.");
     else if (status == VARVE_OK)
         print_line(stdout, "varved is a single server again, with the settings that it had before "
                            "it joined. Its store has a new history.");

@@ -1,6 +1,6 @@
 /*
- * programs/tool/join.h: the actions of `varve-tool cluster` that change this machine's service.
- * Each prints what it does and why it fails, and returns an enum tool_exit.
+ * programs/tool/join.h: `varve-tool secure`, and the actions of `cluster` that change this
+ * machine's service. Each prints what it does and why it fails, and returns an enum tool_exit.
  */
 #ifndef PROGRAMS_TOOL_JOIN_H
 #define PROGRAMS_TOOL_JOIN_H
@@ -29,6 +29,7 @@ enum cluster_flag {
 /* `values` has an element for each flag. `host` is NULL, except for join. */
 int join_run_init(const char *host, const struct flag_value *values);
 int join_run_join(const char *host, const struct flag_value *values);
+int join_run_secure(const char *host, const struct flag_value *values);
 int join_run_leave(const char *host, const struct flag_value *values);
 
 /* Makes a closed store one of its own, and puts the data of its etcd aside. VARVE_INVALID: it was

@@ -10,10 +10,13 @@
 #include <sys/stat.h>
 #include <unistd.h>
 
+#include "base/slice.h"
 #include "os/env.h"
 #include "os/secret_file.h"
 #include "programs/common/unit.h"
 
+#define DROP_IN_TITLE "# Written by varve-tool, which also replaces and removes this file.\n"
+#define SECURED_LINE "# varved keeps TLS and tokens outside a cluster too.\n"
 #define TOKENS_GROUP "varve-tokens"
 #define FILE_BYTES_MAX (64u << 10)
 #define SUFFIX_BYTES 24u
@@ -86,6 +89,7 @@ enum varve_status machine_read(struct machine *ret_machine, const char *config_p
     enum varve_status status = unit_load_config(&ret_machine->config, dir, ret_error);
     snprintf(ret_machine->secret_path, sizeof ret_machine->secret_path, "%s/" UNIT_SECRET, dir);
     snprintf(ret_machine->tokens_path, sizeof ret_machine->tokens_path, "%s/tokens", dir);
+    snprintf(ret_machine->ca_path, sizeof ret_machine->ca_path, "%s/" UNIT_CA, dir);
     if (status == VARVE_OK)
         status = unit_show("ActiveState", &state, ret_error);
     if (status == VARVE_OK)
@@ -97,6 +101,8 @@ enum varve_status machine_read(struct machine *ret_machine, const char *config_p
         status = read_old(DROP_IN, &ret_machine->old_drop_in, ret_error);
     if (status == VARVE_OK)
         status = read_old(ret_machine->secret_path, &ret_machine->old_secret, ret_error);
+    ret_machine->is_secured = slice_begins(buf_slice(&ret_machine->old_drop_in),
+                                           varve_slice_str(DROP_IN_TITLE SECURED_LINE));
     return status;
 }
 
@@ -165,16 +171,26 @@ static enum varve_status write_drop_in(const struct machine *machine,
                                        const struct node_settings *settings, struct buf *out)
 {
     const struct host *own = &settings->own;
+    const bool is_node = settings->cluster[0] != '\0';
+
+    /* The secret's setting has its old name, so that a node can go back to 0.1.0. */
     enum varve_status status = buf_append_format(
         out,
-        "# Written by `varve-tool cluster`, which also replaces and removes this file.\n"
-        "[Unit]\nWants=network-online.target\nAfter=network-online.target\n\n"
-        "[Service]\nStateDirectory=varve-etcd\nIPAddressAllow=any\n"
-        "LoadCredential=cluster-secret:%s\n"
-        "Environment=VARVE_CLUSTER_SECRET_FILE=%%d/cluster-secret\n"
-        "Environment=VARVE_CLUSTER=%s VARVE_NODE_NAME=%s VARVE_PEER_URL=https://%s:%u\n"
-        "Environment=VARVE_CLUSTER_JOIN=",
-        machine->secret_path, settings->cluster, settings->name, own->name, own->port);
+        DROP_IN_TITLE "%s"
+                      "[Unit]\nWants=network-online.target\nAfter=network-online.target\n\n"
+                      "[Service]\nIPAddressAllow=any\n"
+                      "LoadCredential=" UNIT_CREDENTIAL ":%s\n"
+                      "Environment=VARVE_CLUSTER_SECRET_FILE=%%d/" UNIT_CREDENTIAL "\n"
+                      "Environment=VARVE_PEER_URL=https://%s:%u\n",
+        !is_node || machine->is_secured ? SECURED_LINE : "", machine->secret_path, own->name,
+        own->port);
+
+    if (status == VARVE_OK && is_node)
+        status = buf_append_format(out,
+                                   "StateDirectory=varve-etcd\n"
+                                   "Environment=VARVE_CLUSTER=%s VARVE_NODE_NAME=%s\n"
+                                   "Environment=VARVE_CLUSTER_JOIN=",
+                                   settings->cluster, settings->name);
     for (size_t i = 0; status == VARVE_OK && i < settings->hosts.count; i++)
         status = buf_append_format(out, "%s:%u%s", settings->hosts.at[i].name,
                                    settings->hosts.at[i].port,
@@ -262,6 +278,17 @@ enum varve_status machine_configure(struct machine *machine, const struct node_s
     return status;
 }
 
+enum varve_status machine_publish_ca(const struct machine *machine, const struct secret *secret,
+                                     struct varve_error *ret_error)
+{
+    struct buf text = {0};
+    enum varve_status status = secret_append_cas(secret, NULL, &text, ret_error);
+    if (status == VARVE_OK)
+        status = put_file(machine->ca_path, &text, 0644, ret_error);
+    buf_deinit(&text);
+    return status;
+}
+
 enum varve_status machine_revert(struct machine *machine, struct varve_error *ret_error)
 {
     const enum varve_status status =
@@ -274,6 +301,8 @@ enum varve_status machine_unconfigure(const struct machine *machine, struct varv
     /* With the secret in place, a later init would make a twin of the cluster that was left. */
     const struct buf none = {0};
     enum varve_status status = keep_old_secret(machine, ret_error);
+    if (status == VARVE_OK)
+        status = put_file(machine->ca_path, &none, 0, ret_error);
     if (status == VARVE_OK)
         status = stop_with(machine, &none, &none, ret_error);
     return status == VARVE_OK ? RUN(ret_error, "systemctl", "start", UNIT) : status;

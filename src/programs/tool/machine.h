@@ -14,10 +14,12 @@
 struct machine {
     struct service_config config; /* as the unit would start with it now */
     char secret_path[CONFIG_TEXT_BYTES + 16], tokens_path[CONFIG_TEXT_BYTES + 16];
+    char ca_path[CONFIG_TEXT_BYTES + 16];
     struct folder folder;               /* of its etcd; not open */
     struct buf old_drop_in, old_secret; /* as they were found; empty: there was none */
     bool was_running;
-    bool has_unit; /* false: varved does not run under systemd */
+    bool is_secured; /* by `secure`, even if it has become a node since */
+    bool has_unit;   /* false: varved does not run under systemd */
 };
 
 /* With `config_path`, or if the environment has VARVE_DATA_DIR as in the image, the settings come
@@ -27,7 +29,8 @@ MUST_CHECK enum varve_status machine_read(struct machine *ret_machine, const cha
                                           struct varve_error *ret_error);
 void machine_deinit(struct machine *machine);
 
-/* What makes the machine a node. */
+/* What makes the machine a node. With an empty `cluster` it is a secure single server, which needs
+ * only `secret` and `own`. */
 struct node_settings {
     struct secret secret;
     char cluster[CLUSTER_NAME_BYTES], name[CLUSTER_NAME_BYTES];
@@ -40,6 +43,10 @@ struct node_settings {
 MUST_CHECK enum varve_status machine_configure(struct machine *machine,
                                                const struct node_settings *settings,
                                                struct varve_error *ret_error);
+/* Writes the secret's CA to `ca_path`, for everybody to read. */
+MUST_CHECK enum varve_status machine_publish_ca(const struct machine *machine,
+                                                const struct secret *secret,
+                                                struct varve_error *ret_error);
 /* Undoes that, and machine_stop. varved then runs only if it did at machine_read. */
 MUST_CHECK enum varve_status machine_revert(struct machine *machine, struct varve_error *ret_error);
 /* Removes the drop-in, puts the secret aside, and starts varved as a single server. */
