@@ -593,6 +593,9 @@ static enum varve_status begin_anew(struct job *job, const struct hosts *earlier
 
     if (status == VARVE_OK)
         status = GIVEN(job, FROM) ? restore_store(job) : stop_and_leave(job);
+    if (status == VARVE_OK)
+        status = recovery_take_tokens(&recovery, job->machine.config.cluster,
+                                      job->machine.config.data_dir, &job->error);
     recovery_deinit(&recovery);
     return status;
 }

@@ -5,6 +5,7 @@
 
 #include "format/replica.h"
 #include "programs/common/print_line.h"
+#include "service/config/managed_list.h"
 
 #define FAIL(ret_error, status, ...)                                                               \
     error_set(ret_error, status, NULL, STATUS_NO_OFFSET, __VA_ARGS__)
@@ -226,4 +227,52 @@ enum varve_status recovery_compare(const struct recovery *recovery,
                "have crashed or lost power, the writes of their last seconds may be lost.",
                own->revision);
     return VARVE_OK;
+}
+
+/* Tokens */
+
+static bool have_all_responded(const struct recovery *recovery)
+{
+    for (void *at = json_object_iter(recovery->names); at != NULL;
+         at = json_object_iter_next(recovery->names, at)) {
+        const char *name = json_object_iter_key(at);
+        bool has_responded = strcmp(name, recovery->own_name) == 0;
+        for (size_t i = 0; i < recovery->hosts.count; i++)
+            has_responded |= strcmp(tree_text_at(recovery->answers[i].view, "node"), name) == 0;
+        if (!has_responded)
+            return false;
+    }
+    return json_object_size(recovery->names) > 0;
+}
+
+enum varve_status recovery_take_tokens(const struct recovery *recovery, const char *cluster,
+                                       const char *data_dir, struct varve_error *ret_error)
+{
+    const struct managed_file file = managed_file_locate(data_dir);
+    struct buf own = {0};
+    enum varve_status status = managed_file_read(&file, &own, ret_error);
+
+    /* A damaged list has the version 0, so it never wins. */
+    struct varve_slice newest = buf_slice(&own);
+    const char *source = NULL;
+    for (size_t i = 0; i < recovery->hosts.count; i++) {
+        const json_t *view = recovery->answers[i].view;
+        const struct varve_slice text = varve_slice_str(tree_text_at(view, "token_list"));
+        if (strcmp(tree_text_at(view, "cluster"), cluster) == 0 &&
+            managed_list_version(text) > managed_list_version(newest)) {
+            newest = text;
+            source = tree_text_at(view, "node");
+        }
+    }
+
+    if (status == VARVE_OK && source != NULL) {
+        print_line(stdout, "Taking the newer list of tokens from the node %s.", source);
+        status = managed_file_write(&file, newest, ret_error);
+    }
+    if (status == VARVE_OK && !have_all_responded(recovery))
+        print_line(stderr,
+                   "varve-tool: warning: a node that does not respond may have a newer list "
+                   "of tokens, so revoked ones may be valid again; check `varve token ls`");
+    buf_deinit(&own);
+    return status;
 }

@@ -52,4 +52,10 @@ MUST_CHECK enum varve_status recovery_compare(const struct recovery *recovery,
                                               const struct store_position *own,
                                               struct varve_error *ret_error);
 
+/* Gives the stopped node with this store the newest list of managed tokens that it or a responding
+ * node of `cluster` has. Warns if a node has not responded. Fails like managed_file_write. */
+MUST_CHECK enum varve_status recovery_take_tokens(const struct recovery *recovery,
+                                                  const char *cluster, const char *data_dir,
+                                                  struct varve_error *ret_error);
+
 #endif

@@ -10,6 +10,7 @@
 #include "base/slice.h"
 #include "cluster/checkpoints.h"
 #include "cluster/members/members.h"
+#include "service/config/managed_list.h"
 #include "service/config/settings.h"
 #include "service/http/exchange.h"
 #include "service/message/headers.h"
@@ -206,6 +207,18 @@ static enum varve_status add_groups_down(json_t **object, struct shards *shards)
     return status == VARVE_NOT_FOUND ? VARVE_OK : status;
 }
 
+/* For `init --again`, which asks nodes that have no quorum, and perhaps no store. */
+static void add_token_list(json_t **object, const struct settings *settings)
+{
+    struct buf text = {0};
+    if (settings->managed == NULL || settings->managed_version == 0)
+        return;
+    const bool is_encoded =
+        managed_list_encode(settings->managed, settings->managed_version, &text) == VARVE_OK;
+    tree_set(object, "token_list", is_encoded ? tree_bytes(buf_slice(&text)) : NULL);
+    buf_deinit(&text);
+}
+
 static enum exchange_outcome handle_cluster(struct exchange *exchange)
 {
     struct service *service = exchange->loop->service;
@@ -221,6 +234,8 @@ static enum exchange_outcome handle_cluster(struct exchange *exchange)
     add_nodes(&body, service->cluster, exchange->loop->settings);
     add_digests(&body, exchange->loop->settings);
     add_etcd(&body, service);
+    if ((exchange->access.scopes & TOKEN_PEER) != 0)
+        add_token_list(&body, exchange->loop->settings);
     const enum varve_status status =
         service_db(service) != NULL ? add_groups_down(&body, service->shards) : VARVE_OK;
     if (status != VARVE_OK) {
