@@ -466,6 +466,13 @@ static enum varve_status try_once(struct varve_client *client, struct request *r
     buf_clear(&client->response);
     request->part_status = VARVE_OK;
     request->begun = request->has_part = false;
+    if (client->is_confined && strcmp(nodes_url(client->nodes), nodes_url(&client->named)) != 0) {
+        curl_slist_free_all(headers);
+        return request_fail(client, VARVE_UNREACHABLE,
+                            "the token from this machine's secret does not go to %s; give a token "
+                            "with --token-file or VARVE_CLIENT_TOKEN",
+                            nodes_url(client->nodes));
+    }
     if (headers == NULL || make_url(client) != VARVE_OK || !own_handle(client) ||
         !set_options(&attempt, headers, left_ms)) {
         curl_slist_free_all(headers);

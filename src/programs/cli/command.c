@@ -9,6 +9,7 @@
 #include "base/escape.h"
 #include "base/minmax.h"
 #include "os/env.h"
+#include "programs/cli/local.h"
 #include "programs/cli/output.h"
 #include "programs/common/print_line.h"
 #include "json/base64.h"
@@ -162,7 +163,8 @@ static enum cli_exit cli_open(struct cli *cli, enum cli_needs needs)
     engine.create_if_missing = needs == NEEDS_WRITER;
 
     if (status == VARVE_OK)
-        status = store_open(&options, engine, &cli->store, &error);
+        status = url != NULL ? store_open(&options, engine, &cli->store, &error)
+                             : local_open(options, &cli->store, &error);
     const bool is_server = strstr(options.url, "://") != NULL;
     if (status == VARVE_OK || (status == VARVE_NOT_FOUND && needs == NEEDS_PLACE && !is_server))
         return CLI_OK;

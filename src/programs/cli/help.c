@@ -44,12 +44,14 @@ static enum cli_exit help(struct cli *cli, int count, char **operands)
     }
     printf("\n");
     print_options(WITH_GLOBAL | WITH(version));
-    printf("\nvarve help COMMAND lists the options of a command. The variables VARVE_URL,\n"
-           "VARVE_CLIENT_TOKEN_FILE and VARVE_CACERT set defaults for --url, --token-file and\n"
-           "--cacert; VARVE_CLIENT_TOKEN holds the token itself, and VARVE_CLIENT_INSECURE=true\n"
-           "stands for --insecure. Without a URL varve uses http://127.0.0.1:7070.\n"
-           "Exit status: 0 success, 1 no such key, 2 wrong usage, 3 unreachable, 4 refused,\n"
-           "5 a condition does not hold, 6 a write may or may not have happened, 7 other error.\n");
+    printf(
+        "\nvarve help COMMAND lists the options of a command. The variables VARVE_URL,\n"
+        "VARVE_CLIENT_TOKEN_FILE and VARVE_CACERT set defaults for --url, --token-file and\n"
+        "--cacert; VARVE_CLIENT_TOKEN holds the token itself, and VARVE_CLIENT_INSECURE=true\n"
+        "stands for --insecure. Without a URL, varve finds this machine's server by its settings,\n"
+        "or else uses http://127.0.0.1:7070.\n"
+        "Exit status: 0 success, 1 no such key, 2 wrong usage, 3 unreachable, 4 refused,\n"
+        "5 a condition does not hold, 6 a write may or may not have happened, 7 other error.\n");
     return CLI_OK;
 }
 

@@ -5,6 +5,7 @@
  */
 #include "service/config/tls.h"
 
+#include <arpa/inet.h>
 #include <stdlib.h>
 #include <string.h>
 #include <sys/socket.h>
@@ -116,20 +117,50 @@ enum varve_status tls_load(const char *certificate_path, const char *key_path, s
     return VARVE_OK;
 }
 
-bool tls_lacks_host(const char *certificate_path, const char *host)
+/* Returns the file's first certificate, or NULL. Caller frees with gnutls_x509_crt_deinit. */
+static gnutls_x509_crt_t read_certificate(const char *path)
 {
     struct buf text = {0};
     gnutls_x509_crt_t certificate = NULL;
-    bool lacks_it = false;
-    if (read_text(certificate_path, SECRET_FILE_ANY, &text, NULL) == VARVE_OK &&
+    if (read_text(path, SECRET_FILE_ANY, &text, NULL) == VARVE_OK &&
         gnutls_x509_crt_init(&certificate) >= 0) {
         const gnutls_datum_t datum = datum_of(&text);
-        lacks_it = gnutls_x509_crt_import(certificate, &datum, GNUTLS_X509_FMT_PEM) >= 0 &&
-                   !gnutls_x509_crt_check_hostname(certificate, host);
-        gnutls_x509_crt_deinit(certificate);
+        if (gnutls_x509_crt_import(certificate, &datum, GNUTLS_X509_FMT_PEM) < 0) {
+            gnutls_x509_crt_deinit(certificate);
+            certificate = NULL;
+        }
     }
     buf_deinit(&text);
+    return certificate;
+}
+
+bool tls_lacks_host(const char *certificate_path, const char *host)
+{
+    gnutls_x509_crt_t certificate = read_certificate(certificate_path);
+    const bool lacks_it = certificate != NULL && !gnutls_x509_crt_check_hostname(certificate, host);
+    gnutls_x509_crt_deinit(certificate);
     return lacks_it;
+}
+
+bool tls_find_host(const char *certificate_path, char ret_host[TLS_HOST_BYTES])
+{
+    gnutls_x509_crt_t certificate = read_certificate(certificate_path);
+    ret_host[0] = '\0';
+    int type = certificate != NULL ? 0 : -1;
+    for (unsigned i = 0; type >= 0 && ret_host[0] == '\0'; i++) {
+        char name[TLS_HOST_BYTES] = "";
+        size_t size = sizeof name - 1;
+        type = gnutls_x509_crt_get_subject_alt_name(certificate, i, name, &size, NULL);
+        if (type == GNUTLS_SAN_DNSNAME)
+            memcpy(ret_host, name, sizeof name);
+        else if (type == GNUTLS_SAN_IPADDRESS && size == sizeof(struct in_addr))
+            inet_ntop(AF_INET, name, ret_host, TLS_HOST_BYTES);
+    }
+    gnutls_x509_crt_deinit(certificate);
+
+    if (ret_host[0] == '*') /* any label matches a wildcard */
+        ret_host[0] = 'a';
+    return ret_host[0] != '\0';
 }
 
 void tls_free(struct tls *tls)

@@ -29,6 +29,11 @@ void tls_free(struct tls *tls); /* accepts NULL */
  * without brackets. False also if the file cannot be read, which tls_load reports. */
 bool tls_lacks_host(const char *certificate_path, const char *host);
 
+/* Writes a host for which the certificate in this file is valid, as a URL has it. Returns false if
+ * the file cannot be read, or names no host. */
+#define TLS_HOST_BYTES 256u
+bool tls_find_host(const char *certificate_path, char ret_host[TLS_HOST_BYTES]);
+
 /* Sets the certificate of a GnuTLS session before its handshake, and lets the client resume with
  * a session ticket of this `tls`. That must outlive the session. VARVE_NO_MEMORY. */
 MUST_CHECK enum varve_status tls_use(struct tls *tls, gnutls_session_t session);

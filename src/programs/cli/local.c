@@ -1,0 +1,206 @@
+/*
+ * While varved is down, any user of the machine could listen on its port. So the token that follows
+ * from the secret is used only with the CA from the server's own settings, and the client connects
+ * to the address in `listen` and to nothing else.
+ */
+#include "programs/cli/local.h"
+
+#include <stdio.h>
+#include <stdlib.h>
+#include <unistd.h>
+
+#include "client/request.h"
+#include "cluster/members/credentials.h"
+#include "cluster/members/hosts.h"
+#include "os/secret_file.h"
+#include "programs/common/unit.h"
+#include "service/config/tls.h"
+
+#define FILE_BYTES_MAX (64u << 10)
+#define ARGUMENTS_MAX 256
+
+struct local {
+    struct service_config config;
+    char ca_path[CONFIG_TEXT_BYTES + 16]; /* what varve-tool has published; may be empty */
+    struct credentials *credentials;
+    char url[2 * TLS_HOST_BYTES], token[SECRET_TEXT_BYTES];
+    char rule[3 * TLS_HOST_BYTES]; /* the text of `connect_to` */
+    struct curl_slist connect_to;
+};
+
+/* The settings. These functions return VARVE_END if their source has none. */
+
+/* In a container, varved is the first process, or is named by that one's arguments. */
+static enum varve_status load_from_container(struct local *local, struct varve_error *ret_error)
+{
+    struct buf text = {0};
+    char *arguments[ARGUMENTS_MAX];
+    int count = 0;
+    const bool is_read = secret_file_read("/proc/1/cmdline", SECRET_FILE_ANY, FILE_BYTES_MAX, &text,
+                                          NULL) == VARVE_OK &&
+                         text.size > 0 && text.data[text.size - 1] == '\0';
+    for (size_t at = 0; is_read && at < text.size && count < ARGUMENTS_MAX;) {
+        char *word = (char *)text.data + at;
+        const char *slash = strrchr(word, '/');
+        if (count > 0 || strcmp(slash != NULL ? slash + 1 : word, "varved") == 0)
+            arguments[count++] = word;
+        at += strlen(word) + 1;
+    }
+
+    enum config_action action = CONFIG_RUN;
+    const enum varve_status status =
+        count > 0 ? config_load(&local->config, count, arguments, environ, &action, ret_error)
+                  : VARVE_END;
+    buf_deinit(&text);
+    return status;
+}
+
+static enum varve_status load_from_variables(struct local *local, struct varve_error *ret_error)
+{
+    static const char *const signs[] = {"VARVE_CONFIG", "VARVE_LISTEN", "VARVE_SECRET_FILE",
+                                        "VARVE_CLUSTER_SECRET_FILE"};
+    enum config_action action = CONFIG_RUN;
+    for (size_t i = 0; i < ARRAY_COUNT(signs); i++) {
+        if (getenv(signs[i]) != NULL)
+            return config_load(&local->config, 1, (char *[]){"varved"}, environ, &action,
+                               ret_error);
+    }
+    return VARVE_END;
+}
+
+static enum varve_status load_from_unit(struct local *local, struct varve_error *ret_error)
+{
+    char dir[CONFIG_TEXT_BYTES], *secret_path = local->config.secret_file;
+    if (access(DROP_IN, F_OK) != 0)
+        return VARVE_END;
+    const enum varve_status status = unit_load_config(&local->config, dir, ret_error);
+
+    /* Only the service can see systemd's copy of the secret, so read the original. */
+    if (status == VARVE_OK && strstr(secret_path, "/" UNIT_CREDENTIAL) != NULL) {
+        snprintf(secret_path, CONFIG_TEXT_BYTES, "%.480s/" UNIT_SECRET, dir);
+        snprintf(local->ca_path, sizeof local->ca_path, "%s/" UNIT_CA, dir);
+    }
+    return status;
+}
+
+/* Nothing says that a server uses this file, or uses it alone. So a failure only means that the
+ * default URL applies. */
+static enum varve_status load_from_usual_file(struct local *local, struct varve_error *ret_error)
+{
+    char *const arguments[] = {"varved", "--config=" SETTINGS_DIR "/varved.conf"};
+    enum config_action action = CONFIG_RUN;
+    return config_load(&local->config, 2, arguments, NULL, &action, NULL) == VARVE_OK ? VARVE_OK
+                                                                                      : VARVE_END;
+}
+
+static enum varve_status load_settings(struct local *local, struct varve_error *ret_error)
+{
+    static enum varve_status (*const sources[])(struct local *, struct varve_error *) = {
+        load_from_container, load_from_variables, load_from_unit, load_from_usual_file};
+    enum varve_status status = VARVE_END;
+    for (size_t i = 0; status == VARVE_END && i < ARRAY_COUNT(sources); i++)
+        status = sources[i](local, ret_error);
+    return status;
+}
+
+/* The client */
+
+static void choose_url(struct local *local)
+{
+    const struct service_config *config = &local->config;
+    const char *address = config->listen_host;
+    if (strcmp(address, "0.0.0.0") == 0)
+        address = "127.0.0.1";
+    else if (strcmp(address, "::") == 0)
+        address = "::1";
+    struct host listener;
+    host_set_address(&listener, address);
+
+    /* The operator's certificate may not be for that address. The URL then has one of its names,
+     * which is never looked up. */
+    char name[TLS_HOST_BYTES];
+    const bool needs_name = tls_lacks_host(config->tls_cert_file, address) &&
+                            tls_find_host(config->tls_cert_file, name);
+    const char *host = needs_name ? name : listener.name;
+    snprintf(local->url, sizeof local->url, "%s://%s:%u", config_has_tls(config) ? "https" : "http",
+             host, config->listen_port);
+    snprintf(local->rule, sizeof local->rule, "%s:%u:%s:", host, config->listen_port,
+             listener.name);
+    local->connect_to.data = local->rule;
+}
+
+/* Derives the token and the CA. The file may be another user's, as it is for root in a container.
+ */
+static enum varve_status read_secret(struct local *local, struct varve_error *ret_error)
+{
+    struct buf text = {0};
+    struct secret secret;
+    enum varve_status status = secret_file_read(local->config.secret_file, SECRET_FILE_ANY,
+                                                FILE_BYTES_MAX, &text, ret_error);
+    if (status == VARVE_OK)
+        status = secret_parse(buf_slice(&text), &secret, ret_error);
+    buf_deinit(&text);
+    if (status != VARVE_OK)
+        return status;
+
+    secret_token(&secret, 0, SECRET_TOKEN_ADMIN, local->token);
+    return credentials_new(&secret, &(struct credentials_options){"", "", ""}, &local->credentials,
+                           ret_error);
+}
+
+/* Returns the file by which the server's certificate can be verified, or NULL. */
+static const char *own_ca(const struct local *local)
+{
+    if (local->config.tls_cert_file[0] != '\0')
+        return local->config.tls_cert_file;
+    if (local->credentials != NULL)
+        return local->credentials->paths[CREDENTIAL_PEER_CA];
+    return access(local->ca_path, R_OK) == 0 ? local->ca_path : NULL;
+}
+
+static enum varve_status choose_access(struct local *local, struct varve_client_options *options,
+                                       struct varve_error *ret_error)
+{
+    const bool has_ca = options->ca_file != NULL || getenv("VARVE_CACERT") != NULL;
+    const bool has_token = options->token_file != NULL || getenv("VARVE_CLIENT_TOKEN") != NULL ||
+                           getenv("VARVE_CLIENT_TOKEN_FILE") != NULL;
+
+    /* A user who may not read the secret can still connect, if there is a CA from elsewhere. */
+    struct varve_error error = {0};
+    if (config_is_secured_by_secret(&local->config) && read_secret(local, &error) != VARVE_OK &&
+        !has_ca && own_ca(local) == NULL)
+        return error_set(ret_error, VARVE_INVALID, local->config.secret_file, STATUS_NO_OFFSET,
+                         "%s; try sudo, or give --url, --cacert and --token-file", error.text);
+
+    if (!has_token && local->credentials != NULL)
+        options->token = local->token;
+    if (!has_ca || options->token != NULL)
+        options->ca_file = own_ca(local);
+    return VARVE_OK;
+}
+
+enum varve_status local_open(struct varve_client_options options, struct store **ret_store,
+                             struct varve_error *ret_error)
+{
+    static struct local local;
+    const struct varve_options no_engine = {0};
+    enum varve_status status = load_settings(&local, ret_error);
+    if (status == VARVE_END)
+        return store_open(&options, no_engine, ret_store, ret_error);
+    if (status != VARVE_OK)
+        return status;
+
+    choose_url(&local);
+    options.url = local.url;
+    status = choose_access(&local, &options, ret_error);
+    if (status == VARVE_OK)
+        status = store_open(&options, no_engine, ret_store, ret_error);
+    if (status != VARVE_OK)
+        return status;
+
+    struct varve_client *client = (*ret_store)->client;
+    client->is_direct = true;
+    client->connect_to = &local.connect_to;
+    client->is_confined = client->needs_forwarding = options.token != NULL;
+    return VARVE_OK;
+}
