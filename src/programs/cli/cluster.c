@@ -110,12 +110,29 @@ static enum cli_exit show_group(struct cli *cli, struct group *group, json_t *vi
     return json_object_set_new(views, group->listed.name, view) == 0 ? result : CLI_OTHER;
 }
 
+/* Compares nodes of two groups. A setting that one of them does not report counts as agreeing. */
+static void print_group_differences(json_t *view, json_t *other)
+{
+    const char *name = NULL;
+    json_t *digest = NULL;
+    json_object_foreach(json_object_get(view, "setting_digests"), name, digest)
+    {
+        const json_t *theirs = json_object_get(json_object_get(other, "setting_digests"), name);
+        if (theirs != NULL && !json_equal(digest, theirs))
+            print_line(stdout, "  Warning: the nodes %s/%s and %s/%s differ in %s.",
+                       member_text(view, "cluster"), member_text(view, "node"),
+                       member_text(other, "cluster"), member_text(other, "node"), name);
+    }
+}
+
 static enum cli_exit show_groups(struct cli *cli, struct groups *groups, json_t *document)
 {
     json_t *views = json_object();
     enum cli_exit worst = json_object_set_new(document, "groups", views) == 0 ? CLI_OK : CLI_OTHER;
     for (unsigned i = 0; worst != CLI_OTHER && i < groups->count; i++) {
         const enum cli_exit result = show_group(cli, &groups->at[i], views);
+        if (!GIVEN(cli, json))
+            print_group_differences(document, json_object_get(views, groups->at[i].listed.name));
         if (result != CLI_OK && (result != CLI_CONDITION || worst == CLI_OK))
             worst = result;
     }

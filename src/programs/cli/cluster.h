@@ -15,6 +15,21 @@ static inline const char *member_text(json_t *object, const char *name)
     return text != NULL ? text : "";
 }
 
+#define JOINED_BYTES 1024u
+/* Joins the strings of a member that is an array, as far as they fit. Returns `ret_text`. */
+static inline const char *member_joined(json_t *object, const char *name, const char *separator,
+                                        char ret_text[JOINED_BYTES])
+{
+    const json_t *array = json_object_get(object, name);
+    ret_text[0] = '\0';
+    for (size_t i = 0; json_is_string(json_array_get(array, i)); i++) {
+        const size_t used = strlen(ret_text);
+        snprintf(ret_text + used, JOINED_BYTES - used, "%s%s", i > 0 ? separator : "",
+                 json_string_value(json_array_get(array, i)));
+    }
+    return ret_text;
+}
+
 static inline bool view_is_ready(json_t *view)
 {
     return strcmp(member_text(view, "state"), "ready") == 0;

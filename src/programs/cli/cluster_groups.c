@@ -7,6 +7,8 @@
 #include <stdlib.h>
 #include <string.h>
 
+#include "programs/cli/token.h"
+
 enum varve_status cluster_read_view(struct varve_client *client, struct nodes *nodes,
                                     json_t **ret_view)
 {
@@ -165,6 +167,16 @@ static enum varve_status plan_slots(struct varve_client *client, struct slot_map
     return VARVE_OK;
 }
 
+/* Gives the first group's tokens to the others. */
+static enum varve_status share_tokens(struct varve_client *client, const struct slot_map *map)
+{
+    enum varve_status status = VARVE_OK;
+    for (unsigned i = 1; status == VARVE_OK && i < map->group_count; i++)
+        status = token_share(client, groups_find(client, map->groups[0].name),
+                             groups_find(client, map->groups[i].name));
+    return status;
+}
+
 enum varve_status cluster_shard(struct varve_client *client, int count, char **urls)
 {
     struct slot_map *map = calloc(1, sizeof *map);
@@ -188,11 +200,15 @@ enum varve_status cluster_shard(struct varve_client *client, int count, char **u
     /* A group that has its map got it from an earlier attempt, as plan_slots checks. */
     if (status == VARVE_OK)
         status = plan_slots(client, map);
+    if (status == VARVE_OK)
+        status = share_tokens(client, map);
     for (unsigned i = 0; status == VARVE_OK && i < map->group_count; i++) {
         struct group *group = groups_find(client, map->groups[i].name);
         if (!group->is_read)
             status = give_map(client, group, map);
     }
+    if (status == VARVE_OK)
+        status = share_tokens(client, map);
 
     for (unsigned i = 0; status == VARVE_OK && i < map->group_count; i++) {
         struct slot_set slots;
@@ -248,11 +264,11 @@ static enum varve_status publish(struct varve_client *client, const struct group
 enum varve_status cluster_add(struct varve_client *client, const char *urls)
 {
     struct slot_group listed;
-    struct group *group = NULL;
+    struct group *group = NULL, *asked = NULL;
     bool has_keys = false;
     enum varve_status status = introduce(client, urls, &listed);
     if (status == VARVE_OK)
-        status = groups_read(client, &client->named, &group);
+        status = groups_read(client, &client->named, &asked);
     if (status == VARVE_OK)
         status = groups_set(client, &listed, &group);
     if (status != VARVE_OK)
@@ -267,8 +283,14 @@ enum varve_status cluster_add(struct varve_client *client, const char *urls)
         return request_fail(client, VARVE_INVALID, "group %s has keys; only an empty one can join",
                             listed.name);
 
+    /* A group that has slots only gets new addresses. It may have a revocation that others lack. */
+    const bool is_new = slot_set_count(&group->slots) == 0;
+    if (status == VARVE_OK && is_new)
+        status = token_share(client, asked, group);
     if (status == VARVE_OK)
         status = publish(client, NULL);
+    if (status == VARVE_OK && is_new)
+        status = token_share(client, asked, group);
     if (status == VARVE_OK)
         printf("group %s has %u slots\n", listed.name, slot_set_count(&group->slots));
     return status;

@@ -125,6 +125,21 @@ static void print_members_without_node(json_t *view, int width)
     }
 }
 
+static void print_differences(json_t *view)
+{
+    json_t *nodes = json_object_get(view, "nodes");
+    for (size_t i = 0; i < json_array_size(nodes); i++) {
+        json_t *node = json_array_get(nodes, i);
+        char names[JOINED_BYTES];
+        if (member_joined(node, "differs_in", ", ", names)[0] != '\0')
+            print_line(stdout, "  Warning: the nodes %s and %s differ in %s.",
+                       member_text(view, "node"), member_text(node, "name"), names);
+        if (json_is_true(json_object_get(node, "lacks_managed_tokens")))
+            print_line(stdout, "  Warning: the node %s runs 0.1.0, and refuses the managed tokens.",
+                       member_text(node, "name"));
+    }
+}
+
 static void print_conclusions(json_t *view)
 {
     json_t *etcd = json_object_get(view, "etcd"), *nodes = json_object_get(view, "nodes");
@@ -172,6 +187,7 @@ void cluster_print_view(json_t *view, const char *kind)
     print_nodes(view, (int)width);
     print_members_without_node(view, (int)width);
     print_conclusions(view);
+    print_differences(view);
 }
 
 /* The changes. Each can be repeated, so the client may send it again. */

@@ -22,13 +22,13 @@ volatile sig_atomic_t cli_interrupted;
 const struct flag cli_flags[OPTION_COUNT] = {CLI_OPTION_MAP(OPTION_ROW)};
 
 const struct command *const commands[] = {
-    &command_get,        &command_put,     &command_incr,  &command_touch,
-    &command_del,        &command_ls,      &command_count, &command_du,
-    &command_watch,      &command_lock,    &command_batch, &command_export,
-    &command_import,     &command_health,  &command_stats, &command_top,
-    &command_cluster,    &command_backup,  &command_flush, &command_compact,
-    &command_discard,    &command_shell,   &command_serve, &command_help,
-    &command_completion, &command_version, NULL,
+    &command_get,     &command_put,        &command_incr,    &command_touch,
+    &command_del,     &command_ls,         &command_count,   &command_du,
+    &command_watch,   &command_lock,       &command_batch,   &command_export,
+    &command_import,  &command_health,     &command_stats,   &command_top,
+    &command_cluster, &command_token,      &command_backup,  &command_flush,
+    &command_compact, &command_discard,    &command_shell,   &command_serve,
+    &command_help,    &command_completion, &command_version, NULL,
 };
 
 const struct command_synonym command_synonyms[] = {

@@ -3,6 +3,7 @@
 
 #include "programs/cli/command.h"
 #include "programs/cli/output.h"
+#include "programs/cli/token.h"
 
 #define SUMMARY_COLUMN 36
 
@@ -118,6 +119,10 @@ static void print_bash(void)
            "        [ \"$COMP_CWORD\" -ne 2 ] ||\n"
            "            mapfile -t COMPREPLY < <(compgen -W '" CLUSTER_WORDS "' -- \"$word\")\n"
            "        ;;\n"
+           "    token)\n"
+           "        [ \"$COMP_CWORD\" -ne 2 ] ||\n"
+           "            mapfile -t COMPREPLY < <(compgen -W '" TOKEN_WORDS "' -- \"$word\")\n"
+           "        ;;\n"
            "    help)\n"
            "        mapfile -t COMPREPLY < <(compgen -W '");
     print_names();
@@ -143,6 +148,7 @@ static void print_zsh(void)
     printf(")\n"
            "            compadd -- \"${(@f)$(varve ls --limit 50 -- $PREFIX 2>/dev/null)}\" ;;\n"
            "        cluster) ((CURRENT != 3)) || compadd " CLUSTER_WORDS " ;;\n"
+           "        token) ((CURRENT != 3)) || compadd " TOKEN_WORDS " ;;\n"
            "        *) _files ;;\n"
            "        esac\n"
            "    fi\n"
@@ -162,6 +168,7 @@ static void print_fish(void)
     }
     printf("complete -c varve -n 'test (commandline -opc)[-1] = cluster' -f -a '" CLUSTER_WORDS
            "'\n");
+    printf("complete -c varve -n 'test (commandline -opc)[-1] = token' -f -a '" TOKEN_WORDS "'\n");
     printf("complete -c varve -n '__fish_seen_subcommand_from ");
     print_key_commands(" ");
     printf(
