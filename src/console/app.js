@@ -5,6 +5,7 @@ import {showKeys} from "./keys.js";
 import {showLive} from "./live.js";
 import {$, action, address, ask, button, el, empty, fill, readAddress, report} from "./page.js";
 import {showStatus} from "./status.js";
+import {showTokens} from "./tokens.js";
 import {showNew, showValue} from "./value.js";
 
 const SCREENS = new Map([
@@ -13,6 +14,7 @@ const SCREENS = new Map([
   ["value", {title: "Value", show: showValue, scope: "read", tab: "keys"}],
   ["new", {title: "New key", show: showNew, scope: "write", tab: "keys"}],
   ["live", {title: "Live", show: showLive, scope: "read"}],
+  ["tokens", {title: "Tokens", show: showTokens, scope: "admin"}],
 ]);
 
 const main = $("main");
@@ -29,6 +31,7 @@ async function navigate() {
   if (!offers(name)) name = session.prefix && may("read") ? "keys" : "status";
   const {title, show, tab} = SCREENS.get(name);
   const tabs = (may("read") ? ["status", "keys", "live"] : ["status", "new"]).filter(offers);
+  if (session.name && may("admin")) tabs.push("tokens"); // without a name, it needs no token
   fill($("nav"), tabs.map((to) => el("a",
     {href: address(to), ariaCurrent: to === name || to === tab ? "page" : null},
     SCREENS.get(to).title)));

@@ -87,10 +87,19 @@ function troubleOfEtcd({cluster, nodes}) {
     "The server log of its machine says why."];
 }
 
+function troubleOfSettings({cluster, nodes}) {
+  const differences = (peer) => peer.lacks_managed_tokens ? ["managed tokens"] : peer.differs_in;
+  const others = cluster && nodes.filter(differences);
+  if (!others?.length) return;
+  const what = others.map((peer) => `from ${peer.name} in ${differences(peer).join(", ")}`);
+  return ["warn", "Ready, but the nodes differ", `Node ${cluster.node} differs ${what.join("; ")}` +
+    ". See “Keep the settings alike” in cluster.md."];
+}
+
 // `known` has `health`, and as far as there are any: `m`, `cluster`, its `nodes`, and `map`.
 export function findTroubles(known) {
-  const found = [troubleOfNode, troubleOfSlots, troubleOfGroups, troubleOfPeers, troubleOfEtcd]
-    .map((find) => find(known));
+  const found = [troubleOfNode, troubleOfSlots, troubleOfGroups, troubleOfPeers, troubleOfEtcd,
+    troubleOfSettings].map((find) => find(known));
   const all = ["bad", "warn"].flatMap((tone) => found.filter((one) => one?.[0] === tone));
   return all.length ? all : [STATES.ok];
 }
