@@ -31,8 +31,12 @@ def write_private(path, text, mode=0o600):
     os.chmod(path, mode)
 
 
+def showing(token):
+    return [("Authorization", "Bearer " + token)]
+
+
 def bearer(name):
-    return [("Authorization", "Bearer " + TOKENS[name][1])]
+    return showing(TOKENS[name][1])
 
 
 class AccessCase(ProcessCase):

@@ -1,0 +1,258 @@
+"""A single server with a secret: `varve token`, its routes, and how `varve` finds the server."""
+
+import os
+import pathlib
+import shutil
+import signal
+import subprocess
+import unittest
+
+import pytest
+
+from cluster import cluster_tool, new_secret, write_secret
+from harness import (Daemon, client_context, free_port, make_certificate, make_request, percent,
+                     require, run_varved, varved_path)
+from programs import run_varve, tool, varve_path
+from resp import Resp
+from tokens import digest, showing, write_private
+
+
+def require_namespaces(*kinds):
+    """Returns the prefix of a command that gets namespaces of its own."""
+    launcher = ["unshare", "--map-root-user", *kinds]
+    require(subprocess.run([*launcher, "true"], check=False).returncode == 0, "user namespaces")
+    return launcher
+
+
+class Secured(unittest.TestCase):
+    """`varve` gets no URL, but the server's own variables, as in the image."""
+
+    def setUp(self):
+        self.daemon = daemon = Daemon()
+        self.addCleanup(daemon.remove)
+        self.dir, self.resp_port = pathlib.Path(daemon.dir), free_port()
+        self.list = self.dir / "data-tokens/list"
+        self.secret = write_secret(daemon.dir + "/secret", new_secret())
+        self.admin = cluster_tool("token", self.secret).strip()
+        (self.dir / "ca.pem").write_text(cluster_tool("ca", self.secret))
+        write_private(self.dir / "file", "old read,write %s\n" % digest("old-token"))
+
+        daemon.tls = client_context(self.dir / "ca.pem")
+        daemon.args = ["--token-file", self.dir / "file", "--backup-dir", self.dir,
+                       "--resp-listen", "127.0.0.1:%d" % self.resp_port, "--http-threads=2"]
+        daemon.env = {"VARVE_SECRET_FILE": self.secret, "VARVE_LISTEN": "0.0.0.0:%d" % daemon.port}
+        daemon.start()
+
+    def varve(self, *args, code=0, token=None, given="", **env):
+        """Returns the output, or after a failure the message."""
+        done = run_varve(None, *args, given=given.encode(),
+                         env=self.daemon.env | {"VARVE_CLIENT_TOKEN": token} | env)
+        self.assertEqual(done.returncode, code, done.stderr)
+        if code:
+            self.assertEqual(done.stdout, b"")
+        return (done.stderr if code else done.stdout).decode()
+
+    def create(self, name, scopes="read,write", *more, **options):
+        return self.varve("token", "create", name, "--scopes", scopes, *more, **options).strip()
+
+    def put(self, token, key=b"k"):
+        headers = showing(token) if token else ()
+        return self.daemon.request("PUT", "/kv?key=" + percent(key), {"value": ""}, headers).status
+
+    def reload(self):
+        count = self.daemon.log().count("reload: done")
+        self.daemon.signal(signal.SIGHUP)
+        self.daemon.until(lambda: self.daemon.log().count("reload: done") > count)
+
+
+@pytest.mark.concurrent
+class Commands(Secured):
+    @pytest.mark.quick
+    def test_a_token_works_until_it_is_revoked(self):
+        self.assertFalse(self.list.parent.exists())
+        token = self.create("shop", "read,write", "--prefix", "shop/")
+        self.assertRegex(token, r"\Avarve-[0-9a-f]{64}\Z")
+        self.assertEqual([self.put(token, b"shop/a"), self.put(token), self.put("old-token")],
+                         [200, 403, 200])
+        self.assertRegex(self.varve("token", "ls"), r"old +read,write +token_file +-\n"
+                         r"cluster-admin .* secret .*\n.*\nshop +read,write +managed +shop/\n")
+        self.daemon.log_lines("audit: created the token shop: token=cluster-admin")
+        self.assertNotIn(token, self.list.read_text() + self.daemon.log())
+
+        self.reload()
+        self.assertEqual(self.put(token, b"shop/a"), 200)
+        self.daemon.kill()
+        self.daemon.start()
+        self.assertEqual(self.put(token, b"shop/a"), 200)
+
+        self.varve("token", "revoke", "shop")
+        self.assertEqual([self.put(token, b"shop/a"), self.put(None)], [401, 401])
+        self.daemon.log_lines("audit: revoked the token shop: token=cluster-admin")
+        self.daemon.stop()
+
+    def test_open_connections_end_even_if_the_name_returns(self):
+        token = self.create("app")
+        with self.daemon.connect() as stream, Resp(self.resp_port, self.daemon.tls) as session:
+            stream.send(make_request("GET", "/changes", None, showing(token)))
+            self.assertIn(b" 200 ", stream.read_until(b"\r\n\r\n"))
+            session.pipeline([("auth", token), ("multi",), ("set", "k", "v")])
+
+            self.varve("token", "revoke", "app")
+            self.create("app")
+            self.assertIn("NOAUTH", str(session.pipeline([("exec",)])))
+            stream.read_to_end()
+        self.varve("get", "k", code=1)
+
+    def test_a_restore_revives_no_token(self):
+        revoked = self.create("revoked")
+        self.varve("backup", "monday")
+        self.varve("token", "revoke", "revoked")
+        later = self.create("later")
+
+        self.daemon.stop()
+        shutil.rmtree(self.daemon.data_dir)
+        self.assertEqual(tool("restore", self.dir / "monday", self.daemon.data_dir).returncode, 0)
+        self.daemon.start()
+        self.assertEqual([self.put(revoked), self.put(later)], [401, 200])
+
+    def test_mistakes_change_nothing(self):
+        self.create("app")
+        before = self.list.read_text()
+        for args, code, text in (
+                (("app",), 4, "exists"), (("old",), 4, "exists"), (("cluster-admin",), 4, "exists"),
+                (("a\nb",), 4, "a name must"), (("x" * 64,), 4, "too long"),
+                (("x", "reed"), 4, "scopes must"), (("x", "read,"), 4, "scopes must"),
+                (("x", "admin", "--prefix=a"), 4, "with a prefix"),
+                (("x", "read", "--prefix="), 2, "empty"),
+                (("x", "read", "--prefix=" + "p" * 257), 4, "256")):
+            self.assertIn(text, self.create(*args, code=code))
+        for name, code, text in (("old", 4, "delete its line"), ("cluster-admin", 4, "new secret"),
+                                 ("ap", 1, "no token ap"), ("app?local=true", 4, "a name must")):
+            self.assertIn(text, self.varve("token", "revoke", name, code=code))
+
+        good = "good read %s\n" % digest("good")
+        many = "".join("t%d read %s\n" % (i, digest(str(i))) for i in range(125))
+        for given, text in (("", "empty"), (good[:-1], "incomplete"), (good + "bad\n", "line 2"),
+                            (good + "app read %s\n" % digest("other"), "exists"),
+                            (good + "twin read %s\n" % digest(self.admin), "same digest"),
+                            ("all read anonymous prefix=a\n", "anonymous"), (many, "at most 128")):
+            self.assertIn(text, self.varve("token", "import", given=given, code=4))
+
+        for more in {"prefix": ""}, {"prefix": None}, {"prefix64": "="}, {"Prefix": "a/"}:
+            body = {"name": "x", "scopes": ["read"]} | more
+            answer = self.daemon.request("POST", "/admin/tokens", body, showing(self.admin))
+            self.assertEqual(answer.status, 400, more)
+        self.assertEqual(self.list.read_text(), before)
+        self.daemon.stop()
+
+    def test_nobody_grants_more_than_they_have(self):
+        for own, allowed in (("read,write", ""), ("admin", "admin"),
+                             ("read,admin", "read admin backup")):
+            caller = self.create(own.replace(",", "."), own)
+            for scope in "read", "write", "admin", "backup", "peer":
+                name, code = own.replace(",", ".") + scope, 0 if scope in allowed else 4
+                self.create(name, scope, token=caller, code=code)
+                self.varve("token", "import", token=caller, code=code,
+                           given="%s-2 %s %s\n" % (name, scope, digest(name)))
+
+    def test_export_and_import_keep_any_prefix(self):
+        prefix = "a b\n#%41\"\u20ac"
+        token = self.create("odd", "write", "--prefix", prefix)
+        text = self.varve("token", "export")
+        self.assertEqual(len(text.splitlines()), 2)
+        self.varve("token", "revoke", "odd")
+
+        self.assertEqual(self.varve("token", "import", "--dry-run", given=text), "would add odd\n")
+        self.assertEqual(self.varve("token", "import", given=text), "added odd\n")
+        self.assertEqual(self.varve("token", "import", given=text), "")
+        self.assertEqual([self.put(token, prefix.encode()), self.put(token, b"a b")], [200, 403])
+
+    def test_a_token_moves_out_of_the_file(self):
+        self.varve("token", "import", self.dir / "file")
+        write_private(self.dir / "file", "renamed write %s\n" % digest("old-token"))
+        self.reload()
+        self.assertIn("renamed is in token_file", self.varve("token", "revoke", "old", code=4))
+
+        write_private(self.dir / "file", "")
+        self.reload()
+        self.assertEqual(self.put("old-token"), 200)
+        self.varve("token", "revoke", "old")
+        self.assertEqual(self.put("old-token"), 401)
+
+    def test_a_damaged_list_stops_the_start(self):
+        self.create("shop", "write", "--prefix", "shop/")
+        self.daemon.stop()
+        text = self.list.read_text()
+        for damaged in "", text.partition(" prefix")[0], text.replace("write", "admin"):
+            self.list.write_text(damaged)
+            self.assertEqual(self.daemon.start(wait=False).wait_end(), 2)
+            self.assertEqual(self.list.read_text(), damaged)
+        self.assertEqual(self.daemon.log().count("list of tokens is damaged"), 3)
+
+    def test_a_change_that_cannot_be_saved_fails(self):
+        token = self.create("app")
+        self.list.unlink()
+        self.list.mkdir()
+        self.assertIn("cannot write", self.varve("token", "revoke", "app", code=7))
+        self.assertEqual(self.put(token), 200)
+
+    def test_no_folder_is_created_beside_a_volume(self):
+        self.daemon.stop()
+        self.daemon.launcher = [*require_namespaces("--mount"), "sh", "-c",
+                                'mount --bind "$0" "$0" && exec "$@"', self.daemon.data_dir]
+        self.daemon.start()
+        self.assertIn("mount point", self.create("app", code=7))
+        self.list.parent.mkdir()
+        self.assertEqual(self.put(self.create("app")), 200)
+
+    def test_a_server_without_authentication_refuses(self):
+        self.daemon.stop()
+        self.daemon.args, self.daemon.tls = [], None
+        self.daemon.env = {"VARVE_LISTEN": "127.0.0.1:%d" % self.daemon.port}
+        self.daemon.start()
+        self.assertIn("varve-tool secure", self.create("app", code=4))
+        self.assertFalse(self.list.parent.exists())
+
+
+class Finding(Secured):
+    def test_the_secret_has_two_names_and_opens_the_network(self):
+        for flag in "--secret-file", "--cluster-secret-file":
+            done = run_varved("--check-config", "--listen=0.0.0.0:1", flag, self.secret)
+            self.assertEqual(done.returncode, 0, done)
+
+    def test_what_is_given_wins(self):
+        self.varve("put", "k", "v", https_proxy="http://127.0.0.1:1", no_proxy=None)
+        self.assertIn("unknown", self.varve("get", "k", token="wrong", code=4))
+        self.assertIn("empty", self.varve("get", "k", token="", code=2))
+        self.assertIn("Authorization", self.varve(
+            "--url=https://127.0.0.1:%d" % self.daemon.port, "--cacert", self.dir / "ca.pem",
+            "get", "k", code=4))
+        self.assertIn("try sudo", self.varve("health", code=2, VARVE_SECRET_FILE="/absent"))
+
+    def test_an_impostor_gets_no_token_whatever_ca_is_given(self):
+        other = write_secret(self.daemon.dir + "/other", new_secret())
+        self.assertIn("certificate", self.varve("get", "k", code=3, VARVE_SECRET_FILE=other,
+                                                VARVE_CACERT=str(self.dir / "ca.pem")))
+
+    def test_the_token_goes_to_no_other_url(self):
+        url = "https://localhost:%d" % self.daemon.port
+        self.assertIn("does not go to", self.varve("cluster", "shard", url, code=3))
+
+    def test_a_certificate_for_another_name(self):
+        self.daemon.stop()
+        certificate, key = make_certificate(self.daemon.dir, "own")
+        self.daemon.host = "127.0.0.2"
+        self.daemon.env |= {"VARVE_TLS_CERT_FILE": certificate, "VARVE_TLS_KEY_FILE": key,
+                            "VARVE_LISTEN": "127.0.0.2:%d" % self.daemon.port}
+        self.daemon.tls = client_context(certificate)
+        self.daemon.tls.check_hostname = False
+        self.daemon.start()
+        self.varve("put", "k", "v")
+
+    def test_the_flags_of_a_containers_first_process(self):
+        script = '"%s" token ls; exit $?' % varve_path()
+        done = subprocess.run(
+            [*require_namespaces("--pid", "--fork", "--mount-proc"), "sh", "-c", script,
+             varved_path(), "--secret-file", self.secret, "--listen=0.0.0.0:%d" % self.daemon.port],
+            env={"PATH": os.environ["PATH"]}, capture_output=True, check=False)
+        self.assertIn(b"cluster-admin", done.stdout, done.stderr)
