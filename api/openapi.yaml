@@ -90,12 +90,12 @@ info:
     `max_streams`, waits in line. After `request_timeout` it gets a 503 (`busy`) that names the
     limit. Bodies and responses up to 64 KiB never wait.
 
-    **Access.** With a token file every request except those for `/health` and `/ui` needs a token
+    **Access.** With tokens, every request except those for `/health` and `/ui` needs a token
     (RFC 6750), even if it is malformed or its path unknown. Tokens have scopes:
     `read` for gets, scans, `/stats` and `/metrics`, `write` for PUT, DELETE and batches that write,
     `admin` for `/admin`. A batch that gets keys, or only checks them, needs `read`. `/token`,
     `/version` and `/openapi.json` accept any valid token. No token without `write` changes a key.
-    Without a token file everyone has access. A token is also taken as the password of
+    Without tokens, everyone has access. A token is also taken as the password of
     `Authorization: Basic`, with any user. Under `/raw/` a 401 offers Basic, unless `User-Agent` begins
     with `Mozilla/`. A GET or HEAD may have its token in the query, as `access_token`, if that token's
     only scope is `read`. Responses to requests with a token are `Cache-Control: private`, or
@@ -135,6 +135,8 @@ tags:
     description: What runs, how it is, and what it has counted.
   - name: admin
     description: Maintenance.
+  - name: tokens
+    description: Tokens that the server manages. A change reaches all nodes and all groups.
   - name: cluster
     description: What only the nodes of a cluster serve.
 paths:
@@ -1248,7 +1250,7 @@ paths:
       tags: [service]
       operationId: token
       summary: What the request's token allows
-      description: Without a token file the name is empty, and all scopes are listed.
+      description: On a server without tokens the name is empty, and all scopes are listed.
       parameters: *plainParameters
       responses:
         '200':
@@ -1647,6 +1649,175 @@ paths:
         '414': {$ref: '#/components/responses/TargetTooLong'}
         '431': {$ref: '#/components/responses/HeaderTooLarge'}
         '503': {$ref: '#/components/responses/Unavailable'}
+  /admin/tokens:
+    get:
+      tags: [tokens]
+      operationId: listTokens
+      summary: List the tokens that this server accepts
+      description: Names, scopes and prefixes, but neither the tokens nor their digests.
+      parameters:
+        - $ref: '#/components/parameters/consistency'
+        - $ref: '#/components/parameters/requestId'
+      responses:
+        '200':
+          description: The tokens.
+          headers:
+            X-Request-Id: {$ref: '#/components/headers/RequestId'}
+          content:
+            application/json:
+              schema: {$ref: '#/components/schemas/Tokens'}
+              example:
+                version: 1798407306000
+                tokens: [{name: shop, scopes: [read, write], prefix64: c2hvcC8, source: managed}]
+        '400': {$ref: '#/components/responses/BadRequest'}
+        '401': {$ref: '#/components/responses/Unauthorized'}
+        '403': {$ref: '#/components/responses/Forbidden'}
+        '409': {$ref: '#/components/responses/TokensRefused'}
+        '413': {$ref: '#/components/responses/BodyTooLarge'}
+        '414': {$ref: '#/components/responses/TargetTooLong'}
+        '431': {$ref: '#/components/responses/HeaderTooLarge'}
+        '500': {$ref: '#/components/responses/Failed'}
+        '503': {$ref: '#/components/responses/Unavailable'}
+    post:
+      tags: [tokens]
+      operationId: createToken
+      summary: Create a token
+      description: |
+        Only this response has the token. The caller can grant only its own scopes, and with `read`
+        also `backup`. After `outcome_unknown`, revoke the name, and create it again.
+      parameters:
+        - $ref: '#/components/parameters/requestId'
+      requestBody:
+        required: true
+        content:
+          application/json:
+            schema: {$ref: '#/components/schemas/NewToken'}
+            example: {name: shop, scopes: [read, write], prefix: shop/}
+      responses:
+        '200':
+          description: It is valid.
+          headers:
+            X-Request-Id: {$ref: '#/components/headers/RequestId'}
+          content:
+            application/json:
+              schema: {$ref: '#/components/schemas/TokenChange'}
+              example: {token: varve-0123456789abcdef, unconfirmed: []}
+        '400': {$ref: '#/components/responses/BadRequest'}
+        '401': {$ref: '#/components/responses/Unauthorized'}
+        '403': {$ref: '#/components/responses/Forbidden'}
+        '409': {$ref: '#/components/responses/TokensRefused'}
+        '413': {$ref: '#/components/responses/BodyTooLarge'}
+        '414': {$ref: '#/components/responses/TargetTooLong'}
+        '431': {$ref: '#/components/responses/HeaderTooLarge'}
+        '500': {$ref: '#/components/responses/Failed'}
+        '503': {$ref: '#/components/responses/WriteUnavailable'}
+        '507': {$ref: '#/components/responses/NoSpace'}
+  /admin/tokens/{name}:
+    delete:
+      tags: [tokens]
+      operationId: revokeToken
+      summary: Revoke a managed token
+      description: |
+        After the response, no new request writes with it, at any node. Repeat the request after a
+        503. A 404 says that no group has the token.
+      parameters:
+        - name: name
+          in: path
+          required: true
+          description: The token's name.
+          schema: {type: string}
+          example: shop
+        - $ref: '#/components/parameters/local'
+        - $ref: '#/components/parameters/requestId'
+      responses:
+        '200':
+          description: It is revoked.
+          headers:
+            X-Request-Id: {$ref: '#/components/headers/RequestId'}
+          content:
+            application/json:
+              schema: {$ref: '#/components/schemas/TokenChange'}
+              example: {unconfirmed: [c]}
+        '400': {$ref: '#/components/responses/BadRequest'}
+        '401': {$ref: '#/components/responses/Unauthorized'}
+        '403': {$ref: '#/components/responses/Forbidden'}
+        '404': {$ref: '#/components/responses/NotFound'}
+        '409': {$ref: '#/components/responses/TokensRefused'}
+        '413': {$ref: '#/components/responses/BodyTooLarge'}
+        '414': {$ref: '#/components/responses/TargetTooLong'}
+        '431': {$ref: '#/components/responses/HeaderTooLarge'}
+        '500': {$ref: '#/components/responses/Failed'}
+        '503': {$ref: '#/components/responses/WriteUnavailable'}
+        '507': {$ref: '#/components/responses/NoSpace'}
+  /admin/token-list:
+    get:
+      tags: [tokens]
+      operationId: exportTokens
+      summary: Export the managed tokens
+      description: The text is that of a token file, so it has only digests.
+      parameters:
+        - $ref: '#/components/parameters/consistency'
+        - $ref: '#/components/parameters/requestId'
+      responses:
+        '200':
+          description: The list.
+          headers:
+            X-Request-Id: {$ref: '#/components/headers/RequestId'}
+          content:
+            text/plain:
+              schema: {type: string}
+              example: |
+                grafana read sha256:2cf24dba5fb0a30e26e83b2ac5b9e29e1b161e5c1fa7425e73043362938b9824
+        '400': {$ref: '#/components/responses/BadRequest'}
+        '401': {$ref: '#/components/responses/Unauthorized'}
+        '403': {$ref: '#/components/responses/Forbidden'}
+        '409': {$ref: '#/components/responses/TokensRefused'}
+        '413': {$ref: '#/components/responses/BodyTooLarge'}
+        '414': {$ref: '#/components/responses/TargetTooLong'}
+        '431': {$ref: '#/components/responses/HeaderTooLarge'}
+        '500': {$ref: '#/components/responses/Failed'}
+        '503': {$ref: '#/components/responses/Unavailable'}
+    post:
+      tags: [tokens]
+      operationId: importTokens
+      summary: Add the lines of an export or a token file
+      description: |
+        All lines are added, or none. A token that is there already is skipped, so the request can
+        be repeated. The caller can grant only what it could create. The text must end with a line
+        feed, so give it to curl with `--data-binary`.
+      parameters:
+        - name: dry_run
+          in: query
+          description: Only check the lines, and name those that are new.
+          schema: {type: boolean, default: false}
+        - $ref: '#/components/parameters/local'
+        - $ref: '#/components/parameters/requestId'
+      requestBody:
+        required: true
+        content:
+          text/plain:
+            schema: {type: string}
+            example: |
+              grafana read sha256:2cf24dba5fb0a30e26e83b2ac5b9e29e1b161e5c1fa7425e73043362938b9824
+      responses:
+        '200':
+          description: They are valid.
+          headers:
+            X-Request-Id: {$ref: '#/components/headers/RequestId'}
+          content:
+            application/json:
+              schema: {$ref: '#/components/schemas/TokenChange'}
+              example: {added: [grafana], unconfirmed: []}
+        '400': {$ref: '#/components/responses/BadRequest'}
+        '401': {$ref: '#/components/responses/Unauthorized'}
+        '403': {$ref: '#/components/responses/Forbidden'}
+        '409': {$ref: '#/components/responses/TokensRefused'}
+        '413': {$ref: '#/components/responses/BodyTooLarge'}
+        '414': {$ref: '#/components/responses/TargetTooLong'}
+        '431': {$ref: '#/components/responses/HeaderTooLarge'}
+        '500': {$ref: '#/components/responses/Failed'}
+        '503': {$ref: '#/components/responses/WriteUnavailable'}
+        '507': {$ref: '#/components/responses/NoSpace'}
   /cluster:
     get:
       tags: [cluster]
@@ -1945,7 +2116,7 @@ components:
     token:
       type: http
       scheme: bearer
-      description: A token of the server's token file.
+      description: A token from `varve token create`, or of the server's token file.
     password:
       type: http
       scheme: basic
@@ -1956,6 +2127,11 @@ components:
       name: access_token
       description: For `EventSource` and images. Only for GET and HEAD, and a token that can only read.
   parameters:
+    local:
+      name: local
+      in: query
+      description: In a sharded store, change only this group. The nodes use it among themselves.
+      schema: {type: boolean, default: false}
     consistency:
       name: consistency
       in: query
@@ -2510,7 +2686,17 @@ components:
               release: {type: string, description: The version of its varved.}
               newest_format: {type: integer, description: The newest format that it reads.}
               member_id: {type: string, description: 'Its own member of etcd, or the nearest one.'}
+              differs_in:
+                type: array
+                items: {type: string}
+                description: The settings in which it differs from this node, if there are any.
+              lacks_managed_tokens: {const: true, description: 'It runs 0.1.0, and refuses them.'}
             additionalProperties: false
+        setting_digests:
+          type: object
+          additionalProperties: {type: integer}
+          description: A checksum of each setting that should be the same on all nodes.
+        token_list: {type: string, description: 'For the scope peer, the list of managed tokens.'}
         groups_down:
           type: array
           items: {type: string}
@@ -2708,6 +2894,50 @@ components:
         prefix64:
           $ref: '#/components/schemas/Base64UrlOrEmpty'
           description: The token opens only keys that begin with it; empty for all keys.
+      additionalProperties: false
+    Tokens:
+      type: object
+      required: [version, tokens]
+      properties:
+        version: {type: integer, description: Grows with each change of the managed tokens.}
+        tokens:
+          type: array
+          items:
+            type: object
+            required: [name, scopes, prefix64, source]
+            properties:
+              name: {type: string}
+              scopes: {type: array, items: {enum: [read, write, admin, backup, peer]}}
+              prefix64: {$ref: '#/components/schemas/Base64UrlOrEmpty'}
+              source: {enum: [managed, token_file, secret]}
+            additionalProperties: false
+      additionalProperties: false
+    NewToken:
+      type: object
+      required: [name, scopes]
+      properties:
+        name: {type: string, pattern: '^[A-Za-z0-9._-]{1,63}$'}
+        scopes:
+          type: array
+          minItems: 1
+          uniqueItems: true
+          items: {enum: [read, write, admin, backup]}
+        prefix:
+          type: string
+          minLength: 1
+          description: At most 256 bytes. Not with admin or backup, nor with prefix64.
+        prefix64: {$ref: '#/components/schemas/Base64Url'}
+      additionalProperties: false
+    TokenChange:
+      type: object
+      required: [unconfirmed]
+      properties:
+        token: {type: string, description: The token that was created.}
+        added: {type: array, items: {type: string}, description: The new names of an import.}
+        unconfirmed:
+          type: array
+          items: {type: string}
+          description: Nodes that have not responded. Each gets the change before its next write.
       additionalProperties: false
     Version:
       type: object
@@ -3334,6 +3564,24 @@ components:
                 title: The resource already exists
                 status: 409
                 detail: a node does not remove itself; ask another one that is ready
+                instance: urn:varve:request:5f0c3a90b7d1e2460001000000000007
+                code: conflict
+    TokensRefused:
+      description: |
+        The server has no authentication, the name exists, the token is not a managed one, the list
+        is full, or a node runs 0.1.0. Nothing has changed.
+      headers:
+        X-Request-Id: {$ref: '#/components/headers/RequestId'}
+      content:
+        application/problem+json:
+          schema: {$ref: '#/components/schemas/Problem'}
+          examples:
+            conflict:
+              value:
+                type: /errors/conflict
+                title: The resource already exists
+                status: 409
+                detail: 'shop: a token of this name exists; revoke it, or choose another name'
                 instance: urn:varve:request:5f0c3a90b7d1e2460001000000000007
                 code: conflict
     Gone:

@@ -6,7 +6,7 @@ rule_files:
   - varve.rules.yml
 scrape_configs:
   - job_name: varve
-    # With a token file, a token with the scope read:
+    # If the server has tokens, a token with the scope read:
     # authorization: {credentials_file: /etc/prometheus/varve.token}
     # With TLS:
     # scheme: https

@@ -211,6 +211,14 @@ groups:
           summary: '{{ $labels.instance }} finds machines in another cluster of the same name'
           description: Some machines have missed a restore, and both sides may accept writes.
           runbook: monitoring.md#varveclustersplit
+      - alert: VarveNodesDiffer
+        expr: varve_cluster_nodes_differing > 0
+        for: 15m
+        labels: {severity: warning}
+        annotations:
+          summary: '{{ $labels.instance }} has another token file or other settings than its peers'
+          description: varve cluster status names the nodes and the settings.
+          runbook: monitoring.md#varvenodesdiffer
       - alert: VarveEtcdAlarm
         expr: varve_cluster_etcd_alarms > 0
         for: 2m

@@ -145,6 +145,7 @@ tests:
       - {series: 'varve_state{instance="a", state="failed"}', values: '0x90'}
       - {series: 'varve_cluster_can_lose{instance="a"}', values: '1x66 0x24'}
       - {series: 'varve_cluster_foreign_hosts{instance="a"}', values: '0x90'}
+      - {series: 'varve_cluster_nodes_differing{instance="a"}', values: '0x60 1x30'}
       - {series: 'varve_cluster_etcd_alarms{instance="a"}', values: '0x69 1 0x20'}
       - {series: 'varve_cluster_lag_entries{instance="a"}', values: '20x90'}
       - {series: 'varve_cluster_fetched_bytes_total{instance="a"}', values: '0+1000x20 20000x70'}
@@ -160,6 +161,7 @@ tests:
       - {eval_time: 70m, alertname: VarveClusterDown}
       - {eval_time: 70m, alertname: VarveNodeFailed}
       - {eval_time: 70m, alertname: VarveClusterSplit}
+      - {eval_time: 70m, alertname: VarveNodesDiffer}
       - {eval_time: 70m, alertname: VarveEtcdAlarm}
       - {eval_time: 70m, alertname: VarveNoSpareMachine}
       - {eval_time: 70m, alertname: VarveNodeMissing}
@@ -187,6 +189,7 @@ tests:
       - {series: 'varve_cluster_slots_moving{instance="a"}', values: '100x90'}
       - {series: 'varve_cluster_can_lose{instance="a"}', values: '0x90'}
       - {series: 'varve_cluster_foreign_hosts{instance="a"}', values: '1x90'}
+      - {series: 'varve_cluster_nodes_differing{instance="a"}', values: '1x90'}
       - {series: 'varve_cluster_etcd_alarms{instance="a"}', values: '1x90'}
       - {series: 'varve_state{instance="d", state="failed"}', values: '1x90'}
       - {series: 'varve_cluster_nodes_ready{instance="d"}', values: '0x90'}
@@ -204,6 +207,7 @@ tests:
           - {labels: '{alertname="VarveClusterDown"}', value: 1}
           - {labels: '{alertname="VarveNodeFailed"}', value: 1}
           - {labels: '{alertname="VarveClusterSplit"}', value: 1}
+          - {labels: '{alertname="VarveNodesDiffer"}', value: 1}
           - {labels: '{alertname="VarveEtcdAlarm"}', value: 1}
           - {labels: '{alertname="VarveNoSpareMachine"}', value: 1}
           - {labels: '{alertname="VarveNodeMissing"}', value: 1}

@@ -77,7 +77,7 @@ class Collection(unittest.TestCase):
             path = re.sub(r"^/ui/.+", "/ui/{file}", path)
             path = re.sub(r"/backups/[^/]+", "/backups/{name}", path)
             path = path.replace("{name}/CURRENT", "{name}/{file}")
-            path = re.sub(r"/nodes/.+", "/nodes/{name}", path)
+            path = re.sub(r"/(nodes|tokens)/.+", r"/\1/{name}", path)
             path = re.sub(r"/checkpoint/.+", "/checkpoint/{id}/{file}", path)
             return method, path
         documented = {(operation.method, operation.path) for operation in OpenApi().operations()}

@@ -13,8 +13,8 @@ import server_states
 from cluster import PATIENT, open_site
 from documents import OpenApi
 from generate import JSON, Generator, encode
-from harness import Case, Response, make_request, parse_head, require, require_module
-from tokens import token_lines, write_private
+from harness import Case, Daemon, Response, make_request, parse_head, require, require_module
+from tokens import TOKENS, bearer, token_lines, write_private
 
 pytestmark = pytest.mark.integration
 
@@ -89,8 +89,13 @@ class Checker:
             self.case.assertIn(answer.json()["code"], content[media_type]["examples"], answer)
 
 
+def kind_of(operation):
+    """Names the operations that an ordinary server refuses."""
+    return next((kind for kind in ("cluster", "admin/token") if kind in operation.path), None)
+
+
 class RequestCase(Case):
-    of_cluster = False  # which operations the case tries
+    kind = None  # the case tries the operations for which kind_of returns this
 
     @classmethod
     def setUpClass(cls):
@@ -103,7 +108,7 @@ class RequestCase(Case):
         cls.api = OpenApi()
         cls.generator = Generator(cls.api)
         cls.operations = [operation for operation in cls.api.operations()
-                          if ("cluster" in operation.path) == cls.of_cluster]
+                          if kind_of(operation) == cls.kind]
 
     def each_operation(self):
         for operation in self.operations:
@@ -417,8 +422,32 @@ class Documented(RequestCase):
         self.assertEqual(set(NOT_PROVOKED) - documented, set())
 
 
+class OfTokens(RequestCase):
+    kind = "admin/token"
+
+    def test_responses(self):
+        daemon = Daemon()
+        self.addCleanup(daemon.remove)
+        write_private(daemon.dir + "/tokens", token_lines(TOKENS))
+        daemon.args += ["--token-file", daemon.dir + "/tokens"]
+        daemon.start()
+
+        repeated = {"createToken": 409, "revokeToken": 404}
+        for operation, checker in self.each_operation():
+            plain, root = self.generator.plain(operation), bearer("root")
+            bent = [*self.generator.bent_parameters(operation),
+                    *self.generator.bent_bodies(operation)]
+            self.assertEqual(checker.check(self.send(operation, plain)).status, 409)
+            for request, headers, status in (
+                    *((one, root, 400) for one in bent), (plain, (), 401),
+                    (plain, bearer("both"), 403), (plain, root, 200),
+                    (plain, root, repeated.get(operation.id, 200))):
+                answer = checker.check(self.send(operation, request, daemon, headers))
+                self.assertEqual(answer.status, status, (request.what, answer))
+
+
 class OfCluster(RequestCase):
-    of_cluster = True
+    kind = "cluster"
 
     def test_a_single_node_has_none(self):
         for operation, checker in self.each_operation():

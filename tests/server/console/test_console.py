@@ -438,6 +438,24 @@ class Tokens(ConsoleCase):
         tab.press("Enter")
         tab.see(name, "#who")
 
+    def test_an_administrator_creates_and_revokes_one(self):
+        self.open("#tokens")
+        self.sign_in("root")
+        tab.click("New token")
+        tab.type("dialog input", "app")
+        tab.type("dialog input.key", "shop/")
+        tab.click("Create", "dialog button")
+        tab.see("app", "td")
+        token = [("Authorization", "Bearer " + tab.text("main code"))]
+        self.assertEqual(self.request("GET", "/token", None, token).json(),
+                         {"name": "app", "scopes": ["read"], "prefix64": "c2hvcC8"})
+
+        tab.until("!document.querySelector('dialog').open")
+        tab.click("Revoke")
+        tab.click("Revoke", "dialog button")
+        self.wait_for("td button, main code", [])
+        self.assertEqual(self.request("GET", "/token", None, token).status, 401)
+
     def test_it_is_kept_for_the_tab_and_limits_what_is_offered(self):
         self.open("#value?key=other")
         tab.type("dialog input", "wrong")
@@ -622,11 +640,13 @@ class Status(ConsoleCase):
             m: {disk_free_bytes: 5, disk_size_bytes: 100},
             cluster: {cluster: "x", node: "a", state: "ready", groups_down: ["y", "z"],
                       etcd: {members: [{id: "1", name: "a", state: "down"}]}},
-            nodes: [{name: "a", state: "ready"}, {name: "b", state: "fetching"}],
+            nodes: [{name: "a", state: "ready"},
+                    {name: "b", state: "fetching", differs_in: ["cache"]}],
         }).map(([, title]) => title))""")
         self.assertEqual(titles, ["Slots are disputed", "Groups y, z are down",
                                   "Ready, with little disk space on node a",
-                                  "Ready, without node b", "Ready, without etcd member a"])
+                                  "Ready, without node b", "Ready, without etcd member a",
+                                  "Ready, but the nodes differ"])
 
     def test_traffic_is_the_difference_of_samples(self):
         """The page gets metrics whose counts are known."""

@@ -36,6 +36,9 @@ class Scopes(AccessCase):
         ("POST", "/admin/flush", None, {"admin"}),
         ("POST", "/admin/compact?wait=true", None, {"admin"}),
         ("POST", "/admin/discard-damaged", None, {"admin"}),
+        ("GET", "/admin/tokens", None, {"admin"}),
+        ("GET", "/admin/token-list", None, {"admin"}),
+        ("DELETE", "/admin/tokens/absent", None, {"admin"}),
         ("GET", "/cluster", None, {"read"}),
         ("GET", "/cluster/slots", None, {"read", "write", "admin"}),
         ("POST", "/admin/cluster/init", None, {"admin"}),
@@ -118,7 +121,7 @@ class WithoutWrite(AccessCase):
     # The routes that are not for GET, and still change no key.
     harmless = {"/admin/flush", "/admin/compact", "/admin/backup", "/admin/cluster/nodes/",
                 "/admin/cluster/checkpoint", "/admin/cluster/init", "/admin/cluster/format",
-                "/offsite"}
+                "/offsite", "/admin/tokens", "/admin/tokens/", "/admin/token-list"}
     queries = {"/admin/discard-damaged": "?accept_data_loss=true", "/changes": "?wait=0"}
 
     def setUp(self):

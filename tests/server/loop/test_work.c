@@ -475,6 +475,11 @@ static const struct expensive {
     {"/admin/backups", "/admin/backups", ""},
     {"/admin/backups/{name}", "/admin/backups/a", ""},
     {"/admin/backups/{name}/{file}", "/admin/backups/a/CURRENT", ""},
+    /* A server without authentication refuses these. They read no keys, and their lists are short.
+     */
+    {"/admin/tokens", "/admin/tokens", "", "{}"},
+    {"/admin/tokens/{name}", "/admin/tokens/a", ""},
+    {"/admin/token-list", "/admin/token-list", "", "#"},
     /* A single node has none of these. They read no keys; files are sent in the chunks of streams.
      */
     {"/cluster", "/cluster", ""},
