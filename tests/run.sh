@@ -337,6 +337,7 @@ part_systemd() {
     done
     rm -r "$units"
     PATH=$PWD/build-gcc/src/programs:$PATH python3 "$top/tests/install/guides/cluster.py" &&
+        PATH=$PWD/build-gcc/src/programs:$PATH python3 -B "$top/tests/install/guides/access.py" &&
         PATH=$PWD/build-gcc/src/programs:$PATH python3 -B "$top/tests/install/guides/shards.py"
 }
 

@@ -13,6 +13,13 @@ _backup.md_ has the steps of a restore, and _troubleshooting.md_ those of a repa
 
 @help@
 
+# SECURING A SINGLE SERVER
+
+*secure* [*--address* _HOST_[:_PORT_]] [*--secret-file* _FILE_] [*--timeout* _TIME_]
+	Restart this machine's *varved* with TLS and tokens, open it to the network, and print what a
+	client needs. It needs root and systemd, and can be repeated. Without systemd, use the setting
+	*secret_file*. A later *cluster init* keeps the CA and the tokens.
+
 # SETTING UP A CLUSTER
 
 These actions need root. They write the cluster's secret and a drop-in for *varved.service*, restart
@@ -35,7 +42,8 @@ prepare the data for its next start. _cluster.md_ has examples.
 	*--secret-file*. With *--again*, put the store aside and fetch a new copy.
 
 *cluster leave*
-	Make this machine a single server again. The secret stays as _cluster.secret.old_.
+	Make this machine a single server again. It keeps TLS and tokens if *secure* or *varve token*
+	was used. A secret that it gives up stays as _cluster.secret.old_.
 
 *cluster position* _STORE_
 	Print the revision and the history of a stopped store. Of the stores with one history, that

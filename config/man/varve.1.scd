@@ -22,8 +22,11 @@ Only a value may be empty. An empty key, prefix, bound, option or variable is a 
 shell variable that you forgot to set never means "all keys", or "the default".
 
 *--url* _URL_
-	The address of a server, *http://*_host_:_port_ or *https://*_host_:_port_, by default
-	http://127.0.0.1:7070.
+	The address of a server, *http://*_host_:_port_ or *https://*_host_:_port_.
+
+	Without one, *varve* finds this machine's server by its settings, or else uses
+	http://127.0.0.1:7070. If you may read the server's secret, it also derives the CA, and the
+	administrator's token unless you give one. That token goes to no other address.
 
 	It may also be the directory of a store that no other process has open. *put*, *incr*, *batch* and
 	*import* create the store if it is missing. Its path then needs a slash, as in *./data*.
@@ -201,6 +204,25 @@ never a pattern. *ls*, *count*, *watch* and *export* also take it as *--prefix* 
 *top* [*-n* _N_]
 	Show the most important statistics every second, until you press *q*, or _N_ times.
 
+## Tokens
+
+These need the scope admin, and change all nodes and groups. Nodes that do not respond are named on
+standard error.
+
+*token create* _NAME_ *--scopes* _SCOPES_ [*--prefix* _PREFIX_]
+	Print a new token, only this once. _SCOPES_ are any of read, write, admin and backup, with commas.
+	You cannot grant more than you have.
+
+*token ls* [*--stale*]
+	List the names, scopes and prefixes of all tokens, and where each comes from.
+
+*token revoke* _NAME_
+	Make a token invalid. A token of the server's token file or secret is refused.
+
+*token export* [*--stale*], *token import* [_FILE_] [*--dry-run*]
+	Print the digests of the managed tokens as a token file, or add all lines of such a file.
+	*import* prints the names that are new.
+
 ## Clusters and shards
 
 The guides are _cluster.md_ and _shards.md_.
@@ -209,6 +231,7 @@ The guides are _cluster.md_ and _shards.md_.
 	Print the nodes of a cluster: their state, how many entries of etcd's log they are behind, when
 	they were last heard from, their version, and their member of etcd. Also print how many machines
 	the cluster can lose. For a sharded store, print each group, with its slots and its move.
+	Nodes whose token files or settings differ are named, which does not change the exit status.
 
 	The exit status is 0 if all nodes are ready, and 5 if the cluster serves without some nodes or
 	members. It is 4 if none of the given nodes serves, or if the cluster is split. For a sharded

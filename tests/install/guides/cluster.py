@@ -142,7 +142,7 @@ SSH = '''#!/bin/sh
 leader=$(cat "$MACHINES/${1#root@}")
 shift
 exec nsenter --target "$leader" --mount --net --pid --uts env -i PATH="$PATH" UNITS="$UNITS" \
-    sh -c "$*"
+    sh -c "cd /run; $*"
 '''
 
 
@@ -281,7 +281,7 @@ def steps(guide, machines, system):
 
         # The secret is typed in wherever a command asks for it.
         if machine:
-            text = text.removeprefix('sudo ').replace('apt-get install -y ./varve*.deb', upgrade)
+            text = text.replace('sudo ', '').replace('apt-get install -y ./varve*.deb', upgrade)
             text = f'touch $MACHINES/secret; on {machine} {shlex.quote(text)} <$MACHINES/secret'
         yield f'{guide.page}:{line}', text, shown or None
         if machine == 'a' and 'cluster init' in text:

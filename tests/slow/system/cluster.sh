@@ -1,6 +1,6 @@
 #!/bin/sh
 # Clusters work on a new Debian system. config/cluster.sh installs, builds and serves, a writer goes
-# on while a node is killed, and Ctrl-C ends it. Then the commands of cluster.md run
+# on while a node is killed, and Ctrl-C ends it. Then the commands of access.md and cluster.md run
 # on six machines that boot this system with systemd and varve's packages.
 #
 #   tests/slow/system/cluster.sh [RELEASE]     default: bookworm
@@ -51,5 +51,6 @@ loader=$(find "$system"/usr/lib/*-linux-gnu -maxdepth 1 -name 'ld-linux*')
 printf '#!/bin/sh\nexec %s --library-path %s %s "$@"\n' "$loader" "${loader%/*}" \
     "$system/usr/bin/varve" >"$layer/bin/varve"
 chmod +x "$layer/bin/varve"
+PATH=$layer/bin:$PATH python3 -B "$root/tests/install/guides/access.py" "$system" || fail access.md
 PATH=$layer/bin:$PATH python3 "$root/tests/install/guides/cluster.py" "$system" || fail "the guide"
-shown "on $release: config/cluster.sh with a node killed, and the guide under systemd"
+shown "on $release: config/cluster.sh with a node killed, and the guides under systemd"

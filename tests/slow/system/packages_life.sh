@@ -101,7 +101,7 @@ has_value Ada
 
 # Another data directory, with the drop-in from operate.md.
 useradd --system varve
-install -d -m 700 -o varve /srv/varve /srv/varve-backups
+install -d -m 700 -o varve /srv/varve /srv/varve-backups /srv/varve-tokens
 systemctl stop varved
 cp -a $data/. /srv/varve
 chown -R varve: /srv/varve

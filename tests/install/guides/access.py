@@ -1,0 +1,49 @@
+#!/usr/bin/python3
+"""Runs the commands of config/guides/access.md, in the way of cluster.py.
+
+    access.py [SYSTEM]
+
+In between, the secured server becomes a cluster and a single server again. Its client keeps the
+same CA and token throughout.
+"""
+
+from cluster import Guide, run_apart
+
+GROW_AND_SHRINK = r'''
+shop() { varve --token-file shop.token "$@" get shop/greeting; }
+[ "$(on a varve get before-the-cluster)" = kept ]
+varve get shop/greeting 2>&1 | grep -q Authorization
+on a varve-tool secure
+shop
+refused a 'neither init nor join' leave
+
+on a varve-tool cluster init
+shop
+on a cat /etc/varve/cluster.secret >"$MACHINES/secret"
+on a varve-tool secure 2>&1 | grep -q 'is a node'
+
+# A secured machine that joins gives up its own secret and tokens.
+on b varve-tool secure
+on b varve token create own --scopes read >own.token
+on b varve-tool cluster join a.example <"$MACHINES/secret"
+shop --url https://b.example:7070
+varve --url https://b.example:7070 --token-file own.token count 2>&1 | grep -q unknown
+
+# Only the last node keeps the cluster's CA.
+on a 'until varve cluster remove-node b; do sleep 1; done'
+on a varve-tool cluster leave
+shop
+on b varve-tool cluster leave
+shop --url https://b.example:7070 2>&1 | grep -q certificate
+on b varve get shop/greeting
+'''
+CERTIFICATE = r'''
+on a 'openssl req -x509 -newkey rsa:2048 -nodes -subj /CN=db -addext subjectAltName=DNS:*.db.test \
+    -keyout server.key -out server.pem 2>/dev/null
+    # Without systemd, groupadd is only a stand-in.
+    grep -q ^varve-tokens: /etc/group || echo varve-tokens:x:0: >>/etc/group'
+'''
+BEFORE = {'Manage tokens': (GROW_AND_SHRINK, ''), 'Use your own certificate': (CERTIFICATE, '')}
+
+if __name__ == '__main__':
+    run_apart(Guide('access-guide', 'config/guides/access.md', BEFORE))
