@@ -9,8 +9,8 @@
 #include "base/escape.h"
 #include "base/minmax.h"
 #include "os/env.h"
-#include "programs/cli/local.h"
 #include "programs/cli/output.h"
+#include "programs/common/local.h"
 #include "programs/common/print_line.h"
 #include "json/base64.h"
 

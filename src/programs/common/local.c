@@ -3,7 +3,7 @@
  * from the secret is used only with the CA from the server's own settings, and the client connects
  * to the address in `listen` and to nothing else.
  */
-#include "programs/cli/local.h"
+#include "programs/common/local.h"
 
 #include <stdio.h>
 #include <stdlib.h>

@@ -1,9 +1,9 @@
 /*
- * programs/cli/local.h: finds the server on this machine, for a `varve` that is given no URL. Not
- * thread safe.
+ * programs/common/local.h: finds the server on this machine, for a `varve` that is given no URL.
+ * Not thread safe.
  */
-#ifndef PROGRAMS_CLI_LOCAL_H
-#define PROGRAMS_CLI_LOCAL_H
+#ifndef PROGRAMS_COMMON_LOCAL_H
+#define PROGRAMS_COMMON_LOCAL_H
 
 #include "programs/common/store.h"
 
