@@ -486,36 +486,40 @@ static void report_peer_result(struct cluster *cluster, const struct cluster_nod
         node_warn(cluster, "cannot fetch from %s at %s: %s", peer->name, peer->url, error->text);
 }
 
-bool node_probe_snapshot(struct cluster *cluster, uint32_t *wait_ms, uint64_t *ret_bytes)
+typedef enum varve_status (*transfer_fn)(struct snapshot_transfer *transfer,
+                                         struct varve_error *ret_error);
+
+/* Calls `attempt` with one ready peer after the other, until it succeeds. */
+static bool try_peers(struct cluster *cluster, struct snapshot_transfer *transfer,
+                      transfer_fn attempt)
 {
-    struct snapshot_transfer transfer = transfer_make(cluster, *wait_ms);
     struct cluster_node peers[CLUSTER_NODES_MAX];
     const size_t count = list_ready_peers(cluster, peers);
 
     enum varve_status status = VARVE_UNREACHABLE;
     for (size_t i = 0; i < count && status != VARVE_OK && !node_stop_requested(cluster); i++) {
         struct varve_error error = {0};
-        transfer.url = peers[i].url;
-        status = snapshot_transfer_probe(&transfer, ret_bytes, &error);
+        transfer->url = peers[i].url;
+        status = attempt(transfer, &error);
         report_peer_result(cluster, &peers[i], status, &error);
     }
-    *wait_ms = transfer.wait_ms;
+    transfer->url = NULL;
     return status == VARVE_OK;
+}
+
+bool node_probe_snapshot(struct cluster *cluster, uint32_t *wait_ms, uint64_t *ret_bytes)
+{
+    struct snapshot_transfer transfer = transfer_make(cluster, *wait_ms);
+    const bool has_checkpoint = try_peers(cluster, &transfer, snapshot_transfer_probe);
+    *wait_ms = transfer.wait_ms;
+    *ret_bytes = transfer.checkpoint_bytes;
+    return has_checkpoint;
 }
 
 bool node_download_snapshot(struct cluster *cluster, uint32_t *wait_ms)
 {
     struct snapshot_transfer transfer = transfer_make(cluster, *wait_ms);
-    struct cluster_node peers[CLUSTER_NODES_MAX];
-    const size_t count = list_ready_peers(cluster, peers);
-
-    enum varve_status status = VARVE_UNREACHABLE;
-    for (size_t i = 0; i < count && status != VARVE_OK && !node_stop_requested(cluster); i++) {
-        struct varve_error error = {0};
-        transfer.url = peers[i].url;
-        status = snapshot_transfer_run(&transfer, &error);
-        report_peer_result(cluster, &peers[i], status, &error);
-    }
+    const bool has_store = try_peers(cluster, &transfer, snapshot_transfer_run);
     *wait_ms = transfer.wait_ms;
-    return status == VARVE_OK;
+    return has_store;
 }

@@ -168,16 +168,18 @@ static void job_deinit(struct job *job)
     varve_client_close(job->download.client);
 }
 
-enum varve_status snapshot_transfer_probe(struct snapshot_transfer *transfer, uint64_t *ret_bytes,
+enum varve_status snapshot_transfer_probe(struct snapshot_transfer *transfer,
                                           struct varve_error *ret_error)
 {
     struct job job = {.transfer = transfer, .error = ret_error};
     enum varve_status status = client_open(&job);
     if (status == VARVE_OK)
         status = checkpoint_ask(&job);
-    *ret_bytes = 0;
+
+    uint64_t bytes = 0;
     for (size_t i = 0; status == VARVE_OK && i < job.list.count; i++)
-        *ret_bytes += min_u64(job.list.files[i].bytes, UINT64_MAX - *ret_bytes);
+        bytes += min_u64(job.list.files[i].bytes, UINT64_MAX - bytes);
+    transfer->checkpoint_bytes = bytes;
     job_deinit(&job);
     return status;
 }

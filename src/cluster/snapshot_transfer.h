@@ -27,11 +27,12 @@ struct snapshot_transfer {
     void *context;
 
     const struct log *log; /* is told why a call takes long */
+
+    uint64_t checkpoint_bytes; /* the result of snapshot_transfer_probe */
 };
 
-/* Succeeds if the peer has made a checkpoint. Returns its size, and changes nothing here. */
+/* Succeeds if the peer has made a checkpoint. Sets `checkpoint_bytes`, and changes nothing here. */
 MUST_CHECK enum varve_status snapshot_transfer_probe(struct snapshot_transfer *transfer,
-                                                     uint64_t *ret_bytes,
                                                      struct varve_error *ret_error);
 
 /* Fills `data_dir`, which holds no store, with a replica. After a failure or a crash it still holds

@@ -178,7 +178,7 @@ static enum varve_status table_damage(void *dir, const char *name)
 TEST(the_tables_of_a_discarded_store_are_kept_if_they_match)
 {
     struct varve_db *db = NULL;
-    ck_ok(snapshot_transfer_probe(&peer.transfer, &(uint64_t){0}, NULL));
+    ck_ok(snapshot_transfer_probe(&peer.transfer, NULL));
     ck_assert(fetch_and_check());
     ck_ok(snapshot_transfer_discard_store(peer.new_dir, NULL));
     ck_status(varve_open(peer.new_dir, NULL, &db, NULL), VARVE_INVALID);
@@ -252,7 +252,7 @@ TEST(a_node_stays_with_a_peer_that_is_at_work_on_a_checkpoint)
 {
     peer.transfer.before_request = wait_choose;
     peer.delays = expected_delays = "hbh";
-    ck_ok(snapshot_transfer_probe(&peer.transfer, &(uint64_t){0}, NULL));
+    ck_ok(snapshot_transfer_probe(&peer.transfer, NULL));
     ck_assert_str_eq(expected_delays, "");
 }
 
@@ -260,7 +260,7 @@ TEST(a_peer_that_hangs_twice_in_a_row_is_given_up)
 {
     peer.transfer.before_request = wait_choose;
     peer.delays = expected_delays = "hh";
-    ck_assert_int_ne(snapshot_transfer_probe(&peer.transfer, &(uint64_t){0}, NULL), VARVE_OK);
+    ck_assert_int_ne(snapshot_transfer_probe(&peer.transfer, NULL), VARVE_OK);
     ck_assert_str_eq(expected_delays, "");
 }
 
