@@ -2670,6 +2670,9 @@ components:
         state: {$ref: '#/components/schemas/NodeState'}
         history: {type: string, description: As in /stats. Left out until the store is open.}
         revision: {type: integer, description: Left out until the store is open.}
+        store_bytes:
+          type: integer
+          description: About how much a joining node has to fetch. Left out until the store is open.
         nodes:
           type: array
           items:

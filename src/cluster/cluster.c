@@ -130,7 +130,8 @@ enum varve_status cluster_new(const struct cluster_options *options, struct clus
 
 /* Threads */
 
-/* Ends the requests whose time is up. It never waits for etcd, a name server or the disk. */
+/* Ends the requests whose time is up, and tells the own member how the node is. It never waits for
+ * etcd, a name server or the disk. */
 static void *timer_main(void *context)
 {
     struct cluster *cluster = context;
@@ -146,7 +147,12 @@ static void *timer_main(void *context)
             node_set_state_locked(cluster, CLUSTER_CUT_OFF);
         mutex_unlock(&cluster->mu.lock);
         requests_deliver(&finished);
+
+        members_set_fit(cluster->options.members,
+                        cluster_state(cluster) == CLUSTER_READY &&
+                            atomic_load(&cluster->refusal) != NODE_DISK_IS_FULL);
     }
+    members_set_fit(cluster->options.members, false);
     return NULL;
 }
 
@@ -317,8 +323,10 @@ enum varve_status cluster_open(struct cluster *cluster, const struct varve_optio
     if (status == VARVE_NOT_FOUND ||
         (status == VARVE_OK && !varve_replica_position(db, NULL, NULL)))
         status = prepare_store(cluster, options, &db, ret_error);
-    if (status == VARVE_OK && db == NULL)
+    if (status == VARVE_OK && db == NULL) {
         status = download_and_open(cluster, options, &db, ret_error);
+        describe_store(cluster->options.members, db);
+    }
 
     /* If the node has stopped by itself, its reason says more than a cancellation. */
     if (status != VARVE_OK) {

@@ -13,7 +13,8 @@
 
 /* The advice for a node whose store is damaged. */
 #define CLUSTER_DAMAGE_ADVICE                                                                      \
-    "if another node is ready, start this one with an empty directory: it fetches a peer's store"
+    "if another node is ready, start this one with an empty directory (`varve-tool cluster join "  \
+    "--again`): it fetches a peer's store"
 
 #define CLUSTER_NAME_BYTES 33u /* with the NUL */
 #define CLUSTER_URL_BYTES 256u
@@ -111,7 +112,7 @@ void cluster_free(struct cluster *cluster); /* after cluster_join; accepts NULL 
 
 enum cluster_state cluster_state(struct cluster *cluster);
 /* These return a static text with the cause and the operator's next step, or NULL if the node is
- * ready, or takes puts. */
+ * ready, or takes puts. A node whose etcd does not vote is not ready, even in CLUSTER_READY. */
 const char *cluster_why_not_ready(struct cluster *cluster);
 const char *cluster_why_no_puts(struct cluster *cluster);
 /* Since when, by monotonic_ms, a full disk keeps the node from applying the log; 0: it does not. */

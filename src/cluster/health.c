@@ -21,11 +21,8 @@ static const char *why_stuck(enum varve_status failure)
     }
 }
 
-static const char *why_not_ready_locked(struct cluster *cluster)
+static const char *why_not_ready_locked(struct cluster *cluster, enum cluster_state state)
 {
-    const enum cluster_state state = cluster_state(cluster);
-    if (state == CLUSTER_READY)
-        return NULL;
     if (cluster->mu.is_etcd_full && cluster->options.runs_etcd)
         return "etcd has reached its quota, and takes no entry; the nodes defragment it, so wait";
     if (cluster->mu.is_etcd_full)
@@ -57,15 +54,27 @@ static const char *why_not_ready_locked(struct cluster *cluster)
 
 const char *cluster_why_not_ready(struct cluster *cluster)
 {
+    struct members *members = cluster->options.members;
+    const enum cluster_state state = cluster_state(cluster);
+    const bool serves = state == CLUSTER_READY;
+    if (serves && members_has_vote(members))
+        return NULL;
+
     /* What the own member waits for comes first, since all else follows from it. */
-    const char *waiting = cluster_state(cluster) != CLUSTER_READY
-                              ? members_why_waiting(cluster->options.members)
-                              : NULL;
+    const char *waiting = members_why_waiting(members);
     if (waiting != NULL)
         return waiting;
 
+    /* Such a node serves through the other members. It must not look ready, or a rolling restart
+     * would stop the next machine. */
+    if (serves && atomic_load(&cluster->refusal) == NODE_DISK_IS_FULL)
+        return "this node has no vote yet, and its disk is too full for puts; make room on the "
+               "disk, or lower etcd_keep_bytes if etcd shares it";
+    if (serves)
+        return "this node has the data, but its etcd does not vote yet; wait";
+
     mutex_lock(&cluster->mu.lock);
-    const char *text = why_not_ready_locked(cluster);
+    const char *text = why_not_ready_locked(cluster, state);
     mutex_unlock(&cluster->mu.lock);
     return text;
 }

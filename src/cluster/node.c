@@ -200,7 +200,7 @@ static void follow_members(struct cluster *cluster)
     char urls[CLUSTER_MEMBERS_MAX][CLUSTER_URL_BYTES];
     struct node_member fresh[CLUSTER_MEMBERS_MAX] = {0};
     const size_t count = members_endpoints(cluster->options.members, urls);
-    if (count == 0) /* the own member is no voter yet */
+    if (count == 0) /* the own member has not been admitted yet */
         return;
 
     mutex_lock(&cluster->mu.lock);
@@ -217,13 +217,16 @@ static void follow_members(struct cluster *cluster)
     }
 
     if (has_changed) {
+        const bool has_new_first =
+            old_count > 0 &&
+            strcmp(fresh[0].address.authority, cluster->mu.members[0].address.authority) != 0;
         memcpy(cluster->mu.members, fresh, sizeof fresh);
         cluster->member_count = count;
         cluster->mu.strays = 0;
 
         /* The index would now select another member, so all links return to the first. */
         const uint64_t index = atomic_load(&cluster->member_index);
-        if (index % count != 0 || (old_count > 0 && index % old_count != 0))
+        if (has_new_first || index % count != 0 || (old_count > 0 && index % old_count != 0))
             atomic_store(&cluster->member_index, index - index % count + count);
         cond_broadcast(&cluster->mu.changed);
     }

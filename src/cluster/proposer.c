@@ -7,6 +7,7 @@
  * node's record.
  */
 #include "base/minmax.h"
+#include "cluster/etcd/admin.h"
 #include "cluster/members/members.h"
 #include "cluster/node.h"
 #include "format/version.h"
@@ -90,6 +91,10 @@ static enum varve_status check_origin(struct proposer *proposer)
                         history, stats.history);
     }
 
+    /* A founder's store was a plain one at the start, and its member may have to join again. */
+    if (db != NULL)
+        members_set_store(cluster->options.members, STORE_REPLICA, history);
+
     mutex_lock(&cluster->mu.lock);
     cluster->mu.history = history;
     cluster->mu.origin_revision = revision;
@@ -132,9 +137,13 @@ static void set_time(struct cluster *cluster, const struct varve_position *appli
                      Record__Entry *entry)
 {
     struct varve_db *db = atomic_load(&cluster->db);
+
+    /* The record of a failed join must not make the only voter wait for a second clock. */
+    const bool is_only_voter = cluster->options.runs_etcd && cluster->member_count == 1 &&
+                               members_has_vote(cluster->options.members);
     mutex_lock(&cluster->mu.lock);
     const struct node_clock clock = cluster->mu.clock;
-    const bool is_alone = cluster->mu.nodes.count == 1;
+    const bool is_alone = cluster->mu.nodes.count == 1 || is_only_voter;
     const bool may_be_outdated = clock_may_be_outdated(cluster->mu.applied_sent_ms,
                                                        cluster->options.timeout_ms, monotonic_ms());
     if (db == NULL)
@@ -215,6 +224,14 @@ static enum varve_status encode_record(struct proposer *proposer,
     record.file_tokens = settings.file_tokens;
     record.n_file_tokens = settings.file_token_count;
     record.cache = (ProtobufCBinaryData){strlen(settings.cache), (uint8_t *)settings.cache};
+
+    /* Until its first vote a node counts as one without a store. If it failed, its last figures
+     * would otherwise keep the others from trimming the log, and from admitting puts. */
+    if (members_is_newcomer(cluster->options.members)) {
+        record.synced_version = record.headroom_version = 0;
+        record.state = (uint32_t)min_u64(record.state, CLUSTER_CATCHING_UP);
+    }
+
     return grpc_message_append(&proposer->record, &record.base);
 }
 
@@ -515,6 +532,30 @@ static void note_settled(struct proposer *proposer, uint64_t revision)
     mutex_unlock(&cluster->mu.lock);
 }
 
+/* Waits until etcd lists this machine's member. A successor claims the name only after it has
+ * removed that member. So a fence that was read before this call is older than any successor's
+ * claim, and cannot replace it. False: the node stops. */
+static bool await_membership(struct proposer *proposer)
+{
+    struct cluster *cluster = proposer->cluster;
+    if (!cluster->options.runs_etcd)
+        return true;
+
+    do {
+        struct member_list list;
+        enum varve_status status = link_connect(&proposer->link, NODE_CALL_MS);
+        if (status == VARVE_OK)
+            status = admin_list(&proposer->link.channel, monotonic_ms() + NODE_CALL_MS, &list);
+        if (status != VARVE_OK)
+            link_failed(&proposer->link, status);
+        else if (member_list_find(&list, members_own_id(cluster->options.members)) != NULL)
+            return true;
+        else
+            node_warn(cluster, "this node does not claim its name while etcd does not list it");
+    } while (node_sleep(cluster, ORIGIN_POLL_MS));
+    return false;
+}
+
 static bool claim(struct proposer *proposer)
 {
     struct cluster *cluster = proposer->cluster;
@@ -527,7 +568,7 @@ static bool claim(struct proposer *proposer)
     proposer->is_claim = true;
     while (proposer->is_claim) {
         struct log_fence fence;
-        if (!take_entry(proposer) || !send_entry(proposer, &fence))
+        if (!await_membership(proposer) || !take_entry(proposer) || !send_entry(proposer, &fence))
             return false;
         proposer->fence = fence.revision;
         proposer->is_claim = !has_taken_effect(proposer, &fence);

@@ -45,7 +45,7 @@ class Life(MembersCase):
         self.await_can_lose(a.node, 1)
         self.assertNotIn("environment variable", a.node.log())
 
-        # A member that hangs is shown, although its node is ready.
+        # A member that hangs is shown, although its node serves.
         c.member.signal(signal.SIGSTOP)
         a.node.until(lambda: members(a.node)["n2"]["state"] == "down")
         self.await_can_lose(a.node, 0)

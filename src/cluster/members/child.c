@@ -140,24 +140,66 @@ static bool is_noise(const char *message)
     return strstr(message, " | pkg/flags: ") != NULL;
 }
 
+/* Damaged data makes etcd fail in too many ways to list them. So each fatal line counts as damage,
+ * unless it names a cause that new data would not remove. */
+static enum child_failure classify_fatal_line(const char *line)
+{
+    static const char *const other_causes[] = {"bind: ",
+                                               "too many open files",
+                                               "out of memory",
+                                               "cannot allocate memory",
+                                               "newosproc",
+                                               "temporarily unavailable",
+                                               "permission denied",
+                                               "not permitted",
+                                               "read-only file system",
+                                               "already locked",
+                                               "downgrade",
+                                               "cannot be executed"};
+    if (strstr(line, "no space left") != NULL || strstr(line, "quota exceeded") != NULL)
+        return CHILD_LACKS_SPACE;
+    for (size_t i = 0; i < ARRAY_COUNT(other_causes); i++) {
+        if (strstr(line, other_causes[i]) != NULL)
+            return CHILD_CANNOT_RUN;
+    }
+    return CHILD_DAMAGED;
+}
+
+/* etcd's own lines are JSON. Those of Go's runtime, such as a panic, are not, and give NULL. */
+static json_t *parse_line(const char *line)
+{
+    /* etcd's numbers have 64 bits without a sign, and its texts quote keys. */
+    const size_t flags = JSON_DECODE_INT_AS_REAL | JSON_ALLOW_NUL;
+    json_t *object = json_loads(line, flags, NULL);
+
+    /* A long line has been truncated, mostly within a request or a stack trace. Level and message
+     * come first, so parse the longest beginning that ends within a string. */
+    for (int size = (int)strlen(line); object == NULL && line[0] == '{' && size > 0; size--) {
+        char closed[LINE_BYTES + 2];
+        snprintf(closed, sizeof closed, "%.*s\"}", size, line);
+        object = json_loads(closed, flags, NULL);
+    }
+    return object;
+}
+
 static void copy_line(struct child *child, const char *line)
 {
-    /* etcd's own lines are JSON. Those of Go's runtime, such as a panic, are not. */
     char text[CHILD_WORDS_BYTES];
-    json_t *object = json_loads(line, 0, NULL);
+    json_t *object = parse_line(line);
     const char *error = tree_text_at(object, "error"), *level = tree_text_at(object, "level");
     snprintf(text, sizeof text, "%.150s%s%.160s",
              object != NULL ? tree_text_at(object, "msg") : line, error[0] != '\0' ? ": " : "",
              error);
     const bool is_fatal = strcmp(level, "fatal") == 0 || strcmp(level, "panic") == 0 ||
-                          strncmp(line, "panic", 5) == 0 || strncmp(line, "fatal", 5) == 0;
+                          strncmp(line, "panic", 5) == 0 || strncmp(line, "fatal", 5) == 0 ||
+                          (object == NULL && strstr(line, " C | ") != NULL);
     const bool is_minor = strcmp(level, "info") == 0 || text[0] == '\0' || is_noise(text);
     json_decref(object);
 
     /* A stack trace follows the line that says why. */
-    if (!is_minor && !child->has_fatal_words) {
+    if (!is_minor && child->failure == CHILD_NO_FAILURE) {
         memcpy(child->last_words, text, sizeof text);
-        child->has_fatal_words = is_fatal;
+        child->failure = is_fatal ? classify_fatal_line(line) : CHILD_NO_FAILURE;
     }
 
     /* While a member is down, etcd complains many times a second. */

@@ -15,6 +15,9 @@
 
 #define CHILD_WORDS_BYTES 320u
 
+/* What etcd's first fatal line says. One that is killed or removed writes none. */
+enum child_failure { CHILD_NO_FAILURE, CHILD_LACKS_SPACE, CHILD_CANNOT_RUN, CHILD_DAMAGED };
+
 /* Zero it, and set `log`. */
 struct child {
     const struct log *log; /* borrowed; gets etcd's warnings */
@@ -25,7 +28,7 @@ struct child {
     int output_fd;
     atomic_bool has_closed;             /* the output has ended, and so has etcd */
     char last_words[CHILD_WORDS_BYTES]; /* the line that most likely says why */
-    bool has_fatal_words;
+    enum child_failure failure;
     uint64_t minute_ms; /* when `lines` was last reset */
     unsigned lines;
 };
@@ -53,8 +56,8 @@ MUST_CHECK enum varve_status child_start(struct child *child, const struct child
 /* True if there is a process, and it has exited. Call child_stop then. */
 bool child_has_exited(struct child *child);
 
-/* Asks etcd to stop, kills it after a few seconds, and waits for it. `last_words` can be read
- * afterwards. Does nothing without a process. */
+/* Asks etcd to stop, kills it after a few seconds, and waits for it. `last_words` and `failure` can
+ * be read afterwards. Does nothing without a process. */
 void child_stop(struct child *child);
 
 #endif

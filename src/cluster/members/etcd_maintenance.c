@@ -118,7 +118,9 @@ void maintain_etcd(struct members *members, struct contact *source)
 {
     if (members->view.cluster_id != 0)
         find_foreign_hosts(members);
-    if (!members->is_admitted)
+
+    /* The rest is for voters. A learner would take itself for a dead one. */
+    if (!atomic_load(&members->has_vote))
         return;
     clear_space_alarm(members);
     if (source != NULL)

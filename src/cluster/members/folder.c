@@ -1,8 +1,10 @@
 /* The folder itself is never renamed, so it may be a mount point, or a link of systemd's. */
 #include "cluster/members/folder.h"
 
+#include <dirent.h>
 #include <errno.h>
 #include <fcntl.h>
+#include <fnmatch.h>
 #include <ftw.h>
 #include <stdio.h>
 #include <stdlib.h>
@@ -72,7 +74,26 @@ bool folder_has_data(const struct folder *folder)
 {
     /* etcd creates this folder under another name, and renames it when it is complete. */
     char path[PATH_MAX];
-    return access(path_of(folder, "data/member/wal", path), F_OK) == 0 || errno != ENOENT;
+    DIR *wal = opendir(path_of(folder, "data/member/wal", path));
+    if (wal == NULL)
+        return errno != ENOENT;
+
+    /* Without a file in it, etcd would start under its old id, having forgotten its votes. */
+    const struct dirent *entry = NULL;
+    errno = 0;
+    do
+        entry = readdir(wal);
+    while (entry != NULL && fnmatch("*.wal", entry->d_name, 0) != 0);
+    const bool has_data = entry != NULL || errno != 0;
+    closedir(wal);
+    return has_data;
+}
+
+bool folder_shares_disk(const struct folder *folder, const char *data_dir)
+{
+    struct stat store, etcd;
+    return stat(data_dir, &store) != 0 || fstat(folder->fd, &etcd) != 0 ||
+           store.st_dev == etcd.st_dev;
 }
 
 /* The membership */
@@ -87,6 +108,7 @@ static bool decode(const json_t *root, struct membership *ret_membership)
     ret_membership->own_id = tree_id_at(root, "member_id");
     ret_membership->is_founder = json_is_true(json_object_get(root, "is_founder"));
     ret_membership->must_create = json_is_true(json_object_get(root, "must_create"));
+    ret_membership->is_replacing = json_is_true(json_object_get(root, "is_replacing"));
     list->cluster_id = tree_id_at(root, "cluster_id");
     for (; list->count < json_array_size(members); list->count++) {
         const json_t *from = json_array_get(members, list->count);
@@ -139,10 +161,10 @@ static json_t *encode(const struct membership *membership)
             return NULL;
         }
     }
-    return json_pack("{s:o, s:o, s:b, s:b, s:o}", "cluster_id", encode_id(list->cluster_id),
+    return json_pack("{s:o, s:o, s:b, s:b, s:b, s:o}", "cluster_id", encode_id(list->cluster_id),
                      "member_id", encode_id(membership->own_id), "is_founder",
-                     membership->is_founder, "must_create", membership->must_create, "members",
-                     members);
+                     membership->is_founder, "must_create", membership->must_create, "is_replacing",
+                     membership->is_replacing, "members", members);
 }
 
 enum varve_status folder_write(const struct folder *folder, const struct membership *membership,

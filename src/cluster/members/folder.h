@@ -21,9 +21,10 @@ struct folder {
 };
 
 struct membership {
-    uint64_t own_id;         /* 0: not known yet */
-    bool is_founder;         /* this node's store begins the cluster */
-    bool must_create;        /* `init --again` has asked the next start to create a cluster */
+    uint64_t own_id;   /* 0: not known yet */
+    bool is_founder;   /* this node's store begins the cluster */
+    bool must_create;  /* `init --again` has asked the next start to create a cluster */
+    bool is_replacing; /* this node has asked for its own removal, and joins again after that */
     struct member_list list; /* the last one; its cluster id is 0 if there was none yet */
 };
 
@@ -35,6 +36,10 @@ void folder_close(struct folder *folder);
 
 /* True once etcd has written its identity there. Also true if that cannot be found out. */
 bool folder_has_data(const struct folder *folder);
+
+/* True if the open folder is on the disk of this store, or that cannot be found out. Thread safe.
+ */
+bool folder_shares_disk(const struct folder *folder, const char *data_dir);
 
 /* Without a file, the membership is zeroed. So it is after VARVE_CORRUPT: the file is malformed. */
 MUST_CHECK enum varve_status folder_read(const struct folder *folder,

@@ -14,21 +14,36 @@
 
 #define START_PAUSE_MS_MIN 250u
 #define START_PAUSE_MS_MAX 10000u
-#define STEADY_MS 30000u /* a child that has run for so long is restarted at once */
+#define DAMAGED_EXITS_MIN 3u /* before etcd's data is replaced */
+#define MISSED_LISTS_MIN 2u  /* before a vote counts as lost; one may be due to an election */
 #define WARN_EVERY_MS 15000u
 #define WATCH_TIMEOUTS 2u /* times cluster_timeout, so 10 s by default */
 
 /* What the node may wait for. /health shows these texts to anybody, so they name no machine. */
 static const char waits_for_cluster[] =
-    "this node waits for a cluster, and finds none at its hosts; start them, or run `varve-tool "
-    "cluster join` with a node that runs; only for a new cluster, run `varve cluster init` at the "
-    "first host";
+    "this node waits for a cluster, and finds none at its hosts; start them and check their "
+    "health, or run `varve-tool cluster join` with a node that runs";
+static const char waits_for_creation[] =
+    "this node waits for a cluster, and none of its hosts is in one; only for a new cluster, run "
+    "`varve cluster init` at the first host";
 static const char waits_for_secret[] =
     "this node and its hosts do not accept each other's certificates; check that the secret, the "
     "cluster's name and the hosts' names are the same as there";
 static const char waits_for_quorum[] =
-    "the cluster has no quorum; start its other machines, or if most are lost, run `varve-tool "
-    "cluster init --again` on one that remains";
+    "the cluster has no quorum; start its other machines, and check their health, disks and "
+    "network; if most are lost or have new addresses, see cluster.md";
+static const char waits_for_space[] =
+    "this node cannot join, because its disk is too full; make room, and it continues by itself";
+static const char etcd_lacks_space[] =
+    "the disk of this node's etcd is full; make room on that disk, and etcd continues by itself";
+static const char waits_for_learner[] = "another machine is joining, and etcd takes one at a time; "
+                                        "wait, or stop that one if it is stuck";
+static const char waits_for_vote[] =
+    "this node's etcd does not vote, because it starts, hangs or does not reach the others; wait, "
+    "since the node restarts it if that lasts";
+static const char waits_for_replacement[] =
+    "the data of this node's etcd is damaged; the node replaces it once the others have a quorum "
+    "without it, so see that they run";
 static const char waits_for_namesake[] =
     "this node replaces an earlier one with its name or address, once it is sure that that is gone";
 static const char waits_for_change[] =
@@ -80,6 +95,23 @@ static void wait_for_contact(struct members *members, const char *reason,
     wait_for(members, reason, "%s: %s", contact->url, contact->channel.error);
 }
 
+static void stop_waiting(struct members *members)
+{
+    mutex_lock(&members->mu.lock);
+    members->mu.reason = members->logged_reason = NULL;
+    mutex_unlock(&members->mu.lock);
+    members->view.problem[0] = '\0';
+}
+
+/* True while the reason for the child's last exit should stay on show. What goes wrong during the
+ * short life of the next child would only mislead. */
+static bool is_child_failing(const struct members *members)
+{
+    return members->child.pid == 0 ||
+           (members->has_exited &&
+            monotonic_ms() < members->started_ms + members->options.timeout_ms);
+}
+
 static void end(struct members *members, enum varve_status status, const char *format, ...)
     PRINTF_LIKE(3, 4);
 static void end(struct members *members, enum varve_status status, const char *format, ...)
@@ -112,7 +144,7 @@ static bool save(struct members *members)
 static void pause_starts(struct members *members)
 {
     const uint64_t now_ms = monotonic_ms();
-    if (now_ms > members->started_ms + STEADY_MS)
+    if (now_ms > members->started_ms + ROUND_STEADY_MS)
         members->start_pause_ms = 0;
     members->start_due_ms = now_ms + members->start_pause_ms;
     members->start_pause_ms =
@@ -152,14 +184,35 @@ static void start_child(struct members *members, bool is_new)
     }
 }
 
+/* False only if the saved list shows the own member as a learner. */
+static bool was_voter(const struct members *members)
+{
+    const struct cluster_member *own =
+        member_list_find(&members->membership.list, members->membership.own_id);
+    return own == NULL || !own->is_learner;
+}
+
 static void note_exit(struct members *members)
 {
     child_stop(&members->child);
+    atomic_store(&members->has_vote, false);
     members->has_exited = true;
     members->view.restarts++;
     log_write(&members->options.log, VARVE_LOG_WARNING, "etcd has exited; its last output: %s",
               members->child.last_words[0] != '\0' ? members->child.last_words : "none");
-    wait_for(members, waits_for_child, "%s", members->child.last_words);
+
+    /* On a full disk, etcd also fails in ways that look like damage. */
+    const enum child_failure failure =
+        space_is_short(members) ? CHILD_LACKS_SPACE : members->child.failure;
+    if (failure != CHILD_DAMAGED || monotonic_ms() > members->started_ms + ROUND_STEADY_MS)
+        members->damaged_exits = 0;
+    if (failure == CHILD_DAMAGED && was_voter(members))
+        members->damaged_exits++;
+
+    const char *reason =
+        members->damaged_exits >= DAMAGED_EXITS_MIN ? waits_for_replacement : waits_for_child;
+    wait_for(members, failure == CHILD_LACKS_SPACE ? etcd_lacks_space : reason, "%s: %s",
+             members->folder.path, members->child.last_words);
     pause_starts(members);
 }
 
@@ -173,6 +226,37 @@ static void set_member(struct members *members, bool is_member)
     members->mu.view.own_id = members->membership.own_id;
     cond_broadcast(&members->mu.changed);
     mutex_unlock(&members->mu.lock);
+}
+
+/* Makes way for a new member. The saved list stays, since it says where the others are. */
+static bool forget_member(struct members *members)
+{
+    struct membership *membership = &members->membership;
+    struct varve_error error = {0};
+    const enum varve_status status = was_voter(members)
+                                         ? folder_put_data_aside(&members->folder, &error)
+                                         : folder_discard_data(&members->folder, &error);
+    if (status != VARVE_OK) {
+        wait_for(members, waits_for_child, "%s: %s", error.path, error.text);
+        return false;
+    }
+
+    if (membership->own_id != 0 || membership->is_founder) {
+        membership->own_id = membership->list.cluster_id = 0;
+        membership->is_founder = false;
+        members->damaged_exits = members->missed_lists = 0;
+        set_member(members, false);
+    }
+    return true;
+}
+
+static bool has_space(struct members *members, struct contact *source, bool needs_store)
+{
+    struct varve_error error = {0};
+    if (space_check(members, source, needs_store, &error) == VARVE_OK)
+        return true;
+    wait_for(members, waits_for_space, "%s: %s", error.path, error.text);
+    return false;
 }
 
 /* A machine without etcd's data */
@@ -191,6 +275,21 @@ static const char *explain_failure(struct contact *contact)
     if (admin_lacks_leader(&contact->channel))
         return waits_for_quorum;
     return host_error_is_distrust(contact->channel.error) ? waits_for_secret : waits_for_cluster;
+}
+
+/* True if no machine knows of a cluster. A silent etcd does not show that: it may be slow, or have
+ * a full disk. */
+static bool is_cluster_new(struct members *members, const struct hosts *hosts)
+{
+    bool is_new = members->membership.list.count == 0;
+    for (size_t i = 0; is_new && i < hosts->count; i++) {
+        struct host_answer answer;
+        is_new = host_ask(&members->options, &hosts->at[i], &members->stop_requested, &answer,
+                          NULL) == VARVE_OK &&
+                 answer.cluster_id == 0;
+        json_decref(answer.view);
+    }
+    return is_new;
 }
 
 /* Asks all hosts. Returns the contact of one that has a quorum, or NULL. */
@@ -225,21 +324,35 @@ static struct contact *find_cluster(struct members *members, struct member_list 
         }
     }
 
-    if (source == NULL && failed != NULL)
-        wait_for_contact(members, reason, failed);
-    else if (source == NULL)
+    if (source != NULL)
+        return source;
+
+    if (reason == waits_for_cluster && is_cluster_new(members, &hosts))
+        reason = waits_for_creation;
+    if (failed == NULL)
         wait_for(members, reason, "cluster_join names no other host");
-    return source;
+    else if (reason == waits_for_quorum) /* this machine's vote may be lost permanently */
+        wait_for(members, reason,
+                 "%s has no leader; only if most machines have lost their data, "
+                 "run `varve-tool cluster init --again` on one that has not",
+                 failed->url);
+    else
+        wait_for_contact(members, reason, failed);
+    return NULL;
+}
+
+static bool has_own_address(const struct members *members, const struct cluster_member *member)
+{
+    struct host host;
+    return host_of_member(member, &host) && host_equals(&host, &members->own);
 }
 
 static const struct cluster_member *find_namesake(const struct members *members,
                                                   const struct member_list *list)
 {
     for (const struct cluster_member *one = list->at; one < list->at + list->count; one++) {
-        struct host host;
         if (one->id != members->membership.own_id &&
-            (strcmp(one->name, members->options.node_name) == 0 ||
-             (host_of_member(one, &host) && host_equals(&host, &members->own))))
+            (strcmp(one->name, members->options.node_name) == 0 || has_own_address(members, one)))
             return one;
     }
     return NULL;
@@ -289,9 +402,9 @@ static void replace_namesake(struct members *members, struct contact *source,
         return;
     }
 
-    /* A learner has no vote to lose. Mostly it is this machine's own, from before a crash. */
-    const uint64_t watch_ms =
-        namesake->is_learner ? 0 : WATCH_TIMEOUTS * members->options.timeout_ms;
+    /* A learner at this address is this machine's own, from before a crash. */
+    const bool is_own = namesake->is_learner && has_own_address(members, namesake);
+    const uint64_t watch_ms = is_own ? 0 : WATCH_TIMEOUTS * members->options.timeout_ms;
     if (!is_watched || monotonic_ms() < suspect->since_ms + watch_ms) {
         wait_for(members, waits_for_namesake, "%s", namesake->peer_url);
         return;
@@ -305,8 +418,16 @@ static void replace_namesake(struct members *members, struct contact *source,
         wait_for_contact(members, waits_for_change, source);
 }
 
-static void add_self(struct members *members, struct contact *source)
+static void add_self(struct members *members, struct contact *source,
+                     const struct member_list *list)
 {
+    for (const struct cluster_member *one = list->at; one < list->at + list->count; one++) {
+        if (one->is_learner) {
+            wait_for(members, waits_for_learner, "%s", one->peer_url);
+            return;
+        }
+    }
+
     char url[CLUSTER_URL_BYTES];
     struct membership added = {0};
     if (!contact_note(source, admin_add_learner(
@@ -383,15 +504,20 @@ static void become_member(struct members *members)
     if (store == STORE_REPLICA && !has_history(members, source, history))
         return;
 
-    const struct cluster_member *namesake = find_namesake(members, &list);
-    if (store == STORE_PLAIN)
+    if (store == STORE_PLAIN) {
         end(members, VARVE_INVALID,
             "this store has data of its own, so it can create a cluster, but not join one; "
             "`varve-tool cluster join --again` puts it aside");
-    else if (namesake != NULL)
+        return;
+    }
+    if (!has_space(members, source, store == STORE_EMPTY))
+        return;
+
+    const struct cluster_member *namesake = find_namesake(members, &list);
+    if (namesake != NULL)
         replace_namesake(members, source, namesake);
     else
-        add_self(members, source);
+        add_self(members, source, &list);
 }
 
 static void end_as_copy(struct members *members, const struct cluster_member *own)
@@ -428,49 +554,72 @@ void join_run_child(struct members *members)
         return;
     }
 
-    /* The running node would take itself for its own namesake. */
-    if (members->is_admitted) {
-        end(members, VARVE_IO,
-            "etcd's data has vanished from %s; start varved again, and it joins again",
-            members->folder.data_path);
+    /* The running node would take itself for the namesake of its own voter. So it first removes
+     * that member, as if the data were damaged. */
+    if (members->is_admitted && members->membership.own_id != 0 && was_voter(members)) {
+        members->damaged_exits = DAMAGED_EXITS_MIN;
+        wait_for(members, waits_for_replacement, "%s has vanished", members->folder.data_path);
         return;
     }
 
-    /* An id is worth nothing without the data. The list still says where the others are. */
-    if (members->membership.own_id != 0 || members->membership.is_founder) {
-        members->membership.own_id = members->membership.list.cluster_id = 0;
-        members->membership.is_founder = false;
-        set_member(members, false);
-    }
-    become_member(members);
+    /* An id is worth nothing without the data. */
+    if (forget_member(members))
+        become_member(members);
 }
 
 /* A machine with etcd's data */
 
-static void note_removal(struct members *members, const struct contact *source)
+static void note_removal(struct members *members, const struct contact *source,
+                         const struct member_list *list)
 {
-    const struct cluster_member *before =
-        member_list_find(&members->membership.list, members->membership.own_id);
-    const bool was_voter = before == NULL || !before->is_learner;
+    const bool may_rejoin = !was_voter(members) || members->membership.is_replacing;
+    atomic_store(&members->has_vote, false);
 
     /* The list may be from before this member joined, if its machine has gone back to a snapshot.
      * A member that was really removed hears that from its peers, and exits. */
-    if (was_voter && members->child.pid != 0) {
+    if (!may_rejoin && members->child.pid != 0) {
         wait_for(members, is_not_listed, "%s", source->url);
         return;
     }
-    if (was_voter) {
+
+    /* A namesake is this machine's successor, even if it is down at the moment. */
+    if (!may_rejoin || find_namesake(members, list) != NULL) {
         end(members, VARVE_INVALID,
             "this node has been removed from its cluster; to add it again, run `varve-tool cluster "
-            "join`, and to use its store alone, `varve-tool cluster leave`");
+            "join --again`, and to use its store alone, `varve-tool cluster leave`");
         return;
     }
 
-    /* A learner that took too long begins again. */
-    struct varve_error error = {0};
+    /* A learner that took too long begins again, and so does a member with damaged data. */
     child_stop(&members->child);
-    if (folder_discard_data(&members->folder, &error) != VARVE_OK)
-        wait_for(members, waits_for_child, "%s: %s", error.path, error.text);
+    (void)forget_member(members); /* the next round tries again */
+}
+
+/* Removes the own member, whose etcd is not running. The others can commit that only with a quorum
+ * of their own. The data stays in place until a list shows that they have. */
+static void replace_member(struct members *members, struct contact *source)
+{
+    /* Do not leave without being able to return. */
+    mutex_lock(&members->mu.lock);
+    const bool knows_store = members->mu.store != STORE_UNKNOWN;
+    mutex_unlock(&members->mu.lock);
+    if (!knows_store || !has_space(members, source, false))
+        return;
+
+    /* After a crash, this tells the removal from one by the operator. */
+    members->membership.is_replacing = true;
+    if (!save(members))
+        return;
+
+    const uint64_t own_id = members->membership.own_id;
+    if (contact_note(source,
+                     admin_remove(&source->channel, own_id, monotonic_ms() + ROUND_CALL_MS)))
+        log_write(&members->options.log, VARVE_LOG_WARNING,
+                  "removed the damaged member %" PRIx64 "; its data is put aside in %s, and this "
+                  "node joins as a new member",
+                  own_id, members->folder.path);
+    else
+        wait_for_contact(members, waits_for_replacement, source);
 }
 
 static void move_member(struct members *members, struct contact *source,
@@ -504,6 +653,37 @@ static bool is_reached(struct members *members, const struct member_list *list)
     return is_reached;
 }
 
+/* Gives the node the addresses of the voters, and thereby lets it claim its name. */
+static void admit(struct members *members, const struct member_list *list, bool is_voter)
+{
+    if (is_voter || !members->is_admitted)
+        atomic_store(&members->is_newcomer, !is_voter);
+    members->is_admitted = true;
+
+    size_t count = 0;
+    mutex_lock(&members->mu.lock);
+    if (is_voter)
+        memcpy(members->mu.endpoints[count++], members->nearest[0], CLUSTER_URL_BYTES);
+    for (const struct cluster_member *one = list->at; one < list->at + list->count; one++) {
+        struct host host;
+        if (one->id != members->membership.own_id && !one->is_learner && host_of_member(one, &host))
+            host_url(&host, HOST_ETCD_CLIENT, members->mu.endpoints[count++]);
+    }
+    members->mu.endpoint_count = count;
+    members->mu.view.own_id = members->membership.own_id; /* a founder has only just learnt it */
+    mutex_unlock(&members->mu.lock);
+}
+
+/* One voter more raises the quorum if their number is odd: from 1 to 2, or from 2 to 3. */
+static bool raises_quorum(const struct member_list *list)
+{
+    size_t voters = 0;
+    for (size_t i = 0; i < list->count; i++)
+        voters += list->at[i].is_learner ? 0 : 1;
+    return voters % 2 == 1;
+}
+
+/* Every member but the founder gets its vote here, and nowhere else. */
 static void seek_promotion(struct members *members, struct contact *source,
                            const struct member_list *list)
 {
@@ -524,58 +704,85 @@ static void seek_promotion(struct members *members, struct contact *source,
         return;
     }
 
-    if (!is_reached(members, list))
-        wait_for(members, waits_to_be_reached, "%s", member_list_find(list, own_id)->peer_url);
-    else if (!contact_note(source,
-                           admin_promote(&source->channel, own_id, monotonic_ms() + ROUND_CALL_MS)))
+    /* A vote that raises the quorum makes the others depend on this machine. So its node first
+     * fetches the store, and meanwhile says itself what it waits for. */
+    const bool must_fetch = raises_quorum(list) && !atomic_load(&members->is_node_fit);
+    if (must_fetch && (members->is_admitted || is_reached(members, list))) {
+        admit(members, list, false);
+        stop_waiting(members);
+        return;
+    }
+
+    /* The others cannot reach an etcd that is still starting, whatever the firewall does. */
+    if (must_fetch || !is_reached(members, list)) {
+        const bool is_starting = probe_own_state(members) != MEMBER_LEARNER &&
+                                 monotonic_ms() < members->started_ms + members->options.timeout_ms;
+        wait_for(members, is_starting ? waits_to_catch_up : waits_to_be_reached, "%s",
+                 member_list_find(list, own_id)->peer_url);
+        return;
+    }
+
+    if (!contact_note(source,
+                      admin_promote(&source->channel, own_id, monotonic_ms() + ROUND_CALL_MS)))
         wait_for_contact(members, waits_to_catch_up, source);
 }
 
-/* Gives the node the addresses of etcd, and thereby lets it claim its name. */
-static void admit(struct members *members, const struct member_list *list)
+/* The own etcd is asked for the list first. If it gives one, it is part of a quorum. */
+static void check_vote(struct members *members, const struct contact *source)
 {
-    mutex_lock(&members->mu.lock);
-    memcpy(members->mu.endpoints[0], members->nearest[0], CLUSTER_URL_BYTES);
-    members->mu.endpoint_count = 1;
-    for (const struct cluster_member *one = list->at; one < list->at + list->count; one++) {
-        struct host host;
-        if (one->id != members->membership.own_id && !one->is_learner && host_of_member(one, &host))
-            host_url(&host, HOST_ETCD_CLIENT, members->mu.endpoints[members->mu.endpoint_count++]);
+    if (strcmp(source->url, members->nearest[0]) != 0) {
+        if (++members->missed_lists >= MISSED_LISTS_MIN)
+            atomic_store(&members->has_vote, false);
+        if (!atomic_load(&members->has_vote) && !is_child_failing(members))
+            wait_for(members, waits_for_vote, "%s", members->nearest[0]);
+        return;
     }
 
-    if (members->child.pid != 0 && !members->is_unsaved) {
-        members->mu.reason = members->logged_reason = NULL;
-        members->view.problem[0] = '\0';
+    /* The damage has passed before the others could remove this member. */
+    if (members->membership.is_replacing) {
+        members->membership.is_replacing = false;
+        (void)save(members); /* the next round tries again */
     }
-    mutex_unlock(&members->mu.lock);
-    members->is_admitted = true;
+
+    members->missed_lists = 0;
+    atomic_store(&members->has_vote, true);
+    if (!members->is_unsaved)
+        stop_waiting(members);
+}
+
+/* No member has a quorum, so there is no list. This reports the most likely cause. */
+static void explain_missing_list(struct members *members)
+{
+    const struct members_view *view = &members->view;
+    const struct contact *distrust = probe_find_distrust(members);
+
+    /* A missing quorum is reported only after a timeout, since etcd needs time to start and to
+     * elect a leader. */
+    if (view->foreign_count > 0)
+        wait_for(members, has_missed_creation, "%s", view->foreign_url);
+    else if (distrust != NULL)
+        wait_for_contact(members, waits_for_secret, distrust);
+    else if (space_is_short(members))
+        wait_for(members, etcd_lacks_space, "%s", members->folder.path);
+    else if (members->child.pid != 0 && view->count > 0 && view->healthy_voters == 0 &&
+             monotonic_ms() > members->started_ms + members->options.timeout_ms)
+        wait_for_contact(members, waits_for_quorum, contact_open(members, members->nearest[0]));
 }
 
 void join_follow_list(struct members *members, struct contact *source,
                       const struct member_list *list)
 {
     struct membership *membership = &members->membership;
-
-    /* No member has a quorum, so there is no list. Only report the most likely cause. */
     if (source == NULL) {
-        /* A missing quorum is reported only after a timeout, since etcd needs time to start and to
-         * elect a leader. */
-        const struct contact *distrust = probe_find_distrust(members);
-        if (members->view.foreign_count > 0)
-            wait_for(members, has_missed_creation, "%s", members->view.foreign_url);
-        else if (distrust != NULL)
-            wait_for_contact(members, waits_for_secret, distrust);
-        else if (members->child.pid != 0 && members->view.count > 0 &&
-                 members->view.healthy_voters == 0 &&
-                 monotonic_ms() > members->started_ms + members->options.timeout_ms)
-            wait_for_contact(members, waits_for_quorum, contact_open(members, members->nearest[0]));
+        members->missed_lists = 0;
+        explain_missing_list(members);
         return;
     }
 
     /* A node that the list lacks may have been removed. */
     const struct cluster_member *own = member_list_find(list, membership->own_id);
     if (own == NULL) {
-        note_removal(members, source);
+        note_removal(members, source, list);
         return;
     }
 
@@ -587,10 +794,14 @@ void join_follow_list(struct members *members, struct contact *source,
 
     /* Take one step in each round: correct the own address, become a voter, then serve. */
     char peer_url[CLUSTER_URL_BYTES];
-    if (strcmp(own->peer_url, host_url(&members->own, HOST_ETCD_PEER, peer_url)) != 0)
+    if (strcmp(own->peer_url, host_url(&members->own, HOST_ETCD_PEER, peer_url)) != 0) {
         move_member(members, source, own, peer_url);
-    else if (own->is_learner)
+    } else if (own->is_learner) {
         seek_promotion(members, source, list);
-    else
-        admit(members, list);
+    } else if (members->damaged_exits >= DAMAGED_EXITS_MIN && members->child.pid == 0) {
+        replace_member(members, source);
+    } else {
+        admit(members, list, true);
+        check_vote(members, source);
+    }
 }

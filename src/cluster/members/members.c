@@ -3,7 +3,6 @@
 
 #include <stdio.h>
 #include <stdlib.h>
-#include <sys/stat.h>
 
 #include "base/minmax.h"
 #include "base/slice.h"
@@ -49,6 +48,7 @@ static void run_round(struct members *members)
     probe_members(members);
     publish(members);
     if (runs_etcd) {
+        watchdog_check(members, source);
         maintain_etcd(members, source);
         publish(members);
     }
@@ -59,7 +59,7 @@ static void run_round(struct members *members)
 static uint64_t pause_ms(const struct members *members, uint64_t began_ms)
 {
     const struct members_view *view = &members->view;
-    const bool is_up = members->options.runs_etcd ? members->is_admitted : view->count > 0;
+    const bool is_up = members->options.runs_etcd ? members_has_vote(members) : view->count > 0;
     if (!is_up && monotonic_ms() < max_u64(began_ms, members->started_ms) + STARTING_MS)
         return STARTING_ROUND_MS;
     return is_up && view->voters == view->count ? ROUND_MS : WAITING_ROUND_MS;
@@ -119,11 +119,11 @@ static enum varve_status prepare_child(struct members *members, struct varve_err
     (void)hosts_parse(&members->hosts, options->hosts);
 
     /* Reach the own etcd by a local address, which needs neither a name server nor a router. */
-    struct host local = {.port = members->own.port};
+    members->local.port = members->own.port;
     const bool is_any =
         strcmp(options->listen_host, "0.0.0.0") == 0 || strcmp(options->listen_host, "::") == 0;
-    host_set_address(&local, is_any ? "127.0.0.1" : options->listen_host);
-    host_url(&local, HOST_ETCD_CLIENT, members->nearest[members->nearest_count++]);
+    host_set_address(&members->local, is_any ? "127.0.0.1" : options->listen_host);
+    host_url(&members->local, HOST_ETCD_CLIENT, members->nearest[members->nearest_count++]);
 
     struct membership *membership = &members->membership;
     status = child_find_program(members->program, ret_error);
@@ -254,11 +254,9 @@ uint64_t members_own_id(struct members *members)
 
 bool members_share_disk(const struct members *members)
 {
-    struct stat store, etcd;
-    if (!members->options.runs_etcd)
-        return members->options.shares_disk;
-    return stat(members->options.data_dir, &store) != 0 || fstat(members->folder.fd, &etcd) != 0 ||
-           store.st_dev == etcd.st_dev;
+    const struct cluster_options *options = &members->options;
+    return options->runs_etcd ? folder_shares_disk(&members->folder, options->data_dir)
+                              : options->shares_disk;
 }
 
 const char *members_why_waiting(struct members *members)
@@ -276,6 +274,21 @@ void members_set_store(struct members *members, enum members_store store, uint64
     members->mu.history = history;
     cond_broadcast(&members->mu.changed);
     mutex_unlock(&members->mu.lock);
+}
+
+void members_set_fit(struct members *members, bool is_fit)
+{
+    atomic_store(&members->is_node_fit, is_fit);
+}
+
+bool members_has_vote(const struct members *members)
+{
+    return !members->options.runs_etcd || atomic_load(&members->has_vote);
+}
+
+bool members_is_newcomer(const struct members *members)
+{
+    return atomic_load(&members->is_newcomer);
 }
 
 bool members_is_founder(struct members *members)

@@ -94,11 +94,20 @@ enum members_store {
 /* A machine without etcd's data does nothing until this is known. */
 void members_set_store(struct members *members, enum members_store store, uint64_t history);
 
+/* Says whether the node has caught up with the log, and has room for puts. A learner whose vote
+ * would raise the quorum waits for that. */
+void members_set_fit(struct members *members, bool is_fit);
+/* False while the own member is a learner, does not run or does not serve. True if etcd is the
+ * operator's. */
+bool members_has_vote(const struct members *members);
+/* True while the node runs as a learner that has not voted since the start. */
+bool members_is_newcomer(const struct members *members);
+
 /* True if the node may begin the log with its store. */
 bool members_is_founder(struct members *members);
 
 /* Writes the URLs of the voters, the own one first, and returns their number. That is 0 until the
- * own member has been found to be a voter. */
+ * own member has been found in the list, as a voter or as a learner that fetches first. */
 size_t members_endpoints(struct members *members,
                          char ret_urls[CLUSTER_MEMBERS_MAX][CLUSTER_URL_BYTES]);
 

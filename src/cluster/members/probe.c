@@ -4,6 +4,7 @@
  */
 #include "cluster/members/round.h"
 
+#include <errno.h>
 #include <stdio.h>
 
 #include <gnutls/x509.h>
@@ -319,6 +320,32 @@ bool probe_runs_member(struct members *members, const struct cluster_member *mem
 
     struct contact *contact = contact_open(members, host_url(&host, HOST_ETCD_CLIENT, url));
     return read_status(contact) && contact->status.member_id == member->id;
+}
+
+bool probe_is_deaf(struct members *members, const struct host *host)
+{
+    /* The kernel accepts connections even for a process that hangs, so the handshake is the test.
+     */
+    char url[CLUSTER_URL_BYTES];
+    struct contact *contact = contact_open(members, host_url(host, HOST_ETCD_PEER, url));
+    if (contact_is_open(contact)) {
+        grpc_close(&contact->channel);
+        return false;
+    }
+
+    /* Other failures may be this process's own, such as a lack of file descriptors. */
+    const char *error = contact->channel.error;
+    return strstr(error, "no response") != NULL || strstr(error, strerror(ECONNREFUSED)) != NULL;
+}
+
+enum member_state probe_own_state(const struct members *members)
+{
+    const struct members_view *view = &members->view;
+    for (size_t i = 0; i < view->count; i++) {
+        if (view->at[i].listed.id == members->membership.own_id)
+            return view->at[i].state;
+    }
+    return MEMBER_UNKNOWN;
 }
 
 struct contact *probe_find_distrust(struct members *members)

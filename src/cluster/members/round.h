@@ -1,6 +1,6 @@
 /*
  * cluster/members/round.h: what the parts of the thread "cluster-members" share. Internal to this
- * folder. Only that thread uses the struct, except for `mu`, `stop_requested` and what never
+ * folder. Only that thread uses the struct, except for `mu`, the atomics and what never
  * changes. `mu.lock` is a leaf lock.
  */
 #ifndef CLUSTER_MEMBERS_ROUND_H
@@ -12,7 +12,8 @@
 #include "os/sync.h"
 
 #define ROUND_CALL_MS 2000u
-#define ROUND_CONTACTS (HOSTS_MAX + CLUSTER_MEMBERS_MAX + 1)
+#define ROUND_CONTACTS (HOSTS_MAX + 2 * CLUSTER_MEMBERS_MAX + 1)
+#define ROUND_STEADY_MS 30000u /* once a child has worked for so long, its back-off is reset */
 
 /* A connection to one URL of etcd, which is kept while each round uses it. */
 struct contact {
@@ -38,8 +39,8 @@ struct members {
     /* These never change. */
     struct cluster_options options;
     struct grpc_tls_files tls_files;
-    struct host own;
-    struct hosts hosts; /* of the setting cluster_join */
+    struct host own, local; /* this machine, as others reach it and as it reaches itself */
+    struct hosts hosts;     /* of the setting cluster_join */
     /* The setting etcd_endpoints, or the child's URL from this machine. */
     char nearest[CLUSTER_MEMBERS_MAX][CLUSTER_URL_BYTES];
     size_t nearest_count;
@@ -49,6 +50,8 @@ struct members {
     pthread_t thread;
     bool thread_runs;
     atomic_bool stop_requested;
+    atomic_bool has_vote, is_newcomer; /* see members_has_vote and members_is_newcomer */
+    atomic_bool is_node_fit;           /* see members_set_fit */
 
     struct membership membership;
     struct contact contacts[ROUND_CONTACTS];
@@ -58,9 +61,11 @@ struct members {
     /* join.c */
     struct child child;
     uint64_t started_ms, start_due_ms, start_pause_ms;
-    bool has_exited;  /* the child has, since this machine last added itself */
-    bool is_unsaved;  /* `membership` differs from its file */
-    bool is_admitted; /* the own member has been found to be a voter */
+    bool has_exited;        /* the child has, since this machine last added itself */
+    bool is_unsaved;        /* `membership` differs from its file */
+    bool is_admitted;       /* the node has got etcd's addresses */
+    unsigned damaged_exits; /* in a row */
+    unsigned missed_lists;  /* rounds in a row in which only another member gave the list */
     struct suspect namesake;
     const char *logged_reason;
     uint64_t logged_ms;
@@ -68,6 +73,15 @@ struct members {
     /* etcd_maintenance.c */
     struct suspect learner;
     uint64_t foreign_due_ms, defragment_due_ms;
+
+    /* watchdog.c */
+    struct watchdog {
+        uint64_t child_ms; /* `started_ms` of the child that the next three concern */
+        bool has_responded;
+        uint64_t failing_ms; /* since when all checks have failed; 0: the last one has not */
+        uint64_t due_ms;
+        unsigned doublings; /* of the time until a restart */
+    } watchdog;
 
     struct {
         struct mutex lock;
@@ -114,6 +128,20 @@ struct contact *probe_find_distrust(struct members *members);
 /* Returns whether the varved at the member's address answers, and runs this member. */
 bool probe_is_alive(struct members *members, const struct cluster_member *member);
 
+/* Returns whether etcd's peer port at this host refuses or ignores a new connection. */
+bool probe_is_deaf(struct members *members, const struct host *host);
+/* The state of the own member in the view. */
+enum member_state probe_own_state(const struct members *members);
+
+/* space.c: the disks of a member. */
+
+/* True if etcd's disk has no room for the next file of its WAL. */
+bool space_is_short(const struct members *members);
+/* Checks that a new member fits, and with `needs_store` also a store like that at `source`.
+ * VARVE_NO_SPACE; the error has the folder and the figures. */
+MUST_CHECK enum varve_status space_check(struct members *members, struct contact *source,
+                                         bool needs_store, struct varve_error *ret_error);
+
 /* join.c: the steps at every start. */
 
 /* Starts the child if it is due. Without etcd's data, joins or creates a cluster first. */
@@ -121,6 +149,11 @@ void join_run_child(struct members *members);
 /* Takes the next step by a list that `source` has just given, or notes that there is none: NULL. */
 void join_follow_list(struct members *members, struct contact *source,
                       const struct member_list *list);
+
+/* watchdog.c: stops a child that hangs or is deaf; the next round starts it. `source` is as above.
+ */
+
+void watchdog_check(struct members *members, const struct contact *source);
 
 /* etcd_maintenance.c: what an operator of etcd would do. `source` is as above. */
 

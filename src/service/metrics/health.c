@@ -92,7 +92,8 @@ static bool node_read(struct service *service, struct health *health)
     const char *reason = service->cluster != NULL ? cluster_why_not_ready(service->cluster) : NULL;
     if (reason == NULL)
         return false;
-    health_set(health, service_is_joining(service) ? HEALTH_RECOVERING : HEALTH_CUT_OFF, reason);
+    const bool is_cut_off = cluster_state(service->cluster) == CLUSTER_CUT_OFF;
+    health_set(health, is_cut_off ? HEALTH_CUT_OFF : HEALTH_RECOVERING, reason);
     return true;
 }
 

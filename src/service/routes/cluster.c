@@ -83,6 +83,7 @@ static void add_store(json_t **object, struct varve_db *db)
     varve_stats_read(db, &stats);
     add_id(object, "history", stats.history);
     tree_set(object, "revision", tree_uint(stats.revision));
+    tree_set(object, "store_bytes", tree_uint(stats.table_bytes + stats.wal_live_bytes));
 }
 
 /* Names the settings in which a node differs from this one, if there are any. */
@@ -178,9 +179,11 @@ static void add_state(json_t **object, struct service *service)
     cluster_stats_read(service->cluster, &stats);
     const bool has_failed = service->failure != NULL;
     const char *reason = has_failed ? service->failure : cluster_why_not_ready(service->cluster);
-    const char *state = has_failed ? "failed" : cluster_state_name(cluster_state(service->cluster));
+    enum cluster_state state = cluster_state(service->cluster);
+    if (state == CLUSTER_READY && !members_has_vote(service->members))
+        state = CLUSTER_JOINING;
 
-    tree_set(object, "state", tree_text(state));
+    tree_set(object, "state", tree_text(has_failed ? "failed" : cluster_state_name(state)));
     if (reason != NULL)
         tree_set(object, "reason", tree_text(reason));
     tree_set(object, "can_lose", tree_uint(stats.can_lose));

@@ -14,11 +14,12 @@ import math
 import os
 import random
 import re
+import shutil
 import signal
 import threading
 import time
 
-from cluster import cut_power
+from cluster import DAMAGES, cut_power
 from harness import SANITIZER_REPORT, ProtocolError, until
 from history import RAW
 from nemesis import ALWAYS
@@ -44,6 +45,7 @@ KINDS = {
     "long_absence": (1, "node disk copies"), "damaged_table": (2, "node disk copies"),
     "kill_during_fetch": (2, "node disk copies"),
     "power_cut_during_fetch": (2, EVERYTHING + " copies"),
+    "hung_member": (3, "etcd"), "damaged_member": (3, EVERYTHING + " copies"),
     "replace_machine": (1, EVERYTHING + " copies"),
     "power_cut_during_join": (3, "all %s copies" % EVERYTHING),
     "power_cut_during_removal": (2, "all %s copies" % EVERYTHING),
@@ -212,6 +214,18 @@ class ClusterFaults:
         leader = next((one for one in self.machines if one.member.is_leader()), machine)
         self._pause(leader.member, at_least_s=1.5)
 
+    def hung_member(self, machine):
+        """Nobody resumes it, so its node has to restart it."""
+        def is_gone():
+            try:
+                os.kill(pid, signal.SIGSTOP)  # each time, since pause_leader may have resumed it
+            except ProcessLookupError:
+                return True
+            return not machine.member.find()
+
+        pid = self._until(machine.member.find, "etcd runs")[0]
+        self._until(is_gone, "the hung etcd is gone")
+
     def pause_machine(self, machine):
         self._pause(*machine.programs)
 
@@ -372,6 +386,25 @@ class ClusterFaults:
         self._expect_running(node)
         self._start_empty(machine)
         self._wait_ready(machine)
+
+    def damaged_member(self, machine):
+        """The node replaces its member by itself, also if it loses power meanwhile."""
+        member = machine.member
+        self._wait_for_copies()
+        before = member.old_data()
+        member.signal(signal.SIGSTOP)
+        member.damage(self.random.choice(DAMAGES))
+        member.kill()
+        if self.random.random() < 0.5:
+            self._last()
+            self.power_cut(machine)
+
+        self._until(lambda: self._expect_running(machine.node) or member.old_data() != before,
+                    "the damaged data is put aside")
+        self._wait_ready(machine)
+        for path in member.old_data():
+            shutil.rmtree(path)
+        member.disk.sync()
 
     def _interrupt_fetch(self, machine, interrupt):
         node = machine.node

@@ -4,7 +4,7 @@ import contextlib
 import unittest
 
 from cluster import open_site
-from harness import ProtocolError, until
+from harness import ProtocolError, require, until
 from workload import served
 
 EXIT_SETTINGS = 2
@@ -25,6 +25,17 @@ def members(node):
 
 def problem(node):
     return view(node).get("etcd", {}).get("problem", "")
+
+
+def member_id(node):
+    return view(node).get("etcd", {}).get("member_id")
+
+
+def reason(node):
+    """That of /health; "" while it does not listen."""
+    with contextlib.suppress(OSError, ProtocolError):
+        return node.request("GET", "/health").json().get("reason", "")
+    return ""
 
 
 def voters(node):
@@ -64,6 +75,8 @@ def get(node, key):
 class MembersCase(unittest.TestCase):
     def make_group(self, nodes, isolates=False, **settings):
         site = open_site(self, isolates)
+        require(not isolates or site.has_disks and site.has_links,
+                "no file system or network namespace can be set up")
         self.group = site.group("n", nodes, **settings)
         return self.group
 

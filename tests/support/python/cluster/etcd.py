@@ -6,14 +6,17 @@ import http.client
 import json
 import os
 import pathlib
+import resource
 import shutil
 import signal
+import socket
 import ssl
 import subprocess
 
 from harness import LOG_TAIL_BYTES, b64, free_port, pause, require_program, until
 
 DISK_BYTES = 1 << 30
+DAMAGES = ("wal", "database", "no_wal")
 
 
 class Member:
@@ -73,6 +76,7 @@ class Child(Member):
     def __init__(self, machine):
         self.machine = machine
         self.url = "https://%s:%d" % (machine.address, machine.node.port + 100)
+        self.peer_address = (machine.address, machine.node.port + 200)
         self.disk = machine.site.disk(machine.name + "-etcd", DISK_BYTES)
         self.data_dir = machine.node.data_dir + "-etcd/data"
         os.symlink(self.disk.path, machine.node.data_dir + "-etcd")
@@ -108,6 +112,37 @@ class Child(Member):
 
     def wait_end(self):
         until(lambda: not self.find(), "%s's etcd ends with its varved" % self.machine.name)
+
+    def damage(self, how="wal"):
+        """Ruins the data of a stopped or paused member in one of DAMAGES."""
+        pattern = "/member/snap/db" if how == "database" else "/member/wal/*.wal"
+        for path in glob.glob(self.data_dir + pattern):
+            if how == "no_wal":
+                os.remove(path)
+                continue
+            with open(path, "r+b") as file:
+                # The first bytes of a WAL are a length. The database has two copies of its head.
+                file.seek(8)
+                file.write(b"x" * (256 if how == "wal" else 256 << 10))
+        self.disk.sync()
+
+    def is_deaf(self):
+        """Whether its peer port lets a handshake time out."""
+        context = ssl._create_unverified_context()
+        try:
+            with socket.create_connection(self.peer_address, 1) as conn:
+                context.wrap_socket(conn).close()
+        except OSError as error:
+            return isinstance(error, TimeoutError)
+        return False
+
+    def deafen(self):
+        """etcd's peer port stops accepting once it has run out of file descriptors."""
+        pid = self.pid
+        limits = resource.prlimit(pid, resource.RLIMIT_NOFILE)
+        resource.prlimit(pid, resource.RLIMIT_NOFILE, (1, limits[1]))
+        until(self.is_deaf, "the peer port is deaf")
+        resource.prlimit(pid, resource.RLIMIT_NOFILE, limits)
 
     def old_data(self):
         """The folders that have been put aside."""

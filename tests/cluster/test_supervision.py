@@ -1,0 +1,175 @@
+"""A node looks after its etcd: one that is damaged, hangs, is deaf, or has a full disk."""
+
+import json
+import os
+import pathlib
+import random
+import re
+import signal
+import socket
+import time
+
+import pytest
+
+from cluster import DAMAGES
+from harness import until
+from membership import SHORT, MembersCase, Writer, member_id, put, reason, view, voters
+from workload import served
+
+pytestmark = pytest.mark.integration
+
+
+def exits(node):
+    return node.log().count("etcd has exited")
+
+
+def damage(machine, how="wal"):
+    """Its node keeps running."""
+    machine.member.signal(signal.SIGSTOP)
+    machine.member.damage(how)
+    machine.member.kill()
+
+
+class Damage(MembersCase):
+    def await_replacement(self, machine, old_id):
+        node = machine.node
+        node.until(lambda: not node.alive() or member_id(node) not in (None, old_id), "a new id")
+        node.wait_ready()
+        node.until(lambda: machine.name in voters(node))
+        self.assertEqual(len(machine.member.old_data()), 1)
+
+    def test_a_damaged_member_is_replaced_under_a_new_id(self):
+        machines = self.make_group(3).start().machines
+        writer = Writer()
+        for machine, how in zip(machines, DAMAGES):
+            writer.write(machine.node)
+            old_id, began = member_id(machine.node), time.monotonic()
+            damage(machine, how)
+            self.await_replacement(machine, old_id)
+            print("%s: replaced in %.1f s" % (how, time.monotonic() - began))
+            self.await_can_lose(machine.node, 1)
+        self.assertEqual([writer.lost(machine.node) for machine in machines], [set()] * 3)
+
+    def test_data_stays_if_it_is_intact_or_the_others_have_no_quorum(self):
+        a, b, c = self.make_group(3).start().machines
+        ids = [member_id(machine.node) for machine in (b, c)]
+
+        # A port that is taken is no damage. The node serves meanwhile, but is not ready.
+        c.node.stop()
+        with socket.create_server(c.member.peer_address):
+            c.start()
+            c.node.until(lambda: exits(c.node) >= 4)
+            put(c.node, "k")
+            self.assertEqual((c.node.health()[:2], c.node.state()), ((503, 503), "joining"))
+            self.assertEqual(c.member.old_data(), [])
+            c.node.stop()
+
+        c.member.damage()
+        damage(b)
+        c.start()
+        for machine in (b, c):
+            machine.node.until(lambda node=machine.node: "is damaged" in reason(node))
+        b.node.until(lambda: exits(b.node) >= 5)
+        self.assertEqual([member_id(machine.node) for machine in (b, c)], ids)
+        self.assertEqual(b.member.old_data() + c.member.old_data(), [])
+        a.node.until(lambda: "no quorum" in reason(a.node))
+        self.assertNotIn("init", reason(a.node))
+
+    def test_two_of_five_rejoin_one_after_the_other(self):
+        a, _, _, *damaged = self.make_group(5).start().machines
+        writer = Writer()
+        writer.write(a.node)
+        ids = [member_id(machine.node) for machine in damaged]
+        for machine in damaged:
+            damage(machine)
+
+        def have_rejoined():
+            listed = view(a.node)["etcd"]["members"]
+            self.assertLessEqual([one["votes"] for one in listed].count(False), 1)
+            return sum(one["votes"] and one["id"] not in ids for one in listed) == 5
+
+        until(have_rejoined, self.group.log_tails)
+        self.assertEqual([writer.lost(machine.node) for machine in damaged], [set()] * 2)
+
+
+class Restarts(MembersCase):
+    def test_a_hung_member_is_restarted_and_a_needed_one_is_not(self):
+        a, b, c = self.make_group(3, cluster_timeout="3s").start().machines
+        c.member.signal(signal.SIGSTOP)
+        c.node.until(lambda: "does not vote" in reason(c.node))
+        c.node.log_lines("restarting it")
+        self.await_can_lose(c.node, 1)
+
+        # Two deaf members still vote, over the connections that they have.
+        c.node.stop()
+        for machine in (a, b):
+            machine.member.deafen()
+        for machine in (a, b):
+            self.assertIn("the quorum needs its vote", machine.node.log_lines("peer port")[0])
+        put(a.node, "k")
+
+    def test_deaf_members_are_restarted_one_at_a_time(self):
+        machines = self.make_group(3, cluster_timeout="3s").start().machines
+        self.await_can_lose(machines[0].node, 1)
+        machines = sorted(machines, key=lambda machine: int(member_id(machine.node), 16))
+        for machine in reversed(machines):
+            machine.member.deafen()
+
+        # Each line begins with its time.
+        lines = [machine.node.log_lines("restarting it")[0] for machine in machines]
+        self.assertEqual(lines, sorted(lines))
+        for machine in machines:
+            self.await_can_lose(machine.node, 1)
+            until(lambda member=machine.member: not member.is_deaf())
+
+    def test_long_warnings_are_readable_and_restarts_back_off(self):
+        machine = self.make_group(1, **SHORT).start().machines[0]
+        node = machine.node
+        node.stop()
+
+        # This stand-in for etcd warns, and then hangs.
+        lines = [{"level": "warn", "msg": "a long one", "error": "why", "request": '"\\' * 9000},
+                 {"level": "warn", "msg": "a large id", "id": 2 ** 64 - 1, "key": "\0"}]
+        program = pathlib.Path(node.dir, "etcd")
+        program.write_text("#!/bin/sh\ncat <<'END'\n%s\nEND\nexec sleep 999\n"
+                           % "\n".join(map(json.dumps, lines)))
+        program.chmod(0o755)
+        node.launcher = [*node.launcher, "env", "PATH=%s:%s" % (node.dir, os.environ["PATH"])]
+        machine.start()
+        self.assertTrue(node.log_lines("a long one")[0].endswith("etcd: a long one: why"))
+        self.assertTrue(node.log_lines("a large id")[0].endswith("etcd: a large id"))
+
+        node.until(lambda: node.log().count("restarting it") >= 2)
+        self.assertEqual(re.findall(r"restarting it after (\d+) s", node.log()), ["10", "20"])
+
+
+class FullDisks(MembersCase):
+    def test_health_names_the_disk_and_stale_reads_continue(self):
+        group = self.make_group(3, isolates=True, cluster_timeout="2s").start()
+        writer = Writer()
+        writer.write(group.nodes[0])
+        self.assertEqual([writer.lost(node) for node in group.nodes], [set()] * 3)
+
+        def have_run_out():
+            """What an etcd frees as it exits is taken as well."""
+            for machine in group.machines:
+                machine.member.disk.fill()
+            served(group.nodes[0], "PUT", "/raw/ballast", random.randbytes(1 << 20))
+            return (sum("no space left" in node.log() for node in group.nodes) >= 2 and
+                    all("disk of this node's etcd is full" in reason(node) for node in group.nodes))
+
+        until(have_run_out, group.log_tails)
+        for node in group.nodes:
+            self.assertEqual(node.request("GET", "/raw/model/0?consistency=stale").status, 200)
+
+        # A new machine finds no etcd, but must not conclude that there is no cluster.
+        new = group.add_machine().node.start(wait=False)
+        new.until(lambda: re.search("waits for a cluster|no quorum", reason(new)))
+        self.assertNotIn("init", reason(new))
+        new.stop()
+
+        for machine in group.machines:
+            machine.member.disk.free()
+        for machine in group.machines[:3]:
+            machine.node.wait_ready()
+            self.assertEqual((writer.lost(machine.node), machine.member.old_data()), (set(), []))
