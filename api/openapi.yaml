@@ -1101,7 +1101,8 @@ paths:
       summary: Whether reads are served, for load balancers
       description: |
         Has the body of `/health`, but is 200 as long as reads are served. So a server with a full
-        disk still gets the reads, and the deletes that make room.
+        disk still gets the reads, and the deletes that make room. A node of a cluster is ready only
+        while its etcd votes.
       parameters: *plainParameters
       responses: *healthResponses
   /health/live:

@@ -9,6 +9,8 @@ meson.add_install_script('packaging/install_settings.sh',
 # The guides keep the folders that they have in the sources, so that their links work.
 doc_dir = get_option('datadir') / 'doc/varve'
 install_subdir('guides', install_dir: doc_dir / 'config')
+install_subdir('containers', install_dir: doc_dir / 'config',
+  exclude_directories: ['single/secrets', 'cluster/secrets', 'kubernetes/secrets'])
 install_subdir('monitoring', install_dir: doc_dir / 'config')
 install_data('varved.conf', install_dir: doc_dir / 'config')
 install_data('packaging/Containerfile', install_dir: doc_dir / 'config/packaging')

@@ -28,7 +28,7 @@ it, and wait until the node is ready. Each can be run again. _cluster.md_ is the
 
 Without systemd, stop *varved*, and run *init --again*, *join* or *leave* as its user and with its
 settings: *--config* _FILE_, or its variables, which must include *VARVE_DATA_DIR*. They then only
-prepare the data for its next start. _cluster.md_ has examples.
+prepare the data for its next start. _containers.md_ has examples.
 
 *cluster init* [*--again* [*--from* _BACKUP_]]
 	Create a cluster from this machine's *varved* and its data, and print the secret. With *--again*,

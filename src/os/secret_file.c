@@ -13,6 +13,15 @@
  * users access through the group. */
 #define OTHERS_MASK_OF_ROOT 037u
 
+/* Container systems mount secrets in /run/secrets, readable for all, and Compose with the owner
+ * that they have on the host. There it is the container that keeps other users out. */
+static bool is_container_secret(const char *path, const struct stat *info)
+{
+    static const char folder[] = "/run/secrets/";
+    return strncmp(path, folder, strlen(folder)) == 0 && strstr(path, "/../") == NULL &&
+           (info->st_mode & S_IWOTH) == 0;
+}
+
 static enum varve_status system_error(const char *path, struct varve_error *ret_error)
 {
     return error_set(ret_error, errno == ENOENT ? VARVE_NOT_FOUND : status_of_errno(errno), path,
@@ -27,6 +36,9 @@ static enum varve_status check_file(int fd, const char *path, enum secret_file_r
         return system_error(path, ret_error);
     if (!S_ISREG(info.st_mode))
         return error_set(ret_error, VARVE_INVALID, path, STATUS_NO_OFFSET, "is not a regular file");
+
+    if (is_container_secret(path, &info))
+        rule = SECRET_FILE_ANY;
     if (rule == SECRET_FILE_PRIVATE && info.st_uid != 0 && info.st_uid != geteuid())
         return error_set(
             ret_error, VARVE_INVALID, path, STATUS_NO_OFFSET,

@@ -10,7 +10,8 @@
 
 enum secret_file_rule {
     /* The file must belong to this user or to root. Other users must have no access, except that
-     * the group may read a file owned by root. */
+     * the group may read a file owned by root. Under /run/secrets, others must only be unable to
+     * write. */
     SECRET_FILE_PRIVATE,
     SECRET_FILE_ANY,
 };

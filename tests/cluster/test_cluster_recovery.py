@@ -6,6 +6,7 @@ import pty
 import random
 import re
 import shutil
+import signal
 
 import pytest
 
@@ -119,3 +120,7 @@ class Recovery(MembersCase):
         shutil.copy(earlier, saved)
         start_without_quorum(b)
         self.assertIn("n2 does not respond", node_tool(a, "init", "--again", code=REFUSED))
+
+        # A machine that hangs is like one that is off.
+        b.signal(signal.SIGSTOP)
+        self.assertIn("n1 does not respond", node_tool(a, "init", "--again", code=REFUSED))

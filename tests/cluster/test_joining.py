@@ -28,7 +28,9 @@ def hold(machine):
 
 
 def start_held(machine):
-    hold(machine).node.start(wait=False).until(lambda: HELD in reason(machine.node))
+    node = hold(machine).node.start(wait=False)
+    node.until(lambda: HELD in reason(node) or node.state() == "ready")
+    assert HELD in reason(node), "it votes"
 
 
 class Joins(MembersCase):
@@ -153,7 +155,9 @@ class Successors(MembersCase):
 
         old.node.switches.clear()
         old.node.signal(signal.SIGCONT)
-        old.node.until(lambda: not (old.node.alive() and new.alive()))
+        old.node.until(lambda: "does not claim" in old.node.log() or
+                       not (old.node.alive() and new.alive()))
+        old.member.signal(signal.SIGCONT)
         self.assertTrue(new.alive(), new.log_tail())
         self.assert_exits(old, "has been removed")
         put(new, "k")

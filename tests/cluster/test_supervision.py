@@ -13,7 +13,7 @@ import pytest
 
 from cluster import DAMAGES
 from harness import until
-from membership import SHORT, MembersCase, Writer, member_id, put, reason, view, voters
+from membership import SHORT, MembersCase, Writer, address, member_id, put, reason, view, voters
 from workload import served
 
 pytestmark = pytest.mark.integration
@@ -47,6 +47,10 @@ class Damage(MembersCase):
             damage(machine, how)
             self.await_replacement(machine, old_id)
             print("%s: replaced in %.1f s" % (how, time.monotonic() - began))
+
+            # etcd would start without its WAL, and take its old id again.
+            if how == "no_wal":
+                self.assertEqual(exits(machine.node), 1)
             self.await_can_lose(machine.node, 1)
         self.assertEqual([writer.lost(machine.node) for machine in machines], [set()] * 3)
 
@@ -163,7 +167,8 @@ class FullDisks(MembersCase):
             self.assertEqual(node.request("GET", "/raw/model/0?consistency=stale").status, 200)
 
         # A new machine finds no etcd, but must not conclude that there is no cluster.
-        new = group.add_machine().node.start(wait=False)
+        full = [address(node) for node in group.nodes if exits(node)]
+        new = group.add_machine(cluster_join=",".join(full)).node.start(wait=False)
         new.until(lambda: re.search("waits for a cluster|no quorum", reason(new)))
         self.assertNotIn("init", reason(new))
         new.stop()

@@ -580,6 +580,85 @@ BUGS = [
     ("member-takes-clients-without-a-certificate", "cluster/members/child.c",
      '"%sCLIENT_CERT_AUTH=true\\n%sTRUSTED_CA_FILE=', '"%sCLIENT_CERT_AUTH=false\\n%sUNUSED=',
      "cluster/test_members.py::Mistakes::test_the_secret_gives_tls_and_tokens_and_can_be_changed"),
+    ("tool-takes-an-older-store", "programs/tool/recovery.c", "if (highest > own->revision)",
+     "if (false)", "cluster/test_cluster_recovery.py::Recovery::test_new_addresses_lose_nothing"),
+    ("tool-replaces-a-cluster-with-a-quorum", "programs/tool/recovery.c",
+     "must_be_off || may_have_quorum(answer)", "must_be_off",
+     "cluster/test_cluster_recovery.py::Recovery::test_new_addresses_lose_nothing"),
+    ("tool-ignores-a-silent-machine", "programs/tool/recovery.c", "has_unknown = true;", "",
+     "cluster/test_cluster_recovery.py::Recovery::test_a_loss_is_announced_and_no_data_deleted"),
+    ("tool-trusts-an-old-list", "programs/tool/recovery.c",
+     "if (!is_in_old_cluster(recovery, ret_answer))", "if (true)",
+     "cluster/test_cluster_recovery.py::Recovery::test_a_member_that_only_others_know_counts"),
+    ("tool-deletes-the-data-of-etcd", "cluster/members/folder.c", "status = folder_put_data_aside(",
+     "status = folder_discard_data(",
+     "cluster/test_cluster_recovery.py::Recovery::test_a_loss_is_announced_and_no_data_deleted"),
+    ("joiner-votes-before-it-has-the-store", "cluster/members/join.c", "return voters % 2 == 1;",
+     "return false;",
+     "cluster/test_joining.py::Joins::test_a_failure_at_any_step_costs_the_first_machine_no_write"),
+    ("joiner-votes-at-once-as-the-fourth", "cluster/members/join.c", "return voters % 2 == 1;",
+     "return voters == 1;",
+     "cluster/test_joining.py::Joins::test_a_slow_learner_stays_and_the_next_one_waits"),
+    ("joiner-counts-for-puts", "cluster/proposer.c",
+     "record.synced_version = record.headroom_version = 0;", "record.synced_version = 0;",
+     "cluster/test_joining.py::Joins::test_a_failure_at_any_step_costs_the_first_machine_no_write"),
+    ("joiner-counts-for-trimming", "cluster/proposer.c",
+     "record.synced_version = record.headroom_version = 0;", "record.headroom_version = 0;",
+     "cluster/test_joining.py::Joins::test_a_failure_at_any_step_costs_the_first_machine_no_write"),
+    ("joiner-ignores-the-size-of-the-store", "cluster/members/join.c",
+     "source, store == STORE_EMPTY)", "source, false)",
+     "cluster/test_joining.py::Joins::test_a_machine_checks_its_disks_first"),
+    ("joiner-does-not-say-that-it-waits", "cluster/members/join.c",
+     "wait_for(members, waits_for_learner,", "wait_for(members, waits_for_change,",
+     "cluster/test_joining.py::Joins::test_a_slow_learner_stays_and_the_next_one_waits"),
+    ("joiner-is-dead-if-slow", "cluster/members/etcd_maintenance.c",
+     "probe_is_alive(members, learner)", "false",
+     "cluster/test_joining.py::Joins::test_a_slow_learner_stays_and_the_next_one_waits"),
+    ("joiner-replaces-its-successor", "cluster/members/join.c",
+     "!may_rejoin || find_namesake(members, list) != NULL", "!may_rejoin",
+     "cluster/test_joining.py::Successors::test_a_replaced_learner_does_not_replace_its_successor"),
+    ("joiner-claims-the-name-of-its-successor", "cluster/proposer.c",
+     "!await_membership(proposer) || ", "", "cluster/test_joining.py::Successors"),
+    ("etcd-without-a-vote-is-ready", "cluster/health.c", "serves && members_has_vote(members)",
+     "serves",
+     "cluster/test_supervision.py::Damage::"
+     "test_data_stays_if_it_is_intact_or_the_others_have_no_quorum"),
+    ("etcd-is-replaced-for-a-port-in-use", "cluster/members/child.c", "return CHILD_CANNOT_RUN;",
+     "return CHILD_DAMAGED;",
+     "cluster/test_supervision.py::Damage::"
+     "test_data_stays_if_it_is_intact_or_the_others_have_no_quorum"),
+    ("etcd-loses-its-data-without-a-quorum", "cluster/members/join.c",
+     "        explain_missing_list(members);",
+     "if (members->damaged_exits > 3) forget_member(members); explain_missing_list(members);",
+     "cluster/test_supervision.py::Damage::"
+     "test_data_stays_if_it_is_intact_or_the_others_have_no_quorum"),
+    ("etcd-starts-its-old-id-without-a-wal", "cluster/members/folder.c",
+     "entry != NULL || errno != 0;", "true;",
+     "cluster/test_supervision.py::Damage::test_a_damaged_member_is_replaced_under_a_new_id"),
+    ("etcd-does-not-return-after-its-removal", "cluster/members/join.c",
+     "members->membership.is_replacing = true;", "",
+     "cluster/test_supervision.py::Damage::test_a_damaged_member_is_replaced_under_a_new_id"),
+    ("etcd-is-restarted-at-the-cost-of-the-quorum", "cluster/members/watchdog.c",
+     "return 2 * others > view->voters;", "return true;",
+     "cluster/test_supervision.py::Restarts::"
+     "test_a_hung_member_is_restarted_and_a_needed_one_is_not"),
+    ("etcd-is-restarted-on-all-machines-at-once", "cluster/members/watchdog.c", "if (goes_first)",
+     "if (false)",
+     "cluster/test_supervision.py::Restarts::test_deaf_members_are_restarted_one_at_a_time"),
+    ("etcd-stays-deaf", "cluster/members/watchdog.c", "probe_is_deaf(members, &members->local)",
+     "false",
+     "cluster/test_supervision.py::Restarts::test_deaf_members_are_restarted_one_at_a_time"),
+    ("etcd-is-restarted-without-back-off", "cluster/members/watchdog.c", "watchdog->doublings + 1",
+     "0",
+     "cluster/test_supervision.py::Restarts::"
+     "test_long_warnings_are_readable_and_restarts_back_off"),
+    ("etcd-is-logged-as-raw-json", "cluster/members/child.c", "line[0] == '{'", "false",
+     "cluster/test_supervision.py::Restarts::"
+     "test_long_warnings_are_readable_and_restarts_back_off"),
+    ("etcd-that-is-full-counts-as-no-cluster", "cluster/members/join.c",
+     " && is_cluster_new(members, &hosts)", "", "cluster/test_supervision.py::FullDisks"),
+    ("secret-of-a-container-may-be-writable", "os/secret_file.c", "(info->st_mode & S_IWOTH) == 0",
+     "true", "install/test_containers.py::Containers::test_one_server_with_compose"),
     ("takeover-keeps-what-an-attempt-left", "cluster/shards/mover.c",
      "status = delete_keys(mover, buf_slice(&copier->last_key));", "status = VARVE_OK;",
      "cluster/test_moves.py::Moves"),
@@ -615,10 +694,10 @@ def run(command, cwd, **extra):
 
 
 def compile_entry(build, source):
-    """The build's own command for a source of a static library, or of varve."""
+    """The build's own command for a source of a static library, of varve or of varve-tool."""
     for entry in json.loads((build / "compile_commands.json").read_text()):
         file = (pathlib.Path(entry["directory"]) / entry["file"]).resolve()
-        if file == source.resolve() and re.search(r"libvarve-|/varve\.p/", entry["output"]):
+        if file == source.resolve() and re.search(r"libvarve-|/varve(-tool)?\.p/", entry["output"]):
             return entry
     raise SystemExit(f"{source}: the build does not compile it")
 
@@ -679,19 +758,22 @@ def mutant_program(build, source_root, bug, program, folder):
 
 
 def is_caught(build, source_root, bug, test):
-    """A test in C is linked with the bug. A test in Python runs a varved or varve that has it."""
+    """A test in C is linked with the bug. A test in Python runs a varved or varve that has it, or
+    varve-tool if the bug's name begins with "tool-"."""
     with tempfile.TemporaryDirectory(prefix="varve-bug-") as temporary:
         folder = pathlib.Path(temporary)
         is_python = ".py" in test
         name = "varve" if bug[1].startswith(("programs/cli/", "client/")) else "varved"
+        name = "varve-tool" if bug[0].startswith("tool-") else name
         program = "src/programs/" + name if is_python else "tests/" + test
         command = [str(mutant_program(build, source_root, bug, program, folder))]
         environment = dict(os.environ, CK_FORK="no", TMPDIR=temporary)
         if is_python:
             environment |= {"VARVED": str(build / "src/programs/varved"),
-                            "VARVE": str(build / "src/programs/varve"), name.upper(): command[0],
+                            "VARVE": str(build / "src/programs/varve"),
                             "VARVE_TOOL": str(build / "src/programs/varve-tool"),
-                            "FAULTS": str(build / "tests/support/c/faults.so")}
+                            "FAULTS": str(build / "tests/support/c/faults.so"),
+                            name.upper().replace("-", "_"): command[0]}
             command = ["sh", source_root / "tests/tools/pytest.sh", "--exitfirst",
                        source_root / "tests" / test]
         # The tests must catch the bugs without these variables.

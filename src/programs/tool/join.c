@@ -193,7 +193,7 @@ static enum varve_status check_without_unit(struct job *job)
 {
     struct stat folder;
     if (!config_is_node(&job->machine.config))
-        return REFUSE(job, "these settings are not those of a node; see cluster.md");
+        return REFUSE(job, "these settings are not those of a node; see containers.md");
     if (GIVEN(job, NAME) || GIVEN(job, ADDRESS) || GIVEN(job, CLUSTER) || GIVEN(job, SECRET_FILE))
         return REFUSE(job, "without systemd, change node_name, peer_url, cluster and the secret in "
                            "varved's own settings");

@@ -223,7 +223,7 @@ enum varve_status machine_stop(const struct machine *machine, struct varve_error
     folder_close(&folder);
     if (status == VARVE_LOCKED)
         return FAIL(ret_error, status, NULL,
-                    "varved is running; stop it first, as cluster.md shows");
+                    "varved is running; stop it first, as containers.md shows");
     return status;
 }
 

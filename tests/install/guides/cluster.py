@@ -107,6 +107,35 @@ DAMAGE = r'''
 on d 'systemctl stop varved && truncate -s 3 /var/lib/varve/manifest-* && systemctl start varved'
 varve --url https://d.example:7070 health 2>&1 | grep -q 'has closed its store'
 '''
+# The machines are shut down one after the other, and return under other names.
+MOVE = r'''
+start_writer moving
+on a systemctl stop varved
+stop_writer
+varve --url https://b.example:7070 --timeout 1m put last x && echo last >>acknowledged
+on d systemctl stop varved
+on b systemctl stop varved
+cp /etc/hosts hosts
+sed 's/[abd]\.example/gone/' hosts >moved
+for name in a b d; do on $name 'cat >/etc/hosts' <moved; done
+for name in a b d; do on $name systemctl start varved; done
+for name in a b d; do
+    until on $name 'varve-tool cluster ca >/run/ca &&
+        VARVE_CLIENT_TOKEN=$(varve-tool cluster token) varve --url https://localhost:7070 \
+            --cacert /run/ca health' 2>&1 | grep -q 'no quorum'; do sleep 0.5; done
+done
+refused a 'may be lost' 'init --again'
+refused a 'b.new.example has a newer store' 'init --again --hosts b.new.example,d.new.example'
+'''
+# The rest of the page knows a under its first name.
+MOVE_BACK = r'''
+check_keys
+for name in a b d; do on $name 'cat >/etc/hosts' <hosts; done
+on a varve-tool cluster join --address a.example b.new.example
+export VARVE_URL=https://a.example:7070
+start_writer second
+stop_writer
+'''
 # The others have no quorum without f, so it must keep its vote while it replaces its store.
 NEEDED_VOTE = r'''
 on e systemctl stop varved
@@ -122,8 +151,8 @@ BEFORE = {
     'Reinstall a machine': (WIPE, ''),
     'Replace a damaged store': (DAMAGE, ''),
     'Back up, and restore': ('stop_writer; check_keys', ''),
-    'Recover from the loss of two machines': (
-        'start_writer second; stop_writer; varve --url https://a.example:7070 count', 'bd'),
+    'Move all machines to new addresses': (MOVE, ''),
+    'Recover from the loss of two machines': (MOVE_BACK, 'bd'),
     'Go back to one node': (NEEDED_VOTE, ''),
 }
 
@@ -157,7 +186,7 @@ class Machine:
         self.name, self.dir, self.system, self.process = name, work / name, system, None
         self.dir.mkdir()
         address = f'{NETWORK}.{MACHINES.index(name) + 2}'
-        sh(f'''echo {address} {name}.example {name} >>/etc/hosts
+        sh(f'''echo {address} {name}.example {name} {name}.new.example >>/etc/hosts
             ip netns add {name}
             ip link add {name}0 master hub up type veth peer name eth0 netns {name}
             ip -n {name} address add {address}/24 dev eth0

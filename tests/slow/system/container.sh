@@ -89,7 +89,7 @@ inside varve-tool drill /backups/monday || fail "the drill"
 stop_container
 inside varve-tool verify /data/store || fail "varve-tool verify"
 
-# The store becomes a cluster of one node, by "Run it in containers" in cluster.md.
+# The store becomes a cluster of one node, as in containers.md.
 (umask 077 && inside varve-tool cluster secret >"$volumes/data/secret") &&
     chown 7070 "$volumes/data/secret" &&
     inside varve-tool cluster ca /data/secret >"$volumes/data/ca.pem" &&

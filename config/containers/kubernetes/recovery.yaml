@@ -1,0 +1,42 @@
+# Runs `varve-tool cluster` with the settings and the volumes of a stopped node.
+# config/guides/containers.md shows how to fill in the pod and the action.
+apiVersion: v1
+kind: Pod
+metadata:
+  name: varve-recovery
+spec:
+  restartPolicy: Never
+  automountServiceAccountToken: false
+  enableServiceLinks: false
+  securityContext:
+    runAsNonRoot: true
+    fsGroup: 7070
+    fsGroupChangePolicy: OnRootMismatch
+    seccompProfile: {type: RuntimeDefault}
+  containers:
+    - name: varve-tool
+      image: varve
+      imagePullPolicy: IfNotPresent
+      command: [varve-tool, cluster]
+      args: [ACTION]
+      envFrom:
+        - configMapRef: {name: varve}
+      env:
+        - name: VARVE_NODE_NAME
+          value: POD
+        - name: VARVE_PEER_URL
+          value: https://$(VARVE_NODE_NAME).varve-nodes:7070
+      securityContext:
+        allowPrivilegeEscalation: false
+        capabilities: {drop: [ALL]}
+      volumeMounts:
+        - {name: data, mountPath: /data}
+        - {name: backups, mountPath: /backups}
+        - {name: secret, mountPath: /run/secrets/varve, readOnly: true}
+  volumes:
+    - name: data
+      persistentVolumeClaim: {claimName: data-POD}
+    - name: backups
+      persistentVolumeClaim: {claimName: backups-POD}
+    - name: secret
+      secret: {secretName: varve}

@@ -1,0 +1,298 @@
+"""Stands in for Docker Compose and Kubernetes, as far as config/guides/containers.md uses them.
+
+A container is a network, a mount and a process namespace, with a root that has only the programs of
+the build and their libraries. User, variables and entry point come from the Containerfile, and all
+else from the YAML files. Each start gets a new address. It needs root.
+"""
+
+import collections
+import contextlib
+import http.client
+import json
+import os
+import pathlib
+import re
+import shlex
+import shutil
+import signal
+import ssl
+import subprocess
+
+import yaml
+
+from cluster import COMMAND_TIMEOUT_S
+from cluster.commands import tool_path
+from cluster.isolation import Host
+from harness import SANITIZER_REPORT, TOP, require_program, until, varved_path
+from programs import varve_path
+
+HOST_USER = 1000  # owns the secret's file, as the user who runs Compose does
+
+# `mounts` has (path on the host, path in the container, "ro" or "rw").
+Spec = collections.namedtuple("Spec", "env mounts command")
+Running = collections.namedtuple("Running", "spec host process")
+
+
+def instruction(name):
+    """The arguments of all such instructions in the last stage of the Containerfile."""
+    stage = (TOP / "config/packaging/Containerfile").read_text().rpartition("\nFROM ")[2]
+    return " ".join(re.findall(r"^%s (.*)" % name, stage, re.M))
+
+
+class Engine:
+    """Runs containers in `folder`. The calling thread must have become a router."""
+
+    def __init__(self, folder, undo):
+        self.dir, self.root, self.undo = folder, folder / "image", undo
+        self.running, self.host_count = {}, 0  # the former by host name
+        self.entrypoint = json.loads(instruction("ENTRYPOINT"))
+        self.user = [int(number) for number in instruction("USER").split(":")]
+
+        for name in ("usr/bin", "proc", "dev", "etc"):
+            (self.root / name).mkdir(parents=True)
+        programs = {"varved": varved_path(), "varve": varve_path(), "varve-tool": tool_path(),
+                    "etcd": require_program("etcd")}
+        for name, path in programs.items():
+            shutil.copy(path, self.root / "usr/bin" / name)
+        listed = subprocess.run(["ldd", *programs.values()], capture_output=True, text=True,
+                                check=False).stdout  # etcd may be a static program
+        subprocess.run(["cp", "-L", "--parents", "-t", self.root,
+                        *set(re.findall(r"(/\S+) \(0x", listed))], check=True)
+
+    def volume(self, name, owner, mode):
+        path = self.dir / "volumes" / name
+        if not path.exists():
+            path.mkdir(parents=True)
+            os.chown(path, *owner)
+            path.chmod(mode)
+        return path
+
+    def _new_host(self):
+        self.host_count += 1
+        return self.undo.enter_context(contextlib.closing(Host(self.host_count)))
+
+    def _publish_names(self):
+        """As in both systems, the name of a stopped container does not resolve."""
+        lines = ["%s %s\n" % (one.host.address, name) for name, one in self.running.items()]
+        (self.dir / "hosts").write_text("127.0.0.1 localhost\n" + "".join(lines))
+        (self.dir / "hosts").replace(self.root / "etc/hosts")
+
+    def _command(self, spec, host):
+        steps = [["mount", "-t", "proc", "proc", "%s/proc" % self.root],
+                 ["mount", "--rbind", "/dev", "%s/dev" % self.root]]
+        for source, target, mode in spec.mounts:
+            point = self.root / target.lstrip("/")
+            (point if source.is_dir() else point.parent).mkdir(parents=True, exist_ok=True)
+            point.touch()
+            steps.append(["mount", "-o", "bind," + mode, str(source), str(point)])
+
+        variables = [*instruction("ENV").split(), *map("=".join, spec.env.items())]
+        steps.append(["exec", "env", "-i", *variables, shutil.which("unshare"),
+                      "--root=%s" % self.root, "--setuid=%d" % self.user[0],
+                      "--setgid=%d" % self.user[1], *spec.command])
+        return [*host.launcher, "unshare", "--mount", "--pid", "--fork", "sh", "-ec",
+                "\n".join(map(shlex.join, steps))]
+
+    def run(self, spec, host=None):
+        """Runs a container to its end, and returns the subprocess.CompletedProcess."""
+        return subprocess.run(self._command(spec, host or self._new_host()), capture_output=True,
+                              stdin=subprocess.DEVNULL, text=True, timeout=COMMAND_TIMEOUT_S,
+                              check=False)
+
+    def execute(self, name, command):
+        running = self.running[name]
+        return self.run(running.spec._replace(command=command), running.host)
+
+    def start(self, name, spec):
+        """Does nothing if it runs."""
+        if name in self.running:
+            return
+        host = self._new_host()
+        with open(self.dir / (name + ".log"), "ab") as log:
+            process = subprocess.Popen(self._command(spec, host), stdin=subprocess.DEVNULL,
+                                       stdout=log, stderr=log, start_new_session=True)
+        self.undo.callback(self._end, process, signal.SIGKILL)
+        self.running[name] = Running(spec, host, process)
+        self._publish_names()
+
+    @staticmethod
+    def _end(process, number, timeout_s=None):
+        """unshare ignores SIGTERM, and passes on the status of its child."""
+        if process.poll() is None:
+            os.killpg(process.pid, number)
+        return process.wait(timeout_s)
+
+    def stop(self, name, grace_s):
+        status = self._end(self.running.pop(name).process, signal.SIGTERM, grace_s)
+        assert status == 0 and not SANITIZER_REPORT.search(self.logs()), self.logs()
+        self._publish_names()
+
+    def until(self, holds):
+        """No container may exit meanwhile."""
+        def check():
+            assert all(one.process.poll() is None for one in self.running.values()), self.logs()
+            return holds()
+
+        return until(check, self.logs)
+
+    def logs(self):
+        return "\n".join("%s:\n%s" % (path.name, path.read_text()[-3000:])
+                         for path in self.dir.glob("*.log"))
+
+
+class Compose:
+    def __init__(self, engine, folder):
+        self.engine, self.dir = engine, folder
+        self.file = yaml.safe_load((folder / "compose.yaml").read_text())
+        self.services = self.file["services"]
+
+    def spec(self, name, command=None):
+        service, mounts = self.services[name], []
+        for volume, target in (text.split(":") for text in service["volumes"]):
+            # A new volume gets the owner of the image's folder.
+            assert volume in self.file["volumes"] and target in instruction("VOLUME").split()
+            mounts.append((self.engine.volume(volume, self.engine.user, 0o755), target, "rw"))
+        for secret in service["secrets"]:
+            path = self.dir / self.file["secrets"][secret]["file"]
+            os.chown(path, HOST_USER, HOST_USER)
+            mounts.append((path, "/run/secrets/" + secret, "ro"))
+        return Spec(service["environment"], mounts,
+                    command or self.engine.entrypoint + service.get("command", []))
+
+    def is_healthy(self, name):
+        form, *command = self.services[name]["healthcheck"]["test"]
+        assert form == "CMD", "any other form needs a shell"
+        return self.engine.execute(name, command).returncode == 0
+
+    def perform(self, words):
+        """Returns the CompletedProcess if the command runs a program, and otherwise None."""
+        names = [word for word in words if word in self.services] or list(self.services)
+        match words:
+            case ["docker", "compose", "up", "-d", *rest]:
+                for name in names:
+                    self.engine.start(name, self.spec(name))
+                if "--wait" in rest:
+                    self.engine.until(lambda: all(map(self.is_healthy, names)))
+            case ["docker", "compose", "stop", *_]:
+                for name in reversed(names):
+                    self.engine.stop(name, int(self.services[name]["stop_grace_period"][:-1]))
+            case (["docker", "compose", "exec", "-T", name, *command] |
+                  ["docker", "compose", "exec", name, *command]):
+                return self.engine.execute(name, command)
+            case ["docker", "compose", "run", "--rm", "--entrypoint", program, name, *arguments]:
+                return self.engine.run(self.spec(name, [program, *arguments]))
+            case _:
+                raise AssertionError("unknown command: %s" % words)
+        return None
+
+
+class Kubernetes:
+    def __init__(self, engine, folder):
+        self.engine, self.dir = engine, folder
+        self.objects = {}   # by (kind, name)
+        self.pods = {}      # those of a StatefulSet; name: (host name, the pod's spec)
+        self.finished = {}  # other pods; name: CompletedProcess
+
+    def create_secret(self, name, key, path):
+        """The kubelet links each key into a hidden folder. Files are root's, with the mode 0644."""
+        folder = self.engine.volume("secret-" + name, (0, 0), 0o755)
+        (folder / "..1").mkdir()
+        os.chmod(shutil.copyfile(path, folder / "..1" / key), 0o644)
+        (folder / "..data").symlink_to("..1")
+        (folder / key).symlink_to("..data/" + key)
+
+    def variables(self, name, container):
+        env = {}
+        for source in container["envFrom"]:
+            env |= self.objects["ConfigMap", source["configMapRef"]["name"]]["data"]
+        for one in container["env"]:
+            is_name = one.get("valueFrom") == {"fieldRef": {"fieldPath": "metadata.name"}}
+            env[one["name"]] = name if is_name else re.sub(
+                r"\$\((\w+)\)", lambda found: env[found[1]], one["value"])
+        return env
+
+    def spec(self, name, pod, claims=()):
+        sources = {claim: "%s-%s" % (claim, name) for claim in claims}
+        for one in pod["volumes"]:
+            sources[one["name"]] = ("secret-" + one["secret"]["secretName"] if "secret" in one
+                                    else one["persistentVolumeClaim"]["claimName"])
+
+        # A new volume belongs to root, and only fsGroup lets the pod write to it.
+        container, = pod["containers"]
+        owner = (0, pod["securityContext"].get("fsGroup", 0))
+        mounts = [(self.engine.volume(sources[one["name"]], owner, 0o2775), one["mountPath"],
+                   "ro" if one.get("readOnly") else "rw") for one in container["volumeMounts"]]
+        return Spec(self.variables(name, container), mounts,
+                    container.get("command", self.engine.entrypoint) + container.get("args", []))
+
+    def start_pods(self, name):
+        """Starts all missing ones at once and publishes their names, as the file must ask for."""
+        wanted = self.objects["StatefulSet", name]["spec"]
+        service = self.objects["Service", wanted["serviceName"]]["spec"]
+        assert wanted["podManagementPolicy"] == "Parallel"
+        assert service["clusterIP"] == "None" and service["publishNotReadyAddresses"]
+
+        pod = wanted["template"]["spec"]
+        claims = [claim["metadata"]["name"] for claim in wanted["volumeClaimTemplates"]]
+        for pod_name in ("%s-%d" % (name, number) for number in range(wanted["replicas"])):
+            host_name = "%s.%s" % (pod_name, wanted["serviceName"])
+            self.pods[pod_name] = host_name, pod
+            self.engine.start(host_name, self.spec(pod_name, pod, claims))
+        self.await_probes("livenessProbe")
+
+    def passes(self, name, probe):
+        """The kubelet asks the pod's address, has no token, and checks no certificate."""
+        host_name, pod = self.pods[name]
+        get = pod["containers"][0][probe]["httpGet"]
+        assert get["scheme"] == "HTTPS"
+        conn = http.client.HTTPSConnection(self.engine.running[host_name].host.address, get["port"],
+                                           context=ssl._create_unverified_context())
+        with contextlib.closing(conn), contextlib.suppress(OSError):
+            conn.request("GET", get["path"])
+            return conn.getresponse().status == 200
+        return False
+
+    def await_probes(self, probe):
+        self.engine.until(lambda: all(self.passes(name, probe) for name in self.pods))
+
+    def delete_pod(self, name):
+        if self.finished.pop(name, None) is None:
+            host_name, pod = self.pods.pop(name)
+            self.engine.stop(host_name, pod["terminationGracePeriodSeconds"])
+
+    def apply(self, path):
+        for one in yaml.safe_load_all(path.read_text()):
+            name = one["metadata"]["name"]
+            self.objects[one["kind"], name] = one
+            if one["kind"] == "StatefulSet":
+                self.start_pods(name)
+            elif one["kind"] == "Pod":
+                self.finished[name] = self.engine.run(self.spec(name, one["spec"]))
+                assert self.finished[name].returncode == 0, self.finished[name].stderr
+
+    def perform(self, words):
+        """Like Compose.perform."""
+        match words[1:]:
+            case ["create", "secret", "generic", name, source]:
+                key, path = source.removeprefix("--from-file=").split("=")
+                self.create_secret(name, key, self.dir / path)
+            case ["apply", "-f", path]:
+                self.apply(self.dir / path)
+            case ["exec", name, "--", *command]:
+                return self.engine.execute(self.pods[name][0], command)
+            case ["logs", "-f", name]:
+                return self.finished[name]
+            case ["rollout", "status", _]:
+                self.await_probes("readinessProbe")
+            case ["rollout", "restart", target]:
+                for name in sorted(self.pods, reverse=True):
+                    self.delete_pod(name)
+                    self.start_pods(target.removeprefix("statefulset/"))
+                    self.await_probes("readinessProbe")
+            case ["delete", "statefulset", name, "--cascade=orphan"]:
+                del self.objects["StatefulSet", name]
+            case ["delete", "pod", name]:
+                self.delete_pod(name)
+            case _:
+                raise AssertionError("unknown command: %s" % words)
+        return None
