@@ -32,7 +32,7 @@ static const char *why_not_ready_locked(struct cluster *cluster, enum cluster_st
         return "this node waits for etcd and its cluster; its server log says which is missing";
     if (state == CLUSTER_FETCHING && cluster->mu.transfer_lacks_space)
         return "this node cannot fetch the store of a peer, because a disk is too full; its server "
-               "log says which; make room there, or remove this node";
+               "log says which; make room there, or stop and remove this node";
     if (state == CLUSTER_FETCHING)
         return "this node fetches the store of a peer; wait, or see its server log if "
                "fetched_bytes does not grow; if no node has a store, restore a backup";

@@ -260,6 +260,30 @@ static void return_if_due(struct maintenance *maintenance)
     grpc_close(channel);
 }
 
+/* Removes the record of a node that has failed to join: it is silent, has never counted as having a
+ * store, and is no longer a member of etcd. It would be taken for a node that is down. */
+static enum varve_status forget_failed_joins(struct maintenance *maintenance)
+{
+    const struct cluster_options *options = &maintenance->cluster->options;
+    const struct log_nodes *nodes = &maintenance->nodes;
+    struct grpc_channel *channel = &maintenance->link.channel;
+    for (const struct log_node *node = nodes->at; node < nodes->at + nodes->count; node++) {
+        if (!options->runs_etcd || !node->is_silent || node->listed.synced_version > 0)
+            continue;
+
+        struct member_list list;
+        const uint64_t until_ms = monotonic_ms() + NODE_CALL_MS;
+        enum varve_status status = admin_list(channel, until_ms, &list);
+        if (status == VARVE_OK && member_list_find(&list, node->listed.member_id) == NULL)
+            status = log_forget(channel, node->listed.name, node->revision, until_ms);
+
+        /* After a conflict the node has returned, or another node has been faster. */
+        if (status != VARVE_OK && status != VARVE_CONFLICT)
+            return status;
+    }
+    return VARVE_OK;
+}
+
 static enum varve_status run_round(struct maintenance *maintenance)
 {
     struct grpc_channel *channel = &maintenance->link.channel;
@@ -279,6 +303,8 @@ static enum varve_status run_round(struct maintenance *maintenance)
     compare_hashes(maintenance->cluster);
     publish_nodes(maintenance);
     status = trim_if_due(maintenance);
+    if (status == VARVE_OK)
+        status = forget_failed_joins(maintenance);
     if (status == VARVE_OK)
         return_if_due(maintenance);
     return status;

@@ -590,6 +590,13 @@ static bool claim(struct proposer *proposer)
     return true;
 }
 
+/* True if the node has never voted, and has no store but the one that it has just fetched. */
+static bool may_join_anew(struct cluster *cluster)
+{
+    return members_is_newcomer(cluster->options.members) &&
+           (atomic_load(&cluster->db) == NULL || atomic_load(&cluster->transferred_bytes) > 0);
+}
+
 static void propose(struct proposer *proposer)
 {
     struct cluster *cluster = proposer->cluster;
@@ -599,6 +606,8 @@ static void propose(struct proposer *proposer)
         if (has_taken_effect(proposer, &fence) && fence.revision > proposer->fence) {
             proposer->fence = fence.revision;
             note_settled(proposer, fence.revision);
+        } else if (fence.revision == 0 && may_join_anew(cluster)) {
+            node_end(cluster, VARVE_HISTORY_GONE, "the others have given up this node's join");
         } else if (fence.revision == 0) {
             node_end(cluster, VARVE_INVALID, "the node %s has been removed from the cluster", name);
         } else if (!fence.is_new && fence.boot != cluster->boot &&

@@ -89,6 +89,18 @@ class Joins(MembersCase):
             b.node.wait_ready()
             a.node.until(lambda: voters(a.node) == ["n0", "n1"])
 
+    def test_a_dead_joiner_leaves_no_trace_and_can_return(self):
+        group = self.make_group(1, isolates=True, **SHORT).start()
+        a, b = group.machines[0], group.add_machine()
+        start_held(b)
+        a.node.until(lambda: len(view(a.node)["nodes"]) == 2)
+        with group.site.cut([(a, b), (b, a)]):
+            a.node.until(lambda: len(view(a.node)["nodes"]) == len(members(a.node)) == 1)
+
+        b.node.disk.free()
+        b.node.wait_ready()
+        put(b.node, "k")
+
     def test_a_machine_checks_its_disks_first(self):
         group = self.make_group(1, isolates=True).start()
         a, b = group.machines[0], group.add_machine()
