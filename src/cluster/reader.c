@@ -54,6 +54,15 @@ static bool is_near(struct cluster *cluster, const struct member_status *member,
     return member->leader_id == own_id && REMOTE_ROUND_TRIPS * round_trip_us / 1000 <= entry_ms;
 }
 
+/* During a rolling upgrade all nodes read alike. The argument does not depend on that. */
+static bool is_upgraded(struct cluster *cluster)
+{
+    mutex_lock(&cluster->mu.lock);
+    const bool has_old_node = log_nodes_find_0_1_0(&cluster->mu.nodes) != NULL;
+    mutex_unlock(&cluster->mu.lock);
+    return !has_old_node;
+}
+
 /* Returns whether reads may go through the connected member. The order of the calls matters: the
  * index comes before the revision, so that their difference cannot be too high, and both come
  * before what they vouch for. */
@@ -83,7 +92,8 @@ static bool find_follower(struct reader *reader)
 {
     struct cluster *cluster = reader->cluster;
     const size_t count = atomic_load(&cluster->member_count);
-    if (cluster_state(cluster) != CLUSTER_READY || count < 2 || count > VOTERS_MAX)
+    if (cluster_state(cluster) != CLUSTER_READY || count < 2 || count > VOTERS_MAX ||
+        !is_upgraded(cluster))
         return false;
 
     reader->link.member_index = atomic_load(&cluster->member_index);
@@ -143,7 +153,7 @@ static bool serve_reads(struct reader *reader)
 {
     struct cluster *cluster = reader->cluster;
     uint64_t version = 0;
-    enum varve_status status = read_version(reader, &version);
+    enum varve_status status = is_upgraded(cluster) ? read_version(reader, &version) : VARVE_END;
 
     /* The usual cause is harmless: a node has trimmed the log. */
     if (status == VARVE_CONFLICT)
