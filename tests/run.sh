@@ -46,14 +46,14 @@ budget_of() {
     clang) echo 180 ;;
     asan) echo 750 ;;
     tsan) echo 400 ;;
-    integration) echo 600 ;;
+    integration) echo 800 ;;
     install) echo 80 ;;
     readme) echo 120 ;;
     systemd) echo 250 ;;
     coverage) echo 900 ;;
     esac
 }
-all_s=2995 # the sum of the times of $parts
+all_s=3195 # the sum of the times of $parts
 all_limit_s=$((4 * all_s))
 long_s=$((24 * 3600))
 

@@ -46,11 +46,12 @@ def read_groups(directory):
     return groups
 
 
-def make_missing(directory, groups):
-    missing = {source for sources in groups.values() for source in sources
-               if not os.path.exists(os.path.join(directory, source))}
-    if missing:
-        subprocess.run(['ninja', '-C', directory, '--quiet', *sorted(missing)], check=True)
+def update_generated(directory, groups):
+    """Generated sources lie in the directory. Those of an earlier run may be out of date."""
+    generated = {source for sources in groups.values() for source in sources
+                 if not source.startswith(('../', '/'))}
+    if generated and os.path.exists(os.path.join(directory, 'build.ninja')):
+        subprocess.run(['ninja', '-C', directory, '--quiet', *sorted(generated)], check=True)
 
 
 def inner_command(directory, flags, source):
@@ -83,7 +84,7 @@ def main():
     directory = arguments.directory
 
     groups = read_groups(directory)
-    make_missing(directory, groups)
+    update_generated(directory, groups)
     if arguments.analyze:
         folder = os.path.realpath(arguments.analyze) + '/'
         groups = {flags: [source for source in sources
