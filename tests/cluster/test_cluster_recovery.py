@@ -78,6 +78,8 @@ class Recovery(MembersCase):
             for node in nodes:
                 if node is not newest:
                     node.stop()
+                    if node is first:  # a machine may have lost etcd's data too
+                        shutil.rmtree(node.machine.member.data_dir + "/member/wal")
                     node_tool(node, "join", "--yes", address(newest))
                     node.start()
                 self.assertEqual(writer.lost(node), set())

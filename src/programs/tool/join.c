@@ -736,6 +736,11 @@ static bool is_outsider(const struct job *job, const struct host_answer *answer)
 {
     const struct membership *membership = &job->membership;
     const struct cluster_member *own = member_list_find(&membership->list, membership->own_id);
+
+    /* Even without etcd's data, the saved list says which cluster the store belongs to. */
+    if (own == NULL && job->last_list.cluster_id != 0 &&
+        job->last_list.cluster_id != answer->cluster_id)
+        return true;
     if (own == NULL)
         return membership->must_create; /* it has left by `init --again` */
     return membership->list.cluster_id != answer->cluster_id ||

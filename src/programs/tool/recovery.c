@@ -146,12 +146,17 @@ enum varve_status recovery_check_quorum(const struct recovery *recovery, bool mu
 {
     for (size_t i = 0; i < recovery->hosts.count; i++) {
         const struct host_answer *answer = &recovery->answers[i];
-        if (is_in_old_cluster(recovery, answer) && (must_be_off || may_have_quorum(answer)))
-            return FAIL(ret_error, VARVE_INVALID,
-                        "the node %s is running, and the present cluster may still have a quorum; "
-                        "to replace that cluster, first stop all other nodes (`systemctl stop "
-                        "varved`, or their containers)",
-                        tree_text_at(answer->view, "node"));
+        if (!is_in_old_cluster(recovery, answer) || !(must_be_off || may_have_quorum(answer)))
+            continue;
+
+        /* A node that has just started has not yet found out that the others are gone. */
+        const bool is_certain = must_be_off || json_is_true(etcd_field(answer, "has_quorum"));
+        return FAIL(ret_error, VARVE_INVALID,
+                    "the node %s is running, and the present cluster may still have a quorum; %s",
+                    tree_text_at(answer->view, "node"),
+                    is_certain ? "to replace that cluster, first stop all other nodes (`systemctl "
+                                 "stop varved`, or their containers)"
+                               : "it has none now, so run this again in ten seconds");
     }
     return VARVE_OK;
 }
