@@ -3585,7 +3585,7 @@ components:
                 type: /errors/conflict
                 title: The resource already exists
                 status: 409
-                detail: 'shop: a token of this name exists; revoke it, or choose another name'
+                detail: 'shop: a token of this name exists; choose another name'
                 instance: urn:varve:request:5f0c3a90b7d1e2460001000000000007
                 code: conflict
     Gone:

@@ -85,11 +85,12 @@ static enum varve_status import_list(struct cli *cli, struct varve_client *clien
     if (buf_reserve(&client->body, bytes_max) != VARVE_OK)
         return request_no_memory(client);
 
-    FILE *file = path == NULL || strcmp(path, "-") == 0 ? stdin : fopen(path, "re");
+    const bool is_stdin = path == NULL || strcmp(path, "-") == 0;
+    FILE *file = is_stdin ? stdin : fopen(path, "re");
     if (file != NULL)
         client->body.size = fread(client->body.data, 1, bytes_max, file);
     const int error = file == NULL || ferror(file) ? errno : 0;
-    if (file != NULL && file != stdin)
+    if (file != NULL && !is_stdin)
         (void)fclose(file); /* it was only read */
     if (error != 0)
         return request_fail(client, VARVE_IO, "cannot read the list: %s", strerror(error));
@@ -113,7 +114,8 @@ static enum varve_status print_table(json_t *tokens)
         if (status == VARVE_OK)
             status = output_escaped(varve_slice_str(line));
         if (status == VARVE_OK)
-            status = output_escaped(prefix.size > 0 ? buf_slice(&prefix) : varve_slice_str("-"));
+            status = output_escaped(prefix.size > 0 ? buf_slice(&prefix)
+                                                    : varve_slice_str("(all keys)"));
         putchar('\n');
         buf_deinit(&prefix);
     }

@@ -54,6 +54,17 @@ uint64_t managed_list_version(struct varve_slice text)
     return strtoull(digits, NULL, 10);
 }
 
+bool managed_list_is_altered(struct varve_slice text)
+{
+    char head[HEAD_BYTES + 1] = "";
+    if (!slice_begins(text, varve_slice_str(TITLE)))
+        return false;
+    if (text.size < HEAD_BYTES)
+        return true;
+    make_head(text, head);
+    return memcmp(text.data, head, HEAD_BYTES) != 0;
+}
+
 enum varve_status managed_list_decode(struct varve_slice text, struct token_list **ret_list)
 {
     if (text.size > 0 && managed_list_version(text) == 0)

@@ -20,6 +20,10 @@ MUST_CHECK enum varve_status managed_list_encode(const struct token_list *list, 
 /* Returns 0 if the text is empty or damaged. */
 uint64_t managed_list_version(struct varve_slice text);
 
+/* True if the text begins like such a list, unlike a token file, but its checksum does not match.
+ */
+bool managed_list_is_altered(struct varve_slice text);
+
 /* VARVE_INVALID: the text is damaged. VARVE_NO_MEMORY. Caller frees with token_list_free. */
 MUST_CHECK enum varve_status managed_list_decode(struct varve_slice text,
                                                  struct token_list **ret_list);

@@ -255,6 +255,10 @@ static enum varve_status read_import(struct exchange *exchange, struct change_st
     if (text.size == 0 || text.data[text.size - 1] != '\n')
         return problem_set(problem, PROBLEM_INVALID_BODY,
                            "the list is empty or incomplete: it must end with a line feed");
+    if (managed_list_is_altered(text))
+        return problem_set(problem, PROBLEM_INVALID_BODY,
+                           "the export does not match its checksum; if you have edited it on "
+                           "purpose, delete its first line");
     return VARVE_OK;
 }
 

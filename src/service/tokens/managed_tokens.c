@@ -38,7 +38,12 @@ enum varve_status managed_tokens_open(struct service *service, struct varve_erro
 static void publish_locked(struct service *service, struct settings *settings)
 {
     const bool uses_list = settings->tokens != NULL && settings->managed != NULL;
-    if (settings->managed == NULL)
+
+    /* Until a node has read etcd's list it has only its mirror, which nobody needs to repair. */
+    if (settings->managed == NULL && settings->token_generation == 0)
+        logger_print(service->logger, VARVE_LOG_WARNING,
+                     "this node's copy of the tokens is damaged; it takes the cluster's list");
+    else if (settings->managed == NULL)
         logger_print(service->logger, VARVE_LOG_ERROR, MANAGED_DAMAGE_ADVICE);
     for (size_t i = 0; uses_list && i < token_list_count(settings->managed); i++) {
         const struct token *token = token_list_at(settings->managed, i);
@@ -172,11 +177,15 @@ static enum varve_status add_token(struct token_change *change, const struct tok
     if (status != VARVE_OK)
         return status;
 
+    /* Clients drop such a segment from a URL, so the token could not be revoked. */
+    if (strcmp(token->name, ".") == 0 || strcmp(token->name, "..") == 0)
+        return REFUSE(change, VARVE_CONFLICT, "a token cannot have the name %s", token->name);
+
     const char *wrong = token_list_has(all, token) ? NULL : token_list_add(all, token);
     if (wrong == NULL && !token_list_has(managed, token))
         wrong = token_list_add(managed, token);
     if (wrong != NULL && token_list_named(all, token->name) != NULL)
-        wrong = "a token of this name exists; revoke it, or choose another name";
+        wrong = "a token of this name exists; choose another name";
     return wrong == NULL ? VARVE_OK : REFUSE(change, VARVE_CONFLICT, "%s: %s", token->name, wrong);
 }
 

@@ -74,7 +74,7 @@ class Commands(Secured):
         self.assertRegex(token, r"\Avarve-[0-9a-f]{64}\Z")
         self.assertEqual([self.put(token, b"shop/a"), self.put(token), self.put("old-token")],
                          [200, 403, 200])
-        self.assertRegex(self.varve("token", "ls"), r"old +read,write +token_file +-\n"
+        self.assertRegex(self.varve("token", "ls"), r"old +read,write +token_file +\(all keys\)\n"
                          r"cluster-admin .* secret .*\n.*\nshop +read,write +managed +shop/\n")
         self.daemon.log_lines("audit: created the token shop: token=cluster-admin")
         self.assertNotIn(token, self.list.read_text() + self.daemon.log())
@@ -162,6 +162,9 @@ class Commands(Secured):
         self.assertEqual(len(text.splitlines()), 2)
         self.varve("token", "revoke", "odd")
 
+        for damaged in text.replace("prefix=a", "prefix=b"), text.splitlines(True)[0]:
+            self.assertIn("checksum", self.varve("token", "import", given=damaged, code=4))
+        self.varve("token", "create", "..", "--scopes=read", code=4)
         self.assertEqual(self.varve("token", "import", "--dry-run", given=text), "would add odd\n")
         self.assertEqual(self.varve("token", "import", given=text), "added odd\n")
         self.assertEqual(self.varve("token", "import", given=text), "")
