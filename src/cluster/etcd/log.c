@@ -352,7 +352,7 @@ enum varve_status log_propose(struct grpc_channel *channel, const struct log_pro
 
     /* If the record is still at the fence, the other comparison has failed. */
     if (status == VARVE_OK && !ret_fence->is_new && ret_fence->revision == proposal->fence)
-        status = VARVE_MOVED;
+        status = grpc_fail(channel, VARVE_MOVED, "the list of tokens has changed");
     grpc_message_free(record);
     grpc_message_free(response);
     return status;
