@@ -476,7 +476,7 @@ BUGS = [
     ("node-waits-away-its-timeout", "cluster/queue.c",
      " && 2 * wait_ms <= long_ms)", ")", "unit/cluster/test_cluster_queue"),
     ("node-forgets-its-addresses", "cluster/node.c",
-     "sockets.count == 0 ? resolve(", "true ? resolve(",
+     "target.sockets.count == 0 ? resolve(", "true ? resolve(",
      "cluster/test_replication.py::Health::test_a_node_reconnects_without_the_name_server"),
     ("node-far-behind-is-ready", "cluster/applier.c",
      "applied_sent_ms, record->sent_ms);", "applied_sent_ms, applier->progress_ms);",
