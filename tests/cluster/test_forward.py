@@ -402,7 +402,10 @@ class Failures(Store):
                 with contextlib.suppress(OSError):
                     answer = self.a.request("PUT", "/raw/" + key_of("c"), bytes(size))
                     outcomes.append(answer.json()["code"])
-                is_over.wait(0.1)
+
+                # Each request costs a TLS handshake. Without this pause, those would take all the
+                # time of a node under a sanitizer.
+                is_over.wait(2)
 
         def has_seen_both_refusals():
             for group, size in itertools.product("ab", (10, 1 << 20)):

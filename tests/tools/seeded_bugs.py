@@ -396,7 +396,7 @@ BUGS = [
      "server/http/test_tls.py::Starting::"
      "test_the_connections_of_an_inherited_socket_are_spread_over_the_loops"),
     ("upload-is-blamed-for-a-slow-server", "service/net/connection.c",
-     "unread_bytes(connection) < BACKLOG_BYTES", "true", "unit/service/test_service_connection"),
+     "connection->has_backlog && unread > 0", "false", "unit/service/test_service_connection"),
     ("token-takes-all", "service/core/quota.c",
      "others + amount <= free_for_locked(pool, reservation);", "others > 0;",
      "unit/service/test_service_quota"),

@@ -40,6 +40,8 @@ void connection_enter(struct connection *connection, enum connection_phase phase
     connection->phase = phase;
     connection->since_ms = now_ms;
     connection->body_bytes = 0;
+    connection->has_backlog = false;
+    connection->excused_ms = 0;
     connection->response_bytes = 0;
     connection->is_scan = false;
     connection->is_extended = false;
@@ -227,14 +229,22 @@ static enum connection_action check_body(struct connection *connection,
                                          const struct service_config *config, uint64_t age_ms,
                                          bool is_awaited)
 {
-    const uint64_t bytes = connection->body_bytes;
-    const bool is_slow =
-        is_too_slow(age_ms, config->header_timeout_ms, bytes, config->body_min_rate) ||
-        (is_awaited && is_too_slow(age_ms, SHORTAGE_GRACE_MS, bytes, config->response_min_rate));
+    /*
+     * While much of the body waits in the socket, the server is the slow one, and the time does not
+     * count against the client. That lasts until the socket is empty, because TCP may let the
+     * client send again only then.
+     */
+    const uint64_t unread = unread_bytes(connection);
+    connection->has_backlog = unread >= BACKLOG_BYTES || (connection->has_backlog && unread > 0);
+    if (connection->has_backlog)
+        connection->excused_ms = age_ms;
 
-    /* While much of the body waits in the socket, the server is the slow one. */
-    if (age_ms > config->request_timeout_ms ||
-        (is_slow && unread_bytes(connection) < BACKLOG_BYTES))
+    const uint64_t bytes = connection->body_bytes;
+    const uint64_t taken_ms = left_of(age_ms, connection->excused_ms);
+    const bool is_slow =
+        is_too_slow(taken_ms, config->header_timeout_ms, bytes, config->body_min_rate) ||
+        (is_awaited && is_too_slow(taken_ms, SHORTAGE_GRACE_MS, bytes, config->response_min_rate));
+    if (age_ms > config->request_timeout_ms || is_slow)
         return request_overdue_if(connection, true);
     if (!read_tcp_state(connection, age_ms).peer_ended || connection_has_unread(connection))
         return CONNECTION_STAYS;

@@ -60,6 +60,8 @@ struct connection {
     bool is_scan;        /* WORK: it is cancelled as soon as the client closes its sending side */
     bool is_extended;    /* NEW, IDLE, HEADER, BODY: the deadline was already extended once */
     uint64_t body_bytes; /* BODY: bytes received so far */
+    bool has_backlog;    /* BODY: the server is behind with reading the body */
+    uint64_t excused_ms; /* BODY: the age of the phase when that was last so */
     uint64_t response_bytes; /* RESPONSE: body size; STREAM: bytes produced so far */
     bool is_charged;         /* RESPONSE: the response is charged to the service's memory budget */
     uint64_t acked_before;   /* RESPONSE, if charged: bytes written before this response */

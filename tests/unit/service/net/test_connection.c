@@ -72,8 +72,14 @@ TEST(an_upload_is_not_cut_off_for_what_the_server_has_not_read)
     for (uint64_t at_ms = 1000; at_ms < 5000; at_ms += 1000)
         ck_assert_int_eq(connection_check(&connection, &limits, at_ms, &none), CONNECTION_STAYS);
 
-    ck_assert_int_eq(recv(fds[0], bytes, sizeof bytes, MSG_WAITALL), sizeof bytes);
-    ck_assert_int_eq(connection_check(&connection, &limits, 5000, &none), CONNECTION_OVERDUE);
+    /* TCP may keep the client waiting until the last byte has been read. */
+    ck_assert_int_eq(recv(fds[0], bytes, sizeof bytes - 1, MSG_WAITALL), sizeof bytes - 1);
+    for (uint64_t at_ms = 5000; at_ms <= 8000; at_ms += 1000)
+        ck_assert_int_eq(connection_check(&connection, &limits, at_ms, &none), CONNECTION_STAYS);
+
+    ck_assert_int_eq(read(fds[0], bytes, 1), 1);
+    ck_assert_int_eq(connection_check(&connection, &limits, 8000, &none), CONNECTION_STAYS);
+    ck_assert_int_eq(connection_check(&connection, &limits, 9000, &none), CONNECTION_OVERDUE);
     close(fds[0]);
     close(fds[1]);
 }
