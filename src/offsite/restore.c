@@ -485,9 +485,8 @@ static enum varve_status bases_try(const struct restore_request *request, const 
         log_write(&request->log, VARVE_LOG_WARNING, "a base cannot be used: %s: %s",
                   ret_error->path, ret_error->text);
     }
-    return bucket_fail(
-        request->catalog->bucket, NULL, VARVE_CORRUPT, ret_error,
-        "no restore is possible up to then: each base that is old enough is damaged");
+    return bucket_fail(request->catalog->bucket, NULL, VARVE_CORRUPT, ret_error,
+                       "no restore is possible: each base that it could begin with is damaged");
 }
 
 enum varve_status restore_from_bucket(const struct restore_request *request, const char *store_path,

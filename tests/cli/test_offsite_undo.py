@@ -1,6 +1,7 @@
 """varve backup undo, with a token for only the prefix user/."""
 
 import concurrent.futures
+import datetime
 import json
 import os
 import pty
@@ -120,6 +121,19 @@ class OneNode(UndoCase):
 
     def test_beside_a_writer(self):
         self.check_beside_a_writer()
+
+    def test_a_good_write_that_the_bucket_lacks_is_not_overwritten(self):
+        self.put(["user/a", "user/b"], b"old")
+        self.back_up()
+        self.put(["user/a"], b"good")
+        moment = datetime.datetime.now(datetime.timezone.utc)
+        harness.until(lambda: time.time() > moment.timestamp() + 0.01)
+        self.put(["user/b"], b"bad")
+
+        until = moment.isoformat(timespec="milliseconds").replace("+00:00", "Z")
+        self.undo("user/", "--until", until, "--overwrite", "--yes")
+        self.assertEqual(self.content(),
+                         {"user/a": (b64(b"good"), None), "user/b": (b64(b"old"), None)})
 
     def test_changed_keys_need_overwrite_and_expired_ones_are_skipped(self):
         self.put(["user/gone", "user/changed", "user/same", "user/touched"], b"good")

@@ -35,6 +35,8 @@ struct undo {
     struct cli *cli;
     struct varve_client_range range;
     char moment[UTC_TEXT_BYTES]; /* an absolute form of --until */
+    uint64_t restored_ms;        /* the time of the temporary store's last commit */
+    uint64_t until_ms;           /* 0 if --until is a revision */
     struct progress progress;
 
     struct varve_iterator *old;   /* over the prefix in the temporary store */
@@ -103,11 +105,19 @@ static bool has_changed(const struct varve_iterator *old, const struct varve_cli
            max_u64(old_ms, new_ms) - min_u64(old_ms, new_ms) > EXPIRY_SLACK_MS;
 }
 
+/* Returns whether the value was written before --until, but has not reached the bucket. Then it is
+ * the value that the user asks for, and the server has its only copy. */
+static bool is_unsent(const struct undo *undo, const struct varve_client_item *item)
+{
+    const uint64_t written_ms = item->attributes.modified_at_ms;
+    return written_ms > undo->restored_ms && written_ms <= undo->until_ms;
+}
+
 static enum varve_status item_compare(void *context, const struct varve_client_item *item)
 {
     struct undo *undo = context;
     if (old_advance(undo, &item->key)) {
-        if (has_changed(undo->old, item))
+        if (has_changed(undo->old, item) && !is_unsent(undo, item))
             difference_note(undo, CHANGED, item->key, item->revision);
         undo->old_status = varve_iterator_next(undo->old);
     } else {
@@ -308,10 +318,13 @@ static enum cli_exit moment_restore(struct undo *undo, const char *address, cons
     if (status != VARVE_OK)
         return status == VARVE_END ? CLI_USAGE : cli_fail_error(&error);
 
-    if (restore.request.until_ms != RESTORE_NO_LIMIT)
-        (void)utc_format(restore.request.until_ms, undo->moment);
-    else
+    undo->restored_ms = restore.result.time_ms;
+    if (restore.request.until_ms != RESTORE_NO_LIMIT) {
+        undo->until_ms = restore.request.until_ms;
+        (void)utc_format(undo->until_ms, undo->moment);
+    } else {
         snprintf(undo->moment, sizeof undo->moment, "%" PRIu64, restore.request.until_revision);
+    }
     fprintf(stderr, "For the same moment in a second run, use --until %s\n", undo->moment);
     fprintf(stderr, "Keys compared with revision %" PRIu64 " of %s:\n", restore.result.revision,
             utc_format(restore.result.time_ms, time));
