@@ -8,11 +8,15 @@ import struct
 import threading
 import time
 
+from harness import SharedTlsSocket
+
 
 class LossyProxy:
     def __init__(self, port, tls=None):
         """Clients speak plain HTTP to it. `tls` is the ssl.SSLContext for a server with TLS."""
         self.tls = tls
+        if tls:  # each direction has its own thread
+            tls.sslsocket_class = SharedTlsSocket
         self.port, self.mark, self.count, self.lost = port, b"", 0, 0
         self.loses_all, self.streams = False, []
         self.bytes_per_second = None
