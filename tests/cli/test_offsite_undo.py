@@ -142,14 +142,16 @@ class OneNode(UndoCase):
         expiry = time.time() + 1.5
         self.back_up()
         self.ask("DELETE", "/kv/user/gone")
+        harness.until(lambda: time.time() > expiry)
+        self.assertEqual(self.undo("user/", "--until=1ms", "--yes")["written"], 1)
+        self.assertEqual(self.content(), good)
+        moment = re.search(r"--until (\S+Z)", self.said())[1]
+
         self.put(["user/changed"], b"bad")
         self.put(["user/touched"], b"good", ttl_ms=10 ** 9)
-        harness.until(lambda: time.time() > expiry)
-
         bad = self.content()
-        self.assertEqual(self.undo("user/", "--until=1ms", "--yes")["written"], 1)
-        self.assertEqual(self.content(), good | bad)
-        moment = re.search(r"--until (\S+Z)", self.said())[1]
+        self.undo("user/", "--until", moment, "--yes")
+        self.assertEqual(self.content(), bad)
         for written in (2, 0):
             result = self.undo("user/", "--until", moment, "--yes", "--overwrite")
             self.assertEqual((result["until"], result["written"]), (moment, written))
