@@ -8,6 +8,7 @@ their own variables are set.
 import os
 import pathlib
 import random
+import signal
 
 import pytest
 
@@ -24,6 +25,10 @@ PROGRAMS = {
 
 
 def pytest_configure():
+    # A script's background job ignores SIGINT, and so would the programs that tests interrupt.
+    if signal.getsignal(signal.SIGINT) == signal.SIG_IGN:
+        signal.signal(signal.SIGINT, signal.default_int_handler)
+
     built = harness.TOP.glob("build*/src/programs/varved")
     varved = os.environ.get("VARVED") or max(built, key=os.path.getmtime, default=None)
     if varved is None:
