@@ -13,7 +13,7 @@
 # load      writes LOAD_MIB (1,024) while it watches etcd, and lets an emptied node fetch them.
 #
 # The nodes have default settings; ENTRY_BYTES sets etcd_entry_bytes. Prints Markdown tables.
-# Takes six minutes.
+# Takes nine minutes.
 title="cluster"
 . "$(dirname "$0")/../support/script.sh"
 . "$root/config/packaging/dependencies.sh"
