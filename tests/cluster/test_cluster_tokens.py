@@ -2,6 +2,7 @@
 
 import concurrent.futures
 import contextlib
+import json
 import os
 import pathlib
 import re
@@ -21,13 +22,25 @@ from tokens import digest, showing, write_private
 REFUSED, UNKNOWN = 4, 6  # exit statuses of varve
 
 
+def grant(target, *args, given=""):
+    """Runs `varve token`, and returns its response when all nodes have the new list. On a busy
+    machine a node may not confirm it in time. Such a node takes the list with its next write."""
+    response = json.loads(varve(target, "--json", "token", *args, given=given))
+    late = [name.rpartition("/")[2] for name in response["unconfirmed"]]
+    for node in target.site.nodes:
+        if node.machine.name in late:
+            for key in "ab":  # with shards, one of them is its own
+                put(node, node.token, key)
+    return response
+
+
 def create(target, name):
-    return varve(target, "token", "create", name, "--scopes=read,write").strip()
+    return grant(target, "create", name, "--scopes=read,write")["token"]
 
 
 def add(target, *names):
     """Adds tokens whose texts are their names, with one change."""
-    varve(target, "token", "import", given="".join(
+    grant(target, "import", given="".join(
         "%s read,write,admin %s\n" % (name, digest(name)) for name in names))
 
 

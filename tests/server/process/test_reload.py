@@ -13,8 +13,8 @@ import time
 
 import pytest
 
-from harness import (RAW, Connection, Daemon, ProcessCase, ProtocolError, client_context, free_port,
-                     make_certificate, make_request, socket_path)
+from harness import (DEFAULTS, RAW, Connection, Daemon, ProcessCase, ProtocolError, client_context,
+                     free_port, make_certificate, make_request, socket_path)
 from resp import ReplyError, Resp
 from tokens import TOKENS, bearer, digest, token_lines, write_private
 
@@ -39,7 +39,7 @@ END = re.compile(r"reload: done|reload failed, and nothing was changed")
 class ReloadCase(ProcessCase):
     """The daemon has a configuration file."""
 
-    env = {"VARVE_DRAIN_DELAY_MS": None, "VARVE_HTTP_THREADS": None}  # the file decides
+    env = dict.fromkeys(DEFAULTS)  # the file decides
     settings = {}
 
     def setUp(self):
