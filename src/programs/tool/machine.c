@@ -173,14 +173,16 @@ static enum varve_status write_drop_in(const struct machine *machine,
     const struct host *own = &settings->own;
     const bool is_node = settings->cluster[0] != '\0';
 
-    /* The secret's setting has its old name, so that a node can go back to 0.1.0. */
+    /* The secret's setting has its old name, so that a node can go back to 0.1.0. Its folder is
+     * written out, because systemd knows %d only from version 251 on. */
     enum varve_status status = buf_append_format(
         out,
         DROP_IN_TITLE "%s"
                       "[Unit]\nWants=network-online.target\nAfter=network-online.target\n\n"
                       "[Service]\nIPAddressAllow=any\n"
                       "LoadCredential=" UNIT_CREDENTIAL ":%s\n"
-                      "Environment=VARVE_CLUSTER_SECRET_FILE=%%d/" UNIT_CREDENTIAL "\n"
+                      "Environment=VARVE_CLUSTER_SECRET_FILE=/run/credentials/" UNIT
+                      "/" UNIT_CREDENTIAL "\n"
                       "Environment=VARVE_PEER_URL=https://%s:%u\n",
         !is_node || machine->is_secured ? SECURED_LINE : "", machine->secret_path, own->name,
         own->port);

@@ -23,7 +23,7 @@ def read_unit(name):
                  *glob.glob(f'/etc/systemd/system/{name}.service.d/*.conf')):
         for line in pathlib.Path(path).read_text(encoding='utf-8').splitlines():
             key, _, value = line.partition('=')
-            unit[key].append(value.replace('%S', '/var/lib').replace('%d', f'/run/{name}'))
+            unit[key].append(value.replace('%S', '/var/lib'))
     return unit
 
 
@@ -50,9 +50,9 @@ def start(name):
         os.makedirs(f'/var/lib/private/{folder}', 0o700, exist_ok=True)
         if not os.path.islink(f'/var/lib/{folder}'):
             os.symlink(f'private/{folder}', f'/var/lib/{folder}')
-    os.makedirs(f'/run/{name}', exist_ok=True)
+    os.makedirs(f'/run/credentials/{name}.service', exist_ok=True)
     for credential, source in (text.split(':') for text in unit['LoadCredential']):
-        shutil.copy(source, f'/run/{name}/{credential}')
+        shutil.copy(source, f'/run/credentials/{name}.service/{credential}')
     program, *arguments = unit['ExecStart'][0].split()
     notices = socket.socket(socket.AF_UNIX, socket.SOCK_DGRAM)
     notices.bind(f'\0{name}')
