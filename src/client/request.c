@@ -16,6 +16,7 @@
 #include "base/minmax.h"
 #include "base/slice.h"
 #include "base/utf8.h"
+#include "os/locate.h"
 #include "os/loopback.h"
 #include "os/pipe_guard.h"
 #include "os/process.h"
@@ -369,8 +370,13 @@ static struct curl_slist *make_headers(struct varve_client *client, const struct
     return list;
 }
 
-bool tls_trust_only(CURL *curl, const char *ca_file)
+bool tls_set_trust(CURL *curl, const char *ca_file)
 {
+    if (ca_file == NULL) {
+        const char *system_cas = locate_system_cas();
+        return system_cas == NULL || curl_easy_setopt(curl, CURLOPT_CAINFO, system_cas) == CURLE_OK;
+    }
+
     /* Besides the file, libcurl searches a directory of CAs, by default the system's. Some of its
      * TLS libraries have no such directory. */
     const CURLcode cleared = curl_easy_setopt(curl, CURLOPT_CAPATH, (char *)NULL);
@@ -385,7 +391,7 @@ static bool set_options(struct attempt *attempt, struct curl_slist *headers, uin
     struct request *request = attempt->request;
     CURL *curl = client->curl;
     curl_easy_reset(curl); /* keeps the connection open */
-    if (client->ca_file != NULL && !tls_trust_only(curl, client->ca_file))
+    if (!tls_set_trust(curl, client->ca_file))
         return false;
 
     /* nodes_add admits only http:// and https://, and no redirect is followed. */

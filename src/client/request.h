@@ -30,9 +30,9 @@ struct nodes {
  * that is encrypted, if it stays on this machine, or if the user has set `insecure`. */
 bool url_may_carry_secret(const char *url, bool insecure);
 
-/* Makes `curl` trust the CAs in the PEM file `ca_file`, and none of the system's. Returns false if
- * libcurl refuses that; the handle must not be used then. */
-MUST_CHECK bool tls_trust_only(CURL *curl, const char *ca_file);
+/* Makes `curl` trust the CAs in the PEM file `ca_file`, and no others. NULL stands for the system's
+ * CAs. Returns false if libcurl refuses that; the handle must not be used then. */
+MUST_CHECK bool tls_set_trust(CURL *curl, const char *ca_file);
 
 /* Adds the URLs in `text`, which commas separate, for requests of `client`. Every URL that a client
  * uses passes through here. VARVE_INVALID: one is malformed, or must not get the client's token.

@@ -18,6 +18,7 @@
 #include "base/coding.h"
 #include "base/minmax.h"
 #include "base/slice.h"
+#include "os/locate.h"
 #include "os/sync.h"
 
 #define PREFIX_BYTES 5u /* a flag for compression, and the length in big-endian */
@@ -263,9 +264,11 @@ static enum varve_status load_credentials(const struct grpc_tls_files *files,
             return error_set(ret_error, VARVE_INVALID, paths[i], STATUS_NO_OFFSET,
                              "cannot read it: %s", strerror(errno));
     }
-    int count = files->ca[0] == '\0' ? gnutls_certificate_set_x509_system_trust(*ret_credentials)
-                                     : gnutls_certificate_set_x509_trust_file(
-                                           *ret_credentials, files->ca, GNUTLS_X509_FMT_PEM);
+
+    const char *ca = files->ca[0] != '\0' ? files->ca : locate_system_cas();
+    int count = ca == NULL ? gnutls_certificate_set_x509_system_trust(*ret_credentials)
+                           : gnutls_certificate_set_x509_trust_file(*ret_credentials, ca,
+                                                                    GNUTLS_X509_FMT_PEM);
     if (count <= 0)
         return error_set(ret_error, VARVE_INVALID, files->ca, STATUS_NO_OFFSET,
                          "found no certificate of a CA");

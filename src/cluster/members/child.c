@@ -6,7 +6,6 @@
 
 #include <errno.h>
 #include <fcntl.h>
-#include <libgen.h>
 #include <signal.h>
 #include <stdio.h>
 #include <stdlib.h>
@@ -17,9 +16,10 @@
 
 #include "base/minmax.h"
 #include "base/slice.h"
+#include "os/locate.h"
 #include "os/sync.h"
 
-#define BUNDLED_PROGRAM "/../libexec/varved/etcd" /* from the folder of varved */
+#define BUNDLED_PROGRAM "../libexec/varved/etcd" /* from the folder of varved */
 #define PATH_DEFAULT "/usr/local/bin:/usr/bin"
 #define VARIABLES_MAX 40u
 #define QUOTA_FACTOR 16u /* of keep_bytes; four times as much as at which puts are refused */
@@ -34,12 +34,8 @@
 
 enum varve_status child_find_program(char ret_path[PATH_MAX], struct varve_error *ret_error)
 {
-    char own[PATH_MAX - sizeof BUNDLED_PROGRAM] = "";
-    if (readlink("/proc/self/exe", own, sizeof own - 1) > 0) {
-        snprintf(ret_path, PATH_MAX, "%s" BUNDLED_PROGRAM, dirname(own));
-        if (access(ret_path, X_OK) == 0)
-            return VARVE_OK;
-    }
+    if (locate_sibling_program(BUNDLED_PROGRAM, ret_path))
+        return VARVE_OK;
 
     const char *path = getenv("PATH");
     struct varve_slice rest = varve_slice_str(path != NULL ? path : PATH_DEFAULT);
@@ -50,7 +46,7 @@ enum varve_status child_find_program(char ret_path[PATH_MAX], struct varve_error
     }
     return error_set(ret_error, VARVE_INVALID, NULL, STATUS_NO_OFFSET,
                      "a cluster needs the program etcd, 3.4.23 or later, and PATH has none; "
-                     "install varve's package, which includes it, or put it into PATH");
+                     "install varve's package or archive, which have it, or put it into PATH");
 }
 
 /* Settings */

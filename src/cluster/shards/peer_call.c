@@ -342,7 +342,7 @@ static bool set_options(struct peer_call *call, const struct peer_request *reque
         curl_easy_setopt(curl, CURLOPT_NOBODY, 1L);
 
     return curl_easy_setopt(curl, CURLOPT_PROXY, "") == CURLE_OK &&
-           (options->ca_file[0] == '\0' || tls_trust_only(curl, options->ca_file)) &&
+           tls_set_trust(curl, options->ca_file[0] != '\0' ? options->ca_file : NULL) &&
            set_target(curl, request) && set_fields(call, request->fields);
 }
 

@@ -11,6 +11,7 @@
 #include <varve/db.h>
 
 #include "base/escape.h"
+#include "os/locate.h"
 #include "os/sync.h"
 #include "programs/cli/command.h"
 #include "programs/cli/output.h"
@@ -396,14 +397,10 @@ const struct command command_top = {
 static enum cli_exit serve(struct cli *cli, int count, char **arguments)
 {
     char path[PATH_MAX];
-    ssize_t size = readlink("/proc/self/exe", path, sizeof path - sizeof PROGRAM);
-    char *slash = size > 0 ? memrchr(path, '/', (size_t)size) : NULL;
     arguments[0] = PROGRAM; /* replaces "serve" */
     (void)cli, (void)count;
-    if (slash != NULL) {
-        memcpy(slash + 1, PROGRAM, sizeof PROGRAM);
+    if (locate_sibling_program(PROGRAM, path))
         execv(path, arguments);
-    }
     execvp(PROGRAM, arguments);
     return cli_fail(CLI_OTHER, "cannot start " PROGRAM ": %s", strerror(errno));
 }

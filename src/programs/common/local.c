@@ -18,6 +18,7 @@
 
 #define FILE_BYTES_MAX (64u << 10)
 #define ARGUMENTS_MAX 256
+#define LOADER_ARGUMENTS 5 /* see config/packaging/launcher.c */
 
 struct local {
     struct service_config config;
@@ -47,9 +48,15 @@ static enum varve_status load_from_container(struct local *local, struct varve_e
         at += strlen(word) + 1;
     }
 
+    /* In the portable archive, the dynamic loader and its options come before the program. */
+    const int first = count > LOADER_ARGUMENTS && strcmp(arguments[1], "--library-path") == 0
+                          ? LOADER_ARGUMENTS
+                          : 0;
+
     enum config_action action = CONFIG_RUN;
     const enum varve_status status =
-        count > 0 ? config_load(&local->config, count, arguments, environ, &action, ret_error)
+        count > 0 ? config_load(&local->config, count - first, arguments + first, environ, &action,
+                                ret_error)
                   : VARVE_END;
     buf_deinit(&text);
     return status;
