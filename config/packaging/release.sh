@@ -1,14 +1,15 @@
 #!/bin/sh
 # Makes the files of a release from the commit that is checked out: the source archive, the Debian
-# packages, which are built from that archive, and SHA256SUMS.
+# packages and the portable archive, which are built from those sources, and SHA256SUMS.
 #
 #   config/packaging/release.sh [--source] [FOLDER]
 #
-# They are put into FOLDER, by default ./release. --source leaves out the packages. The packages are
-# for the system that this runs on, and what is missing to build them is installed. To add those of
-# another release of Debian or another architecture, run it there with the same FOLDER.
+# They are put into FOLDER, by default ./release. --source builds nothing. The packages are for the
+# system that this runs on, and what is missing to build them is installed. To add those of another
+# release of Debian or another architecture, run it there with the same FOLDER. Of an architecture's
+# portable archives, the last one stays.
 #
-# The same commit always gives the same archive, so anybody can check a published one.
+# The same commit always gives the same source archive, so anybody can check a published one.
 set -eu
 top=$(cd "$(dirname "$0")/../.." && pwd)
 
@@ -52,6 +53,7 @@ fi
 if "$has_packages"; then
     tar -C "$work" -xf "$archive"
     sh "$work/$name/config/packaging/package.sh" "$work/files"
+    sh "$work/$name/config/packaging/archive.sh" "$work/files"
 fi
 
 mkdir -p "$folder"
