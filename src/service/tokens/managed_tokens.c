@@ -217,11 +217,11 @@ static enum varve_status remove_token(struct token_change *change, struct token_
     if (twin == NULL && token != NULL)
         twin = token_list_alias(fixed, token);
     if (twin != NULL)
-        return REFUSE(
-            change, VARVE_CONFLICT, "%s %s", twin->name,
-            twin->source == TOKEN_FROM_SECRET
-                ? "follows from the secret, so only a new secret revokes it"
-                : "is in token_file; delete its line on every machine, and reload varved");
+        return REFUSE(change, VARVE_CONFLICT, "%s %s%s", twin->name,
+                      twin->source == TOKEN_FROM_SECRET
+                          ? "follows from the secret, so only a new secret revokes it"
+                          : "is in token_file; delete its line on every machine, and reload varved",
+                      token != NULL ? "; it is a managed token too, so then revoke it again" : "");
 
     if (token == NULL)
         return may_be_done ? VARVE_OK

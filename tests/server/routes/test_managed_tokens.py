@@ -11,17 +11,10 @@ import pytest
 
 from cluster import cluster_tool, new_secret, write_secret
 from harness import (Daemon, client_context, free_port, make_certificate, make_request, percent,
-                     require, run_varved, varved_path)
+                     require_namespaces, run_varved, varved_path)
 from programs import run_varve, tool, varve_path
 from resp import Resp
 from tokens import digest, showing, write_private
-
-
-def require_namespaces(*kinds):
-    """Returns the prefix of a command that gets namespaces of its own."""
-    launcher = ["unshare", "--map-root-user", *kinds]
-    require(subprocess.run([*launcher, "true"], check=False).returncode == 0, "user namespaces")
-    return launcher
 
 
 class Secured(unittest.TestCase):
@@ -198,6 +191,10 @@ class Commands(Secured):
         self.list.mkdir()
         self.assertIn("cannot write", self.varve("token", "revoke", "app", code=7))
         self.assertEqual(self.put(token), 200)
+
+    def test_a_token_in_both_places_is_said_to_need_both_steps(self):
+        self.varve("token", "import", given=(self.dir / "file").read_text())
+        self.assertIn("revoke it again", self.varve("token", "revoke", "old", code=4))
 
     def test_no_folder_is_created_beside_a_volume(self):
         self.daemon.stop()

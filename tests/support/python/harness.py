@@ -135,6 +135,13 @@ def not_under_tsan(why):
     return unittest.skipIf("TSAN_OPTIONS" in os.environ, why)
 
 
+def require_namespaces(*kinds):
+    """Returns the prefix of a command that gets namespaces of its own."""
+    launcher = ["unshare", "--map-root-user", *kinds]
+    require(subprocess.run([*launcher, "true"], check=False).returncode == 0, "user namespaces")
+    return launcher
+
+
 def clean_env(extra=None):
     """The environment without settings of varve and of the clients' allocator, so that only the
     settings of a test apply."""
