@@ -565,13 +565,14 @@ class Outcomes(harness.Case):
                 self.assertIn(process.wait(TIMEOUT_S), (-signal.SIGPIPE, 141))
                 self.assertEqual(process.stderr.read(), b"")
 
-    def on_terminal(self, *args, typed=b""):
+    def on_terminal(self, *args, typed=b"", launcher=()):
         """Runs a command on a terminal. Returns its output and the exit code."""
         child, terminal = pty.fork()
         if child == 0:
             signal.alarm(TIMEOUT_S)
-            os.execve(varve_path(), ["varve", "--url", self.url(), *args],
-                      harness.clean_env({"TERM": "dumb", "HOME": "/nonexistent"}))
+            command = [*launcher, varve_path(), "--url", self.url(), *args]
+            os.execvpe(command[0], command,
+                       harness.clean_env({"TERM": "dumb", "HOME": "/nonexistent"}))
         shown = b""
         try:
             if typed:
@@ -586,6 +587,14 @@ class Outcomes(harness.Case):
     def test_shell_keeps_typed_letters_beyond_ascii(self):
         key = self.key("caf\u00e9")
         self.on_terminal("shell", typed=b"put %s \xc3\xa9\nQUIT\n" % key)
+        self.assertEqual(self.get(key), b"\xc3\xa9")
+
+    @pytest.mark.full_only
+    def test_shell_keeps_them_on_a_system_without_locales(self):
+        launcher = [*harness.require_namespaces("--mount"), "sh", "-c",
+                    'mount -t tmpfs none /usr/lib/locale && exec "$0" "$@"']
+        key = self.key("caf\u00e9")
+        self.on_terminal("shell", typed=b"put %s \xc3\xa9\nQUIT\n" % key, launcher=launcher)
         self.assertEqual(self.get(key), b"\xc3\xa9")
 
     def test_shell_completes_what_all_keys_share(self):

@@ -5,6 +5,7 @@
  */
 #include <errno.h>
 #include <histedit.h>
+#include <langinfo.h>
 #include <locale.h>
 #include <stdlib.h>
 #include <string.h>
@@ -280,15 +281,24 @@ static void run_typed_lines(struct shell *shell, EditLine *editor, History *line
     }
 }
 
+/* The input is taken to be UTF-8, like the output. In any other locale libedit would silently drop
+ * letters beyond ASCII, so that a command names another key or a shorter prefix. */
+static bool select_utf8_locale(void)
+{
+    if (setlocale(LC_CTYPE, "C.UTF-8") == NULL)
+        setlocale(LC_CTYPE, "");
+    if (strcmp(nl_langinfo(CODESET), "UTF-8") == 0)
+        return true;
+
+    (void)cli_fail(CLI_OK, "there is no UTF-8 locale, so no prompt or history; type a command");
+    return false;
+}
+
 static void read_terminal(struct shell *shell)
 {
     char path[4096] = "";
     const char *home = getenv("HOME");
     HistEvent event;
-    /* Select a UTF-8 locale, because libedit drops bytes that are invalid in the locale. The input
-     * is taken to be UTF-8, like the output. */
-    if (setlocale(LC_CTYPE, "C.UTF-8") == NULL)
-        setlocale(LC_CTYPE, "");
     History *history_lines = history_init();
     EditLine *editor = el_init("varve", stdin, stdout, stderr);
     if (history_lines == NULL || editor == NULL) {
@@ -343,7 +353,7 @@ static enum cli_exit run_shell(struct cli *cli, int count, char **operands)
     if (shell.tokens == NULL)
         return cli_fail(CLI_OTHER, "out of memory");
     cli->in_shell = true;
-    if (isatty(STDIN_FILENO) == 1 && output_is_terminal())
+    if (isatty(STDIN_FILENO) == 1 && output_is_terminal() && select_utf8_locale())
         read_terminal(&shell);
     else
         read_lines(&shell);
