@@ -87,7 +87,7 @@ shop() {
 shop put shop/2 Grace
 
 # It returns with a damaged table. To replace its store, varved executes itself again.
-for table in a/*.sst; do echo damage 1<>"$table"; done
+for table in a/*.sst; do printf '%040d' 0 1<>"$table"; done
 start a
 wait_for varve get shop/1
 grep 'starts again' a.log

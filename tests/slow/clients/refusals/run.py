@@ -189,7 +189,7 @@ CLIENTS = {
 def start_proxy(stack, name, varved_port):
     """Starts a proxy with the settings of the guide, and returns its port."""
     port = harness.free_port()
-    guide = (HERE.parents[2] / "config/guides/access.md").read_text(encoding="utf-8")
+    guide = (HERE.parents[3] / "config/guides/access.md").read_text(encoding="utf-8")
     settings = re.search(r"```%s\n(.*?)```" % name, guide, re.S)[1]
     settings = settings.replace(":7070", ":%d" % varved_port).replace(":8080", ":%d" % port)
     pathlib.Path(name + ".conf").write_text(NGINX % settings if name == "nginx" else settings)
@@ -235,7 +235,7 @@ def run_phase(state, routes, rounds):
 
 
 def covers_all_codes(results):
-    header = (HERE.parents[2] / "src/service/message/problem.h").read_text(encoding="utf-8")
+    header = (HERE.parents[3] / "src/service/message/problem.h").read_text(encoding="utf-8")
     codes = set(re.findall(r'\bX\(\w+,[\s\\]*"(\w+)"', header))
     seen = {code for code, result in results if result == "seen"}
     for (code, who), reason in EXEMPT.items():
