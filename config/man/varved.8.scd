@@ -28,13 +28,14 @@ is --log-level and VARVE_LOG_LEVEL, too. Options override the environment, which
 # FILES
 
 These are the paths of the Debian packages. An installation from the sources has _/usr/local/etc_
-and _/usr/local/share_ instead.
+and _/usr/local/share_ instead, and one from the archive has _/usr/local/share_.
 
 _/etc/varve/varved.conf_
-	The settings of the systemd service. *varved* reads a file only if *--config* names it.
+	The settings of the systemd service. *varved* reads a file only if *--config* or
+	*VARVE_CONFIG* names it.
 
-_/var/lib/varve_, _/var/lib/varve-backups_
-	The store and the backups of the systemd service.
+_/var/lib/varve_, _/var/lib/varve-backups_, _/var/lib/varve-tokens_
+	The store, the backups and the managed tokens of the systemd service.
 
 _/usr/share/doc/varve/config/_
 	The guides. Start with _operate.md_, or with _troubleshooting.md_ if something is failing.

@@ -53,7 +53,7 @@ backend.build_wheel(sys.argv[1])' "$tree/share/varve" >/dev/null)
 add_libraries() {
     ldd "$tree"/bin/* "$tree/libexec/varved/etcd" >"$work/ldd"
     sed -n 's|^[^/]*\(/.*\) (0x.*|\1|p' "$work/ldd" | sort -u >"$work/loaded"
-    gcc -print-file-name=libgcc_s.so.1 >>"$work/loaded" # glibc opens it for the trace of a crash
+    gcc -print-file-name=libgcc_s.so.1 >>"$work/loaded" # glibc opens it if a thread is cancelled
 
     mkdir -p "$libraries/loader"
     xargs cp --dereference --target-directory="$libraries" <"$work/loaded"
