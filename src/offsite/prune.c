@@ -10,7 +10,8 @@ struct pruner {
     const struct catalog *catalog;
     const struct history *history;
     uint64_t now_ms;
-    bool *is_named; /* for each object of the catalog: a base that stays names this file */
+    uint64_t bucket_now_ms; /* for the times at which objects were modified */
+    bool *is_named;         /* for each object of the catalog: a base that stays names this file */
     /* The base from which the oldest moment to keep is restored; NULL: all bases stay. */
     const struct object *anchor;
     size_t removed;
@@ -85,7 +86,7 @@ static bool is_obsolete(const struct pruner *pruner, const struct object *object
     case OBJECT_FILE:
     case OBJECT_TEMPORARY:
         return !pruner->is_named[object - pruner->catalog->objects] &&
-               left_of(pruner->now_ms, object->modified_ms) > PRUNE_GRACE_MS;
+               left_of(pruner->bucket_now_ms, object->modified_ms) > PRUNE_GRACE_MS;
     case OBJECT_FORK:
     case OBJECT_MARK:
         break;
@@ -122,6 +123,11 @@ enum varve_status prune(const struct catalog *catalog, const struct history *his
                             .is_named = calloc(catalog->count, sizeof(bool)),
                             .error = ret_error};
     enum varve_status status = pruner.is_named != NULL ? VARVE_OK : error_no_memory(ret_error);
+
+    /* The bucket has a clock of its own. If this machine's is ahead, running uploads look old. */
+    for (size_t i = 0; i < catalog->count; i++)
+        pruner.bucket_now_ms = max_u64(pruner.bucket_now_ms, catalog->objects[i].modified_ms);
+    pruner.bucket_now_ms = min_u64(pruner.bucket_now_ms, pruner.now_ms);
 
     /* Another history keeps all that it has: it may be the only copy of a lost store. */
     for (size_t i = 0; status == VARVE_OK && i < catalog->history_count; i++) {

@@ -572,6 +572,18 @@ class Clocks(ServerCase):
         sender = self.send([self.daemon])
         sender.until(lambda: "is complete" in sender.log())
 
+    def test_a_clock_ahead_of_the_buckets_prunes_no_running_upload(self):
+        self.send_base()
+        upload = self.folder / "tmp" / ("0" * 16)
+        upload.write_bytes(b"half")
+
+        switches = fault_switches(self.daemon.dir)
+        switches.set("clock_set", 365 * 86400)
+        self.env |= switches.env()
+        sender = self.send([self.daemon], "--every=1s")
+        sender.until(lambda: sender.log().count("is complete") >= 2)
+        self.assertTrue(upload.exists(), sender.log())
+
     def test_a_node_whose_clock_is_behind_makes_the_base(self):
         group = open_site(self).group("n", 2, **PATIENT)
         writer, self.daemon = map(self.adopt, group.nodes)
