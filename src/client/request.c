@@ -16,11 +16,10 @@
 #include "base/minmax.h"
 #include "base/slice.h"
 #include "base/utf8.h"
-#include "os/locate.h"
-#include "os/loopback.h"
 #include "os/pipe_guard.h"
 #include "os/process.h"
 #include "os/sync.h"
+#include "os/system.h"
 #include "json/base64.h"
 
 #define CONNECTIONS_MAX 64L                  /* that stay open: there is one for each group */
@@ -373,7 +372,7 @@ static struct curl_slist *make_headers(struct varve_client *client, const struct
 bool tls_set_trust(CURL *curl, const char *ca_file)
 {
     if (ca_file == NULL) {
-        const char *system_cas = locate_system_cas();
+        const char *system_cas = system_find_cas();
         return system_cas == NULL || curl_easy_setopt(curl, CURLOPT_CAINFO, system_cas) == CURLE_OK;
     }
 

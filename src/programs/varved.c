@@ -10,8 +10,8 @@
 
 #include "base/buf.h"
 #include "os/heap.h"
-#include "os/locate.h"
 #include "os/process.h"
+#include "os/system.h"
 #include "programs/common/commit.h"
 #include "programs/common/print_line.h"
 #include "service/config/config.h"
@@ -100,7 +100,7 @@ static int restart(int count, char **arguments)
         return refuse(&error);
     char path[PATH_MAX] = "";
     listener_hand_on();
-    if (locate_own_program(path))
+    if (system_find_own_program(path))
         execv(path, arguments);
     execv(OWN_PROGRAM, arguments);
     fprintf(stderr, "varved: cannot execute itself again: %s\n", strerror(errno));

@@ -70,7 +70,8 @@ SYSTEM_HEADERS = [
     (r'expat\.h', {'offsite'}),
     (r'curl/.*', {'client', 'cluster'}),
     (r'histedit\.h', {'programs'}),
-    (r'xxhash\.h|sys/auxv\.h', {'base'}),
+    (r'xxhash\.h', {'base'}),
+    (r'sys/auxv\.h', {'base', 'os'}),
     (r'sys/.*|linux/.*|netinet/.*|arpa/.*|net.*\.h|dirent\.h|fcntl\.h|unistd\.h|poll\.h|signal\.h|'
      r'sched\.h|time\.h|syslog\.h', {'os', 'offsite', 'cluster', 'service', 'programs'}),
 ]

@@ -18,8 +18,8 @@
 #include "base/coding.h"
 #include "base/minmax.h"
 #include "base/slice.h"
-#include "os/locate.h"
 #include "os/sync.h"
+#include "os/system.h"
 
 #define PREFIX_BYTES 5u /* a flag for compression, and the length in big-endian */
 /* libnghttp2 renews a window when half of it is consumed, so a message must fit the other half. */
@@ -265,7 +265,7 @@ static enum varve_status load_credentials(const struct grpc_tls_files *files,
                              "cannot read it: %s", strerror(errno));
     }
 
-    const char *ca = files->ca[0] != '\0' ? files->ca : locate_system_cas();
+    const char *ca = files->ca[0] != '\0' ? files->ca : system_find_cas();
     int count = ca == NULL ? gnutls_certificate_set_x509_system_trust(*ret_credentials)
                            : gnutls_certificate_set_x509_trust_file(*ret_credentials, ca,
                                                                     GNUTLS_X509_FMT_PEM);

@@ -16,8 +16,8 @@
 
 #include "base/minmax.h"
 #include "base/slice.h"
-#include "os/locate.h"
 #include "os/sync.h"
+#include "os/system.h"
 
 #define BUNDLED_PROGRAM "../libexec/varved/etcd" /* from the folder of varved */
 #define PATH_DEFAULT "/usr/local/bin:/usr/bin"
@@ -34,7 +34,7 @@
 
 enum varve_status child_find_program(char ret_path[PATH_MAX], struct varve_error *ret_error)
 {
-    if (locate_sibling_program(BUNDLED_PROGRAM, ret_path))
+    if (system_find_sibling(BUNDLED_PROGRAM, ret_path))
         return VARVE_OK;
 
     const char *path = getenv("PATH");

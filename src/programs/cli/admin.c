@@ -11,8 +11,8 @@
 #include <varve/db.h>
 
 #include "base/escape.h"
-#include "os/locate.h"
 #include "os/sync.h"
+#include "os/system.h"
 #include "programs/cli/command.h"
 #include "programs/cli/output.h"
 #include "programs/common/commit.h"
@@ -399,7 +399,7 @@ static enum cli_exit serve(struct cli *cli, int count, char **arguments)
     char path[PATH_MAX];
     arguments[0] = PROGRAM; /* replaces "serve" */
     (void)cli, (void)count;
-    if (locate_sibling_program(PROGRAM, path))
+    if (system_find_sibling(PROGRAM, path))
         execv(path, arguments);
     execvp(PROGRAM, arguments);
     return cli_fail(CLI_OTHER, "cannot start " PROGRAM ": %s", strerror(errno));

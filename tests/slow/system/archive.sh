@@ -20,19 +20,19 @@ fi
 
 # The shell is BusyBox, which is linked statically.
 bare=$work/root
-mkdir -p "$bare/bin" "$bare/dev" "$bare/etc" "$bare/home" "$bare/proc" "$bare/opt/my varve" &&
+mkdir -p "$bare/bin" "$bare/dev" "$bare/etc" "$bare/srv" "$bare/proc" "$bare/opt/my varve" &&
     extract_packages "$work/busybox" busybox-static &&
     cp "$(find "$work/busybox" -type f -name busybox -path '*/bin/*')" "$bare/bin/sh" &&
     mknod -m 666 "$bare/dev/null" c 1 3 &&
     tar -xf "$1" -C "$bare/opt/my varve" --strip-components=1 &&
-    cp "$root/tests/slow/system/archive_life.sh" "$bare/home/life.sh" &&
-    chown 7070 "$bare/home" "$bare/etc" || fail "cannot make the root"
+    cp "$root/tests/slow/system/archive_life.sh" "$bare/srv/life.sh" &&
+    chown 7070 "$bare/srv" "$bare/etc" || fail "cannot make the root"
 
 # The life ends as a varved with the process id 1, as in a container.
 timeout -s KILL 600 unshare --net --pid --kill-child --mount-proc="$bare/proc" \
     sh -ec 'ip link set lo up; exec env -i "$(command -v chroot)" "$@"' sh \
-    --userspec=7070:7070 "$bare" /bin/sh -ex /home/life.sh >"$work/life" 2>&1
-[ -e "$bare/home/lived" ] || fail "$(tail -n 15 "$bare"/home/*.log "$work/life")"
+    --userspec=7070:7070 "$bare" /bin/sh -ex /srv/life.sh >"$work/life" 2>&1
+[ -e "$bare/srv/lived" ] || fail "$(tail -n 15 "$bare"/srv/*.log "$work/life")"
 
 # The other release of Debian has other versions of all libraries.
 release=trixie

@@ -1,7 +1,7 @@
 # Run by archive.sh with `sh -ex`, in a root that has only a shell and the archive. It follows
-# "Run it without root" in config/guides/archive.md, and creates /home/lived at its end.
-cd /home
-export PATH="/opt/my varve/bin" TMPDIR=/home
+# "Run it without root" in config/guides/archive.md, and creates /srv/lived at its end.
+cd /srv
+export PATH="/opt/my varve/bin" TMPDIR=/srv
 umask 077
 
 wait_for() {

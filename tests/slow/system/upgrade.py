@@ -109,7 +109,8 @@ class Load:
         for name, process in self.processes.items():
             assert process.wait(60) == 0, name + " has failed"
             count = self.rounds(name)
-            written |= {f"{name}/{number}": number for number in range(1, count + 1)} | {name: count}
+            written |= {f"{name}/{number}": number for number in range(1, count + 1)}
+            written[name] = count
         return {key.encode(): b"%d" % number for key, number in written.items()}
 
 
