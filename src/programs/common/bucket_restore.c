@@ -99,7 +99,8 @@ static enum varve_status history_restore(struct bucket_restore *job, struct cata
     if (job->result.is_at_end && request.until_ms != RESTORE_NO_LIMIT)
         SAY(job,
             "warning: the bucket has no commit after %s; if there were any before "
-            "the time that you gave, they were not sent",
+            "the time that you gave, they were not sent. A running backup sends them within "
+            "its --interval, so then try again",
             utc_format(job->result.time_ms, time));
     return VARVE_OK;
 }

@@ -59,7 +59,7 @@ static enum varve_status ask_for_secret(struct job *job)
     char typed[4 * SECRET_TEXT_BYTES] = "";
     const char *text = typed;
     if (isatty(STDIN_FILENO))
-        text = getpass("The cluster's secret, which init has printed: ");
+        text = getpass("The cluster's secret (cluster.secret on any node): ");
     else if (fread(typed, 1, sizeof typed - 1, stdin) == 0)
         text = NULL;
 
@@ -94,22 +94,6 @@ static enum varve_status choose_secret(struct job *job, bool may_generate)
 
     job->has_new_secret = may_generate;
     return may_generate ? secret_generate(secret, &job->error) : ask_for_secret(job);
-}
-
-/* Writes the fully qualified name if the machine knows one. */
-static void find_host_name(char ret_name[HOST_NAME_BYTES])
-{
-    const struct addrinfo hints = {.ai_flags = AI_CANONNAME};
-    struct addrinfo *found = NULL;
-    if (gethostname(ret_name, HOST_NAME_BYTES) != 0)
-        ret_name[0] = '\0';
-    if (getaddrinfo(ret_name, NULL, &hints, &found) == 0) {
-        if (found->ai_canonname != NULL && strncmp(found->ai_canonname, "localhost", 9) != 0)
-            snprintf(ret_name, HOST_NAME_BYTES, "%s", found->ai_canonname);
-        freeaddrinfo(found);
-    }
-    for (char *at = ret_name; *at != '\0'; at++)
-        *at = (char)tolower((unsigned char)*at);
 }
 
 /* A flag comes first, then what the machine has been before, and then the default. */
@@ -167,7 +151,7 @@ static enum varve_status choose_names(struct job *job)
     const struct service_config *config = &job->machine.config;
     struct node_settings *settings = &job->settings;
     char host[HOST_NAME_BYTES], address[CLUSTER_URL_BYTES];
-    find_host_name(host);
+    machine_find_name(host);
     snprintf(address, sizeof address, "%s:%u", host, config->listen_port);
     host[strcspn(host, ".")] = '\0';
 
@@ -303,6 +287,21 @@ static long send_request(struct job *job, const struct host *host, const char *m
     return http_status;
 }
 
+/* Settings do not travel. A node that lacks the load balancer's name, for example, is ready, and
+ * yet fails every client that uses that name. */
+static void warn_of_differences(json_t *view)
+{
+    json_t *nodes = json_object_get(view, "nodes");
+    for (size_t i = 0; i < json_array_size(nodes); i++) {
+        json_t *node = json_array_get(nodes, i), *names = json_object_get(node, "differs_in");
+        for (size_t j = 0; json_is_string(json_array_get(names, j)); j++)
+            print_line(stderr,
+                       "varve-tool: warning: %s differs on the node %s; copy that setting, and "
+                       "restart varved",
+                       json_string_value(json_array_get(names, j)), tree_text_at(node, "name"));
+    }
+}
+
 /* VARVE_BUSY: not yet, and the error says what it waits for. VARVE_CORRUPT: its store has failed.
  */
 static enum varve_status check_ready(struct job *job, bool bootstrap)
@@ -324,6 +323,11 @@ static enum varve_status check_ready(struct job *job, bool bootstrap)
     else if (strcmp(state, "ready") != 0)
         status = error_set(&job->error, VARVE_BUSY, NULL, STATUS_NO_OFFSET, "%s",
                            problem[0] != '\0' ? problem : tree_text_at(answer.view, "reason"));
+    else if (json_array_size(json_object_get(answer.view, "nodes")) == 0)
+        status = error_set(&job->error, VARVE_BUSY, NULL, STATUS_NO_OFFSET,
+                           "the node has not read the list of nodes yet");
+    else
+        warn_of_differences(answer.view);
     json_decref(answer.view);
 
     if (status != VARVE_BUSY || !bootstrap || answer.cluster_id != 0)

@@ -1,10 +1,12 @@
 /* Secret and drop-in are read before they are replaced, so that a failure can put them back. */
 #include "programs/tool/machine.h"
 
+#include <ctype.h>
 #include <errno.h>
 #include <fcntl.h>
 #include <grp.h>
 #include <libgen.h>
+#include <netdb.h>
 #include <stdio.h>
 #include <stdlib.h>
 #include <sys/stat.h>
@@ -104,6 +106,21 @@ enum varve_status machine_read(struct machine *ret_machine, const char *config_p
     ret_machine->is_secured = slice_begins(buf_slice(&ret_machine->old_drop_in),
                                            varve_slice_str(DROP_IN_TITLE SECURED_LINE));
     return status;
+}
+
+void machine_find_name(char ret_name[HOST_NAME_BYTES])
+{
+    const struct addrinfo hints = {.ai_flags = AI_CANONNAME};
+    struct addrinfo *found = NULL;
+    if (gethostname(ret_name, HOST_NAME_BYTES) != 0)
+        ret_name[0] = '\0';
+    if (getaddrinfo(ret_name, NULL, &hints, &found) == 0) {
+        if (found->ai_canonname != NULL && strncmp(found->ai_canonname, "localhost", 9) != 0)
+            snprintf(ret_name, HOST_NAME_BYTES, "%s", found->ai_canonname);
+        freeaddrinfo(found);
+    }
+    for (char *at = ret_name; *at != '\0'; at++)
+        *at = (char)tolower((unsigned char)*at);
 }
 
 void machine_deinit(struct machine *machine)

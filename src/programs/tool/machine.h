@@ -29,6 +29,9 @@ MUST_CHECK enum varve_status machine_read(struct machine *ret_machine, const cha
                                           struct varve_error *ret_error);
 void machine_deinit(struct machine *machine);
 
+/* Writes the host name in lower case; the fully qualified one, if the machine knows that. */
+void machine_find_name(char ret_name[HOST_NAME_BYTES]);
+
 /* What makes the machine a node. With an empty `cluster` it is a secure single server, which needs
  * only `secret` and `own`. */
 struct node_settings {

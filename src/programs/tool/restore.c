@@ -57,7 +57,7 @@ static int restore_backup(struct restoration *job)
                               job->values[KEY_FILE].given || job->salvage;
     if (needs_bucket && access(job->source, F_OK) == 0)
         return tool_refuse(job->command, "--until, --history, --key-file and --salvage need a "
-                                         "bucket that varve backup to has written");
+                                         "bucket to which varve backup to has sent its first base");
 
     const enum varve_status status =
         above->given ? restore_above(job->source, job->store, above->number, &info, &error)

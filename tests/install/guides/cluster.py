@@ -95,6 +95,9 @@ refused a 'systemctl stop varved' 'init --again'
 refused a 'do not accept each other' 'init --again --secret-file /dev/stdin' wrong
 refused a 'needs --again' 'init --cluster other'
 refused b 'remove-node' leave
+on b 'cd /etc/varve && cp -p varved.conf before && echo "server_names = db.example" >>varved.conf'
+on b varve-tool cluster join a.example 2>&1 | grep 'server_names differs on the node a'
+on b mv /etc/varve/before /etc/varve/varved.conf
 on b varve-tool cluster join a.example
 '''
 WIPE = r'''

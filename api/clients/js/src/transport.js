@@ -380,7 +380,8 @@ function errorOfFetch(request, url, cause) {
   const { syscall, code, message } = Object(Object(cause).cause ?? cause);
   if (UNTRUSTED.test(code)) {
     return new RefusedError(
-      `The certificate of ${url} is not trusted; see NODE_EXTRA_CA_CERTS: ${message}`,
+      `The certificate of ${url} is not trusted; see NODE_EXTRA_CA_CERTS, and the server's ` +
+        `server_names: ${message}`,
       { cause, problem: { code: "untrusted_certificate" } },
     );
   }

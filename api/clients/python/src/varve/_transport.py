@@ -208,7 +208,8 @@ class Transport:
             reply = await self.network.send(attempt)
             document = _parse_body(reply)
         except Untrusted as error:
-            message = f"the certificate of {url} is not trusted; see VARVE_CACERT: {error}"
+            advice = "see VARVE_CACERT, and the server's server_names"
+            message = f"the certificate of {url} is not trusted; {advice}: {error}"
             raise Refused(message, problem={"code": "untrusted_certificate"}) from error
         except NotSent as error:
             raise Unavailable(f"{url}: {error}") from error
