@@ -21,12 +21,14 @@ import threading
 import time
 
 sys.dont_write_bytecode = True
+sys.path.append(str(pathlib.Path(__file__).resolve().parents[1] / "support/python"))
 
 import test_interface
 from buckets import Sender, url_of, utc
 from cluster import PATIENT, Site
 from harness import Daemon, b64, until, url64
-from test_released import DATA, export, run_program
+from test_released import DATA, export, guarded_daemon, key_options, run_program
+from tokens import digest, showing
 
 EXPIRES_AT = 4260211200  # in the year 2105
 SMALL_KEYS = 2100  # with 32 bits each in the filter, their table has a partition map
@@ -120,6 +122,27 @@ def freeze_server(folder, stack):
     return expected
 
 
+def freeze_secured(folder, stack):
+    """Writes a list of managed tokens, and an encrypted bucket with a base and changes."""
+    daemon = guarded_daemon()
+    stack.callback(daemon.remove)
+    daemon.args += ["--backup-dir", daemon.dir]
+    daemon.start()
+    ask(daemon, "POST", "/admin/token-list", "app write %s prefix=app/\n" % digest("app"),
+        showing("admin"))
+    shutil.copytree(daemon.data_dir + "-tokens", folder / "tokens")
+
+    bucket = pathlib.Path(daemon.dir, "bucket")
+    sender = Sender(url_of(daemon), bucket, key_options(daemon.dir),
+                    {"VARVE_CLIENT_TOKEN": "admin"}).start()
+    stack.callback(sender.remove)
+    sender.until(lambda: list(bucket.glob("*/base/*")))
+    ask(daemon, "PUT", "/raw/key", b"secret", showing("admin"))
+    sender.until(lambda: list(bucket.glob(f"*/changes/*-{1:016}-*")))
+    sender.stop()
+    copy_store(bucket, folder / "encrypted")
+
+
 class Recorder(threading.Thread):
     """Records all writes to an etcd, which forgets them when a node trims the log."""
 
@@ -190,6 +213,7 @@ def freeze_data(target):
     with contextlib.ExitStack() as stack:
         folder = pathlib.Path(stack.enter_context(tempfile.TemporaryDirectory()))
         expected = freeze_server(folder, stack) | freeze_cluster(folder, stack)
+        freeze_secured(folder, stack)
         write_packed(folder / "expected.json.gz", expected)
         shutil.copytree(folder, target)
 

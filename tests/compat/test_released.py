@@ -18,6 +18,7 @@ import pytest
 
 from cluster import PATIENT, open_site
 from harness import Daemon, b64, clean_env, until, varved_path
+from tokens import digest, showing, write_private
 
 pytestmark = pytest.mark.quick
 
@@ -51,6 +52,19 @@ def export(daemon, query=""):
 
 def read_packed(path):
     return json.loads(gzip.decompress(path.read_bytes()))
+
+
+def guarded_daemon():
+    """A daemon that demands a token, and knows "admin"."""
+    daemon = Daemon()
+    write_private(daemon.dir + "/tokens", "admin read,write,admin,backup %s\n" % digest("admin"))
+    daemon.args += ["--token-file", daemon.dir + "/tokens"]
+    return daemon
+
+
+def key_options(folder):
+    write_private(f"{folder}/key", "varve-backup-key-%s\n" % bytes(range(32)).hex())
+    return ["--key-file", f"{folder}/key"]
 
 
 class Released:
@@ -138,7 +152,26 @@ class Released:
         node.stop()
 
 
+class Secured(Released):
+    """The releases after 0.1.0 have more kinds of data."""
+
+    def test_encrypted_bucket(self):
+        content = content_of(self.restore("encrypted", *key_options(self.dir)))
+        self.assertEqual(content["key"][0], b64(b"secret"))
+
+    def test_managed_tokens(self):
+        daemon = guarded_daemon()
+        self.addCleanup(daemon.remove)
+        os.mkdir(daemon.data_dir + "-tokens", 0o700)
+        write_private(daemon.data_dir + "-tokens/list", (self.folder / "tokens/list").read_text())
+        daemon.start()
+        for key, status in ("app/1", 200), ("other", 403):
+            answer = daemon.request("PUT", "/raw/" + key, b"", showing("app"))
+            self.assertEqual(answer.status, status)
+
+
 # A class of tests for each release, such as release_0_1_0.
 for release in sorted(DATA.glob("release-*")):
     class_name = release.name.replace("-", "_").replace(".", "_")
-    globals()[class_name] = type(class_name, (Released, unittest.TestCase), {"folder": release})
+    tests = Released if release.name == "release-0.1.0" else Secured
+    globals()[class_name] = type(class_name, (tests, unittest.TestCase), {"folder": release})
