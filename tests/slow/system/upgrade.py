@@ -88,9 +88,9 @@ class Load:
                                  "VARVE_URL": url_of(*daemons),
                                  "PYTHONPATH": release.sources + "/api/clients/python/src",
                                  "PATH": release.programs + ":" + os.environ["PATH"]})
+                command = [*launcher_of(daemons[0]), "env", "--chdir", folder, *command]
                 with open(folder / name, "wb") as output:
-                    self.processes[name] = subprocess.Popen([*launcher_of(daemons[0]), *command],
-                                                            cwd=folder, env=env, stdout=output)
+                    self.processes[name] = subprocess.Popen(command, env=env, stdout=output)
                 test.addCleanup(self.processes[name].kill)
 
     def rounds(self, name):
