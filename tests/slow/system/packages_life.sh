@@ -113,41 +113,47 @@ has_value Ada
 varve put user/2 Grace
 wait_until sh -c "journalctl -u varved | grep 'data in /srv/varve'"
 
-# TLS and tokens, with the blocks of access.md.
+# TLS and tokens, as in access.md.
 run_block() {
-    block access.md "$1" >commands
+    block access.md "$1" | sed -n 's/sudo //; s/^a\$ //p' | grep . >commands
     sh -e commands
 }
 is_refused() {
     ! varve "$@"
 }
+make_certificate() {
+    openssl req -x509 -newkey rsa:2048 -nodes -subj /CN=db -addext subjectAltName=DNS:localhost \
+        -keyout server.key -out server.pem
+}
 mkdir /access
 cd /access
-for step in 'openssl req' '> admin.token' --check-config groupadd; do
-    run_block "$step"
-done
-block access.md 'tls_key_file =' >>$settings
-block access.md IPAddressAllow >/etc/systemd/system/varved.service.d/access.conf
-systemctl daemon-reload
-systemctl restart varved
-export VARVE_URL=https://localhost:7070 VARVE_CACERT=/access/server.pem
+varve-tool secure --address localhost
+run_block 'token create shop'
 varve --token-file shop.token put shop/greeting hello
 is_refused --token-file shop.token get user/2
-varve --token-file admin.token get user/2
+varve get user/2
 
-# A reload renews the certificate.
-run_block 'openssl req'
-is_refused health
-run_block 'varve-tokens server.key'
-wait_until varve health
+# The operator's own certificate, which a reload renews.
+make_certificate
+run_block 'tls_key_file ='
+make_certificate
+is_refused --url https://localhost:7070 --cacert server.pem health
+install -m 640 -g varve-tokens server.key server.pem /etc/varve
+systemctl reload varved
+wait_until varve --url https://localhost:7070 --cacert server.pem health
 
-# A reload revokes a token, and also the last one.
-for token in shop admin; do
-    sed -i "/^$token /d" /etc/varve/tokens
-    systemctl reload varved
-    wait_until is_refused --token-file $token.token get shop/greeting
-    [ $token = admin ] || varve --token-file admin.token get shop/greeting
-done
+# The token has survived the restart, until it is revoked.
+varve --token-file shop.token get shop/greeting
+varve token revoke shop
+is_refused --token-file shop.token get shop/greeting
+
+# A reload adds and revokes a token of the file.
+echo "app read sha256:$(tr -d '\n' <shop.token | sha256sum | cut -c-64)" >/etc/varve/tokens
+systemctl reload varved
+wait_until varve --token-file shop.token get shop/greeting
+: >/etc/varve/tokens
+systemctl reload varved
+wait_until is_refused --token-file shop.token get shop/greeting
 systemctl is-active varved
 
 echo 'varved varved/remove-data boolean true' | debconf-set-selections
