@@ -57,7 +57,7 @@ refused() {
     if on "$1" "varve-tool cluster $3" <"${4:-$MACHINES/secret}" 2>said; then false; fi
     grep -q "$2" said || ! cat said >&2 || return 1
     [ -z "${is_new:-}" ] || on "$1" '[ ! -e /etc/varve/cluster.secret ] &&
-        until varve health >/dev/null 2>&1; do sleep 0.2; done'
+        until varve --url http://127.0.0.1:7070 health >/dev/null 2>&1; do sleep 0.2; done'
 }
 on a varve put before-the-cluster kept
 '''
