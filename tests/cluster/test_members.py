@@ -15,7 +15,7 @@ import threading
 
 import pytest
 
-from cluster import cluster_tool, new_secret, open_site, varve, write_secret
+from cluster import PATIENT, cluster_tool, new_secret, open_site, varve, write_secret
 from harness import WITH_ETCD, free_port, require_built, run_varved, until
 from membership import EXIT_SETTINGS, SHORT, MembersCase, get, members, problem, put, view
 from nemesis import ALWAYS
@@ -38,7 +38,11 @@ class Life(MembersCase):
         self.assertEqual(b.node.request("POST", "/admin/cluster/init").status, 409)
         self.assertIn("must run", a.node.request("POST", "/admin/cluster/init").json()["detail"])
         self.assertIn("waits for a cluster", a.node.request("GET", "/health").json()["reason"])
+
+        # Until its next start, c is patient. It must not restart the etcd that is paused below.
+        settings, c.node.settings = c.node.settings, c.node.settings | PATIENT
         c.start()
+        c.node.settings = settings
         self.assertIn("created", varve(a.node, "cluster", "init"))
         self.assertIn("already", varve(a.node, "cluster", "init"))
         self.assertEqual(get(c.node, "before"), b"value")
