@@ -41,7 +41,10 @@ foreach folder : ['cluster', 'cli', 'server', 'clients', 'compat']
     suite: 'python-quick', priority: 3, timeout: 180)
 endforeach
 
-# These tests wait more than they compute, so even two cores have several at a time.
+# These tests wait more than they compute, so even two cores have several at a time. But no
+# other test runs beside them. Meson calls setsid for each test, and Linux then gives each the same
+# share of the processors (autogroup in sched(7)): the twenty servers here would get as much as one
+# test in C, and their requests would time out.
 test('python', pytest, args: ['--numprocesses=5', '--dist=loadscope', '--durations=10'],
   workdir: meson.current_source_dir(), depends: python_needs, env: python_env,
-  suite: ['python', 'concurrent'], priority: 3, timeout: 900)
+  suite: ['python', 'concurrent'], is_parallel: false, priority: -1, timeout: 900)

@@ -222,7 +222,7 @@ run_tests() {
     all) set -- "$@" --setup full ;;
     long) set -- "$@" --setup full --timeout-multiplier 0 ;; # the part's own limit applies
     esac
-    processes=$(($(nproc) + 1)) # one of them is pytest, which starts more
+    processes=$(($(nproc) + 1))
     $launcher meson test -C "$directory" --no-rebuild --num-processes "$processes" "$@" \
         >"$step_log" 2>&1
     rm "$step_log"
@@ -291,6 +291,8 @@ part_tsan() {
         launcher="setarch -R"
     fi
     select_python concurrent
+    # Here a cluster needs half a processor to start.
+    PYTEST_ADDOPTS="$PYTEST_ADDOPTS --maxprocesses=4"
     suites="--suite concurrent"
     # shellcheck disable=SC2086 # a list
     step tsan-build build_sanitized build-tsan thread &&
