@@ -7,7 +7,7 @@
 #          plain `meson test` there. A test is skipped, with its reason, if the machine lacks what
 #          it needs. Takes about two minutes on two cores.
 #   all    Every test, in several builds. What the machine lacks is a failure, so this needs root.
-#          Takes about 40 minutes on two cores once the packages are installed.
+#          Takes about an hour on two cores once the packages are installed.
 #   long   The same, but tests with random cases run for hours, and from a new seed, which is
 #          printed. The other suites have fixed seeds.
 #

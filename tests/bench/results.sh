@@ -6,14 +6,14 @@
 #
 # The names are engine, lmdb, http, ycsb, raw, resp, ingest, import, changes, cluster and shards.
 #
-# Without arguments it runs all, which takes twenty minutes on two processors. ROUNDS overrides
+# Without arguments it runs all, which takes half an hour on two processors. ROUNDS overrides
 # the number of rounds. The machine should run nothing else.
 title="results"
 . "$(dirname "$0")/../support/script.sh"
 
 settings_of() {
     case $1 in
-    engine) echo "ROUNDS=${ROUNDS:-1} THREADS=2" ;;
+    engine) echo "ROUNDS=${ROUNDS:-3} THREADS=2" ;;
     http) echo "ROUNDS=${ROUNDS:-3} SECONDS_EACH=1 CONNECTIONS='32 256'" ;;
     resp) echo "ROUNDS=${ROUNDS:-3} REQUESTS=50000" ;;
     ingest) echo "KEYS=3000000 SECONDS_MOST=15 SECONDS_STEADY=30 SHARE=50" ;;

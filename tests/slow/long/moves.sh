@@ -6,7 +6,7 @@
 #
 #   tests/slow/long/moves.sh [MOVES [SEED]]
 #
-# The default is 100 moves, which take about twenty minutes. It needs etcd.
+# The default is 100 moves, which take about half an hour. It needs etcd.
 title="moves under faults"
 . "$(dirname "$0")/../../support/script.sh"
 
