@@ -35,8 +35,8 @@ def start_without_quorum(*nodes):
     for node in nodes:
         node.start(wait=False)
     for node in nodes:
-        node.until(lambda node=node: "revision" in view(node) and
-                   [one["state"] for one in members(node).values()].count("down") >= 2)
+        node.wait_quorum_lost()
+        node.until(lambda node=node: "revision" in view(node))
 
 
 class Recovery(MembersCase):

@@ -227,8 +227,7 @@ class Absent(unittest.TestCase):
         c.stop()
         revoke(a, "revoked")
         b.stop()
-        a.until(lambda: [member["state"] for member in a.request("GET", "/cluster").json()[
-            "etcd"]["members"]].count("down") == 2 and a.state() == "cut_off")
+        a.wait_quorum_lost()
         self.assertNotIn("token_list", a.request("GET", "/cluster", None, showing("kept")).json())
 
         said = node_tool(c, "init", "--again", "--accept-data-loss")

@@ -83,6 +83,15 @@ class Node(Daemon):
         super().wait_ready()
         self.creates_cluster = False
 
+    def wait_quorum_lost(self):
+        """Returns when it knows that all other members are down, and that its own has no leader.
+        It learns these at different times, and `cluster init --again` requires both."""
+        def is_alone():
+            etcd = self.request("GET", "/cluster").json()["etcd"]
+            up = [member for member in etcd["members"] if member["state"] != "down"]
+            return etcd["members"] and len(up) <= 1 and not etcd["has_quorum"]
+        self.until(lambda: self.answers("/health/live") and is_alone(), "it has lost the quorum")
+
     def create_cluster(self):
         """Does what `varve cluster init` does. All hosts in cluster_join must have been started."""
         self.until(lambda: self.answers("/health/live") and
