@@ -220,8 +220,12 @@ static enum varve_status span_begin(struct subscriber *subscriber, bool is_first
         status = catalog_read(&catalog, &subscriber->bucket, ret_error);
     subscriber->has_listed_s3 = status == VARVE_OK && subscriber->bucket.s3 != NULL;
 
+    /* Another command may have marked a folder during the listing, which then knows no disk. */
+    const bool was_marked = catalog_find(&catalog, subscriber->bucket.mark) != NULL &&
+                            (subscriber->bucket.s3 != NULL || subscriber->bucket.disk != 0);
+
     /* Only at the start: a folder that loses its mark later is no longer the same folder. */
-    if (status == VARVE_OK && is_first && catalog_find(&catalog, subscriber->bucket.mark) == NULL)
+    if (status == VARVE_OK && is_first && !was_marked)
         status = bucket_mark(&subscriber->bucket, ret_error);
     if (status == VARVE_OK)
         status = bucket_check_disk(&subscriber->bucket, ret_error);

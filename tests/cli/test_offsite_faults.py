@@ -8,6 +8,7 @@ import shutil
 import time
 
 from buckets import KEYS, FolderAsS3, ServerCase, export, utc
+from nemesis import ALWAYS, Switches
 from programs import run_varve, tool
 
 
@@ -80,6 +81,20 @@ class Listing(ServerCase):
         self.folder.rename(self.dir / "first")
         (self.dir / "second").rename(self.folder)
         self.wait_fresh(sender)
+        self.assertEqual(self.restored(), export(self.daemon))
+
+    def test_a_mark_that_appears_during_the_first_listing_is_no_swapped_disk(self):
+        switches = Switches(self.dir)
+        switches.set("list_hangs", ALWAYS)
+        self.env = switches.env()
+        slow = self.send([self.daemon])
+        slow.until(switches.failed)
+
+        self.env = {}
+        self.send_until(self.put("a")).stop()
+        switches.clear()
+        revision = self.put("b")
+        slow.until(lambda: self.has(revision))
         self.assertEqual(self.restored(), export(self.daemon))
 
     def test_archived_objects_are_sent_again_and_can_be_retrieved(self):

@@ -9,6 +9,7 @@
  * Read faults apply only to tables. Other disk faults apply to every file that is synced or written
  * with pwrite, that is, to the files of the store.
  */
+#include <dirent.h>
 #include <dlfcn.h>
 #include <errno.h>
 #include <fcntl.h>
@@ -49,6 +50,7 @@ enum kind {
     EXEC_HANGS,   /* execve blocks until the switch is cleared */
     CORES,        /* sched_getaffinity shows `per_million` cores */
     MEMORY_MIB,   /* sysinfo shows `per_million` MiB of memory */
+    LIST_HANGS,   /* fdopendir blocks until the switch is cleared */
     KINDS,
 };
 
@@ -140,6 +142,14 @@ int openat64(int dir, const char *path, int flags, ...)
     mode_t mode = creates ? va_arg(args, mode_t) : 0;
     va_end(args);
     return strikes(OPEN_FAILS, -1) ? fail(EMFILE) : next(dir, path, flags, mode);
+}
+
+DIR *fdopendir(int fd)
+{
+    NEXT(fdopendir);
+    while (strikes(LIST_HANGS, fd))
+        nanosleep(&(struct timespec){.tv_nsec = READ_SLOW_NS}, NULL);
+    return next(fd);
 }
 
 ssize_t pread64(int fd, void *data, size_t size, off64_t offset)
