@@ -10,6 +10,7 @@ By default each phase is struck twice. MOVES or VARVE_BUDGET=long asks for a num
 random faults. MEGABYTES is the size of the large move.
 """
 
+import base64
 import collections
 import concurrent.futures
 import contextlib
@@ -537,11 +538,15 @@ class Large(unittest.TestCase):
         self.a, self.b = self.groups = [site.group(name, nodes=nodes, http_threads=1)
                                         for name, nodes in (("a", 1), ("b", 3))]
         self.on_page = lambda: None
+        self.offsets = []  # for each page that was asked for, the bytes of the values before it
         self.relay, = add_relays(self, self.a.nodes, self.sees)
         start_groups(self.groups)
 
     def sees(self, _, head, *__):
         if head.startswith(b"GET /kv/range") and b"move=" in head:
+            after = re.search(rb"after64=([\w-]+)", head)
+            skipped = int(base64.urlsafe_b64decode(after[1] + b"==")[1:]) + 1 if after else 0
+            self.offsets.append(skipped * self.VALUE_BYTES)
             self.on_page()
         return True
 
@@ -585,7 +590,11 @@ class Large(unittest.TestCase):
                                                   MEGABYTES))
         self.assertEqual(len(struck), kills)
         self.assertEqual(varve(self.a, "ls").split(), keys)
-        self.assertLess(sent(), size + kills * 18000000)
+
+        # On a busy machine a driver is also replaced without a kill. The limit is for each attempt.
+        repeated = [old - new for old, new in zip(self.offsets, self.offsets[1:]) if new <= old]
+        self.assertLess(max(repeated), 18000000)
+        self.assertLess(sent(), size + len(repeated) * 18000000)
 
     @unittest.skipIf(budget_choose(True, True, False) and not MOVES, "takes all processors")
     def test_it_ends_while_writers_saturate_the_slots(self):
