@@ -456,10 +456,16 @@ class Health(ClusterCase):
         slow = self.node("slow", cluster_timeout_ms="5s", memtable_entries="1000")
         slow.start().switches.set("sync_slow", ALWAYS)
         ops = [{"op": "put", "key": "k%d" % i, "value": ""} for i in range(1000)]
+        conn = self.enterContext(self.a.connect())
+        began, sent = time.monotonic(), 0
 
         def is_behind():
-            self.assertEqual(self.a.request("POST", "/kv/batch", {"ops": ops}).status, 200)
-            time.sleep(0.15)
+            # Six batches a second outrun the node. The time that a check takes must not lower that.
+            nonlocal sent
+            for _ in range(int(6 * (time.monotonic() - began)) - sent):
+                self.assertEqual(conn.request("POST", "/kv/batch", {"ops": ops}).status, 200)
+                sent += 1
+
             *statuses, reason = slow.health()
             return "further behind" in reason and statuses == [503, 503]
 
