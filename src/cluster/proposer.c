@@ -6,6 +6,7 @@
  * log. The queue says when it is a channel's turn. Channel 0 also sends the heartbeats, and the
  * node's record.
  */
+#include "base/hash.h"
 #include "base/minmax.h"
 #include "cluster/etcd/admin.h"
 #include "cluster/members/members.h"
@@ -17,6 +18,8 @@
 #define HEARTBEAT_MS 1000u
 #define IDLE_HEARTBEAT_MS 3000u
 #define HEAD_START_DIVISOR 20u
+/* At most the head start of one turn, so that the nodes keep their order. */
+#define JITTER_MS (HEARTBEAT_MS / HEAD_START_DIVISOR)
 #define STARTING_HEARTBEAT_MS 250u
 #define PROGRESS_MS 60000u /* a peer may take that long to make a checkpoint */
 #define IDLE_MS 60000u /* after this, etcd or a router may have dropped a channel's connection */
@@ -401,7 +404,10 @@ static uint64_t idle_heartbeat_due_ms_locked(const struct proposer *proposer)
 {
     const struct cluster *cluster = proposer->cluster;
     const uint64_t last_ms = max_u64(cluster->mu.time_applied_ms, proposer->sent_ms);
-    const uint64_t head_start_ms = (last_ms - proposer->sent_ms) / HEAD_START_DIVISOR;
+
+    /* Without jitter, nodes that have once sent at the same time would do so for ever. */
+    const uint64_t jitter_ms = hash_mix(cluster->boot + proposer->number) % JITTER_MS;
+    const uint64_t head_start_ms = (last_ms - proposer->sent_ms) / HEAD_START_DIVISOR + jitter_ms;
 
     /* The node stays ready only by entries of its own. */
     const uint64_t silence_ms_max = min_u64(IDLE_HEARTBEAT_MS, cluster->options.timeout_ms / 3);
