@@ -61,9 +61,10 @@ def shared_daemon():
             daemon.remove()
 
 
-def pytest_runtest_setup():
-    """A test gets the same random numbers, whichever tests have run before it."""
+def pytest_runtest_setup(item):
+    # A test gets the same random numbers, whichever tests have run before it.
     random.seed(harness.SEED)
+    harness.RUNS_ALONE = item.get_closest_marker("races_timer") is not None
 
 
 @pytest.hookimpl(hookwrapper=True)

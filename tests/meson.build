@@ -45,6 +45,12 @@ endforeach
 # other test runs beside them. Meson calls setsid for each test, and Linux then gives each the same
 # share of the processors (autogroup in sched(7)): the twenty servers here would get as much as one
 # test in C, and their requests would time out.
-test('python', pytest, args: ['--numprocesses=5', '--dist=loadscope', '--durations=10'],
+test('python', pytest,
+  args: ['-k', 'not races_timer', '--numprocesses=5', '--dist=loadscope', '--durations=10'],
   workdir: meson.current_source_dir(), depends: python_needs, env: python_env,
   suite: ['python', 'concurrent'], is_parallel: false, priority: -1, timeout: 900)
+
+# Tests that race a timer run one at a time, so that no other test can make them lose.
+test('python-timers', pytest, args: ['-k', 'races_timer', '--durations=10'],
+  workdir: meson.current_source_dir(), depends: python_needs, env: python_env,
+  suite: ['python', 'concurrent', 'timers'], is_parallel: false, priority: -2, timeout: 1500)

@@ -370,6 +370,7 @@ class Rollback(ServerCase):
         self.assertNotIn("missed", sender.log())
 
 
+@pytest.mark.gate
 class S3(ServerCase):
     def setUp(self):
         super().setUp()

@@ -10,6 +10,8 @@ import signal
 import subprocess
 import time
 
+import pytest
+
 import harness
 from buckets import BucketCase, launcher_of, url_of
 from cluster import PATIENT, open_site
@@ -115,6 +117,7 @@ class UndoCase(BucketCase):
         self.assertEqual(result["written"] + result["kept"], 2000)
 
 
+@pytest.mark.gate
 class OneNode(UndoCase):
     def start_nodes(self):
         return [self.adopt(harness.Daemon(["--token-file", str(self.tokens)])).start()]

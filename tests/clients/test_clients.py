@@ -627,6 +627,7 @@ class Cluster(OnSite):
             self.assertEqual(failure.kind, "Unavailable", failure)
             return None
 
+    @pytest.mark.races_timer
     def test_counting_and_watching_under_faults(self):
         self.nodes[0].start()
         self.addCleanup(self.nodes[0].kill)
@@ -691,6 +692,7 @@ class Shards(OnSite):
         self.call("end_lock", "b")
 
 
+@pytest.mark.gate
 class PythonOneNode(OneNodeWithTls, unittest.TestCase):
     Driver = PythonDriver
 
@@ -792,6 +794,7 @@ class AsyncioShards(Shards, unittest.TestCase):
     Driver = AsyncioDriver
 
 
+@pytest.mark.gate
 class NodeOneNode(OneNodeWithTls, unittest.TestCase):
     Driver = NodeDriver
 

@@ -22,7 +22,7 @@ from drivers import HERE, TOP, varve
 from harness import clean_env, require_program, until
 from programs import varve_path
 
-pytestmark = pytest.mark.integration
+pytestmark = [pytest.mark.integration, pytest.mark.races_timer]
 
 HOLDERS = int(os.environ.get("HOLDERS", 6))
 FAULTS = int(os.environ.get("HOLDERS_FAULTS", 6))

@@ -12,7 +12,7 @@ from cluster import PATIENT, export, open_site, settled_claims, slot_of, start_g
 from harness import until
 from workload import served
 
-pytestmark = pytest.mark.quick
+pytestmark = [pytest.mark.quick, pytest.mark.concurrent]
 
 
 def ask(node, method, target, body=None):

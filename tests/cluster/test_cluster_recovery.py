@@ -14,7 +14,7 @@ from cluster import cluster_tool, node_tool
 from harness import WITH_ETCD, budget_choose, free_port
 from membership import SHORT, MembersCase, Writer, address, members, view
 
-pytestmark = pytest.mark.integration
+pytestmark = [pytest.mark.integration, pytest.mark.races_timer]
 
 REFUSED = 3
 

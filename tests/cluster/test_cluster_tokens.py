@@ -192,6 +192,7 @@ class Three(unittest.TestCase):
             self.assertEqual({put(node, token) for token in tokens}, {200})
 
 
+@pytest.mark.races_timer
 class Absent(unittest.TestCase):
     def test_nodes_that_were_off_cut_off_or_wiped(self):
         site = open_site(self, isolates=True)
@@ -238,6 +239,7 @@ class Absent(unittest.TestCase):
         self.assertEqual([put(c, "revoked"), put(c, "kept")], [401, 200])
 
 
+@pytest.mark.races_timer
 class One(unittest.TestCase):
     def setUp(self):
         self.site = open_site(self)
@@ -316,6 +318,7 @@ class One(unittest.TestCase):
         self.assertNotIn(b"no cluster", tool("cluster", "position", self.node.data_dir).stdout)
 
 
+@pytest.mark.races_timer
 class Differing(unittest.TestCase):
     def test_differences_are_named_and_delete_nothing(self):
         group = open_site(self).group("pair", 2)
@@ -346,6 +349,7 @@ class Differing(unittest.TestCase):
 
 
 @pytest.mark.concurrent
+@pytest.mark.races_timer
 class Shards(unittest.TestCase):
     def test_every_group_gets_every_change(self):
         site = open_site(self)

@@ -108,6 +108,7 @@ class Three(unittest.TestCase):
             self.node.switches.clear()
             self.assertEqual(answer.result().body, b"new")
 
+    @pytest.mark.races_timer
     def test_an_idle_cluster_writes_about_one_entry_a_second(self):
         """Each node would write and sync once a second otherwise."""
         def is_quiet():

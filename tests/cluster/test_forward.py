@@ -16,7 +16,7 @@ from urllib.parse import quote
 
 import pytest
 
-from cluster import open_site, slot_of, start_groups, varve
+from cluster import PATIENT, open_site, slot_of, start_groups, varve
 from harness import b64, budget_choose, make_request, not_under_tsan, pause, until
 from history import RAW
 from tokens import token_lines, write_private
@@ -37,7 +37,7 @@ def bearer(token):
 
 
 class Store(unittest.TestCase):
-    SETTINGS = {"cluster_timeout_ms": "50s"}
+    SETTINGS = PATIENT
 
     @classmethod
     def setUpClass(cls):
@@ -324,6 +324,7 @@ class Tokens(Store):
         self.assertEqual(other.response().status, 404)
 
 
+@pytest.mark.races_timer
 class Failures(Store):
     """The node of group a gives up soon, and has little room."""
 

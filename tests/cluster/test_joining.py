@@ -14,7 +14,7 @@ from membership import (SHORT, MembersCase, get, member_id, members, problem, pu
                         voters)
 from nemesis import ALWAYS
 
-pytestmark = pytest.mark.integration
+pytestmark = [pytest.mark.integration, pytest.mark.races_timer]
 
 # What a joining node logs at each step before its promotion.
 STEPS = ("joining etcd as", ": fetching", ": ready")

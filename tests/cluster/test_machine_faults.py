@@ -34,6 +34,7 @@ SETTINGS = {"memtable_bytes": "128KiB", "table_bytes": "256KiB", "block_cache_by
             "etcd_keep_bytes": "4MiB", "cluster_timeout_ms": "1500ms", "http_threads": 1}
 
 
+@pytest.mark.races_timer
 class Histories(unittest.TestCase):
     def setUp(self):
         require_built("FAULTS")
@@ -105,6 +106,7 @@ class Histories(unittest.TestCase):
                 self.save_logs(os.environ["MACHINES_LOGS"])
 
 
+@pytest.mark.races_timer
 class Disks(unittest.TestCase):
     def test_a_node_that_cannot_apply_a_put_heals_once_the_keys_are_deleted(self):
         """The delete is behind that put in the log, so only a peer's store can help."""

@@ -24,6 +24,7 @@ ACTIVATE, NOSPACE = 1, 1  # as in etcd.proto
 
 
 @pytest.mark.concurrent
+@pytest.mark.races_timer
 class Life(MembersCase):
     def test_from_one_node_with_data_to_three_and_back(self):
         a, b, c = self.make_group(3).machines
@@ -90,6 +91,7 @@ class Life(MembersCase):
 
 
 @pytest.mark.integration
+@pytest.mark.races_timer
 class Mistakes(MembersCase):
     def test_mistakes_change_nothing(self):
         group = self.make_group(1, **SHORT).start()
@@ -192,6 +194,7 @@ class Mistakes(MembersCase):
 
 
 @pytest.mark.integration
+@pytest.mark.races_timer
 class Care(MembersCase):
     def test_a_wiped_machine_returns_under_its_name_and_a_moved_one_with_its_data(self):
         a, b, c = self.make_group(3, **SHORT).start().machines
@@ -239,6 +242,7 @@ class Care(MembersCase):
 
 
 @pytest.mark.integration
+@pytest.mark.races_timer
 class Restore(MembersCase):
     def test_machines_that_miss_a_restore(self):
         group = self.make_group(3, **SHORT).start()
@@ -310,6 +314,7 @@ def format_of(path):
 
 
 @pytest.mark.integration
+@pytest.mark.races_timer
 class Upgrade(MembersCase):
     def write(self, ends):
         """A client with all URLs. Any write that it cannot make fails the test."""

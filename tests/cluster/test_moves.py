@@ -38,7 +38,7 @@ from linear import ABSENT, INFINITE, Op, Violation, check, expires
 from resp import ReplyError
 from workload import LASTING_S, REFUSALS, RESP_REFUSALS, RESP_UNKNOWN, Count, check_counter, served
 
-pytestmark = pytest.mark.integration
+pytestmark = [pytest.mark.integration, pytest.mark.races_timer]
 
 MOVES = int(os.environ.get("MOVES") or budget_choose(0, 0, 100))
 MOVES_PER_HISTORY = 10

@@ -4,6 +4,8 @@ import os
 import shutil
 import unittest
 
+import pytest
+
 from cluster import PATIENT, call, open_site, shard, start_groups
 from harness import require
 from programs import varve_path
@@ -16,13 +18,14 @@ class Peers(unittest.TestCase):
 
     def test_a_node_accepts_its_own_name_beside_server_names(self):
         """This also shows that the other tests use names which a server would refuse."""
-        node, other = self.site.group("n").nodes[:2]
+        node, other = self.site.group("n", **PATIENT).nodes[:2]
         node.start(wait=False).until(lambda: node.answers("/health/live"))
         for host, status in ((node.machine.host_name, 200), (node.settings["server_names"], 200),
                              (other.machine.host_name, 421)):
             answer = node.request("GET", "/cluster", None, [("Host", host)])
             self.assertEqual(answer.status, status, (host, answer))
 
+    @pytest.mark.races_timer
     def test_the_cas_of_the_system_are_not_trusted(self):
         """Whoever controls a name gets a certificate from a public CA, and must not get a token."""
         certificate, key = self.site.other_certificate

@@ -112,6 +112,7 @@ class ClusterCase(unittest.TestCase):
         self.assertEqual(answer.json()["code"] if answer.body else code, code)
 
 
+@pytest.mark.gate
 class Three(ClusterCase):
     @classmethod
     def setUpClass(cls):
@@ -352,6 +353,7 @@ def has_refusal(conn):
     return b"no_quorum" in conn.peek()
 
 
+@pytest.mark.races_timer
 class CutOff(ClusterCase):
     has_separate_etcd = True  # etcd stays paused while the node restarts
 
@@ -451,6 +453,7 @@ class Health(ClusterCase):
         self.put(self.a, "k")
 
     @unittest.skipIf(BUDGET == "small", "it waits for timeouts")
+    @pytest.mark.races_timer
     def test_a_node_that_falls_behind_is_not_healthy(self):
         """It still applies one of its old entries every few seconds."""
         slow = self.node("slow", cluster_timeout_ms="5s", memtable_entries="1000")
@@ -480,6 +483,7 @@ class Health(ClusterCase):
 
 
 @unittest.skipIf(BUDGET == "small", "it waits for an outage")
+@pytest.mark.races_timer
 class Clocks(ClusterCase):
     # etcd has to outlast the nodes: an election would take longer than the jump, and so hide it.
     has_separate_etcd = True
@@ -531,6 +535,7 @@ class Crowded(ClusterCase):
         node.stop()
 
 
+@pytest.mark.races_timer
 class Trimmed(ClusterCase):
     def test_a_node_that_is_too_far_behind_fetches_again(self):
         # The others keep the log for c until it has been silent for their timeout.
@@ -629,7 +634,8 @@ class Stray(ClusterCase):
         self.etcd.signal(signal.SIGSTOP)
         moves = node.figures()["member_changes"]
         node.until(lambda: node.figures()["member_changes"] > moves + 2)
-        self.site.group("other", 1, [stray], cluster="test", node_name="a").start().stop()
+        self.site.group("other", 1, [stray], cluster="test", node_name="a",
+                        **PATIENT).start().stop()
         moves = node.figures()["member_changes"]
         node.until(lambda: node.figures()["member_changes"] > moves + 2)
         self.etcd.signal(signal.SIGCONT)

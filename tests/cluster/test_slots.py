@@ -84,6 +84,7 @@ def figure(node, name):
     return call(node, "GET", "/stats").json()["cluster"][name]
 
 
+@pytest.mark.races_timer
 class Groups(unittest.TestCase):
     """Requests to a[1] and b[1] time out soon, and those to the others never."""
 

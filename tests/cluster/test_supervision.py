@@ -16,7 +16,7 @@ from harness import until
 from membership import SHORT, MembersCase, Writer, address, member_id, put, reason, view, voters
 from workload import served
 
-pytestmark = pytest.mark.integration
+pytestmark = [pytest.mark.integration, pytest.mark.races_timer]
 
 
 def exits(node):

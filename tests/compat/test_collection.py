@@ -9,7 +9,7 @@ import pytest
 from documents import COLLECTION, OpenApi, path_of, read_json, run_tool
 from harness import Daemon
 
-pytestmark = pytest.mark.integration
+pytestmark = [pytest.mark.integration, pytest.mark.gate]
 
 ENVIRONMENT = "api/postman/varve.postman_environment.json"
 

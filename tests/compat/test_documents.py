@@ -9,7 +9,7 @@ import pytest
 from documents import OpenApi, examples_of, path_of, problem_kinds, read_text, run_tool
 from harness import require_module
 
-pytestmark = pytest.mark.integration
+pytestmark = [pytest.mark.integration, pytest.mark.gate]
 
 jsonschema = require_module("jsonschema")
 

@@ -17,7 +17,7 @@ import openapi_changes
 from cluster import PATIENT, Site
 from harness import Daemon, clean_env, varved_path
 
-pytestmark = pytest.mark.integration
+pytestmark = [pytest.mark.integration, pytest.mark.gate]
 
 FROZEN = pathlib.Path(__file__).resolve().parent / "data/interface"
 

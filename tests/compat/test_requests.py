@@ -16,7 +16,7 @@ from generate import JSON, Generator, encode
 from harness import Case, Daemon, Response, make_request, parse_head, require, require_module
 from tokens import TOKENS, bearer, token_lines, write_private
 
-pytestmark = pytest.mark.integration
+pytestmark = [pytest.mark.integration, pytest.mark.gate]
 
 jsonschema = require_module("jsonschema")
 
@@ -476,7 +476,7 @@ class OfCluster(RequestCase):
         ask("initCluster", 200)
 
         # A node that is not the first of its hosts, and is in no cluster, must not create one.
-        second = site.group("other", 2).nodes[1].start(wait=False)
+        second = site.group("other", 2, **PATIENT).nodes[1].start(wait=False)
         second.until(lambda: second.answers("/health/live"))
         ask("initCluster", 409, node=second)
 

@@ -16,7 +16,7 @@ import pytest
 from cluster.isolation import become_router
 from harness import TOP, require
 
-pytestmark = pytest.mark.integration
+pytestmark = [pytest.mark.integration, pytest.mark.races_timer]
 
 
 def commands_of(heading):

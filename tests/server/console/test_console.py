@@ -96,6 +96,7 @@ class ConsoleCase(Case):
         return [url for method, url in tab.requests if method != "GET"]
 
 
+@pytest.mark.gate
 class Keys(ConsoleCase):
     def test_markup_stays_text(self):
         self.open("#live?prefix=" + self.prefix)
@@ -265,6 +266,7 @@ class Keys(ConsoleCase):
             self.assertLessEqual(tab.run("document.documentElement.scrollWidth"), 360, fragment)
 
 
+@pytest.mark.gate
 class Values(ConsoleCase):
     def test_an_unchanged_save_keeps_bytes_and_expiry(self):
         self.open()
@@ -722,6 +724,7 @@ class Clusters(ConsoleCase):
         tab.see("still here", "pre")
         tab.see("expires in")
 
+    @pytest.mark.races_timer
     def test_without_a_quorum(self):
         self.daemon, other = open_site(self).group("n", 2, cluster_timeout_ms="2s").start().nodes
         other.kill()

@@ -112,6 +112,7 @@ class Eviction(CacheCase):
 
 
 class Clusters(CacheCase):
+    @pytest.mark.races_timer
     def test_puts_wait_while_nobody_evicts(self):
         """Node "a" is in charge. It runs 0.1.0, so nobody knows that it lacks the setting. Once it
         is silent, "b" takes over."""

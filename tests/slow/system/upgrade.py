@@ -7,10 +7,14 @@ import subprocess
 import sys
 import unittest.mock
 
+import pytest
+
 from buckets import BucketCase, export, launcher_of, url_of
 from cluster import new_secret, open_site, start_varve, varve, write_secret
 from harness import Daemon, clean_env, run_varved, until, varved_path
 from tokens import showing
+
+pytestmark = pytest.mark.races_timer
 
 Release = collections.namedtuple("Release", "name sources programs")
 OLD = Release("old", os.environ["OLD_SOURCES"], os.environ["OLD_BUILD"] + "/src/programs")

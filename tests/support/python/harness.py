@@ -43,6 +43,8 @@ OPEN_FILES = 8192
 
 BUDGET = os.environ.get("VARVE_BUDGET")  # as in tests/support/c/budget.h
 SEED = int(os.environ.get("VARVE_SEED") or 1)
+# Whether no other test runs beside this one. conftest.py sets it from the marker races_timer.
+RUNS_ALONE = True
 
 # UBSan's report begins with a place in the source. That tells it from the "runtime error" of a
 # panic in etcd, whose output is in a node's log too.
@@ -208,16 +210,57 @@ def pause(process):
     os.waitid(os.P_PID, process.pid, os.WSTOPPED | os.WEXITED | os.WNOWAIT)
 
 
+class Poll(threading.local):
+    """`connections` has those that this thread's `until` keeps open, by their server. It is None
+    outside of `until`."""
+
+    connections = None
+
+
+POLL = Poll()
+
+
+@contextlib.contextmanager
+def keep_connections():
+    """Meanwhile, `polling_connection` gives this thread the same connection to each server."""
+    outer, POLL.connections = POLL.connections, {}
+    try:
+        yield
+    finally:
+        for conn in POLL.connections.values():
+            conn.close()
+        POLL.connections = outer
+
+
+@contextlib.contextmanager
+def polling_connection(server, connect):
+    """Yields a Connection to `server` from `connect()`, for one request. Within `until` it stays
+    open for the next one, because a TLS handshake costs more than a request does."""
+    kept = POLL.connections
+    conn = kept.pop(server, None) if kept else None
+    if conn and not conn.is_idle():  # the server has closed it, for example in a restart
+        conn.close()
+        conn = None
+
+    with contextlib.ExitStack() as cleanup:
+        conn = cleanup.enter_context(conn or connect())
+        yield conn
+        if kept is not None and not conn.will_close:
+            kept[server] = conn
+            cleanup.pop_all()
+
+
 def until(holds, what="the condition never holds"):
     """Polls until `holds()` returns a true value, and returns it. Else fails with `what`, which may
-    be a function that returns the text."""
+    be a function that returns the text. Requests to a cluster reuse their connection meanwhile."""
     deadline, pause_s = time.monotonic() + WAIT_TIMEOUT_S, 0.005
-    while not (result := holds()):
-        if time.monotonic() > deadline:
-            raise AssertionError("not within %d s: %s"
-                                 % (WAIT_TIMEOUT_S, what() if callable(what) else what))
-        time.sleep(pause_s)
-        pause_s = min(pause_s * 1.2, 0.05)
+    with keep_connections():
+        while not (result := holds()):
+            if time.monotonic() > deadline:
+                raise AssertionError("not within %d s: %s"
+                                     % (WAIT_TIMEOUT_S, what() if callable(what) else what))
+            time.sleep(pause_s)
+            pause_s = min(pause_s * 1.2, 0.05)
     return result
 
 
@@ -446,12 +489,13 @@ class Response:
 
 
 class Connection:
-    def __init__(self, port, tls=None, host="127.0.0.1"):
-        self.socket = socket.create_connection((host, port), timeout=ANSWER_TIMEOUT_S)
+    def __init__(self, port, tls=None, host="127.0.0.1", timeout=ANSWER_TIMEOUT_S):
+        self.socket = socket.create_connection((host, port), timeout=timeout)
         if tls is not None:
             self.socket = tls.wrap_socket(self.socket, server_hostname=host)
         self.socket.setsockopt(socket.IPPROTO_TCP, socket.TCP_NODELAY, 1)
         self.pending = b""
+        self.will_close = False  # whether a response has announced that
 
     def __enter__(self):
         return self
@@ -490,9 +534,16 @@ class Connection:
                     return Response(version, status, reason, headers, b"")
                 continue
             answer = Response(version, status, reason, headers, b"")
+            self.will_close = answer.says_close()
             if method != "HEAD" and status not in (204, 304):
                 answer.body = self._read_body(answer)
             return answer
+
+    def is_idle(self):
+        """Whether the server has neither sent more nor closed the connection. It does not wait."""
+        poll = select.poll()
+        poll.register(self.socket, select.POLLIN)
+        return not self.pending and not poll.poll(0)
 
     def closed(self, timeout=ANSWER_TIMEOUT_S):
         """Whether the server has closed the connection without sending more data."""
@@ -537,7 +588,7 @@ class Connection:
             piece = self.socket.recv(1 << 16)
         except TimeoutError:
             raise ProtocolError("no answer in %d s, received %r"
-                                % (ANSWER_TIMEOUT_S, self.pending[:300])) from None
+                                % (self.socket.gettimeout(), self.pending[:300])) from None
         except ConnectionResetError:
             piece = b""
         if not piece:

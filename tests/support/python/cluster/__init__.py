@@ -2,7 +2,7 @@
 dots, and etcd as a child of each node.
 
     site = open_site(self)                          # closed when the test ends
-    group = site.group("shop", nodes=3, etcd_keep_bytes="1MiB").start()
+    group = site.group("shop", nodes=3, etcd_keep_bytes="1MiB", **PATIENT).start()
     group.nodes[0].request("PUT", "/raw/k", b"v")   # with TLS and the administrator's token
     varve(group, "get", "k")                        # the command, with the URLs of all nodes
 
@@ -19,6 +19,6 @@ A Site has Groups, a Group has Machines, and a Machine has a Node (varved) and a
 from .commands import COMMAND_TIMEOUT_S, cluster_tool, export, node_tool, start_varve, varve
 from .etcd import DAMAGES, EtcdProcess
 from .isolation import Disk, call
-from .node import Node
-from .site import PATIENT, Site, cut_power, new_secret, open_site, start_groups, write_secret
+from .node import PATIENT, Node
+from .site import Site, cut_power, new_secret, open_site, start_groups, write_secret
 from .slots import SLOTS, claims_of, read_map, settled_claims, shard, slot_of

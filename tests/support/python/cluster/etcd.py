@@ -1,9 +1,8 @@
 """Members of etcd. The program comes from PATH; tests are skipped if there is none."""
 
 import contextlib
+import functools
 import glob
-import http.client
-import json
 import os
 import pathlib
 import resource
@@ -12,8 +11,10 @@ import signal
 import socket
 import ssl
 import subprocess
+import urllib.parse
 
-from harness import LOG_TAIL_BYTES, b64, free_port, pause, require_program, until
+from harness import (ANSWER_TIMEOUT_S, LOG_TAIL_BYTES, Connection, ProtocolError, b64, free_port,
+                     pause, polling_connection, require_program, until)
 
 DISK_BYTES = 1 << 30
 DAMAGES = ("wal", "database", "no_wal")
@@ -25,22 +26,19 @@ class Member:
     url = None  # for its clients
     tls = None  # the ssl.SSLContext of its clients
 
-    def request(self, path, timeout=None, **request):
+    def request(self, path, timeout=ANSWER_TIMEOUT_S, **request):
         """The response of etcd's JSON gateway."""
-        address = self.url.partition("//")[2]
-        conn = (http.client.HTTPSConnection(address, timeout=timeout, context=self.tls)
-                if self.tls else http.client.HTTPConnection(address, timeout=timeout))
-        try:
-            conn.request("POST", "/v3/" + path, json.dumps(request))
-            return json.load(conn.getresponse())
-        finally:
-            conn.close()
+        address = urllib.parse.urlsplit(self.url)
+        connect = functools.partial(Connection, address.port, self.tls, address.hostname, timeout)
+        with polling_connection(self, connect) as conn:
+            conn.socket.settimeout(timeout)  # an earlier request may have had another
+            return conn.request("POST", "/v3/" + path, request).json()
 
     def ask(self, path, **request):
         """Like request, but {} if there is no response within two seconds."""
         try:
             return self.request(path, 2, **request)
-        except (OSError, ValueError, http.client.HTTPException):
+        except (OSError, ValueError, ProtocolError):
             return {}
 
     def serves(self):
@@ -155,7 +153,7 @@ class Child(Member):
             os.remove(self.disk.path + "/members.json")
         self.disk.sync()
 
-    def request(self, path, timeout=None, **request):
+    def request(self, path, timeout=ANSWER_TIMEOUT_S, **request):
         """The test borrows the child's own certificate."""
         if self.tls is None:
             pid, env = self.find() or (0, {})

@@ -4,11 +4,16 @@ import os
 import re
 import shutil
 
-from harness import WITH_ETCD, Connection, Daemon, ProtocolError, free_port, require_built
+import harness
+from harness import (WITH_ETCD, Connection, Daemon, ProtocolError, free_port, polling_connection,
+                     require_built)
 from nemesis import ALWAYS, Switches
 from resp import Resp
 
 DISK_BYTES = 256 << 20
+# With these settings no request times out, and no leader changes, even on a slow machine. An
+# election takes 5 to 10 s.
+PATIENT = {"cluster_timeout_ms": "50s"}
 REQUEST_HEAD = re.compile(rb"[A-Z]+ \S+ HTTP/1\.1\r\n(.+\r\n)*")
 
 
@@ -62,6 +67,9 @@ class Node(Daemon):
     def start(self, wait=True, streams=True):
         self.site.expect_open()
         self.starts += 1
+        if "cluster" in self.settings and not PATIENT.items() <= self.settings.items():
+            assert harness.RUNS_ALONE, ("a busy machine can exceed this node's cluster_timeout; "
+                                        "give it PATIENT, or mark the test with races_timer")
 
         # As in varved, TLS and tokens follow from peer_url.
         is_secured = self.settings.get("peer_url", "").startswith("https:")
@@ -97,10 +105,15 @@ class Node(Daemon):
         self.until(lambda: self.answers("/health/live") and
                    self.request("POST", "/admin/cluster/init").status == 200, "it is created")
 
-    # Requests. Each connection costs a TLS handshake, so keep one for a loop.
+    # Requests. Each connection costs a TLS handshake, so keep one for a loop of your own.
 
     def connect(self, anonymous=False):
         return NodeConnection(self, None if anonymous else self.token)
+
+    def request(self, method, target, body=None, headers=()):
+        """Within `until`, all requests share a connection. Otherwise each has a new one."""
+        with polling_connection(self, self.connect) as conn:
+            return conn.request(method, target, body, headers)
 
     def resp(self, anonymous=False):
         conn = Resp(self.resp_port, self.tls, self.host)

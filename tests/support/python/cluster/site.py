@@ -23,9 +23,6 @@ DOMAIN = "varve.test"
 HOST_NAME, BALANCER_NAME = "m%d." + DOMAIN, "db." + DOMAIN
 MACHINES_MAX = 50
 
-# With these settings no request times out, even on a slow machine. An election takes 5 to 10 s.
-PATIENT = {"cluster_timeout_ms": "50s"}
-
 
 def new_secret():
     return "varve-secret-" + secrets.token_hex(32)
