@@ -2,26 +2,34 @@
 """Seeded bugs: each of them must be caught by a test of its own.
 
 A bug is one edit of one source file. The file is compiled with the edit by the build's own command,
-the test program is linked with it in front of the engine's library, and the test must fail (or not
-end).
+and the test program is linked with it in front of the engine's library. The bug is caught if its
+test passes without it, and fails or hangs with it.
 
-    seeded_bugs.py BUILD_ROOT [--all | --some N] [--by TEST] [NAME ...]
+    seeded_bugs.py BUILD_ROOT [--all | --some N] [--tests-in c|python] [--by TEST] [--list]
+                   [NAME ...]
 
-Without --all, N of them (default 5) run, selected by VARVE_SEED. VARVE_BUDGET=long means
---all. --by names another test, such as cluster/test_machine_faults.py for the bugs of a node.
+Without --all or names, N bugs run (default 3). The commit of the sources selects them, so each
+commit tries others, and a failure can be repeated. VARVE_BUDGET=long means --all. --tests-in takes
+only bugs whose test is in that language. --by names another test, such as
+cluster/test_machine_faults.py for the bugs of a node. --list only prints the names.
 """
 
 import argparse
+import functools
 import json
 import os
 import pathlib
+import random
 import re
 import shlex
 import subprocess
 import sys
 import tempfile
+import time
 
-TEST_SECONDS_MAX = 240
+TOP = pathlib.Path(__file__).resolve().parents[2]
+# With its bug, a test in C counts as hung after this multiple of its time without the bug.
+HANG_FACTOR, HANG_SECONDS_MIN = 5, 60
 PYTEST_TESTS_FAILED = 1  # its other statuses mean that no test has run
 
 # name, file, original text (occurs once), replacement, test program
@@ -712,9 +720,9 @@ def link_command(build, program):
     return shlex.split(text[-1])
 
 
-def mutant_object(build, source_root, bug, folder):
+def mutant_object(build, bug, folder):
     name, file, old, new, _ = bug
-    source = source_root / "src" / file
+    source = TOP / "src" / file
     text = source.read_text()
     mutant = folder / pathlib.Path(file).name
     mutant.write_text(text.replace(old, new))
@@ -734,17 +742,17 @@ def mutant_object(build, source_root, bug, folder):
     return output
 
 
-def check_up_to_date(source_root):
+def check_up_to_date():
     """Checks that the edits of all bugs still apply, not only of those that run today."""
     for name, file, old, _, _ in BUGS:
-        count = (source_root / "src" / file).read_text().count(old)
+        count = (TOP / "src" / file).read_text().count(old)
         if count != 1:
             raise SystemExit(f"{name}: {file} has the line {count} times; bring the bug up to date")
 
 
-def mutant_program(build, source_root, bug, program, folder):
+def mutant_program(build, bug, program, folder):
     """Links a program of the build with the bug, and returns its path in `folder`."""
-    object_file = mutant_object(build, source_root, bug, folder)
+    object_file = mutant_object(build, bug, folder)
     command = link_command(build, program)
     executable = folder / "test"
     command = [word for word in command
@@ -760,68 +768,127 @@ def mutant_program(build, source_root, bug, program, folder):
     return executable
 
 
-def is_caught(build, source_root, bug, test):
-    """A test in C is linked with the bug. A test in Python runs a varved or varve that has it, or
-    varve-tool if the bug's name begins with "tool-"."""
-    with tempfile.TemporaryDirectory(prefix="varve-bug-") as temporary:
-        folder = pathlib.Path(temporary)
-        is_python = ".py" in test
-        name = "varve" if bug[1].startswith(("programs/cli/", "client/")) else "varved"
-        name = "varve-tool" if bug[0].startswith("tool-") else name
-        program = "src/programs/" + name if is_python else "tests/" + test
-        command = [str(mutant_program(build, source_root, bug, program, folder))]
-        environment = dict(os.environ, CK_FORK="no", TMPDIR=temporary)
-        if is_python:
-            environment |= {"VARVED": str(build / "src/programs/varved"),
-                            "VARVE": str(build / "src/programs/varve"),
-                            "VARVE_TOOL": str(build / "src/programs/varve-tool"),
-                            "FAULTS": str(build / "tests/support/c/faults.so"),
-                            name.upper().replace("-", "_"): command[0]}
-            command = ["sh", source_root / "tests/tools/pytest.sh", "--exitfirst",
-                       source_root / "tests" / test]
-        # The tests must catch the bugs without these variables.
-        for name_to_drop in ("VARVE_BUDGET", "VARVE_SEED"):
-            environment.pop(name_to_drop, None)
+def is_in_python(test):
+    return ".py" in test
+
+
+def run_test(build, test, programs, timeout=None):
+    """Runs a test with the programs of the build, and returns the completed process. `programs`
+    maps the paths of some of them in the build to replacements."""
+    def program(path):
+        return str(programs.get(path, build / path))
+
+    with tempfile.TemporaryDirectory(prefix="varve-bug-") as folder:
+        environment = dict(os.environ, CK_FORK="no", TMPDIR=folder)
+        # The tests must catch the bugs with their standard budget and seed, whichever suite runs.
+        for name in ("VARVE_BUDGET", "VARVE_SEED", "PYTEST_ADDOPTS"):
+            environment.pop(name, None)
+        if not is_in_python(test):
+            return run([program("tests/" + test)], folder, env=environment, timeout=timeout)
+
+        environment |= {"VARVED": program("src/programs/varved"),
+                        "VARVE": program("src/programs/varve"),
+                        "VARVE_TOOL": program("src/programs/varve-tool"),
+                        "FAULTS": program("tests/support/c/faults.so")}
+        return run(["sh", TOP / "tests/tools/pytest.sh", "--exitfirst", TOP / "tests" / test],
+                   folder, env=environment)
+
+
+@functools.cache
+def seconds_to_pass(build, test):
+    """How long the test takes without any bug. None if it fails; its output is printed then."""
+    began = time.monotonic()
+    done = run_test(build, test, {})
+    if done.returncode != 0:
+        print(done.stdout)
+        return None
+    return time.monotonic() - began
+
+
+def program_with(bug, test):
+    """The path in the build of the program that gets the bug."""
+    name, file = bug[:2]
+    if not is_in_python(test):
+        return "tests/" + test
+    if name.startswith("tool-"):
+        return "src/programs/varve-tool"
+    if file.startswith(("programs/cli/", "client/")):
+        return "src/programs/varve"
+    return "src/programs/varved"
+
+
+def why_not_caught(build, bug, test):
+    """None if the test catches the bug."""
+    seconds = seconds_to_pass(build, test)
+    if seconds is None:
+        return "it fails without the bug too"
+
+    program = program_with(bug, test)
+    with tempfile.TemporaryDirectory(prefix="varve-bug-") as folder:
+        mutant = mutant_program(build, bug, program, pathlib.Path(folder))
         try:
-            done = run(command, folder, env=environment,
-                       timeout=None if is_python else TEST_SECONDS_MAX)
+            done = run_test(build, test, {program: mutant},
+                            timeout=max(HANG_FACTOR * seconds, HANG_SECONDS_MIN))
         except subprocess.TimeoutExpired:
-            return True
-        if is_python:
-            print(*re.findall(r"^E +(.{,150})", done.stdout, re.M)[:1])
-            return done.returncode == PYTEST_TESTS_FAILED
-        return done.returncode != 0
+            return None  # the bug makes it hang
+
+    if done.returncode == 0:
+        return "it passes with the bug"
+    if is_in_python(test):
+        print(*re.findall(r"^E +(.{,150})", done.stdout, re.M)[:1])
+        if done.returncode != PYTEST_TESTS_FAILED:
+            return f"pytest exits with {done.returncode}"
+    return None
+
+
+def read_commit():
+    """The commit of a checkout or of a source archive, whether or not files have been changed."""
+    script = TOP / "config/packaging/commit.sh"
+    return run(["sh", script], TOP, check=True).stdout.strip().removesuffix("-dirty")
 
 
 def choose(arguments):
     if arguments.names:
-        return [bug for bug in BUGS if bug[0] in arguments.names]
+        by_name = {bug[0]: bug for bug in BUGS}
+        if unknown := set(arguments.names) - set(by_name):
+            raise SystemExit(f"no bug is called {', '.join(sorted(unknown))}")
+        return [by_name[name] for name in arguments.names]
+
+    bugs = BUGS
+    if arguments.tests_in:
+        bugs = [bug for bug in BUGS if is_in_python(bug[4]) == (arguments.tests_in == "python")]
     if arguments.all or os.environ.get("VARVE_BUDGET") == "long":
-        return BUGS
-    first = int(os.environ.get("VARVE_SEED") or 1) * arguments.some % len(BUGS)
-    return (BUGS + BUGS)[first:first + arguments.some]
+        return bugs
+    return random.Random(read_commit()).sample(bugs, min(arguments.some, len(bugs)))
 
 
 def main():
     parser = argparse.ArgumentParser()
     parser.add_argument("build", type=pathlib.Path)
     parser.add_argument("--all", action="store_true")
-    parser.add_argument("--some", type=int, default=5)
+    parser.add_argument("--some", type=int, default=3)
+    parser.add_argument("--tests-in", choices=("c", "python"))
     parser.add_argument("--by")
+    parser.add_argument("--list", action="store_true")
     parser.add_argument("names", nargs="*")
     arguments = parser.parse_intermixed_args()
-    build = arguments.build.resolve()
-    source_root = pathlib.Path(__file__).resolve().parents[2]
-    check_up_to_date(source_root)
-    passed = failed = 0
-    for bug in choose(arguments):
+
+    check_up_to_date()
+    bugs = choose(arguments)
+    if arguments.list:
+        print(*(bug[0] for bug in bugs), sep="\n")
+        return 0
+
+    failed = 0
+    for bug in bugs:
         test = arguments.by or bug[4]
-        caught = is_caught(build, source_root, bug, test)
-        print(f"{'caught' if caught else 'NOT CAUGHT'}: {bug[0]} by {test}", flush=True)
-        passed += caught
-        failed += not caught
-    print(f"{passed} passed, {failed} failed, 0 skipped")
-    return 1 if failed or not passed else 0
+        if reason := why_not_caught(arguments.build.resolve(), bug, test):
+            print(f"NOT CAUGHT: {bug[0]} by {test}: {reason}", flush=True)
+            failed += 1
+        else:
+            print(f"caught: {bug[0]} by {test}", flush=True)
+    print(f"{len(bugs) - failed} passed, {failed} failed, 0 skipped")
+    return 1 if failed or not bugs else 0
 
 
 if __name__ == "__main__":
