@@ -1,27 +1,29 @@
 #!/bin/sh
 # Installs what is missing on Debian 12 and 13, builds, and runs the tests.
 #
-#   tests/run.sh [quick|all|long] [PART...] [--list]
+#   tests/run.sh [quick|gate|all|long] [PART...] [--list]
 #
 #   quick  The default: checks that varve works on this machine. It makes a release build, and runs
 #          plain `meson test` there. A test is skipped, with its reason, if the machine lacks what
-#          it needs. Takes about two minutes on two cores.
-#   all    Every test, in several builds. What the machine lacks is a failure, so this needs root.
-#          Takes about an hour on two cores once the packages are installed.
+#          it needs.
+#   gate   What each commit must pass after quick: the lint, both compilers, the crash tests, the
+#          tests in Python that are marked gate, the installation and the guides. The sanitizers
+#          run the tests of quick. What the machine lacks is a failure, so this needs root.
+#   all    Every test, in several builds.
 #   long   The same, but tests with random cases run for hours, and from a new seed, which is
 #          printed. The other suites have fixed seeds.
 #
-# all and long consist of the parts in the list below. If PARTS are named, only those run, and only
-# their packages are installed. The part coverage runs only when it is named: it prints which share
-# of the lines in src a suite executes. A part that exceeds its time limit, a multiple of its normal
-# time on two cores, is killed and counts as failed. The complete output of a part is in build-log/.
+# gate, all and long consist of the parts in the list below, which run one after the other. If PARTS
+# are named, only those run, and only their packages are installed. The part coverage runs only when
+# it is named: it prints which share of the lines in src a suite executes. The complete output of a
+# part is in build-log/. tests/README.md says how long each suite takes.
 #
 # The last line has the number of test cases. Exits 1 if any failed. --list only prints what would
 # run.
 #
 # BUILD_DIR selects another directory for builds and logs, for sources that are read-only.
-# VARVE_SEED selects another seed. VARVE_BUDGET_S is the time limit in seconds for all parts
-# together. quick builds with CC if it is set.
+# VARVE_SEED selects another seed. VARVE_BUDGET_S is the number of seconds after which a part is
+# killed, and counts as failed. quick builds with CC if it is set.
 set -u
 top=$(cd "$(dirname "$0")/.." && pwd) || exit 1
 mkdir -p "${BUILD_DIR:=$top}" && cd "$BUILD_DIR" || exit 1
@@ -36,26 +38,8 @@ PYTHONDONTWRITEBYTECODE=1
 export PATH CK_FORK LC_ALL PYTHONDONTWRITEBYTECODE
 unset CFLAGS CPPFLAGS LDFLAGS DESTDIR PKG_CONFIG_PATH PKG_CONFIG_LIBDIR LD_LIBRARY_PATH TSAN_OPTIONS
 
-parts="lint gcc clang asan tsan integration install readme systemd"
-# The normal seconds of a part on two cores, beside another part. Those of install, readme and
-# systemd allow for the release build, which they make if gcc has not run.
-budget_of() {
-    case $1 in
-    lint) echo 55 ;;
-    gcc) echo 560 ;;
-    clang) echo 180 ;;
-    asan) echo 750 ;;
-    tsan) echo 400 ;;
-    integration) echo 800 ;;
-    install) echo 80 ;;
-    readme) echo 120 ;;
-    systemd) echo 250 ;;
-    coverage) echo 900 ;;
-    esac
-}
-all_s=3195 # the sum of the times of $parts
-all_limit_s=$((4 * all_s))
-long_s=$((24 * 3600))
+gate_parts="lint gcc clang asan tsan integration install readme"
+all_parts="$gate_parts systemd"
 
 . "$top/config/packaging/dependencies.sh"
 # The packages that a part needs in addition to those of the build.
@@ -72,13 +56,12 @@ packages_of() {
         echo mypy python3-build python3-pip python3-setuptools python3-wheel # for api/clients
         echo python3-typeshed python3-gunicorn python3-uvicorn python3-fastapi # the same
         echo iproute2 e2fsprogs mount # the links and disks of a cluster's machines
-        # Node.js is installed while other parts run, unless somebody else has to install it.
-        has_node || can_be_root || echo nodejs npm
+        has_node || echo nodejs npm
         ;;
     install) echo check clang-19 python3 bash-completion zsh fish ;;
     readme)
         echo python3 curl openssl
-        has_node || is_chosen integration || echo nodejs
+        has_node || echo nodejs
         ;;
     systemd) echo check python3 systemd procps iproute2 curl openssl ;;
     coverage) echo gcovr && packages_of integration ;;
@@ -90,32 +73,13 @@ packages_of() {
     echo python3-urllib3 python3-aiohttp # the client for Python
 }
 
-# The package would start the server when it is installed, so only the programs are extracted. In
-# Debian 13 promtool is in a separate package.
-install_prometheus() {
-    command -v prometheus >/dev/null && command -v promtool >/dev/null && return 0
-    echo "Fetching prometheus"
-    promtool=$(apt-cache pkgnames promtool)
-    mkdir -p build-tools/package && (
-        cd build-tools/package &&
-            apt-get -qq -o APT::Sandbox::User=root download prometheus $promtool </dev/null &&
-            for package in ./*.deb; do
-                dpkg-deb --extract "$package" .
-            done &&
-            mv usr/bin/prometheus usr/bin/promtool ..
-    ) && rm -r build-tools/package
-}
-
-# The same goes for nginx.
-install_nginx() {
-    command -v nginx >/dev/null && return 0
-    echo "Fetching nginx"
-    mkdir -p build-tools/nginx-package && (
-        cd build-tools/nginx-package &&
-            apt-get -qq -o APT::Sandbox::User=root download nginx </dev/null &&
-            dpkg-deb --extract ./nginx_*.deb . &&
-            mv usr/sbin/nginx ..
-    ) && rm -r build-tools/nginx-package
+# Puts a server's programs into build-tools, unless it is in the path. Its package, which has the
+# same name, is only extracted, because installing it would start the server.
+fetch_server() {
+    command -v "$1" >/dev/null && return 0
+    echo "Fetching $1"
+    extract_packages build-tools/package "$1" &&
+        mv build-tools/package/usr/*bin/* build-tools && rm -r build-tools/package
 }
 
 has_node() {
@@ -127,7 +91,6 @@ has_node() {
 # installation is complete.
 install_node_tools() {
     cmp -s "$top/tests/tools/package-lock.json" build-tools/npm/installed-lock.json && return 0
-    has_node || install_packages nodejs npm || return 1
     echo "Installing what tests/tools/package-lock.json names"
     mkdir -p build-tools/npm &&
         cp "$top/tests/tools/package.json" "$top/tests/tools/package-lock.json" build-tools/npm &&
@@ -152,12 +115,7 @@ step() {
     fi
 }
 
-# Configures a directory with this compiler and these options, again if they have changed, and
-# builds.
-build() {
-    set_up "$@" && ninja -C "$directory" --quiet
-}
-
+# Configures a directory with this compiler and these options, again if they have changed.
 set_up() {
     directory=$1 compiler=$2
     shift 2
@@ -182,8 +140,8 @@ linker() {
     fi
 }
 
-# The parts gcc and readme compile the same sources with the same options, but for -Werror. With
-# ccache as their compiler, that is done only once.
+# quick, gcc and readme compile the same sources with the same options, but for -Werror. With ccache
+# as their compiler, that is done only once.
 share_objects() {
     export CCACHE_DIR="$PWD/build-tools/objects" CCACHE_DEPEND=1 CCACHE_IGNOREOPTIONS=-Werror
 }
@@ -192,9 +150,9 @@ share_objects() {
 # It has its own shell, because the part integration tests ccache with other settings.
 build_release() (
     share_objects
-    build build-gcc "ccache gcc" -Dbuildtype=release -Dwerror=true \
+    set_up build-gcc "ccache gcc" -Dbuildtype=release -Dwerror=true \
         -Dtest_args=-O1,-finline-small-functions,-ftree-vrp,-fipa-cp,-fipa-vrp \
-        "-Dtest_link_args=$(linker)"
+        "-Dtest_link_args=$(linker)" && ninja -C build-gcc --quiet
 )
 
 build_needed() {
@@ -219,6 +177,7 @@ run_tests() {
     shift 2
     rm -f "$directory"/meson-logs/testlog*.json
     case $suite in
+    gate) set -- "$@" --setup full --no-suite timers ;;
     all) set -- "$@" --setup full ;;
     long) set -- "$@" --setup full --timeout-multiplier 0 ;; # the part's own limit applies
     esac
@@ -229,8 +188,10 @@ run_tests() {
     python3 "$top/tests/tools/count.py" "$name" "$directory"
 }
 
-# Selects the tests in Python by their markers, which pytest.ini explains.
+# select_python ALL GATE: selects the tests in Python by their markers, which pytest.ini explains.
+# The gate takes the second expression, and the other suites the first.
 select_python() {
+    [ "$suite" != gate ] || shift
     export PYTEST_ADDOPTS="-m '$1'"
 }
 
@@ -238,12 +199,19 @@ part_lint() {
     python3 "$top/tests/tools/lint.py"
     step lint-itself pytest "$top/tests/tools/test_lint.py"
     step count-itself pytest "$top/tests/tools/test_count.py"
+    step seeded-bugs-itself pytest "$top/tests/tools/test_seeded_bugs.py"
 }
 
 part_gcc() {
     share_objects # seeded bugs are compiled too
-    select_python "not integration"
-    step gcc-build build_release && run_tests gcc build-gcc
+    select_python "not integration" "gate and not integration"
+    suites="--no-suite seeded-python"
+    if [ "$suite" = gate ]; then
+        # The default suite has just run the other tests in C, with their small budgets.
+        suites="--suite crash --suite smoke --suite seeded --suite python"
+    fi
+    # shellcheck disable=SC2086 # a list
+    step gcc-build build_release && run_tests gcc build-gcc $suites
 }
 
 # clang's warnings and its static analyser; the part gcc has already built everything. Debian 12 and
@@ -275,7 +243,7 @@ part_asan() {
     UBSAN_OPTIONS=halt_on_error=1:print_stacktrace=1
     export ASAN_OPTIONS UBSAN_OPTIONS
     make_small
-    select_python "not integration"
+    select_python "not integration" "quick and not full_only and not integration"
     suites="--no-suite seeded --no-suite smoke"
     # shellcheck disable=SC2086 # a list
     step asan-build build_sanitized build-asan address,undefined &&
@@ -290,7 +258,7 @@ part_tsan() {
     if setarch -R true 2>/dev/null; then
         launcher="setarch -R"
     fi
-    select_python concurrent
+    select_python concurrent "concurrent and quick and not full_only"
     # Here a cluster needs half a processor to start.
     PYTEST_ADDOPTS="$PYTEST_ADDOPTS --maxprocesses=4"
     suites="--suite concurrent"
@@ -308,10 +276,11 @@ allow_mounts() {
 
 part_integration() {
     allow_mounts
-    select_python integration
-    # Clusters under faults have short timeouts, and never settle if too many share the processors.
+    select_python integration "integration and gate"
+    # Each of these tests has browsers, linters or many servers of its own.
     PYTEST_ADDOPTS="$PYTEST_ADDOPTS --maxprocesses=3"
-    step integration-build build_release && run_tests integration build-gcc --suite python
+    step integration-build build_release &&
+        run_tests integration build-gcc --suite python --suite seeded-python
 }
 
 part_install() {
@@ -378,32 +347,17 @@ count_log() {
         END { print passed + 0, failed + 0, skipped + 0 }' "$1"
 }
 
-# Sets processor_s to the processor seconds of all children of this shell that have ended. A
-# subshell for $(...) would have no such children, so the result is in a file.
-read_processor_s() {
-    times >"build-log/$part.times"
-    processor_s=$(awk -F '[ms ]+' 'NR == 2 { printf "%.0f", 60 * ($1 + $3) + $2 + $4 }' \
-        "build-log/$part.times")
-    rm "build-log/$part.times"
-}
-
-# Runs a part in its own shell, so that its time can be limited. Writes its three counts to a file.
+# Runs a part in its own shell, so that its time can be limited. Prints a line about it, and adds
+# its counts to $passed, $failed and $skipped.
 run_part() {
-    part=$1 step_log=build-log/$1.step
-    budget=$(($(budget_of "$part") * total_s / all_s))
-    log=build-log/$part.log
+    part=$1 log=build-log/$1.log step_log=build-log/$1.step
     begin=$(date +%s)
-    read_processor_s
-    used=$processor_s
-    timeout -k 15 "$budget" sh "$top/tests/run.sh" "$suite" --only "$part" \
+    timeout -k 15 "$limit_s" sh "$top/tests/run.sh" "$suite" --only "$part" \
         >"$log" 2>&1 </dev/null 9>&- &
-    job=$!
-    wait "$job"
+    # Ctrl-C does not reach the part, because timeout gives it a process group of its own.
+    trap 'kill $!; exit 130' INT TERM HUP
+    wait $!
     verdict=$?
-    job=
-    took=$(($(date +%s) - begin))
-    read_processor_s
-    used=$((processor_s - used))
     if [ -f "$step_log" ]; then
         cat "$step_log" >>"$log"
         rm "$step_log"
@@ -420,35 +374,39 @@ run_part() {
     if [ -n "$reason" ]; then
         set -- "$1" $(($2 + 1)) "$3"
     fi
-    said=$(
-        printf '%-8s %5d passed, %d failed, %d skipped  (%d s of %d, %d s of processors)%s\n' \
-            "$part" "$1" "$2" "$3" "$took" "$budget" "$used" "${reason:+  $reason}"
-        if [ "$2" -gt 0 ]; then
-            tail -n 60 "$log" | sed 's/^/    | /'
-            echo "    | (all of it: $log)"
-        fi
-        if [ "$part" = coverage ]; then
-            cat build-coverage/coverage/summary.txt 2>/dev/null
-        fi
-    )
-    printf '%s\n' "$said"
-    echo "$1 $2 $3" >"build-log/$part.counts"
+    passed=$((passed + $1)) failed=$((failed + $2)) skipped=$((skipped + $3))
+
+    printf '%-11s %5d passed, %d failed, %d skipped  (%d s)%s\n' \
+        "$part" "$1" "$2" "$3" $(($(date +%s) - begin)) "${reason:+  $reason}"
+    if [ "$2" -gt 0 ]; then
+        tail -n 60 "$log" | sed 's/^/    | /'
+        echo "    | (all of it: $log)"
+    fi
+    if [ "$part" = coverage ]; then
+        cat build-coverage/coverage/summary.txt 2>/dev/null
+    fi
 }
 
-is_chosen() {
-    case " $chosen " in
+# is_in WORD LIST
+is_in() {
+    case " $2 " in
     *" $1 "*) ;;
     *) return 1 ;;
     esac
 }
 
-# Runs those of PARTS that were selected, one after the other.
-run_parts() {
-    job=
-    trap 'test -z "$job" || kill "$job"; exit 130' INT TERM HUP
-    for one; do
-        if is_chosen "$one"; then
-            run_part "$one"
+# Installs what the parts in $chosen need.
+install_tools() {
+    # shellcheck disable=SC2046,SC2086 # lists of names
+    install_packages $build_packages \
+        $(for part in $chosen; do packages_of "$part"; done | tr ' ' '\n' | sort -u) || return 1
+    for part in $chosen; do
+        if ! is_in "$part" "lint install readme"; then
+            # In Debian 12, promtool comes with prometheus.
+            install_etcd && fetch_server prometheus && fetch_server promtool || return 1
+        fi
+        if is_in "$part" "integration coverage"; then
+            fetch_server nginx && install_node_tools || return 1
         fi
     done
 }
@@ -481,6 +439,10 @@ run_default_suite() {
     # The release as users build it, with the machine's own compiler, whose new warnings are no
     # errors. The tests themselves are not optimised, which saves more time than it costs.
     echo "Building"
+    if [ -z "${CC:-}" ] && command -v ccache >/dev/null; then
+        share_objects
+        CC="ccache gcc"
+    fi
     set_up build-quick "${CC:-gcc}" -Dbuildtype=release -Dtest_args=-O0,-w \
         -Dbench_leveldb=disabled -Dbench_rocksdb=disabled -Dbench_lmdb=disabled \
         "-Dtest_link_args=$(linker)" && build_with_progress build-quick || return 1
@@ -495,7 +457,7 @@ run_default_suite() {
 
 suite=quick
 case ${1-} in
-quick | all | long)
+quick | gate | all | long)
     suite=$1
     shift
     ;;
@@ -514,92 +476,45 @@ chosen='' list_only=false
 for part; do
     if [ "$part" = --list ]; then
         list_only=true
-    elif [ -n "$(budget_of "$part")" ]; then
+    elif is_in "$part" "$all_parts coverage"; then
         chosen="$chosen $part"
     else
-        echo "tests/run.sh: no part is called $part; there are: $parts coverage" >&2
+        echo "tests/run.sh: no part is called $part; there are: $all_parts coverage" >&2
         exit 2
     fi
 done
-if [ -z "$chosen" ] && [ "$suite" = quick ]; then
-    if "$list_only"; then
-        echo "meson test"
-    else
-        run_default_suite
-    fi
+if [ -z "$chosen" ]; then
+    case $suite in
+    gate) chosen=$gate_parts ;;
+    all | long) chosen=$all_parts ;;
+    esac
+fi
+
+if "$list_only"; then
+    # shellcheck disable=SC2086 # a list
+    printf '%s\n' ${chosen:-"meson test"}
     exit
 fi
-chosen=${chosen:-$parts}
-
-if [ "$suite" = long ]; then
-    total_s=${VARVE_BUDGET_S:-$long_s}
-else
-    total_s=${VARVE_BUDGET_S:-$all_limit_s}
-fi
-if "$list_only"; then
-    for part in $chosen; do
-        echo "$part $(($(budget_of "$part") * total_s / all_s)) s"
-    done
-    exit 0
+if [ -z "$chosen" ]; then
+    run_default_suite
+    exit
 fi
 
 unset VARVE_BUDGET
+limit_s=${VARVE_BUDGET_S:-7200} # it only ends a hang
 if [ "$suite" = long ]; then
+    limit_s=${VARVE_BUDGET_S:-43200}
     VARVE_SEED=${VARVE_SEED:-$(od -An -N4 -tu4 /dev/urandom | tr -d ' ')}
     export VARVE_BUDGET=long VARVE_SEED
 fi
 export VARVE_REQUIRE_ALL=1
 
-# shellcheck disable=SC2046,SC2086 # lists of names
-install_packages $build_packages \
-    $(for part in $chosen; do packages_of "$part"; done | tr ' ' '\n' | sort -u) || exit 1
-if is_chosen integration || is_chosen coverage; then
-    install_nginx
-fi
-for part in gcc clang asan tsan integration systemd coverage; do
-    if is_chosen "$part"; then
-        install_etcd && install_prometheus || exit 1
-    fi
-done
-
+install_tools || exit 1
 lock_builds
 echo "suite $suite${VARVE_SEED:+, seed $VARVE_SEED}"
-for part in $parts coverage; do
-    rm -f "build-log/$part.counts"
+passed=0 failed=0 skipped=0
+for part in $chosen; do
+    run_part "$part"
 done
-
-# A light list of parts runs beside a heavy one. Parts that start clusters take turns, because each
-# of them keeps two cores busy. The later ones use what gcc has built and what was installed.
-rows=
-trap 'test -z "$rows" || kill $rows; exit 130' INT TERM HUP
-fetching=
-if is_chosen integration || is_chosen coverage; then
-    install_node_tools &
-    fetching=$!
-fi
-rows=$fetching
-run_parts lint clang &
-light=$!
-rows="$fetching $light"
-run_parts gcc &
-heavy=$!
-rows="$fetching $light $heavy"
-wait "$light" "$heavy"
-run_parts asan tsan &
-heavy=$!
-rows="$fetching $heavy"
-[ -z "$fetching" ] || wait "$fetching"
-run_parts install readme &
-light=$!
-rows="$heavy $light"
-wait "$heavy" "$light"
-run_parts integration systemd coverage &
-rows=$!
-wait "$rows"
-
-# shellcheck disable=SC2046 # three numbers
-set -- $(for part in $chosen; do cat "build-log/$part.counts" || echo 0 1 0; done |
-    awk '{ passed += $1; failed += $2; skipped += $3 }
-        END { print passed + 0, failed + 0, skipped + 0 }')
-echo "$1 passed, $2 failed, $3 skipped"
-[ "$2" -eq 0 ] && [ "$1" -gt 0 ]
+echo "$passed passed, $failed failed, $skipped skipped"
+[ "$failed" -eq 0 ] && [ "$passed" -gt 0 ]

@@ -1,3 +1,4 @@
+# Runs the default suite and the gate for each commit. nightly.yml runs every test.
 name: CI
 
 on:
@@ -16,7 +17,7 @@ jobs:
   test:
     name: Debian ${{ matrix.debian }}
     runs-on: ubuntu-latest
-    timeout-minutes: 90
+    timeout-minutes: 60
     strategy:
       fail-fast: false
       matrix:

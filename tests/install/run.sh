@@ -145,7 +145,7 @@ guides_are_installed() {
     done
 }
 
-small_stores_work() {
+aliases_work() {
     (
         cd "$work" && PATH=/usr/local/libexec/varve:$PATH || exit
         for name in db lsm lsm-cli olive-cli lsm-stress lsm-dump lsm-wal-dump; do
@@ -175,7 +175,7 @@ ok "settings that were changed are kept" settings_are_kept
 ok "varved tells the version of varve.pc" version_agrees
 ok "each program has a manual page" programs_have_pages
 ok "all guides are installed" guides_are_installed
-ok "the commands of small stores work from their folder" small_stores_work
+ok "the compatibility aliases work from their folder" aliases_work
 for shell in bash zsh fish; do
     ok "$shell completes each program" python3 tests/install/complete.py $shell
 done

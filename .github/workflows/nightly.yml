@@ -1,0 +1,36 @@
+# Runs every test once a night, and on request. Each commit passes only the gate, in ci.yml.
+name: Nightly
+
+on:
+  schedule:
+    - cron: "17 2 * * *"
+  workflow_dispatch:
+
+permissions:
+  contents: read
+
+jobs:
+  test:
+    name: Debian ${{ matrix.debian }}
+    runs-on: ubuntu-latest
+    timeout-minutes: 240
+    strategy:
+      fail-fast: false
+      matrix:
+        debian: [12, 13]
+    container:
+      image: debian:${{ matrix.debian }}
+      # The tests mount file systems and create network namespaces. An init process reaps the
+      # orphans of the programs that they kill.
+      options: --privileged --init
+    steps:
+      - uses: actions/checkout@v4
+        with:
+          persist-credentials: false
+      # It installs what it needs.
+      - run: sh tests/run.sh all
+      - if: failure()
+        uses: actions/upload-artifact@v4
+        with:
+          name: logs-debian-${{ matrix.debian }}
+          path: build-log
