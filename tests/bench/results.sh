@@ -1,6 +1,6 @@
 #!/bin/sh
-# Runs benchmarks in their short forms, and puts their tables into RESULTS.md. The goals there, the
-# table in README.md and the picture follow.
+# Runs benchmarks in their short forms, and puts their tables into RESULTS.md. The table in
+# README.md and the picture follow.
 #
 #   sh tests/bench/results.sh [NAME]...
 #
