@@ -422,7 +422,7 @@ _~/.varve_history_
 	What was typed in *varve shell*.
 
 _/usr/libexec/varve/_, _/usr/local/libexec/varve/_
-	The commands of small stores from textbooks and tutorials: *db*, *lsm*, *lsm-cli*, *olive-cli*,
+	Compatibility aliases for the commands of other stores: *db*, *lsm*, *lsm-cli*, *olive-cli*,
 	*lsm-stress*, *lsm-dump* and *lsm-wal-dump*. Put the folder into *PATH* to use them. Each takes
 	*--help*.
 

@@ -1,6 +1,6 @@
 #!/bin/sh
-# Makes the portable archive of these sources, on Debian 12 or 13. It runs on any Linux with the
-# same kind of processor. README.md describes it.
+# Makes the portable archive of these sources, on Debian 12 or 13. It brings its own libraries, for
+# other distributions on the same kind of processor. README.md describes it.
 #
 #   config/packaging/archive.sh [FOLDER]
 #

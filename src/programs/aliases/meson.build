@@ -1,4 +1,4 @@
-# The commands of small stores are shell scripts. Names like db may belong to other programs, so
+# The compatibility aliases are shell scripts. Names like db may belong to other programs, so
 # they have a folder of their own, for PATH.
 alias_dir = get_option('libexecdir') / 'varve'
 foreach name : ['db', 'lsm', 'lsm-cli', 'olive-cli', 'lsm-stress', 'lsm-dump', 'lsm-wal-dump']
