@@ -13,6 +13,15 @@
 
 #define STATUS_NO_OFFSET UINT64_MAX
 
+/* Evaluates `call`, and returns its status from the enclosing function unless that is VARVE_OK.
+ * Only for places where no lock is held and nothing has to be freed. */
+#define RETURN_UNLESS_OK(call)                                                                     \
+    do {                                                                                           \
+        const enum varve_status call_status = (call);                                              \
+        if (call_status != VARVE_OK)                                                               \
+            return call_status;                                                                    \
+    } while (0)
+
 /* Returns `status`. */
 enum varve_status status_raise(enum varve_status status);
 
