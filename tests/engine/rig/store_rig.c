@@ -16,6 +16,7 @@ void rig_options(struct varve_options *options)
     options->table_bytes = 64 << 10;
     options->block_bytes = 1024;
     options->level0_trigger = 3;
+    options->compression = VARVE_COMPRESSION_NONE; /* so that tests know the size of a flush */
     options->block_cache_bytes = 1 << 20;
 }
 
