@@ -3059,8 +3059,9 @@ components:
           description: |
             `write`, `write_with_wal`: bytes written for each that came in, without the log and with
             it. `read`: blocks read from files by a get or seek; `runs_per_get`, `blocks_per_get`:
-            runs asked and data blocks searched by a get. `space`: bytes of tables for each that is
-            taken to be live, which is rather estimated too low.
+            runs asked and data blocks searched by a get. `live_bytes_estimate`: the bytes of tables
+            that a full compaction would leave, estimated from a sample; deletes and expiry show
+            after some 20 seconds. `space`: the bytes of all tables, divided by that estimate.
           additionalProperties: {type: number}
         bloom:
           type: object

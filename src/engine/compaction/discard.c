@@ -366,10 +366,10 @@ static enum varve_status neighbors_open(struct discard *discard, bool older,
      * entry that is overlooked would come back. */
     const bool skips_damage = !older || discard->is_preview;
     const struct others others = {.tables = discard->all->tables,
-                                  .read_state = discard->read_state,
+                                  .version = discard->read_state->version,
+                                  .memtables = older ? NULL : discard->read_state,
                                   .table = discard->table,
                                   .older = older,
-                                  .with_memtables = !older,
                                   .prepare = skips_damage ? child_skip_damage : NULL,
                                   .context = discard};
     enum varve_status status = others_open(&others, ret_iterator);

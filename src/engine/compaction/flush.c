@@ -6,6 +6,7 @@
 
 #include "base/minmax.h"
 #include "engine/compaction/merge.h"
+#include "engine/compaction/probe.h"
 #include "engine/compaction/small_ranges.h"
 #include "engine/compaction/sweep.h"
 #include "engine/manifest/version_set.h"
@@ -125,7 +126,7 @@ static enum varve_status hidden_leave_out(struct wal_set *wal, const struct memt
     }
     struct entry_iterator *all = *input;
     *input = NULL;
-    return sweep_iterator_new(all, newer, keep, input);
+    return unhidden_iterator_new(all, newer, keep.sequence, input);
 }
 
 /* Makes room for the table of `input`. If it cannot fit, sets *ret_too_large and returns
@@ -182,7 +183,7 @@ static enum varve_status flush_memtable(const struct flush *flush, struct memtab
     /* The table then depends on the newer log; see "A log that the tables need" in
      * recovery/README.md. */
     if (status == VARVE_OK && lacks_space)
-        edit.needed_sequence = max_u64(sweep_iterator_needed_sequence(input.entries),
+        edit.needed_sequence = max_u64(unhidden_iterator_needed_sequence(input.entries),
                                        read_state_logged_range(read_state, input.keep.sequence));
     read_state_unref(read_state);
     if (status != VARVE_OK)

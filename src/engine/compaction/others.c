@@ -23,7 +23,7 @@ static void child_add(const struct others *others, const struct run *run,
 
 static enum varve_status memtables_add(const struct others *others, struct children *children)
 {
-    const struct read_state *read_state = others->read_state;
+    const struct read_state *read_state = others->memtables;
     for (size_t i = 0; i <= read_state->waiting_count; i++) {
         struct memtable *memtable = i == 0 ? read_state->active : read_state->waiting[i - 1];
         struct entry_iterator *child = NULL;
@@ -39,7 +39,7 @@ static enum varve_status runs_add(const struct others *others, struct children *
 {
     const struct manifest_table *meta = &others->table->meta;
     for (uint32_t l = 0; l < VARVE_LEVELS_MAX; l++) {
-        const struct level *level = &others->read_state->version->levels[l];
+        const struct level *level = &others->version->levels[l];
         for (size_t r = 0; r < level->run_count; r++) {
             const struct run *run = &level->runs[r];
             const bool is_own = l == meta->level && run->id == meta->run_id;
@@ -58,14 +58,16 @@ static enum varve_status runs_add(const struct others *others, struct children *
 
 enum varve_status others_open(const struct others *others, struct entry_iterator **ret_iterator)
 {
-    size_t most = 1 + others->read_state->waiting_count;
+    size_t most = others->memtables != NULL ? 1 + others->memtables->waiting_count : 1;
     for (size_t l = 0; l < VARVE_LEVELS_MAX; l++)
-        most += others->read_state->version->levels[l].run_count;
+        most += others->version->levels[l].run_count;
     struct children children = {.at = calloc(most, sizeof(struct entry_iterator *))};
     if (children.at == NULL)
         return status_raise(VARVE_NO_MEMORY);
 
-    enum varve_status status = others->with_memtables ? memtables_add(others, &children) : VARVE_OK;
+    enum varve_status status = VARVE_OK;
+    if (others->memtables != NULL)
+        status = memtables_add(others, &children);
     if (status == VARVE_OK)
         status = runs_add(others, &children);
 

@@ -1,6 +1,6 @@
 /*
  * engine/compaction/others.h: iterates over the data that is older than a given table, or over the
- * data that is newer. Sweeps and the discarding of damage rewrite one table by itself, and use this
+ * data that is newer. Jobs that rewrite one table by itself use this
  * to see which of its entries hide others, or are hidden.
  */
 #ifndef ENGINE_COMPACTION_OTHERS_H
@@ -12,10 +12,10 @@
 /* Everything is borrowed until the iterator is freed. */
 struct others {
     struct table_cache *tables;
-    const struct read_state *read_state;
-    const struct table *table; /* its own run is always left out */
-    bool older;                /* the runs that are older than the table; else the newer ones */
-    bool with_memtables;
+    const struct version *version;
+    const struct read_state *memtables; /* if not NULL, its memtables are included */
+    const struct table *table;          /* its own run is always left out */
+    bool older; /* the runs that are older than the table; else the newer ones */
     /* Called with the iterator of each memtable (`run` is NULL) and each run, before it is merged.
      * Returns false to leave it out. May be NULL. */
     bool (*prepare)(void *context, const struct run *run, struct entry_iterator *child);

@@ -12,10 +12,10 @@
 #include "engine/compaction/damage.h"
 #include "engine/compaction/discard.h"
 #include "engine/compaction/merge.h"
+#include "engine/compaction/probe.h"
 #include "engine/plan/planners.h"
 #include "engine/plan/units.h"
 #include "engine/table/merge_iterator.h"
-#include "format/index_cursor.h"
 
 struct compaction {
     struct compactions *all;
@@ -23,8 +23,10 @@ struct compaction {
     struct compaction_plan plan;
     struct snapshots_keep keep;
     struct quarantine quarantine;
-    bool unreadable; /* an input table could not be read */
-    bool unverified; /* an output table could not be read back */
+    struct table_probes probes; /* open while a plan with garbage_bytes is merged */
+    bool for_reads;             /* as in the task */
+    bool unreadable;            /* an input table could not be read */
+    bool unverified;            /* an output table could not be read back */
     uint64_t max_table_bytes;
     struct buf *losses; /* as in the task */
     uint64_t bytes_read;
@@ -33,7 +35,9 @@ struct compaction {
 
 static bool older_may_hold(void *context, struct varve_slice user_key)
 {
-    const struct compaction *compaction = context;
+    struct compaction *compaction = context;
+    if (compaction->plan.garbage_bytes > 0)
+        return table_probes_older_may_hold(&compaction->probes, user_key);
     return compaction_older_readable_may_hold(compaction->version, &compaction->plan, user_key) ||
            quarantine_may_hold(&compaction->quarantine, user_key);
 }
@@ -76,6 +80,19 @@ static enum varve_status input_open(struct compaction *compaction,
             entry_iterator_free(children[--opened]);
     free(children);
     return status;
+}
+
+/* Opens the input of a rewrite for garbage: tables of one run, without what newer runs hide. The
+ * memtables hide nothing here, because a power failure may still undo their writes. */
+static enum varve_status unhidden_input_open(struct compaction *compaction,
+                                             struct entry_iterator **ret_input)
+{
+    struct table_cache *tables = compaction->all->tables;
+    const struct run *run = &compaction->plan.sources[0].run;
+    RETURN_UNLESS_OK(table_probes_open(&compaction->probes, tables, compaction->version, NULL,
+                                       (struct table_list){run->tables, run->table_count}));
+    RETURN_UNLESS_OK(run_iterator_new(tables, run, false, ret_input));
+    return table_probes_skip_hidden(&compaction->probes, compaction->keep.sequence, ret_input);
 }
 
 static void times_gather(const struct compaction_plan *plan, struct merge_job *job)
@@ -208,7 +225,9 @@ static enum varve_status compaction_merge(struct compaction *compaction)
     times_gather(&compaction->plan, &job);
     enum varve_status status = quarantine_open(&compaction->quarantine, compaction->all->tables,
                                                compaction->version, &compaction->plan);
-    if (status == VARVE_OK)
+    if (status == VARVE_OK && compaction->plan.garbage_bytes > 0)
+        status = unhidden_input_open(compaction, &job.input);
+    else if (status == VARVE_OK)
         status = input_open(compaction, &job.input);
     if (status == VARVE_OK)
         status = any_source_splits(compaction) ? input_merge_bounded(compaction, &job, NULL)
@@ -216,6 +235,7 @@ static enum varve_status compaction_merge(struct compaction *compaction)
     if (status == VARVE_OK)
         status = sources_keep_rest(compaction, &job);
     quarantine_close(&compaction->quarantine);
+    table_probes_deinit(&compaction->probes);
     return status;
 }
 
@@ -269,6 +289,8 @@ static void compaction_account(const struct compaction *compaction, uint64_t beg
     COUNT(counters->bytes_read, compaction->bytes_read);
     COUNT(counters->bytes_written, written);
     COUNT(counters->us, now_us - began_us);
+    if (compaction->for_reads)
+        COUNT(core->counters.compacted_for_reads_bytes, written);
     histogram_record(&core->latencies[VARVE_LATENCY_COMPACTION], now_us - began_us);
     log_write(
         &core->log, VARVE_LOG_INFO,
@@ -304,50 +326,6 @@ static enum varve_status outputs_write(struct compaction *compaction)
     return status;
 }
 
-/* Reads the index of the plan's table. Returns true if range tombstones touch less than a fifth of
- * its blocks, so that a rewrite would free too little. */
-static bool index_shows_little_garbage(const struct compaction *compaction)
-{
-    struct table_cache *tables = compaction->all->tables;
-    struct table *table = compaction->plan.sources[0].run.tables[0];
-    const struct range_list *list = compaction->version->ranges;
-    struct table_handle *handle = NULL;
-    struct index_cursor index = {0};
-    size_t blocks = 0;
-    uint8_t target[ENTRY_KEY_BYTES_MAX];
-    enum varve_status status = table_cache_acquire(tables, table, &handle, NULL);
-    if (status != VARVE_OK)
-        return false; /* the rewrite meets the failure, and handles it */
-
-    /* Count the blocks between the bounds of each tombstone. */
-    index_cursor_init(&index, table_handle_reader(handle), table_cache_fetcher(tables), false);
-    for (size_t i = 0; status == VARVE_OK && i < list->count; i++) {
-        const struct range_tombstone *tombstone = &list->items[i].tombstone;
-        size_t first = 0, last = index.count;
-        if (tombstone->sequence > compaction->keep.sequence || !table_needs(table, tombstone) ||
-            run_under(&compaction->plan.sources[0].run, tombstone).count == 0)
-            continue;
-        if (tombstone->start.size > 0)
-            status = index_cursor_find(&index, entry_seek_key(target, tombstone->start), &first);
-        if (status == VARVE_OK && tombstone->end.size > 0)
-            status = index_cursor_find(&index, entry_seek_key(target, tombstone->end), &last);
-        blocks += last + 1 - first;
-    }
-    index_cursor_release(&index);
-    table_cache_release(tables, handle);
-
-    return status == VARVE_OK && blocks * 100 < index.count * COMPACTION_IDLE_GARBAGE_PERCENT;
-}
-
-/* Keeps the planner from choosing the plan's table again for the same range tombstones. */
-static void mark_ranges_measured(const struct compaction *compaction)
-{
-    const struct range_view ranges =
-        range_view_of(&compaction->version->ranges, compaction->keep.sequence);
-    atomic_store(&compaction->plan.sources[0].run.tables[0]->ranges_measured,
-                 range_view_newest(ranges));
-}
-
 enum varve_status compaction_execute(struct compaction *compaction)
 {
     uint64_t began_us = env_mono_us(compaction->all->core->env);
@@ -374,11 +352,6 @@ enum varve_status compaction_execute(struct compaction *compaction)
     compaction->unreadable = plan->inspect;
     if (plan->inspect)
         return VARVE_OK;
-
-    if (plan->if_covered && index_shows_little_garbage(compaction)) {
-        mark_ranges_measured(compaction);
-        return VARVE_OK;
-    }
 
     /* A drop or a move only edits the manifest. */
     if (plan->drop) {
@@ -443,8 +416,6 @@ static void policy_fill(const struct compaction *compaction, const struct compac
     policy->keep = compaction->keep;
     policy->running = all->running;
     policy->running_count = all->running_count;
-    for (size_t l = 0; l < VARVE_LEVELS_MAX; l++)
-        policy->cursors[l] = buf_slice(&all->cursors[l]);
 }
 
 /* NULL if no table is in quarantine. */
@@ -499,7 +470,12 @@ static enum varve_status compaction_plan_locked(struct compaction *compaction,
     if (status != VARVE_OK || plan->source_count == 0)
         return status;
 
+    /* A rewrite for garbage is tried once. If it fails, a later sample asks for it again. */
+    for (size_t t = 0; plan->garbage_bytes > 0 && t < plan->sources[0].run.table_count; t++)
+        atomic_store(&plan->sources[0].run.tables[t]->garbage_bytes, 0);
+
     /* Register the plan, so that later ones keep clear of it. */
+    compaction->for_reads = task->for_reads;
     if (task->for_reads)
         plan->reason = COMPACTION_GARBAGE;
     if (plan->output_run_id == 0)
@@ -514,11 +490,8 @@ bool compaction_fits(const struct compaction *compaction)
     const struct compaction_plan *plan = &compaction->plan;
     if (plan->move || plan->drop || plan->recheck || plan->inspect)
         return true;
-    if (core_compaction_needs(plan_bytes(plan)) <= core_space(compaction->all->core).free_bytes)
-        return true;
-
-    /* A rewrite that is going to be skipped needs no space. */
-    return plan->if_covered && index_shows_little_garbage(compaction);
+    return core_compaction_needs(plan_bytes(plan) - plan->garbage_bytes) <=
+           core_space(compaction->all->core).free_bytes;
 }
 
 static void compaction_free(struct compaction *compaction)
@@ -566,31 +539,14 @@ bool compaction_takes_level0(const struct compaction *compaction)
     return compaction->plan.sources[0].level == 0;
 }
 
-/* The next compaction out of the same level begins after this one's last key. */
-static enum varve_status cursor_advance_locked(struct compactions *compactions,
-                                               const struct compaction_plan *plan)
-{
-    const struct compaction_source *source = &plan->sources[0];
-    if (compactions->core->options.compaction != VARVE_COMPACTION_LEVELED || source->level == 0)
-        return VARVE_OK;
-    return buf_assign(
-        &compactions->cursors[source->level],
-        entry_user_key(table_largest(source->run.tables[source->run.table_count - 1])));
-}
-
 enum varve_status compaction_finish(struct compaction *compaction, enum varve_status status)
 {
     struct compactions *all = compaction->all;
     const struct compaction_plan *plan = &compaction->plan;
-    bool merged = status == VARVE_OK && !plan->recheck && !plan->inspect;
     if (compaction->unreadable)
         status = compaction_damage_find(all, plan, status);
 
-    mutex_lock(&all->lock);
-    if (merged)
-        status = cursor_advance_locked(all, plan);
-    compactions_remove_locked(all, plan);
-    mutex_unlock(&all->lock);
+    compactions_remove(all, plan);
     /* Do not report damage that a recheck confirms: it has already been logged. */
     if (status != VARVE_OK && !(plan->recheck && status == VARVE_CORRUPT))
         failure_report(all->core, status,

@@ -14,7 +14,7 @@ struct compaction_task {
     enum compaction_mode mode;
     struct varve_slice start, end;
     uint64_t manual_sequence, manual_time_ms;
-    bool for_reads;     /* iterators or sampling found much garbage in the range */
+    bool for_reads;     /* iterators found much garbage in the range */
     struct buf *losses; /* if not NULL, the task discards a quarantined table (discard.h) */
 };
 
@@ -29,8 +29,8 @@ MUST_CHECK enum varve_status compaction_begin(struct compactions *compactions,
                                               struct compaction **ret_compaction, bool *ret_alone);
 
 bool compaction_takes_level0(const struct compaction *compaction);
-/* True if the disk has space for the outputs even if nothing can be dropped, and for the writes
- * that arrive meanwhile. */
+/* True if the disk has space for the outputs, and for the writes that arrive meanwhile. Assumes
+ * that nothing can be dropped except the garbage that a sample has found. */
 bool compaction_fits(const struct compaction *compaction);
 
 /* Executes the plan. On failure the inputs remain and the outputs are removed. VARVE_NO_SPACE: it

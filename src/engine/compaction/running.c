@@ -10,22 +10,15 @@ void compactions_init(struct compactions *compactions, struct core *core,
 
 void compactions_deinit(struct compactions *compactions)
 {
-    for (size_t l = 0; l < VARVE_LEVELS_MAX; l++)
-        buf_deinit(&compactions->cursors[l]);
     mutex_deinit(&compactions->lock);
-}
-
-void compactions_remove_locked(struct compactions *compactions, const struct compaction_plan *plan)
-{
-    size_t i = 0;
-    while (compactions->running[i] != plan)
-        i++;
-    compactions->running[i] = compactions->running[--compactions->running_count];
 }
 
 void compactions_remove(struct compactions *compactions, const struct compaction_plan *plan)
 {
     mutex_lock(&compactions->lock);
-    compactions_remove_locked(compactions, plan);
+    size_t i = 0;
+    while (compactions->running[i] != plan)
+        i++;
+    compactions->running[i] = compactions->running[--compactions->running_count];
     mutex_unlock(&compactions->lock);
 }

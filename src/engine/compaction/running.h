@@ -19,7 +19,6 @@ struct compactions {
     size_t running_count;
     const struct compaction_plan
         *running[VARVE_COMPACTION_WORKERS_MAX + 1]; /* one per worker, one for sweep.c */
-    struct buf cursors[VARVE_LEVELS_MAX]; /* where the last compaction out of each level ended */
 };
 void compactions_init(struct compactions *compactions, struct core *core,
                       struct version_set *versions);
@@ -27,6 +26,5 @@ void compactions_deinit(struct compactions *compactions);
 
 /* Removes a plan that was executed or given up. */
 void compactions_remove(struct compactions *compactions, const struct compaction_plan *plan);
-void compactions_remove_locked(struct compactions *compactions, const struct compaction_plan *plan);
 
 #endif

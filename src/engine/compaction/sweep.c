@@ -15,149 +15,9 @@
 #include "base/buf.h"
 #include "base/minmax.h"
 #include "engine/compaction/merge.h"
-#include "engine/compaction/others.h"
+#include "engine/compaction/probe.h"
 #include "engine/compaction/running.h"
 #include "engine/plan/units.h"
-
-/*
- * The iterators `table` and `newer` move forward together. `newer` catches up entry by entry, or
- * with a seek if it is far behind.
- */
-
-/* A seek reads a block of every run, so it costs as much as many steps. */
-#define STEPS_BEFORE_SEEK 32u
-
-/* Looks up user keys in an iterator, which it owns. Ascending keys are cheap. */
-struct key_probe {
-    struct entry_iterator *iterator;
-    struct buf target; /* the internal key that was looked up last */
-    bool found;
-};
-
-struct sweep_iterator {
-    struct entry_iterator base;
-    struct entry_iterator *table;
-    struct key_probe newer;
-    uint64_t needed_sequence;
-    struct snapshots_keep keep;
-};
-
-/* Sets `found` if the key has an entry at or below `sequence`, which is the same in all calls. */
-static enum varve_status key_probe_find(struct key_probe *probe, struct varve_slice user_key,
-                                        uint64_t sequence)
-{
-    struct entry_iterator *it = probe->iterator;
-    const bool begun = probe->target.size > 0;
-    const int order =
-        begun ? user_key_compare(entry_user_key(buf_slice(&probe->target)), user_key) : -1;
-    if (order == 0)
-        return it->status;
-
-    enum varve_status status = buf_assign(&probe->target, user_key);
-    if (status == VARVE_OK)
-        status = buf_append_fixed64(&probe->target, entry_tag(sequence, ENTRY_KIND_SEEK));
-    if (status != VARVE_OK) {
-        buf_clear(&probe->target);
-        return status;
-    }
-
-    /* Keys usually ascend in small steps, and a few moves are cheaper than a seek. */
-    const struct varve_slice target = buf_slice(&probe->target);
-    if (!begun || order > 0)
-        it->ops->seek(it, target);
-    for (unsigned i = 0; it->valid && entry_key_compare(it->key, target) < 0; i++) {
-        if (i < STEPS_BEFORE_SEEK)
-            it->ops->next(it);
-        else
-            it->ops->seek(it, target);
-    }
-    probe->found = it->valid && user_key_compare(entry_user_key(it->key), user_key) == 0;
-    return it->status;
-}
-
-static void key_probe_deinit(struct key_probe *probe)
-{
-    entry_iterator_free(probe->iterator);
-    buf_deinit(&probe->target);
-}
-
-/* Advances `table` past hidden entries, if any, and makes its entry the current one. */
-static void skip_hidden(struct sweep_iterator *it)
-{
-    struct entry_iterator *table = it->table;
-    enum varve_status status = VARVE_OK;
-    while (status == VARVE_OK && table->valid) {
-        status = key_probe_find(&it->newer, entry_user_key(table->key), it->keep.sequence);
-        if (status != VARVE_OK || !it->newer.found)
-            break;
-        it->needed_sequence = max_u64(it->needed_sequence,
-                                      entry_tag_sequence(entry_key_tag(it->newer.iterator->key)));
-        table->ops->next(table);
-    }
-    it->base.valid = status == VARVE_OK && table->valid;
-    it->base.status = status != VARVE_OK ? status : table->status;
-    it->base.key = table->key;
-    it->base.value = table->value;
-}
-
-static void seek_first(struct entry_iterator *base)
-{
-    struct sweep_iterator *it = (struct sweep_iterator *)base;
-    it->table->ops->seek_first(it->table);
-    skip_hidden(it);
-}
-
-static void next(struct entry_iterator *base)
-{
-    struct sweep_iterator *it = (struct sweep_iterator *)base;
-    assert(base->valid);
-    it->table->ops->next(it->table);
-    skip_hidden(it);
-}
-
-static enum varve_status read_value(struct entry_iterator *base, struct put *put)
-{
-    return entry_iterator_read_value(((struct sweep_iterator *)base)->table, put);
-}
-
-static void iterator_free(struct entry_iterator *base)
-{
-    struct sweep_iterator *it = (struct sweep_iterator *)base;
-    entry_iterator_free(it->table);
-    key_probe_deinit(&it->newer);
-    free(it);
-}
-
-static const struct entry_iterator_ops sweep_ops = {
-    .seek_first = seek_first, .next = next, .free = iterator_free, .read_value = read_value};
-
-uint64_t sweep_iterator_needed_sequence(const struct entry_iterator *iterator)
-{
-    return iterator->ops == &sweep_ops ? ((const struct sweep_iterator *)iterator)->needed_sequence
-                                       : 0;
-}
-
-enum varve_status sweep_iterator_new(struct entry_iterator *table, struct entry_iterator *newer,
-                                     struct snapshots_keep keep,
-                                     struct entry_iterator **ret_iterator)
-{
-    struct sweep_iterator *it = calloc(1, sizeof *it);
-    if (it == NULL) {
-        entry_iterator_free(table);
-        entry_iterator_free(newer);
-        return status_raise(VARVE_NO_MEMORY);
-    }
-    it->base.ops = &sweep_ops;
-    it->table = table;
-    it->newer.iterator = newer;
-    it->keep = keep;
-    *ret_iterator = &it->base;
-    return VARVE_OK;
-}
-
-/*
- * The sweep.
- */
 
 /* A table is rewritten if that frees an eighth of it. In a thorough pass any gain is enough. */
 #define SWEEP_GAIN_FRACTION 8u
@@ -181,8 +41,7 @@ struct sweep_job {
     struct compaction_plan plan;
     struct compaction_source source;
     struct table *table;
-    struct buf range_begin; /* the internal key at which its range starts; see overlapping_open */
-    struct key_probe older; /* its iterator is NULL if no older run has keys in the table's range */
+    struct table_probes probes;
 };
 
 /* Finds the table in the current version; false if it no longer exists or is quarantined. */
@@ -211,42 +70,6 @@ static void plan_fill(struct sweep_job *job)
     };
 }
 
-/* True if `child` has keys in the table's range, or cannot tell. */
-static bool child_overlaps(void *context, const struct run *run, struct entry_iterator *child)
-{
-    const struct sweep_job *job = context;
-    const struct key_range *range = &job->plan.range;
-    if (run != NULL && key_range_tables(range, run).count == 0)
-        return false; /* known without reading the disk */
-
-    child->ops->seek(child, buf_slice(&job->range_begin));
-    if (child->status != VARVE_OK)
-        return true; /* the merge reports the failure */
-    return child->valid && varve_slice_compare(entry_user_key(child->key), range->largest) <= 0;
-}
-
-/* Creates an iterator over the runs that are `older` than the table, or else newer, and perhaps the
- * memtables. It is NULL if none of them has keys in the table's range. */
-static enum varve_status overlapping_open(struct sweep_job *job, bool older, bool with_memtables,
-                                          struct entry_iterator **ret_iterator)
-{
-    const struct others others = {.tables = job->sweep->compactions->tables,
-                                  .read_state = job->read_state,
-                                  .table = job->table,
-                                  .older = older,
-                                  .with_memtables = with_memtables,
-                                  .prepare = child_overlaps,
-                                  .context = job};
-    enum varve_status status = buf_assign(&job->range_begin, job->plan.range.smallest);
-    if (status == VARVE_OK)
-        status =
-            buf_append_fixed64(&job->range_begin, entry_tag(ENTRY_SEQUENCE_MAX, ENTRY_KIND_SEEK));
-    if (status == VARVE_OK)
-        status = others_open(&others, ret_iterator);
-    buf_deinit(&job->range_begin);
-    return status;
-}
-
 /* True if the table needs a tombstone of the view. */
 static bool needs_ranges(const struct sweep_job *job, struct range_view view)
 {
@@ -265,7 +88,6 @@ static bool needs_ranges(const struct sweep_job *job, struct range_view view)
 static enum varve_status input_open(struct sweep_job *job, struct entry_iterator **ret_input)
 {
     const struct manifest_table *meta = &job->table->meta;
-    struct entry_iterator *newer = NULL, *table = NULL;
     const bool has_dead = meta->tombstone_count > 0 ||
                           (meta->expiring_count > 0 && meta->expiry_min_ms <= job->keep.time_ms);
     /* Only what is durable may hide an entry. */
@@ -275,23 +97,19 @@ static enum varve_status input_open(struct sweep_job *job, struct entry_iterator
     job->ranges = durable ? read_state_ranges(job->read_state, job->keep.sequence)
                           : range_view_of(&job->read_state->version->ranges, job->keep.sequence);
 
+    struct table_cache *tables = job->sweep->compactions->tables;
+    RETURN_UNLESS_OK(table_probes_open(&job->probes, tables, job->read_state->version,
+                                       durable ? job->read_state : NULL,
+                                       (struct table_list){&job->table, 1}));
+
     /* Nothing can be dropped if nothing newer overlaps the table, and it has no garbage of its
      * own. */
-    enum varve_status status = overlapping_open(job, false, durable, &newer);
-    if (status != VARVE_OK || (newer == NULL && !has_dead && meta->superseded_count == 0 &&
-                               !needs_ranges(job, job->ranges)))
-        return status;
+    if (job->probes.newer.iterator == NULL && !has_dead && meta->superseded_count == 0 &&
+        !needs_ranges(job, job->ranges))
+        return VARVE_OK;
 
-    /* A tombstone or an expired put must stay if an older run has its key. */
-    if (has_dead)
-        status = overlapping_open(job, true, false, &job->older.iterator);
-    if (status == VARVE_OK)
-        status = run_iterator_new(job->sweep->compactions->tables, &job->source.run, false, &table);
-    if (status == VARVE_OK && newer != NULL)
-        return sweep_iterator_new(table, newer, job->keep, ret_input);
-    entry_iterator_free(newer);
-    *ret_input = table;
-    return status;
+    RETURN_UNLESS_OK(run_iterator_new(tables, &job->source.run, false, ret_input));
+    return table_probes_skip_hidden(&job->probes, job->keep.sequence, ret_input);
 }
 
 static bool cancelled(void *context)
@@ -300,16 +118,11 @@ static bool cancelled(void *context)
     return core_is_closing(job->sweep->core);
 }
 
-/* Looks the key up, because scattered tombstones lie in the range of older tables permanently. A
- * damaged table may have any key of its range. */
+/* Looks the key up, because scattered tombstones lie in the range of older tables permanently. */
 static bool older_may_hold(void *context, struct varve_slice user_key)
 {
     struct sweep_job *job = context;
-    if (job->read_state->version->quarantined_count > 0)
-        return compaction_older_may_hold(job->read_state->version, &job->plan, user_key);
-    return job->older.iterator != NULL &&
-           (key_probe_find(&job->older, user_key, ENTRY_SEQUENCE_MAX) != VARVE_OK ||
-            job->older.found);
+    return table_probes_older_may_hold(&job->probes, user_key);
 }
 
 static enum varve_status table_replace(struct sweep_job *job, const struct merge_job *merge)
@@ -323,7 +136,8 @@ static enum varve_status table_replace(struct sweep_job *job, const struct merge
         status = merge_run(merge, &edit);
     if (status != VARVE_OK)
         goto out;
-    edit.needed_sequence = max_u64(sweep_iterator_needed_sequence(merge->input), job->logged_range);
+    edit.needed_sequence =
+        max_u64(unhidden_iterator_needed_sequence(merge->input), job->logged_range);
     status = merge_outputs_verify(core, &edit);
     if (status == VARVE_OK)
         status = manifest_edit_remove_table(&edit, job->source.level, meta->file_id);
@@ -440,7 +254,7 @@ static void table_sweep(struct sweep *sweep, uint64_t file_id)
                       status_reason(status));
         sweep->last.incomplete |= status != VARVE_OK && status != VARVE_CORRUPT;
         entry_iterator_free(input);
-        key_probe_deinit(&job.older);
+        table_probes_deinit(&job.probes);
         compactions_remove(sweep->compactions, &job.plan);
     }
     read_state_unref(job.read_state); /* usually the last reference to the old table */
@@ -577,9 +391,7 @@ bool sweep_free_space(struct sweep *sweep)
     atomic_store(&sweep->busy, false);
     if (due) /* a compaction may have waited for the sweep */
         background_schedule_compaction(sweep->background);
-    if (replaced) {
-        atomic_store(&sweep->core->figures.garbage_changed, true);
+    if (replaced)
         background_schedule_flush(sweep->background);
-    }
     return replaced;
 }

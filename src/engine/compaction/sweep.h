@@ -13,27 +13,6 @@
 #include "engine/wal/wal.h"
 #include "format/entry.h"
 
-/*
- * Iterates forward over one table, without the entries that newer ones hide.
- */
-
-/* For each key, the entries in `newer` must be newer than those in `table`. An entry of `table` is
- * left out if `newer` has an entry of the same key at or below keep.sequence, because no reader can
- * see it then. Takes ownership of both iterators, even if it fails. Supports seek_first and next.
- * VARVE_NO_MEMORY. */
-MUST_CHECK enum varve_status sweep_iterator_new(struct entry_iterator *table,
-                                                struct entry_iterator *newer,
-                                                struct snapshots_keep keep,
-                                                struct entry_iterator **ret_iterator);
-
-/*
- * The sweep.
- */
-
-/* The greatest sequence of an entry that has hidden one; 0 for other kinds of iterators. An edit
- * that installs the iterator's output has it as its needed_sequence. */
-uint64_t sweep_iterator_needed_sequence(const struct entry_iterator *iterator);
-
 struct sweep {
     struct core *core;
     struct compactions *compactions;

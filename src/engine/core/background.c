@@ -59,6 +59,17 @@ void background_schedule_sweep(struct background *background)
     job_schedule(background, &background->mu.sweep, &background->sweep_job);
 }
 
+void background_schedule_sample(struct background *background)
+{
+    /* A running sample need not be repeated: the pick that follows it checks for changes. */
+    mutex_lock(&background->mu.lock);
+    const bool submit = !background->mu.sample.queued && !background->mu.closing;
+    background->mu.sample.queued |= submit;
+    mutex_unlock(&background->mu.lock);
+    if (submit)
+        thread_pool_submit(background->core->pool, &background->sample_job);
+}
+
 bool background_has_manual(struct background *background)
 {
     mutex_lock(&background->mu.lock);

@@ -1,9 +1,9 @@
 /*
  * engine/core/background.h: schedules jobs on the worker pool: one flush at a time, one WAL
- * maintenance job after a rotation, one sweep, and one compaction per compaction worker. A job that
- * fails for lack of space, memory or file descriptors is retried after a delay. "Write stalls" in
- * engine/write/README.md says what stalled writers rely on. For the jobs themselves, see
- * jobs/jobs.h.
+ * maintenance job after a rotation, one sweep, one sample of garbage, and one compaction per
+ * compaction worker. A job that fails for lack of space, memory or file descriptors is retried
+ * after a delay. "Write stalls" in engine/write/README.md says what stalled writers rely on. For
+ * the jobs themselves, see jobs/jobs.h.
  */
 #ifndef ENGINE_CORE_BACKGROUND_H
 #define ENGINE_CORE_BACKGROUND_H
@@ -56,7 +56,7 @@ struct background {
         struct mutex lock;
         struct cond progress; /* broadcast when a job has ended or the store's state has changed */
         uint64_t progress_count;
-        struct background_job_state flush, log, sweep;
+        struct background_job_state flush, log, sweep, sample;
         struct compaction_slot compactions[VARVE_COMPACTION_WORKERS_MAX];
         size_t compactions_running;
         /* True while a pick for due (automatic) or manual compactions, respectively, is
@@ -75,7 +75,7 @@ struct background {
         unsigned waiters;      /* threads in manual_compact */
         bool idle_compactions; /* picks for due work include idle compactions */
     } mu;
-    struct thread_job flush_job, log_job, sweep_job;
+    struct thread_job flush_job, log_job, sweep_job, sample_job;
     size_t slot_count; /* number of slots in mu.compactions */
 };
 void background_deinit(struct background *background);
@@ -84,6 +84,7 @@ void background_deinit(struct background *background);
 void background_schedule_flush(struct background *background);
 void background_schedule_log(struct background *background); /* not retried after a failure */
 void background_schedule_sweep(struct background *background);
+void background_schedule_sample(struct background *background);
 void background_schedule_compaction(struct background *background);
 /* Like background_schedule_compaction, but also enables idle compactions until none are left or the
  * store is busy again. */

@@ -10,6 +10,9 @@
 #define DISK_SPACE_BYTES ((uint64_t)64 << 20)
 #define PLENTY_BYTES ((uint64_t)1 << 60)
 
+/* A store is at rest once it has been quiet for this long. */
+#define REST_US ((uint64_t)15000000)
+
 /* A table ends at 1/64 of the usable space, which is a quarter of the reserve. */
 #define TABLE_DISK_FRACTION 64u
 #define TABLE_BYTES_MIN ((uint64_t)64 << 10)
@@ -37,6 +40,7 @@ enum varve_status core_init(struct core *core, const char *path,
     core->options = *options;
     core->log = (struct log){.write = options->log, .context = options->log_context};
     core->stepped = stepped;
+    core->figures.last_busy_us = env_mono_us(core->env); /* the load before is unknown */
     core->format = options->replica ? FORMAT_VERSION_OLDEST : format_version_newest();
     store_clock_init(&core->clock, env, &core->log);
     mutex_init(&core->state_mu.lock);
@@ -109,6 +113,12 @@ bool core_is_quiet(const struct core *core)
     uint64_t written = atomic_load(&core->counters.user_write_bytes);
     uint64_t until = atomic_load(&core->figures.trickle_until_bytes);
     return written < until || core_is_idle(core);
+}
+
+bool core_is_at_rest(const struct core *core)
+{
+    return core_is_quiet(core) &&
+           env_mono_us(core->env) >= atomic_load(&core->figures.last_busy_us) + REST_US;
 }
 
 uint64_t core_compaction_needs(uint64_t input_bytes)

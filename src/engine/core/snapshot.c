@@ -68,8 +68,7 @@ void snapshots_raise_time(struct snapshots *snapshots, uint64_t time_ms)
     all_raise_and_unlock(snapshots, time_ms);
 }
 
-bool snapshots_remove(struct snapshots *snapshots, const _Atomic uint64_t *visible,
-                      const struct varve_snapshot *snapshot)
+void snapshots_remove(struct snapshots *snapshots, const struct varve_snapshot *snapshot)
 {
     struct snapshot_list *list = &snapshots->lists[snapshot->stripe];
     mutex_lock(&list->lock);
@@ -81,10 +80,7 @@ bool snapshots_remove(struct snapshots *snapshots, const _Atomic uint64_t *visib
         snapshot->newer->older = snapshot->older;
     else
         list->newest = snapshot->older;
-    const bool held = snapshot->held_back &&
-                      snapshot->sequence < atomic_load_explicit(visible, memory_order_relaxed);
     mutex_unlock(&list->lock);
-    return held;
 }
 
 uint64_t snapshots_horizon(const struct snapshots *snapshots)
@@ -122,8 +118,6 @@ struct snapshots_keep snapshots_keep(struct snapshots *snapshots, const _Atomic 
         keep.newest = max_u64(keep.newest, snapshots->lists[i].newest->sequence);
     }
     struct varve_snapshot *const oldest = oldest_take(fronts);
-    if (oldest != NULL)
-        oldest->held_back = true;
     keep.visible = atomic_load_explicit(visible, memory_order_acquire);
     keep.sequence = oldest != NULL ? oldest->sequence : keep.visible;
     for (const struct varve_snapshot *s = oldest; s != NULL && keep.count < SNAPSHOTS_KEPT_MAX;

@@ -16,7 +16,6 @@
 
 struct varve_snapshot {
     struct varve_snapshot *older, *newer;
-    bool held_back;  /* it was the GC horizon of a flush, a compaction or their planning */
     unsigned stripe; /* the list that it is in */
     uint64_t sequence;
     uint64_t time_ms; /* store time at which it was taken; used for expiry checks */
@@ -45,10 +44,7 @@ void snapshots_add(struct snapshots *snapshots, const _Atomic uint64_t *visible,
 /* Gives all later snapshots at least this time. A replica calls it before it publishes an entry, so
  * that no snapshot has the entry's writes and an earlier time. */
 void snapshots_raise_time(struct snapshots *snapshots, uint64_t time_ms);
-/* Unregisters the snapshot. Returns true if compactions may now drop more: the snapshot has
- * `held_back` set, and is older than `visible`. */
-bool snapshots_remove(struct snapshots *snapshots, const _Atomic uint64_t *visible,
-                      const struct varve_snapshot *snapshot);
+void snapshots_remove(struct snapshots *snapshots, const struct varve_snapshot *snapshot);
 
 /* The sequence of the oldest snapshot, or UINT64_MAX. Takes no lock, so it is only advice. */
 uint64_t snapshots_horizon(const struct snapshots *snapshots);

@@ -1,104 +1,212 @@
 /*
- * Stratified sampling with probability proportional to size: the table files are treated as one
- * byte sequence, and each sample point selects the entry at a byte offset. So the fraction of
- * points that hit garbage estimates the fraction of garbage bytes, even if entry sizes vary widely.
+ * Stratified sampling with probability proportional to size: each point is a byte of the file, and
+ * selects the block that has this byte. So the share of points that hit garbage estimates the share
+ * of garbage bytes, even if entry sizes vary widely.
  */
 #include "engine/jobs/garbage_sample.h"
 
 #include "base/hash.h"
-#include "engine/core/core.h"
-#include "engine/manifest/read_state.h"
-#include "engine/table/cache.h"
+#include "base/minmax.h"
+#include "engine/compaction/probe.h"
+#include "engine/read/lookup.h"
+#include "format/compress.h"
 #include "format/index_cursor.h"
 
-/* With this many points, the standard error is four percentage points at 20 % garbage. */
-#define POINTS 100u
-
-#define TABLE_BYTES_MIN ((uint64_t)4 << 20)
-
-struct sampler {
-    const struct lookup_env *env;
-    const struct snapshots_keep *keep;
-    struct read_state *read_state;
-    struct garbage_sample *sample;
-    unsigned garbage_points;
+/* The sampling of one table. */
+struct sampling {
+    struct garbage_sampler *sampler;
+    struct table *table;
+    struct run run; /* has only the table */
+    struct table_probes probes;
+    struct key_probe own; /* finds newer entries in the table itself, if it has any */
+    struct index_cursor index;
+    struct compressor compressor;
+    struct buf live, dead, compressed; /* the entries of a block, divided; room to compress them */
+    /* The data block that was examined last, and how its bytes divide. */
+    uint64_t block_offset;
+    double block_shares[FATE_COUNT];
 };
 
-void garbage_sample_deinit(struct garbage_sample *sample)
+/*
+ * The fate of one entry.
+ */
+
+/* True if the put has expired for all readers. Otherwise notes when it will. */
+static bool note_expiry(struct garbage_sampler *sampler, const struct put *put)
 {
-    buf_deinit(&sample->first);
-    buf_deinit(&sample->last);
-    sample->percent = 0;
+    const uint64_t expires_ms = put->attributes.expires_at_ms;
+    if (expiry_has_passed(expires_ms, sampler->keep.time_ms))
+        return true;
+    if (expires_ms != 0)
+        sampler->next_expiry_ms = min_u64(sampler->next_expiry_ms, expires_ms);
+    return false;
 }
 
-bool garbage_sample_pays(const struct version *version, const struct snapshots_keep *before,
-                         const struct snapshots_keep *keep)
+/* True if a flush would make the key take less space: the memtables have deleted it, or have made
+ * its value shorter. Any other new value would only take the place of the old one. */
+static bool memtables_shrink_key(struct garbage_sampler *sampler, struct varve_slice key,
+                                 uint64_t sequence, size_t value_bytes)
 {
-    if (version_bytes(version) < TABLE_BYTES_MIN || version->quarantined_count > 0)
-        return false;
-    bool changed = keep->sequence != before->sequence;
-    for (size_t i = 0; !changed && i < version->by_id.count; i++) {
-        const struct manifest_table *meta = &version->by_id.tables[i]->meta;
-        changed = meta->expiry_min_ms <= keep->time_ms && meta->expiry_max_ms > before->time_ms;
+    const struct read_state *read_state = sampler->read_state;
+    if (range_view_hides(read_state_ranges(read_state, sampler->keep.sequence), key, sequence))
+        return true;
+
+    uint8_t room[ENTRY_KEY_BYTES_MAX];
+    const struct varve_slice target = lookup_target(room, key, sampler->keep.sequence);
+    for (size_t i = 0; i <= read_state->waiting_count; i++) {
+        struct memtable *memtable = i == 0 ? read_state->active : read_state->waiting[i - 1];
+        struct varve_slice stored = {0};
+        struct put put;
+        uint64_t tag = 0;
+        if (memtable_may_contain(memtable, hash_slice(key)) &&
+            memtable_get(memtable, target, &tag, &stored) == VARVE_OK &&
+            entry_decode(tag, stored, &put) == VARVE_OK)
+            return entry_tag_kind(tag) == ENTRY_DELETE || note_expiry(sampler, &put) ||
+                   put.value.size < value_bytes - value_bytes / 8;
     }
-    return changed;
+    return false;
 }
 
-/* Counts the entry as garbage if even the oldest reader sees it as overwritten, deleted or expired.
- * In that case, also widens the sample's key range to include it. */
-static enum varve_status entry_sample(struct sampler *sampler, struct varve_slice internal_key)
+/* Decides the fate of the iterator's entry. Calls it droppable only if merge.c would drop it. */
+static enum varve_status entry_fate_find(struct sampling *sampling,
+                                         const struct entry_iterator *entry,
+                                         enum entry_fate *ret_fate)
 {
-    const struct snapshots_keep *keep = sampler->keep;
-    const struct varve_slice key = entry_user_key(internal_key);
-    const uint64_t sequence = entry_tag_sequence(entry_key_tag(internal_key));
-    struct garbage_sample *sample = sampler->sample;
-    struct key_state newest = {0};
-    size_t bytes = 0;
-
-    if (sequence > keep->sequence)
-        return VARVE_OK;
-    enum varve_status status = lookup_key_state(sampler->env, sampler->read_state, keep->sequence,
-                                                key, false, &newest, &bytes);
-    const bool expired = expiry_has_passed(newest.expires_ms, keep->time_ms);
-    if (status != VARVE_OK || (newest.revision == sequence && !expired))
-        return status;
-    if (sampler->garbage_points++ == 0 || user_key_compare(key, buf_slice(&sample->first)) < 0)
-        status = buf_assign(&sample->first, key);
-    if (status == VARVE_OK && user_key_compare(key, buf_slice(&sample->last)) > 0)
-        status = buf_assign(&sample->last, key);
-    return status;
-}
-
-/* True if the current entry of the data block at `handle` ends before the file's byte at `offset`.
- * That byte is in the block, or else in one of its value blocks, which come before it. */
-static bool entry_is_before(const struct block_iterator *it, struct block_handle handle,
-                            uint64_t offset)
-{
-    if (offset >= handle.offset) {
-        const double fraction = (double)(offset - handle.offset) / (double)handle.size;
-        return it->next_at <= fraction * it->restarts_offset;
-    }
-
+    struct garbage_sampler *sampler = sampling->sampler;
+    const uint64_t horizon = sampler->keep.sequence, tag = entry_key_tag(entry->key);
+    const uint64_t sequence = entry_tag_sequence(tag);
+    const struct varve_slice key = entry_user_key(entry->key);
     struct put put;
-    return entry_decode(entry_key_tag(it->base.key), it->base.value, &put) != VARVE_OK ||
-           block_handle_end(value_block_handle(&put.reference)) <= offset;
+    RETURN_UNLESS_OK(entry_decode(tag, entry->value, &put));
+    RETURN_UNLESS_OK(key_probe_find(&sampling->probes.newer, key, horizon));
+    RETURN_UNLESS_OK(key_probe_find(&sampling->own, key, horizon));
+
+    const bool has_expired = note_expiry(sampler, &put);
+    const bool is_hidden =
+        sampling->probes.newer.found ||
+        (sampling->own.found && entry_key_tag(sampling->own.iterator->key) > tag) ||
+        range_view_hides(range_view_of(&sampler->read_state->version->ranges, horizon), key,
+                         sequence);
+
+    if (is_hidden || has_expired)
+        *ret_fate = FATE_DROPPABLE;
+    else if (sequence > horizon) /* newer than a snapshot, so it may have to stay for long */
+        *ret_fate = FATE_LIVE;
+    else if (entry_tag_kind(tag) == ENTRY_DELETE)
+        *ret_fate =
+            table_probes_older_may_hold(&sampling->probes, key) ? FATE_HIDING : FATE_DROPPABLE;
+    else if (memtables_shrink_key(sampler, key, sequence, put_value_bytes(&put)))
+        *ret_fate = FATE_UNFLUSHED;
+    else
+        *ret_fate = FATE_LIVE;
+    return VARVE_OK;
 }
 
-/* Samples the entry that the byte at `offset` belongs to, or else the block's last entry. */
-static enum varve_status block_sample(struct sampler *sampler, struct varve_slice block,
-                                      struct block_handle handle, uint64_t offset)
+/*
+ * The shares of one block.
+ */
+
+/* Returns the size of some entries when they are compressed like the table. */
+static enum varve_status compressed_size(struct sampling *sampling, const struct buf *entries,
+                                         size_t *ret_size)
+{
+    RETURN_UNLESS_OK(buf_reserve(&sampling->compressed, entries->size));
+    RETURN_UNLESS_OK(compress_block(&sampling->compressor, sampling->table->meta.compression,
+                                    buf_slice(entries), sampling->compressed.data, ret_size));
+    if (*ret_size == 0) /* they do not compress */
+        *ret_size = entries->size;
+    return VARVE_OK;
+}
+
+/* Finds the share of a compressed block's `stored_bytes` that its live entries take. Their
+ * uncompressed size can mislead by any factor, as with text beside random tokens. */
+static enum varve_status compressed_live_share(struct sampling *sampling, uint64_t stored_bytes,
+                                               double *ret_share)
+{
+    size_t live_bytes = 0, dead_bytes = 0;
+    RETURN_UNLESS_OK(compressed_size(sampling, &sampling->live, &live_bytes));
+    RETURN_UNLESS_OK(compressed_size(sampling, &sampling->dead, &dead_bytes));
+
+    /* A part compresses worse than the whole. So the live part alone is too large, and the whole
+     * without the dead part is too small. Take the mean. */
+    const uint64_t sum =
+        min_u64(live_bytes, stored_bytes) + stored_bytes - min_u64(dead_bytes, stored_bytes);
+    *ret_share = (double)sum / 2 / (double)stored_bytes;
+    return VARVE_OK;
+}
+
+/* Examines all entries of a data block, and sets `block_shares`. */
+static enum varve_status block_shares_find(struct sampling *sampling, struct block_iterator *it,
+                                           uint64_t stored_bytes, bool is_compressed)
+{
+    size_t bytes[FATE_COUNT] = {0};
+    buf_clear(&sampling->live);
+    buf_clear(&sampling->dead);
+    for (block_iterator_seek_first(it); it->base.valid; block_iterator_next(it)) {
+        const struct varve_slice encoded = varve_slice_of(it->data + it->at, it->next_at - it->at);
+        enum entry_fate fate = FATE_LIVE;
+        RETURN_UNLESS_OK(entry_fate_find(sampling, &it->base, &fate));
+        RETURN_UNLESS_OK(
+            buf_append_slice(fate == FATE_LIVE ? &sampling->live : &sampling->dead, encoded));
+        bytes[fate] += encoded.size;
+    }
+    RETURN_UNLESS_OK(it->base.status);
+
+    const size_t live_bytes = sampling->live.size, dead_bytes = sampling->dead.size;
+    double live_share =
+        dead_bytes == 0 ? 1 : (double)live_bytes / (double)(live_bytes + dead_bytes);
+    if (is_compressed && live_bytes > 0 && dead_bytes > 0)
+        RETURN_UNLESS_OK(compressed_live_share(sampling, stored_bytes, &live_share));
+
+    /* The kinds of garbage divide the rest by their uncompressed sizes. */
+    for (size_t fate = 0; fate < FATE_COUNT; fate++)
+        sampling->block_shares[fate] =
+            (1 - live_share) * (double)bytes[fate] / (double)max_u64(dead_bytes, 1);
+    sampling->block_shares[FATE_LIVE] = live_share;
+    return VARVE_OK;
+}
+
+/*
+ * The points.
+ */
+
+/* Moves to the entry whose value block has the file's byte at `offset`. False if there is none. */
+static bool seek_value_owner(struct block_iterator *it, uint64_t offset)
+{
+    for (block_iterator_seek_first(it); it->base.valid; block_iterator_next(it)) {
+        struct put put;
+        if (entry_decode(entry_key_tag(it->base.key), it->base.value, &put) == VARVE_OK &&
+            put_has_value_block(&put) &&
+            block_handle_end(value_block_handle(&put.reference)) > offset)
+            return true;
+    }
+    return false;
+}
+
+/* Adds the point at `offset` to the sample. It lies in the data block at `handle`, or in one of the
+ * value blocks that come before it. */
+static enum varve_status point_add(struct sampling *sampling, struct varve_slice block,
+                                   struct block_handle handle, uint64_t offset,
+                                   struct garbage_sample *sample)
 {
     uint8_t key_room[BLOCK_KEY_ROOM_BYTES];
     struct block_iterator it = {0};
     block_iterator_use_key_buffer(&it, key_room);
-    enum varve_status status = block_iterator_init(&it, block);
-    if (status != VARVE_OK)
-        return status;
+    RETURN_UNLESS_OK(block_iterator_init(&it, block));
 
-    block_iterator_seek_first(&it);
-    while (it.base.valid && it.next_at < it.restarts_offset && entry_is_before(&it, handle, offset))
-        block_iterator_next(&it);
-    return it.base.valid ? entry_sample(sampler, it.base.key) : it.base.status;
+    if (offset < handle.offset && seek_value_owner(&it, offset)) {
+        enum entry_fate fate = FATE_LIVE;
+        RETURN_UNLESS_OK(entry_fate_find(sampling, &it.base, &fate));
+        sample->fates[fate]++;
+        return VARVE_OK;
+    }
+
+    if (sampling->block_offset != handle.offset) /* in a small table, many points share a block */
+        RETURN_UNLESS_OK(block_shares_find(sampling, &it, handle.size, block.size != handle.size));
+    sampling->block_offset = handle.offset;
+    for (size_t fate = 0; fate < FATE_COUNT; fate++)
+        sample->fates[fate] += sampling->block_shares[fate];
+    return VARVE_OK;
 }
 
 /* Finds the first data block that ends after `offset`, or else the last one. */
@@ -108,9 +216,7 @@ static enum varve_status block_find(struct index_cursor *index, uint64_t offset,
     size_t low = 0, high = index->count - 1;
     while (low < high) {
         const size_t middle = low + (high - low) / 2;
-        enum varve_status status = index_cursor_handle(index, middle, ret_handle);
-        if (status != VARVE_OK)
-            return status;
+        RETURN_UNLESS_OK(index_cursor_handle(index, middle, ret_handle));
         if (block_handle_end(*ret_handle) > offset)
             high = middle;
         else
@@ -119,55 +225,81 @@ static enum varve_status block_find(struct index_cursor *index, uint64_t offset,
     return index_cursor_handle(index, low, ret_handle);
 }
 
-static enum varve_status table_sample(struct sampler *sampler, const struct table *table,
-                                      uint64_t offset)
+/* The offset of a table's point number `i`. It lies anywhere in its step, so that periodic data
+ * cannot hide garbage. */
+static uint64_t point_offset(const struct table *table, uint64_t step_bytes, uint64_t i)
 {
-    struct table_cache *tables = sampler->env->tables;
-    struct block_fetcher *fetcher = table_cache_fetcher(tables);
-    struct table_handle *open = NULL;
-    struct index_cursor index = {0};
-    struct block_handle handle = {0};
+    return i * step_bytes + hash_mix(hash_mix(table->meta.file_id) + i) % step_bytes;
+}
+
+/* Adds the table's `sample->points` points to the sample. */
+static enum varve_status points_add(struct sampling *sampling, uint64_t step_bytes,
+                                    struct garbage_sample *sample)
+{
+    struct index_cursor *index = &sampling->index;
+    struct block_handle handle = {0}, fetched = {0};
     struct block_ref block = {0};
 
-    enum varve_status status = table_cache_acquire(tables, table, &open, NULL);
-    if (status != VARVE_OK)
-        return status;
-    index_cursor_init(&index, table_handle_reader(open), fetcher, false);
-    status = block_find(&index, offset, &handle);
-    if (status == VARVE_OK)
-        status = fetcher->fetch(fetcher, index.reader, handle, false, &block);
-    if (status == VARVE_OK)
-        status = block_sample(sampler, block.data, handle, offset);
-    else
-        table_cache_suspect(tables, table, status);
-    fetcher->release(fetcher, &block);
-    index_cursor_release(&index);
-    table_cache_release(tables, open);
+    /* Index and filter shrink with the data, so the points are mapped to the data alone. */
+    enum varve_status status = index_cursor_handle(index, index->count - 1, &handle);
+    const double scale =
+        (double)block_handle_end(handle) / (double)sampling->table->meta.file_bytes;
+
+    for (unsigned i = 0; status == VARVE_OK && i < sample->points; i++) {
+        const uint64_t offset =
+            (uint64_t)(scale * (double)point_offset(sampling->table, step_bytes, i));
+        status = block_find(index, offset, &handle);
+        if (status == VARVE_OK && handle.offset != fetched.offset) {
+            index->fetcher->release(index->fetcher, &block);
+            status = index->fetcher->fetch(index->fetcher, index->reader, handle, false, &block);
+            fetched = handle;
+        }
+        if (status == VARVE_OK)
+            status = point_add(sampling, block.data, handle, offset, sample);
+    }
+    index->fetcher->release(index->fetcher, &block);
     return status;
 }
 
-enum varve_status garbage_sample_take(const struct lookup_env *env,
-                                      const struct snapshots_keep *keep,
-                                      struct garbage_sample *sample)
+enum varve_status garbage_sample_table(struct garbage_sampler *sampler, struct table *table,
+                                       uint64_t step_bytes, struct garbage_sample *ret_sample)
 {
-    uint64_t visible = 0, table_begin = 0;
-    struct sampler sampler = {.env = env, .keep = keep, .sample = sample};
-    sampler.read_state = read_state_slot_acquire(env->read_state, &visible);
-    struct table *const *table = sampler.read_state->version->by_id.tables;
-    const uint64_t step = version_bytes(sampler.read_state->version) / POINTS;
-    enum varve_status status = VARVE_OK;
-
-    for (unsigned i = 0; status == VARVE_OK && step > 0 && i < POINTS; i++) {
-        /* Pick a random offset within the step, so that periodic data cannot hide garbage. */
-        const uint64_t point = i * step + hash_mix(keep->time_ms + i) % step;
-        for (; point - table_begin >= (*table)->meta.file_bytes; table++)
-            table_begin += (*table)->meta.file_bytes;
-        if (atomic_load(&env->core->closing) || !core_is_quiet(env->core))
-            status = VARVE_BUSY;
-        else
-            status = table_sample(&sampler, *table, point - table_begin);
+    /* Each whole step has a point. That of the last step may lie beyond the end of the file. */
+    const uint64_t steps = table->meta.file_bytes / step_bytes;
+    *ret_sample = (struct garbage_sample){.points = (unsigned)steps};
+    if (point_offset(table, step_bytes, steps) < table->meta.file_bytes)
+        ret_sample->points++;
+    if (ret_sample->points == 0 || table_is_quarantined(table)) {
+        ret_sample->fates[FATE_LIVE] = ret_sample->points;
+        return VARVE_OK;
     }
-    sample->percent = sampler.garbage_points * 100 / POINTS;
-    read_state_unref(sampler.read_state);
+
+    struct table_cache *tables = sampler->tables;
+    struct table_handle *open = NULL;
+    struct sampling sampling = {.sampler = sampler, .table = table};
+    sampling.run = run_of(table->meta.run_id, &sampling.table, 1);
+    enum varve_status status = table_cache_acquire(tables, table, &open, NULL);
+    if (status == VARVE_OK)
+        status = table_probes_open(&sampling.probes, tables, sampler->read_state->version, NULL,
+                                   (struct table_list){&sampling.table, 1});
+    if (status == VARVE_OK && table->meta.superseded_count > 0)
+        status = run_iterator_new(tables, &sampling.run, false, &sampling.own.iterator);
+    if (status == VARVE_OK) {
+        index_cursor_init(&sampling.index, table_handle_reader(open), table_cache_fetcher(tables),
+                          false);
+        status = points_add(&sampling, step_bytes, ret_sample);
+    }
+    if (status != VARVE_OK) /* once it is in quarantine, samples succeed again */
+        table_cache_suspect(tables, table, status);
+
+    index_cursor_release(&sampling.index);
+    key_probe_deinit(&sampling.own);
+    table_probes_deinit(&sampling.probes);
+    compressor_deinit(&sampling.compressor);
+    buf_deinit(&sampling.live);
+    buf_deinit(&sampling.dead);
+    buf_deinit(&sampling.compressed);
+    if (open != NULL)
+        table_cache_release(tables, open);
     return status;
 }

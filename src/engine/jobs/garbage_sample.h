@@ -1,30 +1,43 @@
 /*
- * engine/jobs/garbage_sample.h: estimates how many of the tables' bytes are garbage, by sampling
- * entries at evenly spaced offsets. See "Garbage by size" in README.md.
+ * engine/jobs/garbage_sample.h: estimates which shares of a table's bytes are live and garbage, by
+ * examining the entries at some offsets of its file. See "Garbage" in README.md.
  */
 #ifndef ENGINE_JOBS_GARBAGE_SAMPLE_H
 #define ENGINE_JOBS_GARBAGE_SAMPLE_H
 
-#include "base/buf.h"
 #include "engine/core/snapshot.h"
-#include "engine/read/lookup.h"
-#include "engine/table/version.h"
+#include "engine/manifest/read_state.h"
+#include "engine/table/cache.h"
+
+/* What a full compaction would do with an entry, and what has to happen before it can be dropped.
+ */
+enum entry_fate {
+    FATE_LIVE,      /* it stays, perhaps only for a snapshot */
+    FATE_DROPPABLE, /* a rewrite of its table drops it */
+    FATE_HIDING,    /* a tombstone that can go after the older entry that it hides */
+    FATE_UNFLUSHED, /* it becomes droppable when the memtables are flushed */
+    FATE_COUNT
+};
 
 struct garbage_sample {
-    unsigned percent;
-    struct buf first, last; /* the smallest and largest user key that was found to be garbage */
+    unsigned points;
+    double fates[FATE_COUNT]; /* how these points divide; the sum is `points` */
 };
-void garbage_sample_deinit(struct garbage_sample *sample);
 
-/* False if the tables are too small to matter or some are damaged, or if no entry can have become
- * garbage while the GC horizon moved from `before` to `keep`. Does no I/O. */
-bool garbage_sample_pays(const struct version *version, const struct snapshots_keep *before,
-                         const struct snapshots_keep *keep);
+/* The state of the store that samples examine. Everything is borrowed. */
+struct garbage_sampler {
+    struct table_cache *tables;
+    const struct read_state *read_state;
+    struct snapshots_keep keep;
+    /* The store time at which the next of the examined entries expires. Start with UINT64_MAX. */
+    uint64_t next_expiry_ms;
+};
 
-/* Fills a zeroed sample, which the caller frees even on failure. Blocks on the disk. Returns
- * VARVE_BUSY if the store is closing or no longer quiet, or an error of lookup_find. */
-MUST_CHECK enum varve_status garbage_sample_take(const struct lookup_env *env,
-                                                 const struct snapshots_keep *keep,
-                                                 struct garbage_sample *sample);
+/* Examines one point in every `step_bytes` of the table's file, so a smaller table may have none.
+ * The same table and step always give the same points. A quarantined table counts as live. Blocks
+ * on the disk. VARVE_IO, VARVE_CORRUPT, VARVE_NO_MEMORY, VARVE_NO_FILES. */
+MUST_CHECK enum varve_status garbage_sample_table(struct garbage_sampler *sampler,
+                                                  struct table *table, uint64_t step_bytes,
+                                                  struct garbage_sample *ret_sample);
 
 #endif

@@ -1,6 +1,6 @@
 /*
  * engine/jobs/housekeeping.h: periodic work that the commit thread checks for: idle compactions,
- * read-triggered compactions, flushes of deletions, freeing memory and disk space, and noticing
+ * read-triggered compactions, samples of garbage, freeing memory and disk space, and noticing
  * that a write stall has ended or the disk has space again.
  */
 #ifndef ENGINE_JOBS_HOUSEKEEPING_H
@@ -10,14 +10,12 @@
 #include <stddef.h>
 #include <stdint.h>
 
-#include "engine/core/snapshot.h"
 #include "engine/jobs/dir_watch.h"
-#include "engine/jobs/garbage_sample.h"
-#include "os/thread_pool.h"
 
 struct background;
 struct core;
 struct feed;
+struct garbage;
 struct iterators;
 struct manual;
 struct memtable_pool;
@@ -38,31 +36,19 @@ struct housekeeping {
     struct reserve *reserve;
     struct stall *stall;
     struct feed *feed;
+    struct garbage *garbage;
     struct memtable_pool *memtables;
     const struct manual *manual;
     struct write_room *room;              /* tests whether the log can grow */
     uint64_t measured_us, measured_bytes; /* time and total written bytes at the last measurement */
-    uint64_t busy_us;                     /* when the write rate last exceeded a trickle */
-    /* The WAL segment of the memtable that awaits an idle flush, and when the wait began. */
-    uint64_t deletes_segment, deletes_us;
-    /* The last request for idle compactions was made at time `us`. `commit_us` and `flushes` are
-     * the store's last commit time and flush count as of that request. */
+    bool was_busy; /* there has been load since idle compactions were last requested */
+    /* Read-triggered compactions. */
     struct {
-        uint64_t commit_us, flushes, us;
-        bool requested;
-    } idle;
-    uint64_t for_reads_us; /* start of the running read-triggered compaction; 0: none */
-    /* The last sample of garbage. While `is_running`, the other members belong to its job. */
-    struct {
-        _Atomic bool is_running;
-        struct thread_job job;
-        struct snapshots_keep keep; /* the GC horizon at which it was taken */
-        struct garbage_sample result;
-        uint64_t next_us; /* no sample is taken before this time */
-    } sample;
-    unsigned sample_finds; /* consecutive samples that found garbage; reset under write load */
+        uint64_t began_us;     /* of the running one; 0: none */
+        uint64_t paid_bytes;   /* how much of their output client writes have paid for */
+        uint64_t client_bytes; /* what clients had written when that was last computed */
+    } for_reads;
 };
-void housekeeping_deinit(struct housekeeping *own); /* after the workers have ended */
 
 /* Runs or schedules the work that is due, and retries failed jobs (background.h). Call it
  * regularly. Returns true if work remains for a later call. */

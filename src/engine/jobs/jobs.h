@@ -10,6 +10,7 @@ struct compactions;
 struct core;
 struct feed;
 struct flush;
+struct garbage;
 struct reserve;
 struct stall;
 struct sweep;
@@ -20,6 +21,7 @@ struct jobs {
     const struct flush *flush;
     struct compactions *compactions;
     struct sweep *sweep;
+    struct garbage *garbage;
     struct reserve *reserve;
     struct wal_set *wal;
     struct stall *stall;

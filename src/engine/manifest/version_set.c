@@ -8,7 +8,7 @@
 #include <stdio.h>
 
 #include "base/minmax.h"
-#include "engine/plan/planners.h"
+#include "engine/plan/plan.h"
 
 void metadata_slot_set_locked(struct metadata_slot *slot, struct manifest_metadata *metadata)
 {
@@ -145,9 +145,6 @@ static void figures_update(struct version_set *versions, const struct read_state
     atomic_store(&figures->level0_runs, compaction_level0_runs(read_state->version));
     atomic_store(&figures->tables_bytes, version_bytes(read_state->version));
     atomic_store(&figures->flushed_ranges, range_list_count(read_state->version->ranges));
-    atomic_store(&figures->idle_compaction_pays,
-                 compaction_idle_pays(read_state->version, &policy));
-    atomic_store(&figures->garbage_due_ms, compaction_garbage_due_ms(read_state->version, 0));
     versions->published(versions, compaction_debt_of(read_state->version, &policy,
                                                      versions->core->options.level0_stop));
 }

@@ -1,9 +1,11 @@
 /*
  * Picks the level that exceeds its target size the most, and compacts one of its tables into the
- * next level. Tables are picked round-robin by key, starting where the level's last compaction
- * ended.
+ * next level: the one that overlaps the least there, in proportion to its size. That table is at
+ * least as good as the average, so the ratio of the two levels' sizes limits what is rewritten.
  */
 #include "engine/plan/planners.h"
+
+#include <math.h>
 
 #include "engine/plan/units.h"
 
@@ -27,7 +29,9 @@ static void plan_finish(const struct version *version, const struct compaction_p
     plan->output_run_id = level_newest_run(version, policy, level + 1);
     plan->output_bytes = policy->table_bytes;
     plan->reason = level == 0 ? COMPACTION_LEVEL0 : COMPACTION_SIZE;
-    plan->move = plan_can_move(plan);
+    if (level == 0)
+        plan_keep_small_runs_in_level(policy, plan);
+    plan->move = plan_can_move(policy, plan);
     (void)plan_complete(policy, plan);
 }
 
@@ -44,44 +48,51 @@ static enum varve_status plan_down(const struct version *version,
         status = plan_add_level(plan, version, level + 1, &range);
     if (status == VARVE_OK)
         plan_finish(version, policy, level, plan);
+    else
+        compaction_plan_deinit(plan);
     return status;
 }
 
-/* Plans to compact one table of the run: the first after the level's cursor that the policy wants
- * and that can be compacted now. */
-static enum varve_status plan_next_of_run(const struct version *version,
-                                          const struct compaction_policy *policy, size_t level,
-                                          const struct run *run, struct compaction_plan *plan)
+/* The bytes that a table overlaps in the next level, for each of its own. */
+static double overlap_ratio(const struct version *version, const struct table *table,
+                            const struct key_range *range)
 {
-    size_t first = run_first(run, policy->cursors[level]);
-    if (first < run->table_count &&
-        varve_slice_compare(entry_user_key(table_largest(run->tables[first])),
-                            policy->cursors[level]) == 0)
-        first++;
-    for (size_t i = 0; i < run->table_count; i++) {
-        const struct table *table = run->tables[(first + i) % run->table_count];
-        struct key_range range = {0};
-        if (!policy_wants(policy, table))
-            continue;
-        key_range_add(&range, table);
-        enum varve_status status = plan_down(version, policy, level, range, plan);
-        if (status != VARVE_OK || plan->source_count > 0)
-            return status;
+    const struct level *next = &version->levels[table->meta.level + 1];
+    uint64_t bytes = 0;
+    for (size_t r = 0; r < next->run_count; r++) {
+        const struct table_list under = key_range_tables(range, &next->runs[r]);
+        for (size_t t = 0; t < under.count; t++)
+            bytes += under.tables[t]->meta.file_bytes;
     }
-    return VARVE_OK;
+    return (double)bytes / (double)table->meta.file_bytes;
 }
 
-/* Plans to compact the level's next table. Taking one table at a time means that no compaction
- * needs disk space for a whole level. */
-static enum varve_status plan_next_table(const struct version *version,
-                                         const struct compaction_policy *policy, size_t level,
-                                         struct compaction_plan *plan)
+/* Plans to compact the wanted table with the least overlap, among those that can be compacted now.
+ * Taking one table at a time means that no compaction needs disk space for a whole level. */
+static enum varve_status plan_cheapest_table(const struct version *version,
+                                             const struct compaction_policy *policy, size_t level,
+                                             struct compaction_plan *plan)
 {
     const struct level *from = &version->levels[level];
-    enum varve_status status = VARVE_OK;
-    for (size_t r = 0; r < from->run_count && status == VARVE_OK && plan->source_count == 0; r++)
-        status = plan_next_of_run(version, policy, level, &from->runs[r], plan);
-    return status;
+    double best_ratio = INFINITY;
+    for (size_t r = 0; r < from->run_count; r++)
+        for (size_t t = 0; t < from->runs[r].table_count; t++) {
+            const struct table *table = from->runs[r].tables[t];
+            struct key_range range = {0};
+            key_range_add(&range, table);
+            const double ratio = overlap_ratio(version, table, &range);
+            if (ratio >= best_ratio || !policy_wants(policy, table))
+                continue;
+
+            struct compaction_plan better = {0};
+            RETURN_UNLESS_OK(plan_down(version, policy, level, range, &better));
+            if (better.source_count > 0) { /* else a running compaction is in the way */
+                compaction_plan_deinit(plan);
+                *plan = better;
+                best_ratio = ratio;
+            }
+        }
+    return VARVE_OK;
 }
 
 /* While writes wait for level 0, its score is multiplied by this. Level 0 then goes before deeper
@@ -140,7 +151,7 @@ enum varve_status compaction_push_leveled(const struct version *version,
                                           struct compaction_plan *plan)
 {
     return level == 0 ? plan_down(version, policy, 0, level0_range(version, policy), plan)
-                      : plan_next_table(version, policy, level, plan);
+                      : plan_cheapest_table(version, policy, level, plan);
 }
 
 enum varve_status compaction_plan_leveled(const struct version *version,

@@ -277,15 +277,22 @@ enum varve_status compaction_plan_make(const struct version *version,
                                        struct compaction_plan *ret_plan)
 {
     struct compaction_plan plan = {0};
+    const bool is_manual = policy->mode == COMPACTION_ON_REQUEST;
 
     /* Tables that a range tombstone hides as a whole go first, because dropping them is free. */
     enum varve_status status = plan_range_drop(version, policy, &plan);
 
-    /* Then the compactions of the style, and last the rewrites that only free deleted ranges. */
+    /* Then the compactions of the style, because writes may wait for them. */
     if (status == VARVE_OK && plan.source_count == 0)
         status = version->quarantined_count == 0 ? compaction_plan_styled(version, policy, &plan)
                                                  : compaction_plan_around(version, policy, &plan);
-    if (status == VARVE_OK && plan.source_count == 0)
+
+    /* Last the rewrites that only drop garbage. Those for range tombstones may free little, so they
+     * run only on request, or to keep the list from filling up. */
+    if (status == VARVE_OK && plan.source_count == 0 && !is_manual)
+        status = plan_garbage(version, policy, &plan);
+    if (status == VARVE_OK && plan.source_count == 0 &&
+        (is_manual || range_list_is_long(version->ranges)))
         status = plan_range_rewrite(version, policy, &plan);
     if (status != VARVE_OK) {
         compaction_plan_deinit(&plan);
@@ -293,8 +300,10 @@ enum varve_status compaction_plan_make(const struct version *version,
     }
 
     assert(plan.source_count == 0 || plan.range.smallest.data != NULL);
-    if (policy->mode != COMPACTION_DUE)
-        plan.reason = policy->mode == COMPACTION_WHEN_IDLE ? COMPACTION_IDLE : COMPACTION_MANUAL;
+    if (is_manual)
+        plan.reason = COMPACTION_MANUAL;
+    else if (policy->mode == COMPACTION_WHEN_IDLE && plan.reason != COMPACTION_GARBAGE)
+        plan.reason = COMPACTION_IDLE;
     *ret_plan = plan;
     return VARVE_OK;
 }

@@ -204,7 +204,6 @@ void compaction_policy_fill(const struct varve_options *options, enum compaction
         .memtable_bytes = options->memtable_bytes,
         .table_bytes = options->table_bytes,
         .mode = mode,
-        .compression = options_compression(options->compression),
         .compression_bottom = options_compression(options->compression_bottom),
     };
 }

@@ -21,18 +21,21 @@
  * reads, a lower one costs writes: each new byte is written about 2 + 100 / share times. */
 #define COMPACTION_TIER_SHARE_PERCENT 25u
 
+/* The least size of the newer inputs of an automatic compaction, in percent of the tables that it
+ * rewrites in the output level. So a few new entries never cause a large rewrite. Between the
+ * levels below 0 of the leveled style, `level_multiplier` sets this proportion instead. */
+#define COMPACTION_NEWER_PERCENT_MIN 10u
+
 enum compaction_mode {
     COMPACTION_DUE, /* a level exceeds its trigger */
-    /* For a store with few writes. Compacts more than is due, so that reads search fewer runs and
-     * at most COMPACTION_IDLE_GARBAGE_PERCENT is garbage. Never rewrites a large level for a few
-     * keys. */
+    /* After a period of load. Compacts more than is due, so that reads search fewer runs. */
     COMPACTION_WHEN_IDLE,
     /* A manual compaction: moves everything in the policy's range to the deepest level. */
     COMPACTION_ON_REQUEST,
 };
 
 /* With COMPACTION_WHEN_IDLE these replace COMPACTION_TIER_SHARE_PERCENT and level0_trigger. */
-#define COMPACTION_IDLE_SHARE_PERCENT 5u
+#define COMPACTION_IDLE_SHARE_PERCENT COMPACTION_NEWER_PERCENT_MIN
 #define COMPACTION_IDLE_TRIGGER 2u
 
 /* An inclusive range of user keys. The range is empty if `smallest.data` is NULL. */
@@ -56,9 +59,7 @@ struct compaction_policy {
     uint64_t table_bytes;
     struct snapshots_keep keep; /* the GC horizon */
     enum compaction_mode mode;
-    enum compression compression, compression_bottom; /* upper levels; the last level */
-    /* Leveled: the user key at which the last compaction out of each level ended, or empty. */
-    struct varve_slice cursors[VARVE_LEVELS_MAX];
+    enum compression compression_bottom; /* of the last level */
     /* The running compactions. A new plan must be able to run beside them (compaction_plans_agree).
      */
     const struct compaction_plan *const *running;
@@ -70,7 +71,7 @@ struct compaction_policy {
      * that have an entry at or below `manual_sequence`, and counts entries as expired only if they
      * had expired by `manual_time_ms`. 0 means no limit. */
     uint64_t manual_sequence, manual_time_ms;
-    const struct table *only; /* if not NULL, compact only this table and its overlaps */
+    const struct table *only;                 /* if not NULL, the only table that a recheck wants */
     struct compaction_quarantine *quarantine; /* set by the planner; callers pass NULL */
     bool *blocked; /* set if a plan has to wait for a running compaction; may be NULL */
 };
@@ -84,8 +85,8 @@ enum compaction_reason {
     COMPACTION_RUNS,    /* a tier has too many runs */
     COMPACTION_SHARE,   /* the tiers are too large in proportion to the last level */
     COMPACTION_SIZE,    /* a level is too large */
-    COMPACTION_GARBAGE, /* a table of the deepest level is mostly expired or deleted */
-    COMPACTION_IDLE,    /* there are few writes */
+    COMPACTION_GARBAGE, /* much of a table is overwritten, deleted or expired */
+    COMPACTION_IDLE,    /* a period of load has ended */
     COMPACTION_MANUAL,  /* a caller requested it */
     COMPACTION_REASONS
 };
@@ -109,12 +110,14 @@ struct compaction_plan {
     size_t boundary_count;
     uint64_t boundary_bytes;
     uint64_t boundary_mask;
-    bool move;       /* a trivial move: nothing overlaps, so the tables only change their level */
-    bool recheck;    /* only verifies quarantined tables again */
-    bool inspect;    /* only verifies a table in which a read found damage */
-    bool drop;       /* range tombstones hide all entries, so the tables are removed unread */
-    bool in_place;   /* rewrites one table in its own run, without what range tombstones hide */
-    bool if_covered; /* with `in_place`: unless they cover little of it */
+    bool move;     /* a trivial move: nothing overlaps, so the tables only change their level */
+    bool recheck;  /* only verifies quarantined tables again */
+    bool inspect;  /* only verifies a table in which a read found damage */
+    bool drop;     /* range tombstones hide all entries, so the tables are removed unread */
+    bool in_place; /* rewrites tables of one run, and leaves the outputs in that run */
+    /* With `in_place`: the bytes that the rewrite is estimated to free. Unless this is 0, the
+     * rewrite looks up its keys in the other runs, and so drops what newer runs hide. */
+    uint64_t garbage_bytes;
     enum compaction_reason reason;
 };
 

@@ -30,54 +30,29 @@ MUST_CHECK enum varve_status compaction_push_tiered(const struct version *versio
                                                     size_t level, struct compaction_plan *plan);
 
 /*
- * Plans to rewrite single tables in place, to drop garbage or to change their compression. Pure.
+ * Plans to rewrite or drop tables in their own level. Pure.
  */
 
-/* A table of the deepest level is rewritten if this percentage of its entries can be dropped. */
-#define COMPACTION_GARBAGE_PERCENT 50u
-/* Replaces COMPACTION_GARBAGE_PERCENT in mode COMPACTION_WHEN_IDLE. */
-#define COMPACTION_IDLE_GARBAGE_PERCENT 20u
+/* Plans the last step of a manual compaction, when nothing is left above the deepest level: the
+ * rewrite of a wanted table that has an entry to drop, or the wrong compression. */
+MUST_CHECK enum varve_status plan_manual_rewrite(const struct version *version,
+                                                 const struct compaction_policy *policy,
+                                                 struct compaction_plan *plan);
 
-/* The next store time after `after_ms` at which an idle compaction of a table is
- * worthwhile because enough of its entries have expired; 0: never. */
-uint64_t compaction_garbage_due_ms(const struct version *version, uint64_t after_ms);
-
-/* True if enough of the table's entries can be dropped now to justify a rewrite. */
-bool table_is_garbage(const struct table *table, const struct compaction_policy *policy);
-
-/* Plans to rewrite one table for which table_is_garbage is true, in the deepest non-empty level.
- * Plans nothing if that is level 0. */
+/* Plans to rewrite the table with the greatest share of `garbage_bytes` (table/version.h). */
 MUST_CHECK enum varve_status plan_garbage(const struct version *version,
                                           const struct compaction_policy *policy,
                                           struct compaction_plan *plan);
 
-/* Plans to recompress one table of the last level with compression_bottom. Picks a table that
- * arrived by a trivial move or, for a manual compaction, any wanted table with another
- * compression. */
-MUST_CHECK enum varve_status plan_moved(const struct version *version,
-                                        const struct compaction_policy *policy,
-                                        struct compaction_plan *plan);
+/* Plans to remove consecutive tables of a run whose entries range tombstones all hide. */
+MUST_CHECK enum varve_status plan_range_drop(const struct version *version,
+                                             const struct compaction_policy *policy,
+                                             struct compaction_plan *plan);
 
-/* True if an idle compaction may have something to do, now or later: there are several runs,
- * entries that are or will be garbage, or a table that was moved to the last level and has the
- * compression of the levels above. */
-bool compaction_idle_pays(const struct version *version, const struct compaction_policy *policy);
-
-/*
- * Finds tables in which many entries may be hidden by newer tables. An idle store has no writes to
- * trigger the compaction that would drop those entries. Works for both compaction styles. Pure.
- */
-
-/* A table is compacted with the newer tables above it once their entry count reaches this
- * percentage of its own. */
-#define COMPACTION_COVERED_PERCENT 20u
-
-/* Finds a table that reaches COMPACTION_COVERED_PERCENT and returns the newest table above it,
- * which should be compacted down. May instead return a table with much garbage that overlaps no
- * older table. NULL if there is neither. VARVE_NO_MEMORY. */
-MUST_CHECK enum varve_status covered_find(const struct version *version,
-                                          const struct compaction_policy *policy,
-                                          const struct table **ret_table);
+/* Plans to rewrite a table that needs a range tombstone, so that the tombstone can be retired. */
+MUST_CHECK enum varve_status plan_range_rewrite(const struct version *version,
+                                                const struct compaction_policy *policy,
+                                                struct compaction_plan *plan);
 
 /*
  * Plans compactions for versions without damaged tables, in the configured style. Pure.
@@ -128,15 +103,5 @@ MUST_CHECK enum varve_status compaction_plan_inspect(const struct version *versi
 MUST_CHECK enum varve_status compaction_plan_make(const struct version *version,
                                                   const struct compaction_policy *policy,
                                                   struct compaction_plan *ret_plan);
-
-/* Plans to remove consecutive tables of a run whose entries range tombstones all hide. */
-MUST_CHECK enum varve_status plan_range_drop(const struct version *version,
-                                             const struct compaction_policy *policy,
-                                             struct compaction_plan *plan);
-/* Plans to rewrite a table that needs a range tombstone: for a manual compaction, in an idle store,
- * or if the list of tombstones is half full. */
-MUST_CHECK enum varve_status plan_range_rewrite(const struct version *version,
-                                                const struct compaction_policy *policy,
-                                                struct compaction_plan *plan);
 
 #endif

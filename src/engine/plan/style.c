@@ -1,18 +1,6 @@
 /* Calls the planner of the configured style. */
 #include "engine/plan/planners.h"
 
-/* Plans to move a table down if it hides many entries of older tables. */
-static enum varve_status plan_covered(const struct version *version,
-                                      const struct compaction_policy *policy,
-                                      struct compaction_plan *plan)
-{
-    struct compaction_policy one = *policy;
-    enum varve_status status = covered_find(version, policy, &one.only);
-    if (status == VARVE_OK && one.only != NULL)
-        status = compaction_push(version, &one, one.only->meta.level, plan);
-    return status;
-}
-
 enum varve_status compaction_plan_styled(const struct version *version,
                                          const struct compaction_policy *policy,
                                          struct compaction_plan *plan)
@@ -20,12 +8,8 @@ enum varve_status compaction_plan_styled(const struct version *version,
     enum varve_status status = policy->style == VARVE_COMPACTION_LEVELED
                                    ? compaction_plan_leveled(version, policy, plan)
                                    : compaction_plan_tiered(version, policy, plan);
-    if (status == VARVE_OK && plan->source_count == 0 && policy->mode == COMPACTION_WHEN_IDLE)
-        status = plan_covered(version, policy, plan);
-    if (status == VARVE_OK && plan->source_count == 0)
-        status = plan_garbage(version, policy, plan);
-    if (status == VARVE_OK && plan->source_count == 0 && policy->mode != COMPACTION_DUE)
-        status = plan_moved(version, policy, plan);
+    if (status == VARVE_OK && plan->source_count == 0 && policy->mode == COMPACTION_ON_REQUEST)
+        status = plan_manual_rewrite(version, policy, plan);
     return status;
 }
 

@@ -16,6 +16,8 @@
  */
 #include "engine/plan/planners.h"
 
+#include <assert.h>
+
 #include "engine/plan/units.h"
 
 struct unit_choice {
@@ -24,7 +26,9 @@ struct unit_choice {
     size_t tier, output;
     const struct key_range *under; /* if not NULL, only units that overlap this range qualify */
     size_t depth_min;
-    bool found;
+    bool must_pay; /* only units for which merge_pays is true qualify */
+    bool exists;   /* a unit qualifies, although a running compaction may be in its way */
+    bool found;    /* `unit` is the best one that qualifies and can be compacted now */
     struct unit unit;
     double score;
 };
@@ -71,7 +75,11 @@ static void unit_choose(void *context, const struct unit *unit)
     struct unit_choice *choice = context;
     double score = (double)unit->upper_bytes / (double)(unit->lower_bytes + 1);
     if (unit->upper_depth < choice->depth_min || (choice->found && score <= choice->score) ||
-        !unit_is_wanted(choice, unit) || !unit_is_free(choice, unit))
+        (choice->must_pay && !merge_pays(unit->upper_bytes, unit->lower_bytes)) ||
+        !unit_is_wanted(choice, unit))
+        return;
+    choice->exists = true;
+    if (!unit_is_free(choice, unit))
         return;
     choice->found = true;
     choice->unit = *unit;
@@ -113,7 +121,8 @@ static enum varve_status plan_level0(const struct version *version,
         plan->output_run_id = level_newest_run(version, policy, last);
         key_range_widen(&range, version, last);
         status = plan_add_level(plan, version, last, &range);
-        plan->move = plan_can_move(plan);
+        plan_keep_small_runs_in_level(policy, plan);
+        plan->move = plan_can_move(policy, plan);
         (void)plan_complete(policy, plan);
         return status;
     }
@@ -123,6 +132,28 @@ static enum varve_status plan_level0(const struct version *version,
     status = plan_end_at_level(plan, version, last, policy->table_bytes / 8);
     (void)plan_complete(policy, plan);
     return status;
+}
+
+/* Plans to compact the tables of `tier` in a unit's range with those of the last level. */
+static enum varve_status plan_unit_into_last(const struct version *version,
+                                             const struct compaction_policy *policy, size_t tier,
+                                             const struct key_range *range,
+                                             struct compaction_plan *plan)
+{
+    const size_t last = policy->max_levels - 1;
+    RETURN_UNLESS_OK(plan_add_level(plan, version, tier, range));
+    RETURN_UNLESS_OK(plan_add_level(plan, version, last, range));
+
+    /* Outputs of equal size, instead of full tables and a small last one. */
+    uint64_t bytes = plan_bytes(plan);
+    uint64_t tables = (bytes + policy->table_bytes - 1) / policy->table_bytes;
+    plan->output_level = (uint32_t)last;
+    plan->output_bytes = bytes / (tables > 0 ? tables : 1) + 1;
+    plan->output_run_id = level_newest_run(version, policy, last);
+    plan_keep_small_runs_in_level(policy, plan);
+    plan->move = plan_can_move(policy, plan);
+    (void)plan_complete(policy, plan);
+    return VARVE_OK;
 }
 
 /* Plans to compact a unit of `tier` with the tables that it overlaps in the last level. In a manual
@@ -138,60 +169,64 @@ static enum varve_status plan_into_last(const struct version *version,
 
     /* Descend until no deeper tier has keys of the chosen unit, so that newer entries never pass
      * older ones. */
-    for (size_t deeper = tier; deeper != 0;) {
-        enum varve_status status = units_walk(version, deeper, last, unit_choose, &choice);
-        if (status != VARVE_OK || !choice.found)
-            return status;
+    for (;;) {
+        RETURN_UNLESS_OK(units_walk(version, choice.tier, last, unit_choose, &choice));
+        if (!choice.found)
+            return VARVE_OK;
         under = choice.unit.range;
-        tier = deeper;
-        deeper = deeper_tier(version, &under, tier, last);
-        if (deeper != 0)
-            choice = (struct unit_choice){.version = version,
-                                          .policy = policy,
-                                          .tier = deeper,
-                                          .output = last,
-                                          .under = &under};
+        const size_t deeper = deeper_tier(version, &under, choice.tier, last);
+        if (deeper == 0)
+            return plan_unit_into_last(version, policy, choice.tier, &under, plan);
+        choice = (struct unit_choice){
+            .version = version, .policy = policy, .tier = deeper, .output = last, .under = &under};
     }
-
-    enum varve_status status = plan_add_level(plan, version, tier, &under);
-    if (status == VARVE_OK)
-        status = plan_add_level(plan, version, last, &under);
-    if (status != VARVE_OK)
-        return status;
-
-    /* Outputs of equal size, instead of full tables and a small last one. */
-    uint64_t bytes = plan_bytes(plan);
-    uint64_t tables = (bytes + policy->table_bytes - 1) / policy->table_bytes;
-    plan->output_level = (uint32_t)last;
-    plan->output_bytes = bytes / (tables > 0 ? tables : 1) + 1;
-    plan->output_run_id = level_newest_run(version, policy, last);
-    plan->move = plan_can_move(plan);
-    (void)plan_complete(policy, plan);
-    return VARVE_OK;
 }
 
-/* Plans to compact a unit of `tier` into a run of the next tier. */
+/* Plans to compact a unit of `tier` into a run of the deeper tier `output`. The tiers between them
+ * must be empty. */
 static enum varve_status plan_down(const struct version *version,
-                                   const struct compaction_policy *policy, size_t tier, size_t last,
-                                   size_t depth_min, struct compaction_plan *plan)
+                                   const struct compaction_policy *policy, size_t tier,
+                                   size_t output, size_t depth_min, struct compaction_plan *plan)
 {
     struct unit_choice choice = {.version = version,
                                  .policy = policy,
                                  .tier = tier,
-                                 .output = tier + 1,
+                                 .output = output,
                                  .depth_min = depth_min};
-    enum varve_status status = units_walk(version, tier, VARVE_LEVELS_MAX, unit_choose, &choice);
-    if (status != VARVE_OK || !choice.found)
-        return status;
-    status = plan_add_level(plan, version, tier, &choice.unit.range);
-    if (status != VARVE_OK)
-        return status;
-    plan->output_level = (uint32_t)tier + 1;
-    plan->output_run_id = level_run_to_join(version, policy, tier + 1, &choice.unit.range);
+    RETURN_UNLESS_OK(units_walk(version, tier, VARVE_LEVELS_MAX, unit_choose, &choice));
+    if (!choice.found)
+        return VARVE_OK;
+
+    RETURN_UNLESS_OK(plan_add_level(plan, version, tier, &choice.unit.range));
+    plan->output_level = (uint32_t)output;
+    plan->output_run_id = level_run_to_join(version, policy, output, &choice.unit.range);
     plan->output_bytes = policy->table_bytes * 4;
-    status = plan_end_at_level(plan, version, last, policy->table_bytes / 8);
+    plan->move = plan_can_move(policy, plan);
+    RETURN_UNLESS_OK(
+        plan_end_at_level(plan, version, policy->max_levels - 1, policy->table_bytes / 8));
     (void)plan_complete(policy, plan);
-    return status;
+    return VARVE_OK;
+}
+
+/* Plans a step that brings the tiers back to their share. `deepest` is the deepest tier with
+ * tables. */
+static enum varve_status plan_share(const struct version *version,
+                                    const struct compaction_policy *policy, size_t deepest,
+                                    size_t last, struct compaction_plan *plan)
+{
+    struct unit_choice choice = {
+        .version = version, .policy = policy, .tier = deepest, .output = last, .must_pay = true};
+    RETURN_UNLESS_OK(units_walk(version, deepest, last, unit_choose, &choice));
+    if (choice.found)
+        return plan_unit_into_last(version, policy, deepest, &choice.unit.range, plan);
+    if (choice.exists)
+        return VARVE_OK; /* wait for the running compaction */
+
+    /* The deepest tier is too thin to be worth a rewrite of the last level, so the tier above joins
+     * it. There is one: if a single tier had the whole share, one of its units would pay. */
+    const size_t above = deepest_wanted(version, policy, 1, deepest - 1);
+    assert(above > 0);
+    return plan_down(version, policy, above, deepest, 1, plan);
 }
 
 static enum varve_status plan_runs(const struct version *version,
@@ -204,7 +239,7 @@ static enum varve_status plan_runs(const struct version *version,
             continue;
         enum varve_status status = tier + 1 == last
                                        ? plan_into_last(version, policy, tier, last, runs, plan)
-                                       : plan_down(version, policy, tier, last, runs, plan);
+                                       : plan_down(version, policy, tier, tier + 1, runs, plan);
         plan->reason = COMPACTION_RUNS;
         if (status != VARVE_OK || plan->source_count > 0)
             return status;
@@ -264,7 +299,7 @@ enum varve_status compaction_plan_tiered(const struct version *version,
         status = plan_level0(version, policy, last, plan);
 
     if (status == VARVE_OK && plan->source_count == 0 && over) {
-        status = plan_into_last(version, policy, deepest, last, 1, plan);
+        status = plan_share(version, policy, deepest, last, plan);
         plan->reason = COMPACTION_SHARE;
     }
 

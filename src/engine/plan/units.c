@@ -48,8 +48,6 @@ bool key_range_meets_level(const struct key_range *range, const struct version *
 bool level_has_wanted(const struct version *version, const struct compaction_policy *policy,
                       size_t level)
 {
-    if (policy->only != NULL)
-        return policy->only->meta.level == level && policy_wants(policy, policy->only);
     for (size_t r = 0; r < version->levels[level].run_count; r++)
         for (size_t t = 0; t < version->levels[level].runs[r].table_count; t++)
             if (policy_wants(policy, version->levels[level].runs[r].tables[t]))
@@ -235,14 +233,17 @@ uint64_t plan_bytes(const struct compaction_plan *plan)
     return bytes;
 }
 
-bool plan_can_move(const struct compaction_plan *plan)
+bool plan_can_move(const struct compaction_policy *policy, const struct compaction_plan *plan)
 {
+    const bool enters_last_level = plan->output_level + 1 == policy->max_levels;
     for (size_t a = 0; a < plan->source_count; a++) {
         struct key_range range = {0};
         if (plan->sources[a].level == plan->output_level)
             return false;
         for (size_t t = 0; t < plan->sources[a].run.table_count; t++) {
-            if (plan->sources[a].run.tables[t]->meta.tombstone_count > 0)
+            const struct manifest_table *meta = &plan->sources[a].run.tables[t]->meta;
+            if (meta->tombstone_count > 0 ||
+                (enters_last_level && meta->compression != policy->compression_bottom))
                 return false;
             key_range_add(&range, plan->sources[a].run.tables[t]);
         }
@@ -252,6 +253,41 @@ bool plan_can_move(const struct compaction_plan *plan)
                     return false;
     }
     return true;
+}
+
+bool merge_pays(uint64_t newer_bytes, uint64_t older_bytes)
+{
+    return newer_bytes >= older_bytes / 100 * COMPACTION_NEWER_PERCENT_MIN;
+}
+
+void plan_keep_small_runs_in_level(const struct compaction_policy *policy,
+                                   struct compaction_plan *plan)
+{
+    const struct compaction_source *sources = plan->sources;
+    size_t runs = 0;
+    uint64_t newer_bytes = 0;
+    for (; runs < plan->source_count && sources[runs].level < plan->output_level; runs++)
+        newer_bytes += sources[runs].run.totals.file_bytes;
+
+    /* A quarantined table may lie between the runs, and a merge in place must not pass it. */
+    if (policy->mode == COMPACTION_ON_REQUEST || policy->quarantine != NULL || runs < 2 ||
+        merge_pays(newer_bytes, plan_bytes(plan) - newer_bytes))
+        return;
+
+    /* Merge the two newest runs. Add the next older one only when the merged size has reached the
+     * geometric mean of that run and the newest. Otherwise every tiny run would have the largest
+     * one rewritten. */
+    const double newest = (double)sources[0].run.totals.file_bytes;
+    double merged = newest + (double)sources[1].run.totals.file_bytes;
+    size_t count = 2;
+    while (count < runs && merged * merged >= newest * (double)sources[count].run.totals.file_bytes)
+        merged += (double)sources[count++].run.totals.file_bytes;
+
+    while (plan->source_count > count)
+        free(sources[--plan->source_count].run.tables);
+    plan->output_level = sources[0].level;
+    plan->output_run_id = sources[0].run.id;
+    plan->output_bytes = policy->table_bytes;
 }
 
 bool run_is_older(uint32_t level, uint64_t run_id, const struct table *table)

@@ -55,8 +55,19 @@ uint64_t plan_bytes(const struct compaction_plan *plan);
 
 /* True if the plan can be a trivial move: its sources do not overlap each other, contain no
  * tombstones, and are all above the output level. A source in that level would rise to a newer run,
- * perhaps past a quarantined table; only a merge can leave that table's keys behind. */
-bool plan_can_move(const struct compaction_plan *plan);
+ * perhaps past a quarantined table; only a merge can leave that table's keys behind. Tables enter
+ * the last level only with its compression, because nothing may ever rewrite them there. */
+bool plan_can_move(const struct compaction_policy *policy, const struct compaction_plan *plan);
+
+/* True if `newer_bytes` are worth the rewrite of `older_bytes`; see COMPACTION_NEWER_PERCENT_MIN.
+ */
+bool merge_pays(uint64_t newer_bytes, uint64_t older_bytes);
+
+/* Takes a plan that merges several runs into the next level because they are too many. If they are
+ * too small for that to pay, changes the plan so that it merges some of them in their own level.
+ * Leaves the plans of manual compactions as they are. */
+void plan_keep_small_runs_in_level(const struct compaction_policy *policy,
+                                   struct compaction_plan *plan);
 
 /* Sets the plan's key range and checks that the plan may run. Empties the plan and returns false if
  * it has no inputs, conflicts with a running compaction, or would move newer entries below a

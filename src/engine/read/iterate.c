@@ -58,17 +58,6 @@ static void snapshot_add(struct version_set *versions, struct varve_snapshot *sn
                   core_store_time_ms(versions->core), snapshot);
 }
 
-/* Unregisters the snapshot. If entries may have become garbage as a result, and idle compactions
- * are worthwhile, wakes the commit thread to request them again. */
-static void snapshot_remove(struct version_set *versions, struct varve_snapshot *snapshot)
-{
-    struct core *core = versions->core;
-    if (snapshots_remove(&versions->snapshots, &versions->read_state.visible, snapshot) &&
-        atomic_load_explicit(&core->figures.idle_compaction_pays, memory_order_relaxed) &&
-        !atomic_exchange_explicit(&core->figures.garbage_changed, true, memory_order_relaxed))
-        core->wake(core);
-}
-
 enum varve_status iterators_snapshot(struct iterators *iterators,
                                      const struct varve_snapshot **ret_snapshot)
 {
@@ -84,7 +73,7 @@ enum varve_status iterators_snapshot(struct iterators *iterators,
 void iterators_snapshot_release(struct iterators *iterators, const struct varve_snapshot *snapshot)
 {
     struct varve_snapshot *own = (struct varve_snapshot *)(uintptr_t)snapshot;
-    snapshot_remove(iterators->versions, own);
+    snapshots_remove(&iterators->versions->snapshots, own);
     free(own);
     COUNT(iterators->versions->core->counters.snapshots, (uint64_t)-1);
 }
@@ -230,7 +219,7 @@ static enum varve_status source_advance(struct entry_source *base, struct iterat
     struct state_source *source = (struct state_source *)base;
     struct version_set *versions = source->iterators->versions;
     if (source->is_registered)
-        snapshot_remove(versions, &source->snapshot);
+        snapshots_remove(&versions->snapshots, &source->snapshot);
     snapshot_add(versions, &source->snapshot);
     source->is_registered = true;
     source->sequence = source->snapshot.sequence;
@@ -295,7 +284,7 @@ static void source_free(struct entry_source *base)
     struct version_set *versions = source->iterators->versions;
     source_drop(source);
     if (source->is_registered)
-        snapshot_remove(versions, &source->snapshot);
+        snapshots_remove(&versions->snapshots, &source->snapshot);
     buf_deinit(&source->start);
     buf_deinit(&source->end);
     COUNT(source->counters->iterators, (uint64_t)-1);

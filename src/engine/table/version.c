@@ -93,11 +93,8 @@ struct run run_of(uint64_t id, struct table **tables, size_t count)
         totals->entries += meta->entry_count;
         totals->sequence_max = max_u64(totals->sequence_max, meta->sequence_max);
         totals->expiring += meta->expiring_count;
-        totals->garbage += meta->tombstone_count + meta->superseded_count + meta->expiring_count;
         if (table_is_quarantined(tables[t]))
             totals->quarantined++;
-        else
-            totals->compressions |= 1u << meta->compression;
     }
     return run;
 }

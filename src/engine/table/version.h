@@ -36,9 +36,9 @@ struct table {
     /* The monotonic time at which verifying the table first failed with an I/O error; 0 if it never
      * did, or has succeeded since. */
     _Atomic uint64_t unreadable_since_us;
-    /* The range tombstones up to this sequence were found to cover too little for an idle rewrite.
-     */
-    _Atomic uint64_t ranges_measured;
+    /* The bytes that a rewrite would free, if a sample has found that it pays (jobs/garbage.h);
+     * otherwise 0. Reset when that rewrite begins. */
+    _Atomic uint64_t garbage_bytes;
     _Atomic(void *) hint;       /* lets the table cache find the open table; see hazard.h */
     struct manifest_table meta; /* immutable */
 };
@@ -83,10 +83,8 @@ static inline bool table_needs(const struct table *table, const struct range_tom
 struct run_totals {
     uint64_t file_bytes, entries;
     uint64_t sequence_max;
-    uint64_t expiring;     /* entries with an expiry */
-    uint64_t garbage;      /* entries that may become droppable: tombstones, superseded, expiring */
-    size_t quarantined;    /* number of tables in quarantine */
-    unsigned compressions; /* bit mask of the enum compression values of readable tables */
+    uint64_t expiring;  /* entries with an expiry */
+    size_t quarantined; /* number of tables in quarantine */
 };
 
 /* Tables with disjoint ranges in key order. Immutable; versions share it. */

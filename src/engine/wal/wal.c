@@ -234,6 +234,7 @@ out:
 #define LONG_US ((uint64_t)4000000)
 #define LONG_TABLES_FRACTION 4u
 #define LONG_BYTES_MIN ((uint64_t)4 << 20)
+#define LONG_AT_REST_BYTES_MIN ((uint64_t)64 << 10)
 
 /* If a segment was active for LONG_US or longer, spare segments are kept for recycling only if it
  * was written at least at this rate. */
@@ -524,13 +525,43 @@ enum varve_status wal_finish(struct wal_set *wal)
     return status;
 }
 
-bool wal_is_long(const struct wal_set *wal, uint64_t now_us)
+/* True if the active segment has `bytes_min`, is long beside the tables, and can be rotated without
+ * stalling writes. */
+static bool active_segment_reaches(const struct wal_set *wal, uint64_t bytes_min)
 {
     const struct figures *figures = &wal->core->figures;
     uint64_t bytes = atomic_load_explicit(&figures->active_bytes, memory_order_relaxed);
-    return bytes >= LONG_BYTES_MIN && atomic_load(&figures->waiting_memtables) == 0 &&
-           now_us >= atomic_load(&wal->begun_us) + LONG_US &&
+    return bytes >= bytes_min && atomic_load(&figures->waiting_memtables) == 0 &&
            bytes >= atomic_load(&figures->tables_bytes) / LONG_TABLES_FRACTION;
+}
+
+bool wal_is_long(const struct wal_set *wal, uint64_t now_us)
+{
+    return active_segment_reaches(wal, LONG_BYTES_MIN) &&
+           now_us >= atomic_load(&wal->begun_us) + LONG_US;
+}
+
+bool wal_is_long_at_rest(const struct wal_set *wal)
+{
+    /* A trickle would reach the small size every few seconds. So only what a load has left behind
+     * counts, or what remains when writes stop. */
+    const bool has_seen_load =
+        atomic_load(&wal->begun_us) <= atomic_load(&wal->core->figures.last_busy_us);
+    return active_segment_reaches(wal, LONG_AT_REST_BYTES_MIN) && core_is_at_rest(wal->core) &&
+           (has_seen_load || core_is_idle(wal->core));
+}
+
+void wal_flush_early(struct wal_set *wal, uint64_t segment_id)
+{
+    enum varve_status status = VARVE_OK;
+    mutex_lock(&wal->lock);
+    if (wal->writer.segment_id == segment_id &&
+        atomic_load(&wal->core->figures.waiting_memtables) == 0)
+        status = wal_rotate_locked(wal); /* also schedules the flush */
+    mutex_unlock(&wal->lock);
+    if (status != VARVE_OK)
+        log_write(&wal->core->log, VARVE_LOG_DEBUG, "memtable flush postponed: %s",
+                  status_reason(status));
 }
 
 static void next_figures_update_locked(struct wal_set *wal)

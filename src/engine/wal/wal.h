@@ -138,12 +138,19 @@ bool wal_cannot_grow(const struct wal_set *wal, uint64_t bytes);
 /* True if the active segment is large and old enough to justify a flush before the memtable is
  * full. False while another memtable awaits its flush, because rotating could stall writes. */
 bool wal_is_long(const struct wal_set *wal, uint64_t now_us);
+/* True if the store is at rest and the active segment is long for that. A much smaller one counts
+ * then, because it may never grow. */
+bool wal_is_long_at_rest(const struct wal_set *wal);
 
 /* WAL rotation: starts the next segment and a new memtable. The previous segment moves to `full`
  * and still has to be sealed; see "WAL rotation" in README.md. On failure nothing has changed.
  * VARVE_NO_SPACE, VARVE_READ_ONLY, VARVE_NO_MEMORY, VARVE_NO_FILES, VARVE_BUSY (too many memtables
  * wait). */
 MUST_CHECK enum varve_status wal_rotate_locked(struct wal_set *wal);
+
+/* Starts a flush of the active memtable before it is full, if its segment is still `segment_id` and
+ * no other memtable waits for its flush. A failure is only logged. The caller holds no lock. */
+void wal_flush_early(struct wal_set *wal, uint64_t segment_id);
 
 /* Seals the previous segment (`full`), if there is one. If another thread is doing that, waits for
  * it. On OK, every frame before the active segment is durable; hold wal.lock for as long as you

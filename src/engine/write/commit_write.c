@@ -246,7 +246,8 @@ static void sync_marker_append(struct commit_write *write)
     wal->marked_offset = synced_offset;
 }
 
-/* Deletes count as idle work, because a quiet store flushes them after a while (housekeeping.c). */
+/* Deletes count as idle work, because on a full disk their memtable is rotated when writes pause.
+ */
 static bool has_idle_work(struct commit_env *env)
 {
     const struct wal_set *wal = write_of(env)->wal;

@@ -1,6 +1,6 @@
 /*
- * Compression and filter size of tables by level. Tables that were only moved to the last level are
- * rewritten in its format when the store is idle.
+ * Compression and filter size of tables by level, also of tables that could be moved to the last
+ * level without a rewrite.
  */
 #include <stdio.h>
 #include <string.h>
@@ -87,7 +87,8 @@ TEST_LOOP(compression_and_filters_by_level, 0, 2)
     fixture_finish(&f);
 }
 
-TEST_LOOP(moved_tables_are_rewritten_when_idle, 0, 2)
+/* The runs of an append-only log overlap nothing, and its store may never be idle. */
+TEST(sorted_runs_get_the_compression_of_the_last_level)
 {
     struct fixture f;
     set_up(&f);
@@ -95,27 +96,18 @@ TEST_LOOP(moved_tables_are_rewritten_when_idle, 0, 2)
     rig_flush_letter(f.db, 'a', KEYS, 1, 200);
     rig_flush_letter(f.db, 'b', KEYS, 1, 200);
     work(&f);
-    expect_form(&f, LAST, COMPRESSION_NONE, 14);
-    ck_assert_uint_eq(compactions_of(&f), 0);
-    if (_i == 1) { /* the rewrite must also happen after a reopen */
-        ck_assert_int_eq(varve_close(f.db), VARVE_OK);
-        reopen(&f);
-    }
-    clock_us += IDLE_US - 1;
-    db_idle(f.db);
-    work(&f);
-    if (_i == 0)
-        expect_form(&f, LAST, COMPRESSION_NONE, 14);
-    clock_us += 1;
-    db_idle(f.db);
-    work(&f);
     expect_form(&f, LAST, COMPRESSION_LZ4, 10);
-    uint64_t compactions = compactions_of(&f);
-    clock_us += 2 * IDLE_US;
-    db_idle(f.db);
-    work(&f);
-    ck_assert_uint_eq(compactions_of(&f), compactions);
-    rig_expect(f.db, "a", NULL);
+    fixture_finish(&f);
+}
+
+TEST(flushes_compress_by_default)
+{
+    struct fixture f;
+    set_up(&f);
+    varve_options_init(&f.options);
+    reopen(&f);
+    rig_flush_letter(f.db, 'a', KEYS, 1, 200);
+    expect_form(&f, 0, COMPRESSION_LZ4, 14);
     fixture_finish(&f);
 }
 

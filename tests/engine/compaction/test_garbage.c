@@ -7,10 +7,13 @@
 #include <stdio.h>
 #include <string.h>
 
+#include "base/minmax.h"
 #include "budget.h"
 #include "fixture.h"
+#include "format/sstable.h"
 #include "must.h"
 #include "suite.h"
+#include "workloads.h"
 
 #define KEYS 3000u
 #define VALUE_BYTES 200u
@@ -50,16 +53,6 @@ static void delete_from(struct fixture *f, unsigned first)
 {
     for (unsigned i = first; i < KEYS; i++)
         must_ok(varve_delete(f->db, rig_key_slice(i), VARVE_SYNC_OFF, NULL));
-}
-
-static void seconds_pass(struct fixture *f, unsigned seconds)
-{
-    for (; seconds > 0; seconds--) {
-        clock_us += 1000000;
-        crash_env_pass_ms(f->crash, 1000);
-        db_idle(f->db);
-        rig_run_jobs(f->db);
-    }
 }
 
 static struct varve_stats stats_of(struct fixture *f)
@@ -130,17 +123,20 @@ static bool is_skipped_quickly(struct fixture *f)
 }
 
 /*
- * In a busy store, deleted keys are compacted only after a scan has skipped many of them. The
- * tombstones are in tables if `_i` / 2 is 0, and otherwise in the memtable.
+ * A busy store keeps a fifth of deleted keys, until a scan has skipped them. The tombstones are in
+ * tables if `_i` / 2 is 0, and otherwise in the memtable.
  */
 TEST_LOOP(deleted_keys_skipped_by_scans_are_compacted, 0, 4)
 {
     struct fixture f;
     struct varve_iterator *it = NULL;
     set_up(&f, _i % 2);
+    shut(&f);
+    f.options.table_bytes = (uint64_t)64 << 20; /* so that no table is mostly garbage */
+    reopen(&f);
     fill(&f);
     must_ok(varve_compact(f.db, true));
-    for (unsigned i = 0; i < KEYS / 2; i++)
+    for (unsigned i = 0; i < KEYS / 5; i++)
         must_ok(varve_delete(f.db, rig_key_slice(i), VARVE_SYNC_OFF, NULL));
     if (_i / 2 == 0)
         must_ok(varve_flush(f.db, true));
@@ -158,7 +154,7 @@ TEST_LOOP(deleted_keys_skipped_by_scans_are_compacted, 0, 4)
     ck_assert(is_skipped_quickly(&f));
 
     /* Leftover garbage that does not justify another compaction must not keep housekeeping busy. */
-    for (unsigned i = KEYS / 2; i < KEYS - 200; i++)
+    for (unsigned i = KEYS / 5; i < KEYS - 200; i++)
         must_ok(varve_delete(f.db, rig_key_slice(i), VARVE_SYNC_OFF, NULL));
     ck_assert(!is_skipped_quickly(&f));
     must_ok(varve_iterator_new(f.db, NULL, &it));
@@ -403,7 +399,7 @@ static void overwrite_large_values(struct fixture *f)
 TEST_LOOP(aborted_sample_starts_no_compaction, 0, 2)
 {
     const struct fault_rule rule = {
-        .operations = FAULT_READ, .pattern = "*.sst", .at = 90, .status = VARVE_NO_MEMORY};
+        .operations = FAULT_READ, .pattern = "*.sst", .at = 20, .status = VARVE_NO_MEMORY};
     struct fixture f;
     set_up(&f, _i);
     f.options.table_bytes = (uint64_t)64 << 20;
@@ -493,14 +489,32 @@ TEST_LOOP(seeks_cause_no_compaction, 0, 2)
     fixture_finish(&f);
 }
 
-/*
- * Tiny keys come and go in the middle of one large table, and scans pass their tombstones. Each
- * compaction for those scans rewrites the table, which is far more than a round writes.
- */
+/* Tiny keys come and go in the middle of one large table, and scans pass their tombstones. Each
+ * compaction for those scans rewrites the table, which is far more than a round writes. */
+static void scan_past_tiny_deletes(struct fixture *f)
+{
+    char key[16];
+    for (unsigned round = 0; round < 30; round++) {
+        struct varve_iterator *it = NULL;
+        for (unsigned i = 0; i < 1100; i++) {
+            snprintf(key, sizeof key, "q%c%c", '0' + i / 40, '0' + i % 40);
+            must_ok(varve_delete(f->db, varve_slice_str(key), VARVE_SYNC_OFF, NULL));
+        }
+        must_ok(varve_iterator_new(f->db, NULL, &it));
+        must_ok(varve_iterator_seek(it, varve_slice_str("q")));
+        varve_iterator_free(it);
+
+        /* No time passes, so no idle compaction runs, and a compaction seems to cost nothing. */
+        for (unsigned i = 0; i < 2; i++) {
+            db_idle(f->db);
+            rig_run_jobs(f->db);
+        }
+    }
+}
+
 TEST_LOOP(writes_pay_for_the_compactions_of_scans, 0, 2)
 {
     struct fixture f;
-    char key[16];
     set_up(&f, _i);
     f.options.table_bytes = (uint64_t)64 << 20;
     reopen_with_large_memtables(&f);
@@ -511,26 +525,239 @@ TEST_LOOP(writes_pay_for_the_compactions_of_scans, 0, 2)
     reopen_with_large_memtables(&f); /* so that the load above pays for nothing */
     const uint64_t table_bytes = stats_of(&f).table_bytes;
 
-    for (unsigned round = 0; round < 30; round++) {
-        struct varve_iterator *it = NULL;
-        for (unsigned i = 0; i < 1100; i++) {
-            snprintf(key, sizeof key, "q%c%c", '0' + i / 40, '0' + i % 40);
-            must_ok(varve_delete(f.db, varve_slice_str(key), VARVE_SYNC_OFF, NULL));
-        }
-        must_ok(varve_iterator_new(f.db, NULL, &it));
-        must_ok(varve_iterator_seek(it, varve_slice_str("q")));
-        varve_iterator_free(it);
-
-        /* No time passes, so no idle compaction runs, and a compaction seems to cost nothing. */
-        for (unsigned i = 0; i < 2; i++) {
-            db_idle(f.db);
-            rig_run_jobs(f.db);
-        }
-    }
-
+    scan_past_tiny_deletes(&f);
     const struct varve_stats stats = stats_of(&f);
     ck_assert_uint_gt(stats.compaction_bytes_written, 2 * table_bytes);
     ck_assert_uint_le(stats.compaction_bytes_written,
                       2 * table_bytes + 20 * stats.user_write_bytes);
+    fixture_finish(&f);
+}
+
+/* Reads cannot spend what a load of long ago has paid. */
+TEST_LOOP(earlier_writes_pay_for_no_scans, 0, 2)
+{
+    struct fixture f;
+    set_up(&f, _i);
+    f.options.table_bytes = (uint64_t)64 << 20;
+    reopen_with_large_memtables(&f);
+    fill(&f);
+    rig_put(f.db, "z", "", VARVE_SYNC_OFF);
+    must_ok(varve_compact(f.db, true));
+    const struct varve_stats before = stats_of(&f);
+
+    scan_past_tiny_deletes(&f);
+    const struct varve_stats after = stats_of(&f);
+    ck_assert_uint_le(after.compaction_bytes_written - before.compaction_bytes_written,
+                      2 * before.table_bytes +
+                          20 * (after.user_write_bytes - before.user_write_bytes));
+    fixture_finish(&f);
+}
+
+/* Keys come and go beside data at rest, or in a store that has nothing else. */
+TEST_LOOP(slow_queue_causes_no_flush, 0, 4)
+{
+    struct fixture f;
+    struct workload queue = {WORKLOAD_QUEUE, .prefix = 'j', .value_bytes = 100, .capacity = 3};
+    set_up(&f, _i % 2);
+    reopen_with_large_memtables(&f);
+    struct workload_client client = {.db = f.db, .prng = prng_make(1)};
+    if (_i / 2 == 0)
+        fill(&f);
+    workload_step(&queue, &client);
+    must_ok(varve_compact(f.db, true));
+    const struct varve_stats before = stats_of(&f);
+    for (unsigned second = 0; second < 200; second++) {
+        workload_step(&queue, &client);
+        seconds_pass(&f, 1);
+    }
+    ck_assert_uint_eq(stats_of(&f).flushes, before.flushes);
+    ck_assert_uint_eq(stats_of(&f).compactions, before.compactions);
+    fixture_finish(&f);
+}
+
+TEST_LOOP(store_of_one_key_goes_to_nothing, 0, 2)
+{
+    struct fixture f;
+    set_up(&f, _i);
+    put(&f, 0, 0);
+    must_ok(varve_flush(f.db, true));
+    seconds_pass(&f, 60);
+    must_ok(varve_delete(f.db, rig_key_slice(0), VARVE_SYNC_OFF, NULL));
+    seconds_pass(&f, 60);
+    ck_assert_uint_eq(stats_of(&f).table_bytes, 0);
+    fixture_finish(&f);
+}
+
+/* Each restart flushes a run of two keys, whose range covers the whole store. */
+TEST_LOOP(restarts_do_not_rewrite_the_store, 0, 3)
+{
+    struct fixture f;
+    uint64_t written = 0;
+    set_up(&f, _i % 2);
+    if (_i == 2)
+        f.options.max_levels = 2; /* level 0 has no tier to go to */
+    reopen_with_large_memtables(&f);
+    fill(&f);
+    must_ok(varve_compact(f.db, true));
+    const uint64_t table_bytes = stats_of(&f).table_bytes;
+    for (unsigned i = 0; i < 60; i++) {
+        put(&f, i, 0);
+        put(&f, KEYS - 1 - i, 0);
+        reopen_with_large_memtables(&f);
+        seconds_pass(&f, 30);
+        written += stats_of(&f).compaction_bytes_written;
+    }
+    ck_assert_uint_lt(written, table_bytes);
+    fixture_finish(&f);
+}
+
+/* Checks that the store at rest has at most 1.3 times what a full compaction leaves. */
+static void expect_little_garbage(struct fixture *f)
+{
+    seconds_pass(f, 60);
+    const uint64_t bytes = stats_of(f).table_bytes;
+    must_ok(varve_compact(f->db, true));
+    ck_assert_uint_le(bytes, stats_of(f).table_bytes * 13 / 10);
+}
+
+/* Small random values are deleted from among long ones that compress to almost nothing. */
+TEST_LOOP(garbage_counts_with_its_compressed_size, 0, 2)
+{
+    static const uint8_t zeros[10 * VALUE_BYTES];
+    struct fixture f;
+    set_up(&f, _i);
+    f.options.compression = VARVE_COMPRESSION_LZ4;
+    f.options.block_bytes = 8192;
+    reopen_with_large_memtables(&f);
+    for (unsigned i = 0; i < KEYS; i += 2) {
+        put(&f, i, 0);
+        must_ok(varve_put(f.db, rig_key_slice(i + 1), varve_slice_of(zeros, sizeof zeros),
+                          VARVE_SYNC_OFF, NULL));
+    }
+    must_ok(varve_compact(f.db, true));
+    for (unsigned i = 0; i < KEYS; i += 2)
+        must_ok(varve_delete(f.db, rig_key_slice(i), VARVE_SYNC_OFF, NULL));
+    expect_little_garbage(&f);
+    fixture_finish(&f);
+}
+
+/* The keys have no values, so their tombstones are as large as they are. The deleted eighth alone
+ * would not be worth a rewrite. */
+TEST(tombstones_count_as_garbage)
+{
+    enum { COUNT = 40000 };
+    struct fixture f;
+    set_up(&f, 1);
+    f.options.compression_bottom = VARVE_COMPRESSION_NONE;
+    f.options.table_bytes = (uint64_t)64 << 20;
+    reopen_with_large_memtables(&f);
+    for (unsigned i = 0; i < COUNT; i++)
+        rig_put(f.db, rig_key(i), "", VARVE_SYNC_OFF);
+    must_ok(varve_compact(f.db, true));
+    const uint64_t all_bytes = stats_of(&f).table_bytes;
+    for (unsigned i = 0; i < COUNT; i += 8)
+        must_ok(varve_delete(f.db, rig_key_slice(i), VARVE_SYNC_OFF, NULL));
+    seconds_pass(&f, 60);
+    ck_assert_uint_lt(stats_of(&f).table_bytes, all_bytes);
+    fixture_finish(&f);
+}
+
+/* A damaged table at the top spans all keys, and so overlaps every other table. */
+TEST_LOOP(damage_does_not_keep_other_garbage, 0, 2)
+{
+    struct fixture f;
+    char path[FILENAME_BYTES_MAX];
+    set_up(&f, _i);
+    fill(&f);
+    must_ok(varve_compact(f.db, true));
+    put(&f, 0, 0);
+    put(&f, KEYS - 1, 0);
+    must_ok(varve_flush(f.db, true));
+    const struct version *version = f.db->versions.manifest.mu.state.version;
+    must_ok(filename_path(path, RIG_STORE, FILE_TABLE,
+                          version->levels[0].runs[0].tables[0]->meta.file_id));
+    ck_assert(crash_env_flip_byte(f.crash, path, SSTABLE_HEADER_BYTES + 10, 1));
+    ck_assert_int_eq(varve_compact(f.db, true), VARVE_CORRUPT);
+
+    reopen_with_large_memtables(&f);
+    delete_from(&f, KEYS / 10);
+    seconds_pass(&f, 60);
+    ck_assert_uint_eq(stats_of(&f).tables_damaged, 1);
+    ck_assert_uint_lt(stats_of(&f).table_bytes, KEYS * VALUE_BYTES / 4);
+    const uint64_t compactions = compactions_of(&f);
+    seconds_pass(&f, 600);
+    ck_assert_uint_eq(compactions_of(&f), compactions);
+    fixture_finish(&f);
+}
+
+/* Of a log of eighty tables, one event in a hundred stays. */
+TEST_LOOP(survivors_do_not_stay_in_tiny_tables, 0, 2)
+{
+    enum { COUNT = 8 * KEYS };
+    struct fixture f;
+    set_up(&f, _i);
+    for (unsigned i = 0; i < COUNT; i++)
+        put(&f, i, 0);
+    must_ok(varve_compact(f.db, true));
+    const uint64_t tables = stats_of(&f).tables;
+    for (unsigned i = 0; i < COUNT; i++) {
+        if (i % 100 != 0)
+            must_ok(varve_delete(f.db, rig_key_slice(i), VARVE_SYNC_OFF, NULL));
+        if (i % 300 == 299)
+            seconds_pass(&f, 30);
+    }
+    expect_live(&f, COUNT / 100 + 50);
+    ck_assert_uint_lt(stats_of(&f).tables, tables / 3);
+    fixture_finish(&f);
+}
+
+/* Two thirds of each table are deleted, which is too little for a cheap rewrite. A few hot keys
+ * keep the store busy, but cause no ordinary compaction of those tables. */
+TEST_LOOP(busy_store_limits_its_garbage, 0, 2)
+{
+    struct fixture f;
+    set_up(&f, _i);
+    f.options.level0_trigger = 20;
+    shut(&f);
+    reopen(&f);
+    fill(&f);
+    must_ok(varve_compact(f.db, true));
+    const uint64_t all_bytes = stats_of(&f).table_bytes;
+    for (unsigned i = 0; i < KEYS; i++)
+        if (i % 3 != 0)
+            must_ok(varve_delete(f.db, rig_key_slice(i), VARVE_SYNC_OFF, NULL));
+    for (unsigned i = 0; i < 6000; i++) {
+        put(&f, KEYS + i % 10, 0);
+        seconds_pass(&f, i % 200 == 0);
+    }
+    ck_assert(!core_is_quiet(&f.db->core));
+    ck_assert_uint_lt(stats_of(&f).table_bytes, all_bytes / 3 * 2);
+    fixture_finish(&f);
+}
+
+/* Busy caches keep 7 MiB on a disk of 16 MiB. On a large disk, their tables could reach twice that.
+ */
+TEST_LOOP(small_disk_is_cleaned_before_it_is_full, 0, 2)
+{
+    if (!budget_includes(_i))
+        return;
+    struct fixture f;
+    struct workload caches[8];
+    for (size_t i = 0; i < COUNT_OF(caches); i++)
+        caches[i] = (struct workload){WORKLOAD_CACHE, .prefix = (char)('a' + i),
+                                      .value_bytes = 4000, .capacity = 230};
+    set_up(&f, _i);
+    crash_env_set_capacity(f.crash, 16 << 20);
+    reopen_with_large_memtables(&f);
+    struct workload_client client = {.db = f.db, .prng = prng_make(1)};
+    uint64_t most_bytes = 0;
+    for (unsigned i = 0; client.bytes < 60 << 20; i++) {
+        workload_step(&caches[i % COUNT_OF(caches)], &client); /* fails if a write is refused */
+        if (i % 50 == 0)
+            seconds_pass(&f, 1);
+        most_bytes = max_u64(most_bytes, stats_of(&f).table_bytes);
+        ck_assert_int_eq(stats_of(&f).state, VARVE_STATE_OK);
+    }
+    ck_assert_uint_lt(most_bytes, 12 << 20);
     fixture_finish(&f);
 }

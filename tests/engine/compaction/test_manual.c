@@ -74,6 +74,7 @@ TEST_LOOP(compaction_of_a_range, 0, 2)
     struct varve_options options;
     struct model model = {0};
     options_make(&options, _i == 0 ? VARVE_COMPACTION_TIERED : VARVE_COMPACTION_LEVELED);
+    options.compression_bottom = VARVE_COMPRESSION_NONE; /* or the last level is one tiny table */
     struct varve_db *db = rig_open(crash_env_env(crash), &options);
     letters_put(db, 'a', 'z', 0);
     ck_assert_int_eq(varve_compact(db, true), VARVE_OK);

@@ -18,6 +18,7 @@
 static void set_up(struct fixture *f, size_t bloom_bits)
 {
     fixture_prepare(f, 1);
+    fixture_add_clock(f);
     f->options.level0_trigger = 60;
     f->options.level0_stop = 64;
     f->options.bloom_bits_per_key = bloom_bits;
@@ -167,31 +168,37 @@ TEST(moves_do_not_count_as_compactions)
     fixture_finish(&f);
 }
 
+/* Takes a sample, and stops before the compactions that it may ask for. */
+static double sampled_space_amplification(struct fixture *f)
+{
+    garbage_sample_and_act(&f->db->garbage);
+    return rig_stats(f->db).amplification.space;
+}
+
 TEST(space_amplification)
 {
     struct fixture f;
     set_up(&f, 10);
     fill(&f, 'a', KEYS);
-    ck_assert_double_eq_tol(rig_stats(f.db).amplification.space, 1, 1e-9);
+    ck_assert_double_eq_tol(sampled_space_amplification(&f), 1, 1e-9);
     fill(&f, 'a', KEYS);
     fill(&f, 'a', KEYS);
-    struct varve_stats stats = rig_stats(f.db);
-    ck_assert_uint_eq(stats.live_bytes_estimate, stats.table_bytes / 3);
-    ck_assert_double_eq_tol(stats.amplification.space, 3, 0.01);
+    ck_assert_double_eq_tol(sampled_space_amplification(&f), 3, 0.05);
     ck_assert_int_eq(varve_compact(f.db, true), VARVE_OK);
+    ck_assert_double_eq_tol(sampled_space_amplification(&f), 1, 1e-9);
+
+    /* New keys count as live before the next sample. */
+    fill(&f, 'b', KEYS);
     ck_assert_double_eq_tol(rig_stats(f.db).amplification.space, 1, 1e-9);
 
-    /* A quarter of the data is deleted: one table of tombstones above the largest run. */
-    for (unsigned i = 0; i < KEYS / 4; i++) {
+    /* A quarter of the data is deleted. The tombstones are small, and what they hide is not. */
+    for (unsigned i = 0; i < KEYS / 2; i++) {
         char key[16];
         snprintf(key, sizeof key, "a%07u", 2 * i);
         ck_assert_int_eq(varve_delete(f.db, varve_slice_str(key), VARVE_SYNC_OFF, NULL), VARVE_OK);
     }
-    uint64_t live = rig_stats(f.db).live_bytes_estimate;
     ck_assert_int_eq(varve_flush(f.db, true), VARVE_OK);
-    stats = rig_stats(f.db);
-    ck_assert_uint_eq(stats.live_bytes_estimate, live);
-    ck_assert_double_gt(stats.amplification.space, 1);
+    ck_assert_double_eq_tol(sampled_space_amplification(&f), 1.38, 0.05);
     fixture_finish(&f);
 }
 

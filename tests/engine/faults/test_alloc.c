@@ -219,6 +219,10 @@ static void script_run(struct script *script)
         if (round < 3)
             TRY(varve_flush(script->db, true));
         script_read(script);
+        if (round == 1) { /* a sample, and rewrites for garbage */
+            rig_mark_garbage(script->db, 0);
+            settle(script);
+        }
     }
     TRY(varve_compact(script->db, true));
     script_read(script);

@@ -294,6 +294,7 @@ static void script(struct fault_run *run)
         else if (roll < 93) {
             if (varve_flush(run->db, true) == VARVE_OK)
                 states_durable(run);
+            rig_mark_garbage(run->db, i);
         } else if (roll < 97)
             scan_check(run, run->db);
         else if (roll < 98)

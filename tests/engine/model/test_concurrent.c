@@ -362,6 +362,8 @@ static void *keeper(void *context)
         enum varve_status status = round % 3 == 0 ? varve_compact(storm->db, round % 2 == 0)
                                                   : varve_flush(storm->db, round % 2 == 0);
         must(status == VARVE_OK || status == VARVE_BUSY);
+        if (round % 3 == 2)
+            rig_mark_garbage(storm->db, round);
         varve_stats_read(storm->db, &stats);
         must(stats.state == VARVE_STATE_OK);
         must(stats.revision >= revision);

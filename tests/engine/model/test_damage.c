@@ -364,6 +364,8 @@ static void do_put_back(struct history *h)
 
 static void do_jobs(struct history *h)
 {
+    if (prng_chance(&h->prng, 40))
+        rig_mark_garbage(h->db, prng_next(&h->prng));
     for (unsigned jobs = 1 + pick(h, 6); jobs > 0; jobs--)
         (void)db_step(h->db);
 }
@@ -521,6 +523,8 @@ static void history_run(uint64_t seed, enum varve_compaction style, struct total
     rig_options(&h.options);
     if (seed % 2 == 1)
         rig_options_cramp(&h.options);
+    if (seed % 4 < 2) /* so that tables can be moved to the last level */
+        h.options.compression_bottom = h.options.compression;
     h.options.compaction = style;
     h.options.recovery_mode = VARVE_RECOVERY_MISSING_TABLES;
     h.options.level0_trigger = 2 + pick(&h, 3);

@@ -622,6 +622,10 @@ static void do_rarely(struct walk *walk)
     case 7:
         rig_expect_model(walk->db, NULL, &walk->model, true);
         break;
+    case 8:
+    case 9:
+        rig_mark_garbage(walk->db, prng_next(&walk->prng));
+        break;
     default:
         if (walk->stepped)
             (void)db_step(walk->db);

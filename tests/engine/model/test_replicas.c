@@ -350,6 +350,7 @@ static void node_work(struct node *node)
 {
     clock_us += below(8000000);
     db_idle(node->db);
+    rig_mark_garbage(node->db, clock_us);
     for (uint64_t jobs = below(8); jobs > 0 && db_step(node->db); jobs--)
         ;
 }

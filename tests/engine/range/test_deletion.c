@@ -215,7 +215,8 @@ TEST(covered_tables_are_removed_unread)
     const struct varve_stats before = rig_stats(f.db);
     ck_assert_uint_gt(before.tables, 3);
     ck_ok(rig_delete_range(f.db, "", "", VARVE_SYNC_OFF, &f.model));
-    ck_assert_uint_eq(rig_stats(f.db).live_bytes_estimate, 0);
+    garbage_sample_and_act(&f.db->garbage);
+    ck_assert_uint_lt(rig_stats(f.db).live_bytes_estimate, before.table_bytes / 100);
     const struct varve_stats after = after_a_quiet_minute(&f);
     ck_assert_uint_eq(after.tables, 0);
     ck_assert_uint_eq(after.range_tombstones, 0);
@@ -224,23 +225,21 @@ TEST(covered_tables_are_removed_unread)
     tear_down(&f);
 }
 
-/* The range lies within the first table, and has a tenth or half of its keys. No time passes, so
- * the store is never quiet. */
-TEST_LOOP(tables_of_which_a_fifth_is_covered_are_rewritten, 0, 2)
+/* The range lies within the first table, and has a tenth or nine tenths of its keys. */
+TEST_LOOP(tables_that_are_mostly_covered_are_rewritten, 0, 2)
 {
     struct fixture f;
     set_up(&f);
     f.db->core.options.memtable_entries = 1000; /* so that a tenth is no small range */
     const unsigned entries = (unsigned)last_run(&f)->tables[0]->meta.entry_count;
-    const uint64_t written = rig_stats(f.db).compaction_bytes_written;
-    ck_ok(keys_delete(&f, 10, 10 + entries / (_i == 0 ? 10 : 2)));
+    ck_ok(keys_delete(&f, 10, 10 + entries / 10 * (_i == 0 ? 1 : 9)));
     ck_ok(varve_flush(f.db, true));
     const struct varve_stats before = rig_stats(f.db);
     ck_assert_uint_eq(before.range_tombstones, 1);
-    const struct varve_stats stats = flushed(&f);
+    const struct varve_stats stats = after_a_quiet_minute(&f);
     ck_assert_uint_eq(stats.range_tombstones, _i == 0);
-    ck_assert_int_eq(stats.live_bytes_estimate < before.live_bytes_estimate, _i == 1);
-    ck_assert_int_eq(after_a_quiet_minute(&f).compaction_bytes_written == written, _i == 0);
+    ck_assert_uint_lt(stats.live_bytes_estimate, before.live_bytes_estimate);
+    ck_assert_int_eq(stats.compaction_bytes_written == before.compaction_bytes_written, _i == 0);
     ck_ok(varve_compact(f.db, true));
     ck_assert_uint_eq(rig_stats(f.db).range_tombstones, 0);
     ck_assert_uint_eq(last_run(&f)->totals.entries, f.model.count);

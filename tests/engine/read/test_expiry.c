@@ -402,28 +402,39 @@ static uint64_t garbage_compactions(struct fixture *f)
     return count;
 }
 
-TEST(mostly_expired_tables_are_compacted)
+/* Lets a minute pass for housekeeping, while the time that expires keys stands still. */
+static void housekeep_for_a_minute(struct fixture *f)
+{
+    for (unsigned i = 0; i < 6; i++) {
+        clock_us += 10000000;
+        db_idle(f->db);
+        rig_run_jobs(f->db);
+    }
+}
+
+/* One of the hundred keys expires each second. */
+TEST(expired_entries_are_compacted_when_that_pays)
 {
     struct fixture f;
     const struct varve_snapshot *snapshot = NULL;
-    set_up(&f);
+    fixture_prepare(&f, 1);
+    fixture_add_clock(&f);
+    clock_at(&f, 0);
+    reopen(&f);
     garbage_fill(&f);
-    clock_at(&f, 49);
-    background_schedule_compaction(&f.db->background);
-    rig_run_jobs(f.db);
+    clock_at(&f, 5);
+    housekeep_for_a_minute(&f);
     ck_assert_uint_eq(garbage_compactions(&f), 0);
     expect_counts(&f, 1, 100, 0, 100);
 
     ck_assert_int_eq(varve_snapshot_acquire(f.db, &snapshot), VARVE_OK);
     clock_at(&f, 50);
-    background_schedule_compaction(&f.db->background);
-    rig_run_jobs(f.db);
+    housekeep_for_a_minute(&f);
     ck_assert_uint_eq(garbage_compactions(&f), 0); /* the snapshot still sees expired keys */
     expect(&f, snapshot, "k049", "value", 50);
     varve_snapshot_release(f.db, snapshot);
 
-    background_schedule_compaction(&f.db->background);
-    rig_run_jobs(f.db);
+    housekeep_for_a_minute(&f);
     ck_assert_uint_eq(garbage_compactions(&f), 1);
     expect_counts(&f, 1, 50, 0, 50);
     ck_assert_uint_eq(counts_read(&f).expiry_min_ms, MS_AT(51));
@@ -432,25 +443,7 @@ TEST(mostly_expired_tables_are_compacted)
     expect(&f, NULL, "k050", "value", 51);
 
     clock_at(&f, 100);
-    restart(&f); /* an open checks whether a compaction is due */
-    rig_run_jobs(f.db);
-    ck_assert_uint_eq(garbage_compactions(&f), 1);
-    expect_counts(&f, 0, 0, 0, 0);
-    fixture_finish(&f);
-}
-
-TEST(idle_store_compacts_expired_entries)
-{
-    struct fixture f;
-    set_up(&f);
-    garbage_fill(&f);
-    rig_run_jobs(f.db);
-    clock_at(&f, 49);
-    db_idle(f.db);
-    rig_run_jobs(f.db);
-    ck_assert_uint_eq(garbage_compactions(&f),
-                      0); /* more than half of the table's keys are alive */
-    clock_at(&f, 100);
+    restart(&f); /* the first housekeeping after an open takes a sample */
     db_idle(f.db);
     rig_run_jobs(f.db);
     ck_assert_uint_eq(garbage_compactions(&f), 1);

@@ -18,6 +18,7 @@ static void set_up(struct fixture *f, enum varve_compaction style)
     f->options.compaction = style;
     f->options.level0_trigger = 60; /* only manual compactions run */
     f->options.level0_stop = 64;
+    f->options.compression_bottom = VARVE_COMPRESSION_NONE; /* so that tables can be moved there */
     reopen(f);
 }
 

@@ -174,6 +174,8 @@ static struct varve_db *image_open(struct script *script, struct env *env)
     rig_options(&options);
     if (script->seed % 2 == 1)
         rig_options_cramp(&options);
+    if (script->seed % 4 < 2) /* so that tables can be moved to the last level */
+        options.compression_bottom = options.compression;
     options.changes_keep_bytes = 400 << 10;
     enum varve_status status = db_open(STORE, &options, env, true, &db, &error);
     if (status != VARVE_OK)
@@ -399,6 +401,7 @@ static void script_run(struct script *script, struct varve_stats *ret_stats)
         if (prng_chance(&script->prng, 1) || i % (script->commit_max / 12) == 0) {
             ck_assert_int_eq(varve_flush(script->db, true), VARVE_OK);
             script->durable = script->acknowledged;
+            rig_mark_garbage(script->db, i);
         }
         if (i == script->commit_max / 2) /* at least one compaction for every seed */
             ck_assert_int_eq(varve_compact(script->db, true), VARVE_OK);

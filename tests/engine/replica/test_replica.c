@@ -20,6 +20,7 @@ static void setup(void)
     clock_take(f.env);
     crash_env_set_wall_ms(f.crash, WALL_MS);
     f.options.replica = true;
+    f.options.compression_bottom = VARVE_COMPRESSION_NONE; /* so that tables can be moved there */
     reopen(&f);
     ck_ok(varve_replica_begin(f.db));
     ck_ok(varve_batch_new(&batch));

@@ -48,6 +48,16 @@ void fixture_finish(struct fixture *f)
     fixture_deinit(f);
 }
 
+void seconds_pass(struct fixture *f, unsigned seconds)
+{
+    for (; seconds > 0; seconds--) {
+        clock_us += 1000000;
+        crash_env_pass_ms(f->crash, 1000);
+        db_idle(f->db);
+        rig_run_jobs(f->db);
+    }
+}
+
 void reopen(struct fixture *f)
 {
     f->db = rig_open(f->env, &f->options);

@@ -49,6 +49,10 @@ void fixture_deinit(struct fixture *f);
 /* The same, but the store must close without an error. */
 void fixture_finish(struct fixture *f);
 
+/* Lets both clocks advance, with housekeeping and all jobs after each second. Needs
+ * fixture_add_clock. */
+void seconds_pass(struct fixture *f, unsigned seconds);
+
 void reopen(struct fixture *f); /* opens the store, also for the first time */
 void shut(struct fixture *f);   /* closes the store */
 void die(struct fixture *f);    /* simulates the death of the process */

@@ -68,8 +68,8 @@ static void sim_add_table(struct sim *sim, struct manifest_edit *edit, uint32_t 
                           unsigned last)
 {
     struct manifest_table meta = {.level = level, .run_id = run_id};
-    meta.compression = level + 1 >= sim->policy.max_levels ? sim->policy.compression_bottom
-                                                           : sim->policy.compression;
+    meta.compression =
+        level + 1 >= sim->policy.max_levels ? sim->policy.compression_bottom : COMPRESSION_NONE;
     struct sim_table table = {0};
     for (unsigned k = first; k <= last && k < SIM_KEYS; k++) {
         if (entries[k].sequence == 0)
@@ -348,16 +348,6 @@ static void sim_edit_make(struct sim *sim, const struct compaction_plan *plan,
     sim_keep_rest(sim, plan, edit);
 }
 
-static void sim_cursor_advance(struct sim *sim, const struct compaction_plan *plan)
-{
-    const struct compaction_source *source = &plan->sources[0];
-    if (source->level == 0)
-        return;
-    sim->cursors[source->level] =
-        (char)table_largest(source->run.tables[source->run.table_count - 1]).data[0];
-    sim->policy.cursors[source->level] = varve_slice_of(&sim->cursors[source->level], 1);
-}
-
 /* Checks that every key has the expected value. */
 static void sim_check_reads(const struct sim *sim)
 {
@@ -418,7 +408,6 @@ bool sim_compaction_begin(struct sim *sim, struct sim_compaction *merge)
 void sim_compaction_end(struct sim *sim, struct sim_compaction *merge)
 {
     sim_apply(sim, &merge->edit, &merge->plan);
-    sim_cursor_advance(sim, &merge->plan);
     sim_check_reads(sim);
     manifest_edit_deinit(&merge->edit);
     compaction_plan_deinit(&merge->plan);

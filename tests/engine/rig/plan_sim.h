@@ -28,7 +28,6 @@ struct sim {
     struct prng prng;
     struct version *version;
     struct compaction_policy policy;
-    char cursors[VARVE_LEVELS_MAX];
     struct sim_table *tables; /* indexed by file id */
     uint64_t file_id, run_id, sequence;
     struct sim_entry newest[SIM_KEYS];

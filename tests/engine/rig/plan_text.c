@@ -42,10 +42,6 @@ static void policy_parse_word(struct compaction_policy *policy, const char *word
         policy->mode = word[0] == 'i' ? COMPACTION_WHEN_IDLE : COMPACTION_ON_REQUEST;
         return;
     }
-    if (strncmp(word, "cursor", 6) == 0) { /* for example "cursor1=c" */
-        policy->cursors[word[6] - '0'] = varve_slice_str(word + 8);
-        return;
-    }
     if (strncmp(word, "from=", 5) == 0 || strncmp(word, "to=", 3) == 0) {
         struct varve_slice key = varve_slice_str(strchr(word, '=') + 1);
         *(word[0] == 'f' ? &policy->start : &policy->end) = key;
@@ -81,7 +77,7 @@ struct compaction_policy plan_text_policy(char *words)
     return policy;
 }
 
-static void table_parse(struct manifest_table *table, const char *word)
+static void table_parse(struct manifest_table *table, const char *word, uint64_t *ret_garbage_bytes)
 {
     char smallest = 0, largest = 0;
     int used = 0;
@@ -101,6 +97,7 @@ static void table_parse(struct manifest_table *table, const char *word)
             table->compression = more[1] == 's' ? COMPRESSION_ZSTD : COMPRESSION_LZ4;
         must(more[0] == 'z' || more[0] == 'q' ||
              sscanf(more, "t%" SCNu64, &table->tombstone_count) == 1 ||
+             sscanf(more, "g%" SCNu64, ret_garbage_bytes) == 1 ||
              sscanf(more, "n%" SCNu64, &table->entry_count) == 1 ||
              sscanf(more, "s%" SCNu64, &table->sequence_max) == 1 ||
              sscanf(more, "o%" SCNu64 "@%" SCNu64 "..%" SCNu64, &table->superseded_count,
@@ -126,7 +123,7 @@ struct version *plan_text_version(const char *text)
     struct manifest_edit edit = {0};
     char *copy = must_strdup(text), *rest = NULL;
     uint32_t level = 0;
-    uint64_t run_id = 0, file_id = 0;
+    uint64_t run_id = 0, file_id = 0, garbage_bytes[64] = {0}; /* by file id */
     for (char *word = strtok_r(copy, " |", &rest); word != NULL;
          word = strtok_r(NULL, " |", &rest)) {
         struct manifest_table table = {.level = level, .run_id = run_id, .file_id = ++file_id};
@@ -135,12 +132,17 @@ struct version *plan_text_version(const char *text)
         } else if (word[0] == 'r' && word[1] != '-') {
             run_id = strtoull(word + 1, NULL, 10);
         } else {
-            table_parse(&table, word);
+            must(file_id < sizeof garbage_bytes / sizeof *garbage_bytes);
+            table_parse(&table, word, &garbage_bytes[file_id]);
             must_ok(manifest_edit_add_table(&edit, &table));
         }
         manifest_table_deinit(&table);
     }
     struct version *version = version_of(&edit);
+    for (size_t t = 0; t < version->by_id.count; t++) {
+        struct table *table = version->by_id.tables[t];
+        table->garbage_bytes = garbage_bytes[table->meta.file_id];
+    }
     manifest_edit_deinit(&edit);
     free(copy);
     return version;
@@ -167,7 +169,8 @@ void plan_text_print(const struct compaction_plan *plan, struct buf *text)
         must_ok(buf_append_format(text, "r%" PRIu64, plan->output_run_id));
     else
         must_ok(buf_append_format(text, "new"));
-    must_ok(buf_append_format(text, " %" PRIu64, plan->output_bytes));
+    if (plan->output_bytes != UINT64_MAX)
+        must_ok(buf_append_format(text, " %" PRIu64, plan->output_bytes));
     for (size_t c = 0; c < plan->boundary_count; c++)
         must_ok(buf_append_format(text, "%s%c", c == 0 ? " boundaries " : "",
                                   plan->boundaries[c].data[0]));

@@ -14,9 +14,10 @@
  *   s70         greatest sequence; default 1
  *   z, zs       compressed with lz4 or zstd; default: not compressed
  *   q           in quarantine
+ *   g40         bytes of garbage that a sample has found
  *
  * A policy lists the values that differ from the defaults in plan_text_policy: "leveled trigger=2
- * cursor1=b", "manual from=c to=e", "bottom=lz4". A plan is
+ * levels=3", "manual from=c to=e", "bottom=lz4". A plan is
  *
  *   reason [move]: sources, newest first -> output level, run or "new", bytes [boundaries]
  *

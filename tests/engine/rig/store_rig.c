@@ -6,6 +6,8 @@
 #include <stdio.h>
 #include <string.h>
 
+#include "base/hash.h"
+
 void rig_options(struct varve_options *options)
 {
     varve_options_init(options);
@@ -125,6 +127,20 @@ void rig_use_feed(struct varve_db *db)
     ck_assert_int_eq(varve_changes_open(db, &(struct varve_changes_options){0}, &changes),
                      VARVE_OK);
     varve_changes_close(changes);
+}
+
+void rig_mark_garbage(struct varve_db *db, uint64_t salt)
+{
+    uint64_t sequence = 0;
+    struct read_state *read_state = read_state_slot_acquire(&db->versions.read_state, &sequence);
+    for (size_t t = 0; t < read_state->version->by_id.count; t++) {
+        struct table *table = read_state->version->by_id.tables[t];
+        const uint64_t roll = hash_mix(salt + table->meta.file_id);
+        if (roll % 2 == 0 && !table_is_quarantined(table))
+            atomic_store(&table->garbage_bytes, 1 + roll % table->meta.file_bytes);
+    }
+    read_state_unref(read_state);
+    background_schedule_compaction(&db->background);
 }
 
 void rig_run_jobs(struct varve_db *db)

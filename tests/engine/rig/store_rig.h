@@ -16,7 +16,8 @@
 
 #define RIG_STORE "/store"
 
-/* Options with small limits, so that a small amount of data creates many files. */
+/* Options with small limits, so that a small amount of data creates many files. Only the last level
+ * is compressed, so tables reach it by a trivial move only if a test changes that. */
 void rig_options(struct varve_options *options);
 /* Leaves room for one or two blocks in each shard of the cache, and for two open tables. Only for
  * simulated environments. */
@@ -56,6 +57,10 @@ void rig_expect(struct varve_db *db, const char *key, const char *value);
 struct varve_stats rig_stats(struct varve_db *db);
 /* Opens and closes a subscriber, so that flushed segments are kept from now on. */
 void rig_use_feed(struct varve_db *db);
+
+/* Marks about half of the tables for a rewrite, as if a sample had found garbage in them, and
+ * schedules that. `salt` selects the tables. Thread safe. */
+void rig_mark_garbage(struct varve_db *db, uint64_t salt);
 
 /* Runs background jobs until none is left. */
 void rig_run_jobs(struct varve_db *db);

@@ -91,6 +91,7 @@ TEST(a_refused_edit_stops_the_store)
     struct varve_db *db = rig_open(crash_env_env(crash), NULL);
     struct manifest_edit edit = {0};
     rig_put(db, "key", "old", VARVE_SYNC_OFF);
+    rig_put(db, "other", "keeps the older table from being garbage", VARVE_SYNC_OFF);
     must_ok(varve_flush(db, true));
     rig_put(db, "key", "new", VARVE_SYNC_OFF);
     must_ok(varve_flush(db, true));

@@ -1,0 +1,306 @@
+/*
+ * A rewrite of a table of which the share s is garbage writes (1 - s) / s bytes for each that it
+ * frees. So the whole policy is the least share at which tables are rewritten. README.md derives
+ * the bounds on space and on writes from the shares below.
+ */
+#include "engine/jobs/garbage.h"
+
+#include <math.h>
+#include <stdlib.h>
+
+#include "base/minmax.h"
+#include "engine/core/background.h"
+#include "engine/core/core.h"
+#include "engine/jobs/garbage_sample.h"
+#include "engine/wal/wal.h"
+
+/* The share of the tables that may be garbage in a store under load, and in one at rest. */
+#define LIMIT_UNDER_LOAD 0.4
+#define LIMIT_AT_REST (1.0 / 7)
+/* A table with this share of garbage is so cheap to rewrite that no limit has to be reached. */
+#define SHARE_CHEAP 0.8
+/* The memtables are flushed for what they have deleted if that is this share of the tables. */
+#define SHARE_UNFLUSHED (1.0 / 32)
+/* During a trickle it must also be this much, or a tiny store would flush for every few deletes. */
+#define TRICKLE_UNFLUSHED_BYTES_MIN 65536.0
+
+/* A table is marked on the evidence of at least this many points. */
+#define TABLE_POINTS 64u
+/* The job ends after this many marks, to leave the worker to compactions. The next sample follows
+ * when these tables have been rewritten. */
+#define MARKS_MAX 16u
+
+/* A sample is due at once when clients have written this fraction of the tables' size. */
+#define CHANGE_FRACTION 8u
+/* Smaller changes wait for a pause: this time, plus a multiple of the last sample's duration. */
+#define PAUSE_US ((uint64_t)10000000)
+#define PAUSE_FACTOR 50u
+/* The pause doubles, at most this often, while the work that samples ask for fails. */
+#define PAUSE_DOUBLINGS_MAX 8u
+
+void garbage_init(struct garbage *garbage, struct compactions *compactions, struct wal_set *wal,
+                  struct background *background)
+{
+    *garbage = (struct garbage){.core = compactions->core,
+                                .compactions = compactions,
+                                .wal = wal,
+                                .background = background,
+                                .mu.last.live_bytes = UINT64_MAX / 2}; /* all, until it is known */
+    mutex_init(&garbage->mu.lock);
+}
+
+void garbage_deinit(struct garbage *garbage)
+{
+    mutex_deinit(&garbage->mu.lock);
+}
+
+static struct garbage_survey last_survey(struct garbage *garbage)
+{
+    mutex_lock(&garbage->mu.lock);
+    const struct garbage_survey last = garbage->mu.last;
+    mutex_unlock(&garbage->mu.lock);
+    return last;
+}
+
+uint64_t garbage_live_bytes(struct garbage *garbage, uint64_t tables_bytes)
+{
+    /* Since the sample, compactions have removed only garbage. Flushes count as live. */
+    const struct garbage_survey last = last_survey(garbage);
+    const uint64_t flushed = atomic_load(&garbage->core->counters.flush_bytes) - last.flush_bytes;
+    return min_u64(last.live_bytes + max_u64(flushed, last.replaced_bytes), tables_bytes);
+}
+
+/*
+ * When to sample.
+ */
+
+static enum garbage_activity activity_now(const struct core *core)
+{
+    if (!core_is_at_rest(core))
+        return GARBAGE_UNDER_LOAD;
+    return core_is_idle(core) ? GARBAGE_NO_WRITES : GARBAGE_TRICKLE;
+}
+
+/* True if a flush has happened since the sample, or the tables have shrunk. */
+static bool has_progressed(const struct core *core, const struct garbage_survey *last)
+{
+    return atomic_load(&core->counters.flushes) != last->flushes ||
+           atomic_load(&core->figures.tables_bytes) < last->tables_bytes;
+}
+
+void garbage_check_after_job(struct garbage *garbage)
+{
+    const struct core *core = garbage->core;
+    const struct garbage_survey last = last_survey(garbage);
+    const uint64_t written = atomic_load(&core->counters.user_write_bytes) - last.client_bytes;
+    if (has_progressed(core, &last) &&
+        (last.found_work || written >= last.tables_bytes / CHANGE_FRACTION))
+        background_schedule_sample(garbage->background);
+}
+
+void garbage_check_after_pause(struct garbage *garbage)
+{
+    const struct core *core = garbage->core;
+    const struct garbage_survey last = last_survey(garbage);
+    if (env_mono_us(core->env) < last.pause_until_us)
+        return;
+
+    /* The points are always the same, so without one of these events the result would be too. The
+     * horizon moves with each write, and when the oldest snapshot is released. */
+    const struct snapshots_keep keep = version_set_keep(garbage->compactions->versions);
+    if (last.found_work || keep.sequence != last.horizon || keep.time_ms >= last.next_expiry_ms ||
+        atomic_load(&core->figures.tables_bytes) != last.tables_bytes ||
+        activity_now(core) != last.activity)
+        background_schedule_sample(garbage->background);
+}
+
+/*
+ * What to do with a sample.
+ */
+
+/* A sample of all tables. */
+struct store_sample {
+    struct garbage_sampler sampler;
+    uint64_t step_bytes;
+    struct garbage_sample *tables; /* in the order of version->by_id */
+    double bytes[FATE_COUNT];      /* how the size of all tables divides */
+};
+
+static enum varve_status store_sample_take(const struct core *core, struct store_sample *sample)
+{
+    const struct version *version = sample->sampler.read_state->version;
+    const uint64_t tables_bytes = version_bytes(version);
+    sample->tables = calloc(version->by_id.count + 1, sizeof *sample->tables);
+    if (sample->tables == NULL)
+        return status_raise(VARVE_NO_MEMORY);
+
+    /* The step is a power of two, so that a small flush does not move the points of other tables.
+     * Otherwise chance would sooner or later push a store that is near a limit over it. */
+    sample->step_bytes = 1;
+    while (2 * sample->step_bytes * GARBAGE_STORE_POINTS <= tables_bytes)
+        sample->step_bytes *= 2;
+
+    unsigned points = 0;
+    for (size_t t = 0; t < version->by_id.count; t++) {
+        if (core_is_closing(core))
+            return VARVE_CANCELLED;
+        RETURN_UNLESS_OK(garbage_sample_table(&sample->sampler, version->by_id.tables[t],
+                                              sample->step_bytes, &sample->tables[t]));
+        points += sample->tables[t].points;
+        for (size_t fate = 0; fate < FATE_COUNT; fate++)
+            sample->bytes[fate] += sample->tables[t].fates[fate];
+    }
+    for (size_t fate = 0; points > 0 && fate < FATE_COUNT; fate++)
+        sample->bytes[fate] *= (double)tables_bytes / points;
+    return VARVE_OK;
+}
+
+/* Notes in `survey` what a full compaction would leave of the tables. */
+static void live_bytes_note(const struct store_sample *sample, struct garbage_survey *survey)
+{
+    const struct read_state *read_state = sample->sampler.read_state;
+    size_t memtable_bytes = memtable_used_bytes(read_state->active);
+    for (size_t i = 0; i < read_state->waiting_count; i++)
+        memtable_bytes += memtable_used_bytes(read_state->waiting[i]);
+
+    /* The memtables of a log delete as much as they add, and its live data stays the same. */
+    survey->live_bytes = (uint64_t)(sample->bytes[FATE_LIVE] + 0.5);
+    survey->replaced_bytes = min_u64((uint64_t)sample->bytes[FATE_UNFLUSHED], memtable_bytes);
+}
+
+/* Marks the tables of which at least `share_min` is droppable. Sets `*found_any` if there is one.
+ */
+static enum varve_status tables_mark(const struct core *core, struct store_sample *sample,
+                                     double share_min, bool *found_any)
+{
+    unsigned marks = 0;
+    const struct table_list *all = &sample->sampler.read_state->version->by_id;
+    for (size_t t = 0; t < all->count && marks < MARKS_MAX && !core_is_closing(core); t++) {
+        struct table *table = all->tables[t];
+        struct garbage_sample *found = &sample->tables[t];
+        if (found->points == 0 || found->fates[FATE_DROPPABLE] < share_min * found->points)
+            continue;
+
+        /* In a large store, a table has few of the points. They only make it a candidate. */
+        if (found->points < TABLE_POINTS)
+            RETURN_UNLESS_OK(garbage_sample_table(
+                &sample->sampler, table, 1 + table->meta.file_bytes / TABLE_POINTS, found));
+        const double share = fmin(1, found->fates[FATE_DROPPABLE] / found->points);
+        if (share >= share_min) {
+            atomic_store(&table->garbage_bytes, (uint64_t)(share * (double)table->meta.file_bytes));
+            *found_any = true;
+            marks++;
+        }
+    }
+    return VARVE_OK;
+}
+
+/* The size of a memtable, which is smaller on a small disk. */
+static double memtable_bytes_of(const struct core *core, const struct core_space *space)
+{
+    return (double)min_u64(core->options.memtable_bytes, space->max_table_bytes);
+}
+
+/* True if the memtables have deleted enough from the tables to be flushed before they are full. */
+static bool flush_pays(const struct core *core, const struct core_space *space,
+                       const struct store_sample *sample, const struct garbage_survey *survey)
+{
+    double bytes_min = SHARE_UNFLUSHED * (double)survey->tables_bytes;
+    if (survey->activity == GARBAGE_UNDER_LOAD)
+        bytes_min = fmax(bytes_min, memtable_bytes_of(core, space));
+    else if (survey->activity == GARBAGE_TRICKLE)
+        bytes_min = fmax(bytes_min, TRICKLE_UNFLUSHED_BYTES_MIN);
+
+    /* A nearly full disk keeps its WAL segment; see "Disk space" in engine/wal/README.md. */
+    return sample->bytes[FATE_UNFLUSHED] >= bytes_min &&
+           (space->free_bytes >= space->usable_bytes / 8 || core_disk_has_space(core));
+}
+
+/* Returns the least share of droppable bytes at which a table is rewritten now. */
+static double share_that_pays(const struct core *core, const struct core_space *space,
+                              const struct store_sample *sample,
+                              const struct garbage_survey *survey)
+{
+    const double *bytes = sample->bytes, total = (double)survey->tables_bytes;
+
+    /* Under load, ordinary compactions drop most garbage at no extra cost, so more of it may wait
+     * for them. But it may not exceed half of the free space. */
+    double limit = LIMIT_AT_REST * total;
+    if (survey->activity == GARBAGE_UNDER_LOAD)
+        limit = fmax(limit, fmin(LIMIT_UNDER_LOAD * total + memtable_bytes_of(core, space),
+                                 (double)space->free_bytes / 2));
+    if (total - bytes[FATE_LIVE] < limit)
+        return SHARE_CHEAP;
+
+    /* The store is over its limit, so some table is too. To drop an entry also frees the tombstone
+     * that hides it, which is at most as large. So where tombstones matter, less is enough. */
+    const double part = bytes[FATE_DROPPABLE] / (bytes[FATE_DROPPABLE] + bytes[FATE_HIDING] + 1);
+    return fmin(SHARE_CHEAP, limit / total * fmax(part, 0.5));
+}
+
+/* Requests the flush or the rewrites that the sample calls for, and notes that in `survey`. */
+static enum varve_status store_sample_act(struct garbage *garbage, struct store_sample *sample,
+                                          struct garbage_survey *survey)
+{
+    const struct core *core = garbage->core;
+    const struct core_space space = core_space(core);
+
+    /* The flush goes first, so that no table is rewritten twice. Another sample follows it. */
+    if (flush_pays(core, &space, sample, survey)) {
+        const struct memtable *active = sample->sampler.read_state->active;
+        if (memtable_entry_count(active) > 0)
+            wal_flush_early(garbage->wal, memtable_segment_id(active));
+        survey->found_work = true;
+        return VARVE_OK;
+    }
+
+    return tables_mark(core, sample, share_that_pays(core, &space, sample, survey),
+                       &survey->found_work);
+}
+
+void garbage_sample_and_act(struct garbage *garbage)
+{
+    struct core *core = garbage->core;
+    struct version_set *versions = garbage->compactions->versions;
+    const struct garbage_survey last = last_survey(garbage);
+    const uint64_t began_us = env_mono_us(core->env);
+    struct garbage_survey survey = {
+        .flushes = atomic_load(&core->counters.flushes),
+        .flush_bytes = atomic_load(&core->counters.flush_bytes),
+        .client_bytes = atomic_load(&core->counters.user_write_bytes),
+        .activity = activity_now(core),
+    };
+    if (last.found_work && !has_progressed(core, &last))
+        survey.futile_count = (unsigned)min_u64(last.futile_count + 1, PAUSE_DOUBLINGS_MAX);
+
+    uint64_t visible = 0;
+    struct read_state *read_state = read_state_slot_acquire(&versions->read_state, &visible);
+    struct store_sample sample = {.sampler = {.tables = garbage->compactions->tables,
+                                              .read_state = read_state,
+                                              .keep = version_set_keep(versions),
+                                              .next_expiry_ms = UINT64_MAX}};
+    survey.tables_bytes = version_bytes(read_state->version);
+    survey.horizon = min_u64(sample.sampler.keep.sequence, visible);
+    survey.live_bytes = garbage_live_bytes(garbage, survey.tables_bytes);
+
+    enum varve_status status = store_sample_take(core, &sample);
+    if (status == VARVE_OK)
+        live_bytes_note(&sample, &survey);
+    /* A full disk is left to the sweeps, and a read-only store to the operator. */
+    if (status == VARVE_OK && survey.tables_bytes > 0 && core_state(core) == VARVE_STATE_OK)
+        status = store_sample_act(garbage, &sample, &survey);
+    read_state_unref(read_state);
+    free(sample.tables);
+    if (status != VARVE_OK && status != VARVE_CANCELLED)
+        log_write(&core->log, VARVE_LOG_DEBUG, "cannot estimate the garbage in tables now: %s",
+                  status_reason(status));
+
+    const uint64_t now_us = env_mono_us(core->env);
+    survey.found_work |= status != VARVE_OK || core_state(core) == VARVE_STATE_NO_SPACE;
+    survey.next_expiry_ms = sample.sampler.next_expiry_ms;
+    survey.pause_until_us =
+        now_us + (PAUSE_US << survey.futile_count) + PAUSE_FACTOR * (now_us - began_us);
+    mutex_lock(&garbage->mu.lock);
+    garbage->mu.last = survey;
+    mutex_unlock(&garbage->mu.lock);
+}
