@@ -1,7 +1,7 @@
 #!/usr/bin/python3
 """Runs a benchmark script of this folder with tiny sizes and checks that its table is complete.
 
-Usage: smoke.py BUILD engine|growth|ingest|limits|lmdb
+Usage: smoke.py BUILD engine|growth|ingest|limits|lmdb|scenarios
 """
 
 import os
@@ -11,11 +11,14 @@ import sys
 HERE = os.path.dirname(os.path.abspath(__file__))
 TINY = {'ROUNDS': '1', 'NUM': '50', 'THREADS': '2', 'SECONDS_EACH': '1', 'DIVISOR': '100',
         'SIZES': '500 1000', 'WRITES': '300', 'READS': '300', 'KEYS': '1000', 'SECONDS_MOST': '1',
-        'SECONDS_STEADY': '1'}
+        'SECONDS_STEADY': '1', 'MEMTABLE': '64K', 'LENGTH': '30'}
 SYNCED = ['durable write, ' + how + ', ' + figure
           for how in ('zeroed file', 'growing file', 'O_DSYNC, zeroed file',
                       'mapping of a zeroed file')
           for figure in ('per second', 'p50 us', 'p99 us')]
+SCENARIOS = ['cache', 'retention', 'retention-8-logs', 'retention-by-range', 'builds', 'purge',
+             'queue', 'slow-queue', 'lock-and-update', 'sessions', 'text-log', 'documents',
+             'overwrites']
 ROWS = {
     'lmdb': [f'{state}, {read}' for state in ('compacted', 'fresh', 'compacted, 4 families')
              for read in ('get', 'seek', 'next')] + ['two threads', 'get', 'seek'],
@@ -32,6 +35,7 @@ ROWS = {
     'limits': SYNCED + ['memcpy, GB/s', 'crc32c, GB/s', 'crc32c in software, GB/s',
                         "memtable's tree, random insert, us",
                         "memtable's tree, insert in order, us"],
+    'scenarios': SCENARIOS + ['space amplification'] + SCENARIOS + ['processor time'] + SCENARIOS,
 }
 COLUMNS = {
     'lmdb': ['varve', 'LMDB', 'vs. LMDB'],
@@ -41,7 +45,16 @@ COLUMNS = {
     'ingest': ['operations per second', 'seconds', 'p50 us', 'p99 us', 'p99.9 us', 'longest us',
                'longest pause ms', 'silent seconds', 'write amplification'],
     'limits': ['median'],
+    'scenarios': ['varve, tiered', 'varve, leveled', 'RocksDB', 'tiered/RocksDB',
+                  'leveled/RocksDB'],
 }
+
+
+def required_cells(name, row):
+    """Returns the cells of a row that must not be empty."""
+    if name == 'scenarios' and row[3] == '0':  # RocksDB has flushed nothing, so there is no ratio
+        return row[:4]
+    return row
 
 
 def main(build, name):
@@ -54,7 +67,7 @@ def main(build, name):
     good = (done.returncode == 0 and len(table) > 2 and table[0][1:] == COLUMNS[name] and
             [row[0] for row in table[2:]] == ROWS[name] and
             all(len(row) == len(table[0]) for row in table[2:]) and
-            all(cell for row in table[2:] if 'threads' not in row[0] for cell in row) and
+            all(all(required_cells(name, row)) for row in table[2:] if 'threads' not in row[0]) and
             all(row[1] and row[-2] for row in table[2:] if 'threads' in row[0]))
     print('%d passed, %d failed, 0 skipped' % (good, not good))
     return 0 if good else 1

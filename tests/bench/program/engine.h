@@ -1,5 +1,5 @@
 /*
- * engine.h: the interface between varve-bench and a store, and the settings that are
+ * engine.h: the interface between a benchmark and a store, and the settings that are
  * the same for all stores.
  *
  * All functions are thread safe, except open, close and destroy; an iterator belongs to one thread.
@@ -43,6 +43,14 @@ struct engine_settings {
     size_t memory_budget_bytes; /* 0: the default; varve only */
     enum engine_compaction compaction;
     enum engine_compression compression; /* on all levels */
+
+    /* Sets the store up as for production instead of like the other stores, and scales its tables
+     * and levels with `memtable_bytes`. `compression` is ignored: varve keeps its defaults, and
+     * RocksDB gets lz4 and dynamic level sizes. Only for these two. */
+    bool is_scaled_production;
+    /* The prefix of exactly those keys that put_expiring writes; NULL: there are none. Borrowed
+     * until close. */
+    const char *expiring_prefix;
 };
 
 /* A value that stays pinned until value_release. */
@@ -108,6 +116,23 @@ struct engine {
     void (*written)(void *store, struct engine_written *ret_written);
     /* Appends the store's own statistics as text. */
     enum varve_status (*stats)(void *store, struct buf *text);
+
+    /* An engine has either all of the following functions or none. Their writes are not synced. */
+
+    /* Deletes the keys from `start` (inclusive) to `end` (exclusive) with one range tombstone. */
+    enum varve_status (*remove_range)(void *store, struct varve_slice start, struct varve_slice end,
+                                      struct varve_error *ret_error);
+    /* Writes a key that the store may drop after `ttl_ms`. What a read of it returns depends on the
+     * engine. */
+    enum varve_status (*put_expiring)(void *store, struct varve_slice key, struct varve_slice value,
+                                      uint64_t ttl_ms, struct varve_error *ret_error);
+    /* Tells whether a flush or a compaction is running or due. */
+    enum varve_status (*has_background_work)(void *store, bool *ret_has_work,
+                                             struct varve_error *ret_error);
+    /* Reads a counter of the bytes that flushes and compactions write. Unlike that of `written`, it
+     * is not rounded. The calling thread must be the only one that writes to the store. */
+    enum varve_status (*count_table_writes)(void *store, uint64_t *ret_bytes,
+                                            struct varve_error *ret_error);
 };
 
 extern const struct engine engine_varve;

@@ -12,11 +12,17 @@
 
 #include "process.h"
 
+#define NS_PER_MS 1000000u
+#define MEMTABLES_PER_BASE_LEVEL 4 /* as with the defaults: 64 MiB and 256 MiB */
+#define INFO_LOG_ERRORS_ONLY 3     /* InfoLogLevel::ERROR_LEVEL, which the C API does not name */
+
 struct rocksdb_store {
     rocksdb_t *db;
     rocksdb_options_t *options;
     rocksdb_block_based_table_options_t *tables;
     rocksdb_cache_t *cache;
+    rocksdb_compactionfilter_t *expiry_filter; /* NULL if no keys expire */
+    struct varve_slice expiring_prefix;
     rocksdb_readoptions_t *read;
     rocksdb_writeoptions_t *write, *write_synced;
     uint64_t written_bytes_at_open; /* process_written_bytes() at open */
@@ -41,6 +47,8 @@ static void store_free(struct rocksdb_store *store)
         rocksdb_block_based_options_destroy(store->tables);
     if (store->cache != NULL)
         rocksdb_cache_destroy(store->cache);
+    if (store->expiry_filter != NULL)
+        rocksdb_compactionfilter_destroy(store->expiry_filter);
     if (store->read != NULL)
         rocksdb_readoptions_destroy(store->read);
     if (store->write != NULL)
@@ -60,6 +68,57 @@ static int compression_of(const struct engine_settings *settings)
     return kinds[settings->compression];
 }
 
+/* Tells a compaction to drop an entry if it has expired. The value of a key that expires begins
+ * with its deadline, in the time of process_now_ns. */
+static unsigned char expiry_filter_drops(void *self, int level, const char *key, size_t key_size,
+                                         const char *value, size_t value_size, char **ret_new_value,
+                                         size_t *ret_new_size, unsigned char *ret_is_changed)
+{
+    const struct rocksdb_store *store = self;
+    const struct varve_slice prefix = store->expiring_prefix;
+    uint64_t deadline_ns = 0;
+    if (key_size < prefix.size || memcmp(key, prefix.data, prefix.size) != 0 ||
+        value_size < sizeof deadline_ns)
+        return false;
+    memcpy(&deadline_ns, value, sizeof deadline_ns);
+    return deadline_ns <= process_now_ns();
+}
+
+/* Returns the filter's name for RocksDB's log. */
+static const char *expiry_filter_name(void *self)
+{
+    return "expiry";
+}
+
+/* Does nothing, because the filter's state is the store. RocksDB requires a destructor. */
+static void expiry_filter_keep_state(void *self)
+{
+}
+
+/* Lets compactions drop the expired keys under `prefix`. RocksDB has no expiry for single keys, so
+ * its users install such a filter. */
+static void store_set_expiry_filter(struct rocksdb_store *store, const char *prefix)
+{
+    store->expiring_prefix = varve_slice_str(prefix);
+    store->expiry_filter = rocksdb_compactionfilter_create(store, expiry_filter_keep_state,
+                                                           expiry_filter_drops, expiry_filter_name);
+    rocksdb_options_set_compaction_filter(store->options, store->expiry_filter);
+}
+
+/* Sets the options that are usual in production, with the default proportions between memtables,
+ * tables and levels. */
+static void set_scaled_production_options(rocksdb_options_t *options, size_t memtable_bytes)
+{
+    rocksdb_options_set_compression(options, rocksdb_lz4_compression);
+    rocksdb_options_set_level_compaction_dynamic_level_bytes(options, true);
+    rocksdb_options_set_target_file_size_base(options, memtable_bytes);
+    rocksdb_options_set_max_bytes_for_level_base(options,
+                                                 MEMTABLES_PER_BASE_LEVEL * memtable_bytes);
+
+    /* count_table_writes would count the log's lines about each flush and compaction. */
+    rocksdb_options_set_info_log_level(options, INFO_LOG_ERRORS_ONLY);
+}
+
 /* Leveled compaction and checksum verification (in reads and compactions) are not set here, because
  * they are RocksDB's defaults. */
 static void store_set_options(struct rocksdb_store *store, const struct engine_settings *settings)
@@ -76,7 +135,12 @@ static void store_set_options(struct rocksdb_store *store, const struct engine_s
     rocksdb_options_set_create_if_missing(store->options, settings->create);
     rocksdb_options_set_write_buffer_size(store->options, settings->memtable_bytes);
     rocksdb_options_set_max_write_buffer_number(store->options, ENGINE_WRITE_BUFFERS);
-    rocksdb_options_set_compression(store->options, compression_of(settings));
+    if (settings->is_scaled_production)
+        set_scaled_production_options(store->options, settings->memtable_bytes);
+    else
+        rocksdb_options_set_compression(store->options, compression_of(settings));
+    if (settings->expiring_prefix != NULL)
+        store_set_expiry_filter(store, settings->expiring_prefix);
     rocksdb_options_set_max_background_jobs(store->options, ENGINE_BACKGROUND_THREADS);
     if (settings->compaction == ENGINE_COMPACTION_TIERED)
         rocksdb_options_set_compaction_style(store->options, rocksdb_universal_compaction);
@@ -265,6 +329,79 @@ static enum varve_status rocksdb_engine_stats(void *self, struct buf *text)
     return status;
 }
 
+/* Commits a batch without a sync, and frees it. `what` names the operation in an error. */
+static enum varve_status write_and_free_batch(struct rocksdb_store *store,
+                                              rocksdb_writebatch_t *batch, const char *what,
+                                              struct varve_error *ret_error)
+{
+    char *text = NULL;
+    rocksdb_write(store->db, store->write, batch, &text);
+    rocksdb_writebatch_destroy(batch);
+    return text == NULL ? VARVE_OK : fail(text, what, ret_error);
+}
+
+/* Deletes a range, in a batch of its own. */
+static enum varve_status rocksdb_engine_remove_range(void *self, struct varve_slice start,
+                                                     struct varve_slice end,
+                                                     struct varve_error *ret_error)
+{
+    rocksdb_writebatch_t *batch = rocksdb_writebatch_create();
+    rocksdb_writebatch_delete_range(batch, (const char *)start.data, start.size,
+                                    (const char *)end.data, end.size);
+    return write_and_free_batch(self, batch, "delete range", ret_error);
+}
+
+/* Writes the value with its deadline in front, where expiry_filter_drops finds it. */
+static enum varve_status rocksdb_engine_put_expiring(void *self, struct varve_slice key,
+                                                     struct varve_slice value, uint64_t ttl_ms,
+                                                     struct varve_error *ret_error)
+{
+    const uint64_t deadline_ns = process_now_ns() + ttl_ms * NS_PER_MS;
+    const char *key_data = (const char *)key.data;
+    const char *parts[] = {(const char *)&deadline_ns, (const char *)value.data};
+    const size_t part_sizes[] = {sizeof deadline_ns, value.size};
+    rocksdb_writebatch_t *batch = rocksdb_writebatch_create();
+    rocksdb_writebatch_putv(batch, 1, &key_data, &key.size, ARRAY_COUNT(parts), parts, part_sizes);
+    return write_and_free_batch(self, batch, "put with expiry", ret_error);
+}
+
+/* Looks for a memtable that awaits its flush, or a compaction that is due or running. */
+static enum varve_status rocksdb_engine_has_background_work(void *self, bool *ret_has_work,
+                                                            struct varve_error *ret_error)
+{
+    /* In the order in which work moves on, so that none slips through between two reads. */
+    static const char *const properties[] = {
+        "rocksdb.num-immutable-mem-table",
+        "rocksdb.compaction-pending",
+        "rocksdb.num-running-compactions",
+    };
+    struct rocksdb_store *store = self;
+    uint64_t count = 0;
+    for (size_t i = 0; i < ARRAY_COUNT(properties) && count == 0; i++) {
+        if (rocksdb_property_int(store->db, properties[i], &count) != 0)
+            return error_set(ret_error, VARVE_UNSUPPORTED, NULL, STATUS_NO_OFFSET,
+                             "rocksdb: cannot read the property %s", properties[i]);
+    }
+    *ret_has_work = count > 0;
+    return VARVE_OK;
+}
+
+/* Takes what all other threads have written from the kernel's counters. The caller writes the WAL
+ * itself, so this leaves the tables and the few bytes of the manifest. */
+static enum varve_status rocksdb_engine_count_table_writes(void *self, uint64_t *ret_bytes,
+                                                           struct varve_error *ret_error)
+{
+    const uint64_t own_bytes = process_thread_written_bytes();
+    const uint64_t all_bytes = process_written_bytes();
+
+    /* Opening the store has written files, so 0 means that a counter is missing. */
+    if (own_bytes == 0 || all_bytes == 0)
+        return error_set(ret_error, VARVE_UNSUPPORTED, NULL, STATUS_NO_OFFSET,
+                         "rocksdb: the kernel does not count the bytes that threads write");
+    *ret_bytes = all_bytes - own_bytes;
+    return VARVE_OK;
+}
+
 const struct engine engine_rocksdb = {
     .name = "rocksdb",
     .has_lz4_and_zstd = true,
@@ -284,4 +421,8 @@ const struct engine engine_rocksdb = {
     .compact = rocksdb_engine_compact,
     .written = rocksdb_engine_written,
     .stats = rocksdb_engine_stats,
+    .remove_range = rocksdb_engine_remove_range,
+    .put_expiring = rocksdb_engine_put_expiring,
+    .has_background_work = rocksdb_engine_has_background_work,
+    .count_table_writes = rocksdb_engine_count_table_writes,
 };

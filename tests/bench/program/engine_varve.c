@@ -26,20 +26,39 @@ static enum varve_compression compression_of(const struct engine_settings *setti
     return kinds[settings->compression];
 }
 
+/* Sets the options that are equal for all stores. */
+static void set_common_options(struct varve_options *options,
+                               const struct engine_settings *settings)
+{
+    options->memtable_bytes = settings->memtable_bytes;
+    options->max_memtables = ENGINE_WRITE_BUFFERS;
+    options->block_bytes = ENGINE_BLOCK_BYTES;
+    options->bloom_bits_per_key = ENGINE_BLOOM_BITS_PER_KEY;
+    options->compaction_workers = ENGINE_BACKGROUND_THREADS - 1; /* the other thread flushes */
+    options->compression = options->compression_bottom = compression_of(settings);
+}
+
+/* Sets the size of a memtable, and scales the default limits that go with it by the same factor. */
+static void scale_default_options(struct varve_options *options, size_t memtable_bytes)
+{
+    const size_t default_bytes = options->memtable_bytes;
+    options->memtable_bytes = memtable_bytes;
+    options->memtable_entries = options->memtable_entries * memtable_bytes / default_bytes;
+    options->table_bytes = options->table_bytes * memtable_bytes / default_bytes;
+}
+
 static enum varve_status varve_engine_open(const struct engine_settings *settings, void **ret_store,
                                            struct varve_error *ret_error)
 {
     struct varve_options options;
     varve_options_init(&options);
     options.create_if_missing = settings->create;
-    options.memtable_bytes = settings->memtable_bytes;
-    options.max_memtables = ENGINE_WRITE_BUFFERS;
-    options.block_bytes = ENGINE_BLOCK_BYTES;
-    options.bloom_bits_per_key = ENGINE_BLOOM_BITS_PER_KEY;
     options.block_cache_bytes = settings->cache_bytes;
     options.memory_budget_bytes = settings->memory_budget_bytes;
-    options.compaction_workers = ENGINE_BACKGROUND_THREADS - 1; /* the other thread flushes */
-    options.compression = options.compression_bottom = compression_of(settings);
+    if (settings->is_scaled_production)
+        scale_default_options(&options, settings->memtable_bytes);
+    else
+        set_common_options(&options, settings);
     if (settings->compaction == ENGINE_COMPACTION_LEVELED)
         options.compaction = VARVE_COMPACTION_LEVELED;
     else if (settings->compaction == ENGINE_COMPACTION_TIERED)
@@ -213,6 +232,76 @@ static enum varve_status varve_engine_stats(void *store, struct buf *text)
         stats.tables_open, stats.memory_table_bytes, stats.early_flushes, stats.memory_stalls);
 }
 
+/* Commits a batch without a sync, and waits during a write stall. */
+static enum varve_status write_batch(struct varve_db *db, struct varve_batch *batch)
+{
+    enum varve_status status = VARVE_OK;
+    unsigned waits = 0;
+    do {
+        status = varve_write(db, batch, VARVE_SYNC_OFF, NULL);
+    } while (wait_while_busy(status, &waits));
+    return status;
+}
+
+/* Deletes a range, in a batch of its own. */
+static enum varve_status varve_engine_remove_range(void *store, struct varve_slice start,
+                                                   struct varve_slice end,
+                                                   struct varve_error *ret_error)
+{
+    struct varve_batch *batch = NULL;
+    enum varve_status status = varve_batch_new(&batch);
+    if (status == VARVE_OK)
+        status = varve_batch_delete_range(batch, start, end);
+    if (status == VARVE_OK)
+        status = write_batch(store, batch);
+    varve_batch_free(batch);
+    return status == VARVE_OK ? VARVE_OK : fail(status, "delete range", ret_error);
+}
+
+/* Writes a key with an expiry, in a batch of its own. */
+static enum varve_status varve_engine_put_expiring(void *store, struct varve_slice key,
+                                                   struct varve_slice value, uint64_t ttl_ms,
+                                                   struct varve_error *ret_error)
+{
+    const struct varve_attributes attributes = {
+        .expires_at_ms = varve_expiry_after_ms(store, ttl_ms),
+    };
+    struct varve_batch *batch = NULL;
+    enum varve_status status = varve_batch_new(&batch);
+    if (status == VARVE_OK)
+        status = varve_batch_put_with(batch, key, value, &attributes);
+    if (status == VARVE_OK)
+        status = write_batch(store, batch);
+    varve_batch_free(batch);
+    return status == VARVE_OK ? VARVE_OK : fail(status, "put with expiry", ret_error);
+}
+
+/* Looks for a memtable that awaits its flush, a running compaction, or a full level 0. The
+ * statistics do not show other compactions that are due but have not started. */
+static enum varve_status varve_engine_has_background_work(void *store, bool *ret_has_work,
+                                                          struct varve_error *ret_error)
+{
+    struct varve_options defaults;
+    varve_options_init(&defaults);
+    struct varve_stats stats = {0};
+    varve_stats_read(store, &stats);
+    if (stats.writes_failure != VARVE_OK)
+        return fail(stats.writes_failure, stats.state_reason, ret_error);
+    *ret_has_work = stats.memtables > 1 || stats.compactions_running > 0 ||
+                    stats.levels[0].runs >= defaults.level0_trigger;
+    return VARVE_OK;
+}
+
+/* Reads the bytes of tables from the statistics, which are exact. */
+static enum varve_status varve_engine_count_table_writes(void *store, uint64_t *ret_bytes,
+                                                         struct varve_error *ret_error)
+{
+    struct engine_written written = {0};
+    varve_engine_written(store, &written);
+    *ret_bytes = written.table_bytes;
+    return VARVE_OK;
+}
+
 const struct engine engine_varve = {
     .name = "varve",
     .has_lz4_and_zstd = true,
@@ -232,4 +321,8 @@ const struct engine engine_varve = {
     .compact = varve_engine_compact,
     .written = varve_engine_written,
     .stats = varve_engine_stats,
+    .remove_range = varve_engine_remove_range,
+    .put_expiring = varve_engine_put_expiring,
+    .has_background_work = varve_engine_has_background_work,
+    .count_table_writes = varve_engine_count_table_writes,
 };

@@ -12,11 +12,22 @@
 
 #define STAT_BLOCK_BYTES 512u /* the unit of st_blocks */
 
-uint64_t process_now_ns(void)
+/* Reads a clock, in nanoseconds. */
+static uint64_t clock_ns(clockid_t clock)
 {
     struct timespec now;
-    clock_gettime(CLOCK_MONOTONIC, &now);
+    clock_gettime(clock, &now);
     return (uint64_t)now.tv_sec * 1000000000u + (uint64_t)now.tv_nsec;
+}
+
+uint64_t process_now_ns(void)
+{
+    return clock_ns(CLOCK_MONOTONIC);
+}
+
+uint64_t process_cpu_ns(void)
+{
+    return clock_ns(CLOCK_PROCESS_CPUTIME_ID);
 }
 
 uint64_t process_rss_bytes(void)
@@ -39,9 +50,10 @@ uint64_t process_rss_max_bytes(void)
     return (uint64_t)usage.ru_maxrss * 1024;
 }
 
-static uint64_t io_figure(const char *name)
+/* Reads the counter `name` from one of the kernel's files of I/O statistics. */
+static uint64_t io_figure(const char *path, const char *name)
 {
-    FILE *file = fopen("/proc/self/io", "re");
+    FILE *file = fopen(path, "re");
     if (file == NULL)
         return 0;
     char line_name[32];
@@ -56,17 +68,22 @@ static uint64_t io_figure(const char *name)
 
 uint64_t process_written_bytes(void)
 {
-    return io_figure("wchar");
+    return io_figure("/proc/self/io", "wchar");
+}
+
+uint64_t process_thread_written_bytes(void)
+{
+    return io_figure("/proc/thread-self/io", "wchar");
 }
 
 uint64_t process_device_write_bytes(void)
 {
-    return io_figure("write_bytes");
+    return io_figure("/proc/self/io", "write_bytes");
 }
 
 uint64_t process_device_read_bytes(void)
 {
-    return io_figure("read_bytes");
+    return io_figure("/proc/self/io", "read_bytes");
 }
 
 static bool is_any(const FTSENT *entry)

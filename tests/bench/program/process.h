@@ -9,13 +9,16 @@
 
 /* On the monotonic clock. */
 uint64_t process_now_ns(void);
+/* The processor time that all threads have used, in user space and in the kernel. */
+uint64_t process_cpu_ns(void);
 
 /* Each returns 0 if the kernel does not provide the value. Thread safe. */
-uint64_t process_rss_bytes(void);          /* resident memory */
-uint64_t process_rss_max_bytes(void);      /* peak of resident memory */
-uint64_t process_written_bytes(void);      /* bytes passed to write calls */
-uint64_t process_device_write_bytes(void); /* bytes written to the device */
-uint64_t process_device_read_bytes(void);  /* bytes that the page cache did not have */
+uint64_t process_rss_bytes(void);            /* resident memory */
+uint64_t process_rss_max_bytes(void);        /* peak of resident memory */
+uint64_t process_written_bytes(void);        /* bytes passed to write calls */
+uint64_t process_thread_written_bytes(void); /* the same, by the calling thread */
+uint64_t process_device_write_bytes(void);   /* bytes written to the device */
+uint64_t process_device_read_bytes(void);    /* bytes that the page cache did not have */
 
 /* The disk space of all files in a directory and below it. Ignores files that vanish meanwhile. */
 uint64_t process_directory_bytes(const char *path);
