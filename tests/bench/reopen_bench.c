@@ -63,7 +63,7 @@ static bool store_open(struct bench *bench, uint64_t memtable_mib)
     options.memtable_bytes = (size_t)(memtable_mib * MIB);
     options.memtable_entries = ENTRIES_MAX;
     options.table_bytes = (size_t)(bench->table_mib * MIB);
-    options.compression_bottom = VARVE_COMPRESSION_NONE;
+    options.compression = options.compression_bottom = VARVE_COMPRESSION_NONE;
     if (varve_open(bench->dir, &options, &bench->db, &error) == VARVE_OK)
         return true;
     fprintf(stderr, "reopen_bench: %s: %s\n", error.path, error.text);

@@ -105,6 +105,8 @@ class ClusterCase(unittest.TestCase):
         with open(max(glob.glob(node.data_dir + "/*.sst")), "r+b") as file:
             file.seek(32)  # the first block, behind the header
             file.write(b"\xff")
+        for key in ("j", "l"):  # a table that overlaps nothing would be moved without being read
+            self.put(node, key)
         self.assertEqual(node.request("POST", "/admin/compact?wait=true").status, 500)
 
     def assert_refused(self, answer, code):

@@ -76,9 +76,12 @@ class Crowded(Daemon):
         super().remove()
 
 
+UNCOMPRESSED = {"VARVE_COMPRESSION": "none", "VARVE_COMPRESSION_BOTTOM": "none"}
+
+
 def damaged():
     """A daemon with two tables, in which the blocks of the KEYS are damaged."""
-    daemon = give_backup_dir(Daemon(env={"VARVE_COMPRESSION_BOTTOM": "none"})).start()
+    daemon = give_backup_dir(Daemon(env=dict(UNCOMPRESSED))).start()
     for _ in range(2):
         for key in KEYS:
             daemon.request("PUT", "/kv/" + key, b"v" * 3000, RAW)
@@ -98,7 +101,7 @@ class Full(Daemon):
     """A daemon whose file system is full."""
 
     def __init__(self):
-        super().__init__(env={"VARVE_MEMTABLE_BYTES": "1MiB", "VARVE_COMPRESSION_BOTTOM": "none"})
+        super().__init__(env={"VARVE_MEMTABLE_BYTES": "1MiB", **UNCOMPRESSED})
         os.mkdir(self.data_dir)
         give_backup_dir(self)
         self.mounted = False

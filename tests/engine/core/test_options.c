@@ -347,6 +347,7 @@ TEST(few_descriptors)
     must(setrlimit(RLIMIT_NOFILE, &few) == 0);
     varve_options_init(&options);
     options.memtable_bytes = options.table_bytes = 64 << 10;
+    options.compression = options.compression_bottom = VARVE_COMPRESSION_NONE;
     options.block_cache_bytes = 1 << 20;
     ck_assert_int_eq(varve_open(tmpdir_path(&dir, "store"), &options, &db, NULL), VARVE_OK);
     for (unsigned i = 0; i < 2 * TABLES_MIN; i++)

@@ -374,7 +374,8 @@ class FewDescriptors(ProcessCase):
     """More tables and more connections than the process has file descriptors."""
 
     env = {"VARVE_MEMTABLE_BYTES": "64KiB", "VARVE_TABLE_BYTES": "64KiB",
-           "VARVE_COMPRESSION_BOTTOM": "none", "VARVE_HTTP_THREADS": "2"}
+           "VARVE_COMPRESSION": "none", "VARVE_COMPRESSION_BOTTOM": "none",
+           "VARVE_HTTP_THREADS": "2"}
     descriptors, tables = 184, 67  # the tables get half of the descriptors that are not reserved
 
     def setUp(self):

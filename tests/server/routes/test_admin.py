@@ -253,6 +253,7 @@ class DamagedTable(unittest.TestCase):
 
     def test_damaged_table_is_quarantined(self):
         table = self.damage()
+        self.put("b")  # a table that overlaps nothing would be moved without being read
         for _ in range(2):
             answer = self.daemon.request("POST", "/admin/compact?wait=true")
             self.assertEqual((answer.status, answer.json()["code"]), (500, "corruption"), answer)
