@@ -100,6 +100,7 @@ function drawDisk(m) {
   return card("Disk", size(whole),
     gauge(["own", used / whole], ["other", (whole - free - used) / whole]),
     facts(["This store", size(used)],
+      ["Live data", `about ${size(m.live_bytes_estimate)} of ${size(m.table_bytes)} in tables`],
       ["Free", free < whole / 10 ? badge("warn", size(free)) : size(free)],
       ["Full at this rate", timeUntilFull()],
       ["Last backup", ago(m.last_backup_timestamp_seconds)],

@@ -606,6 +606,7 @@ class Status(ConsoleCase):
         self.assertIn("Ready", tab.text("h1"))
         self.assertIn(self.request("GET", "/version").json()["version"], tab.text(".state"))
         self.assertNotRegex(tab.text("main"), "NaN|undefined|null|Infinity")
+        self.assertRegex(tab.text("main"), r"Live data\s*about \d+ B of \d+ B in tables")
         history = self.request("GET", "/changes?wait=0").json()["history"]
         self.request("POST", "/offsite?history=%s&age_ms=%d" % (history, 3 * 86400 * 1000 + 60000))
         tab.until(r"/Offsite backup\s*3 d/.test(document.querySelector('main').innerText)")
