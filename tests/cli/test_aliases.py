@@ -143,7 +143,7 @@ class Names(harness.unittest.TestCase):
         self.run_line("lsm-stress")
         tables = sorted(name for name in os.listdir(self.dir + "/stress_storage")
                         if name.endswith(".sst"))
-        self.assertGreater(len(tables), 5)
+        self.assertEqual(len(tables), 3)
         self.assertRegex(self.run_line("lsm-wal-dump ./stress_storage/active.wal"),
                          r"\AKEY .*\| VALUE\nkey-099 .* value-data-block-099\n\Z")
         first = self.run_line("lsm-dump ./stress_storage/" + tables[0])

@@ -170,10 +170,11 @@ static bool newer_child_prepare(void *context, const struct run *run, struct ent
     return child_overlaps(probes, run, child);
 }
 
-/* Selects an older run. Runs with a quarantined table are judged by their key ranges instead. */
+/* Selects an older run. Its quarantined tables are judged by their key ranges instead. */
 static bool older_child_prepare(void *context, const struct run *run, struct entry_iterator *child)
 {
-    return run->totals.quarantined == 0 && child_overlaps(context, run, child);
+    run_iterator_skip_quarantined(child);
+    return child_overlaps(context, run, child);
 }
 
 enum varve_status table_probes_open(struct table_probes *probes, struct table_cache *tables,
@@ -212,15 +213,16 @@ void table_probes_deinit(struct table_probes *probes)
     *probes = (struct table_probes){0};
 }
 
-/* True if the key is in the range of a table of an older run that has damage. */
-static bool damaged_run_may_hold(const struct table_probes *probes, struct varve_slice user_key)
+/* True if the key is in the range of an older table that is in quarantine. */
+static bool damaged_table_may_hold(const struct table_probes *probes, struct varve_slice user_key)
 {
     const struct version *version = probes->version;
     for (uint32_t l = 0; version->quarantined_count > 0 && l < VARVE_LEVELS_MAX; l++)
         for (size_t r = 0; r < version->levels[l].run_count; r++) {
             const struct run *run = &version->levels[l].runs[r];
-            if (run->totals.quarantined > 0 && run_is_older(l, run->id, probes->table) &&
-                run_find(run, user_key) != NULL)
+            const struct table *table = run_find(run, user_key);
+            if (table != NULL && table_is_quarantined(table) &&
+                run_is_older(l, run->id, probes->table))
                 return true;
         }
     return false;
@@ -228,7 +230,7 @@ static bool damaged_run_may_hold(const struct table_probes *probes, struct varve
 
 bool table_probes_older_may_hold(struct table_probes *probes, struct varve_slice user_key)
 {
-    if (damaged_run_may_hold(probes, user_key))
+    if (damaged_table_may_hold(probes, user_key))
         return true;
     const enum varve_status status = key_probe_find(&probes->older, user_key, ENTRY_SEQUENCE_MAX);
     return status != VARVE_OK || probes->older.found;

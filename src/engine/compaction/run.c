@@ -23,7 +23,7 @@ struct compaction {
     struct compaction_plan plan;
     struct snapshots_keep keep;
     struct quarantine quarantine;
-    struct table_probes probes; /* open while a plan with garbage_bytes is merged */
+    struct table_probes probes; /* open during the merge, if probes_other_runs */
     bool for_reads;             /* as in the task */
     bool unreadable;            /* an input table could not be read */
     bool unverified;            /* an output table could not be read back */
@@ -33,10 +33,16 @@ struct compaction {
     struct manifest_edit edit;
 };
 
+/* True if the compaction finds its garbage by looking up keys in the runs that it leaves out. */
+static bool probes_other_runs(const struct compaction_plan *plan)
+{
+    return plan->garbage_bytes > 0;
+}
+
 static bool older_may_hold(void *context, struct varve_slice user_key)
 {
     struct compaction *compaction = context;
-    if (compaction->plan.garbage_bytes > 0)
+    if (probes_other_runs(&compaction->plan))
         return table_probes_older_may_hold(&compaction->probes, user_key);
     return compaction_older_readable_may_hold(compaction->version, &compaction->plan, user_key) ||
            quarantine_may_hold(&compaction->quarantine, user_key);
@@ -225,7 +231,7 @@ static enum varve_status compaction_merge(struct compaction *compaction)
     times_gather(&compaction->plan, &job);
     enum varve_status status = quarantine_open(&compaction->quarantine, compaction->all->tables,
                                                compaction->version, &compaction->plan);
-    if (status == VARVE_OK && compaction->plan.garbage_bytes > 0)
+    if (status == VARVE_OK && probes_other_runs(&compaction->plan))
         status = unhidden_input_open(compaction, &job.input);
     else if (status == VARVE_OK)
         status = input_open(compaction, &job.input);
@@ -431,6 +437,18 @@ static const struct table *oldest_quarantined(const struct version *version)
     return oldest;
 }
 
+/* Empties the plan of a compaction for reads if client writes have not paid for its output; see
+ * "Garbage" in engine/jobs/README.md. The request then ends, as if nothing were left to do. */
+static void refuse_unless_paid_for(struct core *core, struct compaction_plan *plan)
+{
+    const uint64_t bytes = plan->move || plan->drop || plan->recheck ? 0 : plan_bytes(plan);
+    if (atomic_load(&core->counters.compacted_for_reads_bytes) + bytes <=
+        atomic_load(&core->figures.for_reads_limit_bytes))
+        return;
+    atomic_store(&core->figures.for_reads_refused_bytes, bytes);
+    compaction_plan_deinit(plan);
+}
+
 static enum varve_status compaction_plan_locked(struct compaction *compaction,
                                                 const struct compaction_task *task, bool *ret_alone)
 {
@@ -465,6 +483,9 @@ static enum varve_status compaction_plan_locked(struct compaction *compaction,
     if (status == VARVE_OK && plan->source_count == 0 && !blocked && manual &&
         !compaction_runs_wanted(&policy))
         status = compaction_plan_recheck(compaction->version, &policy, plan);
+
+    if (status == VARVE_OK && task->for_reads)
+        refuse_unless_paid_for(all->core, plan);
 
     *ret_alone = !blocked && !compaction_runs_wanted(&policy);
     if (status != VARVE_OK || plan->source_count == 0)

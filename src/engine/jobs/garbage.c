@@ -19,6 +19,9 @@
 #define LIMIT_AT_REST (1.0 / 7)
 /* A table with this share of garbage is so cheap to rewrite that no limit has to be reached. */
 #define SHARE_CHEAP 0.8
+/* A tombstone may have to spell out a key whose entry shares most of it with 15 neighbors. If even
+ * less of the garbage is droppable, something else keeps the tombstones, such as damage. */
+#define DROPPABLE_PART_MIN (1.0 / 16)
 /* The memtables are flushed for what they have deleted if that is this share of the tables. */
 #define SHARE_UNFLUSHED (1.0 / 32)
 /* During a trickle it must also be this much, or a tiny store would flush for every few deletes. */
@@ -64,7 +67,8 @@ static struct garbage_survey last_survey(struct garbage *garbage)
 
 uint64_t garbage_live_bytes(struct garbage *garbage, uint64_t tables_bytes)
 {
-    /* Since the sample, compactions have removed only garbage. Flushes count as live. */
+    /* Since the sample, compactions have removed only garbage, and flushes count as live. The first
+     * `replaced_bytes` of these were counted in advance. */
     const struct garbage_survey last = last_survey(garbage);
     const uint64_t flushed = atomic_load(&garbage->core->counters.flush_bytes) - last.flush_bytes;
     return min_u64(last.live_bytes + max_u64(flushed, last.replaced_bytes), tables_bytes);
@@ -88,14 +92,20 @@ static bool has_progressed(const struct core *core, const struct garbage_survey 
            atomic_load(&core->figures.tables_bytes) < last->tables_bytes;
 }
 
+static void sample_schedule(struct garbage *garbage)
+{
+    if (!atomic_load(&garbage->is_off))
+        background_schedule_sample(garbage->background);
+}
+
 void garbage_check_after_job(struct garbage *garbage)
 {
     const struct core *core = garbage->core;
     const struct garbage_survey last = last_survey(garbage);
     const uint64_t written = atomic_load(&core->counters.user_write_bytes) - last.client_bytes;
     if (has_progressed(core, &last) &&
-        (last.found_work || written >= last.tables_bytes / CHANGE_FRACTION))
-        background_schedule_sample(garbage->background);
+        (last.must_repeat || written >= last.tables_bytes / CHANGE_FRACTION))
+        sample_schedule(garbage);
 }
 
 void garbage_check_after_pause(struct garbage *garbage)
@@ -108,10 +118,10 @@ void garbage_check_after_pause(struct garbage *garbage)
     /* The points are always the same, so without one of these events the result would be too. The
      * horizon moves with each write, and when the oldest snapshot is released. */
     const struct snapshots_keep keep = version_set_keep(garbage->compactions->versions);
-    if (last.found_work || keep.sequence != last.horizon || keep.time_ms >= last.next_expiry_ms ||
+    if (last.must_repeat || keep.sequence != last.horizon || keep.time_ms >= last.next_expiry_ms ||
         atomic_load(&core->figures.tables_bytes) != last.tables_bytes ||
         activity_now(core) != last.activity)
-        background_schedule_sample(garbage->background);
+        sample_schedule(garbage);
 }
 
 /*
@@ -163,7 +173,8 @@ static void live_bytes_note(const struct store_sample *sample, struct garbage_su
     for (size_t i = 0; i < read_state->waiting_count; i++)
         memtable_bytes += memtable_used_bytes(read_state->waiting[i]);
 
-    /* The memtables of a log delete as much as they add, and its live data stays the same. */
+    /* Memtables that delete often add as much, as those of a log do. Count these additions in
+     * advance, so that the estimate does not fall and rise with each flush. */
     survey->live_bytes = (uint64_t)(sample->bytes[FATE_LIVE] + 0.5);
     survey->replaced_bytes = min_u64((uint64_t)sample->bytes[FATE_UNFLUSHED], memtable_bytes);
 }
@@ -232,10 +243,12 @@ static double share_that_pays(const struct core *core, const struct core_space *
     if (total - bytes[FATE_LIVE] < limit)
         return SHARE_CHEAP;
 
-    /* The store is over its limit, so some table is too. To drop an entry also frees the tombstone
-     * that hides it, which is at most as large. So where tombstones matter, less is enough. */
-    const double part = bytes[FATE_DROPPABLE] / (bytes[FATE_DROPPABLE] + bytes[FATE_HIDING] + 1);
-    return fmin(SHARE_CHEAP, limit / total * fmax(part, 0.5));
+    /* The store is over its limit. Part of its garbage cannot be dropped yet: tombstones that hide
+     * something. These go after the rest, so only the rest has to be found in a table. */
+    double droppable_part = 1;
+    if (bytes[FATE_HIDING] > 0)
+        droppable_part = bytes[FATE_DROPPABLE] / (bytes[FATE_DROPPABLE] + bytes[FATE_HIDING]);
+    return fmin(SHARE_CHEAP, limit / total * fmax(droppable_part, DROPPABLE_PART_MIN));
 }
 
 /* Requests the flush or the rewrites that the sample calls for, and notes that in `survey`. */
@@ -250,12 +263,12 @@ static enum varve_status store_sample_act(struct garbage *garbage, struct store_
         const struct memtable *active = sample->sampler.read_state->active;
         if (memtable_entry_count(active) > 0)
             wal_flush_early(garbage->wal, memtable_segment_id(active));
-        survey->found_work = true;
+        survey->must_repeat = true;
         return VARVE_OK;
     }
 
     return tables_mark(core, sample, share_that_pays(core, &space, sample, survey),
-                       &survey->found_work);
+                       &survey->must_repeat);
 }
 
 void garbage_sample_and_act(struct garbage *garbage)
@@ -270,7 +283,9 @@ void garbage_sample_and_act(struct garbage *garbage)
         .client_bytes = atomic_load(&core->counters.user_write_bytes),
         .activity = activity_now(core),
     };
-    if (last.found_work && !has_progressed(core, &last))
+    /* A full disk is no reason to slow down, because it may have space again at any time. */
+    if (last.must_repeat && !has_progressed(core, &last) &&
+        core_state(core) != VARVE_STATE_NO_SPACE)
         survey.futile_count = (unsigned)min_u64(last.futile_count + 1, PAUSE_DOUBLINGS_MAX);
 
     uint64_t visible = 0;
@@ -296,7 +311,8 @@ void garbage_sample_and_act(struct garbage *garbage)
                   status_reason(status));
 
     const uint64_t now_us = env_mono_us(core->env);
-    survey.found_work |= status != VARVE_OK || core_state(core) == VARVE_STATE_NO_SPACE;
+    /* Repeat a sample that has failed, or that could not act. */
+    survey.must_repeat |= status != VARVE_OK || core_state(core) == VARVE_STATE_NO_SPACE;
     survey.next_expiry_ms = sample.sampler.next_expiry_ms;
     survey.pause_until_us =
         now_us + (PAUSE_US << survey.futile_count) + PAUSE_FACTOR * (now_us - began_us);

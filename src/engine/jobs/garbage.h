@@ -30,7 +30,7 @@ struct garbage_survey {
     uint64_t live_bytes;     /* of the tables, without what the memtables have deleted */
     uint64_t replaced_bytes; /* how much of that the memtables' new entries may make up for */
     uint64_t next_expiry_ms; /* store time at which expiry can change the result */
-    bool found_work;         /* it has asked for a flush or a rewrite, or it has failed */
+    bool must_repeat;        /* it has asked for a flush or a rewrite, or could not */
     unsigned futile_count;   /* samples in a row before it whose work has not been done */
     uint64_t pause_until_us; /* monotonic */
 };
@@ -40,6 +40,7 @@ struct garbage {
     struct compactions *compactions;
     struct wal_set *wal;
     struct background *background;
+    atomic_bool is_off; /* no samples are taken; for tests that watch every read of a table */
     struct {
         struct mutex lock; /* a leaf */
         struct garbage_survey last;

@@ -127,11 +127,14 @@ static enum varve_status compressed_live_share(struct sampling *sampling, uint64
     RETURN_UNLESS_OK(compressed_size(sampling, &sampling->live, &live_bytes));
     RETURN_UNLESS_OK(compressed_size(sampling, &sampling->dead, &dead_bytes));
 
-    /* A part compresses worse than the whole. So the live part alone is too large, and the whole
-     * without the dead part is too small. Take the mean. */
-    const uint64_t sum =
-        min_u64(live_bytes, stored_bytes) + stored_bytes - min_u64(dead_bytes, stored_bytes);
-    *ret_share = (double)sum / 2 / (double)stored_bytes;
+    /* The two parts together are larger than the whole, by what they have in common. Each block
+     * stores that once, and the number of blocks follows the uncompressed size. So the common bytes
+     * are divided in that proportion. */
+    const double live = (double)min_u64(live_bytes, stored_bytes);
+    const double common = live + (double)min_u64(dead_bytes, stored_bytes) - (double)stored_bytes;
+    const double dead_part =
+        (double)sampling->dead.size / (double)(sampling->live.size + sampling->dead.size);
+    *ret_share = (live - common * dead_part) / (double)stored_bytes;
     return VARVE_OK;
 }
 

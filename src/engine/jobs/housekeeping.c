@@ -29,8 +29,6 @@
 #define TOOK_US_MAX ((uint64_t)10000000)
 /* Each byte that clients write pays for this many bytes of read-triggered compactions. */
 #define REWRITE_BYTES_PER_BYTE 20u
-/* They may be ahead of these payments by this fraction of the tables' size. */
-#define REWRITE_CREDIT_FRACTION 8u
 
 /* While the store has many range tombstones, a memtable with this many is flushed. */
 #define FLUSH_RANGES_MIN (RANGE_TOMBSTONES_MAX / 16)
@@ -133,18 +131,27 @@ static void range_compact(struct housekeeping *own, struct varve_slice first, st
                   status_reason(status));
 }
 
-/* Returns the bytes that read-triggered compactions have written and that client writes have not
- * paid for yet. Writes pay only for what was written before them. Otherwise a large load would let
- * reads rewrite the store again and again for months. */
-static uint64_t read_compactions_debt_update(struct housekeeping *own)
+/* Credits the latest client writes to the read-triggered compactions. Returns true if the credit
+ * is worth another attempt. */
+static bool read_compactions_credit(struct housekeeping *own)
 {
-    const struct counters *counters = &own->core->counters;
-    const uint64_t client_bytes = atomic_load(&counters->user_write_bytes);
-    const uint64_t written = atomic_load(&counters->compacted_for_reads_bytes);
+    struct figures *figures = &own->core->figures;
+    const uint64_t client_bytes = atomic_load(&own->core->counters.user_write_bytes);
+    const uint64_t spent = atomic_load(&own->core->counters.compacted_for_reads_bytes);
     const uint64_t payment = REWRITE_BYTES_PER_BYTE * (client_bytes - own->for_reads.client_bytes);
     own->for_reads.client_bytes = client_bytes;
-    own->for_reads.paid_bytes = min_u64(own->for_reads.paid_bytes + payment, written);
-    return written - own->for_reads.paid_bytes;
+
+    /* The credit never exceeds one rewrite of the store, with a few steps for what is still in the
+     * WAL. Otherwise a large load would let reads rewrite the store again and again for months. */
+    const uint64_t credit_max =
+        atomic_load(&figures->tables_bytes) + 4 * atomic_load(&figures->active_bytes);
+    const uint64_t limit =
+        min_u64(atomic_load(&figures->for_reads_limit_bytes) + payment, spent + credit_max);
+    atomic_store(&figures->for_reads_limit_bytes, limit);
+
+    /* After a refusal, save up for twice as much, because smaller steps come before that one. */
+    const uint64_t needed = min_u64(2 * atomic_load(&figures->for_reads_refused_bytes), credit_max);
+    return limit >= spent + needed;
 }
 
 /* Requests compactions, one at a time, of ranges in which iterators skip much garbage. The next one
@@ -155,7 +162,7 @@ static bool compact_for_reads(struct housekeeping *own)
     struct core *core = own->core;
     struct buf first = {0}, last = {0};
     uint64_t now_us = env_mono_us(core->env);
-    const uint64_t debt_bytes = read_compactions_debt_update(own);
+    const bool has_credit = read_compactions_credit(own);
     if (own->for_reads.began_us != 0) {
         if (background_has_manual(own->background))
             return true;
@@ -165,13 +172,13 @@ static bool compact_for_reads(struct housekeeping *own)
         own->for_reads.began_us = 0;
     }
     if (atomic_load(&own->iterators->garbage) <= atomic_load(&own->iterators->garbage_tolerated) ||
-        core_state(core) == VARVE_STATE_READ_ONLY ||
-        debt_bytes > atomic_load(&core->figures.tables_bytes) / REWRITE_CREDIT_FRACTION)
+        core_state(core) == VARVE_STATE_READ_ONLY || !has_credit)
         return false;
     if (core_state(core) != VARVE_STATE_OK || !core_disk_has_space(core))
         return true;
     if (iterators_take_garbage(own->iterators, &first, &last)) {
         own->for_reads.began_us = now_us;
+        atomic_store(&core->figures.for_reads_refused_bytes, 0);
         range_compact(own, buf_slice(&first), &last);
     }
     buf_deinit(&first);

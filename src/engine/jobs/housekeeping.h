@@ -45,8 +45,7 @@ struct housekeeping {
     /* Read-triggered compactions. */
     struct {
         uint64_t began_us;     /* of the running one; 0: none */
-        uint64_t paid_bytes;   /* how much of their output client writes have paid for */
-        uint64_t client_bytes; /* what clients had written when that was last computed */
+        uint64_t client_bytes; /* how much of what clients have written is credited to them */
     } for_reads;
 };
 

@@ -7,10 +7,14 @@
 #include <stdlib.h>
 #include <string.h>
 
+#include "base/minmax.h"
+
 /* A shared boundary (see plan/tiered.c) always ends an output table, however small. To avoid
  * many small tables, a plan has on average at most one per SHARED_BOUNDARY_TABLES *
  * `boundary_bytes` of input. */
 #define SHARED_BOUNDARY_TABLES 4u
+
+#define TINY_TABLE_FRACTION 16u
 
 struct table_list key_range_tables(const struct key_range *range, const struct run *run)
 {
@@ -233,8 +237,18 @@ uint64_t plan_bytes(const struct compaction_plan *plan)
     return bytes;
 }
 
+/* True if a table of this size would be tiny beside those that a store under load writes. */
+static bool is_tiny(const struct compaction_policy *policy, uint64_t bytes)
+{
+    return bytes < min_u64(policy->table_bytes, policy->memtable_bytes) / TINY_TABLE_FRACTION;
+}
+
 bool plan_can_move(const struct compaction_policy *policy, const struct compaction_plan *plan)
 {
+    /* A merge joins tiny runs. After a move, they might remain separate files forever. */
+    if (plan->source_count > 1 && is_tiny(policy, plan_bytes(plan) / plan->source_count))
+        return false;
+
     const bool enters_last_level = plan->output_level + 1 == policy->max_levels;
     for (size_t a = 0; a < plan->source_count; a++) {
         struct key_range range = {0};
@@ -269,9 +283,12 @@ void plan_keep_small_runs_in_level(const struct compaction_policy *policy,
     for (; runs < plan->source_count && sources[runs].level < plan->output_level; runs++)
         newer_bytes += sources[runs].run.totals.file_bytes;
 
-    /* A quarantined table may lie between the runs, and a merge in place must not pass it. */
-    if (policy->mode == COMPACTION_ON_REQUEST || policy->quarantine != NULL || runs < 2 ||
-        merge_pays(newer_bytes, plan_bytes(plan) - newer_bytes))
+    /* A quarantined table may lie between the runs, and their merge must not pass it. */
+    if (policy->mode == COMPACTION_ON_REQUEST || policy->quarantine != NULL || runs < 2)
+        return;
+
+    /* Tiny runs also stay if they overlap nothing below, where they would become a tiny table. */
+    if (merge_pays(newer_bytes, plan_bytes(plan) - newer_bytes) && !is_tiny(policy, newer_bytes))
         return;
 
     /* Merge the two newest runs. Add the next older one only when the merged size has reached the

@@ -23,6 +23,7 @@ struct run_iterator {
     size_t at;         /* index of the open table */
     bool may_leave;    /* the open table has entries outside the bounds */
     uint64_t *skipped; /* counts skipped damage; if NULL, damage is an error */
+    bool skips_quarantined;
     struct table_handle *handle;
     struct entry_iterator *child; /* NULL if no table is open, as after a skipped one */
 };
@@ -55,7 +56,8 @@ static enum varve_status run_open_table(struct run_iterator *it, size_t at)
 
     run_close_table(it);
     it->at = at;
-    if (table_is_hidden(it->run->tables[at], it->ranges))
+    if (table_is_hidden(it->run->tables[at], it->ranges) ||
+        (it->skips_quarantined && table_is_quarantined(it->run->tables[at])))
         return VARVE_OK;
     enum varve_status status =
         table_cache_acquire(it->cache, it->run->tables[at], &it->handle, NULL);
@@ -294,6 +296,11 @@ enum varve_status run_iterator_new(struct table_cache *cache, const struct run *
 void run_iterator_skip_damage(struct entry_iterator *it, uint64_t *skipped)
 {
     ((struct run_iterator *)it)->skipped = skipped;
+}
+
+void run_iterator_skip_quarantined(struct entry_iterator *it)
+{
+    ((struct run_iterator *)it)->skips_quarantined = true;
 }
 
 void run_iterator_skip_ranges(struct entry_iterator *it, struct range_view ranges)

@@ -283,7 +283,8 @@ static void simulation_begin(struct simulation *sim)
     struct fixture *f = &sim->f;
     fixture_prepare(f, sim->seed);
     fixture_add_clock(f);
-    f->options.compaction = sim->seed % 2 == 0 ? VARVE_COMPACTION_TIERED : VARVE_COMPACTION_LEVELED;
+    f->options.compaction =
+        (sim->seed + sim->seed / 10) % 2 == 0 ? VARVE_COMPACTION_TIERED : VARVE_COMPACTION_LEVELED;
     f->options.level0_trigger = 4;
     f->options.compression = f->options.compression_bottom =
         prng_chance(&f->prng, 80) ? VARVE_COMPRESSION_LZ4 : VARVE_COMPRESSION_NONE;
@@ -357,8 +358,8 @@ static void simulate(uint64_t seed, struct extremes *worst)
     rest(&sim);
 
     for (unsigned phase = 0; phase < 4; phase++) {
-        /* Each pace comes first for a pair of seeds. */
-        const uint64_t pace = phase == 0 ? seed / 2 : prng_next(prng);
+        /* Within ten seeds, each pace comes first once. */
+        const uint64_t pace = phase == 0 ? seed * 3 : prng_next(prng);
         phase_run(&sim, &paces[pace % COUNT_OF(paces)]);
         if (prng_chance(prng, 20))
             workload_purge(&sim.records, &sim.client, (unsigned)prng_between(prng, 10, 100));
@@ -379,7 +380,7 @@ static void simulate(uint64_t seed, struct extremes *worst)
 TEST(space_and_writes_stay_within_their_bounds)
 {
     const uint64_t first = budget_number("VARVE_SEED", 0);
-    const uint64_t count = budget_number("VARVE_SEEDS", budget_choose(4, 20, 200));
+    const uint64_t count = budget_number("VARVE_SEEDS", budget_choose(4, 10, 200));
     struct extremes worst = {0};
     for (uint64_t seed = first; seed < first + count; seed++)
         simulate(seed, &worst);

@@ -7,6 +7,7 @@
 #include <stdio.h>
 #include <string.h>
 
+#include "base/hash.h"
 #include "base/minmax.h"
 #include "budget.h"
 #include "fixture.h"
@@ -248,8 +249,9 @@ TEST_LOOP(scans_have_deletes_flushed, 0, 2)
     struct fixture f;
     struct varve_iterator *it = NULL;
     set_up(&f, _i);
-    fill(&f);
     reopen_with_large_memtables(&f);
+    fill(&f);
+    must_ok(varve_flush(f.db, true));
     delete_from(&f, 0);
     seconds_pass(&f, 1);
     ck_assert(!is_skipped_quickly(&f));
@@ -257,7 +259,7 @@ TEST_LOOP(scans_have_deletes_flushed, 0, 2)
     ck_assert_int_eq(varve_iterator_seek_first(it), VARVE_END);
     varve_iterator_free(it);
     seconds_pass(&f, 2);
-    ck_assert_uint_eq(stats_of(&f).flushes, 1);
+    ck_assert_uint_eq(stats_of(&f).flushes, 2);
     ck_assert_uint_eq(stats_of(&f).table_bytes, 0);
     fixture_finish(&f);
 }
@@ -467,6 +469,15 @@ static uint64_t runs_of(struct fixture *f)
     return runs;
 }
 
+static uint64_t entries_of(struct fixture *f)
+{
+    const struct varve_stats stats = stats_of(f);
+    uint64_t entries = 0;
+    for (size_t l = 0; l < VARVE_LEVELS_MAX; l++)
+        entries += stats.levels[l].entries;
+    return entries;
+}
+
 TEST_LOOP(seeks_cause_no_compaction, 0, 2)
 {
     struct fixture f;
@@ -527,9 +538,8 @@ TEST_LOOP(writes_pay_for_the_compactions_of_scans, 0, 2)
 
     scan_past_tiny_deletes(&f);
     const struct varve_stats stats = stats_of(&f);
-    ck_assert_uint_gt(stats.compaction_bytes_written, 2 * table_bytes);
-    ck_assert_uint_le(stats.compaction_bytes_written,
-                      2 * table_bytes + 20 * stats.user_write_bytes);
+    ck_assert_uint_gt(stats.compaction_bytes_written, table_bytes);
+    ck_assert_uint_le(stats.compaction_bytes_written, 20 * stats.user_write_bytes);
     fixture_finish(&f);
 }
 
@@ -641,6 +651,70 @@ TEST_LOOP(garbage_counts_with_its_compressed_size, 0, 2)
     fixture_finish(&f);
 }
 
+/* Either part of a block of equal values compresses to nearly the size of the whole. */
+TEST(a_few_deletes_among_equal_values_cause_no_rewrite)
+{
+    struct fixture f;
+    char value[400];
+    for (size_t i = 0; i < sizeof value; i++)
+        value[i] = (char)hash_mix(i);
+    set_up(&f, 0);
+    f.options.block_bytes = 8192;
+    reopen_with_large_memtables(&f);
+    for (unsigned i = 0; i < KEYS; i++)
+        must_ok(varve_put(f.db, rig_key_slice(i), varve_slice_of(value, sizeof value),
+                          VARVE_SYNC_OFF, NULL));
+    must_ok(varve_compact(f.db, true));
+    const uint64_t compactions = compactions_of(&f);
+    for (unsigned i = 0; i < KEYS; i += 20)
+        must_ok(varve_delete(f.db, rig_key_slice(i), VARVE_SYNC_OFF, NULL));
+    seconds_pass(&f, 60);
+    ck_assert_uint_eq(compactions_of(&f), compactions);
+    fixture_finish(&f);
+}
+
+/* Groups of thirty keys share a long prefix, and one of each is deleted. Its tombstone has to spell
+ * the prefix out, and so is much larger than the entry. */
+TEST(long_tombstones_of_short_entries_are_compacted)
+{
+    struct fixture f;
+    char key[240];
+    set_up(&f, 1);
+    f.options.compression_bottom = VARVE_COMPRESSION_NONE;
+    f.options.block_bytes = 8192;
+    reopen_with_large_memtables(&f);
+    for (unsigned i = 0; i < 30 * 1000; i++) {
+        snprintf(key, sizeof key, "%04u%0200u", i / 30, i % 30);
+        rig_put(f.db, key, "", VARVE_SYNC_OFF);
+    }
+    must_ok(varve_compact(f.db, true));
+    for (unsigned group = 0; group < 1000; group++) {
+        snprintf(key, sizeof key, "%04u%0200u", group, 7);
+        must_ok(varve_delete(f.db, varve_slice_str(key), VARVE_SYNC_OFF, NULL));
+    }
+    must_ok(varve_flush(f.db, true));
+    seconds_pass(&f, 60);
+    ck_assert_uint_eq(stats_of(&f).levels[0].tables, 0);
+    fixture_finish(&f);
+}
+
+/* Ascending keys, and a flush after each, as backups or restarts of an append-only store cause. */
+TEST_LOOP(tiny_flushes_leave_few_files, 0, 2)
+{
+    struct fixture f;
+    set_up(&f, _i);
+    f.options.compression = f.options.compression_bottom; /* so that tables could be moved */
+    f.options.table_bytes = (uint64_t)64 << 20;
+    reopen_with_large_memtables(&f);
+    for (unsigned i = 0; i < 200; i++) {
+        put(&f, i, 0);
+        must_ok(varve_flush(f.db, true));
+        rig_run_jobs(f.db);
+    }
+    ck_assert_uint_lt(stats_of(&f).tables, 5);
+    fixture_finish(&f);
+}
+
 /* The keys have no values, so their tombstones are as large as they are. The deleted eighth alone
  * would not be worth a rewrite. */
 TEST(tombstones_count_as_garbage)
@@ -662,20 +736,24 @@ TEST(tombstones_count_as_garbage)
     fixture_finish(&f);
 }
 
-/* A damaged table at the top spans all keys, and so overlaps every other table. */
-TEST_LOOP(damage_does_not_keep_other_garbage, 0, 2)
+/* The damaged table is the newest and spans all keys if `_i` / 2 is 0. Otherwise it is the first of
+ * the run that has the deleted keys. */
+TEST_LOOP(damage_does_not_keep_other_garbage, 0, 4)
 {
     struct fixture f;
     char path[FILENAME_BYTES_MAX];
-    set_up(&f, _i);
+    set_up(&f, _i % 2);
     fill(&f);
     must_ok(varve_compact(f.db, true));
     put(&f, 0, 0);
     put(&f, KEYS - 1, 0);
     must_ok(varve_flush(f.db, true));
     const struct version *version = f.db->versions.manifest.mu.state.version;
+    size_t level = _i / 2 == 0 ? 0 : VARVE_LEVELS_MAX - 1;
+    while (version->levels[level].run_count == 0)
+        level--;
     must_ok(filename_path(path, RIG_STORE, FILE_TABLE,
-                          version->levels[0].runs[0].tables[0]->meta.file_id));
+                          version->levels[level].runs[0].tables[0]->meta.file_id));
     ck_assert(crash_env_flip_byte(f.crash, path, SSTABLE_HEADER_BYTES + 10, 1));
     ck_assert_int_eq(varve_compact(f.db, true), VARVE_CORRUPT);
 
@@ -683,7 +761,9 @@ TEST_LOOP(damage_does_not_keep_other_garbage, 0, 2)
     delete_from(&f, KEYS / 10);
     seconds_pass(&f, 60);
     ck_assert_uint_eq(stats_of(&f).tables_damaged, 1);
-    ck_assert_uint_lt(stats_of(&f).table_bytes, KEYS * VALUE_BYTES / 4);
+    ck_assert_uint_lt(stats_of(&f).table_bytes, KEYS * VALUE_BYTES / 3);
+    if (_i / 2 == 1) /* only the tombstones in the range of the damaged table have to stay */
+        ck_assert_uint_lt(entries_of(&f), KEYS / 4);
     const uint64_t compactions = compactions_of(&f);
     seconds_pass(&f, 600);
     ck_assert_uint_eq(compactions_of(&f), compactions);

@@ -323,6 +323,7 @@ TEST(stalled_writer_blocks_nothing_else)
     options.level0_trigger = TRIGGER;
     options.level0_stop = 3;
     must_ok(db_open(RIG_STORE, &options, fault_env_env(fault), false, &writer.db, NULL));
+    atomic_store(&writer.db->garbage.is_off, true); /* the hold is for the compaction */
     writer.db->core.options.memtable_entries = 1;
     hold_init(&hold, fault);
     must(pthread_create(&writer.thread, NULL, writer_run, &writer) == 0);

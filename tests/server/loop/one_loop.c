@@ -73,6 +73,7 @@ static void store_open(void)
     (void)memory_budget_fit(UINT64_MAX, &config.engine);
     must_ok(db_open(tmpdir_path(&dir, "store"), &config.engine, fault_env_env(cache), false, &db,
                     NULL));
+    atomic_store(&db->garbage.is_off, true); /* only requests may run into the hooks on reads */
     service_set_store(&service, db);
     atomic_store(&service.state, SERVICE_READY);
     put("cold", "ice");

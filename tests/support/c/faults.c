@@ -23,6 +23,7 @@
 #include <stdlib.h>
 #include <string.h>
 #include <sys/mman.h>
+#include <sys/resource.h>
 #include <sys/statvfs.h>
 #include <sys/syscall.h>
 #include <sys/sysinfo.h>
@@ -152,11 +153,19 @@ DIR *fdopendir(int fd)
     return next(fd);
 }
 
+/* True for the threads of compactions and samples, which have a lower priority. They read tables at
+ * any time, and a test that waits for the read of a request to hang must not mistake them for it.
+ */
+static bool is_background_thread(void)
+{
+    return getpriority(PRIO_PROCESS, 0) > getpriority(PRIO_PROCESS, (id_t)getpid());
+}
+
 ssize_t pread64(int fd, void *data, size_t size, off64_t offset)
 {
     NEXT(pread64);
     delay(READ_SLOW, fd, READ_SLOW_NS);
-    while (strikes(READ_HANGS, fd))
+    while (!is_background_thread() && strikes(READ_HANGS, fd))
         nanosleep(&(struct timespec){.tv_nsec = READ_SLOW_NS}, NULL);
     if (strikes(READ_FAILS, fd))
         return fail(EIO);
