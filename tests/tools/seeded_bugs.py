@@ -289,7 +289,7 @@ BUGS = [
      "engine/test_faults_full_disk_histories"),
     ("sweep-keeps-scattered-tombstones", "engine/compaction/probe.c",
      "status != VARVE_OK || probes->older.found;",
-     "status != VARVE_OK || probes->older.iterator != NULL;",
+     "status != VARVE_OK || probes->version->by_id.count > 1;",
      "engine/test_compaction_sweep"),
     ("rewrite-drops-a-needed-tombstone", "engine/compaction/probe.c",
      "status != VARVE_OK || probes->older.found;",

@@ -841,3 +841,27 @@ TEST_LOOP(small_disk_is_cleaned_before_it_is_full, 0, 2)
     ck_assert_uint_lt(most_bytes, 12 << 20);
     fixture_finish(&f);
 }
+
+/* A busy store may keep 40 % of garbage, but not on a disk where that is more than is free. */
+TEST(crowded_disk_lowers_the_limit_on_garbage)
+{
+    struct fixture f;
+    struct workload records = {WORKLOAD_UPDATES, .prefix = 'a', .value_bytes = 4000,
+                               .capacity = 2500};
+    struct workload hot = {WORKLOAD_UPDATES, .prefix = 'z', .value_bytes = 4000, .capacity = 2};
+    set_up(&f, 0);
+    struct workload_client client = {.db = f.db, .prng = prng_make(1)};
+    workload_load(&records, &client);
+    must_ok(varve_compact(f.db, true));
+    const uint64_t all_bytes = stats_of(&f).table_bytes;
+    crash_env_set_capacity(f.crash, all_bytes * 14 / 10);
+
+    workload_purge(&records, &client, 33);
+    for (unsigned i = 0; i < 1000; i++) {
+        workload_step(&hot, &client);
+        seconds_pass(&f, i % 25 == 0);
+    }
+    ck_assert(!core_is_quiet(&f.db->core));
+    ck_assert_uint_lt(stats_of(&f).table_bytes, all_bytes * 95 / 100);
+    fixture_finish(&f);
+}
