@@ -112,6 +112,23 @@ TEST_LOOP(compaction_beside_few_writes, 0, 2)
     fixture_finish(&f);
 }
 
+/* A third of each table is deleted, which a store under load would keep. */
+TEST_LOOP(store_with_few_writes_is_at_rest, 0, 2)
+{
+    struct fixture f;
+    set_up(&f, _i);
+    fill(&f);
+    must_ok(varve_compact(f.db, true));
+    for (unsigned i = 0; i < KEYS; i += 3)
+        must_ok(varve_delete(f.db, rig_key_slice(i), VARVE_SYNC_OFF, NULL));
+    for (unsigned second = 0; second < 60; second++) {
+        put(&f, 1, 0);
+        seconds_pass(&f, 1);
+    }
+    expect_live(&f, KEYS / 3 * 2);
+    fixture_finish(&f);
+}
+
 static bool is_skipped_quickly(struct fixture *f)
 {
     struct varve_iterator *it = NULL;
