@@ -19,7 +19,7 @@
 /* About what an entry takes in a memtable, beside its key and value. */
 #define ENTRY_OVERHEAD_BYTES 40u
 
-/* 40 KB/s, which is well above the rate at which varve starts idle compactions. */
+/* 40 KB/s, which is well above the rate at which varve counts as being at rest. */
 #define HEARTBEAT_BYTES 1000u
 #define HEARTBEAT_INTERVAL_NS (25 * NS_PER_MS)
 
