@@ -1,5 +1,5 @@
 /*
- * base/minmax.h: the smaller and the larger of two sizes or counts. Pure.
+ * base/minmax.h: the smaller and the larger of two numbers. Pure.
  */
 #ifndef BASE_MINMAX_H
 #define BASE_MINMAX_H
@@ -12,6 +12,17 @@ static inline uint64_t min_u64(uint64_t a, uint64_t b)
 }
 
 static inline uint64_t max_u64(uint64_t a, uint64_t b)
+{
+    return a > b ? a : b;
+}
+
+/* Unlike fmin and fmax, these need no libm, which programs that link libvarve.a do not name. */
+static inline double min_double(double a, double b)
+{
+    return a < b ? a : b;
+}
+
+static inline double max_double(double a, double b)
 {
     return a > b ? a : b;
 }

@@ -5,7 +5,6 @@
  */
 #include "engine/jobs/garbage.h"
 
-#include <math.h>
 #include <stdlib.h>
 
 #include "base/minmax.h"
@@ -196,7 +195,7 @@ static enum varve_status tables_mark(const struct core *core, struct store_sampl
         if (found->points < TABLE_POINTS)
             RETURN_UNLESS_OK(garbage_sample_table(
                 &sample->sampler, table, 1 + table->meta.file_bytes / TABLE_POINTS, found));
-        const double share = fmin(1, found->fates[FATE_DROPPABLE] / found->points);
+        const double share = min_double(1, found->fates[FATE_DROPPABLE] / found->points);
         if (share >= share_min) {
             atomic_store(&table->garbage_bytes, (uint64_t)(share * (double)table->meta.file_bytes));
             *found_any = true;
@@ -218,9 +217,9 @@ static bool flush_pays(const struct core *core, const struct core_space *space,
 {
     double bytes_min = SHARE_UNFLUSHED * (double)survey->tables_bytes;
     if (survey->activity == GARBAGE_UNDER_LOAD)
-        bytes_min = fmax(bytes_min, memtable_bytes_of(core, space));
+        bytes_min = max_double(bytes_min, memtable_bytes_of(core, space));
     else if (survey->activity == GARBAGE_TRICKLE)
-        bytes_min = fmax(bytes_min, TRICKLE_UNFLUSHED_BYTES_MIN);
+        bytes_min = max_double(bytes_min, TRICKLE_UNFLUSHED_BYTES_MIN);
 
     /* A nearly full disk keeps its WAL segment; see "Disk space" in engine/wal/README.md. */
     return sample->bytes[FATE_UNFLUSHED] >= bytes_min &&
@@ -238,8 +237,9 @@ static double share_that_pays(const struct core *core, const struct core_space *
      * for them. But it may not exceed half of the free space. */
     double limit = LIMIT_AT_REST * total;
     if (survey->activity == GARBAGE_UNDER_LOAD)
-        limit = fmax(limit, fmin(LIMIT_UNDER_LOAD * total + memtable_bytes_of(core, space),
-                                 (double)space->free_bytes / 2));
+        limit =
+            max_double(limit, min_double(LIMIT_UNDER_LOAD * total + memtable_bytes_of(core, space),
+                                         (double)space->free_bytes / 2));
     if (total - bytes[FATE_LIVE] < limit)
         return SHARE_CHEAP;
 
@@ -248,7 +248,7 @@ static double share_that_pays(const struct core *core, const struct core_space *
     double droppable_part = 1;
     if (bytes[FATE_HIDING] > 0)
         droppable_part = bytes[FATE_DROPPABLE] / (bytes[FATE_DROPPABLE] + bytes[FATE_HIDING]);
-    return fmin(SHARE_CHEAP, limit / total * fmax(droppable_part, DROPPABLE_PART_MIN));
+    return min_double(SHARE_CHEAP, limit / total * max_double(droppable_part, DROPPABLE_PART_MIN));
 }
 
 /* Requests the flush or the rewrites that the sample calls for, and notes that in `survey`. */
