@@ -82,9 +82,11 @@ UNCOMPRESSED = {"VARVE_COMPRESSION": "none", "VARVE_COMPRESSION_BOTTOM": "none"}
 def damaged():
     """A daemon with two tables, in which the blocks of the KEYS are damaged."""
     daemon = give_backup_dir(Daemon(env=dict(UNCOMPRESSED))).start()
-    for _ in range(2):
+    for table in range(2):
         for key in KEYS:
             daemon.request("PUT", "/kv/" + key, b"v" * 3000, RAW)
+        # Without live data of its own, the older table would be dropped as garbage.
+        daemon.request("PUT", "/kv/~%d" % table, b"v" * 30000 * len(KEYS), RAW)
         daemon.request("POST", "/admin/flush?wait=true")
     daemon.stop()
     tables = glob.glob(os.path.join(daemon.data_dir, "*.sst"))
