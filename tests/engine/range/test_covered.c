@@ -134,11 +134,12 @@ TEST_LOOP(the_work_of_a_queue_stays_level, 0, 4)
 {
     const bool has_backlog = _i == 1 || _i == 2, deletes_all = _i == 3;
     const unsigned turns = (deletes_all ? 20000 : 100000) / (unsigned)budget_choose(4, 1, 1);
-    /* Work comes in lumps, a compaction every 8,000 turns or so. Each part must be long enough to
-     * have one, so the short run compares halves instead of tenths. */
-    const unsigned parts = (unsigned)budget_choose(2, 10, 10);
+    /* Work comes in lumps: a merge of the whole backlog, up to 20,000 turns apart. Each part must
+     * be long enough to have one. Work that grew with the turns would make the last fifth cost nine
+     * times the first, and the second half three times. */
+    const unsigned parts = (unsigned)budget_choose(2, 5, 5);
     const struct varve_snapshot *snapshot = NULL;
-    uint64_t work[11] = {0}, listed = 0;
+    uint64_t work[6] = {0}, listed = 0;
     struct fixture f;
     fixture_prepare(&f, 1);
     varve_options_init(&f.options);
