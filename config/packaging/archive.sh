@@ -90,6 +90,9 @@ add_licenses() {
         echo
     } >"$licenses/SOURCES"
 
+    # libb64 is linked statically, so the programs do not load it.
+    gcc -print-file-name=libb64.a >>"$work/loaded"
+
     # dpkg knows a library under either /lib or /usr/lib.
     # shellcheck disable=SC2016 # not for the shell
     format='${source:Package}=${source:Version}\n'

@@ -32,6 +32,10 @@ extract_packages debian/etcd etcd-server
 etcd_version=$(dpkg-deb --show --showformat='${source:Version}' debian/etcd/etcd-server_*.deb)
 sed -i "s/@etcd_source@/etcd (= $etcd_version)/" debian/control
 
+# libb64 is linked statically, so no dependency names it.
+libb64_version=$(dpkg-query --show --showformat='${source:Version}' libb64-dev)
+sed -i "s/@libb64_source@/libb64 (= $libb64_version)/" debian/control
+
 # CHANGELOG.md has the changes, and goes into the packages, too.
 cat >debian/changelog <<END
 varve ($version) unstable; urgency=medium
