@@ -1,6 +1,7 @@
 /* The scanner checks a value. jansson decides whatever the scanner does not vouch for. */
 #include "json/envelope.h"
 
+#include "base/utf8.h"
 #include "json/limits.h"
 #include "json/scanner.h"
 
@@ -14,6 +15,19 @@ void envelope_deinit(struct envelope *envelope)
     json_decref(envelope->tree);
     json_decref(envelope->parsed);
     *envelope = (struct envelope){0};
+}
+
+/* Returns whether the content of a JSON string is valid and needs no unescaping. This is the only
+ * pass over a base64 value, so the loop has no branch, and the compiler can vectorize it. */
+static bool is_literal_string(struct varve_slice content)
+{
+    uint8_t has_special = 0, all_bits = 0;
+    for (size_t i = 0; i < content.size; i++) {
+        has_special |= (content.data[i] < ' ') | (content.data[i] == '\\');
+        all_bits |= content.data[i];
+    }
+    const bool is_ascii = all_bits < 0x80;
+    return !has_special && (is_ascii || utf8_is_valid(content));
 }
 
 enum varve_status envelope_parse(struct envelope *envelope, struct varve_slice text,
@@ -32,13 +46,16 @@ enum varve_status envelope_parse(struct envelope *envelope, struct varve_slice t
 
     envelope->value = value;
     const bool is_string = value.data[0] == '"';
-    const bool has_escapes = is_string && memchr(value.data, '\\', value.size) != NULL;
-    if (has_escapes || !scanner_vouches_for(value, LEVELS_AROUND)) {
-        status = tree_parse(value, (struct varve_slice){0}, &envelope->parsed, ret_error);
-        envelope->string = tree_slice(envelope->parsed);
-    } else if (is_string) {
+    if (is_string && is_literal_string(scanner_string_content(value))) {
         envelope->string = scanner_string_content(value);
+        return VARVE_OK;
     }
+    if (!is_string && scanner_vouches_for(value, LEVELS_AROUND))
+        return VARVE_OK;
+
+    /* jansson unescapes the string, or finds out whether the value is valid after all. */
+    status = tree_parse(value, (struct varve_slice){0}, &envelope->parsed, ret_error);
+    envelope->string = tree_slice(envelope->parsed);
     return status;
 }
 

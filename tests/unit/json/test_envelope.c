@@ -1,6 +1,8 @@
 /* Parses objects with their value set aside, and compares the result with jansson's. */
 #include "json/envelope.h"
 
+#include <stdio.h>
+
 #include "support.h"
 #include "json/scanner.h"
 
@@ -108,6 +110,20 @@ TEST(forms_of_values)
     };
     for (size_t i = 0; i < COUNT_OF(texts); i++)
         (void)agrees(texts[i]);
+}
+
+/* A long string is checked many bytes at a time. */
+TEST(special_byte_is_found_anywhere_in_a_long_string)
+{
+    static const char *const specials[] = {"\x1f", "\\n", "\\x", "\xc3\xa4", "\xc3", "\xff"};
+    for (size_t i = 0; i < COUNT_OF(specials); i++) {
+        for (int before = 1; before < 80; before++) {
+            char text[128];
+            snprintf(text, sizeof text, "{\"value\":\"%0*d%s%0*d\"}", before, 0, specials[i],
+                     80 - before, 0);
+            (void)agrees(varve_slice_str(text));
+        }
+    }
 }
 
 /* Replaces each byte of an operation with every possible value, and also deletes each byte. */
