@@ -243,24 +243,38 @@ static void refuse_members(struct validator *validator, const char *parent, cons
     }
 }
 
-bool operation_is_member(struct varve_slice name)
+/* Returns which member has this name, or 0 for "op" and for unknown names. */
+static unsigned member_by_name(struct varve_slice name)
 {
-    bool is_known = slice_is(name, "op");
-    for (size_t i = 0; i < ARRAY_COUNT(rules) && !is_known; i++)
-        is_known = slice_is(name, rules[i].name);
-    return is_known;
+    for (size_t i = 0; i < ARRAY_COUNT(rules); i++) {
+        if (slice_is(name, rules[i].name))
+            return rules[i].is;
+    }
+    return 0;
 }
 
-/* Reports an error for each member that no operation has. */
-static void refuse_unknown_members(struct validator *validator, const char *parent, json_t *object)
+bool operation_is_member(struct varve_slice name)
 {
+    return slice_is(name, "op") || member_by_name(name) != 0;
+}
+
+/* Returns the members that the object has, as a mask of enum operation_member. Reports an error for
+ * each name that no operation knows. The mask saves a lookup for each member that is absent. */
+static unsigned collect_members(struct validator *validator, const char *parent, json_t *object)
+{
+    unsigned given = 0;
     const char *name;
     json_t *value;
     json_object_foreach(object, name, value)
     {
-        if (!operation_is_member(varve_slice_str(name)))
+        if (strcmp(name, "op") == 0)
+            continue;
+        const unsigned member = member_by_name(varve_slice_str(name));
+        if (member == 0)
             validator_report_unknown(validator, parent, name, "");
+        given |= member;
     }
+    return given;
 }
 
 void operation_read(struct validator *validator, const char *parent, bool is_line,
@@ -268,7 +282,7 @@ void operation_read(struct validator *validator, const char *parent, bool is_lin
                     struct varve_client_op *ret_op, enum value_encoding *ret_encoding)
 {
     json_t *object = envelope->tree;
-    refuse_unknown_members(validator, parent, object);
+    const unsigned given = collect_members(validator, parent, object);
     if (validator->full)
         return;
 
@@ -296,7 +310,8 @@ void operation_read(struct validator *validator, const char *parent, bool is_lin
     } else {
         read_key(validator, parent, object, decoded, &ret_op->key);
     }
-    refuse_members(validator, parent, type->name, allowed, object);
+    if ((given & ~allowed) != 0)
+        refuse_members(validator, parent, type->name, allowed, object);
     if (validator->full)
         return;
 
@@ -308,9 +323,9 @@ void operation_read(struct validator *validator, const char *parent, bool is_lin
         read_revision(validator, parent, json_object_get(object, "revision"), &ret_op->revision);
     if (type->members & MEMBER_BY)
         read_amount(validator, parent, json_object_get(object, "by"), &ret_op->by);
-    if (type->members & MEMBER_TTL)
+    if (type->members & given & (MEMBER_TTL | MEMBER_EXPIRY))
         read_lifetime(validator, parent, object, ret_op);
-    if (type->members & MEMBER_MODIFIED)
+    if (type->members & given & MEMBER_MODIFIED)
         ret_op->attributes.modified_at_ms =
             validator_read_time(validator, parent, "modified_at_ms", object,
                                 VARVE_MODIFIED_AT_MS_MAX, "unix milliseconds");
