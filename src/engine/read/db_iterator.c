@@ -319,17 +319,19 @@ static inline bool is_in_deleted_range(const struct varve_iterator *it, struct v
 
 /* Decodes the entry. VARVE_NOT_FOUND if it is a tombstone or has expired, or if a newer one was
  * skipped as damaged. Otherwise sets it->stored. */
-static enum varve_status entry_resolve(struct varve_iterator *it, struct varve_slice user_key,
-                                       uint64_t tag, struct varve_slice stored, struct put *ret_put)
+static inline enum varve_status entry_resolve(struct varve_iterator *it,
+                                              struct varve_slice user_key, uint64_t tag,
+                                              struct varve_slice stored, struct put *ret_put)
 {
     if (entry_tag_kind(tag) == ENTRY_DELETE)
         return VARVE_NOT_FOUND;
     if (entry_tag_kind(tag) != ENTRY_PUT)
         return status_raise(VARVE_CORRUPT);
 
-    const enum varve_status status = put_decode(stored, ret_put);
-    if (status != VARVE_OK)
-        return status;
+    *ret_put = (struct put){0};
+    const bool is_plain = put_take_plain_value(stored, &ret_put->value);
+    if (!is_plain)
+        RETURN_UNLESS_OK(put_decode(stored, ret_put));
     if (expiry_has_passed(ret_put->attributes.expires_at_ms, it->view.now_ms)) {
         it->entries->ops->found_expired(it->entries, ret_put->attributes.expires_at_ms);
         return VARVE_NOT_FOUND;
