@@ -11,9 +11,13 @@
 
 #include "base/status.h"
 
-/* TLS 1.2 and 1.3, only with forward secrecy and authenticated encryption. */
+/* TLS 1.2 and 1.3, only with authenticated encryption and a key exchange on elliptic curves, which
+ * has forward secrecy. Finite fields would let any client make the server compute for long. The
+ * client chooses among these: it sends a key share for its first choice, and asking for another one
+ * would cost a round trip. */
 #define TLS_PRIORITIES                                                                             \
-    "NORMAL:-VERS-ALL:+VERS-TLS1.3:+VERS-TLS1.2:-RSA:-AES-256-CBC:-AES-128-CBC:%SERVER_PRECEDENCE"
+    "NORMAL:-VERS-ALL:+VERS-TLS1.3:+VERS-TLS1.2:-RSA:-AES-256-CBC:-AES-128-CBC:"                   \
+    "-DHE-RSA:-GROUP-DH-ALL"
 
 struct tls;
 

@@ -59,6 +59,20 @@ class Sessions(TlsCase):
                 with self.assertRaises((ssl.SSLError, ConnectionResetError), msg=ciphers):
                     context.wrap_socket(plain).close()
 
+    def offer_groups(self, groups):
+        return subprocess.run(["openssl", "s_client", "-msg", "-tls1_3", "-groups", groups,
+                               "-connect", "127.0.0.1:%d" % self.daemon.port],
+                              input="", capture_output=True, text=True, check=False)
+
+    def test_the_first_key_share_is_taken(self):
+        for groups in ("X25519:P-256:P-384", "P-256:X25519", "P-384:P-256"):
+            client = self.offer_groups(groups)
+            self.assertEqual((client.returncode, client.stdout.count(", ClientHello")), (0, 1),
+                             groups)
+
+    def test_finite_fields_are_not_taken(self):
+        self.assertIn("Temp Key: ECDH", self.offer_groups("ffdhe2048:P-256").stdout)
+
     def test_large_bodies_both_ways_and_keep_alive(self):
         with self.daemon.connect() as conn:
             for size in (0, 1, 16383, 16384, 16385, 100000, 16 << 20):
