@@ -316,6 +316,15 @@ static enum varve_status prepare_batch(struct exchange *exchange)
     return status;
 }
 
+/* Executes and commits the batch. jansson parses most bytes of a batch, but few of a single value,
+ * so batches leave the event loop at a smaller size than other bodies. */
+static enum exchange_outcome start_batch(struct exchange *exchange)
+{
+    if (exchange->body_seen > LIMIT_INLINE_BATCH_BYTES)
+        return exchange_work(exchange, THREAD_JOB_HIGH, execute, commit);
+    return exchange_execute(exchange, execute, commit);
+}
+
 /* The scheduler has restarted the request. A batch that was made before the first map has not kept
  * its operations. */
 static enum exchange_outcome handle_batch_again(struct exchange *exchange)
@@ -326,7 +335,7 @@ static enum exchange_outcome handle_batch_again(struct exchange *exchange)
     if (exchange->body.size == 0)
         exchange->work.routing.may_forward = false;
     if (!batch->traits.writes || batch->ops.count > 0)
-        return exchange_parse(exchange, execute, commit);
+        return start_batch(exchange);
     (void)problem_set(&exchange->problem, PROBLEM_BUSY,
                       "the store has just been sharded; nothing was applied");
     return exchange_refuse(exchange);
@@ -338,7 +347,7 @@ static enum exchange_outcome handle_batch(struct exchange *exchange)
         return handle_batch_again(exchange);
     if (exchange_new_state(exchange, sizeof(struct batch), free_batch) == NULL)
         return exchange_refuse(exchange);
-    return exchange_parse(exchange, execute, commit);
+    return start_batch(exchange);
 }
 
 static const char *const batch_params[] = {"sync", "consistency", NULL};

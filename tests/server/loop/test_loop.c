@@ -403,6 +403,16 @@ TEST_LOOP(large_response_does_not_block_the_loop, 0, COUNT_OF(large_gets))
     expect_work(200, request->part);
 }
 
+TEST(batch_leaves_the_loop_earlier_than_a_put)
+{
+    struct text body = {0};
+    text_format(&body, "{\"ops\":[{\"op\":\"put\",\"key\":\"k\",\"value\":\"%0*u\"}]}%c",
+                (int)LIMIT_INLINE_BATCH_BYTES, 0, '\0');
+    send_request("POST", "/kv/batch", JSON_FIELD, body.data);
+    text_deinit(&body);
+    expect_work(200, "\"revision\":4");
+}
+
 TEST(small_json_runs_on_the_loop)
 {
     send_put(LIMIT_INLINE_JSON_BYTES / 8, "", JSON_FIELD);
