@@ -4,14 +4,14 @@
  * events as their array holds.
  *
  * Lingering: suspending and resuming a connection costs three system calls, but a request and its
- * response need only two. Most commits finish soon, so their connections are not suspended at
- * first. libmicrohttpd then calls the handler of such a lingering connection again in every
- * iteration, and reports a timeout of 0. The loop sleeps nevertheless once a run of the daemon has
- * called only handlers of lingering connections. If libmicrohttpd has other work left after such a
- * run, the next run does it, at the latest when the commit is delivered. After LINGER_ITERATIONS
- * iterations the connection is suspended, so that many long waits do not make every iteration
- * expensive. libmicrohttpd may close a lingering connection; its request then exists without a
- * connection until the store has delivered the commit.
+ * response need only two. To resume one, libmicrohttpd also walks all that are suspended. Most
+ * waits end soon, so their connections are not suspended at first. libmicrohttpd then calls the
+ * handler of such a lingering connection again in every iteration, and reports a timeout of 0. The
+ * loop sleeps nevertheless once a run of the daemon has called only handlers of lingering
+ * connections. While other requests are being received or sent, it sleeps only briefly, because
+ * libmicrohttpd may have work for them that calls no handler. If the wait lasts, the connection is
+ * suspended after all, so that many long waits do not make every iteration expensive. libmicrohttpd
+ * may close a lingering connection; its request then exists without one until it is delivered.
  */
 #include "service/http/daemon.h"
 
@@ -35,6 +35,8 @@
 #define COOKIES_MAX 1400u
 #define COOKIE_MEMORY_BYTES (LIMIT_HEADER_BYTES + COOKIES_MAX * 64)
 #define LINGER_ITERATIONS 32u
+/* Walking past this many suspended connections costs as much as one iteration of the loop. */
+#define CONNECTIONS_WALKED_PER_ITERATION 32u
 
 /* Up to version 1.0.1, skip_cookies in http.c keeps libmicrohttpd from parsing cookies. Later
  * versions may parse every Cookie field, as 1.0.10 does, and have no option against that. */
@@ -67,9 +69,14 @@ void request_wait_linger(struct event_loop *loop, struct request_wait *wait)
 
 void request_wait_linger_on(struct event_loop *loop, struct request_wait *wait)
 {
-    if (++wait->iterations < LINGER_ITERATIONS)
+    /* Beside many connections it lingers longer: until lingering has cost about as much as the walk
+     * that would resume it. All that linger share that walk. */
+    struct http_loop *http = http_loop_of(loop);
+    const size_t extra =
+        loop->connections.count / CONNECTIONS_WALKED_PER_ITERATION / http->lingering;
+    if (++wait->iterations < LINGER_ITERATIONS + extra)
         return;
-    http_loop_of(loop)->lingering--;
+    http->lingering--;
     request_wait_suspend(wait);
 }
 
@@ -236,11 +243,14 @@ bool daemon_run(struct event_loop *loop)
     struct http_loop *http = http_loop_of(loop);
     MHD_UNSIGNED_LONG_LONG timeout_ms = 0;
     const uint64_t serial = http->serial;
-    http->has_moved = false;
+    http->has_moved = http->handshakes != NULL; /* their progress calls no handler */
     MHD_run(http->daemon);
     for (; http->handshakes != NULL; http->handshakes = http->handshakes->next_handshake)
         handshake_suspend(loop, http->handshakes);
     mailbox_submit(&loop->mailbox, loop->service);
+
+    const bool has_transfers = http->exchanges > loop->offloaded;
+    loop->sleeps_briefly = http->lingering > 0 && has_transfers;
     if (http->serial - serial > 1) /* more have probably arrived, so a poll would be wasted */
         return true;
     return (http->lingering == 0 || http->has_moved) &&

@@ -93,8 +93,8 @@ void request_wait_offload(struct event_loop *loop, struct request_wait *wait);
 /* Suspends the connection of an offloaded request until it is delivered. */
 void request_wait_suspend(struct request_wait *wait);
 /* Like request_wait_suspend, for requests that are likely to complete soon. The connection is not
- * suspended at first: libmicrohttpd calls on_request in every iteration, and on_request must call
- * request_wait_linger_on until the wait is over. */
+ * suspended at first: libmicrohttpd calls on_request or the reader of a stream in every iteration,
+ * which must call request_wait_linger_on until the wait is over. */
 void request_wait_linger(struct event_loop *loop, struct request_wait *wait);
 void request_wait_linger_on(struct event_loop *loop, struct request_wait *wait);
 /* Ends the wait when the request has been delivered, and lets its connection continue. Returns the

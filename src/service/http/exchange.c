@@ -1,6 +1,6 @@
 /*
  * The scheduler (service/core/scheduler.h) decides when a request waits or runs again. This file
- * suspends the connection meanwhile, and discards an attempt before the next one. Commits finish
+ * suspends the connection meanwhile, and discards an attempt before the next one. Most waits end
  * soon, so suspending their connections is delayed (request_wait_linger).
  */
 #include "service/http/exchange.h"
@@ -172,7 +172,16 @@ enum varve_status exchange_put(struct exchange *exchange, struct varve_slice key
 
 /* Waiting */
 
-#define NODE_LINGERS_ABOVE_CONNECTIONS 500u
+/* With more connections than this on a loop, resuming one is expensive: libmicrohttpd walks all
+ * that are suspended, such as idle subscribers. */
+#define CROWDED_ABOVE_CONNECTIONS 500u
+/* Requests that are woken together are also resumed in one walk, so only a few need to linger. */
+#define LINGERING_SLEEPERS_MAX 16u
+
+static bool is_crowded(const struct event_loop *loop)
+{
+    return loop->connections.count > CROWDED_ABOVE_CONNECTIONS;
+}
 
 static void begin_wait(struct exchange *exchange)
 {
@@ -183,27 +192,74 @@ static void begin_wait(struct exchange *exchange)
 
 void exchange_suspend(struct exchange *exchange, exchange_then_fn *then)
 {
+    struct event_loop *loop = exchange->loop;
     exchange->then = then;
     begin_wait(exchange);
-    request_wait_suspend(&exchange->wait);
+
+    /* A subscriber of busy keys is woken again soon. A proxied request needs its connection. */
+    if (is_crowded(loop) && http_loop_of(loop)->lingering < LINGERING_SLEEPERS_MAX &&
+        exchange->forward == NULL)
+        request_wait_linger(loop, &exchange->wait);
+    else
+        request_wait_suspend(&exchange->wait);
 }
 
-/* A store commits soon. A cluster takes longer than a connection usually lingers, so there it only
- * pays beside many connections: to resume one, libmicrohttpd walks all suspended ones, such as idle
- * subscribers. */
-static bool lingering_pays(const struct exchange *exchange)
+/* Returns whether the scheduler's destination usually gives the request back soon. */
+static bool expects_short_wait(const struct exchange *exchange)
 {
-    if (exchange->loop->service->cluster == NULL)
-        return exchange->scheduler.destination == SCHEDULER_TO_STORE;
-    return scheduler_submits_on_loop(&exchange->scheduler) &&
-           exchange->loop->connections.count > NODE_LINGERS_ABOVE_CONNECTIONS;
+    const enum meter_route route = exchange->route->meter;
+    switch (exchange->scheduler.destination) {
+    case SCHEDULER_TO_STORE:
+    case SCHEDULER_TO_STORE_BY_WORKER:
+    case SCHEDULER_TO_BARRIER:
+        /* A round trip through etcd takes longer than lingering is worth on an ordinary loop. */
+        return exchange->loop->service->cluster == NULL || is_crowded(exchange->loop);
+    case SCHEDULER_TO_WORKER:
+        /* The other routes may have work left after the task, even if their client is gone. */
+        return route == METER_KEY || route == METER_RAW || route == METER_BATCH;
+    case SCHEDULER_TO_SCANNER:
+        return route == METER_RANGE && exchange->range_form == RANGE_PAGE;
+    default:
+        return false;
+    }
 }
 
-/* Suspends the request, and gives it to the scheduler's destination. */
+/* Moves the text of the header fields from libmicrohttpd's memory into the exchange, so that they
+ * outlive the connection. Returns false if there is no memory; they are unchanged then. */
+static bool copy_header_text(struct exchange *exchange)
+{
+    struct buf *text = &exchange->header_text;
+    struct header *headers = (struct header *)(void *)exchange->header_list.data;
+    if (text->size > 0)
+        return true; /* an earlier wait has done it */
+
+    size_t size = 0;
+    for (size_t i = 0; i < exchange->fields.count; i++)
+        size += headers[i].name.size + headers[i].value.size;
+    if (buf_reserve(text, size) != VARVE_OK)
+        return false;
+
+    for (size_t i = 0; i < exchange->fields.count; i++) {
+        struct varve_slice *parts[] = {&headers[i].name, &headers[i].value};
+        for (size_t p = 0; p < ARRAY_COUNT(parts); p++) {
+            parts[p]->data = memcpy(text->data + text->size, parts[p]->data, parts[p]->size);
+            text->size += parts[p]->size;
+        }
+    }
+    return true;
+}
+
+/* Suspends the request or lets it linger, and gives it to the scheduler's destination. */
 static enum exchange_outcome hand_over(struct exchange *exchange)
 {
+    bool lingers = !exchange->is_proxied && expects_short_wait(exchange);
+
+    /* A lingering connection may close while a worker reads the request's header fields. */
+    if (lingers && exchange->scheduler.destination == SCHEDULER_TO_WORKER)
+        lingers = copy_header_text(exchange);
+
     begin_wait(exchange);
-    if (lingering_pays(exchange))
+    if (lingers)
         request_wait_linger(exchange->loop, &exchange->wait);
     else
         request_wait_suspend(&exchange->wait);
@@ -443,6 +499,7 @@ static void exchange_free(struct exchange *exchange)
     transaction_deinit(&exchange->transaction);
     buf_deinit(&exchange->raw_target);
     buf_deinit(&exchange->header_list);
+    buf_deinit(&exchange->header_text);
     buf_deinit(&exchange->body);
     buf_deinit(&exchange->value);
     buf_deinit(&exchange->response.body);
@@ -488,8 +545,8 @@ void exchange_put_back(struct exchange *exchange)
     }
     transaction_clear(&exchange->transaction, 2 * KEPT_BUFFER_BYTES);
     exchange->transaction.will_write = false;
-    struct buf *bufs[] = {&exchange->raw_target, &exchange->header_list, &exchange->body,
-                          &exchange->value, &exchange->response.body};
+    struct buf *bufs[] = {&exchange->raw_target, &exchange->header_list, &exchange->header_text,
+                          &exchange->body,       &exchange->value,       &exchange->response.body};
     for (size_t i = 0; i < ARRAY_COUNT(bufs); i++)
         buf_recycle(bufs[i]);
 

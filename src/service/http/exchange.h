@@ -130,6 +130,7 @@ struct exchange {
      */
     struct buf raw_target;
     struct buf header_list; /* an array of struct header */
+    struct buf header_text; /* what those point to, once a worker may outlive the connection */
     struct buf body;
     struct buf value;
     struct transaction transaction;

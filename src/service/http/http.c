@@ -195,7 +195,7 @@ static enum MHD_Result on_request(void *context, struct MHD_Connection *connecti
     if (exchange == NULL)
         return MHD_NO;
 
-    /* libmicrohttpd asks in each iteration while a commit is awaited without suspending. */
+    /* libmicrohttpd asks in each iteration while the request waits without being suspended. */
     if (exchange->wait.life.peer == LIFECYCLE_LINGERS) {
         request_wait_linger_on(exchange->loop, &exchange->wait);
         return MHD_YES;
@@ -269,11 +269,14 @@ static void on_completed(void *context, struct MHD_Connection *connection, void 
     /* Data that arrives after the idle phase begins counts as the next request. */
     connection_enter(done->peer, CONNECTION_IDLE, precise_now_us(loop) / 1000);
     http_connection_of(done->peer)->request = NULL;
+    done->peer->alarm_ms = 0;
     done->peer->cancel = NULL;
     done->peer->held = NULL;
     done->peer = NULL;
     if (done->scan != NULL && reason != MHD_REQUEST_TERMINATED_COMPLETED_OK)
         cancel_scan(done);
+    if (done->sleeper.is_asleep) /* it has lingered; nothing else may ever wake and release it */
+        sleep_wake(done);
     bool has_scan = !done->wait.life.offloaded && has_iterator(done);
     release(done, request_wait_close(loop, &done->wait, has_scan));
 }

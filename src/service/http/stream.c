@@ -136,8 +136,12 @@ static ssize_t read_followed(struct exchange *exchange, char *buffer, size_t siz
     struct stream *stream = &exchange->stream;
     exchange_then_fn *then = exchange->then;
     enum exchange_outcome outcome = EXCHANGE_DONE;
+    if (exchange->wait.life.peer == LIFECYCLE_LINGERS)
+        request_wait_linger_on(exchange->loop, &exchange->wait);
     if (exchange->wait.life.offloaded)
         return 0;
+
+    http_loop_of(exchange->loop)->has_moved = true;
     exchange->then = NULL;
     if (then != NULL) {
         outcome = then(exchange, exchange->scheduler.write.status);

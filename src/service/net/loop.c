@@ -33,6 +33,7 @@
 #define SLEEP_MS 250
 #define DRAIN_SLEEP_MS 20
 #define DELIVERY_SLEEP_MS 1
+#define BRIEF_SLEEP_MS 1
 #define YIELD_MS 1u
 #define ALARM_STEP_MS 20u
 #define REVOKED_MS 500u /* for a request whose token was revoked to say so, before it is cut */
@@ -657,7 +658,9 @@ static void *run(void *context)
             break;
 
         const int sleep_ms = until_ms != 0 ? DRAIN_SLEEP_MS : SLEEP_MS;
-        timeout_ms = has_more ? 0 : sleep_ms;
+        timeout_ms = loop->sleeps_briefly ? BRIEF_SLEEP_MS : sleep_ms;
+        if (has_more)
+            timeout_ms = 0;
         timeout_ms = (int)min_u64((uint64_t)timeout_ms, left_of(loop->alarm_ms, loop->now_ms));
 
         const uint64_t pause_ms = left_of(loop->accept_at_ms, loop->now_ms);

@@ -80,6 +80,8 @@ struct event_loop {
     size_t offloaded; /* requests that other threads will deliver; the loop waits for them */
     /* Set by `serve`: input can wait for the next delivery, though at most a millisecond. */
     bool awaits_delivery;
+    /* Set by `serve`: it may have work that no event announces, so it is called again soon. */
+    bool sleeps_briefly;
 
     /* private */
     pthread_t thread;

@@ -141,6 +141,20 @@ static void stop_all(void)
     service_stop();
 }
 
+/* The connection's memory is gone when the worker reads the condition. AddressSanitizer tells. */
+TEST(worker_reads_the_header_of_a_closed_connection)
+{
+    fill_store();
+    send_request("GET", "/kv/cold", "If-None-Match: \"9\"\r\n", NULL);
+    ask_for_other(NULL);
+    reset_connection();
+    ask_for_other(NULL);
+    ask_for_other(NULL);
+    run_next_job();
+    end_loop();
+    expect_no_resources();
+}
+
 TEST_LOOP(disconnected_client_releases_all_resources, 0, STAGES *ORDERS)
 {
     if (!budget_includes(_i))
