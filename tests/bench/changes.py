@@ -10,16 +10,16 @@ import re
 import resource
 import shutil
 import subprocess
-import sys
 import tempfile
 import time
 
 from cluster import EtcdProcess
 from harness import Connection, Daemon, b64, free_port, make_request, parse_head, until
+from rounds import SECONDS, note, time_round
 
-ROUNDS, SECONDS, FEW, MANY, SAMPLES = (
+ROUNDS, FEW, MANY, SAMPLES = (
     int(os.environ.get(name) or default) for name, default in
-    (("ROUNDS", 3), ("SECONDS_EACH", 2), ("FEW", 1000), ("MANY", 10000), ("SAMPLES", 500)))
+    (("ROUNDS", 3), ("FEW", 1000), ("MANY", 10000), ("SAMPLES", 500)))
 SPARE_CONNECTIONS = 200
 TTL_MS = 50
 REQUESTS = os.path.join(os.path.dirname(os.path.abspath(__file__)), "requests.lua")
@@ -74,11 +74,6 @@ class Etcd(EtcdProcess):
         return make_request("POST", "/v3/kv/put", {"key": name, "value": ""}), name.encode()
 
 
-def note(table, row, server, figure, unit=""):
-    with open(os.path.join(sys.argv[1], table), "a", encoding="utf-8") as file:
-        print(row, server.name + unit, figure, sep="\t", file=file)
-
-
 def follow(stack, server, prefix):
     """A connection whose stream has begun."""
     conn = stack.enter_context(Connection(server.port))
@@ -104,20 +99,23 @@ def put_rate(server):
     return float(rate)
 
 
-def alone(_, server):
-    return put_rate(server)
+@contextlib.contextmanager
+def alone(stack, server):
+    yield
 
 
 def idle(count):
-    def measure(stack, server):
+    @contextlib.contextmanager
+    def add_followers(stack, server):
         before = resident_kib(server)
         for number in range(count):
             follow(stack, server, "idle/%d/" % number)
-        note("memory", f"{count:,} followers", server, (resident_kib(server) - before) / count)
-        return put_rate(server)
-    return measure
+        note("memory", f"{count:,} followers", server.name, (resident_kib(server) - before) / count)
+        yield
+    return add_followers
 
 
+@contextlib.contextmanager
 def reading(stack, server):
     """The follower is cat, which costs the machine the least."""
     conn = follow(stack, server, "bench/")
@@ -125,20 +123,26 @@ def reading(stack, server):
     reader = stack.enter_context(
         subprocess.Popen(["cat"], stdin=conn.socket.fileno(), stdout=subprocess.DEVNULL))
     stack.callback(reader.kill)
-    rate = put_rate(server)
+    yield
     assert reader.poll() is None, "the follower was cut"
-    return rate
 
 
+@contextlib.contextmanager
 def sleeping(stack, server):
     follow(stack, server, "bench/")
-    return put_rate(server)
+    yield
+
+
+def time_puts(stack, server, row, with_followers):
+    with with_followers(stack, server):
+        return time_round(row, server.name, [server.process.pid], put_rate, server)
 
 
 def note_delays(row, server, seconds):
     seconds.sort()
     for name, share in (("median", 0.5), ("p99", 0.99)):
-        note("delays", "%s, %s" % (row, name), server, 1000 * seconds[int(share * len(seconds))])
+        note("delays", "%s, %s" % (row, name), server.name,
+             1000 * seconds[int(share * len(seconds))])
 
 
 def delays(stack, server):
@@ -172,11 +176,11 @@ def expiries(stack, server):
     note_delays("expiry to waiting read", server, late)
 
 
-def run(kind, measure):
+def run(kind, measure, *arguments):
     with contextlib.ExitStack() as stack:
         server = kind()
         try:
-            return measure(stack, server)
+            return measure(stack, server, *arguments)
         finally:
             server.close()
 
@@ -188,10 +192,9 @@ def main():
     own = {f"{MANY:,} idle followers": idle(MANY), "one that sleeps": sleeping}
     for _ in range(ROUNDS):
         for kind, loads in ((Varved, both | own), (Etcd, both)):
-            rates = {row: run(kind, measure) for row, measure in loads.items()}
+            rates = {row: run(kind, time_puts, row, followers) for row, followers in loads.items()}
             for row, rate in rates.items():
-                note("rates", row, kind, rate)
-                note("shares", row, kind, 100 * rate / rates["no follower"], ", %")
+                note("shares", row, kind.name + ", %", 100 * rate / rates["no follower"])
             run(kind, delays)
         run(Varved, expiries)
 

@@ -4,7 +4,7 @@
 #
 #   sh tests/bench/cluster.sh [rates] [near] [far] [failover] [counter] [load]     default: all
 #
-# rates     durable puts and reads, for SECONDS_EACH (2), mostly at the leader's machine: wrk
+# rates     durable puts and reads, for SECONDS_EACH (5), mostly at the leader's machine: wrk
 #           for varved, and h2load for etcd's gRPC. Medians of ROUNDS (3).
 # near, far puts of 100 bytes to 1 MB, and INCR, in the same way, with a round trip of 1 ms and of
 #           30 ms between etcd's members.
@@ -13,7 +13,7 @@
 # load      writes LOAD_MIB (1,024) while it watches etcd, and lets an emptied node fetch them.
 #
 # The nodes have default settings; ENTRY_BYTES sets etcd_entry_bytes. Prints Markdown tables.
-# Takes nine minutes.
+# Takes 20 minutes.
 title="cluster"
 . "$(dirname "$0")/../support/script.sh"
 . "$root/config/packaging/dependencies.sh"
@@ -28,6 +28,9 @@ TMPDIR=$(realpath "$work") python3 -B "$root/tests/bench/nodes.py" \
 if [ -e "$work/rates" ]; then
     printf 'Requests per second.\n\n'
     python3 "$root/tests/bench/table.py" --title what --ratio "vs. etcd=varved/etcd" "$work/rates"
+    printf '\nProcessor time of all servers for one request, microseconds.\n\n'
+    python3 "$root/tests/bench/table.py" --title what --less-is-better \
+        --ratio "vs. etcd=varved/etcd" "$work/costs"
     echo
 fi
 [ ! -e "$work/figures" ] || python3 "$root/tests/bench/table.py" --title what "$work/figures"

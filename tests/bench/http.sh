@@ -7,14 +7,14 @@
 # Installs Debian's packages (redis-server, webdis, etcd-server) if necessary, stops their services
 # and runs each server in a directory of this run. wrk sends prepared requests from one thread for
 # KEYS (20,000) keys and values of VALUE_BYTES (100), with each of CONNECTIONS (1 32 256 1024) for
-# SECONDS_EACH (2). In each of ROUNDS (5) rounds the servers take turns. Prints Markdown tables of
-# medians: requests per second, 99th percentile, processor time per request. Takes 9 minutes.
+# SECONDS_EACH (5). In each of ROUNDS (5) rounds the servers take turns. Prints Markdown tables of
+# medians: requests per second, 99th percentile, processor time per request. Takes 20 minutes.
 title="http"
 . "$(dirname "$0")/../support/script.sh"
 . "$root/config/packaging/dependencies.sh"
 
 rounds=${ROUNDS:-5}
-seconds=${SECONDS_EACH:-2}
+seconds=${SECONDS_EACH:-5}
 connections=${CONNECTIONS:-1 32 256 1024}
 keys=${KEYS:-20000}
 value_bytes=${VALUE_BYTES:-100}
@@ -146,7 +146,7 @@ while [ "$(curl -s "http://127.0.0.1:$etcd_port/v3/kv/range" -d '{"key":"AA==","
     fill
     seconds=$((seconds * 2)) # both runs use the same keys
 done
-seconds=${SECONDS_EACH:-2}
+seconds=${SECONDS_EACH:-5}
 rm -f "$work/rates" "$work/tails" "$work/costs"
 round=0
 while [ $round -lt "$rounds" ]; do

@@ -18,9 +18,10 @@ import time
 
 from cluster import Site
 from harness import make_request, until
+from rounds import SECONDS, note, time_round
 
-ROUNDS, SECONDS, LOAD_MIB = (int(os.environ.get(name) or default) for name, default in
-                             (("ROUNDS", 3), ("SECONDS_EACH", 2), ("LOAD_MIB", 1024)))
+ROUNDS, LOAD_MIB = (int(os.environ.get(name) or default)
+                    for name, default in (("ROUNDS", 3), ("LOAD_MIB", 1024)))
 CLIENTS = 1, 32, 256
 GRPC_CONNECTIONS_MAX = 8  # etcd's clients share connections, which is faster
 FAILOVERS = 5
@@ -34,11 +35,6 @@ DISTANT_PUTS = ((32, 100, ""), (32, 16000, ""), (16, 100000, ""), (16, 100000, "
                 (1, 1000000, ""))
 ELECTIONS = "--heartbeat-interval=50", "--election-timeout=500"  # as a node sets them
 MIB = 1 << 20
-
-
-def note(table, row, column, value):
-    with open(os.path.join(sys.argv[1], table), "a", encoding="utf-8") as file:
-        print(row, column, value, sep="\t", file=file)
 
 
 def run(*command):
@@ -70,6 +66,14 @@ def leading_machine(group):
     return leader_of([machine.member for machine in group.machines]).machine
 
 
+def pids_of(members, nodes=()):
+    return [member.pid for member in members] + [node.process.pid for node in nodes]
+
+
+def pids_of_group(group):
+    return pids_of([machine.member for machine in group.machines], group.nodes)
+
+
 def run_wrk(node, clients, *args):
     return run("wrk", "-t1", "-c%d" % clients, "-d%ds" % SECONDS,
                "-H", "Authorization: Bearer " + node.token, *args)
@@ -83,7 +87,7 @@ def wrk(node, target, clients, kind):
 
 
 def h2load(site, member, clients, call, message):
-    """Its failures have status 200 too, so the caller has to check the effect."""
+    """Returns the number of calls. Failures have status 200 too, so check their effect."""
     with open(site.dir + "/message", "wb") as file:
         file.write(struct.pack(">BI", 0, len(message)) + message)
     connections = min(clients, GRPC_CONNECTIONS_MAX)
@@ -99,29 +103,36 @@ def rates(site):
     follower = next(one for one in group.nodes if one is not node)
     plain_follower = next(one for one in members if one is not member)
     node.request("PUT", "/raw/k", bytes(100))
+    ours, theirs = pids_of_group(group), pids_of(members)
     key = b"\x0a\x01k"
-    for clients in ROUNDS * CLIENTS:
+
+    def etcd_puts_of_one_key(clients):
         before = int(member.ask("kv/range", key="AA==")["header"]["revision"])
         puts = h2load(site, member, clients, "Put", key + b"\x12\x64" + os.urandom(100))
         assert int(member.ask("kv/range", key="AA==")["header"]["revision"]) >= before + puts
-        note("rates", "put, %d clients" % clients, "varved", wrk(node, "", clients, "varved-put"))
-        note("rates", "put, %d clients" % clients, "etcd", puts / SECONDS)
+        return puts / SECONDS
+
+    def etcd_gets(at, clients, message):
+        return h2load(site, at, clients, "Range", message) / SECONDS
+
+    for clients in ROUNDS * CLIENTS:
+        row = "put, %d clients" % clients
+        time_round(row, "varved", ours, wrk, node, "", clients, "varved-put")
+        time_round(row, "etcd", theirs, etcd_puts_of_one_key, clients)
     for clients in ROUNDS * CLIENTS[:2]:
         for kind, serializable in (("linearizable", b""), ("stale", b"\x38\x01")):
             row = "%s get, %d clients" % (kind, clients)
-            target = "/kv/k?consistency=" + kind
-            note("rates", row, "varved", wrk(node, target, clients, "url"))
-            note("rates", row, "etcd",
-                 h2load(site, member, clients, "Range", key + serializable) / SECONDS)
+            time_round(row, "varved", ours, wrk, node, "/kv/k?consistency=" + kind, clients, "url")
+            time_round(row, "etcd", theirs, etcd_gets, member, clients, key + serializable)
 
         row = "linearizable get at a follower, %d clients" % clients
-        note("rates", row, "varved", wrk(follower, "/kv/k", clients, "url"))
-        note("rates", row, "etcd", h2load(site, plain_follower, clients, "Range", key) / SECONDS)
+        time_round(row, "varved", ours, wrk, follower, "/kv/k", clients, "url")
+        time_round(row, "etcd", theirs, etcd_gets, plain_follower, clients, key)
 
     source, row = os.urandom(4 * MIB), "put 16000 B, 32 clients"
     for _ in range(ROUNDS):
-        note("rates", row, "varved", varved_puts(site, node, 32, source, 16000))
-        note("rates", row, "etcd", etcd_puts(site, member, 32, source[:16000]))
+        time_round(row, "varved", ours, varved_puts, site, node, 32, source, 16000)
+        time_round(row, "etcd", theirs, etcd_puts, site, member, 32, source[:16000])
 
 
 def failover(site):
@@ -227,19 +238,23 @@ def compare_at_distance(site, round_trip_ms):
     """Plain etcd has no counter, so it gets as many clients with small puts."""
     # Our etcd is separate too, because proxies have to stand between its members.
     members, plain = start_etcd(site, round_trip_ms), start_etcd(site, round_trip_ms)
-    ours = new_group(site, members).start()
+    group = new_group(site, members).start()
+    ours, theirs = pids_of(members, group.nodes), pids_of(plain)
+
+    def increment_rate(nodes):
+        return sum(map(len, increments(nodes, SECONDS))) / SECONDS
 
     sources = {"": os.urandom(4 * MIB), " of JSON": json_lines(4 * MIB)}
     for _ in range(ROUNDS):
-        node, member = ours.nodes[members.index(leader_of(members))], leader_of(plain)
+        node, member = group.nodes[members.index(leader_of(members))], leader_of(plain)
         for clients, size, kind in DISTANT_PUTS:
             row = "%g ms: put %d B%s, %d clients" % (round_trip_ms, size, kind, clients)
-            note("rates", row, "varved", varved_puts(site, node, clients, sources[kind], size))
-            note("rates", row, "etcd", etcd_puts(site, member, clients, sources[kind][:size]))
-        for nodes, who in (([node], "1 client"), (2 * ours.nodes, "2 clients at each node")):
+            time_round(row, "varved", ours, varved_puts, site, node, clients, sources[kind], size)
+            time_round(row, "etcd", theirs, etcd_puts, site, member, clients, sources[kind][:size])
+        for nodes, who in (([node], "1 client"), (2 * group.nodes, "2 clients at each node")):
             row = "%g ms: INCR, %s" % (round_trip_ms, who)
-            note("rates", row, "varved", sum(map(len, increments(nodes, SECONDS))) / SECONDS)
-            note("rates", row, "etcd", etcd_puts(site, member, len(nodes), bytes(8)))
+            time_round(row, "varved", ours, increment_rate, nodes)
+            time_round(row, "etcd", theirs, etcd_puts, site, member, len(nodes), bytes(8))
 
 
 def near(site):

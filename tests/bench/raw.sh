@@ -4,9 +4,9 @@
 #   sh tests/bench/raw.sh
 #
 # wrk sends requests for KEYS (500) values of VALUE_BYTES (100,000) on CONNECTIONS (16) for
-# SECONDS_EACH (2). In each of ROUNDS (5) rounds the servers take turns. nginx never syncs, so it is
+# SECONDS_EACH (5). In each of ROUNDS (5) rounds the servers take turns. nginx never syncs, so it is
 # compared with sync=false. Installs Debian's nginx and wrk if necessary. Prints Markdown tables of
-# medians. Takes 90 seconds.
+# medians. Takes 3 minutes.
 title="raw"
 . "$(dirname "$0")/../support/script.sh"
 . "$root/config/packaging/dependencies.sh"
@@ -40,7 +40,7 @@ load() {
     row=$1 kind=$2 column=$3 to=$4
     shift 4
     before=$(processor_ticks "$@")
-    wrk -t1 -c"${CONNECTIONS:-16}" -d"${SECONDS_EACH:-2}s" --timeout 60s \
+    wrk -t1 -c"${CONNECTIONS:-16}" -d"${SECONDS_EACH:-5}s" --timeout 60s \
         -s "$root/tests/bench/requests.lua" "http://127.0.0.1:$to" -- \
         "$kind" "$keys" "${VALUE_BYTES:-100000}" >"$work/wrk.log" || fail "wrk"
     used=$(($(processor_ticks "$@") - before))

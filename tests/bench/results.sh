@@ -4,10 +4,10 @@
 #
 #   sh tests/bench/results.sh [NAME]...
 #
-# The names are engine, scenarios, lmdb, http, ycsb, raw, resp, ingest, import, changes, cluster and
-# shards.
+# The names are engine, scenarios, lmdb, http, cost, ycsb, raw, resp, ingest, import, changes,
+# cluster and shards.
 #
-# Without arguments it runs all, which takes 40 minutes on two processors. ROUNDS overrides
+# Without arguments it runs all, which takes an hour on two processors. ROUNDS overrides
 # the number of rounds. The machine should run nothing else.
 title="results"
 . "$(dirname "$0")/../support/script.sh"
@@ -15,8 +15,9 @@ title="results"
 settings_of() {
     case $1 in
     engine) echo "ROUNDS=${ROUNDS:-3} THREADS=2" ;;
+    cost) ;;
     scenarios) echo "ROUNDS=${ROUNDS:-1}" ;;
-    http) echo "ROUNDS=${ROUNDS:-3} SECONDS_EACH=1 CONNECTIONS='32 256'" ;;
+    http) echo "ROUNDS=${ROUNDS:-3} CONNECTIONS='32 256'" ;;
     resp) echo "ROUNDS=${ROUNDS:-3} REQUESTS=50000" ;;
     ingest) echo "KEYS=3000000 SECONDS_MOST=15 SECONDS_STEADY=30 SHARE=50" ;;
     lmdb | ycsb | raw | import | changes | cluster) echo "ROUNDS=${ROUNDS:-3}" ;;
@@ -25,12 +26,14 @@ settings_of() {
     esac
 }
 
-[ $# -gt 0 ] || set -- engine scenarios lmdb http ycsb raw resp ingest import changes cluster shards
+[ $# -gt 0 ] ||
+    set -- engine scenarios lmdb http cost ycsb raw resp ingest import changes cluster shards
 prepare
 export SHOW_BUILD="$build"
 failed=
 for name; do
     command="$(settings_of "$name") sh tests/bench/$name.sh" || fail "there is no benchmark $name"
+    command=${command# }
     echo "$command"
     if (cd "$root" && eval "$command") >"$work/tables"; then
         python3 -B "$root/tests/bench/results.py" "$name" "$command" "$work/tables" ||

@@ -13,10 +13,11 @@ import time
 from cluster import SLOTS, Site, slot_of, start_groups, varve
 from harness import b64
 from history import RAW
+from rounds import SECONDS, note, processor_seconds
 
-ROUNDS, SECONDS, MEGABYTES, NODES = (
+ROUNDS, MEGABYTES, NODES = (
     int(os.environ.get(name) or default) for name, default in
-    (("ROUNDS", 2), ("SECONDS_EACH", 2), ("MEGABYTES", 100), ("NODES", 1)))
+    (("ROUNDS", 2), ("MEGABYTES", 100), ("NODES", 1)))
 WORK = sys.argv[1]
 SCRIPT = """
 local keys, requests = {%s}, {}
@@ -27,19 +28,6 @@ function init()
 end
 function request() return requests[math.random(#requests)] end
 """
-
-
-def note(table, row, column, value):
-    with open("%s/%s" % (WORK, table), "a", encoding="utf-8") as file:
-        print(row, column, value, sep="\t", file=file)
-
-
-def processor_seconds(pids):
-    ticks = 0
-    for pid in pids:
-        with open("/proc/%d/stat" % pid, encoding="ascii") as file:
-            ticks += sum(map(int, file.read().rpartition(") ")[2].split()[11:13]))
-    return ticks / os.sysconf("SC_CLK_TCK")
 
 
 def start(site, names):

@@ -3,7 +3,7 @@
 #
 #   sh tests/bench/shards.sh
 #
-# wrk sends durable PUTs of 100 bytes on 32 connections to each group in turn, for SECONDS_EACH (2):
+# wrk sends durable PUTs of 100 bytes on 32 connections to each group in turn, for SECONDS_EACH (5):
 # without a map, and with one and three groups. The processor time is that of all groups. Then
 # MEGABYTES (100) move to another group and back, with values of 1,000 and of 100,000 bytes, while a
 # client writes to a moving slot. A group has NODES (1) nodes and members of etcd: each machine of a

@@ -1,7 +1,7 @@
 #!/usr/bin/python3
 """Runs a benchmark script of this folder with tiny sizes and checks that its table is complete.
 
-Usage: smoke.py BUILD engine|growth|ingest|limits|lmdb|scenarios
+Usage: smoke.py BUILD engine|growth|ingest|lmdb|scenarios
 """
 
 import os
@@ -9,13 +9,9 @@ import subprocess
 import sys
 
 HERE = os.path.dirname(os.path.abspath(__file__))
-TINY = {'ROUNDS': '1', 'NUM': '50', 'THREADS': '2', 'SECONDS_EACH': '1', 'DIVISOR': '100',
+TINY = {'ROUNDS': '1', 'NUM': '50', 'THREADS': '2', 'SECONDS_EACH': '1',
         'SIZES': '500 1000', 'WRITES': '300', 'READS': '300', 'KEYS': '1000', 'SECONDS_MOST': '1',
         'SECONDS_STEADY': '1', 'MEMTABLE': '64K', 'LENGTH': '30'}
-SYNCED = ['durable write, ' + how + ', ' + figure
-          for how in ('zeroed file', 'growing file', 'O_DSYNC, zeroed file',
-                      'mapping of a zeroed file')
-          for figure in ('per second', 'p50 us', 'p99 us')]
 SCENARIOS = ['cache', 'retention', 'retention-8-logs', 'retention-by-range', 'builds', 'purge',
              'queue', 'slow-queue', 'lock-and-update', 'sessions', 'text-log', 'documents',
              'overwrites']
@@ -32,9 +28,6 @@ ROWS = {
                'readrandom, compacted: bytes from the device', 'readhot, compacted',
                'readseq, compacted'],
     'ingest': ['load', 'as fast as it goes', 'at a steady rate'],
-    'limits': SYNCED + ['memcpy, GB/s', 'crc32c, GB/s', 'crc32c in software, GB/s',
-                        "memtable's tree, random insert, us",
-                        "memtable's tree, insert in order, us"],
     'scenarios': SCENARIOS + ['space amplification'] + SCENARIOS + ['processor time'] + SCENARIOS,
 }
 COLUMNS = {
@@ -44,7 +37,6 @@ COLUMNS = {
     'growth': ['varve, 500 keys', 'varve, 1000 keys'],
     'ingest': ['operations per second', 'seconds', 'p50 us', 'p99 us', 'p99.9 us', 'longest us',
                'longest pause ms', 'silent seconds', 'write amplification'],
-    'limits': ['median'],
     'scenarios': ['varve, tiered', 'varve, leveled', 'RocksDB', 'tiered/RocksDB',
                   'leveled/RocksDB'],
 }

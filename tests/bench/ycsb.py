@@ -6,7 +6,8 @@ import re
 
 from cluster import Site
 from harness import Daemon, b64, until
-from nodes import ROUNDS, SECONDS, new_group, note, run
+from nodes import ROUNDS, new_group, pids_of_group, run
+from rounds import SECONDS, note, time_round
 
 KEYS = int(os.environ.get("KEYS") or 100_000)
 SCRIPT = os.path.join(os.path.dirname(os.path.abspath(__file__)), "ycsb.lua")
@@ -26,7 +27,8 @@ def load(server):
         until(lambda ops=ops: server.request("POST", "/kv/batch", {"ops": ops}).status == 200)
 
 
-def measure(column, server, row, *flags):
+def run_workload(column, server, row, *flags):
+    """Notes the 99th percentile, and returns the rate."""
     url = "%s://%s:%d" % ("https" if server.tls else "http", server.host, server.port)
     if token := getattr(server, "token", None):
         flags += ("-H", "Authorization: Bearer " + token)
@@ -34,25 +36,28 @@ def measure(column, server, row, *flags):
                 "--", row[0], KEYS, new_value())
     rate, tail_us, errors = re.search(r"^RESULT (.*)", found, re.M)[1].split()
     assert errors == "0", "%s, %s: %s" % (column, row, found)
-    note("rates", row, column, rate)
     note("tails", row, column, tail_us)
+    return rate
 
 
 def main():
     with contextlib.closing(Site()) as site:
         plain, secure = Daemon(["--http-threads=auto"]), Daemon(["--http-threads=auto"])
         secure.use_tls()
-        follower = next(machine.node for machine in new_group(site).start().machines
+        group = new_group(site).start()
+        follower = next(machine.node for machine in group.machines
                         if not machine.member.is_leader())
         servers = {"one server": plain.start(), "with TLS": secure.start(), "three nodes": follower}
+        pids = {plain: [plain.process.pid], secure: [secure.process.pid],
+                follower: pids_of_group(group)}
         for server in servers.values():
             load(server)
 
-        for _ in range(ROUNDS):
+        workloads = [(row,) for row in ROWS]
+        workloads.append(("C, a connection for each", "-H", "Connection: close"))
+        for row, *flags in ROUNDS * workloads:
             for column, server in servers.items():
-                for row in ROWS:
-                    measure(column, server, row)
-                measure(column, server, "C, a connection for each", "-H", "Connection: close")
+                time_round(row, column, pids[server], run_workload, column, server, row, *flags)
 
 
 if __name__ == "__main__":

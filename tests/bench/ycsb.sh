@@ -5,8 +5,8 @@
 #   sh tests/bench/ycsb.sh
 #
 # There are KEYS (100,000) values of 1,000 bytes, and all writes are durable. wrk runs each workload
-# with 32 connections for SECONDS_EACH (2). Prints Markdown tables with the medians of ROUNDS (3).
-# Takes three minutes.
+# with 32 connections for SECONDS_EACH (5). Prints Markdown tables with the medians of ROUNDS (3).
+# Takes seven minutes.
 title="ycsb"
 . "$(dirname "$0")/../support/script.sh"
 . "$root/config/packaging/dependencies.sh"
@@ -21,3 +21,5 @@ printf 'Requests per second.\n\n'
 python3 "$root/tests/bench/table.py" --title workload "$work/rates"
 printf '\n99th percentile, microseconds.\n\n'
 python3 "$root/tests/bench/table.py" --title workload --less-is-better "$work/tails"
+printf '\nProcessor time of the servers for one request, microseconds.\n\n'
+python3 "$root/tests/bench/table.py" --title workload --less-is-better "$work/costs"
