@@ -12,12 +12,13 @@
 #include "base/status.h"
 
 /* TLS 1.2 and 1.3, only with authenticated encryption and a key exchange on elliptic curves, which
- * has forward secrecy. Finite fields would let any client make the server compute for long. The
- * client chooses among these: it sends a key share for its first choice, and asking for another one
- * would cost a round trip. */
+ * has forward secrecy. X25519 comes first, because most clients send a key share for it, and asking
+ * for another one costs a round trip. The server's order counts, since the larger curves cost
+ * several times as much. */
 #define TLS_PRIORITIES                                                                             \
-    "NORMAL:-VERS-ALL:+VERS-TLS1.3:+VERS-TLS1.2:-RSA:-AES-256-CBC:-AES-128-CBC:"                   \
-    "-DHE-RSA:-GROUP-DH-ALL"
+    "NORMAL:-VERS-ALL:+VERS-TLS1.3:+VERS-TLS1.2:-RSA:-DHE-RSA:-AES-256-CBC:-AES-128-CBC:"          \
+    "-GROUP-ALL:+GROUP-X25519:+GROUP-SECP256R1:+GROUP-SECP384R1:+GROUP-SECP521R1:"                 \
+    "%SERVER_PRECEDENCE"
 
 struct tls;
 

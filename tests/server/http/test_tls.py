@@ -64,14 +64,14 @@ class Sessions(TlsCase):
                                "-connect", "127.0.0.1:%d" % self.daemon.port],
                               input="", capture_output=True, text=True, check=False)
 
-    def test_the_first_key_share_is_taken(self):
-        for groups in ("X25519:P-256:P-384", "P-256:X25519", "P-384:P-256"):
+    def test_the_usual_key_shares_need_no_second_hello(self):
+        for groups in ("X25519:P-256:P-384", "P-256:P-384"):
             client = self.offer_groups(groups)
             self.assertEqual((client.returncode, client.stdout.count(", ClientHello")), (0, 1),
                              groups)
 
-    def test_finite_fields_are_not_taken(self):
-        self.assertIn("Temp Key: ECDH", self.offer_groups("ffdhe2048:P-256").stdout)
+    def test_expensive_groups_are_avoided(self):
+        self.assertIn("prime256v1", self.offer_groups("ffdhe2048:P-384:P-256").stdout)
 
     def test_large_bodies_both_ways_and_keep_alive(self):
         with self.daemon.connect() as conn:
