@@ -207,13 +207,14 @@ void exchange_suspend(struct exchange *exchange, exchange_then_fn *then)
 /* Returns whether the scheduler's destination usually gives the request back soon. */
 static bool expects_short_wait(const struct exchange *exchange)
 {
+    const struct scheduler *scheduler = &exchange->scheduler;
     const enum meter_route route = exchange->route->meter;
-    switch (exchange->scheduler.destination) {
-    case SCHEDULER_TO_STORE:
-    case SCHEDULER_TO_STORE_BY_WORKER:
-    case SCHEDULER_TO_BARRIER:
-        /* A round trip through etcd takes longer than lingering is worth on an ordinary loop. */
+
+    /* A round trip through etcd takes longer than lingering is worth on an ordinary loop. */
+    if (scheduler_is_committing(scheduler) || scheduler_submits_on_loop(scheduler))
         return exchange->loop->service->cluster == NULL || is_crowded(exchange->loop);
+
+    switch (scheduler->destination) {
     case SCHEDULER_TO_WORKER:
         /* The other routes may have work left after the task, even if their client is gone. */
         return route == METER_KEY || route == METER_RAW || route == METER_BATCH;
