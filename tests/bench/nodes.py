@@ -66,12 +66,13 @@ def leading_machine(group):
     return leader_of([machine.member for machine in group.machines]).machine
 
 
-def pids_of(members, nodes=()):
-    return [member.pid for member in members] + [node.process.pid for node in nodes]
+def pids_of(programs):
+    """For nodes, and for members of a separate etcd."""
+    return [program.process.pid for program in programs]
 
 
 def pids_of_group(group):
-    return pids_of([machine.member for machine in group.machines], group.nodes)
+    return pids_of(group.nodes) + [machine.member.pid for machine in group.machines]
 
 
 def run_wrk(node, clients, *args):
@@ -239,7 +240,7 @@ def compare_at_distance(site, round_trip_ms):
     # Our etcd is separate too, because proxies have to stand between its members.
     members, plain = start_etcd(site, round_trip_ms), start_etcd(site, round_trip_ms)
     group = new_group(site, members).start()
-    ours, theirs = pids_of(members, group.nodes), pids_of(plain)
+    ours, theirs = pids_of([*members, *group.nodes]), pids_of(plain)
 
     def increment_rate(nodes):
         return sum(map(len, increments(nodes, SECONDS))) / SECONDS
