@@ -8,10 +8,12 @@
  * waits end soon, so their connections are not suspended at first. libmicrohttpd then calls the
  * handler of such a lingering connection again in every iteration, and reports a timeout of 0. The
  * loop sleeps nevertheless once a run of the daemon has called only handlers of lingering
- * connections. While other requests are being received or sent, it sleeps only briefly, because
- * libmicrohttpd may have work for them that calls no handler. If the wait lasts, the connection is
- * suspended after all, so that many long waits do not make every iteration expensive. libmicrohttpd
- * may close a lingering connection; its request then exists without one until it is delivered.
+ * connections. But libmicrohttpd may have work that calls no handler, such as sending a large
+ * response. That can wait for the delivery of a commit. Other waits have no such end in sight, so
+ * beside them the loop sleeps only briefly, and not at all while a request is received or sent.
+ * If a wait lasts, its connection is suspended after all, so that many long waits do not make every
+ * iteration expensive. libmicrohttpd may close a lingering connection; its request then exists
+ * without one until it is delivered.
  */
 #include "service/http/daemon.h"
 
@@ -60,11 +62,20 @@ void request_wait_suspend(struct request_wait *wait)
     MHD_suspend_connection(wait->connection);
 }
 
-void request_wait_linger(struct event_loop *loop, struct request_wait *wait)
+void request_wait_linger(struct event_loop *loop, struct request_wait *wait, bool is_commit)
 {
+    struct http_loop *http = http_loop_of(loop);
     lifecycle_linger(&wait->life);
     wait->iterations = 0;
-    http_loop_of(loop)->lingering++;
+    wait->is_commit = is_commit;
+    http->lingering++;
+    http->lingering_commits += is_commit;
+}
+
+static void uncount_lingering(struct http_loop *http, const struct request_wait *wait)
+{
+    http->lingering--;
+    http->lingering_commits -= wait->is_commit;
 }
 
 void request_wait_linger_on(struct event_loop *loop, struct request_wait *wait)
@@ -76,7 +87,7 @@ void request_wait_linger_on(struct event_loop *loop, struct request_wait *wait)
         loop->connections.count / CONNECTIONS_WALKED_PER_ITERATION / http->lingering;
     if (++wait->iterations < LINGER_ITERATIONS + extra)
         return;
-    http->lingering--;
+    uncount_lingering(http, wait);
     request_wait_suspend(wait);
 }
 
@@ -86,7 +97,7 @@ enum lifecycle_action request_wait_deliver(struct event_loop *loop, struct reque
     const enum lifecycle_action action = lifecycle_deliver(&wait->life, has_iterator);
     loop->offloaded--;
     if (action == LIFECYCLE_ASK)
-        http_loop_of(loop)->lingering--;
+        uncount_lingering(http_loop_of(loop), wait);
     if (action == LIFECYCLE_RESUME)
         MHD_resume_connection(wait->connection);
     return action;
@@ -96,7 +107,7 @@ enum lifecycle_action request_wait_close(struct event_loop *loop, struct request
                                          bool has_iterator)
 {
     if (wait->life.peer == LIFECYCLE_LINGERS)
-        http_loop_of(loop)->lingering--;
+        uncount_lingering(http_loop_of(loop), wait);
     wait->connection = NULL;
     return lifecycle_close(&wait->life, has_iterator);
 }
@@ -249,12 +260,16 @@ bool daemon_run(struct event_loop *loop)
         handshake_suspend(loop, http->handshakes);
     mailbox_submit(&loop->mailbox, loop->service);
 
-    const bool has_transfers = http->exchanges > loop->offloaded;
-    loop->sleeps_briefly = http->lingering > 0 && has_transfers;
+    loop->sleeps_briefly = http->lingering > http->lingering_commits;
     if (http->serial - serial > 1) /* more have probably arrived, so a poll would be wasted */
         return true;
-    return (http->lingering == 0 || http->has_moved) &&
-           MHD_get_timeout(http->daemon, &timeout_ms) == MHD_YES && timeout_ms == 0;
+
+    /* Lingering connections make the timeout 0, so then it counts only if others may need a run. */
+    const bool has_transfers = http->exchanges > loop->offloaded;
+    const bool heeds_timeout =
+        http->lingering == 0 || http->has_moved || (loop->sleeps_briefly && has_transfers);
+    return heeds_timeout && MHD_get_timeout(http->daemon, &timeout_ms) == MHD_YES &&
+           timeout_ms == 0;
 }
 
 /* Keeps the path as it was sent: libmicrohttpd would decode it in place and truncate it at %00. */

@@ -46,10 +46,11 @@ struct http_loop {
     /* The daemon's last run did more than call the handlers of lingering requests. All callbacks
      * but those calls set it. */
     bool has_moved;
-    size_t lingering;      /* waiting requests whose connections are not suspended */
-    uint64_t responded_us; /* when the last response was recorded */
-    uint64_t serial;       /* sequence number for the next request's ID */
-    size_t exchanges;      /* number of exchanges in use; 0 when the loop has ended */
+    size_t lingering;         /* waiting requests whose connections are not suspended */
+    size_t lingering_commits; /* those of them that wait for a commit or a barrier */
+    uint64_t responded_us;    /* when the last response was recorded */
+    uint64_t serial;          /* sequence number for the next request's ID */
+    size_t exchanges;         /* number of exchanges in use; 0 when the loop has ended */
     struct exchange *spare_exchanges;
     size_t spare_exchange_count;
     struct peer_calls *peer_calls; /* owned by the proxy; NULL until a request is forwarded */
@@ -85,6 +86,7 @@ struct request_wait {
     struct lifecycle life; /* state of the request and its connection */
     struct MHD_Connection *connection;
     unsigned iterations; /* loop iterations since request_wait_linger */
+    bool is_commit;      /* as given to it */
 };
 
 /* Records that the request now belongs to the store or another thread, which must deliver it to
@@ -94,8 +96,9 @@ void request_wait_offload(struct event_loop *loop, struct request_wait *wait);
 void request_wait_suspend(struct request_wait *wait);
 /* Like request_wait_suspend, for requests that are likely to complete soon. The connection is not
  * suspended at first: libmicrohttpd calls on_request or the reader of a stream in every iteration,
- * which must call request_wait_linger_on until the wait is over. */
-void request_wait_linger(struct event_loop *loop, struct request_wait *wait);
+ * which must call request_wait_linger_on until the wait is over. `is_commit`: it waits for a commit
+ * or a barrier. */
+void request_wait_linger(struct event_loop *loop, struct request_wait *wait, bool is_commit);
 void request_wait_linger_on(struct event_loop *loop, struct request_wait *wait);
 /* Ends the wait when the request has been delivered, and lets its connection continue. Returns the
  * result of lifecycle_deliver. */

@@ -199,7 +199,7 @@ void exchange_suspend(struct exchange *exchange, exchange_then_fn *then)
     /* A subscriber of busy keys is woken again soon. A proxied request needs its connection. */
     if (is_crowded(loop) && http_loop_of(loop)->lingering < LINGERING_SLEEPERS_MAX &&
         exchange->forward == NULL)
-        request_wait_linger(loop, &exchange->wait);
+        request_wait_linger(loop, &exchange->wait, /* is_commit */ false);
     else
         request_wait_suspend(&exchange->wait);
 }
@@ -236,7 +236,7 @@ static bool copy_header_text(struct exchange *exchange)
 
     size_t size = 0;
     for (size_t i = 0; i < exchange->fields.count; i++)
-        size += headers[i].name.size + headers[i].value.size;
+        size += headers[i].name.size + 1 + headers[i].value.size + 1;
     if (buf_reserve(text, size) != VARVE_OK)
         return false;
 
@@ -245,6 +245,7 @@ static bool copy_header_text(struct exchange *exchange)
         for (size_t p = 0; p < ARRAY_COUNT(parts); p++) {
             parts[p]->data = memcpy(text->data + text->size, parts[p]->data, parts[p]->size);
             text->size += parts[p]->size;
+            text->data[text->size++] = '\0';
         }
     }
     return true;
@@ -261,7 +262,8 @@ static enum exchange_outcome hand_over(struct exchange *exchange)
 
     begin_wait(exchange);
     if (lingers)
-        request_wait_linger(exchange->loop, &exchange->wait);
+        request_wait_linger(exchange->loop, &exchange->wait,
+                            scheduler_submits_on_loop(&exchange->scheduler));
     else
         request_wait_suspend(&exchange->wait);
     scheduler_hand_over(&exchange->scheduler);

@@ -17,6 +17,7 @@
 #include "base/status.h"
 #include "service/message/problem.h"
 
+/* A header field. In a request that is being served, a NUL follows both name and value. */
 struct header {
     struct varve_slice name, value;
 };

@@ -33,7 +33,7 @@
 #define SLEEP_MS 250
 #define DRAIN_SLEEP_MS 20
 #define DELIVERY_SLEEP_MS 1
-#define BRIEF_SLEEP_MS 1
+#define BRIEF_SLEEP_MS 10
 #define YIELD_MS 1u
 #define ALARM_STEP_MS 20u
 #define REVOKED_MS 500u /* for a request whose token was revoked to say so, before it is cut */

@@ -55,6 +55,24 @@ class CrowdedLoop(ProcessCase):
         self.daemon.until(lambda: held in self.daemon.request("GET", "/metrics").body)
         self.daemon.stop()
 
+    @pytest.mark.races_timer
+    def test_long_request_line_is_read_while_a_follower_lingers(self):
+        follow(self, self.daemon, "/changes?heartbeat=60&key=quiet")
+        began = time.monotonic()
+        self.assertEqual(self.daemon.request("GET", "/kv?key=" + 4096 * "%41").status, 404)
+        self.assertLess(time.monotonic() - began, 0.2)  # a loop otherwise sleeps for 250 ms
+
+
+class HeaderFields(ProcessCase):
+    args = ["--cors-origins=https://app.example"]
+
+    @pytest.mark.quick
+    def test_keep_their_ends_when_they_are_copied_for_a_worker(self):
+        ops = [{"op": "put", "key": "a", "value": b64(bytes(9000))}]
+        answer = self.daemon.request("POST", "/kv/batch", {"ops": ops},
+                                     [("Origin", "https://app.example"), ("X-Next", "1")])
+        self.assertEqual(answer.header("Access-Control-Allow-Origin"), "https://app.example")
+
 
 @pytest.mark.races_timer
 class Cost(ProcessCase):
