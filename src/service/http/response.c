@@ -266,10 +266,18 @@ static struct MHD_Response *make_length(size_t length)
 
 static ssize_t read_stream(void *context, uint64_t position, char *buffer, size_t size)
 {
-    ssize_t bytes = stream_read(context, buffer, size);
+    struct exchange *exchange = context;
+    const ssize_t bytes = stream_read(exchange, buffer, size);
     if (bytes == STREAM_END)
         return MHD_CONTENT_READER_END_OF_STREAM;
-    return bytes == STREAM_CUT ? MHD_CONTENT_READER_END_WITH_ERROR : bytes;
+    if (bytes != STREAM_CUT)
+        return bytes;
+
+    /* libmicrohttpd marks the connection as closed, but frees it only when it looks for timeouts,
+     * and that search ends at the oldest open connection. Those with a timeout of their own are
+     * all looked at. */
+    (void)MHD_set_connection_option(exchange->wait.connection, MHD_CONNECTION_OPTION_TIMEOUT, 1u);
+    return MHD_CONTENT_READER_END_WITH_ERROR;
 }
 
 static struct MHD_Response *make_body(struct exchange *exchange)

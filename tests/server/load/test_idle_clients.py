@@ -1,5 +1,6 @@
 """Idle followers cost other requests little, and a request that waits holds up no other."""
 
+import os
 import random
 import socket
 import statistics
@@ -136,3 +137,19 @@ class Download(TlsCase):
             self.assertLess(time.monotonic() - began, 1)  # a loop otherwise sleeps for 250 ms
             switches.clear()
             self.assertEqual(waiting.response().status, 200)
+
+
+@pytest.mark.quick
+class LeavingFollowers(ProcessCase):
+    args = ["--http-threads=1"]
+
+    def test_their_sockets_are_closed_beside_an_older_connection(self):
+        def open_files():
+            return len(os.listdir("/proc/%d/fd" % self.daemon.process.pid))
+
+        older = self.enterContext(self.daemon.connect())
+        older.request("PUT", "/raw/a", b"1", RAW)
+        before = open_files()
+        for _ in range(20):
+            follow(self, self.daemon, "/changes?key=b").close()
+        self.daemon.until(lambda: open_files() < before + 10, "the sockets stay open")
