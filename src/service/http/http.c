@@ -296,6 +296,7 @@ static void audit_deletion(struct exchange *exchange)
         .ranges = transaction_range_count(transaction),
         .prefix =
             varve_slice_of(transaction->deleted_prefix.data, transaction->deleted_prefix.size),
+        .revision = exchange->scheduler.write.revision,
     };
     event_loop_audit_deletion(exchange->loop, &exchange->address, exchange->scheduler.write.status,
                               line);

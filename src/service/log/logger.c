@@ -226,6 +226,10 @@ void logger_audit(const struct logger *logger, const struct logger_audit *audit)
     }
     line_add(&line, json ? "\",\"status\":" : " status=");
     line_add_uint(&line, audit->status);
+    if (audit->revision != 0) {
+        line_add(&line, json ? ",\"revision\":" : " revision=");
+        line_add_uint(&line, audit->revision);
+    }
     if (audit->ranges > 0) {
         line_add(&line, json ? ",\"ranges\":" : " ranges=");
         line_add_uint(&line, audit->ranges);

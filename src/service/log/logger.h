@@ -66,6 +66,7 @@ struct logger_audit {
     bool is_refusal;           /* a refusal is logged as a warning, anything else as info */
     size_t ranges;             /* the number of ranges that the request has deleted; usually 0 */
     struct varve_slice prefix; /* that all keys of these ranges have */
+    uint64_t revision;         /* of the request's commit; 0: there is none, or it is not known */
 };
 /* Writes one line about a client's access, regardless of the logger's level. */
 void logger_audit(const struct logger *logger, const struct logger_audit *audit);

@@ -380,6 +380,7 @@ void event_loop_audit_deletion(struct event_loop *loop, const union connection_a
 
     line.outcome = status == VARVE_OK ? "ok" : "outcome_unknown";
     line.status = status == VARVE_OK ? 200 : 503;
+    line.revision = status == VARVE_OK ? line.revision : 0;
     write_audit(loop, address, line);
 }
 

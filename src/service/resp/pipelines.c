@@ -117,7 +117,7 @@ static void end_pipeline(struct pipelines *pipelines, struct session *session,
 {
     struct scheduler *scheduler = &session->scheduler;
     enum varve_status status = commit->status;
-    session_audit_deletion(session, status);
+    session_audit_deletion(session, status, commit->revision);
     work_end_commit(&session->work, status, commit->revision);
     if (status == VARVE_OK) {
         session_finish_pipeline(session);

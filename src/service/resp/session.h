@@ -165,7 +165,7 @@ void session_reset(struct session *session);
 void session_audit(struct session *session, enum meter_denial denial, bool is_admin,
                    const char *command, const char *token);
 /* Audits the range deletions of the pipeline, if it has any. Its commit has ended with `status`. */
-void session_audit_deletion(struct session *session, enum varve_status status);
+void session_audit_deletion(struct session *session, enum varve_status status, uint64_t revision);
 
 static inline struct varve_slice session_unread(const struct session *session)
 {

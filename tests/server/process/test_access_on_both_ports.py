@@ -361,6 +361,12 @@ class AuditOfDeletions(EntranceCase):
             ("exec", "resp_listen", "root", 2, "")])
         self.assertNotIn("SECRET", self.daemon.log())
 
+    def test_the_line_has_the_revision_to_undo(self):
+        self.request("writer", "PUT", "/raw/k", b"")
+        revision = int(self.request("writer", "DELETE", "/kv?prefix=k").header("X-Varve-Revision"))
+        self.resp("root").pipeline([("flushall",)])
+        self.assertEqual(self.deletions("revision"), [(revision,), (revision + 1,)])
+
     def test_a_client_that_disconnects_is_logged(self):
         """The reset may also arrive before the request is read. Then the key remains."""
         keys = ["k%d" % number for number in range(10)]
