@@ -26,6 +26,8 @@ struct search {
     const char *profile;
     struct aws_credentials found;
     char command[CREDENTIAL_BYTES];
+    char services[CREDENTIAL_BYTES]; /* names the section with the endpoints of single services */
+    char s3_endpoint[CREDENTIAL_BYTES];
     bool has_role;
     bool is_malformed; /* a value is too long, or could end a header line */
     struct varve_error *error;
@@ -56,32 +58,59 @@ static void keys_set(struct search *search, const char *key_id, const char *secr
     value_set(search, search->found.token, varve_slice_str(token != NULL ? token : ""));
 }
 
-/* Takes the profile's settings from a shared file: `name = value` under `[section]`. */
-static void profile_parse(struct search *search, char *text)
+/* Takes one setting of the profile. */
+static void setting_take(struct search *search, const char *name, struct varve_slice value)
 {
-    bool is_inside = false;
-    for (char *line; (line = strsep(&text, "\r\n")) != NULL;) {
-        char name[256];
+    if (strcasecmp(name, "aws_access_key_id") == 0)
+        value_set(search, search->found.key_id, value);
+    else if (strcasecmp(name, "aws_secret_access_key") == 0)
+        value_set(search, search->found.secret, value);
+    else if (strcasecmp(name, "aws_session_token") == 0)
+        value_set(search, search->found.token, value);
+    else if (strcasecmp(name, "region") == 0)
+        value_set(search, search->found.region, value);
+    else if (strcasecmp(name, "endpoint_url") == 0)
+        value_set(search, search->found.endpoint, value);
+    else if (strcasecmp(name, "services") == 0)
+        value_set(search, search->services, value);
+    else if (strcasecmp(name, "credential_process") == 0)
+        value_set(search, search->command, value);
+    else if (strcasecmp(name, "role_arn") == 0)
+        search->has_role = true;
+}
+
+/* Takes the settings of the section [`kind` `title`] or [`title`] from the text of a shared file.
+ * A setting is `name = value`. One without a value names a service, and the lines that are indented
+ * further are only for that service. */
+static void section_parse(struct search *search, const char *text, const char *kind,
+                          const char *title)
+{
+    bool is_inside = false, is_for_s3 = false;
+    size_t service_indent = SIZE_MAX; /* SIZE_MAX: the last setting has named no service */
+    while (*text != '\0') {
+        char line[2 * CREDENTIAL_BYTES], word[16], name[256];
         int value_at = 0;
-        if (sscanf(line, " [profile%*[ ]%255[^]]", name) == 1 ||
-            sscanf(line, " [%255[^]]", name) == 1)
-            is_inside = slice_is(slice_trim(varve_slice_str(name)), search->profile);
-        if (!is_inside || sscanf(line, " %255[^= \t] =%n", name, &value_at) != 1 || value_at == 0)
+        const size_t size = strcspn(text, "\r\n");
+        snprintf(line, sizeof line, "%.*s", (int)size, text);
+        text += size + strspn(text + size, "\r\n");
+
+        if ((sscanf(line, " [%15[a-z]%*[ ]%255[^]]", word, name) == 2 && strcmp(word, kind) == 0) ||
+            sscanf(line, " [%255[^]]", name) == 1) {
+            is_inside = slice_is(slice_trim(varve_slice_str(name)), title);
+            service_indent = SIZE_MAX;
+        }
+        if (!is_inside || sscanf(line, " %255[^#;= \t] =%n", name, &value_at) != 1 || value_at == 0)
             continue;
 
         const struct varve_slice value = slice_trim(varve_slice_str(line + value_at));
-        if (strcasecmp(name, "aws_access_key_id") == 0)
-            value_set(search, search->found.key_id, value);
-        else if (strcasecmp(name, "aws_secret_access_key") == 0)
-            value_set(search, search->found.secret, value);
-        else if (strcasecmp(name, "aws_session_token") == 0)
-            value_set(search, search->found.token, value);
-        else if (strcasecmp(name, "region") == 0)
-            value_set(search, search->found.region, value);
-        else if (strcasecmp(name, "credential_process") == 0)
-            value_set(search, search->command, value);
-        else if (strcasecmp(name, "role_arn") == 0)
-            search->has_role = true;
+        const size_t indent = strspn(line, " \t");
+        if (indent <= service_indent) {
+            service_indent = value.size == 0 ? indent : SIZE_MAX;
+            is_for_s3 = strcasecmp(name, "s3") == 0;
+            setting_take(search, name, value);
+        } else if (is_for_s3 && strcasecmp(name, "endpoint_url") == 0) {
+            value_set(search, search->s3_endpoint, value);
+        }
     }
 }
 
@@ -103,7 +132,9 @@ static enum varve_status file_read(struct search *search, const char *variable, 
     if (status == VARVE_OK && buf_append_byte(&text, 0) != VARVE_OK)
         status = error_no_memory(search->error);
     if (status == VARVE_OK)
-        profile_parse(search, (char *)text.data);
+        section_parse(search, (const char *)text.data, "profile", search->profile);
+    if (status == VARVE_OK && search->services[0] != '\0')
+        section_parse(search, (const char *)text.data, "services", search->services);
     buf_deinit(&text);
     return status == VARVE_NOT_FOUND ? VARVE_OK : status;
 }
@@ -209,15 +240,19 @@ static enum varve_status process_ask(struct search *search)
     return VARVE_OK;
 }
 
+/* Reads the profile from both shared files. The second one takes precedence. */
 static enum varve_status profile_read(struct search *search)
 {
-    /* The second file takes precedence. */
-    enum varve_status status = file_read(search, "AWS_CONFIG_FILE", "config");
-    if (status == VARVE_OK)
-        status = file_read(search, "AWS_SHARED_CREDENTIALS_FILE", "credentials");
-    if (status != VARVE_OK)
-        return status;
+    RETURN_UNLESS_OK(file_read(search, "AWS_CONFIG_FILE", "config"));
+    RETURN_UNLESS_OK(file_read(search, "AWS_SHARED_CREDENTIALS_FILE", "credentials"));
+    if (search->s3_endpoint[0] != '\0')
+        memcpy(search->found.endpoint, search->s3_endpoint, CREDENTIAL_BYTES);
+    return VARVE_OK;
+}
 
+/* Uses the keys of the profile, or else asks its process for some. */
+static enum varve_status profile_keys_use(struct search *search)
+{
     /* Any keys in such a profile belong to the user who assumes the role. */
     if (search->has_role)
         return error_set(search->error, VARVE_INVALID, NULL, STATUS_NO_OFFSET,
@@ -236,15 +271,21 @@ enum varve_status aws_credentials_read(struct aws_credentials *credentials,
     const char *key_id = aws_variable("AWS_ACCESS_KEY_ID", NULL);
     const char *secret = aws_variable("AWS_SECRET_ACCESS_KEY", NULL);
     struct search search = {.profile = profile != NULL ? profile : "default", .error = ret_error};
-    enum varve_status status = VARVE_OK;
+    const bool has_keys = key_id != NULL || secret != NULL;
+
+    /* The profile has the region and the endpoint also for keys from the environment. Those need no
+     * files, though, so a home directory that cannot be read is no error unless one was named. */
+    const enum varve_status status = profile_read(&search);
+    if (status != VARVE_OK &&
+        (!has_keys || profile != NULL || aws_variable("AWS_CONFIG_FILE", NULL) != NULL))
+        return status;
 
     /* Half a pair in the environment is a mistake, and must not select other keys. */
-    if (key_id != NULL && secret != NULL)
-        keys_set(&search, key_id, secret, aws_variable("AWS_SESSION_TOKEN", NULL));
-    else if (key_id == NULL && secret == NULL)
-        status = profile_read(&search);
-    if (status != VARVE_OK)
-        return status;
+    if (has_keys)
+        keys_set(&search, key_id != NULL ? key_id : "", secret != NULL ? secret : "",
+                 aws_variable("AWS_SESSION_TOKEN", NULL));
+    else
+        RETURN_UNLESS_OK(profile_keys_use(&search));
 
     if (search.is_malformed)
         return error_set(ret_error, VARVE_INVALID, NULL, STATUS_NO_OFFSET,

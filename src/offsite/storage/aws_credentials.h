@@ -13,9 +13,9 @@
 /* Each text is empty if it is not set, and has no control characters. */
 struct aws_credentials {
     char key_id[CREDENTIAL_BYTES], secret[CREDENTIAL_BYTES], token[CREDENTIAL_BYTES];
-    char region[CREDENTIAL_BYTES]; /* of the profile */
-    uint64_t expires_ms;           /* in Unix milliseconds; 0: not known */
-    bool is_renewable;             /* reading again may give other keys */
+    char region[CREDENTIAL_BYTES], endpoint[CREDENTIAL_BYTES]; /* of the profile */
+    uint64_t expires_ms; /* in Unix milliseconds; 0: not known */
+    bool is_renewable;   /* reading again may give other keys */
 };
 
 /* Replaces `credentials`, or leaves them as they are after a failure. Waits up to a minute for a

@@ -61,6 +61,8 @@ static enum varve_status client_open(struct s3 *s3, const char *place, const cha
         .url = aws_variable("AWS_ENDPOINT_URL_S3", "AWS_ENDPOINT_URL"),
         .ca_file = aws_variable("AWS_CA_BUNDLE", NULL),
         .timeout_ms = TIMEOUT_MS};
+    if (options.url == NULL && s3->credentials.endpoint[0] != '\0')
+        options.url = s3->credentials.endpoint;
     if (place[size] != '\0')
         snprintf(s3->prefix, sizeof s3->prefix, "%s/", place + size + 1);
 
