@@ -72,7 +72,7 @@ A bucket allows point-in-time recovery. The restore takes the newest full backup
 time, applies the later commits, and prints the revision and the time that it has reached.
 
 If an object is missing or damaged, the restore names it, says up to when a restore is possible, and
-creates no store. If a base is damaged, it tries an older one; *drill* then exits with 1.
+creates no store. It also names each gap before the base that it uses. If a base is damaged, it tries an older one; *drill* then exits with 1.
 A request that fails for a passing reason is repeated for five minutes.
 
 *--until* _WHEN_
@@ -82,7 +82,8 @@ A request that fails for a passing reason is repeated for five minutes.
 
 *--history* _ID_
 	Which store to restore. It is required if the bucket has several, because the newest may be an
-	empty one that has started in place of the lost one.
+	empty one that has started in place of the lost one. A store that was rolled back has several
+	lines, each with an _ID_ of its own.
 
 	If a server and its clone have both written to the bucket, the restore lists their lines as
 	_ID_._REVISION_. Give one of those.
@@ -108,7 +109,8 @@ A request that fails for a passing reason is repeated for five minutes.
 
 *drill* tests a backup: it restores it, reads every block, opens the result, and removes it again.
 Without _STORE_, it uses a new directory in *TMPDIR*, or else in _/var/tmp_. That needs as much free
-space as the backup takes.
+space as the backup takes. A drill of a bucket removes it also if a signal stops the command, and any
+drill removes those that killed commands have left.
 
 # OPTIONS OF DUMP
 

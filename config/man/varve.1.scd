@@ -322,7 +322,19 @@ The guide is _backup.md_.
 
 	It deletes nothing, and skips a key that has expired, or that somebody writes meanwhile. The token
 	must read and write _PREFIX_. It needs room for the whole store in *TMPDIR*, or else in
-	_/var/tmp_. *--history* is that of *varve-tool*(1).
+	_/var/tmp_. It uses the server's own history, and another store's only if *--history* names it. It
+	refuses a time that the bucket may not have reached yet; a revision in the bucket always works.
+
+*backup undo* _NAME_ _PREFIX_ [*--overwrite*] [*--yes*] [*--history* _ID_] [*--group* _NAME_]
+	The same, from a single backup. _NAME_ is its directory, or else its name on the server, for
+	which the token also needs the scope *backup* or *admin*.
+
+*backup versions* _BUCKET_ _KEY_ [*--since* _WHEN_] [*--history* _ID_]
+	List the key's value at _WHEN_, and each later change, with its time and revision: *put*, *delete*
+	or *delete_range*. *absent* is a key that did not exist, and *gap* a period whose changes the
+	bucket lacks. The default for _WHEN_ is the oldest state. *--json* prints one object on each line,
+	with the whole value. It needs no server, but room for the store, like *backup undo*. The exit
+	status is 7 if damage has left the list incomplete.
 
 *backup key*
 	Print a new key for an encrypted bucket. Keep it in a private file, and give that to every command

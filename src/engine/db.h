@@ -1,7 +1,6 @@
 /*
- * engine/db.h: opens a store with another environment, or without threads; for tests. The public
- * interface is varve/db.h. db.c creates and connects the parts of a store, and leaves their work to
- * them.
+ * engine/db.h: opens a store with another environment, or without threads. The public interface is
+ * varve/db.h. db.c creates and connects the parts of a store, and leaves their work to them.
  */
 #ifndef ENGINE_DB_H
 #define ENGINE_DB_H

@@ -48,6 +48,14 @@ static enum varve_status start_take(void *context, const struct varve_client_cha
     return VARVE_END;
 }
 
+enum varve_status server_ask_about(struct varve_client *client, struct varve_slice prefix,
+                                   const char *group, struct server_position *ret_position)
+{
+    const struct varve_client_follow what = {.prefix = prefix, .heartbeat_s = 1, .group = group};
+    const enum varve_status status = varve_client_follow(client, &what, start_take, ret_position);
+    return status == VARVE_END ? VARVE_OK : status;
+}
+
 enum varve_status server_ask(struct varve_client *client, struct server_position *ret_position,
                              struct varve_error *ret_error)
 {
@@ -56,11 +64,11 @@ enum varve_status server_ask(struct varve_client *client, struct server_position
     snprintf(ret_position->group, sizeof ret_position->group, "%s",
              status == VARVE_OK ? group->listed.name : "");
 
-    const struct varve_client_follow what = {
-        .heartbeat_s = 1, .group = status == VARVE_OK ? ret_position->group : NULL};
+    /* 404: the store is not sharded. */
     if (status == VARVE_OK || client->failure.http_status == 404)
-        status = varve_client_follow(client, &what, start_take, ret_position);
-    return status == VARVE_END ? VARVE_OK : server_fail(client, status, ret_error);
+        status = server_ask_about(client, (struct varve_slice){0},
+                                  status == VARVE_OK ? ret_position->group : NULL, ret_position);
+    return server_fail(client, status, ret_error);
 }
 
 /* Writes the path of the backup on the server. Returns its name, which is the end of that. */
@@ -196,7 +204,7 @@ static enum varve_status base_put(struct upload *upload)
 {
     const struct backup_list *list = &upload->base.list;
     struct object object = {.kind = OBJECT_BASE,
-                            .history = upload->request->history,
+                            .history = upload->request->span.line,
                             .last = list->revision,
                             .time_ms = list->store_time_ms};
     object_name_write(&object);
@@ -234,7 +242,7 @@ enum varve_status base_send(struct base_request *request, struct varve_error *re
     if (status != VARVE_OK)
         return status;
 
-    if (made.history != request->history)
+    if (made.history != request->span.history)
         status = error_set(ret_error, VARVE_HISTORY_CHANGED, NULL, STATUS_NO_OFFSET,
                            "%s has another store than the one that is followed",
                            nodes_url(&client->named));

@@ -14,7 +14,7 @@ struct base_request {
     struct varve_client *client;
     const struct catalog *catalog;
     const struct base *previous; /* the newest one in the bucket; may be empty */
-    uint64_t history;            /* which the server must still have */
+    struct span_id span;         /* whose history the server must still have */
     const struct log *log;
     struct job *job;
     uint64_t connection; /* the subscriber's; it is open before the base is made */
@@ -40,6 +40,12 @@ struct server_position {
 MUST_CHECK enum varve_status server_ask(struct varve_client *client,
                                         struct server_position *ret_position,
                                         struct varve_error *ret_error);
+
+/* Like server_ask, for a token that may read only `prefix`. Sets no group. `group` may be NULL
+ * unless the store is sharded. */
+MUST_CHECK enum varve_status server_ask_about(struct varve_client *client,
+                                              struct varve_slice prefix, const char *group,
+                                              struct server_position *ret_position);
 
 /* Like error_set, with the client's last failure. Returns VARVE_OK as it is. */
 enum varve_status server_fail(const struct varve_client *client, enum varve_status status,

@@ -1,4 +1,4 @@
-/* Sorted by name, the objects of a history stand together: its bases, changes and forks. */
+/* Sorted by name, the objects of a history stand together: bases, changes, forks, idle times. */
 #include "offsite/catalog.h"
 
 #include <stdlib.h>
@@ -48,8 +48,10 @@ static enum varve_status history_add(struct buf *histories, const struct object 
         last->base_count++;
     else if (object->kind == OBJECT_CHANGES)
         last->changes_count++;
-    else
+    else if (object->kind == OBJECT_FORK)
         last->fork = object;
+    else if (last->idle_count++ == 0)
+        last->idles = object;
     last->changes = last->bases + last->base_count;
     last->highest = max_u64(last->highest, object->last);
     return VARVE_OK;
@@ -63,8 +65,9 @@ static enum varve_status mark_check(const struct bucket *bucket, const char *nam
         return VARVE_OK;
     if (strcmp(name, OBJECT_MARK_NAME) == 0)
         return bucket_fail(bucket, NULL, VARVE_INVALID, ret_error,
-                           "is not encrypted. Leave out --key-file, or begin an encrypted backup "
-                           "in a new place");
+                           "is not encrypted, but a key was given. If this backup used to be "
+                           "encrypted, somebody has replaced it, so do not trust it. An encrypted "
+                           "backup must begin in a new place");
     if (slice_begins(varve_slice_str(name), varve_slice_str(OBJECT_MARK_ENCRYPTED)))
         return bucket_fail(bucket, NULL, VARVE_INVALID, ret_error, "is encrypted%s",
                            bucket->is_encrypted ? " with another key"
@@ -252,6 +255,24 @@ enum varve_status catalog_get_complete_base(const struct catalog *catalog,
     return status == VARVE_OK ? catalog_check_base(catalog, base, ret_error) : status;
 }
 
+uint64_t history_end_ms(const struct history *history)
+{
+    const struct object *top = NULL;
+    for (size_t i = 0; i < history->changes_count; i++)
+        if (top == NULL || history->changes[i].last > top->last)
+            top = &history->changes[i];
+    return top != NULL ? top->time_ms : 0;
+}
+
+uint64_t history_idle_until(const struct history *history, uint64_t revision)
+{
+    uint64_t time_ms = 0;
+    for (size_t i = 0; i < history->idle_count; i++)
+        if (history->idles[i].last == revision)
+            time_ms = max_u64(time_ms, history->idles[i].time_ms);
+    return time_ms;
+}
+
 struct chain chain_begin(const struct history *history, const struct object *base)
 {
     return (struct chain){.history = history, .revision = base->last, .time_ms = base->time_ms};
@@ -287,4 +308,21 @@ struct chain chain_end(const struct history *history, const struct object *base)
         if (changes == NULL || changes->is_archived)
             return reached;
     }
+}
+
+bool chain_skip_gap(struct chain *chain)
+{
+    const struct history *history = chain->history;
+    if (chain->revision >= history->highest)
+        return false;
+
+    if (chain->next < history->changes_count) {
+        chain->revision = history->changes[chain->next].since;
+        chain->time_ms = history->changes[chain->next].time_ms;
+    } else { /* the last changes are missing, so only a base is left */
+        chain->revision = history->highest;
+        if (history->base_count > 0)
+            chain->time_ms = history->bases[history->base_count - 1].time_ms;
+    }
+    return true;
 }

@@ -8,11 +8,14 @@
 #include "offsite/storage/bucket.h"
 #include "offsite/storage/objects.h"
 
-/* The objects of one store. They are borrowed from the catalog. */
+/* The objects in one folder of the bucket, which are of one store. They are borrowed from the
+ * catalog. */
 struct history {
-    uint64_t id;
+    uint64_t id; /* the store's history id, unless this is a later line (see lines.h) */
     const struct object *bases, *changes; /* adjacent; by revision, and by `since` */
     size_t base_count, changes_count;
+    const struct object *idles; /* by revision */
+    size_t idle_count;
     const struct object *fork; /* NULL: no sender has recorded one */
     uint64_t highest;          /* revision of any of them */
 };
@@ -65,6 +68,11 @@ MUST_CHECK enum varve_status catalog_get_complete_base(const struct catalog *cat
                                                        struct base *base,
                                                        struct varve_error *ret_error);
 
+/* Returns the time of the changes that reach furthest, or 0 if there are none. */
+uint64_t history_end_ms(const struct history *history);
+/* Returns the time until which the store is known to have stayed at `revision`, or 0. */
+uint64_t history_idle_until(const struct history *history, uint64_t revision);
+
 /* Walks over the changes that continue a base without a gap. */
 struct chain {
     const struct history *history;
@@ -77,5 +85,8 @@ struct chain chain_begin(const struct history *history, const struct object *bas
 const struct object *chain_next(struct chain *chain);
 /* Returns the chain of `base` at its end, or before the first archived changes. */
 struct chain chain_end(const struct history *history, const struct object *base);
+/* Moves a chain that has ended to the revision at which the history continues after a gap. Returns
+ * false if there is no gap, because the history ends here too. */
+bool chain_skip_gap(struct chain *chain);
 
 #endif

@@ -22,7 +22,8 @@ struct job_options {
 
 /* Names the span that the subscriber is extending. */
 struct span_id {
-    uint64_t history; /* 0: nothing is being followed */
+    uint64_t history; /* of the server; 0: nothing is being followed */
+    uint64_t line;    /* the id of its folder in the bucket */
     /* Where it began after a gap; only a base at or above this revision leads into it. 0: it
      * continues what the bucket had. */
     uint64_t begin;
@@ -62,7 +63,7 @@ void job_set_restorable(struct job *job, struct span_id span, bool is_restorable
 
 static inline bool span_id_equals(struct span_id a, struct span_id b)
 {
-    return a.history == b.history && a.begin == b.begin && a.disk == b.disk;
+    return a.history == b.history && a.line == b.line && a.begin == b.begin && a.disk == b.disk;
 }
 
 #define JOB_TICK_MS 50u /* how often a waiting thread looks at the shared state */

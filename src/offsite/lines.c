@@ -7,6 +7,39 @@
 #include "offsite/overlap.h"
 #include "offsite/storage/utc.h"
 
+#define SERIAL_MASK UINT64_C(0xffff)
+
+bool lines_share_store(uint64_t a, uint64_t b)
+{
+    return (a & ~SERIAL_MASK) == (b & ~SERIAL_MASK);
+}
+
+/* Returns the serial number of a folder of this store. The first one has the store's own id. */
+static uint64_t serial_of(uint64_t id, uint64_t store)
+{
+    return id == store ? 0 : id & SERIAL_MASK;
+}
+
+const struct history *lines_find_newest(const struct catalog *catalog, uint64_t store)
+{
+    const struct history *newest = NULL;
+    for (size_t i = 0; i < catalog->history_count; i++) {
+        const struct history *each = &catalog->histories[i];
+        if (lines_share_store(each->id, store) &&
+            (newest == NULL || serial_of(each->id, store) > serial_of(newest->id, store)))
+            newest = each;
+    }
+    return newest;
+}
+
+uint64_t lines_next_id(uint64_t newest, uint64_t store)
+{
+    uint64_t serial = serial_of(newest, store) + 1;
+    if (serial == (store & SERIAL_MASK)) /* that would be the id of the first folder */
+        serial++;
+    return serial <= SERIAL_MASK ? (store & ~SERIAL_MASK) | serial : 0;
+}
+
 /* The hash of the commits after `since`, up to `last`. */
 struct range_hash {
     uint64_t since, last, hash;
@@ -178,9 +211,5 @@ enum varve_status lines_select(const struct catalog *catalog, const struct histo
 
 uint64_t lines_begin_time(const struct history *history, uint64_t now_ms)
 {
-    const struct object *top = NULL; /* as in lines_check */
-    for (size_t i = 0; history != NULL && i < history->changes_count; i++)
-        if (top == NULL || history->changes[i].last > top->last)
-            top = &history->changes[i];
-    return top != NULL ? max_u64(now_ms, top->time_ms) : now_ms;
+    return history != NULL ? max_u64(now_ms, history_end_ms(history)) : now_ms;
 }

@@ -1,13 +1,29 @@
 /*
- * offsite/lines.h: finds out whether two servers, such as a machine and its clone, have continued
- * one history in different ways, and separates their lines. "Two lines of one history" in README.md
- * has the argument. Not thread safe.
+ * offsite/lines.h: keeps the lines of one history apart. A history has several lines if two
+ * servers, such as a machine and its snapshot, have continued it in different ways. "Lines of one
+ * history" in README.md has the argument. Not thread safe.
  */
 #ifndef OFFSITE_LINES_H
 #define OFFSITE_LINES_H
 
 #include "offsite/catalog.h"
 #include "os/log.h"
+
+/*
+ * A server that lacks commits of its bucket begins a line in a new folder. The id of that folder is
+ * the store's history id with a serial number in its last four digits.
+ */
+
+/* Whether two ids, each of a store or of a folder, belong to the same store. */
+bool lines_share_store(uint64_t a, uint64_t b);
+/* Returns the folder that was begun last for the store with this history id, or NULL. */
+const struct history *lines_find_newest(const struct catalog *catalog, uint64_t store);
+/* Returns the id for the folder after `newest`, or 0 if the serial numbers are used up. */
+uint64_t lines_next_id(uint64_t newest, uint64_t store);
+
+/*
+ * A clone that had all commits at its start writes into the same folder as the original.
+ */
 
 /* Succeeds if the history has one line. VARVE_CONFLICT: it has several, and `log` has been told the
  * end of each. Reads changes only where they overlap. Fails like bucket_get, but not on damage. */

@@ -75,7 +75,8 @@ static enum varve_status ahead_check(struct maintainer *maintainer, struct varve
     if (history->highest <= job_read(maintainer->job).sent_revision)
         return VARVE_OK;
     enum varve_status status = server_ask(maintainer->client, &server, ret_error);
-    if (status != VARVE_OK || server.history != history->id || history->highest <= server.revision)
+    if (status != VARVE_OK || server.history != maintainer->span.history ||
+        history->highest <= server.revision)
         return status;
 
     /* Tell restores, to which the other line looks like a continuation. A server that was rolled
@@ -107,7 +108,7 @@ static enum varve_status inspect(struct maintainer *maintainer, struct varve_err
     base_deinit(&maintainer->newest);
     enum varve_status status = catalog_read(catalog, maintainer->bucket, ret_error);
 
-    maintainer->history = catalog_find_history(catalog, maintainer->span.history);
+    maintainer->history = catalog_find_history(catalog, maintainer->span.line);
     if (status == VARVE_OK && maintainer->history != NULL) {
         status =
             lines_check(catalog, maintainer->history, &maintainer->job->options->log, ret_error);
@@ -153,7 +154,7 @@ static enum varve_status base_renew(struct maintainer *maintainer, struct varve_
     struct base_request request = {.client = maintainer->client,
                                    .catalog = &maintainer->catalog,
                                    .previous = &maintainer->newest,
-                                   .history = maintainer->span.history,
+                                   .span = maintainer->span,
                                    .job = maintainer->job,
                                    .connection = maintainer->connection,
                                    .log = log};

@@ -68,10 +68,13 @@ enum varve_status overlap_read(const struct catalog *catalog, const struct histo
 
 void overlap_compare(struct overlap *overlap, const struct varve_client_change *change)
 {
-    if (change->kind != VARVE_CLIENT_CHANGE_PROGRESS && change->item.revision <= overlap->end)
+    const bool is_heartbeat = change->kind == VARVE_CLIENT_CHANGE_PROGRESS;
+
+    /* A busy server may send a heartbeat before it has read the commit back from its disk. */
+    if (is_heartbeat && change->item.revision < overlap->end)
+        return;
+    if (!is_heartbeat && change->item.revision <= overlap->end)
         overlap->seen = change_hash_add(overlap->seen, change);
-    else if (overlap->seen == overlap->expected && change->item.revision >= overlap->end)
-        overlap->state = OVERLAP_PASSED;
     else
-        overlap->state = OVERLAP_DIFFERS;
+        overlap->state = overlap->seen == overlap->expected ? OVERLAP_PASSED : OVERLAP_DIFFERS;
 }

@@ -28,7 +28,7 @@ MUST_CHECK enum varve_status overlap_read(const struct catalog *catalog,
                                           struct varve_error *ret_error);
 
 /* Takes a part of a commit, or a heartbeat, while the state is OVERLAP_COMPARING. The first one
- * that is no repetition changes the state. */
+ * that shows the feed to be past `end` changes the state, so the server must have reached that. */
 void overlap_compare(struct overlap *overlap, const struct varve_client_change *change);
 
 /* Extends the hash of a sequence of changes, which begins as 0. */

@@ -12,6 +12,8 @@ struct pruner {
     uint64_t now_ms;
     uint64_t bucket_now_ms; /* for the times at which objects were modified */
     bool *is_named;         /* for each object of the catalog: a base that stays names this file */
+    /* Files from before this time stay, because a base that cannot be read may name them. */
+    uint64_t protected_until_ms;
     /* The base from which the oldest moment to keep is restored; NULL: all bases stay. */
     const struct object *anchor;
     size_t removed;
@@ -57,11 +59,11 @@ static size_t old_bases_count(const struct pruner *pruner, uint64_t keep_ms, uin
     return 0;
 }
 
-/* Keeps the bases of a history from the newest back to the anchor. The first `old_count` may be the
- * anchor, but only with all their files. */
-static enum varve_status bases_keep(struct pruner *pruner, const struct history *history,
-                                    size_t old_count)
+/* Keeps the bases of the pruned history from the newest back to the anchor. The first `old_count`
+ * may be the anchor, but only with all their files. */
+static enum varve_status bases_keep(struct pruner *pruner, size_t old_count)
 {
+    const struct history *history = pruner->history;
     for (size_t i = history->base_count; i-- > 0;) {
         bool is_complete = false;
         const enum varve_status status = base_keep(pruner, &history->bases[i], &is_complete);
@@ -75,18 +77,49 @@ static enum varve_status bases_keep(struct pruner *pruner, const struct history 
     return VARVE_OK;
 }
 
+/* Keeps all bases of another history: it may be the only copy of a lost store. */
+static enum varve_status other_history_keep(struct pruner *pruner, const struct history *history)
+{
+    for (size_t i = 0; i < history->base_count; i++) {
+        const struct object *base = &history->bases[i];
+        bool is_complete = false;
+        const enum varve_status status = base_keep(pruner, base, &is_complete);
+
+        /* An archived base can name only files that were sent before it. A store that was restored
+         * from it has sent those again soon afterwards, so allow some time for that. */
+        if (status == VARVE_CORRUPT)
+            pruner->protected_until_ms =
+                max_u64(pruner->protected_until_ms, base->modified_ms + PRUNE_GRACE_MS);
+        else if (status != VARVE_OK)
+            return status;
+    }
+    return VARVE_OK;
+}
+
+/* Whether a lifecycle rule archives files. Those that are in use are then sent again and again. */
+static bool has_archived_file(const struct catalog *catalog)
+{
+    for (size_t i = 0; i < catalog->count; i++)
+        if (catalog->objects[i].kind == OBJECT_FILE && catalog->objects[i].is_archived)
+            return true;
+    return false;
+}
+
 static bool is_obsolete(const struct pruner *pruner, const struct object *object)
 {
     const bool may_go = pruner->anchor != NULL && object->history == pruner->history->id;
+    const bool is_old = left_of(pruner->bucket_now_ms, object->modified_ms) > PRUNE_GRACE_MS;
     switch (object->kind) {
     case OBJECT_BASE:
         return may_go && object < pruner->anchor;
     case OBJECT_CHANGES: /* those that end at the anchor tell a sender where to continue */
+    case OBJECT_IDLE:
         return may_go && object->last < pruner->anchor->last;
     case OBJECT_FILE:
+        return is_old && !pruner->is_named[object - pruner->catalog->objects] &&
+               object->modified_ms >= pruner->protected_until_ms;
     case OBJECT_TEMPORARY:
-        return !pruner->is_named[object - pruner->catalog->objects] &&
-               left_of(pruner->bucket_now_ms, object->modified_ms) > PRUNE_GRACE_MS;
+        return is_old;
     case OBJECT_FORK:
     case OBJECT_MARK:
         break;
@@ -115,7 +148,7 @@ enum varve_status prune(const struct catalog *catalog, const struct history *his
                         struct varve_error *ret_error)
 {
     /* Bases go first, so that no base is ever left without its files or its changes. */
-    static const enum object_kind order[] = {OBJECT_BASE, OBJECT_CHANGES, OBJECT_FILE,
+    static const enum object_kind order[] = {OBJECT_BASE, OBJECT_CHANGES, OBJECT_IDLE, OBJECT_FILE,
                                              OBJECT_TEMPORARY};
     struct pruner pruner = {.catalog = catalog,
                             .history = history,
@@ -129,12 +162,16 @@ enum varve_status prune(const struct catalog *catalog, const struct history *his
         pruner.bucket_now_ms = max_u64(pruner.bucket_now_ms, catalog->objects[i].modified_ms);
     pruner.bucket_now_ms = min_u64(pruner.bucket_now_ms, pruner.now_ms);
 
-    /* Another history keeps all that it has: it may be the only copy of a lost store. */
-    for (size_t i = 0; status == VARVE_OK && i < catalog->history_count; i++) {
-        const struct history *each = &catalog->histories[i];
-        status = bases_keep(&pruner, each,
-                            each == history ? old_bases_count(&pruner, keep_ms, every_ms) : 0);
-    }
+    if (status == VARVE_OK)
+        status = bases_keep(&pruner, old_bases_count(&pruner, keep_ms, every_ms));
+    for (size_t i = 0; status == VARVE_OK && i < catalog->history_count; i++)
+        if (&catalog->histories[i] != history)
+            status = other_history_keep(&pruner, &catalog->histories[i]);
+
+    /* The time of a file that was sent again does not show which bases may name it. */
+    if (pruner.protected_until_ms != 0 && has_archived_file(catalog))
+        pruner.protected_until_ms = UINT64_MAX;
+
     for (size_t i = 0; status == VARVE_OK && i < ARRAY_COUNT(order); i++)
         status = kind_remove(&pruner, order[i]);
 

@@ -13,8 +13,8 @@
 /* Prunes the bases and changes of `history`, which has a base, and the files of all histories.
  * `keep_ms` is the retention period, and `every_ms` the planned time between two bases.
  * `*ret_removed` is the number of removed objects, also after a failure; the catalog still lists
- * them. If a base cannot be read, it fails like catalog_get_base, and removes nothing. Fails like
- * bucket_remove. */
+ * them. If a base of `history` cannot be read, it fails like catalog_get_base, and removes nothing.
+ * Fails like bucket_remove. */
 MUST_CHECK enum varve_status prune(const struct catalog *catalog, const struct history *history,
                                    uint64_t keep_ms, uint64_t every_ms, size_t *ret_removed,
                                    struct varve_error *ret_error);

@@ -16,8 +16,10 @@
 
 #include "base/minmax.h"
 #include "engine/backup/staged_dir.h"
+#include "engine/db.h"
 #include "engine/repair/repair.h"
 #include "format/replica.h"
+#include "offsite/lines.h"
 #include "offsite/storage/utc.h"
 #include "offsite/until.h"
 #include "json/slot_map.h"
@@ -44,8 +46,8 @@ struct restore {
 };
 
 /* Opens a copy for the first time, which chooses its history and its next revision. */
-static enum varve_status store_open(const char *path, uint64_t above, struct varve_db **ret_db,
-                                    struct varve_error *ret_error)
+static enum varve_status store_open(const char *path, uint64_t above, struct env *env,
+                                    struct varve_db **ret_db, struct varve_error *ret_error)
 {
     struct varve_options options;
     struct varve_stats stats = {0};
@@ -55,7 +57,8 @@ static enum varve_status store_open(const char *path, uint64_t above, struct var
     options.sync_writes = false;
     options.max_value_bytes = VARVE_VALUE_BYTES_MAX;
     options.max_batch_bytes = VARVE_VALUE_BYTES_MAX + 2 * BATCH_BYTES;
-    const enum varve_status status = varve_open(path, &options, ret_db, ret_error);
+    const enum varve_status status =
+        db_open(path, &options, env != NULL ? env : env_posix(), false, ret_db, ret_error);
     if (status != VARVE_OK)
         return status;
 
@@ -97,6 +100,12 @@ static enum varve_status advise(uint64_t revision, uint64_t time_ms, struct varv
                      revision, utc_format(time_ms, time));
 }
 
+/* Whether the store is known to have had no commit from the end of `chain` until the limit. */
+static bool was_idle_at_limit(const struct restore_request *request, const struct chain *chain)
+{
+    return request->until_ms <= history_idle_until(request->history, chain->revision);
+}
+
 /* Decides whether a restore may stop where `chain` ends, short of a commit that is past the limit.
  */
 static enum varve_status end_check(const struct restore_request *request, const struct chain *chain,
@@ -131,7 +140,9 @@ static enum varve_status plan(struct restore *restore, struct varve_error *ret_e
            !is_past(restore, chain.revision, chain.time_ms)) {
         const struct object *changes = chain_next(&chain);
         if (changes == NULL)
-            return restore->salvage ? VARVE_OK : end_check(request, &chain, ret_error);
+            return restore->salvage || was_idle_at_limit(request, &chain)
+                       ? VARVE_OK
+                       : end_check(request, &chain, ret_error);
         restore->total_bytes += changes->bytes;
     }
     return VARVE_OK;
@@ -341,20 +352,17 @@ static enum varve_status chain_apply(struct restore *restore, struct varve_error
     enum varve_status status = VARVE_OK;
     while (status == VARVE_OK && chain.revision < request->until_revision) {
         const struct object *changes = chain_next(&chain);
-        if (changes == NULL && restore->salvage && chain.revision < history->highest) {
-            /* Continue behind the gap. */
-            const uint64_t since = chain.revision;
-            chain.revision = chain.next < history->changes_count
-                                 ? history->changes[chain.next].since
-                                 : history->highest;
-            commits_lose(restore, since, chain.revision);
-            continue;
-        }
-        if (changes == NULL) {
+        const uint64_t reached = chain.revision;
+        if (changes != NULL) {
+            status = changes_apply(restore, changes, ret_error);
+        } else if (was_idle_at_limit(request, &chain)) {
+            return VARVE_OK;
+        } else if (restore->salvage && chain_skip_gap(&chain)) {
+            commits_lose(restore, reached, chain.revision);
+        } else {
             restore->result.is_at_end = true;
             return end_check(request, &chain, ret_error);
         }
-        status = changes_apply(restore, changes, ret_error);
     }
     return status == VARVE_END ? VARVE_OK : status;
 }
@@ -398,7 +406,7 @@ static enum varve_status foreign_keys_delete(struct restore *restore, const char
     varve_metadata_release(metadata);
 
     /* A map from an earlier history may be in a store that has been a single server since. */
-    if (status == VARVE_OK && map->history == restore->request->history->id &&
+    if (status == VARVE_OK && lines_share_store(map->history, restore->request->history->id) &&
         (map->move.phase == SLOT_GIVEN || map->move.phase == SLOT_IMPORTING))
         status = slots_delete(restore, &map->move);
     free(map);
@@ -422,7 +430,7 @@ static enum varve_status store_build(void *context, const char *path, struct var
     if (status == VARVE_OK && restore->salvage)
         status = base_repair(restore, path, above, ret_error);
     if (status == VARVE_OK)
-        status = store_open(path, above, &restore->db, ret_error);
+        status = store_open(path, above, restore->request->env, &restore->db, ret_error);
     if (status == VARVE_OK && varve_batch_new(&restore->batch) != VARVE_OK)
         status = error_no_memory(ret_error);
     if (status == VARVE_OK)
@@ -537,7 +545,7 @@ static enum varve_status plain_build(void *context, const char *path, struct var
     enum varve_status status =
         varve_backup_restore(restore->backup_path, path, restore->info, ret_error);
     if (status == VARVE_OK)
-        status = store_open(path, restore->above, &db, ret_error);
+        status = store_open(path, restore->above, NULL, &db, ret_error);
     return store_close(path, db, status, ret_error);
 }
 

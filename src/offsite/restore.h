@@ -19,7 +19,8 @@ struct restore_request {
     uint64_t until_revision, until_ms;
     /* Revisions continue far above this one, and above all that the bucket has. */
     uint64_t above;
-    bool salvage; /* if no exact restore is possible, repair the base and skip lost changes */
+    bool salvage;    /* if no exact restore is possible, repair the base and skip lost changes */
+    struct env *env; /* for the open store, whose clock decides what has expired; NULL: the real */
     /* Is told of each damaged base that the restore passes over, and of each loss. */
     struct log log;
     /* Called with the bytes that are read from the bucket so far, and in all. May be NULL. */
@@ -30,7 +31,7 @@ struct restore_request {
 struct restore_result {
     uint64_t revision, time_ms; /* of the last commit that was applied, or else of the base */
     uint64_t base_revision;
-    bool is_at_end;       /* the bucket has no later commit */
+    bool is_at_end;       /* the bucket ends before the limit, at the revision history->highest */
     bool is_ambiguous;    /* a clock has gone back: after the limit, the bucket has earlier times */
     bool passed_future;   /* it has applied commits with later times, from a clock that was ahead */
     bool has_loss;        /* of a salvage: data is lost, or that cannot be ruled out */

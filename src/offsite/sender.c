@@ -23,6 +23,13 @@
 
 /* The subscriber */
 
+/* A position that the server could not continue. */
+struct refusal {
+    uint64_t line, revision;
+    enum varve_status status; /* of the feed: VARVE_HISTORY_GONE or VARVE_HISTORY_CHANGED */
+    bool has_other_commits;   /* the overlap check has failed */
+};
+
 struct subscriber {
     struct job *job;
     struct varve_client *client;
@@ -31,7 +38,8 @@ struct subscriber {
     bool has_listed_s3;            /* for the present connection, or the attempt at one */
     uint64_t connections;          /* to the feed, so far */
     struct overlap overlap;        /* of the present connection */
-    uint64_t refused_history, refused_revision; /* a position that the server cannot continue */
+    struct refusal refusal;        /* the last one */
+    uint64_t idle_until_ms;        /* of the present connection; see idle_record. 0: not known */
 
     /* The next object. It is empty while `last` equals `since`. */
     struct object next;
@@ -146,8 +154,10 @@ static enum varve_status change_take(void *context, const struct varve_client_ch
 
     /* Buffer the change. Without that comparison, it may not continue what the bucket has. */
     if (change->kind != VARVE_CLIENT_CHANGE_PROGRESS) {
-        if (overlap->state == OVERLAP_NONE)
+        if (overlap->state == OVERLAP_NONE) {
+            subscriber->idle_until_ms = left_of(change->time_ms, 1);
             return VARVE_HISTORY_GONE;
+        }
 
         /* End the object if the clock was set back, so that the names in the bucket show that. */
         if (subscriber->whole_bytes > 0 &&
@@ -171,41 +181,98 @@ static enum varve_status change_take(void *context, const struct varve_client_ch
     return status;
 }
 
-/* Chooses the position to follow from: the end of the changes in the bucket, if the server can
- * continue them. Otherwise it stays the server's present position, and the gap shows in the bucket
- * at once, by an object without commits. */
-static enum varve_status position_choose(struct subscriber *subscriber,
-                                         const struct catalog *catalog,
-                                         const struct history *history,
+/* Whether it is certain that the server lacks commits of `line`, as after a rollback. */
+static bool server_lacks_commits(const struct subscriber *subscriber, const struct history *line)
+{
+    /* The server was asked after the listing, and a node of a cluster catches up before it
+     * responds. So neither a second command nor a lagging node explains this. */
+    const struct server_position *server = &subscriber->server;
+    if (server->revision < line->highest)
+        return true;
+
+    const struct refusal *refusal = &subscriber->refusal;
+    if (refusal->line != line->id)
+        return false;
+
+    /* A store refuses to continue from a revision that it has skipped, or has only just reached. A
+     * group of a sharded store gives the same status after a move of slots, which loses nothing. */
+    return refusal->has_other_commits || server->revision <= refusal->revision ||
+           (refusal->status == VARVE_HISTORY_CHANGED && server->group[0] == '\0');
+}
+
+/* Continues the changes in the bucket from their end, once the overlap check has passed. */
+static enum varve_status line_continue(struct subscriber *subscriber, const struct catalog *catalog,
+                                       const struct history *line, struct varve_error *ret_error)
+{
+    struct object *next = &subscriber->next;
+    next->history = line->id;
+    next->since = next->last = line->highest;
+    job_set_span(subscriber->job, (struct span_id){.history = subscriber->server.history,
+                                                   .line = line->id,
+                                                   .disk = subscriber->bucket.disk});
+    return overlap_read(catalog, line, line->highest, &subscriber->overlap, ret_error);
+}
+
+/* Begins a span in the folder `id`, at the server's present position. An object without commits
+ * shows that in the bucket at once. */
+static enum varve_status line_begin_span(struct subscriber *subscriber,
+                                         const struct catalog *catalog, uint64_t id,
                                          struct varve_error *ret_error)
 {
     struct object *next = &subscriber->next;
-    const uint64_t end = history != NULL ? history->highest : 0;
-
-    const bool is_refused =
-        next->history == subscriber->refused_history && end <= subscriber->refused_revision;
-    if (history != NULL && !is_refused) {
-        next->since = next->last = end;
-        job_set_span(subscriber->job,
-                     (struct span_id){.history = next->history, .disk = subscriber->bucket.disk});
-        return overlap_read(catalog, history, end, &subscriber->overlap, ret_error);
-    }
-
-    /* Its commits would be sorted in between those that it has lost, or seem to continue them. */
-    if (history != NULL && next->last <= end)
-        return bucket_fail(&subscriber->bucket, NULL, VARVE_HISTORY_CHANGED, ret_error,
-                           "has commits up to revision %" PRIu64
-                           " that the store, at revision %" PRIu64
-                           ", lacks. Was it rolled back? Has a clone of it written here? Then back "
-                           "it up to another place",
-                           end, next->last);
+    next->history = id;
+    next->since = next->last = subscriber->server.revision;
+    next->time_ms = lines_begin_time(catalog_find_history(catalog, id), env_wall_ms(env_posix()));
     subscriber->overlap = (struct overlap){.state = OVERLAP_PASSED}; /* nothing is continued */
-    next->time_ms = lines_begin_time(history, env_wall_ms(env_posix()));
-    const enum varve_status status = changes_put(subscriber, ret_error);
-    if (status == VARVE_OK)
-        job_set_span(subscriber->job,
-                     (struct span_id){next->history, next->last, subscriber->bucket.disk});
-    return status;
+    RETURN_UNLESS_OK(changes_put(subscriber, ret_error));
+
+    subscriber->refusal = (struct refusal){0};
+    job_set_span(subscriber->job, (struct span_id){.history = subscriber->server.history,
+                                                   .line = id,
+                                                   .begin = next->last,
+                                                   .disk = subscriber->bucket.disk});
+    return VARVE_OK;
+}
+
+/* Begins a new line, because the server lacks commits of `old`. That one stays as it is. */
+static enum varve_status line_fork(struct subscriber *subscriber, const struct catalog *catalog,
+                                   const struct history *old, struct varve_error *ret_error)
+{
+    const uint64_t id = lines_next_id(old->id, subscriber->server.history);
+    if (id == 0)
+        return bucket_fail(&subscriber->bucket, NULL, VARVE_TOO_LARGE, ret_error,
+                           "has too many lines of this store; back it up to another place");
+    RETURN_UNLESS_OK(line_begin_span(subscriber, catalog, id, ret_error));
+
+    log_write(&subscriber->job->options->log, VARVE_LOG_WARNING,
+              "the server lacks commits of the line " HISTORY_FORMAT ": the store was rolled back, "
+              "or has lost unsynced writes. The backup continues on the new line " HISTORY_FORMAT
+              ", and restores and drills need --history",
+              old->id, id);
+    return VARVE_OK;
+}
+
+/* Chooses the line to write to, and the position to follow from. */
+static enum varve_status position_choose(struct subscriber *subscriber,
+                                         const struct catalog *catalog,
+                                         struct varve_error *ret_error)
+{
+    const uint64_t store = subscriber->server.history;
+    const struct history *line = lines_find_newest(catalog, store);
+    if (line == NULL && catalog->history_count > 0)
+        log_write(&subscriber->job->options->log, VARVE_LOG_WARNING,
+                  "the server has another store than the bucket, with the history " HISTORY_FORMAT
+                  ". Unless you have restored or replaced it, it has lost its data",
+                  store);
+    if (line == NULL)
+        return line_begin_span(subscriber, catalog, store, ret_error);
+    if (server_lacks_commits(subscriber, line))
+        return line_fork(subscriber, catalog, line, ret_error);
+
+    /* A refused position means a gap, unless a second command has sent what follows it. */
+    if (subscriber->refusal.line == line->id && line->highest <= subscriber->refusal.revision)
+        return line_begin_span(subscriber, catalog, line->id, ret_error);
+    return line_continue(subscriber, catalog, line, ret_error);
 }
 
 static enum varve_status span_begin(struct subscriber *subscriber, bool is_first,
@@ -213,9 +280,10 @@ static enum varve_status span_begin(struct subscriber *subscriber, bool is_first
 {
     struct catalog catalog = {0};
     subscriber->whole_bytes = subscriber->lines.size = 0;
+    subscriber->idle_until_ms = 0;
+
+    /* A listing is expensive, so make none while the server is down. */
     enum varve_status status = server_ask(subscriber->client, &subscriber->server, ret_error);
-    subscriber->next.history = subscriber->server.history;
-    subscriber->next.since = subscriber->next.last = subscriber->server.revision;
     if (status == VARVE_OK)
         status = catalog_read(&catalog, &subscriber->bucket, ret_error);
     subscriber->has_listed_s3 = status == VARVE_OK && subscriber->bucket.s3 != NULL;
@@ -230,14 +298,11 @@ static enum varve_status span_begin(struct subscriber *subscriber, bool is_first
     if (status == VARVE_OK)
         status = bucket_check_disk(&subscriber->bucket, ret_error);
 
-    const struct history *history = catalog_find_history(&catalog, subscriber->next.history);
-    if (status == VARVE_OK && history == NULL && catalog.history_count > 0)
-        log_write(&subscriber->job->options->log, VARVE_LOG_WARNING,
-                  "the server has another store than the bucket, with the history " HISTORY_FORMAT
-                  ". Unless you have restored or replaced it, it has lost its data",
-                  subscriber->next.history);
+    /* Ask again, because a second command may have sent later commits before the listing. */
     if (status == VARVE_OK)
-        status = position_choose(subscriber, &catalog, history, ret_error);
+        status = server_ask(subscriber->client, &subscriber->server, ret_error);
+    if (status == VARVE_OK)
+        status = position_choose(subscriber, &catalog, ret_error);
     catalog_deinit(&catalog);
     return status;
 }
@@ -246,7 +311,7 @@ static enum varve_status span_begin(struct subscriber *subscriber, bool is_first
 static enum varve_status connection_follow(struct subscriber *subscriber, uint64_t revision)
 {
     char since[64];
-    snprintf(since, sizeof since, HISTORY_FORMAT ".%" PRIu64, subscriber->next.history, revision);
+    snprintf(since, sizeof since, HISTORY_FORMAT ".%" PRIu64, subscriber->server.history, revision);
     const char *group = subscriber->server.group;
     const struct varve_client_follow what = {
         .since = since, .heartbeat_s = HEARTBEAT_S, .group = group[0] != '\0' ? group : NULL};
@@ -279,21 +344,42 @@ static enum varve_status span_resume(struct subscriber *subscriber)
     return connection_follow(subscriber, subscriber->next.since);
 }
 
+/* Records until when the store stayed at the end of the span, if its next commit has shown that.
+ * Otherwise a restore could not tell a quiet time from the gap that follows it. */
+static enum varve_status idle_record(struct subscriber *subscriber, struct varve_error *ret_error)
+{
+    if (subscriber->idle_until_ms == 0)
+        return VARVE_OK;
+    RETURN_UNLESS_OK(changes_flush(subscriber, ret_error));
+
+    struct object idle = {.kind = OBJECT_IDLE,
+                          .history = subscriber->next.history,
+                          .last = subscriber->next.last,
+                          .time_ms = subscriber->idle_until_ms};
+    object_name_write(&idle);
+    return bucket_put(&subscriber->bucket, idle.name, varve_slice_str(""), ret_error);
+}
+
 /* Ends the span, because the server cannot continue it. The next span begins with a new base. */
 static void span_end_at_gap(struct subscriber *subscriber, enum varve_status status,
                             struct varve_error *ret_error)
 {
+    /* After a failure, the next connection meets the same commit, and tries again. */
+    if (idle_record(subscriber, ret_error) != VARVE_OK) {
+        job_warn(subscriber->job, "changes are waiting; trying again", ret_error);
+        return;
+    }
+
     /* Replace the server's message, whose advice is meant for clients that keep a copy. */
     const struct object *next = &subscriber->next;
+    const bool has_other_commits = subscriber->overlap.state == OVERLAP_DIFFERS;
     (void)error_set(ret_error, status, NULL, STATUS_NO_OFFSET, "%s " HISTORY_FORMAT ".%" PRIu64,
-                    subscriber->overlap.state == OVERLAP_DIFFERS
-                        ? "the store was rolled back, and has other commits up to"
-                        : "it cannot continue after",
+                    has_other_commits ? "the store was rolled back, and has other commits up to"
+                                      : "it cannot continue after",
                     next->history, next->last);
     job_warn(subscriber->job, "changes were missed, so a new base is needed", ret_error);
 
-    subscriber->refused_history = next->history;
-    subscriber->refused_revision = next->last;
+    subscriber->refusal = (struct refusal){next->history, next->last, status, has_other_commits};
     job_set_span(subscriber->job, (struct span_id){0});
 }
 

@@ -21,7 +21,8 @@ static void base_add(struct spans *spans, const struct history *history,
                               .first_revision = object->last,
                               .first_ms = object->time_ms,
                               .last_revision = end.revision,
-                              .last_ms = end.time_ms};
+                              .last_ms =
+                                  max_u64(end.time_ms, history_idle_until(history, end.revision))};
     }
     if (object->last == span->last_revision) /* nobody has written since */
         span->last_ms = max_u64(span->last_ms, object->time_ms);

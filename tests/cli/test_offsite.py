@@ -17,7 +17,7 @@ import harness
 from buckets import FolderAsS3, ServerCase, age_files, export, launcher_of, url_of, utc
 from cluster import PATIENT, open_site, shard, start_groups, varve
 from nemesis import fault_switches
-from programs import run_varve
+from programs import run_varve, varve_path
 from tokens import token_lines, write_private
 
 
@@ -155,6 +155,21 @@ class Folder(ServerCase):
         for until in (missed, utc(missed_ms)):
             self.assertRegex(self.refused("--until", until), "gap.* up to revision 1 ")
         self.assertEqual(len(self.restored()), 4)
+        self.assertRegex(self.tool("drill"), r"gap from revision 1 .* to 4 .*--until 1 ")
+
+    def test_a_quiet_time_before_a_gap_can_be_restored(self):
+        # The feed never had this commit, so a new connection has nothing to compare.
+        self.put("a")
+        self.send_until(1).stop()
+        sender = self.send([self.daemon])
+        self.wait_fresh(sender)
+        self.put("b")
+        sender.until(lambda: self.has(2))
+
+        written_ms = export(self.daemon)[b"b"][1]
+        self.assertEqual(list(self.restored("--until", utc(written_ms - 1))), [b"a"])
+        self.assertIn("gap", self.refused("--until", utc(written_ms)))
+        self.assertEqual(self.spans()[0]["last_time_ms"], written_ms - 1)
 
     def test_commits_that_a_power_outage_undid_are_not_mixed_with_later_ones(self):
         # One command has sent revision 3, which was lost. Another has continued from before it.
@@ -291,10 +306,22 @@ class Rollback(ServerCase):
         sender.until(lambda: self.has(revision))
         return sender
 
-    def assert_not_joined(self, sender):
-        """The bucket had the revisions up to 3, and the server is at 5."""
+    def assert_on_new_line(self, sender):
+        """The bucket had the revisions up to 3. Both states are offered, and neither is chosen."""
+        self.wait_fresh(sender)
+        self.assertEqual(sender.log().count("the server lacks commits"), 1, sender.log())
+        lines = self.lines()
+        new = re.findall(r"sending the changes after (\w+)", sender.log())[-1]
+        self.assertEqual(lines.pop(new), export(self.daemon))
+        self.assertEqual([list(old) for old in lines.values()], [[b"first", b"same", b"undone"]])
+        self.tool("drill", code=2)
+        return next(iter(lines))
+
+    def assert_gap_is_named(self, sender):
+        """The bucket had the revisions up to 3, the server is at 5, and nothing can be compared."""
         sender.until(lambda: self.has(5))
         self.assertEqual(self.restored(), export(self.daemon))
+        self.assertRegex(self.tool("drill"), r"gap from revision 3 .*snapshot.*--until 3 ")
         self.assertEqual(list(self.restored("--until=3")), [b"first", b"same", b"undone"])
         self.assertIn("gap", self.refused("--until=4"))
 
@@ -303,25 +330,48 @@ class Rollback(ServerCase):
         harness.pause(sender.process)
         self.roll_back(["new", "same", "x", "y"])
         sender.process.send_signal(signal.SIGCONT)
-        self.assert_not_joined(sender)
-        self.assertIn("the store was rolled back", sender.log())
+        self.assert_on_new_line(sender)
 
     def test_up_to_the_same_revision(self):
         self.send_commits().stop()
         self.roll_back(["new", "same"])
+        self.assert_on_new_line(self.send([self.daemon]))
+
+    def test_the_new_line_is_continued_and_pruned_until_the_old_one_is_deleted(self):
+        self.send_commits().stop()
+        self.roll_back([])
         sender = self.send([self.daemon])
-        sender.until(lambda: "Was it rolled back?" in sender.log())
-        self.assertEqual(self.reported_at(), 0)
+        old = self.assert_on_new_line(sender)
+        self.put_and_send(sender, "new")
         sender.stop()
-        self.put("x")
-        self.put("y")
-        self.assert_not_joined(sender.start())
+
+        age_files(self.folder)
+        sender = self.send([self.daemon], "--every=1s", "--keep=1s")
+        self.put_and_send(sender, "later")
+        sender.until(lambda: "pruned" in sender.log())
+        sender.stop()
+        self.assertNotIn("lacks", sender.log())
+        self.assertEqual(list(self.restored("--history", old)), [b"first", b"same", b"undone"])
+
+        shutil.rmtree(self.folder / old)
+        self.assertEqual(self.restored(), export(self.daemon))
+        self.assertNotIn("gap", self.tool("drill"))
+
+    def test_a_skipped_revision_is_a_proof_too(self):
+        # As after a power outage: the store has crashed, and no longer has its last commits.
+        sender = self.send_until(1)
+        booted = self.clone(self.daemon)
+        self.put("undone")
+        self.put_and_send(sender, "same")
+        sender.stop()
+        self.daemon = booted
+        self.assert_on_new_line(self.send([booted]))
 
     def test_the_bucket_has_only_a_base(self):
         self.put("undone")
         self.send_until(self.put("same")).stop()
         self.roll_back(["new", "same", "x", "y"])
-        self.assert_not_joined(self.send([self.daemon]))
+        self.assert_gap_is_named(self.send([self.daemon]))
 
     def test_the_server_no_longer_has_the_commit(self):
         self.send_commits().stop()
@@ -331,7 +381,7 @@ class Rollback(ServerCase):
         harness.until(lambda: self.daemon.request("GET", "/changes?wait=0&since=2").status == 410)
         self.put("x")
         self.put("y")
-        self.assert_not_joined(self.send([self.daemon]))
+        self.assert_gap_is_named(self.send([self.daemon]))
 
     def test_a_whole_cluster(self):
         machine, = open_site(self).group("n", 1, **PATIENT).machines
@@ -350,9 +400,11 @@ class Rollback(ServerCase):
         sender.stop()
 
         while_stopped(lambda: [snapshot.reset() for snapshot in snapshots])
-        revision = max(self.put("new%d" % number) for number in range(20))
-        self.send_until(revision)
-        self.assertEqual(self.restored(), export(self.daemon))
+        for number in range(20):
+            self.put("new%d" % number)
+        self.wait_fresh(self.send([self.daemon]))
+        self.assertCountEqual(map(list, self.lines().values()),
+                              [[b"first", b"undone"], list(export(self.daemon))])
 
     def test_no_base_is_ahead_of_the_changes(self):
         sender = self.send_until(1, "--every=1s", "--interval=1h")
@@ -444,6 +496,43 @@ class S3(ServerCase):
             self.assertEqual(list(export(store)), [b"a", b"b"])
             self.assertEqual([path for path in store.iterdir() if path.is_dir()], [])
         self.assertEqual(list(self.dir.glob("*.partial")), [])
+
+    def test_an_interrupted_command_leaves_no_decrypted_data(self):
+        self.encrypt()
+        sender = self.send_until(self.put_table("a"))
+        self.put_and_send(sender, "b")
+        sender.stop()
+        place = self.dir / "place"
+        place.mkdir()
+        self.env["TMPDIR"] = str(place)
+
+        def interrupt(command, number):
+            """Sends the signal once a table is decrypted. From then on the bucket is down."""
+            is_down = threading.Event()
+
+            def fail_after_table(method, key):
+                if any(place.rglob("*.sst")):
+                    is_down.set()
+                return 503 if is_down.is_set() else None
+            self.s3.hook = fail_after_table
+            with subprocess.Popen(command, env=harness.clean_env(self.env),
+                                  stdin=subprocess.DEVNULL, stderr=subprocess.DEVNULL) as process:
+                harness.until(is_down.is_set)
+                process.send_signal(number)
+            self.s3.hook = lambda method, key: None
+            self.assertNotEqual(process.returncode, 0)
+
+        client = [varve_path(), "--url", url_of(self.daemon), "backup", *self.key_args]
+        for command in (self.tool_command("drill"), self.tool_command("restore", place / "store"),
+                        [*client, "undo", self.bucket, "a", "--until=2"]):
+            interrupt(command, signal.SIGTERM)
+            self.assertEqual(os.listdir(place), [], command)
+
+        interrupt(self.tool_command("drill"), signal.SIGKILL)
+        left, = place.iterdir()
+        self.assertEqual(left.stat().st_mode & 0o777, 0o700)
+        self.tool("drill")
+        self.assertEqual(os.listdir(place), [])
 
     def test_pruning_can_be_killed_at_any_removal(self):
         states = {}
@@ -650,6 +739,8 @@ class Shards(ServerCase):
             self.assertFalse(content.keys() & part.keys())
             content |= part
         self.assertEqual(content, export(groups["east"]))
+
+        self.assertNotIn("lacks commits", "".join(sender.log() for sender in senders.values()))
 
         # So an undo needs a run for each group, and says so.
         varve(groups["east"], "del", "--prefix", "k", "--yes")

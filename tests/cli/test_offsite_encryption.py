@@ -82,7 +82,8 @@ class Encryption(ServerCase):
         self.key_args, before = key_args, self.contents()
         self.assertIn(expected, self.refused("--salvage", code=3))
         self.assertIn(expected, self.tool("drill", code=3))
-        for name, *args in (["to"], ["ls"], ["undo", "a", "--until=1", "--yes"]):
+        for name, *args in (["to"], ["ls"], ["undo", "a", "--until=1", "--yes"],
+                            ["versions", "a"]):
             done = run_varve(url_of(self.daemon), "backup", name, self.bucket, *args, *key_args)
             self.assertEqual(done.returncode, 4, done.stderr)
             self.assertIn(expected, done.stderr.decode())

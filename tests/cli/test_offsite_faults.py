@@ -7,16 +7,15 @@ import re
 import shutil
 import time
 
+import harness
 from buckets import KEYS, FolderAsS3, ServerCase, export, utc
 from nemesis import ALWAYS, Switches
 from programs import run_varve, tool
 
 
 class Clones(ServerCase):
-    def lines(self):
-        """The keys of each line that a plain restore offers."""
-        return sorted(b"".join(self.restored("--history", line))
-                      for line in re.findall(r"the line (\S+)", self.refused(code=2)))
+    def keys_of_lines(self):
+        return sorted(b"".join(content) for content in self.lines().values())
 
     def begin(self):
         sender = self.send_until(0)
@@ -33,17 +32,33 @@ class Clones(ServerCase):
         sender = self.begin()
         self.run_clone(self.clone(self.daemon))
         self.put_and_send(sender, "b")
-        self.assertEqual(self.lines(), [b"ab", b"ax"])
+        self.assertEqual(self.keys_of_lines(), [b"ab", b"ax"])
         self.tool("drill", code=2)
         self.assertEqual(run_varve("http://127.0.0.1:1", "backup", "ls", self.bucket).returncode, 7)
 
-    def test_a_clone_that_begins_after_a_gap(self):
+    def test_a_clone_that_lacks_a_commit_leaves_the_original_alone(self):
         sender = self.begin()
         clone = self.clone(self.daemon)
         self.put_and_send(sender, "b")
         self.run_clone(clone)
         self.put_and_send(sender, "c")
-        self.assertEqual(self.lines(), [b"abc", b"ax"])
+        self.assertEqual(self.keys_of_lines(), [b"abc", b"ax"])
+        self.assertEqual(len(list(self.folder.glob("*/changes"))), 2)
+
+    def test_a_clone_that_begins_after_a_gap(self):
+        sender = self.begin()
+        clone = self.clone(self.daemon)
+        self.put_and_send(sender, "b")
+
+        # Without its changes, the clone cannot tell that it lacks a commit.
+        clone.stop()
+        clone.args += ["--changes-keep-bytes=0"]
+        clone.start()
+        harness.until(lambda: clone.request("GET", "/changes?wait=0&since=2").status == 410)
+        self.run_clone(clone)
+        self.put_and_send(sender, "c")
+        self.assertEqual(self.keys_of_lines(), [b"abc", b"ax"])
+        self.assertEqual(len(list(self.folder.glob("*/changes"))), 1)
 
     def test_an_idle_server_notices_that_the_bucket_is_ahead(self):
         self.begin().stop()
@@ -54,7 +69,7 @@ class Clones(ServerCase):
         noticed, count = time.time(), sender.log().count("Stop the clone")
         sender.until(lambda: sender.log().count("Stop the clone") >= count + 2)
         self.assertLessEqual(self.reported_at(), noticed + 1)
-        self.assertEqual(self.lines(), [b"a", b"a"])
+        self.assertEqual(self.keys_of_lines(), [b"a", b"a"])
 
     def test_lines_with_the_same_revisions_are_not_mixed(self):
         self.begin().stop()
@@ -110,6 +125,35 @@ class Listing(ServerCase):
         self.wait_fresh(sender)
         self.assertIn("lifecycle rule", sender.log())
         self.assertEqual(self.restored(), export(self.daemon))
+
+    def test_an_archived_history_keeps_its_files_and_the_present_one_is_pruned(self):
+        def set_age(paths, days):
+            for path in paths:
+                os.utime(path, (time.time() - days * 86400,) * 2)
+
+        rule = self.serve_with_lifecycle()
+        self.send_until(self.put_table("old")).stop()
+        old, = self.spans()
+        of_old = set(self.objects("files"))
+        set_age(self.folder.rglob("*"), 100)
+        rule.archived = {key for key in rule.keys if old["history"] in key}
+
+        self.daemon = self.adopt(harness.Daemon()).start()
+        self.put_table("new")
+        sender = self.send([self.daemon])
+        self.wait_fresh(sender)
+        sender.stop()
+        table = max(set(self.objects("files")) - of_old, key=os.path.getsize)
+        self.put_table("new")
+        self.daemon.request("POST", "/admin/compact?wait=true")
+        set_age([table], 10)
+        set_age(of_old, 100)
+        sender = self.send([self.daemon], "--every=1s", "--keep=1s")
+        sender.until(lambda: not table.exists())
+        sender.stop()
+
+        rule.is_retrieved = True
+        self.assertEqual(list(self.restored("--history", old["history"])), [b"old"])
 
     def test_the_last_changes_vanish_while_bases_fail(self):
         sender = self.send_until(self.put("a"), "--every=2s")
@@ -221,6 +265,26 @@ class Credentials(ServerCase):
         self.print_keys(SessionToken="t", Expiration="2999-01-01T00:00:00+00:00")
         self.tool("drill")
         self.assertEqual((self.dir / "runs").read_text(), "\n")
+
+    def test_the_endpoint_of_a_profile_is_used(self):
+        right, wrong = self.env["AWS_ENDPOINT_URL"], "http://127.0.0.1:1"
+        keys = "".join("%s = %s\n" % pair for pair in KEYS.items())
+        self.write("credentials", "[shop]\n" + keys)
+        self.send_until(self.put("a")).stop()
+
+        self.write("config", "[profile shop]\nendpoint_url = %s\n" % wrong)
+        self.assertTrue(self.spans(), "the variable has no precedence")
+        self.env["AWS_ENDPOINT_URL"] = None
+        for text in (f"[profile shop]\nendpoint_url = {right}\nsqs =\n  endpoint_url = {wrong}",
+                     f"[profile shop]\ns3 =\n  endpoint_url = {right}\nendpoint_url = {wrong}",
+                     f"[services ours]\ns3 =\n  endpoint_url = {right}\n"
+                     f"[profile shop]\nservices = ours\nendpoint_url = {wrong}"):
+            self.write("config", text)
+            self.assertTrue(self.spans(), text)
+
+        (self.dir / ".aws/credentials").unlink()
+        self.env |= KEYS
+        self.assertTrue(self.spans(), "with keys from the environment")
 
     def test_mistakes_are_explained(self):
         for more, expected in (({"Version": 2}, "Version 1"), ({"Expiration": "x"}, "Expiration"),

@@ -7,6 +7,7 @@ OFFSITE_S3=minio or rclone, the bucket is encrypted, and on that real S3 server 
 
 import os
 import random
+import re
 import shutil
 import signal
 import socket
@@ -232,6 +233,25 @@ class ModelCase(BucketCase):
                 expected = [content for _, at, content in moments if at <= time_ms][-1]
             self.assertEqual(self.restored("--until", until), expected, until)
         print("%d restores of %d moments are equal" % (RESTORES + 1, len(moments)), file=sys.stderr)
+        for _ in range(max(RESTORES // 2, 1)):
+            self.compare_versions(moments, self.random.choice(candidates))
+
+    def compare_versions(self, moments, since, *args):
+        """Each moment from `since` on has the value of the last row before it, for a random key."""
+        key = self.random.choice(sorted({key for _, _, content in moments for key in content}))
+        rows = self.versions(key, "--since", since[0], *args)
+        self.assertLessEqual(rows[0]["revision"], since[0])
+
+        times = {revision: time_ms for revision, time_ms, _ in moments}
+        for row in rows[1:]:
+            self.assertGreater(row["revision"], since[0])
+            self.assertEqual(row["time_ms"], times[row["revision"]], row)
+        for revision, _, content in moments[moments.index(since):]:
+            row = [row for row in rows if row["revision"] <= revision][-1]
+            expiry_ms = row.get("expires_at_ms", row.get("expires_at", 0) * 1000)
+            is_brief = 0 < expiry_ms < time.time() * 1000  # the model leaves those out
+            self.assertEqual(None if is_brief else row["value"], content.get(key, [None])[0],
+                             (key, revision))
 
     def single_node(self):
         daemon = self.adopt(harness.Daemon(
@@ -246,6 +266,7 @@ class ModelCase(BucketCase):
 @harness.not_under_tsan("Pruning does the same with two commands")
 class OneNode(ModelCase):
     def test_restores_equal_the_model(self):
+        self.encrypt()
         daemon, crash = self.single_node()
         moments = self.run_faults([daemon], [self.send([daemon], "--every=2s")], crash)
         self.compare(moments, moments)
@@ -280,6 +301,69 @@ class Cluster(ModelCase):
             lost[-1].kill()
         moments = self.run_faults(nodes, [self.send(nodes, "--every=2s")], lose_node)
         self.compare(moments, moments)
+
+
+class Snapshots(ModelCase):
+    """Machines are lost, and old snapshots of them are booted. Each state that a machine has had
+    stays restorable, and no restore chooses among them."""
+
+    def write(self, daemon, moments):
+        """Returns `moments`, extended by some commits."""
+        writer = Writer([daemon])
+        writer.random, writer.moments = self.random, list(moments)
+        for _ in range(self.random.randrange(1, 15)):
+            writer.commit()
+        return writer.moments
+
+    def wait_sent(self, sender, moments):
+        """Waits until the command's line can restore the last moment. Returns that line."""
+        def find_line():
+            lines = re.findall(r"sending the changes after (\w+)", sender.log())[-1:]
+            return next((span["history"] for span in self.spans() if span["history"] in lines
+                         and span["last_revision"] >= moments[-1][0]), None)
+        return sender.until(find_line)
+
+    def test_each_line_equals_its_model(self):
+        self.encrypt()
+        daemon = self.adopt(harness.Daemon()).start()
+        sender = self.send([daemon], "--every=2s")
+        sender.until(lambda: self.has(0))
+        moments, lines = [], {}
+        for _ in range(max(RESTORES // 4, 1)):
+            first = len(moments)
+            moments = self.write(daemon, moments)
+            self.wait_sent(sender, moments)
+
+            # The snapshot of a stopped server uses its revisions again. Another one skips some.
+            if self.random.random() < 0.5:
+                daemon.stop()
+                snapshot = self.clone(daemon)
+                daemon.start()
+            else:
+                snapshot = self.clone(daemon)
+            lost = self.write(daemon, moments)
+            lines[self.wait_sent(sender, lost)] = lost[first:]
+            sender.kill()
+            daemon.kill()
+
+            daemon = snapshot
+            if self.random.random() < 0.5:  # clients come before the backup
+                moments = self.write(daemon, moments)
+            sender = self.send([daemon], "--every=2s")
+            sender.until(lambda: "making the first base" in sender.log())
+            last = self.wait_sent(sender, moments)
+        lines[last] = moments[-1:]
+        sender.kill()
+
+        ended = time.time()
+        harness.until(lambda: time.time() > ended + 2 * SOON_MS / 1000)
+        self.assertEqual(self.lines(), {line: own[-1][2] for line, own in lines.items()})
+        del lines[last]
+        for line, own in lines.items():
+            revision, _, expected = self.random.choice(own)
+            self.assertEqual(self.restored("--history", line, "--until", revision), expected)
+            self.compare_versions(own, self.random.choice(own), "--history", line)
+        print("%d lines are equal" % (len(lines) + 1), file=sys.stderr)
 
 
 class Freshness(ModelCase):
@@ -342,8 +426,10 @@ class Freshness(ModelCase):
         self.assertNotIn("pruned", self.sender.log())
 
     def run_clone(self):
+        # The clone lacks nothing, so it writes into the same folder.
+        self.write(surely=True)
+        self.check()
         clone = self.clone(self.daemon)
-        self.write()
         clone.request("PUT", "/raw/of-the-clone", b"")
         other = self.send([clone])
         self.wait_for_log("back up to another place", 1)

@@ -1,7 +1,6 @@
 """varve backup undo, with a token for only the prefix user/."""
 
 import concurrent.futures
-import datetime
 import json
 import os
 import pty
@@ -9,12 +8,13 @@ import re
 import signal
 import subprocess
 import time
+import unittest.mock
 
 import pytest
 
 import harness
-from buckets import BucketCase, launcher_of, url_of
-from cluster import PATIENT, open_site
+from buckets import BucketCase, launcher_of, url_of, utc
+from cluster import PATIENT, open_site, shard, start_groups
 from harness import b64
 from programs import run_varve, varve_path
 from tokens import digest, write_private
@@ -82,6 +82,40 @@ class UndoCase(BucketCase):
     def undo(self, *args, code=0):
         return self.finish(self.start_undo(*args), code)
 
+    def undo_single(self, backup, *args, code=0):
+        """Undoes from the single backup with this name or path."""
+        with unittest.mock.patch.multiple(self, bucket=backup, key_args=[]):
+            return self.undo("user/", "--yes", *args, code=code)
+
+    def moment(self):
+        """A time after all writes so far, and before the next."""
+        now_ms = int(time.time() * 1000) + 1
+        harness.until(lambda: time.time() * 1000 > now_ms + 2)
+        return utc(now_ms)
+
+    def check_lagging_bucket(self, keys=("user/price", "user/banned"), *args):
+        price, banned = keys
+        self.put([price], b"1")
+        self.put([banned], b"1")
+        old, revision = self.content(), self.back_up()
+
+        # Writes to other keys do not matter.
+        self.put(["other"], b"")
+        reached = self.moment()
+        self.put([price], b"2")
+        self.ask("DELETE", "/kv/" + banned)
+        unsent = self.moment()
+        self.ask("DELETE", "/kv/" + price)
+        self.ask("DELETE", "/kv/other")
+
+        self.undo("user/", "--until", unsent, "--yes", *args, code=7)
+        self.assertIn("accept that state with --until %d" % revision, self.said())
+        self.assertEqual(self.content(), {})
+        for until in (revision, reached):
+            self.assertEqual(self.undo("user/", "--until", until, "--yes", *args)["written"], 2)
+            self.assertEqual(self.content(), old)
+            self.ask("DELETE", "/kv?prefix=user/")
+
     def at_question(self, *args):
         """Returns the waiting process, and the descriptor for the answer."""
         keyboard, terminal = pty.openpty()
@@ -125,18 +159,62 @@ class OneNode(UndoCase):
     def test_beside_a_writer(self):
         self.check_beside_a_writer()
 
-    def test_a_good_write_that_the_bucket_lacks_is_not_overwritten(self):
-        self.put(["user/a", "user/b"], b"old")
-        self.back_up()
-        self.put(["user/a"], b"good")
-        moment = datetime.datetime.now(datetime.timezone.utc)
-        harness.until(lambda: time.time() > moment.timestamp() + 0.01)
-        self.put(["user/b"], b"bad")
+    def test_a_lagging_bucket(self):
+        self.check_lagging_bucket()
 
-        until = moment.isoformat(timespec="milliseconds").replace("+00:00", "Z")
-        self.undo("user/", "--until", until, "--overwrite", "--yes")
-        self.assertEqual(self.content(),
-                         {"user/a": (b64(b"good"), None), "user/b": (b64(b"old"), None)})
+    def test_another_store(self):
+        self.put(["user/a"], b"staging")
+        until = "--until=%d" % self.back_up()
+        staging = self.spans()[0]["history"]
+        self.ask("POST", "/admin/backup", {"name": "staging"})
+        single = self.nodes[0].backup_dir + "/staging"
+        self.nodes = self.start_nodes()
+        self.put(["user/a"], b"production")
+
+        self.undo("user/", until, "--overwrite", "--yes", code=2)
+        self.assertIn("not a backup of this server", self.said())
+        self.undo_single(single, "--overwrite", code=2)
+        self.assertIn("--history " + staging, self.said())
+        self.assertEqual(self.content(), {"user/a": (b64(b"production"), None)})
+
+        # Once the bucket has both stores, the server's own is meant.
+        sender = self.send(self.nodes)
+        sender.until(lambda: len(self.spans()) == 2)
+        self.ask("DELETE", "/kv/user/a")
+        self.undo("user/", until, "--yes")
+        self.assertEqual(self.content(), {"user/a": (b64(b"production"), None)})
+
+        # The server cannot tell what has happened to another store after its bucket's end.
+        self.undo("user/", "--until=0s", "--history", staging, "--overwrite", "--yes", code=7)
+        self.undo("user/", until, "--history", staging, "--overwrite", "--yes")
+        self.assertEqual(self.content(), {"user/a": (b64(b"staging"), None)})
+        self.assertEqual(self.undo_single(single, "--history", staging)["changed"], 0)
+
+    def test_an_import_that_keeps_older_times_is_undone(self):
+        self.put(["user/a"], b"good")
+        self.back_up()
+        written = time.time()
+        moment = self.moment()
+        self.put(["user/a"], b"imported", modified_at_ms=int(written * 1000))
+        self.undo("user/", "--until", moment, "--overwrite", "--yes")
+        self.assertEqual(self.content(), {"user/a": (b64(b"good"), None)})
+
+    def test_a_single_backup(self):
+        self.put(["user/a", "user/b"], b"good")
+        good = self.content()
+        self.ask("POST", "/admin/backup", {"name": "monday"})
+        directory = self.nodes[0].backup_dir + "/monday"
+        self.ask("DELETE", "/kv/user/a")
+        self.undo_single(directory, "--until=1", code=2)
+        self.assertEqual(self.undo_single(directory)["written"], 1)
+
+        # Only a token for backups may download one.
+        self.ask("DELETE", "/kv/user/b")
+        self.undo_single("monday", code=4)
+        write_private(self.dir / "app", "ops")
+        self.undo_single("tuesday", code=1)
+        self.assertEqual(self.undo_single("monday")["written"], 1)
+        self.assertEqual(self.content(), good)
 
     def test_changed_keys_need_overwrite_and_expired_ones_are_skipped(self):
         self.put(["user/gone", "user/changed", "user/same", "user/touched"], b"good")
@@ -144,11 +222,12 @@ class OneNode(UndoCase):
         self.put(["user/brief"], b"good", ttl_ms=1500)
         expiry = time.time() + 1.5
         self.back_up()
-        self.ask("DELETE", "/kv/user/gone")
         harness.until(lambda: time.time() > expiry)
-        self.assertEqual(self.undo("user/", "--until=1ms", "--yes")["written"], 1)
-        self.assertEqual(self.content(), good)
+        self.undo("user/", "--until=1ms")
         moment = re.search(r"--until (\S+Z)", self.said())[1]
+        self.ask("DELETE", "/kv/user/gone")
+        self.assertEqual(self.undo("user/", "--until", moment, "--yes")["written"], 1)
+        self.assertEqual(self.content(), good)
 
         self.put(["user/changed"], b"bad")
         self.put(["user/touched"], b"good", ttl_ms=10 ** 9)
@@ -207,3 +286,44 @@ class Cluster(UndoCase):
 
     def test_beside_a_writer(self):
         self.check_beside_a_writer()
+
+    def test_a_lagging_bucket(self):
+        self.check_lagging_bucket()
+
+
+class Shards(UndoCase):
+    def start_nodes(self):
+        site = open_site(self)
+        self.groups = {
+            name: self.adopt(site.group(name, 1, **PATIENT, token_file=str(self.tokens)).nodes[0])
+            for name in ("east", "west")}
+        start_groups(site.groups)
+        shard(**self.groups)
+        return [self.groups["east"]]
+
+    def keys_of_east(self):
+        keys = ["user/%d" % number for number in range(20)]
+        for key in keys:
+            self.put([key], b"")
+        page = self.ask("GET", "/kv/range?prefix=user/&group=east").json()
+        self.ask("DELETE", "/kv?prefix=user/")
+        return [item["key"] for item in page["items"]][:2]
+
+    def test_a_lagging_bucket(self):
+        self.check_lagging_bucket(self.keys_of_east(), "--group=east")
+
+    def test_the_bucket_must_be_that_of_the_group(self):
+        key, _ = self.keys_of_east()
+        self.put([key], b"good")
+        until = "--until=%d" % self.back_up()
+        self.ask("DELETE", "/kv/" + key)
+
+        self.undo("user/", until, "--yes", code=4)
+        self.assertIn("group", self.said())
+        self.undo("user/", until, "--yes", "--group=west", code=2)
+        self.assertEqual(self.content(), {})
+
+        # Any node will do.
+        self.nodes = [self.groups["west"]]
+        self.undo("user/", until, "--yes", "--group=east")
+        self.assertEqual(self.content(), {key: (b64(b"good"), None)})

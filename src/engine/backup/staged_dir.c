@@ -14,7 +14,6 @@
 
 #define PARTIAL_SUFFIX ".partial"
 #define TEMPORARY_SUFFIX ".tmp" /* the suffix that env_replace_file uses */
-#define WORK_NAME "restoring"   /* the subdirectory of staged_dir_build_store */
 
 static bool name_is_ours(const char *name)
 {
@@ -37,7 +36,7 @@ static enum varve_status name_gather(void *context, const char *name)
 
 static enum varve_status work_remove(struct env *env, const char *dir);
 
-/* Removes the files of a store except LOCK and CURRENT, and any store in WORK_NAME. */
+/* Removes the files of a store except LOCK and CURRENT, and any store in STAGED_DIR_WORK. */
 static enum varve_status most_remove(struct env *env, const char *dir)
 {
     struct buf names = {0}, path = {0};
@@ -76,13 +75,13 @@ static enum varve_status path_join(char ret_path[FILENAME_BYTES_MAX], const char
     return size < FILENAME_BYTES_MAX ? VARVE_OK : status_raise(VARVE_TOO_LARGE);
 }
 
-/* Removes the subdirectory WORK_NAME of `dir`, if there is one. */
+/* Removes the subdirectory STAGED_DIR_WORK of `dir`, if there is one. */
 static enum varve_status work_remove(struct env *env, const char *dir)
 {
     char work[FILENAME_BYTES_MAX], lock[FILENAME_BYTES_MAX];
     struct env_file_info info = {0};
     struct env *held = NULL;
-    enum varve_status status = path_join(work, dir, WORK_NAME);
+    enum varve_status status = path_join(work, dir, STAGED_DIR_WORK);
     if (status == VARVE_OK)
         status = env_info(env, work, &info);
     if (status == VARVE_OK)
@@ -104,7 +103,7 @@ static enum varve_status not_empty_refuse(void *context, const char *name)
 {
     static const char *const ignored[] = {"lost+found", "LOCK", ("CURRENT" TEMPORARY_SUFFIX)};
     const bool *unfinished = context;
-    bool may_stay = *unfinished && (name_is_ours(name) || strcmp(name, WORK_NAME) == 0);
+    bool may_stay = *unfinished && (name_is_ours(name) || strcmp(name, STAGED_DIR_WORK) == 0);
     for (size_t i = 0; i < ARRAY_COUNT(ignored); i++)
         may_stay = may_stay || strcmp(name, ignored[i]) == 0;
     return may_stay ? VARVE_OK : status_raise(VARVE_EXISTS);
@@ -411,7 +410,7 @@ static enum varve_status work_build(const struct staged_dir *dir, staged_dir_bui
                                     void *context, struct varve_error *ret_error)
 {
     char work[FILENAME_BYTES_MAX];
-    enum varve_status status = path_join(work, dir->partial, WORK_NAME);
+    enum varve_status status = path_join(work, dir->partial, STAGED_DIR_WORK);
     if (status == VARVE_OK)
         status = env_make_dir(dir->env, work);
     if (status == VARVE_OK) {

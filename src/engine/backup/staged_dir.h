@@ -12,6 +12,8 @@
 /* An empty marker file. An incomplete directory has it from the time it is locked until it is
  * renamed. It distinguishes such a directory from a store that somebody named NAME.partial. */
 #define STAGED_DIR_MARK "STAGED"
+/* A subdirectory that may have a store. It is removed together with an incomplete directory. */
+#define STAGED_DIR_WORK "restoring"
 
 struct staged_dir {
     struct env *outer; /* used for operations in the parent directory, such as the rename */

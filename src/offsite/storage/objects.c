@@ -23,9 +23,9 @@ void object_name_write(struct object *object)
         snprintf(object->name, sizeof object->name,
                  HISTORY_FORMAT "/base/%016" PRIu64 "-%013" PRIu64 ".zst", object->history,
                  object->last, object->time_ms);
-    else if (object->kind == OBJECT_FORK)
-        snprintf(object->name, sizeof object->name,
-                 HISTORY_FORMAT "/fork/%016" PRIu64 "-%013" PRIu64, object->history, object->last,
+    else if (object->kind == OBJECT_FORK || object->kind == OBJECT_IDLE)
+        snprintf(object->name, sizeof object->name, HISTORY_FORMAT "/%s/%016" PRIu64 "-%013" PRIu64,
+                 object->history, object->kind == OBJECT_FORK ? "fork" : "idle", object->last,
                  object->time_ms);
     else
         snprintf(object->name, sizeof object->name,
@@ -61,6 +61,10 @@ static bool numbers_parse(const char *name, struct object *object)
     } else if (sscanf(name, "%16" SCNx64 "/fork/%16" SCNu64 "-%15" SCNu64, &object->history,
                       &object->last, &object->time_ms) == 3) {
         object->kind = OBJECT_FORK;
+        object->since = object->last;
+    } else if (sscanf(name, "%16" SCNx64 "/idle/%16" SCNu64 "-%15" SCNu64, &object->history,
+                      &object->last, &object->time_ms) == 3) {
+        object->kind = OBJECT_IDLE;
         object->since = object->last;
     } else {
         return false;

@@ -33,6 +33,7 @@ enum object_kind {
     OBJECT_BASE,
     OBJECT_CHANGES,
     OBJECT_FORK, /* a server was at this revision while the bucket had higher ones */
+    OBJECT_IDLE, /* the store stayed at this revision until this time */
 };
 
 struct object {
@@ -47,7 +48,7 @@ struct object {
     bool is_archived;
 };
 
-/* Sets the name of a base, a fork or changes from the other members. */
+/* Sets the name of an object of a history from the other members. */
 void object_name_write(struct object *object);
 /* Returns false for a name that is not varve's. */
 bool object_name_parse(const char *name, struct object *ret_object);

@@ -1,7 +1,6 @@
 /* Where a bucket leaves a choice, the user makes it. */
 #include "programs/common/bucket_restore.h"
 
-#include <errno.h>
 #include <stdlib.h>
 
 #include "base/flags.h"
@@ -48,22 +47,51 @@ static bool until_parse(const char *text, struct restore_request *request)
     return true;
 }
 
-/* Lists what the bucket has, for a user who has to name a history. */
-static enum varve_status histories_offer(const struct bucket_restore *job,
-                                         const struct catalog *catalog,
+/* Says where each line ends, for the stores that have several. Returns whether there are any. */
+static bool lines_offer(const struct bucket_restore *job)
+{
+    const struct catalog *catalog = &job->catalog;
+    bool has_lines = false;
+    for (size_t i = 0; i < catalog->history_count; i++) {
+        /* Histories are sorted by id, so the lines of a store are neighbours. */
+        const struct history *line = &catalog->histories[i];
+        if ((i == 0 || !lines_share_store(line[-1].id, line->id)) &&
+            (i + 1 == catalog->history_count || !lines_share_store(line[1].id, line->id)))
+            continue;
+
+        char time[UTC_TEXT_BYTES];
+        SAY(job, "the line " HISTORY_FORMAT " ends at %s, with revision %" PRIu64, line->id,
+            utc_format(history_end_ms(line), time), line->highest);
+        has_lines = true;
+    }
+    return has_lines;
+}
+
+/* Lists what the bucket has, for a user who has to name a history. `matches` is the number of those
+ * that may be meant. */
+static enum varve_status histories_offer(const struct bucket_restore *job, size_t matches,
                                          struct varve_error *ret_error)
 {
-    char line[SPAN_TEXT_BYTES];
-    struct spans spans = {0};
-    const enum varve_status status = spans_find(catalog, &job->request.log, &spans, ret_error);
     if (job->history != NULL)
         SAY(job, "%s has no history %s", job->address, job->history);
+    else if (matches == 0)
+        SAY(job,
+            "%s is not a backup of this server, whose history is " HISTORY_FORMAT
+            ". If you do want the values of another store, name it with --history",
+            job->address, job->store);
+    else if (lines_offer(job))
+        SAY(job, "the store was rolled back, or has lost writes; choose one of these lines with "
+                 "--history. The newest may be an old snapshot of the machine");
     else
         SAY(job,
             "%s has %zu stores; choose one with --history. The newest may be an "
             "empty one that has started in place of the lost one",
-            job->address, catalog->history_count);
+            job->address, matches);
 
+    char line[SPAN_TEXT_BYTES];
+    struct spans spans = {0};
+    const enum varve_status status =
+        spans_find(&job->catalog, &job->request.log, &spans, ret_error);
     print_line(stderr, "%s", SPAN_HEADER);
     for (size_t i = 0; i < spans.count; i++)
         print_line(stderr, "%s", span_format(&spans.at[i], line));
@@ -71,15 +99,92 @@ static enum varve_status histories_offer(const struct bucket_restore *job,
     return status == VARVE_OK ? VARVE_END : status;
 }
 
-static enum varve_status history_restore(struct bucket_restore *job, struct catalog *catalog,
-                                         const struct history *history, const char *store_path,
-                                         struct varve_error *ret_error)
+/* Chooses a whole history, unless a server and its clone have both written to it. */
+static enum varve_status history_take(struct bucket_restore *job, const struct history *history,
+                                      struct varve_error *ret_error)
 {
-    char time[UTC_TEXT_BYTES];
+    job->line = *history;
+    const enum varve_status status =
+        lines_check(&job->catalog, history, &job->request.log, ret_error);
+    if (status != VARVE_CONFLICT)
+        return status;
+    SAY(job,
+        "a server and its clone have both written to %s; choose one of these lines with --history",
+        job->address);
+    return VARVE_END;
+}
+
+/* Chooses what the user has named: HISTORY, or the line HISTORY.REVISION within it. */
+static enum varve_status history_choose_named(struct bucket_restore *job,
+                                              struct varve_error *ret_error)
+{
+    char *rest = NULL;
+    int64_t end = 0;
+    const struct history *history =
+        catalog_find_history(&job->catalog, strtoull(job->history, &rest, 16));
+    if (history != NULL && *rest == '\0')
+        return history_take(job, history, ret_error);
+    if (history != NULL && *rest == '.' && digits_read_signed(varve_slice_str(rest + 1), &end))
+        return lines_select(&job->catalog, history, (uint64_t)end, &job->line_memory, &job->line,
+                            ret_error);
+    return histories_offer(job, 0, ret_error);
+}
+
+/* Chooses the only history that can be meant. */
+static enum varve_status history_choose_only(struct bucket_restore *job,
+                                             struct varve_error *ret_error)
+{
+    const struct history *match = NULL;
+    size_t matches = 0;
+    for (size_t i = 0; i < job->catalog.history_count; i++) {
+        if (job->store == 0 || lines_share_store(job->catalog.histories[i].id, job->store)) {
+            match = &job->catalog.histories[i];
+            matches++;
+        }
+    }
+    return matches == 1 ? history_take(job, match, ret_error)
+                        : histories_offer(job, matches, ret_error);
+}
+
+enum varve_status bucket_restore_open(struct bucket_restore *job, struct varve_error *ret_error)
+{
+    job->request.log = (struct log){.write = log_line, .context = job};
+    job->request.catalog = &job->catalog;
+    job->request.history = &job->line;
+    job->request.until_revision = job->request.until_ms = RESTORE_NO_LIMIT;
+    if (job->until != NULL && !until_parse(job->until, &job->request)) {
+        SAY(job,
+            "%s takes a revision, a time ago such as 90m, or a time with its zone, such "
+            "as 2026-03-01T14:05:30Z or 2026-03-01T15:05+01:00",
+            job->until_option);
+        return VARVE_END;
+    }
+
+    const struct bucket_options place = {
+        .address = job->address,
+        .key_file = job->key_file,
+        .retry = {PATIENCE_MS, job->request.log, job->stop_requested}};
+    RETURN_UNLESS_OK(bucket_open(&job->bucket, &place, ret_error));
+    RETURN_UNLESS_OK(catalog_read(&job->catalog, &job->bucket, ret_error));
+    if (job->catalog.history_count == 0)
+        return bucket_fail(&job->bucket, NULL, VARVE_NOT_FOUND, ret_error,
+                           "there is no backup here");
+    return job->history != NULL ? history_choose_named(job, ret_error)
+                                : history_choose_only(job, ret_error);
+}
+
+void bucket_restore_close(struct bucket_restore *job)
+{
+    buf_deinit(&job->line_memory);
+    catalog_deinit(&job->catalog);
+    bucket_close(&job->bucket);
+}
+
+enum varve_status bucket_restore_run(struct bucket_restore *job, const char *store_path,
+                                     struct varve_error *ret_error)
+{
     struct progress progress;
     struct restore_request request = job->request;
-    request.catalog = catalog;
-    request.history = history;
     request.progress = progress_show;
     request.context = &progress;
 
@@ -96,85 +201,5 @@ static enum varve_status history_restore(struct bucket_restore *job, struct cata
     if (job->result.is_ambiguous)
         SAY(job, "warning: a clock was set back, so that time has occurred twice. "
                  "The restore stops at the first; for the second, give a revision");
-    if (job->result.is_at_end && request.until_ms != RESTORE_NO_LIMIT)
-        SAY(job,
-            "warning: the bucket has no commit after %s; if there were any before "
-            "the time that you gave, they were not sent. A running backup sends them within "
-            "its --interval, so then try again",
-            utc_format(job->result.time_ms, time));
-    return VARVE_OK;
-}
-
-/* Restores the history or the line (HISTORY.REVISION) that the user has named, or else the only
- * one. */
-static enum varve_status catalog_restore(struct bucket_restore *job, struct catalog *catalog,
-                                         const char *store_path, struct varve_error *ret_error)
-{
-    char *rest = "";
-    const struct history *history = catalog->history_count == 1 ? &catalog->histories[0] : NULL;
-    if (job->history != NULL)
-        history = catalog_find_history(catalog, strtoull(job->history, &rest, 16));
-    int64_t end = 0;
-    const bool names_line = *rest == '.' && digits_read_signed(varve_slice_str(rest + 1), &end);
-    if (history == NULL || (*rest != '\0' && !names_line))
-        return histories_offer(job, catalog, ret_error);
-
-    struct buf memory = {0};
-    struct history line = *history;
-    enum varve_status status =
-        names_line ? lines_select(catalog, history, (uint64_t)end, &memory, &line, ret_error)
-                   : lines_check(catalog, history, &job->request.log, ret_error);
-    if (status == VARVE_OK) {
-        status = history_restore(job, catalog, &line, store_path, ret_error);
-    } else if (status == VARVE_CONFLICT && !names_line) {
-        SAY(job,
-            "a server and its clone have both written to %s; choose one of these lines with "
-            "--history",
-            job->address);
-        status = VARVE_END;
-    }
-    buf_deinit(&memory);
-    return status;
-}
-
-enum varve_status bucket_restore_run(struct bucket_restore *job, const char *store_path,
-                                     struct varve_error *ret_error)
-{
-    job->request.log = (struct log){.write = log_line, .context = job};
-    job->request.until_revision = job->request.until_ms = RESTORE_NO_LIMIT;
-    if (job->until != NULL && !until_parse(job->until, &job->request)) {
-        SAY(job, "--until takes a revision, a time ago such as 90m, or a time with its zone, such "
-                 "as 2026-03-01T14:05:30Z or 2026-03-01T15:05+01:00");
-        return VARVE_END;
-    }
-
-    struct bucket bucket;
-    struct catalog catalog = {0};
-    const struct bucket_options place = {
-        .address = job->address,
-        .key_file = job->key_file,
-        .retry = {PATIENCE_MS, job->request.log, job->stop_requested}};
-    enum varve_status status = bucket_open(&bucket, &place, ret_error);
-    if (status == VARVE_OK)
-        status = catalog_read(&catalog, &bucket, ret_error);
-    if (status == VARVE_OK && catalog.history_count == 0)
-        status = bucket_fail(&bucket, NULL, VARVE_NOT_FOUND, ret_error, "there is no backup here");
-    if (status == VARVE_OK)
-        status = catalog_restore(job, &catalog, store_path, ret_error);
-    catalog_deinit(&catalog);
-    bucket_close(&bucket);
-    return status;
-}
-
-/* The default place is /var/tmp, because /tmp is often in memory. */
-enum varve_status scratch_dir_make(const char *purpose, char ret_path[FILENAME_BYTES_MAX],
-                                   struct varve_error *ret_error)
-{
-    const char *folder = getenv("TMPDIR");
-    folder = folder != NULL && folder[0] != '\0' ? folder : "/var/tmp";
-    snprintf(ret_path, FILENAME_BYTES_MAX, "%s/varve-%s-XXXXXX", folder, purpose);
-    if (mkdtemp(ret_path) == NULL)
-        return error_set(ret_error, VARVE_IO, NULL, STATUS_NO_OFFSET,
-                         "cannot create a store in %s: %s", folder, strerror(errno));
     return VARVE_OK;
 }

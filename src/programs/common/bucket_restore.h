@@ -6,27 +6,36 @@
 #ifndef PROGRAMS_COMMON_BUCKET_RESTORE_H
 #define PROGRAMS_COMMON_BUCKET_RESTORE_H
 
-#include "format/filename.h"
 #include "offsite/restore.h"
 
 struct bucket_restore {
     const char *program; /* begins each message */
     const char *address;
     const char *key_file, *until, *history; /* as the user gave them, or NULL */
-    const atomic_bool *stop_requested;      /* may be NULL */
-    /* The caller sets `above` and `salvage`, and may read the limits afterwards. */
+    const char *until_option;               /* the name under which the user gave `until` */
+    uint64_t store; /* without `history`, the history id of the store that is meant; 0: any */
+    const atomic_bool *stop_requested; /* may be NULL */
+
+    /* The caller may set `above` and `salvage`. bucket_restore_open sets the others. */
     struct restore_request request;
     struct restore_result result;
+
+    /* What the request borrows from. */
+    struct bucket bucket;
+    struct catalog catalog;
+    struct history line;
+    struct buf line_memory;
 };
 
-/* Creates the store `store_path`. VARVE_END: an option is wrong or missing, and the user has been
- * told. Fails like bucket_open, catalog_read and restore_from_bucket. */
+/* Lists the bucket, and chooses the history and the limit. VARVE_END: an option is wrong or
+ * missing, and the user has been told. Fails like bucket_open and catalog_read. Call
+ * bucket_restore_close after any status. */
+MUST_CHECK enum varve_status bucket_restore_open(struct bucket_restore *job,
+                                                 struct varve_error *ret_error);
+void bucket_restore_close(struct bucket_restore *job);
+
+/* Creates the store `store_path`, and sets `result`. Fails like restore_from_bucket. */
 MUST_CHECK enum varve_status bucket_restore_run(struct bucket_restore *job, const char *store_path,
                                                 struct varve_error *ret_error);
-
-/* Creates a private directory for a temporary store, with `purpose` in its name. VARVE_IO. */
-MUST_CHECK enum varve_status scratch_dir_make(const char *purpose,
-                                              char ret_path[FILENAME_BYTES_MAX],
-                                              struct varve_error *ret_error);
 
 #endif

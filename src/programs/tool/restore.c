@@ -2,6 +2,7 @@
  * varve-tool restore: creates a store from a backup or a bucket. varve-tool drill: tests whether
  * that works.
  */
+#include <signal.h>
 #include <stdio.h>
 #include <unistd.h>
 
@@ -11,6 +12,7 @@
 #include "offsite/storage/utc.h"
 #include "programs/common/bucket_restore.h"
 #include "programs/common/print_line.h"
+#include "programs/common/scratch.h"
 #include "programs/tool/tool.h"
 
 /* Both commands begin with the same flags, which `cluster init` passes in this order. */
@@ -46,6 +48,32 @@ struct restoration {
     uint64_t time_ms;  /* of the restored state */
 };
 
+static atomic_bool stop_requested;
+static volatile sig_atomic_t stop_signal;
+
+static void on_signal(int number)
+{
+    stop_signal = number;
+    atomic_store(&stop_requested, true);
+}
+
+/* Lets a signal stop the work on a bucket only after the decrypted files are removed. */
+static void signals_defer(const char *source)
+{
+    if (bucket_is_at(source))
+        stop_signals_handle(on_signal);
+}
+
+/* Undoes signals_defer, and ends the process if a signal has come meanwhile. */
+static void signals_deliver(void)
+{
+    stop_signals_handle(SIG_DFL);
+    if (stop_signal != 0) {
+        (void)fflush(stdout);
+        (void)raise(stop_signal);
+    }
+}
+
 static int restore_backup(struct restoration *job)
 {
     struct varve_error error = {0};
@@ -56,8 +84,10 @@ static int restore_backup(struct restoration *job)
     const bool needs_bucket = job->values[UNTIL].given || job->values[HISTORY].given ||
                               job->values[KEY_FILE].given || job->salvage;
     if (needs_bucket && access(job->source, F_OK) == 0)
-        return tool_refuse(job->command, "--until, --history, --key-file and --salvage need a "
-                                         "bucket to which varve backup to has sent its first base");
+        return tool_refuse(job->command,
+                           "--until, --history, --key-file and --salvage need a bucket to which "
+                           "varve backup to has sent its first base. If this used to be one, "
+                           "somebody has replaced it, so do not trust it");
 
     const enum varve_status status =
         above->given ? restore_above(job->source, job->store, above->number, &info, &error)
@@ -71,6 +101,41 @@ static int restore_backup(struct restoration *job)
     return TOOL_OK;
 }
 
+/* Names each gap before the restored base. Usually the backup was only interrupted then. But a
+ * server that was reset to a snapshot leaves the same trace, if it had nothing left to compare. */
+static void gaps_name(const struct history *history, uint64_t base_revision)
+{
+    struct chain chain = chain_begin(history, &history->bases[0]);
+    while (chain.revision < base_revision) {
+        const struct chain before = chain;
+        if (chain_next(&chain) != NULL)
+            continue;
+        if (!chain_skip_gap(&chain))
+            return;
+
+        char from[UTC_TEXT_BYTES], to[UTC_TEXT_BYTES];
+        print_line(stderr,
+                   "varve-tool: warning: the bucket has a gap from revision %" PRIu64
+                   " (%s) to %" PRIu64 " (%s). If the server was reset to a snapshot then, "
+                   "--until %" PRIu64 " gives the state that it has lost",
+                   before.revision, utc_format(before.time_ms, from), chain.revision,
+                   utc_format(chain.time_ms, to), before.revision);
+    }
+}
+
+/* Tells the user what a restore that has succeeded may lack. */
+static void doubts_name(const struct bucket_restore *restore)
+{
+    char time[UTC_TEXT_BYTES];
+    gaps_name(restore->request.history, restore->result.base_revision);
+    if (restore->result.is_at_end && restore->request.until_ms != RESTORE_NO_LIMIT)
+        print_line(stderr,
+                   "varve-tool: warning: the bucket has no commit after %s; if there were any "
+                   "before the time that you gave, they were not sent. A running backup sends "
+                   "them within its --interval, so then try again",
+                   utc_format(restore->result.time_ms, time));
+}
+
 static int restore_bucket(struct restoration *job)
 {
     char time[UTC_TEXT_BYTES];
@@ -80,14 +145,22 @@ static int restore_bucket(struct restoration *job)
         .address = job->source,
         .key_file = job->values[KEY_FILE].text,
         .until = job->values[UNTIL].text,
+        .until_option = "--until",
         .history = job->values[HISTORY].text,
+        .stop_requested = &stop_requested,
         .request = {.above = job->values[ABOVE].number, .salvage = job->salvage}};
-    const enum varve_status status = bucket_restore_run(&restore, job->store, &error);
+    enum varve_status status = bucket_restore_open(&restore, &error);
+    if (status == VARVE_OK)
+        status = bucket_restore_run(&restore, job->store, &error);
+    if (status == VARVE_OK)
+        doubts_name(&restore);
+    bucket_restore_close(&restore);
+
     if (status == VARVE_END)
         return TOOL_USAGE;
     if (status == VARVE_CORRUPT && !job->salvage)
-        print_line(stderr,
-                   "varve-tool: the bucket is damaged; restore --salvage gives all that is intact");
+        print_line(stderr, "varve-tool: the bucket is incomplete or damaged; restore --salvage "
+                           "gives all that is intact");
     if (status != VARVE_OK)
         return tool_fail("the restore failed", status, &error);
 
@@ -108,10 +181,12 @@ static int run_restore(char **operands, const struct flag_value *values)
 {
     struct restoration job = {&tool_restore, operands[0], operands[1], values,
                               values[SALVAGE].given};
+    signals_defer(job.source);
     const int result = restore(&job);
     if (result == TOOL_OK)
         print_line(stdout, "restored %s to %s%s: %s", job.source, job.store,
                    job.has_loss ? ", WITH LOSS" : "", job.summary);
+    signals_deliver();
     return job.has_loss ? TOOL_DAMAGED : result;
 }
 
@@ -132,8 +207,8 @@ static enum varve_status try_store(const char *path, uint64_t *ret_keys,
     status = varve_iterator_new(db, &(struct varve_iterator_options){.keys_only = true}, &iterator);
     if (status == VARVE_OK)
         status = varve_iterator_seek_first(iterator);
-    for (*ret_keys = 0; status == VARVE_OK; status = varve_iterator_next(iterator))
-        ++*ret_keys;
+    for (*ret_keys = 0; status == VARVE_OK; ++*ret_keys)
+        status = atomic_load(&stop_requested) ? VARVE_CANCELLED : varve_iterator_next(iterator);
     varve_iterator_free(iterator);
 
     const enum varve_status closed = varve_close(db);
@@ -177,17 +252,25 @@ static int drill(const char *source, const char *store, const struct flag_value 
     return job.has_damage ? TOOL_DAMAGED : age_check(job.time_ms, &values[MAX_AGE]);
 }
 
-static int run_drill(char **operands, const struct flag_value *values)
+static int drill_in_scratch(const char *source, const struct flag_value *values)
 {
-    char store[FILENAME_BYTES_MAX];
+    struct scratch scratch;
     struct varve_error error = {0};
-    if (operands[1] != NULL)
-        return drill(operands[0], operands[1], values);
-    if (scratch_dir_make("drill", store, &error) != VARVE_OK)
+    if (scratch_create(&scratch, "drill", &error) != VARVE_OK)
         return tool_fail("the drill failed", error.status, &error);
 
-    const int result = drill(operands[0], store, values);
-    (void)rmdir(store); /* drill has reported it if files are left */
+    const int result = drill(source, scratch.path, values);
+    if (scratch_remove(&scratch, &error) != VARVE_OK)
+        return tool_fail("the drill failed", error.status, &error);
+    return result;
+}
+
+static int run_drill(char **operands, const struct flag_value *values)
+{
+    signals_defer(operands[0]);
+    const int result = operands[1] != NULL ? drill(operands[0], operands[1], values)
+                                           : drill_in_scratch(operands[0], values);
+    signals_deliver();
     return result;
 }
 

@@ -210,6 +210,20 @@ class BucketCase(unittest.TestCase):
         self.assertEqual(os.listdir(self.dir), before)
         return message
 
+    def lines(self):
+        """The content of each line that a plain restore offers, as {its name: content}."""
+        return {line: self.restored("--history", line)
+                for line in re.findall(r"the line (\S+)", self.refused(code=2))}
+
+    def versions(self, key, *args, code=0):
+        """The rows of `varve backup versions`, with their values as bytes."""
+        done = run_varve("http://127.0.0.1:1", "backup", "versions", str(self.bucket), "--json",
+                         "--key64", *map(str, args), *self.key_args, "--", harness.url64(key),
+                         env=self.env)
+        self.assertEqual(done.returncode, code, done.stderr)
+        return [row | {"value": base64.b64decode(row["value"]) if "value" in row else None}
+                for row in map(json.loads, done.stdout.splitlines())]
+
     def serve(self, server):
         """Runs a server until the test ends, and makes it the endpoint of S3."""
         threading.Thread(target=server.serve_forever, args=(0.05,)).start()

@@ -440,7 +440,10 @@ static int count_operands(const char *subcommand)
         return 1;
     if (strcmp(subcommand, "rm") == 0 || strcmp(subcommand, "to") == 0)
         return 2;
-    return strcmp(subcommand, "get") == 0 || strcmp(subcommand, "undo") == 0 ? 3 : 0;
+    if (strcmp(subcommand, "get") == 0 || strcmp(subcommand, "undo") == 0 ||
+        strcmp(subcommand, "versions") == 0)
+        return 3;
+    return 0;
 }
 
 /* Runs ls, rm or get for the backups of a server. */
@@ -466,16 +469,18 @@ static enum cli_exit manage(struct cli *cli, int count, char **operands)
 
 static enum cli_exit fail_usage(void)
 {
-    return cli_fail(CLI_USAGE,
-                    "usage: varve backup [NAME] [--salvage] [--stale] | ls [BUCKET] | get "
-                    "NAME DIR | rm NAME | to BUCKET [--interval|--every|--keep TIME] | key | undo "
-                    "BUCKET PREFIX --until WHEN");
+    return cli_fail(
+        CLI_USAGE,
+        "usage: varve backup [NAME] [--salvage] [--stale] | ls [BUCKET] | get "
+        "NAME DIR | rm NAME | to BUCKET [--interval|--every|--keep TIME] | key | undo "
+        "BUCKET PREFIX --until WHEN | undo NAME PREFIX | versions BUCKET KEY [--since WHEN]");
 }
 
 #define WITH_MAKE (WITH(salvage) | WITH(stale))
 #define WITH_SEND (WITH(key_file) | WITH(interval) | WITH(every) | WITH(keep))
 #define WITH_UNDO                                                                                  \
     (WITH(key_file) | WITH(until) | WITH(history) | WITH(overwrite) | WITH(yes) | WITH(group))
+#define WITH_VERSIONS (WITH(key_file) | WITH(since) | WITH(history))
 
 /* Whether no option was given but the global ones and those in `allowed`. */
 static bool options_fit(const struct cli *cli, uint64_t allowed)
@@ -504,6 +509,8 @@ static enum cli_exit backup(struct cli *cli, int count, char **operands)
         return cli_backup_list_bucket(cli, operands[1]);
     if (count == 3 && strcmp(first, "undo") == 0 && options_fit(cli, WITH_UNDO))
         return cli_backup_undo(cli, operands[1], operands[2]);
+    if (count == 3 && strcmp(first, "versions") == 0 && options_fit(cli, WITH_VERSIONS))
+        return cli_backup_versions(cli, operands[1], operands[2]);
     if (count != needed || !options_fit(cli, 0))
         return fail_usage();
     return strcmp(first, "key") == 0 ? cli_backup_key() : manage(cli, count, operands);
@@ -520,6 +527,10 @@ static void print_details(void)
            "  backup key           print a new key, for --key-file\n"
            "  backup undo BUCKET PREFIX --until WHEN\n"
            "                       bring the keys of that moment back into the server\n"
+           "  backup undo NAME PREFIX\n"
+           "                       the same from a backup on the server, or in a directory\n"
+           "  backup versions BUCKET KEY [--since WHEN]\n"
+           "                       list a key's value at that moment, and each later change\n"
            "\n"
            "BUCKET is a folder, or s3://NAME/PREFIX. S3 takes its keys from AWS_ACCESS_KEY_ID and\n"
            "AWS_SECRET_ACCESS_KEY or from AWS_PROFILE, and its address from AWS_REGION or\n"
@@ -530,7 +541,7 @@ const struct command command_backup = {
     .name = "backup",
     .operands = "[NAME]",
     .summary = "make a backup; or back up continuously: backup to BUCKET",
-    .options = WITH_MAKE | WITH_SEND | WITH_UNDO,
+    .options = WITH_MAKE | WITH_SEND | WITH_UNDO | WITH_VERSIONS,
     .operands_max = 3,
     .needs = NEEDS_STORE,
     .run = backup,

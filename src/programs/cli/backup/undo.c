@@ -1,5 +1,5 @@
 /*
- * varve backup undo: restores a bucket into a temporary store, compares one prefix of it with the
+ * varve backup undo: restores a backup into a temporary store, compares one prefix of it with the
  * server, and writes keys back. Each write checks the revision that the comparison has seen, so
  * whatever somebody writes meanwhile stays, however long the user takes to answer.
  */
@@ -13,10 +13,10 @@
 #include "base/minmax.h"
 #include "base/slice.h"
 #include "format/replica.h"
-#include "offsite/storage/utc.h"
 #include "os/env.h"
+#include "programs/cli/backup/undo_source.h"
 #include "programs/cli/output.h"
-#include "programs/common/bucket_restore.h"
+#include "programs/common/scratch.h"
 
 #define EXAMPLES 3u
 #define BATCH_KEYS 500u
@@ -34,9 +34,7 @@ struct planned {
 struct undo {
     struct cli *cli;
     struct varve_client_range range;
-    char moment[UTC_TEXT_BYTES]; /* an absolute form of --until */
-    uint64_t restored_ms;        /* the time of the temporary store's last commit */
-    uint64_t until_ms;           /* 0 if --until is a revision */
+    struct undo_source source;
     struct progress progress;
 
     struct varve_iterator *old;   /* over the prefix in the temporary store */
@@ -50,14 +48,6 @@ struct undo {
     uint64_t planned_count, expired_count;
     struct cli_bulk bulk;
 };
-
-static atomic_bool stop_requested;
-
-static void on_signal(int number)
-{
-    cli_interrupted = 1;
-    atomic_store(&stop_requested, true);
-}
 
 static enum cli_exit fail_scratch(enum varve_status status)
 {
@@ -105,19 +95,11 @@ static bool has_changed(const struct varve_iterator *old, const struct varve_cli
            max_u64(old_ms, new_ms) - min_u64(old_ms, new_ms) > EXPIRY_SLACK_MS;
 }
 
-/* Returns whether the value was written before --until, but has not reached the bucket. Then it is
- * the value that the user asks for, and the server has its only copy. */
-static bool is_unsent(const struct undo *undo, const struct varve_client_item *item)
-{
-    const uint64_t written_ms = item->attributes.modified_at_ms;
-    return written_ms > undo->restored_ms && written_ms <= undo->until_ms;
-}
-
 static enum varve_status item_compare(void *context, const struct varve_client_item *item)
 {
     struct undo *undo = context;
     if (old_advance(undo, &item->key)) {
-        if (has_changed(undo->old, item) && !is_unsent(undo, item))
+        if (has_changed(undo->old, item))
             difference_note(undo, CHANGED, item->key, item->revision);
         undo->old_status = varve_iterator_next(undo->old);
     } else {
@@ -242,7 +224,7 @@ static enum varve_status summary_print(const struct undo *undo, bool is_complete
                              is_complete ? "" : "not finished: ", undo->bulk.written,
                              undo->bulk.kept, undo->expired_count);
 
-    json_t *tree = json_pack("{s:s, s:b}", "until", undo->moment, "complete", is_complete);
+    json_t *tree = json_pack("{s:s, s:b}", "until", undo->source.until, "complete", is_complete);
     tree_set(&tree, "missing", tree_uint(undo->found[MISSING].count));
     tree_set(&tree, "changed", tree_uint(undo->found[CHANGED].count));
     tree_set(&tree, "new", tree_uint(undo->found[NEW].count));
@@ -275,8 +257,8 @@ static enum cli_exit undo_from(struct undo *undo, const char *path)
 
     /* The metadata of a store is its map of slots. */
     if (varve_metadata_revision(db) != 0)
-        (void)cli_fail(CLI_OK, "warning: this bucket holds only one group of a sharded store; run "
-                               "undo for the bucket of each group, with --group");
+        (void)cli_fail(CLI_OK, "warning: this backup holds only one group of a sharded store; run "
+                               "undo for the backup of each group, with --group");
 
     uint8_t end[VARVE_KEY_BYTES_MAX];
     const struct varve_iterator_options options = {.start = undo->range.prefix,
@@ -303,71 +285,31 @@ static enum cli_exit undo_from(struct undo *undo, const char *path)
     return result;
 }
 
-/* Restores the bucket into `path`, and says which moment that is. */
-static enum cli_exit moment_restore(struct undo *undo, const char *address, const char *path)
-{
-    char time[UTC_TEXT_BYTES];
-    struct varve_error error = {0};
-    struct bucket_restore restore = {.program = "varve",
-                                     .address = address,
-                                     .key_file = TEXT_OF(undo->cli, key_file),
-                                     .until = TEXT_OF(undo->cli, until),
-                                     .history = TEXT_OF(undo->cli, history),
-                                     .stop_requested = &stop_requested};
-    const enum varve_status status = bucket_restore_run(&restore, path, &error);
-    if (status != VARVE_OK)
-        return status == VARVE_END ? CLI_USAGE : cli_fail_error(&error);
-
-    undo->restored_ms = restore.result.time_ms;
-    if (restore.request.until_ms != RESTORE_NO_LIMIT) {
-        undo->until_ms = restore.request.until_ms;
-        (void)utc_format(undo->until_ms, undo->moment);
-    } else {
-        snprintf(undo->moment, sizeof undo->moment, "%" PRIu64, restore.request.until_revision);
-    }
-    fprintf(stderr, "For the same moment in a second run, use --until %s\n", undo->moment);
-    fprintf(stderr, "Keys compared with revision %" PRIu64 " of %s:\n", restore.result.revision,
-            utc_format(restore.result.time_ms, time));
-    return CLI_OK;
-}
-
 enum cli_exit cli_backup_undo(struct cli *cli, const char *address, char *prefix)
 {
     struct undo undo = {.cli = cli, .range.paged = true, .bulk.cli = cli};
     if (cli->store->client == NULL || cli->in_shell)
         return cli_fail(CLI_USAGE,
                         "varve backup undo needs a server, and does not run in the shell");
-    if (!GIVEN(cli, until))
-        return cli_fail(CLI_USAGE, "give a moment before the mistake, such as --until 1h");
     enum cli_exit result = cli_read_range(cli, 1, &prefix, &undo.range);
     if (result != CLI_OK)
         return result;
     if (undo.range.prefix.size > VARVE_KEY_BYTES_MAX)
         return cli_fail(CLI_USAGE, "no key is longer than %u bytes", (unsigned)VARVE_KEY_BYTES_MAX);
 
-    /* Find a wrong URL or token before the long download. */
-    if (cli_first_key_size(cli, undo.range.prefix) < 0)
-        return cli_fail_store(cli, store_failure(cli->store)->status, NULL);
-    cli_warn_of_pattern(cli, undo.range.prefix);
-
-    /* The temporary store has all data in the clear, so a signal must not leave it behind. Without
-     * SA_RESTART, a signal also ends the wait for an answer. */
-    static const int signals[] = {SIGINT, SIGTERM, SIGHUP, SIGPIPE};
-    for (size_t i = 0; i < ARRAY_COUNT(signals); i++)
-        if (signal(signals[i], SIG_IGN) != SIG_IGN) /* as under nohup */
-            sigaction(signals[i], &(struct sigaction){.sa_handler = on_signal}, NULL);
-
-    char path[FILENAME_BYTES_MAX];
+    undo.source = (struct undo_source){.cli = cli,
+                                       .address = address,
+                                       .prefix = undo.range.prefix,
+                                       .stop_requested = cli_defer_stop()};
+    struct scratch scratch;
     struct varve_error error = {0};
-    if (scratch_dir_make("undo", path, &error) != VARVE_OK)
+    if (scratch_create(&scratch, "undo", &error) != VARVE_OK)
         return cli_fail_error(&error);
-    result = moment_restore(&undo, address, path);
+    result = undo_source_restore(&undo.source, scratch.path);
     if (result == CLI_OK)
-        result = undo_from(&undo, path);
+        result = undo_from(&undo, scratch.path);
 
-    /* A restore that fails leaves the directory empty. */
-    if (rmdir(path) != 0 && varve_destroy(path, &error) != VARVE_OK)
-        result = cli_fail(result == CLI_OK ? CLI_OTHER : result, "cannot remove %s: %s", path,
-                          error.text);
+    if (scratch_remove(&scratch, &error) != VARVE_OK)
+        result = cli_fail(result == CLI_OK ? CLI_OTHER : result, "%s: %s", error.path, error.text);
     return cli_interrupted && result != CLI_OK && result != CLI_UNKNOWN ? CLI_INTERRUPTED : result;
 }

@@ -7,12 +7,20 @@
 #include "programs/cli/command.h"
 #include "programs/cli/output.h"
 #include "programs/common/print_line.h"
+#include "programs/common/scratch.h"
 
 static atomic_bool stop_requested;
 
 static void on_signal(int number)
 {
+    cli_interrupted = 1;
     atomic_store(&stop_requested, true);
+}
+
+const atomic_bool *cli_defer_stop(void)
+{
+    stop_signals_handle(on_signal);
+    return &stop_requested;
 }
 
 static void log_line(void *context, enum varve_log_level level, const char *text)

@@ -1,0 +1,29 @@
+/*
+ * programs/cli/backup/undo_source.h: the first step of `varve backup undo`. It puts the old state
+ * into a temporary store, and makes sure that it is this server's state at the moment that the user
+ * has named. Not thread safe.
+ */
+#ifndef PROGRAMS_CLI_BACKUP_UNDO_SOURCE_H
+#define PROGRAMS_CLI_BACKUP_UNDO_SOURCE_H
+
+#include <stdatomic.h>
+
+#include "offsite/base.h"
+#include "offsite/storage/utc.h"
+#include "programs/cli/command.h"
+
+struct undo_source {
+    struct cli *cli;
+    const char *address; /* a bucket, the directory of a backup, or its name on the server */
+    struct varve_slice prefix;
+    const atomic_bool *stop_requested;
+
+    /* Results */
+    struct server_position server; /* before the source was read */
+    char until[UTC_TEXT_BYTES];    /* the moment, as an absolute time or a revision */
+};
+
+/* Creates the store in the empty directory `path`. Prints which state that is, or why it fails. */
+enum cli_exit undo_source_restore(struct undo_source *source, const char *path);
+
+#endif

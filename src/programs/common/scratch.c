@@ -1,0 +1,73 @@
+/*
+ * The directory is a staged one that is never committed. So it is locked while it is in use, and
+ * after a kill or a power outage the next command recognizes it as a leftover.
+ */
+#include "programs/common/scratch.h"
+
+#include <errno.h>
+#include <inttypes.h>
+#include <signal.h>
+#include <stdio.h>
+#include <stdlib.h>
+#include <string.h>
+#include <sys/stat.h>
+#include <unistd.h>
+
+#define PRIVATE_MODE 0700
+
+/* Makes the staged directory private, and creates the store's directory in it. */
+static enum varve_status store_dir_create(struct scratch *scratch, struct varve_error *ret_error)
+{
+    const char *parent = scratch->dir.partial;
+    if (snprintf(scratch->path, sizeof scratch->path, "%s/" STAGED_DIR_WORK, parent) >=
+        (int)sizeof scratch->path)
+        return error_set(ret_error, VARVE_TOO_LARGE, parent, STATUS_NO_OFFSET,
+                         "the name is too long");
+    if (chmod(parent, PRIVATE_MODE) != 0 || mkdir(scratch->path, PRIVATE_MODE) != 0)
+        return error_set(ret_error, VARVE_IO, scratch->path, STATUS_NO_OFFSET,
+                         "cannot be created: %s", strerror(errno));
+    return VARVE_OK;
+}
+
+enum varve_status scratch_create(struct scratch *scratch, const char *purpose,
+                                 struct varve_error *ret_error)
+{
+    /* The default place is /var/tmp, because /tmp is often in memory. */
+    const char *folder = getenv("TMPDIR");
+    folder = folder != NULL && folder[0] != '\0' ? folder : "/var/tmp";
+
+    char name[FILENAME_BYTES_MAX];
+    uint64_t random = 0;
+    enum varve_status status = env_random(env_posix(), &random, sizeof random);
+    if (status != VARVE_OK)
+        return error_set(ret_error, status, NULL, STATUS_NO_OFFSET, "cannot get random numbers: %s",
+                         status_reason(status));
+    snprintf(name, sizeof name, "%s/varve-%s-%016" PRIx64, folder, purpose, random);
+
+    (void)staged_dir_sweep_beside(env_posix(), name);
+    status = staged_dir_begin(&scratch->dir, env_posix(), name, ret_error);
+    if (status == VARVE_OK)
+        status = store_dir_create(scratch, ret_error);
+    if (status != VARVE_OK)
+        staged_dir_end(&scratch->dir);
+    return status;
+}
+
+enum varve_status scratch_remove(struct scratch *scratch, struct varve_error *ret_error)
+{
+    staged_dir_end(&scratch->dir);
+    if (access(scratch->path, F_OK) == 0)
+        return error_set(ret_error, VARVE_IO, scratch->path, STATUS_NO_OFFSET,
+                         "this temporary store cannot be removed; please delete it");
+    return VARVE_OK;
+}
+
+void stop_signals_handle(void (*handler)(int number))
+{
+    static const int signals[] = {SIGINT, SIGTERM, SIGHUP, SIGQUIT, SIGPIPE};
+    for (size_t i = 0; i < ARRAY_COUNT(signals); i++) {
+        struct sigaction old = {0};
+        if (sigaction(signals[i], NULL, &old) == 0 && old.sa_handler != SIG_IGN)
+            sigaction(signals[i], &(struct sigaction){.sa_handler = handler}, NULL);
+    }
+}
