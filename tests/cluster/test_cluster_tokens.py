@@ -221,6 +221,31 @@ class Absent(unittest.TestCase):
         self.assertEqual(mirror(c.node).read_text(), mirror(a.node).read_text())
         varve(a.node, "get", "late", code=1)
 
+    def test_a_node_that_may_lack_a_token_says_that_it_is_not_ready(self):
+        def refusals(node):
+            answer = node.request("GET", "/raw/k?consistency=stale", None, showing("new"))
+            with node.resp(anonymous=True) as conn:
+                conn.send(pack("auth", "new"))
+                return answer.status, answer.json()["code"], conn.read_until(b" ")
+
+        site = open_site(self, isolates=True)
+        require(site.has_links, "network namespaces")
+        a, b, c = site.group("unready").start().machines
+        self.assertEqual(refusals(c.node), (401, "invalid_token", b"-WRONGPASS"))
+        with site.cut([(a, c), (b, c), (c, a), (c, b)]):
+            line = "new read,write %s\n" % digest("new")
+            put(a.node, a.node.token)
+            varve(a.node, "token", "import", given=line)
+            c.node.until(lambda: c.node.state() == "cut_off")
+            self.assertEqual(refusals(c.node), (503, "recovering", b"-LOADING"))
+
+            c.wipe()
+            c.start()
+            c.node.until(lambda: c.node.answers("/health/live"))
+            self.assertEqual(refusals(c.node), (503, "recovering", b"-LOADING"))
+            self.assertRegex(c.node.log_lines("outcome=recovering")[0], "audit")
+        self.assertEqual(put(c.node, "new"), 200)
+
     def test_init_again_takes_the_newest_list(self):
         group = open_site(self).group("again").start()
         a, b, c = group.nodes

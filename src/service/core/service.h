@@ -147,6 +147,16 @@ static inline bool service_is_joining(struct service *service)
     return service->cluster != NULL && cluster_state(service->cluster) < CLUSTER_READY;
 }
 
+/* Returns whether this is a node whose `settings` may lack a token that its cluster has. A node
+ * takes the newest list before it becomes ready. */
+static inline bool service_may_lack_tokens(struct service *service, const struct settings *settings)
+{
+    if (service->cluster == NULL)
+        return false;
+    return service->failure != NULL || cluster_state(service->cluster) != CLUSTER_READY ||
+           settings != atomic_load(&service->settings_now);
+}
+
 /* The way of all writes: like transaction_submit, or in a cluster like cluster_submit, where a
  * request without a batch is a read barrier. Every request has a receiver. */
 void service_submit(struct service *service, struct varve_write_request *list,

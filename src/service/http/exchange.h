@@ -187,7 +187,8 @@ struct exchange {
 
     /* the response */
     bool varies_by_accept;
-    bool has_problem; /* send the problem instead of `response` */
+    bool has_unknown_token; /* the problem is about that, although it says "not ready" */
+    bool has_problem;       /* send the problem instead of `response` */
     struct problem problem;
     struct response response;
 };

@@ -311,6 +311,8 @@ static enum meter_denial find_denial(const struct exchange *exchange)
 {
     if (!exchange->has_problem)
         return METER_DENIAL_COUNT;
+    if (exchange->has_unknown_token) /* tokens can be guessed at a node that is not ready too */
+        return METER_DENIAL_INVALID_TOKEN;
     switch (exchange->problem.code) {
     case PROBLEM_UNAUTHORIZED:
         return METER_DENIAL_MISSING_TOKEN;
@@ -351,7 +353,7 @@ static void count_try(struct exchange *exchange)
     const struct service_config *config = &exchange->loop->settings->config;
     struct connection *peer = exchange->peer;
     if (exchange->has_problem) {
-        if (peer->is_unauthenticated || exchange->problem.code == PROBLEM_INVALID_TOKEN)
+        if (peer->is_unauthenticated || find_denial(exchange) == METER_DENIAL_INVALID_TOKEN)
             peer->tries++;
     } else if (peer->is_unauthenticated && exchange->route->is_open) {
         event_loop_forget_token(exchange->loop, peer,

@@ -87,7 +87,14 @@ static bool identify(struct call *call, struct varve_slice user, struct varve_sl
         if (!session->peer.is_unauthenticated) /* otherwise each command costs a try anyway */
             session->peer.tries++;
         session_audit(session, METER_DENIAL_INVALID_TOKEN, false, "auth", "");
-        (void)call_refuse(call, "WRONGPASS the token is unknown");
+
+        /* After WRONGPASS no client tries again, although the token may be valid. */
+        const bool may_be_valid =
+            tokens != NULL && token == NULL &&
+            service_may_lack_tokens(session->loop->service, session->loop->settings);
+        (void)call_refuse(call, may_be_valid
+                                    ? "LOADING this node is not ready, and does not know the token"
+                                    : "WRONGPASS the token is unknown");
         return false;
     }
     if (!event_loop_identify(session->loop, &session->peer, token, false)) {
