@@ -60,13 +60,14 @@ static bool may_pass(enum varve_status status)
            status == VARVE_BUSY;
 }
 
-/* Ends the node because it cannot do with an entry what its peers do. */
-static enum varve_status give_up(struct applier *applier, const struct log_entry *entry,
-                                 enum varve_status status, const char *what)
+/* Handles an entry that the node cannot read. Another member may have an intact copy, so this fails
+ * like link_end_if_confirmed. */
+static enum varve_status reject_entry(struct applier *applier, const struct log_entry *entry,
+                                      enum varve_status status, const char *what)
 {
-    return node_end(applier->cluster, status == VARVE_UNSUPPORTED ? status : VARVE_CORRUPT,
-                    "cannot %s entry %" PRIu64 " of the log: %s", what, entry->version,
-                    status_reason(status));
+    return link_end_if_confirmed(
+        &applier->link, status == VARVE_UNSUPPORTED ? status : VARVE_CORRUPT,
+        "cannot %s entry %" PRIu64 " of the log: %s", what, entry->version, status_reason(status));
 }
 
 /* Large batches. Their parts are read as the entries beside them are applied, so that the last
@@ -113,7 +114,7 @@ static enum varve_status read_parts(struct applier *applier, const struct log_en
 {
     if (parts->part_bytes == 0 ||
         (uint64_t)parts->part_bytes * parts->count > LARGE_BATCH_BYTES_MAX)
-        return give_up(applier, entry, VARVE_CORRUPT, "decode");
+        return reject_entry(applier, entry, VARVE_CORRUPT, "decode");
     const size_t before = out->size;
     const enum varve_status status =
         log_read_parts(&applier->link.channel, node, parts, revision, NODE_CALL_MS, out);
@@ -124,13 +125,17 @@ static enum varve_status read_parts(struct applier *applier, const struct log_en
 static enum varve_status read_ahead(struct applier *applier, const struct log_entry *entry,
                                     const Record__Entry *record)
 {
+    /* etcd's watch announces a revision before that can be read. So read as of the one before, and
+     * leave out the last part, which this entry may have brought. */
+    Record__Parts earlier = *record->parts;
+    earlier.count = (uint32_t)left_of(earlier.count, 1);
+
     /* Entries of different proposal channels may pass each other, so an earlier one may have named
      * more. */
-    const Record__Parts *parts = record->parts;
-    struct buf *bytes = &arrival_of(applier, record->boot, parts->id)->bytes;
-    if ((uint64_t)parts->part_bytes * parts->count <= bytes->size)
+    struct buf *bytes = &arrival_of(applier, record->boot, earlier.id)->bytes;
+    if ((uint64_t)earlier.part_bytes * earlier.count <= bytes->size)
         return VARVE_OK;
-    return read_parts(applier, entry, record->node, parts, entry->revision, bytes);
+    return read_parts(applier, entry, record->node, &earlier, entry->revision - 1, bytes);
 }
 
 /* Makes `out` the whole batch. Its entry has deleted the parts, so they are read as of before. */
@@ -147,7 +152,7 @@ static enum varve_status assemble(struct applier *applier, const struct log_entr
     for (size_t at = 0; at < out->size; at += parts->part_bytes)
         hash = log_hash_part(hash, varve_slice_of(out->data + at, parts->part_bytes));
     if (hash != parts->hash)
-        return give_up(applier, entry, VARVE_CORRUPT, "assemble");
+        return reject_entry(applier, entry, VARVE_CORRUPT, "assemble");
     if (buf_append(out, batch->encoded.data, batch->encoded.len) != VARVE_OK)
         return grpc_no_memory(&applier->link.channel);
     return VARVE_OK;
@@ -170,7 +175,7 @@ static enum varve_status decode_batch(struct applier *applier, const struct log_
         status = varve_batch_decode(batches[index].batch, bytes);
     if (status == VARVE_NO_MEMORY)
         return grpc_no_memory(&applier->link.channel);
-    return status == VARVE_OK ? status : give_up(applier, entry, status, "decode");
+    return status == VARVE_OK ? status : reject_entry(applier, entry, status, "decode");
 }
 
 static enum varve_status decode_large(struct applier *applier, const struct log_entry *entry,
@@ -191,9 +196,9 @@ static enum varve_status decode_batches(struct applier *applier, const struct lo
 {
     if (record == NULL || (format_version_is_known(record->format) &&
                            !log_name_is_valid(varve_slice_str(record->node))))
-        return give_up(applier, entry, VARVE_CORRUPT, "decode");
+        return reject_entry(applier, entry, VARVE_CORRUPT, "decode");
 
-    enum varve_status status = node_raise_format(applier->cluster, record->format);
+    enum varve_status status = link_follow_format(&applier->link, record->format);
     for (size_t i = 0; status == VARVE_OK && i < record->n_batches; i++) {
         const Record__Batch *batch = record->batches[i];
         if (batch->parts != NULL)
@@ -356,7 +361,9 @@ static enum varve_status apply(struct applier *applier, const struct log_entry *
 
         /* With a damaged table the node waits for the resync thread. */
         if (!may_pass(status) && status != VARVE_CORRUPT)
-            return give_up(applier, entry, status, "apply");
+            return node_end(applier->cluster, status == VARVE_UNSUPPORTED ? status : VARVE_CORRUPT,
+                            "cannot apply entry %" PRIu64 " of the log: %s", entry->version,
+                            status_reason(status));
         note_failure(applier->cluster, status);
         node_warn(applier->cluster, "cannot apply entry %" PRIu64 " of the log yet: %s",
                   entry->version, status_reason(status));
@@ -381,11 +388,12 @@ static enum varve_status on_entry(void *context, const struct log_entry *entry)
     struct applier *applier = context;
     const struct varve_position *at = &applier->position;
     if (!fits_position(entry, at))
-        return node_end(applier->cluster, VARVE_CORRUPT,
-                        "the log in etcd is not the one that this store has applied: the store is "
-                        "at entry %" PRIu64 " (revision %" PRIu64
-                        "), and etcd has another entry %" PRIu64 " (revision %" PRIu64 ")",
-                        at->version, at->log_revision, entry->version, entry->revision);
+        return link_end_if_confirmed(
+            &applier->link, VARVE_CORRUPT,
+            "the log in etcd is not the one that this store has applied: the store is "
+            "at entry %" PRIu64 " (revision %" PRIu64 "), and etcd has another entry %" PRIu64
+            " (revision %" PRIu64 ")",
+            at->version, at->log_revision, entry->version, entry->revision);
     if (node_stop_requested(applier->cluster))
         return VARVE_CANCELLED;
     if (entry->version <= at->version)
@@ -469,8 +477,9 @@ static enum varve_status follow(struct applier *applier)
 
     /* A node that is far behind first catches up by reading, and starts no watch yet. */
     if (status == VARVE_OK && is_far_behind(applier)) {
-        status = read_to_head(applier);
-        return status == VARVE_OK ? VARVE_END : status;
+        RETURN_UNLESS_OK(read_to_head(applier));
+        link_succeeded(&applier->link);
+        return VARVE_END;
     }
 
     /* The watch begins at the head. What lies before is read, so that no entry is missed. */
@@ -479,7 +488,7 @@ static enum varve_status follow(struct applier *applier)
     if (status == VARVE_OK)
         status = read_to_head(applier);
     if (status == VARVE_OK) {
-        applier->link.failures = 0;
+        link_succeeded(&applier->link);
         status = follow_watch(applier, watch);
     }
     if (watch != NULL)
@@ -501,12 +510,16 @@ void *applier_main(void *context)
 
     while (!node_stop_requested(cluster)) {
         enum varve_status status = follow(&applier);
-        if (status == VARVE_HISTORY_GONE) { /* the resync thread takes over */
-            note_failure(cluster, status);
+        if (status == VARVE_HISTORY_GONE && link_objection_is_confirmed(&applier.link)) {
+            note_failure(cluster, status); /* the resync thread takes over */
             break;
         }
         if (status != VARVE_END)
             link_failed(&applier.link, status);
+
+        /* The parts that a damaged member has sent may be wrong too. */
+        if (applier.link.objectors != 0)
+            free_arrivals(&applier, UINT64_MAX);
     }
     grpc_close(&applier.link.channel);
     free_arrivals(&applier, UINT64_MAX);

@@ -295,10 +295,11 @@ static enum varve_status run_round(struct maintenance *maintenance)
     if (status == VARVE_OK)
         status = admin_status(channel, until_ms, &member);
     if (status == VARVE_OK)
-        status = node_follow_format(maintenance->cluster, &maintenance->nodes);
+        status = link_follow_nodes_format(&maintenance->link, &maintenance->nodes);
     if (status != VARVE_OK)
         return status;
 
+    link_succeeded(&maintenance->link);
     maintenance->log_bytes = member.used_bytes;
     compare_hashes(maintenance->cluster);
     publish_nodes(maintenance);

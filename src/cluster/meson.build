@@ -10,7 +10,7 @@ endforeach
 # Lowest first: a file uses only files that are listed before it.
 cluster_sources = files('etcd/grpc.c', 'etcd/log.c', 'etcd/admin.c',
   'members/secret.c', 'members/credentials.c', 'members/hosts.c', 'members/folder.c',
-  'members/child.c', 'members/probe.c', 'members/space.c', 'members/join.c',
+  'members/child.c', 'members/probe.c', 'members/space.c', 'members/agreement.c', 'members/join.c',
   'members/watchdog.c', 'members/etcd_maintenance.c', 'members/members.c',
   'queue.c', 'clock.c', 'headroom.c',
   'served_files.c', 'checkpoints.c', 'snapshot_transfer.c', 'node.c', 'health.c', 'tokens.c',

@@ -137,12 +137,6 @@ bool node_may_create(struct cluster *cluster)
 
 enum varve_status node_raise_format(struct cluster *cluster, uint32_t format)
 {
-    if (!format_version_is_known(format))
-        return node_end(cluster, VARVE_UNSUPPORTED,
-                        "the cluster uses the format %" PRIu32 ", which this version of varve does "
-                        "not read; install the version of the other nodes",
-                        format);
-
     /* The files come first, so that they can hold whatever an entry of this format brings. */
     struct varve_db *db = atomic_load(&cluster->db);
     const enum varve_status status = db != NULL ? varve_replica_raise_format(db, format) : VARVE_OK;
@@ -155,12 +149,22 @@ enum varve_status node_raise_format(struct cluster *cluster, uint32_t format)
     return VARVE_OK;
 }
 
-enum varve_status node_follow_format(struct cluster *cluster, const struct log_nodes *nodes)
+enum varve_status link_follow_format(struct link *link, uint32_t format)
 {
-    uint32_t format = atomic_load(&cluster->format);
+    if (format_version_is_known(format))
+        return node_raise_format(link->cluster, format);
+    return link_end_if_confirmed(link, VARVE_UNSUPPORTED,
+                                 "the cluster uses the format %" PRIu32 ", which this version of "
+                                 "varve does not read; install the version of the other nodes",
+                                 format);
+}
+
+enum varve_status link_follow_nodes_format(struct link *link, const struct log_nodes *nodes)
+{
+    uint32_t format = atomic_load(&link->cluster->format);
     for (size_t i = 0; i < nodes->count; i++)
         format = (uint32_t)max_u64(format, nodes->at[i].format_in_use);
-    return node_raise_format(cluster, format);
+    return link_follow_format(link, format);
 }
 
 /* Links */
@@ -208,6 +212,7 @@ static void follow_members(struct cluster *cluster)
     bool has_changed = count != old_count;
     for (size_t i = 0; i < count; i++) {
         (void)grpc_address_parse(varve_slice_str(urls[i]), &fresh[i].address); /* they are ours */
+        memcpy(fresh[i].url, urls[i], CLUSTER_URL_BYTES);
         const char *authority = fresh[i].address.authority;
         has_changed |= strcmp(authority, cluster->mu.members[i].address.authority) != 0;
         for (size_t old = 0; old < old_count; old++) {
@@ -222,7 +227,6 @@ static void follow_members(struct cluster *cluster)
             strcmp(fresh[0].address.authority, cluster->mu.members[0].address.authority) != 0;
         memcpy(cluster->mu.members, fresh, sizeof fresh);
         cluster->member_count = count;
-        cluster->mu.strays = 0;
 
         /* The index would now select another member, so all links return to the first. */
         const uint64_t index = atomic_load(&cluster->member_index);
@@ -270,18 +274,42 @@ void *resolver_main(void *context)
     return NULL;
 }
 
-/* Connects to a member of etcd, and checks that it has this cluster's log. A member with another
- * log, or with none, is called a stray. */
+/* Checks that the connected member has the log that the store follows, up to the store's position.
+ * VARVE_NOT_FOUND: it has another log, or none, or it is damaged. */
+static enum varve_status check_member(struct link *link, uint64_t history, uint64_t wait_ms)
+{
+    RETURN_UNLESS_OK(log_check_origin(&link->channel, history, monotonic_ms() + wait_ms));
+
+    struct varve_db *db = atomic_load(&link->cluster->db);
+    struct varve_position position = {0};
+    if (db != NULL)
+        varve_replica_position(db, &position, NULL);
+    if (position.version == 0)
+        return VARVE_OK;
+    return log_check_position(&link->channel, position.version, position.log_revision,
+                              monotonic_ms() + wait_ms);
+}
+
+enum varve_status link_check_verified(struct link *link)
+{
+    if (members_is_verified(link->cluster->options.members, link->url))
+        return VARVE_OK;
+    grpc_close(&link->channel);
+    return grpc_fail(&link->channel, VARVE_IO, "it is down, or not known to agree with the others");
+}
+
 enum varve_status link_connect_to(struct link *link, uint64_t index, uint64_t wait_ms)
 {
     struct cluster *cluster = link->cluster;
     struct grpc_channel *channel = &link->channel;
     mutex_lock(&cluster->mu.lock);
     uint64_t history = cluster->mu.history;
-    const size_t member = index % cluster->member_count;
-    struct node_member target = cluster->mu.members[member];
+    const bool is_starting = cluster->mu.origin_revision == 0;
+    struct node_member target = cluster->mu.members[index % cluster->member_count];
     mutex_unlock(&cluster->mu.lock);
     link->address = target.address;
+    memcpy(link->url, target.url, CLUSTER_URL_BYTES);
+    RETURN_UNLESS_OK(link_check_verified(link));
 
     /* Use the cached addresses. Look the name up only if there are none yet. */
     const char *failure = target.sockets.count == 0 ? resolve(cluster, &target) : NULL;
@@ -293,22 +321,13 @@ enum varve_status link_connect_to(struct link *link, uint64_t index, uint64_t wa
     if (status != VARVE_OK || history == 0)
         return status;
 
-    /* Treat a few strays like members that are down. If most are strays, the log is lost, which
-     * ends a running node. A starting node connects anyway, so that check_origin can report the
-     * cause. */
-    status = log_check_origin(channel, history, monotonic_ms() + wait_ms);
-    mutex_lock(&cluster->mu.lock);
-    if (status == VARVE_OK)
-        cluster->mu.strays = 0;
-    if (status == VARVE_NOT_FOUND) {
-        cluster->mu.strays |= 1u << member;
-        size_t strays = (size_t)__builtin_popcount(cluster->mu.strays);
-        if (2 * strays <= cluster->member_count)
-            status = VARVE_IO;
-        else
-            status = cluster->mu.origin_revision != 0 ? VARVE_CORRUPT : VARVE_OK;
-    }
-    mutex_unlock(&cluster->mu.lock);
+    /* If most members fail this check, the log is lost, which ends a running node. A starting node
+     * connects anyway then, so that its proposer can report the cause. */
+    status = check_member(link, history, wait_ms);
+    if (status == VARVE_NOT_FOUND && !is_starting)
+        status = VARVE_CORRUPT;
+    else if (status == VARVE_NOT_FOUND)
+        status = link_objection_is_confirmed(link) ? VARVE_OK : VARVE_IO;
     if (status != VARVE_OK)
         grpc_close(channel);
     return status;
@@ -318,66 +337,106 @@ enum varve_status link_connect(struct link *link, uint64_t wait_ms)
 {
     uint64_t member_index = atomic_load(&link->cluster->member_index);
     if (link->channel.session != NULL && link->member_index == member_index)
-        return VARVE_OK;
+        return link_check_verified(link);
     link->member_index = member_index;
     return link_connect_to(link, member_index, wait_ms);
+}
+
+/* If several threads fail at the same member, the node moves only once. */
+static void move_to_next_member(const struct link *link)
+{
+    uint64_t member_index = link->member_index;
+    atomic_compare_exchange_strong(&link->cluster->member_index, &member_index, member_index + 1);
+}
+
+bool link_objection_is_confirmed(struct link *link)
+{
+    const size_t count = atomic_load(&link->cluster->member_count);
+    link->objectors |= 1u << link->member_index % count;
+    return 2 * (size_t)__builtin_popcount(link->objectors) > count;
+}
+
+enum varve_status link_end_if_confirmed(struct link *link, enum varve_status status,
+                                        const char *format, ...)
+{
+    char text[sizeof link->channel.error];
+    va_list arguments;
+    va_start(arguments, format);
+    vsnprintf(text, sizeof text, format, arguments);
+    va_end(arguments);
+
+    if (link_objection_is_confirmed(link))
+        return node_end(link->cluster, status, "%s", text);
+    move_to_next_member(link);
+    return grpc_fail(&link->channel, VARVE_IO, "%s", text);
+}
+
+void link_succeeded(struct link *link)
+{
+    link->failures = link->objectors = 0;
 }
 
 void link_failed(struct link *link, enum varve_status status)
 {
     struct cluster *cluster = link->cluster;
     grpc_close(&link->channel);
-    if (status == VARVE_CORRUPT)
-        node_end(cluster, status, "etcd at %s: %s", link->address.authority, link->channel.error);
-    if (status == VARVE_CORRUPT || status == VARVE_CANCELLED)
+    if (status == VARVE_CANCELLED)
         return;
+    if (status == VARVE_CORRUPT && link_objection_is_confirmed(link)) {
+        node_end(cluster, status, "etcd at %s: %s", link->address.authority, link->channel.error);
+        return;
+    }
+
     node_warn(cluster, "etcd at %s: %s", link->address.authority, link->channel.error);
-    /* If several threads fail at the same member, the node moves only once. */
-    uint64_t member_index = link->member_index;
-    atomic_compare_exchange_strong(&cluster->member_index, &member_index, member_index + 1);
+    move_to_next_member(link);
     if (status != VARVE_BUSY)
         node_sleep(cluster, min_u64((uint64_t)link->failures++ * PAUSE_MS, PAUSE_MS_MAX));
+}
+
+/* Refuses an etcd that belongs to another cluster, or to a newer release. */
+static enum varve_status accept_origin(struct link *link, const Record__Origin *origin)
+{
+    const char *name = link->cluster->options.name;
+    if (origin->history == 0)
+        return link_end_if_confirmed(link, VARVE_UNSUPPORTED,
+                                     "the cluster in etcd has an unknown format");
+    if (strcmp(origin->cluster, name) != 0)
+        return link_end_if_confirmed(link, VARVE_CORRUPT,
+                                     "etcd holds the cluster \"%.32s\", not \"%s\"; each cluster "
+                                     "needs an etcd of its own",
+                                     origin->cluster, name);
+    return link_follow_format(link, origin->format);
 }
 
 enum varve_status link_read_origin(struct link *link, uint64_t history, uint64_t *ret_history,
                                    uint64_t *ret_revision)
 {
     struct cluster *cluster = link->cluster;
-    Record__Origin own = RECORD__ORIGIN__INIT, *origin = NULL;
+    Record__Origin own = RECORD__ORIGIN__INIT;
     own.format = format_version_newest();
     own.cluster = (char *)cluster->options.name;
     own.history = history;
 
     /* Try one member after the other until one responds. With a history, the call also creates the
      * origin if there is none. */
-    while (origin == NULL) {
+    while (!node_stop_requested(cluster)) {
+        Record__Origin *origin = NULL;
         enum varve_status status = link_connect(link, NODE_CALL_MS);
         uint64_t until_ms = monotonic_ms() + NODE_CALL_MS;
         if (status == VARVE_OK)
             status = log_origin(&link->channel, history != 0 ? &own : NULL,
                                 cluster->options.tokens.first, until_ms, &origin, ret_revision);
-        if (status == VARVE_NOT_FOUND)
-            return status;
-        if (status != VARVE_OK)
-            link_failed(link, status);
-        if (status != VARVE_OK && node_stop_requested(cluster))
-            return VARVE_CANCELLED;
-    }
+        if (status == VARVE_OK) {
+            *ret_history = origin->history;
+            status = accept_origin(link, origin);
+        }
+        grpc_message_free(origin);
 
-    /* Refuse an etcd that belongs to another cluster, or to a newer release. */
-    enum varve_status status = VARVE_OK;
-    if (origin->history == 0)
-        status = node_end(cluster, VARVE_UNSUPPORTED, "the cluster in etcd has an unknown format");
-    else if (strcmp(origin->cluster, cluster->options.name) != 0)
-        status = node_end(cluster, VARVE_CORRUPT,
-                          "etcd holds the cluster \"%.32s\", not \"%s\"; each cluster needs an "
-                          "etcd of its own",
-                          origin->cluster, cluster->options.name);
-    else
-        status = node_raise_format(cluster, origin->format);
-    *ret_history = origin->history;
-    grpc_message_free(origin);
-    return status;
+        if (status == VARVE_OK || status == VARVE_NOT_FOUND)
+            return status;
+        link_failed(link, status);
+    }
+    return VARVE_CANCELLED;
 }
 
 /* Fetching */

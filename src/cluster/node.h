@@ -69,6 +69,7 @@ struct cluster {
         struct varve_error end;
         uint64_t warned_ms;
         struct node_member {
+            char url[CLUSTER_URL_BYTES]; /* only of a child's cluster */
             struct grpc_address address;
             struct grpc_sockets sockets; /* the last ones that its name stood for */
         } members[CLUSTER_MEMBERS_MAX];
@@ -80,7 +81,6 @@ struct cluster {
 
         uint64_t history;         /* of the store's log, or of the origin; 0: not known yet */
         uint64_t origin_revision; /* 0 until the origin has been checked */
-        unsigned strays; /* a bit for each member found without that history since one had it */
 
         uint64_t timed_out_index; /* the `member_index` of the last timeout, plus 1 */
 
@@ -163,12 +163,9 @@ bool node_wait_for_members(struct cluster *cluster);
 /* True if the node may begin the log with its store. */
 bool node_may_create(struct cluster *cluster);
 
-/* Makes the node write its entries and files in `format`, unless it uses a newer one. If this build
- * does not know that, the node ends: VARVE_CANCELLED. */
+/* Makes the node write its entries and files in `format`, which this build knows, unless it uses a
+ * newer one. If that fails, the node ends: VARVE_CANCELLED. */
 MUST_CHECK enum varve_status node_raise_format(struct cluster *cluster, uint32_t format);
-/* The same with the newest format that any node uses. */
-MUST_CHECK enum varve_status node_follow_format(struct cluster *cluster,
-                                                const struct log_nodes *nodes);
 
 /* A thread's connection to the member in use. Its calls are interrupted when the node stops or
  * moves to another member. */
@@ -176,18 +173,43 @@ struct link {
     struct grpc_channel channel;
     struct cluster *cluster;
     uint64_t member_index;
-    struct grpc_address address; /* of the last connection */
-    unsigned failures;           /* in a row; the owner resets it */
+    char url[CLUSTER_URL_BYTES]; /* of the last connection, as in struct node_member */
+    struct grpc_address address; /* the same */
+    unsigned failures;           /* since link_succeeded */
+    unsigned objectors; /* a bit for each member that has stopped the link's work since then */
 };
 void link_init(struct link *link, struct cluster *cluster);
-/* Connects, unless the link is connected to the member in use, and makes sure that the member holds
- * this cluster. Each step gets `wait_ms`. */
+/* Connects, unless the link is connected to the member in use, and makes sure that the member has
+ * the log that the store follows. Each step gets `wait_ms`. */
 MUST_CHECK enum varve_status link_connect(struct link *link, uint64_t wait_ms);
 /* The same with a new connection, to the member at `index`, modulo their number. */
 MUST_CHECK enum varve_status link_connect_to(struct link *link, uint64_t index, uint64_t wait_ms);
-/* Handles a failed call: closes the connection, and moves the node to the next member or ends it.
- * Pauses if the member has refused at once. */
+/* VARVE_IO: the connected member is not known to agree with the others, so it must not be used. */
+MUST_CHECK enum varve_status link_check_verified(struct link *link);
+/* Handles a failed call: closes the connection, and moves the node to the next member. Pauses if
+ * the member has refused at once. VARVE_CORRUPT is handled like link_end_if_confirmed. */
 void link_failed(struct link *link, enum varve_status status);
+/* Notes that the member in use has done the link's work. */
+void link_succeeded(struct link *link);
+
+/*
+ * One member may be damaged, so the node gives up only on the word of most members.
+ */
+
+/* Notes that the connected member has said something with which the node cannot continue. Returns
+ * whether most members have done that since link_succeeded. */
+bool link_objection_is_confirmed(struct link *link);
+/* Notes such an objection. If it is confirmed, this is node_end. Otherwise the node moves to the
+ * next member, and this fails with VARVE_IO and the text as the channel's error. */
+enum varve_status link_end_if_confirmed(struct link *link, enum varve_status status,
+                                        const char *format, ...) PRINTF_LIKE(3, 4);
+
+/* Like node_raise_format, for a format that the connected member has shown. If this build does not
+ * know it, this fails like link_end_if_confirmed. */
+MUST_CHECK enum varve_status link_follow_format(struct link *link, uint32_t format);
+/* The same with the newest format that any node uses. */
+MUST_CHECK enum varve_status link_follow_nodes_format(struct link *link,
+                                                      const struct log_nodes *nodes);
 
 /* Reads the origin, and retries until a member responds. With `history`, first creates it if there
  * is none. VARVE_NOT_FOUND: there is none. VARVE_CANCELLED: the node stops, perhaps because the

@@ -118,6 +118,8 @@ static enum varve_status find_fence(struct proposer *proposer)
             status = log_read_nodes(&proposer->link.channel, until_ms, &proposer->nodes);
         if (status == VARVE_OK)
             status = link_refresh_tokens(&proposer->link, &proposer->tokens_revision);
+        if (status == VARVE_OK)
+            status = link_follow_nodes_format(&proposer->link, nodes);
         if (status != VARVE_OK)
             link_failed(&proposer->link, status);
         if (node_stop_requested(cluster))
@@ -130,7 +132,7 @@ static enum varve_status find_fence(struct proposer *proposer)
     if (proposer->fence == 0 && nodes->count == CLUSTER_NODES_MAX)
         return node_end(cluster, VARVE_INVALID, "the cluster has %u nodes already; remove one",
                         CLUSTER_NODES_MAX);
-    return node_follow_format(cluster, nodes);
+    return VARVE_OK;
 }
 
 /* Sending */
@@ -309,7 +311,6 @@ static void attempt_failed(struct proposer *proposer, enum varve_status status, 
 static void attempt_succeeded(struct proposer *proposer, uint64_t took_ms, uint64_t wait_ms)
 {
     struct cluster *cluster = proposer->cluster;
-    proposer->link.failures = 0;
     mutex_lock(&cluster->mu.lock);
     queue_responded(&cluster->mu.queue, proposer->channel, took_ms, wait_ms);
     atomic_store(&cluster->wait_ms, queue_wait_after_response(&cluster->mu.queue, proposer->channel,
@@ -523,6 +524,7 @@ static bool has_taken_effect(const struct proposer *proposer, const struct log_f
 static void note_settled(struct proposer *proposer, uint64_t revision)
 {
     struct cluster *cluster = proposer->cluster;
+    link_succeeded(&proposer->link);
     mutex_lock(&cluster->mu.lock);
     if (revision > cluster->mu.committed.revision) {
         cluster->mu.committed.number = proposer->number;
@@ -603,26 +605,48 @@ static bool may_join_anew(struct cluster *cluster)
            (atomic_load(&cluster->db) == NULL || atomic_load(&cluster->transferred_bytes) > 0);
 }
 
-static void propose(struct proposer *proposer)
+/* Handles a member that has refused the entry because the channel's record is at `fence`. Fails
+ * like link_end_if_confirmed. */
+static enum varve_status end_for_refusal(struct proposer *proposer, const struct log_fence *fence)
 {
     struct cluster *cluster = proposer->cluster;
+    struct link *link = &proposer->link;
     const char *name = cluster->options.node_name;
+    if (fence->revision == 0 && may_join_anew(cluster))
+        return link_end_if_confirmed(link, VARVE_HISTORY_GONE,
+                                     "the others have given up this node's join");
+    if (fence->revision == 0)
+        return link_end_if_confirmed(link, VARVE_INVALID,
+                                     "the node %s has been removed from the cluster", name);
+    if (!fence->is_new && fence->boot != cluster->boot && fence->revision > proposer->fence)
+        return link_end_if_confirmed(link, VARVE_INVALID,
+                                     "another process has claimed the node_name %s", name);
+    return link_end_if_confirmed(link, VARVE_CORRUPT,
+                                 "etcd has lost entries that it had confirmed");
+}
+
+/* Sends the present entry until it is in the log. False: the node stops. */
+static bool commit_entry(struct proposer *proposer)
+{
     struct log_fence fence;
-    while (take_entry(proposer) && send_entry(proposer, &fence)) {
+    while (send_entry(proposer, &fence)) {
         if (has_taken_effect(proposer, &fence) && fence.revision > proposer->fence) {
             proposer->fence = fence.revision;
             note_settled(proposer, fence.revision);
-        } else if (fence.revision == 0 && may_join_anew(cluster)) {
-            node_end(cluster, VARVE_HISTORY_GONE, "the others have given up this node's join");
-        } else if (fence.revision == 0) {
-            node_end(cluster, VARVE_INVALID, "the node %s has been removed from the cluster", name);
-        } else if (!fence.is_new && fence.boot != cluster->boot &&
-                   fence.revision > proposer->fence) {
-            node_end(cluster, VARVE_INVALID, "another process has claimed the node_name %s", name);
-        } else {
-            node_end(cluster, VARVE_CORRUPT, "etcd has lost entries that it had confirmed");
+            return true;
         }
+
+        /* If only this member has refused it, the next one shows that the entry is in the log. */
+        attempt_failed(proposer, end_for_refusal(proposer, &fence),
+                       atomic_load(&proposer->cluster->wait_ms));
     }
+    return false;
+}
+
+static void propose(struct proposer *proposer)
+{
+    while (take_entry(proposer) && commit_entry(proposer))
+        continue;
 }
 
 static void run_channel(struct cluster *cluster, size_t channel)

@@ -113,7 +113,15 @@ static enum varve_status read_version(struct reader *reader, uint64_t *ret_versi
     struct grpc_channel *channel = &reader->link.channel;
     const uint64_t until_ms = call_deadline_ms(reader);
     struct member_status after;
+    RETURN_UNLESS_OK(link_check_verified(&reader->link));
+    mutex_lock(&reader->cluster->mu.lock);
+    const uint64_t applied = reader->cluster->mu.last_hashed;
+    mutex_unlock(&reader->cluster->mu.lock);
+
+    /* A member that has less than the node has applied already is damaged. */
     enum varve_status status = log_version(channel, until_ms, ret_version);
+    if (status == VARVE_OK && *ret_version < applied)
+        return VARVE_CORRUPT;
     if (status == VARVE_OK)
         status = admin_status(channel, until_ms, &after);
     if (status != VARVE_OK)

@@ -76,6 +76,7 @@ class Histories(unittest.TestCase):
         self.figures.update(run.check(self.order), histories=1, faults=len(faults))
         self.figures["follower reads since the nodes started"] = sum(
             node.figures()["follower_reads"] for node in self.group.nodes)
+        self.figures["members outvoted"] = sum(self.faults.outvoted.values())
         self.kept |= run.kept
         check_stores(self.group.nodes, self.kept)
         self.faults.check_logs()

@@ -5,14 +5,15 @@ import os
 import pathlib
 import random
 import re
+import shutil
 import signal
 import socket
 import time
 
 import pytest
 
-from cluster import DAMAGES
-from harness import until
+from cluster import DAMAGES, QUIET_DAMAGES
+from harness import pause, until
 from membership import SHORT, MembersCase, Writer, address, member_id, put, reason, view, voters
 from workload import served
 
@@ -30,7 +31,7 @@ def damage(machine, how="wal"):
     machine.member.kill()
 
 
-class Damage(MembersCase):
+class DamageCase(MembersCase):
     def await_replacement(self, machine, old_id):
         node = machine.node
         node.until(lambda: not node.alive() or member_id(node) not in (None, old_id), "a new id")
@@ -38,6 +39,8 @@ class Damage(MembersCase):
         node.until(lambda: machine.name in voters(node))
         self.assertEqual(len(machine.member.old_data()), 1)
 
+
+class Damage(DamageCase):
     def test_a_damaged_member_is_replaced_under_a_new_id(self):
         machines = self.make_group(3).start().machines
         writer = Writer()
@@ -94,6 +97,77 @@ class Damage(MembersCase):
 
         until(have_rejoined, self.group.log_tails)
         self.assertEqual([writer.lost(machine.node) for machine in damaged], [set()] * 2)
+
+
+class QuietDamage(DamageCase):
+    def stop_and_damage(self, machine, how):
+        """Returns the id of the damaged member."""
+        old_id = member_id(machine.node)
+        machine.node.stop()
+        self.assertTrue(machine.member.damage_quietly(how))
+        return old_id
+
+    def test_each_kind_is_found_before_its_node_uses_the_member(self):
+        machines = self.make_group(3).start().machines
+        writer = Writer()
+        for number, how in enumerate(QUIET_DAMAGES):
+            machine, other = machines[number % 3], machines[(number + 1) % 3]
+            for _ in range(5):
+                writer.write(machine.node)
+            old_id = self.stop_and_damage(machine, how)
+            writer.write(other.node)
+            machine.start()
+
+            # The node serves through the other members at once.
+            writer.write(machine.node)
+            self.await_replacement(machine, old_id)
+            shutil.rmtree(machine.member.old_data()[0])
+            self.await_can_lose(machine.node, 1)
+        self.assertEqual([writer.lost(machine.node) for machine in machines], [set()] * 3)
+        self.assertEqual([machine.member.old_data() for machine in machines], [[]] * 3)
+
+    def test_nobody_is_replaced_without_an_agreeing_majority(self):
+        a, b, c = self.make_group(3).start().machines
+        writer = Writer()
+        old_id = self.stop_and_damage(c, "record")
+        writer.write(a.node)
+        b.node.stop()
+        c.start()
+        c.node.until(lambda: "no majority says which is damaged" in reason(c.node))
+
+        # The damaged member still gives its vote to the healthy one.
+        writer.write(a.node)
+        self.assertEqual((a.member.old_data(), c.member.old_data()), ([], []))
+        b.start()
+        self.await_replacement(c, old_id)
+        self.assertEqual([writer.lost(machine.node) for machine in (a, b, c)], [set()] * 3)
+
+    def test_a_member_that_its_node_cannot_stop_misleads_no_other(self):
+        a, b, c = self.make_group(3).start().machines
+        writer = Writer()
+        old_id = self.stop_and_damage(c, "record")
+
+        # Its etcd runs by itself, while the others lose theirs in turn and look for another.
+        c.start()
+        until(c.member.find)
+        pause(c.node.process)
+        until(c.member.serves)
+        for stopped in ([a], [b], [a, b]):
+            resends = a.node.figures()["resends"]
+            for machine in stopped:
+                machine.member.signal(signal.SIGSTOP)
+            if len(stopped) == 1:
+                writer.write(stopped[0].node)
+            else:  # without a quorum, a node tries each member
+                a.node.until(lambda before=resends: a.node.figures()["resends"] > before + 3)
+            for machine in stopped:
+                machine.member.signal(signal.SIGCONT)
+            writer.write(a.node)
+            writer.write(b.node)
+
+        c.node.signal(signal.SIGCONT)
+        self.await_replacement(c, old_id)
+        self.assertEqual([writer.lost(machine.node) for machine in (a, b, c)], [set()] * 3)
 
 
 class Restarts(MembersCase):

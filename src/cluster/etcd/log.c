@@ -15,6 +15,8 @@
 #define TOKENS_KEY "varve/tokens"
 #define NODES_PREFIX "varve/nodes/"
 #define NODES_END "varve/nodes0"
+#define KEYS_BEGIN "varve/"
+#define KEYS_END "varve0"
 #define CHANNELS_PREFIX "varve/lanes/"
 #define PARTS_PREFIX "varve/parts/"
 #define KEY_BYTES 96u
@@ -303,6 +305,87 @@ enum varve_status log_check_origin(struct grpc_channel *channel, uint64_t histor
         status = grpc_fail(channel, VARVE_NOT_FOUND, "it holds another cluster");
     grpc_message_free(origin);
     return status;
+}
+
+/* Whether the channel's last read has failed because the member has not reached its revision. */
+static bool is_future_revision(const struct grpc_channel *channel)
+{
+    return strstr(channel->error, "future revision") != NULL;
+}
+
+enum varve_status log_check_position(struct grpc_channel *channel, uint64_t version,
+                                     uint64_t revision, uint64_t until_ms)
+{
+    Etcd__RangeRequest request = ETCD__RANGE_REQUEST__INIT;
+    Etcd__RangeResponse *range = NULL;
+    request.key = text(LOG_KEY);
+    request.revision = (int64_t)revision;
+    request.serializable = request.keys_only = true;
+    enum varve_status status = read_range(channel, &request, until_ms, &range);
+
+    /* The member may only be behind. A linearizable read lets it catch up first. */
+    if (status == VARVE_IO && is_future_revision(channel)) {
+        grpc_message_free(range);
+        range = NULL;
+        request.serializable = false;
+        status = read_range(channel, &request, until_ms, &range);
+    }
+
+    const bool lacks_entry =
+        status == VARVE_OK ? range->n_kvs != 1 || (uint64_t)range->kvs[0]->version != version ||
+                                 (uint64_t)range->kvs[0]->mod_revision != revision
+                           : status == VARVE_IO && is_future_revision(channel);
+    grpc_message_free(range);
+    if (lacks_entry)
+        return grpc_fail(channel, VARVE_NOT_FOUND,
+                         "its log is not the one that this store has applied: it lacks entry "
+                         "%" PRIu64 " at revision %" PRIu64,
+                         version, revision);
+
+    /* If that part of the log has been trimmed, there is nothing to compare. */
+    return status == VARVE_HISTORY_GONE ? VARVE_OK : status;
+}
+
+/* Adds the keys from `begin` to `end` to the digest of `state`. */
+static enum varve_status add_to_state(struct grpc_channel *channel, Etcd__RangeRequest *request,
+                                      const char *begin, const char *end, uint64_t until_ms,
+                                      struct log_state *state)
+{
+    Etcd__RangeResponse *range = NULL;
+    request->key = text(begin);
+    request->range_end = text(end);
+    request->revision = (int64_t)state->revision;
+    const enum varve_status status = read_range(channel, request, until_ms, &range);
+    if (status == VARVE_OK && state->revision == 0)
+        state->revision = (uint64_t)range->header->revision;
+    if (status == VARVE_OK)
+        state->member_id = range->header->member_id;
+
+    for (size_t i = 0; status == VARVE_OK && i < range->n_kvs; i++) {
+        const Etcd__KeyValue *kv = range->kvs[i];
+        const uint64_t parts[] = {state->digest, hash_slice(slice_of(kv->key)),
+                                  (uint64_t)kv->mod_revision, (uint64_t)kv->version,
+                                  hash_slice(slice_of(kv->value))};
+        state->digest = hash_slice(varve_slice_of(parts, sizeof parts));
+    }
+    grpc_message_free(range);
+    return status == VARVE_IO && is_future_revision(channel) ? VARVE_NOT_FOUND : status;
+}
+
+enum varve_status log_read_state(struct grpc_channel *channel, uint64_t until_ms,
+                                 struct log_state *state)
+{
+    /* The keys before the nodes' records include the log, whose newest entry may be large. */
+    Etcd__RangeRequest request = ETCD__RANGE_REQUEST__INIT;
+    request.keys_only = true;
+    state->digest = 0;
+    RETURN_UNLESS_OK(add_to_state(channel, &request, KEYS_BEGIN, NODES_PREFIX, until_ms, state));
+
+    /* The member has that revision now, so the other reads need no quorum. */
+    request.keys_only = false;
+    request.serializable = true;
+    RETURN_UNLESS_OK(add_to_state(channel, &request, NODES_PREFIX, PARTS_PREFIX, until_ms, state));
+    return add_to_state(channel, &request, TOKENS_KEY, KEYS_END, until_ms, state);
 }
 
 static void add_proposal(struct writes *writes, const struct log_proposal *proposal)

@@ -28,6 +28,22 @@ MUST_CHECK enum varve_status log_origin(struct grpc_channel *channel,
 MUST_CHECK enum varve_status log_check_origin(struct grpc_channel *channel, uint64_t history,
                                               uint64_t until_ms);
 
+/* Checks that the member's newest entry as of `revision` is the one with `version`, and was put at
+ * that revision. VARVE_NOT_FOUND: it has another log, or has lost entries. */
+MUST_CHECK enum varve_status log_check_position(struct grpc_channel *channel, uint64_t version,
+                                                uint64_t revision, uint64_t until_ms);
+
+/* What a member has at one revision, for a comparison with other members. */
+struct log_state {
+    uint64_t revision;
+    uint64_t member_id; /* that has responded */
+    uint64_t digest;    /* of all keys, with revisions and values, but without entries and parts */
+};
+/* A linearizable read, as of `state->revision`. If that is 0, sets it to the present one.
+ * VARVE_NOT_FOUND: the member has not reached that revision, although it has caught up. */
+MUST_CHECK enum varve_status log_read_state(struct grpc_channel *channel, uint64_t until_ms,
+                                            struct log_state *state);
+
 /* Proposing */
 
 struct log_proposal {

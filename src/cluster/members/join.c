@@ -16,6 +16,7 @@
 #define START_PAUSE_MS_MAX 10000u
 #define DAMAGED_EXITS_MIN 3u /* before etcd's data is replaced */
 #define MISSED_LISTS_MIN 2u  /* before a vote counts as lost; one may be due to an election */
+#define OUTVOTED_MIN 2u      /* before a member that runs counts as damaged */
 #define WARN_EVERY_MS 15000u
 #define WATCH_TIMEOUTS 2u /* times cluster_timeout, so 10 s by default */
 
@@ -44,6 +45,9 @@ static const char waits_for_vote[] =
 static const char waits_for_replacement[] =
     "the data of this node's etcd is damaged; the node replaces it once the others have a quorum "
     "without it, so see that they run";
+static const char waits_for_third_opinion[] =
+    "this node's etcd has other data than the others that respond, and no majority says which is "
+    "damaged; start the other machines, or see cluster.md";
 static const char waits_for_namesake[] =
     "this node replaces an earlier one with its name or address, once it is sure that that is gone";
 static const char waits_for_change[] =
@@ -175,6 +179,8 @@ static void start_child(struct members *members, bool is_new)
                                           .initial_cluster = (const char *)initial.data,
                                           .is_new = is_new};
     members->started_ms = monotonic_ms();
+    agreement_forget_own(members); /* its data may have changed on the disk */
+    members->outvoted = 0;
     status = status == VARVE_OK ? child_start(&members->child, &options, &error)
                                 : error_no_memory(&error);
     buf_deinit(&initial);
@@ -750,6 +756,33 @@ static void check_vote(struct members *members, const struct contact *source)
         stop_waiting(members);
 }
 
+/* Stops the own member, which a majority contradicts, so that the next round replaces it. */
+static void stop_outvoted_child(struct members *members)
+{
+    log_write(&members->options.log, VARVE_LOG_WARNING,
+              "this node's etcd has other data than a majority of the members; stopping it");
+    atomic_store(&members->has_vote, false);
+    child_stop(&members->child);
+    members->damaged_exits = DAMAGED_EXITS_MIN;
+    members->start_due_ms = monotonic_ms() + START_PAUSE_MS_MAX;
+    wait_for(members, waits_for_replacement, "%s", members->folder.path);
+}
+
+/* Keeps the node from being ready while its own member runs, but is not verified. */
+static void await_verification(struct members *members, enum agreement agreement)
+{
+    members->missed_lists = 0;
+    atomic_store(&members->has_vote, false);
+    wait_for(members, agreement == AGREEMENT_DISPUTED ? waits_for_third_opinion : waits_for_vote,
+             "%s", members->nearest[0]);
+
+    /* A leader sends its database to a member that is far behind, and the damage would then have
+     * the majority. A restart hands the lead to another member. */
+    if (agreement == AGREEMENT_DISPUTED && probe_own_state(members) == MEMBER_LEADER &&
+        monotonic_ms() > members->started_ms + ROUND_CALL_MS)
+        child_stop(&members->child);
+}
+
 /* No member has a quorum, so there is no list. This reports the most likely cause. */
 static void explain_missing_list(struct members *members)
 {
@@ -792,6 +825,9 @@ void join_follow_list(struct members *members, struct contact *source,
         (void)save(members); /* an older list still has most addresses */
     }
 
+    const enum agreement agreement = agreement_check(members, list);
+    members->outvoted = agreement == AGREEMENT_OUTVOTED ? members->outvoted + 1 : 0;
+
     /* Take one step in each round: correct the own address, become a voter, then serve. */
     char peer_url[CLUSTER_URL_BYTES];
     if (strcmp(own->peer_url, host_url(&members->own, HOST_ETCD_PEER, peer_url)) != 0) {
@@ -800,8 +836,14 @@ void join_follow_list(struct members *members, struct contact *source,
         seek_promotion(members, source, list);
     } else if (members->damaged_exits >= DAMAGED_EXITS_MIN && members->child.pid == 0) {
         replace_member(members, source);
+    } else if (members->outvoted >= OUTVOTED_MIN) {
+        stop_outvoted_child(members);
     } else {
         admit(members, list, true);
-        check_vote(members, source);
+        if (strcmp(source->url, members->nearest[0]) == 0 &&
+            !members_is_verified(members, source->url))
+            await_verification(members, agreement);
+        else
+            check_vote(members, source);
     }
 }

@@ -100,6 +100,9 @@ void members_set_fit(struct members *members, bool is_fit);
 /* False while the own member is a learner, does not run or does not serve. True if etcd is the
  * operator's. */
 bool members_has_vote(const struct members *members);
+/* True if the member at `url`, one of members_endpoints, has been found to have the same data as
+ * the other voters. The node must use no other. Always true if etcd is the operator's. */
+bool members_is_verified(struct members *members, const char *url);
 /* True while the node runs as a learner that has not voted since the start. */
 bool members_is_newcomer(const struct members *members);
 

@@ -234,7 +234,7 @@ static void identify_endpoints(struct members *members)
 }
 
 /* A member's own URL may be of a network that this machine is not in, so that comes last. */
-static struct contact *open_member(struct members *members, const struct cluster_member *member)
+struct contact *contact_open_member(struct members *members, const struct cluster_member *member)
 {
     char url[CLUSTER_URL_BYTES];
     struct host host;
@@ -255,7 +255,7 @@ static struct contact *open_member(struct members *members, const struct cluster
 static void probe_member(struct members *members, struct member_view *seen)
 {
     struct members_view *view = &members->view;
-    struct contact *contact = open_member(members, &seen->listed);
+    struct contact *contact = contact_open_member(members, &seen->listed);
     const struct member_status *status = &contact->status;
     const bool has_status = read_status(contact);
     view->expires_at[CERTIFICATE_ETCD_SERVER] =

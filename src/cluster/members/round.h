@@ -35,6 +35,12 @@ struct suspect {
     unsigned record_changes;
 };
 
+/* The voters that the node may use; see members_is_verified. */
+struct verified_members {
+    char urls[CLUSTER_MEMBERS_MAX][CLUSTER_URL_BYTES];
+    size_t count;
+};
+
 struct members {
     /* These never change. */
     struct cluster_options options;
@@ -66,6 +72,7 @@ struct members {
     bool is_admitted;       /* the node has got etcd's addresses */
     unsigned damaged_exits; /* in a row */
     unsigned missed_lists;  /* rounds in a row in which only another member gave the list */
+    unsigned outvoted; /* comparisons in a row in which a majority has contradicted the child */
     struct suspect namesake;
     const char *logged_reason;
     uint64_t logged_ms;
@@ -95,6 +102,7 @@ struct members {
         bool bootstrap; /* members_bootstrap asks for a new cluster */
         char endpoints[CLUSTER_MEMBERS_MAX][CLUSTER_URL_BYTES];
         size_t endpoint_count;
+        struct verified_members verified;
     } mu;
 };
 
@@ -103,6 +111,8 @@ struct members {
 /* Finds or begins the contact for a URL, and connects it if that is needed. If that fails, so does
  * each call on its channel, and `channel.error` says why. */
 struct contact *contact_open(struct members *members, const char *url);
+/* The same for a listed member. */
+struct contact *contact_open_member(struct members *members, const struct cluster_member *member);
 static inline bool contact_is_open(const struct contact *contact)
 {
     return contact->channel.session != NULL;
@@ -141,6 +151,20 @@ bool space_is_short(const struct members *members);
  * VARVE_NO_SPACE; the error has the folder and the figures. */
 MUST_CHECK enum varve_status space_check(struct members *members, struct contact *source,
                                          bool needs_store, struct varve_error *ret_error);
+
+/* agreement.c: which members have the same data. */
+
+enum agreement {
+    AGREEMENT_UNKNOWN,  /* the member does not respond, or no other does */
+    AGREEMENT_FOUND,    /* a majority has its data, or else all that respond do */
+    AGREEMENT_DISPUTED, /* the members that respond differ, and no majority agrees */
+    AGREEMENT_OUTVOTED, /* a majority of all voters agrees on other data */
+};
+/* Compares the voters in `list`, and updates which of them are verified. Returns the result for the
+ * own member. */
+enum agreement agreement_check(struct members *members, const struct member_list *list);
+/* Makes the own member unverified, until the next comparison. */
+void agreement_forget_own(struct members *members);
 
 /* join.c: the steps at every start. */
 

@@ -19,7 +19,7 @@ import signal
 import threading
 import time
 
-from cluster import DAMAGES, cut_power
+from cluster import DAMAGES, QUIET_DAMAGES, cut_power
 from harness import SANITIZER_REPORT, ProtocolError, until
 from history import RAW
 from nemesis import ALWAYS
@@ -46,10 +46,13 @@ KINDS = {
     "kill_during_fetch": (2, "node disk copies"),
     "power_cut_during_fetch": (2, EVERYTHING + " copies"),
     "hung_member": (3, "etcd"), "damaged_member": (3, EVERYTHING + " copies"),
+    "quiet_damage": (4, EVERYTHING + " copies"),
+    "quiet_damage_in_power_outage": (2, "all %s copies" % EVERYTHING),
     "replace_machine": (1, EVERYTHING + " copies"),
     "power_cut_during_join": (3, "all %s copies" % EVERYTHING),
     "power_cut_during_removal": (2, "all %s copies" % EVERYTHING),
 }
+OUTVOTED = "other data than a majority"
 # What a wiped machine logs before each step of joining.
 JOIN_STEPS = ("replaces an earlier one", "removed the earlier member", "joining etcd as",
               "do not reach this one's etcd yet|receives the log|: fetching", ": fetching")
@@ -74,6 +77,7 @@ class ClusterFaults:
         # Always the same one: a node stores how wrong its clock is, so two could agree later.
         self.wrong_clock = source.choice(self.machines)
         self.uptime_lost_ms = dict.fromkeys(self.machines, 0)
+        self.outvoted = dict.fromkeys(self.machines, 0)  # how often each has rightly logged that
 
     def kinds(self):
         """Those that this site allows."""
@@ -402,9 +406,36 @@ class ClusterFaults:
         self._until(lambda: self._expect_running(machine.node) or member.old_data() != before,
                     "the damaged data is put aside")
         self._wait_ready(machine)
+        self._remove_old_data(member)
+
+    @staticmethod
+    def _remove_old_data(member):
         for path in member.old_data():
             shutil.rmtree(path)
         member.disk.sync()
+
+    def _damage_quietly(self, machine, machines):
+        """The power of `machines` fails, and meanwhile one etcd is damaged. Its node replaces it,
+        unless a snapshot from the leader does that first."""
+        self._wait_for_copies()
+        self._expect_running(*(one.node for one in machines))
+        cut_power(machines)
+        how = self.random.choice(QUIET_DAMAGES)
+        self._note("%s: %s %s" % (machine.name, how, machine.member.damage_quietly(how)))
+        before = machine.node.log().count(OUTVOTED)
+        for one in machines:
+            one.start()
+
+        self._until(lambda: self._expect_running(machine.node) or
+                    served(machine.node, "GET", "/health/ready"), "its member is verified")
+        self.outvoted[machine] += machine.node.log().count(OUTVOTED) - before
+        self._remove_old_data(machine.member)
+
+    def quiet_damage(self, machine):
+        self._damage_quietly(machine, [machine])
+
+    def quiet_damage_in_power_outage(self, machine):
+        self._damage_quietly(machine, self.machines)
 
     def _interrupt_fetch(self, machine, interrupt):
         node = machine.node
@@ -495,6 +526,10 @@ class ClusterFaults:
         self._wait_for_copies()
 
     def check_logs(self):
+        for machine in self.machines:
+            if (machine.member.old_data() or
+                    machine.node.log().count(OUTVOTED) != self.outvoted[machine]):
+                raise AssertionError("%s has given up a healthy member" % machine.name)
         for node in self.group.nodes:
             for line in node.log().splitlines():
                 if "differs from" in line or SANITIZER_REPORT.search(line):

@@ -17,7 +17,7 @@ A Site has Groups, a Group has Machines, and a Machine has a Node (varved) and a
 """
 
 from .commands import COMMAND_TIMEOUT_S, cluster_tool, export, node_tool, start_varve, varve
-from .etcd import DAMAGES, EtcdProcess
+from .etcd import DAMAGES, QUIET_DAMAGES, EtcdProcess
 from .isolation import Disk, call
 from .node import PATIENT, Node
 from .site import Site, cut_power, new_secret, open_site, start_groups, write_secret

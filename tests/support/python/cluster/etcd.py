@@ -5,6 +5,7 @@ import functools
 import glob
 import os
 import pathlib
+import re
 import resource
 import shutil
 import signal
@@ -18,6 +19,7 @@ from harness import (ANSWER_TIMEOUT_S, LOG_TAIL_BYTES, Connection, ProtocolError
 
 DISK_BYTES = 1 << 30
 DAMAGES = ("wal", "database", "no_wal")
+QUIET_DAMAGES = ("record", "version", "origin", "skipped_entries")
 
 
 class Member:
@@ -123,6 +125,33 @@ class Child(Member):
                 file.seek(8)
                 file.write(b"x" * (256 if how == "wal" else 256 << 10))
         self.disk.sync()
+
+    def damage_quietly(self, how):
+        """Changes a few bytes in the database of a stopped member, in one of QUIET_DAMAGES. etcd
+        starts with it, and notices nothing. Returns False if the file has no such data yet."""
+        path = pathlib.Path(self.data_dir, "member/snap/db")
+        data = bytearray(path.read_bytes())
+
+        # A stored key is followed by its first revision, its last one, its version and its value.
+        def find(key):
+            number = rb"([\x80-\xff]*[\x00-\x7f])"
+            return list(re.finditer(b"%s\x10%s\x18%s\x20%s[*]" % (key, *[number] * 3), data))
+
+        if how == "record":  # it refuses the next entry of each node
+            places = [found.start(2) for found in find(b"varve/nodes/[a-z0-9-]+")]
+        elif how == "version":  # it miscounts the log's entries
+            places = [found.start(3) for found in find(b"varve/log")]
+        elif how == "origin":  # this changes the last byte of the value
+            places = [found.end() + data[found.end()] for found in find(b"varve/origin")]
+        else:  # it takes 2^24 entries of Raft for applied, and so stands still
+            places = [found.end() + 4 for found in re.finditer(b"consistent_index", data)]
+
+        for place in places:
+            data[place] ^= 1
+        with open(path, "r+b") as file:
+            file.write(data)
+        self.disk.sync()
+        return bool(places)
 
     def is_deaf(self):
         """Whether its peer port lets a handshake time out."""
