@@ -23,7 +23,8 @@ def chosen_at(commit, top, *args):
     for path in (SCRIPT, COMMIT_SCRIPT):
         (top / path).parent.mkdir(parents=True)
     (top / "src").symlink_to(seeded_bugs.TOP / "src")
-    (top / SCRIPT).write_bytes((seeded_bugs.TOP / SCRIPT).read_bytes())
+    for path in (SCRIPT, "tests/tools/bug_list.py"):
+        (top / path).write_bytes((seeded_bugs.TOP / path).read_bytes())
     (top / COMMIT_SCRIPT).write_text(f"echo {commit}\n")
 
     done = run_script(top, "build", "--list", *args)
