@@ -160,6 +160,7 @@ struct exchange {
     size_t body_limit;  /* maximum size in bytes */
     uint64_t body_seen; /* bytes received so far */
     bool drops_body;
+    uint8_t braces_seen;         /* how much of {} has arrived, for a route that takes no body */
     enum resource body_resource; /* what a large one is charged to */
     struct body_digest *digest;  /* owned; NULL: the client sent none */
 

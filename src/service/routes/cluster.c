@@ -524,6 +524,7 @@ const struct route cluster_checkpoint_route = {
     .scopes = TOKEN_ADMIN | TOKEN_PEER,
     .needs_store = true,
     .needs_barrier = true,
+    .ignores_body = true,
     .params = no_params,
     .prepare = prepare,
     .handle = handle_checkpoint,

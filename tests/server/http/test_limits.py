@@ -176,9 +176,9 @@ class BodyBudget(ProcessCase):
         self.assertIsNone(self.get("held"))
 
     def test_ignored_body_over_the_limit(self):
-        """For a route that has no body."""
+        """For a route that ignores its body."""
         with self.daemon.connect() as conn:
-            conn.send(make_request("DELETE", "/kv/a", chunked(bytes(1500000), [50000]),
+            conn.send(make_request("POST", "/admin/flush", chunked(bytes(1500000), [50000]),
                                    RAW + [("Transfer-Encoding", "chunked")]))
             answer = conn.response()
             self.assertEqual((answer.status, answer.json()["code"]), (413, "body_too_large"))
