@@ -142,6 +142,9 @@ bool problem_closes(const struct problem *problem);            /* respond with C
 unsigned problem_retry_after_s(const struct problem *problem); /* 0: no Retry-After */
 const char *problem_code_text(enum problem_code code);         /* for example "value_too_large" */
 
+/* Part of the detail wherever the request may have been an attempt to list keys. */
+#define PROBLEM_LIST_HINT "GET /kv/range?prefix=PREFIX lists keys"
+
 #define PROBLEM_CHALLENGE "Bearer realm=\"varve\"" /* how each challenge begins */
 #define PROBLEM_CONTENT_TYPE "application/problem+json"
 

@@ -71,7 +71,8 @@ static struct varve_slice strip_authority(struct varve_slice raw)
 static enum varve_status check_key(struct varve_slice key, struct problem *ret_problem)
 {
     if (key.size == 0)
-        return problem_set(ret_problem, PROBLEM_INVALID_KEY, "the key is empty");
+        return problem_set(ret_problem, PROBLEM_INVALID_KEY,
+                           "the key is empty; " PROBLEM_LIST_HINT);
     if (key.size > VARVE_KEY_BYTES_MAX)
         return problem_set_limit(ret_problem, PROBLEM_INVALID_KEY, VARVE_KEY_BYTES_MAX, key.size,
                                  "the key is longer than %u bytes", VARVE_KEY_BYTES_MAX);
@@ -117,8 +118,9 @@ static enum varve_status parse_query_key(struct target *target, enum request_met
     if (status != VARVE_OK)
         return status;
     if (!given)
-        return problem_set(ret_problem, PROBLEM_INVALID_KEY,
-                           "/kv needs a key: \"key\" or \"key64\" in the query, or /kv/<key>");
+        return problem_set(
+            ret_problem, PROBLEM_INVALID_KEY,
+            "/kv needs a key: \"key\" or \"key64\" in the query, or /kv/<key>; " PROBLEM_LIST_HINT);
     return check_key(target->key, ret_problem);
 }
 
@@ -151,7 +153,13 @@ static enum varve_status parse_path_key(struct target *target, enum request_meth
         return method > METHOD_POST ? target_refuse_method(ret_problem, allow_batch) : VARVE_OK;
     }
     target->kind = TARGET_KEY;
-    return check_key_method(method, ret_problem);
+    status = check_key_method(method, ret_problem);
+
+    /* etcd lists keys with a POST to this path. */
+    if (status != VARVE_OK && slice_is(target->key, "range"))
+        snprintf(ret_problem->detail, sizeof ret_problem->detail,
+                 "this path supports %s; " PROBLEM_LIST_HINT, allow_key);
+    return status;
 }
 
 static enum varve_status parse_params(struct query *query, struct varve_slice raw,
@@ -377,6 +385,18 @@ enum varve_status query_parse(struct query *query, struct varve_slice raw,
     return parse_params(query, raw, NULL, ret_problem);
 }
 
+/* Returns advice for an unknown parameter that shows what the client wants, or else "". */
+static const char *hint_for_unknown(struct varve_slice name)
+{
+    /* With these, Consul, etcd, S3 and our own ranges list keys. */
+    static const char *const of_listing[] = {
+        "recurse", "recursive", "keys",  "list", "list-type", "separator", "delimiter", "range_end",
+        "prefix",  "prefix64",  "start", "end",  "after",     "limit",     "keys_only", NULL};
+    if (is_among(name, of_listing))
+        return "; " PROBLEM_LIST_HINT;
+    return slice_is(name, "raw") ? "; /raw/KEY takes and returns a plain value" : "";
+}
+
 static enum varve_status refuse_unknown(struct varve_slice name, const char *const *names,
                                         struct problem *ret_problem)
 {
@@ -387,8 +407,7 @@ static enum varve_status refuse_unknown(struct varve_slice name, const char *con
                                  names[i]);
     return problem_set(ret_problem, PROBLEM_INVALID_PARAMETER,
                        "the query parameter \"%.*s\" is unknown; allowed: %s%s", shown(name),
-                       (const char *)name.data, allowed,
-                       slice_is(name, "raw") ? "; /raw/KEY takes and returns a plain value" : "");
+                       (const char *)name.data, allowed, hint_for_unknown(name));
 }
 
 struct varve_slice query_take(struct query *query, const char *name)

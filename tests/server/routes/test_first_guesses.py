@@ -39,3 +39,12 @@ class Bodies(Case):
     def test_some_routes_promise_to_ignore_it(self):
         for target in "flush?wait=true", "compact?wait=true", "discard-damaged":
             self.assertEqual(self.request("POST", "/admin/" + target, b"anything").status, 200)
+
+
+class Listing(Case):
+    def test_the_error_names_the_path_of_ranges(self):
+        for target in ("/", "/keys", "/v1/kv/?recurse", "/kv", "/kv/", "/raw/", "/kv?prefix=a",
+                       "/kv/?prefix=a", "/kv/a/", "/kv/a*", "/kv/keys", "/raw/a/", "/kv/a/?recurse",
+                       "/kv/a/?keys", "/kv/list?prefix=a", "/kv?key=a&limit=5"):
+            self.assertIn("/kv/range", self.request("GET", target).json()["detail"], target)
+        self.refused("POST", "/kv/range", 405, {"key": "YQ=="}, names="GET /kv/range")
