@@ -65,18 +65,19 @@ const char *deletion_check(const struct deletion *deletion)
 static const struct {
     const char *name;
     enum operation_member is;
+    const char *other_form; /* says the same in another encoding or unit */
 } rules[] = {
-    {"key", MEMBER_KEY},
-    {"key64", MEMBER_KEY},
-    {"prefix", MEMBER_PREFIX},
-    {"prefix64", MEMBER_PREFIX},
-    {"start", MEMBER_BOUNDS},
-    {"start64", MEMBER_BOUNDS},
-    {"end", MEMBER_BOUNDS},
-    {"end64", MEMBER_BOUNDS},
+    {"key", MEMBER_KEY, "key64"},
+    {"key64", MEMBER_KEY, "key"},
+    {"prefix", MEMBER_PREFIX, "prefix64"},
+    {"prefix64", MEMBER_PREFIX, "prefix"},
+    {"start", MEMBER_BOUNDS, "start64"},
+    {"start64", MEMBER_BOUNDS, "start"},
+    {"end", MEMBER_BOUNDS, "end64"},
+    {"end64", MEMBER_BOUNDS, "end"},
     {"value", MEMBER_VALUE},
-    {"ttl", MEMBER_TTL},
-    {"ttl_ms", MEMBER_TTL},
+    {"ttl", MEMBER_TTL, "ttl_ms"},
+    {"ttl_ms", MEMBER_TTL, "ttl"},
     {"by", MEMBER_BY},
     {"encoding", MEMBER_ENCODING},
     {"revision", MEMBER_REVISION},
@@ -258,14 +259,21 @@ bool operation_is_member(struct varve_slice name)
     return slice_is(name, "op") || member_by_name(name) != 0;
 }
 
+/* Returns whether a member is null. The tree has null in place of any "value". */
+static bool is_null(const struct envelope *envelope, unsigned member, const json_t *value)
+{
+    return member == MEMBER_VALUE ? slice_is(envelope->value, "null") : json_is_null(value);
+}
+
 /* Returns the members that the object has, as a mask of enum operation_member. Reports an error for
  * each name that no operation knows. The mask saves a lookup for each member that is absent. */
-static unsigned collect_members(struct validator *validator, const char *parent, json_t *object)
+static unsigned collect_members(struct validator *validator, const char *parent,
+                                const struct envelope *envelope, bool *ret_has_null)
 {
     unsigned given = 0;
     const char *name;
     json_t *value;
-    json_object_foreach(object, name, value)
+    json_object_foreach(envelope->tree, name, value)
     {
         if (strcmp(name, "op") == 0)
             continue;
@@ -273,8 +281,37 @@ static unsigned collect_members(struct validator *validator, const char *parent,
         if (member == 0)
             validator_report_unknown(validator, parent, name, "");
         given |= member;
+        *ret_has_null |= is_null(envelope, member, value);
     }
     return given;
+}
+
+/* Returns the members of an operation for which null does not mean "absent". A variable that is not
+ * set must not remove a condition, change a range, or make a key permanent. */
+static unsigned members_without_null(enum varve_client_op_kind kind)
+{
+    unsigned members = MEMBER_REVISION | (types[kind].members & (MEMBER_KEY | MEMBER_VALUE));
+    if (operation_has_range(&types[kind]))
+        members |= MEMBER_BOUNDS | MEMBER_PREFIX;
+    return kind == VARVE_CLIENT_TOUCH ? members | MEMBER_TTL : members;
+}
+
+/* Removes the members that are null and so count as absent. The other nulls stay, and are refused
+ * like any value of a wrong type. */
+static void drop_null_members(const struct envelope *envelope, enum varve_client_op_kind kind)
+{
+    json_t *object = envelope->tree;
+    for (size_t i = 0; i < ARRAY_COUNT(rules); i++) {
+        if (!is_null(envelope, rules[i].is, json_object_get(object, rules[i].name)))
+            continue;
+
+        /* Nothing is missing if the member's other form has a value. */
+        const char *other_name = rules[i].other_form;
+        const json_t *other = other_name != NULL ? json_object_get(object, other_name) : NULL;
+        if ((rules[i].is & members_without_null(kind)) == 0 ||
+            (other != NULL && !json_is_null(other)))
+            json_object_del(object, rules[i].name);
+    }
 }
 
 void operation_read(struct validator *validator, const char *parent, bool is_line,
@@ -282,7 +319,8 @@ void operation_read(struct validator *validator, const char *parent, bool is_lin
                     struct varve_client_op *ret_op, enum value_encoding *ret_encoding)
 {
     json_t *object = envelope->tree;
-    const unsigned given = collect_members(validator, parent, object);
+    bool has_null = false;
+    const unsigned given = collect_members(validator, parent, envelope, &has_null);
     if (validator->full)
         return;
 
@@ -300,6 +338,8 @@ void operation_read(struct validator *validator, const char *parent, bool is_lin
         ret_op->kind = VARVE_CLIENT_CHECK_VALUE;
     }
     const struct operation_type *type = &types[ret_op->kind];
+    if (has_null)
+        drop_null_members(envelope, ret_op->kind);
 
     /* An exported item has its revision, which is ignored, and may have an expiry time, even one in
      * the past. */

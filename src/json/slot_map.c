@@ -81,6 +81,7 @@ static bool read_node(json_t *object, struct slot_node *ret_node)
 {
     const char *url;
     json_t *resp = json_null();
+    tree_drop_null(object, "resp");
     if (json_unpack(object, "{s:s, s?o !}", "url", &url, "resp", &resp) != 0 ||
         (strncmp(url, "http://", 7) != 0 && strncmp(url, "https://", 8) != 0) ||
         !copy_text(ret_node->url, sizeof ret_node->url, url, HOST_CHARACTERS "/~"))
@@ -149,6 +150,7 @@ static enum varve_status read_slots(json_t *ranges, struct slot_map *map,
 static bool read_resume(json_t *object, struct slot_resume *ret_resume)
 {
     const char *position, *after64 = NULL;
+    tree_drop_null(object, "after64");
     return json_unpack(object, "{s:s, s?s !}", "position", &position, "after64", &after64) == 0 &&
            copy_text(ret_resume->position, sizeof ret_resume->position, position,
                      "0123456789abcdef.") &&
@@ -161,6 +163,8 @@ static bool read_progress(json_t *object, struct slot_move *move)
     const char *driver, *problem = "";
     json_int_t keys, bytes;
     json_t *resume = NULL;
+    tree_drop_null(object, "problem");
+    tree_drop_null(object, "resume");
     if (json_unpack(object, "{s:s, s:I, s:I, s?s, s?o !}", "driver", &driver, "keys", &keys,
                     "bytes", &bytes, "problem", &problem, "resume", &resume) != 0 ||
         keys < 0 || bytes < 0)
@@ -180,6 +184,8 @@ static enum varve_status read_move(json_t *object, struct slot_map *map,
     const char *id, *from_name, *to_name, *phase;
     json_int_t first, last, above = 0;
     json_t *progress = NULL;
+    tree_drop_null(object, "above");
+    tree_drop_null(object, "progress");
     if (json_unpack(object, "{s:s, s:[I, I !], s:s, s:s, s:s, s?I, s?o !}", "id", &id, "slots",
                     &first, &last, "from", &from_name, "to", &to_name, "phase", &phase, "above",
                     &above, "progress", &progress) != 0 ||
@@ -245,6 +251,8 @@ enum varve_status slot_map_parse(struct varve_slice json, struct slot_map *ret_m
     ret_map->move = (struct slot_move){0};
     json_t *groups, *ranges, *move = json_null();
     const char *unconfirmed = "", *history = "";
+    tree_drop_null(root, "unconfirmed");
+    tree_drop_null(root, "history");
     enum varve_status status =
         json_unpack(root, "{s:o, s:o, s?o, s?s, s?s !}", "groups", &groups, "slots", &ranges,
                     "move", &move, "unconfirmed", &unconfirmed, "history", &history) == 0

@@ -47,6 +47,15 @@ static inline bool tree_is_text(const json_t *value, const char *text)
     return json_is_string(value) && slice_is(tree_slice(value), text);
 }
 
+/* Removes the member `name` if it is null. Serializers of typed languages write null for a member
+ * that is not set, so a parser calls this for each member where that may mean "absent". `object`
+ * may be any value, or NULL. */
+static inline void tree_drop_null(json_t *object, const char *name)
+{
+    if (json_is_null(json_object_get(object, name)))
+        json_object_del(object, name);
+}
+
 /* The next functions return a new value, or NULL. */
 
 /* jansson's integers are signed, so a number above INT64_MAX becomes INT64_MAX. */

@@ -23,6 +23,10 @@ COMPANIONS = {"ttl": {"body": RAW}, "ttl_ms": {"body": RAW}, "skip_damaged": {"a
 # Invalid values of these parameters cause no error: the server generates a new id.
 NEVER_REFUSED = {"X-Request-Id"}
 
+# For these members of the examples, null means "absent". The schemas do not list null as a type,
+# because generators for OpenAPI 3.0 cannot read that.
+MAY_BE_NULL = {"encoding", "ttl", "ttl_ms"}
+
 BENT_TEXTS = ("", "x", "!", "-1", "0", "1.5", "1001", "99999999999999999999", "yes", "TRUE",
               "x" * 200, "\u20ac")
 
@@ -189,7 +193,8 @@ def bend(document):
     """Yields (description, document) with one error somewhere in the document."""
     for where in places(document):
         node = look(document, where)
-        yield "%s: null" % (where,), changed(document, where, None)
+        if not may_be_null(document, where):
+            yield "%s: null" % (where,), changed(document, where, None)
         yield "%s: a list in a list" % (where,), changed(document, where, [[]])
         if isinstance(node, dict):
             yield "%s: unknown member" % (where,), changed(document, where, {**node, "colour": 1})
@@ -201,6 +206,11 @@ def bend(document):
             yield "%s: a fraction" % (where,), changed(document, where, 1.5)
         if isinstance(node, list):
             yield "%s: empty" % (where,), changed(document, where, [])
+
+
+def may_be_null(document, where):
+    return (bool(where) and where[-1] in MAY_BE_NULL and
+            look(document, where[:-1]).get("op") != "touch")
 
 
 def places(node, where=()):

@@ -58,8 +58,9 @@ static bool is_put_member(struct varve_slice name)
            slice_is(name, "ttl_ms");
 }
 
-/* Reports the members that a PUT does not have, and removes them so that nothing reads them. */
-static void refuse_unknown_members(struct validator *validator, json_t *object)
+/* Reports the members that a PUT does not have, and removes them so that nothing reads them. Also
+ * removes those that are null. That leaves the value alone, which the envelope holds apart. */
+static void filter_put_members(struct validator *validator, json_t *object)
 {
     const char *member;
     json_t *value;
@@ -67,10 +68,10 @@ static void refuse_unknown_members(struct validator *validator, json_t *object)
     json_object_foreach_safe(object, next, member, value)
     {
         const struct varve_slice name = varve_slice_str(member);
-        if (is_put_member(name))
-            continue;
-        validator_report_unknown(validator, "", member, put_hint(name));
-        json_object_del(object, member);
+        if (!is_put_member(name))
+            validator_report_unknown(validator, "", member, put_hint(name));
+        if (!is_put_member(name) || json_is_null(value))
+            json_object_del(object, member);
     }
 }
 
@@ -95,7 +96,7 @@ enum varve_status request_body_parse_put(struct varve_slice body, size_t value_b
         return finish(&validator, ret_problem);
     }
 
-    refuse_unknown_members(&validator, envelope.tree);
+    filter_put_members(&validator, envelope.tree);
     if (!validator.full)
         validator_read_value(&validator, "", &envelope, &bytes, &value);
     if (!validator.full)
@@ -165,6 +166,7 @@ enum varve_status request_body_parse_backup(struct varve_slice body,
     enum varve_status status = parse_object(&validator, &root);
     if (status != VARVE_OK)
         return finish(&validator, ret_problem);
+    tree_drop_null(root, "salvage");
     json_object_foreach(root, member, value)
     {
         if (strcmp(member, "name") == 0)

@@ -192,6 +192,12 @@ static const char *make_token(json_t *body, struct buf *decoded, struct change_s
 {
     const char *name = NULL, *text = NULL, *text64 = NULL;
     json_t *scopes = NULL;
+
+    /* null passes only beside the other form: an unset variable must not open all keys. */
+    if (json_is_string(json_object_get(body, "prefix")))
+        tree_drop_null(body, "prefix64");
+    if (json_is_string(json_object_get(body, "prefix64")))
+        tree_drop_null(body, "prefix");
     if (json_unpack(body, "{s:s, s:o, s?s, s?s !}", "name", &name, "scopes", &scopes, "prefix",
                     &text, "prefix64", &text64) != 0 ||
         (text != NULL && text64 != NULL))

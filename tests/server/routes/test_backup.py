@@ -142,6 +142,10 @@ class Backup(Case):
                            ('{"name":"a"} x', "invalid_json")):
             self.refused_and_kept("POST", "/admin/backup", 400, body, JSON, code=code)
 
+    def test_null_for_salvage(self):
+        answer = self.request("POST", "/admin/backup", {"name": "with-null", "salvage": None})
+        self.assertEqual(answer.status, 200, answer)
+
     def test_invalid_requests(self):
         body = json.dumps({"name": "never"})
         self.refused("POST", "/admin/backup", 415, body, [("Content-Type", "text/plain")])

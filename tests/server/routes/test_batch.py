@@ -224,7 +224,7 @@ class Batch(BatchCase):
         self.assertTrue(problem["errors"][0]["pointer"].startswith("/ops/0"), problem)
 
     def test_bad_encoding_is_pointed_at(self):
-        for text in ("hex", "", None, 1, "UTF8"):
+        for text in ("hex", "", 1, "UTF8"):
             self.refuse_batch({"ops": [self.op("put", "a", value="", encoding=text)]},
                               pointer="/ops/0/encoding")
 

@@ -36,7 +36,7 @@ class Counters(Case):
             self.assertEqual((self.get(self.key("n")), self.get(self.key("other"))), (value, None))
 
     def test_mistakes(self):
-        ops = [self.op("add", "n", by=by) for by in ("1", 1.5, None, LARGEST + 1, -LARGEST - 2)]
+        ops = [self.op("add", "n", by=by) for by in ("1", 1.5, LARGEST + 1, -LARGEST - 2)]
         ops += [self.op("add", "n", value=""), self.op("add", "n", ttl=0),
                 self.op("add", "n", ttl=1, ttl_ms=1), self.op("get", "n", by=1),
                 self.op("add", "n", expires_at=1)]

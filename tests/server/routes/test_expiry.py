@@ -80,7 +80,7 @@ class Expiry(Case):
 
     def test_bad_ttl(self):
         target = "/kv/" + percent(self.key("a"))
-        for ttl in (0, -1, TTL_MAX + 1, 1 << 40, 1.0, 1.5, "1", True, None, []):
+        for ttl in (0, -1, TTL_MAX + 1, 1 << 40, 1.0, 1.5, "1", True, []):
             for method, where, body, pointer in (
                     ("PUT", target, {"value": "", "ttl": ttl}, "/ttl"),
                     ("POST", "/kv/batch", {"ops": [{"op": "put", "key": self.prefix + "a",
@@ -188,7 +188,7 @@ class Milliseconds(Case):
     def test_refusals(self):
         target = "/kv/" + self.prefix
         for members in ({"ttl_ms": 0}, {"ttl_ms": TTL_MAX * 1000 + 1}, {"ttl_ms": 1.5},
-                        {"ttl_ms": None}, {"ttl": 1, "ttl_ms": 1}):
+                        {"ttl": 1, "ttl_ms": 1}):
             problem = self.refused_and_kept("PUT", target, 400, {"value": ""} | members)
             self.assertEqual(problem["errors"][0]["pointer"], "/ttl_ms")
             self.refused("PUT", target + "?" + "&".join("%s=%s" % m for m in members.items()), 400,

@@ -48,3 +48,45 @@ class Listing(Case):
                        "/kv/a/?keys", "/kv/list?prefix=a", "/kv?key=a&limit=5"):
             self.assertIn("/kv/range", self.request("GET", target).json()["detail"], target)
         self.refused("POST", "/kv/range", 405, {"key": "YQ=="}, names="GET /kv/range")
+
+
+class Nulls(Case):
+    """Serializers of typed languages write null for each member that is not set."""
+
+    UNSET = dict.fromkeys(["key", "key64", "value", "encoding", "ttl", "ttl_ms", "by", "expires_at",
+                           "expires_at_ms", "modified_at_ms"])
+
+    def item(self, name):
+        return self.request("GET", "/kv/" + self.prefix + name).json()
+
+    def test_in_a_put(self):
+        self.put(self.key("k"), b"old", "?ttl=9000")
+        body = {"value": "QQ==", "encoding": None, "ttl": None, "ttl_ms": None}
+        self.assertEqual(self.request("PUT", "/kv/" + self.prefix + "k", body).status, 200)
+        self.assertEqual((self.get(self.key("k")), self.item("k").get("expires_at")), (b"A", None))
+
+    def test_in_a_batch(self):
+        ops = [self.op("put", "a", value="QQ==", prefix=None), self.op("add", "n"),
+               self.op("touch", "a", ttl=9000), self.op("get", "a"), self.op("delete", "b"),
+               self.op("put", "document", value=None, encoding="json"),
+               {"op": "delete_range", "prefix": self.prefix + "r/", "prefix64": None}]
+        check = self.op("check", "a", revision=0, key64=None, ttl=None, encoding=None)
+        self.batch([self.UNSET | op for op in ops] + [check])
+        self.assertEqual([self.get(self.key(name)) for name in ("a", "n", "document")],
+                         [b"A", b"1", b"null"])
+        self.assertIn("expires_at", self.item("a"))
+
+    def test_where_it_could_change_what_happens(self):
+        self.put(self.key("k"), b"v", "?ttl=9000")
+        before = self.item("k")
+        for op in (self.op("put", "k", value=None), self.op("check", "k", revision=None),
+                   self.op("check", "k", value=None), self.op("delete", "k", revision=None),
+                   self.op("check", "k", revision=None, value="dg=="),
+                   self.op("touch", "k", ttl=None), self.op("touch", "k", ttl_ms=None),
+                   self.op("touch", "k", ttl=None, ttl_ms=None), self.op("delete", "k", tll=None),
+                   {"op": "delete_range", "start": self.prefix, "end": None},
+                   {"op": "delete_range", "prefix": self.prefix, "end": None},
+                   {"op": "delete_range", "prefix": None, "prefix64": None}):
+            self.refused("POST", "/kv/batch", 400, {"ops": [op]}, code="invalid_body")
+        self.refused("PUT", "/kv/" + self.prefix + "k", 400, {"value": None}, code="invalid_body")
+        self.assertEqual(self.item("k"), before)

@@ -131,7 +131,8 @@ class Commands(Secured):
                             ("all read anonymous prefix=a\n", "anonymous"), (many, "at most 128")):
             self.assertIn(text, self.varve("token", "import", given=given, code=4))
 
-        for more in {"prefix": ""}, {"prefix": None}, {"prefix64": "="}, {"Prefix": "a/"}:
+        for more in ({"prefix": ""}, {"prefix": None}, {"prefix": None, "prefix64": None},
+                     {"prefix64": "="}, {"Prefix": "a/"}):
             body = {"name": "x", "scopes": ["read"]} | more
             answer = self.daemon.request("POST", "/admin/tokens", body, showing(self.admin))
             self.assertEqual(answer.status, 400, more)

@@ -259,7 +259,7 @@ class PutJson(Case):
 
     def test_encoding_that_is_unknown(self):
         self.refuse_each(['{"value":"aGk=","encoding":%s}' % text for text in
-                          ('"hex"', '"UTF8"', '"utf-8"', '""', "null", "1", "[]")])
+                          ('"hex"', '"UTF8"', '"utf-8"', '""', "1", "[]")])
 
     def test_unknown_member_is_named(self):
         self.put(self.key(), b"before")

@@ -81,6 +81,14 @@ TEST(a_map_is_written_in_one_form)
     buf_deinit(&json);
 }
 
+TEST(null_stands_for_an_absent_member)
+{
+    ck_ok(
+        parse("{'url':'http://a','resp':null}", NULL,
+              MOVE("1,2", "'above':null,'progress':null,'phase':'importing'") ",'unconfirmed':null",
+              NULL));
+}
+
 TEST(a_wrong_map_is_refused_with_the_reason)
 {
     static const struct {

@@ -144,7 +144,7 @@ TEST(invalid_put_bodies_are_rejected)
         {"{\"value\":\"\",\"encoding\":\"hex\"}", "/encoding"},
         {"{\"value\":\"\",\"encoding\":\"UTF8\"}", "/encoding"},
         {"{\"value\":\"\",\"encoding\":\"utf8\\u0000\"}", "/encoding"},
-        {"{\"value\":\"\",\"encoding\":null}", "/encoding"},
+        {"{\"value\":\"\",\"encoding\":false}", "/encoding"},
         {"{\"value\":\"\",\"colour\":1}", "/colour"},
         {"{\"value\":\"\",\"\":1}", "/"},
         {"{\"value\":\"\",\"a/b~c\":1}", "/a~1b~0c"},
@@ -158,7 +158,7 @@ TEST(invalid_put_bodies_are_rejected)
         {"{\"value\":\"\",\"ttl\":315360001}", "/ttl"},
         {"{\"value\":\"\",\"ttl\":1.0}", "/ttl"},
         {"{\"value\":\"\",\"ttl\":true}", "/ttl"},
-        {"{\"value\":\"\",\"ttl\":null}", "/ttl"},
+        {"{\"value\":\"\",\"colour\":null}", "/colour"},
         {"{\"value\":\"\",\"ttl\":\"1\"}", "/ttl"},
     };
     for (size_t i = 0; i < COUNT_OF(cases); i++)
