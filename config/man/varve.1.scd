@@ -115,9 +115,9 @@ never a pattern. *ls*, *count*, *watch* and *export* also take it as *--prefix* 
 
 ## Follow changes, and take locks
 
-*watch* [_PREFIX_] [*--start* _KEY_] [*--end* _KEY_] [*--since* _POSITION_|*--initial*] [*--exec* _COMMAND_] [*--group* _NAME_]
+*watch* [_PREFIX_] [*--start* _KEY_] [*--end* _KEY_] [*--since* _POSITION_|*--initial*] [*--expirations*] [*--exec* _COMMAND_] [*--group* _NAME_]
 	Print each change on a server as a line of JSON, as *GET /changes* sends it, until interrupted.
-	A key that expires is not reported.
+	A key that expires is reported only with *--expirations*.
 
 	It begins now, or after _POSITION_. A position is _HISTORY_._REVISION_: take *history* from the
 	first line, and *revision* from the last line that has no member *more*.
@@ -132,6 +132,16 @@ never a pattern. *ls*, *count*, *watch* and *export* also take it as *--prefix* 
 	*--exec* runs _COMMAND_ with *sh*(1) instead of printing: once for the current keys, and once for
 	each commit, with the lines on standard input and the position after them in *$1*. If it fails,
 	*watch* exits with status 7 and names the position from which to try again.
+
+	*--expirations* adds a line {"op":"expire","key":...} for each key that expires while it runs,
+	also for keys that were there before. *--exec* runs once for each such line. The line comes
+	within about two seconds, once the server has confirmed that the key is gone and was not
+	deleted. This machine's clock plays no part. If a key is written again just after it has expired,
+	the times in the feed decide, so keep the clocks of a cluster's nodes in step. *watch* keeps the
+	names of all keys with a time to live in memory.
+
+	Unlike commits, expirations are not stored. After *--since*, a key that has expired while no
+	*watch* was running is reported only if it was written after _POSITION_.
 
 *lock* _KEY_ [*--ttl* _TIME_] [*--wait* _TIME_] [*--at-least* _TIME_] *--* _COMMAND_...
 	Take the lock _KEY_, run _COMMAND_, release the lock, and exit with the command's status. Waiters

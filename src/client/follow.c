@@ -176,12 +176,6 @@ static enum varve_status read_feed(struct subscriber *subscriber,
     return status == VARVE_OK ? explain_end(subscriber) : status;
 }
 
-static bool may_pass(const struct varve_client_failure *failure)
-{
-    return failure->status == VARVE_UNREACHABLE || failure->status == VARVE_BUSY ||
-           failure->http_status == 502 || failure->http_status == 504;
-}
-
 enum varve_status varve_client_follow(struct varve_client *client,
                                       const struct varve_client_follow *follow,
                                       varve_client_change_fn each, void *context)
@@ -195,7 +189,7 @@ enum varve_status varve_client_follow(struct varve_client *client,
 
     /* A server that was never reached is a failure: its address may be wrong. */
     while (subscriber.stopped == VARVE_OK && subscriber.has_connected &&
-           may_pass(&client->failure) &&
+           request_failure_may_pass(client) &&
            tell(&subscriber, &(struct varve_client_change){.kind = VARVE_CLIENT_CHANGE_RETRY}) ==
                VARVE_OK) {
         sleep_us(subscriber.pause_ms * 1000);

@@ -110,6 +110,13 @@ MUST_CHECK enum varve_status request_perform_in_turn(struct varve_client *client
 
 /* A header field of the last response, or NULL. */
 const char *request_header(const struct varve_client *client, const char *name);
+/* Returns whether the last failure is an outage, of the server or behind a proxy. */
+static inline bool request_failure_may_pass(const struct varve_client *client)
+{
+    const struct varve_client_failure *failure = &client->failure;
+    return failure->status == VARVE_UNREACHABLE || failure->status == VARVE_BUSY ||
+           failure->http_status == 502 || failure->http_status == 504;
+}
 static inline bool request_failed_with(const struct varve_client *client, const char *code)
 {
     return strcmp(client->failure.code, code) == 0;

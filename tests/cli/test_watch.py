@@ -3,14 +3,17 @@
 import json
 import os
 import queue
+import signal
 import socket
 import subprocess
 import tempfile
 import threading
+import time
 
 import pytest
 
 import harness
+from nemesis import fault_switches
 from programs import TIMEOUT_S, run_varve, varve_path
 
 HISTORY = "0123456789abcdef"
@@ -31,10 +34,10 @@ class Case(harness.Case):
         self.assertEqual(done.returncode, code, done.stderr)
         return done.stdout
 
-    def watch(self, *args):
+    def watch(self, *args, env=None):
         """Returns the process, and a function that waits for its next line."""
         process = subprocess.Popen([varve_path(), "--url", self.url, "watch", *args],
-                                   env=harness.clean_env({}), stdout=subprocess.PIPE,
+                                   env=harness.clean_env(env), stdout=subprocess.PIPE,
                                    stderr=subprocess.DEVNULL)
         lines = queue.Queue()
         threading.Thread(target=lambda: [lines.put(line) for line in process.stdout],
@@ -126,3 +129,105 @@ class Writes(Case):
             self.varve("import", url=url, given=lines_of(item, {"count": 1}))
             exported = json.loads(self.varve("export", url=url).splitlines()[0])
             self.assertEqual({name: exported.get(name) for name in item}, item)
+
+
+class Expirations(Case):
+    def put(self, keys, **lifetime):
+        self.batch_of({"op": "put", "key": key, "value": "", **lifetime} for key in keys)
+
+    def batch_of(self, ops):
+        answer = self.own.request("POST", "/kv/batch", {"ops": list(ops)})
+        self.assertEqual(answer.status, 200, answer)
+
+    def await_absence(self, key):
+        self.own.until(lambda: self.own.request("GET", "/kv/" + key).status == 404)
+
+    def expired_until(self, line, last):
+        """Lets the key `last` expire, and returns the keys that are reported before it."""
+        self.put([last], ttl_ms=1)
+        keys = []
+        while (event := line())["op"] != "expire" or event.get("key") != last:
+            if event["op"] == "expire":
+                keys.append(event.get("key") or event["key64"])
+        return keys
+
+    @pytest.mark.quick
+    def test_only_keys_that_expire_are_reported(self):
+        self.put(["a/deleted", "a/range/1", "a/range/2", "a/renewed", "a/kept"], ttl=9000)
+        _, line = self.watch("a/", "--expirations")
+        self.assertEqual(line()["op"], "start")
+        self.batch_of([{"op": "delete", "key": "a/deleted"},
+                       {"op": "delete_range", "prefix": "a/range/"},
+                       {"op": "touch", "key": "a/renewed"},
+                       {"op": "put", "key": "elsewhere", "value": "", "ttl_ms": 1},
+                       {"op": "put", "key64": "YS__", "value": "", "ttl_ms": 1}])
+        self.assertEqual([line()["op"] for _ in range(4)].count("expire"), 0)
+        event = line()
+        self.assertEqual(event.keys() - {"expires_at_ms"}, {"op", "key64", "expires_at"})
+        self.assertEqual((event["op"], event["key64"]), ("expire", "YS__"))
+        self.assertEqual(self.expired_until(line, "a/last"), [])
+
+    @pytest.mark.quick
+    def test_a_key_that_expires_and_is_written_before_the_watch_looks(self):
+        process, line = self.watch("--expirations")
+        line()
+        harness.pause(process)
+        self.put(["again", "deleted", "range/1"], ttl_ms=1)
+        expiry_ms = time.time() * 1000 + 2
+        self.own.until(lambda: time.time() * 1000 > expiry_ms + 1000)  # beyond any clock offset
+        self.batch_of([{"op": "put", "key": "again", "value": ""},
+                       {"op": "delete", "key": "deleted"},
+                       {"op": "delete_range", "prefix": "range/"}])
+        process.send_signal(signal.SIGCONT)
+        self.assertCountEqual(self.expired_until(line, "last"), ["again", "deleted", "range/1"])
+
+    @pytest.mark.quick
+    def test_a_delete_that_the_watch_has_not_seen_yet(self):
+        """The command of the first commit deletes the key, so the probe after it misses the key."""
+        self.put(["victim"], ttl=9000)
+        self.put(["first"])
+        delete = "%s --url %s del victim" % (varve_path(), self.url)
+        _, line = self.watch("--expirations", "--initial", "--exec",
+                             'cat; test -e "%s" || { touch "%s"; %s; }'
+                             % (*[self.own.dir + "/done"] * 2, delete))
+        self.assertEqual([line()["op"] for _ in range(4)], ["put", "put", "synced", "delete"])
+        self.assertEqual(self.expired_until(line, "last"), [])
+
+    @pytest.mark.quick
+    def test_exec_runs_once_for_each_key(self):
+        _, line = self.watch("--initial", "--expirations", "--exec",
+                             "echo \"[$(paste -sd,)]\"")
+        self.assertEqual([one["op"] for one in line()], ["synced"])
+        self.put("ab", ttl_ms=1)
+        self.assertEqual(len(line()), 2)
+        self.assertCountEqual([[(one["op"], one["key"]) for one in line()] for _ in "ab"],
+                              [[("expire", "a")], [("expire", "b")]])
+
+    def test_the_local_clock_does_not_matter(self):
+        switches = fault_switches(self.own.dir)
+        self.put(["alive"], ttl=9000)
+        _, line = self.watch("--expirations", env=switches.env())
+        line()
+        for days in 1, -1:
+            switches.set("clock_set", days * 86400)
+            self.assertEqual(self.expired_until(line, "last%d" % days), [])
+
+    @pytest.mark.races_timer
+    def test_half_of_a_thousand_keys_are_renewed(self):
+        """The keys are there before the watches begin, and the server restarts while they live."""
+        keys = ["k/%04d" % number for number in range(1000)]
+        self.put(keys, ttl=8)
+        lines = [self.watch("k/", "--expirations", *more)[1]
+                 for more in ([], ["--initial"], ["--since", "0"])]
+        for line in lines:
+            self.assertEqual(line()["op"], "start")
+
+        self.batch_of({"op": "touch", "key": key, "ttl": 9000} for key in keys[0::4])
+        for end in self.own.stop, self.own.kill:
+            end()
+            self.own.start()
+        self.put(keys[2::4], ttl=9000)
+        self.await_absence(keys[-1])
+        for number, line in enumerate(lines):
+            reported = self.expired_until(line, "k/last%d" % number)
+            self.assertCountEqual([key for key in reported if "last" not in key], keys[1::2])

@@ -48,6 +48,7 @@ class Life(unittest.TestCase):
 
     def test_life(self):
         for stage in (self.shard, self.move_a_followed_tag, self.follow_the_map,
+                      self.report_expirations, self.refuse_a_body_that_would_be_lost_on_the_way,
                       self.refuse_what_spans_groups, self.grow, self.shrink, self.refuse_a_namesake,
                       self.restore, self.keep_the_last_copy, self.restore_what_is_older_than_a_move,
                       self.stop_two_owners, self.delete_ranges):
@@ -104,6 +105,26 @@ class Life(unittest.TestCase):
                 self.assertEqual(lines[1]["key"], key)
             varve(self.a, "del", "--yes", "--prefix", key)
             varve(self.a, "get", key, code=1)
+
+    def report_expirations(self):
+        """The node in use forwards the watch and its probes to the other group."""
+        keys = [key for key in map("e/%d".__mod__, range(20)) if slot_of(key) >= 8192]
+        for names, more in ((keys, ["e/", "--group=b"]), (["{a}1", "{a}2"], ["{a}"])):
+            with start_varve(self.a, "watch", "--expirations", *more) as watch:
+                self.addCleanup(watch.kill)
+                events = map(json.loads, watch.stdout)
+                next(events)
+                for name in names:
+                    varve(self.a, "put", name, "v", "--ttl=100ms")
+                expired = (event["key"] for event in events if event["op"] == "expire")
+                self.assertCountEqual([next(expired) for _ in names], names)
+                watch.kill()
+
+    def refuse_a_body_that_would_be_lost_on_the_way(self):
+        for method, target in (("DELETE", "/kv?key={a}1"), ("DELETE", "/kv?prefix=k/"),
+                               ("GET", "/kv/range")):
+            answer = self.a.nodes[0].request(method, target, {"revision": 1})
+            self.assertEqual((answer.status, answer.json()["code"]), (400, "invalid_body"))
 
     def refuse_what_spans_groups(self):
         varve(self.a, "batch", code=4,
