@@ -7,138 +7,165 @@ info:
     name: Apache-2.0
     identifier: Apache-2.0
   description: |
-    A key is 1 to 4,096 arbitrary bytes, ordered byte by byte; a value is 0 bytes to 16 MiB.
+    A key has 1 to 4,096 arbitrary bytes, and keys are ordered byte by byte. A value has 0 bytes to
+    16 MiB.
 
-    **Revisions.** Every commit has a revision, a number that only grows; all writes of a batch share
-    one. The revision of a key is that of the commit that wrote it. 0 always means that there is no
-    such key. Revisions jump by billions after a crash, and by far more in a store that was restored
-    from a backup, so that no revision that a client knows is used again for other content.
+    **Revisions.** Every commit has a revision, a 64-bit number that only grows. All writes of a
+    batch share one revision. A key's revision is that of the commit that last wrote it, and 0
+    always means that the key does not exist. Revisions jump by billions after a crash, and by far
+    more after a restore from a backup, so that a revision is never reused for other content. They
+    do not fit into 32 bits, but stay below 2^53.
 
-    **Responses.** Every response of a handler has an `X-Request-Id`: that of the request, if it is
-    1 to 128 printable characters, or a new one. HEAD works wherever GET does and returns the same
-    header fields. Only `Content-Length` is left out where it is known only once the body is made:
-    for counts, streams, and text (`encoding=utf8`) over 10 KB. The connection closes then. No response is
-    a redirect. All have `X-Content-Type-Options: nosniff`, so that no browser runs a value.
+    **Request bodies.** An operation that lists no request body refuses one with a 400
+    (`invalid_body`), so that a condition or a filter is never ignored. An empty body and `{}` are
+    accepted. The only exceptions are the operations that say that they ignore the body.
 
-    **Errors.** Every error of a handler is a problem document (RFC 9457) with a stable `code`. A
-    method that a path does not support is a 405 (`method_not_allowed`) with `Allow`, an unknown
-    path a 404 (`no_such_path`). Unknown and repeated query parameters are a 400 that names them;
-    only under `/raw/` are unknown ones ignored, whatever the method.
-    Errors keep the connection open, except 413, 414, 431, `bad_framing`, `too_many_connections` and
-    `draining`, and requests that are refused before their body has arrived. The rest of such a
-    body is received and dropped for up to a minute, so that the client can read the response.
+    In a JSON body, `null` for an optional member means that the member is absent. This does not
+    apply where an unset variable could change what the request does. So `null` is a 400 for
+    `revision`, for the `value` of a put or a check, for the bounds of a `delete_range`, for the
+    prefix of a token, and for the time to live of a `touch`. If a member has two forms, such as
+    `ttl` and `ttl_ms`, one may be `null` when the other has a value. With `"encoding": "json"`, a
+    `value` of `null` is the JSON document `null`.
 
-    **Header fields.** A field that asks for something that varved does not support is refused
-    instead of ignored if the result would be wrong:
+    **Responses.** Every response has an `X-Request-Id`, except those under "The HTTP layer" below.
+    It repeats the request's id if that has 1 to 128 printable characters, and is a new id
+    otherwise. HEAD works wherever GET does, and returns the same headers. It omits `Content-Length`
+    for counts, streams, and text (`encoding=utf8`) over 10 KB, and then closes the connection. The
+    server never redirects. All responses have `X-Content-Type-Options: nosniff`, so that browsers
+    do not run stored values.
 
-    | field | effect |
+    **Errors.** An error is a problem document (RFC 9457) with a stable `code`. An unsupported
+    method gets a 405 (`method_not_allowed`) with `Allow`, and an unknown path gets a 404
+    (`no_such_path`). An unknown or repeated query parameter gets a 400 that names it, except that
+    unknown parameters are ignored under `/raw/`. The connection stays open after an error, except
+    after 413, 414, 431, `bad_framing`, `too_many_connections` and `draining`, and when a request is
+    refused before its body has arrived. The server then discards the rest of the body for up to a
+    minute, so that the client can read the response.
+
+    **Request headers.** If ignoring an unsupported header would give a wrong result, the server
+    refuses the request:
+
+    | header | effect |
     |---|---|
-    | `If-Match`, `If-None-Match` | supported for single keys and the map of slots, `If-None-Match` also for pages. Elsewhere a 400 (`unsupported_header`), except `If-None-Match` on reads, which is ignored |
-    | `If-Unmodified-Since`, `If` | 400 on writes, because conditions compare revisions, not times: use `If-Match` |
-    | `If-Modified-Since`, `If-Range`, `Range` | ignored on reads: the response is complete. Only `/raw/` has byte ranges |
-    | `Content-Range`, `Range`, `Upload-Offset`, `Upload-Complete` | 400 on writes: a value is always written as a whole |
-    | `Content-Encoding` | 415 (`unsupported_encoding`), except `identity`, `none` and `utf-8` |
-    | `Accept` | the highest `q` wins, then a named type before a wildcard; 406 if no form of the response is acceptable |
-    | `Content-Type` | a `charset` of JSON other than UTF-8 is a 415 |
-    | `Content-MD5`, `Content-Digest`, `Repr-Digest`, `Digest` | the body is verified by MD5, SHA-256 and SHA-512; a mismatch is a 400 (`digest_mismatch`) |
-    | `Expect` | 417 (`expectation_failed`), except `100-continue` |
-    | `X-HTTP-Method-Override`, `X-HTTP-Method`, `X-Method-Override` | 400 if it names another method |
-    | `X-Amz-Copy-Source` | 400: values are not copied |
-    | `Accept-Encoding`, `Prefer`, `TE`, `Upgrade`, `Trailer`, `Cache-Control` and all others | ignored |
+    | `If-Match`, `If-None-Match` | Supported for single keys and the slot map; `If-None-Match` also for pages. Other reads ignore `If-None-Match`. Any other use is a 400 (`unsupported_header`). |
+    | `If-Unmodified-Since`, `If` | A 400 on writes, because conditions compare revisions, not times. Use `If-Match`. |
+    | `If-Modified-Since`, `If-Range`, `Range` | Ignored on reads, which return the complete response. Only `/raw/` supports byte ranges. |
+    | `Content-Range`, `Range`, `Upload-Offset`, `Upload-Complete` | A 400 on writes, because a value is always written as a whole. |
+    | `Content-Encoding` | A 415 (`unsupported_encoding`), unless it is `identity`, `none` or `utf-8`. |
+    | `Accept` | The highest `q` wins, and then a named type wins over a wildcard. A 406 if no media type is acceptable. |
+    | `Content-Type` | A 415 if JSON has a `charset` other than UTF-8. |
+    | `Content-MD5`, `Content-Digest`, `Repr-Digest`, `Digest` | The server verifies the body with MD5, SHA-256 or SHA-512. A mismatch is a 400 (`digest_mismatch`). |
+    | `Expect` | A 417 (`expectation_failed`), unless it is `100-continue`. |
+    | `X-HTTP-Method-Override`, `X-HTTP-Method`, `X-Method-Override` | A 400 if it names another method. |
+    | `X-Amz-Copy-Source` | A 400, because the server does not copy values. |
+    | `Accept-Encoding`, `Prefer`, `TE`, `Upgrade`, `Trailer`, `Cache-Control` and all others | Ignored. |
 
-    **Several groups.** In a sharded store (`/cluster/slots`) a key belongs to the slot CRC16/XMODEM
-    modulo 16,384, as in Redis Cluster. If there are bytes between its first `{` and the next `}`, only
-    this tag is hashed. A node forwards a request for another group's slot, and `X-Varve-Group` names
-    the group that has responded. It merges a range or a count from all groups, and sends a range
-    deletion to all. If a group that is needed does not serve, the response is a 503
-    (`group_unavailable`), never a part. With `X-Varve-Forward: no` a node serves only its own group:
-    another slot is a 421 (`wrong_group`), and a range must lie within one tag (`needs_group`). That
-    always holds for `/changes`, and for a range with `wait` or in a batch. The keys of a batch must
-    have one slot (`cross_slot`). A request with `group` concerns all slots of that group instead. A
-    write to a slot that is being moved waits up to `cluster_timeout`, and then gets a 503
-    (`slot_moving`). During a move, a range can be deleted only within a tag whose slot stays.
-    Revisions and positions belong to one group. When its slots change, earlier positions get a 410.
+    **Sharding.** A sharded store consists of several groups of nodes (see `/cluster/slots`). As in
+    Redis Cluster, a key belongs to the slot CRC16/XMODEM of the key, modulo 16,384. If the key has
+    bytes between its first `{` and the next `}`, only this tag is hashed.
 
-    **Web pages.** A request from a web page of another origin (`Origin`, `Sec-Fetch-Site`) is a 403
-    (`foreign_origin`) unless the setting `cors_origins` lists that origin. For listed origins varved
-    handles preflight requests and sends the CORS header fields. A request for an unknown host is a
-    421 (`unknown_host`). Without tokens the known hosts are localhost, loopback addresses and those
-    in the setting `server_names`; clients that are not browsers may also use names without a dot.
-    A node of a cluster also knows the host in its `peer_url`.
-    `/health` and `/ui` also accept any address. A link on any site may open `/ui` as a whole page.
-    Images and links send no `Origin`, so for GET and HEAD under `/raw/` the origin in `Referer` counts.
+    Any node accepts any request. It forwards a request for another group's slot, and
+    `X-Varve-Group` names the group that responded. It merges ranges and counts from all groups, and
+    sends a range deletion to all of them. If a required group is down, the response is a 503
+    (`group_unavailable`), never a partial result.
 
-    **The HTTP layer.** Requests that are refused before they reach a handler get at most a short
-    text, without a media type and without `X-Request-Id`, and the connection closes:
+    With `X-Varve-Forward: no`, a node serves only its own group. A key of another group then gets a
+    421 (`wrong_group`), and a range must lie within one tag (`needs_group`). The rule for ranges
+    always applies to `/changes`, to a range with `wait`, and to a range in a batch. All keys of a
+    batch must have the same slot (`cross_slot`). A request with `group` covers all slots of that
+    group instead.
+
+    A write to a slot that is being moved waits for up to `cluster_timeout`, and then gets a 503
+    (`slot_moving`). During a move, a range can only be deleted within a tag whose slot is not
+    moving. Each group has its own revisions and feed positions. When a group's slots change, its
+    earlier positions get a 410.
+
+    **Web pages.** A request from a web page of another origin (`Origin`, `Sec-Fetch-Site`) gets a
+    403 (`foreign_origin`), unless the setting `cors_origins` lists that origin. For listed origins,
+    the server handles preflight requests and sends the CORS headers. Images and links send no
+    `Origin`, so GET and HEAD under `/raw/` use the origin in `Referer`. A link on any site may open
+    `/ui` as a top-level page.
+
+    A request for an unknown host gets a 421 (`unknown_host`). A server without tokens knows
+    localhost, loopback addresses and the hosts in the setting `server_names`. It also accepts short
+    host names without a dot, except from browsers. A cluster node also knows the host in its
+    `peer_url`. `/health` and `/ui` also accept any IP address.
+
+    **The HTTP layer.** Some requests are refused before they are routed. They get at most a short
+    text, without a media type or `X-Request-Id`, and the connection closes:
 
     | status | reason |
     |---|---|
-    | 400 | a malformed request line, header field, Content-Length or chunk; with libmicrohttpd 1.0 also a chunk with an extension |
-    | 413 | a Content-Length or chunk size beyond 64 bits |
-    | 414 | a request line that fills the memory of the connection, about 19 KiB |
-    | 431 | a header that, with the request line, fills the memory of the connection |
-    | 505 | a version of HTTP other than 1.0 and 1.x |
+    | 400 | The request line, a header, the Content-Length or a chunk is malformed. With libmicrohttpd 1.0, this includes a chunk with an extension. |
+    | 413 | The Content-Length or a chunk size does not fit into 64 bits. |
+    | 414 | The request line fills the connection's buffer of about 19 KiB. |
+    | 431 | The headers and the request line together fill that buffer. |
+    | 505 | The HTTP version is not 1.x. |
 
-    Request target and header share that memory. Together, with 64 bytes more per field, they fit up
-    to 18 KiB, even if each is below its own limit (15 and 16 KiB). The connection of a larger
-    request may also close without a response.
+    The request target may have 15 KiB, and the headers 16 KiB. Together they may have 18 KiB,
+    counting 64 extra bytes for each header. The server may close the connection of a larger request
+    without a response.
 
-    The connection of a client that sends too slowly closes without a response. A response over 64
-    KiB that is read too slowly is cut off, and sooner while other requests wait for its memory.
+    If a client sends too slowly, the server closes the connection without a response. If a client
+    reads a response over 64 KiB too slowly, the server cuts it off. It does so sooner while other
+    requests are waiting for memory.
 
-    A request that needs more memory than its token can have at the moment, or a stream beyond
-    `max_streams`, waits in line. After `request_timeout` it gets a 503 (`busy`) that names the
-    limit. Bodies and responses up to 64 KiB never wait.
+    A request waits in a queue if it needs more memory than its token may use at the moment, or if
+    it would exceed `max_streams`. After `request_timeout` it gets a 503 (`busy`) that names the
+    limit. Bodies and responses of up to 64 KiB never wait.
 
-    **Access.** With tokens, every request except those for `/health` and `/ui` needs a token
-    (RFC 6750), even if it is malformed or its path unknown. Tokens have scopes:
-    `read` for gets, scans, `/stats` and `/metrics`, `write` for PUT, DELETE and batches that write,
-    `admin` for `/admin`. A batch that gets keys, or only checks them, needs `read`. `/token`,
-    `/version` and `/openapi.json` accept any valid token. No token without `write` changes a key.
-    Without tokens, everyone has access. A token is also taken as the password of
-    `Authorization: Basic`, with any user. Under `/raw/` a 401 offers Basic, unless `User-Agent` begins
-    with `Mozilla/`. A GET or HEAD may have its token in the query, as `access_token`, if that token's
-    only scope is `read`. Responses to requests with a token are `Cache-Control: private`, or
-    `no-store`.
+    **Access.** A server without tokens allows everything. On a server with tokens, every request
+    needs a bearer token (RFC 6750), even a malformed request or one for an unknown path. Only
+    `/health` and `/ui` need none. A token has one or more scopes:
 
-    The token file may open one prefix to GET and HEAD without a token. Their `Host` must be an
-    address or a known host. Whatever else is asked without a token is a 401.
+    | scope | allows |
+    |---|---|
+    | `read` | Gets, ranges, `/stats` and `/metrics`. A batch needs it if it gets keys, or only checks them. |
+    | `write` | PUT, DELETE and batches that write. A token without it never changes a key. |
+    | `admin` | `/admin`. |
+    | `backup` | What `varve backup to` needs: `/changes`, `/offsite`, and creating, reading and deleting backups whose names begin with `offsite-`. So it can read all data. |
+    | `peer` | What the nodes of a cluster need: `/cluster`, checkpoints, changes to the slot map, and the reads of a slot move. |
 
-    The scope `backup` is for `varve backup to`. It allows `/changes` and `/offsite`, and to make, read
-    and remove backups whose names begin with `offsite-`. So it can read all data.
+    `/token`, `/version` and `/openapi.json` accept any valid token. A token can also be sent as the
+    password of `Authorization: Basic`, with any user name. Under `/raw/`, a 401 offers Basic unless
+    `User-Agent` begins with `Mozilla/`. A GET or HEAD may send its token in the query parameter
+    `access_token`, if the token's only scope is `read`. Responses to requests with a token have
+    `Cache-Control: private` or `no-store`.
 
-    The scope `peer` is for the nodes of a cluster. It allows `/cluster`, checkpoints, changes of the
-    map of slots, and the reads of a move.
+    The token file may open one prefix to GET and HEAD without a token. The `Host` of such a request
+    must be an IP address or a known host. Any other request without a token gets a 401.
 
-    A token may be limited to a prefix. Each key of a request, and each range as a whole, must then
-    lie inside it, also with a cursor. Anything else is a 403 (`insufficient_scope`), and so are
-    `/stats`, `/metrics` and `/admin`. A batch is refused as a whole.
+    A token may be limited to a prefix. Every key of a request, and every range as a whole, must
+    then lie inside that prefix, also when a cursor is used. Otherwise the whole request gets a 403
+    (`insufficient_scope`). Such a token cannot use `/stats`, `/metrics` or `/admin`.
 servers:
   - url: http://127.0.0.1:7070
-    description: Where varved listens by default.
+    description: The default address of varved.
 security:
   - token: []
   - password: []
   - query: []
 tags:
   - name: keys
-    description: Single keys, and their values.
+    description: Read, write and delete single keys.
   - name: raw
-    description: The same keys, for programs that speak plain HTTP; api/guides/recipes.md has their settings.
+    description: |
+      The same keys with plain values, for HTTP clients such as curl or build caches.
+      api/guides/recipes.md shows how to set those up.
   - name: ranges
-    description: Keys in their order.
+    description: List and count keys in sorted order.
   - name: batches
-    description: Several operations in one commit.
+    description: Apply several operations atomically.
   - name: changes
-    description: Commits, as they happen.
+    description: Watch commits as they happen.
   - name: service
-    description: What runs, how it is, and what it has counted.
+    description: Health, metrics and version of the server.
   - name: admin
-    description: Maintenance.
+    description: Maintenance and backups.
   - name: tokens
-    description: Tokens that the server manages. A change reaches all nodes and all groups.
+    description: Create and revoke access tokens. A change reaches all nodes and all groups.
   - name: cluster
-    description: What only the nodes of a cluster serve.
+    description: Manage a cluster. A single server responds to these with a 404.
 paths:
   /kv/{key}:
     parameters:
@@ -146,9 +173,10 @@ paths:
         in: path
         required: true
         description: |
-          1 to 4,096 bytes: everything behind `/kv/` up to the `?`, percent-decoded exactly once. `/`,
-          `//`, `.`, `..` and `+` are literal bytes, and `%00` and `%2F` are legal. Two names are
-          reserved for some methods, see `/kv/range` and `/kv/batch`.
+          The key, of 1 to 4,096 bytes. It is everything between `/kv/` and the `?`, percent-decoded
+          once. `/`, `//`, `.`, `..` and `+` have no special meaning, and `%00` and `%2F` are
+          allowed. The names `range` and `batch` are reserved for some methods; see `/kv/range` and
+          `/kv/batch`.
         schema: {type: string, minLength: 1}
         example: user/1
     get:
@@ -156,8 +184,9 @@ paths:
       operationId: getKey
       summary: Read a key
       description: |
-        In JSON by default, also for `Accept: */*`; as bytes for `Accept: application/octet-stream`
-        or `?raw`. `Range` is ignored.
+        Returns the value and its metadata as JSON. To get only the bytes of the value, send
+        `Accept: application/octet-stream` or add `?raw`. The `Range` header is ignored. To list
+        keys, use `/kv/range`.
       parameters: &getParameters
         - $ref: '#/components/parameters/raw'
         - $ref: '#/components/parameters/consistency'
@@ -169,7 +198,7 @@ paths:
         - $ref: '#/components/parameters/requestId'
       responses: &getResponses
         '200':
-          description: The key's value, in JSON or as it is.
+          description: The key exists. The body is the item as JSON, or the raw value.
           headers:
             ETag: {$ref: '#/components/headers/ETag'}
             X-Varve-Revision: {$ref: '#/components/headers/Revision'}
@@ -188,7 +217,7 @@ paths:
                   value: {key: user/1, value: Ada, encoding: utf8, revision: 42,
                           modified_at_ms: 1767225600123}
                 binary key:
-                  summary: A key that is no text, which expires
+                  summary: A binary key with an expiry
                   value:
                     key64: AP8
                     value: ''
@@ -215,14 +244,14 @@ paths:
     head:
       tags: [keys]
       operationId: headKey
-      summary: Read a key's header fields
+      summary: Read a key's headers
       description: |
-        As GET, without the body. `Content-Length` is that of the body, and left out for text over
-        10 KB.
+        Like GET, but without the body. `Content-Length` is the size that the body would have. It is
+        omitted for text over 10 KB.
       parameters: *getParameters
       responses: &headResponses
         '200':
-          description: The key is there.
+          description: The key exists.
           headers:
             ETag: {$ref: '#/components/headers/ETag'}
             X-Varve-Revision: {$ref: '#/components/headers/Revision'}
@@ -246,16 +275,18 @@ paths:
       operationId: putKey
       summary: Write a key
       description: |
-        Whether or not it is there, or under a condition that is checked in one step with the write.
-        The response comes when the write is on stable storage, unless `sync` is false. No
-        `Content-Type`, or curl's `application/x-www-form-urlencoded`, is read as JSON. The type is not
-        kept: a GET gives the value as JSON or as `application/octet-stream`. A JSON document is
-        written as `{"value": {"name": "Ada"}, "encoding": "json"}`.
+        Creates the key or replaces its value. With `If-Match` or `If-None-Match`, the condition is
+        checked atomically with the write (compare-and-set). The server responds once the write is
+        on stable storage, unless `sync` is false.
 
-        With a time to live (`ttl`: a member of JSON, a parameter with raw bytes) the key is absent
-        for every later read from so many seconds after the write is accepted. `ttl_ms`, in its
-        place, gives the time in milliseconds.
-        A write without either clears the expiry.
+        A body without `Content-Type`, or with curl's default `application/x-www-form-urlencoded`,
+        is read as JSON. The media type is not stored: a GET returns the value as JSON or as
+        `application/octet-stream`. To store a JSON document, send `{"value": {"name": "Ada"},
+        "encoding": "json"}`.
+
+        To make the key expire, give `ttl` in seconds or `ttl_ms` in milliseconds. They are members
+        of a JSON body, and query parameters for a raw body. The time counts from when the server
+        accepts the write. A write without them removes any earlier expiry.
       parameters: &putParameters
         - $ref: '#/components/parameters/sync'
         - $ref: '#/components/parameters/ttl'
@@ -273,20 +304,22 @@ paths:
               text:
                 value: {value: Ada, encoding: utf8}
               base64:
-                summary: Base64, for an hour
+                summary: A base64 value that expires in an hour
                 value: {value: QWRh, ttl: 3600}
               lock:
-                summary: For a quarter of a second
+                summary: An empty value that expires in a quarter of a second
                 value: {value: '', ttl_ms: 250}
           application/octet-stream:
             schema: {type: string, format: binary}
             example: Ada
           text/plain:
-            schema: {type: string, description: 'The value itself, as fetch sends a string.'}
+            schema:
+              type: string
+              description: The value itself. `fetch` sends a string with this media type.
             example: Ada
       responses: &putResponses
         '200':
-          description: Written, whether it was there before or not.
+          description: The key was created or replaced.
           headers:
             ETag: {$ref: '#/components/headers/ETag'}
             X-Varve-Revision: {$ref: '#/components/headers/Revision'}
@@ -311,8 +344,10 @@ paths:
     delete:
       tags: [keys]
       operationId: deleteKey
-      summary: Remove a key
-      description: Whether or not it is there, or under a condition.
+      summary: Delete a key
+      description: |
+        Deletes the key, and also succeeds if it does not exist. To delete only a certain revision,
+        send `If-Match`. A request body is refused.
       parameters:
         - $ref: '#/components/parameters/sync'
         - $ref: '#/components/parameters/ifMatch'
@@ -321,7 +356,7 @@ paths:
         - $ref: '#/components/parameters/requestId'
       responses: &deleteResponses
         '204':
-          description: It is not there any more.
+          description: The deletion is committed.
           headers:
             X-Varve-Revision: {$ref: '#/components/headers/Revision'}
             X-Varve-Slots: {$ref: '#/components/headers/Slots'}
@@ -341,74 +376,77 @@ paths:
     parameters:
       - name: key
         in: query
-        description: The key, form-decoded (`+` is a space).
+        description: The key, form-encoded. A `+` stands for a space.
         schema: {type: string, minLength: 1}
         example: user/1
       - name: key64
         in: query
-        description: The key in base64url, padding optional; not with key.
+        description: |
+          The key in base64url, with optional padding. Use it instead of `key` for binary keys.
         schema: {$ref: '#/components/schemas/Base64Url'}
     get:
       tags: [keys]
       operationId: getKeyByQuery
-      summary: Read a key that the query names
-      description: As under `/kv/{key}`.
+      summary: Read a key that is given in the query
+      description: Like `GET /kv/{key}`, but no key name is reserved. To list keys, use `/kv/range`.
       parameters: *getParameters
       responses: *getResponses
     head:
       tags: [keys]
       operationId: headKeyByQuery
-      summary: Read the header fields of a key that the query names
-      description: As under `/kv/{key}`.
+      summary: Read the headers of a key that is given in the query
+      description: Like `HEAD /kv/{key}`, but no key name is reserved.
       parameters: *getParameters
       responses: *headResponses
     put:
       tags: [keys]
       operationId: putKeyByQuery
-      summary: Write a key that the query names
-      description: As under `/kv/{key}`.
+      summary: Write a key that is given in the query
+      description: Like `PUT /kv/{key}`.
       parameters: *putParameters
       requestBody: *putBody
       responses: *putResponses
     delete:
       tags: [keys]
       operationId: deleteKeyByQuery
-      summary: Remove a key that the query names, or a range of keys
+      summary: Delete a key that is given in the query, or a range of keys
       description: |
-        With `key`, as under `/kv/{key}`. With `prefix`, or with `start` and `end`, all keys of that
-        range are removed in one commit, which takes no longer for a million keys than for one.
-        Their space comes back as tables are compacted.
+        With `key`, this works like `DELETE /kv/{key}`. With `prefix`, or with `start` and `end`, it
+        deletes all keys of that range in one commit. That takes no longer for a million keys than
+        for one. Later compactions free the disk space.
 
-        A bound is never empty or left out, so a variable that is not set deletes nothing. A range
-        cannot be combined with `key`, a condition or a body. The request waits in line while
-        1,024 earlier deletions of ranges, or its token's share of them, still wait for compaction.
+        A bound must not be empty or missing, so an unset variable cannot delete everything. A range
+        cannot be combined with `key` or with a condition. A request body is refused. The request
+        waits while 1,024 earlier range deletions, or its token's share of that number, have not
+        been compacted yet.
       parameters:
         - name: prefix
           in: query
-          description: All keys that begin with it. Not with start or end.
+          description: |
+            Deletes all keys that begin with this prefix. Cannot be combined with `start` or `end`.
           schema: {type: string, minLength: 1}
           example: session/
         - name: prefix64
           in: query
-          description: As prefix, in base64url.
+          description: '`prefix` in base64url, for binary keys.'
           schema: {$ref: '#/components/schemas/Base64Url'}
         - name: start
           in: query
-          description: Inclusive; needs an end that is greater.
+          description: The first key to delete (inclusive). Requires an `end` that is greater.
           schema: {type: string, minLength: 1}
           example: log/2025
         - name: start64
           in: query
-          description: As start, in base64url.
+          description: '`start` in base64url, for binary keys.'
           schema: {$ref: '#/components/schemas/Base64Url'}
         - name: end
           in: query
-          description: Exclusive; needs a start.
+          description: The key at which the deletion stops (exclusive). Requires `start`.
           schema: {type: string, minLength: 1}
           example: log/2026
         - name: end64
           in: query
-          description: As end, in base64url.
+          description: '`end` in base64url, for binary keys.'
           schema: {$ref: '#/components/schemas/Base64Url'}
         - $ref: '#/components/parameters/sync'
         - $ref: '#/components/parameters/ifMatch'
@@ -421,20 +459,20 @@ paths:
       - name: key
         in: path
         required: true
-        description: As under `/kv/{key}`, but no name is reserved.
+        description: The key, encoded as for `/kv/{key}`. No name is reserved here.
         schema: {type: string, minLength: 1}
         example: user/1
     get:
       tags: [raw]
       operationId: getRaw
-      summary: Read a value as it is
+      summary: Read a raw value
       description: |
-        Whatever `Accept` says. Under `/raw/` unknown query parameters are ignored. `Range` may name
-        one range of bytes. Several ranges, a malformed one, or an `If-Range` that is not the key's
-        ETag get the whole value.
+        Returns the bytes of the value, regardless of `Accept`. Unknown query parameters are
+        ignored. `Range` may ask for one range of bytes. The whole value is returned if `Range` has
+        several ranges or is malformed, or if `If-Range` is not the key's ETag.
 
-        `Last-Modified` is the key's time of change. Only ETags give a 304 or satisfy `If-Range`,
-        because a date cannot tell two writes of one second apart.
+        `Last-Modified` is the time when the value was last changed. Only an ETag can give a 304 or
+        satisfy `If-Range`, because a date cannot distinguish two writes in the same second.
       parameters: &rawParameters
         - $ref: '#/components/parameters/consistency'
         - $ref: '#/components/parameters/waitOfRead'
@@ -444,7 +482,7 @@ paths:
         - $ref: '#/components/parameters/requestId'
       responses:
         '200':
-          description: The value.
+          description: The bytes of the value.
           headers: &rawHeaders
             ETag: {$ref: '#/components/headers/ETag'}
             X-Varve-Revision: {$ref: '#/components/headers/Revision'}
@@ -458,7 +496,7 @@ paths:
               schema: {type: string, format: binary}
               example: Ada
         '206':
-          description: The bytes that `Range` names.
+          description: The part of the value that `Range` asks for.
           headers:
             ETag: {$ref: '#/components/headers/ETag'}
             X-Varve-Revision: {$ref: '#/components/headers/Revision'}
@@ -482,12 +520,12 @@ paths:
     head:
       tags: [raw]
       operationId: headRaw
-      summary: Read the header fields of a value
-      description: As GET, without the body. `Range` is ignored.
+      summary: Read the headers of a raw value
+      description: Like GET, but without the body. The `Range` header is ignored.
       parameters: *rawParameters
       responses:
         '200':
-          description: The key is there.
+          description: The key exists.
           headers: *rawHeaders
         '304': {$ref: '#/components/responses/NotModified'}
         '400': {$ref: '#/components/responses/BadRequest'}
@@ -504,22 +542,24 @@ paths:
     put:
       tags: [raw]
       operationId: putRaw
-      summary: Write the body as the value
+      summary: Write a raw value
       description: |
-        Whatever `Content-Type` says; otherwise as under `/kv/{key}`. Without `ttl` and `ttl_ms` the
-        setting `cache` decides how long the key lives.
+        Stores the body as the value, regardless of `Content-Type`. Otherwise it works like `PUT
+        /kv/{key}`. Without `ttl` or `ttl_ms`, the setting `cache` decides when the key expires.
 
-        This path has two more methods, which OpenAPI cannot describe. They need the scopes `read`
-        and `write`, and act on the key's lock: the key with `.lock` appended.
+        This path also has the methods `LOCK` and `UNLOCK`, which OpenAPI cannot describe. They need
+        the scopes `read` and `write`. They act on the key's lock, which is the key with `.lock`
+        appended.
 
-        | method | effect | otherwise |
+        | method | on success (200) | on failure |
         |---|---|---|
-        | `LOCK` | 200: the lock was absent, and the body is now its value; `ttl` works as for PUT | 423 with the lock's value |
-        | `UNLOCK` | 200: the lock is gone, because the body is empty or has the same JSON member `ID`, or because there was none | 409 with the lock's value |
+        | `LOCK` | There was no lock, and the body is now the lock's value. `ttl` works as for PUT. | 423, with the lock's value |
+        | `UNLOCK` | The lock is deleted, because the body is empty or has the same JSON member `ID`. It also succeeds if there was no lock. | 409, with the lock's value |
       parameters: &putRawParameters
         - name: ID
           in: query
-          description: Write only while the key's lock has this JSON member `ID`.
+          description: |
+            Write only if the key is locked, and the lock's JSON member `ID` has this value.
           schema: {type: string}
         - $ref: '#/components/parameters/sync'
         - $ref: '#/components/parameters/ttl'
@@ -533,7 +573,7 @@ paths:
         content: *rawContent
       responses: &putRawResponses
         '200':
-          description: Written, whether it was there before or not.
+          description: The key was created or replaced.
           headers:
             ETag: {$ref: '#/components/headers/ETag'}
             X-Varve-Revision: {$ref: '#/components/headers/Revision'}
@@ -555,16 +595,16 @@ paths:
     post:
       tags: [raw]
       operationId: postRaw
-      summary: Write the body as the value, with POST
-      description: The same as PUT.
+      summary: Write a raw value with POST
+      description: The same as PUT, for clients that can only send POST.
       parameters: *putRawParameters
       requestBody: *rawBody
       responses: *putRawResponses
     delete:
       tags: [raw]
       operationId: deleteRaw
-      summary: Remove a value
-      description: As under `/kv/{key}`, but the response is a 200.
+      summary: Delete a raw value
+      description: Like `DELETE /kv/{key}`, but the status of a success is 200.
       parameters:
         - $ref: '#/components/parameters/sync'
         - $ref: '#/components/parameters/ifMatch'
@@ -573,7 +613,7 @@ paths:
         - $ref: '#/components/parameters/requestId'
       responses:
         '200':
-          description: It is not there any more.
+          description: The deletion is committed.
           headers:
             X-Varve-Revision: {$ref: '#/components/headers/Revision'}
             X-Request-Id: {$ref: '#/components/headers/RequestId'}
@@ -592,116 +632,134 @@ paths:
     get:
       tags: [ranges]
       operationId: scanRange
-      summary: Read a page of the keys in a range, or count them
+      summary: List or count the keys in a range
       description: |
-        Keys from `start` (inclusive) to `end` (exclusive), or with a `prefix`, in order. A page is one
-        consistent view of the store. It has at most `limit` items and 4 MiB, but at least one item.
-        With `count_only` the response is the number of keys in the whole range. PUT and DELETE of
-        this path act on the key `range`; to read that key, use `/kv?key=range`.
+        Returns the keys that begin with `prefix`, or those from `start` (inclusive) to `end`
+        (exclusive), in sorted order. Without bounds it covers all keys. The bounds belong in the
+        query; a request body is refused.
 
-        With `Accept: application/x-ndjson` the whole range is streamed as one consistent view, one
-        item per line; `limit` has no default and no maximum then. The last line has the number of
-        items. A stream without that line was cut off, by damaged data, a client that read too
-        slowly, or a shutdown, and its connection closes. HEAD does not start a stream.
+        By default the response is one page, read from a consistent snapshot. A page has at most
+        `limit` items and 4 MiB, but one item is returned even if it is larger. To get the next
+        page, send its `next_cursor` as `cursor`. With `count_only`, the response is the number of
+        keys in the whole range.
 
-        A page can take long if very many keys were deleted. Too many concurrent streams, counts and
-        such pages get a 503, and so do scans that exceed the time limit.
+        With `Accept: application/x-ndjson`, the whole range is streamed from one snapshot, one item
+        per line. The last line has the number of items. If that line is missing, the stream was cut
+        off by damaged data, a client that read too slowly, or a shutdown, and the connection
+        closes. HEAD does not start a stream.
+
+        A page can be slow if very many keys in the range were deleted. The server responds with a
+        503 if too many streams, counts and slow pages run at once, or if one exceeds the time
+        limit.
+
+        PUT and DELETE on this path act on the key named `range`. To read that key, use
+        `/kv?key=range`.
       parameters: &rangeParameters
         - name: start
           in: query
-          description: Inclusive; empty is no bound. Not behind end.
+          description: |
+            The first key of the range (inclusive). Must not be greater than `end`. If it is empty,
+            the range has no lower bound.
           schema: {type: string}
           example: user/
         - name: start64
           in: query
-          description: As start, in base64url.
+          description: '`start` in base64url, for binary keys.'
           schema: {$ref: '#/components/schemas/Base64UrlOrEmpty'}
         - name: end
           in: query
-          description: Exclusive; empty is no bound.
+          description: |
+            The key at which the range stops (exclusive). If it is empty, the range has no upper
+            bound.
           schema: {type: string}
           example: user0
         - name: end64
           in: query
-          description: As end, in base64url.
+          description: '`end` in base64url, for binary keys.'
           schema: {$ref: '#/components/schemas/Base64UrlOrEmpty'}
         - name: prefix
           in: query
-          description: Not with start or end.
+          description: |
+            Only keys that begin with this prefix. Cannot be combined with `start` or `end`.
           schema: {type: string}
           example: user/
         - name: prefix64
           in: query
-          description: As prefix, in base64url.
+          description: '`prefix` in base64url, for binary keys.'
           schema: {$ref: '#/components/schemas/Base64UrlOrEmpty'}
         - name: after
           in: query
           description: |
-            Exclusive start, also with prefix; not with start. Who follows a growing range gives the last
-            key that was seen.
+            Only keys that are greater than this one. To poll a range for new keys, pass the last
+            key that you have seen. Can be combined with `prefix`, but not with `start`.
           schema: {type: string}
           example: user/1
         - name: after64
           in: query
-          description: As after, in base64url.
+          description: '`after` in base64url, for binary keys.'
           schema: {$ref: '#/components/schemas/Base64UrlOrEmpty'}
         - name: delimiter
           in: query
           description: |
-            For pages: list one level, as of a folder. Keys that have the delimiter behind the prefix are
-            left out, and one item with the common `prefix`, which ends with the delimiter, stands
-            for all of them. The pages that follow take prefix and delimiter again.
+            Lists one level, like a directory. Keys that contain the delimiter after the prefix are
+            grouped into one item, whose `prefix` ends with the delimiter. Only for pages. Send
+            `prefix` and `delimiter` again with each following page.
           schema: {type: string, minLength: 1}
           example: /
         - name: limit
           in: query
           description: |
-            Items at most. Of a page 1 to 1,000, and 100 if it is not given; of a stream any number
-            from 1, and all of the range if it is not given.
-          schema: {type: integer, minimum: 1}
+            The maximum number of items. For a page it is 1 to 1,000, and the default is 100. For a
+            stream it is any positive number, and the default is the whole range.
+          schema: {type: integer, format: int64, minimum: 1}
         - name: count_only
           in: query
-          description: Only how many keys the range has. Not with limit or cursor.
+          description: Returns only the number of keys. Cannot be combined with `limit` or `cursor`.
           schema: {type: boolean, default: false}
         - name: skip_damaged
           in: query
           description: |
-            For streams: leave out keys whose value is damaged, instead of ending at the first one.
-            An older value never takes their place. The last line then has `damaged`.
+            Skips keys whose value is damaged, instead of stopping at the first one. An older value
+            is never returned in their place. If anything was skipped, the last line has `damaged`.
+            Only for streams.
           schema: {type: boolean, default: false}
         - name: reverse
           in: query
-          description: From the end to the start; the bounds keep their meaning.
+          description: |
+            Returns the keys in descending order. `start` is still the lower bound, and `end` the
+            upper one.
           schema: {type: boolean, default: false}
         - name: keys_only
           in: query
-          description: Items have the size of the value instead of value and encoding.
+          description: Omits `value` and `encoding` from the items, and adds the value's `size`.
           schema: {type: boolean, default: false}
         - $ref: '#/components/parameters/encoding'
         - $ref: '#/components/parameters/consistency'
         - name: cursor
           in: query
           description: |
-            The `next_cursor` of the page before. It carries bounds and direction, which must match
-            if they are given again; limit, keys_only and encoding may change. It survives a
-            restart.
+            The `next_cursor` of the previous page. It contains the bounds and the direction; if you
+            send those again, they must match. `limit`, `keys_only` and `encoding` may differ from
+            page to page. A cursor stays valid when the server restarts.
           schema: {type: string}
         - $ref: '#/components/parameters/waitOfRead'
         - name: If-None-Match
           in: header
-          description: The ETag of the same page; the response is 304 as long as the page is the same.
+          description: |
+            The ETag of an earlier response for the same page. The response is a 304 if the page has
+            not changed.
           schema: {$ref: '#/components/schemas/Tags'}
         - $ref: '#/components/parameters/group'
         - $ref: '#/components/parameters/move'
         - $ref: '#/components/parameters/requestId'
       responses:
         '200':
-          description: A page, or a count.
+          description: A page, a count or a stream.
           headers:
             ETag: {$ref: '#/components/headers/PageTag'}
             X-Varve-Revision: &pageRevision
-              description: Of a page or a stream, as in the body.
-              schema: {type: integer, minimum: 0}
+              description: The revision of the snapshot, as in the body. Only for pages and streams.
+              schema: {type: integer, format: int64, minimum: 0}
             Vary: {$ref: '#/components/headers/Vary'}
             X-Varve-Slots: {$ref: '#/components/headers/Slots'}
             X-Request-Id: {$ref: '#/components/headers/RequestId'}
@@ -713,7 +771,7 @@ paths:
                   - $ref: '#/components/schemas/Count'
               examples:
                 all:
-                  summary: The whole of the range
+                  summary: A page that has the whole range
                   value:
                     items: [{key: user/1, value: QWRh, encoding: base64, revision: 42,
                              modified_at_ms: 1767225600123}]
@@ -721,7 +779,7 @@ paths:
                     truncated: false
                     revision: 57
                 first:
-                  summary: With keys_only=true and limit=1, where there is more
+                  summary: The first of several pages, with keys_only=true and limit=1
                   value:
                     items: [{key: user/1, size: 3, revision: 42,
                              modified_at_ms: 1767225600123}]
@@ -735,10 +793,12 @@ paths:
             application/x-ndjson:
               schema:
                 type: string
-                description: A line is an Item or a KeyItem, the last one a StreamEnd.
+                description: |
+                  One JSON object per line. Each is an Item or a KeyItem, and the last is a
+                  StreamEnd.
                 contentMediaType: application/x-ndjson
                 contentSchema:
-                  description: Of each line.
+                  description: The schema of each line.
                   anyOf:
                     - $ref: '#/components/schemas/Item'
                     - $ref: '#/components/schemas/KeyItem'
@@ -761,14 +821,14 @@ paths:
     head:
       tags: [ranges]
       operationId: headRange
-      summary: Read a page's header fields
+      summary: Read the headers of a range
       description: |
-        As GET, without the body. Counts and streams are not made: their `Content-Length` is left out,
-        and the connection ends.
+        Like GET, but without the body. For a count or a stream, the server does not read the range.
+        It omits `Content-Length`, and closes the connection.
       parameters: *rangeParameters
       responses:
         '200':
-          description: A page, a count or a stream.
+          description: The headers of the page, count or stream.
           headers:
             ETag: {$ref: '#/components/headers/PageTag'}
             X-Varve-Revision: *pageRevision
@@ -791,41 +851,43 @@ paths:
     post:
       tags: [batches]
       operationId: writeBatch
-      summary: Apply several operations
+      summary: Apply several operations atomically
       description: |
-        All or nothing, in one commit with one revision: 1 to 10,000 operations, a body of up to 32
-        MiB and a response of up to 32 MiB. The values that it has to read may come to 256 MiB
-        together, each key counted once. A check does not read a value of 16 KiB or more.
+        Applies all operations in one commit with one revision, or none of them. A key may occur
+        more than once; its last write wins. A batch without writes commits nothing, and returns the
+        revision of the snapshot that it read.
+
+        - `put` writes a key. Its `modified_at_ms` is the time of the commit, unless the operation
+          gives one.
+        - `delete` deletes a key.
+        - `delete_range` deletes a range of keys. That includes the batch's earlier writes in the
+          range, but not its later ones. A batch may have 100 of these.
+        - `get` reads a key, and sees the batch's earlier writes. What it reads is still current at
+          the commit. If it reads a put of the same batch, the result has no `modified_at_ms` unless
+          the put gave one.
+        - `check` with `revision` requires that the key had this revision before the batch. 0
+          requires that it did not exist. If a check fails, the response is a 412, and nothing is
+          applied.
+        - `check` with `value` requires that the key had this value before the batch, and needs the
+          scope `read`. Use it to guard work under a lock, whose revision changes with each renewal.
+          If it fails, `failed_ops` lists only this operation.
+        - `add` adds `by` to a decimal integer, and needs the scopes `read` and `write`. A missing
+          key counts as 0. `ttl` or `ttl_ms` applies only to a new key; an existing key keeps its
+          expiry. Batches that add to the same key wait for each other, for at most
+          `request_timeout`.
+        - `touch` sets a key's time to live to `ttl` or `ttl_ms`. Without them, it removes the
+          expiry. The key keeps its value and its `modified_at_ms`, and gets a new revision. The
+          change feed shows a put. If the key does not exist, the response is a 412 whose
+          `failed_ops` lists only this operation. It needs only the scope `write`.
+
+        A batch has 1 to 10,000 operations. Its body and its response may each have 32 MiB. The
+        values that it reads may total 256 MiB, counting each key once; a check does not read values
+        of 16 KiB or more. The values that it touches may total `max_value_bytes`.
 
         If the client closes its side of the connection before the response, a batch that has not
-        started to commit may be cancelled.
+        begun to commit may be cancelled.
 
-        Gets see the batch's earlier writes, and what they read is still true at the commit. Checks
-        see the state before the batch, in which each key must have the given revision (0: be
-        absent); if one does not hold, nothing is applied. A key may occur twice; its last write
-        stays. A batch without a write commits nothing, and its revision is that of the view that it
-        read.
-
-        A put gets the commit's time as its `modified_at_ms`, unless it gives one. That time is not
-        known yet when a get of the same batch reads the key, so such a result has none.
-
-        A check with `value` in place of `revision` requires that the key had this value before the
-        batch, and needs the scope `read`. It guards work under a lock, whose revision changes with
-        each renewal. If it fails, `failed_ops` has only this operation.
-
-        `delete_range` removes the batch's earlier writes in its range too, but not its later ones. A
-        batch has at most 100 of them.
-
-        `add` adds `by` to a decimal value, and needs the scopes `read` and `write`. An absent key is
-        0. `ttl` or `ttl_ms` applies only if the key was absent; otherwise its expiry stays. Batches
-        that add to the same key take turns, for at most `request_timeout`.
-
-        `touch` gives a key the time to live `ttl` or `ttl_ms`, or without them none. The key keeps
-        its value and its `modified_at_ms`, and gets a new revision; the feed shows a put. If the
-        key is absent, the response is a 412 whose `failed_ops` has only this operation. The values
-        that a batch touches may have `max_value_bytes` together. It needs only the scope `write`.
-
-        GET, HEAD, PUT and DELETE of this path act on the key `batch`.
+        GET, HEAD, PUT and DELETE on this path act on the key named `batch`.
       parameters:
         - $ref: '#/components/parameters/sync'
         - $ref: '#/components/parameters/consistency'
@@ -849,22 +911,23 @@ paths:
             schema:
               type: string
               description: |
-                An operation a line, no line blank, the last with a line feed or without. Errors
-                point to /ops/N as if they were elements of ops.
+                One operation per line. Blank lines are not allowed, and the last line feed is
+                optional. Errors point to `/ops/N`, as if the lines were the elements of `ops`.
 
-                The stream of a range can be sent as it is, in parts if it exceeds a limit: a line
-                without `op` is an item to put. Its `revision` is ignored, it keeps its
-                `modified_at_ms`, and it expires at its `expires_at_ms`, or else its `expires_at`.
+                The stream of a range can be sent unchanged, to import it. A line without `op` is an
+                item to put. Its `revision` is ignored, and it keeps its `modified_at_ms`. It
+                expires at its `expires_at_ms`, or else at its `expires_at`.
 
-                A StreamEnd is no operation; it may only be the last line, and is
-                refused if it is `truncated` or if its `count` is not that of the lines before it.
-                So parts are sent without it.
+                A StreamEnd may only be the last line. It is refused if it says `truncated`, or if
+                its `count` differs from the number of lines before it. If a stream exceeds a limit,
+                send it in parts, and leave the StreamEnd out.
             example: |
               {"op":"put","key":"user/2","value":"Grace","encoding":"utf8"}
               {"op":"get","key":"user/1"}
       responses:
         '200':
-          description: A result for each operation, in their order.
+          description: |
+            The batch was applied. The body has one result for each operation, in the same order.
           headers:
             X-Varve-Revision: {$ref: '#/components/headers/BatchRevision'}
             X-Varve-Slots: {$ref: '#/components/headers/Slots'}
@@ -902,124 +965,152 @@ paths:
     get:
       tags: [changes]
       operationId: followChanges
-      summary: Follow the commits to a key, a range or all keys
+      summary: Watch the changes to a key, a range or all keys
       description: |
-        Every commit after a position, once and in order, from the moment a GET can see it. The lines
-        of a commit, applied in order, give its result; all but the last have `more`. **A line with
-        `revision` and without `more` is a position to resume from; no other is.** A position that
-        cannot be served is a 410, never a later start. Positions survive restarts and crashes, for
-        as long as their log is kept (`changes_keep`). Expiry is no commit and sends no line.
+        Sends every commit after a position, exactly once and in order, as soon as a GET can see it.
+        A commit has one line for each change, and all lines but its last have `more`. Apply them in
+        order.
+
+        **You can resume only from a line that has `revision` and does not have `more`.** Positions
+        stay valid across restarts and crashes, for as long as the server keeps their changes
+        (setting `changes_keep`). If it cannot serve a position, it responds with a 410. It never
+        skips changes.
+
+        Expiry is not a commit, so no line is sent when a key expires. Use the `expires_at` of the
+        put, or `varve watch --expirations`.
 
         | `op` | meaning |
         |---|---|
-        | `start` | the first line: the position that the stream begins after |
-        | `put`, `delete` | a put is an item of a range; a delete comes also if the key was absent |
-        | `delete_range` | clipped to what is followed; an open bound is left out. A subscriber of one key gets a `delete` |
-        | `synced` | with `initial`: the keys before it are all of its revision |
-        | `progress` | all up to its revision has been sent |
-        | `end` | the last line. Its `code` is that of a problem, such as `draining`, `history_gone` or `invalid_token` |
-        | `reset` | only as an event: the position was refused, so drop the copy. The stream continues as if it had none |
+        | `start` | The first line. It has the position after which the stream begins. |
+        | `put` | A key was written. The line has the same members as an item of a range. |
+        | `delete` | A key was deleted. It is also sent if the key did not exist. |
+        | `delete_range` | A range was deleted. The bounds are clipped to the watched range, and an open bound is omitted. If you watch one key, you get a `delete` instead. |
+        | `synced` | With `initial`: all existing keys have been sent, as of this revision. |
+        | `progress` | A heartbeat. All changes up to this revision have been sent. |
+        | `end` | The last line. Its `code` is an error code, such as `draining`, `history_gone` or `invalid_token`. |
+        | `reset` | Only in Server-Sent Events: the position was refused, so discard your copy. The stream continues as if no position had been given. |
 
-        The stream is NDJSON, or with `Accept: text/event-stream` Server-Sent Events: each line is
-        `data`, and positions have an `id`. Browsers give up on a 410, so there it becomes `reset`,
-        and a 503 `recovering`, `draining` or `no_quorum` an empty stream that asks for a retry. A
-        client that reads nothing for `stream_idle` is cut off.
+        The stream is NDJSON by default. With `Accept: text/event-stream` it is Server-Sent Events:
+        each line is the `data` of an event, and positions are also sent as `id`. Browsers do not
+        reconnect after an error status, so there a 410 becomes a `reset`, and a 503 (`recovering`,
+        `draining` or `no_quorum`) becomes an empty stream that asks for a retry. The server
+        disconnects a client that reads nothing for `stream_idle`.
 
-        With `wait` it is a long poll, which responds as soon as there is a change, or without one
-        after `wait` or at a shutdown. It has all up to the store's revision, or ends with the commit
-        that reaches `limit` or 4 MiB. Ask again with `since=HISTORY.REVISION`.
+        With `wait`, the request is a long poll that returns one JSON document. The server responds
+        as soon as there is a change. It responds without changes when `wait` has passed, or when it
+        shuts down. The response has all changes up to the store's revision, unless it stops after
+        the commit that reaches `limit` or 4 MiB. Send the next request with
+        `since=HISTORY.REVISION` from the response.
 
-        Subscribers and waiting reads together get three quarters of `max_connections`, then a 503. One
-        of several tokens gets at most half of that.
+        Watchers and waiting reads together may use three quarters of `max_connections`; further
+        ones get a 503. If there are several tokens, each may use half of that.
       parameters:
         - name: key
           in: query
-          description: Only this key; not with prefix, start or end.
+          description: Watches only this key. Cannot be combined with `prefix`, `start` or `end`.
           schema: {type: string, minLength: 1}
           example: user/1
         - name: key64
           in: query
-          description: As key, in base64url.
+          description: '`key` in base64url, for binary keys.'
           schema: {$ref: '#/components/schemas/Base64Url'}
         - name: prefix
           in: query
-          description: Not with start or end.
+          description: |
+            Watches the keys that begin with this prefix. Cannot be combined with `start` or `end`.
           schema: {type: string}
           example: user/
         - name: prefix64
           in: query
-          description: As prefix, in base64url.
+          description: '`prefix` in base64url, for binary keys.'
           schema: {$ref: '#/components/schemas/Base64UrlOrEmpty'}
         - name: start
           in: query
-          description: Inclusive; empty is no bound. Not behind end.
+          description: |
+            The first key to watch (inclusive). Must not be greater than `end`. If it is empty, the
+            range has no lower bound.
           schema: {type: string}
           example: user/
         - name: start64
           in: query
-          description: As start, in base64url.
+          description: '`start` in base64url, for binary keys.'
           schema: {$ref: '#/components/schemas/Base64UrlOrEmpty'}
         - name: end
           in: query
-          description: Exclusive; empty is no bound.
+          description: |
+            The key at which the watched range stops (exclusive). If it is empty, the range has no
+            upper bound.
           schema: {type: string}
           example: user0
         - name: end64
           in: query
-          description: As end, in base64url.
+          description: '`end` in base64url, for binary keys.'
           schema: {$ref: '#/components/schemas/Base64UrlOrEmpty'}
         - name: since
           in: query
           description: |
-            Every change after this position; by default, from now on. It is `HISTORY.REVISION`, or only
-            the revision. Only the first form detects a store that was made anew.
+            Sends the changes after this position. By default, the feed begins now. A position is
+            `HISTORY.REVISION`, or only a revision. Prefer the first form, because it detects a
+            store that was recreated or restored.
           schema: {$ref: '#/components/schemas/Position'}
         - name: initial
           in: query
           description: |
-            The present keys first, for a client that begins empty. Not with since or wait. Until the
-            line `synced` the request counts against `max_streams`.
+            Sends all existing keys first, followed by a `synced` line. Until that line, the request
+            counts against `max_streams`. Cannot be combined with `since` or `wait`.
           schema: {type: boolean, default: false}
         - name: keys_only
           in: query
-          description: Puts have the size of the value instead of value and encoding.
+          description: Omits `value` and `encoding` from puts, and adds the value's `size`.
           schema: {type: boolean, default: false}
         - $ref: '#/components/parameters/encoding'
         - name: heartbeat
           in: query
-          description: Seconds without a line before a `progress` line comes. Not with wait.
-          schema: {type: integer, minimum: 1, maximum: 60, default: 15}
+          description: |
+            The server sends a `progress` line after this many seconds without another line. Cannot
+            be combined with `wait`.
+          schema: {type: integer, format: int32, minimum: 1, maximum: 60, default: 15}
         - name: wait
           in: query
-          description: Makes the request a long poll, which waits for a change for so many seconds.
-          schema: {type: integer, minimum: 0, maximum: 300}
+          description: |
+            Makes the request a long poll, which waits up to this many seconds for a change.
+          schema: {type: integer, format: int32, minimum: 0, maximum: 300}
         - name: limit
           in: query
-          description: Only with wait; the response ends with the commit that reaches so many lines.
-          schema: {type: integer, minimum: 1, maximum: 1000, default: 1000}
+          description: |
+            A long poll stops after the commit that reaches this number of changes. Requires `wait`.
+          schema: {type: integer, format: int32, minimum: 1, maximum: 1000, default: 1000}
         - name: Last-Event-ID
           in: header
-          description: For Server-Sent Events; a position that overrides since and initial.
+          description: |
+            The position from which Server-Sent Events resume. It overrides `since` and `initial`.
           schema: {type: string}
         - $ref: '#/components/parameters/group'
         - $ref: '#/components/parameters/move'
         - $ref: '#/components/parameters/requestId'
       responses:
         '200':
-          description: A stream of changes, or those of a long poll.
+          description: A stream of changes, or the result of a long poll.
           headers:
             Cache-Control: {schema: {type: string, const: no-store}}
             X-Accel-Buffering:
-              description: Tells nginx to pass each line on at once.
+              description: Tells nginx not to buffer the stream.
               schema: {type: string, const: 'no'}
             Vary: {$ref: '#/components/headers/Vary'}
             X-Varve-Slots: {$ref: '#/components/headers/Slots'}
             X-Request-Id: {$ref: '#/components/headers/RequestId'}
           content:
+            # Generators take the first media type, and their clients can only do a long poll.
+            application/json:
+              schema: {$ref: '#/components/schemas/Changes'}
+              example:
+                changes: [{op: delete, key: b, revision: 1207, time_ms: 1767225604500}]
+                history: 9f3c2a51d0b7e846
+                revision: 1260
             application/x-ndjson:
               schema:
                 type: string
-                description: A line is a Change.
+                description: One JSON object per line. Each is a Change.
                 contentMediaType: application/x-ndjson
                 contentSchema: {$ref: '#/components/schemas/Change'}
               example: |
@@ -1029,16 +1120,10 @@ paths:
                 {"op":"progress","revision":1260}
                 {"op":"end","code":"draining"}
             text/event-stream:
-              schema: {type: string, description: The data of an event is a Change.}
+              schema: {type: string, description: The data of each event is a Change.}
               example: |
                 id: 9f3c2a51d0b7e846.1207
                 data: {"op":"delete","key":"b","revision":1207,"time_ms":1767225604500}
-            application/json:
-              schema: {$ref: '#/components/schemas/Changes'}
-              example:
-                changes: [{op: delete, key: b, revision: 1207, time_ms: 1767225604500}]
-                history: 9f3c2a51d0b7e846
-                revision: 1260
         '400': {$ref: '#/components/responses/BadRequest'}
         '401': {$ref: '#/components/responses/Unauthorized'}
         '403': {$ref: '#/components/responses/Forbidden'}
@@ -1056,16 +1141,16 @@ paths:
       tags: [service]
       operationId: health
       security: []
-      summary: Whether reads and writes are served
-      description: For people and monitoring. If not, `reason` names the cause.
+      summary: Check that the server accepts reads and writes
+      description: Use this for monitoring. If something is wrong, `reason` says what.
       parameters: &plainParameters
         - $ref: '#/components/parameters/requestId'
       responses: &healthResponses
         '200':
           description: |
-            They are. With `damaged` reads of some keys fail, as 500 `corruption`, and all else is
-            served: `reason` says what to do. `/health/ready` also has the states in which only
-            writes fail: `read_only`, `no_space` and `stalled`.
+            The server is healthy. If the status is `damaged`, reads of some keys fail with a 500
+            (`corruption`), everything else works, and `reason` says what to do. `/health/ready`
+            also responds with 200 if only writes fail: `read_only`, `no_space` and `stalled`.
           headers:
             X-Request-Id: {$ref: '#/components/headers/RequestId'}
           content:
@@ -1079,7 +1164,7 @@ paths:
         '414': {$ref: '#/components/responses/TargetTooLong'}
         '431': {$ref: '#/components/responses/HeaderTooLarge'}
         '503':
-          description: They are not, or writes are not.
+          description: The server cannot serve reads, or cannot serve writes. `reason` says why.
           headers:
             Retry-After: {$ref: '#/components/headers/RetryAfter'}
             X-Request-Id: {$ref: '#/components/headers/RequestId'}
@@ -1098,11 +1183,11 @@ paths:
       tags: [service]
       operationId: healthReady
       security: []
-      summary: Whether reads are served, for load balancers
+      summary: Check that the server accepts reads
       description: |
-        Has the body of `/health`, but is 200 as long as reads are served. So a server with a full
-        disk still gets the reads, and the deletes that make room. A node of a cluster is ready only
-        while its etcd votes.
+        Use this for load balancers and readiness probes. It has the same body as `/health`, but
+        responds with 200 as long as reads work. So a server with a full disk still gets reads, and
+        the deletes that free space. A cluster node is ready only while its etcd is a voting member.
       parameters: *plainParameters
       responses: *healthResponses
   /health/live:
@@ -1110,12 +1195,13 @@ paths:
       tags: [service]
       operationId: healthLive
       security: []
-      summary: Whether the process responds
-      description: 200 while it does, whatever the store's state.
+      summary: Check that the process is alive
+      description: |
+        Use this for liveness probes. It responds with 200 regardless of the state of the store.
       parameters: *plainParameters
       responses:
         '200':
-          description: It does.
+          description: The process is alive.
           headers:
             X-Request-Id: {$ref: '#/components/headers/RequestId'}
           content:
@@ -1130,17 +1216,21 @@ paths:
     get:
       tags: [service]
       operationId: stats
-      summary: What the service and the store do
-      description: Counters since the start, and sizes now, in JSON; or as `/metrics`.
+      summary: Read the statistics
+      description: |
+        Returns counters since the server's start, and current sizes. The format is JSON, or that of
+        `/metrics`.
       parameters:
         - name: format
           in: query
-          description: Beats Accept, where text/plain asks for Prometheus text.
+          description: |
+            The format of the response. It overrides `Accept`, in which `text/plain` selects the
+            Prometheus format.
           schema: {type: string, enum: [json, prometheus], default: json}
         - $ref: '#/components/parameters/requestId'
       responses:
         '200':
-          description: The figures.
+          description: The statistics.
           headers:
             Vary: {$ref: '#/components/headers/Vary'}
             X-Request-Id: {$ref: '#/components/headers/RequestId'}
@@ -1170,12 +1260,13 @@ paths:
     get:
       tags: [service]
       operationId: metrics
-      summary: The figures for Prometheus
-      description: In its text format, version 0.0.4, whatever `Accept` says.
+      summary: Read the metrics for Prometheus
+      description: |
+        Returns the metrics in the Prometheus text format, version 0.0.4, regardless of `Accept`.
       parameters: *plainParameters
       responses:
         '200':
-          description: Metrics.
+          description: The metrics.
           headers:
             X-Request-Id: {$ref: '#/components/headers/RequestId'}
           content:
@@ -1196,12 +1287,14 @@ paths:
     get:
       tags: [service]
       operationId: version
-      summary: What runs
-      description: Its version, the format of its files, and what it was built with.
+      summary: Read the server's version
+      description: |
+        Returns the version of the server, the version of its file format, and its compiler and
+        libraries.
       parameters: *plainParameters
       responses:
         '200':
-          description: What runs.
+          description: The version information.
           headers:
             X-Request-Id: {$ref: '#/components/headers/RequestId'}
           content:
@@ -1222,12 +1315,12 @@ paths:
     get:
       tags: [service]
       operationId: openapi
-      summary: This document
-      description: In JSON.
+      summary: Read this API description
+      description: Returns this OpenAPI document as JSON.
       parameters: *plainParameters
       responses:
         '200':
-          description: OpenAPI 3.1.
+          description: An OpenAPI 3.1 document.
           headers:
             X-Request-Id: {$ref: '#/components/headers/RequestId'}
           content:
@@ -1250,12 +1343,14 @@ paths:
     get:
       tags: [service]
       operationId: token
-      summary: What the request's token allows
-      description: On a server without tokens the name is empty, and all scopes are listed.
+      summary: Describe the token of this request
+      description: |
+        Returns the token's name, scopes and prefix. On a server without tokens, the name is empty
+        and all scopes are listed.
       parameters: *plainParameters
       responses:
         '200':
-          description: The token.
+          description: The token's name and rights.
           headers:
             X-Request-Id: {$ref: '#/components/headers/RequestId'}
           content:
@@ -1273,15 +1368,17 @@ paths:
       tags: [service]
       operationId: console
       security: []
-      summary: The console, for browsers
-      description: Also at `/ui/`. It is a client of this interface, without rights of its own.
+      summary: Open the web console
+      description: |
+        Also available at `/ui/`. The console is an ordinary client of this API, and has no rights
+        of its own.
       parameters: *plainParameters
       responses:
         '200':
-          description: Its page.
+          description: The HTML page of the console.
           headers: &consoleHeaders
             ETag:
-              description: The same for all files of a build.
+              description: The same for all files of one build of the server.
               schema: {type: string, pattern: '^"[0-9]+"$'}
             Cache-Control: {schema: {type: string, const: no-cache}}
             Content-Security-Policy: {schema: {type: string}}
@@ -1290,7 +1387,7 @@ paths:
           content:
             text/html: {schema: {type: string}, example: '<!doctype html>'}
         '304': &consoleNotModified
-          description: If-None-Match names the current ETag.
+          description: The file has not changed. `If-None-Match` has its current ETag.
           headers: *consoleHeaders
         '400': {$ref: '#/components/responses/BadRequest'}
         '404': {$ref: '#/components/responses/NoConsole'}
@@ -1302,19 +1399,19 @@ paths:
       tags: [service]
       operationId: consoleFile
       security: []
-      summary: A file of the console
-      description: The files hold no data. Their names may change with any version.
+      summary: Read a file of the web console
+      description: These files contain no stored data. Their names may change in any version.
       parameters:
         - name: file
           in: path
           required: true
-          description: As the page names it.
+          description: The file's name, as the console's page refers to it.
           schema: {type: string}
           example: app.js
         - $ref: '#/components/parameters/requestId'
       responses:
         '200':
-          description: The file.
+          description: The content of the file.
           headers: *consoleHeaders
           content:
             text/javascript: {schema: {type: string}, example: 'import "./api.js";'}
@@ -1331,17 +1428,19 @@ paths:
       tags: [admin]
       operationId: flush
       summary: Flush the memtable
-      description: To a table file. A request body is ignored.
+      description: Writes the recent changes from memory to a table file. A request body is ignored.
       parameters:
         - &waitParameter
           name: wait
           in: query
-          description: Respond when it is done; 503 if the server shuts down before.
+          description: |
+            Responds only when the work is done. If the server shuts down first, the response is a
+            503.
           schema: {type: boolean, default: false}
         - $ref: '#/components/parameters/requestId'
       responses: &jobResponses
         '200':
-          description: Done.
+          description: The work is done.
           headers:
             X-Request-Id: {$ref: '#/components/headers/RequestId'}
           content:
@@ -1349,7 +1448,7 @@ paths:
               schema: {$ref: '#/components/schemas/Job'}
               example: {status: done}
         '202':
-          description: Started.
+          description: The work has started, and continues in the background.
           headers:
             X-Request-Id: {$ref: '#/components/headers/RequestId'}
           content:
@@ -1371,28 +1470,31 @@ paths:
       operationId: compact
       summary: Compact table files
       description: |
-        Compacts the whole store, or the table files that overlap a range, to the last level. Damaged
-        tables are read again, and used again if they are intact now; if not, `wait=true` returns a
-        500 (`corruption`). A request body is ignored.
+        Compacts the whole store, or the table files that overlap a range, into the last level.
+        Damaged tables are read again, and are put back into use if they are now intact. Otherwise a
+        request with `wait=true` gets a 500 (`corruption`). A request body is ignored.
       parameters:
         - *waitParameter
         - name: start
           in: query
-          description: The first key, inclusive; empty is no bound.
+          description: |
+            The first key of the range (inclusive). If it is empty, the range has no lower bound.
           schema: {type: string}
           example: user/
         - name: start64
           in: query
-          description: The same in base64url; not with start.
+          description: '`start` in base64url, for binary keys. Cannot be combined with `start`.'
           schema: {$ref: '#/components/schemas/Base64UrlOrEmpty'}
         - name: end
           in: query
-          description: Exclusive, greater than start; empty is no bound.
+          description: |
+            The key at which the range stops (exclusive). Must be greater than `start`. If it is
+            empty, the range has no upper bound.
           schema: {type: string}
           example: user0
         - name: end64
           in: query
-          description: The same in base64url; not with end.
+          description: '`end` in base64url, for binary keys. Cannot be combined with `end`.'
           schema: {$ref: '#/components/schemas/Base64UrlOrEmpty'}
         - $ref: '#/components/parameters/requestId'
       responses: *jobResponses
@@ -1400,28 +1502,31 @@ paths:
     post:
       tags: [admin]
       operationId: discardDamaged
-      summary: Give up what cannot be read in damaged tables
+      summary: Discard the unreadable parts of damaged tables
       description: |
-        Afterwards all reads, scans and backups work again. A key whose newest entry may have been in
-        a damaged part is absent; its older value, which may have been overwritten or deleted there,
-        never takes its place. The folder `lost/` in the store's directory gets the damaged files and
-        lists of the deleted keys. A 500 (`corruption`) means that more damage was found: try again.
-        A request body is ignored. A node of a cluster refuses with a 400: it fetches a peer's store
-        once its directory has been emptied.
+        Gives up damaged data, so that all reads, ranges and backups work again. A key is deleted if
+        its newest entry may have been in a damaged part. An older value never takes its place,
+        because that may have been overwritten or deleted. Keys that were written again since are
+        kept. The damaged files and lists of the deleted keys are saved in the folder `lost/` of the
+        store's directory.
 
-        Only tables that a read, a compaction or a backup has found damaged are looked at, so an
-        empty list does not show that the store is intact. Keys that were written again are kept.
+        Only tables in which a read, a compaction or a backup has found damage are examined. So an
+        empty list does not prove that the store is intact. A 500 (`corruption`) means that more
+        damage was found; send the request again.
+
+        A cluster node refuses this with a 400. Empty its directory instead, and it fetches the
+        store from another node. A request body is ignored.
       parameters:
         - name: accept_data_loss
           in: query
           description: |
-            Without this nothing changes, and the response tells what would be lost. With it the
-            token needs the scope `write` as well as `admin`.
+            Really discards the data. This needs the scope `write` as well as `admin`. Without it,
+            nothing changes, and the response shows what would be lost.
           schema: {type: boolean, default: false}
         - $ref: '#/components/parameters/requestId'
       responses:
         '200':
-          description: What is lost, or would be.
+          description: The data that was discarded, or that would be.
           headers:
             X-Request-Id: {$ref: '#/components/headers/RequestId'}
           content:
@@ -1445,12 +1550,12 @@ paths:
     post:
       tags: [admin]
       operationId: backup
-      summary: Make a backup while the store is in use
+      summary: Create a backup while the store is in use
       description: |
-        A checked copy of the whole store as it is at one revision, in a directory of its own under
-        the folder of the setting `backup_dir`; `varve-tool restore` creates a store from it. The
-        response comes when the backup is complete, which takes as long as reading the store. Writes
-        wait only for a moment.
+        Creates a verified copy of the whole store at one revision, in a new directory under the
+        setting `backup_dir`. `varve-tool restore` creates a store from it. The server responds when
+        the backup is complete, which takes about as long as reading the whole store. Writes are
+        paused only briefly.
       parameters:
         - $ref: '#/components/parameters/consistency'
         - $ref: '#/components/parameters/requestId'
@@ -1462,7 +1567,7 @@ paths:
             example: {name: before-upgrade}
       responses:
         '200':
-          description: It is there, whole and on stable storage.
+          description: The backup is complete, and on stable storage.
           headers:
             X-Request-Id: {$ref: '#/components/headers/RequestId'}
           content:
@@ -1488,7 +1593,7 @@ paths:
       tags: [admin]
       operationId: listBackups
       summary: List the backups of this server
-      description: In the order of their names. Each node of a cluster has its own.
+      description: Lists the backups, sorted by name. Each node of a cluster has its own backups.
       parameters:
         - $ref: '#/components/parameters/requestId'
       responses:
@@ -1517,7 +1622,7 @@ paths:
         name: name
         in: path
         required: true
-        description: Of the backup.
+        description: The name of the backup.
         schema: {type: string}
         example: monday
     get:
@@ -1525,13 +1630,13 @@ paths:
       operationId: getBackup
       summary: List the files of a backup
       description: |
-        A directory with these files is a copy of the backup; `varve backup get` makes one. So a token
-        with the scope `admin` can read all data.
+        Download these files into a directory to get a copy of the backup, as `varve backup get`
+        does. This means that a token with the scope `admin` can read all data.
       parameters:
         - $ref: '#/components/parameters/requestId'
       responses:
         '200':
-          description: Its name as `id`, its directory on the server, and its files.
+          description: The backup's name (as `id`), its directory on the server, and its files.
           headers:
             X-Request-Id: {$ref: '#/components/headers/RequestId'}
           content:
@@ -1554,13 +1659,15 @@ paths:
     delete:
       tags: [admin]
       operationId: deleteBackup
-      summary: Remove a backup
-      description: A backup whose list of files cannot be read has to be removed by hand.
+      summary: Delete a backup
+      description: |
+        Deletes the backup's directory. If the backup's list of files cannot be read, you have to
+        delete it by hand.
       parameters:
         - $ref: '#/components/parameters/requestId'
       responses:
         '204':
-          description: It is gone.
+          description: The backup is deleted.
           headers:
             X-Request-Id: {$ref: '#/components/headers/RequestId'}
         '400': {$ref: '#/components/responses/BadRequest'}
@@ -1577,20 +1684,22 @@ paths:
     get:
       tags: [admin]
       operationId: getBackupFile
-      summary: Read a file of a backup
-      description: If reading fails midway, the connection is closed without the last chunk.
+      summary: Download a file of a backup
+      description: |
+        Streams the file. If reading fails midway, the server closes the connection without the last
+        chunk.
       parameters:
         - *nameOfBackup
         - name: file
           in: path
           required: true
-          description: A name from its list.
+          description: A name from the backup's list of files.
           schema: {type: string}
           example: CURRENT
         - $ref: '#/components/parameters/requestId'
       responses:
         '200':
-          description: Its bytes.
+          description: The content of the file.
           headers:
             X-Request-Id: {$ref: '#/components/headers/RequestId'}
           content:
@@ -1611,27 +1720,31 @@ paths:
     post:
       tags: [admin]
       operationId: reportOffsite
-      summary: Report how old the copy on another machine is
+      summary: Report the age of the offsite backup
       description: |
-        `varve backup to` sends this every few seconds. The server keeps the time in memory, and shows
-        it as `varve_offsite_backup_timestamp_seconds`. It needs the scope `backup` or `admin`.
+        `varve backup to` sends this every few seconds. The server keeps the time in memory, and
+        exposes it as the metric `varve_offsite_backup_timestamp_seconds`. It needs the scope
+        `backup` or `admin`.
       parameters:
         - name: history
           in: query
           required: true
-          description: Of the store that was copied.
+          description: The history id of the store that was backed up.
           schema: {type: string}
           example: 5f0c3a90b7d1e246
         - name: age_ms
           in: query
           required: true
-          description: How long ago the store had the newest state that can be restored from the copy.
-          schema: {type: integer, minimum: 0}
+          description: |
+            The age, in milliseconds, of the newest state that can be restored from the backup.
+          schema: {type: integer, format: int64, minimum: 0}
           example: 4000
         - $ref: '#/components/parameters/requestId'
       responses:
         '200':
-          description: The report is accepted only if `history` is that of this store.
+          description: |
+            `accepted` is true if `history` is that of this store. Otherwise the report has no
+            effect.
           headers:
             X-Request-Id: {$ref: '#/components/headers/RequestId'}
           content:
@@ -1655,13 +1768,15 @@ paths:
       tags: [tokens]
       operationId: listTokens
       summary: List the tokens that this server accepts
-      description: Names, scopes and prefixes, but neither the tokens nor their digests.
+      description: |
+        Returns the name, scopes and prefix of each token. It returns neither the secrets nor their
+        digests.
       parameters:
         - $ref: '#/components/parameters/consistency'
         - $ref: '#/components/parameters/requestId'
       responses:
         '200':
-          description: The tokens.
+          description: The list of tokens.
           headers:
             X-Request-Id: {$ref: '#/components/headers/RequestId'}
           content:
@@ -1684,8 +1799,9 @@ paths:
       operationId: createToken
       summary: Create a token
       description: |
-        Only this response has the token. The caller can grant only its own scopes, and with `read`
-        also `backup`. After `outcome_unknown`, revoke the name, and create it again.
+        Creates a managed token. Save it, because only this response contains it. The caller can
+        grant only the scopes that it has itself; with `read` it can also grant `backup`. After the
+        error `outcome_unknown`, revoke the name and create the token again.
       parameters:
         - $ref: '#/components/parameters/requestId'
       requestBody:
@@ -1696,7 +1812,7 @@ paths:
             example: {name: shop, scopes: [read, write], prefix: shop/}
       responses:
         '200':
-          description: It is valid.
+          description: The token was created, and can be used.
           headers:
             X-Request-Id: {$ref: '#/components/headers/RequestId'}
           content:
@@ -1719,20 +1835,20 @@ paths:
       operationId: revokeToken
       summary: Revoke a managed token
       description: |
-        After the response, no new request writes with it, at any node. Repeat the request after a
-        503. A 404 says that no group has the token.
+        After a successful response, no node accepts a new write with this token. After a 503, send
+        the request again. A 404 means that no group has the token.
       parameters:
         - name: name
           in: path
           required: true
-          description: The token's name.
+          description: The name of the token.
           schema: {type: string}
           example: shop
         - $ref: '#/components/parameters/local'
         - $ref: '#/components/parameters/requestId'
       responses:
         '200':
-          description: It is revoked.
+          description: The token is revoked.
           headers:
             X-Request-Id: {$ref: '#/components/headers/RequestId'}
           content:
@@ -1755,13 +1871,14 @@ paths:
       tags: [tokens]
       operationId: exportTokens
       summary: Export the managed tokens
-      description: The text is that of a token file, so it has only digests.
+      description: |
+        Returns the managed tokens in the format of a token file, which has only their digests.
       parameters:
         - $ref: '#/components/parameters/consistency'
         - $ref: '#/components/parameters/requestId'
       responses:
         '200':
-          description: The list.
+          description: One line for each managed token.
           headers:
             X-Request-Id: {$ref: '#/components/headers/RequestId'}
           content:
@@ -1781,15 +1898,16 @@ paths:
     post:
       tags: [tokens]
       operationId: importTokens
-      summary: Add the lines of an export or a token file
+      summary: Import tokens from an export or a token file
       description: |
-        All lines are added, or none. A token that is there already is skipped, so the request can
-        be repeated. The caller can grant only what it could create. The text must end with a line
-        feed, so give it to curl with `--data-binary`.
+        Adds all lines, or none of them. A token that already exists is skipped, so the request is
+        safe to repeat. The caller can only import tokens that it could also create. The text must
+        end with a line feed, so use `--data-binary` with curl.
       parameters:
         - name: dry_run
           in: query
-          description: Only check the lines, and name those that are new.
+          description: |
+            Changes nothing. Only checks the lines, and returns the names of the new tokens.
           schema: {type: boolean, default: false}
         - $ref: '#/components/parameters/local'
         - $ref: '#/components/parameters/requestId'
@@ -1802,7 +1920,7 @@ paths:
               grafana read sha256:2cf24dba5fb0a30e26e83b2ac5b9e29e1b161e5c1fa7425e73043362938b9824
       responses:
         '200':
-          description: They are valid.
+          description: The tokens were imported. With `dry_run`, they would be.
           headers:
             X-Request-Id: {$ref: '#/components/headers/RequestId'}
           content:
@@ -1823,10 +1941,11 @@ paths:
     get:
       tags: [cluster]
       operationId: getCluster
-      summary: The state of this node, and of the others
+      summary: Read the state of the cluster
       description: |
-        From this node's memory, so it works in every state. What it says of the others is about a
-        second old, unless the node is cut off. A token with the scope `peer` may read it too.
+        The node responds from its memory, so this works even without a quorum. The information
+        about other nodes is about a second old, unless this node is cut off from them. A token with
+        the scope `peer` may also read it.
       parameters:
         - $ref: '#/components/parameters/requestId'
       responses:
@@ -1870,17 +1989,17 @@ paths:
     get:
       tags: [cluster]
       operationId: getSlots
-      summary: Which group has which slots
+      summary: Read the slot map
       description: |
-        This group's map, as it is stored. It is the truth about the group's own slots, and a hint
-        about the others; a 421 may know better. Any token may read it. A 404 (`not_found`) says that
-        the store is not sharded.
+        Returns this group's stored map of which group owns which slots. It is authoritative for the
+        group's own slots. For other slots it is a hint, and a 421 may have newer information. Any
+        token may read it. A 404 (`not_found`) means that the store is not sharded.
       parameters:
         - $ref: '#/components/parameters/ifNoneMatchOfGet'
         - $ref: '#/components/parameters/requestId'
       responses:
         '200':
-          description: The map. Its ETag is the revision at which it was written.
+          description: The slot map. Its ETag is the revision at which it was written.
           headers: &mapHeaders
             ETag: {$ref: '#/components/headers/ETag'}
             X-Varve-Revision: {$ref: '#/components/headers/Revision'}
@@ -1906,12 +2025,14 @@ paths:
     put:
       tags: [cluster]
       operationId: putSlots
-      summary: Replace this group's map
+      summary: Replace this group's slot map
       description: |
-        This moves no key: a group stops serving the slots that it loses, and serves what it happens
-        to hold of those that it gains. `varve cluster shard`, `add` and `move` do it safely. The
-        request needs `If-Match` with the map's ETag, or for the first map `If-None-Match: *`. The
-        token needs the scope `write` as well as `admin`, or the scope `peer`.
+        This does not move any keys. The group stops serving the slots that it loses. For the slots
+        that it gains, it serves whatever keys it happens to have. To change the map safely, use
+        `varve cluster shard`, `add` and `move`.
+
+        The request needs `If-Match` with the map's ETag, or `If-None-Match: *` for the first map.
+        The token needs the scopes `admin` and `write`, or the scope `peer`.
       parameters:
         - $ref: '#/components/parameters/ifMatch'
         - $ref: '#/components/parameters/ifNoneMatch'
@@ -1921,7 +2042,7 @@ paths:
         content: *mapContent
       responses:
         '200':
-          description: The map is replaced, by a commit.
+          description: The new map is committed.
           headers: *mapHeaders
           content:
             application/json:
@@ -1929,7 +2050,7 @@ paths:
                 type: object
                 required: [revision]
                 properties:
-                  revision: {type: integer, minimum: 1}
+                  revision: {type: integer, format: int64, minimum: 1}
                 additionalProperties: false
               example: {revision: 4712}
         '400': {$ref: '#/components/responses/BadRequest'}
@@ -1949,14 +2070,15 @@ paths:
       operationId: initCluster
       summary: Create a cluster from this node and its data
       description: |
-        For a node that runs its own etcd. Only the first host of `cluster_join` takes it, and only
-        once all other hosts have confirmed that they are in no cluster. They then join by
-        themselves. The request can be repeated.
+        Creates a cluster, for a node that runs its own etcd. Send it to the first host in
+        `cluster_join`. That node accepts it once all other hosts have confirmed that they belong to
+        no cluster. They then join automatically. The request is safe to repeat.
       parameters:
         - $ref: '#/components/parameters/requestId'
       responses:
         '200':
-          description: This node is a member. `created` is false if it was one before.
+          description: |
+            This node is a member of the cluster. `created` is false if it already was one.
           headers:
             X-Request-Id: {$ref: '#/components/headers/RequestId'}
           content:
@@ -1981,10 +2103,10 @@ paths:
     post:
       tags: [cluster]
       operationId: raiseFormat
-      summary: Make the cluster write this node's newest format
+      summary: Upgrade the cluster to this node's newest data format
       description: |
-        The last step of a rolling upgrade. It is refused unless all nodes read that format, and it
-        cannot be undone. The request can be repeated.
+        This is the last step of a rolling upgrade, and cannot be undone. It is refused unless all
+        nodes can read the new format. The request is safe to repeat.
       parameters:
         - $ref: '#/components/parameters/requestId'
       responses:
@@ -1998,7 +2120,7 @@ paths:
                 type: object
                 required: [format]
                 properties:
-                  format: {type: integer}
+                  format: {type: integer, format: int64}
                 additionalProperties: false
               example: {format: 3}
         '400': {$ref: '#/components/responses/BadRequest'}
@@ -2016,21 +2138,22 @@ paths:
       operationId: removeNode
       summary: Remove another node from the cluster
       description: |
-        No log is kept for it any more, and its member of etcd is removed too, unless the operator
-        runs etcd. If its process still runs, that exits. It is refused if the others would have no
-        quorum, and by the node itself. After a 503 (`no_quorum`) the node may be removed or not;
-        the request can be repeated.
+        The cluster stops keeping log entries for the node, and removes its etcd member, unless you
+        run etcd yourself. If the node's process is still running, it exits. The request is refused
+        if the remaining nodes would have no quorum, or if it is sent to the node that is to be
+        removed. After a 503 (`no_quorum`), the node may or may not have been removed. The request
+        is safe to repeat.
       parameters:
         - name: name
           in: path
           required: true
-          description: Its node_name.
+          description: The `node_name` of the node to remove.
           schema: {type: string}
           example: c
         - $ref: '#/components/parameters/requestId'
       responses:
         '204':
-          description: It is removed.
+          description: The node is removed.
           headers:
             X-Request-Id: {$ref: '#/components/headers/RequestId'}
         '400': {$ref: '#/components/responses/BadRequest'}
@@ -2046,16 +2169,17 @@ paths:
     post:
       tags: [cluster]
       operationId: createCheckpoint
-      summary: Make a checkpoint for a peer
+      summary: Create a checkpoint for another node
       description: |
-        Nodes use this to fetch a store. The checkpoint has every write that was acknowledged
-        before, and is removed after 60 s without use. A node makes one at a time, and responds
-        with 503 `busy` meanwhile. A request body is ignored.
+        Nodes use this to fetch a copy of the store. The checkpoint has every write that was
+        acknowledged before the request. It is deleted after 60 seconds without use. A node creates
+        one checkpoint at a time, and meanwhile responds with a 503 (`busy`). A request body is
+        ignored.
       parameters:
         - $ref: '#/components/parameters/requestId'
       responses:
         '200':
-          description: Its files.
+          description: The checkpoint's id and files.
           headers:
             X-Request-Id: {$ref: '#/components/headers/RequestId'}
           content:
@@ -2078,25 +2202,27 @@ paths:
     get:
       tags: [cluster]
       operationId: getCheckpointFile
-      summary: Read a file of a checkpoint
-      description: If reading fails midway, the connection is closed without the last chunk.
+      summary: Download a file of a checkpoint
+      description: |
+        Streams the file. If reading fails midway, the server closes the connection without the last
+        chunk.
       parameters:
         - name: id
           in: path
           required: true
-          description: Of the checkpoint.
+          description: The id of the checkpoint.
           schema: {type: string}
           example: 9b1d04c7e2a65f38
         - name: file
           in: path
           required: true
-          description: A name from its list.
+          description: A name from the checkpoint's list of files.
           schema: {type: string}
           example: 000012.sst
         - $ref: '#/components/parameters/requestId'
       responses:
         '200':
-          description: Its bytes.
+          description: The content of the file.
           headers:
             X-Request-Id: {$ref: '#/components/headers/RequestId'}
           content:
@@ -2117,162 +2243,186 @@ components:
     token:
       type: http
       scheme: bearer
-      description: A token from `varve token create`, or of the server's token file.
+      description: A token from `varve token create`, or from the server's token file.
     password:
       type: http
       scheme: basic
-      description: Any user, and a token as the password. Only `/raw/` asks for it.
+      description: |
+        A token as the password, with any user name. It works on every path, but only `/raw/`
+        prompts for it.
     query:
       type: apiKey
       in: query
       name: access_token
-      description: For `EventSource` and images. Only for GET and HEAD, and a token that can only read.
+      description: |
+        A token in the query, for `EventSource` and images. It works only for GET and HEAD, and only
+        if the token's only scope is `read`.
   parameters:
     local:
       name: local
       in: query
-      description: In a sharded store, change only this group. The nodes use it among themselves.
+      description: |
+        In a sharded store, changes only this group. Nodes use this when they call each other.
       schema: {type: boolean, default: false}
     consistency:
       name: consistency
       in: query
       description: |
-        In a cluster a read sees every write that any node has acknowledged before. With `stale` it
-        gets this node's own state at once, also if the node is cut off or still catches up. Not for
-        a batch that writes. On a single node both are the same.
+        With `linearizable`, a read in a cluster sees every write that any node has acknowledged
+        before. With `stale`, the node responds at once from its own data, even if it is cut off or
+        still catching up. `stale` is not allowed for a batch that writes. On a single server both
+        are the same.
       schema: {type: string, enum: [linearizable, stale], default: linearizable}
     group:
       name: group
       in: query
       description: |
-        In a sharded store, the group that is to serve the request. A batch may then mix its slots.
-        Ranges, range deletions and changes then need no tag, and cover only these slots.
+        In a sharded store, the group that should serve the request. A batch may then use any slots
+        of that group. Ranges, range deletions and the change feed then need no tag, and cover only
+        that group's slots.
       x-sharded: true
       schema: {type: string, pattern: '^[a-z0-9-]{1,32}$'}
     move:
       name: move
       in: query
       description: |
-        For the nodes that run a move: its id in the group's map. The token needs the scope `peer`.
-        The request covers only the moving slots, whether or not they are the group's. The
-        response is always one page, in a binary form that is only for nodes.
+        Internal: nodes send this while they move slots. It is the id of the move in the group's
+        slot map, and needs the scope `peer`. The request covers only the moving slots, whether or
+        not the group owns them. The response is always one page, in an internal binary format.
       x-sharded: true
       schema: {type: string, pattern: '^[a-z0-9-]{1,64}$'}
     raw:
       name: raw
       in: query
-      description: The bytes themselves, whatever Accept says. Takes no value; not with encoding.
+      description: |
+        Returns only the bytes of the value, regardless of `Accept`. It takes no value, and cannot
+        be combined with `encoding`.
       allowEmptyValue: true
       schema: {type: string, maxLength: 0}
     encoding:
       name: encoding
       in: query
       description: |
-        `utf8` gives values as text where they are UTF-8 without NUL, else as base64. `json` gives
-        JSON documents as they are, and others as utf8 does; so it does, in streams, those with a
-        line break of any kind or with blanks around them.
+        The preferred encoding of values in the response. Check each item's `encoding`, because the
+        server falls back to another if needed. `utf8` returns a value as text if it is UTF-8
+        without NUL, and otherwise as base64. `json` embeds a value that is a JSON document, and
+        otherwise works like `utf8`. In a stream, `json` also works like `utf8` for a document that
+        contains a line break or has white space around it.
       schema: {$ref: '#/components/schemas/Encoding'}
     waitOfRead:
       name: wait
       in: query
       description: |
-        Seconds for which the request is held while its response would be a 304, or, without
-        If-None-Match, a 404 or an empty page. A commit or an expiry that changes this ends the wait.
-        After that time, or at a shutdown, it gets that response. So `If-None-Match: *` waits until
-        a key is gone. A tag must be that of a GET in the same form. Not for streams and counts.
-      schema: {type: integer, minimum: 0, maximum: 300}
+        Makes the request a long poll of up to this many seconds. With `If-None-Match`, the server
+        waits while the response would be a 304. Without it, the server waits while the response
+        would be a 404 or an empty page. It responds as soon as a commit or an expiry changes that.
+        When the time is up, or at a shutdown, it sends the unchanged response.
+
+        So `If-None-Match: *` waits until a key is gone. An ETag must come from a GET with the same
+        representation and encoding. Streams and counts do not support `wait`.
+      schema: {type: integer, format: int32, minimum: 0, maximum: 300}
     sync:
       name: sync
       in: query
       description: |
-        Whether this write is on stable storage before the response; the default is the setting `sync`
-        says, which is true.
+        Whether the server responds only once the write is on stable storage. The default is the
+        server's setting `sync`, which is true unless it was changed.
       schema: {type: boolean}
     ttl:
       name: ttl
       in: query
-      description: Seconds to live of raw bytes; JSON has a member.
+      description: |
+        The time to live in seconds, for a raw body. In a JSON body, use the member `ttl` instead.
       schema: {$ref: '#/components/schemas/Ttl'}
     ttlMs:
       name: ttl_ms
       in: query
-      description: Milliseconds to live of raw bytes; JSON has a member. Not with ttl.
+      description: |
+        The time to live in milliseconds, for a raw body. In a JSON body, use the member `ttl_ms`
+        instead. Cannot be combined with `ttl`.
       schema: {$ref: '#/components/schemas/TtlMs'}
     ifMatchOfGet:
       name: If-Match
       in: header
       description: |
-        A list of tags, or `*`; the response is 412 if none of them is the key's. Each form of a tag
-        counts by its number, also with the coding that a compressing proxy adds (`"42-gzip"`); a
-        weak one never matches.
+        A list of ETags, or `*`. The response is a 412 if none of them has the key's current
+        revision. Only the number in an ETag is compared, so a suffix that a compressing proxy adds
+        (`"42-gzip"`) does no harm. A weak ETag never matches.
       schema: {$ref: '#/components/schemas/Tags'}
     ifNoneMatchOfGet:
       name: If-None-Match
       in: header
-      description: A list of tags, or `*`; the response is 304 if it names this form.
+      description: |
+        A list of ETags, or `*`. The response is a 304 if the list has the current ETag of the
+        requested representation.
       schema: {$ref: '#/components/schemas/Tags'}
     ifMatch:
       name: If-Match
       in: header
       description: |
-        `*` (the key is there) or a list of tags, of which one must be the key's. Each form of a tag
-        counts by its number; a weak one never matches.
+        Writes only if the key has one of these revisions, given as quoted ETags such as `"42"`. `*`
+        requires that the key exists. Only the number in an ETag is compared. A weak ETag never
+        matches.
       schema: {$ref: '#/components/schemas/Tags'}
     ifNoneMatch:
       name: If-None-Match
       in: header
       description: |
-        `*` (the key is not there) or a list of tags, of which none may be the key's. Each form of a
-        tag counts by its number, a weak one too.
+        With `*`, writes only if the key does not exist. With a list of ETags, writes only if the
+        key has none of these revisions. Only the number in an ETag is compared, even in a weak one.
       schema: {$ref: '#/components/schemas/Tags'}
     requestId:
       name: X-Request-Id
       in: header
-      description: Returned in the response if it is 1 to 128 printable characters.
+      description: |
+        Your own id for the request. The response repeats it if it has 1 to 128 printable
+        characters.
       schema: {type: string, minLength: 1, maxLength: 128, pattern: '^[ -~]+$'}
   headers:
     Slots:
-      description: In a sharded store, the slots that a range has covered, such as `0-99,200-8191`.
+      description: In a sharded store, the slots that the range covered, such as `0-99,200-8191`.
       schema: {type: string, pattern: '^([0-9]+-[0-9]+(,|$))*$'}
     PageTag:
       description: |
-        Of a page: it changes when the page does, whatever else is written. Weak, because `revision` in
-        the body grows with every write.
+        The ETag of a page. It changes only when the page's items do. It is weak, because the
+        `revision` in the body grows with every write to the store.
       schema: {type: string, pattern: '^W/"[0-9]+-page"$'}
     ETag:
       description: |
-        The revision and the form, `"42"` raw, `"42-json"`, `"42-utf8"`, `"42-document"`; of a page as
-        in PageTag.
+        The key's revision and the representation: `"42"` for the raw value, or `"42-json"`,
+        `"42-utf8"` or `"42-document"` for JSON. A page has a weak ETag such as `W/"7-page"`.
       required: true
       schema: {type: string, pattern: '^("[1-9][0-9]*(-json|-utf8|-document)?"|W/"[0-9]+-page")$'}
     Revision:
-      description: Of the commit that wrote or deleted the key.
+      description: The revision of the commit that wrote or deleted the key.
       required: true
-      schema: {type: integer, minimum: 1}
+      schema: {type: integer, format: int64, minimum: 1}
     BatchRevision:
-      description: As in the body.
+      description: The same as `revision` in the body.
       required: true
-      schema: {type: integer, minimum: 0}
+      schema: {type: integer, format: int64, minimum: 0}
     RequestId:
-      description: The client's own, or a fresh one.
+      description: The id that the client sent, or else a new one.
       required: true
       schema: {type: string, minLength: 1, maxLength: 128}
     Challenge:
       description: |
-        `Bearer` with a realm, and with `error` where a token was given: `invalid_token`, or
-        `insufficient_scope`, which names the `scope` if that is what is missing. Under `/raw/` a
-        second field may offer `Basic`.
+        `Bearer` with a realm. If the request had a token, it also has an `error`: `invalid_token`
+        or `insufficient_scope`. If a scope is missing, `scope` names it. Under `/raw/`, a second
+        header may offer `Basic`.
       required: true
       schema: {type: string, pattern: '^Bearer realm="varve"'}
     RetryAfter:
-      description: Seconds. Only where trying again may help.
-      schema: {type: integer, minimum: 1}
+      description: |
+        The number of seconds to wait before a retry. It is sent only if a retry may succeed.
+      schema: {type: integer, format: int64, minimum: 1}
     Sandbox:
-      description: With the bytes themselves, so that no browser runs them.
+      description: Sent with raw values, so that browsers do not run them.
       schema: {type: string, const: sandbox}
     Vary:
       description: |
-        For caches: `Accept` where it chooses the form, and `Origin` with `cors_origins`.
+        For caches. It lists `Accept` if that header selects the representation, and `Origin` if the
+        setting `cors_origins` is used.
       schema: {type: string, enum: [Accept, Origin, 'Accept, Origin']}
     Close:
       description: The connection closes after this response.
@@ -2280,68 +2430,83 @@ components:
       schema: {type: string, const: close}
   schemas:
     Encoding:
+      description: How a value is represented in JSON.
       type: string
       enum: [base64, utf8, json]
       default: base64
     Base64Url:
+      description: Bytes in base64url (RFC 4648, section 5), with optional padding.
       type: string
       pattern: '^[A-Za-z0-9_-]{2,}={0,2}$'
       examples: [dXNlci8x]
     Base64UrlOrEmpty:
+      description: Like Base64Url, but it may be empty.
       type: string
       pattern: '^([A-Za-z0-9_-]{2,}={0,2})?$'
       examples: [dXNlci8]
     Tags:
+      description: A list of quoted ETags with commas between them, or `*`.
       type: string
       pattern: '^(\*|(W/)?"[!#-~]*"([ \t]*,[ \t]*(W/)?"[!#-~]*")*)$'
       examples: ['"42"', '"41-json", "42-json"', '*']
     Value:
       description: |
-        As encoding says: base64 as of RFC 4648 section 4, text, or any JSON, which is kept as its exact
-        text.
+        The value, in the form that `encoding` names. For `base64` it is a padded base64 string (RFC
+        4648, section 4). For `utf8` it is a string. For `json` it is any JSON value, whose exact
+        text is stored.
       examples: [QWRh]
-    EncodedValue:
+    EncodedValue: &encodedValue
       if: {required: [encoding], properties: {encoding: {const: json}}}
       else: {properties: {value: {type: string}}}
     Revision:
       type: integer
+      format: int64
       minimum: 0
-      description: Strictly growing over the whole store, one for all of a batch.
+      description: |
+        The number of a commit. It grows across the whole store, and all writes of a batch share it.
+        It needs 64 bits.
     Ttl:
       type: integer
+      format: int32
       minimum: 1
       maximum: 315360000
-      description: Seconds to live.
+      description: The time to live, in seconds.
     TtlMs:
       type: integer
       format: int64
       minimum: 1
       maximum: 315360000000
-      description: Milliseconds to live; not with ttl.
+      description: The time to live, in milliseconds. Cannot be combined with `ttl`.
     ModifiedAtMs:
       type: integer
       format: int64
       minimum: 1
       maximum: 281474976710655
       description: |
-        When the value was last changed, in Unix milliseconds: the wall-clock time of its commit,
-        unless the put gave another. It is the same on all nodes, and stays if only the expiry
-        changes. It goes back with a clock or an import, so use revisions to order writes.
+        When the value was last changed, in Unix milliseconds. It is the wall-clock time of the
+        commit, unless the put gave another time. It is the same on all nodes, and does not change
+        when only the expiry does. A clock change or an import can make it go backwards, so use
+        revisions to order writes.
     ExpiresAtMs:
       type: integer
       format: int64
       minimum: 1
-      description: The exact time in Unix milliseconds. Only there if `expires_at` is rounded.
+      description: |
+        When the key expires, in Unix milliseconds. It is present only if `expires_at` had to be
+        rounded.
     ExpiresAt:
       type: integer
+      format: int64
       minimum: 1
       maximum: 253402300799
       description: |
-        Unix seconds, rounded up, from which on the key is absent. Not there if it never expires. If
-        the server's clock is set, the key keeps the time that it has left, and this changes. The
-        maximum is the end of the year 9999, and also stands for any later time.
+        When the key expires, in Unix seconds, rounded up. It is omitted if the key never expires.
+        If the server's clock is changed, the key keeps its remaining lifetime, so this time
+        changes. The maximum, which is the end of the year 9999, also stands for any later time.
     OneKey:
-      description: Text that is UTF-8 without NUL, or base64url; its padding may be left out.
+      description: |
+        A key, in exactly one of two forms. `key` is UTF-8 text without NUL. `key64` is any bytes in
+        base64url, with optional padding.
       type: object
       properties:
         key: {type: string, minLength: 1, examples: [user/1]}
@@ -2350,6 +2515,7 @@ components:
         - required: [key]
         - required: [key64]
     KeyRevision:
+      description: A key, and the revision at which it was written.
       allOf:
         - $ref: '#/components/schemas/OneKey'
       type: object
@@ -2358,12 +2524,17 @@ components:
         revision: {$ref: '#/components/schemas/Revision'}
       unevaluatedProperties: false
     KeyItem:
+      description: A key with its metadata, but without its value.
       allOf:
         - $ref: '#/components/schemas/OneKey'
       type: object
       required: [size, revision, modified_at_ms]
       properties:
-        size: {type: integer, minimum: 0, description: Bytes of the value.}
+        size:
+          type: integer
+          format: int64
+          minimum: 0
+          description: The size of the value, in bytes.
         revision: {$ref: '#/components/schemas/Revision'}
         modified_at_ms: {$ref: '#/components/schemas/ModifiedAtMs'}
         expires_at: {$ref: '#/components/schemas/ExpiresAt'}
@@ -2372,11 +2543,15 @@ components:
     History:
       type: string
       pattern: '^[0-9a-f]{16}$'
-      description: Revisions of different histories cannot be compared.
+      description: |
+        The id of a store's sequence of commits. A new or restored store has a new one. Revisions of
+        different histories cannot be compared.
     Position:
+      description: A place in the change feed, as `HISTORY.REVISION` or only a revision.
       type: string
       pattern: '^([0-9a-fA-F]{16}\.)?[0-9]{1,19}$'
     Change:
+      description: One line of the change feed. Its `op` decides which other members it has.
       type: object
       required: [op]
       properties:
@@ -2389,7 +2564,11 @@ components:
         end64: {$ref: '#/components/schemas/Base64Url'}
         value: {$ref: '#/components/schemas/Value'}
         encoding: {$ref: '#/components/schemas/Encoding'}
-        size: {type: integer, minimum: 0, description: With keys_only; bytes of the value.}
+        size:
+          type: integer
+          format: int64
+          minimum: 0
+          description: The size of the value, in bytes. Only with `keys_only`.
         modified_at_ms: {$ref: '#/components/schemas/ModifiedAtMs'}
         expires_at: {$ref: '#/components/schemas/ExpiresAt'}
         expires_at_ms: {$ref: '#/components/schemas/ExpiresAtMs'}
@@ -2400,12 +2579,17 @@ components:
           format: int64
           minimum: 1
           description: |
-            The wall-clock time of the commit, in Unix milliseconds, on each of its lines. The
-            present keys of `initial` have none.
-        more: {type: boolean, const: true, description: The line is no position.}
-        code: {type: string, description: Of end and reset; that of a problem.}
+            The wall-clock time of the commit, in Unix milliseconds. Every line of a commit has it.
+            The existing keys that `initial` sends do not.
+        more:
+          type: boolean
+          const: true
+          description: |
+            More lines of the same commit or snapshot follow, so you cannot resume from this line.
+        code: {type: string, description: The error code of an `end` or `reset` line.}
       additionalProperties: false
     Changes:
+      description: The response to a long poll. Continue with `since=HISTORY.REVISION`.
       type: object
       required: [changes, history, revision]
       properties:
@@ -2414,7 +2598,8 @@ components:
         revision: {$ref: '#/components/schemas/Revision'}
       additionalProperties: false
     PrefixItem:
-      description: All keys that begin with it.
+      description: |
+        In a page with `delimiter`, this item stands for all keys that begin with its prefix.
       type: object
       properties:
         prefix: {type: string, minLength: 1, examples: [user/]}
@@ -2424,6 +2609,7 @@ components:
         - required: [prefix64]
       additionalProperties: false
     Item:
+      description: A key with its value and metadata.
       allOf:
         - $ref: '#/components/schemas/OneKey'
         - $ref: '#/components/schemas/EncodedValue'
@@ -2438,8 +2624,9 @@ components:
         expires_at_ms: {$ref: '#/components/schemas/ExpiresAtMs'}
       unevaluatedProperties: false
     Put:
+      description: A value to write, and an optional time to live.
       allOf:
-        - $ref: '#/components/schemas/EncodedValue'
+        - *encodedValue  # with a lone $ref, generators derive Put from a class that they leave out
       type: object
       required: [value]
       properties:
@@ -2449,6 +2636,7 @@ components:
         ttl_ms: {$ref: '#/components/schemas/TtlMs'}
       additionalProperties: false
     Page:
+      description: One page of a range.
       type: object
       required: [items, count, truncated, revision]
       properties:
@@ -2460,10 +2648,10 @@ components:
               - $ref: '#/components/schemas/Item'
               - $ref: '#/components/schemas/KeyItem'
               - $ref: '#/components/schemas/PrefixItem'
-        count: {type: integer, minimum: 0, maximum: 1000}
+        count: {type: integer, format: int32, minimum: 0, maximum: 1000}
         truncated:
           type: boolean
-          description: The range holds more; exactly then there is a next_cursor.
+          description: True if the range has more items. Exactly then, the page has a `next_cursor`.
         next_cursor: {type: string, minLength: 1}
         revision: {$ref: '#/components/schemas/Revision'}
       if: {properties: {truncated: {const: true}}}
@@ -2472,28 +2660,35 @@ components:
       additionalProperties: false
     StreamEnd:
       type: object
-      description: The last line of a stream.
+      description: The last line of a streamed range.
       required: [count, revision, truncated]
       properties:
-        count: {type: integer, minimum: 0}
+        count: {type: integer, format: int64, minimum: 0}
         revision: {$ref: '#/components/schemas/Revision'}
-        truncated: {type: boolean, description: The limit was less than the range holds.}
+        truncated: {type: boolean, description: True if the range has more items than `limit`.}
         next_cursor: {type: string, minLength: 1}
         damaged:
           type: integer
+          format: int64
           minimum: 1
-          description: With skip_damaged, how many keys, blocks and files could not be read.
+          description: |
+            With `skip_damaged`, the number of keys, blocks and files that could not be read.
       additionalProperties: false
     Count:
       type: object
-      description: The response with count_only=true.
+      description: The response to a range request with `count_only=true`.
       required: [count, bytes, revision]
       properties:
-        count: {type: integer, minimum: 0}
-        bytes: {type: integer, minimum: 0, description: 'Of the keys and values, uncompressed.'}
+        count: {type: integer, format: int64, minimum: 0}
+        bytes:
+          type: integer
+          format: int64
+          minimum: 0
+          description: The total size of the keys and values, uncompressed.
         revision: {$ref: '#/components/schemas/Revision'}
       additionalProperties: false
     Batch:
+      description: Operations that are applied atomically.
       type: object
       required: [ops]
       properties:
@@ -2513,6 +2708,7 @@ components:
               - $ref: '#/components/schemas/CheckValueOp'
       additionalProperties: false
     PutOp:
+      description: Writes a key.
       allOf:
         - $ref: '#/components/schemas/OneKey'
         - $ref: '#/components/schemas/EncodedValue'
@@ -2527,6 +2723,7 @@ components:
         ttl_ms: {$ref: '#/components/schemas/TtlMs'}
       unevaluatedProperties: false
     AddOp:
+      description: Adds to a counter.
       allOf:
         - $ref: '#/components/schemas/OneKey'
       type: object
@@ -2538,6 +2735,7 @@ components:
         ttl_ms: {$ref: '#/components/schemas/TtlMs'}
       unevaluatedProperties: false
     TouchOp:
+      description: Sets a key's time to live, or removes it if none is given.
       allOf:
         - $ref: '#/components/schemas/OneKey'
       type: object
@@ -2548,6 +2746,7 @@ components:
         ttl_ms: {$ref: '#/components/schemas/TtlMs'}
       unevaluatedProperties: false
     DeleteOp:
+      description: Deletes a key.
       allOf:
         - $ref: '#/components/schemas/OneKey'
       type: object
@@ -2557,7 +2756,9 @@ components:
       unevaluatedProperties: false
     DeleteRangeOp:
       type: object
-      description: A prefix, or a start (inclusive) and an end (exclusive); each as text or base64url.
+      description: |
+        Deletes the keys with a prefix, or those from `start` (inclusive) to `end` (exclusive). Each
+        bound is given as text or in base64url.
       required: [op]
       properties:
         op: {const: delete_range}
@@ -2571,6 +2772,7 @@ components:
       maxProperties: 3
       additionalProperties: false
     GetOp:
+      description: Reads a key.
       allOf:
         - $ref: '#/components/schemas/OneKey'
       type: object
@@ -2580,15 +2782,21 @@ components:
         encoding: {$ref: '#/components/schemas/Encoding'}
       unevaluatedProperties: false
     CheckOp:
+      description: Requires that a key has a certain revision.
       allOf:
         - $ref: '#/components/schemas/OneKey'
       type: object
       required: [op, revision]
       properties:
         op: {const: check}
-        revision: {type: integer, minimum: 0, description: 0 is an absent key.}
+        revision:
+          type: integer
+          format: int64
+          minimum: 0
+          description: The revision that the key must have. 0 requires that it does not exist.
       unevaluatedProperties: false
     CheckValueOp:
+      description: Requires that a key has a certain value.
       allOf:
         - $ref: '#/components/schemas/OneKey'
         - $ref: '#/components/schemas/EncodedValue'
@@ -2600,6 +2808,7 @@ components:
         encoding: {$ref: '#/components/schemas/Encoding'}
       unevaluatedProperties: false
     BatchResult:
+      description: The revision of a batch, and the result of each of its operations.
       type: object
       required: [revision, results]
       properties:
@@ -2617,7 +2826,10 @@ components:
                 required: [op, value, encoding]
                 properties:
                   op: {const: add}
-                  value: {type: string, pattern: '^-?[0-9]+$', description: The sum.}
+                  value:
+                    type: string
+                    pattern: '^-?[0-9]+$'
+                    description: The new value of the counter.
                   encoding: {const: utf8}
                   expires_at: {$ref: '#/components/schemas/ExpiresAt'}
                   expires_at_ms: {$ref: '#/components/schemas/ExpiresAtMs'}
@@ -2646,13 +2858,19 @@ components:
       required: [status]
       properties:
         status: {enum: [ok, damaged, recovering, cut_off, failed, draining, read_only, no_space, stalled]}
-        reason: {type: string, minLength: 1, description: Not with ok.}
+        reason:
+          type: string
+          minLength: 1
+          description: What is wrong. It is omitted if the status is `ok`.
         slots:
           type: string
-          description: In a sharded store, which slots have two owners or none, or are not confirmed.
+          description: |
+            In a sharded store, the slots that have two owners, have none, or are not confirmed.
       additionalProperties: false
     NodeState:
-      description: A node is `failed` if it has closed its store, and only its etcd runs.
+      description: |
+        The state of a node. `failed` means that it has closed its store, and only its etcd is
+        running.
       enum: [joining, fetching, catching_up, ready, cut_off, failed]
     Cluster:
       type: object
@@ -2660,20 +2878,34 @@ components:
       properties:
         cluster: {type: string}
         node: {type: string}
-        url: {type: string, description: Where other nodes reach this one.}
-        reason: {type: string, description: 'Why this node is not ready, and the next step.'}
+        url: {type: string, description: The URL at which other nodes reach this one.}
+        reason: {type: string, description: 'Why this node is not ready, and what to do next.'}
         can_lose:
           type: integer
-          description: How many machines may fail without stopping the cluster or losing data.
-        format: {type: integer, description: 'The format that the cluster writes, once it is known.'}
+          format: int64
+          description: The number of machines that may fail without an outage or a loss of data.
+        format:
+          type: integer
+          format: int64
+          description: The data format that the cluster writes. It is omitted until it is known.
         etcd: {$ref: '#/components/schemas/Etcd'}
-        resp: {type: string, description: 'Where Redis clients reach this node, if they can.'}
+        resp:
+          type: string
+          description: The address at which Redis clients reach this node, if it has one.
         state: {$ref: '#/components/schemas/NodeState'}
-        history: {type: string, description: As in /stats. Left out until the store is open.}
-        revision: {type: integer, description: Left out until the store is open.}
+        history:
+          type: string
+          description: The store's history id. It is omitted until the store is open.
+        revision:
+          type: integer
+          format: int64
+          description: The store's revision. It is omitted until the store is open.
         store_bytes:
           type: integer
-          description: About how much a joining node has to fetch. Left out until the store is open.
+          format: int64
+          description: |
+            The approximate number of bytes that a joining node has to fetch. It is omitted until
+            the store is open.
         nodes:
           type: array
           items:
@@ -2684,36 +2916,58 @@ components:
               url: {type: string}
               resp: {type: string}
               state: {$ref: '#/components/schemas/NodeState'}
-              version: {type: integer, description: The last entry of etcd's log that it has applied.}
-              synced_version: {type: integer, description: The last one that is on its disk.}
-              seen_ms: {type: integer, description: How long ago this node last saw a sign of it.}
-              release: {type: string, description: The version of its varved.}
-              newest_format: {type: integer, description: The newest format that it reads.}
-              member_id: {type: string, description: 'Its own member of etcd, or the nearest one.'}
+              version:
+                type: integer
+                format: int64
+                description: The last entry of etcd's log that the node has applied.
+              synced_version:
+                type: integer
+                format: int64
+                description: The last entry of etcd's log that the node has on stable storage.
+              seen_ms:
+                type: integer
+                format: int64
+                description: The milliseconds since the responding node last heard from this one.
+              release: {type: string, description: The version of varved that the node runs.}
+              newest_format:
+                type: integer
+                format: int64
+                description: The newest data format that the node can read.
+              member_id:
+                type: string
+                description: The id of the node's own etcd member, or else of the nearest one.
               differs_in:
                 type: array
                 items: {type: string}
-                description: The settings in which it differs from this node, if there are any.
-              lacks_managed_tokens: {const: true, description: 'It runs 0.1.0, and refuses them.'}
+                description: The settings in which the node differs from the responding one, if any.
+              lacks_managed_tokens:
+                const: true
+                description: The node runs version 0.1.0, which does not accept managed tokens.
             additionalProperties: false
         setting_digests:
           type: object
-          additionalProperties: {type: integer}
+          additionalProperties: {type: integer, format: int64}
           description: A checksum of each setting that should be the same on all nodes.
-        token_list: {type: string, description: 'For the scope peer, the list of managed tokens.'}
+        token_list:
+          type: string
+          description: The list of managed tokens. Only for a token with the scope `peer`.
         groups_down:
           type: array
           items: {type: string}
           description: In a sharded store, the groups in which this node finds no healthy node.
       additionalProperties: false
     Etcd:
-      description: The members of etcd, as this node reaches them.
+      description: The etcd cluster, as this node sees it.
       type: object
       required: [is_child, has_quorum, members]
       properties:
         is_child: {type: boolean, description: Whether this node runs its own etcd.}
-        cluster_id: {type: string, description: Left out while the node is in no cluster.}
-        member_id: {type: string, description: 'Its own member, or the nearest one.'}
+        cluster_id:
+          type: string
+          description: The id of the etcd cluster. It is omitted while the node belongs to none.
+        member_id:
+          type: string
+          description: The id of this node's own etcd member, or else of the nearest one.
         has_quorum: {type: boolean}
         members:
           type: array
@@ -2726,18 +2980,22 @@ components:
               peer_url: {type: string}
               state: {enum: [unknown, down, no_leader, learner, follower, leader]}
               votes: {type: boolean}
-              release: {type: string, description: The version of etcd; empty if it is not known.}
+              release:
+                type: string
+                description: The member's version of etcd. It is empty if that is not known.
             additionalProperties: false
         alarm: {enum: [NOSPACE, CORRUPT]}
-        foreign_url: {type: string, description: A node in another cluster of the same name.}
-        problem: {type: string, description: What this node's own member waits for.}
+        foreign_url:
+          type: string
+          description: The URL of a node that belongs to another cluster with the same name.
+        problem: {type: string, description: What this node's own etcd member is waiting for.}
       additionalProperties: false
     SlotMap:
       type: object
       required: [groups, slots]
       properties:
         groups:
-          description: The nodes of each group, by its name.
+          description: The nodes of each group, by the name of the group.
           type: object
           minProperties: 1
           maxProperties: 32
@@ -2750,46 +3008,70 @@ components:
               required: [url]
               properties:
                 url: {type: string, maxLength: 159, pattern: '^https?://'}
-                resp: {type: string, maxLength: 159, description: The host and port for Redis clients.}
+                resp:
+                  type: string
+                  maxLength: 159
+                  description: The host and port for Redis clients.
               additionalProperties: false
         slots:
-          description: Runs of slots as [first, last, group]. Each slot is in exactly one.
+          description: |
+            Ranges of slots, each as [first, last, group]. Every slot is in exactly one range.
           type: array
           maxItems: 1024
-          items: {type: array, minItems: 3, maxItems: 3, items: {type: [integer, string]}}
+          items:
+            type: array
+            minItems: 3
+            maxItems: 3
+            items: {type: [integer, string], format: int64}
         unconfirmed:
           description: |
-            The slots, as in `0-99,200-299`, that this group claims by a restored map. It does not serve
-            them until it knows that no other group has them.
+            The slots that this group claims because of a restored map, such as `0-99,200-299`. The
+            group does not serve them until it knows that no other group owns them.
           type: string
         move:
-          description: The move in which this group takes part.
+          description: The slot move in which this group takes part, if any.
           type: object
           required: [id, slots, from, to, phase]
           properties:
             progress:
-              description: Written by the node of this group that does the work.
+              description: |
+                The progress of the move. The node of this group that does the work writes it.
               type: object
               required: [driver, keys, bytes]
               properties:
-                driver: {type: string, description: The name of that node.}
-                keys: {type: integer, minimum: 0, description: Copied so far.}
-                bytes: {type: integer, minimum: 0, description: Copied so far.}
+                driver: {type: string, description: The name of the node that does the work.}
+                keys:
+                  type: integer
+                  format: int64
+                  minimum: 0
+                  description: The number of keys copied so far.
+                bytes:
+                  type: integer
+                  format: int64
+                  minimum: 0
+                  description: The number of bytes copied so far.
                 problem: {type: string, description: Why the move is stuck.}
                 resume:
-                  description: Where the next node continues. Only for a token with the scope `peer`.
+                  description: |
+                    The point from which another node can continue the move. Only for a token with
+                    the scope `peer`.
                   type: object
                   properties:
                     position: {type: string}
                     after64: {type: string}
             id: {type: string, pattern: '^[a-z0-9-]{1,64}$'}
-            slots: {type: array, minItems: 2, maxItems: 2, items: {type: integer}}
+            slots: {type: array, minItems: 2, maxItems: 2, items: {type: integer, format: int64}}
             from: {type: string}
             to: {type: string}
             phase:
-              description: The target is `importing`; the source goes through the others.
+              description: |
+                The target group has the phase `importing`. The source group goes through the other
+                phases.
               enum: [copying, frozen, given, importing]
-            above: {type: integer, description: The target's revision is raised beyond this one.}
+            above:
+              type: integer
+              format: int64
+              description: The target group raises its revision above this one.
           additionalProperties: false
       additionalProperties: false
     Checkpoint:
@@ -2797,7 +3079,7 @@ components:
       required: [id, files]
       properties:
         id: {type: string}
-        path: {type: string, description: Only of a backup.}
+        path: {type: string, description: The directory on the server. Only a backup has one.}
         files:
           type: array
           items:
@@ -2805,8 +3087,8 @@ components:
             required: [name, bytes, crc32c]
             properties:
               name: {type: string}
-              bytes: {type: integer}
-              crc32c: {type: integer}
+              bytes: {type: integer, format: int64}
+              crc32c: {type: integer, format: int64}
             additionalProperties: false
       additionalProperties: false
     Job:
@@ -2826,8 +3108,8 @@ components:
           type: boolean
           default: false
           description: |
-            Backs up a store with damaged tables, too. What is damaged is copied as far as it can be
-            read; without this the response is a 500 (`corruption`).
+            Allows a backup of a store with damaged tables, whose readable parts are copied. Without
+            it, such a store gives a 500 (`corruption`).
       additionalProperties: false
     Backup:
       type: object
@@ -2837,14 +3119,18 @@ components:
         history: {type: string, pattern: '^[0-9a-f]{16}$'}
         revision:
           type: integer
+          format: int64
           minimum: 0
-          description: All commits up to this one are in it, and none after it.
-        files: {type: integer, minimum: 1}
-        bytes: {type: integer, minimum: 1}
+          description: The backup has all commits up to this revision, and no later ones.
+        files: {type: integer, format: int64, minimum: 1}
+        bytes: {type: integer, format: int64, minimum: 1}
         tables_damaged:
           type: integer
+          format: int64
           minimum: 1
-          description: With `salvage`, if there are any. Reads of their damaged parts fail after a restore.
+          description: |
+            With `salvage`, the number of damaged tables, if any. After a restore, reads of their
+            damaged parts fail.
       additionalProperties: false
     Backups:
       type: object
@@ -2857,11 +3143,18 @@ components:
             required: [name]
             properties:
               name: {type: string}
-              created_at: {type: integer, description: Unix seconds.}
-              revision: {type: integer}
-              files: {type: integer}
-              bytes: {type: integer}
-              unreadable: {const: true, description: In place of the figures; the server log says why.}
+              created_at:
+                type: integer
+                format: int64
+                description: When the backup was created, in Unix seconds.
+              revision: {type: integer, format: int64}
+              files: {type: integer, format: int64}
+              bytes: {type: integer, format: int64}
+              unreadable:
+                const: true
+                description: |
+                  The backup cannot be read, so the other members are omitted. The server log says
+                  why.
     Losses:
       type: object
       required: [discarded, losses]
@@ -2877,33 +3170,47 @@ components:
       required: [table, first_key, last_key, first_key64, last_key64, first_revision, last_revision,
                  keys_deleted]
       properties:
-        table: {type: integer, minimum: 1, description: The number in the name of the file.}
-        first_key: {type: string, description: For people; first_key64 has the exact bytes.}
+        table:
+          type: integer
+          format: int64
+          minimum: 1
+          description: The number in the name of the table file.
+        first_key:
+          type: string
+          description: The first key, for display. `first_key64` has the exact bytes.
         last_key: {type: string}
         first_key64: {$ref: '#/components/schemas/Base64UrlOrEmpty'}
         last_key64: {$ref: '#/components/schemas/Base64UrlOrEmpty'}
-        first_revision: {type: integer, minimum: 0}
-        last_revision: {type: integer, minimum: 0}
+        first_revision: {type: integer, format: int64, minimum: 0}
+        last_revision: {type: integer, format: int64, minimum: 0}
         keys_deleted:
           type: integer
+          format: int64
           minimum: 0
-          description: The keys between the bounds whose older values go too.
+          description: The number of keys between the bounds whose older values are deleted too.
       additionalProperties: false
     Token:
       type: object
       required: [name, scopes, prefix64]
       properties:
-        name: {type: string, description: As in the token file and the log.}
+        name:
+          type: string
+          description: The token's name, as in the token file and the server log.
         scopes: {type: array, items: {enum: [read, write, admin, backup, peer]}}
         prefix64:
           $ref: '#/components/schemas/Base64UrlOrEmpty'
-          description: The token opens only keys that begin with it; empty for all keys.
+          description: |
+            The token can only access keys that begin with this prefix. If it is empty, it can
+            access all keys.
       additionalProperties: false
     Tokens:
       type: object
       required: [version, tokens]
       properties:
-        version: {type: integer, description: Grows with each change of the managed tokens.}
+        version:
+          type: integer
+          format: int64
+          description: A number that grows with each change to the managed tokens.
         tokens:
           type: array
           items:
@@ -2929,7 +3236,9 @@ components:
         prefix:
           type: string
           minLength: 1
-          description: At most 256 bytes. Not with admin or backup, nor with prefix64.
+          description: |
+            Limits the token to keys with this prefix, of at most 256 bytes. Cannot be combined with
+            `prefix64`, or with the scopes `admin` and `backup`.
         prefix64: {$ref: '#/components/schemas/Base64Url'}
       additionalProperties: false
     TokenChange:
@@ -2937,11 +3246,15 @@ components:
       required: [unconfirmed]
       properties:
         token: {type: string, description: The token that was created.}
-        added: {type: array, items: {type: string}, description: The new names of an import.}
+        added:
+          type: array
+          items: {type: string}
+          description: After an import, the names of the tokens that were new.
         unconfirmed:
           type: array
           items: {type: string}
-          description: Nodes that have not responded. Each gets the change before its next write.
+          description: |
+            The nodes that have not confirmed the change. Each gets it before its next write.
       additionalProperties: false
     Version:
       type: object
@@ -2949,46 +3262,53 @@ components:
       properties:
         name: {const: varve}
         version: {type: string, pattern: '^[0-9]+\.[0-9]+\.[0-9]+$'}
-        format_version: {type: integer, minimum: 1}
+        format_version: {type: integer, format: int64, minimum: 1}
         build: {type: object, additionalProperties: {type: string}}
       additionalProperties: false
     Stats:
       type: object
       description: |
-        What the store counts is left out while it is being recovered. `GET /metrics` has the same
-        numbers, each with a line that explains it. Members that are not listed here are numbers.
+        The statistics of the server. Those of the store are omitted during recovery. `GET /metrics`
+        has the same numbers, each with an explanation. Members that are not listed here are
+        numbers.
       required: [server, config, ops]
       properties:
         server:
           type: object
-          description: The process and its connections.
+          description: The server process and its connections.
           required: [version]
           properties:
             version: {type: string}
             auth_failures:
               type: object
-              description: Requests that were not let in, by reason.
-              additionalProperties: {type: integer}
+              description: The number of requests that were denied access, by reason.
+              additionalProperties: {type: integer, format: int64}
             waiting:
               type: object
-              description: Subscribers and waiting reads, now and those refused or lost.
-              additionalProperties: {type: integer}
+              description: |
+                The current number of watchers and waiting reads, and the number that were refused
+                or lost.
+              additionalProperties: {type: integer, format: int64}
             scans:
               type: object
-              description: Scans of a whole range, now and those given up, by reason.
-              additionalProperties: {type: integer}
+              description: |
+                The current number of scans of a whole range, and the number that were aborted, by
+                reason.
+              additionalProperties: {type: integer, format: int64}
           additionalProperties: true
         config:
           type: object
-          description: The settings in force, by name. A duration is also listed with `_ms` added.
+          description: |
+            The current settings, by name. A duration is also listed in milliseconds, with `_ms`
+            appended to its name.
           additionalProperties: {type: string}
         ops:
           type: object
-          description: HTTP requests on data, and the time that they took.
+          description: The number and latency of HTTP requests for data, by operation.
           additionalProperties: {$ref: '#/components/schemas/Latency'}
         store:
           type: object
-          description: Operations on the store.
+          description: The state of the store, and counters of its operations.
           required: [state, revision, history]
           properties:
             state: {enum: [ok, read_only, no_space]}
@@ -2996,35 +3316,37 @@ components:
               type: string
               pattern: ^[0-9a-f]{16}$
               description: |
-                Random, of a new store and of one that comes out of a backup. While it is the same,
-                revisions are of the same line of commits.
+                A random id, which changes when a store is created or restored from a backup.
+                Revisions can be compared as long as it stays the same.
             clock_offset_seconds:
               type: number
+              format: double
               description: |
-                How far the clock that decides expiry is ahead of the wall clock, after that was
-                set back; negative after it was set ahead by more than a day. Keys keep the time to
-                live that they have left.
+                How far the clock that decides expiry is ahead of the wall clock. It is positive
+                after the wall clock was set back, and negative after that was set ahead by more
+                than a day. In both cases, keys keep their remaining lifetime.
           additionalProperties: true
         recovery:
           type: object
-          description: What the last open found and did.
-          additionalProperties: {type: number}
+          description: What recovery found and did when the store was last opened.
+          additionalProperties: {type: number, format: double}
         memory:
           type: object
-          description: The memory budget, and what counts against it by kind.
+          description: The memory budget, and its use by category.
           required: [budget_bytes, used_bytes]
-          additionalProperties: {type: number}
+          additionalProperties: {type: number, format: double}
         cluster:
           type: object
-          description: Only in a cluster. This node's work on the log.
-          additionalProperties: {type: number}
+          description: This node's work on the replicated log. Only in a cluster.
+          additionalProperties: {type: number, format: double}
         memtable:
           type: object
-          description: What is in memory only, beside the log.
-          additionalProperties: {type: number}
+          description: |
+            The recent writes, which are in memory and in the WAL, but not yet in table files.
+          additionalProperties: {type: number, format: double}
         wal:
           type: object
-          description: The log.
+          description: The write-ahead log (WAL).
           properties:
             sync: {$ref: '#/components/schemas/Latency'}
             group: {$ref: '#/components/schemas/Latency'}
@@ -3032,7 +3354,10 @@ components:
         levels:
           type: array
           description: The table files, by level.
-          items: {type: object, required: [level], additionalProperties: {type: number}}
+          items:
+            type: object
+            required: [level]
+            additionalProperties: {type: number, format: double}
         compaction:
           type: object
           description: Flushes and compactions.
@@ -3041,40 +3366,47 @@ components:
             compaction: {$ref: '#/components/schemas/Latency'}
             by_reason:
               type: array
-              description: Compactions by output level and reason, without those that only moved tables.
+              description: |
+                Compactions by output level and reason. Those that only moved tables are not
+                counted.
               items:
                 type: object
                 required: [level, reason, count, bytes_read, bytes_written, seconds]
                 properties:
-                  level: {type: integer}
+                  level: {type: integer, format: int64}
                   reason: {enum: [level0, runs, share, size, garbage, idle, manual]}
-                  count: {type: integer}
-                  bytes_read: {type: integer}
-                  bytes_written: {type: integer}
-                  seconds: {type: number}
+                  count: {type: integer, format: int64}
+                  bytes_read: {type: integer, format: int64}
+                  bytes_written: {type: integer, format: int64}
+                  seconds: {type: number, format: double}
                 additionalProperties: false
           additionalProperties: true
         amplification:
           type: object
           description: |
-            `write`, `write_with_wal`: bytes written for each that came in, without the log and with
-            it. `read`: blocks read from files by a get or seek; `runs_per_get`, `blocks_per_get`:
-            runs asked and data blocks searched by a get. `live_bytes_estimate`: the bytes of tables
-            that a full compaction would leave, estimated from a sample; deletes and expiry show
-            after some 20 seconds. `space`: the bytes of all tables, divided by that estimate.
-          additionalProperties: {type: number}
+            Write, read and space amplification:
+
+            - `write` and `write_with_wal`: the bytes written to disk for each byte received,
+              without and with the WAL.
+            - `read`: the blocks that a get or a seek reads from files.
+            - `runs_per_get` and `blocks_per_get`: the sorted runs and the data blocks that a get
+              searches.
+            - `live_bytes_estimate`: the size that the tables would have after a full compaction,
+              estimated from a sample. Deletes and expiry show after about 20 seconds.
+            - `space`: the size of all tables, divided by that estimate.
+          additionalProperties: {type: number, format: double}
         bloom:
           type: object
-          description: The filters of the table files.
-          additionalProperties: {type: number}
+          description: The Bloom filters of the table files.
+          additionalProperties: {type: number, format: double}
         index:
           type: object
-          description: What reading in table files took.
-          additionalProperties: {type: number}
+          description: The cost of lookups in table files.
+          additionalProperties: {type: number, format: double}
         cache:
           type: object
           description: The block cache.
-          additionalProperties: {type: number}
+          additionalProperties: {type: number, format: double}
         stalls:
           type: object
           description: Write stalls and slowdowns.
@@ -3084,24 +3416,25 @@ components:
           additionalProperties: true
         disk:
           type: object
-          description: What the store takes.
-          additionalProperties: {type: number}
+          description: The disk space that the store uses.
+          additionalProperties: {type: number, format: double}
     Latency:
       type: object
-      description: Microseconds.
+      description: A count of operations, and percentiles of their latency in microseconds.
       required: [count, p50_us, p95_us, p99_us, p999_us, max_us]
-      additionalProperties: {type: integer, minimum: 0}
+      additionalProperties: {type: integer, format: int64, minimum: 0}
     Problem:
+      description: An error, as a problem document (RFC 9457).
       type: object
       required: [type, title, status, detail, instance, code]
       properties:
         type: {type: string, pattern: '^/errors/[a-z-]+$'}
         title: {type: string, minLength: 1}
-        status: {type: integer, minimum: 400, maximum: 599}
+        status: {type: integer, format: int32, minimum: 400, maximum: 599}
         detail: {type: string, minLength: 1}
         instance: {type: string, pattern: '^urn:varve:request:'}
         code:
-          description: For programs; each status has its own.
+          description: A stable error code for programs. Each code belongs to one HTTP status.
           enum:
             - invalid_request
             - invalid_key
@@ -3161,37 +3494,64 @@ components:
             - outcome_unknown
             - backup_failed
             - no_space
-        limit: {type: integer, description: With a 413 or 414 and some 400.}
-        actual: {type: integer, description: What went over the limit.}
-        allow: {type: string, description: With a 405; also the Allow field.}
-        slot: {type: integer, minimum: 0, maximum: 16383, description: 'Of a 421, if it is for a key.'}
+        limit:
+          type: integer
+          format: int64
+          description: The limit that was exceeded. It is present in a 413, a 414 and some 400s.
+        actual:
+          type: integer
+          format: int64
+          description: The size or count that exceeded the limit.
+        allow:
+          type: string
+          description: In a 405, the supported methods, as in the `Allow` header.
+        slot:
+          type: integer
+          format: int32
+          minimum: 0
+          maximum: 16383
+          description: In a 421 for a key, the slot of that key.
         committed:
-          description: Of a range deletion that has reached only some groups, those that have done it.
+          description: |
+            If a range deletion has reached only some groups, the groups that have committed it.
           type: array
           items: {type: string}
-        group: {type: string, description: 'Of a 421: where to go. Of `needs_group`: this group.'}
+        group:
+          type: string
+          description: |
+            In a 421, the group to which to send the request. With `needs_group`, the responding
+            group.
         urls:
-          description: Of a 421, the nodes of that group; healthy ones first.
+          description: In a 421, the nodes of the right group, with the healthy ones first.
           type: array
           items: {type: string}
         current_revision:
           type: integer
-          description: With a 412 of a single key; 0 is an absent one.
+          format: int64
+          description: |
+            In a 412 for a single key, its current revision. 0 means that the key does not exist.
         history: {$ref: '#/components/schemas/History'}
-        oldest_revision: {type: integer, description: With a 410; the earliest position.}
+        oldest_revision:
+          type: integer
+          format: int64
+          description: In a 410, the oldest revision from which the feed can resume.
         failed_ops:
           type: array
-          description: With a 412 of a batch, the checks that do not hold.
+          description: In a 412 for a batch, the operations whose conditions have failed.
           items:
             type: object
             required: [index, current_revision]
             properties:
-              index: {type: integer, minimum: 0, description: In ops.}
-              current_revision: {type: integer, minimum: 0}
+              index:
+                type: integer
+                format: int64
+                minimum: 0
+                description: The position of the operation in `ops`, counted from 0.
+              current_revision: {type: integer, format: int64, minimum: 0}
             additionalProperties: false
         errors:
           type: array
-          description: What is wrong with a JSON body; at most 20 entries.
+          description: The mistakes in a JSON body. At most 20 are listed.
           maxItems: 20
           items:
             type: object
@@ -3203,14 +3563,14 @@ components:
       additionalProperties: false
   responses:
     NotModified:
-      description: If-None-Match names the current ETag.
+      description: Nothing has changed. `If-None-Match` has the current ETag.
       headers:
         ETag: {$ref: '#/components/headers/ETag'}
         X-Varve-Revision: {$ref: '#/components/headers/Revision'}
         X-Request-Id: {$ref: '#/components/headers/RequestId'}
         Vary: {$ref: '#/components/headers/Vary'}
     BadRequest:
-      description: The request is malformed. Only bad_framing closes.
+      description: The request is invalid. The connection closes after `bad_framing`.
       headers:
         X-Request-Id: {$ref: '#/components/headers/RequestId'}
       content:
@@ -3247,7 +3607,7 @@ components:
                 type: /errors/invalid-key
                 title: The key is not valid
                 status: 400
-                detail: the key is empty
+                detail: the key is empty; GET /kv/range?prefix=PREFIX lists keys
                 instance: urn:varve:request:5f0c3a90b7d1e2460001000000000007
                 code: invalid_key
             invalid_parameter: &invalidParameter
@@ -3308,7 +3668,8 @@ components:
                 instance: urn:varve:request:5f0c3a90b7d1e2460001000000000007
                 code: digest_mismatch
     Unauthorized:
-      description: No token, or one that is not known. Closes if the request has a body.
+      description: |
+        The token is missing or unknown. If the request has a body, the connection closes.
       headers:
         WWW-Authenticate: {$ref: '#/components/headers/Challenge'}
         X-Request-Id: {$ref: '#/components/headers/RequestId'}
@@ -3334,8 +3695,8 @@ components:
                 code: invalid_token
     Forbidden:
       description: |
-        The token lacks the scope, or is for another prefix. Closes if the request has a body, but for
-        a batch's.
+        The token lacks the required scope, or is limited to another prefix. If the request has a
+        body, the connection closes, except after a batch.
       headers:
         WWW-Authenticate: {$ref: '#/components/headers/Challenge'}
         X-Request-Id: {$ref: '#/components/headers/RequestId'}
@@ -3352,7 +3713,7 @@ components:
                 instance: urn:varve:request:5f0c3a90b7d1e2460001000000000007
                 code: insufficient_scope
     NotFound:
-      description: There is no such key.
+      description: The key or token does not exist.
       headers:
         X-Request-Id: {$ref: '#/components/headers/RequestId'}
       content:
@@ -3364,11 +3725,11 @@ components:
                 type: /errors/not-found
                 title: There is no such key
                 status: 404
-                detail: not found
+                detail: not found; GET /kv/range?prefix=PREFIX lists keys
                 instance: urn:varve:request:5f0c3a90b7d1e2460001000000000007
                 code: not_found
     NotAcceptable:
-      description: Accept takes none of the forms that there are.
+      description: The response is not available in any media type that `Accept` allows.
       headers:
         X-Request-Id: {$ref: '#/components/headers/RequestId'}
       content:
@@ -3384,7 +3745,7 @@ components:
                 instance: urn:varve:request:5f0c3a90b7d1e2460001000000000007
                 code: not_acceptable
     WrongMove:
-      description: The group's map has no move with this id.
+      description: The group's slot map has no move with this id.
       x-sharded: true
       headers:
         X-Request-Id: {$ref: '#/components/headers/RequestId'}
@@ -3402,8 +3763,8 @@ components:
                 code: wrong_move
     WrongGroup:
       description: |
-        The slot is that of another group, and the request has `X-Varve-Forward: no` or names a group.
-        Nothing was written.
+        The slot belongs to another group, and the request was not forwarded because it has
+        `X-Varve-Forward: no` or names a group. Nothing was written.
       x-sharded: true
       headers:
         X-Request-Id: {$ref: '#/components/headers/RequestId'}
@@ -3423,7 +3784,7 @@ components:
                 group: b
                 urls: ['https://b1.example:7070']
     ConditionRequired:
-      description: The request names no single map that it replaces.
+      description: The request needs a condition that names the slot map which it replaces.
       headers:
         X-Request-Id: {$ref: '#/components/headers/RequestId'}
       content:
@@ -3439,7 +3800,7 @@ components:
                 instance: urn:varve:request:5f0c3a90b7d1e2460001000000000007
                 code: precondition_required
     LockNotHeld:
-      description: The key's lock is absent, or has another ID.
+      description: The key is not locked, or its lock has another ID.
       headers:
         X-Request-Id: {$ref: '#/components/headers/RequestId'}
       content:
@@ -3455,7 +3816,7 @@ components:
                 instance: urn:varve:request:5f0c3a90b7d1e2460001000000000007
                 code: lock_not_held
     OutsideValue:
-      description: The range begins at or behind the end of the value.
+      description: The byte range begins at or after the end of the value.
       headers:
         X-Request-Id: {$ref: '#/components/headers/RequestId'}
         Content-Range: {required: true, schema: {type: string, pattern: '^bytes \*/\d+$'}}
@@ -3472,7 +3833,7 @@ components:
                 instance: urn:varve:request:5f0c3a90b7d1e2460001000000000007
                 code: range_not_satisfiable
     NotANumber:
-      description: An add has found a value that is no decimal integer, or would overflow.
+      description: An `add` found a value that is not a decimal integer, or the sum would overflow.
       headers:
         X-Request-Id: {$ref: '#/components/headers/RequestId'}
       content:
@@ -3488,7 +3849,7 @@ components:
                 instance: urn:varve:request:5f0c3a90b7d1e2460001000000000007
                 code: not_a_number
     NoBackup:
-      description: There is no such backup, or no such file in it.
+      description: The backup does not exist, or has no such file.
       headers:
         X-Request-Id: {$ref: '#/components/headers/RequestId'}
       content:
@@ -3497,7 +3858,7 @@ components:
           examples:
             not_found: *notFound
     BackupConflict:
-      description: The name or the backup is in use, or the server has no folder for backups.
+      description: The name is taken, the backup is in use, or the setting `backup_dir` is not set.
       headers:
         X-Request-Id: {$ref: '#/components/headers/RequestId'}
       content:
@@ -3523,7 +3884,7 @@ components:
                 instance: urn:varve:request:5f0c3a90b7d1e2460001000000000007
                 code: no_backup_dir
     NoConsole:
-      description: The setting `console` is false, or there is no such file.
+      description: The setting `console` is false, or the file does not exist.
       headers:
         X-Request-Id: {$ref: '#/components/headers/RequestId'}
       content:
@@ -3539,7 +3900,9 @@ components:
                 instance: urn:varve:request:5f0c3a90b7d1e2460001000000000007
                 code: no_such_path
     NotInCluster:
-      description: The server is a single node, or there is no such node, map, checkpoint or file.
+      description: |
+        The server is not part of a cluster, or the node, slot map, checkpoint or file does not
+        exist.
       headers:
         X-Request-Id: {$ref: '#/components/headers/RequestId'}
       content:
@@ -3556,7 +3919,7 @@ components:
                 code: no_such_path
             not_found: *notFound
     ClusterRefuses:
-      description: The cluster is not in a state that allows this. The detail says why.
+      description: The cluster's current state does not allow this request. `detail` says why.
       headers:
         X-Request-Id: {$ref: '#/components/headers/RequestId'}
       content:
@@ -3573,8 +3936,9 @@ components:
                 code: conflict
     TokensRefused:
       description: |
-        The server has no authentication, the name exists, the token is not a managed one, the list
-        is full, or a node runs 0.1.0. Nothing has changed.
+        Nothing was changed, for one of these reasons: the server has no authentication, the name is
+        taken, the token is not a managed one, the list of tokens is full, or a node runs version
+        0.1.0.
       headers:
         X-Request-Id: {$ref: '#/components/headers/RequestId'}
       content:
@@ -3591,9 +3955,10 @@ components:
                 code: conflict
     Gone:
       description: |
-        The position cannot be followed from. `history_gone`: its log is no longer kept.
-        `history_changed`: the client has seen commits that this store does not have, or the slots
-        of a sharded store have moved since.
+        The feed cannot resume from this position. `history_gone` means that the server no longer
+        keeps those changes. `history_changed` means that the client has seen commits that this
+        store does not have, or that the slots of a sharded store have moved. Start again with
+        `initial=true`.
       headers:
         X-Request-Id: {$ref: '#/components/headers/RequestId'}
       content:
@@ -3621,7 +3986,7 @@ components:
                 history: 9f3c2a51d0b7e846
                 oldest_revision: 1100
     LengthRequired:
-      description: Neither Content-Length nor chunks.
+      description: The request has neither a `Content-Length` nor a chunked body.
       headers:
         X-Request-Id: {$ref: '#/components/headers/RequestId'}
       content:
@@ -3637,7 +4002,7 @@ components:
                 instance: urn:varve:request:5f0c3a90b7d1e2460001000000000007
                 code: length_required
     PreconditionFailed:
-      description: The condition does not hold. Nothing was written, or read.
+      description: The condition has failed. Nothing was read or written.
       headers:
         X-Request-Id: {$ref: '#/components/headers/RequestId'}
       content:
@@ -3654,7 +4019,7 @@ components:
                 code: precondition_failed
                 current_revision: 43
     ChecksFailed:
-      description: Checks do not hold. Nothing was applied.
+      description: A check or a touch has failed. Nothing was applied.
       headers:
         X-Request-Id: {$ref: '#/components/headers/RequestId'}
       content:
@@ -3671,7 +4036,9 @@ components:
                 code: precondition_failed
                 failed_ops: [{index: 1, current_revision: 9}]
     BodyTooLarge:
-      description: A body, even where none is read, is over the limit.
+      description: |
+        The request body exceeds the size limit. The limit also applies to operations that take no
+        body.
       headers:
         Connection: {$ref: '#/components/headers/Close'}
         X-Request-Id: {$ref: '#/components/headers/RequestId'}
@@ -3690,7 +4057,7 @@ components:
                 limit: 33554432
                 actual: 40000000
     ValueTooLarge:
-      description: The body or the value is over the limit.
+      description: The request body or the value exceeds its size limit.
       headers:
         Connection: {$ref: '#/components/headers/Close'}
         X-Request-Id: {$ref: '#/components/headers/RequestId'}
@@ -3711,7 +4078,7 @@ components:
                 actual: 16777217
     BatchTooLarge:
       description: |
-        The body, a value, the batch or its response is over the limit. Nothing was applied.
+        The request body, a value, the batch or its response exceeds a limit. Nothing was applied.
       headers:
         Connection: {$ref: '#/components/headers/Close'}
         X-Request-Id: {$ref: '#/components/headers/RequestId'}
@@ -3750,7 +4117,7 @@ components:
                 code: reads_too_large
                 limit: 268435456
     TargetTooLong:
-      description: The request target is over 15 KiB.
+      description: The path and query together are longer than 15 KiB.
       headers:
         Connection: {$ref: '#/components/headers/Close'}
         X-Request-Id: {$ref: '#/components/headers/RequestId'}
@@ -3769,7 +4136,7 @@ components:
                 limit: 15360
                 actual: 15361
     UnsupportedMediaType:
-      description: The body's Content-Type or Content-Encoding is none that this takes.
+      description: This operation does not support the body's `Content-Type` or `Content-Encoding`.
       headers:
         X-Request-Id: {$ref: '#/components/headers/RequestId'}
       content:
@@ -3793,7 +4160,7 @@ components:
                 instance: urn:varve:request:5f0c3a90b7d1e2460001000000000007
                 code: unsupported_encoding
     HeaderTooLarge:
-      description: The header is over 16 KiB.
+      description: The request headers are larger than 16 KiB.
       headers:
         Connection: {$ref: '#/components/headers/Close'}
         X-Request-Id: {$ref: '#/components/headers/RequestId'}
@@ -3812,7 +4179,8 @@ components:
                 limit: 16384
                 actual: 17000
     Failed:
-      description: The server or its disk failed. Stored data that is damaged is never a 404.
+      description: |
+        The server or its disk has failed. Damaged data gives this error, and never a 404.
       headers:
         X-Request-Id: {$ref: '#/components/headers/RequestId'}
       content:
@@ -3844,7 +4212,8 @@ components:
                 instance: urn:varve:request:5f0c3a90b7d1e2460001000000000007
                 code: corruption
     TooManyConnections:
-      description: Over the limit of connections, or the token's share of them.
+      description: |
+        The server has reached its limit of connections, or the token has reached its share.
       headers:
         Retry-After: {$ref: '#/components/headers/RetryAfter'}
         Connection: {$ref: '#/components/headers/Close'}
@@ -3862,8 +4231,7 @@ components:
                 instance: urn:varve:request:5f0c3a90b7d1e2460001000000000007
                 code: too_many_connections
     Unavailable:
-      description: |
-        Not now: try again after Retry-After.
+      description: The server is temporarily unavailable. Try again after the time in `Retry-After`.
       headers:
         Retry-After: {$ref: '#/components/headers/RetryAfter'}
         X-Request-Id: {$ref: '#/components/headers/RequestId'}
@@ -3938,9 +4306,9 @@ components:
                 code: draining
     WriteUnavailable:
       description: |
-        busy, out_of_memory, out_of_files, too_many_connections, recovering, no_quorum and draining:
-        it did not happen, try again after Retry-After. read_only: it did not happen.
-        outcome_unknown: it may or may not have happened.
+        The server cannot write at the moment. After `outcome_unknown`, the write may or may not
+        have happened. After any other code, nothing was written. Try again after the time in
+        `Retry-After`; only `read_only` and `outcome_unknown` do not have that header.
       headers:
         Retry-After: {$ref: '#/components/headers/RetryAfter'}
         X-Request-Id: {$ref: '#/components/headers/RequestId'}
@@ -3973,7 +4341,9 @@ components:
                 code: outcome_unknown
     BackupUnavailable:
       description: |
-        As for writes; backup_failed: the folder for backups cannot be used, and the server log says why.
+        The server cannot create a backup at the moment. The codes are those of a write. In
+        addition, `backup_failed` means that the backup folder cannot be used; the server log says
+        why.
       headers:
         Retry-After: {$ref: '#/components/headers/RetryAfter'}
         X-Request-Id: {$ref: '#/components/headers/RequestId'}
@@ -3999,7 +4369,7 @@ components:
                 instance: urn:varve:request:5f0c3a90b7d1e2460001000000000007
                 code: backup_failed
     NoSpace:
-      description: The disk is full, or a cache is above its size. Reads and deletes still work.
+      description: The disk is full, or a cache has exceeded its size. Reads and deletes still work.
       headers:
         X-Request-Id: {$ref: '#/components/headers/RequestId'}
       content:

@@ -11,7 +11,8 @@ PROSE = {"description", "summary", "example", "examples"}
 LOWER_LIMITS = {"minimum", "minLength", "minItems", "minProperties"}
 UPPER_LIMITS = {"maximum", "maxLength", "maxItems", "maxProperties"}
 LISTS_OF_SCHEMAS = {"allOf", "anyOf", "oneOf"}
-SUBSCHEMAS = {"items", "if", "then", "else", "not", "additionalProperties", "unevaluatedProperties"}
+SUBSCHEMAS = {"items", "if", "then", "else", "not", "additionalProperties", "unevaluatedProperties",
+              "contentSchema"}
 # Keywords that restrict no value.
 ANNOTATIONS = {"default", "format", "deprecated"}
 

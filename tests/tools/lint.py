@@ -15,6 +15,8 @@ import shutil
 import subprocess
 import sys
 
+import yaml
+
 # Lowest first: a layer may use itself and the layers before it.
 LAYERS = ['base', 'json', 'os', 'client', 'format', 'engine', 'offsite', 'cluster', 'service',
           'programs']
@@ -578,6 +580,38 @@ def check_mentions(root, sources):
                 yield source.path, line, f'{guide} has no section "{heading}"', False
 
 
+def find_mappings(node):
+    """Yields (line, value) for each mapping at or below a node of YAML."""
+    if isinstance(node, yaml.MappingNode):
+        yield node.start_mark.line + 1, {key.value: value.value for key, value in node.value}
+        for _, value in node.value:
+            yield from find_mappings(value)
+    elif isinstance(node, yaml.SequenceNode):
+        for value in node.value:
+            yield from find_mappings(value)
+
+
+def allowed_formats(schema):
+    """Returns the formats of which a schema needs one. None: it describes no number."""
+    given = schema.get('type')
+    types = [getattr(one, 'value', None) for one in given] if isinstance(given, list) else [given]
+    if 'integer' in types:
+        return ['int64', 'int32'] if int(schema.get('maximum', 2**31)) < 2**31 else ['int64']
+    return ['double'] if 'number' in types else None
+
+
+def check_number_widths(sources):
+    """Without a format, generators of typed languages take 32 bits, which a revision exceeds after
+    the first crash. So an integer is int64, unless its maximum shows that int32 is enough."""
+    for source in sources:
+        if source.path != 'api/openapi.yaml':
+            continue
+        for line, schema in find_mappings(yaml.compose(source.text)):
+            formats = allowed_formats(schema)
+            if formats and schema.get('format') not in formats:
+                yield source.path, line, 'needs the format ' + ' or '.join(formats), False
+
+
 def check_clang_format(root, sources):
     program = next((p for p in ('clang-format-14', 'clang-format') if shutil.which(p)), None)
     if program is None:
@@ -639,6 +673,7 @@ def run_checks(root):
         ('built', list(check_built(sources))),
         ('words', list(check_words(texts))),
         ('plain-words', list(check_plain_words(texts + pages))),
+        ('widths', list(check_number_widths(texts))),
         ('pages', [*check_pages(root), *check_mentions(root, texts)]),
         ('format', list(check_clang_format(root, sources))),
     ]

@@ -55,6 +55,15 @@ class LintTest(unittest.TestCase):
         self.put(path, text)
         self.assertEqual(self.findings(), {check})
 
+    def test_numbers_of_openapi_have_widths(self):
+        for schema in ('{type: integer}', '{type: integer, format: int32}', '{type: number}',
+                       '{type: integer, format: int32, maximum: 2147483648}',
+                       '{items: {type: [integer, string]}}'):
+            self.assert_found('widths', 'api/openapi.yaml', f'schemas: [{schema}]\n')
+        self.put('api/openapi.yaml', 'a: {type: integer, format: int32, maximum: 60}\n'
+                                     'b: {properties: {type: {type: integer, format: int64}}}\n')
+        self.assertEqual(self.findings(), set())
+
     def replace(self, old, new):
         self.assertIn(old, BODY)
         return BODY.replace(old, new)
