@@ -56,6 +56,8 @@ packages_of() {
         echo mypy python3-build python3-pip python3-setuptools python3-wheel # for api/clients
         echo python3-typeshed python3-gunicorn python3-uvicorn python3-fastapi # the same
         echo iproute2 e2fsprogs mount # the links and disks of a cluster's machines
+        echo jq # for the guide to moving in
+        [ "$suite" = gate ] || echo golang-go # for the guide to other languages
         has_node || echo nodejs npm
         ;;
     install) echo check clang-19 python3 bash-completion zsh fish ;;

@@ -203,6 +203,8 @@ never a pattern. *ls*, *count*, *watch* and *export* also take it as *--prefix* 
 	With *--csv* the input has two columns, key and value, and may have the heading *key,value*. Of a
 	_DIRECTORY_, each regular file becomes a value, and its path within the directory the key.
 
+	The guide _migration.md_ shows how to import the data of Consul, etcd and Redis.
+
 ## Monitoring
 
 *health*

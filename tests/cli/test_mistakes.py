@@ -258,6 +258,8 @@ class Transfer(Case):
     def test_other_formats_are_named(self):
         for text, word in ((b"\x1f\x8b\x08", b"gzip"), ("{}\n".encode("utf-16"), b"iconv"),
                            (b'{\n "key": "a"\n}\n', b"jq -c ."), (b"[\n\t{\n", b"Consul"),
+                           (b'{"header":{"revision":1}}\n', b"migration.md"),
+                           (b'{"key":"YQ==","create_revision":2,"value":"MQ=="}\n', b"etcd"),
                            (b"a,1\n", b"--csv")):
             done = self.call("varve", "--url", "./data", "import", given=text)
             self.assertEqual((done.returncode, word in done.stderr), (2, True), done.stderr)

@@ -172,7 +172,7 @@ TEXT_ENDINGS = ('.c', '.h', '.py', '.sh', '.build', '.lua', '.js', '.css', '.htm
 C_TOKEN = re.compile(r'//[^\n]*|/\*.*?\*/|"(?:\\.|[^"\\\n])*"|\'(?:\\.|[^\'\\\n])*\'', re.S)
 SOURCE_NAME = re.compile(r'(?<![\w./<*$-])\w[\w/-]*\.(?:c|h|py|sh)\b(?!\.\w)')
 # Files that pages name although they are not ours.
-FOREIGN_NAMES = {'example.c', 'shop.py'}
+FOREIGN_NAMES = {'example.c', 'shop.py', 'flags.py', 'export_redis.py'}
 # A guide that a text names, perhaps with a section: See "Add a token" in access.md.
 GUIDE_MENTION = re.compile(r'(?:(?:\\?"|“)([A-Z][^"“”\\\n]+)(?:\\?"|”) in (?:config/guides/)?)?'
                            r'(?<![A-Za-z])([A-Za-z]+\.md)(?![A-Za-z])')

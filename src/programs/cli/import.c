@@ -160,11 +160,18 @@ static const char *other_format(struct varve_slice line)
         {"{\r\n", "an item must be on one line: use jq -c . FILE | varve import"},
         {"[",
          "this is a JSON array; varve help import shows the format. For an export of Consul, use "
-         "jq -c '(.[] | {key, value}), {count: length}' FILE | varve import"},
+         "jq -c '(.[] | {key, value}), {count: length}' FILE | varve import (see migration.md)"},
     };
     for (size_t i = 0; i < ARRAY_COUNT(beginnings); i++)
         if (slice_begins(line, varve_slice_str(beginnings[i][0])))
             return beginnings[i][1];
+
+    /* The whole output of `etcdctl get -w json`, or one of its keys. */
+    static const char etcd_member[] = "\"create_revision\":";
+    if (slice_begins(line, varve_slice_str("{\"header\":")) ||
+        memmem(line.data, line.size, etcd_member, strlen(etcd_member)) != NULL)
+        return "this is JSON of etcd; the guide \"Moving in\" (migration.md) shows how to convert "
+               "it";
     return line.data[0] != '{' && memchr(line.data, ',', line.size) != NULL
                ? "this is not JSON; for lines of key,value use --csv"
                : NULL;
