@@ -4,7 +4,7 @@ import * as varve from "../../api/clients/js/src/index.js";
 
 const TIMEOUT_MS = 80_000;
 const locks = {};
-let db, feed, ending, copy, calls;
+let db, feed, ending, copy, calls, seen, slow, held;
 
 const binary = (bytes) => Array.from(bytes, (byte) => String.fromCharCode(byte)).join("");
 const convert = (one) =>
@@ -64,9 +64,32 @@ const commands = {
   increment: ([key], options) =>
     db.update(key, (item) => String((item?.json() ?? 0) + 1), translate(options)),
   update_to: ([key, value]) => db.update(key, () => value),
-  async mirror([prefix]) {
-    copy = await db.mirror(prefix, { signal: ending.signal });
+  slow_increment: ([key], options) => new Promise((hasBegun) => {
+    slow = {};
+    const mayEnd = new Promise((resolve) => slow.end = resolve);
+    slow.ended = db.update(key, async (item) => {
+      hasBegun(true);
+      await mayEnd;
+      return String((item?.json() ?? 0) + 1);
+    }, translate(options));
+    slow.ended.catch(() => {}); // end_slow_increment reports it
+  }),
+  end_slow_increment() {
+    slow.end();
+    return slow.ended;
   },
+  async count_tries([key, callers]) {
+    let tries = 0;
+    const increment = (item) => (tries++, String((item?.json() ?? 0) + 1));
+    await Promise.all(Array.from({ length: callers }, () => db.update(key, increment)));
+    return tries;
+  },
+  async mirror([prefix]) {
+    const onChange = (mirror) => seen = { stale: mirror.stale, keys: [...mirror.keys()].sort() };
+    copy = await db.mirror(prefix, { onChange, signal: ending.signal });
+  },
+  close_mirror: () => copy.close(),
+  last_callback: () => seen,
   read_mirror: () => ({
     stale: copy.stale,
     values: Object.fromEntries([...copy].map(([key, item]) => [key, item.text()])),
@@ -96,6 +119,12 @@ const commands = {
     });
     state.entered.catch(() => {}); // await_lock reports it
   },
+  async take_lock([key], options) {
+    held = await db.lock(key, translate(options));
+    return held.id;
+  },
+  release_lock: () => held.release(),
+  abort_waits: () => ending.abort(),
   async await_lock([name]) {
     const { id, revision, signal } = await locks[name].entered;
     return { id, revision, lost: signal.aborted };

@@ -81,6 +81,7 @@ class PythonDriver:
         self.db, self.feed, self.locks = None, None, {}
         self.pool = concurrent.futures.ThreadPoolExecutor(16)
         self.blocks, self.copy, self.calls = contextlib.ExitStack(), None, []
+        self.seen = self.slow = self.may_end = self.held = None
 
     def close(self):
         self.disconnect()
@@ -118,8 +119,47 @@ class PythonDriver:
     def update_to(self, key, value):
         return self.db.update(key, lambda _: value)
 
+    def slow_increment(self, key, **options):
+        """Begins an update whose function waits for `end_slow_increment`."""
+        def increment(item):
+            has_begun.set()
+            return self.block_until(self.may_end, str(item.json() + 1 if item else 1))
+
+        has_begun, self.may_end = threading.Event(), threading.Event()
+        self.slow = self.pool.submit(self.db.update, key, increment, **options)
+        return has_begun.wait(WAIT_TIMEOUT_S)
+
+    def block_until(self, event, result):
+        event.wait(WAIT_TIMEOUT_S)
+        return result
+
+    def end_slow_increment(self):
+        self.may_end.set()
+        return self.slow.result(WAIT_TIMEOUT_S)
+
+    def count_tries(self, key, callers):
+        """Updates a key so many times at once, and returns how often the function has run."""
+        def increment(item):
+            tries.append(item)
+            return str(item.json() + 1 if item else 1)
+
+        tries = []
+        with concurrent.futures.ThreadPoolExecutor(callers) as pool:
+            list(pool.map(lambda _: self.db.update(key, increment), range(callers)))
+        return len(tries)
+
     def mirror(self, prefix):
-        self.copy = self.blocks.enter_context(self.db.mirror(prefix))
+        def on_change(mirror):
+            self.seen = {"stale": mirror.stale, "keys": sorted(mirror)}
+
+        self.copy = self.db.mirror(prefix, on_change=on_change)
+        self.blocks.callback(self.copy.close)
+
+    def close_mirror(self):
+        self.copy.close()
+
+    def last_callback(self):
+        return self.seen
 
     def read_mirror(self):
         return {"stale": self.copy.stale,
@@ -160,6 +200,14 @@ class PythonDriver:
         entered, ends = concurrent.futures.Future(), threading.Event()
         self.locks[name] = {"entered": entered, "ends": ends, "ended": self.pool.submit(hold)}
 
+    def take_lock(self, key, **options):
+        """Without a block."""
+        self.held = self.db.lock(key, **options)
+        return self.held.id
+
+    def release_lock(self):
+        self.held.release()
+
     def await_lock(self, name):
         lock = self.locks[name]["entered"].result(WAIT_TIMEOUT_S)
         return {"id": lock.id, "revision": lock.revision, "lost": lock.lost.is_set()}
@@ -191,12 +239,15 @@ class Blocking:
             return iter(lambda: self.wait(anext(result, None)), None)
         if inspect.ismethod(result):
             return lambda *args, **options: self.wrap(result(*args, **options))
-        if isinstance(result, (contextlib.AbstractAsyncContextManager, varve.aio.Lock)):
+        if isinstance(result, contextlib.AbstractAsyncContextManager):
             return Blocking(result, self.loop)
         return result
 
     def __getattr__(self, name):
         return self.wrap(getattr(self.target, name))
+
+    def __contains__(self, key):
+        return key in self.target
 
     def __enter__(self):
         return self.__aenter__()
@@ -220,6 +271,9 @@ class AsyncioDriver(PythonDriver):
 
     def open_client(self, urls, **options):
         return Blocking(varve.aio.connect(urls, **options), self.loop)
+
+    async def block_until(self, event, result):
+        return await asyncio.to_thread(super().block_until, event, result)
 
     def await_loss(self, name):
         return self.db.wait(self.locks[name]["entered"].result().lost.wait())

@@ -15,11 +15,11 @@ pytestmark = pytest.mark.integration
 
 
 class Tasks(Case):
-    def connect(self, url=None):
+    def connect(self, url=None, timeout=WAIT_TIMEOUT_S):
         require_module("urllib3")
         require_module("aiohttp")
         return require_module("varve.aio").connect(
-            url or "http://127.0.0.1:%d" % self.daemon.port, timeout=WAIT_TIMEOUT_S)
+            url or "http://127.0.0.1:%d" % self.daemon.port, timeout=timeout)
 
     def run_with_client(self, scenario, url=None):
         """Afterwards, neither a lock nor a ticket may be left."""
@@ -80,6 +80,78 @@ class Tasks(Case):
                 self.assertTrue(task.cancelled())
 
         self.run_with_client(scenario, proxy.url)
+
+    @pytest.mark.gate
+    def test_a_cancelled_wait_for_a_lock_does_not_wait_out_an_outage(self):
+        """Without the cancellation, each call would try for ten minutes."""
+        proxy = self.enterContext(LossyProxy(self.daemon.port))
+        key = self.prefix + "lock"
+        self.put(key.encode(), b"other")
+
+        async def main():
+            async with self.connect(proxy.url, timeout=600) as db:
+                tasks = [asyncio.create_task(db.lock(key, ttl=3600))]
+                await asyncio.to_thread(until, lambda: self.scan("prefix=" + key + ".")["count"])
+                proxy.go_down()
+                tasks += [asyncio.create_task(db.lock(key, ttl=3600, timeout=timeout))
+                          for timeout in (0, None)]
+                await asyncio.sleep(0)  # lets them begin
+                for task in tasks:
+                    task.cancel()
+                await asyncio.wait(tasks, timeout=WAIT_TIMEOUT_S)
+                self.assertEqual([task.cancelled() for task in tasks], [True] * 3)
+
+        asyncio.run(main())
+
+    @pytest.mark.gate
+    def test_cancelled_updates_pass_their_turn_on(self):
+        async def scenario(db):
+            async def block(_):
+                has_begun.set()
+                await asyncio.Event().wait()
+
+            has_begun = asyncio.Event()
+            first, second, third = [asyncio.create_task(db.update(self.prefix, change))
+                                    for change in (block, block, lambda _: "third")]
+            await has_begun.wait()
+            first.cancel()
+            second.cancel()
+            await db.delete(self.prefix, if_revision=await third)
+
+        self.run_with_client(scenario)
+
+    @pytest.mark.gate
+    def test_mirrors_and_locks_with_and_without_a_block(self):
+        async def scenario(db):
+            async def on_change(mirror):
+                await values.put([item.text for item in mirror.values()])
+
+            values, key = asyncio.Queue(), self.prefix + "k"
+            await db.mirror(key, on_change=on_change).__aenter__()
+            lock = await db.lock(self.prefix + "lock", ttl=3600).__aenter__()
+            gc.collect()
+            await db.put(key, "v")
+            self.assertEqual(await values.get(), [])
+            while await values.get() != ["v"]:
+                pass
+            self.assertEqual((await db.get(lock.key)).text, lock.id)
+            await lock.release()
+
+            async with db.mirror(key) as mirror:
+                await db.delete(key)
+            self.assertTrue(mirror.stale)
+
+        self.run_with_client(scenario)
+
+    def test_closing_the_client_ends_its_tasks(self):
+        async def main():
+            async with self.connect() as db:
+                mirror = await db.mirror(self.prefix)
+                lock = await db.lock(self.prefix + "lock", ttl=3600)
+            await asyncio.wait_for(lock.lost.wait(), WAIT_TIMEOUT_S)
+            self.assertEqual((mirror.stale, asyncio.all_tasks()), (True, {asyncio.current_task()}))
+
+        asyncio.run(main())
 
     def test_a_client_keeps_nothing_of_a_loop_that_has_ended(self):
         async def read():

@@ -5,7 +5,6 @@ import concurrent.futures
 import contextlib
 import itertools
 import json
-import multiprocessing
 import os
 import signal
 import socket
@@ -149,27 +148,41 @@ class Scenarios:
         for keys in ([], [a], [b, self.p + "absent", a, b]):
             self.assertEqual(self.call("get_many", keys), [self.call("get", key) for key in keys])
 
-    def test_update_keeps_the_expiry(self):
+    def test_update_keeps_the_expiry_unless_it_gets_a_ttl(self):
         for key, ttl in ((self.p + "a", 9000.123), (self.p + "b", None)):
             self.call("increment", key, ttl=ttl)
             expiry = self.call("get", key)["expires_at"]
             self.assertEqual(expiry is None, ttl is None)
-            revision = self.call("increment", key, ttl=5)
+            revision = self.call("increment", key)
             item = self.call("get", key)
             self.assertEqual((item["value"], item["revision"], item["expires_at"]),
                              ("2", revision, expiry))
 
+            self.call("increment", key, ttl=90_000)
+            self.assertAlmostEqual(self.call("get", key)["expires_at"], time.time() + 90_000,
+                                   delta=600)
+
     def test_update_retries_conflicts(self):
-        proxy = self.lossy()
-        proxy.hold(b"POST /kv/batch")
-        self.call("begin_calls", 4, "increment", self.p + "k")
-        until(lambda: len(proxy.held) == 4)
-        proxy.released.set()
+        self.call("slow_increment", self.p + "k", timeout=600)
+        self.call("put", self.p + "k", "10")
         if self.Driver is ChromiumDriver:  # a request may have conflicted with its own repetition
-            self.fails("OutcomeUnknown", "await_calls")
+            self.fails("OutcomeUnknown", "end_slow_increment")
         else:
-            self.call("await_calls")
-            self.assertEqual(self.value("k"), "4")
+            self.call("end_slow_increment")
+            self.assertEqual(self.value("k"), "11")
+
+    def test_updates_of_one_key_take_turns(self):
+        self.connect(self.urls, timeout=600)
+        self.assertEqual((self.call("count_tries", self.p + "k", 20), self.value("k")), (20, "20"))
+
+    def test_update_has_a_deadline(self):
+        key = self.p + "k"
+        self.call("slow_increment", key, timeout=600)
+        self.fails("Unavailable", "increment", key, timeout=0.05)  # it waits for its turn
+        self.call("increment", self.p + "other")
+        self.call("end_slow_increment")
+        self.call("increment", key)
+        self.assertEqual(self.value("k"), "2")
 
     def test_update_with_a_fifth_of_the_responses_lost(self):
         self.lossy().share_to_lose = 0.2
@@ -225,7 +238,8 @@ class Scenarios:
                 op("count", [self.p]), op("count", []), op("count", None), op("count", prefx="a"),
                 op("keys", self.p, limit=-1), op("delete_range", [self.p]), op("mirror", None),
                 op("add", key, True), op("add", key, {"ttl": 1}), op("update_to", key, None),
-                op("increment", key, retries=1), op("connect", self.urls, max_connections=0)):
+                op("increment", key, timeout=0), op("increment", key, retries=1),
+                op("connect", self.urls, max_connections=0)):
             self.fails("Mistake", name, *args, **options)
         self.connect(self.urls)
         self.assertEqual(self.value("k"), "1")
@@ -351,6 +365,29 @@ class Scenarios:
         until(lambda: self.mirror_is(d="2"), "the key expires")
         self.assertEqual([self.call("mirror_has", self.p + name) for name in "cd"], [False, True])
 
+    def test_mirror_calls_back(self):
+        def has_seen(names):
+            return self.call("last_callback")["keys"] == [self.p + name for name in names]
+
+        proxy = self.lossy()
+        self.call("put", self.p + "a", "1")
+        self.call("mirror", self.p)
+        self.assertTrue(has_seen("a"))
+        self.call("put", self.p + "b", "2")
+        until(lambda: has_seen("ab"))
+        self.call("touch", self.p + "a", ttl=0.3)
+        until(lambda: has_seen("b"), "the expiry is reported")
+
+        proxy.hold(b"GET /changes")
+        proxy.lose_streams()
+        self.call("put", self.p + "c", "3")
+        until(lambda: self.call("last_callback")["stale"])
+        proxy.released.set()
+        until(lambda: has_seen("bc"))
+
+        self.call("close_mirror")
+        self.assertTrue(self.mirror_is(stale=True, b="2", c="3"))
+
     def test_mirror_is_stale_until_it_has_caught_up(self):
         proxy = self.lossy()
         self.call("put", self.p + "a", "1")
@@ -385,6 +422,17 @@ class Scenarios:
         self.call("end_lock", "a")
         self.fails("LockLost", "batch", [op("put", self.p + "late", "1")], lock="a")
         self.assertEqual(self.names(self.p), ["result"])
+
+    def test_lock_without_a_block(self):
+        self.assertEqual(self.call("take_lock", self.p + "lock", ttl=3600), self.value("lock"))
+        for _ in range(2):
+            self.call("release_lock")
+            self.assertEqual(self.names(self.p), [])
+
+        self.call("take_lock", self.p + "lock", ttl=3600)
+        self.call("put", self.p + "lock", "other")
+        self.fails("LockLost", "release_lock")
+        self.assertEqual(self.value("lock"), "other")
 
     def test_lock_in_order(self):
         tokens = [self.lock("a")["revision"]]
@@ -582,6 +630,29 @@ class OneNodeWithTls(OneNode):
         self.assertEqual(calls[0]("add", self.p, 1), 1)
 
 
+class ThousandKeys(unittest.TestCase):
+    @pytest.mark.races_timer
+    def test_mirrors_end_with_the_keys_that_were_renewed(self):
+        """The server restarts while the keys live. Nothing is written after that."""
+        daemon = Daemon()
+        self.addCleanup(daemon.remove)
+        drivers = [PythonDriver(), AsyncioDriver(), NodeDriver()]
+        daemon.start()
+        for driver in drivers:
+            self.addCleanup(driver.close)
+            driver.call("connect", url_of(daemon))
+            driver.call("mirror", "k/")
+
+        keys = ["k/%04d" % number for number in range(1000)]
+        drivers[0].call("batch", [op("put", key, "", ttl=6) for key in keys])
+        drivers[0].call("batch", [op("touch", key, ttl=9000) for key in keys[::2]])
+        daemon.stop()
+        daemon.start()
+        for driver in drivers:
+            until(lambda driver=driver: driver.call("last_callback") ==
+                  {"stale": False, "keys": keys[::2]})
+
+
 class OnSite(Scenarios):
     @classmethod
     def setUpClass(cls):
@@ -712,68 +783,6 @@ class PythonOneNode(OneNodeWithTls, unittest.TestCase):
         self.assertEqual(rest.result(120), [])
 
 
-@pytest.mark.quick
-class PythonFork(unittest.TestCase):
-    def setUp(self):
-        daemon = Daemon()
-        self.addCleanup(daemon.remove)
-        self.db = self.enterContext(varve.connect(url_of(daemon.start()), timeout=WAIT_TIMEOUT_S))
-        self.db.put("k", "v")
-
-    def in_child(self, function):
-        child = multiprocessing.get_context("fork").Process(target=function, daemon=True)
-        child.start()
-        child.join(WAIT_TIMEOUT_S)
-        self.assertEqual(child.exitcode, 0)
-
-    def local_address(self):
-        """Makes a request, and returns the address of the client's only connection."""
-        self.assertEqual(self.db.get("k").text, "v")
-        [pool] = self.db._network._state.pools.values()
-        [connection] = filter(None, pool.pool.queue)
-        return connection.sock.getsockname()
-
-    def test_a_child_neither_uses_nor_closes_the_connection_of_its_parent(self):
-        address = self.local_address()
-        self.in_child(lambda: self.assertNotEqual(self.local_address(), address))
-        with self.db._network._state.mutex:  # as another thread may, during the fork
-            self.in_child(self.db.close)
-        self.assertEqual(self.local_address(), address)
-
-    def test_both_processes_continue_a_watch(self):
-        watch = self.enterContext(contextlib.closing(self.db.watch("k")))
-        next(watch)
-        revision = self.db.put("k", "first")
-        self.in_child(lambda: self.assertEqual(next(watch).revision, revision))
-        self.db.put("k", "second")
-        self.assertEqual(next(watch).revision, revision)
-
-    def test_both_processes_continue_a_mirror(self):
-        def follow(value):
-            self.db.put("k", value)
-            until(lambda: mirror["k"].text == value and not mirror.stale)
-
-        with self.db.mirror("k") as mirror:
-            with mirror._mutex:  # as its thread may, during the fork
-                self.in_child(lambda: follow("child"))
-            follow("parent")
-
-    def test_the_first_read_of_a_mirror_in_a_child_is_current(self):
-        def read():
-            self.db.put("k", "new")
-            self.assertEqual(mirror["k"].text, "new")
-
-        with self.db.mirror("k") as mirror:
-            self.in_child(read)
-
-    def test_a_lock_stays_with_the_parent(self):
-        with contextlib.ExitStack() as block:
-            lock = block.enter_context(self.db.lock("lock", ttl=3600))
-            self.in_child(lambda: self.assertTrue(lock.lost.is_set()))
-            self.in_child(lambda: self.assertRaises(varve.LockLost, block.close))
-            self.assertEqual(self.db.get("lock").text, lock.id)
-
-
 class PythonCluster(Cluster, unittest.TestCase):
     Driver = PythonDriver
 
@@ -816,6 +825,29 @@ class NodeOneNode(OneNodeWithTls, unittest.TestCase):
         else:
             self.call("connect", None)
             self.call("put", self.p, "")
+
+    def test_an_aborted_wait_for_a_lock_does_not_wait_out_an_outage(self):
+        """Without the abort, each call would try for ten minutes."""
+        proxy = self.lossy(timeout=600)
+        self.call("put", self.p + "lock", "other")
+        self.call("begin_lock", "queued", self.p + "lock", ttl=3600)
+        until(lambda: self.call("count", self.p + "lock.queue/") == 1)
+        proxy.go_down()
+        self.call("begin_lock", "once", self.p + "lock", ttl=3600, timeout=0)
+        self.call("begin_lock", "arriving", self.p + "lock", ttl=3600)
+        self.call("abort_waits")
+        for name in "queued", "once", "arriving":
+            self.fails("Abort", "await_lock", name)
+
+    def test_an_abort_while_the_lock_is_being_created(self):
+        proxy = self.lossy()
+        proxy.hold(b"PUT /kv")
+        self.call("begin_lock", "a", self.p + "lock", ttl=3600)
+        until(lambda: proxy.held)
+        self.call("abort_waits")
+        proxy.released.set()
+        self.fails("Abort", "await_lock", "a")
+        self.assertEqual(self.names(self.p), [])
 
     def test_a_write_goes_on_from_a_machine_that_is_off(self):
         """With the default timeout, which has to outlast Node's own for connecting."""

@@ -26,12 +26,11 @@ PHOTO = random.Random(1).randbytes(3 << 20)
 
 # All of the client is in use before gunicorn forks its workers.
 PRELOADED = """
-import contextlib
 import varve
 
-db, blocks = varve.connect(timeout=60), contextlib.ExitStack()
+db = varve.connect(timeout=60)
 db.put("shop/visits", "0")
-flags = blocks.enter_context(db.mirror("shop/flags/"))
+flags = db.mirror("shop/flags/")
 
 def app(request, respond):
     key = "shop" + request["PATH_INFO"]
@@ -243,6 +242,21 @@ print([(item.key.split("/")[1], item.value) for item in db.range("jobs/")])""")
         self.fill_cart(post)
         self.assertCountEqual(self.request("GET", "shop/carts/ada").json(), map(str, range(40)))
         self.assert_follows_the_flag(post)
+
+    def test_fastapi_starts_again_in_each_test(self):
+        """`with TestClient(app)` runs the lifespan like this, each time on a new event loop."""
+        require_module("fastapi")
+        self.write("twice.py", self.recipe("A FastAPI service", "shop")[0] + """
+import asyncio
+
+async def test():
+    async with lifespan(app):
+        await add_to_cart("twice", "tea")
+
+asyncio.run(test())
+asyncio.run(test())""")
+        self.shell(sys.executable + " twice.py")
+        self.assertEqual(self.request("GET", "shop/carts/twice").json(), ["tea", "tea"])
 
     def test_gunicorn_with_preload(self):
         self.use_token("shop")

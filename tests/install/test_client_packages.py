@@ -73,6 +73,10 @@ class Packages(Case):
         self.assertEqual(self.shell("node --no-warnings --input-type=module -e '%s'" % script),
                          "1n\n")
 
+        # The older resolution, which many projects still have, does not read "exports".
+        (self.dir / "older.ts").write_text('import { connect } from "varve";\nconnect();\n')
+        self.shell("tsc --strict --noEmit --target es2022 --moduleResolution node10 older.ts")
+
         (self.dir / "wrong.mts").write_text(
             'import { connect } from "varve";\n(await connect().get("k")).value;\n')
         errors = self.shell("tsc --strict --noEmit --target es2022 --module nodenext *.mts", False)

@@ -32,8 +32,14 @@ class LossyProxy:
 
     def __exit__(self, *_):
         self.released.set()
-        self.listener.shutdown(socket.SHUT_RDWR)
-        self.listener.close()
+        self._stop_listening()
+
+    def go_down(self):
+        """Closes all connections and refuses new ones, like a server that has exited."""
+        self._stop_listening()
+        for client in self.clients:
+            with contextlib.suppress(OSError):  # it is closed already
+                client.shutdown(socket.SHUT_RDWR)
 
     def lose_next(self, mark, count=1):
         """Closes the connection in place of the response to the next requests with these bytes."""
@@ -54,6 +60,11 @@ class LossyProxy:
     def forget(self, how):
         """What is sent on a present connection goes nowhere, and gets a "reset" or "silence"."""
         self.forgotten = dict.fromkeys(self.clients, how)
+
+    def _stop_listening(self):
+        if self.listener.fileno() >= 0:
+            self.listener.shutdown(socket.SHUT_RDWR)
+            self.listener.close()
 
     def _send(self, to, data):
         if self.bytes_per_second:

@@ -12,16 +12,18 @@ import {
   toExactText,
 } from "./encoding.js";
 import { env, findToken, IS_BROWSER, requireUsableCa } from "./environment.js";
-import { ConflictError, OutcomeUnknownError, RefusedError } from "./errors.js";
+import { ConflictError, OutcomeUnknownError, RefusedError, UnavailableError } from "./errors.js";
 import { Item } from "./item.js";
-import { hold } from "./lock.js";
+import { acquire, hold } from "./lock.js";
 import { Mirror } from "./mirror.js";
 import { backoff, ignoreNotFound, sleep, Transport } from "./transport.js";
+import { Turns } from "./turns.js";
 import { watch } from "./watch.js";
 
 /** @import { Bounds, Data } from "./encoding.js" */
 /** @import { Lock, LockOptions } from "./lock.js" */
 /** @import { MirrorOptions } from "./mirror.js" */
+/** @import { Request } from "./transport.js" */
 /** @import { WatchOptions } from "./watch.js" */
 
 /**
@@ -42,6 +44,14 @@ import { watch } from "./watch.js";
  * @property {boolean} [ifAbsent] Write only if there is no such key.
  * @property {number} [ifRevision] Write only if the key has this revision; 0 stands for absent.
  * @property {boolean} [sync] False: do not wait for stable storage.
+ */
+
+/**
+ * @typedef {object} UpdateOptions
+ * @property {number} [ttlMs] The key's new time to live. Without it, the key keeps its expiry.
+ * @property {number} [timeoutMs] How long to wait for a turn and to try again; by default that of
+ *   the client. Then the call rejects with an `UnavailableError`, and nothing was written.
+ * @property {AbortSignal} [signal] Ends the call, unless its write is in flight.
  */
 
 /**
@@ -81,6 +91,7 @@ export function connect(urls, options = {}) {
  */
 export class Client {
   #transport;
+  #turns = new Turns();
 
   /** @param {Transport} transport */
   constructor(transport) {
@@ -94,10 +105,7 @@ export class Client {
    */
   async get(key, options = {}) {
     const { signal } = checkOptions(options, "signal");
-    const reply = await this.#transport
-      .send({ method: "GET", path: "/kv", params: { key64: encodeKey(key) }, signal })
-      .catch(ignoreNotFound);
-    return reply && new Item(reply.document);
+    return this.#read(encodeKey(key), { signal });
   }
 
   /**
@@ -161,37 +169,37 @@ export class Client {
   /**
    * Replaces a value by `fn(item)`, or creates it as `fn(null)`, with compare-and-set.
    *
-   * If somebody else writes the key meanwhile, `fn` is called again. The key keeps its expiry;
-   * `ttlMs` applies only to a new key. After an `OutcomeUnknownError`, a second call may apply `fn`
-   * twice.
+   * This client's updates of one key take turns, so `fn` must not update that key itself. If
+   * somebody else writes the key meanwhile, `fn` is called again. After an `OutcomeUnknownError`, a
+   * second call may apply `fn` twice.
    * @param {Data} key
    * @param {(item: Item | null) => Data | Promise<Data>} fn
-   * @param {{ ttlMs?: number }} [options]
+   * @param {UpdateOptions} [options]
+   * @returns {Promise<number>}
    */
   async update(key, fn, options = {}) {
-    const { ttlMs } = checkOptions(options, "ttlMs");
-    const key64 = encodeKey(key);
-    const nextPauseMs = backoff();
-    while (true) {
-      // A line without "op" is a put, in the only form that takes a point in time.
-      const item = await this.get(key);
-      const check = { op: "check", key64, revision: item?.revision ?? 0 };
-      const expiry = item ? { expires_at_ms: item.expiresAt?.getTime() } : encodeTtl(ttlMs);
-      const put = { key64, value: encodeValue(await fn(item)), ...expiry };
-
-      try {
-        const request = batchRequest([check, put].map((op) => JSON.stringify(op)));
-        return (await this.#transport.send(request)).revision;
-      } catch (cause) {
-        if (!(cause instanceof ConflictError)) throw cause;
-
-        // A browser repeats a request whose connection has broken, and does not say so.
-        if (IS_BROWSER) {
-          throw new OutcomeUnknownError("The key has changed, perhaps by this update", { cause });
-        }
-      }
-      await sleep(nextPauseMs() / 10);
+    const { ttlMs, timeoutMs = this.#transport.timeoutMs, signal } =
+      checkOptions(options, "ttlMs", "timeoutMs", "signal");
+    if (typeof timeoutMs !== "number" || !(timeoutMs > 0)) {
+      throw new RangeError("timeoutMs must be a positive number");
     }
+    const key64 = encodeKey(key);
+    const deadline = performance.now() + timeoutMs;
+
+    // Of the callers that read the same revision, only one can win. So they take turns.
+    return this.#turns.take(key64, timeoutMs, signal, async () => {
+      const nextPauseMs = backoff();
+      while (true) {
+        const revision = await this.#tryUpdate(key64, fn, ttlMs, { deadline, signal });
+        if (revision !== null) return revision;
+
+        const pauseMs = nextPauseMs();
+        if (performance.now() + pauseMs >= deadline) {
+          throw new UnavailableError("Others have kept changing this key until the timeout");
+        }
+        await sleep(pauseMs, signal);
+      }
+    });
   }
 
   /**
@@ -308,19 +316,81 @@ export class Client {
   }
 
   /**
-   * Waits for a lock, holds it while `work` runs, and resolves to the result of `work`. Once the
-   * store has been reached, the wait outlasts any outage.
+   * Waits for a lock, and resolves to it. It is held until `lock.release()`. Once the store has
+   * been reached, the wait outlasts any outage.
+   *
+   * Rejects with a `LockTimeoutError` if somebody else still has the lock after `timeoutMs`, or is
+   * ahead in its queue.
+   * @overload
+   * @param {string} key
+   * @param {LockOptions} [options]
+   * @returns {Promise<Lock>}
+   */
+  /**
+   * Waits for a lock, holds it while `work` runs, and resolves to the result of `work`.
    *
    * Rejects with a `LockTimeoutError` if somebody else still has the lock after `timeoutMs`, or is
    * ahead in its queue, and with a `LockLostError` if it was lost while `work` ran. `lock.signal`
    * tells that earlier.
    * @template T
+   * @overload
    * @param {string} key
    * @param {(lock: Lock) => T | Promise<T>} work
    * @param {LockOptions} [options]
+   * @returns {Promise<T>}
    */
-  lock(key, work, options = {}) {
-    return hold(this, this.#transport, key, work, options);
+  /**
+   * @param {string} key
+   * @param {any[]} rest
+   */
+  async lock(key, ...rest) {
+    const work = typeof rest[0] === "function" ? rest.shift() : undefined;
+    if (typeof key !== "string" || rest.length > 1) {
+      throw new TypeError("Expected lock(key, options) or lock(key, work, options)");
+    }
+    const lock = await acquire(this, this.#transport, key, rest[0]);
+    return work ? hold(lock, work) : lock;
+  }
+
+  /**
+   * @param {string} key64
+   * @param {Pick<Request, "deadline" | "signal">} limits
+   */
+  async #read(key64, limits) {
+    const reply = await this.#transport
+      .send({ method: "GET", path: "/kv", params: { key64 }, ...limits })
+      .catch(ignoreNotFound);
+    return reply && new Item(reply.document);
+  }
+
+  /**
+   * Resolves to the new revision, or to null if somebody else has written the key meanwhile.
+   * @param {string} key64
+   * @param {(item: Item | null) => Data | Promise<Data>} fn
+   * @param {number | undefined} ttlMs
+   * @param {Pick<Request, "deadline" | "signal">} limits
+   */
+  async #tryUpdate(key64, fn, ttlMs, limits) {
+    // A line without "op" is a put, in the only form that takes a point in time.
+    const item = await this.#read(key64, limits);
+    const check = { op: "check", key64, revision: item?.revision ?? 0 };
+    const expiry = ttlMs === undefined
+      ? { expires_at_ms: item?.expiresAt?.getTime() }
+      : encodeTtl(ttlMs);
+    const put = { key64, value: encodeValue(await fn(item)), ...expiry };
+
+    try {
+      const request = batchRequest([check, put].map((op) => JSON.stringify(op)));
+      return (await this.#transport.send({ ...request, ...limits, isShielded: true })).revision;
+    } catch (cause) {
+      if (!(cause instanceof ConflictError)) throw cause;
+
+      // A browser repeats a request whose connection has broken, and does not say so.
+      if (IS_BROWSER) {
+        throw new OutcomeUnknownError("The key has changed, perhaps by this update", { cause });
+      }
+      return null;
+    }
   }
 
   /**

@@ -24,7 +24,7 @@ export class RefusedError extends VarveError {
   name = "RefusedError";
 }
 
-/** No node could serve the request for now. Nothing was written. */
+/** No node could serve the request for now, or `update` ran out of time. Nothing was written. */
 export class UnavailableError extends VarveError {
   name = "UnavailableError";
 }

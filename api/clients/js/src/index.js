@@ -22,6 +22,7 @@ export { Mirror } from "./mirror.js";
 /** @typedef {import("./client.js").ConnectOptions} ConnectOptions */
 /** @typedef {import("./client.js").PutOptions} PutOptions */
 /** @typedef {import("./client.js").RangeOptions} RangeOptions */
+/** @typedef {import("./client.js").UpdateOptions} UpdateOptions */
 /** @typedef {import("./encoding.js").Bounds} Bounds */
 /** @typedef {import("./encoding.js").Data} Data */
 /** @typedef {import("./lock.js").LockOptions} LockOptions */

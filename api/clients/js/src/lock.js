@@ -1,7 +1,7 @@
 // Locks, by "The lock protocol" of varve's tour. The other clients follow the same rules.
 
 import { Batch } from "./batch.js";
-import { checkOptions, encodeKey } from "./encoding.js";
+import { checkOptions, encodeKey, encodeTtl, toBytes } from "./encoding.js";
 import { describeProcess, IS_BROWSER } from "./environment.js";
 import {
   ConflictError,
@@ -15,7 +15,7 @@ import {
 import { backoff, ignoreNotFound, sleep } from "./transport.js";
 
 /** @import { Client } from "./client.js" */
-/** @import { Transport } from "./transport.js" */
+/** @import { Request, Transport } from "./transport.js" */
 
 /**
  * @typedef {object} LockOptions
@@ -23,7 +23,8 @@ import { backoff, ignoreNotFound, sleep } from "./transport.js";
  *   the minimum 1,000.
  * @property {number} [timeoutMs] How long to wait, rounded up to seconds. 0 tries once. By default
  *   there is no limit.
- * @property {AbortSignal} [signal] Ends the wait. It has no effect once the lock is held.
+ * @property {AbortSignal} [signal] Ends the wait, as soon as no write is in flight. It has no
+ *   effect once the lock is held.
  */
 
 const DELETE_TRIES = 3;
@@ -61,10 +62,12 @@ function ignore(...kinds) {
  * Returns a batch that waits for no connection. If a node hangs, there is time left to try another.
  * @param {Transport} transport
  * @param {number} ttlMs
+ * @param {Pick<Request, "deadline" | "signal">} [limits]
  */
-function urgentBatch(transport, ttlMs) {
+function urgentBatch(transport, ttlMs, limits) {
   const timeoutMs = Math.min(transport.timeoutMs, ttlMs / 4);
-  return new Batch((request) => transport.send({ ...request, timeoutMs, isUnlimited: true }), true);
+  const urgent = { ...limits, timeoutMs, isUnlimited: true };
+  return new Batch((request) => transport.send({ ...request, ...urgent }), true);
 }
 
 /**
@@ -73,7 +76,7 @@ function urgentBatch(transport, ttlMs) {
  * @param {Batch} batch
  * @param {string} key
  */
-async function commitDelete(batch, key) {
+async function commitDelete(batch, key, maxTries = DELETE_TRIES) {
   batch.delete(key);
   for (let tries = 1; ; tries++) {
     try {
@@ -82,7 +85,7 @@ async function commitDelete(batch, key) {
     } catch (error) {
       if (!(error instanceof VarveError)) throw error;
       if (error instanceof ConflictError) return tries > 1; // an earlier try may have deleted it
-      if (!(error instanceof OutcomeUnknownError) || tries === DELETE_TRIES) return true;
+      if (!(error instanceof OutcomeUnknownError) || tries === maxTries) return true;
     }
   }
 }
@@ -118,9 +121,11 @@ class Lease {
     this.#lost.abort(new LockLostError(`The lock "${this.key}" is no longer held`));
   }
 
-  async renew() {
+  /** @param {AbortSignal} [signal] */
+  async renew(signal) {
     const ageMs = startStopwatch();
-    const { revision } = await this.#asHolder().touch(this.key, { ttlMs: this.ttlMs }).commit();
+    const batch = this.#asHolder({ signal }).touch(this.key, { ttlMs: this.ttlMs });
+    const { revision } = await batch.commit();
     return { revision, ageMs };
   }
 
@@ -143,24 +148,35 @@ class Lease {
     while (this.isHeld()) await sleep(Math.min(0.9 * this.ttlMs - this.ageMs(), 1000), this.signal);
   }
 
-  /** Resolves to whether the lock was held until now. If the release fails, the lock expires. */
-  async release() {
+  /**
+   * Resolves to whether the lock was held until now. If the release fails, the lock expires.
+   * @param {number} [deadline] As in a `Request`.
+   */
+  async release(deadline) {
     const wasHeld = this.isHeld();
     this.lose();
-    return await commitDelete(this.#asHolder(), this.key) && wasHeld;
+    return await commitDelete(this.#asHolder({ deadline }), this.key) && wasHeld;
   }
 
-  #asHolder() {
-    return urgentBatch(this.transport, this.ttlMs).check(this.key, { value: this.id });
+  /** @param {Pick<Request, "deadline" | "signal">} limits */
+  #asHolder(limits) {
+    return urgentBatch(this.transport, this.ttlMs, limits).check(this.key, { value: this.id });
   }
 }
 
-/** A lock that is held. The callback of `Client.lock` gets one. */
+/** A lock that is held. Get one from `Client.lock`. Until its release, Node does not exit. */
 export class Lock {
   #lease;
+  #waiter;
+  /** @type {Promise<unknown> | undefined} */
+  #releasing;
 
-  /** @param {Lease} lease */
-  constructor(lease) {
+  /**
+   * @param {Lease} lease
+   * @param {Waiter} waiter
+   */
+  constructor(lease, waiter) {
+    this.#waiter = waiter;
     this.#lease = lease;
     /** @readonly */
     this.key = lease.key;
@@ -191,6 +207,19 @@ export class Lock {
     );
     return batch.check(this.key, { value: this.id });
   }
+
+  /**
+   * Releases the lock. Rejects with a `LockLostError` if it was lost meanwhile. Further calls only
+   * wait for the first.
+   */
+  async release() {
+    if (this.#releasing) return void await this.#releasing;
+
+    // A holder keeps its ticket until now, so that the next waiter wakes to a free lock.
+    const releasing = this.#lease.release().finally(() => this.#waiter.leaveQueue(true));
+    this.#releasing = releasing;
+    if (!await releasing) throw this.#lease.signal.reason;
+  }
 }
 
 /** One attempt to get a lock. Its ticket only decides when to try; the key gives exclusion. */
@@ -206,8 +235,10 @@ class Waiter {
    * @param {Transport} transport
    * @param {string} key
    * @param {number} ttlMs
+   * @param {AbortSignal} [signal]
    */
-  constructor(client, transport, key, ttlMs) {
+  constructor(client, transport, key, ttlMs, signal) {
+    this.signal = signal;
     this.client = client;
     this.transport = transport;
     this.key = key;
@@ -216,12 +247,9 @@ class Waiter {
     this.ticketTtlMs = Math.min(Math.max(ttlMs, 3000), 15_000);
   }
 
-  /**
-   * @param {number} timeoutMs
-   * @param {AbortSignal} [signal]
-   */
-  async acquire(timeoutMs, signal) {
-    signal?.throwIfAborted();
+  /** @param {number} timeoutMs */
+  async acquire(timeoutMs) {
+    const { signal } = this;
     if (timeoutMs <= 0) return this.#tryToTake();
 
     const waitedMs = startStopwatch();
@@ -239,7 +267,7 @@ class Waiter {
         const lease = ahead ? undefined : await this.#tryToTake();
         if (lease || leftMs <= 0) return lease;
         const waitMs = Math.min(leftMs, this.ticketTtlMs / 3);
-        await this.#waitUntilGone(ahead ?? this.key, waitMs, signal);
+        await this.#waitUntilGone(ahead ?? this.key, waitMs);
       } catch (error) {
         const mayPass = error instanceof UnavailableError || error instanceof OutcomeUnknownError;
         if (!mayPass || waitedMs() >= timeoutMs || !this.transport.hasServed) throw error;
@@ -248,10 +276,40 @@ class Waiter {
     }
   }
 
-  /** Deletes the ticket, and a lock whose creation got no response. Otherwise they expire. */
-  async leaveQueue() {
-    for (const lease of this.#doubtful) if (!lease.signal.aborted) await lease.release();
-    if (this.#ticket) await commitDelete(urgentBatch(this.transport, this.ttlMs), this.#ticket);
+  /**
+   * Deletes the ticket, and a lock whose creation got no response. Otherwise they expire.
+   * @param {boolean} waitsOutOutage
+   */
+  async leaveQueue(waitsOutOutage) {
+    const deadline = waitsOutOutage ? Infinity : 0;
+    for (const lease of this.#doubtful) if (!lease.signal.aborted) await lease.release(deadline);
+    if (!this.#ticket) return;
+
+    // A ticket expires soon, so it is not worth a long wait to a caller in a hurry.
+    const ttlMs = waitsOutOutage ? this.ttlMs : this.ticketTtlMs;
+    const batch = urgentBatch(this.transport, ttlMs, { deadline });
+    await commitDelete(batch, this.#ticket, waitsOutOutage ? DELETE_TRIES : 1);
+  }
+
+  /**
+   * Writes a key. The signal does not end a request that is in flight, because that could then
+   * arrive after the delete that undoes it.
+   * @param {string} key
+   * @param {string} value
+   * @param {Request["params"]} params
+   * @param {Request["headers"]} [condition]
+   */
+  async #put(key, value, params, condition) {
+    const { revision } = await this.transport.send({
+      method: "PUT",
+      path: "/kv",
+      params: { key64: encodeKey(key), ...params },
+      headers: { "Content-Type": "application/octet-stream", ...condition },
+      body: toBytes(value),
+      signal: this.signal,
+      isShielded: true,
+    });
+    return revision;
   }
 
   /** Takes a lock that nobody holds or waits for, or else names a ticket. */
@@ -271,9 +329,11 @@ class Waiter {
     // Each attempt has a new id. So a request that arrives late never revives a lost lock.
     const lease = new Lease(this.transport, this.key, this.ttlMs, await describeProcess());
     try {
-      const options = { ttlMs: this.ttlMs, ifAbsent: true, sync: true };
-      lease.revision = await this.client.put(this.key, lease.id, options);
-      if (lease.ageMs() < this.ttlMs / 3) return lease;
+      const params = { ...encodeTtl(this.ttlMs), sync: true };
+      lease.revision = await this.#put(this.key, lease.id, params, { "If-None-Match": "*" });
+
+      // If the wait has been aborted meanwhile, the renewal below throws, and the lock is released.
+      if (lease.ageMs() < this.ttlMs / 3 && !this.signal?.aborted) return lease;
       this.#doubtful.add(lease);
     } catch (error) {
       if (error instanceof OutcomeUnknownError) this.#doubtful.add(lease);
@@ -283,7 +343,7 @@ class Waiter {
     // A response was lost or has come late. Only a renewal shows whether the key is ours.
     // A browser may have sent the request twice, so that it has conflicted with itself.
     for (const candidate of IS_BROWSER ? new Set(this.#doubtful).add(lease) : this.#doubtful) {
-      const renewed = await candidate.renew().catch(ignore(ConflictError));
+      const renewed = await candidate.renew(this.signal).catch(ignore(ConflictError));
       if (renewed) return Object.assign(candidate, renewed);
     }
     return undefined;
@@ -295,7 +355,7 @@ class Waiter {
     try {
       if (this.#ticketAgeMs() >= this.ticketTtlMs / 3) {
         const ageMs = startStopwatch();
-        await this.client.put(this.#ticket, "", { ttlMs: this.ticketTtlMs });
+        await this.#put(this.#ticket, "", encodeTtl(this.ticketTtlMs));
         this.#ticketAgeMs = ageMs;
       }
       return await this.#findLast(this.#ticket);
@@ -308,17 +368,16 @@ class Waiter {
 
   /** @param {string} end */
   async #findLast(end) {
-    const tickets = this.client.range({ start: `${this.queue}0`, end, reverse: true, limit: 1 });
-    for await (const { key } of tickets) return key;
+    const options = { start: `${this.queue}0`, end, reverse: true, limit: 1, signal: this.signal };
+    for await (const { key } of this.client.range(options)) return key;
     return null;
   }
 
   /**
    * @param {string} key
    * @param {number} timeoutMs
-   * @param {AbortSignal} [signal]
    */
-  async #waitUntilGone(key, timeoutMs, signal) {
+  async #waitUntilGone(key, timeoutMs) {
     const wait = Math.ceil(timeoutMs / 1000);
     await this.transport.send({
       method: "GET",
@@ -327,50 +386,57 @@ class Waiter {
       headers: { "If-None-Match": "*" },
       waitMs: wait * 1000,
       isUnlimited: true,
-      signal,
+      signal: this.signal,
     }).catch(ignoreNotFound);
   }
 }
 
 /**
- * @template T
+ * Waits for a lock. If it rejects, it has removed what it wrote, as far as it could.
  * @param {Client} client
  * @param {Transport} transport
  * @param {string} key
- * @param {(lock: Lock) => T | Promise<T>} work
- * @param {LockOptions} options
- * @returns {Promise<T>}
+ * @param {LockOptions} [options]
  */
-export async function hold(client, transport, key, work, options) {
+export async function acquire(client, transport, key, options = {}) {
   const { ttlMs = 15_000, timeoutMs = Infinity, signal } =
     checkOptions(options, "ttlMs", "timeoutMs", "signal");
-  if (typeof key !== "string" || typeof work !== "function") {
-    throw new TypeError("Expected lock(key, work, options), with a string and a function");
-  }
   if (typeof timeoutMs !== "number" || Number.isNaN(timeoutMs)) {
     throw new TypeError("timeoutMs must be a number");
   }
   if (!(ttlMs >= 1000)) throw new RangeError("A lock needs a ttlMs of at least 1000");
 
-  // A holder keeps its ticket, so that the next waiter wakes only when the lock is free.
-  const waiter = new Waiter(client, transport, key, ttlMs);
+  const waiter = new Waiter(client, transport, key, ttlMs, signal);
   try {
-    const lease = await waiter.acquire(timeoutMs, signal);
+    const lease = await waiter.acquire(timeoutMs);
     if (!lease) {
       throw new LockTimeoutError(`Somebody else has the lock "${key}", or is ahead in its queue`);
     }
     void lease.keepRenewing();
     void lease.watchDeadline();
-
-    let result, wasHeld;
-    try {
-      result = await work(new Lock(lease));
-    } finally {
-      wasHeld = await lease.release();
-    }
-    if (!wasHeld) throw lease.signal.reason;
-    return result;
-  } finally {
-    await waiter.leaveQueue();
+    return new Lock(lease, waiter);
+  } catch (error) {
+    // After an abort or a failure, an outage is not waited out: the keys expire.
+    await waiter.leaveQueue(error instanceof LockTimeoutError);
+    throw signal?.aborted ? signal.reason : error;
   }
+}
+
+/**
+ * Runs `work`, and then releases the lock.
+ * @template T
+ * @param {Lock} lock
+ * @param {(lock: Lock) => T | Promise<T>} work
+ * @returns {Promise<T>}
+ */
+export async function hold(lock, work) {
+  let result;
+  try {
+    result = await work(lock);
+  } catch (error) {
+    await lock.release().catch(ignore(LockLostError)); // that must not hide the error of `work`
+    throw error;
+  }
+  await lock.release();
+  return result;
 }

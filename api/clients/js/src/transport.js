@@ -21,6 +21,9 @@ import {
  * @property {boolean} [isReadOnly] Although it is no GET.
  * @property {boolean} [isUnlimited] It does not count against `maxConnections`.
  * @property {AbortSignal} [signal]
+ * @property {boolean} [isShielded] Once it is sent, the signal no longer ends it.
+ * @property {number} [deadline] By `performance.now`. No further round of the nodes begins after
+ *   it, but the first always does.
  */
 
 /**
@@ -31,6 +34,8 @@ import {
 
 const MAX_CONNECTIONS = 32;
 const SLOW_LINK_BYTES_PER_MS = 32;
+/** What a node gets to respond to a read, if the request's deadline leaves less. */
+const LATE_SHARE_MS = 1000;
 
 /**
  * Longer than the ten seconds after which Node's `fetch` gives up connecting. Only its failure
@@ -73,7 +78,7 @@ export function backoff() {
   };
 }
 
-class Semaphore {
+export class Semaphore {
   #free;
   /** In the order of their arrival. @type {Set<() => void>} */
   #waiters = new Set();
@@ -223,13 +228,15 @@ export class Transport {
     // for a second one. A write gets the whole timeout, since it has no second try once it is sent.
     const nextPauseMs = backoff();
     let shareMs = timeoutMs / (this.#urls.length + 1);
+    const { deadline: ownDeadline = Infinity } = request;
     while (true) {
+      shareMs = Math.min(shareMs, Math.max(ownDeadline - performance.now(), LATE_SHARE_MS));
       try {
         return await this.#tryNodes(request, isWrite(request) ? timeoutMs : shareMs);
       } catch (error) {
         const pauseMs = nextPauseMs();
         if (!(error instanceof UnavailableError)) throw error;
-        if (performance.now() + pauseMs >= deadline) throw error;
+        if (performance.now() + pauseMs >= Math.min(deadline, ownDeadline)) throw error;
         await sleep(pauseMs, request.signal);
       }
       shareMs = Math.max(deadline - performance.now(), timeoutMs / 10) / this.#urls.length;
@@ -294,7 +301,8 @@ export class Transport {
       if (value !== undefined) query.set(name, String(value));
     }
 
-    const guard = new Guard(timeoutMs + (request.waitMs ?? 0), request.signal);
+    const signal = request.isShielded ? undefined : request.signal;
+    const guard = new Guard(timeoutMs + (request.waitMs ?? 0), signal);
     let response, document;
     try {
       const init = /** @type {RequestInit} */ ({
@@ -318,7 +326,7 @@ export class Transport {
       document = parseBody(response, await guard.readText(response.body));
     } catch (cause) {
       guard.release();
-      request.signal?.throwIfAborted();
+      signal?.throwIfAborted();
       throw errorOfFetch(request, url, cause);
     }
 

@@ -10,7 +10,7 @@
 """
 
 from ._batch import BatchResult
-from ._client import Batch, Client, Lock, connect
+from ._client import Batch, Client, Lock, Mirror, connect
 from ._errors import (
     Conflict,
     LockLost,
@@ -20,7 +20,6 @@ from ._errors import (
     Unavailable,
     VarveError,
 )
-from ._mirror import Mirror
 from ._models import Change, Commit, Deleted, DeletedRange, Duration, Item, Key, Value
 
 __all__ = [

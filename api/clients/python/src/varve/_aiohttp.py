@@ -6,7 +6,7 @@ import asyncio
 import math
 import os
 import time
-from collections.abc import Coroutine
+from collections.abc import Callable, Coroutine, Iterable
 from types import SimpleNamespace
 from typing import Any
 
@@ -17,6 +17,7 @@ except ModuleNotFoundError as missing:
 
 from ._settings import Settings
 from ._transport import IDLE_SECONDS, Attempt, NoResponse, NotSent, Reply, T, Untrusted
+from ._turns import Turns
 
 _ERRORS = (OSError, asyncio.TimeoutError, aiohttp.ClientError)
 
@@ -58,6 +59,43 @@ class _Stream:
         self.close()
 
 
+class _Signal:
+    def __init__(self) -> None:
+        self._future: asyncio.Future[None] = asyncio.get_running_loop().create_future()
+
+    def set(self) -> None:
+        self._future.set_result(None)
+
+    async def wait(self, timeout: float) -> bool:
+        # Not wait_for, which can lose a cancellation before Python 3.12.
+        await asyncio.wait([self._future], timeout=None if timeout == math.inf else timeout)
+        return self._future.done()
+
+
+async def _run_shielded(steps: Coroutine[Any, Any, T], may_cancel: Callable[[], bool]) -> T:
+    """Runs `steps` in a task. If the caller is cancelled, that task is too if `may_cancel()`, and
+    otherwise runs to its end. Either way the caller gets its cancellation afterwards."""
+    task, cancellation = asyncio.create_task(steps), None
+    while not task.done():
+        try:
+            await asyncio.wait([task])
+        except asyncio.CancelledError as error:
+            cancellation = error
+            if may_cancel():
+                task.cancel()
+
+    if cancellation is not None and not task.cancelled():
+        raise cancellation from task.exception()
+    return task.result()
+
+
+async def stop_tasks(tasks: Iterable[asyncio.Task[None]]) -> None:
+    """Cancels the tasks and waits for them. The caller's own task continues, if it is among them."""
+    others = [task for task in tasks if task is not asyncio.current_task() and task.cancel()]
+    if others:
+        await asyncio.wait(others)
+
+
 class _LoopState:
     """All that belongs to one event loop."""
 
@@ -66,6 +104,8 @@ class _LoopState:
         self.pooled = _make_session(settings, keepalive_timeout=IDLE_SECONDS)
         self.unpooled = _make_session(settings, force_close=True)
         self.failed_at = -math.inf
+        self.turns = Turns(_Signal)
+        self.tasks: set[asyncio.Task[None]] = set()  # the loop has only weak references to them
 
     def choose_session(self) -> aiohttp.ClientSession:
         # When one connection has died, the idle ones are likely dead too. Let them expire.
@@ -80,11 +120,26 @@ class AsyncNetwork:
 
     async def close(self) -> None:
         if state := self._states.get((os.getpid(), asyncio.get_running_loop())):
+            await stop_tasks(state.tasks)
             await state.pooled.close()
             await state.unpooled.close()
 
+    def spawn(self, steps: Coroutine[Any, Any, None]) -> asyncio.Task[None]:
+        """Runs `steps` in the background, until they end or the client is closed."""
+        tasks, task = self._own_state().tasks, asyncio.create_task(steps)
+        tasks.add(task)
+        task.add_done_callback(tasks.discard)
+        return task
+
     async def send(self, attempt: Attempt) -> Reply:
-        state, request, progress = self._own_state(), attempt.request, {"is_sent": False}
+        progress = {"is_sent": False}
+        sending = self._send(attempt, progress)
+        if attempt.request.is_shielded:
+            return await _run_shielded(sending, may_cancel=lambda: not progress["is_sent"])
+        return await sending
+
+    async def _send(self, attempt: Attempt, progress: dict[str, bool]) -> Reply:
+        state, request = self._own_state(), attempt.request
         timeout = aiohttp.ClientTimeout(
             connect=attempt.connect_timeout,
             sock_read=attempt.read_timeout,
@@ -117,20 +172,14 @@ class AsyncNetwork:
     def connection_slot(self) -> asyncio.Semaphore:
         return self._own_state().slots
 
+    def turns(self) -> Turns:
+        return self._own_state().turns
+
     async def sleep(self, seconds: float) -> None:
         await asyncio.sleep(seconds)
 
     async def shield(self, steps: Coroutine[Any, Any, T]) -> T:
-        task, cancellation = asyncio.create_task(steps), None
-        while not task.done():
-            try:
-                await asyncio.wait([task])
-            except asyncio.CancelledError as error:
-                cancellation = error
-
-        if cancellation is not None and not task.cancelled():
-            raise cancellation from task.exception()
-        return task.result()
+        return await _run_shielded(steps, may_cancel=lambda: False)
 
     def _own_state(self) -> _LoopState:
         owner = os.getpid(), asyncio.get_running_loop()

@@ -2,18 +2,20 @@
 
 from __future__ import annotations
 
+import inspect
 import math
 import os
 import ssl
 import threading
-from collections.abc import Callable, Generator, Iterable, Iterator, Sequence
-from contextlib import closing, contextmanager
+from collections.abc import Callable, Coroutine, Generator, Iterable, Iterator, Sequence
+from contextlib import closing
 from typing import Any
+from weakref import WeakValueDictionary
 
 from ._batch import BatchBase, BatchResult
-from ._errors import Unavailable, VarveError
+from ._errors import VarveError
 from ._lock import Lease, Waiter
-from ._mirror import Mirror
+from ._mirror import MirrorBase
 from ._models import Commit, Duration, Item, Key, Value, decode_item, decode_key, encode_bounds
 from ._models import to_json, uptime
 from ._settings import Settings
@@ -67,7 +69,10 @@ class Client:
         self.close()
 
     def close(self) -> None:
-        """Close the connections. That also ends each `watch`, in any thread."""
+        """Close the connections. That also ends each watch and mirror, in any thread.
+
+        A lock that is still held is no longer renewed, and expires.
+        """
         self._transport.closed = True
         self._network.close()
 
@@ -110,18 +115,29 @@ class Client:
         return run(self._store.put(key, to_json(value), ttl, if_absent, if_revision, sync))
 
     def update(
-        self, key: Key, fn: Callable[[Item | None], Value], *, ttl: Duration | None = None
+        self,
+        key: Key,
+        fn: Callable[[Item | None], Value],
+        *,
+        ttl: Duration | None = None,
+        timeout: Duration | None = None,
     ) -> int:
         """Replace a value by `fn(item)`, or create it as `fn(None)`, with compare-and-set.
 
-        If somebody else writes the key meanwhile, `fn` is called again. The key keeps its expiry;
-        `ttl` applies only to a new key. After OutcomeUnknown, a second call may apply `fn` twice.
+        This client's updates of one key take turns, so `fn` must not update that key itself. If
+        somebody else writes the key meanwhile, `fn` is called again. After OutcomeUnknown, a second
+        call may apply `fn` twice.
+
+        Args:
+            ttl: The key's new time to live. Without it, the key keeps its expiry.
+            timeout: How long to wait for a turn and to try again; by default that of the client.
+                Then it raises Unavailable, and nothing was written.
         """
 
         async def change(item: Item | None) -> Value:
             return fn(item)
 
-        return run(self._store.update(key, change, ttl))
+        return run(self._store.update(key, change, ttl, timeout))
 
     def delete(
         self, key: Key, *, if_revision: int = NO_CONDITION, sync: bool | None = None
@@ -207,20 +223,21 @@ class Client:
             while commit := run(watch.next_commit()):
                 yield commit
 
-    @contextmanager
-    def mirror(self, prefix: Key) -> Iterator[Mirror]:
-        """Load all items with `prefix`, and keep that copy current for a `with` block."""
-        mirror = _ThreadMirror(self._transport, prefix)
-        try:
-            yield mirror
-        finally:
-            mirror._stop()
+    def mirror(
+        self, prefix: Key, *, on_change: Callable[[Mirror], object] | None = None
+    ) -> Mirror:
+        """Load all items with `prefix`, and return a copy that stays current until it is closed.
 
-    @contextmanager
-    def lock(
-        self, key: Key, *, ttl: Duration = 15, timeout: Duration | None = None
-    ) -> Iterator[Lock]:
-        """Wait for a lock, and hold it for a `with` block. A thread renews it meanwhile.
+        Args:
+            on_change: Called with the mirror when the keys are loaded, after each commit or expiry,
+                and when the connection is lost. The first call comes before this method returns,
+                and the others from the mirror's threads, one at a time. The mirror waits for each
+                call. An exception is logged, and does not stop the mirror.
+        """
+        return Mirror(self._transport, prefix, on_change)
+
+    def lock(self, key: Key, *, ttl: Duration = 15, timeout: Duration | None = None) -> Lock:
+        """Wait for a lock, and return it. A thread renews it until it is released.
 
         Once the store has been reached, the wait outlasts any outage.
 
@@ -229,17 +246,10 @@ class Client:
             timeout: How long to wait, rounded up to seconds. 0 tries once; None has no limit.
 
         Raises:
-            LockTimeout: On entry, if somebody else still has the lock, or is ahead in its queue.
-            LockLost: On exit, if the lock was lost meanwhile. `Lock.lost` tells that earlier.
+            LockTimeout: Somebody else still has the lock, or is ahead in its queue.
         """
-        waiter = Waiter(self._store, key, ttl, timeout)
-        try:
-            lock = Lock(run(waiter.acquire()))
-            threading.Thread(target=lock._keep_renewing, name="varve-lock", daemon=True).start()
-            yield lock
-        finally:
-            run(waiter.leave())
-        waiter.require_held_to_the_end()
+        waiter = Waiter(self._transport, key, ttl, timeout)
+        return Lock(waiter, run(waiter.acquire()))
 
 
 class Batch(BatchBase):
@@ -262,7 +272,10 @@ class Batch(BatchBase):
 
 
 class Lock:
-    """A lock that is held. Get one from `Client.lock`.
+    """A lock that is held. Get one from `Client.lock`. Any thread may use and release it.
+
+    It is held until `release` or the end of a `with` block, even if nothing refers to it any more.
+    If the process exits first, the lock expires after its `ttl`.
 
     Attributes:
         key: The lock's key.
@@ -271,10 +284,26 @@ class Lock:
         lost: Set as soon as somebody else might get the lock, and after the release. Stop then.
     """
 
-    def __init__(self, lease: Lease) -> None:
+    def __init__(self, waiter: Waiter, lease: Lease) -> None:
         self.key, self.id, self.revision = lease.key, lease.id, lease.revision
         self.lost: threading.Event = _LossEvent(lease)
-        self._lease = lease
+        self._waiter, self._lease = waiter, lease
+        threading.Thread(target=self._keep_renewing, name="varve-lock", daemon=True).start()
+
+    def __enter__(self) -> Lock:
+        return self
+
+    def __exit__(self, error_type: type[BaseException] | None, *_: object) -> None:
+        # LockLost must not hide the block's own exception.
+        run(self._waiter.release(must_be_held=error_type is None))
+
+    def release(self) -> None:
+        """Release the lock. Further calls do nothing.
+
+        Raises:
+            LockLost: The lock was lost meanwhile. `lost` tells that earlier.
+        """
+        run(self._waiter.release(must_be_held=True))
 
     def batch(self) -> Batch:
         """Return a batch that the server applies only while this holder has the lock.
@@ -307,36 +336,105 @@ class _LossEvent(threading.Event):
         return self.is_set()
 
 
-class _ThreadMirror(Mirror):
-    def __init__(self, transport: Transport, prefix: Key) -> None:
-        super().__init__(transport, prefix)
-        run(self._load())
-        self._mutexes = {os.getpid(): self._mutex}
-        self._start_thread()
+class Mirror(MirrorBase):
+    """The items with a prefix, by their whole keys. Get one from `Client.mirror`.
 
-    def _start_thread(self) -> None:
-        thread = threading.Thread(
-            target=lambda: run(self._follow()), name="varve-mirror", daemon=True
-        )
-        thread.start()
+    It follows the store until `close` or the end of a `with` block, even if nothing refers to it
+    any more. It does not keep the process from exiting.
+
+    Reading sends no request, and is safe in any thread. A key disappears when this machine's clock
+    reaches its expiry. `items()` and `values()` are snapshots, which never show half of a batch.
+
+    Attributes:
+        revision: That of the store when the copy was last known to be current.
+        error: Why the copy is stale, if that is known.
+    """
+
+    def __init__(
+        self, transport: Transport, prefix: Key, on_change: Callable[[Mirror], object] | None
+    ) -> None:
+        if on_change is not None and (
+            not callable(on_change) or inspect.iscoroutinefunction(on_change)
+        ):
+            raise TypeError("on_change must be a plain function; for async def, use varve.aio")
+        super().__init__(transport, prefix)
+        self._on_change = on_change
+        self._callback_mutex = threading.Lock()
+        self._pid = os.getpid()  # the process whose threads keep the copy current
+        self._restart_mutexes: dict[int, threading.Lock] = {}  # by the pid of a forked child
+
+        run(self._load())
+        try:
+            run(self._notify())
+        except BaseException:  # such as KeyboardInterrupt; the caller has nothing to close then
+            self._subscription.close()
+            raise
+        _start_thread(self._follow())
+        _start_thread(self._drop_expired())
+        if on_change is not None:
+            _mirrors_with_callbacks[id(self)] = self
+
+    def __enter__(self) -> Mirror:
+        return self
+
+    def __exit__(self, *_: object) -> None:
+        self.close()
+
+    def close(self) -> None:
+        """Stop following. The copy keeps its items, and is `stale`. `on_change` may call this."""
+        self._stop()
+
+    async def _call_on_change(self) -> None:
+        with self._callback_mutex:
+            if self._on_change is not None and self._is_open():
+                self._on_change(self)
 
     def _before_read(self) -> None:
-        # A forked child needs its own mutex, connection and thread. setdefault is atomic, so only
-        # one of the child's threads sets them up.
-        mutex = threading.Lock()
-        self._mutex = self._mutexes.setdefault(os.getpid(), mutex)
-        if self._mutex is not mutex or self._is_stopped or self._transport.closed:
+        pid = os.getpid()
+        if self._pid == pid:
             return
 
-        # The copy is as old as the fork, which may be hours ago. So this read waits for a new one.
-        self.error = Unavailable("the process has forked, and loads the keys again")
-        self._subscription = self._subscribe()
-        try:
-            run(self._load())
-        except VarveError as error:
-            self.error, self._subscription = error, self._subscribe()
-        finally:
-            self._start_thread()
+        # setdefault is atomic, so one of the child's threads restarts, and the others wait for it.
+        with self._restart_mutexes.setdefault(pid, threading.Lock()):
+            if self._pid != pid:
+                self._restart_in_child()
+
+    def _restart_in_child(self) -> None:
+        """Gives a forked child its own mutexes, connection and threads."""
+
+        async def notify_and_follow() -> None:
+            await self._notify()
+            await self._follow()
+
+        self._mutex, self._callback_mutex = threading.Lock(), threading.Lock()
+        if self._is_open():
+            # The copy is as old as the fork, which may be hours ago. So reads wait for a new one.
+            self._subscription = self._subscribe()
+            try:
+                run(self._load())
+            except VarveError as error:
+                self.error, self._subscription = error, self._subscribe()
+            _start_thread(notify_and_follow())
+            _start_thread(self._drop_expired())
+        self._pid = os.getpid()
+
+
+_mirrors_with_callbacks: WeakValueDictionary[int, Mirror] = WeakValueDictionary()
+
+
+def _restart_mirrors_with_callbacks() -> None:
+    """Runs in a forked child. It may rely on `on_change` alone, and never read its mirror."""
+    for mirror in _mirrors_with_callbacks.values():
+        if mirror._is_open():
+            threading.Thread(target=mirror._before_read, name="varve-mirror", daemon=True).start()
+
+
+if hasattr(os, "register_at_fork"):  # Windows has no fork
+    os.register_at_fork(after_in_child=_restart_mirrors_with_callbacks)
+
+
+def _start_thread(steps: Coroutine[Any, Any, None]) -> None:
+    threading.Thread(target=run, args=(steps,), name="varve-mirror", daemon=True).start()
 
 
 def _iterate(scan: Scan, decode: Callable[[Any], T]) -> Iterator[T]:

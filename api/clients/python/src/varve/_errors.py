@@ -29,7 +29,7 @@ class Refused(VarveError):
 
 
 class Unavailable(VarveError):
-    """No node could serve the request for now. Nothing was written."""
+    """No node could serve the request for now, or `update` ran out of time. Nothing was written."""
 
 
 class OutcomeUnknown(VarveError):

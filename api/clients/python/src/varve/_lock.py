@@ -17,7 +17,7 @@ from ._errors import Conflict, LockLost, LockTimeout, OutcomeUnknown, Refused, U
 from ._errors import VarveError
 from ._models import Duration, Key, decode_key, encode_bounds, encode_key, to_bytes, to_seconds
 from ._models import uptime
-from ._store import Scan, Store
+from ._store import Scan, put_request
 from ._transport import Request, Response, Transport, backoff
 
 _log = logging.getLogger("varve")
@@ -76,11 +76,11 @@ class Lease:
             if self.is_held():
                 self.written_at = sent_at
 
-    async def release(self) -> bool:
-        """Returns whether the lock was held until now."""
+    async def release(self, deadline: float) -> bool:
+        """Returns whether the lock was held until now. `deadline` is as in Request."""
         was_held = self.is_held()
         self.lose()
-        return await _commit_delete(self._as_holder(), self.key) and was_held
+        return await _commit_delete(self._as_holder(deadline), self.key) and was_held
 
     async def send_guarded(self, request: Request) -> Response:
         """Sends a batch whose first operation checks the holder id."""
@@ -92,29 +92,32 @@ class Lease:
             self.lose()
             raise LockLost(f"the lock {self.key!r} is lost") from error
 
-    def _as_holder(self) -> BatchBase:
-        return _urgent_batch(self._transport, self._ttl).check(self.key, value=self.id)
+    def _as_holder(self, deadline: float = math.inf) -> BatchBase:
+        return _urgent_batch(self._transport, self._ttl, deadline).check(self.key, value=self.id)
 
 
-def _urgent_batch(transport: Transport, ttl: float) -> BatchBase:
+def _urgent_batch(transport: Transport, ttl: float, deadline: float) -> BatchBase:
     """A batch that waits for no connection. If a node hangs, there is time left to try another."""
-    timeout = min(transport.timeout, ttl / 4)
-    return BatchBase(
-        lambda request: transport.send(replace(request, timeout=timeout, is_limited=False)), True
-    )
+
+    async def send(request: Request) -> Response:
+        timeout = min(transport.timeout, ttl / 4)
+        urgent = replace(request, timeout=timeout, is_limited=False, deadline=deadline)
+        return await transport.send(urgent)
+
+    return BatchBase(send, True)
 
 
-async def _commit_delete(batch: BatchBase, key: Key) -> bool:
+async def _commit_delete(batch: BatchBase, key: Key, max_tries: int = _DELETE_TRIES) -> bool:
     """Deletes a lock or a ticket, which is safe to repeat. False if the batch's check fails."""
     batch.delete(key)
-    for tries in range(1, _DELETE_TRIES + 1):
+    for tries in range(1, max_tries + 1):
         try:
             await batch._commit()
             break
         except Conflict:
             return tries > 1  # then an earlier try may have deleted the key
         except (VarveError, RuntimeError) as error:
-            if not isinstance(error, OutcomeUnknown) or tries == _DELETE_TRIES:
+            if not isinstance(error, OutcomeUnknown) or tries == max_tries:
                 _log.warning("the key %r may stay until it expires: %s", key, error)
                 break
     return True
@@ -123,13 +126,14 @@ async def _commit_delete(batch: BatchBase, key: Key) -> bool:
 class Waiter:
     """One attempt to get a lock. Its ticket only decides when to try; the key gives exclusion.
 
-    Call `leave` however `acquire` has ended. Writes are shielded from cancellation, so that none
-    can arrive after the delete that undoes it.
+    A write that has been sent is shielded from cancellation, so that none can arrive after the
+    delete that undoes it. All other steps can be cancelled at once.
     """
 
-    def __init__(self, store: Store, key: Key, ttl: Duration, timeout: Duration | None) -> None:
-        self._store, self._transport, self._key = store, store.transport, key
-        self._network = store.transport.network
+    def __init__(
+        self, transport: Transport, key: Key, ttl: Duration, timeout: Duration | None
+    ) -> None:
+        self._transport, self._network, self._key = transport, transport.network, key
         self._ttl = to_seconds(ttl)
         self._timeout = math.inf if timeout is None else to_seconds(timeout)
         if not self._ttl >= 1 or math.isnan(self._timeout):
@@ -137,35 +141,54 @@ class Waiter:
 
         self._pid = os.getpid()
         self._leases: list[Lease] = []  # the key may have the id of any of them
-        self._was_held = False
+        self._is_released = False
         self._queue = to_bytes(key) + b".queue/"
         self._ticket: bytes | None = None
         self._ticket_ttl = min(max(self._ttl, 3), 15)
         self._ticket_due = -math.inf
 
     async def acquire(self) -> Lease:
-        lease = await (self._wait_and_take() if self._timeout > 0 else self._try_to_take())
-        if lease is None:
-            raise LockTimeout(f"somebody else has the lock {self._key!r}, or is ahead in its queue")
+        """Waits for the lock. If it raises, it has removed what it wrote, as far as it could."""
+        try:
+            lease = await (self._wait_and_take() if self._timeout > 0 else self._try_to_take())
+            if lease is None:
+                message = f"somebody else has the lock {self._key!r}, or is ahead in its queue"
+                raise LockTimeout(message)
+        except BaseException as error:
+            # After a cancellation or a failure, an outage is not waited out: the keys expire.
+            await self._delete_keys(deadline=math.inf if isinstance(error, LockTimeout) else 0)
+            raise
         self._leases = [lease]
         return lease
 
-    async def leave(self) -> None:
-        """Releases the lock and the ticket. A forked child leaves those of its parent alone."""
-        if os.getpid() == self._pid:
-            await self._network.shield(self._release_all())
+    async def release(self, must_be_held: bool) -> None:
+        """Releases the lock, once. With `must_be_held`, raises LockLost if it was lost before."""
+        if self._is_released:
+            return
+        self._is_released = True
+        if not await self._delete_keys(deadline=math.inf) and must_be_held:
+            raise LockLost(f"the lock {self._key!r} was lost before its release")
 
-    def require_held_to_the_end(self) -> None:
-        if not self._was_held:
-            raise LockLost(f"the lock {self._key!r} was lost before the end of the block")
+    async def _delete_keys(self, deadline: float) -> bool:
+        """Deletes the lock and the ticket, and returns whether the lock was held until now."""
 
-    async def _release_all(self) -> None:
-        for lease in self._leases:
-            self._was_held = await lease.release()
+        async def delete() -> bool:
+            were_held = [await lease.release(deadline) for lease in self._leases]
 
-        # A holder keeps its ticket until now, so that the next waiter wakes to a free lock.
-        if self._ticket is not None:
-            await _commit_delete(_urgent_batch(self._transport, self._ttl), self._ticket)
+            # A holder keeps its ticket until now, so that the next waiter wakes to a free lock.
+            if self._ticket is not None and deadline == math.inf:
+                batch = _urgent_batch(self._transport, self._ttl, deadline)
+                await _commit_delete(batch, self._ticket)
+            elif self._ticket is not None:  # it expires soon, so it is not worth a long wait
+                batch = _urgent_batch(self._transport, self._ticket_ttl, deadline)
+                await _commit_delete(batch, self._ticket, max_tries=1)
+            return any(were_held)
+
+        # A forked child leaves the keys of its parent alone.
+        return os.getpid() == self._pid and await self._network.shield(delete())
+
+    async def _put_shielded(self, request: Request) -> int:
+        return (await self._transport.send(replace(request, is_shielded=True))).revision
 
     async def _wait_and_take(self) -> Lease | None:
         end, has_arrived, pauses = uptime() + self._timeout, False, backoff()
@@ -206,8 +229,8 @@ class Waiter:
         lease = Lease(self._transport, self._key, self._ttl)
         self._leases.append(lease)
         try:
-            lease.revision = await self._network.shield(
-                self._store.put(self._key, lease.id, self._ttl, if_absent=True, sync=True)
+            lease.revision = await self._put_shielded(
+                put_request(self._key, lease.id, self._ttl, if_absent=True, sync=True)
             )
             if uptime() < lease.written_at + self._ttl / 3:
                 return lease
@@ -232,7 +255,7 @@ class Waiter:
             return None
         try:
             if (now := uptime()) >= self._ticket_due:
-                await self._network.shield(self._store.put(self._ticket, b"", self._ticket_ttl))
+                await self._put_shielded(put_request(self._ticket, b"", self._ticket_ttl))
                 self._ticket_due = now + self._ticket_ttl / 3
             return await self._find_last(before=self._ticket)
         except Refused:  # such as a key that is too long

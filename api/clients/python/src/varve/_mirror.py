@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import logging
 import threading
+from abc import abstractmethod
 from collections.abc import ItemsView, Iterator, Mapping, ValuesView
 from datetime import datetime, timezone
 
@@ -14,16 +15,14 @@ from ._watch import HEARTBEAT, Subscription
 
 _log = logging.getLogger("varve")
 
+_EXPIRY_CHECK_SECONDS = 0.5
+_NEVER = datetime.max.replace(tzinfo=timezone.utc)
 
-class Mirror(Mapping[str, Item]):
-    """The items with a prefix, by their whole keys. Get one from `Client.mirror`.
 
-    Reading sends no request, and is safe in any thread. A key disappears when this machine's clock
-    reaches its expiry. `items()` and `values()` are snapshots, which never show half of a batch.
+class MirrorBase(Mapping[str, Item]):
+    """What the mirrors of both clients have in common.
 
-    Attributes:
-        revision: That of the store when the copy was last known to be current.
-        error: Why the copy is stale, if that is known.
+    A subclass calls `_load` once, and then runs `_follow` and `_drop_expired` in the background.
     """
 
     def __init__(self, transport: Transport, prefix: Key) -> None:
@@ -31,24 +30,25 @@ class Mirror(Mapping[str, Item]):
         self.error: VarveError | None = None
         self._transport, self._prefix = transport, prefix
         self._subscription = self._subscribe()
-        self._mutex = threading.Lock()  # guards _items
+        self._mutex = threading.Lock()  # guards _items and _next_expiry
         self._items: dict[str, Item] = {}
-        self._current_at = self._swept_at = uptime()
+        self._next_expiry = _NEVER  # no item expires earlier
+        self._current_at = uptime()
         self._is_stopped = False
 
     @property
     def stale(self) -> bool:
-        """Whether changes may be missing, because the server is out of reach. The copy keeps its
-        items then, and catches up by itself."""
+        """Whether changes may be missing, because the server is out of reach, or the mirror is
+        closed. The copy keeps its items then. Unless it is closed, it catches up by itself."""
         self._before_read()
         is_silent = uptime() > self._current_at + 2 * HEARTBEAT
-        return self._is_stopped or self.error is not None or is_silent
+        return not self._is_open() or self.error is not None or is_silent
 
     def __getitem__(self, key: Key) -> Item:
         self._before_read()
         with self._mutex:
             item = self._items[to_bytes(key).decode(errors="surrogateescape")]
-        if _has_expired(item):
+        if _expiry_of(item) <= _now():
             raise KeyError(key)
         return item
 
@@ -67,6 +67,19 @@ class Mirror(Mapping[str, Item]):
     def _before_read(self) -> None:
         """The blocking client looks for a fork here."""
 
+    @abstractmethod
+    async def _call_on_change(self) -> None:
+        """Calls the user's function, if the mirror is open. Calls never overlap."""
+
+    async def _notify(self) -> None:
+        try:
+            await self._call_on_change()
+        except Exception:  # a mistake in the callback must not freeze the copy
+            _log.exception("on_change of the mirror of %r has failed", self._prefix)
+
+    def _is_open(self) -> bool:
+        return not self._is_stopped and not self._transport.closed
+
     def _snapshot(self) -> dict[str, Item]:
         self._before_read()
         with self._mutex:
@@ -76,32 +89,60 @@ class Mirror(Mapping[str, Item]):
         # Each connection loads all keys again: one that resumes does not say when it has caught up.
         return Subscription(self._transport, self._prefix, initial=True, since=None)
 
-    async def _load(self) -> None:
+    async def _load(self) -> bool:
+        """Applies the next commit, and returns whether it has changed the copy. The first commit of
+        a connection has all keys."""
         try:
-            self._apply(await self._subscription.next_commit())
+            commit = await self._subscription.next_commit()
         except BaseException:
             self._subscription.close()
             raise
+        self._apply(commit)
+        return commit.reset or bool(commit.changes)
 
     async def _follow(self) -> None:
+        """Applies commits until the mirror or its client is closed, and reconnects as needed."""
         pauses = backoff()
         try:
-            while not self._is_stopped and not self._transport.closed:
+            while self._is_open():
                 try:
-                    await self._load()
+                    if await self._load():
+                        await self._notify()
                     pauses = backoff()
                 except VarveError as error:
-                    if self.error is None and not self._is_stopped:
-                        _log.warning("the mirror of %r is out of date: %s", self._prefix, error)
-                    self.error = error
+                    await self._note_outage(error)
                     self._subscription = self._subscribe()
                     await self._transport.network.sleep(next(pauses))
         except RuntimeError:
             if not self._transport.closed:
                 raise
         finally:
+            if self._is_open():  # such as when the event loop ends
+                _log.warning("the mirror of %r has stopped without being closed", self._prefix)
             self._is_stopped = True
             self._subscription.close()
+
+    async def _note_outage(self, error: VarveError) -> None:
+        is_new, self.error = self.error is None, error
+        if is_new and self._is_open():
+            _log.warning("the mirror of %r is out of date: %s", self._prefix, error)
+            await self._notify()
+
+    async def _drop_expired(self) -> None:
+        """Removes keys as they expire, which the feed does not report. It runs beside `_follow`, so
+        that it also works during an outage."""
+        while self._is_open():
+            if self._remove_expired_items():
+                await self._notify()
+            await self._transport.network.sleep(_EXPIRY_CHECK_SECONDS)
+
+    def _remove_expired_items(self) -> bool:
+        with self._mutex:
+            if _now() < self._next_expiry:
+                return False
+            before, self._items = len(self._items), _unexpired(self._items)
+            self._next_expiry = min(map(_expiry_of, self._items.values()), default=_NEVER)
+            return len(self._items) < before
 
     def _stop(self) -> None:
         self._is_stopped = True
@@ -114,21 +155,23 @@ class Mirror(Mapping[str, Item]):
                 match change:
                     case Item():
                         items[change.key] = change
+                        self._next_expiry = min(self._next_expiry, _expiry_of(change))
                     case Deleted():
                         items.pop(change.key, None)
                     case DeletedRange():
                         items = {key: item for key, item in items.items() if key not in change}
-
-            # The feed does not report expiry, so the memory of expired keys is freed here.
-            if uptime() > self._swept_at + HEARTBEAT:
-                items, self._swept_at = _unexpired(items), uptime()
             self._items = items
         self.revision, self.error, self._current_at = commit.revision, None, uptime()
 
 
-def _has_expired(item: Item) -> bool:
-    return item.expires_at is not None and item.expires_at <= datetime.now(timezone.utc)
+def _now() -> datetime:
+    return datetime.now(timezone.utc)
+
+
+def _expiry_of(item: Item) -> datetime:
+    return item.expires_at or _NEVER
 
 
 def _unexpired(items: dict[str, Item]) -> dict[str, Item]:
-    return {key: item for key, item in items.items() if not _has_expired(item)}
+    now = _now()
+    return {key: item for key, item in items.items() if _expiry_of(item) > now}

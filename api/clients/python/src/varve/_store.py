@@ -3,13 +3,15 @@
 from __future__ import annotations
 
 import math
+import time
 from collections.abc import Awaitable, Callable, Iterable
+from dataclasses import replace
 from typing import Any
 
 from ._batch import batch_request
-from ._errors import Conflict, Refused
+from ._errors import Conflict, Refused, Unavailable
 from ._models import Duration, Item, Key, Value, check_revision, decode_item, encode_bounds
-from ._models import encode_key, encode_ttl, encode_value, expiry_ms, to_bytes
+from ._models import encode_key, encode_ttl, encode_value, expiry_ms, to_bytes, to_seconds
 from ._transport import Request, Transport, backoff
 
 _PAGE_ITEMS = 1000
@@ -58,37 +60,52 @@ class Store:
         if_revision: int = NO_CONDITION,
         sync: bool | None = None,
     ) -> int:
-        if not isinstance(if_absent, bool):
-            raise TypeError("if_absent must be True or False")
-        if if_absent and if_revision is not NO_CONDITION:
-            raise TypeError("put() takes if_absent or if_revision, but not both")
-
-        params: dict[str, Any] = {**encode_key(key), **encode_ttl(ttl), "sync": sync}
-        headers = _condition(0 if if_absent else if_revision)
-        headers["Content-Type"] = "application/octet-stream"
-        request = Request("PUT", "/kv", params, headers, to_bytes(value))
+        request = put_request(key, value, ttl, if_absent, if_revision, sync)
         return (await self.transport.send(request)).revision
 
     async def update(
-        self, key: Key, change: Callable[[Item | None], Awaitable[Value]], ttl: Duration | None
+        self,
+        key: Key,
+        change: Callable[[Item | None], Awaitable[Value]],
+        ttl: Duration | None,
+        timeout: Duration | None,
     ) -> int:
-        pauses = backoff()
-        while True:
-            old = await self._read(key)
-            value = await change(None if old is None else decode_item(old))
+        seconds = self.transport.timeout if timeout is None else to_seconds(timeout)
+        if not seconds > 0:
+            raise ValueError("timeout must be a positive number")
+        deadline, pauses = time.monotonic() + seconds, backoff()
 
-            # A line without "op" is a put, in the only form that takes a point in time.
-            check = {"op": "check", **encode_key(key), "revision": old["revision"] if old else 0}
-            put: dict[str, Any] = {**encode_key(key), "value": encode_value(value)}
-            if old is None:
-                put |= encode_ttl(ttl)
-            elif expiry_ms(old):
-                put["expires_at_ms"] = expiry_ms(old)
+        # Of the callers that read the same revision, only one can win. So they take turns.
+        async with self.transport.network.turns().take(to_bytes(key), seconds):
+            while (revision := await self._try_update(key, change, ttl, deadline)) is None:
+                pause = next(pauses)
+                if time.monotonic() + pause >= deadline:
+                    raise Unavailable("others have kept changing this key until the timeout")
+                await self.transport.network.sleep(pause)
+        return revision
 
-            try:
-                return (await self.transport.send(batch_request([check, put]))).revision
-            except Conflict:
-                await self.transport.network.sleep(next(pauses) / 10)
+    async def _try_update(
+        self,
+        key: Key,
+        change: Callable[[Item | None], Awaitable[Value]],
+        ttl: Duration | None,
+        deadline: float,
+    ) -> int | None:
+        """Returns the new revision, or None if somebody else has written the key meanwhile."""
+        old = await self._read(key, deadline)
+        value = await change(None if old is None else decode_item(old))
+
+        # A line without "op" is a put, in the only form that takes a point in time.
+        check = {"op": "check", **encode_key(key), "revision": old["revision"] if old else 0}
+        put: dict[str, Any] = {**encode_key(key), "value": encode_value(value), **encode_ttl(ttl)}
+        if ttl is None and old is not None and expiry_ms(old):
+            put["expires_at_ms"] = expiry_ms(old)
+
+        try:
+            request = replace(batch_request([check, put]), deadline=deadline)
+            return (await self.transport.send(request)).revision
+        except Conflict:
+            return None
 
     async def delete(
         self, key: Key, if_revision: int = NO_CONDITION, sync: bool | None = None
@@ -110,9 +127,10 @@ class Store:
         request = Request("GET", "/kv/range", bounds | {"count_only": True}, wait=_COUNT_WAIT)
         return int((await self.transport.send(request)).document["count"])
 
-    async def _read(self, key: Key) -> Any:
+    async def _read(self, key: Key, deadline: float = math.inf) -> Any:
+        request = Request("GET", "/kv", encode_key(key), deadline=deadline)
         try:
-            return (await self.transport.send(Request("GET", "/kv", encode_key(key)))).document
+            return (await self.transport.send(request)).document
         except Refused as error:
             if error.code == "not_found":
                 return None
@@ -141,6 +159,25 @@ class Scan:
             self._params["cursor"] = page.get("next_cursor")
             self._left = self._left - len(items) if "next_cursor" in page else 0
         return items
+
+
+def put_request(
+    key: Key,
+    value: Value,
+    ttl: Duration | None,
+    if_absent: bool = False,
+    if_revision: int = NO_CONDITION,
+    sync: bool | None = None,
+) -> Request:
+    if not isinstance(if_absent, bool):
+        raise TypeError("if_absent must be True or False")
+    if if_absent and if_revision is not NO_CONDITION:
+        raise TypeError("put() takes if_absent or if_revision, but not both")
+
+    params: dict[str, Any] = {**encode_key(key), **encode_ttl(ttl), "sync": sync}
+    headers = _condition(0 if if_absent else if_revision)
+    headers["Content-Type"] = "application/octet-stream"
+    return Request("PUT", "/kv", params, headers, to_bytes(value))
 
 
 def _condition(revision: int) -> dict[str, str]:

@@ -7,6 +7,7 @@ left to a Network, of which there is a blocking one and one for asyncio.
 from __future__ import annotations
 
 import json
+import math
 import random
 import time
 from collections.abc import Coroutine, Iterator, Mapping
@@ -17,6 +18,7 @@ from urllib.parse import urlencode
 
 from ._errors import Conflict, OutcomeUnknown, Refused, Unavailable, VarveError
 from ._settings import Settings
+from ._turns import Turns
 
 T = TypeVar("T")
 
@@ -25,6 +27,7 @@ IDLE_SECONDS = 4
 could not be repeated."""
 
 _SLOW_LINK_BYTES_PER_SECOND = 32_000
+_LATE_SHARE_SECONDS = 1  # what a node gets to respond, if the request's deadline leaves less
 
 
 @dataclass(frozen=True)
@@ -39,6 +42,9 @@ class Request:
     is_stream: bool = False
     is_read_only: bool = False  # although it is no GET
     is_limited: bool = True  # it counts against max_connections
+    is_shielded: bool = False  # once it is sent, a cancellation waits for its response
+    # By time.monotonic. No further round of the nodes begins after it, but the first always does.
+    deadline: float = math.inf
 
     @property
     def is_write(self) -> bool:
@@ -116,6 +122,9 @@ class Network(Protocol):
     def connection_slot(self) -> AbstractAsyncContextManager[Any]:
         """Waits until fewer than max_connections requests are inside this block."""
 
+    def turns(self) -> Turns:
+        """Returns the queues of this process and event loop."""
+
     async def sleep(self, seconds: float) -> None:
         """Pauses the caller."""
 
@@ -168,11 +177,12 @@ class Transport:
         nodes, pauses = len(self._failed_at), backoff()
         share = timeout / (nodes + 1)
         while True:
+            share = min(share, max(request.deadline - time.monotonic(), _LATE_SHARE_SECONDS))
             try:
                 return await self._try_nodes(request, timeout, share)
             except Unavailable:
                 pause = next(pauses)
-                if time.monotonic() + pause >= deadline:
+                if time.monotonic() + pause >= min(deadline, request.deadline):
                     raise
             await self.network.sleep(pause)
             share = max(deadline - time.monotonic(), timeout / 10) / nodes

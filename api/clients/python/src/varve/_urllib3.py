@@ -18,6 +18,7 @@ from urllib3.connection import HTTPConnection
 
 from ._settings import Settings
 from ._transport import IDLE_SECONDS, Attempt, NoResponse, NotSent, Reply, T, Untrusted
+from ._turns import Turns
 
 _ERRORS = (OSError, urllib3.exceptions.HTTPError)
 # Locks and watches may exceed max_connections. urllib3 logs a warning if its pool is too small.
@@ -103,13 +104,26 @@ class _Stream:
             self._response.close()
 
 
+class _Signal:
+    def __init__(self) -> None:
+        self._event = threading.Event()
+
+    def set(self) -> None:
+        self._event.set()
+
+    async def wait(self, timeout: float) -> bool:
+        return self._event.wait(min(timeout, threading.TIMEOUT_MAX))
+
+
 class _ProcessState:
     """All that a forked child must not share: sockets, and mutexes that may be held forever."""
 
     def __init__(self, settings: Settings) -> None:
         self.pid = os.getpid()
+        self.successors: dict[int, _ProcessState] = {}  # in a forked child: its own, by its pid
         self.failed_at = 0.0
         self.slots = threading.Semaphore(settings.max_connections)
+        self.turns = Turns(_Signal)
         self.pools = {url: self._make_pool(url, settings) for url in settings.urls}
         self.mutex = threading.Lock()  # guards `streams`
         self.streams: WeakSet[_Stream] = WeakSet()
@@ -167,6 +181,9 @@ class BlockingNetwork:
         with self._own_state().slots:
             yield
 
+    def turns(self) -> Turns:
+        return self._own_state().turns
+
     async def sleep(self, seconds: float) -> None:
         time.sleep(seconds)
 
@@ -174,7 +191,9 @@ class BlockingNetwork:
         return await steps  # a thread cannot be cancelled
 
     def _own_state(self) -> _ProcessState:
-        # Dropping the parent's state closes only this process's descriptors, and sends nothing.
-        if self._state.pid != os.getpid():
-            self._state = _ProcessState(self._settings)
+        # setdefault is atomic, so all threads of a forked child get the same new state. Dropping
+        # the parent's closes only this process's descriptors, and sends nothing.
+        state, pid = self._state, os.getpid()
+        if state.pid != pid:
+            self._state = state.successors.setdefault(pid, _ProcessState(self._settings))
         return self._state

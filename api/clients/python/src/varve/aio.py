@@ -12,14 +12,15 @@ from __future__ import annotations
 
 import asyncio
 import ssl
-from collections.abc import AsyncGenerator, AsyncIterator, Awaitable, Callable, Iterable, Sequence
-from contextlib import asynccontextmanager, closing
-from typing import Any
+from collections.abc import AsyncGenerator, AsyncIterator, Awaitable, Callable, Coroutine
+from collections.abc import Generator, Iterable, Sequence
+from contextlib import closing
+from typing import Any, TypeVar
 
-from ._aiohttp import AsyncNetwork
+from ._aiohttp import AsyncNetwork, stop_tasks
 from ._batch import BatchBase, BatchResult
 from ._lock import Lease, Waiter
-from ._mirror import Mirror
+from ._mirror import MirrorBase
 from ._models import Commit, Duration, Item, Key, Value, decode_item, decode_key, encode_bounds
 from ._models import to_json
 from ._settings import Settings
@@ -27,7 +28,9 @@ from ._store import NO_CONDITION, Scan, Store
 from ._transport import T, Transport
 from ._watch import Watch
 
-__all__ = ["Batch", "Client", "Lock", "connect"]
+__all__ = ["Batch", "Client", "Lock", "Mirror", "connect"]
+
+R = TypeVar("R", "Mirror", "Lock")
 
 
 def connect(
@@ -61,7 +64,10 @@ class Client:
         await self.close()
 
     async def close(self) -> None:
-        """Close the connections. That also ends each `watch`, in any task."""
+        """Close the connections. That also ends each watch and mirror, in any task.
+
+        A lock that is still held is no longer renewed, and expires.
+        """
         self._transport.closed = True
         await self._network.close()
 
@@ -105,6 +111,7 @@ class Client:
         fn: Callable[[Item | None], Value | Awaitable[Value]],
         *,
         ttl: Duration | None = None,
+        timeout: Duration | None = None,
     ) -> int:
         """Replace a value by `fn(item)`, or create it as `fn(None)`, with compare-and-set."""
 
@@ -112,7 +119,7 @@ class Client:
             value = fn(item)
             return await value if isinstance(value, Awaitable) else value
 
-        return await self._store.update(key, change, ttl)
+        return await self._store.update(key, change, ttl, timeout)
 
     async def delete(
         self, key: Key, *, if_revision: int = NO_CONDITION, sync: bool | None = None
@@ -186,39 +193,99 @@ class Client:
             while commit := await watch.next_commit():
                 yield commit
 
-    @asynccontextmanager
-    async def mirror(self, prefix: Key) -> AsyncIterator[Mirror]:
-        """Load all items with `prefix`, and keep that copy current for an `async with` block."""
-        mirror = Mirror(self._transport, prefix)
-        await mirror._load()
-        task = asyncio.create_task(mirror._follow())
-        try:
-            yield mirror
-        finally:
-            task.cancel()
-            mirror._stop()
+    def mirror(
+        self, prefix: Key, *, on_change: Callable[[Mirror], object] | None = None
+    ) -> _Opening[Mirror]:
+        """Load all items with `prefix` into a copy that stays current until it is closed.
 
-    @asynccontextmanager
-    async def lock(
-        self, key: Key, *, ttl: Duration = 15, timeout: Duration | None = None
-    ) -> AsyncIterator[Lock]:
-        """Wait for a lock, and hold it for an `async with` block. A task renews it meanwhile, so
-        do not block the event loop.
-
-        A task that is cancelled first gives up the lock, or its place in the queue.
+        Use it with `await` or `async with`. `on_change` may be a plain or an async function.
         """
-        waiter = Waiter(self._store, key, ttl, timeout)
-        tasks = []
+        if on_change is not None and not callable(on_change):
+            raise TypeError("on_change must be a function")
+        return _Opening(Mirror(self._transport, prefix, on_change)._open(self._network))
+
+    def lock(
+        self, key: Key, *, ttl: Duration = 15, timeout: Duration | None = None
+    ) -> _Opening[Lock]:
+        """Wait for a lock. A task renews it until it is released, so do not block the event loop.
+
+        Use it with `await` or `async with`. A waiter that is cancelled gives up its place in the
+        queue. It waits only for requests that are in flight, and never for a server that is down.
+        """
+        waiter = Waiter(self._transport, key, ttl, timeout)
+
+        async def acquire() -> Lock:
+            return Lock(waiter, await waiter.acquire(), self._network)
+
+        return _Opening(acquire())
+
+
+class _Opening(Coroutine[Any, Any, R]):
+    """A coroutine that also works with `async with`, which closes or releases its result."""
+
+    def __init__(self, steps: Coroutine[Any, Any, R]) -> None:
+        self._steps: Coroutine[Any, Any, R] = steps
+
+    async def __aenter__(self) -> R:
+        self._result: R = await self._steps
+        return self._result
+
+    async def __aexit__(self, error_type: type[BaseException] | None, *_: object) -> None:
+        await self._result.__aexit__(error_type)
+
+    def __await__(self) -> Generator[Any, None, R]:
+        return self._steps.__await__()
+
+    # asyncio.create_task needs the next three.
+
+    def send(self, value: Any) -> Any:
+        return self._steps.send(value)
+
+    def throw(self, *error: Any) -> Any:
+        return self._steps.throw(*error)
+
+    def close(self) -> None:
+        self._steps.close()
+
+
+class Mirror(MirrorBase):
+    """Like `varve.Mirror`. Tasks keep it current, so it also stops when their event loop does."""
+
+    def __init__(
+        self, transport: Transport, prefix: Key, on_change: Callable[[Mirror], object] | None
+    ) -> None:
+        super().__init__(transport, prefix)
+        self._on_change = on_change
+        self._callback_mutex = asyncio.Lock()
+        self._tasks: list[asyncio.Task[None]] = []
+
+    async def __aenter__(self) -> Mirror:
+        return self
+
+    async def __aexit__(self, *_: object) -> None:
+        await self.close()
+
+    async def close(self) -> None:
+        """Stop following. The copy keeps its items, and is `stale`. `on_change` may call this."""
+        self._stop()
+        await stop_tasks(self._tasks)
+
+    async def _open(self, network: AsyncNetwork) -> Mirror:
+        await self._load()
         try:
-            lock = Lock(await waiter.acquire())
-            tasks.append(asyncio.create_task(lock._keep_renewing()))
-            tasks.append(asyncio.create_task(lock._watch_deadline()))
-            yield lock
-        finally:
-            for task in tasks:
-                task.cancel()
-            await waiter.leave()
-        waiter.require_held_to_the_end()
+            await self._notify()
+        except BaseException:  # a cancellation; the caller has nothing to close then
+            self._subscription.close()
+            raise
+        self._tasks = [network.spawn(self._follow()), network.spawn(self._drop_expired())]
+        return self
+
+    async def _call_on_change(self) -> None:
+        async with self._callback_mutex:
+            if self._on_change is not None and self._is_open():
+                result = self._on_change(self)
+                if isinstance(result, Coroutine):
+                    await result
 
 
 class Batch(BatchBase):
@@ -239,10 +306,25 @@ class Batch(BatchBase):
 class Lock:
     """Like `varve.Lock`, with an `asyncio.Event` as `lost`."""
 
-    def __init__(self, lease: Lease) -> None:
+    def __init__(self, waiter: Waiter, lease: Lease, network: AsyncNetwork) -> None:
         self.key, self.id, self.revision = lease.key, lease.id, lease.revision
         self.lost: asyncio.Event = _LossEvent(lease)
-        self._lease = lease
+        self._waiter, self._lease = waiter, lease
+        self._tasks = [network.spawn(self._keep_renewing()), network.spawn(self._watch_deadline())]
+
+        # Nothing renews the lock once its client is closed, or its event loop ends.
+        self._tasks[0].add_done_callback(lambda _: lease.lose())
+
+    async def __aenter__(self) -> Lock:
+        return self
+
+    async def __aexit__(self, error_type: type[BaseException] | None, *_: object) -> None:
+        # LockLost must not hide the block's own exception.
+        await self._release(must_be_held=error_type is None)
+
+    async def release(self) -> None:
+        """Release the lock. Raises LockLost if it was lost meanwhile. Further calls do nothing."""
+        await self._release(must_be_held=True)
 
     def batch(self) -> Batch:
         """Return a batch that the server applies only while this holder has the lock.
@@ -250,6 +332,13 @@ class Lock:
         Its commit raises LockLost otherwise.
         """
         return Batch(self._lease.send_guarded).check(self.key, value=self.id)
+
+    async def _release(self, must_be_held: bool) -> None:
+        try:
+            await self._waiter.release(must_be_held)
+        finally:
+            for task in self._tasks:
+                task.cancel()
 
     async def _keep_renewing(self) -> None:
         while True:
