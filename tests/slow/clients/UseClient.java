@@ -1,4 +1,4 @@
-// Uses the client that java.sh has generated, and prints the last revision. Takes the server's port.
+// Uses the client that java.sh has generated, and prints the last revision. Takes the port.
 
 import java.util.List;
 import java.util.Map;
@@ -53,7 +53,8 @@ public class UseClient {
         long third = new BatchesApi(client).writeBatch(batch, null, null, null, null).getRevision();
 
         Object range = new RangesApi(client).scanRange(null, null, null, null, "java/", null, null,
-            null, null, null, null, null, null, null, null, null, null, null, null, null, null, null);
+            null, null, null, null, null, null, null, null,
+            null, null, null, null, null, null, null);
         Page page = client.getObjectMapper().convertValue(range, Page.class);
         require(page.getCount() == 1 && page.getRevision() == third, "range");
         System.out.println(third);

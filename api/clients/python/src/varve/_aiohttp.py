@@ -90,7 +90,7 @@ async def _run_shielded(steps: Coroutine[Any, Any, T], may_cancel: Callable[[], 
 
 
 async def stop_tasks(tasks: Iterable[asyncio.Task[None]]) -> None:
-    """Cancels the tasks and waits for them. The caller's own task continues, if it is among them."""
+    """Cancels the tasks, except the caller's own, and waits for them."""
     others = [task for task in tasks if task is not asyncio.current_task() and task.cancel()]
     if others:
         await asyncio.wait(others)
