@@ -36,6 +36,12 @@ class PythonObjects(BlockingCase):
         until(lambda: mirror["k"].text == "new")
         self.assertEqual(self.db.get("lock").text, holder)
 
+    def test_a_second_block_is_refused(self):
+        for opened in (self.db.mirror("k"), self.db.lock("lock", ttl=3600)):
+            with opened:
+                pass
+            self.assertRaisesRegex(RuntimeError, "again for each block", opened.__enter__)
+
     def test_they_do_not_keep_a_process_from_exiting(self):
         program = ("import sys, varve; db = varve.connect(sys.argv[1], timeout=600); "
                    "db.mirror('k', on_change=len); db.lock('lock', ttl=3600)")

@@ -291,6 +291,7 @@ class Lock:
         threading.Thread(target=self._keep_renewing, name="varve-lock", daemon=True).start()
 
     def __enter__(self) -> Lock:
+        self._waiter.require_unreleased()
         return self
 
     def __exit__(self, error_type: type[BaseException] | None, *_: object) -> None:
@@ -375,6 +376,7 @@ class Mirror(MirrorBase):
             _mirrors_with_callbacks[id(self)] = self
 
     def __enter__(self) -> Mirror:
+        self._require_open()
         return self
 
     def __exit__(self, *_: object) -> None:

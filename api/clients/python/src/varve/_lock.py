@@ -161,6 +161,11 @@ class Waiter:
         self._leases = [lease]
         return lease
 
+    def require_unreleased(self) -> None:
+        """Keeps a second `with` block from running without the lock."""
+        if self._is_released:
+            raise RuntimeError("this lock has been released; call lock() again for each block")
+
     async def release(self, must_be_held: bool) -> None:
         """Releases the lock, once. With `must_be_held`, raises LockLost if it was lost before."""
         if self._is_released:

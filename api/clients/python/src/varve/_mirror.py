@@ -80,6 +80,11 @@ class MirrorBase(Mapping[str, Item]):
     def _is_open(self) -> bool:
         return not self._is_stopped and not self._transport.closed
 
+    def _require_open(self) -> None:
+        """Keeps a second `with` block from reading values that never change."""
+        if not self._is_open():
+            raise RuntimeError("this mirror has been closed; call mirror() again for each block")
+
     def _snapshot(self) -> dict[str, Item]:
         self._before_read()
         with self._mutex:

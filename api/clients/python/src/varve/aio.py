@@ -260,6 +260,7 @@ class Mirror(MirrorBase):
         self._tasks: list[asyncio.Task[None]] = []
 
     async def __aenter__(self) -> Mirror:
+        self._require_open()
         return self
 
     async def __aexit__(self, *_: object) -> None:
@@ -316,6 +317,7 @@ class Lock:
         self._tasks[0].add_done_callback(lambda _: lease.lose())
 
     async def __aenter__(self) -> Lock:
+        self._waiter.require_unreleased()
         return self
 
     async def __aexit__(self, error_type: type[BaseException] | None, *_: object) -> None:
