@@ -510,7 +510,10 @@ void *applier_main(void *context)
 
     while (!node_stop_requested(cluster)) {
         enum varve_status status = follow(&applier);
-        if (status == VARVE_HISTORY_GONE && link_objection_is_confirmed(&applier.link)) {
+
+        /* An operator may list too few members for a majority, and a resync loses nothing. */
+        if (status == VARVE_HISTORY_GONE &&
+            (!cluster->options.runs_etcd || link_objection_is_confirmed(&applier.link))) {
             note_failure(cluster, status); /* the resync thread takes over */
             break;
         }

@@ -142,6 +142,22 @@ class QuietDamage(DamageCase):
         self.await_replacement(c, old_id)
         self.assertEqual([writer.lost(machine.node) for machine in (a, b, c)], [set()] * 3)
 
+    def test_two_members_that_diverge_while_they_run_are_reported_and_not_used(self):
+        a, b, c = self.make_group(3).start().machines
+        self.await_can_lose(a.node, 1)
+        b.node.stop()
+        for machine in (a, c):
+            put(machine.node, "k")
+
+        # etcd reads its database through the page cache, once it has written the origin there.
+        until(lambda: c.member.damage_quietly("origin"))
+        for machine in (a, c):
+            machine.node.log_lines("no majority says which is damaged")
+
+        # If the leader's node is first, and restarts its member, the other node may continue.
+        waiting = until(lambda: [one.node for one in (a, c) if "no majority" in reason(one.node)])
+        self.assertIsNone(served(waiting[0], "PUT", "/raw/k", b""))
+
     def test_a_member_that_its_node_cannot_stop_misleads_no_other(self):
         a, b, c = self.make_group(3).start().machines
         writer = Writer()

@@ -101,6 +101,19 @@ static enum agreement agreement_of(const struct voter *voter, size_t count, size
     return voter->agreeing >= 2 ? AGREEMENT_FOUND : AGREEMENT_UNKNOWN;
 }
 
+/* Returns whether the node keeps its own member in a dispute. Damage mostly happens while a machine
+ * is off, so it does if all others have been away since they last agreed. One damaged machine then
+ * does not stop the other. If two members differ that have run side by side, both nodes stop. */
+static bool own_is_trusted(const struct members *members, const struct voter *voters, size_t count)
+{
+    for (const struct voter *voter = voters; voter < voters + count; voter++) {
+        if (voter->listed->id != members->membership.own_id && voter->agreeing > 0 &&
+            !voter->contact->is_reconnected)
+            return false;
+    }
+    return true;
+}
+
 enum agreement agreement_check(struct members *members, const struct member_list *list)
 {
     struct voter voters[CLUSTER_MEMBERS_MAX];
@@ -116,11 +129,12 @@ enum agreement agreement_check(struct members *members, const struct member_list
         const bool is_own = voter->listed->id == members->membership.own_id;
         if (is_own)
             own = agreement;
+        if (agreement == AGREEMENT_FOUND)
+            voter->contact->is_reconnected = false;
 
-        /* In a dispute a node keeps its own member, or one damaged machine would stop the other.
-         * The damaged one has usually just started, and so was never verified. */
         const bool stays =
-            agreement == AGREEMENT_UNKNOWN || (agreement == AGREEMENT_DISPUTED && is_own);
+            agreement == AGREEMENT_UNKNOWN ||
+            (agreement == AGREEMENT_DISPUTED && is_own && own_is_trusted(members, voters, count));
         const char *url = voter->contact->url;
         if (agreement == AGREEMENT_FOUND || (stays && members_is_verified(members, url)))
             snprintf(verified.urls[verified.count++], CLUSTER_URL_BYTES, "%s", url);
@@ -129,6 +143,13 @@ enum agreement agreement_check(struct members *members, const struct member_list
     mutex_lock(&members->mu.lock);
     members->mu.verified = verified;
     mutex_unlock(&members->mu.lock);
+
+    if (own == AGREEMENT_DISPUTED && !members->is_disputed)
+        log_write(
+            &members->options.log, VARVE_LOG_WARNING,
+            "the members of etcd that respond have different data, and no majority says which "
+            "is damaged; start the other machines");
+    members->is_disputed = own == AGREEMENT_DISPUTED;
     return own;
 }
 

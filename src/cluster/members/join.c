@@ -779,8 +779,10 @@ static void await_verification(struct members *members, enum agreement agreement
     /* A leader sends its database to a member that is far behind, and the damage would then have
      * the majority. A restart hands the lead to another member. */
     if (agreement == AGREEMENT_DISPUTED && probe_own_state(members) == MEMBER_LEADER &&
-        monotonic_ms() > members->started_ms + ROUND_CALL_MS)
+        !members->has_yielded_lead) {
+        members->has_yielded_lead = true;
         child_stop(&members->child);
+    }
 }
 
 /* No member has a quorum, so there is no list. This reports the most likely cause. */
@@ -827,6 +829,8 @@ void join_follow_list(struct members *members, struct contact *source,
 
     const enum agreement agreement = agreement_check(members, list);
     members->outvoted = agreement == AGREEMENT_OUTVOTED ? members->outvoted + 1 : 0;
+    if (agreement == AGREEMENT_FOUND)
+        members->has_yielded_lead = false;
 
     /* Take one step in each round: correct the own address, become a voter, then serve. */
     char peer_url[CLUSTER_URL_BYTES];

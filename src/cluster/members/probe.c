@@ -119,6 +119,7 @@ static enum varve_status connect_contact(struct members *members, struct contact
                                                   &members->tls_files, ROUND_CALL_MS);
     if (status == VARVE_OK)
         contact->expires_at = find_expiry_of_peer(channel);
+    contact->is_reconnected = true;
     return status;
 }
 

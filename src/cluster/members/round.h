@@ -23,6 +23,7 @@ struct contact {
     struct grpc_channel channel;
     bool is_used;                /* in this round */
     bool has_failed;             /* to connect, in this round */
+    bool is_reconnected;         /* since its member last agreed with the others */
     unsigned failures;           /* probes in a row without a response */
     struct member_status status; /* the last one */
     uint64_t expires_at;         /* of the certificates that it has shown; 0: none */
@@ -72,10 +73,14 @@ struct members {
     bool is_admitted;       /* the node has got etcd's addresses */
     unsigned damaged_exits; /* in a row */
     unsigned missed_lists;  /* rounds in a row in which only another member gave the list */
-    unsigned outvoted; /* comparisons in a row in which a majority has contradicted the child */
+    unsigned outvoted;     /* comparisons in a row in which a majority has contradicted the child */
+    bool has_yielded_lead; /* in the present dispute */
     struct suspect namesake;
     const char *logged_reason;
     uint64_t logged_ms;
+
+    /* agreement.c */
+    bool is_disputed; /* in the last round; only for the log */
 
     /* etcd_maintenance.c */
     struct suspect learner;

@@ -427,7 +427,7 @@ class ClusterFaults:
             one.start()
 
         self._until(lambda: self._expect_running(machine.node) or
-                    served(machine.node, "GET", "/health/ready"), "its member is verified")
+                    machine.node.answers("/health/ready"), "its member is verified")
         self.outvoted[machine] += machine.node.log().count(OUTVOTED) - before
         self._remove_old_data(machine.member)
 

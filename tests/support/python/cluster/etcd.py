@@ -127,10 +127,10 @@ class Child(Member):
         self.disk.sync()
 
     def damage_quietly(self, how):
-        """Changes a few bytes in the database of a stopped member, in one of QUIET_DAMAGES. etcd
-        starts with it, and notices nothing. Returns False if the file has no such data yet."""
+        """Changes a few bytes in the member's database, in one of QUIET_DAMAGES. etcd runs with
+        it, and notices nothing. Returns False if the file has no such data yet."""
         path = pathlib.Path(self.data_dir, "member/snap/db")
-        data = bytearray(path.read_bytes())
+        data = path.read_bytes()
 
         # A stored key is followed by its first revision, its last one, its version and its value.
         def find(key):
@@ -146,10 +146,9 @@ class Child(Member):
         else:  # it takes 2^24 entries of Raft for applied, and so stands still
             places = [found.end() + 4 for found in re.finditer(b"consistent_index", data)]
 
-        for place in places:
-            data[place] ^= 1
         with open(path, "r+b") as file:
-            file.write(data)
+            for place in places:
+                os.pwrite(file.fileno(), bytes([data[place] ^ 1]), place)
         self.disk.sync()
         return bool(places)
 
