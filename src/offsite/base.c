@@ -71,6 +71,16 @@ enum varve_status server_ask(struct varve_client *client, struct server_position
     return server_fail(client, status, ret_error);
 }
 
+enum varve_status server_follow(struct varve_client *client, const struct server_position *server,
+                                uint64_t revision, varve_client_change_fn each, void *context)
+{
+    char since[64];
+    snprintf(since, sizeof since, HISTORY_FORMAT ".%" PRIu64, server->history, revision);
+    const struct varve_client_follow what = {
+        .since = since, .heartbeat_s = 1, .group = server->group[0] != '\0' ? server->group : NULL};
+    return varve_client_follow(client, &what, each, context);
+}
+
 /* Writes the path of the backup on the server. Returns its name, which is the end of that. */
 static const char *backup_path_write(const struct bucket *bucket, char ret_path[PATH_BYTES])
 {

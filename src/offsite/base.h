@@ -47,6 +47,12 @@ MUST_CHECK enum varve_status server_ask_about(struct varve_client *client,
                                               struct varve_slice prefix, const char *group,
                                               struct server_position *ret_position);
 
+/* Like varve_client_follow, for all changes of that server after `revision`, with a heartbeat each
+ * second. */
+MUST_CHECK enum varve_status server_follow(struct varve_client *client,
+                                           const struct server_position *server, uint64_t revision,
+                                           varve_client_change_fn each, void *context);
+
 /* Like error_set, with the client's last failure. Returns VARVE_OK as it is. */
 enum varve_status server_fail(const struct varve_client *client, enum varve_status status,
                               struct varve_error *ret_error);

@@ -14,6 +14,14 @@ bool lines_share_store(uint64_t a, uint64_t b)
     return (a & ~SERIAL_MASK) == (b & ~SERIAL_MASK);
 }
 
+bool lines_has_sibling(const struct catalog *catalog, const struct history *line)
+{
+    for (size_t i = 0; i < catalog->history_count; i++)
+        if (&catalog->histories[i] != line && lines_share_store(catalog->histories[i].id, line->id))
+            return true;
+    return false;
+}
+
 /* Returns the serial number of a folder of this store. The first one has the store's own id. */
 static uint64_t serial_of(uint64_t id, uint64_t store)
 {

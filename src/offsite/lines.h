@@ -16,6 +16,8 @@
 
 /* Whether two ids, each of a store or of a folder, belong to the same store. */
 bool lines_share_store(uint64_t a, uint64_t b);
+/* Whether the catalog has another folder of the same store as `line`, which is one of its own. */
+bool lines_has_sibling(const struct catalog *catalog, const struct history *line);
 /* Returns the folder that was begun last for the store with this history id, or NULL. */
 const struct history *lines_find_newest(const struct catalog *catalog, uint64_t store);
 /* Returns the id for the folder after `newest`, or 0 if the serial numbers are used up. */

@@ -78,3 +78,42 @@ void overlap_compare(struct overlap *overlap, const struct varve_client_change *
     else
         overlap->state = overlap->seen == overlap->expected ? OVERLAP_PASSED : OVERLAP_DIFFERS;
 }
+
+/* VARVE_END: the result is known. */
+static enum varve_status probe_take(void *context, const struct varve_client_change *change)
+{
+    struct overlap *overlap = context;
+    if (change->kind == VARVE_CLIENT_CHANGE_RETRY)
+        return VARVE_UNREACHABLE;
+    if (change->kind != VARVE_CLIENT_CHANGE_START)
+        overlap_compare(overlap, change);
+    return overlap->state == OVERLAP_COMPARING ? VARVE_OK : VARVE_END;
+}
+
+enum varve_status overlap_probe(const struct catalog *catalog, const struct history *line,
+                                struct varve_client *client, const struct server_position *server,
+                                enum overlap_match *ret_match, struct varve_error *ret_error)
+{
+    struct overlap overlap;
+    *ret_match = MATCH_NONE;
+    if (server->revision < line->highest)
+        return VARVE_OK;
+    RETURN_UNLESS_OK(overlap_read(catalog, line, line->highest, &overlap, ret_error));
+
+    /* Ask for the last commit. If the server no longer has it, ask only for the position. */
+    enum varve_status status = VARVE_HISTORY_GONE;
+    if (overlap.state == OVERLAP_COMPARING)
+        status = server_follow(client, server, overlap.since, probe_take, &overlap);
+    if (status == VARVE_HISTORY_GONE) {
+        overlap.state = OVERLAP_NONE;
+        status = server_follow(client, server, line->highest, probe_take, &overlap);
+    }
+
+    if (status == VARVE_HISTORY_GONE || status == VARVE_HISTORY_CHANGED)
+        return VARVE_OK;
+    if (status != VARVE_END)
+        return server_fail(client, status, ret_error);
+    if (overlap.state != OVERLAP_DIFFERS)
+        *ret_match = overlap.state == OVERLAP_PASSED ? MATCH_COMMIT : MATCH_POSITION;
+    return VARVE_OK;
+}

@@ -5,7 +5,7 @@
 #ifndef OFFSITE_OVERLAP_H
 #define OFFSITE_OVERLAP_H
 
-#include "offsite/catalog.h"
+#include "offsite/base.h"
 
 enum overlap_state {
     OVERLAP_NONE,      /* there is no commit to compare, so no later commit may be sent */
@@ -30,6 +30,20 @@ MUST_CHECK enum varve_status overlap_read(const struct catalog *catalog,
 /* Takes a part of a commit, or a heartbeat, while the state is OVERLAP_COMPARING. The first one
  * that shows the feed to be past `end` changes the state, so the server must have reached that. */
 void overlap_compare(struct overlap *overlap, const struct varve_client_change *change);
+
+/* How certain it is that a server continues a line; a later one is more certain. */
+enum overlap_match {
+    MATCH_NONE,     /* it does not, or it no longer has the changes that would show it */
+    MATCH_POSITION, /* it has the changes after the line's end, but no commit to compare */
+    MATCH_COMMIT,   /* it has the line's last commit */
+};
+/* Makes the check on a connection of its own, which may take a second. Fails like bucket_get and
+ * varve_client_follow. */
+MUST_CHECK enum varve_status overlap_probe(const struct catalog *catalog,
+                                           const struct history *line, struct varve_client *client,
+                                           const struct server_position *server,
+                                           enum overlap_match *ret_match,
+                                           struct varve_error *ret_error);
 
 /* Extends the hash of a sequence of changes, which begins as 0. */
 uint64_t change_hash_add(uint64_t hash, const struct varve_client_change *change);

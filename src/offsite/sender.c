@@ -18,7 +18,7 @@
 #include "os/env.h"
 
 #define CHANGES_BYTES ((size_t)16 << 20) /* an object ends with the commit that reaches this */
-#define HEARTBEAT_S 1u                   /* so the callback also runs while nobody writes */
+#define WORKING_MS 1000u                 /* a connection that has lasted so long was no failure */
 #define REPORT_MS_MAX 10000u
 
 /* The subscriber */
@@ -238,7 +238,8 @@ static enum varve_status line_begin_span(struct subscriber *subscriber,
 static enum varve_status line_fork(struct subscriber *subscriber, const struct catalog *catalog,
                                    const struct history *old, struct varve_error *ret_error)
 {
-    const uint64_t id = lines_next_id(old->id, subscriber->server.history);
+    const uint64_t store = subscriber->server.history;
+    const uint64_t id = lines_next_id(lines_find_newest(catalog, store)->id, store);
     if (id == 0)
         return bucket_fail(&subscriber->bucket, NULL, VARVE_TOO_LARGE, ret_error,
                            "has too many lines of this store; back it up to another place");
@@ -252,13 +253,53 @@ static enum varve_status line_fork(struct subscriber *subscriber, const struct c
     return VARVE_OK;
 }
 
+/* Sets `*line` to the line of this store that the server most certainly continues, if there is one.
+ * Of equal ones it takes `newest`. */
+static enum varve_status line_match(struct subscriber *subscriber, const struct catalog *catalog,
+                                    const struct history *newest, const struct history **line,
+                                    struct varve_error *ret_error)
+{
+    enum overlap_match best = MATCH_NONE;
+    for (size_t i = 0; i < catalog->history_count; i++) {
+        const struct history *each = &catalog->histories[i];
+        enum overlap_match match = MATCH_NONE;
+        if (lines_share_store(each->id, newest->id))
+            RETURN_UNLESS_OK(overlap_probe(catalog, each, subscriber->client, &subscriber->server,
+                                           &match, ret_error));
+        if (match > best || (match == best && match != MATCH_NONE && each == newest)) {
+            best = match;
+            *line = each;
+        }
+    }
+    return VARVE_OK;
+}
+
+/* Finds the line that the server belongs to, or else the one that it has left. NULL: the bucket has
+ * none of this store. */
+static enum varve_status line_find(struct subscriber *subscriber, const struct catalog *catalog,
+                                   const struct history **ret_line, struct varve_error *ret_error)
+{
+    const uint64_t store = subscriber->server.history;
+    const struct history *newest = lines_find_newest(catalog, store);
+    const struct history *previous = catalog_find_history(catalog, subscriber->next.history);
+    const bool has_previous = previous != NULL && lines_share_store(previous->id, store);
+    *ret_line = has_previous ? previous : newest;
+    if (newest == NULL || !lines_has_sibling(catalog, newest) ||
+        (has_previous && !server_lacks_commits(subscriber, previous)))
+        return VARVE_OK;
+
+    /* The newest line may be that of a snapshot which was only booted for a test. */
+    return line_match(subscriber, catalog, newest, ret_line, ret_error);
+}
+
 /* Chooses the line to write to, and the position to follow from. */
 static enum varve_status position_choose(struct subscriber *subscriber,
                                          const struct catalog *catalog,
                                          struct varve_error *ret_error)
 {
     const uint64_t store = subscriber->server.history;
-    const struct history *line = lines_find_newest(catalog, store);
+    const struct history *line = NULL;
+    RETURN_UNLESS_OK(line_find(subscriber, catalog, &line, ret_error));
     if (line == NULL && catalog->history_count > 0)
         log_write(&subscriber->job->options->log, VARVE_LOG_WARNING,
                   "the server has another store than the bucket, with the history " HISTORY_FORMAT
@@ -310,13 +351,8 @@ static enum varve_status span_begin(struct subscriber *subscriber, bool is_first
 /* Follows one connection to its end. VARVE_END: it was interrupted. */
 static enum varve_status connection_follow(struct subscriber *subscriber, uint64_t revision)
 {
-    char since[64];
-    snprintf(since, sizeof since, HISTORY_FORMAT ".%" PRIu64, subscriber->server.history, revision);
-    const char *group = subscriber->server.group;
-    const struct varve_client_follow what = {
-        .since = since, .heartbeat_s = HEARTBEAT_S, .group = group[0] != '\0' ? group : NULL};
     const enum varve_status status =
-        varve_client_follow(subscriber->client, &what, change_take, subscriber);
+        server_follow(subscriber->client, &subscriber->server, revision, change_take, subscriber);
     job_set_connection(subscriber->job, 0);
     return status;
 }
@@ -426,7 +462,7 @@ static enum varve_status subscriber_run(struct subscriber *subscriber,
         }
 
         /* Failures count as a row only while nothing works in between. */
-        pause_ms = job_next_pause_ms(monotonic_ms() - begun_ms > HEARTBEAT_S * 1000 ? 0 : pause_ms,
+        pause_ms = job_next_pause_ms(monotonic_ms() - begun_ms > WORKING_MS ? 0 : pause_ms,
                                      subscriber->has_listed_s3 ? JOB_LISTING_PAUSE_MS_MAX
                                                                : JOB_PAUSE_MS_MAX);
         if (!job_wait(subscriber->job, pause_ms))

@@ -45,6 +45,25 @@ class Clones(ServerCase):
         self.assertEqual(self.keys_of_lines(), [b"abc", b"ax"])
         self.assertEqual(len(list(self.folder.glob("*/changes"))), 2)
 
+        # A new command finds the original's line, although the clone's is newer.
+        sender.stop()
+        self.put_and_send(self.send([self.daemon]), "d")
+        self.assertEqual(self.keys_of_lines(), [b"abcd", b"ax"])
+
+    def test_the_original_does_not_take_the_line_of_a_stopped_snapshot(self):
+        self.begin().stop()
+        self.daemon.stop()
+        snapshot = self.clone(self.daemon)
+        sender = self.send([self.daemon.start()])
+        self.put_and_send(sender, "b")
+        other = self.send([snapshot])
+        self.wait_fresh(other, snapshot)
+        other.stop()
+
+        sender.stop()
+        self.put_and_send(sender.start(), "c")
+        self.assertEqual(self.keys_of_lines(), [b"a", b"abc"])
+
     def test_a_clone_that_begins_after_a_gap(self):
         sender = self.begin()
         clone = self.clone(self.daemon)
@@ -285,6 +304,8 @@ class Credentials(ServerCase):
         (self.dir / ".aws/credentials").unlink()
         self.env |= KEYS
         self.assertTrue(self.spans(), "with keys from the environment")
+        self.env["AWS_PROFILE"] = "shpo"
+        self.assertIn("do not have the profile shpo", self.tool("drill", code=3))
 
     def test_mistakes_are_explained(self):
         for more, expected in (({"Version": 2}, "Version 1"), ({"Expiration": "x"}, "Expiration"),

@@ -28,6 +28,7 @@ struct search {
     char command[CREDENTIAL_BYTES];
     char services[CREDENTIAL_BYTES]; /* names the section with the endpoints of single services */
     char s3_endpoint[CREDENTIAL_BYTES];
+    bool is_listed; /* a file has a section for the profile */
     bool has_role;
     bool is_malformed; /* a value is too long, or could end a header line */
     struct varve_error *error;
@@ -97,6 +98,7 @@ static void section_parse(struct search *search, const char *text, const char *k
         if ((sscanf(line, " [%15[a-z]%*[ ]%255[^]]", word, name) == 2 && strcmp(word, kind) == 0) ||
             sscanf(line, " [%255[^]]", name) == 1) {
             is_inside = slice_is(slice_trim(varve_slice_str(name)), title);
+            search->is_listed |= is_inside;
             service_indent = SIZE_MAX;
         }
         if (!is_inside || sscanf(line, " %255[^#;= \t] =%n", name, &value_at) != 1 || value_at == 0)
@@ -279,6 +281,11 @@ enum varve_status aws_credentials_read(struct aws_credentials *credentials,
     if (status != VARVE_OK &&
         (!has_keys || profile != NULL || aws_variable("AWS_CONFIG_FILE", NULL) != NULL))
         return status;
+
+    /* A mistyped name must not send the backup to Amazon instead of the profile's endpoint. */
+    if (profile != NULL && !search.is_listed)
+        return error_set(ret_error, VARVE_INVALID, NULL, STATUS_NO_OFFSET,
+                         "AWS's shared files do not have the profile %s", profile);
 
     /* Half a pair in the environment is a mistake, and must not select other keys. */
     if (has_keys)

@@ -53,10 +53,8 @@ static bool lines_offer(const struct bucket_restore *job)
     const struct catalog *catalog = &job->catalog;
     bool has_lines = false;
     for (size_t i = 0; i < catalog->history_count; i++) {
-        /* Histories are sorted by id, so the lines of a store are neighbours. */
         const struct history *line = &catalog->histories[i];
-        if ((i == 0 || !lines_share_store(line[-1].id, line->id)) &&
-            (i + 1 == catalog->history_count || !lines_share_store(line[1].id, line->id)))
+        if (!lines_has_sibling(catalog, line))
             continue;
 
         char time[UTC_TEXT_BYTES];

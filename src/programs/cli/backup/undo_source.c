@@ -94,7 +94,8 @@ static enum cli_exit moment_restore(struct undo_source *source, struct bucket_re
         !is_unchanged_since_end(source, request->history, request->until_ms))
         return cli_fail(CLI_OTHER,
                         "nothing was written: the bucket ends at %s, and may lack later writes. "
-                        "Let the backup catch up, or accept that state with --until %" PRIu64,
+                        "If a backup of this history still runs, let it catch up; or accept that "
+                        "state with --until %" PRIu64,
                         utc_format(restore->result.time_ms, time), restore->result.revision);
 
     if (request->until_ms != RESTORE_NO_LIMIT)
@@ -206,7 +207,14 @@ enum cli_exit undo_source_restore(struct undo_source *source, const char *path)
     const bool is_bucket = bucket_is_at(source->address);
     if (is_bucket && !GIVEN(cli, until))
         return cli_fail(CLI_USAGE, "give a moment before the mistake, such as --until 1h");
-    if (!is_bucket && (GIVEN(cli, until) || GIVEN(cli, key_file)))
+
+    /* Only a bucket has these options. If the path is wrong, that is the more useful thing to say.
+     */
+    const bool needs_bucket = GIVEN(cli, until) || GIVEN(cli, key_file);
+    if (!is_bucket && needs_bucket && access(source->address, F_OK) != 0)
+        return cli_fail(CLI_USAGE, "%s: %s; a backup on the server takes no --until or --key-file",
+                        source->address, strerror(errno));
+    if (!is_bucket && needs_bucket)
         return cli_fail(CLI_USAGE,
                         "%s is not a bucket; a single backup has one moment and no key. If this "
                         "used to be a bucket, somebody has replaced it, so do not trust it",
