@@ -103,7 +103,7 @@ static enum varve_status write_variables(const struct child_options *options, ui
         "ETCD_SNAPSHOT_COUNT=1000\nETCD_EXPERIMENTAL_SNAPSHOT_CATCHUP_ENTRIES=500\n"
         /* Its WAL makes an entry durable. By default etcd also syncs its database after each one,
          * unless they come over ten times a second, and that is most of an idle node's writes. */
-        "ETCD_BACKEND_BATCH_INTERVAL=10s\nETCD_BACKEND_BATCH_LIMIT=200\n"
+        "ETCD_BACKEND_BATCH_INTERVAL=60s\nETCD_BACKEND_BATCH_LIMIT=200\n"
         "ETCD_LOGGER=zap\nETCD_LOG_LEVEL=warn\nETCD_LOG_OUTPUTS=stderr\n"
         /* etcd 3.4 does not start on arm64 without this. */
         "ETCD_UNSUPPORTED_ARCH=arm64\n",
