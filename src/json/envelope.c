@@ -1,4 +1,4 @@
-/* The scanner checks a value. jansson decides whatever the scanner does not vouch for. */
+/* The scanner checks a value. jansson unescapes strings, and explains errors. */
 #include "json/envelope.h"
 
 #include "base/utf8.h"
@@ -50,10 +50,10 @@ enum varve_status envelope_parse(struct envelope *envelope, struct varve_slice t
         envelope->string = scanner_string_content(value);
         return VARVE_OK;
     }
-    if (!is_string && scanner_vouches_for(value, LEVELS_AROUND))
+    if (!is_string && scanner_find_error(value, LEVELS_AROUND) == NULL)
         return VARVE_OK;
 
-    /* jansson unescapes the string, or finds out whether the value is valid after all. */
+    /* jansson unescapes the string, or says what is wrong with the value. */
     status = tree_parse(value, (struct varve_slice){0}, &envelope->parsed, ret_error);
     envelope->string = tree_slice(envelope->parsed);
     return status;
@@ -67,17 +67,10 @@ static bool is_within_limits(struct varve_slice text)
 
 bool text_is_document(struct varve_slice text)
 {
-    if (text.size == 0)
+    /* A text cannot have more values than bytes, so only a long one has to be counted. That comes
+     * first, because the check of the syntax takes memory for each name. */
+    const bool is_long = text.size + VALUES_AROUND > LIMIT_JSON_VALUES;
+    if (text.size == 0 || (is_long && !is_within_limits(text)))
         return false;
-    /* A text cannot have more values than bytes, so only a long one has to be counted. */
-    if (scanner_vouches_for(text, LEVELS_AROUND))
-        return text.size + VALUES_AROUND <= LIMIT_JSON_VALUES || is_within_limits(text);
-
-    /* The limits come first, because jansson allocates memory for every value. */
-    json_t *tree = NULL;
-    struct syntax_error error;
-    const bool is_document = is_within_limits(text) &&
-                             tree_parse(text, (struct varve_slice){0}, &tree, &error) == VARVE_OK;
-    json_decref(tree);
-    return is_document;
+    return scanner_find_error(text, LEVELS_AROUND) == NULL;
 }

@@ -2,15 +2,18 @@
 #include "json/scanner.h"
 
 #include <jansson.h>
+#include <stdlib.h>
 #include <string.h>
 
+#include "base/buf.h"
+#include "base/hash.h"
 #include "base/slice.h"
 #include "base/utf8.h"
 #include "json/digits.h"
 #include "json/limits.h"
 
-/* The names of an object are compared with each other, which takes quadratic time. */
-#define NAMES_MAX 64u
+/* Up to this many names of an object are compared with each other. More are sorted first. */
+#define UNSORTED_NAMES_MAX 32u
 /* With no more digits than these, a number cannot overflow a double. */
 #define MANTISSA_DIGITS_MAX 99
 #define EXPONENT_DIGITS_MAX 2
@@ -128,6 +131,21 @@ bool scanner_count_values(struct varve_slice text, size_t depth, size_t *count)
     return true;
 }
 
+struct varve_slice scanner_cut_after_values(struct varve_slice text, size_t *budget)
+{
+    const uint8_t *end = text.data + text.size;
+    for (const uint8_t *at = text.data; at < end; at++) {
+        if (*at == '"' && (at = string_end(at + 1, end)) == end)
+            break;
+        if (*at != '{' && *at != '[' && *at != ',')
+            continue;
+        if (*budget == 0)
+            return varve_slice_of(text.data, (size_t)(at - text.data));
+        --*budget;
+    }
+    return text;
+}
+
 /* Checking syntax. Each skip_X moves past an X, or returns false. */
 
 static inline bool skip_word(struct scanner *scanner, const char *word)
@@ -155,7 +173,8 @@ static bool skip_digits(struct scanner *scanner, ptrdiff_t count_max)
     return scanner->at > from && scanner->at - from <= count_max;
 }
 
-static bool skip_number(struct scanner *scanner)
+/* Skips a number that is too short to overflow. */
+static bool skip_short_number(struct scanner *scanner)
 {
     (void)skip_byte(scanner, '-');
     if (!skip_byte(scanner, '0') && !skip_digits(scanner, MANTISSA_DIGITS_MAX))
@@ -168,6 +187,24 @@ static bool skip_number(struct scanner *scanner)
     if (!skip_byte(scanner, '-'))
         (void)skip_byte(scanner, '+');
     return skip_digits(scanner, EXPONENT_DIGITS_MAX);
+}
+
+/* jansson decides on a number that is long or malformed. */
+static bool skip_number(struct scanner *scanner)
+{
+    const uint8_t *from = scanner->at;
+    if (skip_short_number(scanner))
+        return true;
+
+    /* Only a number may get to jansson, which would build the tree of anything else. */
+    if (scanner->at == from)
+        return false;
+    scanner->at = scalar_end(from, scanner->end);
+    json_t *number = json_loadb((const char *)from, (size_t)(scanner->at - from),
+                                JSON_DECODE_ANY | JSON_DECODE_INT_AS_REAL, NULL);
+    const bool is_number = number != NULL;
+    json_decref(number);
+    return is_number;
 }
 
 /* Skips \uNNNN. */
@@ -205,7 +242,7 @@ static bool skip_escape(struct scanner *scanner)
 }
 
 /* Begins after the opening quote. */
-static inline bool skip_string(struct scanner *scanner, bool allow_escapes)
+static inline bool skip_string(struct scanner *scanner)
 {
     for (;;) {
         const uint8_t *at = scanner->at, *end = scanner->end;
@@ -215,68 +252,112 @@ static inline bool skip_string(struct scanner *scanner, bool allow_escapes)
 
         if (at == end || *at != '\\')
             return skip_byte(scanner, '"');
-        if (!allow_escapes || !skip_escape(scanner))
+        if (!skip_escape(scanner))
             return false;
     }
 }
 
-static bool skip_value(struct scanner *scanner, size_t depth);
-
-/* Skips at least one member, and the closing brace. */
-static bool skip_members(struct scanner *scanner, size_t depth)
+/* Skips the name of a member, and appends its hash to `hashes`, an array of uint64_t. */
+static bool skip_name(struct scanner *scanner, struct buf *hashes)
 {
-    struct varve_slice names[NAMES_MAX];
-    for (size_t count = 0; count < NAMES_MAX && scanner_take(scanner, '"'); count++) {
-        /* Without escapes, equal names have equal bytes. */
-        const uint8_t *name = scanner->at;
-        if (!skip_string(scanner, false))
+    scanner_skip_blanks(scanner);
+    const uint8_t *from = scanner->at;
+    if (!skip_byte(scanner, '"') || !skip_string(scanner))
+        return false;
+
+    /* Two spellings of one name need the same hash. jansson refuses a name with \u0000 here. */
+    const struct varve_slice quoted = varve_slice_of(from, (size_t)(scanner->at - from));
+    struct varve_slice name = scanner_string_content(quoted);
+    json_t *unescaped = NULL;
+    if (memchr(name.data, '\\', name.size) != NULL) {
+        unescaped = json_loadb((const char *)quoted.data, quoted.size, JSON_DECODE_ANY, NULL);
+        if (unescaped == NULL)
             return false;
-        names[count] = varve_slice_of(name, (size_t)(scanner->at - name));
-        for (size_t i = 0; i < count; i++) {
-            if (names[i].size == names[count].size &&
-                memcmp(names[i].data, name, names[i].size) == 0)
+        name = varve_slice_of(json_string_value(unescaped), json_string_length(unescaped));
+    }
+
+    const uint64_t hash = hash_slice(name);
+    json_decref(unescaped);
+    return buf_append(hashes, &hash, sizeof hash) == VARVE_OK;
+}
+
+static int hash_compare(const void *a, const void *b)
+{
+    const uint64_t x = *(const uint64_t *)a, y = *(const uint64_t *)b;
+    return (x > y) - (x < y);
+}
+
+/* Removes the hashes from the offset `from` on, and returns whether they all differ. */
+static bool pop_unique_hashes(struct buf *hashes, size_t from)
+{
+    uint64_t *all = (uint64_t *)(void *)(hashes->data + from);
+    const size_t count = (hashes->size - from) / sizeof *all;
+    const bool sorts = count > UNSORTED_NAMES_MAX;
+    hashes->size = from;
+    if (sorts)
+        qsort(all, count, sizeof *all, hash_compare);
+
+    /* Among sorted hashes, only neighbours can be equal. */
+    for (size_t i = 1; i < count; i++) {
+        for (size_t j = sorts ? i - 1 : 0; j < i; j++) {
+            if (all[i] == all[j])
                 return false;
         }
+    }
+    return true;
+}
 
-        if (!scanner_take(scanner, ':') || !skip_value(scanner, depth))
-            return false;
+/* `hashes` has the names so far of each object that is open, the innermost last. */
+static bool skip_value(struct scanner *scanner, size_t depth, struct buf *hashes);
+
+/* Skips at least one member, and the closing brace. */
+static bool skip_members(struct scanner *scanner, size_t depth, struct buf *hashes)
+{
+    const size_t from = hashes->size;
+    while (skip_name(scanner, hashes) && scanner_take(scanner, ':') &&
+           skip_value(scanner, depth, hashes)) {
         if (!scanner_take(scanner, ','))
-            return skip_byte(scanner, '}');
+            return pop_unique_hashes(hashes, from) && skip_byte(scanner, '}');
     }
     return false;
 }
 
 /* Skips at least one element, and the closing bracket. */
-static bool skip_elements(struct scanner *scanner, size_t depth)
+static bool skip_elements(struct scanner *scanner, size_t depth, struct buf *hashes)
 {
-    while (skip_value(scanner, depth)) {
+    while (skip_value(scanner, depth, hashes)) {
         if (!scanner_take(scanner, ','))
             return skip_byte(scanner, ']');
     }
     return false;
 }
 
-static bool skip_value(struct scanner *scanner, size_t depth)
+static bool skip_value(struct scanner *scanner, size_t depth, struct buf *hashes)
 {
     if (scanner_is_at_end(scanner))
         return false;
 
     if (skip_byte(scanner, '"'))
-        return skip_string(scanner, true);
+        return skip_string(scanner);
     if (skip_byte(scanner, '{'))
         return depth < LIMIT_JSON_DEPTH &&
-               (scanner_take(scanner, '}') || skip_members(scanner, depth + 1));
+               (scanner_take(scanner, '}') || skip_members(scanner, depth + 1, hashes));
     if (skip_byte(scanner, '['))
         return depth < LIMIT_JSON_DEPTH &&
-               (scanner_take(scanner, ']') || skip_elements(scanner, depth + 1));
+               (scanner_take(scanner, ']') || skip_elements(scanner, depth + 1, hashes));
     if (*scanner->at >= 'a')
         return skip_word(scanner, "true") || skip_word(scanner, "false") ||
                skip_word(scanner, "null");
     return skip_number(scanner);
 }
 
-bool scanner_vouches_for(struct varve_slice text, size_t depth)
+const uint8_t *scanner_find_error(struct varve_slice text, size_t depth)
 {
     struct scanner scanner = scanner_of(text);
-    return skip_value(&scanner, depth) && scanner_is_at_end(&scanner) && utf8_is_valid(text);
+    struct buf hashes = {0};
+    const bool is_value = skip_value(&scanner, depth, &hashes) && scanner_is_at_end(&scanner);
+    buf_deinit(&hashes);
+    if (!is_value)
+        return scanner.at;
+    return utf8_is_valid(text) ? NULL : text.data;
 }

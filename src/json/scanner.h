@@ -1,6 +1,6 @@
 /*
  * json/scanner.h: finds where values begin and end in JSON text, counts them and checks their
- * syntax, without building a tree. Only scanner_vouches_for checks syntax. Thread safe.
+ * syntax, without building a tree. Only scanner_find_error checks syntax. Thread safe.
  */
 #ifndef JSON_SCANNER_H
 #define JSON_SCANNER_H
@@ -91,9 +91,19 @@ static inline struct varve_slice scanner_string_content(struct varve_slice value
  * total depth exceeds LIMIT_JSON_DEPTH. */
 bool scanner_count_values(struct varve_slice text, size_t depth, size_t *count);
 
-/* Returns true only if jansson would accept the text as one value without duplicate names, and if
- * it stays within LIMIT_JSON_DEPTH inside of `depth` levels. After false, jansson has to decide:
- * valid JSON may have escapes in names, huge numbers, or objects with very many members. */
-bool scanner_vouches_for(struct varve_slice text, size_t depth);
+/* Returns the text up to the opening bracket or comma that exceeds `*budget`, or else all of it.
+ * Subtracts those that it has passed from `*budget`. */
+struct varve_slice scanner_cut_after_values(struct varve_slice text, size_t *budget);
+
+/*
+ * Returns NULL if jansson would accept the text as one value without duplicate names, and if it
+ * stays within LIMIT_JSON_DEPTH inside of `depth` levels. Otherwise returns where the check has
+ * stopped: for a duplicate name at the end of its object, and for invalid UTF-8 at the beginning of
+ * the text. `text` must not be empty.
+ *
+ * It takes 8 bytes of memory for each name of the objects that are open. It also stops if that is
+ * not available, and at two names with the same hash of 64 bits.
+ */
+const uint8_t *scanner_find_error(struct varve_slice text, size_t depth);
 
 #endif

@@ -10,6 +10,7 @@
 #include "base/minmax.h"
 #include "base/utf8.h"
 #include "json/base64.h"
+#include "json/limits.h"
 #include "json/scanner.h"
 
 /* \u0000 and values that are no objects are allowed, because callers explain those better. */
@@ -40,6 +41,39 @@ static size_t input_read(void *buffer, size_t capacity, void *context)
 static json_t *input_load(struct input input, size_t flags, json_error_t *ret_error)
 {
     return json_load_callback(input_read, &input, flags, ret_error);
+}
+
+/* Ends the input after LIMIT_TREE_VALUES, which bounds the memory of its tree. Returns whether
+ * anything is left out. */
+static bool input_cut(struct input *input)
+{
+    size_t budget = LIMIT_TREE_VALUES;
+    bool is_cut = false;
+
+    /* A text cannot have more values than bytes, so most need not be counted. */
+    if (input->parts[0].size + input->parts[2].size <= budget)
+        return false;
+    for (size_t i = 0; i < ARRAY_COUNT(input->parts); i++) {
+        struct varve_slice *part = &input->parts[i];
+        const size_t size = part->size;
+        part->size = is_cut || size == 0 ? 0 : scanner_cut_after_values(*part, &budget).size;
+        is_cut |= part->size < size;
+    }
+    return is_cut;
+}
+
+/* Refuses a text that has too many values for a tree, and no error among the first of them. */
+static enum varve_status refuse_large(struct varve_slice text, struct syntax_error *ret_error)
+{
+    const uint8_t *at = scanner_find_error(text, 0);
+    if (at != NULL)
+        *ret_error = (struct syntax_error){at, json_error_invalid_syntax,
+                                           "invalid JSON, or an object with a duplicate key"};
+    else
+        *ret_error =
+            (struct syntax_error){text.data, json_error_invalid_syntax,
+                                  "too many members or elements; data belongs in \"value\""};
+    return status_raise(VARVE_INVALID);
 }
 
 /* Turns the members of `object` that fit into 64 bits back from reals into integers, so that only
@@ -81,10 +115,20 @@ enum varve_status tree_parse(struct varve_slice text, struct varve_slice hole, j
     }
 
     json_error_t error = {0};
-    *ret_tree = input_load(input, PARSE_FLAGS, &error);
+    struct input bounded = input;
+    const bool is_cut = input_cut(&bounded);
+    *ret_tree = input_load(bounded, PARSE_FLAGS, &error);
     if (*ret_tree == NULL && json_error_code(&error) == json_error_numeric_overflow) {
-        *ret_tree = input_load(input, PARSE_FLAGS | JSON_DECODE_INT_AS_REAL, &error);
+        *ret_tree = input_load(bounded, PARSE_FLAGS | JSON_DECODE_INT_AS_REAL, &error);
         restore_integers(*ret_tree, text);
+    }
+
+    /* jansson has got as far as the cut, so what it says is not about the whole text. */
+    if (is_cut &&
+        (*ret_tree != NULL || json_error_code(&error) == json_error_premature_end_of_input)) {
+        json_decref(*ret_tree);
+        *ret_tree = NULL;
+        return refuse_large(text, ret_error);
     }
     if (*ret_tree != NULL)
         return VARVE_OK;

@@ -31,7 +31,8 @@ struct syntax_error {
  * `text` that is read as null. The caller frees `ret_tree` with json_decref.
  *
  * An integer beyond 64 bits becomes a real. So do the other integers of such a text, except for the
- * members of the outermost object. VARVE_INVALID: `ret_error` is set. VARVE_NO_MEMORY.
+ * members of the outermost object. A text with more than LIMIT_TREE_VALUES outside the hole is
+ * refused. VARVE_INVALID: `ret_error` is set. VARVE_NO_MEMORY.
  */
 MUST_CHECK enum varve_status tree_parse(struct varve_slice text, struct varve_slice hole,
                                         json_t **ret_tree, struct syntax_error *ret_error);

@@ -64,7 +64,8 @@ int LLVMFuzzerTestOneInput(const uint8_t *data, size_t size)
     struct varve_slice value;
     must((scanner_take_value(&scanner, &value) && scanner_is_at_end(&scanner)) || tree == NULL);
     must(text_is_document(text) == (tree != NULL));
-    envelope_check(text, tree);
+    if (count < LIMIT_TREE_VALUES) /* an envelope with more is refused, unlike in jansson */
+        envelope_check(text, tree);
     json_decref(tree);
     return 0;
 }

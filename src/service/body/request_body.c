@@ -195,15 +195,19 @@ enum varve_status request_body_parse_backup(struct varve_slice body,
 
 enum varve_status request_body_parse_lock(struct varve_slice text, struct buf *ret_id)
 {
-    struct validator validator = {.body = text};
-    json_t *root = NULL;
-    enum varve_status status = text.size > 0 ? parse_object(&validator, &root) : VARVE_INVALID;
-    body_refusal_deinit(&validator.refusal);
     ret_id->size = 0;
-    if (status != VARVE_OK)
-        return status == VARVE_NO_MEMORY ? status : VARVE_OK;
-    status = buf_append_slice(ret_id, tree_slice(json_object_get(root, "ID")));
-    json_decref(root);
+    if (text.size == 0 || scanner_find_error(text, 0) != NULL)
+        return VARVE_OK;
+    const struct varve_slice id = scanner_find_member(text, "ID");
+    if (scanner_string_content(id).size == 0)
+        return VARVE_OK;
+
+    /* Only the ID is parsed, because the other members may be of any size. */
+    json_t *string = NULL;
+    struct syntax_error error;
+    RETURN_UNLESS_OK(tree_parse(id, (struct varve_slice){0}, &string, &error));
+    const enum varve_status status = buf_append_slice(ret_id, tree_slice(string));
+    json_decref(string);
     return status;
 }
 

@@ -313,7 +313,7 @@ TEST(limits_of_lines)
 
     buf_clear(&body);
     for (size_t line = 0; line < 2; line++) {
-        ck_ok(buf_append_format(&body, "{\"op\":[0"));
+        ck_ok(buf_append_format(&body, "{\"op\":\"?\",\"value\":[0"));
         repeat(&body, ",0", LIMIT_JSON_VALUES * 2 / 3);
         ck_ok(buf_append_format(&body, "]}\n"));
     }
