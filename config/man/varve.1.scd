@@ -111,7 +111,8 @@ never a pattern. *ls*, *count*, *watch* and *export* also take it as *--prefix* 
 
 *du* [_PREFIX_]
 	Print the bytes and the number of keys in each folder under _PREFIX_, and then the total. A
-	folder ends at the next slash. The bytes are those of keys and values, before compression.
+	folder ends at the next slash. Keys without one share a row, which has "outside_folders" in JSON,
+	so the rows add up. The bytes are those of keys and values, before compression.
 
 ## Follow changes, and take locks
 

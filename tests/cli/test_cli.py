@@ -64,7 +64,10 @@ class Usage(harness.Case):
             for key, size in (("a", 1), ("a/1", 10), ("a/b/2", 100000), ("b", 0), ("c/", 7)):
                 run_varve(url, "put", "du/" + key, given=b"x" * size)
             self.assertEqual(run_varve(url, "du", "du/").stdout.decode().split(),
-                             "100024 2 du/a/  12 1 du/c/  100045 5 du/".split())
+                             "100024 2 du/a/  12 1 du/c/  9 2 (in no folder)  100045 5 du/".split())
+            *rows, total = map(json.loads, run_varve(url, "du", "du/", "--json").stdout.split())
+            self.assertEqual(sum(row["bytes"] for row in rows), total["bytes"])
+            self.assertTrue(rows[-1]["outside_folders"])
             self.assertEqual(json.loads(run_varve(url, "du", "du/none", "--json").stdout),
                              {"prefix": "du/none", "count": 0, "bytes": 0})
         self.assertEqual(run_varve(url, "du").stdout.decode().split(),

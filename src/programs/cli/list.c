@@ -223,16 +223,19 @@ struct usage_listing {
     const struct cli *cli;
     size_t prefix_size;
     struct buf folder; /* of the last key; empty: it has none */
-    struct usage of_folder, total;
+    struct usage of_folder, outside_folders, total;
 };
 
-static enum varve_status print_usage_json(struct varve_slice prefix, struct usage usage)
+static enum varve_status print_usage_json(struct varve_slice prefix, struct usage usage,
+                                          bool is_outside_folders)
 {
     struct buf line = {0};
     struct item_writer writer;
     writer_init(&writer, &line);
     writer_object_begin(&writer);
     item_write_key(&writer, "prefix", prefix);
+    if (is_outside_folders)
+        writer_member_bool(&writer, "outside_folders", true);
     writer_member_uint(&writer, "count", usage.keys);
     writer_member_uint(&writer, "bytes", usage.bytes);
     writer_object_end(&writer);
@@ -244,15 +247,18 @@ static enum varve_status print_usage_json(struct varve_slice prefix, struct usag
     return status;
 }
 
+/* Prints the row of all keys with the prefix, or of those among them that are in no folder. */
 static enum varve_status print_usage(const struct cli *cli, struct varve_slice prefix,
-                                     struct usage usage)
+                                     struct usage usage, bool is_outside_folders)
 {
     enum varve_status status = VARVE_OK;
     if (GIVEN(cli, json)) {
-        status = print_usage_json(prefix, usage);
+        status = print_usage_json(prefix, usage, is_outside_folders);
     } else {
         status = output_format("%15" PRIu64 " %11" PRIu64 "  ", usage.bytes, usage.keys);
-        if (status == VARVE_OK)
+        if (status == VARVE_OK && is_outside_folders)
+            status = output_text("(in no folder)");
+        else if (status == VARVE_OK)
             status = prefix.size > 0 ? output_key(prefix) : output_text("(all)");
     }
     return status == VARVE_OK ? output_text("\n") : status;
@@ -263,7 +269,8 @@ static enum varve_status change_folder(struct usage_listing *listing, struct var
 {
     enum varve_status status = VARVE_OK;
     if (listing->folder.size > 0)
-        status = print_usage(listing->cli, buf_slice(&listing->folder), listing->of_folder);
+        status = print_usage(listing->cli, buf_slice(&listing->folder), listing->of_folder,
+                             /* is_outside_folders */ false);
     listing->of_folder = (struct usage){0};
     return status == VARVE_OK ? buf_assign(&listing->folder, next) : status;
 }
@@ -277,8 +284,9 @@ static enum varve_status add_usage(void *context, const struct varve_client_item
         status = change_folder(listing, folder);
 
     const uint64_t bytes = item->key.size + item->value_size;
-    listing->of_folder.keys++;
-    listing->of_folder.bytes += bytes;
+    struct usage *row = folder.size > 0 ? &listing->of_folder : &listing->outside_folders;
+    row->keys++;
+    row->bytes += bytes;
     listing->total.keys++;
     listing->total.bytes += bytes;
     return status;
@@ -300,8 +308,11 @@ static enum cli_exit du(struct cli *cli, int count, char **operands)
         status = STORE_CALL(cli->store, range, &range, add_usage, &listing, NULL);
     if (status == VARVE_OK)
         status = change_folder(&listing, (struct varve_slice){0});
+    if (status == VARVE_OK && listing.outside_folders.keys > 0)
+        status =
+            print_usage(cli, range.prefix, listing.outside_folders, /* is_outside_folders */ true);
     if (status == VARVE_OK)
-        status = print_usage(cli, range.prefix, listing.total);
+        status = print_usage(cli, range.prefix, listing.total, /* is_outside_folders */ false);
     buf_deinit(&listing.folder);
 
     if (cli_interrupted)
