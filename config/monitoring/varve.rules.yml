@@ -66,8 +66,19 @@ groups:
           summary: '{{ $labels.instance }} fails {{ $value | humanizePercentage }} of its requests'
           description: Run varve health, and see varve_http_requests_total for the statuses.
           runbook: monitoring.md#varveservererrors
+      # A series begins with its first request, which increase() cannot see. So a new series counts
+      # too, unless the server is older and Prometheus has only just begun to scrape it.
       - alert: VarveDamagedData
-        expr: increase(varve_http_requests_total{code="500"}[10m]) > 0
+        expr: |
+          increase(varve_http_requests_total{code="500"}[10m]) > 0
+            or (
+              varve_http_requests_total{code="500"}
+                unless varve_http_requests_total offset 10m
+                unless on (job, instance) (
+                  time() - process_start_time_seconds > 600
+                    unless process_start_time_seconds offset 10m
+                )
+            )
         labels: {severity: critical}
         annotations:
           summary: '{{ $labels.instance }} responded with 500: data may be damaged, or its disk fails'

@@ -126,6 +126,24 @@ tests:
           - {labels: '{alertname="VarveWritesSlowed"}', value: 1}
           - {labels: '{alertname="VarveWritesStalled"}', value: 1}
 
+  - name: the first 500s count, but not old ones that a new Prometheus finds
+    interval: 1m
+    input_series:
+      - {series: 'process_start_time_seconds{instance="scraped"}', values: '0x40'}
+      - {series: 'varve_http_requests_total{instance="scraped", code="500"}', values: '_x20 3x20'}
+      - {series: 'process_start_time_seconds{instance="young"}', values: '_x20 1170x20'}
+      - {series: 'varve_http_requests_total{instance="young", code="500"}', values: '_x20 1x20'}
+      - {series: 'process_start_time_seconds{instance="old"}', values: '_x20 0x20'}
+      - {series: 'varve_http_requests_total{instance="old", code="500"}', values: '_x20 3x20'}
+    promql_expr_test:
+      - expr: count by (instance) (ALERTS{alertname="VarveDamagedData"})
+        eval_time: 22m
+        exp_samples:
+          - {labels: '{instance="scraped"}', value: 1}
+          - {labels: '{instance="young"}', value: 1}
+    alert_rule_test:
+      - {eval_time: 35m, alertname: VarveDamagedData}
+
   - name: a server with a damaged table is ready
     interval: 1m
     input_series:
