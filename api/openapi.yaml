@@ -1556,6 +1556,9 @@ paths:
         setting `backup_dir`. `varve-tool restore` creates a store from it. The server responds when
         the backup is complete, which takes about as long as reading the whole store. Writes are
         paused only briefly.
+
+        If the backup cannot share the store's files through hard links, it is a full copy. That is
+        refused with a 507 unless a tenth of the disk stays free.
       parameters:
         - $ref: '#/components/parameters/consistency'
         - $ref: '#/components/parameters/requestId'
@@ -3131,6 +3134,10 @@ components:
           description: |
             With `salvage`, the number of damaged tables, if any. After a restore, reads of their
             damaged parts fail.
+        note:
+          type: string
+          description: |
+            Present if the backup is a full copy, and says why it cannot share the store's files.
       additionalProperties: false
     Backups:
       type: object

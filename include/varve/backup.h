@@ -38,6 +38,9 @@ enum varve_backup_flag {
      * with zeros in place of unreadable parts, omits any whose file cannot be opened, and verifies
      * all other tables. A store restored from this backup is damaged to the same extent. */
     VARVE_BACKUP_SALVAGE = 1 << 0,
+    /* If the store's files cannot be hard-linked to `path`, fails with VARVE_UNSUPPORTED instead of
+     * copying them. `ret_error` then has the system's reason. */
+    VARVE_BACKUP_LINKS_ONLY = 1 << 1,
 };
 
 /* Creates a checkpoint, verifies each of its blocks, and adds a list of files with checksums.

@@ -15,13 +15,24 @@
 /* If no place is free, a checkpoint that has not been used for this long gives way. */
 #define GIVES_WAY_MS 10000u
 
-/* The path of a checkpoint; with "", that of their folder. */
-static enum varve_status path_make(char ret_path[FILENAME_BYTES_MAX], const char *data_dir,
+enum varve_status checkpoints_path(char ret_path[FILENAME_BYTES_MAX], const char *data_dir,
                                    const char *id)
 {
     const int size = snprintf(ret_path, FILENAME_BYTES_MAX, "%s/" FOLDER "%s%s", data_dir,
                               id[0] != '\0' ? "/" : "", id);
     return size < FILENAME_BYTES_MAX ? VARVE_OK : status_raise(VARVE_TOO_LARGE);
+}
+
+enum varve_status checkpoints_make_folder(const char *data_dir, struct varve_error *ret_error)
+{
+    char path[FILENAME_BYTES_MAX];
+    enum varve_status status = checkpoints_path(path, data_dir, "");
+    if (status == VARVE_OK)
+        status = env_make_dir(env_posix(), path);
+    if (status == VARVE_OK || status == VARVE_EXISTS)
+        return VARVE_OK;
+    return error_set(ret_error, status, path, STATUS_NO_OFFSET, "cannot be created: %s",
+                     status_reason(status));
 }
 
 /* Removing */
@@ -37,7 +48,7 @@ enum varve_status checkpoints_clear(const char *data_dir)
     struct buf names = {0};
     uint64_t count = 0;
 
-    enum varve_status status = path_make(folder, data_dir, "");
+    enum varve_status status = checkpoints_path(folder, data_dir, "");
     if (status == VARVE_OK)
         status = varve_backup_clear(folder, &count);
     if (status == VARVE_OK)
@@ -45,7 +56,7 @@ enum varve_status checkpoints_clear(const char *data_dir)
     for (size_t at = 0; status == VARVE_OK && at < names.size;) {
         const char *name = (const char *)names.data + at;
         at += strlen(name) + 1;
-        status = path_make(path, data_dir, name);
+        status = checkpoints_path(path, data_dir, name);
         if (status == VARVE_OK)
             status = staged_dir_remove(env_posix(), path);
     }
@@ -59,7 +70,7 @@ enum varve_status checkpoints_clear(const char *data_dir)
 static void files_remove(const struct checkpoints *checkpoints, struct checkpoint *checkpoint)
 {
     char path[FILENAME_BYTES_MAX];
-    enum varve_status status = path_make(path, checkpoints->data_dir, checkpoint->id);
+    enum varve_status status = checkpoints_path(path, checkpoints->data_dir, checkpoint->id);
     if (status == VARVE_OK)
         status = staged_dir_remove(env_posix(), path);
     if (status != VARVE_OK && status != VARVE_NOT_FOUND)
@@ -108,7 +119,7 @@ void checkpoints_deinit(struct checkpoints *checkpoints)
 {
     char folder[FILENAME_BYTES_MAX];
     checkpoints_tend(checkpoints, UINT64_MAX);
-    if (path_make(folder, checkpoints->data_dir, "") == VARVE_OK)
+    if (checkpoints_path(folder, checkpoints->data_dir, "") == VARVE_OK)
         (void)!env_remove_dir(env_posix(), folder); /* it may not exist */
     mutex_deinit(&checkpoints->mu.lock);
 }
@@ -146,7 +157,7 @@ static bool newest_find(struct checkpoints *checkpoints, char ret_path[FILENAME_
             newest = checkpoint;
     }
     const bool is_found =
-        newest != NULL && path_make(ret_path, checkpoints->data_dir, newest->id) == VARVE_OK;
+        newest != NULL && checkpoints_path(ret_path, checkpoints->data_dir, newest->id) == VARVE_OK;
     mutex_unlock(&checkpoints->mu.lock);
     return is_found;
 }
@@ -157,11 +168,8 @@ static enum varve_status checkpoint_fill(struct checkpoints *checkpoints,
 {
     const char *data_dir = checkpoints->data_dir;
     char path[FILENAME_BYTES_MAX], earlier[FILENAME_BYTES_MAX];
-    enum varve_status status = path_make(path, data_dir, "");
-    if (status == VARVE_OK)
-        status = env_make_dir(env_posix(), path);
-    if (status == VARVE_OK || status == VARVE_EXISTS)
-        status = path_make(path, data_dir, checkpoint->id);
+    RETURN_UNLESS_OK(checkpoints_make_folder(data_dir, ret_error));
+    enum varve_status status = checkpoints_path(path, data_dir, checkpoint->id);
     if (status != VARVE_OK)
         return error_set(ret_error, status, path, STATUS_NO_OFFSET, "cannot be created: %s",
                          status_reason(status));
@@ -234,7 +242,7 @@ enum varve_status checkpoints_open_file(struct checkpoints *checkpoints, struct 
         if (file != NULL) {
             checkpoint->used_ms = monotonic_ms();
             *ret_bytes = file->bytes;
-            status = path_make(dir, checkpoints->data_dir, checkpoint->id);
+            status = checkpoints_path(dir, checkpoints->data_dir, checkpoint->id);
         }
     }
     mutex_unlock(&checkpoints->mu.lock);

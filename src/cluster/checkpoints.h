@@ -1,6 +1,7 @@
 /*
  * cluster/checkpoints.h: the copies of its store that a node offers to peers (snapshot_transfer.h).
- * Each is a backup in data_dir/checkpoints, which shares its files with the store. Thread safe.
+ * Each is a backup in data_dir/checkpoints, which shares its files with the store. Any server also
+ * stages the bases of `varve backup to` in that folder (service/core/backup_folder.h). Thread safe.
  */
 #ifndef CLUSTER_CHECKPOINTS_H
 #define CLUSTER_CHECKPOINTS_H
@@ -10,6 +11,7 @@
 #include <varve/db.h>
 
 #include "format/backup_list.h"
+#include "format/filename.h"
 #include "os/log.h"
 #include "os/sync.h"
 
@@ -54,6 +56,13 @@ MUST_CHECK enum varve_status checkpoints_open_file(struct checkpoints *checkpoin
 /* Removes those that have not been used in the CHECKPOINT_UNUSED_MS before the monotonic time
  * `now_ms`. */
 void checkpoints_tend(struct checkpoints *checkpoints, uint64_t now_ms);
+
+/* Writes the path of the entry `id` of the folder; with "", that of the folder. VARVE_TOO_LARGE. */
+MUST_CHECK enum varve_status checkpoints_path(char ret_path[FILENAME_BYTES_MAX],
+                                              const char *data_dir, const char *id);
+/* Creates the folder unless it exists. Fails like env_make_dir, and sets `ret_error`. */
+MUST_CHECK enum varve_status checkpoints_make_folder(const char *data_dir,
+                                                     struct varve_error *ret_error);
 
 /* Removes what earlier processes have left. No other process may use `data_dir`. Fails like
  * varve_backup_clear, but not with VARVE_NOT_FOUND. */

@@ -192,10 +192,11 @@ enum varve_status varve_backup_create(struct varve_db *db, const char *path, uns
         return error_set(
             ret_error, VARVE_CLOSED, path, STATUS_NO_OFFSET,
             "the store was opened by the parent process and cannot be used after fork");
-    if (flags != 0 && flags != VARVE_BACKUP_SALVAGE)
+    if ((flags & ~(unsigned)(VARVE_BACKUP_SALVAGE | VARVE_BACKUP_LINKS_ONLY)) != 0)
         return error_set(ret_error, VARVE_INVALID, path, STATUS_NO_OFFSET, "unknown flags: %#x",
                          flags);
-    const struct backup_kind kind = {.salvage = flags == VARVE_BACKUP_SALVAGE};
+    const struct backup_kind kind = {.salvage = (flags & VARVE_BACKUP_SALVAGE) != 0,
+                                     .links_only = (flags & VARVE_BACKUP_LINKS_ONLY) != 0};
     return backup_create(&db->copies, path, kind, ret_info, ret_error);
 }
 

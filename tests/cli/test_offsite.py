@@ -43,7 +43,7 @@ class Folder(ServerCase):
         last = self.put("later")
         sender.until(lambda: self.has(last) and self.reported_at() >= begun)
         sender.stop()
-        self.assertEqual(os.listdir(self.daemon.backup_dir), [])
+        self.assertEqual(os.listdir(self.daemon.data_dir + "/checkpoints"), [])
 
         an_hour_east = utc(good_ms + 3600000).replace("Z", "+01:00").replace("T", " ")
         for until in (wrong - 1, utc(good_ms), an_hour_east):
@@ -455,7 +455,7 @@ class S3(ServerCase):
         sender = self.send([self.daemon], "--every=1s", "--keep=1s")
         sender.until(lambda: "pruned" in sender.log())
         sender.until(lambda: sender.log().count("changes are waiting") > 3)
-        sender.until(lambda: not os.listdir(self.daemon.backup_dir))
+        sender.until(lambda: not os.listdir(self.daemon.data_dir + "/checkpoints"))
 
     @pytest.mark.quick
     def test_a_restore_outlasts_failures_but_trusts_no_partial_listing(self):

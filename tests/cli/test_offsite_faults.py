@@ -176,7 +176,13 @@ class Listing(ServerCase):
 
     def test_the_last_changes_vanish_while_bases_fail(self):
         sender = self.send_until(self.put("a"), "--every=2s")
-        os.rename(self.daemon.backup_dir, self.dir / "gone")
+
+        # A link that leads nowhere takes the place of the folder for bases. That fails while a
+        # base is in it.
+        def block_bases():
+            os.rmdir(self.daemon.data_dir + "/checkpoints")
+            os.symlink("gone", self.daemon.data_dir + "/checkpoints")
+        sender.until(lambda: harness.succeeds(block_bases))
         sender.until(lambda: "not up to date" in sender.log())
         failed = time.monotonic()
         self.put_and_send(sender, "b")

@@ -157,7 +157,8 @@ enum varve_status backup_create(const struct checkpoint_source *source, const ch
                                 struct varve_error *ret_error)
 {
     struct staged_dir dir = {0};
-    struct checkpoint checkpoint = {.salvage = kind.salvage, .is_replica = kind.is_replica};
+    struct checkpoint checkpoint = {
+        .salvage = kind.salvage, .is_replica = kind.is_replica, .links_only = kind.links_only};
     struct backup_list list = {0}, earlier = {0};
     struct core *core = source->core;
 

@@ -14,7 +14,7 @@ struct backup_list;
 struct checkpoint_source;
 
 struct backup_kind {
-    bool salvage, is_replica;
+    bool salvage, is_replica, links_only;
     const char *earlier_path; /* of a backup whose tables are not read again; NULL: none */
 };
 

@@ -24,7 +24,7 @@ void checkpoint_deinit(struct checkpoint *checkpoint)
 
 /* Checks whether files of the store can be linked into `dir`. If not, for whatever reason, all
  * files are copied, and copying reports any other problem. The test links LOCK, which has no
- * content to lose. */
+ * content to lose. With `links_only`, returns the failure of that link. */
 static enum varve_status links_try(const struct core *core, const char *dir,
                                    struct checkpoint *checkpoint)
 {
@@ -34,8 +34,11 @@ static enum varve_status links_try(const struct core *core, const char *dir,
         status = filename_path(to, dir, FILE_CURRENT_TEMPORARY, 0);
     if (status != VARVE_OK)
         return status;
-    checkpoint->copies = env_link(checkpoint->env, from, to) != VARVE_OK;
-    return checkpoint->copies ? VARVE_OK : env_remove(checkpoint->env, to);
+    status = env_link(checkpoint->env, from, to);
+    checkpoint->copies = status != VARVE_OK;
+    if (!checkpoint->copies)
+        return env_remove(checkpoint->env, to);
+    return checkpoint->links_only ? status : VARVE_OK;
 }
 
 static enum varve_status piece_account(void *context, uint64_t bytes)
@@ -209,9 +212,13 @@ enum varve_status checkpoint_fill(const struct checkpoint_source *source,
     const char *dir = staged->partial, *what = "testing hard links";
     *checkpoint = (struct checkpoint){.format = atomic_load(&source->core->format),
                                       .env = staged->env,
+                                      .links_only = checkpoint->links_only,
                                       .salvage = checkpoint->salvage,
                                       .is_replica = checkpoint->is_replica};
     enum varve_status status = links_try(source->core, dir, checkpoint);
+    if (checkpoint->copies && checkpoint->links_only)
+        return error_set(ret_error, VARVE_UNSUPPORTED, dir, STATUS_NO_OFFSET, "%s",
+                         status_reason(status));
     if (status == VARVE_OK && checkpoint->copies) {
         what = "flushing";
         status = manual_flush(source->manual, true);

@@ -36,6 +36,7 @@ struct checkpoint {
     uint64_t manifest_id;
     uint32_t format; /* of its manifest: that which the store writes */
     bool copies;     /* hard links failed, so files are copied */
+    bool links_only; /* fail instead of copying */
     bool salvage;    /* unreadable quarantined tables may be left out */
     bool is_replica; /* the copy of a replica remains one */
     struct env *env; /* the environment of the target directory */
@@ -49,10 +50,10 @@ void checkpoint_deinit(struct checkpoint *checkpoint);
 void checkpoint_clear_beside(struct core *core, const char *path);
 
 /* Fills `staged`, which has no store files yet, with a complete copy of the current store. The copy
- * is durable, but the parent directory is not synced. The caller first sets `salvage` and
- * `is_replica` (the other fields are overwritten), holds no lock, and always calls
+ * is durable, but the parent directory is not synced. The caller first sets `salvage`,
+ * `is_replica` and `links_only` (the other fields are overwritten), holds no lock, and always calls
  * checkpoint_deinit afterwards. On failure the caller removes the files. Fails like
- * varve_checkpoint. */
+ * varve_checkpoint, and with VARVE_UNSUPPORTED because of `links_only`. */
 MUST_CHECK enum varve_status checkpoint_fill(const struct checkpoint_source *source,
                                              const struct staged_dir *staged,
                                              struct checkpoint *checkpoint,

@@ -18,7 +18,9 @@
 #include <varve/stats.h>
 
 #include "base/buf.h"
+#include "base/minmax.h"
 #include "base/slice.h"
+#include "cluster/checkpoints.h"
 #include "cluster/served_files.h"
 #include "engine/backup/backup.h"
 #include "os/env.h"
@@ -27,6 +29,7 @@
 #include "service/core/service.h"
 
 #define OWN_NAME "auto-%Y%m%dT%H%M%SZ" /* names of scheduled backups, in UTC */
+#define BASE_DIGITS 16u                /* the hexadecimal digits in the name of a base */
 #define RETRY_MS 600000u               /* time before the next attempt after a failure */
 
 static uint64_t wall_ms(void)
@@ -51,17 +54,94 @@ static enum varve_status path_make(const struct service *service, const char *na
     return buf_append_format(path, "%s/%s", service->config->backup_dir, name);
 }
 
+/* Returns whether `varve backup to` has chosen the name, for a base. Bases are staged in the
+ * store's own folder, where hard links work even if backup_dir is another mount. They do not
+ * outlive the process, so a name that a person may choose, such as offsite-may, does not count. */
+static bool is_base(const char *name)
+{
+    if (!backup_name_is_offsite(name))
+        return false;
+    const char *digits = name + strlen(VARVE_CLIENT_OFFSITE_PREFIX);
+    return strlen(digits) == BASE_DIGITS && strspn(digits, "0123456789abcdef") == BASE_DIGITS;
+}
+
+static enum varve_status base_path_make(const struct service *service, const char *name,
+                                        struct buf *path)
+{
+    char text[FILENAME_BYTES_MAX];
+    RETURN_UNLESS_OK(checkpoints_path(text, service->config->data_dir, name));
+    buf_clear(path);
+    return buf_append_format(path, "%s", text);
+}
+
+/* Fails with VARVE_NO_SPACE unless a tenth of the disk of `dir` stays free after copies of `bytes`.
+ * The store may need that room, and so may whatever else is on that disk. */
+static enum varve_status check_room(const char *dir, uint64_t bytes, struct varve_error *ret_error)
+{
+    uint64_t free_bytes = 0, total_bytes = 0;
+    const enum varve_status status = env_space(env_posix(), dir, &free_bytes, &total_bytes);
+    if (status != VARVE_OK)
+        return error_set(ret_error, status, dir, STATUS_NO_OFFSET, "cannot read its free space: %s",
+                         status_reason(status));
+
+    /* Some network file systems report no size. */
+    if (total_bytes == 0 || bytes <= left_of(free_bytes, total_bytes / 10))
+        return VARVE_OK;
+    return error_set(ret_error, VARVE_NO_SPACE, dir, STATUS_NO_OFFSET,
+                     "%" PRIu64 " MiB more would leave less than a tenth of the disk free (%" PRIu64
+                     " of %" PRIu64 " MiB are)",
+                     bytes >> 20, free_bytes >> 20, total_bytes >> 20);
+}
+
+/* Creates the backup at `path` from hard links. If that is impossible, says why in `ret_note`, and
+ * copies the store if the disk has room. */
+static enum varve_status link_or_copy(struct service *service, const char *name, const char *path,
+                                      unsigned flags, struct varve_backup_info *ret_info,
+                                      char ret_note[BACKUP_NOTE_BYTES],
+                                      struct varve_error *ret_error)
+{
+    struct varve_db *db = service_db(service);
+    enum varve_status status =
+        varve_backup_create(db, path, flags | VARVE_BACKUP_LINKS_ONLY, ret_info, ret_error);
+    if (status != VARVE_UNSUPPORTED)
+        return status;
+    snprintf(ret_note, BACKUP_NOTE_BYTES,
+             "the backup is a full copy, because hard links to the store fail (%.60s)",
+             ret_error->text);
+    logger_print(service->logger, VARVE_LOG_INFO, "backup %s: %s", name, ret_note);
+
+    /* Copies that are still running count in full, or several could each find the same room. */
+    struct varve_stats stats = {0};
+    varve_stats_read(db, &stats);
+    const uint64_t bytes = stats.table_bytes + stats.wal_live_bytes;
+    const uint64_t running = atomic_fetch_add(&service->backups.copying_bytes, bytes);
+    const char *dir = is_base(name) ? service->config->data_dir : service->config->backup_dir;
+    status = check_room(dir, running + bytes, ret_error);
+    if (status == VARVE_OK)
+        status = varve_backup_create(db, path, flags, ret_info, ret_error);
+    else
+        snprintf(ret_note + strlen(ret_note), BACKUP_NOTE_BYTES - strlen(ret_note),
+                 ", and is refused: %.120s", ret_error->text);
+    atomic_fetch_sub(&service->backups.copying_bytes, bytes);
+    return status;
+}
+
 enum varve_status backup_folder_make(struct service *service, const char *name, unsigned flags,
-                                     bool is_stale, struct varve_backup_info *ret_info)
+                                     bool is_stale, struct varve_backup_info *ret_info,
+                                     char ret_note[BACKUP_NOTE_BYTES])
 {
     struct buf path = {0};
     struct varve_error error = {.offset = STATUS_NO_OFFSET};
-    enum varve_status status = path_make(service, name, &path);
+    ret_note[0] = '\0';
+    enum varve_status status =
+        is_base(name) ? base_path_make(service, name, &path) : path_make(service, name, &path);
+    if (status == VARVE_OK && is_base(name))
+        status = checkpoints_make_folder(service->config->data_dir, &error);
     if (status == VARVE_OK && !is_stale)
         status = service_wait_for_barrier(service);
     if (status == VARVE_OK)
-        status = varve_backup_create(service_db(service), (const char *)path.data, flags, ret_info,
-                                     &error);
+        status =
+            link_or_copy(service, name, (const char *)path.data, flags, ret_info, ret_note, &error);
     buf_deinit(&path);
     if (status != VARVE_OK) {
         log_failure(service, "backup", name, status, &error);
@@ -155,6 +235,13 @@ static enum varve_status content_read(const struct service *service, const char 
 static enum varve_status backup_find(const struct service *service, const char *name,
                                      struct buf *path)
 {
+    /* A base that is not staged may be in backup_dir, where 0.2.0 has left it. */
+    if (is_base(name)) {
+        RETURN_UNLESS_OK(base_path_make(service, name, path));
+        if (access((const char *)path->data, F_OK) == 0)
+            return VARVE_OK;
+    }
+
     enum varve_status status = path_make(service, name, path);
     if (status == VARVE_OK)
         status = buf_append_format(path, "/" BACKUP_LIST_NAME);
@@ -243,13 +330,14 @@ static void run_due(struct thread_job *job)
 {
     struct service *service = service_of_job(job);
     struct varve_backup_info info = {0};
-    char name[BACKUP_NAME_BYTES];
+    char name[BACKUP_NAME_BYTES], note[BACKUP_NOTE_BYTES];
     time_t now = time(NULL);
     struct tm date = {0};
     gmtime_r(&now, &date);
     strftime(name, sizeof name, OWN_NAME, &date);
-    enum varve_status status =
-        folder_lock(service) ? backup_folder_make(service, name, 0, false, &info) : VARVE_LOCKED;
+    enum varve_status status = folder_lock(service)
+                                   ? backup_folder_make(service, name, 0, false, &info, note)
+                                   : VARVE_LOCKED;
     if (status == VARVE_OK) {
         struct settings *settings = service_get_settings(service);
         remove_oldest(service, name, &info, settings->config.backup_keep);
@@ -285,6 +373,14 @@ static void run_opening(struct thread_job *job)
     atomic_compare_exchange_strong(&service->backups.newest_ms, &none, content.newest_ms);
     buf_deinit(&content.own);
     atomic_store(&service->backups.is_busy, false);
+}
+
+void backup_folder_clear_bases(const struct service *service)
+{
+    const enum varve_status status = checkpoints_clear(service->config->data_dir);
+    if (status != VARVE_OK)
+        logger_print(service->logger, VARVE_LOG_WARNING, "cannot remove the old bases in %s: %s",
+                     service->config->data_dir, status_reason(status));
 }
 
 void backup_folder_open(struct service *service)
@@ -341,21 +437,42 @@ static int is_not_lost_and_found(const struct dirent *entry)
     return strcmp(entry->d_name, "lost+found") != 0;
 }
 
-enum varve_status backup_folder_list(const struct service *service, struct buf *out)
+static int is_base_entry(const struct dirent *entry)
 {
-    const char *dir = service->config->backup_dir;
+    return is_base(entry->d_name);
+}
+
+/* Appends the backups among the entries of `dir` that pass the filter. */
+static enum varve_status folder_describe(const struct service *service, const char *dir,
+                                         int (*filter)(const struct dirent *entry),
+                                         json_t **backups)
+{
     struct dirent **entries = NULL;
     struct buf path = {0};
-    const int count = scandir(dir, &entries, is_not_lost_and_found, alphasort);
+    const int count = scandir(dir, &entries, filter, alphasort);
     enum varve_status status = count >= 0 ? VARVE_OK : status_of_errno(errno);
-    json_t *backups = json_array();
     for (int i = 0; i < count; i++) {
         if (status == VARVE_OK)
-            status = entry_describe(service, entries[i]->d_name, &path, &backups);
+            status = entry_describe(service, entries[i]->d_name, &path, backups);
         free(entries[i]);
     }
     free(entries);
     buf_deinit(&path);
+    return status;
+}
+
+enum varve_status backup_folder_list(const struct service *service, struct buf *out)
+{
+    const char *dir = service->config->backup_dir;
+    char bases[FILENAME_BYTES_MAX];
+    json_t *backups = json_array();
+    enum varve_status status = folder_describe(service, dir, is_not_lost_and_found, &backups);
+
+    /* A base that a killed command has left holds old tables, so the operator has to see it. */
+    if (status == VARVE_OK)
+        status = checkpoints_path(bases, service->config->data_dir, "");
+    if (status == VARVE_OK && access(bases, F_OK) == 0)
+        status = folder_describe(service, bases, is_base_entry, &backups);
     if (status == VARVE_OK)
         return tree_write(json_pack("{s:o}", "backups", backups), out);
 

@@ -1,6 +1,7 @@
 /*
  * service/core/backup_folder.h: manages the backup_dir folder. Backups are made in it on request
- * and on a schedule, and the oldest scheduled backups are removed. It does not depend on HTTP.
+ * and on a schedule, and the oldest scheduled backups are removed. The bases of `varve backup to`
+ * are backups too, but are staged in the store's own folder. It does not depend on HTTP.
  */
 #ifndef SERVICE_CORE_BACKUP_FOLDER_H
 #define SERVICE_CORE_BACKUP_FOLDER_H
@@ -23,18 +24,26 @@ bool backup_name_may_be_new(struct varve_slice name);
 /* Whether the name begins with VARVE_CLIENT_OFFSITE_PREFIX. */
 bool backup_name_is_offsite(const char *name);
 
-/* Makes a backup and logs the result. `flags` and statuses are those of varve_backup_create. In a
+#define BACKUP_NOTE_BYTES 256u
+
+/*
+ * Makes a backup and logs the result. `flags` and statuses are those of varve_backup_create. In a
  * cluster the backup has all acknowledged writes, unless `is_stale` is set: then it has what this
  * node has applied, and needs no quorum. It reads the whole store, so it may take long. Thread
- * safe. */
+ * safe.
+ *
+ * If the store has to be copied, `ret_note` says why, without a path; otherwise it is empty. Such a
+ * backup fails with VARVE_NO_SPACE unless a tenth of its disk stays free.
+ */
 MUST_CHECK enum varve_status backup_folder_make(struct service *service, const char *name,
                                                 unsigned flags, bool is_stale,
-                                                struct varve_backup_info *ret_info);
+                                                struct varve_backup_info *ret_info,
+                                                char ret_note[BACKUP_NOTE_BYTES]);
 
 /* These wait for the folder's disk, and log why they fail. `name` is valid. VARVE_NOT_FOUND: there
  * is no such backup, or no such file in it. Thread safe. */
 
-/* Appends {"backups":[{"name",…}]}, in the order of the names. */
+/* Appends {"backups":[{"name",…}]}, in the order of the names, and then the staged bases. */
 MUST_CHECK enum varve_status backup_folder_list(const struct service *service, struct buf *json);
 /* Appends {"id","path","files"}, for client/download.h. */
 MUST_CHECK enum varve_status backup_folder_describe(const struct service *service, const char *name,
@@ -45,6 +54,10 @@ MUST_CHECK enum varve_status backup_folder_open_file(const struct service *servi
                                                      int *ret_fd, uint64_t *ret_bytes);
 /* Fails like varve_backup_remove. */
 MUST_CHECK enum varve_status backup_folder_remove(const struct service *service, const char *name);
+
+/* Removes the bases that an earlier process has left. Call it on a single server, once its store is
+ * locked, and before it serves. On a node, cluster_open does it. */
+void backup_folder_clear_bases(const struct service *service);
 
 /*
  * Submits a job that removes incomplete backups and finds the newest backup. Call it once, when the

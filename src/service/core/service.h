@@ -92,7 +92,8 @@ struct service {
         uint64_t rest_until_ms;     /* earliest retry after a failure (monotonic_ms) */
         _Atomic bool is_busy;       /* the job is queued or runs, and owns the fields above */
         _Atomic uint64_t newest_ms; /* wall-clock time of the newest backup; 0: there is none */
-    } backups;                      /* for backup_folder.c */
+        _Atomic uint64_t copying_bytes; /* the size of the backups that are being copied */
+    } backups;                          /* for backup_folder.c */
     /* Wall-clock time of the newest state that `varve backup to` has reported as restorable; 0: no
      * report since the start. */
     _Atomic uint64_t offsite_ms;

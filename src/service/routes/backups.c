@@ -61,7 +61,7 @@ static enum varve_status prepare_backup(struct exchange *exchange)
 }
 
 static enum exchange_outcome respond_info(struct exchange *exchange, const char *name,
-                                          const struct varve_backup_info *info)
+                                          const struct varve_backup_info *info, const char *note)
 {
     json_t *body = json_object();
     tree_set(&body, "name", tree_text(name));
@@ -71,6 +71,8 @@ static enum exchange_outcome respond_info(struct exchange *exchange, const char 
     tree_set(&body, "bytes", tree_uint(info->bytes));
     if (info->tables_damaged > 0)
         tree_set(&body, "tables_damaged", tree_uint(info->tables_damaged));
+    if (note[0] != '\0')
+        tree_set(&body, "note", tree_text(note));
     enum varve_status status = tree_write(body, &exchange->response.body);
     return status == VARVE_OK
                ? exchange_respond(exchange, HTTP_OK, representation_types[REPRESENTATION_JSON])
@@ -118,12 +120,17 @@ static enum varve_status run_backup(struct exchange *exchange)
     const char *name = (const char *)exchange->value.data + 1;
     const unsigned flags = exchange->value.data[0] != 0 ? VARVE_BACKUP_SALVAGE : 0;
     struct varve_backup_info info = {0};
-    enum varve_status status =
-        backup_folder_make(exchange->loop->service, name, flags, exchange->work.reads_stale, &info);
-    if (status == VARVE_OK)
-        (void)respond_info(exchange, name, &info);
-    else
+    char note[BACKUP_NOTE_BYTES];
+    enum varve_status status = backup_folder_make(exchange->loop->service, name, flags,
+                                                  exchange->work.reads_stale, &info, note);
+    if (status == VARVE_OK) {
+        (void)respond_info(exchange, name, &info, note);
+    } else if (status == VARVE_NO_SPACE && note[0] != '\0') {
+        (void)problem_set(&exchange->problem, PROBLEM_NO_SPACE, "%s", note);
+        (void)exchange_refuse(exchange);
+    } else {
         (void)explain(exchange, status);
+    }
     return VARVE_OK;
 }
 

@@ -11,8 +11,9 @@ import unittest
 
 import pytest
 
-from harness import Case, Daemon, b64, percent
-from programs import tool
+from disks import SmallDisk
+from harness import RAW, Case, Daemon, b64, percent
+from programs import run_varve, tool
 from tokens import token_lines, write_private
 
 JSON = [("Content-Type", "application/json")]
@@ -319,6 +320,64 @@ class Offsite(unittest.TestCase):
         self.assertIsNone(self.metric(name))
         self.request("ops", "POST", "/admin/backup", {"name": "mine"})
         self.assertGreater(self.metric(name), 0)
+
+
+@pytest.mark.gate
+class SeparateMounts(unittest.TestCase):
+    """Store and backup_dir are two mounts of one disk, as under the systemd unit."""
+
+    BASE = "offsite-0123456789abcdef"
+
+    def setUp(self):
+        self.daemon = daemon = Daemon(["--memtable-bytes=1MiB"])
+        self.addCleanup(daemon.remove)
+        self.disk = SmallDisk(self, daemon.dir + "/disk", 100, ["store", "backups"])
+        daemon.launcher, daemon.data_dir = self.disk.launcher, self.disk.path + "/store"
+        daemon.args += ["--backup-dir", self.disk.path + "/backups"]
+        daemon.start()
+
+    def varve(self, *args):
+        return run_varve("http://127.0.0.1:%d" % self.daemon.port, *args)
+
+    def put_mib(self, count):
+        for number in range(count):
+            answer = self.daemon.request("PUT", "/raw/%d" % number, os.urandom(1 << 20), RAW)
+            self.assertEqual(answer.status, 200, answer)
+        self.daemon.request("POST", "/admin/compact?wait=true")
+
+    def backup(self, name):
+        return self.daemon.request("POST", "/admin/backup", {"name": name})
+
+    def test_a_copy_says_why_and_leaves_a_tenth_free(self):
+        self.put_mib(10)
+        self.assertRegex(self.varve("backup", "first").stderr, b"full copy.*[Cc]ross-device link")
+        self.daemon.log_lines("backup first: the backup is a full copy")
+
+        # Another copy would fit, but only into the last tenth.
+        (self.disk.dir / "other").write_bytes(bytes((self.disk.free_mib() - 14) << 20))
+        answer = self.backup("second")
+        self.assertEqual(answer.status, 507, answer)
+        self.assertIn("less than a tenth", answer.json()["detail"])
+        self.assertEqual(os.listdir(self.disk.dir / "backups"), ["first"])
+        self.assertNotIn("note", self.backup(self.BASE).json())
+
+    def test_a_base_is_linked_and_does_not_outlive_the_server(self):
+        self.put_mib(1)
+        for name in self.BASE, "offsite-may":
+            self.assertEqual(self.backup(name).status, 200)
+        table, *_ = (self.disk.dir / "store/checkpoints" / self.BASE).glob("*.sst")
+        self.assertEqual(table.stat().st_nlink, 2)
+        listed = self.varve("backup", "ls").stdout.decode()
+        self.assertRegex(listed, "(?s)offsite-may.*" + self.BASE)
+
+        self.daemon.kill()
+        self.daemon.start()
+        self.assertFalse((self.disk.dir / "store/checkpoints").exists())
+
+        # 0.2.0 made its bases in backup_dir.
+        (self.disk.dir / "backups/offsite-may").rename(self.disk.dir / "backups" / self.BASE)
+        self.assertEqual(self.daemon.request("DELETE", "/admin/backups/" + self.BASE).status, 204)
+        self.assertEqual(os.listdir(self.disk.dir / "backups"), [])
 
 
 class Retention(unittest.TestCase):

@@ -171,6 +171,17 @@ static enum varve_status print_made(const struct cli *cli, const struct backup *
     return status == VARVE_OK ? output_text("\n") : status;
 }
 
+/* Passes on why the server had to copy the store, if its last response says so. */
+static void print_note(const struct varve_client *client)
+{
+    json_t *response =
+        json_loadb((const char *)client->response.data, client->response.size, 0, NULL);
+    const char *note = json_string_value(json_object_get(response, "note"));
+    if (note != NULL)
+        (void)cli_fail(CLI_OK, "%s", note);
+    json_decref(response);
+}
+
 static enum cli_exit make(struct cli *cli, const char *name)
 {
     struct varve_client *client = cli->store->client;
@@ -197,6 +208,8 @@ static enum cli_exit make(struct cli *cli, const char *name)
     const char *group = client != NULL ? request_header(client, "X-Varve-Group") : NULL;
     if (group != NULL)
         print_line(stderr, "warning: this backup holds only group %s of a sharded store", group);
+    if (client != NULL)
+        print_note(client);
     if (made.info.tables_damaged > 0)
         (void)cli_fail(CLI_OK, "damaged tables in the backup: %" PRIu64, made.info.tables_damaged);
 
