@@ -109,8 +109,8 @@ A request that fails for a passing reason is repeated for five minutes.
 
 *drill* tests a backup: it restores it, reads every block, opens the result, and removes it again.
 Without _STORE_, it uses a new directory in *TMPDIR*, or else in _/var/tmp_. That needs as much free
-space as the backup takes. A drill of a bucket removes it also if a signal stops the command, and any
-drill removes those that killed commands have left.
+space as the backup takes, and is refused if it would nearly fill that disk. A drill of a bucket
+removes it also if a signal stops the command, and any drill removes those that killed commands have left.
 
 # OPTIONS OF DUMP
 

@@ -464,6 +464,10 @@ static enum varve_status base_try(const struct restore_request *request, const s
         status = catalog_check_base(request->catalog, &restore.base, ret_error);
     *ret_is_damaged = status == VARVE_CORRUPT;
 
+    if (status == VARVE_OK && request->base_bytes_max != 0 &&
+        base_bytes(&restore.base) > request->base_bytes_max)
+        status = error_set(ret_error, VARVE_NO_SPACE, NULL, STATUS_NO_OFFSET,
+                           "the base has %" PRIu64 " bytes", base_bytes(&restore.base));
     if (status == VARVE_OK)
         status = plan(&restore, ret_error);
     if (status == VARVE_OK) {

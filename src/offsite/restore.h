@@ -19,6 +19,7 @@ struct restore_request {
     uint64_t until_revision, until_ms;
     /* Revisions continue far above this one, and above all that the bucket has. */
     uint64_t above;
+    uint64_t base_bytes_max; /* a larger base fails with VARVE_NO_SPACE; 0: no limit */
     bool salvage;    /* if no exact restore is possible, repair the base and skip lost changes */
     struct env *env; /* for the open store, whose clock decides what has expired; NULL: the real */
     /* Is told of each damaged base that the restore passes over, and of each loss. */

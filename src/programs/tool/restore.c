@@ -8,6 +8,7 @@
 
 #include <varve/iterator.h>
 
+#include "base/minmax.h"
 #include "engine/core/store_dir.h"
 #include "offsite/storage/utc.h"
 #include "programs/common/bucket_restore.h"
@@ -40,6 +41,7 @@ struct restoration {
     const char *source, *store;
     const struct flag_value *values;
     bool salvage;
+    uint64_t bytes_max; /* of the backup, or of a bucket's base; 0: no limit */
 
     /* Results */
     char summary[200]; /* such as "revision 42, 3 files, 4711 bytes" */
@@ -74,6 +76,15 @@ static void signals_deliver(void)
     }
 }
 
+static int refuse_size(const struct restoration *job)
+{
+    print_line(stderr,
+               "varve-tool: the drill would fill the disk of %s, of which it may take %" PRIu64
+               " MiB; set TMPDIR to another disk, or name a directory after the backup",
+               job->store, job->bytes_max >> 20);
+    return TOOL_CANNOT;
+}
+
 static int restore_backup(struct restoration *job)
 {
     struct varve_error error = {0};
@@ -88,6 +99,11 @@ static int restore_backup(struct restoration *job)
                            "--until, --history, --key-file and --salvage need a bucket to which "
                            "varve backup to has sent its first base. If this used to be one, "
                            "somebody has replaced it, so do not trust it");
+
+    /* If the backup cannot be read, the restore says why. */
+    if (job->bytes_max != 0 && varve_backup_read(job->source, &info, NULL) == VARVE_OK &&
+        info.bytes > job->bytes_max)
+        return refuse_size(job);
 
     const enum varve_status status =
         above->given ? restore_above(job->source, job->store, above->number, &info, &error)
@@ -140,15 +156,16 @@ static int restore_bucket(struct restoration *job)
 {
     char time[UTC_TEXT_BYTES];
     struct varve_error error = {0};
-    struct bucket_restore restore = {
-        .program = "varve-tool",
-        .address = job->source,
-        .key_file = job->values[KEY_FILE].text,
-        .until = job->values[UNTIL].text,
-        .until_option = "--until",
-        .history = job->values[HISTORY].text,
-        .stop_requested = &stop_requested,
-        .request = {.above = job->values[ABOVE].number, .salvage = job->salvage}};
+    struct bucket_restore restore = {.program = "varve-tool",
+                                     .address = job->source,
+                                     .key_file = job->values[KEY_FILE].text,
+                                     .until = job->values[UNTIL].text,
+                                     .until_option = "--until",
+                                     .history = job->values[HISTORY].text,
+                                     .stop_requested = &stop_requested,
+                                     .request = {.above = job->values[ABOVE].number,
+                                                 .base_bytes_max = job->bytes_max,
+                                                 .salvage = job->salvage}};
     enum varve_status status = bucket_restore_open(&restore, &error);
     if (status == VARVE_OK)
         status = bucket_restore_run(&restore, job->store, &error);
@@ -158,6 +175,8 @@ static int restore_bucket(struct restoration *job)
 
     if (status == VARVE_END)
         return TOOL_USAGE;
+    if (status == VARVE_NO_SPACE && job->bytes_max != 0)
+        return refuse_size(job);
     if (status == VARVE_CORRUPT && !job->salvage)
         print_line(stderr, "varve-tool: the bucket is incomplete or damaged; restore --salvage "
                            "gives all that is intact");
@@ -229,9 +248,10 @@ static int age_check(uint64_t time_ms, const struct flag_value *max_age)
     return TOOL_DAMAGED;
 }
 
-static int drill(const char *source, const char *store, const struct flag_value *values)
+static int drill(const char *source, const char *store, const struct flag_value *values,
+                 uint64_t bytes_max)
 {
-    struct restoration job = {&tool_drill, source, store, values};
+    struct restoration job = {&tool_drill, source, store, values, .bytes_max = bytes_max};
     struct varve_error error = {0}, left = {0};
     uint64_t keys = 0;
     const bool existed = access(store, F_OK) == 0;
@@ -259,7 +279,13 @@ static int drill_in_scratch(const char *source, const struct flag_value *values)
     if (scratch_create(&scratch, "drill", &error) != VARVE_OK)
         return tool_fail("the drill failed", error.status, &error);
 
-    const int result = drill(source, scratch.path, values);
+    /* The monthly drill often shares its disk with the server, whose puts must not fail. So it
+     * leaves a tenth of the disk free, or half of the free space if that is less. */
+    uint64_t free_bytes = 0, total_bytes = 0, bytes_max = 0;
+    if (env_space(env_posix(), scratch.path, &free_bytes, &total_bytes) == VARVE_OK)
+        bytes_max = free_bytes - min_u64(total_bytes / 10, free_bytes / 2);
+
+    const int result = drill(source, scratch.path, values, bytes_max);
     if (scratch_remove(&scratch, &error) != VARVE_OK)
         return tool_fail("the drill failed", error.status, &error);
     return result;
@@ -268,7 +294,7 @@ static int drill_in_scratch(const char *source, const struct flag_value *values)
 static int run_drill(char **operands, const struct flag_value *values)
 {
     signals_defer(operands[0]);
-    const int result = operands[1] != NULL ? drill(operands[0], operands[1], values)
+    const int result = operands[1] != NULL ? drill(operands[0], operands[1], values, 0)
                                            : drill_in_scratch(operands[0], values);
     signals_deliver();
     return result;

@@ -5,6 +5,7 @@ import json
 import os
 import re
 import shutil
+import subprocess
 import tempfile
 import time
 import unittest
@@ -12,8 +13,8 @@ import unittest
 import pytest
 
 from disks import SmallDisk
-from harness import RAW, Case, Daemon, b64, percent
-from programs import run_varve, tool
+from harness import RAW, Case, Daemon, b64, clean_env, percent, require_built
+from programs import run_varve, tool, varve_path
 from tokens import token_lines, write_private
 
 JSON = [("Content-Type", "application/json")]
@@ -360,6 +361,28 @@ class SeparateMounts(unittest.TestCase):
         self.assertIn("less than a tenth", answer.json()["detail"])
         self.assertEqual(os.listdir(self.disk.dir / "backups"), ["first"])
         self.assertNotIn("note", self.backup(self.BASE).json())
+
+    def test_a_drill_does_not_fill_the_disk(self):
+        self.put_mib(10)
+        url, bucket = "http://127.0.0.1:%d" % self.daemon.port, self.daemon.dir + "/bucket"
+        with subprocess.Popen([varve_path(), "--url", url, "backup", "to", bucket],
+                              env=clean_env(), stderr=subprocess.DEVNULL) as sender:
+            try:
+                self.daemon.until(lambda: self.varve("backup", "ls", bucket).returncode == 0)
+            finally:
+                sender.terminate()
+        self.assertEqual(self.backup("first").status, 200)
+
+        def drill(source):
+            command = [*self.disk.launcher, require_built("VARVE_TOOL"), "drill", source]
+            return subprocess.run(command, env=clean_env({"TMPDIR": self.disk.path}),
+                                  capture_output=True)
+
+        sources = bucket, self.disk.path + "/backups/first"
+        self.assertEqual([drill(source).returncode for source in sources], [0, 0])
+        (self.disk.dir / "other").write_bytes(bytes((self.disk.free_mib() - 14) << 20))
+        for source in sources:
+            self.assertIn(b"would fill the disk", drill(source).stderr)
 
     def test_a_base_is_linked_and_does_not_outlive_the_server(self):
         self.put_mib(1)
