@@ -96,6 +96,10 @@ A request that fails for a passing reason is repeated for five minutes.
 	that cannot be read, and print what is lost. If anything is or may be lost, the store is created,
 	and the exit status is 1.
 
+*--replace*
+	Only for *restore*. If _STORE_ exists, restore beside it, rename it to _STORE.old-N_, and give
+	the restored store its name. So it keeps its settings and its tokens. Stop *varved* first.
+
 *--max-age* _TIME_
 	Only for *drill*. Exit with 1 if the restored state is older than this. The unit
 	*varve-drill.timer* runs such a drill every month.

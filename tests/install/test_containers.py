@@ -88,6 +88,12 @@ class Containers(unittest.TestCase):
         self.assertEqual(self.varve("varve", "get", "greeting").strip(), "hello")
         self.assertEqual(self.engine.execute("varve", ["sh"]).returncode, 127)
 
+        # The guide's restore keeps the tokens.
+        self.varve("varve", "token", "create", "shop", "--scopes=read")
+        self.varve("varve", "backup", "rm", "monday")
+        self.follow("Run one server with Compose")
+        self.assertIn("shop", self.varve("varve", "token", "ls"))
+
         # A secret that anybody can change is refused even there.
         (self.dir / "secrets/varve").chmod(0o666)
         self.assertIn("/run/secrets/varve",

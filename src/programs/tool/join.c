@@ -442,7 +442,8 @@ static enum varve_status stop_and_leave(struct job *job)
 static enum varve_status replace_store(struct job *job, const char *path)
 {
     char old[PATH_MAX];
-    const enum varve_status status = machine_replace_store(&job->machine, path, old, &job->error);
+    const enum varve_status status =
+        machine_replace_store(job->machine.config.data_dir, path, old, &job->error);
     if (status != VARVE_OK)
         return status;
 
@@ -501,7 +502,7 @@ static bool ask_operator(const char *question)
 static enum varve_status restore_store(struct job *job)
 {
     char path[PATH_MAX];
-    enum varve_status status = machine_make_store(&job->machine, path, &job->error);
+    enum varve_status status = machine_make_store(job->machine.config.data_dir, path, &job->error);
     if (status != VARVE_OK)
         return status;
 
@@ -509,8 +510,8 @@ static enum varve_status restore_store(struct job *job)
                        "that do not respond must stay off until they have joined it.");
 
     /* The flags from --until on are those of restore, in its order. A cluster does not begin with
-     * --salvage, which comes next there, and is unset here. */
-    _Static_assert(CLUSTER_FLAG_COUNT < TOOL_FLAGS_MAX, "restore reads one more value");
+     * --salvage or --replace, which come next there, and are unset here. */
+    _Static_assert(CLUSTER_FLAG_COUNT + 2 <= TOOL_FLAGS_MAX, "restore reads two more values");
     char *operands[] = {(char *)TEXT_OF(job, FROM), path, NULL};
     if (tool_restore.run(operands, &job->values[CLUSTER_FLAG_UNTIL]) != TOOL_OK) {
         (void)rmdir(path); /* a restore that fails leaves it empty */
@@ -773,7 +774,7 @@ static bool has_quorum(struct job *job, const struct host *host)
 static enum varve_status put_data_aside(struct job *job, const struct host *host, bool is_member)
 {
     char path[PATH_MAX];
-    enum varve_status status = machine_make_store(&job->machine, path, &job->error);
+    enum varve_status status = machine_make_store(job->machine.config.data_dir, path, &job->error);
     if (status != VARVE_OK)
         return status;
 

@@ -377,21 +377,21 @@ enum varve_status machine_request_cluster(const struct machine *machine,
 }
 
 /* systemd's folder of a store is a link. */
-static enum varve_status find_store(const struct machine *machine, char ret_path[PATH_MAX],
+static enum varve_status find_store(const char *data_dir, char ret_path[PATH_MAX],
                                     struct varve_error *ret_error)
 {
-    if (realpath(machine->config.data_dir, ret_path) == NULL)
-        return fail_errno(machine->config.data_dir, "find the store; start varved once", ret_error);
+    if (realpath(data_dir, ret_path) == NULL)
+        return fail_errno(data_dir, "find the store; start varved once", ret_error);
     if (strlen(ret_path) + SUFFIX_BYTES >= PATH_MAX)
         return FAIL(ret_error, VARVE_INVALID, ret_path, "the path is too long");
     return VARVE_OK;
 }
 
-enum varve_status machine_make_store(const struct machine *machine, char ret_path[PATH_MAX],
+enum varve_status machine_make_store(const char *data_dir, char ret_path[PATH_MAX],
                                      struct varve_error *ret_error)
 {
     struct statx store;
-    const enum varve_status status = find_store(machine, ret_path, ret_error);
+    const enum varve_status status = find_store(data_dir, ret_path, ret_error);
     if (status != VARVE_OK)
         return status;
     if (statx(AT_FDCWD, ret_path, 0, STATX_UID | STATX_GID, &store) != 0)
@@ -408,11 +408,11 @@ enum varve_status machine_make_store(const struct machine *machine, char ret_pat
     return VARVE_OK;
 }
 
-enum varve_status machine_replace_store(const struct machine *machine, const char *path,
+enum varve_status machine_replace_store(const char *data_dir, const char *path,
                                         char ret_old[PATH_MAX], struct varve_error *ret_error)
 {
     char store[PATH_MAX];
-    enum varve_status status = find_store(machine, store, ret_error);
+    enum varve_status status = find_store(data_dir, store, ret_error);
     if (status != VARVE_OK)
         return status;
 

@@ -79,11 +79,10 @@ MUST_CHECK enum varve_status machine_request_cluster(const struct machine *machi
 
 /* Creates an empty folder beside the store, with the same owner. VARVE_INVALID: the store is a
  * mount point, so machine_replace_store would fail. */
-MUST_CHECK enum varve_status machine_make_store(const struct machine *machine,
-                                                char ret_path[PATH_MAX],
+MUST_CHECK enum varve_status machine_make_store(const char *data_dir, char ret_path[PATH_MAX],
                                                 struct varve_error *ret_error);
 /* Renames the store to `ret_old`, a name that is free, and that folder to the store. */
-MUST_CHECK enum varve_status machine_replace_store(const struct machine *machine, const char *path,
+MUST_CHECK enum varve_status machine_replace_store(const char *data_dir, const char *path,
                                                    char ret_old[PATH_MAX],
                                                    struct varve_error *ret_error);
 

@@ -14,10 +14,11 @@
 #include "programs/common/bucket_restore.h"
 #include "programs/common/print_line.h"
 #include "programs/common/scratch.h"
+#include "programs/tool/machine.h"
 #include "programs/tool/tool.h"
 
 /* Both commands begin with the same flags, which `cluster init` passes in this order. */
-enum { UNTIL, HISTORY, ABOVE, KEY_FILE, SALVAGE, MAX_AGE = SALVAGE };
+enum { UNTIL, HISTORY, ABOVE, KEY_FILE, SALVAGE, REPLACE, MAX_AGE = SALVAGE };
 #define COMMON_FLAGS                                                                               \
     [UNTIL] = {"until", FLAG_TEXT, "WHEN",                                                         \
                "stop at a time (2026-03-01T14:05Z), a time ago (1h) or a revision"},               \
@@ -30,6 +31,7 @@ enum { UNTIL, HISTORY, ABOVE, KEY_FILE, SALVAGE, MAX_AGE = SALVAGE };
 static const struct flag restore_flags[] = {
     COMMON_FLAGS,
     [SALVAGE] = {"salvage", FLAG_SWITCH, NULL, "restore all that is intact in a damaged bucket"},
+    [REPLACE] = {"replace", FLAG_SWITCH, NULL, "put the present store aside, as STORE.old-N"},
 };
 static const struct flag drill_flags[] = {
     COMMON_FLAGS,
@@ -196,12 +198,61 @@ static int restore(struct restoration *job)
     return bucket_is_at(job->source) ? restore_bucket(job) : restore_backup(job);
 }
 
+/* Restores beside the store, and then gives the result the store's name. So the list of tokens,
+ * which is found by that name, still applies. The caller has locked the store. */
+static int restore_and_swap(struct restoration *job)
+{
+    char path[PATH_MAX], old[PATH_MAX];
+    struct varve_error error = {0};
+    const char *store = job->store;
+    if (machine_make_store(store, path, &error) != VARVE_OK)
+        return tool_fail("the restore failed", error.status, &error);
+
+    job->store = path;
+    const int result = restore(job);
+    job->store = store;
+    if (result != TOOL_OK) {
+        (void)rmdir(path); /* a restore that fails leaves it empty */
+        return result;
+    }
+
+    if (machine_replace_store(store, path, old, &error) != VARVE_OK)
+        return tool_fail("the restore failed", error.status, &error);
+    print_line(stdout, "The earlier store is now %s. Delete it when you no longer need it.", old);
+    return TOOL_OK;
+}
+
+static int replace(struct restoration *job)
+{
+    struct folder etcd;
+    folder_locate(&etcd, job->store);
+    if (folder_has_data(&etcd))
+        return tool_refuse(job->command, "this is the store of a cluster's node; restore that with "
+                                         "`varve-tool cluster init --again --from`");
+
+    struct env_lock *lock = NULL;
+    const enum varve_status status = env_lock_file(env_posix(), job->store, &lock);
+    if (status != VARVE_OK) {
+        struct varve_error error = {0};
+        (void)error_set(&error, status, job->store, STATUS_NO_OFFSET, "%s",
+                        status == VARVE_LOCKED ? "it is open; stop varved first"
+                                               : status_reason(status));
+        return tool_fail("cannot replace the store", status, &error);
+    }
+    const int result = restore_and_swap(job);
+    env_unlock_file(env_posix(), lock);
+    return result;
+}
+
 static int run_restore(char **operands, const struct flag_value *values)
 {
     struct restoration job = {&tool_restore, operands[0], operands[1], values,
                               values[SALVAGE].given};
     signals_defer(job.source);
-    const int result = restore(&job);
+
+    /* If there is no store, there is nothing to put aside. */
+    const bool replaces = values[REPLACE].given && access(job.store, F_OK) == 0;
+    const int result = replaces ? replace(&job) : restore(&job);
     if (result == TOOL_OK)
         print_line(stdout, "restored %s to %s%s: %s", job.source, job.store,
                    job.has_loss ? ", WITH LOSS" : "", job.summary);

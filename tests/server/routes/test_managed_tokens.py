@@ -108,6 +108,21 @@ class Commands(Secured):
         self.daemon.start()
         self.assertEqual([self.put(revoked), self.put(later)], [401, 200])
 
+    def test_a_restore_that_replaces_the_store_keeps_the_tokens(self):
+        self.varve("backup", "monday")
+        token = self.create("app")
+        self.assertEqual(self.put(token), 200)
+        restore = "restore", "--replace", self.dir / "monday", self.daemon.data_dir
+        self.assertIn(b"stop varved first", tool(*restore).stdout)
+
+        self.daemon.stop()
+        self.assertNotEqual(tool(*restore[:2], self.dir / "none", restore[3]).returncode, 0)
+        self.assertEqual(tool(*restore).returncode, 0)
+        self.assertEqual(sorted(path.name for path in self.dir.glob("data*")),
+                         ["data", "data-tokens", "data.old-1"])
+        self.daemon.start()
+        self.assertEqual(self.daemon.request("GET", "/kv/k", None, showing(token)).status, 404)
+
     def test_mistakes_change_nothing(self):
         self.create("app")
         before = self.list.read_text()
