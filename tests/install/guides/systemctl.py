@@ -8,6 +8,7 @@ import collections
 import glob
 import os
 import pathlib
+import shlex
 import shutil
 import signal
 import socket
@@ -76,7 +77,7 @@ def reload(name):
     """Like systemd, it leaves the credentials as they were at the start."""
     unit = read_unit(name)
     for command in unit['ExecReload']:
-        program, *arguments = command.replace('$MAINPID', str(running(name))).split()
+        program, *arguments = shlex.split(command.replace('${MAINPID}', str(running(name))))
         subprocess.run([shutil.which(os.path.basename(program)), *arguments], check=True,
                        env={'PATH': os.environ['PATH'], **environment_of(unit)},
                        stdout=subprocess.DEVNULL)

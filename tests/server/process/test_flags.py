@@ -152,7 +152,7 @@ class Flags(unittest.TestCase):
         unit = os.path.join(self.root, "systemd", "varved.service")
         with open(unit, encoding="utf-8") as file:
             first, last = re.findall(r"(?m)^ExecReload=(.*)$", file.read())
-        self.assertEqual(last, "/bin/kill -HUP $MAINPID")
+        self.assertEqual(last, "/bin/sh -c 'kill -HUP ${MAINPID}'")
         for text, code in (("log_level = debug\n", 0), ("log_level = loud\n", 2)):
             args = first.replace("/etc/varve/varved.conf", shlex.quote(self.file(text)))
             result = run_varved(*shlex.split(args.replace("%S", "/data"))[1:])

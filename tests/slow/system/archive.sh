@@ -38,7 +38,7 @@ timeout -s KILL 600 unshare --net --pid --kill-child --mount-proc="$bare/proc" \
 release=trixie
 grep -q 'Debian 12' "$bare/opt/my varve/share/doc/varve/licenses/SOURCES" || release=bookworm
 start_system $release archive
-install systemd systemd-sysv dbus openssl procps
+install systemd systemd-sysv dbus openssl
 cp "$1" "$system"
 commands=$(sed -n '/^## Install it as/,/daemon-reload/s/^\$ //p' "$root/config/guides/archive.md" |
     sed 's/sudo //; s/daemon-reload/enable varved/')
