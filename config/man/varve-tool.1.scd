@@ -18,7 +18,8 @@ _backup.md_ has the steps of a restore, and _troubleshooting.md_ those of a repa
 *secure* [*--address* _HOST_[:_PORT_]] [*--secret-file* _FILE_] [*--timeout* _TIME_]
 	Restart this machine's *varved* with TLS and tokens, open it to the network, and print what a
 	client needs. It needs root and systemd, and can be repeated. Without systemd, use the setting
-	*secret_file*. A later *cluster init* keeps the CA and the tokens.
+	*secret_file*. A later *cluster init* keeps the CA and the tokens. To narrow the network, set
+	*listen* in _varved.conf_.
 
 # SETTING UP A CLUSTER
 

@@ -171,6 +171,25 @@ static enum varve_status choose_names(struct job *job)
                      "--cluster", settings->cluster);
 }
 
+/* Others would be told of a port on which varved does not listen. */
+static enum varve_status check_port(struct job *job)
+{
+    const struct machine *machine = &job->machine;
+    const struct host *own = &job->settings.own;
+    if (!machine->has_unit || !machine_keeps_listen(machine, !job->is_single) ||
+        machine->config.listen_port == own->port)
+        return VARVE_OK;
+    return REFUSE(job, "the setting listen is %s; change its port, or give --address %s:%u",
+                  machine->config.listen, own->name, machine->config.listen_port);
+}
+
+/* Checks that the machine can be reached at its name and port. */
+static enum varve_status check_reachable(struct job *job)
+{
+    RETURN_UNLESS_OK(check_port(job));
+    return check_certificate(job);
+}
+
 /* Without systemd the settings are the operator's, and nobody corrects the owner of a new folder.
  */
 static enum varve_status check_without_unit(struct job *job)
@@ -674,7 +693,7 @@ int join_run_init(const char *host, const struct flag_value *values)
     job.values = values;
     enum varve_status status = prepare(&job, true);
     if (status == VARVE_OK)
-        status = check_certificate(&job);
+        status = check_reachable(&job);
     if (status == VARVE_OK && !hosts_parse(&job.settings.hosts, job.machine.config.cluster_join))
         status = REFUSE(&job, "the setting cluster_join is malformed");
     if (status == VARVE_OK)
@@ -839,7 +858,7 @@ int join_run_join(const char *operand, const struct flag_value *values)
             ? REFUSE(&job, "that is the secret; give a host, and the secret when you are asked")
             : prepare(&job, false);
     if (status == VARVE_OK)
-        status = check_certificate(&job);
+        status = check_reachable(&job);
     if (status == VARVE_OK)
         status = ask_host(&job, operand, &host, &answer);
     if (status == VARVE_OK)
@@ -877,7 +896,7 @@ int join_run_secure(const char *host, const struct flag_value *values)
     job.values = values;
     enum varve_status status = prepare(&job, true);
     if (status == VARVE_OK)
-        status = check_certificate(&job);
+        status = check_reachable(&job);
     if (status == VARVE_OK)
         status = start_node(&job, false);
     if (status == VARVE_OK)

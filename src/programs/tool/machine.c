@@ -184,6 +184,21 @@ static enum varve_status prepare_tokens(const struct machine *machine,
     return RUN(ret_error, "chgrp", TOKENS_GROUP, (char *)path);
 }
 
+bool machine_keeps_listen(const struct machine *machine, bool is_node)
+{
+    const struct service_config *config = &machine->config;
+    const char *host = config->listen_host;
+
+    /* `secure` opens a server on loopback only once. After that, the operator has closed it. */
+    if (strncmp(host, "127.", 4) == 0 || strcmp(host, "::1") == 0)
+        return !is_node && machine->old_drop_in.size > 0 && config->file_sets_listen;
+
+    /* An address for all networks may be the drop-in's own. */
+    if (strcmp(host, "0.0.0.0") == 0 || strcmp(host, "::") == 0)
+        return config->file_sets_listen && !config->overridden[CONFIG_AT_listen];
+    return true;
+}
+
 static enum varve_status write_drop_in(const struct machine *machine,
                                        const struct node_settings *settings, struct buf *out)
 {
@@ -198,8 +213,7 @@ static enum varve_status write_drop_in(const struct machine *machine,
                       "[Unit]\nWants=network-online.target\nAfter=network-online.target\n\n"
                       "[Service]\nIPAddressAllow=any\n"
                       "LoadCredential=" UNIT_CREDENTIAL ":%s\n"
-                      "Environment=VARVE_CLUSTER_SECRET_FILE=/run/credentials/" UNIT
-                      "/" UNIT_CREDENTIAL "\n"
+                      "Environment=VARVE_CLUSTER_SECRET_FILE=" CONFIG_UNIT_SECRET_PATH "\n"
                       "Environment=VARVE_PEER_URL=https://%s:%u\n",
         !is_node || machine->is_secured ? SECURED_LINE : "", machine->secret_path, own->name,
         own->port);
@@ -215,14 +229,13 @@ static enum varve_status write_drop_in(const struct machine *machine,
                                    settings->hosts.at[i].port,
                                    i + 1 < settings->hosts.count ? "," : "\n");
 
-    /* An address that the operator has chosen for the network stays. */
-    const char *host = machine->config.listen_host;
-    const bool is_ipv6 = own->name[0] == '[' || strcmp(host, "::") == 0;
-    const bool is_chosen = strncmp(host, "127.", 4) != 0 && strcmp(host, "::1") != 0 &&
-                           strcmp(host, "0.0.0.0") != 0 && strcmp(host, "::") != 0;
-    if (status == VARVE_OK && !is_chosen)
-        status = buf_append_format(out, "Environment=VARVE_LISTEN=%s:%u\n",
-                                   is_ipv6 ? "[::]" : "0.0.0.0", own->port);
+    /* A `listen` that the operator adds to the file later wins, even one on loopback. */
+    const struct service_config *config = &machine->config;
+    const bool is_ipv6 = own->name[0] == '[' || strcmp(config->listen_host, "::") == 0;
+    if (status == VARVE_OK && !machine_keeps_listen(machine, is_node))
+        status = buf_append_format(out, "Environment=VARVE_LISTEN=%s:%u%s\n",
+                                   is_ipv6 ? "[::]" : "0.0.0.0", own->port,
+                                   config->file_sets_listen ? "" : " " CONFIG_ANY_LISTEN_WINS "=1");
 
     if (status == VARVE_OK && !uses_own_tokens(machine))
         status = buf_append_format(

@@ -41,6 +41,9 @@ struct node_settings {
     struct hosts hosts;
 };
 
+/* Returns whether the operator has chosen `listen`, so that machine_configure leaves it alone. */
+bool machine_keeps_listen(const struct machine *machine, bool is_node);
+
 /* Writes secret and drop-in, and restarts varved with them. Does not wait until it serves. If they
  * are as before, it only starts varved. A secret that is replaced stays as cluster.secret.old. */
 MUST_CHECK enum varve_status machine_configure(struct machine *machine,

@@ -148,6 +148,22 @@ class Flags(unittest.TestCase):
         self.addCleanup(daemon.remove)
         self.assertRegex(daemon.start().log(), "ignoring variables.* VARVE_PORT")
 
+    def test_the_file_wins_over_the_listen_of_varve_tool(self):
+        of_0_2_0 = {"VARVE_LISTEN": "0.0.0.0:7070",
+                    "VARVE_CLUSTER_SECRET_FILE": "/run/credentials/varved.service/cluster-secret"}
+        drop_in = of_0_2_0 | {"VARVED_ANY_LISTEN_WINS": "1"}
+        for env, in_file, expected in (
+                (drop_in, None, "0.0.0.0:7070"),
+                (drop_in, "10.0.0.2:7070", "10.0.0.2:7070"),
+                (drop_in, "127.0.0.1:7070", "127.0.0.1:7070"),
+                (of_0_2_0, "10.0.0.2:7070", "10.0.0.2:7070"),
+                (of_0_2_0, "127.0.0.1:7070", "0.0.0.0:7070"),
+                (drop_in | {"VARVE_LISTEN": "10.0.0.3:7070"}, "10.0.0.2:7070", "10.0.0.3:7070"),
+                (drop_in | {"VARVE_CLUSTER_SECRET_FILE": "own"}, "10.0.0.2:7070", "0.0.0.0:7070")):
+            path = self.file("listen = %s\n" % in_file if in_file else "")
+            printed = run_varved("--config", path, "--print-config", env=env).stdout
+            self.assertRegex(printed, "(?m)^listen = %s$" % expected, (env, in_file))
+
     def test_unit_checks_the_settings_before_a_reload(self):
         unit = os.path.join(self.root, "systemd", "varved.service")
         with open(unit, encoding="utf-8") as file:
