@@ -27,6 +27,9 @@ These actions need root. They write the cluster's secret and a drop-in for *varv
 it, and wait until the node is ready. Each can be run again. _cluster.md_ is the guide, and
 *varve-tool cluster --help* lists the options.
 
+If *varved* does not start, they print its last errors from systemd's journal. They then put the
+earlier settings back, unless the store has changed meanwhile.
+
 Without systemd, stop *varved*, and run *init --again*, *join* or *leave* as its user and with its
 settings: *--config* _FILE_, or its variables, which must include *VARVE_DATA_DIR*. They then only
 prepare the data for its next start. _containers.md_ has examples.

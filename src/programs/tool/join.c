@@ -376,12 +376,32 @@ static enum varve_status wait_until_ready(struct job *job, bool bootstrap)
     }
 }
 
-/* Puts the machine back as it was, unless data has been moved. */
+/* Returns whether varved has turned the store of a single server into a node's. It then opens only
+ * with the new settings and the new secret. Stops varved, to look at the store. */
+static bool has_become_node(struct job *job)
+{
+    struct store_position position = {0};
+    struct varve_error error = {0};
+    return !job->is_single && !config_is_node(&job->machine.config) &&
+           machine_stop(&job->machine, &error) == VARVE_OK &&
+           recovery_read_position(job->machine.config.data_dir, &position, &error) == VARVE_OK &&
+           position.is_replica;
+}
+
+/* Puts the machine back as it was, unless its data has changed, and says which it is. */
 static void revert(struct job *job)
 {
     struct varve_error error = {0};
-    if (job->machine.has_unit && !job->has_moved_data &&
-        machine_revert(&job->machine, &error) != VARVE_OK)
+    if (!job->machine.has_unit)
+        return;
+    if (job->has_moved_data || has_become_node(job))
+        print_line(stderr,
+                   "varve-tool: the store has changed, so the new settings stay; fix the "
+                   "cause below, and run this again%s",
+                   GIVEN(job, AGAIN) ? ", but without --again" : "");
+    else if (machine_revert(&job->machine, &error) == VARVE_OK)
+        print_line(stderr, "varve-tool: the earlier settings are back");
+    else
         (void)tool_fail("cannot put the settings back", error.status, &error);
 }
 
@@ -393,9 +413,14 @@ static enum varve_status start_node(struct job *job, bool bootstrap)
         return bootstrap ? machine_request_cluster(&job->machine, &job->error) : VARVE_OK;
 
     enum varve_status status = machine_configure(&job->machine, &job->settings, &job->error);
-    if (status == VARVE_OK)
+    const bool has_started = status == VARVE_OK;
+    if (has_started)
         status = wait_until_ready(job, bootstrap);
-    if (status == VARVE_INVALID)
+    if (status != VARVE_OK)
+        machine_print_log(&job->machine);
+
+    /* A node that only takes long, or whose store has failed, may have its vote already. */
+    if (!has_started || status == VARVE_INVALID)
         revert(job);
     if (status == VARVE_OK)
         status = machine_publish_ca(&job->machine, &job->settings.secret, &job->error);

@@ -10,16 +10,21 @@
 #include <stdio.h>
 #include <stdlib.h>
 #include <sys/stat.h>
+#include <time.h>
 #include <unistd.h>
 
 #include "base/slice.h"
 #include "os/env.h"
 #include "os/secret_file.h"
+#include "programs/common/print_line.h"
 #include "programs/common/unit.h"
+#include "service/config/managed_list.h"
 
 #define DROP_IN_TITLE "# Written by varve-tool, which also replaces and removes this file.\n"
 #define SECURED_LINE "# varved keeps TLS and tokens outside a cluster too.\n"
 #define TOKENS_GROUP "varve-tokens"
+#define USUAL_DATA_DIR "/var/lib/varve" /* systemd itself makes the folders beside this one */
+#define RESTARTS_MAX 1u /* a varved that systemd has restarted more often does not come up */
 #define FILE_BYTES_MAX (64u << 10)
 #define SUFFIX_BYTES 24u
 
@@ -184,6 +189,26 @@ static enum varve_status prepare_tokens(const struct machine *machine,
     return RUN(ret_error, "chgrp", TOKENS_GROUP, (char *)path);
 }
 
+/* Creates a folder beside a store that the operator has moved, and lets the unit write there. In
+ * its sandbox, varved may be unable to create the folder itself. */
+static enum varve_status open_folder(const char *data_dir, const char *path, struct buf *drop_in,
+                                     struct varve_error *ret_error)
+{
+    /* If there is no store yet, varved is to create that too, so it can write beside it. */
+    struct stat store;
+    if (strcmp(data_dir, USUAL_DATA_DIR) == 0 || stat(data_dir, &store) != 0)
+        return VARVE_OK;
+
+    const bool is_new = mkdir(path, 0700) == 0;
+    if (is_new ? lchown(path, store.st_uid, store.st_gid) != 0 : errno != EEXIST)
+        return fail_errno(path, "create it", ret_error);
+
+    /* With the minus, the unit still starts if somebody removes the folder. */
+    return buf_append_format(drop_in, "ReadWritePaths=-%s\n", path) == VARVE_OK
+               ? VARVE_OK
+               : error_no_memory(ret_error);
+}
+
 bool machine_keeps_listen(const struct machine *machine, bool is_node)
 {
     const struct service_config *config = &machine->config;
@@ -295,6 +320,13 @@ enum varve_status machine_configure(struct machine *machine, const struct node_s
     if (status == VARVE_OK && !uses_own_tokens(machine))
         status = prepare_tokens(machine, ret_error);
 
+    const char *data_dir = machine->config.data_dir;
+    const struct managed_file list = managed_file_locate(data_dir);
+    if (status == VARVE_OK)
+        status = open_folder(data_dir, list.dir, &drop_in, ret_error);
+    if (status == VARVE_OK && settings->cluster[0] != '\0')
+        status = open_folder(data_dir, machine->folder.path, &drop_in, ret_error);
+
     const bool has_same_secret =
         varve_slice_compare(buf_slice(&secret), buf_slice(&machine->old_secret)) == 0;
     const bool has_same_drop_in =
@@ -303,6 +335,7 @@ enum varve_status machine_configure(struct machine *machine, const struct node_s
         status = keep_old_secret(machine, ret_error);
     if (status == VARVE_OK && !(has_same_secret && has_same_drop_in))
         status = stop_with(machine, &secret, &drop_in, ret_error);
+    machine->started_at = time(NULL);
     if (status == VARVE_OK)
         status = start(ret_error);
     buf_deinit(&secret);
@@ -342,16 +375,40 @@ enum varve_status machine_unconfigure(const struct machine *machine, struct varv
 
 enum varve_status machine_check_unit(struct varve_error *ret_error)
 {
+    /* After most failures systemd restarts varved for ever, so the unit never counts as failed. */
     struct buf text = {0};
-    enum varve_status status = unit_show("ActiveState", &text, ret_error);
-    if (status == VARVE_OK && strcmp((const char *)text.data, "failed") == 0) {
+    enum varve_status status = unit_show("NRestarts", &text, ret_error);
+    const bool keeps_failing =
+        status == VARVE_OK && strtoul((const char *)text.data, NULL, 10) > RESTARTS_MAX;
+    if (status == VARVE_OK)
+        status = unit_show("ActiveState", &text, ret_error);
+
+    if (status == VARVE_OK && (keeps_failing || strcmp((const char *)text.data, "failed") == 0)) {
         status = unit_show("StatusText", &text, ret_error);
         if (status == VARVE_OK)
             status = FAIL(ret_error, VARVE_INVALID, NULL, "%s",
-                          text.size > 2 ? (const char *)text.data : "see journalctl -u varved");
+                          text.size > 2 ? (const char *)text.data : "varved does not start");
     }
     buf_deinit(&text);
     return status;
+}
+
+void machine_print_log(const struct machine *machine)
+{
+    char since[32];
+    struct buf text = {0};
+    snprintf(since, sizeof since, "--since=@%lld", (long long)machine->started_at);
+    char *const arguments[] = {"journalctl", "--unit",       UNIT,      since, "--priority=warning",
+                               "--lines=6",  "--output=cat", "--quiet", NULL};
+
+    /* The log only adds to the caller's own error, so it is left out if it cannot be read. */
+    if (machine->started_at != 0 && unit_run(arguments, &text, NULL) == VARVE_OK) {
+        char *rest = NULL;
+        for (char *line = strtok_r((char *)text.data, "\n", &rest); line != NULL;
+             line = strtok_r(NULL, "\n", &rest))
+            print_line(stderr, "varve-tool: systemd's journal: %s", line);
+    }
+    buf_deinit(&text);
 }
 
 /* Folders */

@@ -6,6 +6,8 @@
 #ifndef PROGRAMS_TOOL_MACHINE_H
 #define PROGRAMS_TOOL_MACHINE_H
 
+#include <time.h>
+
 #include "cluster/members/folder.h"
 #include "cluster/members/hosts.h"
 #include "cluster/members/secret.h"
@@ -17,6 +19,7 @@ struct machine {
     char ca_path[CONFIG_TEXT_BYTES + 16];
     struct folder folder;               /* of its etcd; not open */
     struct buf old_drop_in, old_secret; /* as they were found; empty: there was none */
+    time_t started_at; /* when machine_configure has started varved; 0: it has not */
     bool was_running;
     bool is_secured; /* by `secure`, even if it has become a node since */
     bool has_unit;   /* false: varved does not run under systemd */
@@ -45,7 +48,8 @@ struct node_settings {
 bool machine_keeps_listen(const struct machine *machine, bool is_node);
 
 /* Writes secret and drop-in, and restarts varved with them. Does not wait until it serves. If they
- * are as before, it only starts varved. A secret that is replaced stays as cluster.secret.old. */
+ * are as before, it only starts varved. A secret that is replaced stays as cluster.secret.old.
+ * Beside a store that is not in the usual place, it creates the folders for tokens and etcd. */
 MUST_CHECK enum varve_status machine_configure(struct machine *machine,
                                                const struct node_settings *settings,
                                                struct varve_error *ret_error);
@@ -63,8 +67,11 @@ MUST_CHECK enum varve_status machine_unconfigure(const struct machine *machine,
 MUST_CHECK enum varve_status machine_stop(const struct machine *machine,
                                           struct varve_error *ret_error);
 
-/* VARVE_INVALID: varved has exited, and is not restarted; the text is its own. */
+/* VARVE_INVALID: varved has exited, and is not restarted or exits each time. The text is its own,
+ * if systemd has one. */
 MUST_CHECK enum varve_status machine_check_unit(struct varve_error *ret_error);
+/* Prints the unit's last warnings and errors since `started_at`, from the journal to stderr. */
+void machine_print_log(const struct machine *machine);
 
 /* These need a stopped varved. */
 

@@ -103,7 +103,7 @@ def show(name):
     wanted, = (word.split('=')[1] for word in sys.argv if word.startswith('--property='))
     print({'ExecStart': unit['ExecStart'][0], 'Environment': ' '.join(unit['Environment']),
            'ActiveState': 'active' if running(name) else stopped,
-           'StatusText': errors[-1] if errors else ''}[wanted])
+           'NRestarts': 0, 'StatusText': errors[-1] if errors else ''}[wanted])
 
 
 VERBS = {'start': [start], 'stop': [stop], 'restart': [stop, start], 'reload': [reload],

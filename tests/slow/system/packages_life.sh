@@ -100,11 +100,8 @@ apt-get -qq install -y /packages/varved_*.deb
 has_value Ada
 
 # Another data directory, with the drop-in from operate.md.
-useradd --system varve
-install -d -m 700 -o varve /srv/varve /srv/varve-backups /srv/varve-tokens
-systemctl stop varved
-cp -a $data/. /srv/varve
-chown -R varve: /srv/varve
+block operate.md useradd | sh -ex
+block operate.md 'cp -aT' | sh -ex
 mkdir /etc/systemd/system/varved.service.d
 block operate.md DynamicUser=no >/etc/systemd/system/varved.service.d/override.conf
 systemctl daemon-reload
