@@ -308,11 +308,14 @@ class One(unittest.TestCase):
         self.assertEqual(put(node, "app"), 200)
 
         # A mirror that cannot be written stops no revocation, and does not stay outdated.
-        obstacle = mirror(node).with_suffix(".tmp")
-        obstacle.mkdir()
+        obstacles = mirror(node).with_suffix(".tmp"), mirror(node).with_name("spare")
+        for obstacle in obstacles:
+            obstacle.unlink(missing_ok=True)
+            obstacle.mkdir()
         revoke(node, "other")
         self.assertFalse(mirror(node).exists())
-        obstacle.rmdir()
+        for obstacle in obstacles:
+            obstacle.rmdir()
         node.until(mirror(node).exists)
         node.stop()
 

@@ -1,6 +1,7 @@
 /* The first line is a comment, so the whole text is also a valid token file. */
 #include "service/config/managed_list.h"
 
+#include <errno.h>
 #include <fcntl.h>
 #include <stdio.h>
 #include <stdlib.h>
@@ -82,6 +83,7 @@ struct managed_file managed_file_locate(const char *data_dir)
         size--;
     snprintf(file.dir, sizeof file.dir, "%.*s-tokens", (int)size, data_dir);
     snprintf(file.path, sizeof file.path, "%.*s-tokens/list", (int)size, data_dir);
+    snprintf(file.spare, sizeof file.spare, "%.*s-tokens/spare", (int)size, data_dir);
     return file;
 }
 
@@ -97,6 +99,48 @@ enum varve_status managed_file_read(const struct managed_file *file, struct buf 
         return VARVE_OK;
     return error_set(ret_error, status, file->path, STATUS_NO_OFFSET,
                      "cannot read the list of tokens: %s", status_reason(status));
+}
+
+/* Returns whether whoever owns the entry could change the store anyway. In a container, the user
+ * may differ from one start to the next, and then only the group stays the same. */
+static bool has_trusted_owner(const struct stat *entry, const char *data_dir)
+{
+    struct stat store;
+    if (entry->st_uid == 0 || entry->st_uid == geteuid())
+        return true;
+    return stat(data_dir, &store) == 0 &&
+           (entry->st_uid == store.st_uid ||
+            (entry->st_gid == store.st_gid && (store.st_mode & S_IWGRP) != 0));
+}
+
+/* Checks a name, and what it leads to if it is a symbolic link. */
+static enum varve_status check_entry(const char *path, const char *data_dir,
+                                     struct varve_error *ret_error)
+{
+    struct stat name, target;
+    if (lstat(path, &name) != 0 || stat(path, &target) != 0)
+        return error_set(ret_error, errno == ENOENT ? VARVE_NOT_FOUND : status_of_errno(errno),
+                         path, STATUS_NO_OFFSET, "cannot read the list of tokens: %s",
+                         strerror(errno));
+
+    const struct stat *entry = has_trusted_owner(&name, data_dir) ? &target : &name;
+    if (!has_trusted_owner(entry, data_dir))
+        return error_set(ret_error, VARVE_INVALID, path, STATUS_NO_OFFSET,
+                         "the list of tokens belongs to user %u, who owns neither varved nor the "
+                         "store; check its lines, and then give it to user %u with chown -R",
+                         (unsigned)entry->st_uid, (unsigned)geteuid());
+    if ((target.st_mode & S_IWOTH) != 0)
+        return error_set(ret_error, VARVE_INVALID, path, STATUS_NO_OFFSET,
+                         "every user may change the list of tokens; check its lines, and then run "
+                         "chmod -R o-w");
+    return VARVE_OK;
+}
+
+enum varve_status managed_file_check(const struct managed_file *file, struct varve_error *ret_error)
+{
+    /* A folder without a list admits nobody. An empty volume often has any mode. */
+    RETURN_UNLESS_OK(check_entry(file->path, file->data_dir, ret_error));
+    return check_entry(file->dir, file->data_dir, ret_error);
 }
 
 /* In a container, a new folder beside a volume would vanish with the container. */
@@ -126,18 +170,84 @@ static enum varve_status make_folder(const struct managed_file *file)
     return status == VARVE_OK ? env_sync_dir(env_posix(), parent) : status;
 }
 
+/* Writes the text over the spare file. That takes no new space unless the text is longer. */
+static enum varve_status fill_spare(struct env *env, const struct managed_file *file,
+                                    struct varve_slice text)
+{
+    struct env_file *spare = NULL;
+    RETURN_UNLESS_OK(env_open(env, file->spare, ENV_OPEN_WRITE | ENV_OPEN_CREATE, &spare));
+
+    /* This file may have been the list until lately, so its new name has to be durable first. */
+    enum varve_status status = env_sync_dir(env, file->dir);
+    if (status == VARVE_OK)
+        status = env_file_write(spare, 0, text);
+    if (status == VARVE_OK)
+        status = env_file_truncate(spare, text.size);
+    if (status == VARVE_OK)
+        status = env_file_sync(spare);
+    const enum varve_status closed = env_file_close(spare);
+    return status != VARVE_OK ? status : closed;
+}
+
+/* Makes the spare file the list. The old list becomes the spare, and so keeps its space for the
+ * next revocation. A file system that cannot exchange two names frees that space instead. */
+static enum varve_status swap_in_spare(struct env *env, const struct managed_file *file)
+{
+    const int dir = env_posix_open_dir(file->dir);
+    const bool has_swapped =
+        dir >= 0 && renameat2(dir, strrchr(file->spare, '/') + 1, dir, strrchr(file->path, '/') + 1,
+                              RENAME_EXCHANGE) == 0;
+    if (dir >= 0)
+        close(dir);
+    if (!has_swapped)
+        RETURN_UNLESS_OK(env_rename(env, file->spare, file->path));
+    return env_sync_dir(env, file->dir);
+}
+
+/* Replaces the list, and keeps the spare file at least as long. So a shorter list always fits. */
+static enum varve_status save_text(struct env *env, const struct managed_file *file,
+                                   struct varve_slice text)
+{
+    struct env_file_info old = {0};
+    const bool shrinks = env_info(env, file->path, &old) == VARVE_OK && !old.is_directory &&
+                         text.size <= old.size_bytes;
+    const enum varve_status status = fill_spare(env, file, text);
+    if (status == VARVE_OK && shrinks)
+        return swap_in_spare(env, file);
+
+    /* No token is added without the room to revoke it. */
+    if (status != VARVE_OK && !shrinks)
+        return status;
+
+    /* A copy-on-write file system needs space even to overwrite, so try the space of the spare. */
+    if (status != VARVE_OK)
+        (void)!env_remove(env, file->spare); /* if it stays, the next call says what is wrong */
+    return env_replace_file(env, file->dir, file->path, text);
+}
+
 /* The folder is held, so that root follows no link which the server's user has made. */
 static enum varve_status replace_file(const struct managed_file *file, struct varve_slice text)
 {
     struct env *env = NULL;
-    enum varve_status status = env_hold_dir(env_posix(), file->dir, 0, &env);
-    if (status != VARVE_OK)
-        return status;
-
-    status = text.size > 0 ? env_replace_file(env, file->dir, file->path, text)
-                           : env_remove(env, file->path);
+    RETURN_UNLESS_OK(env_hold_dir(env_posix(), file->dir, 0, &env));
+    enum varve_status status =
+        text.size > 0 ? save_text(env, file, text) : env_remove(env, file->path);
     if (status == VARVE_OK && text.size == 0)
         status = env_sync_dir(env, file->dir);
+    env_release_dir(env);
+    return status;
+}
+
+enum varve_status managed_file_reserve(const struct managed_file *file, struct varve_slice text)
+{
+    struct env *env = NULL;
+    RETURN_UNLESS_OK(env_hold_dir(env_posix(), file->dir, 0, &env));
+
+    /* The spare may become the list, so one that is not fit for that is replaced. */
+    if (check_entry(file->spare, file->data_dir, NULL) != VARVE_OK ||
+        access(file->spare, W_OK) != 0)
+        (void)!env_remove(env, file->spare); /* usually there is none */
+    const enum varve_status status = fill_spare(env, file, text);
     env_release_dir(env);
     return status;
 }

@@ -24,14 +24,35 @@ enum varve_status managed_tokens_open(struct service *service, struct varve_erro
     if (!config_has_tokens(config) && !config_is_node(config))
         return VARVE_OK;
 
+    /* Without a file, nothing is read: another user could still create one after the check. */
+    struct varve_error error = {0};
+    const enum varve_status status = managed_file_check(&file, &error);
+    if (status == VARVE_NOT_FOUND)
+        return VARVE_OK;
+    if (status != VARVE_OK)
+        return error_set(ret_error, status, error.path, STATUS_NO_OFFSET, "%s", error.text);
+    RETURN_UNLESS_OK(managed_file_read(&file, text, ret_error));
+
     /* A node starts with a damaged file, because etcd has the list. */
-    const enum varve_status status = managed_file_read(&file, text, ret_error);
-    if (status != VARVE_OK || config_is_node(config) || text->size == 0 ||
-        managed_list_version(buf_slice(text)) != 0)
-        return status;
+    if (config_is_node(config) || text->size == 0 || managed_list_version(buf_slice(text)) != 0)
+        return VARVE_OK;
     return error_set(ret_error, VARVE_INVALID, file.path, STATUS_NO_OFFSET,
                      "the list of tokens is damaged, or was edited; move the file away, start "
                      "varved, and give the right lines to `varve token import`");
+}
+
+void managed_tokens_reserve(struct service *service)
+{
+    const struct managed_file file = managed_file_locate(service->config->data_dir);
+    enum varve_status status = VARVE_OK;
+    mutex_lock(&service->managed.lock);
+    if (service->managed.text.size > 0)
+        status = managed_file_reserve(&file, buf_slice(&service->managed.text));
+    mutex_unlock(&service->managed.lock);
+    if (status != VARVE_OK)
+        logger_print(service->logger, VARVE_LOG_WARNING,
+                     "cannot write %s, so a full disk would stop the revocation of tokens: %s",
+                     file.spare, status_reason(status));
 }
 
 /* Logs the managed tokens that do not work, and publishes the settings. */

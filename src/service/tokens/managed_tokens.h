@@ -15,8 +15,8 @@
 
 /* These three are for the main thread. */
 
-/* Reads the file, once, before the first settings are set. Fails like managed_file_read, and with
- * VARVE_INVALID if the list of a single server is damaged. */
+/* Reads the file, once, before the first settings are set. Fails like managed_file_check and
+ * managed_file_read, and with VARVE_INVALID if the list of a single server is damaged. */
 MUST_CHECK enum varve_status managed_tokens_open(struct service *service,
                                                  struct varve_error *ret_error);
 /* Makes `loaded` and the managed tokens the service's settings. Takes ownership of the reference,
@@ -26,6 +26,10 @@ MUST_CHECK enum varve_status managed_tokens_set_settings(struct service *service
                                                          struct varve_error *ret_error);
 /* Tries again to write a node's mirror, if that has failed. Call it every few seconds. */
 void managed_tokens_tick(struct service *service);
+
+/* Reserves the space for revocations, which a list of 0.2.0 or a copied one lacks. Logs a failure.
+ * Call it once the store is locked, so that a second server never writes to these files. */
+void managed_tokens_reserve(struct service *service);
 
 /* `tokens.take` of struct cluster_options. `context` is the service. */
 MUST_CHECK enum varve_status managed_tokens_take(void *context, struct varve_slice text,

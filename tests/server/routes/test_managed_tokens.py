@@ -10,8 +10,9 @@ import unittest
 import pytest
 
 from cluster import cluster_tool, new_secret, write_secret
+from disks import SmallDisk
 from harness import (Daemon, client_context, free_port, make_certificate, make_request, percent,
-                     require_namespaces, run_varved, varved_path)
+                     require, require_namespaces, run_varved, varved_path)
 from programs import run_varve, tool, varve_path
 from resp import Resp
 from tokens import digest, showing, write_private
@@ -228,6 +229,70 @@ class Commands(Secured):
         self.daemon.start()
         self.assertIn("varve-tool secure", self.create("app", code=4))
         self.assertFalse(self.list.parent.exists())
+
+
+@pytest.mark.gate
+class File(Secured):
+    def test_tokens_are_revoked_on_a_full_disk(self):
+        self.daemon.stop()
+        disk = SmallDisk(self, self.dir / "disk", 64)
+        self.daemon.launcher, self.daemon.data_dir = disk.launcher, disk.path + "/store"
+        self.daemon.start()
+
+        def is_valid(name):
+            return self.daemon.request("GET", "/token", None, showing(name)).status == 200
+
+        def add(*names):
+            lines = "".join("%s read %s\n" % (name, digest(name)) for name in names)
+            return self.daemon.request("POST", "/admin/token-list", lines.encode(),
+                                       showing(self.admin)).status
+
+        # The list has several blocks, and no spare file, as if 0.2.0 had written it.
+        names = ["t%d" % number for number in range(100)]
+        self.assertEqual(add(*names), 200)
+        (disk.dir / "store-tokens/spare").unlink()
+        for first in 0, 4:
+            self.daemon.kill()
+            self.daemon.start()
+            for name in names[first:first + 4]:
+                disk.fill()
+                self.varve("token", "revoke", name)
+                self.assertFalse(is_valid(name))
+
+        self.daemon.kill()
+        (disk.dir / "filler").unlink()
+        self.daemon.start()
+        self.assertEqual([name for name in names if not is_valid(name)], names[:8])
+
+    def assert_no_start(self, reason):
+        self.daemon.start(wait=False)
+        self.assertEqual(self.daemon.wait_end(), 2)
+        self.assertIn(reason, self.daemon.log_tail())
+
+    def test_a_list_that_everybody_may_change_stops_the_start(self):
+        token = self.create("app")
+        self.daemon.stop()
+        for path in self.list, self.list.parent:
+            path.chmod(0o777)
+            self.assert_no_start("run chmod -R o-w (%s)" % path)
+            path.chmod(0o770)  # as fsGroup leaves it
+        self.daemon.start()
+        self.assertEqual(self.put(token), 200)
+
+    def test_the_list_belongs_to_somebody_who_controls_the_store(self):
+        require(os.geteuid() == 0, "root, to give files away")
+        token, store = self.create("app"), pathlib.Path(self.daemon.data_dir)
+        self.daemon.stop()
+        for user, path in enumerate([self.list.parent, self.list], 4001):
+            os.chown(path, user, 4000)
+            self.assert_no_start("belongs to user %d" % user)
+
+        # A container gets another user, and keeps its group.
+        os.chown(store, 0, 4000)
+        self.assert_no_start("belongs to user")
+        store.chmod(0o770)
+        self.daemon.start()
+        self.assertEqual(self.put(token), 200)
 
 
 class Finding(Secured):
