@@ -1773,7 +1773,8 @@ paths:
       summary: List the tokens that this server accepts
       description: |
         Returns the name, scopes and prefix of each token. It returns neither the secrets nor their
-        digests.
+        digests. In a sharded store it has the tokens of all groups, and fails if one is down. With
+        `consistency=stale` it has only those of this node.
       parameters:
         - $ref: '#/components/parameters/consistency'
         - $ref: '#/components/parameters/requestId'
@@ -3228,6 +3229,19 @@ components:
               scopes: {type: array, items: {enum: [read, write, admin, backup, peer]}}
               prefix64: {$ref: '#/components/schemas/Base64UrlOrEmpty'}
               source: {enum: [managed, token_file, secret]}
+              fingerprint:
+                type: string
+                pattern: '^[0-9a-f]{8}$'
+                description: Tells two tokens of one name apart. A node of 0.2.0 leaves it out.
+              shadowed:
+                type: boolean
+                description: |
+                  True for a managed token that is not in use, because `token_file` has its name or
+                  its digest. It works again when that line is deleted.
+              groups:
+                type: array
+                items: {type: string}
+                description: In a sharded store, the groups that have the token, unless all do.
             additionalProperties: false
       additionalProperties: false
     NewToken:

@@ -227,7 +227,9 @@ standard error.
 	You cannot grant more than you have.
 
 *token ls* [*--stale*]
-	List the names, scopes and prefixes of all tokens, and where each comes from.
+	List the names, scopes and prefixes of all tokens, and where each comes from. It marks managed
+	tokens that the token file shadows, and those that only some groups of a sharded store have. With
+	*--stale* it asks no other group.
 
 *token revoke* _NAME_
 	Make a token invalid. A token of the server's token file or secret is refused.

@@ -6,6 +6,12 @@ import {from64, readKey, showKey, to64} from "./text.js";
 
 const SCOPES = ["read", "write", "admin", "backup"];
 
+// Says why a listed token does not work everywhere, or nothing.
+function describeLimits({shadowed, groups}) {
+  return (shadowed ? " shadowed by the token_file" : "") +
+    (groups ? ` only in ${groups.join(", ")}` : "");
+}
+
 export async function showTokens(main, view, signal) {
   const news = el("div", {role: "status"});
   const list = el("div.card.list");
@@ -13,7 +19,8 @@ export async function showTokens(main, view, signal) {
   async function load() {
     const {tokens} = await json(request("admin/tokens", {}, {signal}));
     fill(list, table("tokens", ["Name", "Scopes", "Prefix", ""], tokens.map((token) => row(
-      el("b", token.name), token.scopes.join(", "), showKey(from64(token.prefix64)) || "all keys",
+      el("span", el("b", token.name), el("small", describeLimits(token))),
+      token.scopes.join(", "), showKey(from64(token.prefix64)) || "all keys",
       token.source === "managed" ? button("Revoke", () => askToRevoke(token.name), "risky")
         : el("small", `from the ${token.source}`)))));
   }

@@ -398,7 +398,16 @@ class Shards(unittest.TestCase):
         self.assertEqual(statuses("early"), {200})
         self.assertIn("differ in max_value_bytes", varve(east, "cluster", "status"))
 
+        # A token that one group has got alone is listed, even under the name of another's.
+        for node, name, text in (west, "spare", "spare"), (east, "twin", "a"), (west, "twin", "b"):
+            line = "%s read %s\n" % (name, digest(text))
+            node.request("POST", "/admin/token-list?local=true", line.encode())
+        self.assertEqual(re.findall(r"(?m)^(\S+) .*\[only in (.*)]$", varve(east, "token", "ls")),
+                         [("twin", "east"), ("spare", "west"), ("twin", "west")])
+
         west.machine.kill()
+        self.assertEqual(east.request("GET", "/admin/tokens").json()["code"], "group_unavailable")
+        self.assertIn("early", varve(east, "token", "ls", "--stale"))
         answer = east.request("POST", "/admin/tokens", {"name": "late", "scopes": ["read"]})
         self.assertEqual(answer.json()["code"], "group_unavailable")
         self.assertIn("group west", varve(east, "token", "revoke", "early", code=UNKNOWN))

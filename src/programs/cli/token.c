@@ -116,7 +116,14 @@ static enum varve_status print_table(json_t *tokens)
         if (status == VARVE_OK)
             status = output_escaped(prefix.size > 0 ? buf_slice(&prefix)
                                                     : varve_slice_str("(all keys)"));
-        putchar('\n');
+
+        char groups[JOINED_BYTES];
+        if (json_is_true(json_object_get(token, "shadowed")))
+            printf("  [shadowed by token_file]");
+        if (member_joined(token, "groups", ", ", groups)[0] != '\0')
+            print_line(stdout, "  [only in %s]", groups);
+        else
+            putchar('\n');
         buf_deinit(&prefix);
     }
     return status;

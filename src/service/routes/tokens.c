@@ -7,6 +7,7 @@
 #include <stdio.h>
 #include <stdlib.h>
 
+#include "cluster/shards/broadcast.h"
 #include "service/config/limits.h"
 #include "service/config/managed_list.h"
 #include "service/config/settings.h"
@@ -35,6 +36,31 @@ static enum exchange_outcome respond(struct exchange *exchange, enum varve_statu
     return exchange_respond(exchange, HTTP_OK, type);
 }
 
+static enum exchange_outcome refuse(struct exchange *exchange, enum varve_status status,
+                                    const char *text)
+{
+    struct problem *problem = &exchange->problem;
+    (void)problem_set_status(problem, status);
+    if (status == VARVE_CONFLICT)
+        problem->code = PROBLEM_CONFLICT;
+    else if (status == VARVE_UNREACHABLE)
+        problem->code = PROBLEM_GROUP_UNAVAILABLE;
+    snprintf(problem->detail, sizeof problem->detail, "%.255s", text);
+    return exchange_refuse(exchange);
+}
+
+/* Starts a task that passes the caller's token on to the other groups, from `authorization`. */
+static enum exchange_outcome start_in_all_groups(struct exchange *exchange,
+                                                 struct buf *authorization, exchange_task_fn *task,
+                                                 exchange_then_fn *then)
+{
+    /* The field is copied, because the header goes with its connection. */
+    const struct header *field = fields_find(&exchange->fields, FIELD_AUTHORIZATION);
+    if (buf_assign(authorization, field->value) != VARVE_OK)
+        return exchange_fail(exchange, VARVE_NO_MEMORY);
+    return exchange_start_task(exchange, SCHEDULER_TO_TOKENS_OF_ALL, task, then);
+}
+
 /* GET /admin/tokens, and GET /admin/token-list */
 
 json_t *route_describe_access(const struct access *access)
@@ -48,18 +74,135 @@ json_t *route_describe_access(const struct access *access)
                      "prefix64", tree_base64url(access_prefix(access)));
 }
 
-static json_t *describe_tokens(const struct settings *settings)
+static json_t *describe_token(const struct token *token, enum token_source source)
 {
     static const char *const sources[] = {"token_file", "secret", "managed"};
+    const struct access access = token_access(token);
+    json_t *entry = route_describe_access(&access);
+    tree_set(&entry, "source", tree_text(sources[source]));
+    tree_set(&entry, "fingerprint", json_sprintf("%08" PRIx32, token_fingerprint(token)));
+    return entry;
+}
+
+/* Describes the tokens in use, and then the managed ones that another hides. Such a token comes
+ * back when the other one goes, so it must not be overlooked. */
+static json_t *describe_tokens(const struct settings *settings)
+{
     json_t *list = json_array();
     for (size_t i = 0; i < token_list_count(settings->tokens); i++) {
         const struct token *token = token_list_at(settings->tokens, i);
-        const struct access access = token_access(token);
-        json_t *entry = route_describe_access(&access);
-        tree_set(&entry, "source", tree_text(sources[token->source]));
+        tree_append(&list, describe_token(token, token->source));
+    }
+
+    for (size_t i = 0; i < token_list_count(settings->managed); i++) {
+        const struct token *token = token_list_at(settings->managed, i);
+        const struct token *in_use = token_list_named(settings->tokens, token->name);
+        if (in_use != NULL && in_use->source == TOKEN_MANAGED)
+            continue;
+        json_t *entry = describe_token(token, TOKEN_MANAGED);
+        tree_set(&entry, "shadowed", json_true());
         tree_append(&list, entry);
     }
     return json_pack("{s:o, s:o}", "version", tree_uint(settings->managed_version), "tokens", list);
+}
+
+/* Adds a group's tokens to `merged`, an object with a member for each different token. That is the
+ * token's entry, with "groups". Returns false if there is no memory. */
+static bool merge_tokens(json_t *merged, const json_t *tokens, const char *group)
+{
+    bool is_merged = true;
+    for (size_t i = 0; is_merged && i < json_array_size(tokens); i++) {
+        json_t *entry = json_array_get(tokens, i);
+        char *key = json_dumps(entry, JSON_SORT_KEYS);
+        if (key != NULL && json_object_get(merged, key) == NULL &&
+            json_object_set_new(entry, "groups", json_array()) == 0)
+            (void)json_object_set(merged, key, entry); /* if it fails, so does the next call */
+        is_merged = json_array_append_new(json_object_get(json_object_get(merged, key), "groups"),
+                                          tree_text(group)) == 0;
+        free(key);
+    }
+    return is_merged;
+}
+
+/* Replaces the tokens in `*body`, which are this group's, by those of all groups. Only a token that
+ * some group lacks gets "groups". */
+static enum varve_status add_other_groups(struct broadcast *others, const char *own, json_t **body,
+                                          struct varve_error *ret_error)
+{
+    const struct broadcast_request request = {"GET", "/admin/tokens"};
+    json_t *merged = json_object();
+    bool is_merged = merge_tokens(merged, json_object_get(*body, "tokens"), own);
+    for (unsigned i = 0; is_merged && i < others->count; i++) {
+        json_t *response = NULL;
+        struct varve_error error = {0};
+        if (broadcast_send(others, others->groups[i], &request, &response, &error) != VARVE_OK) {
+            json_decref(merged);
+            return error_set(ret_error, VARVE_UNREACHABLE, NULL, STATUS_NO_OFFSET,
+                             "cannot list the tokens of group %s (--stale lists this node's): %s",
+                             others->groups[i], error.text);
+        }
+        is_merged = merge_tokens(merged, json_object_get(response, "tokens"), others->groups[i]);
+        json_decref(response);
+    }
+
+    const char *key;
+    json_t *entry, *list = json_array();
+    json_object_foreach(merged, key, entry)
+    {
+        if (json_array_size(json_object_get(entry, "groups")) > others->count)
+            json_object_del(entry, "groups");
+        tree_append(&list, json_incref(entry));
+    }
+    json_decref(merged);
+    tree_set(body, "tokens", list);
+    return is_merged ? VARVE_OK : error_no_memory(ret_error);
+}
+
+/* The state of a request that lists the tokens of all groups. */
+struct listing {
+    json_t *body;             /* owned */
+    struct buf authorization; /* owned: the caller's header field */
+    struct varve_error error;
+};
+
+static void free_listing(void *context)
+{
+    struct listing *listing = context;
+    json_decref(listing->body);
+    buf_deinit(&listing->authorization);
+    free(listing);
+}
+
+static enum varve_status run_listing(struct exchange *exchange)
+{
+    struct listing *listing = exchange->state;
+    struct service *service = exchange->loop->service;
+    struct broadcast others;
+    enum varve_status status = broadcast_init(&others, service->cluster,
+                                              buf_slice(&listing->authorization), &listing->error);
+    if (status == VARVE_OK)
+        status =
+            add_other_groups(&others, service->config->cluster, &listing->body, &listing->error);
+    broadcast_deinit(&others);
+    return status;
+}
+
+static enum exchange_outcome finish_listing(struct exchange *exchange, enum varve_status status)
+{
+    struct listing *listing = exchange->state;
+    if (status != VARVE_OK)
+        return refuse(exchange, status, listing->error.text);
+    return respond(exchange, tree_write(json_incref(listing->body), &exchange->response.body),
+                   representation_types[REPRESENTATION_JSON]);
+}
+
+static enum exchange_outcome list_all_groups(struct exchange *exchange)
+{
+    struct listing *listing = exchange_new_state(exchange, sizeof *listing, free_listing);
+    if (listing == NULL)
+        return exchange_refuse(exchange);
+    listing->body = describe_tokens(exchange->loop->settings);
+    return start_in_all_groups(exchange, &listing->authorization, run_listing, finish_listing);
 }
 
 static enum exchange_outcome handle_read(struct exchange *exchange)
@@ -75,6 +218,11 @@ static enum exchange_outcome handle_read(struct exchange *exchange)
         return respond(exchange,
                        managed_list_encode(settings->managed, settings->managed_version, body),
                        "text/plain; charset=utf-8");
+
+    /* A node that asks for the list names the group, and wants only that one's tokens. */
+    if (exchange->work.routing.placement != NULL && !exchange->work.reads_stale &&
+        !field_set_has(exchange->fields.set, FIELD_GROUP))
+        return list_all_groups(exchange);
     return respond(exchange, tree_write(describe_tokens(settings), body),
                    representation_types[REPRESENTATION_JSON]);
 }
@@ -101,19 +249,6 @@ static enum varve_status run_change(struct exchange *exchange)
     return managed_tokens_change(&state->change);
 }
 
-static enum exchange_outcome refuse_change(struct exchange *exchange, enum varve_status status,
-                                           const char *text)
-{
-    struct problem *problem = &exchange->problem;
-    (void)problem_set_status(problem, status);
-    if (status == VARVE_CONFLICT)
-        problem->code = PROBLEM_CONFLICT;
-    else if (status == VARVE_UNREACHABLE)
-        problem->code = PROBLEM_GROUP_UNAVAILABLE;
-    snprintf(problem->detail, sizeof problem->detail, "%.255s", text);
-    return exchange_refuse(exchange);
-}
-
 static json_t *list_new_names(const struct token_change *change)
 {
     json_t *names = json_array();
@@ -129,7 +264,7 @@ static enum exchange_outcome finish_change(struct exchange *exchange, enum varve
     const struct change_state *state = exchange->state;
     const struct buf *names = &state->change.unconfirmed;
     if (status != VARVE_OK)
-        return refuse_change(exchange, status, state->change.error.text);
+        return refuse(exchange, status, state->change.error.text);
 
     json_t *body = json_object(), *unconfirmed = json_array();
     for (size_t at = 0; at < names->size; at += strlen((const char *)names->data + at) + 1)
@@ -163,12 +298,7 @@ static enum exchange_outcome begin_change(struct exchange *exchange, read_change
     state->change.caller = exchange->peer->token;
     if (is_local || exchange->work.routing.placement == NULL)
         return exchange_start_task(exchange, SCHEDULER_TO_TOKENS, run_change, finish_change);
-
-    /* The field is copied, because the header goes with its connection. */
-    const struct header *field = fields_find(&exchange->fields, FIELD_AUTHORIZATION);
-    if (buf_assign(&state->change.authorization, field->value) != VARVE_OK)
-        return exchange_fail(exchange, VARVE_NO_MEMORY);
-    return exchange_start_task(exchange, SCHEDULER_TO_TOKENS_OF_ALL, run_change, finish_change);
+    return start_in_all_groups(exchange, &state->change.authorization, run_change, finish_change);
 }
 
 /* POST /admin/tokens */

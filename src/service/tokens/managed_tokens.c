@@ -235,9 +235,14 @@ static enum varve_status remove_token(struct token_change *change, struct token_
     /* A revocation must not succeed if the token would still work, even under another name. */
     const struct token *token = token_list_named(managed, change->name);
     const struct token *twin = token_list_named(fixed, change->name);
-    if (twin == NULL && token != NULL)
-        twin = token_list_alias(fixed, token);
-    if (twin != NULL)
+    const struct token *alias = token != NULL ? token_list_alias(fixed, token) : NULL;
+
+    /* A token that only shares its name with another is removed all the same. Otherwise it would
+     * work again from the removal of the other one until its own. */
+    change->leaves_namesake = twin != NULL && token != NULL && alias == NULL;
+    if (alias != NULL)
+        twin = alias;
+    if (twin != NULL && !change->leaves_namesake)
         return REFUSE(change, VARVE_CONFLICT, "%s %s%s", twin->name,
                       twin->source == TOKEN_FROM_SECRET
                           ? "follows from the secret, so only a new secret revokes it"
@@ -406,11 +411,8 @@ static enum varve_status change_each_group(struct token_change *change, struct b
     return result;
 }
 
-enum varve_status managed_tokens_change(struct token_change *change)
+static enum varve_status change_all_groups(struct token_change *change)
 {
-    if (change->authorization.size == 0)
-        return change_own_list(change);
-
     struct broadcast others;
     enum varve_status status = broadcast_init(&others, change->service->cluster,
                                               buf_slice(&change->authorization), &change->error);
@@ -426,4 +428,18 @@ enum varve_status managed_tokens_change(struct token_change *change)
         status = change_each_group(change, &others);
     broadcast_deinit(&others);
     return status;
+}
+
+enum varve_status managed_tokens_change(struct token_change *change)
+{
+    const enum varve_status status =
+        change->authorization.size == 0 ? change_own_list(change) : change_all_groups(change);
+    if (status != VARVE_OK || !change->leaves_namesake)
+        return status;
+
+    /* The caller may have meant the other one, so this is no success. */
+    return REFUSE(change, VARVE_CONFLICT,
+                  "the shadowed token %s is revoked, but the one of that name that is not managed "
+                  "still works; see `varve token ls`",
+                  change->name);
 }

@@ -46,6 +46,7 @@ struct token_change {
     struct buf authorization;
 
     bool is_new[LIMIT_TOKENS]; /* for each of `added`: this group's list has lacked it */
+    bool leaves_namesake;      /* token_file or the secret has another token of the revoked name */
     struct buf unconfirmed;    /* owned; as for cluster_change_tokens, or as GROUP/NODE */
     struct varve_error error;
 };
@@ -55,8 +56,8 @@ struct token_change {
  * etcd. Every failure sets `change->error`.
  *
  * VARVE_DENIED: the caller may not grant that, or is revoked. VARVE_CONFLICT: a token does not fit
- * the list, or is not managed. VARVE_NOT_FOUND. VARVE_CORRUPT: the list is damaged. Also fails like
- * managed_file_write and cluster_change_tokens.
+ * the list, or is not managed; a shadowed one of its name is revoked then. VARVE_NOT_FOUND.
+ * VARVE_CORRUPT: the list is damaged. Also fails like managed_file_write and cluster_change_tokens.
  *
  * VARVE_UNREACHABLE: a group is down; nothing has changed. VARVE_OUTCOME_UNKNOWN: a group may lack
  * the change.

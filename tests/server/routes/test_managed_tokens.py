@@ -192,6 +192,20 @@ class Commands(Secured):
         self.varve("token", "revoke", "old")
         self.assertEqual(self.put("old-token"), 401)
 
+    def test_a_shadowed_token_is_listed_and_can_be_revoked(self):
+        leaked = self.create("app")
+        write_private(self.dir / "file", "app read,write %s\n" % digest("new-token"))
+        self.reload()
+        self.assertRegex(
+            self.varve("token", "ls"),
+            r"app .* token_file .*\n(.*\n)*app .* managed .*\[shadowed by token_file]\n")
+        self.assertIn("still works", self.varve("token", "revoke", "app", code=4))
+        self.assertNotIn("managed", self.varve("token", "ls"))
+
+        write_private(self.dir / "file", "")
+        self.reload()
+        self.assertEqual(self.put(leaked), 401)
+
     def test_a_damaged_list_stops_the_start(self):
         self.create("shop", "write", "--prefix", "shop/")
         self.daemon.stop()
