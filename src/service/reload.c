@@ -8,7 +8,8 @@
 #include "service/config/settings.h"
 #include "service/tokens/managed_tokens.h"
 
-#define BACKUP_INTERVAL_SHORT_MS 60000u /* below this, the user probably forgot the unit */
+#define SYSTEMD_COPIES "/run/credentials/" /* where LoadCredential puts files */
+#define BACKUP_INTERVAL_SHORT_MS 60000u    /* below this, the user probably forgot the unit */
 
 static void report_failure(const struct logger *logger, const struct varve_error *error)
 {
@@ -99,6 +100,33 @@ static enum varve_status load(const struct settings *running, const struct reloa
     return settings_load(&merged, running->credentials, ret_settings, ret_error);
 }
 
+/* Warns if the secret is not the one from which the running server has its tokens and its CA.
+ * Whoever replaces a leaked secret must not believe that a reload has locked the old one out. */
+static void report_secret(const struct logger *logger, const struct settings *settings)
+{
+    const char *path = settings->config.secret_file;
+    if (strncmp(path, SYSTEMD_COPIES, strlen(SYSTEMD_COPIES)) == 0) {
+        logger_print(logger, VARVE_LOG_INFO,
+                     "reload: systemd copies the secret only at the start, so if you have changed "
+                     "it, that needs a restart");
+        return;
+    }
+
+    struct credentials *fresh = NULL;
+    struct varve_error error = {0};
+    if (settings_derive_credentials(&settings->config, &fresh, &error) != VARVE_OK)
+        logger_print(logger, VARVE_LOG_WARNING, "reload: a restart would fail: %s: %s", error.path,
+                     error.text);
+    else if (fresh != NULL &&
+             varve_slice_compare(buf_slice(&fresh->token_lines),
+                                 buf_slice(&settings->credentials->token_lines)) != 0)
+        logger_print(logger, VARVE_LOG_WARNING,
+                     "reload: the secret in %s has changed, which needs a restart; until then the "
+                     "old one stays valid",
+                     path);
+    credentials_free(fresh);
+}
+
 void reload_run(struct service *service, const struct reload_sources *sources,
                 struct logger *logger)
 {
@@ -118,5 +146,6 @@ void reload_run(struct service *service, const struct reload_sources *sources,
     config_take_over(&before, &fresh, report_change, (void *)(uintptr_t)logger);
     reload_report_overridden(logger, &fresh);
     reload_report_files(logger, settings);
+    report_secret(logger, settings);
     logger_print(logger, VARVE_LOG_INFO, "reload: done");
 }

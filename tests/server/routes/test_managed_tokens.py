@@ -206,6 +206,14 @@ class Commands(Secured):
         self.reload()
         self.assertEqual(self.put(leaked), 401)
 
+    def test_a_reload_says_that_a_new_secret_needs_a_restart(self):
+        self.reload()
+        self.assertNotIn("restart", self.daemon.log())
+        write_secret(self.secret, new_secret())
+        self.reload()
+        self.assertRegex(self.daemon.log(), "warning reload: the secret .* needs a restart")
+        self.assertEqual(self.put(self.admin), 200)
+
     def test_a_damaged_list_stops_the_start(self):
         self.create("shop", "write", "--prefix", "shop/")
         self.daemon.stop()
