@@ -124,6 +124,7 @@ info:
     | `write` | PUT, DELETE and batches that write. A token without it never changes a key. |
     | `admin` | `/admin`. |
     | `backup` | What `varve backup to` needs: `/changes`, `/offsite`, and creating, reading and deleting backups whose names begin with `offsite-`. So it can read all data. |
+    | `metrics` | `/stats` and `/metrics`, and no data. It cannot be granted while a node runs 0.2.0. |
     | `peer` | What the nodes of a cluster need: `/cluster`, checkpoints, changes to the slot map, and the reads of a slot move. |
 
     `/token`, `/version` and `/openapi.json` accept any valid token. A token can also be sent as the
@@ -3204,7 +3205,7 @@ components:
         name:
           type: string
           description: The token's name, as in the token file and the server log.
-        scopes: {type: array, items: {enum: [read, write, admin, backup, peer]}}
+        scopes: {type: array, items: {enum: [read, write, admin, backup, metrics, peer]}}
         prefix64:
           $ref: '#/components/schemas/Base64UrlOrEmpty'
           description: |
@@ -3226,7 +3227,7 @@ components:
             required: [name, scopes, prefix64, source]
             properties:
               name: {type: string}
-              scopes: {type: array, items: {enum: [read, write, admin, backup, peer]}}
+              scopes: {type: array, items: {enum: [read, write, admin, backup, metrics, peer]}}
               prefix64: {$ref: '#/components/schemas/Base64UrlOrEmpty'}
               source: {enum: [managed, token_file, secret]}
               fingerprint:
@@ -3253,13 +3254,13 @@ components:
           type: array
           minItems: 1
           uniqueItems: true
-          items: {enum: [read, write, admin, backup]}
+          items: {enum: [read, write, admin, backup, metrics]}
         prefix:
           type: string
           minLength: 1
           description: |
             Limits the token to keys with this prefix, of at most 256 bytes. Cannot be combined with
-            `prefix64`, or with the scopes `admin` and `backup`.
+            `prefix64`, or with other scopes than `read` and `write`.
         prefix64: {$ref: '#/components/schemas/Base64Url'}
       additionalProperties: false
     TokenChange:

@@ -223,8 +223,8 @@ These need the scope admin, and change all nodes and groups. Nodes that do not r
 standard error.
 
 *token create* _NAME_ *--scopes* _SCOPES_ [*--prefix* _PREFIX_]
-	Print a new token, only this once. _SCOPES_ are any of read, write, admin and backup, with commas.
-	You cannot grant more than you have.
+	Print a new token, only this once. _SCOPES_ are any of read, write, admin, backup and metrics, with
+	commas. You cannot grant more than you have.
 
 *token ls* [*--stale*]
 	List the names, scopes and prefixes of all tokens, and where each comes from. It marks managed

@@ -6,7 +6,7 @@ rule_files:
   - varve.rules.yml
 scrape_configs:
   - job_name: varve
-    # If the server has tokens, a token with the scope read:
+    # If the server has tokens, a token with the scope metrics:
     # authorization: {credentials_file: /etc/prometheus/varve.token}
     # With TLS:
     # scheme: https

@@ -243,8 +243,11 @@ MUST_CHECK enum varve_status cluster_raise_format(struct cluster *cluster,
                                                   struct varve_error *ret_error);
 
 /* Replaces `text` by an edit of the list that `tokens.take` got last. `may_be_done`: an earlier
- * edit for the same change may have taken effect. Any status but VARVE_OK ends the change. */
-typedef enum varve_status cluster_edit_fn(void *context, bool may_be_done, struct buf *text);
+ * edit for the same change may have taken effect. `node_of_0_2_0` names a node that does not know
+ * the scope metrics, or did not when it last ran; NULL: there is none. Any status but VARVE_OK ends
+ * the change. */
+typedef enum varve_status cluster_edit_fn(void *context, bool may_be_done,
+                                          const char *node_of_0_2_0, struct buf *text);
 
 /*
  * Changes the list of tokens by compare-and-set, and waits until the nodes use the new list. Fills

@@ -73,6 +73,16 @@ static enum varve_status read_nodes_and_list(struct change *change, uint64_t *re
     return status;
 }
 
+/* Returns the name of a node that does not know the scope metrics, or NULL. */
+static const char *find_0_2_0(const struct log_nodes *nodes)
+{
+    for (const struct log_node *node = nodes->at; node < nodes->at + nodes->count; node++) {
+        if (!node->knows_metrics_scope)
+            return node->listed.name;
+    }
+    return NULL;
+}
+
 static enum varve_status replace_list(struct change *change, cluster_edit_fn *edit, void *context,
                                       struct varve_error *ret_error)
 {
@@ -90,7 +100,8 @@ static enum varve_status replace_list(struct change *change, cluster_edit_fn *ed
                              "remove it",
                              old_node);
 
-        enum varve_status status = edit(context, may_be_done, &change->text);
+        enum varve_status status =
+            edit(context, may_be_done, find_0_2_0(&change->nodes), &change->text);
         if (status != VARVE_OK)
             return status;
         status = log_replace_tokens(channel, buf_slice(&change->text),

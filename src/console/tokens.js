@@ -4,7 +4,7 @@ import {json, request} from "./api.js";
 import {ask, button, el, fill, keyInput, row, table} from "./page.js";
 import {from64, readKey, showKey, to64} from "./text.js";
 
-const SCOPES = ["read", "write", "admin", "backup"];
+const SCOPES = ["read", "write", "admin", "backup", "metrics"];
 
 // Says why a listed token does not work everywhere, or nothing.
 function describeLimits({shadowed, groups}) {

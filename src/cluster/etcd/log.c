@@ -769,6 +769,7 @@ static bool decode_node(const Etcd__KeyValue *kv, struct log_node *ret_node)
                                       .headroom_version = record->headroom_version,
                                       .refused_bytes = record->refused_bytes,
                                       .entry_bytes = record->entry_bytes,
+                                      .knows_metrics_scope = record->knows_metrics_scope,
                                       .makes_progress = record->makes_progress};
         slice_copy((uint8_t *)ret_node->listed.name, name);
         slice_copy((uint8_t *)ret_node->listed.url, varve_slice_str(record->url));

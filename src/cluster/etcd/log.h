@@ -145,7 +145,7 @@ struct log_node {
     uint32_t format_in_use, entry_bytes;
     int64_t clock_offset_ms;
     uint64_t headroom_bytes, headroom_version, refused_bytes; /* as in record.proto */
-    bool makes_progress;
+    bool makes_progress, knows_metrics_scope;
     bool is_silent; /* set by the maintenance thread: the record has not changed for long */
 };
 struct log_nodes {

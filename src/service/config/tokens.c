@@ -38,7 +38,7 @@ static const struct {
     enum token_scope scope;
 } scope_names[] = {
     {"read", TOKEN_READ},     {"write", TOKEN_WRITE}, {"admin", TOKEN_ADMIN},
-    {"backup", TOKEN_BACKUP}, {"peer", TOKEN_PEER},
+    {"backup", TOKEN_BACKUP}, {"peer", TOKEN_PEER},   {"metrics", TOKEN_METRICS},
 };
 
 static bool is_blank(uint8_t byte)
@@ -119,7 +119,7 @@ static const char *parse_scopes(struct varve_slice field, unsigned *ret_scopes)
         unsigned scope = token_scope_find(name);
         if (scope == 0 || (scopes & scope) != 0)
             return "expected a comma-separated list of different scopes (read, write, admin, "
-                   "backup, peer)";
+                   "backup, metrics, peer)";
         scopes |= scope;
     }
     *ret_scopes = scopes;
@@ -190,8 +190,8 @@ const char *token_list_add(struct token_list *list, const struct token *token)
 {
     if (list->count == LIMIT_TOKENS)
         return "there are too many tokens; a server has at most 128";
-    if (token->prefix.size > 0 && (token->scopes & (TOKEN_ADMIN | TOKEN_BACKUP | TOKEN_PEER)) != 0)
-        return "a token with a prefix cannot have the scope admin, backup or peer";
+    if (token->prefix.size > 0 && (token->scopes & ~(unsigned)(TOKEN_READ | TOKEN_WRITE)) != 0)
+        return "a token with a prefix cannot have the scope admin, backup, metrics or peer";
     if (token->is_anonymous && (token->scopes != TOKEN_READ || token->prefix.size == 0))
         return "an " ANONYMOUS " line must have a prefix, and only the scope read";
     if (token->is_anonymous && token_list_anonymous(list) != NULL)
@@ -411,6 +411,7 @@ const char *token_scopes_text(unsigned scopes)
         [TOKEN_READ | TOKEN_WRITE | TOKEN_ADMIN] = "read write admin",
         [TOKEN_BACKUP] = "backup",
         [TOKEN_PEER] = "peer",
+        [TOKEN_METRICS] = "metrics",
     };
     const char *text = texts[scopes & TOKEN_SCOPES_ALL];
     return text != NULL ? text : "";

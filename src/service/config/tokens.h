@@ -3,7 +3,7 @@
  * request needs. The token file contains only digests, so that reading it does not reveal a token:
  *
  *   # name   scopes       digest of the token, without a line feed
- *   grafana  read         sha256:2cf24dba5fb0a30e26e83b2ac5b9e29e1b161e5c1fa7425e73043362938b9824
+ *   grafana  metrics      sha256:2cf24dba5fb0a30e26e83b2ac5b9e29e1b161e5c1fa7425e73043362938b9824
  *   offsite  backup       sha256:486ea46224d1bb4fb680f34f7c9ad96a8f24ec88be73ea8e5a6c65260e9cb8a7
  *   shop     read,write   sha256:fcde2b2edba56bf408601fb721fe9b5c338d10ee429ea04fae55... prefix=a/
  *   public   read         anonymous prefix=images/
@@ -35,10 +35,12 @@ enum token_scope {
     TOKEN_READ = 1 << 0,
     TOKEN_WRITE = 1 << 1,
     TOKEN_ADMIN = 1 << 2,
-    TOKEN_BACKUP = 1 << 3, /* just what `varve backup to` needs */
-    TOKEN_PEER = 1 << 4,   /* just what nodes need of each other */
+    TOKEN_BACKUP = 1 << 3,  /* just what `varve backup to` needs */
+    TOKEN_PEER = 1 << 4,    /* just what nodes need of each other */
+    TOKEN_METRICS = 1 << 5, /* just /metrics and /stats; 0.2.0 refuses any list that has it */
 };
-#define TOKEN_SCOPES_ALL (TOKEN_READ | TOKEN_WRITE | TOKEN_ADMIN | TOKEN_BACKUP | TOKEN_PEER)
+#define TOKEN_SCOPES_ALL                                                                           \
+    (TOKEN_READ | TOKEN_WRITE | TOKEN_ADMIN | TOKEN_BACKUP | TOKEN_PEER | TOKEN_METRICS)
 
 #define TOKEN_PREFIX_BYTES_MAX 256u
 

@@ -124,6 +124,11 @@ enum varve_status access_require(const struct access *access, unsigned scopes,
         return refuse(ret_problem, PROBLEM_INSUFFICIENT_SCOPE, insufficient_challenge(TOKEN_ADMIN),
                       "this needs a token with the scope backup, or the scope admin");
 
+    /* Nor the scope read just for monitoring. */
+    if (scopes == (TOKEN_READ | TOKEN_METRICS))
+        return refuse(ret_problem, PROBLEM_INSUFFICIENT_SCOPE, insufficient_challenge(TOKEN_READ),
+                      "this needs a token with the scope metrics, or the scope read");
+
     /* The scopes backup and peer are each for one program, so a refusal names the usual one. */
     const unsigned usual = scopes & ~(unsigned)(TOKEN_BACKUP | TOKEN_PEER);
     if (usual != 0)

@@ -155,7 +155,7 @@ static enum exchange_outcome handle_stats(struct exchange *exchange)
 static const char *const stats_params[] = {"format", NULL};
 const struct route admin_stats_route = {
     .meter = METER_STATS,
-    .scopes = TOKEN_READ,
+    .scopes = TOKEN_READ | TOKEN_METRICS,
     .params = stats_params,
     .prepare = prepare_metrics,
     .handle = handle_stats,
@@ -168,7 +168,7 @@ static enum exchange_outcome handle_metrics(struct exchange *exchange)
 
 const struct route admin_metrics_route = {
     .meter = METER_METRICS,
-    .scopes = TOKEN_READ,
+    .scopes = TOKEN_READ | TOKEN_METRICS,
     .params = no_params,
     .prepare = prepare_metrics,
     .handle = handle_metrics,

@@ -66,7 +66,7 @@ static enum exchange_outcome start_in_all_groups(struct exchange *exchange,
 json_t *route_describe_access(const struct access *access)
 {
     json_t *scopes = json_array();
-    for (unsigned scope = TOKEN_READ; scope <= TOKEN_PEER; scope <<= 1) {
+    for (unsigned scope = TOKEN_READ; scope <= TOKEN_SCOPES_ALL; scope <<= 1) {
         if ((access->scopes & scope) != 0)
             tree_append(&scopes, tree_text(token_scopes_text(scope)));
     }
@@ -334,7 +334,8 @@ static const char *make_token(json_t *body, struct buf *decoded, struct change_s
         return "expected a JSON object with \"name\", \"scopes\", and perhaps \"prefix\" or "
                "\"prefix64\"";
     if (read_scopes(scopes) == 0)
-        return "the scopes must be one or more of read, write, admin and backup, each only once";
+        return "the scopes must be one or more of read, write, admin, backup and metrics, each "
+               "only once";
     if (text64 != NULL &&
         (base64url_decode(varve_slice_str(text64), decoded) != VARVE_OK || decoded->size == 0))
         return "\"prefix64\" is empty, or is not base64url";

@@ -177,7 +177,7 @@ static enum varve_status check_grant(struct token_change *change, const struct t
 {
     unsigned allowed = change->caller.scopes;
     if ((allowed & TOKEN_READ) != 0) /* every caller has admin */
-        allowed |= TOKEN_BACKUP;
+        allowed |= TOKEN_BACKUP | TOKEN_METRICS;
 
     if ((token->scopes & TOKEN_PEER) != 0 || token->is_anonymous)
         return REFUSE(change, VARVE_DENIED,
@@ -186,6 +186,13 @@ static enum varve_status check_grant(struct token_change *change, const struct t
     if ((token->scopes & ~allowed) != 0)
         return REFUSE(change, VARVE_DENIED, "%s: the token %s cannot grant a scope that it lacks",
                       token->name, change->caller.name);
+
+    /* To that node the whole list would look damaged, so it would refuse every managed token. */
+    if ((token->scopes & TOKEN_METRICS) != 0 && change->node_of_0_2_0 != NULL)
+        return REFUSE(change, VARVE_CONFLICT,
+                      "%s: the node %s runs 0.2.0, which does not know the scope metrics; upgrade "
+                      "it, or remove it",
+                      token->name, change->node_of_0_2_0);
     return VARVE_OK;
 }
 
@@ -281,9 +288,11 @@ static enum varve_status edit_list(struct token_change *change, const struct set
 }
 
 /* A cluster_edit_fn. VARVE_END: a dry run has passed. */
-static enum varve_status edit_text(void *context, bool may_be_done, struct buf *text)
+static enum varve_status edit_text(void *context, bool may_be_done, const char *node_of_0_2_0,
+                                   struct buf *text)
 {
     struct token_change *change = context;
+    change->node_of_0_2_0 = node_of_0_2_0;
     struct settings *settings = service_get_settings(change->service);
     struct token_list *managed = token_list_copy(settings->managed);
     enum varve_status status = managed != NULL ? edit_list(change, settings, may_be_done, managed)
@@ -308,7 +317,7 @@ static enum varve_status change_single_server(struct token_change *change)
     struct buf text = {0};
 
     mutex_lock(&service->managed.lock);
-    enum varve_status status = edit_text(change, false, &text);
+    enum varve_status status = edit_text(change, false, NULL, &text);
     if (status == VARVE_OK)
         status = managed_file_write(&file, buf_slice(&text), &change->error);
     if (status == VARVE_OK &&

@@ -45,6 +45,7 @@ struct token_change {
     /* Owned: the caller's header field. Empty, unless the other groups are to get the change. */
     struct buf authorization;
 
+    const char *node_of_0_2_0; /* as for cluster_edit_fn; valid only during an edit */
     bool is_new[LIMIT_TOKENS]; /* for each of `added`: this group's list has lacked it */
     bool leaves_namesake;      /* token_file or the secret has another token of the revoked name */
     struct buf unconfirmed;    /* owned; as for cluster_change_tokens, or as GROUP/NODE */

@@ -103,7 +103,8 @@ class Origins(Case):
 class Token(Case):
     def test_without_a_token_file(self):
         self.assertEqual(self.request("GET", "/token").json(),
-                         {"name": "", "scopes": ["read", "write", "admin", "backup", "peer"],
+                         {"name": "",
+                          "scopes": ["read", "write", "admin", "backup", "peer", "metrics"],
                           "prefix64": ""})
 
     def test_each_token_learns_its_own_rights(self):

@@ -84,6 +84,21 @@ class Commands(Secured):
         self.daemon.log_lines("audit: revoked the token shop: token=cluster-admin")
         self.daemon.stop()
 
+    @pytest.mark.quick
+    def test_the_scope_metrics_opens_no_data(self):
+        token = self.create("prometheus", "metrics")
+        for status, method, target in (
+                (200, "GET", "/metrics"), (200, "GET", "/stats"), (403, "GET", "/raw/k"),
+                (403, "GET", "/kv/range"), (403, "GET", "/changes?wait=0"),
+                (403, "GET", "/cluster"), (403, "DELETE", "/raw/k"), (403, "GET", "/admin/tokens")):
+            answer = self.daemon.request(method, target, None, showing(token))
+            self.assertEqual(answer.status, status, target)
+        with Resp(self.resp_port, self.daemon.tls) as session:
+            session.call("auth", token)
+            for reply in session.pipeline([("get", "k"), ("dbsize",), ("config", "get", "*")]):
+                self.assertIn("NOPERM", str(reply))
+        self.assertIn("prefix", self.create("mixed", "read,metrics", "--prefix=a/", code=4))
+
     def test_open_connections_end_even_if_the_name_returns(self):
         token = self.create("app")
         with self.daemon.connect() as stream, Resp(self.resp_port, self.daemon.tls) as session:

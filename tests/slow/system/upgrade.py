@@ -10,9 +10,9 @@ import unittest.mock
 import pytest
 
 from buckets import BucketCase, export, launcher_of, url_of
-from cluster import new_secret, open_site, start_varve, varve, write_secret
+from cluster import new_secret, open_site, start_groups, start_varve, varve, write_secret
 from harness import Daemon, clean_env, run_varved, until, varved_path
-from tokens import showing
+from tokens import digest, showing
 
 pytestmark = pytest.mark.races_timer
 
@@ -21,6 +21,7 @@ OLD = Release("old", os.environ["OLD_SOURCES"], os.environ["OLD_BUILD"] + "/src/
 NEW = Release("new", str(pathlib.Path(__file__).parents[3]), os.path.dirname(varved_path()))
 ROUNDS_PER_STEP = 20  # of each client
 BAD_SETTINGS = 2      # an exit status of varved
+REFUSED = 4           # one of varve
 
 # In its round N, a client puts NAME/N, reads it, raises the counter NAME, and prints N. It retries
 # nothing, so a call that fails ends it. Python's also holds a lock, follows its own changes, and
@@ -185,8 +186,63 @@ class Upgrade(BucketCase):
         print(len(written), "acknowledged keys")
 
 
+class ScopeMetrics(unittest.TestCase):
+    """0.2.0 takes a list of tokens with that scope for damaged."""
+
+    def create(self, node, name, scopes, **more):
+        return varve(node, "token", "create", name, "--scopes=" + scopes, **more).strip()
+
+    def assert_works(self, token, nodes):
+        """The keys a and b belong to different groups."""
+        for node in nodes:
+            for key in "ab":
+                def put():
+                    status = node.request("PUT", "/raw/" + key, b"v", showing(token)).status
+                    return status != 503 and status
+                self.assertEqual(node.until(put), 200)
+
+    def check(self, nodes):
+        """The last node goes back to 0.2.0, and forth again."""
+        new, old = nodes[0], nodes[-1]
+        token = self.create(new, "app", "read,write")
+        old.stop()
+        start_with(OLD, old)
+        self.assert_works(token, nodes)
+
+        for node in nodes:
+            answer = node.request("POST", "/admin/tokens", {"name": "p", "scopes": ["metrics"]})
+            self.assertIn(answer.status, (400, 409), answer)
+        self.assertIn("0.2.0", self.create(new, "prometheus", "metrics", code=REFUSED))
+        line = "prometheus metrics %s\n" % digest("prometheus")
+        varve(new, "token", "import", given=line, code=REFUSED)
+        self.assertNotIn("prometheus", varve(new, "token", "ls"))
+        self.assert_works(token, nodes)
+        self.assert_works(self.create(new, "later", "write"), nodes)
+
+        old.stop()
+        start_with(NEW, old)
+        self.assert_works(token, nodes)
+        self.create(new, "prometheus", "metrics")
+
+        # Whoever goes back too early can repair that.
+        old.stop()
+        start_with(OLD, old)
+        self.assert_works(new.token, nodes)
+        varve(new, "token", "revoke", "prometheus")
+        self.assert_works(token, nodes)
+
+    def test_a_cluster_with_one_old_node(self):
+        self.check(open_site(self).group("shop").start().nodes)
+
+    def test_an_old_node_in_another_group(self):
+        site = open_site(self)
+        start_groups([site.group("east", 1), site.group("west", 2)])
+        varve(site.nodes[0], "cluster", "shard", site.nodes[0].url, site.nodes[1].url)
+        self.check(site.nodes)
+
+
 class NewFeatures(BucketCase):
-    """What compatibility.md says about going back after a new feature was used."""
+    """What compatibility.md says about going back to 0.1.0 after a new feature was used."""
 
     def test_a_managed_token_is_refused_until_the_next_upgrade(self):
         node, = open_site(self).group("shop", 1).start().nodes
