@@ -370,28 +370,38 @@ const char *token_generate(struct varve_slice name, unsigned scopes, struct varv
     return token_parse_name(name, ret_token->name);
 }
 
-enum varve_status token_append_line(const struct token *token, struct buf *out)
+enum varve_status token_append_scopes(const struct token *token, struct buf *out)
 {
-    enum varve_status status = buf_append_format(out, "%s", token->name);
-    char separator = ' ';
-    for (size_t i = 0; status == VARVE_OK && i < ARRAY_COUNT(scope_names); i++) {
+    const char *separator = "";
+    for (size_t i = 0; i < ARRAY_COUNT(scope_names); i++) {
         if ((token->scopes & scope_names[i].scope) == 0)
             continue;
-        status = buf_append_format(out, "%c%s", separator, scope_names[i].name);
-        separator = ',';
+        RETURN_UNLESS_OK(buf_append_format(out, "%s%s", separator, scope_names[i].name));
+        separator = ",";
     }
+    return VARVE_OK;
+}
 
-    for (size_t i = 0; status == VARVE_OK && i < TOKEN_DIGEST_BYTES; i++)
-        status =
-            buf_append_format(out, "%s%02x", i == 0 ? " " DIGEST_PREFIX : "", token->digest[i]);
-
-    for (size_t i = 0; status == VARVE_OK && i < token->prefix.size; i++) {
+enum varve_status token_append_prefix(const struct token *token, struct buf *out)
+{
+    for (size_t i = 0; i < token->prefix.size; i++) {
         const uint8_t byte = token->prefix.data[i];
         const bool is_plain = byte > ' ' && byte < 0x7f && byte != '%';
-        status = buf_append_format(out, is_plain ? "%s%c" : "%s%%%02X",
-                                   i == 0 ? " " PREFIX_NAME : "", byte);
+        RETURN_UNLESS_OK(buf_append_format(out, is_plain ? "%s%c" : "%s%%%02X",
+                                           i == 0 ? " " PREFIX_NAME : "", byte));
     }
-    return status == VARVE_OK ? buf_append_byte(out, '\n') : status;
+    return VARVE_OK;
+}
+
+enum varve_status token_append_line(const struct token *token, struct buf *out)
+{
+    RETURN_UNLESS_OK(buf_append_format(out, "%s ", token->name));
+    RETURN_UNLESS_OK(token_append_scopes(token, out));
+    for (size_t i = 0; i < TOKEN_DIGEST_BYTES; i++)
+        RETURN_UNLESS_OK(
+            buf_append_format(out, "%s%02x", i == 0 ? " " DIGEST_PREFIX : "", token->digest[i]));
+    RETURN_UNLESS_OK(token_append_prefix(token, out));
+    return buf_append_byte(out, '\n');
 }
 
 uint32_t token_fingerprint(const struct token *token)

@@ -115,6 +115,10 @@ const char *token_parse_name(struct varve_slice text, char ret_name[TOKEN_NAME_B
 /* Appends the token's line of a token file. It must not be anonymous. VARVE_NO_MEMORY. */
 MUST_CHECK enum varve_status token_append_line(const struct token *token, struct buf *out);
 
+/* Append parts of that line: `read,write`, and ` prefix=a/` if it has one. VARVE_NO_MEMORY. */
+MUST_CHECK enum varve_status token_append_scopes(const struct token *token, struct buf *out);
+MUST_CHECK enum varve_status token_append_prefix(const struct token *token, struct buf *out);
+
 /* 32 bits of the digest, by which nodes recognize a token. */
 uint32_t token_fingerprint(const struct token *token);
 

@@ -74,25 +74,30 @@ static enum meter_op op_find(enum meter_route route, enum request_method method)
     }
 }
 
-static void requests_record(struct meter_requests *requests, uint64_t duration_us)
+static void requests_record(struct meter_requests *requests, uint64_t count, uint64_t duration_us)
 {
-    meter_add(&requests->count, 1);
-    meter_add(&requests->sum_us, duration_us);
+    meter_add(&requests->count, count);
+    meter_add(&requests->sum_us, count * duration_us);
     size_t i = 0;
     while (i < METER_BOUND_COUNT && duration_us > meter_bounds_us[i])
         i++;
-    meter_add(&requests->buckets[i], 1);
+    meter_add(&requests->buckets[i], count);
 }
 
 void meter_record(struct meter *meter, const struct meter_event *event)
 {
-    requests_record(&meter->requests[event->route][event->method][status_find(event->status)],
+    requests_record(&meter->requests[event->route][event->method][status_find(event->status)], 1,
                     event->duration_us);
     meter_add(&meter->bytes_in, event->bytes_in);
     meter_add(&meter->bytes_out, event->bytes_out);
     enum meter_op op = event->is_scan ? METER_OP_SCAN : op_find(event->route, event->method);
     if (op != METER_OP_NONE)
         histogram_record(&meter->latency_us[op], event->duration_us);
+}
+
+void meter_record_commands(struct meter *meter, uint64_t count, uint64_t duration_us)
+{
+    requests_record(&meter->command_times, count, duration_us);
 }
 
 void meter_record_deferred(struct meter *meter, enum meter_route route, enum request_method method)
@@ -141,6 +146,7 @@ void meter_merge(struct meter *into, const struct meter *from)
         counter_merge(&into->deferred[op], &from->deferred[op]);
     for (int op = 0; op < METER_OP_COUNT; op++)
         histogram_merge(&into->latency_us[op], &from->latency_us[op]);
+    requests_merge(&into->command_times, &from->command_times);
     counter_merge(&into->commands, &from->commands);
     counter_merge(&into->commands_failed, &from->commands_failed);
     counter_merge(&into->commands_deferred, &from->commands_deferred);

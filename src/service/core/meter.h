@@ -172,6 +172,7 @@ struct meter {
     _Atomic uint64_t commands_deferred;         /* commands that ran on a worker */
     _Atomic uint64_t command_conflicts;         /* commits that failed because of other writes */
     _Atomic uint64_t command_bytes_in, command_bytes_out;
+    struct meter_requests command_times;
 };
 
 struct meter_event {
@@ -182,6 +183,9 @@ struct meter_event {
     bool is_scan; /* the request counted or streamed a whole range */
 };
 void meter_record(struct meter *meter, const struct meter_event *event);
+
+/* Adds `count` commands of resp_listen, which have each taken that long, to their histogram. */
+void meter_record_commands(struct meter *meter, uint64_t count, uint64_t duration_us);
 
 /* Counts a request whose reads ran on a worker, because they would have waited for the disk. */
 void meter_record_deferred(struct meter *meter, enum meter_route route, enum request_method method);

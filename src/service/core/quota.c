@@ -52,25 +52,41 @@ static bool token_is_idle_locked(const struct quotas *quotas, unsigned token)
     return true;
 }
 
+/* Returns the entry for a new name, once reloads have brought more names than fit. That is the one
+ * that holds nothing and has been named longest ago, so most likely a revoked token's. If all hold
+ * something, the new name shares the last entry. */
+static unsigned reuse_index_locked(struct quotas *quotas)
+{
+    unsigned oldest = QUOTA_TOKENS_MAX - 1;
+    uint64_t oldest_at = UINT64_MAX;
+    for (unsigned token = 0; token < QUOTA_TOKENS_MAX; token++) {
+        if (quotas->mu.named_at[token] < oldest_at && token_is_idle_locked(quotas, token)) {
+            oldest = token;
+            oldest_at = quotas->mu.named_at[token];
+        }
+    }
+    quotas->requests[oldest] = 0;
+    return oldest;
+}
+
 static unsigned token_index_locked(struct quotas *quotas, const char *name)
 {
     unsigned token = 0;
     while (token < quotas->mu.token_count && strcmp(quotas->mu.names[token], name) != 0)
         token++;
-    if (token < quotas->mu.token_count)
-        return token;
-
-    /* Reloads have brought more names than fit, so the new one replaces one that holds nothing. If
-     * there is none, it shares the last entry. */
-    if (token == QUOTA_TOKENS_MAX) {
-        token = 0;
-        while (token < QUOTA_TOKENS_MAX - 1 && !token_is_idle_locked(quotas, token))
-            token++;
-    } else {
-        quotas->mu.token_count++;
+    if (token == quotas->mu.token_count) {
+        token = token < QUOTA_TOKENS_MAX ? quotas->mu.token_count++ : reuse_index_locked(quotas);
+        snprintf(quotas->mu.names[token], TOKEN_NAME_BYTES, "%s", name);
     }
-    snprintf(quotas->mu.names[token], TOKEN_NAME_BYTES, "%s", name);
+    quotas->mu.named_at[token] = ++quotas->mu.name_count;
     return token;
+}
+
+void quotas_add_token(struct quotas *quotas, const char *name)
+{
+    mutex_lock(&quotas->mu.lock);
+    (void)token_index_locked(quotas, name);
+    mutex_unlock(&quotas->mu.lock);
 }
 
 /* A reservation that holds something stays with its token, even if the client has shown another. */
@@ -355,6 +371,8 @@ void quotas_report(struct quotas *quotas, struct quota_report *report)
     mutex_lock(&quotas->mu.lock);
     report->token_count = quotas->mu.token_count;
     memcpy(report->names, quotas->mu.names, sizeof report->names);
+    for (unsigned token = 0; token < report->token_count; token++)
+        report->requests[token] = quotas->requests[token];
 
     for (int resource = 0; resource < RESOURCE_COUNT; resource++) {
         const struct quota_pool *pool = &quotas->mu.pools[resource];

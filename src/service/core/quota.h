@@ -86,12 +86,14 @@ struct quota_waiter {
 #define QUOTA_TOKENS_MAX (2 * LIMIT_TOKENS + 2 + SLOT_GROUPS_MAX)
 
 struct quotas {
-    _Atomic size_t waiting[RESOURCE_COUNT]; /* changed under the lock, and read without it */
+    _Atomic size_t waiting[RESOURCE_COUNT];      /* changed under the lock, and read without it */
+    _Atomic uint64_t requests[QUOTA_TOKENS_MAX]; /* of each token in `names`, on both ports */
     struct {
         struct mutex lock;
         bool has_several_tokens;
         unsigned token_count;
-        char names[QUOTA_TOKENS_MAX][TOKEN_NAME_BYTES]; /* "": the clients without a token */
+        char names[QUOTA_TOKENS_MAX][TOKEN_NAME_BYTES];  /* "": the clients without a token */
+        uint64_t named_at[QUOTA_TOKENS_MAX], name_count; /* each one's last lookup; all lookups */
         struct quota_pool {
             size_t limit, used;
             bool is_memory;  /* so it may be exceeded; a number of places may not */
@@ -110,6 +112,17 @@ void quotas_deinit(struct quotas *quotas);
 void quotas_set_limit(struct quotas *quotas, enum resource resource, size_t limit);
 void quotas_set_shared(struct quotas *quotas, bool has_several_tokens);
 size_t quotas_limit(struct quotas *quotas, enum resource resource);
+
+/* Opens the token's accounts, so that the report has it before its first request. */
+void quotas_add_token(struct quotas *quotas, const char *name);
+
+/* Counts requests for the token that a connection has shown. `place` is the connection's
+ * reservation, with which quota_take has been called for that token. It takes no lock. */
+static inline void quota_count_requests(struct quotas *quotas, const struct reservation *place,
+                                        uint64_t count)
+{
+    atomic_fetch_add_explicit(&quotas->requests[place->token], count, memory_order_relaxed);
+}
 
 /* Raises the reservation to `amount`, for the token of that name. Returns false, and changes
  * nothing, if that does not fit or is another request's turn. It then fills `ret_waiter` for
@@ -159,6 +172,7 @@ struct quota_report {
     uint64_t limits[RESOURCE_COUNT];
     unsigned token_count;
     char names[QUOTA_TOKENS_MAX][TOKEN_NAME_BYTES];
+    uint64_t requests[QUOTA_TOKENS_MAX];
 };
 /* Fills a zeroed report. */
 void quotas_report(struct quotas *quotas, struct quota_report *report);

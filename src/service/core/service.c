@@ -76,6 +76,8 @@ static void set_limits(struct service *service, const struct settings *settings)
     const struct service_config *config = &settings->config;
     struct quotas *quotas = &service->quotas;
     quotas_set_shared(quotas, settings->tokens != NULL && token_list_count(settings->tokens) > 1);
+    for (size_t i = 0; settings->tokens != NULL && i < token_list_count(settings->tokens); i++)
+        quotas_add_token(quotas, token_list_at(settings->tokens, i)->name);
 
     /* Subscribers leave a quarter of the connections to others, such as the writers they wait for.
      */

@@ -137,7 +137,7 @@ struct exchange {
 
     struct event_loop *loop;
     struct connection *peer;          /* NULL after the connection has closed */
-    union connection_address address; /* of `peer`, from exchange_commit on */
+    union connection_address address; /* of `peer`, once that is NULL or a commit has begun */
     struct exchange *next_spare;      /* link in the loop's list of unused exchanges */
     enum exchange_phase phase;
     uint64_t started_us;
@@ -154,6 +154,7 @@ struct exchange {
     struct target target;
     const struct route *route; /* NULL if no route matches */
     struct varve_db *db;       /* set if the route needs the store */
+    bool logs_keys;            /* config_logs_keys at its start: `transaction` keeps valid keys */
     bool is_exempt;            /* an administrator's, and not for keys: no limit keeps it out */
 
     /* the request's body: service/http/request.h */
@@ -187,6 +188,7 @@ struct exchange {
     bool is_proxied;         /* the present attempt was sent to other nodes */
 
     /* the response */
+    uint64_t committed_revision; /* 0: it has committed nothing on this node */
     bool varies_by_accept;
     bool has_unknown_token; /* the problem is about that, although it says "not ready" */
     bool has_problem;       /* send the problem instead of `response` */

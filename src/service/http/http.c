@@ -20,6 +20,7 @@
 #include "service/config/limits.h"
 #include "service/http/exchange.h"
 #include "service/http/request.h"
+#include "service/http/request_log.h"
 #include "service/http/response.h"
 #include "service/http/sleep.h"
 #include "service/http/stream.h"
@@ -140,6 +141,7 @@ static enum MHD_Result begin(struct exchange *exchange, const char *method, cons
     struct event_loop *loop = exchange->loop;
     event_loop_follow_settings(loop);
     exchange->phase = EXCHANGE_BODY;
+    exchange->logs_keys = config_logs_keys(&loop->settings->config);
     exchange->method_text = method;
     exchange->method = request_method_parse(method);
     connection_enter(exchange->peer, CONNECTION_BODY, loop->now_ms);
@@ -240,6 +242,9 @@ static void release(struct exchange *exchange, enum lifecycle_action action)
     if (action == LIFECYCLE_CLOSE_SCAN) {
         exchange_close_scan(exchange);
     } else if (action == LIFECYCLE_RELEASE) {
+        /* Its client has gone before the response, which would have logged it. */
+        if (exchange->phase == EXCHANGE_WAITING)
+            request_log_write(exchange, left_of(exchange->loop->now_us, exchange->started_us), 0);
         if (exchange->forward != NULL)
             exchange->loop->service->proxy->release(exchange);
         exchange_put_back(exchange);
@@ -272,6 +277,7 @@ static void on_completed(void *context, struct MHD_Connection *connection, void 
     done->peer->alarm_ms = 0;
     done->peer->cancel = NULL;
     done->peer->held = NULL;
+    done->address = done->peer->address;
     done->peer = NULL;
     if (done->scan != NULL && reason != MHD_REQUEST_TERMINATED_COMPLETED_OK)
         cancel_scan(done);
@@ -289,14 +295,14 @@ static void audit_deletion(struct exchange *exchange)
     if (transaction_range_count(transaction) == 0)
         return;
     const struct logger_audit line = {
-        .id = varve_slice_of(exchange->id.text, exchange->id.size),
-        .target = exchange->target.path,
-        .method = exchange->method == METHOD_DELETE ? "DELETE" : "POST",
-        .token = exchange->access.name,
+        .access = {.id = varve_slice_of(exchange->id.text, exchange->id.size),
+                   .target = exchange->target.path,
+                   .method = exchange->method == METHOD_DELETE ? "DELETE" : "POST",
+                   .token = exchange->access.name,
+                   .revision = exchange->committed_revision},
         .ranges = transaction_range_count(transaction),
         .prefix =
             varve_slice_of(transaction->deleted_prefix.data, transaction->deleted_prefix.size),
-        .revision = exchange->scheduler.write.revision,
     };
     event_loop_audit_deletion(exchange->loop, &exchange->address, exchange->scheduler.write.status,
                               line);
@@ -306,6 +312,7 @@ static void on_delivered(struct event_loop *loop, struct varve_write_request *re
 {
     struct exchange *exchange = container_of(request, struct exchange, scheduler.write);
     if (scheduler_is_committing(&exchange->scheduler) && request->status != VARVE_WOULD_BLOCK) {
+        exchange->committed_revision = request->status == VARVE_OK ? request->revision : 0;
         audit_deletion(exchange);
         work_end_commit(&exchange->work, request->status, request->revision);
     }

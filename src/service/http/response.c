@@ -11,6 +11,7 @@
 #include "service/config/limits.h"
 #include "service/config/settings.h"
 #include "service/http/cors.h"
+#include "service/http/request_log.h"
 #include "service/http/stream.h"
 #include "json/digits.h"
 
@@ -334,13 +335,14 @@ static void audit(struct exchange *exchange)
     const bool is_admin = exchange->route != NULL && exchange->route->meter == METER_ADMIN;
     if (!is_admin && !exchange->has_problem)
         return;
-    const struct logger_audit line = {
+    const struct logger_access line = {
         .id = varve_slice_of(exchange->id.text, exchange->id.size),
         .target = target_for_log(buf_slice(&exchange->raw_target)),
         .method = exchange->method_text,
         .token = exchange->access.name,
         .outcome = exchange->has_problem ? problem_code_text(exchange->problem.code) : "ok",
         .status = exchange->response.status,
+        .revision = exchange->committed_revision,
     };
     event_loop_audit(exchange->loop, exchange->peer, find_denial(exchange), is_admin, line);
 }
@@ -424,18 +426,8 @@ void response_record(struct exchange *exchange)
                    exchange->stream.produce == NULL,
     };
     meter_record(&loop->meter, &event);
-    if (!logger_wants(loop->service->logger, VARVE_LOG_DEBUG))
-        return;
-    struct logger_request request = {
-        .id = varve_slice_of(exchange->id.text, exchange->id.size),
-        .target = target_for_log(buf_slice(&exchange->raw_target)),
-        .method = exchange->method_text,
-        .status = event.status,
-        .bytes_in = event.bytes_in,
-        .bytes_out = event.bytes_out,
-        .duration_us = duration_us,
-    };
-    logger_request(loop->service->logger, &request);
+    if (event_loop_may_log(loop, duration_us))
+        request_log_write(exchange, duration_us, event.bytes_out);
 }
 
 static void enter_response(struct exchange *exchange)

@@ -20,10 +20,15 @@
 #include <varve/options.h>
 
 #include "base/escape.h"
+#include "base/minmax.h"
 #include "service/config/config.h"
 #include "service/log/writer.h"
 
-#define TARGET_BYTES_SHOWN 512u
+/* How much of a field is shown, after escaping. All fields of a line fit into LOGGER_LINE_BYTES. */
+#define BYTES_SHOWN 512u     /* a target, a key or a prefix */
+#define ID_BYTES_SHOWN 256u  /* a request's id */
+#define TEXT_BYTES_SHOWN 80u /* any other */
+#define END_BYTES 16u        /* for the punctuation around a value, and at the end of a line */
 
 struct line {
     size_t size;
@@ -156,92 +161,131 @@ void logger_print(const struct logger *logger, enum varve_log_level level, const
     logger_log((void *)(uintptr_t)logger, level, text);
 }
 
+/* Lines with fields. Each field is ` name=value` in text, and a member in JSON. */
+
+static bool is_json(const struct logger *logger)
+{
+    return logger->format == CONFIG_LOG_JSON;
+}
+
+static void line_add_name(struct line *line, const struct logger *logger, const char *name)
+{
+    line_add(line, is_json(logger) ? ",\"" : " ");
+    line_add(line, name);
+    line_add(line, is_json(logger) ? "\":" : "=");
+}
+
+/* Truncates the escaped value to `bytes_max`, so that it leaves room for the other fields. */
+static void line_add_value(struct line *line, const struct logger *logger, struct varve_slice value,
+                           size_t bytes_max)
+{
+    const char *quote = is_json(logger) ? "\"" : "";
+    line_add(line, quote);
+    line_add_escaped(line, value, is_json(logger) ? ESCAPE_JSON : ESCAPE_FIELD,
+                     max_u64(left_of(sizeof line->text, line->size + bytes_max), END_BYTES));
+    line_add(line, quote);
+}
+
+/* For a text that is usually short. */
+static void line_add_text(struct line *line, const struct logger *logger, const char *name,
+                          const char *text)
+{
+    line_add_name(line, logger, name);
+    line_add_value(line, logger, varve_slice_str(text), TEXT_BYTES_SHOWN);
+}
+
+static void line_add_bytes(struct line *line, const struct logger *logger, const char *name,
+                           struct varve_slice bytes)
+{
+    line_add_name(line, logger, name);
+    line_add_value(line, logger, bytes, BYTES_SHOWN);
+}
+
+static void line_add_number(struct line *line, const struct logger *logger, const char *name,
+                            uint64_t number)
+{
+    line_add_name(line, logger, name);
+    line_add_uint(line, number);
+}
+
+/* Begins the line of a request or an audit line, with what both tell. */
+static void line_begin_access(struct line *line, const struct logger *logger,
+                              enum varve_log_level level, const char *message,
+                              const struct logger_access *access)
+{
+    line_begin(line, logger, level);
+    line_add(line, is_json(logger) ? ",\"message\":" : " ");
+    line_add_value(line, logger, varve_slice_str(message), TEXT_BYTES_SHOWN);
+    line_add_text(line, logger, "method", access->method);
+    line_add_bytes(line, logger, "target", access->target);
+    line_add_text(line, logger, "token", access->token[0] != '\0' ? access->token : "-");
+    line_add_text(line, logger, "peer", access->peer);
+    line_add_text(line, logger, "outcome", access->outcome);
+    line_add_number(line, logger, "status", access->status);
+    if (access->revision != 0)
+        line_add_number(line, logger, "revision", access->revision);
+}
+
+static struct varve_slice key_at(const struct logger_keys *keys, size_t index)
+{
+    return *(const struct varve_slice *)(const void *)((const char *)keys->first +
+                                                       index * keys->step_bytes);
+}
+
+/* Adds keys from the index `next` on: at least one, and more while they are sure to fit. Returns
+ * the index of the first that is left. Text repeats the field, and JSON has an array "more_keys".
+ */
+static size_t line_add_keys(struct line *line, const struct logger *logger,
+                            const struct logger_keys *keys, size_t next)
+{
+    line_add_bytes(line, logger, "key", key_at(keys, next++));
+    const size_t second = next;
+    for (; next < keys->count && line->size + BYTES_SHOWN + 2 * END_BYTES < sizeof line->text;
+         next++) {
+        if (is_json(logger))
+            line_add(line, next == second ? ",\"more_keys\":[" : ",");
+        else
+            line_add(line, " key=");
+        line_add_value(line, logger, key_at(keys, next), BYTES_SHOWN);
+    }
+    if (is_json(logger) && next > second)
+        line_add(line, "]");
+    return next;
+}
+
 void logger_request(const struct logger *logger, const struct logger_request *request)
 {
-    if (!logger_wants(logger, VARVE_LOG_DEBUG))
-        return;
-    struct line line;
-    bool json = logger->format == CONFIG_LOG_JSON;
-    struct varve_slice target = request->target;
-    if (target.size > TARGET_BYTES_SHOWN)
-        target.size = TARGET_BYTES_SHOWN;
-    static const char *const json_names[] = {
-        ",\"message\":\"request\",\"method\":\"",
-        "\",\"target\":\"",
-        "\",\"status\":",
-        ",\"bytes_in\":",
-        ",\"bytes_out\":",
-        ",\"duration_us\":",
-        ",\"request_id\":\"",
-        "\"",
-    };
-    static const char *const text_names[] = {
-        " request method=", " target=",      " status=",     " bytes_in=",
-        " bytes_out=",      " duration_us=", " request_id=", "",
-    };
-    const char *const *names = json ? json_names : text_names;
-    enum escape_form form = json ? ESCAPE_JSON : ESCAPE_FIELD;
-
-    line_begin(&line, logger, VARVE_LOG_DEBUG);
-    line_add(&line, names[0]);
-    line_add_escaped(&line, varve_slice_str(request->method), form, LOGGER_LINE_BYTES / 2);
-    line_add(&line, names[1]);
-    line_add_escaped(&line, target, form, LOGGER_LINE_BYTES / 4);
-    line_add(&line, names[2]);
-    line_add_uint(&line, request->status);
-    line_add(&line, names[3]);
-    line_add_uint(&line, request->bytes_in);
-    line_add(&line, names[4]);
-    line_add_uint(&line, request->bytes_out);
-    line_add(&line, names[5]);
-    line_add_uint(&line, request->duration_us);
-    line_add(&line, names[6]);
-    line_add_escaped(&line, request->id, form, 4);
-    line_add(&line, names[7]);
-    line_end(&line, logger, VARVE_LOG_DEBUG);
+    size_t next_key = 0;
+    do {
+        struct line line;
+        line_begin_access(&line, logger, VARVE_LOG_INFO, "request", &request->access);
+        line_add_number(&line, logger, "duration_us", request->duration_us);
+        if (request->is_slow) {
+            line_add_name(&line, logger, "slow");
+            line_add(&line, "true");
+        }
+        line_add_number(&line, logger, "bytes_in", request->bytes_in);
+        if (request->bytes_out > 0)
+            line_add_number(&line, logger, "bytes_out", request->bytes_out);
+        line_add_name(&line, logger, "request_id");
+        line_add_value(&line, logger, request->access.id, ID_BYTES_SHOWN);
+        if (request->keys.count > 0)
+            next_key = line_add_keys(&line, logger, &request->keys, next_key);
+        line_end(&line, logger, VARVE_LOG_INFO);
+    } while (next_key < request->keys.count);
 }
 
 void logger_audit(const struct logger *logger, const struct logger_audit *audit)
 {
-    bool json = logger->format == CONFIG_LOG_JSON;
-    enum escape_form form = json ? ESCAPE_JSON : ESCAPE_FIELD;
-    struct varve_slice target = audit->target;
-    if (target.size > TARGET_BYTES_SHOWN)
-        target.size = TARGET_BYTES_SHOWN;
-    const struct {
-        const char *json_name, *text_name;
-        struct varve_slice value;
-    } fields[] = {
-        {",\"message\":\"audit\",\"method\":\"", " audit method=", varve_slice_str(audit->method)},
-        {"\",\"target\":\"", " target=", target},
-        {"\",\"token\":\"", " token=", varve_slice_str(audit->token)},
-        {"\",\"peer\":\"", " peer=", varve_slice_str(audit->peer)},
-        {"\",\"outcome\":\"", " outcome=", varve_slice_str(audit->outcome)},
-    };
     struct line line;
-    line_begin(&line, logger, audit->is_refusal ? VARVE_LOG_WARNING : VARVE_LOG_INFO);
-    for (size_t i = 0; i < ARRAY_COUNT(fields); i++) {
-        line_add(&line, json ? fields[i].json_name : fields[i].text_name);
-        line_add_escaped(&line, fields[i].value, form, LOGGER_LINE_BYTES / 2);
-    }
-    line_add(&line, json ? "\",\"status\":" : " status=");
-    line_add_uint(&line, audit->status);
-    if (audit->revision != 0) {
-        line_add(&line, json ? ",\"revision\":" : " revision=");
-        line_add_uint(&line, audit->revision);
-    }
+    line_begin_access(&line, logger, audit->is_refusal ? VARVE_LOG_WARNING : VARVE_LOG_INFO,
+                      "audit", &audit->access);
     if (audit->ranges > 0) {
-        line_add(&line, json ? ",\"ranges\":" : " ranges=");
-        line_add_uint(&line, audit->ranges);
-        line_add(&line, json ? ",\"prefix\":\"" : " prefix=");
-        line_add_escaped(&line, audit->prefix, form, LOGGER_LINE_BYTES / 4);
-        if (json)
-            line_add(&line, "\"");
+        line_add_number(&line, logger, "ranges", audit->ranges);
+        line_add_bytes(&line, logger, "prefix", audit->prefix);
     }
-    line_add(&line, json ? ",\"request_id\":\"" : " request_id=");
-    line_add_escaped(&line, audit->id, form, 4);
-    if (json)
-        line_add(&line, "\"");
+    line_add_name(&line, logger, "request_id");
+    line_add_value(&line, logger, audit->access.id, ID_BYTES_SHOWN);
     line_end(&line, logger, VARVE_LOG_WARNING);
 }
 

@@ -50,23 +50,38 @@ void logger_write(const struct logger *logger, enum varve_log_level level, const
 void logger_print(const struct logger *logger, enum varve_log_level level, const char *format, ...)
     PRINTF_LIKE(3, 4);
 
-struct logger_request {
-    struct varve_slice id, target; /* a long target is truncated */
-    const char *method;
-    unsigned status;
-    uint64_t bytes_in, bytes_out, duration_us;
+/* What both kinds of lines about a request tell, on either port. All is borrowed, and what is long
+ * is truncated. */
+struct logger_access {
+    struct varve_slice id, target;
+    const char *method, *peer, *outcome;
+    const char *token; /* its name; "": there is none */
+    unsigned status;   /* of HTTP */
+    uint64_t revision; /* of the request's commit; 0: there is none, or it is not known */
 };
-/* Writes one line about a finished request, at debug level. */
+
+/* Borrowed keys that are `step_bytes` apart, such as a member of each struct in an array. */
+struct logger_keys {
+    const struct varve_slice *first;
+    size_t count, step_bytes;
+};
+
+struct logger_request {
+    struct logger_access access;
+    struct logger_keys keys;
+    uint64_t bytes_in, duration_us;
+    uint64_t bytes_out; /* 0: there are none, or they are not known */
+    bool is_slow;
+};
+/* Writes the line of a finished request, regardless of the logger's level. If its keys do not fit,
+ * the line is repeated with the next ones. */
 void logger_request(const struct logger *logger, const struct logger_request *request);
 
 struct logger_audit {
-    struct varve_slice id, target; /* a long target is truncated */
-    const char *method, *token, *peer, *outcome;
-    unsigned status;
+    struct logger_access access;
     bool is_refusal;           /* a refusal is logged as a warning, anything else as info */
     size_t ranges;             /* the number of ranges that the request has deleted; usually 0 */
     struct varve_slice prefix; /* that all keys of these ranges have */
-    uint64_t revision;         /* of the request's commit; 0: there is none, or it is not known */
 };
 /* Writes one line about a client's access, regardless of the logger's level. */
 void logger_audit(const struct logger *logger, const struct logger_audit *audit);

@@ -220,7 +220,8 @@ struct varve_slice target_for_log(struct varve_slice raw)
 
         /* A name with escapes may be another spelling of the same name. */
         const struct varve_slice name = varve_slice_of(raw.data + name_at, i - name_at);
-        if (slice_is(name, TARGET_TOKEN_PARAM) || memchr(name.data, '%', name.size) != NULL)
+        if (slice_is(name, TARGET_TOKEN_PARAM) || slice_is(name, "value") ||
+            memchr(name.data, '%', name.size) != NULL)
             return varve_slice_of(raw.data, i + 1);
         name_at = 0;
     }

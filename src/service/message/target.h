@@ -108,7 +108,8 @@ void target_deinit(struct target *target); /* accepts a zeroed target */
 
 #define TARGET_TOKEN_PARAM "access_token" /* RFC 6750 */
 
-/* Returns a raw target up to where it may have a token. The target may be malformed. */
+/* Returns a raw target up to where it may have a token, or a value that a client has put there by
+ * mistake. The target may be malformed. */
 struct varve_slice target_for_log(struct varve_slice raw);
 
 /* Sets a 405. `allow` is static. */

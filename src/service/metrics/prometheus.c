@@ -321,6 +321,14 @@ static void add_http(struct text *text, const struct meter *meter)
     add_requests(text, times, meter, add_request_times);
 }
 
+static void add_command_times(struct text *text, const struct meter *meter)
+{
+    static const char name[] = "varve_command_duration_seconds";
+    begin_metric(text, name, "histogram",
+                 "Time from the arrival of a command on resp_listen until its reply is ready.");
+    add_request_times(text, name, "", &meter->command_times);
+}
+
 /* Who holds what, and who waits for what. Series that would be 0 are left out, because there is
  * one for each token and resource. */
 static void add_quotas(struct text *text, const struct quota_report *report)
@@ -360,6 +368,23 @@ static void add_quotas(struct text *text, const struct quota_report *report)
                 add_uint(text, fields[i].name, labels, value);
             }
         }
+    }
+}
+
+/* A token has its series from its creation on, so that increase() sees its first request. The
+ * report also has accounts of other groups, which are no tokens. */
+static void add_token_requests(struct text *text, const struct metrics *metrics)
+{
+    static const char name[] = "varve_token_requests_total";
+    const struct quota_report *report = &metrics->quotas;
+    const struct token_list *tokens = metrics->settings->tokens;
+    begin_metric(text, name, COUNTER, "Requests and commands of resp_listen, by token.");
+    for (unsigned token = 0; token < report->token_count; token++) {
+        char labels[16 + TOKEN_NAME_BYTES];
+        snprintf(labels, sizeof labels, "{token=\"%s\"}", report->names[token]);
+        if (report->requests[token] > 0 ||
+            (tokens != NULL && token_list_named(tokens, report->names[token]) != NULL))
+            add_uint(text, name, labels, report->requests[token]);
     }
 }
 
@@ -440,7 +465,9 @@ static void add_service(struct text *text, const struct metrics *metrics)
         add_uint(text, "varve_state", labels, health.state == (enum health_state)state);
     }
     add_http(text, meter);
+    add_command_times(text, meter);
     add_quotas(text, &metrics->quotas);
+    add_token_requests(text, metrics);
     add_caches(text, &metrics->caches);
     add_certificates(text, metrics);
     /* A server that neither has backups nor schedules them has no age to alert on. */

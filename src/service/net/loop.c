@@ -40,6 +40,8 @@
 /* Accepts per iteration. Few, because a descriptor over the limit stays open until step 4. */
 #define ACCEPTS_MAX 16u
 
+#define FOLDER_BYTES_SHOWN 14u /* of a hidden key; an id of 64 bits has 16 hexadecimal digits */
+
 #define HALF_CLOSED_MAX 64u          /* at the limit, a new socket replaces the oldest */
 #define HALF_CLOSED_QUIET_MS 5000u   /* a socket is closed after this long without input */
 #define HALF_CLOSED_BYTES (1u << 20) /* input that is discarded in one time slice */
@@ -328,17 +330,16 @@ static void write_audit(struct event_loop *loop, const union connection_address 
 {
     char peer[CONNECTION_ADDRESS_BYTES];
     connection_describe(address, peer);
-    line.peer = peer;
-    line.token = name_in_log(line.token);
+    line.access.peer = peer;
     logger_audit(loop->service->logger, &line);
 }
 
 /* A refused token may be a mistyped password, so no part of it is logged. Any client can cause
  * refusals, so the rate of their lines is limited, separately for each reason. */
 void event_loop_audit(struct event_loop *loop, const struct connection *connection,
-                      enum meter_denial denial, bool is_admin, struct logger_audit line)
+                      enum meter_denial denial, bool is_admin, struct logger_access access)
 {
-    line.is_refusal = denial != METER_DENIAL_COUNT;
+    const struct logger_audit line = {access, .is_refusal = denial != METER_DENIAL_COUNT};
     if (line.is_refusal)
         meter_add(&loop->meter.denials[denial], 1);
     if (!is_admin && (!line.is_refusal || denial == METER_DENIAL_MISSING_TOKEN))
@@ -374,14 +375,55 @@ void event_loop_audit_deletion(struct event_loop *loop, const union connection_a
 {
     if (status != VARVE_OK && status != VARVE_OUTCOME_UNKNOWN)
         return;
-    struct log_limit *limit = find_deletion_limit(loop, name_in_log(line.token));
+    struct log_limit *limit = find_deletion_limit(loop, name_in_log(line.access.token));
     if (limit != NULL && !log_limit_passes(limit, loop->now_ms))
         return;
 
-    line.outcome = status == VARVE_OK ? "ok" : "outcome_unknown";
-    line.status = status == VARVE_OK ? 200 : 503;
-    line.revision = status == VARVE_OK ? line.revision : 0;
+    line.access.outcome = status == VARVE_OK ? "ok" : "outcome_unknown";
+    line.access.status = status == VARVE_OK ? 200 : 503;
+    line.access.revision = status == VARVE_OK ? line.access.revision : 0;
     write_audit(loop, address, line);
+}
+
+/* The log of requests. */
+
+/* Writes what may be shown of a key that could be a secret, such as the id of a session. That is
+ * its first folder, and then a star. A long folder may be an id itself, and so may the whole key.
+ */
+static struct varve_slice hide_key(struct varve_slice key, char ret_text[FOLDER_BYTES_SHOWN + 1])
+{
+    size_t size = 0;
+    for (size_t i = 0; size == 0 && i + 1 < key.size && i < FOLDER_BYTES_SHOWN; i++) {
+        if (key.data[i] == '/' || key.data[i] == ':')
+            size = i + 1;
+    }
+    slice_copy((uint8_t *)ret_text, varve_slice_of(key.data, size));
+    ret_text[size] = '*';
+    return varve_slice_of(ret_text, size + 1);
+}
+
+void event_loop_log_request(struct event_loop *loop, const union connection_address *address,
+                            bool is_write, struct logger_request line)
+{
+    const struct service_config *config = &loop->settings->config;
+    const enum config_request_log choice = config_request_log(config);
+    const bool is_selected =
+        choice == REQUEST_LOG_ALL || (choice == REQUEST_LOG_WRITES && is_write);
+
+    /* When the disk hangs, all requests are slow, so the rate of those lines is limited. */
+    if (!is_selected && (choice == REQUEST_LOG_NONE || !line.is_slow ||
+                         !log_limit_passes(&loop->slow_requests, loop->now_ms)))
+        return;
+
+    char peer[CONNECTION_ADDRESS_BYTES], text[FOLDER_BYTES_SHOWN + 1];
+    struct varve_slice hidden;
+    if (!config_logs_keys(config) && line.keys.count > 0) {
+        hidden = hide_key(*line.keys.first, text);
+        line.keys = (struct logger_keys){&hidden, 1};
+    }
+    connection_describe(address, peer);
+    line.access.peer = peer;
+    logger_request(loop->service->logger, &line);
 }
 
 /* Accepting. */
@@ -575,11 +617,17 @@ static void check_connection(struct event_loop *loop, struct connection *connect
         meter_add(&loop->meter.connections_timed_out, 1);
 }
 
-/* Logs the number of suppressed audit lines for each rate limit window that has ended. */
+/* Logs the number of suppressed lines for each rate limit window that has ended. */
 static void report_left_out(struct event_loop *loop, uint64_t now_ms)
 {
+    char text[128 + TOKEN_NAME_BYTES];
+    const uint64_t slow = log_limit_take_left_out(&loop->slow_requests, now_ms);
+    if (slow > 0) {
+        snprintf(text, sizeof text, "%" PRIu64 " more slow requests were not logged", slow);
+        logger_write(loop->service->logger, VARVE_LOG_INFO, text);
+    }
+
     for (int denial = 0; denial < METER_DENIAL_COUNT; denial++) {
-        char text[128];
         uint64_t count = log_limit_take_left_out(&loop->denials[denial], now_ms);
         if (count == 0)
             continue;
@@ -589,7 +637,6 @@ static void report_left_out(struct event_loop *loop, uint64_t now_ms)
     }
 
     for (size_t i = 0; i < ARRAY_COUNT(loop->deletions); i++) {
-        char text[128 + TOKEN_NAME_BYTES];
         uint64_t count = log_limit_take_left_out(&loop->deletions[i].limit, now_ms);
         if (count == 0)
             continue;

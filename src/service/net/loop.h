@@ -91,7 +91,7 @@ struct event_loop {
     bool is_accepting;     /* epoll watches the listener */
     bool shares_listener;  /* with the other loops of its port */
     uint64_t accept_at_ms; /* when a pause in accepting ends */
-    struct log_limit accept_warnings, denials[METER_DENIAL_COUNT];
+    struct log_limit accept_warnings, slow_requests, denials[METER_DENIAL_COUNT];
     struct deletion_limit deletions[LIMIT_TOKENS];
     struct connection_list connections, half_closed;
     uint64_t ticked_ms;
@@ -159,13 +159,29 @@ void event_loop_follow_settings(struct event_loop *loop);
  * access was granted. Otherwise it is counted, and the rate of its lines is limited. A missing
  * token is only logged for a request that `is_admin`. */
 void event_loop_audit(struct event_loop *loop, const struct connection *connection,
-                      enum meter_denial denial, bool is_admin, struct logger_audit line);
+                      enum meter_denial denial, bool is_admin, struct logger_access access);
 
 /* Call it when the commit of `line.ranges` range deletions has ended with `status`, also if the
  * client is gone. Unless nothing was written, it adds address and outcome and writes the line. The
  * rate of these lines is limited for each token. */
 void event_loop_audit_deletion(struct event_loop *loop, const union connection_address *address,
                                enum varve_status status, struct logger_audit line);
+
+static inline bool event_loop_is_slow(const struct event_loop *loop, uint64_t duration_us)
+{
+    return duration_us > loop->settings->config.slow_request_ms * 1000;
+}
+
+/* Returns false if a request that has taken this long gets no line, so it need not be described. */
+static inline bool event_loop_may_log(const struct event_loop *loop, uint64_t duration_us)
+{
+    return config_logs_keys(&loop->settings->config) || event_loop_is_slow(loop, duration_us);
+}
+
+/* Writes the line of a finished request if request_log selects it, and adds the client's address.
+ * Hides the keys unless config_logs_keys; the caller must then keep them out of the target. */
+void event_loop_log_request(struct event_loop *loop, const union connection_address *address,
+                            bool is_write, struct logger_request line);
 
 /* Has `on_alarm` called within 20 ms after `at_ms`, or when the connection's token is revoked.
  * Until the protocol clears `connection->alarm_ms`, no time limit applies to the connection's work,

@@ -16,6 +16,7 @@
 #include "base/minmax.h"
 #include "service/config/limits.h"
 #include "service/core/service.h"
+#include "service/resp/command_log.h"
 #include "service/resp/dispatch.h"
 
 /* After this many consecutive conflicts, a client retries in a transaction of its own. */
@@ -121,6 +122,7 @@ static void end_pipeline(struct pipelines *pipelines, struct session *session,
     work_end_commit(&session->work, status, commit->revision);
     if (status == VARVE_OK) {
         session_finish_pipeline(session);
+        command_log_flush(session, commit->revision);
         return;
     }
 

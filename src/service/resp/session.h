@@ -75,6 +75,19 @@ struct session_progress {
     } walk;
 };
 
+struct command;
+
+/* A served command that command_log_flush has not counted and logged yet. */
+struct served_command {
+    const struct command *command; /* NULL: it is unknown or malformed */
+    size_t first_key, key_count;   /* its part of `served_keys` */
+    size_t bytes_in;
+    char error_code[REPLY_CODE_BYTES]; /* the first word of its error; empty: it has none */
+    bool has_token;                    /* the client was authenticated */
+    bool is_queued;                    /* it only waits for EXEC */
+    bool is_in_commit;                 /* its writes are in the commit that it waits for */
+};
+
 struct session {
     struct connection peer; /* must be the first member: see session_of_connection */
     struct transport transport;
@@ -104,6 +117,13 @@ struct session {
     bool close_after_reply;  /* close the connection after its replies have been sent */
     size_t served;           /* served commands not yet added to the metrics */
 
+    /* for service/resp/command_log.h */
+    struct served_command current; /* what is known of the command in `input` so far */
+    struct buf served_commands;    /* owned: an array of struct served_command */
+    struct buf served_keys; /* owned: an array of struct varve_slice, which point into `in` */
+    bool logs_keys;         /* all keys of a command are kept there, not only the first */
+    uint64_t started_us;    /* when the commands that are being served have arrived */
+
     /* the current pipeline */
     bool is_joined;  /* a pipeline is open; its writes are in a transaction */
     bool ends_queue; /* the pipeline is an EXEC */
@@ -113,6 +133,7 @@ struct session {
     /* Where it begins: offsets in `in` and `reply.out`, and `served` and `reply.errors` then. */
     size_t pipeline_in, pipeline_out;
     size_t pipeline_served, pipeline_errors;
+    size_t pipeline_log; /* the size of `served_commands` then */
     /* If this is not VARVE_OK, write commands before input offset refused_in fail with it. */
     enum varve_status refusal;
     size_t refused_in;
@@ -160,6 +181,10 @@ void session_free(struct session *session);
 /* Discards the MULTI queue, the watched keys, the name and the authentication, as on a new
  * connection. Replies use RESP 2 again. */
 void session_reset(struct session *session);
+#define SESSION_ID_BYTES 32u
+/* Begins the description of a command for the log. The result borrows all arguments, and `id`. */
+struct logger_access session_describe(const struct session *session, const char *command,
+                                      const char *token, char id[SESSION_ID_BYTES]);
 /* Writes the audit line of a refused command (see event_loop_audit). `token` is the name of the
  * token that was used, or "". Call it only on the event loop's thread. */
 void session_audit(struct session *session, enum meter_denial denial, bool is_admin,

@@ -206,8 +206,10 @@ static enum varve_status execute(struct exchange *exchange)
     if (status != VARVE_OK && status != VARVE_PAUSED)
         return explain(exchange, status);
 
-    /* A commit that depends on nothing is not repeated, so its operations are not needed again. */
-    if (status == VARVE_OK && transaction->conditions.size == 0 && transaction->map_revision == 0)
+    /* A commit that depends on nothing is not repeated, so its operations are not needed again,
+     * unless the log is to name their keys. */
+    if (status == VARVE_OK && transaction->conditions.size == 0 && transaction->map_revision == 0 &&
+        !exchange->logs_keys)
         batch_ops_deinit(&batch->ops);
     return status;
 }

@@ -330,20 +330,35 @@ static enum varve_status change_single_server(struct token_change *change)
     return status;
 }
 
+/* Writes the audit line of one token. `added` is NULL for a revocation. */
+static void audit_token(const struct token_change *change, const struct token *added,
+                        enum varve_status status)
+{
+    static const char *const verbs[] = {"created", "imported", "revoked"};
+    struct buf rights = {0};
+    const bool has_rights = added != NULL && buf_append_format(&rights, " scopes=") == VARVE_OK &&
+                            token_append_scopes(added, &rights) == VARVE_OK &&
+                            token_append_prefix(added, &rights) == VARVE_OK;
+
+    char text[LOGGER_LINE_BYTES];
+    snprintf(text, sizeof text, "audit: %s the token %s: token=%s outcome=%s%s",
+             verbs[change->kind], added != NULL ? added->name : change->name, change->caller.name,
+             status == VARVE_OK ? "ok" : "outcome_unknown",
+             has_rights ? (const char *)rights.data : "");
+    logger_write(change->service->logger, VARVE_LOG_INFO, text);
+    buf_deinit(&rights);
+}
+
 /* The request's own audit line lacks the names, and is not written if its client has gone. */
 static void audit(const struct token_change *change, enum varve_status status)
 {
-    static const char *const verbs[] = {"created", "imported", "revoked"};
-    const bool revokes = change->kind == TOKENS_REVOKE;
-    for (size_t i = 0; i < (revokes ? 1 : token_list_count(change->added)); i++) {
-        char text[64 + 2 * TOKEN_NAME_BYTES];
-        if (!revokes && !change->is_new[i])
-            continue;
-        snprintf(text, sizeof text, "audit: %s the token %s: token=%s outcome=%s",
-                 verbs[change->kind],
-                 revokes ? change->name : token_list_at(change->added, i)->name,
-                 change->caller.name, status == VARVE_OK ? "ok" : "outcome_unknown");
-        logger_write(change->service->logger, VARVE_LOG_INFO, text);
+    if (change->kind == TOKENS_REVOKE) {
+        audit_token(change, NULL, status);
+        return;
+    }
+    for (size_t i = 0; i < token_list_count(change->added); i++) {
+        if (change->is_new[i])
+            audit_token(change, token_list_at(change->added, i), status);
     }
 }
 

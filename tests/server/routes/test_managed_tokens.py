@@ -70,7 +70,8 @@ class Commands(Secured):
                          [200, 403, 200])
         self.assertRegex(self.varve("token", "ls"), r"old +read,write +token_file +\(all keys\)\n"
                          r"cluster-admin .* secret .*\n.*\nshop +read,write +managed +shop/\n")
-        self.daemon.log_lines("audit: created the token shop: token=cluster-admin")
+        self.daemon.log_lines("audit: created the token shop: token=cluster-admin outcome=ok "
+                              "scopes=read,write prefix=shop/")
         self.assertNotIn(token, self.list.read_text() + self.daemon.log())
 
         self.reload()

@@ -66,7 +66,6 @@ TEST(test_level)
     scene.logger.level = VARVE_LOG_WARNING;
     logger_log(&scene.logger, VARVE_LOG_INFO, "left out");
     logger_print(&scene.logger, VARVE_LOG_INFO, "left %s", "out");
-    logger_request(&scene.logger, &(struct logger_request){.method = "GET"});
     logger_print(&scene.logger, VARVE_LOG_WARNING, "number %d", 7);
     const char *text = scene_end(&scene);
     ck_assert_ptr_null(strstr(text, "left"));
@@ -94,15 +93,20 @@ TEST(test_request_line)
     memset(target, '\n', sizeof target);
     struct scene scene;
     scene_init(&scene, CONFIG_LOG_JSON);
-    logger_request(&scene.logger, &(struct logger_request){
-                                      .id = L("id-\"1\""),
-                                      .target = varve_slice_of(target, sizeof target),
-                                      .method = "GET",
-                                      .status = 404,
-                                      .bytes_in = 1,
-                                      .bytes_out = 2,
-                                      .duration_us = 3,
-                                  });
+
+    /* Every field is longer than the line, and the line is still JSON. */
+    char text[LOGGER_LINE_BYTES] = "";
+    memset(text, '"', sizeof text - 1);
+    const struct varve_slice bytes = varve_slice_of(target, sizeof target);
+    const struct logger_request request = {
+        .access = {L("id-\"1\""), bytes, text, text, text, text, 404, INT64_MAX},
+        .keys = {&bytes, 1},
+        .bytes_in = INT64_MAX,
+        .bytes_out = INT64_MAX,
+        .duration_us = 3,
+        .is_slow = true,
+    };
+    logger_request(&scene.logger, &request);
     json_t *line = json_loads(scene_end(&scene), 0, NULL);
     ck_assert_ptr_nonnull(line);
     ck_assert_str_eq(json_string_value(json_object_get(line, "request_id")), "id-\"1\"");
@@ -113,13 +117,13 @@ TEST(test_request_line)
 }
 
 static const struct logger_audit refused_audit = {
-    .id = {(const uint8_t *)"id \"1\"", 6},
-    .target = {(const uint8_t *)"/admin/\nflush", 13},
-    .method = "POST",
-    .token = "ops",
-    .peer = "[::1]:99",
-    .outcome = "insufficient_scope",
-    .status = 403,
+    .access = {.id = {(const uint8_t *)"id \"1\"", 6},
+               .target = {(const uint8_t *)"/admin/\nflush", 13},
+               .method = "POST",
+               .token = "ops",
+               .peer = "[::1]:99",
+               .outcome = "insufficient_scope",
+               .status = 403},
     .is_refusal = true,
 };
 
@@ -129,7 +133,7 @@ TEST(test_audit_line)
     scene_init(&scene, CONFIG_LOG_TEXT);
     scene.logger.level = VARVE_LOG_ERROR; /* audit lines ignore the level */
     struct logger_audit audit = refused_audit;
-    audit.id = L("id \"1\" status=200"); /* would forge a field if not escaped */
+    audit.access.id = L("id \"1\" status=200"); /* would forge a field if not escaped */
     logger_audit(&scene.logger, &audit);
     ck_assert_ptr_nonnull(strstr(scene_end(&scene),
                                  "Z warning audit method=POST target=/admin/\\x0aflush token=ops "
@@ -143,7 +147,7 @@ TEST(test_json_audit_line)
     static char long_method[4096];
     memset(long_method, '"', sizeof long_method - 1);
     struct logger_audit audit = refused_audit;
-    audit.method = long_method;
+    audit.access.method = long_method;
     scene_init(&scene, CONFIG_LOG_JSON);
     logger_audit(&scene.logger, &audit);
     json_t *line = json_loads(scene_end(&scene), 0, NULL);
