@@ -36,21 +36,6 @@ as root sh -c "lintian --allow-root --fail-on error,warning /packages/*.deb" \
     fail "$(cat "$layer/lintian")"
 install systemd systemd-sysv dbus curl openssl
 
-# The system runs the test as a service, and then shuts down.
-cp "$root/tests/slow/system/packages_life.sh" "$system/life.sh"
-cat >"$system/etc/systemd/system/life.service" <<'END'
-[Unit]
-After=multi-user.target
-
-[Service]
-Type=oneshot
-ExecStart=/bin/sh -c 'sh -ex /life.sh >/life.log 2>&1 && touch /lived'
-ExecStopPost=systemctl poweroff --no-block
-END
-mkdir -p "$system/etc/systemd/system/multi-user.target.wants"
-ln -s ../life.service "$system/etc/systemd/system/multi-user.target.wants/life.service"
-umount "$system/proc" "$system/dev/shm" "$system/dev/pts"
-timeout -k 5 300 systemd-nspawn --directory="$system" --boot --register=no --keep-unit \
-    --console=pipe --machine="varve-$$" </dev/null >"$layer/boot" 2>&1
-[ -e "$system/lived" ] || fail "$(tail -n 30 "$system/life.log" "$layer/boot")"
+cp "$root/tests/slow/system/packages_life.sh" "$root/tests/slow/system/life.sh" "$system"
+boot_and_run packages_life.sh
 shown "on $release: $(grep -c '^+ ' "$system/life.log") steps from installation to purge"

@@ -1,26 +1,10 @@
 # Run with sh -ex as root by packages.sh, in a temporary system.
+. /life.sh
 export DEBIAN_FRONTEND=noninteractive
 settings=/etc/varve/varved.conf data=/var/lib/private/varve backups=/var/lib/private/varve-backups
 
-wait_until() {
-    tries=0
-    until "$@"; do
-        tries=$((tries + 1))
-        [ $tries -lt 300 ]
-        sleep 0.1
-    done
-}
 has_value() {
     [ "$(varve get user/1)" = "$1" ]
-}
-
-# block GUIDE TEXT: the first block that contains TEXT in an installed guide, without prompts.
-# It fails if there is none.
-block() {
-    awk -v text="$2" '/^ *```/ { if (is_open && index(lines, text)) { printf "%s", lines; exit }
-                                 is_open = !is_open; lines = ""; next }
-                      { sub(/^ *(\$ )?(sudo )?/, ""); lines = lines $0 "\n" }' \
-        "/usr/share/doc/varve/config/guides/$1" | grep .
 }
 
 apt-get -qq install -y /packages/*.deb
@@ -114,9 +98,6 @@ wait_until sh -c "journalctl -u varved | grep 'data in /srv/varve'"
 run_block() {
     block access.md "$1" | sed -n 's/sudo //; s/^a\$ //p' | grep . >commands
     sh -e commands
-}
-is_refused() {
-    ! varve "$@"
 }
 make_certificate() {
     openssl req -x509 -newkey rsa:2048 -nodes -subj /CN=db -addext subjectAltName=DNS:localhost \

@@ -74,3 +74,27 @@ install() {
         sh -c "apt-get -qq update && apt-get -qq -y --no-install-recommends install $*" \
         >"$layer/install" 2>&1 || fail "$system: $*: $(tail -3 "$layer/install")"
 }
+
+# boot_and_run 'SCRIPT [ARGUMENT...]' [OPTION...]: boots $system with these options of
+# systemd-nspawn. The system runs its /SCRIPT with sh -ex as a service, and then shuts down. The
+# output is in its /life.log.
+boot_and_run() {
+    cat >"$system/etc/systemd/system/life.service" <<END
+[Unit]
+After=multi-user.target
+
+[Service]
+Type=oneshot
+ExecStart=/bin/sh -c 'sh -ex /$1 >/life.log 2>&1 && touch /lived'
+ExecStopPost=/bin/sh -c 'journalctl -n 40 -u "varve*" >/journal.log; systemctl poweroff --no-block'
+END
+    shift
+    mkdir -p "$system/etc/systemd/system/multi-user.target.wants"
+    ln -sf ../life.service "$system/etc/systemd/system/multi-user.target.wants/life.service"
+    rm -f "$system/lived"
+    ! mountpoint -q "$system/proc" || umount "$system/proc" "$system/dev/shm" "$system/dev/pts"
+    timeout -k 5 600 systemd-nspawn --directory="$system" --boot --register=no --keep-unit \
+        --console=pipe --machine="varve-$$" "$@" </dev/null >"$layer/boot" 2>&1
+    [ -e "$system/lived" ] ||
+        fail "$(tail -n 30 "$layer/boot" "$system/journal.log" "$system/life.log")"
+}
