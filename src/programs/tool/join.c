@@ -22,10 +22,10 @@
 #include "os/env.h"
 #include "os/sync.h"
 #include "programs/common/print_line.h"
+#include "programs/tool/address.h"
 #include "programs/tool/machine.h"
 #include "programs/tool/recovery.h"
 #include "service/config/managed_list.h"
-#include "service/config/tls.h"
 
 #define CLUSTER_DEFAULT "varve"
 #define POLL_US 200000u
@@ -114,38 +114,6 @@ static enum varve_status take_name(struct job *job, const char *text, const char
     return VARVE_OK;
 }
 
-/* A mistake here would cut a healthy member off from the others. */
-static enum varve_status check_address(struct job *job)
-{
-    char url[CLUSTER_URL_BYTES];
-    struct grpc_address address;
-    struct grpc_sockets sockets = {0};
-    const struct host *own = &job->settings.own;
-    if (strcmp(own->name, "0.0.0.0") == 0 || strcmp(own->name, "[::]") == 0 ||
-        !grpc_address_parse(varve_slice_str(host_url(own, HOST_VARVED, url)), &address))
-        return REFUSE(job, "--address: other machines cannot connect to %s", own->name);
-
-    const char *failure = grpc_resolve(&address, &sockets);
-    return failure == NULL ? VARVE_OK
-                           : REFUSE(job, "--address: cannot resolve %s: %s", own->name, failure);
-}
-
-/* Nobody could reach a node whose own certificate is for another name, not even this command. */
-static enum varve_status check_certificate(struct job *job)
-{
-    const char *path = job->machine.config.tls_cert_file, *name = job->settings.own.name;
-    char host[HOST_NAME_BYTES];
-    snprintf(host, sizeof host, "%s", name[0] == '[' ? name + 1 : name);
-    host[strcspn(host, "]")] = '\0';
-
-    if (path[0] == '\0' || !tls_lacks_host(path, host))
-        return VARVE_OK;
-    return REFUSE(job,
-                  "the certificate in tls_cert_file is not for %s; give one of its names with "
-                  "--address, or remove tls_cert_file and tls_key_file from varved.conf",
-                  name);
-}
-
 static enum varve_status choose_names(struct job *job)
 {
     const struct service_config *config = &job->machine.config;
@@ -169,25 +137,6 @@ static enum varve_status choose_names(struct job *job)
     return take_name(job,
                      choose(&job->values[CLUSTER_FLAG_CLUSTER], config->cluster, CLUSTER_DEFAULT),
                      "--cluster", settings->cluster);
-}
-
-/* Others would be told of a port on which varved does not listen. */
-static enum varve_status check_port(struct job *job)
-{
-    const struct machine *machine = &job->machine;
-    const struct host *own = &job->settings.own;
-    if (!machine->has_unit || !machine_keeps_listen(machine, !job->is_single) ||
-        machine->config.listen_port == own->port)
-        return VARVE_OK;
-    return REFUSE(job, "the setting listen is %s; change its port, or give --address %s:%u",
-                  machine->config.listen, own->name, machine->config.listen_port);
-}
-
-/* Checks that the machine can be reached at its name and port. */
-static enum varve_status check_reachable(struct job *job)
-{
-    RETURN_UNLESS_OK(check_port(job));
-    return check_certificate(job);
 }
 
 /* Without systemd the settings are the operator's, and nobody corrects the owner of a new folder.
@@ -260,7 +209,7 @@ static enum varve_status prepare(struct job *job, bool may_generate)
     if (status == VARVE_OK)
         status = choose_names(job);
     if (status == VARVE_OK && GIVEN(job, ADDRESS))
-        status = check_address(job);
+        status = address_check_name(&job->settings.own, &job->error);
     if (status == VARVE_OK)
         status = choose_secret(job, may_generate);
     return status == VARVE_OK ? derive_credentials(job) : status;
@@ -718,7 +667,7 @@ int join_run_init(const char *host, const struct flag_value *values)
     job.values = values;
     enum varve_status status = prepare(&job, true);
     if (status == VARVE_OK)
-        status = check_reachable(&job);
+        status = address_check_served(&job.machine, &job.settings.own, !job.is_single, &job.error);
     if (status == VARVE_OK && !hosts_parse(&job.settings.hosts, job.machine.config.cluster_join))
         status = REFUSE(&job, "the setting cluster_join is malformed");
     if (status == VARVE_OK)
@@ -883,7 +832,7 @@ int join_run_join(const char *operand, const struct flag_value *values)
             ? REFUSE(&job, "that is the secret; give a host, and the secret when you are asked")
             : prepare(&job, false);
     if (status == VARVE_OK)
-        status = check_reachable(&job);
+        status = address_check_served(&job.machine, &job.settings.own, !job.is_single, &job.error);
     if (status == VARVE_OK)
         status = ask_host(&job, operand, &host, &answer);
     if (status == VARVE_OK)
@@ -921,7 +870,7 @@ int join_run_secure(const char *host, const struct flag_value *values)
     job.values = values;
     enum varve_status status = prepare(&job, true);
     if (status == VARVE_OK)
-        status = check_reachable(&job);
+        status = address_check_served(&job.machine, &job.settings.own, !job.is_single, &job.error);
     if (status == VARVE_OK)
         status = start_node(&job, false);
     if (status == VARVE_OK)

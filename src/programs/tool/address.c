@@ -1,0 +1,54 @@
+/* A wrong address would cut a healthy member off from the others, or a server from its clients. */
+#include "programs/tool/address.h"
+
+#include <stdio.h>
+#include <string.h>
+
+#include "cluster/etcd/grpc.h"
+#include "service/config/tls.h"
+
+#define REFUSE(error, ...) error_set(error, VARVE_INVALID, NULL, STATUS_NO_OFFSET, __VA_ARGS__)
+
+enum varve_status address_check_name(const struct host *own, struct varve_error *ret_error)
+{
+    char url[CLUSTER_URL_BYTES];
+    struct grpc_address address;
+    struct grpc_sockets sockets = {0};
+    if (strcmp(own->name, "0.0.0.0") == 0 || strcmp(own->name, "[::]") == 0 ||
+        !grpc_address_parse(varve_slice_str(host_url(own, HOST_VARVED, url)), &address))
+        return REFUSE(ret_error, "--address: other machines cannot connect to %s", own->name);
+
+    const char *failure = grpc_resolve(&address, &sockets);
+    return failure == NULL
+               ? VARVE_OK
+               : REFUSE(ret_error, "--address: cannot resolve %s: %s", own->name, failure);
+}
+
+/* Nobody could reach a node whose own certificate is for another name, not even this command. */
+static enum varve_status check_certificate(const char *path, const char *name,
+                                           struct varve_error *ret_error)
+{
+    char host[HOST_NAME_BYTES];
+    snprintf(host, sizeof host, "%s", name[0] == '[' ? name + 1 : name);
+    host[strcspn(host, "]")] = '\0';
+
+    if (path[0] == '\0' || !tls_lacks_host(path, host))
+        return VARVE_OK;
+    return REFUSE(ret_error,
+                  "the certificate in tls_cert_file is not for %s; give one of its names with "
+                  "--address, or remove tls_cert_file and tls_key_file from varved.conf",
+                  name);
+}
+
+enum varve_status address_check_served(const struct machine *machine, const struct host *own,
+                                       bool is_node, struct varve_error *ret_error)
+{
+    /* Others would be told of a port on which varved does not listen. */
+    const struct service_config *config = &machine->config;
+    if (machine->has_unit && machine_keeps_listen(machine, is_node) &&
+        config->listen_port != own->port)
+        return REFUSE(ret_error,
+                      "the setting listen is %s; change its port, or give --address %s:%u",
+                      config->listen, own->name, config->listen_port);
+    return check_certificate(config->tls_cert_file, own->name, ret_error);
+}
