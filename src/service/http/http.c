@@ -251,11 +251,12 @@ static void release(struct exchange *exchange, enum lifecycle_action action)
     }
 }
 
-/* Cancels the scan of a request whose connection closed before the end of the response. */
-static void cancel_scan(struct exchange *exchange)
+/* Cancels a request whose connection closed before the end of the response. The loop's own check
+ * for disconnected clients cannot do that, because it sees only open connections. */
+static void cancel_work(struct exchange *exchange)
 {
     cancel_set(&exchange->work.cancel, CANCEL_CLIENT_GONE);
-    if (exchange_streams_scan(exchange))
+    if (exchange->scan != NULL && exchange_streams_scan(exchange))
         meter_add(&exchange->loop->meter.scans_cut[cancel_get(&exchange->work.cancel)], 1);
 }
 
@@ -279,8 +280,8 @@ static void on_completed(void *context, struct MHD_Connection *connection, void 
     done->peer->held = NULL;
     done->address = done->peer->address;
     done->peer = NULL;
-    if (done->scan != NULL && reason != MHD_REQUEST_TERMINATED_COMPLETED_OK)
-        cancel_scan(done);
+    if (reason != MHD_REQUEST_TERMINATED_COMPLETED_OK)
+        cancel_work(done);
     if (done->sleeper.is_asleep) /* it has lingered; nothing else may ever wake and release it */
         sleep_wake(done);
     bool has_scan = !done->wait.life.offloaded && has_iterator(done);

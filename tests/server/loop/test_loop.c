@@ -480,20 +480,29 @@ TEST(time_to_live_counts_from_store_time)
 static void leave_during_read(void *context)
 {
     const struct linger at_once = {.l_onoff = 1};
-    /* The loop checks for disconnected clients twice a second. */
-    uint64_t seen_ms = atomic_load(&loop->heartbeat_ms) + 1100;
     must(setsockopt(asker.fd, SOL_SOCKET, SO_LINGER, &at_once, sizeof at_once) == 0);
     http_client_close(&asker);
+
+    /* The loop checks for disconnected clients twice a second. */
+    const uint64_t seen_ms = monotonic_ms() + 1100;
     while (atomic_load(&loop->heartbeat_ms) < seen_ms)
         sleep_us(1000);
     ask_for_other(NULL);
     ask_for_other(NULL);
 }
 
-TEST(batch_stops_reading_when_its_client_disconnects)
+/* Like leave_during_read, but after so many iterations that the connection has been suspended. */
+static void leave_when_suspended(void *context)
 {
-    static const struct fault_rule leaves = {
-        .operations = FAULT_READ, .pattern = "*.sst", .at = 1, .hook = leave_during_read};
+    for (unsigned i = 0; i < 100; i++)
+        ask_for_other(NULL);
+    leave_during_read(context);
+}
+
+static void expect_batch_to_stop(void (*leave)(void *context))
+{
+    const struct fault_rule leaves = {
+        .operations = FAULT_READ, .pattern = "*.sst", .at = 1, .hook = leave};
     disk_is_slow();
     fault_env_set_rule(disk, &leaves);
     send_request("POST", "/kv/batch", JSON_FIELD,
@@ -501,9 +510,19 @@ TEST(batch_stops_reading_when_its_client_disconnects)
                  "{\"op\":\"check\",\"key\":\"cool\",\"revision\":2},"
                  "{\"op\":\"put\",\"key\":\"new\",\"value\":\"\"}]}");
     run_job();
-    ask_for_other(NULL);
+    put("later", "commits are in order, so the batch's would be done after this one");
     ck_assert(!is_stored("new", ""));
     client_open(&asker, loop_address);
+}
+
+TEST(batch_stops_reading_when_its_client_disconnects)
+{
+    expect_batch_to_stop(leave_during_read);
+}
+
+TEST(suspended_batch_stops_reading_when_its_client_disconnects)
+{
+    expect_batch_to_stop(leave_when_suspended);
 }
 
 /* The scan begins only after a later commit, which must come as a change and not among the keys. */
