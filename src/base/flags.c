@@ -210,8 +210,7 @@ struct parser {
     struct varve_error *error;
 };
 
-#define REFUSE(parser, ...)                                                                        \
-    error_set((parser)->error, VARVE_INVALID, NULL, STATUS_NO_OFFSET, __VA_ARGS__)
+#define REFUSE(parser, ...) error_set((parser)->error, VARVE_INVALID, __VA_ARGS__)
 
 /* `text` is the value if it stands in the same argument as the flag, else NULL. */
 static enum varve_status set_flag(struct parser *parser, const struct flag *flag, const char *text)

@@ -84,17 +84,44 @@ const char *status_reason(enum varve_status status)
     }
 }
 
-enum varve_status error_set(struct varve_error *ret_error, enum varve_status status,
-                            const char *path, uint64_t offset, const char *format, ...)
+PRINTF_LIKE(5, 0)
+static void fill_error(struct varve_error *ret_error, enum varve_status status, const char *path,
+                       uint64_t offset, const char *format, va_list args)
 {
     if (ret_error == NULL)
-        return status_raise(status);
+        return;
     ret_error->status = status;
     ret_error->offset = offset;
     snprintf(ret_error->path, sizeof ret_error->path, "%s", path != NULL ? path : "");
+    vsnprintf(ret_error->text, sizeof ret_error->text, format, args);
+}
+
+enum varve_status error_set(struct varve_error *ret_error, enum varve_status status,
+                            const char *format, ...)
+{
     va_list args;
     va_start(args, format);
-    vsnprintf(ret_error->text, sizeof ret_error->text, format, args);
+    fill_error(ret_error, status, NULL, STATUS_NO_OFFSET, format, args);
+    va_end(args);
+    return status_raise(status);
+}
+
+enum varve_status error_set_path(struct varve_error *ret_error, enum varve_status status,
+                                 const char *path, const char *format, ...)
+{
+    va_list args;
+    va_start(args, format);
+    fill_error(ret_error, status, path, STATUS_NO_OFFSET, format, args);
+    va_end(args);
+    return status_raise(status);
+}
+
+enum varve_status error_set_at(struct varve_error *ret_error, enum varve_status status,
+                               const char *path, uint64_t offset, const char *format, ...)
+{
+    va_list args;
+    va_start(args, format);
+    fill_error(ret_error, status, path, offset, format, args);
     va_end(args);
     return status_raise(status);
 }
@@ -125,5 +152,5 @@ const char *varve_status_text(enum varve_status status)
 
 enum varve_status error_no_memory(struct varve_error *ret_error)
 {
-    return error_set(ret_error, VARVE_NO_MEMORY, NULL, STATUS_NO_OFFSET, "out of memory");
+    return error_set(ret_error, VARVE_NO_MEMORY, "out of memory");
 }

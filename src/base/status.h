@@ -39,10 +39,18 @@ enum varve_status status_of_errno(int error);
  * varve_status_text(status). The text is valid until this thread's next call. */
 const char *status_reason(enum varve_status status);
 
-/* Fills `ret_error` and returns `status` through status_raise. `ret_error` and `path` may be NULL.
+/* Describes a failure in `ret_error`, which may be NULL, and returns `status` through status_raise.
  * Truncates texts that are too long. */
 enum varve_status error_set(struct varve_error *ret_error, enum varve_status status,
-                            const char *path, uint64_t offset, const char *format, ...)
+                            const char *format, ...) PRINTF_LIKE(3, 4);
+
+/* Like error_set, for a failure that concerns the file or directory `path`, which may be NULL. */
+enum varve_status error_set_path(struct varve_error *ret_error, enum varve_status status,
+                                 const char *path, const char *format, ...) PRINTF_LIKE(4, 5);
+
+/* Like error_set_path, for a failure at a byte offset in the file, or at STATUS_NO_OFFSET. */
+enum varve_status error_set_at(struct varve_error *ret_error, enum varve_status status,
+                               const char *path, uint64_t offset, const char *format, ...)
     PRINTF_LIKE(5, 6);
 
 /* Like error_set, for a failed allocation. Returns VARVE_NO_MEMORY. */

@@ -38,9 +38,10 @@ static enum varve_status set_token(struct varve_client *client, struct varve_sli
     while (end < text.size && text.data[end] != '\n' && isspace(text.data[end]))
         end++;
     if (size == 0 || (end < text.size && text.data[end] != '\n'))
-        return error_set(ret_error, VARVE_INVALID, path, STATUS_NO_OFFSET,
-                         "the token's line must contain only the token (the server's token_file "
-                         "cannot be used here)");
+        return error_set_path(
+            ret_error, VARVE_INVALID, path,
+            "the token's line must contain only the token (the server's token_file "
+            "cannot be used here)");
     if (buf_append_format(&client->authorization, "Authorization: Bearer %.*s", (int)size,
                           (const char *)text.data) != VARVE_OK)
         return error_no_memory(ret_error);

@@ -64,7 +64,7 @@ enum varve_status nodes_add(struct nodes *nodes, const struct varve_client *clie
 {
     struct buf *urls = &nodes->urls;
     if (strpbrk(text, "?#@") != NULL) /* the text may hold a secret, so the error leaves it out */
-        return error_set(ret_error, VARVE_INVALID, NULL, STATUS_NO_OFFSET,
+        return error_set(ret_error, VARVE_INVALID,
                          "a server's address must not contain a query or a password");
     for (struct varve_slice rest = varve_slice_str(text), part; slice_take_part(&rest, ',', &part);
          nodes->count++) {
@@ -73,7 +73,7 @@ enum varve_status nodes_add(struct nodes *nodes, const struct varve_client *clie
             return error_no_memory(ret_error);
         const char *url = (const char *)urls->data + from, *wrong = url_check(client, url);
         if (wrong != NULL)
-            return error_set(ret_error, VARVE_INVALID, url, STATUS_NO_OFFSET, "%s", wrong);
+            return error_set_path(ret_error, VARVE_INVALID, url, "%s", wrong);
         while (urls->data[urls->size - 2] == '/')
             urls->data[--urls->size - 1] = 0;
     }

@@ -31,8 +31,7 @@ enum varve_status checkpoints_make_folder(const char *data_dir, struct varve_err
         status = env_make_dir(env_posix(), path);
     if (status == VARVE_OK || status == VARVE_EXISTS)
         return VARVE_OK;
-    return error_set(ret_error, status, path, STATUS_NO_OFFSET, "cannot be created: %s",
-                     status_reason(status));
+    return error_set_path(ret_error, status, path, "cannot be created: %s", status_reason(status));
 }
 
 /* Removing */
@@ -171,8 +170,8 @@ static enum varve_status checkpoint_fill(struct checkpoints *checkpoints,
     RETURN_UNLESS_OK(checkpoints_make_folder(data_dir, ret_error));
     enum varve_status status = checkpoints_path(path, data_dir, checkpoint->id);
     if (status != VARVE_OK)
-        return error_set(ret_error, status, path, STATUS_NO_OFFSET, "cannot be created: %s",
-                         status_reason(status));
+        return error_set_path(ret_error, status, path, "cannot be created: %s",
+                              status_reason(status));
 
     const bool has_earlier = newest_find(checkpoints, earlier);
     status = varve_replica_copy(db, path, has_earlier ? earlier : NULL, ret_error);
@@ -186,20 +185,19 @@ static enum varve_status checkpoint_make(struct checkpoints *checkpoints, struct
     uint64_t id = 0;
     enum varve_status status = env_random(env_posix(), &id, sizeof id);
     if (status != VARVE_OK)
-        return error_set(ret_error, status, NULL, STATUS_NO_OFFSET, "cannot get random numbers: %s",
-                         status_reason(status));
+        return error_set(ret_error, status, "cannot get random numbers: %s", status_reason(status));
     struct checkpoint *checkpoint = checkpoint_claim(checkpoints, id);
     if (checkpoint == NULL && monotonic_ms() > GIVES_WAY_MS &&
         oldest_remove(checkpoints, monotonic_ms() - GIVES_WAY_MS))
         checkpoint = checkpoint_claim(checkpoints, id);
     if (checkpoint == NULL)
-        return error_set(ret_error, VARVE_BUSY, NULL, STATUS_NO_OFFSET,
-                         "%u checkpoints are in use already", CHECKPOINTS_MAX);
+        return error_set(ret_error, VARVE_BUSY, "%u checkpoints are in use already",
+                         CHECKPOINTS_MAX);
     status = checkpoint_fill(checkpoints, checkpoint, db, ret_error);
     if (status == VARVE_OK) {
         status = checkpoint_describe(checkpoint, json);
         if (status != VARVE_OK)
-            (void)error_set(ret_error, status, NULL, STATUS_NO_OFFSET, "%s", status_reason(status));
+            (void)error_set(ret_error, status, "%s", status_reason(status));
     }
     if (status != VARVE_OK)
         files_remove(checkpoints, checkpoint);
@@ -217,8 +215,7 @@ enum varve_status checkpoints_create(struct checkpoints *checkpoints, struct var
 {
     /* Two at once would each read the whole store. The later one can build on the earlier. */
     if (atomic_exchange(&checkpoints->is_making, true))
-        return error_set(ret_error, VARVE_BUSY, NULL, STATUS_NO_OFFSET,
-                         "another checkpoint is being made");
+        return error_set(ret_error, VARVE_BUSY, "another checkpoint is being made");
 
     const enum varve_status status = checkpoint_make(checkpoints, db, json, ret_error);
     atomic_store(&checkpoints->is_making, false);

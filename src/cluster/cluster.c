@@ -23,9 +23,6 @@
 
 /* Options */
 
-#define REFUSE(ret_error, ...)                                                                     \
-    error_set(ret_error, VARVE_INVALID, NULL, STATUS_NO_OFFSET, __VA_ARGS__)
-
 static enum varve_status parse_members(const struct cluster_options *options,
                                        struct node_member ret_members[CLUSTER_MEMBERS_MAX],
                                        size_t *ret_count, struct varve_error *ret_error)
@@ -34,24 +31,27 @@ static enum varve_status parse_members(const struct cluster_options *options,
     bool has_tls = false;
     for (*ret_count = 0; slice_take_part(&rest, ',', &url); ++*ret_count) {
         if (*ret_count == CLUSTER_MEMBERS_MAX)
-            return REFUSE(ret_error, "etcd_endpoints has more than %u URLs", CLUSTER_MEMBERS_MAX);
+            return error_set(ret_error, VARVE_INVALID, "etcd_endpoints has more than %u URLs",
+                             CLUSTER_MEMBERS_MAX);
         struct grpc_address *member = &ret_members[*ret_count].address;
         if (!grpc_address_parse(url, member))
-            return REFUSE(ret_error, "etcd_endpoints: \"%.*s\" is not like https://HOST:PORT",
-                          (int)url.size, (const char *)url.data);
+            return error_set(ret_error, VARVE_INVALID,
+                             "etcd_endpoints: \"%.*s\" is not like https://HOST:PORT",
+                             (int)url.size, (const char *)url.data);
 
         char text[sizeof member->authority]; /* grpc_address_parse has checked the size */
         *slice_copy((uint8_t *)text, url) = '\0';
         if (!url_may_carry_secret(text, options->insecure))
-            return REFUSE(ret_error,
-                          "etcd_endpoints: %s is another machine, so use https, or set insecure",
-                          member->authority);
+            return error_set(ret_error, VARVE_INVALID,
+                             "etcd_endpoints: %s is another machine, so use https, or set insecure",
+                             member->authority);
         has_tls |= member->has_tls;
     }
     if (*ret_count == 0)
-        return REFUSE(ret_error, "etcd_endpoints is empty");
+        return error_set(ret_error, VARVE_INVALID, "etcd_endpoints is empty");
     if ((options->cert_file[0] == '\0') != (options->key_file[0] == '\0'))
-        return REFUSE(ret_error, "etcd_cert_file and etcd_key_file belong together");
+        return error_set(ret_error, VARVE_INVALID,
+                         "etcd_cert_file and etcd_key_file belong together");
     const struct grpc_tls_files files = {options->ca_file, options->cert_file, options->key_file};
     return has_tls ? grpc_tls_check(&files, ret_error) : VARVE_OK;
 }
@@ -62,22 +62,24 @@ enum varve_status cluster_check(const struct cluster_options *options,
     struct node_member members[CLUSTER_MEMBERS_MAX];
     size_t count = 0;
     if (!log_name_is_valid(varve_slice_str(options->name)))
-        return REFUSE(ret_error, "cluster must be 1 to 32 of a-z, 0-9 and -");
+        return error_set(ret_error, VARVE_INVALID, "cluster must be 1 to 32 of a-z, 0-9 and -");
     if (!log_name_is_valid(varve_slice_str(options->node_name)))
-        return REFUSE(ret_error, "a cluster needs a node_name: 1 to 32 of a-z, 0-9 and -");
+        return error_set(ret_error, VARVE_INVALID,
+                         "a cluster needs a node_name: 1 to 32 of a-z, 0-9 and -");
     if (!log_url_is_valid(options->peer_url))
-        return REFUSE(ret_error, "a cluster needs a peer_url like https://HOST:PORT, at which "
-                                 "other nodes reach this one");
+        return error_set(ret_error, VARVE_INVALID,
+                         "a cluster needs a peer_url like https://HOST:PORT, at which "
+                         "other nodes reach this one");
     if (!url_may_carry_secret(options->peer_url, options->insecure))
-        return REFUSE(ret_error,
-                      "peer_url: other nodes would send their token to %s unencrypted; use "
-                      "https://, or set insecure",
-                      options->peer_url);
+        return error_set(ret_error, VARVE_INVALID,
+                         "peer_url: other nodes would send their token to %s unencrypted; use "
+                         "https://, or set insecure",
+                         options->peer_url);
     const char *const peer_files[] = {options->peer_ca_file, options->peer_token_file};
     for (size_t i = 0; i < ARRAY_COUNT(peer_files); i++) {
         if (peer_files[i][0] != '\0' && access(peer_files[i], R_OK) != 0)
-            return error_set(ret_error, VARVE_INVALID, peer_files[i], STATUS_NO_OFFSET,
-                             "cannot read it: %s", strerror(errno));
+            return error_set_path(ret_error, VARVE_INVALID, peer_files[i], "cannot read it: %s",
+                                  strerror(errno));
     }
     return options->runs_etcd ? members_check(options, ret_error)
                               : parse_members(options, members, &count, ret_error);
@@ -97,8 +99,7 @@ enum varve_status cluster_new(const struct cluster_options *options, struct clus
     if (cluster == NULL || hashes == NULL)
         status = error_no_memory(ret_error);
     else if (getrandom(&cluster->boot, sizeof cluster->boot, 0) != sizeof cluster->boot)
-        status = error_set(ret_error, VARVE_IO, NULL, STATUS_NO_OFFSET,
-                           "cannot get random numbers: %s", strerror(errno));
+        status = error_set(ret_error, VARVE_IO, "cannot get random numbers: %s", strerror(errno));
     else if (!options->runs_etcd)
         status = parse_members(options, cluster->mu.members, &member_count, ret_error);
     if (status != VARVE_OK) {
@@ -251,8 +252,8 @@ static enum varve_status prepare_store(struct cluster *cluster, const struct var
             return status;
         status = varve_replica_begin(*db);
         if (status != VARVE_OK)
-            return error_set(ret_error, status, dir, STATUS_NO_OFFSET,
-                             "cannot make the store a replica: %s", status_reason(status));
+            return error_set_path(ret_error, status, dir, "cannot make the store a replica: %s",
+                                  status_reason(status));
         return status;
     }
     if (status != VARVE_OK || *db == NULL)
@@ -263,14 +264,15 @@ static enum varve_status prepare_store(struct cluster *cluster, const struct var
     struct varve_stats stats;
     varve_stats_read(*db, &stats);
     if (stats.revision > 0)
-        return error_set(ret_error, VARVE_INVALID, dir, STATUS_NO_OFFSET,
-                         "this store has data of its own, so it can create a cluster, but not join "
-                         "one; to join, move its files elsewhere");
+        return error_set_path(
+            ret_error, VARVE_INVALID, dir,
+            "this store has data of its own, so it can create a cluster, but not join "
+            "one; to join, move its files elsewhere");
     status = varve_close(*db);
     *db = NULL;
     return status == VARVE_OK ? snapshot_transfer_discard_store(dir, ret_error)
-                              : error_set(ret_error, status, dir, STATUS_NO_OFFSET,
-                                          "cannot close the store: %s", status_reason(status));
+                              : error_set_path(ret_error, status, dir, "cannot close the store: %s",
+                                               status_reason(status));
 }
 
 /* The claim comes first: from then on the log is kept for the checkpoint. */
@@ -527,9 +529,6 @@ void cluster_stats_read(struct cluster *cluster, struct cluster_stats *ret_stats
 
 /* The operator's requests */
 
-#define FAIL(ret_error, status, ...)                                                               \
-    error_set(ret_error, status, NULL, STATUS_NO_OFFSET, __VA_ARGS__)
-
 /* A running node renews its record all the time, so that is read again after a conflict. */
 static enum varve_status remove_record(struct grpc_channel *channel, const char *name,
                                        uint64_t until_ms)
@@ -569,14 +568,14 @@ enum varve_status cluster_remove_node(struct cluster *cluster, struct varve_slic
 {
     char text[CLUSTER_NAME_BYTES] = "";
     if (cluster_state(cluster) != CLUSTER_READY)
-        return FAIL(ret_error, VARVE_NO_QUORUM, "this node is not ready; see /health");
+        return error_set(ret_error, VARVE_NO_QUORUM, "this node is not ready; see /health");
     if (log_name_is_valid(name))
         slice_copy((uint8_t *)text, name);
 
     /* This node is ready and stays, so no removal takes the last ready store. */
     if (strcmp(text, cluster->options.node_name) == 0)
-        return FAIL(ret_error, VARVE_CONFLICT,
-                    "a node does not remove itself; ask another one that is ready");
+        return error_set(ret_error, VARVE_CONFLICT,
+                         "a node does not remove itself; ask another one that is ready");
 
     struct link link;
     link_init(&link, cluster);
@@ -587,15 +586,16 @@ enum varve_status cluster_remove_node(struct cluster *cluster, struct varve_slic
     grpc_close(&link.channel);
 
     if (status == VARVE_NOT_FOUND)
-        return FAIL(ret_error, status, "the cluster has no node of this name");
+        return error_set(ret_error, status, "the cluster has no node of this name");
     if (status == VARVE_CONFLICT)
-        return FAIL(ret_error, status,
-                    "without %s the cluster would have no quorum; first start or remove the nodes "
-                    "that are down",
-                    text);
+        return error_set(
+            ret_error, status,
+            "without %s the cluster would have no quorum; first start or remove the nodes "
+            "that are down",
+            text);
     if (status != VARVE_OK)
-        return FAIL(ret_error, VARVE_NO_QUORUM, "etcd has not confirmed it; try again: %s",
-                    link.channel.error);
+        return error_set(ret_error, VARVE_NO_QUORUM, "etcd has not confirmed it; try again: %s",
+                         link.channel.error);
     log_write(&cluster->options.log, VARVE_LOG_INFO, "removed the node %s", text);
     return VARVE_OK;
 }
@@ -612,14 +612,15 @@ static enum varve_status check_formats(struct cluster *cluster, uint32_t format,
         status = log_read_nodes(&link.channel, monotonic_ms() + NODE_CALL_MS, &nodes);
     grpc_close(&link.channel);
     if (status != VARVE_OK)
-        return FAIL(ret_error, VARVE_NO_QUORUM, "cannot read the nodes: %s", link.channel.error);
+        return error_set(ret_error, VARVE_NO_QUORUM, "cannot read the nodes: %s",
+                         link.channel.error);
 
     for (const struct log_node *node = nodes.at; node < nodes.at + nodes.count; node++) {
         if (node->listed.newest_format < format)
-            return FAIL(ret_error, VARVE_CONFLICT,
-                        "the node %s does not read the format %" PRIu32
-                        "; upgrade it, or remove it",
-                        node->listed.name, format);
+            return error_set(ret_error, VARVE_CONFLICT,
+                             "the node %s does not read the format %" PRIu32
+                             "; upgrade it, or remove it",
+                             node->listed.name, format);
     }
     return VARVE_OK;
 }
@@ -639,7 +640,7 @@ enum varve_status cluster_raise_format(struct cluster *cluster, struct varve_err
 {
     const uint32_t format = format_version_newest();
     if (cluster_state(cluster) != CLUSTER_READY)
-        return FAIL(ret_error, VARVE_NO_QUORUM, "this node is not ready; see /health");
+        return error_set(ret_error, VARVE_NO_QUORUM, "this node is not ready; see /health");
     const enum varve_status status = check_formats(cluster, format, ret_error);
     if (status != VARVE_OK)
         return status;
@@ -649,7 +650,7 @@ enum varve_status cluster_raise_format(struct cluster *cluster, struct varve_err
     while (goes_on && !is_format_recorded(cluster, format))
         goes_on = monotonic_ms() < until_ms && node_sleep(cluster, TICK_MS);
     if (!goes_on)
-        return FAIL(ret_error, VARVE_NO_QUORUM, "etcd has not confirmed it; try again");
+        return error_set(ret_error, VARVE_NO_QUORUM, "etcd has not confirmed it; try again");
     log_write(&cluster->options.log, VARVE_LOG_INFO, "the cluster uses the format %" PRIu32,
               format);
     return VARVE_OK;

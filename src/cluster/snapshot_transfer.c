@@ -40,9 +40,9 @@ struct job {
 static enum varve_status disk_failed(struct varve_error *ret_error, enum varve_status status,
                                      const char *path)
 {
-    return status == VARVE_OK ? status
-                              : error_set(ret_error, status, path, STATUS_NO_OFFSET, "%s: %s", path,
-                                          status_reason(status));
+    return status == VARVE_OK
+               ? status
+               : error_set_path(ret_error, status, path, "%s: %s", path, status_reason(status));
 }
 
 /* The peer */
@@ -54,7 +54,7 @@ static enum varve_status peer_failed(struct job *job, enum varve_status status, 
         status = VARVE_CANCELLED;
     else if (status == VARVE_INVALID || status == VARVE_LOCKED)
         status = VARVE_IO;
-    return error_set(job->error, status, NULL, STATUS_NO_OFFSET, "%s", text);
+    return error_set(job->error, status, "%s", text);
 }
 
 static enum varve_status request_failed(struct job *job, enum varve_status status)
@@ -229,8 +229,7 @@ static enum varve_status dir_take(struct job *job)
     if (status == VARVE_NOT_FOUND || status == VARVE_INVALID) /* nothing, or the placeholder */
         return placeholder_write(&job->dir, job->error);
     if (status == VARVE_OK || status == VARVE_CORRUPT || status == VARVE_UNSUPPORTED)
-        return error_set(job->error, VARVE_INVALID, job->dir.path, STATUS_NO_OFFSET,
-                         "it holds a store already");
+        return error_set_path(job->error, VARVE_INVALID, job->dir.path, "it holds a store already");
     return status;
 }
 
@@ -338,8 +337,8 @@ static enum varve_status replica_check(struct job *job, const struct store_files
     if (status == VARVE_OK &&
         (!state.replica || state.copy || !state.clean_shutdown || torn_offset != UINT64_MAX ||
          state.history != job->transfer->history))
-        status = error_set(&error, VARVE_CORRUPT, NULL, STATUS_NO_OFFSET,
-                           "its checkpoint is not a replica of this cluster");
+        status =
+            error_set(&error, VARVE_CORRUPT, "its checkpoint is not a replica of this cluster");
     if (status == VARVE_OK)
         status = store_check_tables(files->env, files->dir, state.version, &error);
     if (status == VARVE_OK)

@@ -95,7 +95,7 @@ static enum varve_status replace_list(struct change *change, cluster_edit_fn *ed
             continue;
         const char *old_node = log_nodes_find_0_1_0(&change->nodes);
         if (old_node != NULL)
-            return error_set(ret_error, VARVE_CONFLICT, NULL, STATUS_NO_OFFSET,
+            return error_set(ret_error, VARVE_CONFLICT,
                              "the node %s runs 0.1.0, which knows only token_file; upgrade it, or "
                              "remove it",
                              old_node);
@@ -116,8 +116,8 @@ static enum varve_status replace_list(struct change *change, cluster_edit_fn *ed
         }
     } while (monotonic_ms() < until_ms && node_sleep(cluster, POLL_MS));
 
-    return error_set(ret_error, may_be_done ? VARVE_OUTCOME_UNKNOWN : VARVE_NO_QUORUM, NULL,
-                     STATUS_NO_OFFSET, "etcd has not confirmed the change%s: %s",
+    return error_set(ret_error, may_be_done ? VARVE_OUTCOME_UNKNOWN : VARVE_NO_QUORUM,
+                     "etcd has not confirmed the change%s: %s",
                      may_be_done ? ", which may or may not have happened" : "", channel->error);
 }
 

@@ -189,12 +189,11 @@ enum varve_status varve_backup_create(struct varve_db *db, const char *path, uns
                                       struct varve_error *ret_error)
 {
     if (core_is_forked(&db->core))
-        return error_set(
-            ret_error, VARVE_CLOSED, path, STATUS_NO_OFFSET,
+        return error_set_path(
+            ret_error, VARVE_CLOSED, path,
             "the store was opened by the parent process and cannot be used after fork");
     if ((flags & ~(unsigned)(VARVE_BACKUP_SALVAGE | VARVE_BACKUP_LINKS_ONLY)) != 0)
-        return error_set(ret_error, VARVE_INVALID, path, STATUS_NO_OFFSET, "unknown flags: %#x",
-                         flags);
+        return error_set_path(ret_error, VARVE_INVALID, path, "unknown flags: %#x", flags);
     const struct backup_kind kind = {.salvage = (flags & VARVE_BACKUP_SALVAGE) != 0,
                                      .links_only = (flags & VARVE_BACKUP_LINKS_ONLY) != 0};
     return backup_create(&db->copies, path, kind, ret_info, ret_error);
@@ -285,8 +284,7 @@ enum varve_status varve_replica_copy(struct varve_db *db, const char *path,
 {
     const enum varve_status status = replica_check(db);
     if (status != VARVE_OK)
-        return error_set(ret_error, status, path, STATUS_NO_OFFSET,
-                         "the store is not an open replica");
+        return error_set_path(ret_error, status, path, "the store is not an open replica");
     const struct backup_kind kind = {.is_replica = true, .earlier_path = earlier_path};
     return backup_create(&db->copies, path, kind, NULL, ret_error);
 }

@@ -147,21 +147,21 @@ static enum varve_status header_check(struct varve_slice content, const char *pa
 {
     const uint8_t *at = content.data;
     if (content.size < MANIFEST_HEADER_BYTES)
-        return error_set(ret_error, VARVE_CORRUPT, path, content.size,
-                         "the manifest is shorter than its header");
+        return error_set_at(ret_error, VARVE_CORRUPT, path, content.size,
+                            "the manifest is shorter than its header");
     if (memcmp(at, MANIFEST_MAGIC, MANIFEST_MAGIC_BYTES) != 0)
-        return error_set(ret_error, VARVE_CORRUPT, path, 0,
-                         "this is not a manifest (wrong magic number)");
+        return error_set_at(ret_error, VARVE_CORRUPT, path, 0,
+                            "this is not a manifest (wrong magic number)");
     if (crc32c_unmask(fixed32_decode(at + HEADER_CRC)) != crc32c_extend(0, at, HEADER_CRC))
-        return error_set(ret_error, VARVE_CORRUPT, path, HEADER_CRC,
-                         "the manifest header is damaged (checksum mismatch)");
+        return error_set_at(ret_error, VARVE_CORRUPT, path, HEADER_CRC,
+                            "the manifest header is damaged (checksum mismatch)");
     const enum varve_status status =
         format_version_check(fixed32_decode(at + HEADER_VERSION), path, HEADER_VERSION, ret_error);
     if (status != VARVE_OK)
         return status;
     if (fixed32_decode(at + HEADER_RESERVED) != 0 || fixed64_decode(at + HEADER_ID) != manifest_id)
-        return error_set(ret_error, VARVE_CORRUPT, path, HEADER_ID,
-                         "the manifest's id does not match its file name");
+        return error_set_at(ret_error, VARVE_CORRUPT, path, HEADER_ID,
+                            "the manifest's id does not match its file name");
     return VARVE_OK;
 }
 
@@ -180,8 +180,8 @@ static enum varve_status content_read(struct env *env, const char *path, struct 
     if (file != NULL)
         (void)env_file_close(file); /* opened for reading only */
     if (status != VARVE_OK)
-        return error_set(ret_error, status, path, STATUS_NO_OFFSET, "cannot read the manifest: %s",
-                         status_reason(status));
+        return error_set_path(ret_error, status, path, "cannot read the manifest: %s",
+                              status_reason(status));
     return VARVE_OK;
 }
 
@@ -193,8 +193,8 @@ static enum varve_status record_apply(struct varve_slice payload, const char *pa
     struct manifest_edit edit = {0};
     enum varve_status status = manifest_edit_decode(payload, &edit);
     if (status != VARVE_OK)
-        return error_set(ret_error, status, path, offset, "record %llu of the manifest: %s",
-                         (unsigned long long)number, varve_status_text(status));
+        return error_set_at(ret_error, status, path, offset, "record %llu of the manifest: %s",
+                            (unsigned long long)number, varve_status_text(status));
     status = each(context, &edit);
     manifest_edit_deinit(&edit);
     return status;

@@ -20,14 +20,14 @@ enum varve_status format_version_check(uint32_t version, const char *path, uint6
         return VARVE_OK;
 
     if (version > FORMAT_VERSION)
-        return error_set(ret_error, VARVE_UNSUPPORTED, path, offset,
-                         "the file has format version %" PRIu32 ", and this build reads version "
-                         "%u; use a newer version of varve",
-                         version, FORMAT_VERSION);
+        return error_set_at(ret_error, VARVE_UNSUPPORTED, path, offset,
+                            "the file has format version %" PRIu32 ", and this build reads version "
+                            "%u; use a newer version of varve",
+                            version, FORMAT_VERSION);
 
-    return error_set(ret_error, VARVE_UNSUPPORTED, path, offset,
-                     "the file has format version %" PRIu32 ", from before the first release, "
-                     "which this build does not read; run `varve export` with the build that "
-                     "wrote the store, and `varve import` into a new one",
-                     version);
+    return error_set_at(ret_error, VARVE_UNSUPPORTED, path, offset,
+                        "the file has format version %" PRIu32 ", from before the first release, "
+                        "which this build does not read; run `varve export` with the build that "
+                        "wrote the store, and `varve import` into a new one",
+                        version);
 }

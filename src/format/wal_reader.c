@@ -26,25 +26,25 @@ static enum varve_status header_check(const struct wal_reader *reader, const uin
 {
     const char *path = reader->path;
     if (memcmp(block, WAL_MAGIC, WAL_MAGIC_BYTES) != 0)
-        return error_set(ret_error, VARVE_CORRUPT, path, 0,
-                         "this is not a WAL segment (wrong magic number)");
+        return error_set_at(ret_error, VARVE_CORRUPT, path, 0,
+                            "this is not a WAL segment (wrong magic number)");
     uint32_t crc = crc32c_unmask(fixed32_decode(block + WAL_HEADER_CRC));
     if (crc != crc32c_extend(0, block, WAL_HEADER_CRC))
-        return error_set(ret_error, VARVE_CORRUPT, path, WAL_HEADER_CRC,
-                         "the segment header is damaged (checksum mismatch)");
+        return error_set_at(ret_error, VARVE_CORRUPT, path, WAL_HEADER_CRC,
+                            "the segment header is damaged (checksum mismatch)");
     const enum varve_status status = format_version_check(
         fixed32_decode(block + WAL_HEADER_VERSION), path, WAL_HEADER_VERSION, ret_error);
     if (status != VARVE_OK)
         return status;
     if (fixed32_decode(block + WAL_HEADER_RESERVED) != 0 ||
         memcmp(block + WAL_HEADER_END, zero_bytes, WAL_HEADER_BLOCK_BYTES - WAL_HEADER_END) != 0)
-        return error_set(ret_error, VARVE_CORRUPT, path, WAL_HEADER_RESERVED,
-                         "the segment header's reserved bytes are not zero");
+        return error_set_at(ret_error, VARVE_CORRUPT, path, WAL_HEADER_RESERVED,
+                            "the segment header's reserved bytes are not zero");
     uint64_t id = fixed64_decode(block + WAL_HEADER_SEGMENT);
     if (id != reader->segment_id)
-        return error_set(ret_error, VARVE_CORRUPT, path, WAL_HEADER_SEGMENT,
-                         "the file contains segment %llu, but its name says %llu",
-                         (unsigned long long)id, (unsigned long long)reader->segment_id);
+        return error_set_at(ret_error, VARVE_CORRUPT, path, WAL_HEADER_SEGMENT,
+                            "the file contains segment %llu, but its name says %llu",
+                            (unsigned long long)id, (unsigned long long)reader->segment_id);
     return VARVE_OK;
 }
 
@@ -54,11 +54,11 @@ static enum varve_status header_read(struct wal_reader *reader, struct varve_err
     size_t size = 0;
     enum varve_status status = env_file_read(reader->file, 0, block, sizeof block, &size);
     if (status != VARVE_OK)
-        return error_set(ret_error, status, reader->path, 0, "cannot read the segment header: %s",
-                         status_reason(status));
+        return error_set_at(ret_error, status, reader->path, 0,
+                            "cannot read the segment header: %s", status_reason(status));
     if (size < sizeof block)
-        return error_set(ret_error, VARVE_CORRUPT, reader->path, size,
-                         "the segment is shorter than its header");
+        return error_set_at(ret_error, VARVE_CORRUPT, reader->path, size,
+                            "the segment is shorter than its header");
     reader->salt = fixed64_decode(block + WAL_HEADER_SALT);
     return header_check(reader, block, ret_error);
 }
@@ -71,13 +71,13 @@ static enum varve_status limit_set(struct wal_reader *reader, uint64_t sealed_le
     if (!reader->sealed)
         return VARVE_OK;
     if (sealed_length > reader->file_bytes)
-        return error_set(ret_error, VARVE_CORRUPT, reader->path, reader->file_bytes,
-                         "the segment is shorter than its sealed length %llu",
-                         (unsigned long long)sealed_length);
+        return error_set_at(ret_error, VARVE_CORRUPT, reader->path, reader->file_bytes,
+                            "the segment is shorter than its sealed length %llu",
+                            (unsigned long long)sealed_length);
     if (sealed_length < WAL_HEADER_BLOCK_BYTES || sealed_length % WAL_FRAME_ALIGN != 0)
-        return error_set(ret_error, VARVE_CORRUPT, reader->path, STATUS_NO_OFFSET,
-                         "the manifest has an impossible length for this segment: %llu",
-                         (unsigned long long)sealed_length);
+        return error_set_path(ret_error, VARVE_CORRUPT, reader->path,
+                              "the manifest has an impossible length for this segment: %llu",
+                              (unsigned long long)sealed_length);
     return VARVE_OK;
 }
 
@@ -88,18 +88,17 @@ static enum varve_status file_open(struct wal_reader *reader, struct env *env, c
                                   .offset = WAL_HEADER_BLOCK_BYTES,
                                   .readahead_bytes = WINDOW_BYTES};
     if (strlen(path) >= sizeof reader->path)
-        return error_set(ret_error, VARVE_TOO_LARGE, path, STATUS_NO_OFFSET,
-                         "the path is too long");
+        return error_set_path(ret_error, VARVE_TOO_LARGE, path, "the path is too long");
     memcpy(reader->path, path, strlen(path) + 1);
 
     enum varve_status status = env_open(env, path, ENV_OPEN_READ, &reader->file);
     if (status != VARVE_OK)
-        return error_set(ret_error, status, path, STATUS_NO_OFFSET, "cannot open the segment: %s",
-                         status_reason(status));
+        return error_set_path(ret_error, status, path, "cannot open the segment: %s",
+                              status_reason(status));
     status = env_file_size(reader->file, &reader->file_bytes);
     if (status != VARVE_OK)
-        return error_set(ret_error, status, path, STATUS_NO_OFFSET,
-                         "cannot read the size of the segment: %s", status_reason(status));
+        return error_set_path(ret_error, status, path, "cannot read the size of the segment: %s",
+                              status_reason(status));
     return VARVE_OK;
 }
 
@@ -458,7 +457,7 @@ enum varve_status wal_reader_open_damaged(struct wal_reader *reader, struct env 
         status = header_read(reader, ret_error);
         if (status == VARVE_IO)
             status =
-                error_set(ret_error, VARVE_CORRUPT, path, 0, "the segment header is unreadable");
+                error_set_at(ret_error, VARVE_CORRUPT, path, 0, "the segment header is unreadable");
     }
 
     /* Replace a salt of all zeros or all ones by a random one. Such a salt can be guessed, so a

@@ -17,7 +17,7 @@
 #define BASE64_CHARACTERS NAME_CHARACTERS "ABCDEFGHIJKLMNOPQRSTUVWXYZ_"
 #define HOST_CHARACTERS BASE64_CHARACTERS ".:[]%"
 
-#define REFUSE(...) error_set(ret_error, VARVE_INVALID, NULL, STATUS_NO_OFFSET, __VA_ARGS__)
+#define REFUSE(...) error_set(ret_error, VARVE_INVALID, __VA_ARGS__)
 
 static const char *const phase_names[] = {"none", "copying", "importing", "frozen", "given"};
 

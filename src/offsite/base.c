@@ -35,7 +35,7 @@ enum varve_status server_fail(const struct varve_client *client, enum varve_stat
 {
     if (status == VARVE_OK)
         return VARVE_OK;
-    return error_set(ret_error, status, NULL, STATUS_NO_OFFSET, "%s", client->failure.text);
+    return error_set(ret_error, status, "%s", client->failure.text);
 }
 
 static enum varve_status start_take(void *context, const struct varve_client_change *change)
@@ -203,8 +203,7 @@ static enum varve_status lists_fetch(struct upload *upload, const char *path)
 
     status = backup_list_decode(buf_slice(&upload->bytes), &upload->base.list);
     if (status != VARVE_OK)
-        return error_set(upload->error, status, NULL, STATUS_NO_OFFSET,
-                         "the server's list of files cannot be used: %s",
+        return error_set(upload->error, status, "the server's list of files cannot be used: %s",
                          varve_status_text(status));
     return VARVE_OK;
 }
@@ -253,7 +252,7 @@ enum varve_status base_send(struct base_request *request, struct varve_error *re
         return status;
 
     if (made.history != request->span.history)
-        status = error_set(ret_error, VARVE_HISTORY_CHANGED, NULL, STATUS_NO_OFFSET,
+        status = error_set(ret_error, VARVE_HISTORY_CHANGED,
                            "%s has another store than the one that is followed",
                            nodes_url(&client->named));
     if (status == VARVE_OK)
@@ -262,7 +261,7 @@ enum varve_status base_send(struct base_request *request, struct varve_error *re
     /* Only changes can be compared with a server later, so no base may be ahead of them. */
     if (status == VARVE_OK &&
         !job_wait_sent(request->job, request->connection, upload.base.list.revision))
-        status = error_set(ret_error, VARVE_UNREACHABLE, NULL, STATUS_NO_OFFSET,
+        status = error_set(ret_error, VARVE_UNREACHABLE,
                            "the changes up to the new base have not been sent");
     if (status == VARVE_OK)
         status = files_send(&upload);

@@ -65,15 +65,14 @@ static enum varve_status store_open(const char *path, uint64_t above, struct env
     /* On a full disk a store opens without recording that choice. */
     varve_stats_read(*ret_db, &stats);
     if (stats.state != VARVE_STATE_OK)
-        return error_set(ret_error, VARVE_NO_SPACE, path, STATUS_NO_OFFSET, "the disk is too full");
+        return error_set_path(ret_error, VARVE_NO_SPACE, path, "the disk is too full");
     return VARVE_OK;
 }
 
 static enum varve_status store_fail(const char *path, enum varve_status status,
                                     struct varve_error *ret_error)
 {
-    return error_set(ret_error, status, path, STATUS_NO_OFFSET, "cannot be written: %s",
-                     status_reason(status));
+    return error_set_path(ret_error, status, path, "cannot be written: %s", status_reason(status));
 }
 
 /* Closes `db`, which may be NULL. Returns `status`, or else the failure of closing. */
@@ -95,9 +94,9 @@ static enum varve_status advise(uint64_t revision, uint64_t time_ms, struct varv
 {
     char time[UTC_TEXT_BYTES];
     const struct varve_error cause = *error;
-    return error_set(error, cause.status, cause.path, STATUS_NO_OFFSET,
-                     "%.300s. A restore is possible up to revision %" PRIu64 " (%s)", cause.text,
-                     revision, utc_format(time_ms, time));
+    return error_set_path(error, cause.status, cause.path,
+                          "%.300s. A restore is possible up to revision %" PRIu64 " (%s)",
+                          cause.text, revision, utc_format(time_ms, time));
 }
 
 /* Whether the store is known to have had no commit from the end of `chain` until the limit. */
@@ -412,8 +411,8 @@ static enum varve_status foreign_keys_delete(struct restore *restore, const char
     free(map);
 
     if (status != VARVE_OK)
-        return error_set(ret_error, status, path, STATUS_NO_OFFSET,
-                         "cannot delete the keys of other groups: %s", status_reason(status));
+        return error_set_path(ret_error, status, path, "cannot delete the keys of other groups: %s",
+                              status_reason(status));
     return VARVE_OK;
 }
 
@@ -466,8 +465,8 @@ static enum varve_status base_try(const struct restore_request *request, const s
 
     if (status == VARVE_OK && request->base_bytes_max != 0 &&
         base_bytes(&restore.base) > request->base_bytes_max)
-        status = error_set(ret_error, VARVE_NO_SPACE, NULL, STATUS_NO_OFFSET,
-                           "the base has %" PRIu64 " bytes", base_bytes(&restore.base));
+        status = error_set(ret_error, VARVE_NO_SPACE, "the base has %" PRIu64 " bytes",
+                           base_bytes(&restore.base));
     if (status == VARVE_OK)
         status = plan(&restore, ret_error);
     if (status == VARVE_OK) {

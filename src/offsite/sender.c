@@ -409,7 +409,7 @@ static void span_end_at_gap(struct subscriber *subscriber, enum varve_status sta
     /* Replace the server's message, whose advice is meant for clients that keep a copy. */
     const struct object *next = &subscriber->next;
     const bool has_other_commits = subscriber->overlap.state == OVERLAP_DIFFERS;
-    (void)error_set(ret_error, status, NULL, STATUS_NO_OFFSET, "%s " HISTORY_FORMAT ".%" PRIu64,
+    (void)error_set(ret_error, status, "%s " HISTORY_FORMAT ".%" PRIu64,
                     has_other_commits ? "the store was rolled back, and has other commits up to"
                                       : "it cannot continue after",
                     next->history, next->last);
@@ -494,7 +494,7 @@ static bool report(struct varve_client *client, const struct job_state *state,
                                   "it serves another store; run a separate backup for each store");
         if (status == VARVE_INVALID) {
             is_accepted = false;
-            (void)error_set(ret_error, status, url, STATUS_NO_OFFSET, "%s", client->failure.text);
+            (void)error_set_path(ret_error, status, url, "%s", client->failure.text);
         }
     }
     return is_accepted;
@@ -556,7 +556,7 @@ static enum varve_status helper_start(struct helper *helper, void *(*run)(void *
     const enum varve_status status = thread_start(&helper->thread, run, helper);
     helper->is_started = status == VARVE_OK;
     if (status != VARVE_OK)
-        return error_set(ret_error, status, NULL, STATUS_NO_OFFSET, "%s", status_reason(status));
+        return error_set(ret_error, status, "%s", status_reason(status));
     return VARVE_OK;
 }
 

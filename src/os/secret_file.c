@@ -24,8 +24,8 @@ static bool is_container_secret(const char *path, const struct stat *info)
 
 static enum varve_status system_error(const char *path, struct varve_error *ret_error)
 {
-    return error_set(ret_error, errno == ENOENT ? VARVE_NOT_FOUND : status_of_errno(errno), path,
-                     STATUS_NO_OFFSET, "cannot be read: %s", strerror(errno));
+    return error_set_path(ret_error, errno == ENOENT ? VARVE_NOT_FOUND : status_of_errno(errno),
+                          path, "cannot be read: %s", strerror(errno));
 }
 
 static enum varve_status check_file(int fd, const char *path, enum secret_file_rule rule,
@@ -35,24 +35,24 @@ static enum varve_status check_file(int fd, const char *path, enum secret_file_r
     if (fstat(fd, &info) != 0)
         return system_error(path, ret_error);
     if (!S_ISREG(info.st_mode))
-        return error_set(ret_error, VARVE_INVALID, path, STATUS_NO_OFFSET, "is not a regular file");
+        return error_set_path(ret_error, VARVE_INVALID, path, "is not a regular file");
 
     if (is_container_secret(path, &info))
         rule = SECRET_FILE_ANY;
     if (rule == SECRET_FILE_PRIVATE && info.st_uid != 0 && info.st_uid != geteuid())
-        return error_set(
-            ret_error, VARVE_INVALID, path, STATUS_NO_OFFSET,
+        return error_set_path(
+            ret_error, VARVE_INVALID, path,
             "belongs to user %u; it must belong to this process's user (%u) or to root",
             (unsigned)info.st_uid, (unsigned)geteuid());
     const unsigned mask = info.st_uid == 0 ? OTHERS_MASK_OF_ROOT : OTHERS_MASK;
     if (rule == SECRET_FILE_PRIVATE && (info.st_mode & mask) != 0)
-        return error_set(ret_error, VARVE_INVALID, path, STATUS_NO_OFFSET,
-                         "has mode %04o, which gives other users access; it must be "
-                         "0600 or stricter (chmod 600), or 0640 if root owns it",
-                         (unsigned)info.st_mode & 07777u);
+        return error_set_path(ret_error, VARVE_INVALID, path,
+                              "has mode %04o, which gives other users access; it must be "
+                              "0600 or stricter (chmod 600), or 0640 if root owns it",
+                              (unsigned)info.st_mode & 07777u);
     if (info.st_size < 0 || (uint64_t)info.st_size > bytes_max)
-        return error_set(ret_error, VARVE_INVALID, path, STATUS_NO_OFFSET,
-                         "is larger than %zu bytes", bytes_max);
+        return error_set_path(ret_error, VARVE_INVALID, path, "is larger than %zu bytes",
+                              bytes_max);
     return VARVE_OK;
 }
 
@@ -72,8 +72,8 @@ static enum varve_status read_all(int fd, const char *path, size_t bytes_max, st
             return VARVE_OK;
         total += (size_t)size;
         if (total > bytes_max)
-            return error_set(ret_error, VARVE_INVALID, path, STATUS_NO_OFFSET,
-                             "is larger than %zu bytes", bytes_max);
+            return error_set_path(ret_error, VARVE_INVALID, path, "is larger than %zu bytes",
+                                  bytes_max);
         enum varve_status status = buf_append(out, piece, (size_t)size);
         if (status != VARVE_OK)
             return error_no_memory(ret_error);

@@ -261,8 +261,8 @@ static enum varve_status load_credentials(const struct grpc_tls_files *files,
     const char *const paths[] = {files->ca, files->cert, files->key};
     for (size_t i = 0; i < ARRAY_COUNT(paths); i++) {
         if (paths[i][0] != '\0' && access(paths[i], R_OK) != 0)
-            return error_set(ret_error, VARVE_INVALID, paths[i], STATUS_NO_OFFSET,
-                             "cannot read it: %s", strerror(errno));
+            return error_set_path(ret_error, VARVE_INVALID, paths[i], "cannot read it: %s",
+                                  strerror(errno));
     }
 
     const char *ca = files->ca[0] != '\0' ? files->ca : system_find_cas();
@@ -270,15 +270,14 @@ static enum varve_status load_credentials(const struct grpc_tls_files *files,
                            : gnutls_certificate_set_x509_trust_file(*ret_credentials, ca,
                                                                     GNUTLS_X509_FMT_PEM);
     if (count <= 0)
-        return error_set(ret_error, VARVE_INVALID, files->ca, STATUS_NO_OFFSET,
-                         "found no certificate of a CA");
+        return error_set_path(ret_error, VARVE_INVALID, files->ca, "found no certificate of a CA");
     int code = files->cert[0] == '\0'
                    ? 0
                    : gnutls_certificate_set_x509_key_file(*ret_credentials, files->cert, files->key,
                                                           GNUTLS_X509_FMT_PEM);
     if (code < 0)
-        return error_set(ret_error, VARVE_INVALID, files->cert, STATUS_NO_OFFSET,
-                         "cannot use the certificate and its key: %s", gnutls_strerror(code));
+        return error_set_path(ret_error, VARVE_INVALID, files->cert,
+                              "cannot use the certificate and its key: %s", gnutls_strerror(code));
     return VARVE_OK;
 }
 

@@ -44,7 +44,7 @@ enum varve_status child_find_program(char ret_path[PATH_MAX], struct varve_error
         if (dir.size > 0 && access(ret_path, X_OK) == 0)
             return VARVE_OK;
     }
-    return error_set(ret_error, VARVE_INVALID, NULL, STATUS_NO_OFFSET,
+    return error_set(ret_error, VARVE_INVALID,
                      "a cluster needs the program etcd, 3.4.23 or later, and PATH has none; "
                      "install varve's package or archive, which have it, or put it into PATH");
 }
@@ -316,8 +316,8 @@ enum varve_status child_start(struct child *child, const struct child_options *o
     buf_deinit(&text);
 
     if (status != VARVE_OK)
-        return error_set(ret_error, status, options->program, STATUS_NO_OFFSET,
-                         "cannot start it: %s", status_reason(status));
+        return error_set_path(ret_error, status, options->program, "cannot start it: %s",
+                              status_reason(status));
     return VARVE_OK;
 }
 

@@ -81,8 +81,8 @@ static enum varve_status make_file(struct credentials *credentials, enum credent
     const int fd = memfd_create("credential", MFD_CLOEXEC);
     credentials->fds[which] = fd;
     if (fd < 0 || fchmod(fd, 0600) != 0 || write(fd, text.data, text.size) != (ssize_t)text.size)
-        return error_set(ret_error, status_of_errno(errno), NULL, STATUS_NO_OFFSET,
-                         "cannot create a file in memory: %s", strerror(errno));
+        return error_set(ret_error, status_of_errno(errno), "cannot create a file in memory: %s",
+                         strerror(errno));
     snprintf(credentials->paths[which], sizeof credentials->paths[which], "/proc/self/fd/%d", fd);
     return VARVE_OK;
 }

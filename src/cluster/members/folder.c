@@ -23,8 +23,8 @@
 
 static enum varve_status fail(const char *path, const char *what, struct varve_error *ret_error)
 {
-    return error_set(ret_error, status_of_errno(errno), path, STATUS_NO_OFFSET, "cannot %s: %s",
-                     what, strerror(errno));
+    return error_set_path(ret_error, status_of_errno(errno), path, "cannot %s: %s", what,
+                          strerror(errno));
 }
 
 static const char *path_of(const struct folder *folder, const char *name, char ret_path[PATH_MAX])
@@ -51,15 +51,15 @@ enum varve_status folder_open(struct folder *folder, struct varve_error *ret_err
     if (folder->fd < 0)
         return fail(folder->path, "open the folder for etcd", ret_error);
     if (flock(folder->fd, LOCK_EX | LOCK_NB) != 0)
-        return error_set(ret_error, VARVE_LOCKED, folder->path, STATUS_NO_OFFSET,
-                         "another process uses the folder for etcd: %s", strerror(errno));
+        return error_set_path(ret_error, VARVE_LOCKED, folder->path,
+                              "another process uses the folder for etcd: %s", strerror(errno));
 
     /* etcd syncs what it creates, but not the entry of this folder. */
     char parent[PATH_MAX];
     const enum varve_status status = env_sync_dir(env_posix(), path_of(folder, "..", parent));
     if (status != VARVE_OK)
-        return error_set(ret_error, status, parent, STATUS_NO_OFFSET, "cannot sync it: %s",
-                         status_reason(status));
+        return error_set_path(ret_error, status, parent, "cannot sync it: %s",
+                              status_reason(status));
     return VARVE_OK;
 }
 
@@ -133,7 +133,7 @@ enum varve_status folder_read(const struct folder *folder, struct membership *re
     if (status == VARVE_OK) {
         json_t *root = json_loadb((const char *)text.data, text.size, 0, NULL);
         if (!decode(root, ret_membership))
-            status = error_set(ret_error, VARVE_CORRUPT, path, STATUS_NO_OFFSET, "is damaged");
+            status = error_set_path(ret_error, VARVE_CORRUPT, path, "is damaged");
         json_decref(root);
     }
     buf_deinit(&text);
@@ -181,8 +181,8 @@ enum varve_status folder_write(const struct folder *folder, const struct members
         env_posix(), folder->path, path_of(folder, MEMBERS_FILE, path), varve_slice_str(text));
     free(text);
     if (status != VARVE_OK)
-        return error_set(ret_error, status, path, STATUS_NO_OFFSET, "cannot write it: %s",
-                         status_reason(status));
+        return error_set_path(ret_error, status, path, "cannot write it: %s",
+                              status_reason(status));
     return VARVE_OK;
 }
 

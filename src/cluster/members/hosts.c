@@ -142,7 +142,7 @@ static enum varve_status ask(const struct cluster_options *options, const struct
     client->stop_requested = stop_requested;
     status = read_view(client, &ret_answer->view);
     if (status != VARVE_OK)
-        (void)error_set(ret_error, status, NULL, STATUS_NO_OFFSET, "%s", client->failure.text);
+        (void)error_set(ret_error, status, "%s", client->failure.text);
     varve_client_close(client);
 
     const json_t *etcd = json_object_get(ret_answer->view, "etcd");

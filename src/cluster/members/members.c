@@ -14,9 +14,6 @@
 #define STARTING_MS 10000u /* after this, a node probably waits for a person */
 #define REQUEST_MS 10000u  /* how long another thread waits for this one */
 
-#define REFUSE(ret_error, status, ...)                                                             \
-    error_set(ret_error, status, NULL, STATUS_NO_OFFSET, __VA_ARGS__)
-
 /* The thread */
 
 static void publish(struct members *members)
@@ -91,13 +88,14 @@ enum varve_status members_check(const struct cluster_options *options,
     struct hosts hosts = {0};
     char program[PATH_MAX];
     if (!host_parse(varve_slice_str(options->peer_url), &hosts.at[0]))
-        return REFUSE(ret_error, VARVE_INVALID,
-                      "peer_url: its name is too long, or its port too high; etcd takes the ports "
-                      "100 and 200 above it");
+        return error_set(
+            ret_error, VARVE_INVALID,
+            "peer_url: its name is too long, or its port too high; etcd takes the ports "
+            "100 and 200 above it");
     if (!hosts_parse(&hosts, options->hosts))
-        return REFUSE(ret_error, VARVE_INVALID,
-                      "cluster_join must be up to %u of HOST or HOST:PORT, separated by commas",
-                      CLUSTER_MEMBERS_MAX);
+        return error_set(ret_error, VARVE_INVALID,
+                         "cluster_join must be up to %u of HOST or HOST:PORT, separated by commas",
+                         CLUSTER_MEMBERS_MAX);
     return child_find_program(program, ret_error);
 }
 
@@ -142,10 +140,10 @@ static enum varve_status prepare_child(struct members *members, struct varve_err
     /* Refuse a changed node_name: the new name could belong to another node. */
     const struct cluster_member *own = member_list_find(&membership->list, membership->own_id);
     if (own != NULL && own->name[0] != '\0' && strcmp(own->name, options->node_name) != 0)
-        return REFUSE(ret_error, VARVE_INVALID,
-                      "node_name: this machine has the data of the node %s; to make it another "
-                      "node, run `varve-tool cluster join --again`",
-                      own->name);
+        return error_set(ret_error, VARVE_INVALID,
+                         "node_name: this machine has the data of the node %s; to make it another "
+                         "node, run `varve-tool cluster join --again`",
+                         own->name);
 
     members->mu.is_member = true;
     members->mu.is_founder = membership->is_founder;
@@ -190,7 +188,7 @@ enum varve_status members_start(struct members *members, struct varve_error *ret
         return VARVE_OK;
     const enum varve_status status = thread_start(&members->thread, members_main, members);
     if (status != VARVE_OK)
-        return REFUSE(ret_error, status, "%s", status_reason(status));
+        return error_set(ret_error, status, "%s", status_reason(status));
     members->thread_runs = true;
     pthread_setname_np(members->thread, "cluster-members");
     return VARVE_OK;
@@ -317,24 +315,25 @@ static enum varve_status check_hosts(struct members *members, struct varve_error
 {
     const struct hosts *hosts = &members->hosts;
     if (hosts->count > 0 && !host_equals(&hosts->at[0], &members->own))
-        return REFUSE(ret_error, VARVE_CONFLICT,
-                      "only the first host of cluster_join creates the cluster; ask %s:%u",
-                      hosts->at[0].name, hosts->at[0].port);
+        return error_set(ret_error, VARVE_CONFLICT,
+                         "only the first host of cluster_join creates the cluster; ask %s:%u",
+                         hosts->at[0].name, hosts->at[0].port);
 
     for (const struct host *host = hosts->at + 1; host < hosts->at + hosts->count; host++) {
         struct host_answer answer;
         struct varve_error error = {0};
         if (host_ask(&members->options, host, &members->stop_requested, &answer, &error) !=
             VARVE_OK)
-            return REFUSE(ret_error, VARVE_BUSY,
-                          "all hosts of cluster_join must run, but %s:%u does not respond: %s",
-                          host->name, host->port, error.text);
+            return error_set(ret_error, VARVE_BUSY,
+                             "all hosts of cluster_join must run, but %s:%u does not respond: %s",
+                             host->name, host->port, error.text);
         json_decref(answer.view);
         if (answer.cluster_id != 0)
-            return REFUSE(ret_error, VARVE_CONFLICT,
-                          "%s:%u is in a cluster already; this node joins that by itself once it "
-                          "has a quorum",
-                          host->name, host->port);
+            return error_set(
+                ret_error, VARVE_CONFLICT,
+                "%s:%u is in a cluster already; this node joins that by itself once it "
+                "has a quorum",
+                host->name, host->port);
     }
     return VARVE_OK;
 }
@@ -342,16 +341,17 @@ static enum varve_status check_hosts(struct members *members, struct varve_error
 static enum varve_status check_self_locked(struct members *members, struct varve_error *ret_error)
 {
     if (!members->options.runs_etcd)
-        return REFUSE(ret_error, VARVE_CONFLICT,
-                      "with etcd_endpoints, the setting cluster_create creates the cluster");
+        return error_set(ret_error, VARVE_CONFLICT,
+                         "with etcd_endpoints, the setting cluster_create creates the cluster");
     if (members->mu.is_member)
         return VARVE_EXISTS;
     if (members->mu.store == STORE_UNKNOWN)
-        return REFUSE(ret_error, VARVE_BUSY, "the store is being opened; see /health");
+        return error_set(ret_error, VARVE_BUSY, "the store is being opened; see /health");
     if (members->mu.store == STORE_REPLICA)
-        return REFUSE(ret_error, VARVE_CONFLICT,
-                      "this store belongs to an earlier cluster; stop varved, and run `varve-tool "
-                      "cluster init --again`");
+        return error_set(
+            ret_error, VARVE_CONFLICT,
+            "this store belongs to an earlier cluster; stop varved, and run `varve-tool "
+            "cluster init --again`");
     return VARVE_OK;
 }
 
@@ -377,7 +377,7 @@ enum varve_status members_bootstrap(struct members *members, struct varve_error 
     /* What the hosts have said will be out of date later on. */
     members->mu.bootstrap = false;
     if (!members->mu.is_member)
-        status = REFUSE(ret_error, VARVE_BUSY, "etcd has not started; see /cluster");
+        status = error_set(ret_error, VARVE_BUSY, "etcd has not started; see /cluster");
     mutex_unlock(&members->mu.lock);
     return status;
 }

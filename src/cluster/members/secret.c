@@ -60,8 +60,7 @@ enum varve_status secret_generate(struct secret *ret_secret, struct varve_error 
 {
     ret_secret->count = 1;
     if (getrandom(ret_secret->keys[0], SECRET_KEY_BYTES, 0) != SECRET_KEY_BYTES)
-        return error_set(ret_error, VARVE_IO, NULL, STATUS_NO_OFFSET,
-                         "cannot get random numbers: %s", strerror(errno));
+        return error_set(ret_error, VARVE_IO, "cannot get random numbers: %s", strerror(errno));
     return VARVE_OK;
 }
 
@@ -81,7 +80,7 @@ enum varve_status secret_parse(struct varve_slice text, struct secret *ret_secre
     }
 
     if (!is_valid || secret.count == 0)
-        return error_set(ret_error, VARVE_INVALID, NULL, STATUS_NO_OFFSET,
+        return error_set(ret_error, VARVE_INVALID,
                          "this is not a cluster's secret, which is a line of " SECRET_PREFIX
                          " and 64 hexadecimal digits, or two such lines");
     if (secret.count == 2 && memcmp(secret.keys[0], secret.keys[1], SECRET_KEY_BYTES) == 0)
@@ -98,7 +97,7 @@ enum varve_status secret_load(const char *path, struct secret *ret_secret,
     enum varve_status status =
         secret_file_read(path, SECRET_FILE_PRIVATE, FILE_BYTES_MAX, &text, ret_error);
     if (status == VARVE_OK && secret_parse(buf_slice(&text), ret_secret, &error) != VARVE_OK)
-        status = error_set(ret_error, error.status, path, STATUS_NO_OFFSET, "%s", error.text);
+        status = error_set_path(ret_error, error.status, path, "%s", error.text);
     buf_deinit(&text);
     return status;
 }
@@ -318,8 +317,7 @@ static enum varve_status status_of_code(int code, struct varve_error *ret_error)
     if (code >= 0)
         return VARVE_OK;
     return error_set(ret_error, code == GNUTLS_E_MEMORY_ERROR ? VARVE_NO_MEMORY : VARVE_INVALID,
-                     NULL, STATUS_NO_OFFSET, "cannot make a certificate: %s",
-                     gnutls_strerror(code));
+                     "cannot make a certificate: %s", gnutls_strerror(code));
 }
 
 enum varve_status secret_append_cas(const struct secret *secret, const char *cluster,

@@ -65,9 +65,9 @@ static enum varve_status check_disk(const char *path, uint64_t bytes, struct var
     const uint64_t free_bytes = free_bytes_at(path);
     if (free_bytes >= bytes)
         return VARVE_OK;
-    return error_set(ret_error, VARVE_NO_SPACE, path, STATUS_NO_OFFSET,
-                     "%" PRIu64 " MiB are needed, and %" PRIu64 " MiB are free", (bytes >> 20) + 1,
-                     free_bytes >> 20);
+    return error_set_path(ret_error, VARVE_NO_SPACE, path,
+                          "%" PRIu64 " MiB are needed, and %" PRIu64 " MiB are free",
+                          (bytes >> 20) + 1, free_bytes >> 20);
 }
 
 enum varve_status space_check(struct members *members, struct contact *source, bool needs_store,

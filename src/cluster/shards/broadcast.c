@@ -34,8 +34,8 @@ enum varve_status broadcast_init(struct broadcast *broadcast, struct cluster *cl
     const enum varve_status refreshed = groups_refresh(client, true);
     const struct group *own = groups_find(client, node->name);
     if (own == NULL || !own->is_read || refreshed == VARVE_NO_MEMORY)
-        return error_set(ret_error, VARVE_UNREACHABLE, NULL, STATUS_NO_OFFSET,
-                         "cannot list the groups: %s", client->failure.text);
+        return error_set(ret_error, VARVE_UNREACHABLE, "cannot list the groups: %s",
+                         client->failure.text);
 
     for (unsigned i = 0; i < client->groups->count; i++) {
         if (&client->groups->at[i] != own)
@@ -78,7 +78,7 @@ enum varve_status broadcast_send(struct broadcast *broadcast, const char *group,
 
     if (status != VARVE_NOT_FOUND)
         status = client->failure.http_status / 100 == 4 ? VARVE_CONFLICT : VARVE_UNREACHABLE;
-    return error_set(ret_error, status, NULL, STATUS_NO_OFFSET, "%s",
+    return error_set(ret_error, status, "%s",
                      request_failed_with(client, "no_such_path") ? "a node runs 0.1.0; upgrade it"
                                                                  : client->failure.text);
 }

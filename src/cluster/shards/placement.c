@@ -101,8 +101,6 @@ enum varve_status placement_follow(struct placements *placements, struct varve_d
     return status;
 }
 
-#define REFUSE_MAP(...) error_set(ret_error, VARVE_INVALID, NULL, STATUS_NO_OFFSET, __VA_ARGS__)
-
 enum varve_status placement_propose(const struct placement *current, const char *group,
                                     struct varve_db *db, struct slot_map *map,
                                     struct varve_batch *batch, struct varve_error *ret_error)
@@ -111,10 +109,10 @@ enum varve_status placement_propose(const struct placement *current, const char 
     const bool imports = move->phase == SLOT_IMPORTING;
     const int self = slot_map_find(map, varve_slice_str(group));
     if (self < 0)
-        return REFUSE_MAP("\"groups\" must have this group, %s", group);
+        return error_set(ret_error, VARVE_INVALID, "\"groups\" must have this group, %s", group);
     if (move->phase != SLOT_NO_MOVE && self != (int)(imports ? move->to : move->from))
-        return REFUSE_MAP("in phase %s, \"%s\" must be this group, %s",
-                          slot_phase_name(move->phase), imports ? "to" : "from", group);
+        return error_set(ret_error, VARVE_INVALID, "in phase %s, \"%s\" must be this group, %s",
+                         slot_phase_name(move->phase), imports ? "to" : "from", group);
     struct slot_set own;
     struct buf json = {0};
     slot_map_slots_of(map, (unsigned)self, &own);
@@ -128,7 +126,8 @@ enum varve_status placement_propose(const struct placement *current, const char 
     if (status == VARVE_OK)
         status = json.size <= SLOT_MAP_BYTES_MAX
                      ? varve_batch_set_metadata(batch, &metadata_change)
-                     : REFUSE_MAP("the map has more than %u bytes", SLOT_MAP_BYTES_MAX);
+                     : error_set(ret_error, VARVE_INVALID, "the map has more than %u bytes",
+                                 SLOT_MAP_BYTES_MAX);
     varve_batch_require_metadata(batch, placement_revision(current));
     buf_deinit(&json);
     return status;

@@ -301,8 +301,7 @@ static enum varve_status get(struct monitor *monitor, unsigned node, const char 
         status = request_perform(*client, &request);
     if (status == VARVE_OK)
         return status;
-    (void)error_set(&monitor->failure, status, NULL, STATUS_NO_OFFSET, "%s",
-                    (*client)->failure.text);
+    (void)error_set(&monitor->failure, status, "%s", (*client)->failure.text);
     varve_client_close(*client);
     *client = NULL;
     return status;

@@ -135,8 +135,8 @@ static enum varve_status list_write(struct env *env, const char *dir,
     buf_deinit(&text);
     buf_deinit(&path);
     if (status != VARVE_OK)
-        return error_set(ret_error, status, dir, STATUS_NO_OFFSET,
-                         "writing the list of files failed: %s", status_reason(status));
+        return error_set_path(ret_error, status, dir, "writing the list of files failed: %s",
+                              status_reason(status));
     return VARVE_OK;
 }
 
@@ -185,8 +185,8 @@ enum varve_status backup_create(const struct checkpoint_source *source, const ch
     if (status == VARVE_OK) {
         status = list_fill(core, dir.partial, &checkpoint, &earlier, &list);
         if (status != VARVE_OK)
-            (void)error_set(ret_error, status, dir.partial, STATUS_NO_OFFSET,
-                            "reading the new backup failed: %s", status_reason(status));
+            (void)error_set_path(ret_error, status, dir.partial,
+                                 "reading the new backup failed: %s", status_reason(status));
     }
     if (status == VARVE_OK)
         status = list_write(dir.env, dir.partial, &list, ret_error);
@@ -214,10 +214,9 @@ enum varve_status backup_read_list(struct env *env, const char *dir, struct back
 
     enum varve_status status = env_info(env, dir, &info);
     if (status == VARVE_NOT_FOUND)
-        return error_set(ret_error, status, dir, STATUS_NO_OFFSET, "there is no backup here");
+        return error_set_path(ret_error, status, dir, "there is no backup here");
     if (status != VARVE_OK)
-        return error_set(ret_error, status, dir, STATUS_NO_OFFSET, "cannot be read: %s",
-                         status_reason(status));
+        return error_set_path(ret_error, status, dir, "cannot be read: %s", status_reason(status));
 
     status = list_path(&path, dir);
     if (status != VARVE_OK)
@@ -228,19 +227,19 @@ enum varve_status backup_read_list(struct env *env, const char *dir, struct back
         status = backup_list_decode(buf_slice(&text), ret_list);
 
     if (status == VARVE_NOT_FOUND)
-        status =
-            error_set(ret_error, VARVE_CORRUPT, name, STATUS_NO_OFFSET,
-                      "is missing: the directory is not a backup, or the backup was not finished");
+        status = error_set_path(
+            ret_error, VARVE_CORRUPT, name,
+            "is missing: the directory is not a backup, or the backup was not finished");
     else if (status == VARVE_UNSUPPORTED)
-        status =
-            error_set(ret_error, status, name, STATUS_NO_OFFSET,
-                      "has an unknown format version; only " BACKUP_LIST_VERSION " is supported");
+        status = error_set_path(ret_error, status, name,
+                                "has an unknown format version; only " BACKUP_LIST_VERSION
+                                " is supported");
     else if (status == VARVE_CORRUPT || status == VARVE_TOO_LARGE)
-        status = error_set(ret_error, VARVE_CORRUPT, name, STATUS_NO_OFFSET,
-                           "is damaged: it is not a valid list of backup files");
+        status = error_set_path(ret_error, VARVE_CORRUPT, name,
+                                "is damaged: it is not a valid list of backup files");
     else if (status != VARVE_OK)
-        status = error_set(ret_error, status, name, STATUS_NO_OFFSET, "cannot be read: %s",
-                           status_reason(status));
+        status =
+            error_set_path(ret_error, status, name, "cannot be read: %s", status_reason(status));
 
     buf_deinit(&path);
     buf_deinit(&text);
@@ -258,20 +257,19 @@ static enum varve_status file_check(struct env *env, const char *dir, const char
 
     enum varve_status status = filename_path(path, dir, file->kind, file->id);
     if (status != VARVE_OK)
-        return error_set(ret_error, status, dir, STATUS_NO_OFFSET, "the path is too long");
+        return error_set_path(ret_error, status, dir, "the path is too long");
     status = env_info(env, path, &info);
     if (status == VARVE_NOT_FOUND)
-        return error_set(ret_error, VARVE_CORRUPT, path, STATUS_NO_OFFSET,
-                         "a file of the backup is missing");
+        return error_set_path(ret_error, VARVE_CORRUPT, path, "a file of the backup is missing");
 
     /* A segment counts up to its sealed length. What follows is preallocated, or from before it was
      * recycled. */
     bool longer_is_fine = file->kind == FILE_WAL;
     if (status == VARVE_OK &&
         (info.size_bytes < file->bytes || (info.size_bytes > file->bytes && !longer_is_fine)))
-        return error_set(ret_error, VARVE_CORRUPT, path, info.size_bytes,
-                         "the file has %" PRIu64 " bytes, not %" PRIu64, info.size_bytes,
-                         file->bytes);
+        return error_set_at(ret_error, VARVE_CORRUPT, path, info.size_bytes,
+                            "the file has %" PRIu64 " bytes, not %" PRIu64, info.size_bytes,
+                            file->bytes);
 
     if (status == VARVE_OK && to_dir == NULL)
         status = file_checksum(env, path, file->bytes, NULL, &crc);
@@ -281,13 +279,13 @@ static enum varve_status file_check(struct env *env, const char *dir, const char
     if (status == VARVE_OK && to_dir != NULL)
         status = file_copy(env, path, to, file->bytes, NULL, &crc);
     if (status != VARVE_OK)
-        return error_set(ret_error, status, path, STATUS_NO_OFFSET, "%s%s failed: %s",
-                         to_dir != NULL ? "copying it to " : "reading it",
-                         to_dir != NULL ? to_dir : "", status_reason(status));
+        return error_set_path(ret_error, status, path, "%s%s failed: %s",
+                              to_dir != NULL ? "copying it to " : "reading it",
+                              to_dir != NULL ? to_dir : "", status_reason(status));
 
     if (crc != file->crc)
-        return error_set(ret_error, VARVE_CORRUPT, path, STATUS_NO_OFFSET,
-                         "the file is damaged: its checksum does not match the backup's list");
+        return error_set_path(ret_error, VARVE_CORRUPT, path,
+                              "the file is damaged: its checksum does not match the backup's list");
     return VARVE_OK;
 }
 
@@ -298,10 +296,11 @@ static enum varve_status revision_check(const char *path, const struct backup_li
 {
     if (report->revision == list->revision && report->unfinished == 0)
         return VARVE_OK;
-    return error_set(ret_error, VARVE_CORRUPT, path, STATUS_NO_OFFSET,
-                     "the backup has a torn tail or the wrong revision: its files hold revision "
-                     "%" PRIu64 ", and its list says %" PRIu64,
-                     report->revision, list->revision);
+    return error_set_path(
+        ret_error, VARVE_CORRUPT, path,
+        "the backup has a torn tail or the wrong revision: its files hold revision "
+        "%" PRIu64 ", and its list says %" PRIu64,
+        report->revision, list->revision);
 }
 
 enum varve_status backup_verify(const char *path, struct env *env,
@@ -348,12 +347,12 @@ static enum varve_status history_read(struct env *env, const char *dir,
 
     enum varve_status status = filename_path(path, dir, FILE_MANIFEST, id);
     if (status != VARVE_OK)
-        return error_set(ret_error, status, dir, STATUS_NO_OFFSET, "the path is too long");
+        return error_set_path(ret_error, status, dir, "the path is too long");
     status =
         manifest_read(env, path, id, history_take, history, &bad_offset, &valid_follows, ret_error);
     if (status == VARVE_NOT_FOUND || (status == VARVE_OK && bad_offset != UINT64_MAX))
-        return error_set(ret_error, VARVE_CORRUPT, path, bad_offset,
-                         "the manifest of the backup is missing or damaged");
+        return error_set_at(ret_error, VARVE_CORRUPT, path, bad_offset,
+                            "the manifest of the backup is missing or damaged");
     return status;
 }
 
@@ -394,8 +393,7 @@ static enum varve_status files_restore(struct env *env, const char *from, const 
     if (status == VARVE_OK)
         status = env_sync_dir(env, to);
     if (status != VARVE_OK)
-        return error_set(ret_error, status, to, STATUS_NO_OFFSET, "syncing failed: %s",
-                         status_reason(status));
+        return error_set_path(ret_error, status, to, "syncing failed: %s", status_reason(status));
     return VARVE_OK;
 }
 
@@ -444,9 +442,9 @@ enum varve_status backup_remove(const char *path, struct env *env, struct varve_
     status = staged_dir_remove(env, path);
     if (status == VARVE_OK)
         return VARVE_OK;
-    return error_set(ret_error, status, path, STATUS_NO_OFFSET, "cannot be removed: %s",
-                     status == VARVE_EXISTS ? "other files remain in its .partial directory"
-                                            : status_reason(status));
+    return error_set_path(ret_error, status, path, "cannot be removed: %s",
+                          status == VARVE_EXISTS ? "other files remain in its .partial directory"
+                                                 : status_reason(status));
 }
 
 enum varve_status varve_backup_remove(const char *path, struct varve_error *ret_error)

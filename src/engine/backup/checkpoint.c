@@ -217,8 +217,7 @@ enum varve_status checkpoint_fill(const struct checkpoint_source *source,
                                       .is_replica = checkpoint->is_replica};
     enum varve_status status = links_try(source->core, dir, checkpoint);
     if (checkpoint->copies && checkpoint->links_only)
-        return error_set(ret_error, VARVE_UNSUPPORTED, dir, STATUS_NO_OFFSET, "%s",
-                         status_reason(status));
+        return error_set_path(ret_error, VARVE_UNSUPPORTED, dir, "%s", status_reason(status));
     if (status == VARVE_OK && checkpoint->copies) {
         what = "flushing";
         status = manual_flush(source->manual, true);
@@ -236,8 +235,7 @@ enum varve_status checkpoint_fill(const struct checkpoint_source *source,
         status = manifest_make(dir, checkpoint);
     }
     if (status != VARVE_OK)
-        return error_set(ret_error, status, dir, STATUS_NO_OFFSET, "%s failed: %s", what,
-                         status_reason(status));
+        return error_set_path(ret_error, status, dir, "%s failed: %s", what, status_reason(status));
     return VARVE_OK;
 }
 

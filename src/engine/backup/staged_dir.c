@@ -267,13 +267,11 @@ enum varve_status staged_dir_begin_in(struct staged_dir *dir, struct env *env, c
     if (status == VARVE_OK)
         return VARVE_OK;
     if (status == VARVE_LOCKED)
-        return error_set(ret_error, status, dir->path, STATUS_NO_OFFSET,
-                         "is in use by another process");
+        return error_set_path(ret_error, status, dir->path, "is in use by another process");
     if (status == VARVE_EXISTS)
-        return error_set(ret_error, status, dir->path, STATUS_NO_OFFSET,
-                         "already exists and is not empty");
-    return error_set(ret_error, status, dir->path, STATUS_NO_OFFSET, "cannot be written to: %s",
-                     status_reason(status));
+        return error_set_path(ret_error, status, dir->path, "already exists and is not empty");
+    return error_set_path(ret_error, status, dir->path, "cannot be written to: %s",
+                          status_reason(status));
 }
 
 enum varve_status staged_dir_begin(struct staged_dir *dir, struct env *env, const char *path,
@@ -283,26 +281,24 @@ enum varve_status staged_dir_begin(struct staged_dir *dir, struct env *env, cons
     *dir = (struct staged_dir){.outer = env};
     enum varve_status status = paths_make(dir, path);
     if (status != VARVE_OK)
-        return error_set(ret_error, status, path, STATUS_NO_OFFSET,
-                         "the directory's name is empty or too long");
+        return error_set_path(ret_error, status, path, "the directory's name is empty or too long");
 
     status = env_info(env, dir->path, &info);
     if (status == VARVE_OK)
-        return error_set(ret_error, VARVE_EXISTS, dir->path, STATUS_NO_OFFSET, "exists already");
+        return error_set_path(ret_error, VARVE_EXISTS, dir->path, "exists already");
     if (status == VARVE_NOT_FOUND)
         status = partial_take(dir);
     if (status == VARVE_OK)
         return VARVE_OK;
 
     if (status == VARVE_LOCKED)
-        return error_set(ret_error, status, dir->partial, STATUS_NO_OFFSET,
-                         "another process is creating it");
+        return error_set_path(ret_error, status, dir->partial, "another process is creating it");
     if (status == VARVE_EXISTS)
-        return error_set(ret_error, status, dir->partial, STATUS_NO_OFFSET,
-                         "already exists and contains files that varve did not create");
-    return error_set(ret_error, status, dir->partial, STATUS_NO_OFFSET, "cannot be created: %s",
-                     status == VARVE_NOT_FOUND ? "its parent directory does not exist"
-                                               : status_reason(status));
+        return error_set_path(ret_error, status, dir->partial,
+                              "already exists and contains files that varve did not create");
+    return error_set_path(ret_error, status, dir->partial, "cannot be created: %s",
+                          status == VARVE_NOT_FOUND ? "its parent directory does not exist"
+                                                    : status_reason(status));
 }
 
 /* Syncs the directory that holds `path`. */
@@ -348,8 +344,8 @@ enum varve_status staged_dir_commit(struct staged_dir *dir, struct varve_error *
         }
     }
     if (status != VARVE_OK)
-        return error_set(ret_error, status, dir->path, STATUS_NO_OFFSET, "cannot be renamed: %s",
-                         status_reason(status));
+        return error_set_path(ret_error, status, dir->path, "cannot be renamed: %s",
+                              status_reason(status));
     dir->made = false;
     return VARVE_OK;
 }
@@ -420,8 +416,8 @@ static enum varve_status work_build(const struct staged_dir *dir, staged_dir_bui
         status = work_move_up(dir, work);
     }
     if (status != VARVE_OK)
-        return error_set(ret_error, status, dir->partial, STATUS_NO_OFFSET,
-                         "cannot be written to: %s", status_reason(status));
+        return error_set_path(ret_error, status, dir->partial, "cannot be written to: %s",
+                              status_reason(status));
     return VARVE_OK;
 }
 

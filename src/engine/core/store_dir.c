@@ -175,16 +175,16 @@ static enum varve_status kind_check(const struct store_dir *dir, struct varve_er
     const char *text = NULL;
     enum varve_status status = current_peek(dir, current);
     if (status != VARVE_OK)
-        return error_set(ret_error, status, dir->path, STATUS_NO_OFFSET, "cannot read CURRENT: %s",
-                         status_reason(status));
+        return error_set_path(ret_error, status, dir->path, "cannot read CURRENT: %s",
+                              status_reason(status));
     status = current_recognize(current, strlen(current), &text);
     if (status != VARVE_OK)
-        return error_set(ret_error, status, dir->path, STATUS_NO_OFFSET, "%s", text);
+        return error_set_path(ret_error, status, dir->path, "%s", text);
     if (backup_is_whole(dir, current))
-        return error_set(ret_error, VARVE_INVALID, dir->path, STATUS_NO_OFFSET,
-                         "this is a backup, and opening it would change it: create a store from it "
-                         "with varve-tool restore, or remove its file " BACKUP_LIST_NAME
-                         " to open it anyway");
+        return error_set_path(
+            ret_error, VARVE_INVALID, dir->path,
+            "this is a backup, and opening it would change it: create a store from it "
+            "with varve-tool restore, or remove its file " BACKUP_LIST_NAME " to open it anyway");
     return VARVE_OK;
 }
 
@@ -218,10 +218,9 @@ static enum varve_status dir_make(struct store_dir *dir, struct env *env, bool c
     struct env_file_info info = {0};
     enum varve_status status = env_info(env, dir->path, &info);
     if (status == VARVE_OK && !info.is_directory)
-        return error_set(ret_error, VARVE_INVALID, dir->path, STATUS_NO_OFFSET,
-                         "is not a directory");
+        return error_set_path(ret_error, VARVE_INVALID, dir->path, "is not a directory");
     if (status == VARVE_NOT_FOUND && !create)
-        return error_set(ret_error, status, dir->path, STATUS_NO_OFFSET, "there is no store here");
+        return error_set_path(ret_error, status, dir->path, "there is no store here");
     if (status == VARVE_NOT_FOUND) {
         status = env_make_dir(env, dir->path);
         *ret_made = status == VARVE_OK;
@@ -229,11 +228,11 @@ static enum varve_status dir_make(struct store_dir *dir, struct env *env, bool c
             status = VARVE_OK;
     }
     if (status != VARVE_OK)
-        return error_set(ret_error, status, dir->path, STATUS_NO_OFFSET,
-                         status == VARVE_NOT_FOUND
-                             ? "cannot be created: its parent directory does not exist"
-                             : "cannot create or read the directory: %s",
-                         status_reason(status));
+        return error_set_path(ret_error, status, dir->path,
+                              status == VARVE_NOT_FOUND
+                                  ? "cannot be created: its parent directory does not exist"
+                                  : "cannot create or read the directory: %s",
+                              status_reason(status));
     return VARVE_OK;
 }
 
@@ -243,16 +242,16 @@ static enum varve_status dir_lock(struct store_dir *dir, struct varve_error *ret
     struct env_file_info info = {0};
     enum varve_status status = filename_path(path, dir->path, FILE_LOCK, 0);
     if (status == VARVE_OK && env_info(dir->env, path, &info) == VARVE_OK && info.is_directory)
-        return error_set(ret_error, VARVE_INVALID, path, STATUS_NO_OFFSET,
-                         "is a directory, not a lock file: remove it");
+        return error_set_path(ret_error, VARVE_INVALID, path,
+                              "is a directory, not a lock file: remove it");
     if (status == VARVE_OK)
         status = env_lock_file(dir->env, path, &dir->lock);
     if (status == VARVE_OK)
         return VARVE_OK;
-    return error_set(ret_error, status, path, STATUS_NO_OFFSET,
-                     status == VARVE_LOCKED ? "another process has this store open"
-                                            : "cannot be opened and locked: %s",
-                     status_reason(status));
+    return error_set_path(ret_error, status, path,
+                          status == VARVE_LOCKED ? "another process has this store open"
+                                                 : "cannot be opened and locked: %s",
+                          status_reason(status));
 }
 
 enum varve_status store_dir_open(struct store_dir *dir, struct env *env, const char *path,
@@ -264,8 +263,7 @@ enum varve_status store_dir_open(struct store_dir *dir, struct env *env, const c
     while (size > 1 && path[size - 1] == '/')
         size--;
     if (size == 0 || size >= sizeof dir->path)
-        return error_set(ret_error, VARVE_INVALID, NULL, STATUS_NO_OFFSET,
-                         "the directory's name is empty or too long");
+        return error_set(ret_error, VARVE_INVALID, "the directory's name is empty or too long");
     memcpy(dir->path, path, size);
 
     enum varve_status status = dir_make(dir, env, create, &made, ret_error);
@@ -275,8 +273,9 @@ enum varve_status store_dir_open(struct store_dir *dir, struct env *env, const c
     if (status == VARVE_OK)
         status = name_sync(dir, env, made);
     if (status != VARVE_OK)
-        return error_set(ret_error, status, dir->path, STATUS_NO_OFFSET,
-                         "cannot open the directory or sync its parent: %s", status_reason(status));
+        return error_set_path(ret_error, status, dir->path,
+                              "cannot open the directory or sync its parent: %s",
+                              status_reason(status));
     status = kind_check(dir, ret_error);
     return status == VARVE_OK ? dir_lock(dir, ret_error) : status;
 }
@@ -328,8 +327,7 @@ static enum varve_status file_remove(const struct store_dir *dir, enum file_kind
         status = env_remove(dir->env, path);
     if (status == VARVE_OK || status == VARVE_NOT_FOUND)
         return VARVE_OK;
-    return error_set(ret_error, status, path, STATUS_NO_OFFSET, "cannot remove: %s",
-                     status_reason(status));
+    return error_set_path(ret_error, status, path, "cannot remove: %s", status_reason(status));
 }
 
 /* Removes the backup list, which a store that once was a backup may still have. A file of that name
@@ -342,8 +340,8 @@ static enum varve_status list_remove(const struct store_dir *dir, struct varve_e
     if (list_read(dir, &path, &list) == VARVE_OK)
         status = env_remove(dir->env, (const char *)path.data);
     if (status != VARVE_OK)
-        (void)error_set(ret_error, status, (const char *)path.data, STATUS_NO_OFFSET,
-                        "cannot remove: %s", status_reason(status));
+        (void)error_set_path(ret_error, status, (const char *)path.data, "cannot remove: %s",
+                             status_reason(status));
     backup_list_deinit(&list);
     buf_deinit(&path);
     return status;
@@ -363,8 +361,8 @@ static enum varve_status files_remove(const struct store_dir *dir, struct varve_
     struct store_scan scan = {0};
     enum varve_status status = store_scan_read(dir->env, dir->path, &scan);
     if (status != VARVE_OK)
-        return error_set(ret_error, status, dir->path, STATUS_NO_OFFSET, "listing failed: %s",
-                         status_reason(status));
+        return error_set_path(ret_error, status, dir->path, "listing failed: %s",
+                              status_reason(status));
 
     const struct {
         enum file_kind kind;
@@ -377,8 +375,8 @@ static enum varve_status files_remove(const struct store_dir *dir, struct varve_
     if (current_peek(dir, current) != VARVE_OK ||
         (scan.manifests.count == 0 &&
          strncmp(current, CURRENT_OF_OURS, sizeof CURRENT_OF_OURS - 1) != 0))
-        status = error_set(ret_error, VARVE_NOT_FOUND, dir->path, STATUS_NO_OFFSET,
-                           "there is no store here, so nothing was removed");
+        status = error_set_path(ret_error, VARVE_NOT_FOUND, dir->path,
+                                "there is no store here, so nothing was removed");
 
     if (status == VARVE_OK && scan.has_current)
         status = file_remove(dir, FILE_CURRENT, 0, ret_error);

@@ -21,8 +21,8 @@ static enum varve_status segment_has_frame(const struct store_files *files, uint
     if (status == VARVE_OK)
         status = wal_segment_has_frame(files->env, path, id, thorough, ret_has);
     if (status != VARVE_OK)
-        return error_set(ret_error, status, path, STATUS_NO_OFFSET,
-                         "reading a WAL segment failed: %s", status_reason(status));
+        return error_set_path(ret_error, status, path, "reading a WAL segment failed: %s",
+                              status_reason(status));
     return VARVE_OK;
 }
 
@@ -70,9 +70,9 @@ static enum varve_status current_miss(const struct store_files *files,
         return status;
     if (!has_data)
         return VARVE_NOT_FOUND;
-    return error_set(ret_error, VARVE_CORRUPT, files->dir, STATUS_NO_OFFSET,
-                     "CURRENT is missing, but the directory contains store files%s",
-                     current_advise(files, advice));
+    return error_set_path(ret_error, VARVE_CORRUPT, files->dir,
+                          "CURRENT is missing, but the directory contains store files%s",
+                          current_advise(files, advice));
 }
 
 enum varve_status store_check_current(const struct store_files *files, uint64_t *ret_manifest_id,
@@ -110,11 +110,11 @@ enum varve_status store_check_current(const struct store_files *files, uint64_t 
     buf_deinit(&content);
 
     if (text != NULL)
-        return error_set(ret_error, status, path, STATUS_NO_OFFSET, "%s", text);
+        return error_set_path(ret_error, status, path, "%s", text);
     if (status != VARVE_OK)
-        return error_set(ret_error, status, path, 0, "%s; it should name the current manifest%s",
-                         status_reason(status),
-                         status == VARVE_CORRUPT ? current_advise(files, advice) : "");
+        return error_set_at(ret_error, status, path, 0, "%s; it should name the current manifest%s",
+                            status_reason(status),
+                            status == VARVE_CORRUPT ? current_advise(files, advice) : "");
     return VARVE_OK;
 }
 
@@ -257,10 +257,11 @@ static enum varve_status manifest_check_age(const struct store_files *files,
     enum varve_status status =
         find_newer_segment(files, state->last_segment, torn_offset != UINT64_MAX, &segment);
     if (segment != 0)
-        return error_set(ret_error, VARVE_CORRUPT, path, torn_offset,
-                         "records at the end of the manifest are missing: other files are newer, "
-                         "such as WAL segment %" PRIu64,
-                         segment);
+        return error_set_at(
+            ret_error, VARVE_CORRUPT, path, torn_offset,
+            "records at the end of the manifest are missing: other files are newer, "
+            "such as WAL segment %" PRIu64,
+            segment);
 
     bool has_newer = false;
     if (status == VARVE_OK && files->scan.has_live)
@@ -269,12 +270,13 @@ static enum varve_status manifest_check_age(const struct store_files *files,
         status = find_newer_table(files, state, &has_newer);
 
     if (status != VARVE_OK)
-        return error_set(ret_error, status, path, STATUS_NO_OFFSET,
-                         "comparing the manifest with the other files failed: %s",
-                         status_reason(status));
+        return error_set_path(ret_error, status, path,
+                              "comparing the manifest with the other files failed: %s",
+                              status_reason(status));
     if (has_newer)
-        return error_set(ret_error, VARVE_CORRUPT, path, torn_offset,
-                         "records at the end of the manifest are missing: other files are newer");
+        return error_set_at(
+            ret_error, VARVE_CORRUPT, path, torn_offset,
+            "records at the end of the manifest are missing: other files are newer");
     return VARVE_OK;
 }
 
@@ -292,25 +294,25 @@ enum varve_status store_check_manifest(const struct store_files *files, uint64_t
         status = manifest_replay_end(replay, ret_error);
 
     if (status == VARVE_NOT_FOUND)
-        return error_set(ret_error, VARVE_CORRUPT, path, STATUS_NO_OFFSET,
-                         "the manifest named in CURRENT is missing");
+        return error_set_path(ret_error, VARVE_CORRUPT, path,
+                              "the manifest named in CURRENT is missing");
     if (status != VARVE_OK)
         return status;
 
     /* An invalid record before a valid one is damage. A crash can only tear the last record. */
     if (*ret_torn_offset != UINT64_MAX && valid_follows)
-        return error_set(ret_error, VARVE_CORRUPT, path, *ret_torn_offset,
-                         "a record of the manifest is damaged");
+        return error_set_at(ret_error, VARVE_CORRUPT, path, *ret_torn_offset,
+                            "a record of the manifest is damaged");
 
     /* Such a tombstone would delete future writes. */
     if (range_view_newest(range_view_of(&replay->state->version->ranges, UINT64_MAX)) >
         replay->state->last_sequence)
-        return error_set(ret_error, VARVE_CORRUPT, path, STATUS_NO_OFFSET,
-                         "a range tombstone is newer than the last revision");
+        return error_set_path(ret_error, VARVE_CORRUPT, path,
+                              "a range tombstone is newer than the last revision");
 
     if (replay->state->last_segment == 0)
-        return error_set(ret_error, VARVE_CORRUPT, path, *ret_torn_offset,
-                         "the manifest names no WAL segment");
+        return error_set_at(ret_error, VARVE_CORRUPT, path, *ret_torn_offset,
+                            "the manifest names no WAL segment");
 
     return manifest_check_age(files, replay->state, path, *ret_torn_offset, ret_error);
 }
@@ -326,11 +328,11 @@ static enum varve_status segment_beyond_check(const struct store_files *files,
     enum varve_status status = segment_has_frame(files, id, follows, ret_in_log, ret_error);
     if (status != VARVE_OK || !*ret_in_log || follows)
         return status;
-    return error_set(ret_error, VARVE_CORRUPT, files->dir, STATUS_NO_OFFSET,
-                     "WAL segment %" PRIu64
-                     " contains data, but the manifest ends with segment %" PRIu64 ": a "
-                     "record of the manifest is missing",
-                     id, last);
+    return error_set_path(ret_error, VARVE_CORRUPT, files->dir,
+                          "WAL segment %" PRIu64
+                          " contains data, but the manifest ends with segment %" PRIu64 ": a "
+                          "record of the manifest is missing",
+                          id, last);
 }
 
 enum varve_status store_check_segment(const struct store_files *files,
@@ -340,13 +342,14 @@ enum varve_status store_check_segment(const struct store_files *files,
     if (id > state->last_segment)
         return segment_beyond_check(files, state, id, ret_in_log, ret_error);
     if (!id_list_has(&files->scan.segments, id))
-        return error_set(ret_error, VARVE_CORRUPT, files->dir, STATUS_NO_OFFSET,
-                         "WAL segment %" PRIu64 " is missing (expected segments %" PRIu64
-                         " to %" PRIu64 ")",
-                         id, state->first_live_segment, state->last_segment);
+        return error_set_path(ret_error, VARVE_CORRUPT, files->dir,
+                              "WAL segment %" PRIu64 " is missing (expected segments %" PRIu64
+                              " to %" PRIu64 ")",
+                              id, state->first_live_segment, state->last_segment);
     if (id != state->last_segment && manifest_state_sealed_length(state, id) == 0)
-        return error_set(ret_error, VARVE_CORRUPT, files->dir, STATUS_NO_OFFSET,
-                         "WAL segment %" PRIu64 " is not the last one, but was never sealed", id);
+        return error_set_path(ret_error, VARVE_CORRUPT, files->dir,
+                              "WAL segment %" PRIu64 " is not the last one, but was never sealed",
+                              id);
     *ret_in_log = true;
     return VARVE_OK;
 }
@@ -411,18 +414,17 @@ static enum varve_status round_add(struct round *round, const struct table *tabl
 
     enum varve_status status = filename_path(path, round->dir, FILE_TABLE, meta->file_id);
     if (status != VARVE_OK)
-        return error_set(round->error, status, round->dir, STATUS_NO_OFFSET,
-                         "the path is too long");
+        return error_set_path(round->error, status, round->dir, "the path is too long");
     status = env_open(round->env, path, ENV_OPEN_READ, &file);
     if (status == VARVE_NOT_FOUND) {
-        status = error_set(round->error, VARVE_CORRUPT, path, STATUS_NO_OFFSET,
-                           "the table is listed in the manifest but is missing");
+        status = error_set_path(round->error, VARVE_CORRUPT, path,
+                                "the table is listed in the manifest but is missing");
         damage_explain(round->error, table);
         return status;
     }
     if (status != VARVE_OK)
-        return error_set(round->error, status, path, STATUS_NO_OFFSET,
-                         "the table cannot be opened: %s", status_reason(status));
+        return error_set_path(round->error, status, path, "the table cannot be opened: %s",
+                              status_reason(status));
     if (meta->file_bytes >= SSTABLE_FOOTER_BYTES)
         env_file_will_read(file, meta->file_bytes - SSTABLE_FOOTER_BYTES, SSTABLE_FOOTER_BYTES);
     round->tables[round->count++] = (struct round_table){.table = table, .file = file};

@@ -93,11 +93,11 @@ static enum varve_status steps_apply(const struct manifest_replay *replay,
         }
 
         if (step->adds && before != NULL)
-            return error_set(ret_error, VARVE_CORRUPT, NULL, STATUS_NO_OFFSET,
+            return error_set(ret_error, VARVE_CORRUPT,
                              "a manifest edit adds table %" PRIu64 ", which already exists",
                              step->file_id);
         if (!step->adds && (before == NULL || before->level != step->level))
-            return error_set(ret_error, VARVE_CORRUPT, NULL, STATUS_NO_OFFSET,
+            return error_set(ret_error, VARVE_CORRUPT,
                              "a manifest edit removes table %" PRIu64 ", which is not in level %u",
                              step->file_id, step->level);
         before = step->adds ? step : NULL;

@@ -42,8 +42,7 @@ static enum varve_status damage_report(struct verify *verify, enum varve_status 
     if (status == VARVE_OK)
         return VARVE_OK;
     if (what->text[0] == '\0')
-        (void)error_set(what, status, verify->files.dir, STATUS_NO_OFFSET, "%s",
-                        status_reason(status));
+        (void)error_set_path(what, status, verify->files.dir, "%s", status_reason(status));
     if (status == VARVE_CORRUPT) {
         found(verify, what, true);
         return VARVE_OK;
@@ -60,7 +59,7 @@ static void tail_report(struct verify *verify, enum file_kind kind, uint64_t id,
     char path[FILENAME_BYTES_MAX];
     struct varve_error what = {0};
     if (filename_path(path, verify->files.dir, kind, id) == VARVE_OK)
-        (void)error_set(&what, VARVE_OK, path, offset, "%s", text);
+        (void)error_set_at(&what, VARVE_OK, path, offset, "%s", text);
     found(verify, &what, false);
 }
 
@@ -70,8 +69,7 @@ static enum varve_status manifest_check(struct verify *verify, struct varve_erro
     uint64_t manifest_id = 0, torn_offset = 0;
     enum varve_status status = store_check_current(&verify->files, &manifest_id, what);
     if (status == VARVE_NOT_FOUND)
-        return error_set(what, status, verify->files.dir, STATUS_NO_OFFSET,
-                         "there is no store here");
+        return error_set_path(what, status, verify->files.dir, "there is no store here");
     if (status == VARVE_OK)
         status = store_check_manifest(&verify->files, manifest_id, &replay, &torn_offset, what);
     manifest_replay_deinit(&replay);
@@ -158,9 +156,9 @@ static enum varve_status kept_check(struct verify *verify, const struct manifest
         return VARVE_OK;
     }
 
-    (void)error_set(&what, status, path, has_header ? reader.offset : 0,
-                    "a flushed segment that is kept for subscribers: %s; no data is lost",
-                    status_reason(status));
+    (void)error_set_at(&what, status, path, has_header ? reader.offset : 0,
+                       "a flushed segment that is kept for subscribers: %s; no data is lost",
+                       status_reason(status));
     if (status == VARVE_NO_MEMORY || status == VARVE_NO_FILES)
         return damage_report(verify, status, &what);
     found(verify, &what, false);
@@ -188,10 +186,10 @@ static enum varve_status all_check(struct verify *verify)
     struct varve_error what = {0};
     enum varve_status status = store_scan_read(files->env, files->dir, &files->scan);
     if (status != VARVE_OK)
-        (void)error_set(&what, status, files->dir, STATUS_NO_OFFSET,
-                        status == VARVE_NOT_FOUND ? "there is no such directory"
-                                                  : "listing failed: %s",
-                        status_reason(status));
+        (void)error_set_path(&what, status, files->dir,
+                             status == VARVE_NOT_FOUND ? "there is no such directory"
+                                                       : "listing failed: %s",
+                             status_reason(status));
 
     if (status == VARVE_OK)
         status = manifest_state_init(&verify->state);
@@ -251,7 +249,7 @@ enum varve_status store_lock_if_any(struct env *env, const char *dir, struct env
 
     enum varve_status status = filename_path(path, dir, FILE_LOCK, 0);
     if (status != VARVE_OK)
-        return error_set(ret_error, status, dir, STATUS_NO_OFFSET, "the path is too long");
+        return error_set_path(ret_error, status, dir, "the path is too long");
     status = env_info(env, path, &info);
     if (status == VARVE_OK && info.is_directory)
         status = VARVE_NOT_FOUND; /* locking a directory named LOCK would not lock the store */
@@ -262,8 +260,7 @@ enum varve_status store_lock_if_any(struct env *env, const char *dir, struct env
         info.is_directory)
         status = env_lock_file(env, dir, &lock);
     if (status == VARVE_LOCKED)
-        return error_set(ret_error, status, path, STATUS_NO_OFFSET,
-                         "another process has this store open");
+        return error_set_path(ret_error, status, path, "another process has this store open");
     *ret_lock = status == VARVE_OK ? lock : NULL;
     return VARVE_OK;
 }

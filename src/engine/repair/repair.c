@@ -76,8 +76,7 @@ static enum varve_status manifest_load(struct repair_job *job, uint64_t id, bool
 
     /* Files are missing. If the manifest may be an old one, they were probably replaced. */
     if (is_guess || torn_offset != UINT64_MAX || job->live.next_file_id > job->next_file_id)
-        return error_set(job->error, VARVE_CORRUPT, NULL, STATUS_NO_OFFSET,
-                         "the manifest is older than the other files");
+        return error_set(job->error, VARVE_CORRUPT, "the manifest is older than the other files");
     job->adopt_orphans = !job->state.clean_shutdown;
     return VARVE_OK;
 }
@@ -146,8 +145,8 @@ static enum varve_status state_write(struct repair_job *job)
         job->time_ms = env_wall_ms(job->env);
 
     if (segment > ID_MAX || job->first_new_id > ID_MAX || job->last_sequence > ENTRY_SEQUENCE_MAX)
-        return error_set(job->error, VARVE_TOO_LARGE, job->files.dir, STATUS_NO_OFFSET,
-                         "a file number or revision is too large");
+        return error_set_path(job->error, VARVE_TOO_LARGE, job->files.dir,
+                              "a file number or revision is too large");
 
     enum varve_status status = env_random(job->env, random, sizeof random);
     struct manifest_state next = {
@@ -238,8 +237,8 @@ static enum varve_status job_run(struct repair_job *job)
 
     /* Only now is all loss known. A dry run has no stage, and ends here too. */
     if (status == VARVE_OK && job->losses > 0 && job->options->mode == REPAIR_LOSSLESS)
-        status = error_set(job->error, VARVE_CORRUPT, job->files.dir, STATUS_NO_OFFSET,
-                           "data would be lost, so nothing was changed");
+        status = error_set_path(job->error, VARVE_CORRUPT, job->files.dir,
+                                "data would be lost, so nothing was changed");
     if (status == VARVE_OK && job->stage != NULL && job->must_merge)
         status = repair_merge(job);
     if (status == VARVE_OK && job->stage != NULL)
@@ -307,7 +306,7 @@ enum varve_status store_repair(struct env *env, const char *path,
     }
 
     if (status != VARVE_OK && error.status != status)
-        (void)error_set(&error, status, path, STATUS_NO_OFFSET, "%s", status_reason(status));
+        (void)error_set_path(&error, status, path, "%s", status_reason(status));
     if (status != VARVE_OK && ret_error != NULL)
         *ret_error = error;
     ret_result->is_uncertain = job.adopt_orphans && job.manifest_id == 0;

@@ -181,7 +181,8 @@ static enum varve_status manifest_load(struct install *install, struct varve_err
     if (status == VARVE_OK)
         status = store_scan_read(files.env, files.dir, &files.scan);
     if (status == VARVE_OK && !files.scan.has_current)
-        status = error_set(ret_error, VARVE_NOT_FOUND, files.dir, STATUS_NO_OFFSET,
+        status =
+            error_set_path(ret_error, VARVE_NOT_FOUND, files.dir,
                            "the files of an unfinished repair are missing here; put them back");
     if (status == VARVE_OK)
         status = store_check_current(&files, &install->manifest_id, ret_error);

@@ -169,8 +169,8 @@ static enum varve_status content_read(struct repair_job *job, const char *path, 
         (void)env_file_close(file); /* it was only read */
     }
     if (status != VARVE_OK)
-        return error_set(job->error, status, path, STATUS_NO_OFFSET, "cannot be read: %s",
-                         status_reason(status));
+        return error_set_path(job->error, status, path, "cannot be read: %s",
+                              status_reason(status));
     return VARVE_OK;
 }
 

@@ -153,7 +153,7 @@ enum varve_status age_order_check(const struct version *base, const struct manif
     }
     if (check.passed == NULL)
         return VARVE_OK;
-    return error_set(ret_error, VARVE_CORRUPT, NULL, STATUS_NO_OFFSET,
+    return error_set(ret_error, VARVE_CORRUPT,
                      "table %" PRIu64 " would lie %s table %" PRIu64
                      ", although newer tables must lie above older ones",
                      check.added->meta.file_id,

@@ -37,19 +37,19 @@ enum varve_status table_open_within(struct env *env, const char *dir,
     struct sstable_reader *reader = NULL;
     enum varve_status status = filename_path(path, dir, FILE_TABLE, meta->file_id);
     if (status != VARVE_OK)
-        return error_set(ret_error, status, dir, STATUS_NO_OFFSET, "the path is too long");
+        return error_set_path(ret_error, status, dir, "the path is too long");
     status = sstable_reader_open_within(env, path, meta->file_id, meta->file_bytes, room_bytes,
                                         &reader, ret_error);
     if (status == VARVE_NOT_FOUND)
-        return error_set(ret_error, VARVE_CORRUPT, path, STATUS_NO_OFFSET,
-                         "the table is listed in the manifest but is missing");
+        return error_set_path(ret_error, VARVE_CORRUPT, path,
+                              "the table is listed in the manifest but is missing");
     if (status != VARVE_OK)
         return status;
     if (!table_matches(sstable_reader_properties(reader), meta)) {
         sstable_reader_free(reader);
-        return error_set(ret_error, VARVE_CORRUPT, path, STATUS_NO_OFFSET,
-                         "the table does not match the manifest: the file comes from another "
-                         "store, or from an older copy of this one");
+        return error_set_path(ret_error, VARVE_CORRUPT, path,
+                              "the table does not match the manifest: the file comes from another "
+                              "store, or from an older copy of this one");
     }
     *ret_reader = reader;
     return VARVE_OK;
@@ -122,8 +122,8 @@ struct table_pass {
 
 static enum varve_status pass_damage(const struct table_pass *pass, const char *what)
 {
-    return error_set(pass->error, VARVE_CORRUPT, pass->path, STATUS_NO_OFFSET,
-                     "entry %" PRIu64 " of the table: %s", pass->entries, what);
+    return error_set_path(pass->error, VARVE_CORRUPT, pass->path,
+                          "entry %" PRIu64 " of the table: %s", pass->entries, what);
 }
 
 /* Reads the value block of the current entry, and its prefix. */
@@ -141,8 +141,9 @@ static enum varve_status value_check(struct table_pass *pass, struct entry_itera
 
     char key[256];
     const size_t key_size = escape_write(key, sizeof key, entry_user_key(it->key), ESCAPE_TEXT);
-    return error_set(pass->error, status, pass->path, put->reference.block_offset,
-                     "%s of the key \"%.*s\": %s", part, (int)key_size, key, status_reason(status));
+    return error_set_at(pass->error, status, pass->path, put->reference.block_offset,
+                        "%s of the key \"%.*s\": %s", part, (int)key_size, key,
+                        status_reason(status));
 }
 
 static enum varve_status entry_check(struct table_pass *pass, struct entry_iterator *it)
@@ -164,9 +165,9 @@ static enum varve_status entry_check(struct table_pass *pass, struct entry_itera
     struct put put;
     enum varve_status status = entry_decode(tag, it->value, &put);
     if (status != VARVE_OK)
-        return error_set(pass->error, status, pass->path, STATUS_NO_OFFSET,
-                         "entry %" PRIu64 " of the table: its attributes: %s", pass->entries,
-                         varve_status_text(status));
+        return error_set_path(pass->error, status, pass->path,
+                              "entry %" PRIu64 " of the table: its attributes: %s", pass->entries,
+                              varve_status_text(status));
     if (put_has_value_block(&put))
         status = value_check(pass, it, &put);
     if (status != VARVE_OK)
@@ -192,20 +193,21 @@ static enum varve_status pass_run(struct table_pass *pass, struct entry_iterator
     if (status != VARVE_OK)
         return status;
     if (it->status != VARVE_OK)
-        return error_set(pass->error, it->status, pass->path, pass->fetcher->failed_offset,
-                         "the block after entry %" PRIu64 " of the table: %s", pass->entries,
-                         status_reason(it->status));
+        return error_set_at(pass->error, it->status, pass->path, pass->fetcher->failed_offset,
+                            "the block after entry %" PRIu64 " of the table: %s", pass->entries,
+                            status_reason(it->status));
 
     bool counted = pass->meta->entry_count != 0; /* quarantined tables have no counts */
     if (counted && (pass->entries != pass->meta->entry_count ||
                     pass->tombstones != pass->meta->tombstone_count ||
                     pass->expiring != pass->meta->expiring_count))
-        return error_set(pass->error, VARVE_CORRUPT, pass->path, STATUS_NO_OFFSET,
-                         "the number or kinds of entries differ: the table has %" PRIu64 " entries "
-                         "(%" PRIu64 " tombstones, %" PRIu64 " expiring), but "
-                         "the manifest says %" PRIu64 " (%" PRIu64 ", %" PRIu64 ")",
-                         pass->entries, pass->tombstones, pass->expiring, pass->meta->entry_count,
-                         pass->meta->tombstone_count, pass->meta->expiring_count);
+        return error_set_path(
+            pass->error, VARVE_CORRUPT, pass->path,
+            "the number or kinds of entries differ: the table has %" PRIu64 " entries "
+            "(%" PRIu64 " tombstones, %" PRIu64 " expiring), but "
+            "the manifest says %" PRIu64 " (%" PRIu64 ", %" PRIu64 ")",
+            pass->entries, pass->tombstones, pass->expiring, pass->meta->entry_count,
+            pass->meta->tombstone_count, pass->meta->expiring_count);
 
     if (varve_slice_compare(buf_slice(&pass->last_key), buf_slice(&pass->meta->largest)) != 0)
         return pass_damage(pass, "the last key differs from the largest key in the manifest");

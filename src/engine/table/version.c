@@ -261,7 +261,7 @@ static enum varve_status changes_remove(struct changes *changes, const struct ve
 {
     struct table *table = version_find(base, removed->file_id);
     if (table == NULL || table->meta.level != removed->level)
-        return error_set(ret_error, VARVE_CORRUPT, NULL, STATUS_NO_OFFSET,
+        return error_set(ret_error, VARVE_CORRUPT,
                          "a manifest edit removes table %" PRIu64 ", which is not in level %u",
                          removed->file_id, removed->level);
     changes->removed.tables[changes->removed.count++] = table;
@@ -275,7 +275,7 @@ static enum varve_status changes_add(struct changes *changes, const struct versi
     struct varve_slice smallest = buf_slice(&meta->smallest), largest = buf_slice(&meta->largest);
     if (meta->level >= VARVE_LEVELS_MAX || !entry_key_is_valid(smallest) ||
         !entry_key_is_valid(largest) || entry_key_compare(smallest, largest) > 0)
-        return error_set(ret_error, VARVE_CORRUPT, NULL, STATUS_NO_OFFSET,
+        return error_set(ret_error, VARVE_CORRUPT,
                          "a manifest edit adds table %" PRIu64 " with a bad level or key range",
                          meta->file_id);
     struct table *table = NULL;
@@ -310,7 +310,7 @@ static enum varve_status changes_init(struct changes *changes, const struct vers
     changes_sort(changes, compare_ids);
     for (size_t i = 1; i < changes->removed.count; i++)
         if (changes->removed.tables[i] == changes->removed.tables[i - 1])
-            return error_set(ret_error, VARVE_CORRUPT, NULL, STATUS_NO_OFFSET,
+            return error_set(ret_error, VARVE_CORRUPT,
                              "a manifest edit removes table %" PRIu64 " twice",
                              changes->removed.tables[i]->meta.file_id);
     return VARVE_OK;
@@ -328,7 +328,7 @@ static enum varve_status by_id_build(struct version *version, const struct versi
     if (lists_merge(&version->by_id, &base->by_id, &changes->removed, &changes->added, order_by_id,
                     &clash))
         return VARVE_OK;
-    return error_set(ret_error, VARVE_CORRUPT, NULL, STATUS_NO_OFFSET,
+    return error_set(ret_error, VARVE_CORRUPT,
                      "a manifest edit adds table %" PRIu64 ", which already exists",
                      clash.b->meta.file_id);
 }
@@ -348,7 +348,7 @@ static enum varve_status run_build(struct run *run, const struct run *base,
     struct table_list merged = {.tables = shared->tables};
     if (!lists_merge(&merged, &before, &changes->removed, &changes->added, order_by_key, &clash)) {
         free(shared);
-        return error_set(ret_error, VARVE_CORRUPT, NULL, STATUS_NO_OFFSET,
+        return error_set(ret_error, VARVE_CORRUPT,
                          "tables %" PRIu64 " and %" PRIu64 " of run %" PRIu64 " overlap",
                          clash.a->meta.file_id, clash.b->meta.file_id, base->id);
     }
@@ -429,7 +429,7 @@ static enum varve_status ranges_build(struct version *version, const struct vers
     enum varve_status status = range_list_apply(base->ranges, buf_slice(&edit->ranges_added),
                                                 buf_slice(&edit->ranges_retired), &version->ranges);
     if (status == VARVE_CORRUPT)
-        return error_set(ret_error, status, NULL, STATUS_NO_OFFSET,
+        return error_set(ret_error, status,
                          "a manifest edit retires a range tombstone that does not exist");
     return status;
 }

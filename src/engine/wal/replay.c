@@ -107,20 +107,21 @@ static enum varve_status frames_replay(struct log_replay *replay, struct wal_rea
         if (*continues)
             status = frame_replay(replay, &frame, behind_unsealed);
         if (status == VARVE_CORRUPT)
-            return error_set(ret_error, status, reader->path, frame.offset,
-                             "the content of a frame is damaged");
+            return error_set_at(ret_error, status, reader->path, frame.offset,
+                                "the content of a frame is damaged");
         if (status == VARVE_UNSUPPORTED)
-            return error_set(ret_error, status, reader->path, frame.offset,
-                             "a frame has an operation of a newer version of varve");
+            return error_set_at(ret_error, status, reader->path, frame.offset,
+                                "a frame has an operation of a newer version of varve");
         if (status != VARVE_OK)
             return status;
     }
 
     if (status == VARVE_END)
         return VARVE_OK;
-    return error_set(ret_error, status, reader->path, reader->offset,
-                     status == VARVE_CORRUPT ? "a frame is damaged" : "a frame cannot be read: %s",
-                     status_reason(status));
+    return error_set_at(ret_error, status, reader->path, reader->offset,
+                        status == VARVE_CORRUPT ? "a frame is damaged"
+                                                : "a frame cannot be read: %s",
+                        status_reason(status));
 }
 
 /* Classifies the end of an unsealed segment as clean, torn or damaged. */
@@ -134,41 +135,41 @@ static enum varve_status end_classify(const struct log_replay *replay, struct wa
      * meet one whose creation a crash has interrupted. */
     if (reader->file_bytes < WAL_BYTES_MIN &&
         (replay->found == NULL || reader->segment_id <= replay->state->last_segment))
-        return error_set(ret_error, VARVE_CORRUPT, reader->path, reader->file_bytes,
-                         "the segment is truncated: it is shorter than when it was created");
+        return error_set_at(ret_error, VARVE_CORRUPT, reader->path, reader->file_bytes,
+                            "the segment is truncated: it is shorter than when it was created");
 
     enum varve_status status = wal_reader_classify_tail(reader, &tail);
     if (status != VARVE_OK)
         return status;
     if (reader->unreadable_end > tail.offset)
-        return error_set(ret_error, VARVE_CORRUPT, reader->path, tail.offset,
-                         "sectors of the segment are unreadable");
+        return error_set_at(ret_error, VARVE_CORRUPT, reader->path, tail.offset,
+                            "sectors of the segment are unreadable");
 
     /* A segment is synced only after the seal of its predecessor, whose edit names it. */
     if (is_behind_unsealed(replay, reader->segment_id) &&
         tail.synced_offset > WAL_HEADER_BLOCK_BYTES)
-        return error_set(ret_error, VARVE_CORRUPT, reader->path, tail.offset,
-                         "the segment had been synced (up to offset %" PRIu64
-                         "), but the manifest does "
-                         "not name it: a record of the manifest is missing",
-                         tail.synced_offset);
+        return error_set_at(ret_error, VARVE_CORRUPT, reader->path, tail.offset,
+                            "the segment had been synced (up to offset %" PRIu64
+                            "), but the manifest does "
+                            "not name it: a record of the manifest is missing",
+                            tail.synced_offset);
 
     if (tail.kind == WAL_TAIL_DAMAGED)
-        return error_set(
+        return error_set_at(
             ret_error, VARVE_CORRUPT, reader->path, tail.offset,
             "a frame is damaged although the WAL had been synced (up to offset %" PRIu64 ")",
             tail.synced_offset);
 
     /* Recovery drops the valid frames after a torn one. A repair keeps them. */
     if (replay->found != NULL && tail.frames_dropped > 0)
-        return error_set(ret_error, VARVE_CORRUPT, reader->path, tail.offset, "a frame is torn");
+        return error_set_at(ret_error, VARVE_CORRUPT, reader->path, tail.offset, "a frame is torn");
 
     /* See "A log that the tables need" in recovery/README.md. */
     if (reader->segment_id == replay->state->last_segment &&
         log_replay_last_sequence(replay) < replay->state->needed_sequence)
-        return error_set(ret_error, VARVE_CORRUPT, reader->path, tail.offset,
-                         "the WAL ends before revision %" PRIu64 ", which had been synced",
-                         replay->state->needed_sequence);
+        return error_set_at(ret_error, VARVE_CORRUPT, reader->path, tail.offset,
+                            "the WAL ends before revision %" PRIu64 ", which had been synced",
+                            replay->state->needed_sequence);
 
     /* The end is clean, or torn as after any crash. */
     *ret_end = (struct log_end){.offset = tail.offset,

@@ -236,7 +236,7 @@ static enum varve_status process_ask(struct search *search)
     buf_deinit(&output);
 
     if (wrong != NULL)
-        return error_set(search->error, VARVE_INVALID, NULL, STATUS_NO_OFFSET,
+        return error_set(search->error, VARVE_INVALID,
                          "the credential_process of the profile %s has failed: %s", search->profile,
                          wrong);
     return VARVE_OK;
@@ -257,7 +257,7 @@ static enum varve_status profile_keys_use(struct search *search)
 {
     /* Any keys in such a profile belong to the user who assumes the role. */
     if (search->has_role)
-        return error_set(search->error, VARVE_INVALID, NULL, STATUS_NO_OFFSET,
+        return error_set(search->error, VARVE_INVALID,
                          "for a role, use a second profile with credential_process = aws configure "
                          "export-credentials --profile %s",
                          search->profile);
@@ -284,8 +284,8 @@ enum varve_status aws_credentials_read(struct aws_credentials *credentials,
 
     /* A mistyped name must not send the backup to Amazon instead of the profile's endpoint. */
     if (profile != NULL && !search.is_listed)
-        return error_set(ret_error, VARVE_INVALID, NULL, STATUS_NO_OFFSET,
-                         "AWS's shared files do not have the profile %s", profile);
+        return error_set(ret_error, VARVE_INVALID, "AWS's shared files do not have the profile %s",
+                         profile);
 
     /* Half a pair in the environment is a mistake, and must not select other keys. */
     if (has_keys)
@@ -295,10 +295,10 @@ enum varve_status aws_credentials_read(struct aws_credentials *credentials,
         RETURN_UNLESS_OK(profile_keys_use(&search));
 
     if (search.is_malformed)
-        return error_set(ret_error, VARVE_INVALID, NULL, STATUS_NO_OFFSET,
+        return error_set(ret_error, VARVE_INVALID,
                          "a credential for S3 is too long, or has a control character");
     if (search.found.key_id[0] == '\0' || search.found.secret[0] == '\0')
-        return error_set(ret_error, VARVE_INVALID, NULL, STATUS_NO_OFFSET,
+        return error_set(ret_error, VARVE_INVALID,
                          "S3 needs both AWS_ACCESS_KEY_ID and AWS_SECRET_ACCESS_KEY, or else keys "
                          "or a credential_process in the profile %s of AWS's shared files",
                          search.profile);

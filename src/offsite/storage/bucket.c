@@ -34,9 +34,8 @@ enum varve_status bucket_fail(const struct bucket *bucket, const char *name,
     va_start(args, format);
     vsnprintf(text, sizeof text, format, args);
     va_end(args);
-    return error_set(ret_error, status,
-                     name != NULL ? path_of(bucket, name, path) : bucket->address, STATUS_NO_OFFSET,
-                     "%s", text);
+    return error_set_path(ret_error, status,
+                          name != NULL ? path_of(bucket, name, path) : bucket->address, "%s", text);
 }
 
 /* Returns `status`. If that is a failure, explains it: "cannot be `done`". */
@@ -80,7 +79,7 @@ enum varve_status bucket_open(struct bucket *bucket, const struct bucket_options
     *bucket = (struct bucket){.retry = options->retry, .mark = OBJECT_MARK_NAME};
     if (size == 0 || size >= sizeof bucket->address || (!is_s3 && looks_remote(address)))
         return error_set(
-            ret_error, VARVE_INVALID, NULL, STATUS_NO_OFFSET,
+            ret_error, VARVE_INVALID,
             "a bucket is s3://BUCKET/PREFIX or a folder, in at most %u bytes. For another "
             "provider, set AWS_ENDPOINT_URL; for a folder with a colon, begin with ./",
             BUCKET_ADDRESS_BYTES - 1);

@@ -25,8 +25,7 @@ static bool hmac(const uint8_t key[CIPHER_KEY_BYTES], struct varve_slice bytes,
 
 static enum varve_status hmac_fail(struct varve_error *ret_error)
 {
-    return error_set(ret_error, VARVE_UNSUPPORTED, NULL, STATUS_NO_OFFSET,
-                     "this system does not allow HMAC-SHA-256");
+    return error_set(ret_error, VARVE_UNSUPPORTED, "this system does not allow HMAC-SHA-256");
 }
 
 enum varve_status cipher_key_generate(char ret_text[CIPHER_KEY_TEXT_BYTES])
@@ -56,7 +55,7 @@ enum varve_status cipher_load(const char *path, struct cipher *ret_cipher,
     /* Any other message would repeat the path, and so put the key into a log. */
     const char *pasted = strstr(path, CIPHER_KEY_PREFIX);
     if (pasted != NULL && strlen(pasted) >= CIPHER_KEY_TEXT_BYTES - 1)
-        return error_set(ret_error, VARVE_INVALID, NULL, STATUS_NO_OFFSET,
+        return error_set(ret_error, VARVE_INVALID,
                          "--key-file takes the name of a file, not the key itself");
 
     uint8_t key[CIPHER_KEY_BYTES], id[CIPHER_KEY_BYTES];
@@ -67,7 +66,7 @@ enum varve_status cipher_load(const char *path, struct cipher *ret_cipher,
                          key_parse(buf_slice(&text), key);
     buf_deinit(&text);
     if (!is_read)
-        return error_set(ret_error, VARVE_INVALID, path, STATUS_NO_OFFSET, "%s", cause.text);
+        return error_set_path(ret_error, VARVE_INVALID, path, "%s", cause.text);
 
     if (!hmac(key, varve_slice_str("objects"), ret_cipher->objects_key) ||
         !hmac(key, varve_slice_str("names"), ret_cipher->names_key) ||

@@ -101,8 +101,7 @@ enum varve_status object_digest(struct varve_slice bytes, char ret_digits[DIGEST
 {
     uint8_t digest[DIGEST_DIGITS / 2];
     if (gnutls_hash_fast(GNUTLS_DIG_SHA256, bytes.data, bytes.size, digest) != 0)
-        return error_set(ret_error, VARVE_UNSUPPORTED, NULL, STATUS_NO_OFFSET,
-                         "this system does not allow SHA-256");
+        return error_set(ret_error, VARVE_UNSUPPORTED, "this system does not allow SHA-256");
     digest_format(digest, ret_digits);
     return VARVE_OK;
 }

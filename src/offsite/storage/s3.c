@@ -96,7 +96,7 @@ enum varve_status s3_open(const char *place, const struct retry_policy *policy, 
     /* The message does not repeat the address, which may have a secret. */
     if (!consists_of(place, NAME_CHARACTERS "/", PLACE_BYTES) || place[0] == '/' ||
         strstr(place, "//") != NULL || strstr(place, "/.") != NULL)
-        return error_set(ret_error, VARVE_INVALID, NULL, STATUS_NO_OFFSET,
+        return error_set(ret_error, VARVE_INVALID,
                          "write s3://BUCKET/PREFIX, with letters, digits and . _ - /");
 
     struct s3 *s3 = calloc(1, sizeof *s3);
@@ -108,7 +108,7 @@ enum varve_status s3_open(const char *place, const struct retry_policy *policy, 
     if (region == NULL)
         region = s3->credentials.region[0] != '\0' ? s3->credentials.region : "us-east-1";
     if (status == VARVE_OK && !consists_of(region, NAME_CHARACTERS, REGION_BYTES))
-        status = error_set(ret_error, VARVE_INVALID, NULL, STATUS_NO_OFFSET,
+        status = error_set(ret_error, VARVE_INVALID,
                            "AWS_REGION, or the profile's region, is not the name of a region");
     if (status == VARVE_OK)
         status = client_open(s3, place, region, ret_error);

@@ -176,8 +176,8 @@ static enum varve_status choose_access(struct local *local, struct varve_client_
     struct varve_error error = {0};
     if (config_is_secured_by_secret(&local->config) && read_secret(local, &error) != VARVE_OK &&
         !has_ca && own_ca(local) == NULL)
-        return error_set(ret_error, VARVE_INVALID, local->config.secret_file, STATUS_NO_OFFSET,
-                         "%s; try sudo, or give --url, --cacert and --token-file", error.text);
+        return error_set_path(ret_error, VARVE_INVALID, local->config.secret_file,
+                              "%s; try sudo, or give --url, --cacert and --token-file", error.text);
 
     if (!has_token && local->credentials != NULL)
         options->token = local->token;

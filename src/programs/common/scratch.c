@@ -21,11 +21,10 @@ static enum varve_status store_dir_create(struct scratch *scratch, struct varve_
     const char *parent = scratch->dir.partial;
     if (snprintf(scratch->path, sizeof scratch->path, "%s/" STAGED_DIR_WORK, parent) >=
         (int)sizeof scratch->path)
-        return error_set(ret_error, VARVE_TOO_LARGE, parent, STATUS_NO_OFFSET,
-                         "the name is too long");
+        return error_set_path(ret_error, VARVE_TOO_LARGE, parent, "the name is too long");
     if (chmod(parent, PRIVATE_MODE) != 0 || mkdir(scratch->path, PRIVATE_MODE) != 0)
-        return error_set(ret_error, VARVE_IO, scratch->path, STATUS_NO_OFFSET,
-                         "cannot be created: %s", strerror(errno));
+        return error_set_path(ret_error, VARVE_IO, scratch->path, "cannot be created: %s",
+                              strerror(errno));
     return VARVE_OK;
 }
 
@@ -40,8 +39,7 @@ enum varve_status scratch_create(struct scratch *scratch, const char *purpose,
     uint64_t random = 0;
     enum varve_status status = env_random(env_posix(), &random, sizeof random);
     if (status != VARVE_OK)
-        return error_set(ret_error, status, NULL, STATUS_NO_OFFSET, "cannot get random numbers: %s",
-                         status_reason(status));
+        return error_set(ret_error, status, "cannot get random numbers: %s", status_reason(status));
     snprintf(name, sizeof name, "%s/varve-%s-%016" PRIx64, folder, purpose, random);
 
     (void)staged_dir_sweep_beside(env_posix(), name);
@@ -57,8 +55,8 @@ enum varve_status scratch_remove(struct scratch *scratch, struct varve_error *re
 {
     staged_dir_end(&scratch->dir);
     if (access(scratch->path, F_OK) == 0)
-        return error_set(ret_error, VARVE_IO, scratch->path, STATUS_NO_OFFSET,
-                         "this temporary store cannot be removed; please delete it");
+        return error_set_path(ret_error, VARVE_IO, scratch->path,
+                              "this temporary store cannot be removed; please delete it");
     return VARVE_OK;
 }
 

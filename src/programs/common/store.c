@@ -138,8 +138,7 @@ enum varve_status store_read_variable(const char *name, const char **text,
     *text = getenv(name);
     if (*text == NULL || **text != '\0')
         return VARVE_OK;
-    return error_set(ret_error, VARVE_INVALID, NULL, STATUS_NO_OFFSET,
-                     "%s is empty; unset it to get the default", name);
+    return error_set(ret_error, VARVE_INVALID, "%s is empty; unset it to get the default", name);
 }
 
 /* Reads the first line and no more, because the file may be a pipe, or standard input with a value
@@ -163,7 +162,7 @@ static enum varve_status read_token_line(const char *path, char ret_line[TOKEN_L
     if (file != NULL)
         (void)fclose(file);
     if (wrong != NULL)
-        return error_set(ret_error, VARVE_INVALID, NULL, STATUS_NO_OFFSET,
+        return error_set(ret_error, VARVE_INVALID,
                          "the token file cannot be used: %s (VARVE_CLIENT_TOKEN takes the token "
                          "itself)",
                          wrong);
@@ -197,8 +196,7 @@ static enum varve_status find_insecure(struct varve_client_options *options,
     if (text == NULL || strcmp(text, "false") == 0)
         return VARVE_OK;
     if (strcmp(text, "true") != 0)
-        return error_set(ret_error, VARVE_INVALID, NULL, STATUS_NO_OFFSET,
-                         "VARVE_CLIENT_INSECURE must be true or false");
+        return error_set(ret_error, VARVE_INVALID, "VARVE_CLIENT_INSECURE must be true or false");
     options->insecure = true;
     return VARVE_OK;
 }
@@ -228,13 +226,13 @@ static enum varve_status open_directory(const char *name, struct varve_options e
     char hint[HINT_BYTES] = "";
     const bool may_be_host = strchr(name, ':') != NULL; /* such as host:7070/ or http:/host */
     if (!is_store(name) && may_be_host && strpbrk(name, "@?") != NULL) /* may hold a password */
-        return error_set(ret_error, VARVE_INVALID, NULL, STATUS_NO_OFFSET,
+        return error_set(ret_error, VARVE_INVALID,
                          SERVER_HINT ", and contain no query or password");
     if (!is_store(name) && strchr(name, '/') == NULL)
-        return error_set(ret_error, VARVE_INVALID, name, STATUS_NO_OFFSET,
-                         "there is no store here; " SERVER_HINT
-                         ", and the path of a new store needs a slash: ./%.200s",
-                         name);
+        return error_set_path(ret_error, VARVE_INVALID, name,
+                              "there is no store here; " SERVER_HINT
+                              ", and the path of a new store needs a slash: ./%.200s",
+                              name);
 
     engine.create_if_missing &= !may_be_host;
     enum varve_status status = directory_open(name, &engine, ret_directory, ret_error);

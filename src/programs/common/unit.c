@@ -12,15 +12,12 @@
 #define CONFIG_FLAG "--config="
 #define VARIABLES_MAX 128u
 
-#define FAIL(ret_error, status, path, ...)                                                         \
-    error_set(ret_error, status, path, STATUS_NO_OFFSET, __VA_ARGS__)
-
 enum varve_status unit_run(char *const *arguments, struct buf *out, struct varve_error *ret_error)
 {
     int fds[2];
     if (pipe2(fds, O_CLOEXEC) != 0)
-        return FAIL(ret_error, status_of_errno(errno), arguments[0], "cannot create a pipe: %s",
-                    strerror(errno));
+        return error_set_path(ret_error, status_of_errno(errno), arguments[0],
+                              "cannot create a pipe: %s", strerror(errno));
 
     posix_spawn_file_actions_t actions;
     pid_t pid = 0;
@@ -39,11 +36,12 @@ enum varve_status unit_run(char *const *arguments, struct buf *out, struct varve
     }
     close(fds[0]);
     if (error != 0)
-        return FAIL(ret_error, VARVE_INVALID, arguments[0], "cannot run it: %s", strerror(error));
+        return error_set_path(ret_error, VARVE_INVALID, arguments[0], "cannot run it: %s",
+                              strerror(error));
 
     int result = 0;
     if (waitpid(pid, &result, 0) != pid || !WIFEXITED(result) || WEXITSTATUS(result) != 0)
-        return FAIL(ret_error, VARVE_IO, NULL, "%s %s has failed", arguments[0], arguments[1]);
+        return error_set(ret_error, VARVE_IO, "%s %s has failed", arguments[0], arguments[1]);
     if (status != VARVE_OK)
         return error_no_memory(ret_error);
     if (out->size >= 2 && out->data[out->size - 2] == '\n')
@@ -65,9 +63,9 @@ static enum varve_status load_config(char *command, char *environment,
 {
     char *flag = strstr(command, CONFIG_FLAG);
     if (flag == NULL)
-        return FAIL(ret_error, VARVE_INVALID, NULL,
-                    UNIT " is not installed, or has no " CONFIG_FLAG
-                         "; without systemd, give varved's settings with --config");
+        return error_set(ret_error, VARVE_INVALID,
+                         UNIT " is not installed, or has no " CONFIG_FLAG
+                              "; without systemd, give varved's settings with --config");
     flag[strcspn(flag, " ")] = '\0';
 
     char *variables[VARIABLES_MAX] = {0}, *rest = NULL;
@@ -76,7 +74,7 @@ static enum varve_status load_config(char *command, char *environment,
          one = strtok_r(NULL, " ", &rest)) {
         /* systemctl quotes a value with a blank. Only the store's place must not be missed. */
         if (strncmp(one, "\"VARVE_DATA_DIR=", 16) == 0)
-            return FAIL(ret_error, VARVE_INVALID, NULL, "VARVE_DATA_DIR must have no blank");
+            return error_set(ret_error, VARVE_INVALID, "VARVE_DATA_DIR must have no blank");
         variables[count++] = one;
     }
 

@@ -7,8 +7,6 @@
 #include "cluster/etcd/grpc.h"
 #include "service/config/tls.h"
 
-#define REFUSE(error, ...) error_set(error, VARVE_INVALID, NULL, STATUS_NO_OFFSET, __VA_ARGS__)
-
 enum varve_status address_check_name(const struct host *own, struct varve_error *ret_error)
 {
     char url[CLUSTER_URL_BYTES];
@@ -16,12 +14,13 @@ enum varve_status address_check_name(const struct host *own, struct varve_error 
     struct grpc_sockets sockets = {0};
     if (strcmp(own->name, "0.0.0.0") == 0 || strcmp(own->name, "[::]") == 0 ||
         !grpc_address_parse(varve_slice_str(host_url(own, HOST_VARVED, url)), &address))
-        return REFUSE(ret_error, "--address: other machines cannot connect to %s", own->name);
+        return error_set(ret_error, VARVE_INVALID, "--address: other machines cannot connect to %s",
+                         own->name);
 
     const char *failure = grpc_resolve(&address, &sockets);
-    return failure == NULL
-               ? VARVE_OK
-               : REFUSE(ret_error, "--address: cannot resolve %s: %s", own->name, failure);
+    return failure == NULL ? VARVE_OK
+                           : error_set(ret_error, VARVE_INVALID, "--address: cannot resolve %s: %s",
+                                       own->name, failure);
 }
 
 /* Nobody could reach a node whose own certificate is for another name, not even this command. */
@@ -34,10 +33,10 @@ static enum varve_status check_certificate(const char *path, const char *name,
 
     if (path[0] == '\0' || !tls_lacks_host(path, host))
         return VARVE_OK;
-    return REFUSE(ret_error,
-                  "the certificate in tls_cert_file is not for %s; give one of its names with "
-                  "--address, or remove tls_cert_file and tls_key_file from varved.conf",
-                  name);
+    return error_set(ret_error, VARVE_INVALID,
+                     "the certificate in tls_cert_file is not for %s; give one of its names with "
+                     "--address, or remove tls_cert_file and tls_key_file from varved.conf",
+                     name);
 }
 
 enum varve_status address_check_served(const struct machine *machine, const struct host *own,
@@ -47,8 +46,8 @@ enum varve_status address_check_served(const struct machine *machine, const stru
     const struct service_config *config = &machine->config;
     if (machine->has_unit && machine_keeps_listen(machine, is_node) &&
         config->listen_port != own->port)
-        return REFUSE(ret_error,
-                      "the setting listen is %s; change its port, or give --address %s:%u",
-                      config->listen, own->name, config->listen_port);
+        return error_set(ret_error, VARVE_INVALID,
+                         "the setting listen is %s; change its port, or give --address %s:%u",
+                         config->listen, own->name, config->listen_port);
     return check_certificate(config->tls_cert_file, own->name, ret_error);
 }

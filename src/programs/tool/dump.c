@@ -188,10 +188,10 @@ static enum varve_status read_piece(const char *path, int64_t offset, void *data
     if (file != NULL)
         (void)env_file_close(file); /* opened for reading only */
     if (status != VARVE_OK)
-        return error_set(ret_error, status, path, STATUS_NO_OFFSET, "%s", status_reason(status));
+        return error_set_path(ret_error, status, path, "%s", status_reason(status));
     return got == size ? VARVE_OK
-                       : error_set(ret_error, VARVE_CORRUPT, path, *ret_file_bytes,
-                                   "the file is too short to be a store file");
+                       : error_set_at(ret_error, VARVE_CORRUPT, path, *ret_file_bytes,
+                                      "the file is too short to be a store file");
 }
 
 /* Reads the value block of an entry of the table that is being dumped. The caller releases `pin`.
@@ -348,9 +348,9 @@ static enum varve_status dump_table(struct dump *dump, struct varve_error *ret_e
     if (status == VARVE_OK) {
         status = sstable_footer_decode(bytes, file_bytes, &footer);
         if (status != VARVE_OK)
-            status =
-                error_set(&why, status, dump->path, file_bytes - sizeof bytes,
-                          "cannot decode the footer of the table: %s", varve_status_text(status));
+            status = error_set_at(&why, status, dump->path, file_bytes - sizeof bytes,
+                                  "cannot decode the footer of the table: %s",
+                                  varve_status_text(status));
     }
     if (status == VARVE_OK)
         status = sstable_reader_open(env_posix(), dump->path, footer.identity.file_id, file_bytes,
@@ -448,8 +448,8 @@ static enum varve_status dump_log(struct dump *dump, struct varve_error *ret_err
         show_head(dump);
         status = dump_frames(dump, reader);
         if (status != VARVE_OK)
-            (void)error_set(ret_error, status, dump->path, reader->offset, "%s",
-                            status_reason(status));
+            (void)error_set_at(ret_error, status, dump->path, reader->offset, "%s",
+                               status_reason(status));
         wal_reader_close(reader);
     }
     free(reader);

@@ -31,8 +31,7 @@
 #define POLL_US 200000u
 #define QUIET_MS 10000u /* a wait that is shorter needs no explanation */
 
-#define REFUSE(job, ...)                                                                           \
-    error_set(&(job)->error, VARVE_INVALID, NULL, STATUS_NO_OFFSET, __VA_ARGS__)
+#define REFUSE(job, ...) error_set(&(job)->error, VARVE_INVALID, __VA_ARGS__)
 #define GIVEN(job, flag) ((job)->values[CLUSTER_FLAG_##flag].given)
 #define TEXT_OF(job, flag) ((job)->values[CLUSTER_FLAG_##flag].text)
 
@@ -286,14 +285,12 @@ static enum varve_status check_ready(struct job *job, bool bootstrap)
     const char *problem = tree_text_at(json_object_get(answer.view, "etcd"), "problem");
     enum varve_status status = VARVE_OK;
     if (strcmp(state, "failed") == 0)
-        status = error_set(&job->error, VARVE_CORRUPT, NULL, STATUS_NO_OFFSET, "%s",
-                           tree_text_at(answer.view, "reason"));
+        status = error_set(&job->error, VARVE_CORRUPT, "%s", tree_text_at(answer.view, "reason"));
     else if (strcmp(state, "ready") != 0)
-        status = error_set(&job->error, VARVE_BUSY, NULL, STATUS_NO_OFFSET, "%s",
+        status = error_set(&job->error, VARVE_BUSY, "%s",
                            problem[0] != '\0' ? problem : tree_text_at(answer.view, "reason"));
     else if (json_array_size(json_object_get(answer.view, "nodes")) == 0)
-        status = error_set(&job->error, VARVE_BUSY, NULL, STATUS_NO_OFFSET,
-                           "the node has not read the list of nodes yet");
+        status = error_set(&job->error, VARVE_BUSY, "the node has not read the list of nodes yet");
     else
         warn_of_differences(answer.view);
     json_decref(answer.view);
@@ -400,8 +397,8 @@ enum varve_status join_leave_store(const char *path, struct varve_error *ret_err
     char copy[PATH_MAX];
     snprintf(copy, sizeof copy, "%s", path);
     if (strcmp(basename(copy), ".") == 0 || strcmp(basename(copy), "..") == 0)
-        return error_set(ret_error, VARVE_INVALID, path, STATUS_NO_OFFSET,
-                         "give a path that ends with the name of the store's folder");
+        return error_set_path(ret_error, VARVE_INVALID, path,
+                              "give a path that ends with the name of the store's folder");
 
     /* A folder that cannot be cleared is found before the store changes. */
     enum varve_status status = machine_check_etcd(path, ret_error);
@@ -411,8 +408,8 @@ enum varve_status join_leave_store(const char *path, struct varve_error *ret_err
         return status;
     status = checkpoints_clear(path);
     if (status != VARVE_OK)
-        return error_set(ret_error, status, path, STATUS_NO_OFFSET,
-                         "cannot remove its folder of checkpoints: %s", status_reason(status));
+        return error_set_path(ret_error, status, path,
+                              "cannot remove its folder of checkpoints: %s", status_reason(status));
     return machine_clear_etcd(path, ret_error);
 }
 

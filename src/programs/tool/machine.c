@@ -28,15 +28,13 @@
 #define FILE_BYTES_MAX (64u << 10)
 #define SUFFIX_BYTES 24u
 
-#define FAIL(ret_error, status, path, ...)                                                         \
-    error_set(ret_error, status, path, STATUS_NO_OFFSET, __VA_ARGS__)
-
 extern char **environ;
 
 static enum varve_status fail_errno(const char *path, const char *what,
                                     struct varve_error *ret_error)
 {
-    return FAIL(ret_error, status_of_errno(errno), path, "cannot %s: %s", what, strerror(errno));
+    return error_set_path(ret_error, status_of_errno(errno), path, "cannot %s: %s", what,
+                          strerror(errno));
 }
 
 /* Programs */
@@ -70,8 +68,8 @@ static enum varve_status read_without_unit(struct machine *machine, const char *
     if (status != VARVE_OK)
         return status;
     if (config->secret_file[0] == '\0')
-        return FAIL(
-            ret_error, VARVE_INVALID, NULL,
+        return error_set(
+            ret_error, VARVE_INVALID,
             "the settings in --config and the variables VARVE_* name no secret; to use " UNIT
             ", unset VARVE_DATA_DIR");
 
@@ -90,7 +88,7 @@ enum varve_status machine_read(struct machine *ret_machine, const char *config_p
     if (!ret_machine->has_unit)
         return read_without_unit(ret_machine, config_path, ret_error);
     if (geteuid() != 0)
-        return FAIL(ret_error, VARVE_INVALID, NULL, "this needs root; try sudo");
+        return error_set(ret_error, VARVE_INVALID, "this needs root; try sudo");
 
     char dir[CONFIG_TEXT_BYTES] = "";
     enum varve_status status = unit_load_config(&ret_machine->config, dir, ret_error);
@@ -152,7 +150,8 @@ static enum varve_status put_file(const char *path, const struct buf *content, m
         env_replace_file(env_posix(), dirname(dir), path, buf_slice(content));
     umask(mask);
     if (status != VARVE_OK)
-        return FAIL(ret_error, status, path, "cannot write it: %s", status_reason(status));
+        return error_set_path(ret_error, status, path, "cannot write it: %s",
+                              status_reason(status));
     return chmod(path, mode) == 0 ? VARVE_OK : fail_errno(path, "change its mode", ret_error);
 }
 
@@ -279,8 +278,8 @@ enum varve_status machine_stop(const struct machine *machine, struct varve_error
     const enum varve_status status = folder_open(&folder, ret_error);
     folder_close(&folder);
     if (status == VARVE_LOCKED)
-        return FAIL(ret_error, status, NULL,
-                    "varved is running; stop it first, as containers.md shows");
+        return error_set(ret_error, status,
+                         "varved is running; stop it first, as containers.md shows");
     return status;
 }
 
@@ -386,8 +385,8 @@ enum varve_status machine_check_unit(struct varve_error *ret_error)
     if (status == VARVE_OK && (keeps_failing || strcmp((const char *)text.data, "failed") == 0)) {
         status = unit_show("StatusText", &text, ret_error);
         if (status == VARVE_OK)
-            status = FAIL(ret_error, VARVE_INVALID, NULL, "%s",
-                          text.size > 2 ? (const char *)text.data : "varved does not start");
+            status = error_set(ret_error, VARVE_INVALID, "%s",
+                               text.size > 2 ? (const char *)text.data : "varved does not start");
     }
     buf_deinit(&text);
     return status;
@@ -419,7 +418,7 @@ enum varve_status machine_check_etcd(const char *data_dir, struct varve_error *r
     folder_locate(&folder, data_dir);
     folder.fd = env_posix_open_dir(folder.path);
     if (folder.fd < 0 && errno == ELOOP)
-        return FAIL(
+        return error_set_path(
             ret_error, VARVE_IO, folder.path,
             "a user's link leads to a folder that is not theirs, so root does not follow it");
     folder_close(&folder);
@@ -453,7 +452,7 @@ static enum varve_status find_store(const char *data_dir, char ret_path[PATH_MAX
     if (realpath(data_dir, ret_path) == NULL)
         return fail_errno(data_dir, "find the store; start varved once", ret_error);
     if (strlen(ret_path) + SUFFIX_BYTES >= PATH_MAX)
-        return FAIL(ret_error, VARVE_INVALID, ret_path, "the path is too long");
+        return error_set_path(ret_error, VARVE_INVALID, ret_path, "the path is too long");
     return VARVE_OK;
 }
 
@@ -467,7 +466,7 @@ enum varve_status machine_make_store(const char *data_dir, char ret_path[PATH_MA
     if (statx(AT_FDCWD, ret_path, 0, STATX_UID | STATX_GID, &store) != 0)
         return fail_errno(ret_path, "read it", ret_error);
     if ((store.stx_attributes & STATX_ATTR_MOUNT_ROOT) != 0)
-        return FAIL(
+        return error_set_path(
             ret_error, VARVE_INVALID, ret_path,
             "the store is a mount point, so it cannot be put aside; see \"If the store is a "
             "mount point\" in cluster.md");
@@ -499,6 +498,7 @@ enum varve_status machine_replace_store(const char *data_dir, const char *path,
         return fail_errno(path, "make it the store", ret_error);
     status = env_sync_dir(env_posix(), dirname(store));
     if (status != VARVE_OK)
-        return FAIL(ret_error, status, store, "cannot sync it: %s", status_reason(status));
+        return error_set_path(ret_error, status, store, "cannot sync it: %s",
+                              status_reason(status));
     return VARVE_OK;
 }

@@ -7,9 +7,6 @@
 #include "programs/common/print_line.h"
 #include "service/config/managed_list.h"
 
-#define FAIL(ret_error, status, ...)                                                               \
-    error_set(ret_error, status, NULL, STATUS_NO_OFFSET, __VA_ARGS__)
-
 /* Positions */
 
 enum varve_status recovery_read_position(const char *path, struct store_position *ret_position,
@@ -31,7 +28,7 @@ enum varve_status recovery_read_position(const char *path, struct store_position
 
     status = varve_close(db);
     if (status != VARVE_OK)
-        return FAIL(ret_error, status, "cannot close the store: %s", status_reason(status));
+        return error_set(ret_error, status, "cannot close the store: %s", status_reason(status));
     return VARVE_OK;
 }
 
@@ -76,10 +73,10 @@ static enum varve_status ask_host(struct recovery *recovery, const struct host *
     if (status == VARVE_UNREACHABLE && !host_error_is_distrust(error.text))
         return VARVE_OK;
     if (status != VARVE_OK && host_ask_moved(recovery->options, host, ret_answer) != VARVE_OK)
-        return FAIL(ret_error, VARVE_INVALID,
-                    "%s is running, but it and this machine do not accept each other; compare "
-                    "their secrets: %s",
-                    host->name, error.text);
+        return error_set(ret_error, VARVE_INVALID,
+                         "%s is running, but it and this machine do not accept each other; compare "
+                         "their secrets: %s",
+                         host->name, error.text);
 
     if (strcmp(tree_text_at(ret_answer->view, "node"), recovery->own_name) == 0) {
         json_decref(ret_answer->view);
@@ -151,12 +148,13 @@ enum varve_status recovery_check_quorum(const struct recovery *recovery, bool mu
 
         /* A node that has just started has not yet found out that the others are gone. */
         const bool is_certain = must_be_off || json_is_true(etcd_field(answer, "has_quorum"));
-        return FAIL(ret_error, VARVE_INVALID,
-                    "the node %s is running, and the present cluster may still have a quorum; %s",
-                    tree_text_at(answer->view, "node"),
-                    is_certain ? "to replace that cluster, first stop all other nodes (`systemctl "
-                                 "stop varved`, or their containers)"
-                               : "it has none now, so run this again in ten seconds");
+        return error_set(
+            ret_error, VARVE_INVALID,
+            "the node %s is running, and the present cluster may still have a quorum; %s",
+            tree_text_at(answer->view, "node"),
+            is_certain ? "to replace that cluster, first stop all other nodes (`systemctl "
+                         "stop varved`, or their containers)"
+                       : "it has none now, so run this again in ten seconds");
     }
     return VARVE_OK;
 }
@@ -215,16 +213,17 @@ enum varve_status recovery_compare(const struct recovery *recovery,
     }
 
     if (highest > own->revision)
-        return FAIL(ret_error, VARVE_CONFLICT,
-                    "the node %s at %s has a newer store, with revision %" PRIu64
-                    "; a cluster from this store loses the writes after revision %" PRIu64,
-                    tree_text_at(recovery->answers[newest].view, "node"),
-                    recovery->hosts.at[newest].name, highest, own->revision);
+        return error_set(ret_error, VARVE_CONFLICT,
+                         "the node %s at %s has a newer store, with revision %" PRIu64
+                         "; a cluster from this store loses the writes after revision %" PRIu64,
+                         tree_text_at(recovery->answers[newest].view, "node"),
+                         recovery->hosts.at[newest].name, highest, own->revision);
     if (has_unknown)
-        return FAIL(ret_error, VARVE_UNREACHABLE,
-                    "acknowledged writes may be lost: all that other nodes have after revision "
-                    "%" PRIu64 ", at which this store ends",
-                    own->revision);
+        return error_set(
+            ret_error, VARVE_UNREACHABLE,
+            "acknowledged writes may be lost: all that other nodes have after revision "
+            "%" PRIu64 ", at which this store ends",
+            own->revision);
 
     /* A store is synced once a second. Until then only etcd has a write durably. */
     print_line(stdout,

@@ -234,9 +234,9 @@ static int replace(struct restoration *job)
     const enum varve_status status = env_lock_file(env_posix(), job->store, &lock);
     if (status != VARVE_OK) {
         struct varve_error error = {0};
-        (void)error_set(&error, status, job->store, STATUS_NO_OFFSET, "%s",
-                        status == VARVE_LOCKED ? "it is open; stop varved first"
-                                               : status_reason(status));
+        (void)error_set_path(&error, status, job->store, "%s",
+                             status == VARVE_LOCKED ? "it is open; stop varved first"
+                                                    : status_reason(status));
         return tool_fail("cannot replace the store", status, &error);
     }
     const int result = restore_and_swap(job);

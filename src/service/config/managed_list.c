@@ -97,8 +97,8 @@ enum varve_status managed_file_read(const struct managed_file *file, struct buf 
         status = buf_append_byte(text, '\n');
     if (status == VARVE_OK || status == VARVE_NOT_FOUND)
         return VARVE_OK;
-    return error_set(ret_error, status, file->path, STATUS_NO_OFFSET,
-                     "cannot read the list of tokens: %s", status_reason(status));
+    return error_set_path(ret_error, status, file->path, "cannot read the list of tokens: %s",
+                          status_reason(status));
 }
 
 /* Returns whether whoever owns the entry could change the store anyway. In a container, the user
@@ -119,20 +119,21 @@ static enum varve_status check_entry(const char *path, const char *data_dir,
 {
     struct stat name, target;
     if (lstat(path, &name) != 0 || stat(path, &target) != 0)
-        return error_set(ret_error, errno == ENOENT ? VARVE_NOT_FOUND : status_of_errno(errno),
-                         path, STATUS_NO_OFFSET, "cannot read the list of tokens: %s",
-                         strerror(errno));
+        return error_set_path(ret_error, errno == ENOENT ? VARVE_NOT_FOUND : status_of_errno(errno),
+                              path, "cannot read the list of tokens: %s", strerror(errno));
 
     const struct stat *entry = has_trusted_owner(&name, data_dir) ? &target : &name;
     if (!has_trusted_owner(entry, data_dir))
-        return error_set(ret_error, VARVE_INVALID, path, STATUS_NO_OFFSET,
-                         "the list of tokens belongs to user %u, who owns neither varved nor the "
-                         "store; check its lines, and then give it to user %u with chown -R",
-                         (unsigned)entry->st_uid, (unsigned)geteuid());
+        return error_set_path(
+            ret_error, VARVE_INVALID, path,
+            "the list of tokens belongs to user %u, who owns neither varved nor the "
+            "store; check its lines, and then give it to user %u with chown -R",
+            (unsigned)entry->st_uid, (unsigned)geteuid());
     if ((target.st_mode & S_IWOTH) != 0)
-        return error_set(ret_error, VARVE_INVALID, path, STATUS_NO_OFFSET,
-                         "every user may change the list of tokens; check its lines, and then run "
-                         "chmod -R o-w");
+        return error_set_path(
+            ret_error, VARVE_INVALID, path,
+            "every user may change the list of tokens; check its lines, and then run "
+            "chmod -R o-w");
     return VARVE_OK;
 }
 
@@ -256,7 +257,7 @@ enum varve_status managed_file_write(const struct managed_file *file, struct var
                                      struct varve_error *ret_error)
 {
     if (text.size > 0 && lacks_durable_folder(file))
-        return error_set(ret_error, VARVE_IO, NULL, STATUS_NO_OFFSET,
+        return error_set(ret_error, VARVE_IO,
                          "data_dir is a mount point, so create or mount the folder %s, for the "
                          "list of tokens",
                          file->dir);
@@ -268,6 +269,6 @@ enum varve_status managed_file_write(const struct managed_file *file, struct var
         return VARVE_OK;
     if (status == VARVE_OK)
         return status;
-    return error_set(ret_error, status == VARVE_NO_SPACE ? status : VARVE_IO, NULL,
-                     STATUS_NO_OFFSET, "cannot write %s: %s", file->path, status_reason(status));
+    return error_set(ret_error, status == VARVE_NO_SPACE ? status : VARVE_IO, "cannot write %s: %s",
+                     file->path, status_reason(status));
 }

@@ -105,10 +105,10 @@ enum varve_status tls_load(const char *certificate_path, const char *key_path, s
         status = read_text(key_path, SECRET_FILE_PRIVATE, &tls->key, ret_error);
     int result = status == VARVE_OK ? make_credentials(tls) : 0;
     if (result < 0)
-        status = error_set(
-            ret_error, result == GNUTLS_E_MEMORY_ERROR ? VARVE_NO_MEMORY : VARVE_INVALID,
-            certificate_path, STATUS_NO_OFFSET, "is not a certificate for the key in %s: %s",
-            key_path, gnutls_strerror(result));
+        status = error_set_path(ret_error,
+                                result == GNUTLS_E_MEMORY_ERROR ? VARVE_NO_MEMORY : VARVE_INVALID,
+                                certificate_path, "is not a certificate for the key in %s: %s",
+                                key_path, gnutls_strerror(result));
     if (status != VARVE_OK) {
         tls_free(tls);
         return status;

@@ -236,8 +236,7 @@ enum varve_status token_list_parse(struct varve_slice text, struct token_list **
     for (unsigned number = 1; status == VARVE_OK && text.size > 0; number++) {
         const char *wrong = take_line(list, take_until(&text, '\n'));
         if (wrong != NULL)
-            status = error_set(ret_error, VARVE_INVALID, NULL, STATUS_NO_OFFSET, "line %u: %s",
-                               number, wrong);
+            status = error_set(ret_error, VARVE_INVALID, "line %u: %s", number, wrong);
     }
     if (status != VARVE_OK) {
         token_list_free(list);
@@ -263,7 +262,7 @@ enum varve_status token_list_load(const char *path, struct varve_slice more,
     if (status == VARVE_OK) {
         status = token_list_parse(buf_slice(&text), ret_list, &error);
         if (status != VARVE_OK)
-            (void)error_set(ret_error, status, path, STATUS_NO_OFFSET, "%s", error.text);
+            (void)error_set_path(ret_error, status, path, "%s", error.text);
     }
     buf_deinit(&text);
 

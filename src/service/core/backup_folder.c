@@ -81,16 +81,17 @@ static enum varve_status check_room(const char *dir, uint64_t bytes, struct varv
     uint64_t free_bytes = 0, total_bytes = 0;
     const enum varve_status status = env_space(env_posix(), dir, &free_bytes, &total_bytes);
     if (status != VARVE_OK)
-        return error_set(ret_error, status, dir, STATUS_NO_OFFSET, "cannot read its free space: %s",
-                         status_reason(status));
+        return error_set_path(ret_error, status, dir, "cannot read its free space: %s",
+                              status_reason(status));
 
     /* Some network file systems report no size. */
     if (total_bytes == 0 || bytes <= left_of(free_bytes, total_bytes / 10))
         return VARVE_OK;
-    return error_set(ret_error, VARVE_NO_SPACE, dir, STATUS_NO_OFFSET,
-                     "%" PRIu64 " MiB more would leave less than a tenth of the disk free (%" PRIu64
-                     " of %" PRIu64 " MiB are)",
-                     bytes >> 20, free_bytes >> 20, total_bytes >> 20);
+    return error_set_path(ret_error, VARVE_NO_SPACE, dir,
+                          "%" PRIu64
+                          " MiB more would leave less than a tenth of the disk free (%" PRIu64
+                          " of %" PRIu64 " MiB are)",
+                          bytes >> 20, free_bytes >> 20, total_bytes >> 20);
 }
 
 /* Creates the backup at `path` from hard links. If that is impossible, says why in `ret_note`, and

@@ -37,8 +37,8 @@ static enum varve_status socket_error(struct varve_error *ret_error, const char 
         advice = "; use an address of this machine";
     else if (errno == EACCES)
         advice = "; a port below 1024 needs CAP_NET_BIND_SERVICE";
-    return error_set(ret_error, status, NULL, STATUS_NO_OFFSET, "cannot listen on %s: %s%s",
-                     address, strerror(errno), advice);
+    return error_set(ret_error, status, "cannot listen on %s: %s%s", address, strerror(errno),
+                     advice);
 }
 
 /* Resolves the host into `address`. The caller sets address->text first. That text and `setting`,
@@ -55,8 +55,8 @@ static enum varve_status resolve(const char *setting, const char *host, uint16_t
     snprintf(port, sizeof port, "%u", port_number);
     int failure = getaddrinfo(host, port, &hints, &found);
     if (failure != 0)
-        return error_set(ret_error, VARVE_INVALID, NULL, STATUS_NO_OFFSET, "%s = %s: %s", setting,
-                         address->text, gai_strerror(failure));
+        return error_set(ret_error, VARVE_INVALID, "%s = %s: %s", setting, address->text,
+                         gai_strerror(failure));
     memcpy(&address->storage, found->ai_addr, found->ai_addrlen);
     address->size = found->ai_addrlen;
     freeaddrinfo(found);
@@ -133,12 +133,12 @@ static enum varve_status share_inherited(const struct service_config *config, in
 {
     int inherited = SYSTEMD_FIRST_FD;
     if (inherited_count > 1)
-        return error_set(ret_error, VARVE_INVALID, NULL, STATUS_NO_OFFSET,
+        return error_set(ret_error, VARVE_INVALID,
                          "systemd has passed %d sockets, but varved can use only one",
                          inherited_count);
     if (!config_allows_others(config) && listener_is_exposed(inherited))
         return error_set(
-            ret_error, VARVE_INVALID, NULL, STATUS_NO_OFFSET,
+            ret_error, VARVE_INVALID,
             "the inherited socket is not on a loopback address: set token_file, tls_cert_file and "
             "tls_key_file, or set insecure to listen without protection");
 

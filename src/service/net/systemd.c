@@ -42,13 +42,13 @@ enum varve_status systemd_check_support(struct varve_error *ret_error)
     /* Clients of the passed socket would wait forever. */
     const char *listen_pid = getenv("LISTEN_PID");
     if (listen_pid != NULL && strtol(listen_pid, NULL, 10) == getpid())
-        return error_set(ret_error, VARVE_INVALID, NULL, STATUS_NO_OFFSET,
+        return error_set(ret_error, VARVE_INVALID,
                          "this varved was built without libsystemd, which socket activation needs");
 
     /* systemd would kill a healthy server when its start or its watchdog times out. */
     const char *notify_socket = getenv("NOTIFY_SOCKET");
     if (notify_socket != NULL && notify_socket[0] != '\0')
-        return error_set(ret_error, VARVE_INVALID, NULL, STATUS_NO_OFFSET,
+        return error_set(ret_error, VARVE_INVALID,
                          "NOTIFY_SOCKET is set, but this varved was built without libsystemd; use "
                          "Type=exec without WatchdogSec, or unset the variable");
     return VARVE_OK;

@@ -137,7 +137,7 @@ static enum varve_status add_other_groups(struct broadcast *others, const char *
         struct varve_error error = {0};
         if (broadcast_send(others, others->groups[i], &request, &response, &error) != VARVE_OK) {
             json_decref(merged);
-            return error_set(ret_error, VARVE_UNREACHABLE, NULL, STATUS_NO_OFFSET,
+            return error_set(ret_error, VARVE_UNREACHABLE,
                              "cannot list the tokens of group %s (--stale lists this node's): %s",
                              others->groups[i], error.text);
         }

@@ -11,8 +11,7 @@
 #include "service/config/managed_list.h"
 #include "service/config/settings.h"
 
-#define REFUSE(change, status, ...)                                                                \
-    error_set(&(change)->error, status, NULL, STATUS_NO_OFFSET, __VA_ARGS__)
+#define REFUSE(change, status, ...) error_set(&(change)->error, status, __VA_ARGS__)
 
 /* The list in use */
 
@@ -30,15 +29,15 @@ enum varve_status managed_tokens_open(struct service *service, struct varve_erro
     if (status == VARVE_NOT_FOUND)
         return VARVE_OK;
     if (status != VARVE_OK)
-        return error_set(ret_error, status, error.path, STATUS_NO_OFFSET, "%s", error.text);
+        return error_set_path(ret_error, status, error.path, "%s", error.text);
     RETURN_UNLESS_OK(managed_file_read(&file, text, ret_error));
 
     /* A node starts with a damaged file, because etcd has the list. */
     if (config_is_node(config) || text->size == 0 || managed_list_version(buf_slice(text)) != 0)
         return VARVE_OK;
-    return error_set(ret_error, VARVE_INVALID, file.path, STATUS_NO_OFFSET,
-                     "the list of tokens is damaged, or was edited; move the file away, start "
-                     "varved, and give the right lines to `varve token import`");
+    return error_set_path(ret_error, VARVE_INVALID, file.path,
+                          "the list of tokens is damaged, or was edited; move the file away, start "
+                          "varved, and give the right lines to `varve token import`");
 }
 
 void managed_tokens_reserve(struct service *service)

@@ -42,8 +42,7 @@ struct bench {
 
 static enum varve_status fail_errno(struct bench *bench, const char *what)
 {
-    return error_set(bench->ret_error, VARVE_IO, bench->path, STATUS_NO_OFFSET, "%s: %s", what,
-                     strerror(errno));
+    return error_set_path(bench->ret_error, VARVE_IO, bench->path, "%s: %s", what, strerror(errno));
 }
 
 /* Rejects a non-empty directory, so that the benchmark never deletes an existing store. */
@@ -57,8 +56,8 @@ static enum varve_status check_is_empty(struct bench *bench)
         count++;
     closedir(directory);
     if (count > 2)
-        return error_set(
-            bench->ret_error, VARVE_EXISTS, bench->path, STATUS_NO_OFFSET,
+        return error_set_path(
+            bench->ret_error, VARVE_EXISTS, bench->path,
             "is not empty: add --use-existing-db to use its store, or choose another directory");
     return VARVE_OK;
 }
@@ -71,7 +70,7 @@ static enum varve_status choose_path(struct bench *bench)
                           : snprintf(bench->path, PATH_BYTES, "%s/varve-bench.XXXXXX",
                                      parent != NULL ? parent : "/tmp");
     if (size >= PATH_BYTES)
-        return error_set(bench->ret_error, VARVE_TOO_LARGE, NULL, STATUS_NO_OFFSET,
+        return error_set(bench->ret_error, VARVE_TOO_LARGE,
                          "the name of the directory is too long");
     if (db != NULL)
         return bench->options->use_existing_db ? VARVE_OK : check_is_empty(bench);
@@ -161,8 +160,8 @@ static enum varve_status run_watched(struct bench *bench, const struct run_confi
         status =
             watch_start(options->watch ? bench->path : NULL, is_told ? &progress : NULL, &watch);
     if (status != VARVE_OK)
-        return error_set(bench->ret_error, status, NULL, STATUS_NO_OFFSET,
-                         "cannot start monitoring the run: %s", status_reason(status));
+        return error_set(bench->ret_error, status, "cannot start monitoring the run: %s",
+                         status_reason(status));
     status = runner_run(config, &bench->result, bench->ret_error);
     *ret_table_space_max_bytes = watch_stop(watch);
     return status;
@@ -394,11 +393,11 @@ static enum varve_status set_workloads(struct bench_options *options, const char
         snprintf(name, sizeof name, "%.*s", (int)size, names);
         const struct workload *workload = workload_find(name);
         if (workload == NULL)
-            return error_set(ret_error, VARVE_INVALID, NULL, STATUS_NO_OFFSET,
+            return error_set(ret_error, VARVE_INVALID,
                              "--benchmarks: unknown workload \"%s\"; --help lists all", name);
         if (options->workload_count == OPTIONS_WORKLOADS_MAX)
-            return error_set(ret_error, VARVE_INVALID, NULL, STATUS_NO_OFFSET,
-                             "--benchmarks: more than %d workloads", OPTIONS_WORKLOADS_MAX);
+            return error_set(ret_error, VARVE_INVALID, "--benchmarks: more than %d workloads",
+                             OPTIONS_WORKLOADS_MAX);
         options->workloads[options->workload_count++] = workload;
         names += size;
     } while (*names++ == ',');
@@ -413,17 +412,17 @@ static enum varve_status check_order(const struct bench_options *options,
     for (size_t i = 0; i < options->workload_count; i++) {
         const struct workload *workload = options->workloads[i];
         if (workload->fresh && options->use_existing_db)
-            return error_set(ret_error, VARVE_INVALID, NULL, STATUS_NO_OFFSET,
+            return error_set(ret_error, VARVE_INVALID,
                              "%s needs an empty store, so it cannot be used with --use-existing-db",
                              workload->name);
         if (workload->needs_keys && !has_keys)
-            return error_set(ret_error, VARVE_INVALID, NULL, STATUS_NO_OFFSET,
+            return error_set(ret_error, VARVE_INVALID,
                              "%s needs keys: run a fill workload before it, or use --db and "
                              "--use-existing-db",
                              workload->name);
         if (workload->mix != NULL && workload->mix->inserts != 0 &&
             options->key_bytes < INSERT_KEY_BYTES_MIN)
-            return error_set(ret_error, VARVE_INVALID, NULL, STATUS_NO_OFFSET,
+            return error_set(ret_error, VARVE_INVALID,
                              "--key-bytes=%lu: %s inserts keys of up to %d digits",
                              options->key_bytes, workload->name, INSERT_KEY_BYTES_MIN);
         has_keys = has_keys || workload->choose != NULL;
@@ -436,13 +435,13 @@ static enum varve_status check_engine(const struct bench_options *options,
                                       const struct engine *engine, struct varve_error *ret_error)
 {
     if (options->memory_budget_bytes != 0 && engine != &engine_varve)
-        return error_set(ret_error, VARVE_INVALID, NULL, STATUS_NO_OFFSET,
-                         "--memory-budget: %s does not have this option", engine->name);
+        return error_set(ret_error, VARVE_INVALID, "--memory-budget: %s does not have this option",
+                         engine->name);
     if (options->compaction == ENGINE_COMPACTION_TIERED && engine->is_leveled_only)
-        return error_set(ret_error, VARVE_INVALID, NULL, STATUS_NO_OFFSET,
-                         "--compaction=tiered: %s only supports leveled", engine->name);
+        return error_set(ret_error, VARVE_INVALID, "--compaction=tiered: %s only supports leveled",
+                         engine->name);
     if (options->compression != ENGINE_COMPRESSION_NONE && !engine->has_lz4_and_zstd)
-        return error_set(ret_error, VARVE_INVALID, NULL, STATUS_NO_OFFSET,
+        return error_set(ret_error, VARVE_INVALID,
                          "--compression: %s supports neither lz4 nor zstd", engine->name);
     return VARVE_OK;
 }
@@ -454,17 +453,16 @@ static enum varve_status check_together(const struct bench_options *options,
     for (uint64_t number = options->num - 1; number >= 10; number /= 10)
         digits++;
     if (options->key_bytes < digits)
-        return error_set(ret_error, VARVE_INVALID, NULL, STATUS_NO_OFFSET,
+        return error_set(ret_error, VARVE_INVALID,
                          "--key-bytes=%lu is too small: the keys of --num=%lu have %lu digits",
                          options->key_bytes, options->num, digits);
     if (options->use_existing_db && options->db == NULL)
-        return error_set(ret_error, VARVE_INVALID, NULL, STATUS_NO_OFFSET,
-                         "--use-existing-db needs --db=DIRECTORY");
+        return error_set(ret_error, VARVE_INVALID, "--use-existing-db needs --db=DIRECTORY");
     enum varve_status status = check_engine(options, options->engine, ret_error);
     if (status != VARVE_OK)
         return status;
     if (options->verify && (options->threads != 1 || options->use_existing_db))
-        return error_set(ret_error, VARVE_INVALID, NULL, STATUS_NO_OFFSET,
+        return error_set(ret_error, VARVE_INVALID,
                          "--verify needs --threads=1 and no --use-existing-db");
     return check_order(options, ret_error);
 }

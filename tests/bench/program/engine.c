@@ -34,12 +34,12 @@ enum varve_status engine_find(const char *name, const struct engine **ret_engine
             continue;
         if (engines[i].engine == NULL)
             return error_set(
-                ret_error, VARVE_UNSUPPORTED, NULL, STATUS_NO_OFFSET,
+                ret_error, VARVE_UNSUPPORTED,
                 "the engine %s was not built in: install %s, then run meson setup again", name,
                 engines[i].package);
         *ret_engine = engines[i].engine;
         return VARVE_OK;
     }
-    return error_set(ret_error, VARVE_NOT_FOUND, NULL, STATUS_NO_OFFSET,
+    return error_set(ret_error, VARVE_NOT_FOUND,
                      "unknown engine %s; use varve, leveldb, rocksdb or lmdb", name);
 }

@@ -22,8 +22,7 @@ struct leveldb_store {
 /* Takes ownership of `text`, LevelDB's error message. */
 static enum varve_status fail(char *text, const char *what, struct varve_error *ret_error)
 {
-    enum varve_status status =
-        error_set(ret_error, VARVE_IO, NULL, STATUS_NO_OFFSET, "leveldb: %s: %s", what, text);
+    enum varve_status status = error_set(ret_error, VARVE_IO, "leveldb: %s: %s", what, text);
     leveldb_free(text);
     return status;
 }

@@ -31,8 +31,7 @@ struct lmdb_store {
 static enum varve_status status_of(int error, const char *what, struct varve_error *ret_error)
 {
     return error == 0 ? VARVE_OK
-                      : error_set(ret_error, VARVE_IO, NULL, STATUS_NO_OFFSET, "lmdb: %s: %s", what,
-                                  mdb_strerror(error));
+                      : error_set(ret_error, VARVE_IO, "lmdb: %s: %s", what, mdb_strerror(error));
 }
 
 static MDB_val val_of(struct varve_slice slice)

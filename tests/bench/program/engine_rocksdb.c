@@ -31,8 +31,7 @@ struct rocksdb_store {
 /* Takes ownership of `text`, RocksDB's error message. */
 static enum varve_status fail(char *text, const char *what, struct varve_error *ret_error)
 {
-    enum varve_status status =
-        error_set(ret_error, VARVE_IO, NULL, STATUS_NO_OFFSET, "rocksdb: %s: %s", what, text);
+    enum varve_status status = error_set(ret_error, VARVE_IO, "rocksdb: %s: %s", what, text);
     rocksdb_free(text);
     return status;
 }
@@ -379,8 +378,8 @@ static enum varve_status rocksdb_engine_has_background_work(void *self, bool *re
     uint64_t count = 0;
     for (size_t i = 0; i < ARRAY_COUNT(properties) && count == 0; i++) {
         if (rocksdb_property_int(store->db, properties[i], &count) != 0)
-            return error_set(ret_error, VARVE_UNSUPPORTED, NULL, STATUS_NO_OFFSET,
-                             "rocksdb: cannot read the property %s", properties[i]);
+            return error_set(ret_error, VARVE_UNSUPPORTED, "rocksdb: cannot read the property %s",
+                             properties[i]);
     }
     *ret_has_work = count > 0;
     return VARVE_OK;
@@ -396,7 +395,7 @@ static enum varve_status rocksdb_engine_count_table_writes(void *self, uint64_t 
 
     /* Opening the store has written files, so 0 means that a counter is missing. */
     if (own_bytes == 0 || all_bytes == 0)
-        return error_set(ret_error, VARVE_UNSUPPORTED, NULL, STATUS_NO_OFFSET,
+        return error_set(ret_error, VARVE_UNSUPPORTED,
                          "rocksdb: the kernel does not count the bytes that threads write");
     *ret_bytes = all_bytes - own_bytes;
     return VARVE_OK;

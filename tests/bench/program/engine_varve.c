@@ -12,8 +12,7 @@
 static enum varve_status fail(enum varve_status status, const char *what,
                               struct varve_error *ret_error)
 {
-    return error_set(ret_error, status, NULL, STATUS_NO_OFFSET, "varve: %s: %s", what,
-                     varve_status_text(status));
+    return error_set(ret_error, status, "varve: %s: %s", what, varve_status_text(status));
 }
 
 static enum varve_compression compression_of(const struct engine_settings *settings)

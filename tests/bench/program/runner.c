@@ -222,8 +222,8 @@ enum varve_status runner_run(const struct run_config *config, struct run_result 
                              struct varve_error *ret_error)
 {
     if (config->workload->needs_keys && config->keys->count == 0)
-        return error_set(ret_error, VARVE_NOT_FOUND, NULL, STATUS_NO_OFFSET,
-                         "%s: no key is left in the store", config->workload->name);
+        return error_set(ret_error, VARVE_NOT_FOUND, "%s: no key is left in the store",
+                         config->workload->name);
     struct runner runner = {.flow = config->flow};
     struct thread_pool *pool = NULL;
     mutex_init(&runner.gate.lock);
@@ -242,8 +242,8 @@ enum varve_status runner_run(const struct run_config *config, struct run_result 
             &(struct thread_pool_options){.name = "bench", .high_priority_workers = runner.count},
             &pool);
     if (status != VARVE_OK) {
-        status = error_set(ret_error, status, NULL, STATUS_NO_OFFSET, "%s: cannot start: %s",
-                           config->workload->name, status_reason(status));
+        status = error_set(ret_error, status, "%s: cannot start: %s", config->workload->name,
+                           status_reason(status));
         goto out;
     }
     for (size_t i = 0; i < runner.count; i++)

@@ -166,7 +166,7 @@ static enum varve_status read_all(struct task *task, bool backwards)
     status = scan(task, iterator, backwards);
     task->engine->iterator_free(iterator);
     if (status == VARVE_OK && task->ops != task->keys->count)
-        return error_set(&task->error, VARVE_CORRUPT, NULL, STATUS_NO_OFFSET,
+        return error_set(&task->error, VARVE_CORRUPT,
                          "%s: read %lu entries, but %lu keys were written", task->workload->name,
                          task->ops, task->keys->count);
     return status;
@@ -239,7 +239,7 @@ static enum varve_status run_wait_for_compaction(struct task *task)
     uint64_t written = process_written_bytes(), tables = process_table_bytes(task->path);
     while (last_ns - quiet_since_ns < QUIET_NS) {
         if (last_ns - begin_ns > QUIET_WAIT_MAX_NS)
-            return error_set(&task->error, VARVE_BUSY, NULL, STATUS_NO_OFFSET,
+            return error_set(&task->error, VARVE_BUSY,
                              "%s: timed out waiting for background writes to finish",
                              task->workload->name);
         nanosleep(&(struct timespec){.tv_nsec = QUIET_LOOK_NS}, NULL);
@@ -418,8 +418,8 @@ uint64_t workload_ops(const struct workload *workload, const struct workload_cou
 
 enum varve_status task_wrong(struct task *task, const char *what, struct varve_slice key)
 {
-    return error_set(&task->error, VARVE_CORRUPT, NULL, STATUS_NO_OFFSET, "%s: key %.*s %s",
-                     task->workload->name, (int)key.size, (const char *)key.data, what);
+    return error_set(&task->error, VARVE_CORRUPT, "%s: key %.*s %s", task->workload->name,
+                     (int)key.size, (const char *)key.data, what);
 }
 
 bool task_next(struct task *task)

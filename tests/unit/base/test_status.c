@@ -23,15 +23,16 @@ TEST(every_status_is_described)
 TEST(errors_are_filled)
 {
     struct varve_error error = {0};
-    ck_assert_int_eq(error_set(&error, VARVE_CORRUPT, "a/b", 17, "bad %s", "block"), VARVE_CORRUPT);
+    ck_assert_int_eq(error_set_at(&error, VARVE_CORRUPT, "a/b", 17, "bad %s", "block"),
+                     VARVE_CORRUPT);
     ck_assert_int_eq(error.status, VARVE_CORRUPT);
     ck_assert_uint_eq(error.offset, 17);
     ck_assert_str_eq(error.path, "a/b");
     ck_assert_str_eq(error.text, "bad block");
-    ck_assert_int_eq(error_set(&error, VARVE_IO, NULL, STATUS_NO_OFFSET, "%600s", "x"), VARVE_IO);
+    ck_assert_int_eq(error_set(&error, VARVE_IO, "%600s", "x"), VARVE_IO);
     ck_assert_str_eq(error.path, "");
     ck_assert_uint_eq(strlen(error.text), sizeof error.text - 1);
-    ck_assert_int_eq(error_set(NULL, VARVE_IO, NULL, 0, "x"), VARVE_IO);
+    ck_assert_int_eq(error_set_at(NULL, VARVE_IO, NULL, 0, "x"), VARVE_IO);
     ck_assert_int_eq(status_raise(VARVE_BUSY), VARVE_BUSY);
 }
 

@@ -58,7 +58,7 @@ static uint64_t number_of(struct varve_slice key)
 
 static enum varve_status break_down(struct varve_error *ret_error)
 {
-    return error_set(ret_error, VARVE_IO, NULL, STATUS_NO_OFFSET, "as it was told to");
+    return error_set(ret_error, VARVE_IO, "as it was told to");
 }
 
 static enum varve_status memory_put(void *self, struct varve_slice key, struct varve_slice value,

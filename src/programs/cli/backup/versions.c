@@ -187,8 +187,8 @@ static enum varve_status store_read(struct lister *lister, const struct object *
     (void)!varve_close(db); /* it is about to be removed */
 
     if (status != VARVE_OK)
-        return error_set(&lister->error, status, base->name, STATUS_NO_OFFSET,
-                         "the key cannot be read: %s", status_reason(status));
+        return error_set_path(&lister->error, status, base->name, "the key cannot be read: %s",
+                              status_reason(status));
     return VARVE_OK;
 }
 
