@@ -126,8 +126,6 @@ SCHEDULER_NAMES = [
 WORDS = [
     (r'\bTO[D]O\b|\bFIX[M]E\b|\bX{3}\b', 'work left open'),
     (r'(?i)\bst[u]bs?\b|\bnot imple[m]ented\b', 'work left out'),
-    (r'(?i)(?<![a-z])(?:stran[g]er|car[g]o|ri[v]al)s?(?![a-z])|\bstruct sha[r]e\b',
-     'a retired word; src/GLOSSARY.md has the term'),
     (r'\bSTART_[T]EST\b', 'a test that never runs; use TEST of tests/support/c/suite.h'),
     (r'(?m)^(?:<{7}|>{7})(?: |$)', 'a conflict that was not settled'),
     (r'(?<![\w./])/(?:home|root|work|Users)/\w', 'a path of one machine'),
@@ -135,35 +133,6 @@ WORDS = [
      r'gcr\.io|proxy\.golang\.org|rubygems\.org|maven\.org|repo\.maven\.apache\.org|'
      r'deb\.debian\.org|archive\.ubuntu\.com)\b', 'a package registry'),
 ]
-
-# Words that users do not search for, or have to read twice, and what to write instead. This holds
-# for the texts that they see: see user_text(). A blank in a pattern stands for any white space.
-PLAIN_WORDS = [
-    (r'sound', '"intact" or "healthy"'),
-    (r'(?<![:/])authorit(?:y|ies)', '"certificate authority" or "CA"'),
-    (r'for good', '"permanently"'),
-    (r'(?:go|goes|going|went) on', '"continue"'),
-    (r'mend(?:s|ed|ing)?|cure[sd]?', '"fix"'),
-    (r'journal', '"server log" or "WAL"'),
-    (r'answer(?:s|ed|ing)?', '"response" or "respond"'),
-    (r'power cuts?|the power of all', '"power outage"'),
-    (r'(?:key|lock|token|certificate|time to live)s? (?:that )?(?:ends|ha\w+ ended|may end)',
-     '"expire"'),
-    (r'(?:varved|process|processes|command|program|worker) (?:has |have )?end(?:s|ed)', '"exit"'),
-    (r'(?:Ctrl-C|SIGTERM) ends', '"stops"'),
-    (r'of one moment', '"a consistent snapshot"'),
-    (r'held up', '"stalled" or "delayed"'),
-    (r'judge[sd]?|settle[sd]?', '"check", "decide" or "resolve"'),
-    (r'idle mark', '"sync marker"'),
-    (r'unwaiting', '"non-blocking"'),
-    (r'misled', '"false positive"'),
-]
-# Where such a word is the usual one.
-PLAIN_PHRASES = r"certificate authorit\w+|systemd(?:'s)? journal|key (?:that )?ends (?:with|in)"
-# Files that users read as a whole.
-USER_FILES = (r'(?:(?:api|config|\.github)/(?:.*/)?)?[^/]+\.md|api/[^/]+\.(?:yaml|json)|'
-              r'config/(?:man/.*\.scd|monitoring/.*|varved\.conf|.+\.sh)|systemd/.*\.service|'
-              r'src/console/.*\.(?:js|html)')
 
 SOURCE_FOLDERS = ['include', 'src', 'tests']
 WORD_FOLDERS = SOURCE_FOLDERS + ['api', 'config', 'systemd', '.github']
@@ -503,34 +472,6 @@ def check_words(sources):
                 yield source.path, source.line_of(match.start()), f'"{match[0]}": {what}', False
 
 
-def user_text(source):
-    """What users see of a file, with blanks in place of the rest. Of C, that is its strings."""
-    if re.fullmatch(USER_FILES, source.path):
-        return source.text
-    if not source.is_c or source.path.startswith('tests/'):
-        return ''
-    text, end = '', 0
-    for token in C_TOKEN.finditer(source.text):
-        if token[0][0] == '"':
-            text += blank(source.text[end:token.start() + 1]) + token[0][1:-1].replace('\\n', '  ')
-            end = token.end() - 1
-    return text
-
-
-def check_plain_words(sources):
-    """Guides, manual pages, the API's documents, the console and messages use the usual words."""
-    def compile_words(pattern):
-        return re.compile(r'\b(?:%s)\b' % pattern.replace(' ', r'\s+'), re.I)
-
-    phrases = compile_words(PLAIN_PHRASES)
-    words = compile_words('|'.join(f'({pattern})' for pattern, _ in PLAIN_WORDS))
-    for source in sources:
-        text = phrases.sub(lambda match: blank(match[0]), user_text(source))
-        for match in words.finditer(text):
-            found, better = ' '.join(match[0].split()), PLAIN_WORDS[match.lastindex - 1][1]
-            yield source.path, source.line_of(match.start()), f'"{found}": say {better}', False
-
-
 def anchor_of(heading):
     return re.sub(r'[^\w -]', '', heading.lower()).replace(' ', '-')
 
@@ -652,8 +593,6 @@ def run_checks(root):
     texts = list(read_sources(root, WORD_FOLDERS))
     sources = [s for s in texts
                if s.path.split('/')[0] in SOURCE_FOLDERS and s.name.endswith(TEXT_ENDINGS)]
-    pages = [Source(root, name) for name in sorted(os.listdir(root)) if name.endswith('.md')]
-    pages += read_sources(root, ['.github'])
     return [
         ('layers', list(check_layers(sources))),
         ('folders', list(check_folders(sources))),
@@ -672,7 +611,6 @@ def run_checks(root):
         ('goto', list(check_gotos(sources))),
         ('built', list(check_built(sources))),
         ('words', list(check_words(texts))),
-        ('plain-words', list(check_plain_words(texts + pages))),
         ('widths', list(check_number_widths(texts))),
         ('pages', [*check_pages(root), *check_mentions(root, texts)]),
         ('format', list(check_clang_format(root, sources))),

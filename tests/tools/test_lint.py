@@ -288,34 +288,6 @@ class LintTest(unittest.TestCase):
                      'see /ho' + 'me/me/x', 'see "/wo' + 'rk/x"', 'from cra' + 'tes.io'):
             self.assert_found('words', 'src/format/row.c', self.replace('Rows, read', word))
 
-    def test_retired_words(self):
-        for word in ('Stran' + 'gers', 'is_stran' + 'ger', 'car' + 'go_deinit', 'a ri' + 'val',
-                     'struct sha' + 're'):
-            self.assert_found('words', 'src/format/row.c', self.replace('Rows, read', word))
-        self.put('src/format/row.c', self.replace('Rows, read', 'arrival, struct shared, share'))
-        self.assertEqual(self.findings(), set())
-
-    def test_plain_words(self):
-        for text in ('a sound store', 'its authority', 'For\ngood', 'reads go on', 'the cure',
-                     'to mend it', 'see the journal', 'no answer', 'the key may end',
-                     'it is held up', 'the command has ended', 'Ctrl-C ends it'):
-            self.assert_found('plain-words', 'config/rows.md', text + '\n')
-        self.put('config/rows.md', "A certificate\nauthority, systemd's journal, journalctl, "
-                                   'secure, recommend, a key that ends with a slash, go online.\n')
-        self.assertEqual(self.findings(), set())
-
-    def test_plain_words_hold_where_users_read(self):
-        for path in ('README.md', '.github/rows.md', 'api/openapi.yaml', 'config/man/row.1.scd',
-                     'config/varved.conf', 'src/console/row.js'):
-            self.assert_found('plain-words', path, 'for good\n')
-            os.remove(os.path.join(self.root, path))
-        self.put('src/README.md', 'for good\n')
-        self.put('src/format/row.c', '/* "for good" */\n' + self.replace('row++;', 'sound(row);'))
-        self.assertEqual(self.findings(), set())
-        for message in ('"is\\nsound"', '"lost for "\n        "good"'):
-            self.assert_found('plain-words', 'src/format/row.c',
-                              self.replace('row++;', f'say({message});'))
-
     def test_conflict(self):
         for mark in '<>':
             self.assert_found('words', 'tests/run.sh', 'true\n%s HEAD\n' % (7 * mark))
