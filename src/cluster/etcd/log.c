@@ -527,10 +527,10 @@ static enum varve_status read_series(struct grpc_channel *channel, struct series
         Etcd__RangeResponse *range = NULL;
         status = finish(channel, calls[done++ % READS_AT_ONCE], &etcd__range_response__descriptor,
                         monotonic_ms() + series->wait_ms, &range);
+        if (status == VARVE_OK && !is_valid_range(range))
+            status = malformed(channel, "the response to a read");
         if (status == VARVE_OK)
-            status = is_valid_range(range)
-                         ? series->take(series, range->n_kvs > 0 ? range->kvs[0] : NULL)
-                         : malformed(channel, "the response to a read");
+            status = series->take(series, range->n_kvs > 0 ? range->kvs[0] : NULL);
         grpc_message_free(range);
     }
     for (; done < begun; done++)

@@ -90,9 +90,9 @@ static enum varve_status print_flat(const char *name, json_t *value)
         return output_format("%-40s %s\n", name, json_string_value(value));
     if (json_is_real(value))
         return output_format("%-40s %g\n", name, json_real_value(value));
-    return json_is_integer(value)
-               ? output_format("%-40s %lld\n", name, (long long)json_integer_value(value))
-               : output_format("%-40s %s\n", name, json_is_true(value) ? "true" : "false");
+    if (json_is_integer(value))
+        return output_format("%-40s %lld\n", name, (long long)json_integer_value(value));
+    return output_format("%-40s %s\n", name, json_is_true(value) ? "true" : "false");
 }
 
 static enum cli_exit stats(struct cli *cli, int count, char **operands)

@@ -77,10 +77,12 @@ static enum varve_status print_json(struct listing *listing, const struct varve_
  * that each has one tab and one line feed. */
 static enum varve_status print_field(const struct cli *cli, struct varve_slice field, char end)
 {
-    enum varve_status status =
-        GIVEN(cli, values) && !GIVEN(cli, null) ? output_escaped(field) : output_key(field);
-    return status == VARVE_OK ? output_value(varve_slice_of(GIVEN(cli, null) ? "" : &end, 1), true)
-                              : status;
+    if (GIVEN(cli, values) && !GIVEN(cli, null))
+        RETURN_UNLESS_OK(output_escaped(field));
+    else
+        RETURN_UNLESS_OK(output_key(field));
+    const char terminator = GIVEN(cli, null) ? '\0' : end;
+    return output_value(varve_slice_of(&terminator, 1), true);
 }
 
 static enum varve_status print_item(void *context, const struct varve_client_item *item)

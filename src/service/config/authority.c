@@ -93,7 +93,8 @@ bool authority_parse(struct varve_slice text, struct authority *ret_authority)
 {
     struct authority authority = {0};
     bool bracketed = text.size > 0 && text.data[0] == '[';
-    const uint8_t *end = text.size > 0 ? memchr(text.data, bracketed ? ']' : ':', text.size) : NULL;
+    const char after_host = bracketed ? ']' : ':';
+    const uint8_t *end = text.size > 0 ? memchr(text.data, after_host, text.size) : NULL;
     size_t size = end != NULL ? (size_t)(end - text.data) : text.size;
     if (bracketed && end == NULL)
         return false;

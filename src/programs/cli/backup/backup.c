@@ -513,8 +513,11 @@ static enum cli_exit backup(struct cli *cli, int count, char **operands)
                         "a backup is a directory; varve export writes to standard output");
 
     /* Any word that is no subcommand is the name of a new backup. */
-    if (needed == 0 && count <= 1)
-        return options_fit(cli, WITH_MAKE) ? make(cli, count > 0 ? first : NULL) : fail_usage();
+    if (needed == 0 && count <= 1) {
+        if (!options_fit(cli, WITH_MAKE))
+            return fail_usage();
+        return make(cli, count > 0 ? first : NULL);
+    }
 
     if (count == 2 && strcmp(first, "to") == 0 && options_fit(cli, WITH_SEND))
         return cli_backup_to(cli, operands[1]);
