@@ -82,6 +82,7 @@ PUBLIC_HEADERS = r'varve/.*|stdbool\.h|stddef\.h|stdint\.h|string\.h'
 
 FOLDER_FILES_MAX = 30
 FOLDERS_OF_ANY_SIZE = {'src/format'}
+# Recommended and largest sizes. Lines that hold only a comment of C do not count.
 FILE_LINES, FILE_LINES_MAX = 900, 950
 FUNCTION_LINES, FUNCTION_LINES_MAX = 70, 90
 COLUMNS_MAX = 100
@@ -180,6 +181,14 @@ class Source:
 
     def line_of(self, offset):
         return self.text.count('\n', 0, offset) + 1
+
+    def count_lines(self, first, last):
+        """The number of lines from `first` to `last`, without those that hold only a comment."""
+        lines = self.lines[first - 1:last]
+        if not self.is_c:
+            return len(lines)
+        stripped = self.without_comments.split('\n')[first - 1:last]
+        return sum(not line or bool(code.strip()) for line, code in zip(lines, stripped))
 
     def includes(self):
         for match in INCLUDE.finditer(self.without_comments):
@@ -366,7 +375,7 @@ def check_folder_sizes(sources):
 
 def check_file_sizes(sources):
     for source in sources:
-        count = source.text.count('\n')
+        count = source.count_lines(1, source.text.count('\n'))
         if count > FILE_LINES:
             yield source.path, count, f'{count} lines: is it one concept?', count <= FILE_LINES_MAX
 
@@ -374,7 +383,7 @@ def check_file_sizes(sources):
 def check_function_sizes(sources):
     for source in sources:
         for begin, end in source.functions() if source.is_c else ():
-            count = end - begin + 1
+            count = source.count_lines(begin, end)
             if count > FUNCTION_LINES:
                 yield source.path, begin, f'function of {count} lines', count <= FUNCTION_LINES_MAX
 
@@ -444,6 +453,23 @@ def check_gotos(sources):
                 for match in re.finditer(r'\bgoto\s+(\w+)', line):
                     if labels.get(match[1], number) < number:
                         yield source.path, begin + number, f'goto {match[1]} jumps back', False
+
+
+def check_ternaries(sources):
+    """No conditional operator stands in a branch of another."""
+    for source in sources:
+        if not source.is_c or not source.layer:
+            continue
+        is_open = [False]  # for each level of brackets: whether a conditional has begun there
+        for match in re.finditer(r'[?,;(){}[\]]', source.code):
+            if match[0] == '?' and any(is_open):
+                yield source.path, source.line_of(match.start()), 'a nested ternary', False
+            if match[0] in '({[':
+                is_open.append(False)
+            elif match[0] in ')}]':
+                is_open = is_open[:-1] or [False]
+            else:
+                is_open[-1] = match[0] == '?'
 
 
 def check_built(sources):
@@ -609,6 +635,7 @@ def run_checks(root):
         ('scheduler', list(check_scheduler(sources))),
         ('prefix', list(check_prefixes(sources))),
         ('goto', list(check_gotos(sources))),
+        ('ternary', list(check_ternaries(sources))),
         ('built', list(check_built(sources))),
         ('words', list(check_words(texts))),
         ('widths', list(check_number_widths(texts))),

@@ -240,9 +240,20 @@ class LintTest(unittest.TestCase):
         self.assert_found('opening', 'src/format/row.c', BODY.split('\n', 1)[1])
 
     def test_file_size(self):
-        self.put('src/format/row.c', BODY + '/* more */\n' * (901 - BODY.count('\n')))
+        self.put('src/format/row.c', BODY + 'int more;\n' * (902 - BODY.count('\n')))
         self.assertEqual(self.findings(warnings=True), {'file-size'})
-        self.assert_found('file-size', 'src/format/row.c', BODY + '/* more */\n' * 950)
+        self.assert_found('file-size', 'src/format/row.c', BODY + 'int more;\n' * 950)
+
+    def test_comments_do_not_count(self):
+        self.put('src/format/row.c', self.replace('    row++;\n', '    /* more */\n' * 950))
+        self.assertEqual(self.findings(warnings=True), set())
+
+    def test_nested_ternary(self):
+        for value in ('row ? 1 : row > 1 ? 2 : 3', 'row ? abs(row > 1 ? 2 : 3) : 1'):
+            self.assert_found('ternary', 'src/format/row.c',
+                              self.replace('row++;', f'row = {value};'))
+        self.put('src/format/row.c', self.replace('row++;', 'add(row ? 1 : 2, row ? 3 : 4);'))
+        self.assertEqual(self.findings(), set())
 
     def test_function_size(self):
         self.put('src/format/row.c', self.replace('    row++;\n', '    row++;\n' * 65))
