@@ -45,8 +45,7 @@ static const char *const level_names[] = {
 static void line_add(struct line *line, const char *text)
 {
     size_t room = sizeof line->text - 1 - line->size;
-    size_t size = strlen(text);
-    size_t taken = size < room ? size : room;
+    size_t taken = min_u64(strlen(text), room);
     memcpy(line->text + line->size, text, taken);
     line->size += taken;
 }
@@ -58,7 +57,8 @@ static void line_add_uint(struct line *line, uint64_t number)
     line_add(line, digits);
 }
 
-/* Keeps `spare` bytes free for the end of the line. */
+/* Appends `bytes` with escapes, truncated so that `spare` bytes stay free for the rest of the
+ * line. */
 static void line_add_escaped(struct line *line, struct varve_slice bytes, enum escape_form form,
                              size_t spare)
 {
@@ -67,6 +67,7 @@ static void line_add_escaped(struct line *line, struct varve_slice bytes, enum e
         line->size += escape_write(line->text + line->size, sizeof line->text - taken, bytes, form);
 }
 
+/* Begins a line with the current time in UTC and the level, as text or as an open JSON object. */
 static void line_begin(struct line *line, const struct logger *logger, enum varve_log_level level)
 {
     struct timespec now = {0};
@@ -93,13 +94,15 @@ static void line_begin(struct line *line, const struct logger *logger, enum varv
     }
 }
 
+/* Ends the line, and queues it for the writer thread, or writes it directly if there is none. */
 static void line_end(struct line *line, const struct logger *logger, enum varve_log_level level)
 {
     if (logger->format == CONFIG_LOG_JSON)
         line_add(line, "}");
     line->text[line->size++] = '\n'; /* line_add always keeps one byte free for it */
     if (logger->writer != NULL) {
-        log_writer_put(logger->writer, line->text, line->size, level <= VARVE_LOG_WARNING);
+        log_writer_put(logger->writer, line->text, line->size,
+                       /* is_important */ level <= VARVE_LOG_WARNING);
         return;
     }
     ssize_t written = write(logger->fd, line->text, line->size);
@@ -112,7 +115,7 @@ void logger_write(const struct logger *logger, enum varve_log_level level, const
     bool json = logger->format == CONFIG_LOG_JSON;
     line_begin(&line, logger, level);
     line_add(&line, json ? ",\"message\":\"" : " ");
-    line_add_escaped(&line, varve_slice_str(text), json ? ESCAPE_JSON : ESCAPE_TEXT, 4);
+    line_add_escaped(&line, varve_slice_str(text), json ? ESCAPE_JSON : ESCAPE_TEXT, /* spare */ 4);
     if (json)
         line_add(&line, "\"");
     line_end(&line, logger, level);
@@ -124,7 +127,7 @@ void logger_log(void *context, enum varve_log_level level, const char *text)
         logger_write(context, level, text);
 }
 
-static void tell_lost(void *context, uint64_t count)
+static void log_dropped_lines(void *context, uint64_t count)
 {
     char text[96];
     snprintf(text, sizeof text, "%" PRIu64 " log lines were dropped because the output was blocked",
@@ -134,12 +137,12 @@ static void tell_lost(void *context, uint64_t count)
 
 enum varve_status logger_start_writer(struct logger *logger)
 {
-    return log_writer_new(logger->fd, tell_lost, logger, &logger->writer);
+    return log_writer_new(logger->fd, log_dropped_lines, logger, &logger->writer);
 }
 
 void logger_stop_writer(struct logger *logger, uint64_t timeout_ms)
 {
-    /* An abandoned thread may still read logger->writer, through tell_lost. */
+    /* An abandoned thread may still read logger->writer, through log_dropped_lines. */
     if (log_writer_free(logger->writer, timeout_ms))
         logger->writer = NULL;
 }
@@ -208,7 +211,7 @@ static void line_add_number(struct line *line, const struct logger *logger, cons
     line_add_uint(line, number);
 }
 
-/* Begins the line of a request or an audit line, with what both tell. */
+/* Begins a request line or an audit line, with the fields that both have. */
 static void line_begin_access(struct line *line, const struct logger *logger,
                               enum varve_log_level level, const char *message,
                               const struct logger_access *access)
@@ -232,16 +235,16 @@ static struct varve_slice key_at(const struct logger_keys *keys, size_t index)
                                                        index * keys->step_bytes);
 }
 
-/* Adds keys from the index `next` on: at least one, and more while they are sure to fit. Returns
- * the index of the first that is left. Text repeats the field, and JSON has an array "more_keys".
- */
+/* Appends keys from the index `next` on: at least one, and more while they are sure to fit. Returns
+ * the index of the first key that is left for another line. A text line repeats the field `key`;
+ * JSON has the first in "key" and the others in an array "more_keys". */
 static size_t line_add_keys(struct line *line, const struct logger *logger,
                             const struct logger_keys *keys, size_t next)
 {
     line_add_bytes(line, logger, "key", key_at(keys, next++));
     const size_t second = next;
-    for (; next < keys->count && line->size + BYTES_SHOWN + 2 * END_BYTES < sizeof line->text;
-         next++) {
+    const size_t key_bytes_max = BYTES_SHOWN + 2 * END_BYTES;
+    for (; next < keys->count && line->size + key_bytes_max < sizeof line->text; next++) {
         if (is_json(logger))
             line_add(line, next == second ? ",\"more_keys\":[" : ",");
         else
@@ -286,7 +289,7 @@ void logger_audit(const struct logger *logger, const struct logger_audit *audit)
     }
     line_add_name(&line, logger, "request_id");
     line_add_value(&line, logger, audit->access.id, ID_BYTES_SHOWN);
-    line_end(&line, logger, VARVE_LOG_WARNING);
+    line_end(&line, logger, VARVE_LOG_WARNING); /* as important as a warning if the queue is full */
 }
 
 /*
@@ -328,14 +331,14 @@ void crash_forget_log(void)
 /* A window begins with its first line instead of at fixed times, so that a short burst never spans
  * two windows. */
 
-static bool is_over(const struct log_limit *limit, uint64_t now_ms)
+static bool window_is_over(const struct log_limit *limit, uint64_t now_ms)
 {
     return now_ms - limit->since_ms >= LOG_LIMIT_WINDOW_MS;
 }
 
 bool log_limit_passes(struct log_limit *limit, uint64_t now_ms)
 {
-    if (limit->lines == 0 || is_over(limit, now_ms)) {
+    if (limit->lines == 0 || window_is_over(limit, now_ms)) {
         limit->since_ms = now_ms;
         limit->lines = 0;
     }
@@ -349,13 +352,13 @@ bool log_limit_passes(struct log_limit *limit, uint64_t now_ms)
 
 bool log_limit_is_idle(const struct log_limit *limit, uint64_t now_ms)
 {
-    return limit->left_out == 0 && (limit->lines == 0 || is_over(limit, now_ms));
+    return limit->left_out == 0 && (limit->lines == 0 || window_is_over(limit, now_ms));
 }
 
 uint64_t log_limit_take_left_out(struct log_limit *limit, uint64_t now_ms)
 {
     uint64_t left_out = limit->left_out;
-    if (left_out == 0 || !is_over(limit, now_ms))
+    if (left_out == 0 || !window_is_over(limit, now_ms))
         return 0;
     limit->left_out = 0;
     return left_out;

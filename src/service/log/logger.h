@@ -50,8 +50,8 @@ void logger_write(const struct logger *logger, enum varve_log_level level, const
 void logger_print(const struct logger *logger, enum varve_log_level level, const char *format, ...)
     PRINTF_LIKE(3, 4);
 
-/* What both kinds of lines about a request tell, on either port. All is borrowed, and what is long
- * is truncated. */
+/* The fields that request lines and audit lines share, on either port. All is borrowed, and long
+ * values are truncated. */
 struct logger_access {
     struct varve_slice id, target;
     const char *method, *peer, *outcome;

@@ -23,7 +23,7 @@
 #define DRAIN_POLL_US 500
 #define IMPORTANT_BYTES (LOG_WRITER_QUEUE_BYTES / 4)
 
-struct half {
+struct line_buffer {
     size_t size;
     char bytes[LOG_WRITER_QUEUE_BYTES];
 };
@@ -41,14 +41,15 @@ struct log_writer {
     struct {
         struct mutex lock;
         struct cond filled;
-        struct half *filling;
-        uint64_t untold; /* dropped lines that were not reported yet */
-        bool stopping;   /* no more lines will be added */
+        struct line_buffer *filling;
+        uint64_t unreported; /* dropped lines that were not reported yet */
+        bool stopping;       /* no more lines will be added */
     } mu;
-    struct half halves[2];
+    struct line_buffer buffers[2];
 };
 
-/* Returns false if the descriptor is broken or if the writer has to stop. */
+/* Waits until the descriptor is writable. Returns false if it is broken, or if the writer has to
+ * stop. */
 static bool wait_writable(const struct log_writer *writer)
 {
     struct pollfd polled = {.fd = writer->fd, .events = POLLOUT};
@@ -63,7 +64,7 @@ static bool wait_writable(const struct log_writer *writer)
 
 /* Returns how many bytes to write next: the whole lines that fit in PIPE_BUF. A pipe writes that
  * much atomically, so lines of different processes do not mix. A longer line is split. */
-static size_t next_part(const char *lines, size_t size)
+static size_t next_write_size(const char *lines, size_t size)
 {
     if (size <= PIPE_BUF)
         return size;
@@ -71,62 +72,68 @@ static size_t next_part(const char *lines, size_t size)
     return end != NULL ? (size_t)(end - lines) + 1 : PIPE_BUF;
 }
 
-/* Lines that cannot be written are dropped, because a logging failure must not fail requests. */
-static void write_out(struct log_writer *writer, const struct half *half)
+/* Writes the buffer's lines to the descriptor. Those that cannot be written are counted as dropped,
+ * because a logging failure must not fail requests. */
+static void write_buffer(struct log_writer *writer, const struct line_buffer *buffer)
 {
-    const char *at = half->bytes;
-    size_t rest = half->size;
+    const char *at = buffer->bytes;
+    size_t rest = buffer->size;
     while (rest > 0 && wait_writable(writer)) {
-        ssize_t written = write(writer->fd, at, next_part(at, rest));
+        ssize_t written = write(writer->fd, at, next_write_size(at, rest));
         if (written < 0 && errno != EINTR && errno != EAGAIN)
             break;
-        at += written > 0 ? written : 0;
-        rest -= written > 0 ? (size_t)written : 0;
+        if (written > 0) {
+            at += written;
+            rest -= (size_t)written;
+        }
     }
+
     for (; rest > 0; at++, rest--) {
         if (*at == '\n')
             atomic_fetch_add(&writer->dropped, 1);
     }
 }
 
-/* Waits for the next buffer to write. Returns NULL when the writer is stopping and nothing is
- * left. */
-static struct half *next_half(struct log_writer *writer, uint64_t *ret_untold)
+/* Waits until there is something to write or report. Then returns the filled buffer, and makes the
+ * other one take new lines. `ret_unreported` gets the number of lines dropped since the last call.
+ * Returns NULL when the writer is stopping and nothing is left. */
+static struct line_buffer *swap_buffers(struct log_writer *writer, uint64_t *ret_unreported)
 {
     mutex_lock(&writer->mu.lock);
-    while (writer->mu.filling->size == 0 && writer->mu.untold == 0 && !writer->mu.stopping)
+    while (writer->mu.filling->size == 0 && writer->mu.unreported == 0 && !writer->mu.stopping)
         cond_wait(&writer->mu.filled, &writer->mu.lock);
-    struct half *half = writer->mu.filling;
-    bool is_last = half->size == 0 && writer->mu.untold == 0;
-    writer->mu.filling = half == &writer->halves[0] ? &writer->halves[1] : &writer->halves[0];
-    *ret_untold = writer->mu.untold;
-    writer->mu.untold = 0;
+    struct line_buffer *buffer = writer->mu.filling;
+    bool is_last = buffer->size == 0 && writer->mu.unreported == 0;
+    writer->mu.filling = buffer == &writer->buffers[0] ? &writer->buffers[1] : &writer->buffers[0];
+    *ret_unreported = writer->mu.unreported;
+    writer->mu.unreported = 0;
     mutex_unlock(&writer->mu.lock);
-    return is_last ? NULL : half;
+    return is_last ? NULL : buffer;
 }
 
+/* Runs the writer's thread: writes one buffer after the other, and reports dropped lines, until the
+ * writer stops. */
 static void *writer_main(void *context)
 {
     struct log_writer *writer = context;
-    uint64_t untold = 0;
+    uint64_t unreported = 0;
     for (;;) {
-        struct half *half = next_half(writer, &untold);
-        if (half == NULL)
+        struct line_buffer *buffer = swap_buffers(writer, &unreported);
+        if (buffer == NULL)
             break;
 
-        size_t size = half->size;
-        write_out(writer, half);
-        half->size = 0; /* this thread owns the buffer until the next swap */
-        if (untold > 0)
-            writer->lost(writer->context, untold);
+        size_t size = buffer->size;
+        write_buffer(writer, buffer);
+        buffer->size = 0; /* this thread owns the buffer until the next swap */
+        if (unreported > 0)
+            writer->lost(writer->context, unreported);
         atomic_fetch_add(&writer->done_bytes, size);
     }
     atomic_store(&writer->ended, true);
     return NULL;
 }
 
-/* Starts the thread with all signals blocked, because other threads handle them. Returns 0 or an
- * errno. */
+/* Starts the thread with all signals blocked, because other threads handle them. */
 static enum varve_status start_thread(struct log_writer *writer)
 {
     sigset_t all, before;
@@ -148,7 +155,7 @@ enum varve_status log_writer_new(int fd, log_writer_lost_fn lost, void *context,
     writer->fd = fd;
     writer->lost = lost;
     writer->context = context;
-    writer->mu.filling = &writer->halves[0];
+    writer->mu.filling = &writer->buffers[0];
     mutex_init(&writer->mu.lock);
     cond_init(&writer->mu.filled);
     enum varve_status status = start_thread(writer);
@@ -174,8 +181,6 @@ bool log_writer_flush(const struct log_writer *writer, uint64_t timeout_ms)
     return true;
 }
 
-/* Despite poll, the thread can block in a write if another process has filled the pipe. The thread
- * is then left running and its memory is not freed. */
 bool log_writer_free(struct log_writer *writer, uint64_t timeout_ms)
 {
     if (writer == NULL)
@@ -186,6 +191,10 @@ bool log_writer_free(struct log_writer *writer, uint64_t timeout_ms)
     writer->mu.stopping = true;
     cond_signal(&writer->mu.filled);
     mutex_unlock(&writer->mu.lock);
+
+    /* The thread notices the request within one poll; wait for two, a millisecond at a time.
+     * Despite poll, it can block in a write if another process has filled the pipe. It is then left
+     * running, and its memory is not freed. */
     for (int i = 0; i < 2 * POLL_MS && !atomic_load(&writer->ended); i++)
         sleep_us(1000);
     if (!atomic_load(&writer->ended)) {
@@ -203,13 +212,13 @@ void log_writer_put(struct log_writer *writer, const char *line, size_t size, bo
 {
     size_t limit = LOG_WRITER_QUEUE_BYTES - (is_important ? 0 : IMPORTANT_BYTES);
     mutex_lock(&writer->mu.lock);
-    struct half *half = writer->mu.filling;
-    if (half->size + size <= limit) {
-        memcpy(half->bytes + half->size, line, size);
-        half->size += size;
+    struct line_buffer *buffer = writer->mu.filling;
+    if (buffer->size + size <= limit) {
+        memcpy(buffer->bytes + buffer->size, line, size);
+        buffer->size += size;
         atomic_fetch_add(&writer->queued_bytes, size);
     } else {
-        writer->mu.untold++;
+        writer->mu.unreported++;
         atomic_fetch_add(&writer->dropped, 1);
     }
     cond_signal(&writer->mu.filled);

@@ -26,9 +26,9 @@ typedef void (*log_writer_lost_fn)(void *context, uint64_t count);
  * VARVE_NO_MEMORY or VARVE_NO_THREADS. Caller frees with log_writer_free. */
 MUST_CHECK enum varve_status log_writer_new(int fd, log_writer_lost_fn lost, void *context,
                                             struct log_writer **ret_writer);
-/* Accepts NULL. Waits up to `timeout_ms` for the queued lines. If the reader hangs, the thread is
- * abandoned, and `context` and `fd` must stay valid until the process ends.
- * Returns false in that case, and the writer is not freed. */
+/* Waits up to `timeout_ms` for the queued lines, stops the thread, and frees the writer. Returns
+ * false if the thread hangs in a write. It is then abandoned and the writer is not freed, so
+ * `context` and `fd` must stay valid until the process ends. Accepts NULL. */
 bool log_writer_free(struct log_writer *writer, uint64_t timeout_ms);
 
 /* Queues a whole line, or drops it if there is no space. Never waits for the log's reader. The last
