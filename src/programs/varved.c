@@ -96,7 +96,7 @@ static int check(const struct service_config *config)
 static int restart(int count, char **arguments)
 {
     struct varve_error error = {0};
-    if (config_check_again(count, arguments, environ, &error) != VARVE_OK)
+    if (config_check_rereadable(count, arguments, environ, &error) != VARVE_OK)
         return refuse(&error);
     char path[PATH_MAX] = "";
     listener_hand_on();

@@ -89,14 +89,14 @@ static enum varve_status load(const struct settings *running, const struct reloa
 {
     enum config_action action = CONFIG_RUN;
     struct service_config merged = running->config;
-    enum varve_status status =
-        config_check_again(sources->count, sources->arguments, sources->environment, ret_error);
+    enum varve_status status = config_check_rereadable(sources->count, sources->arguments,
+                                                       sources->environment, ret_error);
     if (status == VARVE_OK)
         status = config_load(ret_fresh, sources->count, sources->arguments, sources->environment,
                              &action, ret_error);
     if (status != VARVE_OK)
         return status;
-    config_take_over(&merged, ret_fresh, NULL, NULL);
+    config_apply_reloadable(&merged, ret_fresh, NULL, NULL);
     return settings_load(&merged, running->credentials, ret_settings, ret_error);
 }
 
@@ -143,7 +143,7 @@ void reload_run(struct service *service, const struct reload_sources *sources,
     if (service->cluster != NULL)
         cluster_set_settings(service->cluster, settings_to_compare(settings));
     atomic_fetch_add_explicit(&service->reloads, 1, memory_order_relaxed);
-    config_take_over(&before, &fresh, report_change, (void *)(uintptr_t)logger);
+    config_apply_reloadable(&before, &fresh, report_change, (void *)(uintptr_t)logger);
     reload_report_overridden(logger, &fresh);
     reload_report_files(logger, settings);
     report_secret(logger, settings);

@@ -57,13 +57,15 @@ static bool parse_port(struct varve_slice text, uint16_t *ret_port)
     return true;
 }
 
-static void classify(struct authority *authority, bool bracketed)
+/* Sets `is_address` and `is_loopback` from `authority->host`; both begin as false. `bracketed` says
+ * that the host was in brackets, and so has to be an IPv6 address. */
+static void classify_host(struct authority *authority, bool bracketed)
 {
     char text[ADDRESS_BYTES];
     struct in_addr v4 = {0};
     struct in6_addr v6 = {0};
     if (authority->host.size >= sizeof text || authority->host.size == 0)
-        return;
+        return; /* too long for an address or localhost, or empty */
 
     /* Without brackets, only what begins with a digit can be an address. */
     if (!bracketed && (authority->host.data[0] < '0' || authority->host.data[0] > '9')) {
@@ -98,11 +100,16 @@ bool authority_parse(struct varve_slice text, struct authority *ret_authority)
     size_t size = end != NULL ? (size_t)(end - text.data) : text.size;
     if (bracketed && end == NULL)
         return false;
-    authority.host = varve_slice_of(text.data + bracketed, size - bracketed);
-    size += bracketed;
+
+    /* The brackets around an IPv6 address belong neither to the host nor to the port. */
+    const size_t bracket_bytes = bracketed ? 1 : 0;
+    authority.host = varve_slice_of(text.data + bracket_bytes, size - bracket_bytes);
+    size += bracket_bytes;
     if (!parse_port(varve_slice_of(text.data + size, text.size - size), &authority.port))
         return false;
-    classify(&authority, bracketed);
+
+    /* The host has to be an IP address, or a name without brackets. */
+    classify_host(&authority, bracketed);
     if (!authority.is_address && (bracketed || !is_name(authority.host)))
         return false;
     *ret_authority = authority;
@@ -121,13 +128,14 @@ bool authority_same_host(const struct authority *a, const struct authority *b)
     return same_text(without_last_dot(a->host), without_last_dot(b->host));
 }
 
+/* Returns whether `text` is the scheme of a URL (RFC 3986). */
 static bool is_scheme(struct varve_slice text)
 {
     for (size_t i = 0; i < text.size; i++) {
-        uint8_t c = text.data[i] | 0x20;
-        bool follows = text.data[i] == '+' || text.data[i] == '-' || text.data[i] == '.' ||
-                       (text.data[i] >= '0' && text.data[i] <= '9');
-        if ((c < 'a' || c > 'z') && (i == 0 || !follows))
+        const uint8_t c = text.data[i];
+        const bool is_letter = (c >= 'a' && c <= 'z') || (c >= 'A' && c <= 'Z');
+        const bool may_follow_letter = c == '+' || c == '-' || c == '.' || (c >= '0' && c <= '9');
+        if (!is_letter && (i == 0 || !may_follow_letter))
             return false;
     }
     return text.size > 0;

@@ -37,7 +37,8 @@ struct origin {
     struct authority authority;
     uint16_t default_port; /* the scheme's default port; 0 if unknown */
 };
-/* Returns false if the text is malformed, which includes "null". */
+/* Parses scheme://host[:port]. Returns false if the text is malformed, which includes the origin
+ * "null". */
 bool origin_parse(struct varve_slice text, struct origin *ret_origin);
 
 /* Comma-separated lists in settings. */

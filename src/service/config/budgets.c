@@ -13,21 +13,24 @@
 
 #include "base/minmax.h"
 
-#define BESIDE_MIN 40u
-#define BESIDE_MAX 256u
-#define FILES_A_LOOP 5u
+#define RESERVED_FILES_MIN 40u
+#define RESERVED_FILES_MAX 256u
+#define FILES_PER_LOOP 5u
 #define TABLES_MIN 16u /* smallest valid max_open_tables */
 
 struct file_budget file_budget_divide(size_t files, size_t loops, size_t connections, size_t tables)
 {
-    const size_t beside =
-        max_u64(min_u64(files / 4, BESIDE_MAX), BESIDE_MIN + FILES_A_LOOP * loops);
-    const size_t rest = left_of(files, beside);
-    const size_t left = left_of(rest, connections + FILE_BUDGET_REFUSED);
-    const size_t granted = max_u64(min_u64(tables, max_u64(left, rest / 2)), TABLES_MIN);
+    /* Reserve some for the WAL, the manifest, compactions, backups and the event loops. */
+    const size_t reserved = max_u64(min_u64(files / 4, RESERVED_FILES_MAX),
+                                    RESERVED_FILES_MIN + FILES_PER_LOOP * loops);
+    const size_t shared = left_of(files, reserved);
+
+    /* Tables get what connections do not need, and at least half, up to their configured limit. */
+    const size_t spare = left_of(shared, connections + FILE_BUDGET_REFUSED);
+    const size_t table_files = max_u64(min_u64(tables, max_u64(spare, shared / 2)), TABLES_MIN);
     return (struct file_budget){
-        .tables = granted,
-        .connections = max_u64(left_of(rest, granted), 2),
+        .tables = table_files,
+        .connections = max_u64(left_of(shared, table_files), 2), /* one served, one refused */
     };
 }
 
@@ -40,7 +43,9 @@ size_t file_budget_served(size_t files, size_t asked)
 
 size_t file_budget_refused(size_t files, size_t served)
 {
-    return files == 0 ? FILE_BUDGET_REFUSED : min_u64(FILE_BUDGET_REFUSED, left_of(files, served));
+    if (files == 0)
+        return FILE_BUDGET_REFUSED;
+    return min_u64(FILE_BUDGET_REFUSED, left_of(files, served));
 }
 
 /*
@@ -98,26 +103,45 @@ static uint64_t cores_of_group(const char *folder)
         min_u64(read_number(folder, "cpu.max", 0), read_number(folder, "cpu.cfs_quota_us", 0));
     const uint64_t period =
         min_u64(read_number(folder, "cpu.max", 1), read_number(folder, "cpu.cfs_period_us", 0));
-    return quota == UINT64_MAX || period == 0 ? UINT64_MAX : quota / period + (quota % period != 0);
+    if (quota == UINT64_MAX || period == 0)
+        return UINT64_MAX;
+    return quota / period + (quota % period != 0); /* rounded up */
 }
 
-/* Returns the lowest limit of the group in one line of /proc/self/cgroup, and of its ancestors. The
- * line has the form "number:controllers:/group"; the controllers are empty for cgroup v2. */
+/* Returns the folder below the cgroup root in which the controller `wanted` is mounted, or NULL if
+ * it is not in the comma-separated `names`. cgroup v2 has no names, and all controllers in the
+ * root. */
+static const char *find_mount(char *names, const char *wanted)
+{
+    if (*names == '\0')
+        return "";
+    while (names != NULL) {
+        const char *name = strsep(&names, ",");
+        if (strcmp(name, wanted) == 0)
+            return wanted;
+    }
+    return NULL;
+}
+
+/* Returns the lowest limit of the group in one line of /proc/self/cgroup, and of its ancestors;
+ * UINT64_MAX: none. The line has the form "number:controllers:/group". Changes the text of
+ * `line`. */
 static uint64_t limit_of_line(char *line, const char *root, const struct controller *controller)
 {
-    char folder[PATH_MAX];
     line[strcspn(line, "\n")] = '\0';
-    char *names = strchr(line, ':');
-    char *group = names != NULL ? strchr(++names, ':') : NULL;
+    (void)strsep(&line, ":"); /* the number */
+    char *names = strsep(&line, ":");
+    char *group = line;
     if (group == NULL)
         return UINT64_MAX;
-    *group++ = '\0';
-    const char *mount = *names == '\0' ? "" : NULL;
-    while (mount == NULL && names != NULL)
-        mount = strcmp(strsep(&names, ","), controller->name) == 0 ? controller->name : NULL;
+    const char *mount = find_mount(names, controller->name);
+    if (mount == NULL)
+        return UINT64_MAX;
+
+    /* Walk up to the root, by cutting one component after the other off the group's path. */
     uint64_t limit = UINT64_MAX;
-    for (char *end = group + strlen(group); mount != NULL && end != NULL;
-         end = strrchr(group, '/')) {
+    for (char *end = group + strlen(group); end != NULL; end = strrchr(group, '/')) {
+        char folder[PATH_MAX];
         *end = '\0';
         if ((size_t)snprintf(folder, sizeof folder, "%s/%s%s", root, mount, group) < sizeof folder)
             limit = min_u64(limit, controller->limit_of(folder));
@@ -167,14 +191,19 @@ static bool exceeds_defaults(const struct varve_options *options)
            options->write_queue_bytes > defaults.write_queue_bytes;
 }
 
-static size_t cache_bytes(uint64_t limit, const struct varve_options *options)
+/* Returns the size of the block cache if that is "auto". `limit` is the memory of the process. */
+static size_t choose_cache_bytes(uint64_t limit, const struct varve_options *options)
 {
     struct varve_options defaults;
     varve_options_init(&defaults);
     const uint64_t budget = options->memory_budget_bytes;
+
+    /* With memory_budget set, take half of it, but leave room for two memtables. */
     if (budget != 0)
         return max_u64(min_u64(budget / 2, left_of(budget, 2 * options->memtable_bytes)),
                        CACHE_MIN);
+
+    /* Otherwise take the default, or more on a machine that is known to have much memory. */
     const uint64_t part = limit != UINT64_MAX ? left_of(limit, CACHE_AFTER) / CACHE_PART : 0;
     return max_u64(min_u64(part, CACHE_MAX), defaults.block_cache_bytes);
 }
@@ -182,12 +211,14 @@ static size_t cache_bytes(uint64_t limit, const struct varve_options *options)
 bool memory_budget_fit(uint64_t limit, struct varve_options *options)
 {
     if (options->block_cache_bytes == 0)
-        options->block_cache_bytes = cache_bytes(limit, options);
+        options->block_cache_bytes = choose_cache_bytes(limit, options);
+
     const uint64_t half = max_u64(limit / 2, BUDGET_MIN);
     const uint64_t needed = (uint64_t)options->max_memtables * options->memtable_bytes +
                             options->block_cache_bytes + options->write_queue_bytes;
     if (needed <= half || options->memory_budget_bytes != 0 || exceeds_defaults(options))
         return false;
+
     options->memory_budget_bytes = (size_t)half;
     options->memtable_bytes = (size_t)min_u64(options->memtable_bytes, half / MEMTABLE_PART);
     options->block_cache_bytes = (size_t)min_u64(options->block_cache_bytes, half / CACHE_PART);
@@ -201,11 +232,11 @@ size_t memory_budget_in_flight(uint64_t limit, size_t asked, size_t least)
     return (size_t)min_u64(asked, max_u64(limit / IN_FLIGHT_PART, least));
 }
 
-#define MEMORY_A_CORE ((uint64_t)256 << 20)
+#define MEMORY_PER_CORE ((uint64_t)256 << 20)
 #define AMPLE_MEMORY ((uint64_t)3 << 30)
 #define CORES_MAX 32u
 #define WORKERS_MIN 4u /* they also wait for the disk */
-#define CORES_A_COMPACTION 4u
+#define CORES_PER_COMPACTION 4u
 
 struct machine_defaults machine_defaults_choose(size_t cores, uint64_t limit, size_t store_budget)
 {
@@ -213,10 +244,10 @@ struct machine_defaults machine_defaults_choose(size_t cores, uint64_t limit, si
     const uint64_t memory = store_budget != 0 ? min_u64(limit, 2 * (uint64_t)store_budget) : limit;
 
     /* Each thread has buffers and an arena, so a container with little memory uses few cores. */
-    const size_t usable = min_u64(min_u64(cores, CORES_MAX), memory / MEMORY_A_CORE);
+    const size_t usable = min_u64(min_u64(cores, CORES_MAX), memory / MEMORY_PER_CORE);
     return (struct machine_defaults){
         .workers = max_u64(usable, WORKERS_MIN),
-        .compaction_workers = max_u64(usable / CORES_A_COMPACTION, 1),
+        .compaction_workers = max_u64(usable / CORES_PER_COMPACTION, 1),
         .keep_large_buffers = memory >= AMPLE_MEMORY,
     };
 }

@@ -31,11 +31,8 @@ size_t file_budget_served(size_t files, size_t asked);
 /* Returns how many connections are accepted in addition to `served`, only to send them a 503. */
 size_t file_budget_refused(size_t files, size_t served);
 
-/*
- * How much memory the process may use, and how it is divided. The
- * kernel kills a process that exceeds the limit of its container. This file does not enforce the
- * budgets.
- */
+/* The next functions find how much memory the process may use, and divide it. The kernel kills a
+ * process that exceeds the limit of its container. This file does not enforce the budgets. */
 
 /* Returns the lowest memory limit of the process's cgroups in bytes, or UINT64_MAX if there is
  * none. `list` is the file that names the cgroups (/proc/self/cgroup), and `root` is their mount
@@ -47,9 +44,10 @@ uint64_t core_limit_read(const char *list, const char *root);
 /* Returns the memory of the machine in bytes, or UINT64_MAX if it is unknown. */
 uint64_t memory_of_machine(void);
 
-/* Chooses the size of the cache if that is 0 ("auto"). Then shrinks the store's default sizes so
- * that they fit into half of `limit`. Returns false and shrinks nothing if they fit already, if
- * memory_budget is set, or if a size exceeds its default. */
+/* Chooses the size of the block cache if that is 0 ("auto"). Then shrinks the store's default sizes
+ * so that they fit into half of the memory `limit`, and returns true. Returns false and shrinks
+ * nothing if they fit already, or if the operator has chosen: memory_budget is set, or a size
+ * exceeds its default. */
 bool memory_budget_fit(uint64_t limit, struct varve_options *options);
 
 /* Returns the budget for request bodies in flight, or for responses. It is `asked`, reduced to fit
@@ -62,7 +60,8 @@ struct machine_defaults {
     size_t compaction_workers;
     bool keep_large_buffers;
 };
-/* `limit` is the process's memory, and `store_budget` the setting memory_budget or 0, in bytes. */
+/* Chooses the defaults for a machine with `cores` cores. `limit` is the process's memory, and
+ * `store_budget` the setting memory_budget or 0, in bytes. */
 struct machine_defaults machine_defaults_choose(size_t cores, uint64_t limit, size_t store_budget);
 
 #endif

@@ -6,6 +6,7 @@
 
 #include "base/decimal.h"
 #include "base/flags.h"
+#include "base/minmax.h"
 #include "base/slice.h"
 #include "service/config/limits.h"
 #include "service/config/value.h"
@@ -13,7 +14,9 @@
 /* A smaller size is a number whose unit was forgotten. */
 #define SIZE_BYTES_MIN (1u << 20)
 
-static bool read_amount(struct varve_slice word, struct cache_rule *rule)
+/* Parses `word` as a size or else as a time to live, and stores it in `rule`. Returns false if it
+ * is neither, or if the rule already has a value of that kind. */
+static bool read_size_or_ttl(struct varve_slice word, struct cache_rule *rule)
 {
     static const struct flag sizes = {"size", FLAG_SIZE, .least = SIZE_BYTES_MIN,
                                       .most = INT64_MAX};
@@ -32,6 +35,8 @@ static bool read_amount(struct varve_slice word, struct cache_rule *rule)
     return true;
 }
 
+/* Parses one rule: a prefix, and then a size, a time to live, or both. Returns false if it is
+ * malformed. */
 static bool read_rule(struct varve_slice text, struct cache_rule *ret_rule)
 {
     struct varve_slice word = {0};
@@ -39,12 +44,12 @@ static bool read_rule(struct varve_slice text, struct cache_rule *ret_rule)
     if (!slice_take_part(&text, ' ', &ret_rule->prefix))
         return false;
 
-    /* In "20GiB 14d" the prefix was forgotten. */
-    if (read_amount(ret_rule->prefix, &(struct cache_rule){0}))
+    /* Refuse a prefix that looks like an amount: in "20GiB 14d" the prefix was forgotten. */
+    if (read_size_or_ttl(ret_rule->prefix, &(struct cache_rule){0}))
         return false;
 
     while (slice_take_part(&text, ' ', &word)) {
-        if (word.size > 0 && !read_amount(word, ret_rule))
+        if (word.size > 0 && !read_size_or_ttl(word, ret_rule))
             return false;
     }
     return ret_rule->size_bytes != 0 || ret_rule->ttl_ms != 0;
@@ -56,8 +61,9 @@ bool cache_rules_take(struct varve_slice *rest, struct cache_rule *ret_rule)
     return rest->size > 0 && slice_take_part(rest, ',', &text) && read_rule(text, ret_rule);
 }
 
-/* Other programs read "500m" as a size. Taken for minutes, it would let the cache fill the disk. */
-static bool may_lack_its_size(struct varve_slice text, const struct cache_rule *rule)
+/* Returns whether the rule's only amount is like "500m". Other programs read that as a size. Taken
+ * for minutes, it would let the cache fill the disk. */
+static bool is_ambiguous_minutes(struct varve_slice text, const struct cache_rule *rule)
 {
     const struct varve_slice amount = slice_trim(slice_skip(slice_trim(text), rule->prefix.size));
     int64_t number = 0;
@@ -65,7 +71,7 @@ static bool may_lack_its_size(struct varve_slice text, const struct cache_rule *
            digits_read_signed(varve_slice_of(amount.data, amount.size - 1), &number);
 }
 
-/* Returns why `rule` does not fit one of the rules in `earlier`, or NULL. */
+/* Returns why `rule` cannot be added to the list of rules `earlier`, or NULL if it can. */
 static const char *find_clash(const struct cache_rule *rule, struct varve_slice earlier)
 {
     struct cache_rule other;
@@ -74,7 +80,7 @@ static const char *find_clash(const struct cache_rule *rule, struct varve_slice 
         if (varve_slice_compare(rule->prefix, other.prefix) == 0)
             return "repeats a prefix";
         if (rule->size_bytes == 0 || other.size_bytes == 0)
-            continue;
+            continue; /* only rules with a size must not overlap, and are limited in number */
         if (slice_begins(rule->prefix, other.prefix) || slice_begins(other.prefix, rule->prefix))
             return "overlaps another prefix that has a size";
         sizes++;
@@ -85,19 +91,20 @@ static const char *find_clash(const struct cache_rule *rule, struct varve_slice 
 bool cache_rules_check(const char *list, char *ret_reason)
 {
     struct varve_slice rest = varve_slice_str(list), text = {0};
-    size_t checked = 0;
+    size_t checked = 0; /* the bytes of `list` before the current rule */
     while (slice_take_part(&rest, ',', &text)) {
         struct cache_rule rule;
-        const char *wrong =
-            "is not a prefix with a size of at least 1MiB, a time to live, or both, "
-            "such as ccache/ 20GiB 14d";
-        if (read_rule(text, &rule))
-            wrong = may_lack_its_size(text, &rule)
-                        ? "could mean a size or minutes; write it like 500MiB, or like 0h30m"
-                        : find_clash(&rule, varve_slice_of(list, checked));
+        const char *wrong = NULL;
+        if (!read_rule(text, &rule))
+            wrong = "is not a prefix with a size of at least 1MiB, a time to live, or both, "
+                    "such as ccache/ 20GiB 14d";
+        else if (is_ambiguous_minutes(text, &rule))
+            wrong = "could mean a size or minutes; write it like 500MiB, or like 0h30m";
+        else
+            wrong = find_clash(&rule, varve_slice_of(list, checked));
         if (wrong != NULL) {
-            snprintf(ret_reason, CONFIG_REASON_BYTES, "\"%.*s\" %s",
-                     (int)(text.size < 64 ? text.size : 64), (const char *)text.data, wrong);
+            snprintf(ret_reason, CONFIG_REASON_BYTES, "\"%.*s\" %s", (int)min_u64(text.size, 64),
+                     (const char *)text.data, wrong);
             return false;
         }
         checked = strlen(list) - rest.size;

@@ -22,7 +22,8 @@ struct cache_rule {
     uint64_t ttl_ms;           /* 0: none */
 };
 
-/* If the list is not valid, returns false and writes the reason (CONFIG_REASON_BYTES). */
+/* Checks the rules in `list`. If one is invalid, returns false and writes the reason
+ * (CONFIG_REASON_BYTES). */
 bool cache_rules_check(const char *list, char *ret_reason);
 
 /* Takes the first rule of a valid list. Returns false if there is none. */
@@ -31,8 +32,7 @@ bool cache_rules_take(struct varve_slice *rest, struct cache_rule *ret_rule);
 /* Returns the time to live of the longest prefix of `key` that has one, or 0. */
 uint64_t cache_rules_ttl_ms(const char *list, struct varve_slice key);
 
-/* Returns the size of exactly this prefix, or 0. A list that is not valid counts up to its mistake.
- */
+/* Returns the size of exactly this prefix, or 0. An invalid list counts up to its first mistake. */
 uint64_t cache_rules_size(const char *list, struct varve_slice prefix);
 
 #endif

@@ -86,6 +86,8 @@ static bool may_be_auto(enum config_kind kind)
     return kind == CONFIG_THREADS || kind == CONFIG_BUDGET;
 }
 
+/* Parses `text` for a setting that is a number, a choice or a boolean, and stores it in `member`.
+ * "auto" is stored as 0. If `text` is invalid, returns false and writes the reason. */
 static bool set_number(const struct config_field *field, void *member, const char *text,
                        char *ret_reason)
 {
@@ -123,7 +125,8 @@ static void format_number(const struct config_field *field, const void *member, 
         flag_format(&flag, number, ret_text);
 }
 
-/* Accepts only text that a configuration file can contain, so that the output of --print-config can
+/* Checks `text` and copies it to `ret_value`; otherwise returns false and writes the reason. It
+ * accepts only text that a configuration file can contain, so that the output of --print-config can
  * be read back. */
 static bool set_text(char *ret_value, const char *text, char *ret_reason)
 {
@@ -170,17 +173,23 @@ static bool set_origins(char *ret_value, const char *text, char *ret_reason)
 
 static bool set_caches(char *ret_value, const char *text, char *ret_reason)
 {
-    return (strcmp(text, NO_TEXT) == 0 || cache_rules_check(text, ret_reason)) &&
-           set_optional_text(ret_value, text, ret_reason);
+    if (strcmp(text, NO_TEXT) != 0 && !cache_rules_check(text, ret_reason))
+        return false;
+    return set_optional_text(ret_value, text, ret_reason);
 }
 
 static bool is_numeric_host(const char *host, bool bracketed)
 {
     struct in_addr v4;
     struct in6_addr v6;
-    return bracketed ? inet_pton(AF_INET6, host, &v6) == 1 : inet_pton(AF_INET, host, &v4) == 1;
+    if (bracketed)
+        return inet_pton(AF_INET6, host, &v6) == 1;
+    return inet_pton(AF_INET, host, &v4) == 1;
 }
 
+/* Parses `text` as "IPv4:port" or "[IPv6]:port". Stores the whole text in `ret_value`, the host
+ * without brackets in `ret_host`, and the port. If `text` is invalid, returns false and writes the
+ * reason. */
 static bool set_address(char *ret_value, char *ret_host, uint16_t *ret_port, const char *text,
                         char *ret_reason)
 {
@@ -197,10 +206,13 @@ static bool set_address(char *ret_value, char *ret_host, uint16_t *ret_port, con
             "\"%.64s\" is not address:port, such as 127.0.0.1:7070, with a port from 1 to %u", text,
             PORT_MAX);
 
-    /* No name is resolved, so localhost is the only one that is accepted. */
     bool bracketed = size > 2 && text[0] == '[' && text[size - 1] == ']';
-    snprintf(host, sizeof host, "%.*s", (int)(bracketed ? size - 2 : size),
-             bracketed ? text + 1 : text);
+    if (bracketed)
+        snprintf(host, sizeof host, "%.*s", (int)(size - 2), text + 1);
+    else
+        snprintf(host, sizeof host, "%.*s", (int)size, text);
+
+    /* No name is resolved, so localhost is the only one that is accepted. */
     if (strcmp(host, "localhost") == 0)
         snprintf(host, sizeof host, "127.0.0.1");
     if (!is_numeric_host(host, bracketed))
@@ -221,12 +233,12 @@ bool config_field_set(const struct config_field *field, struct service_config *c
 {
     void *member = (char *)config + field->offset;
     switch (field->kind) {
-    case CONFIG_ADDRESS:
+    case CONFIG_ADDRESS: /* only `listen` has this kind */
         return set_address(member, config->listen_host, &config->listen_port, text, ret_reason);
-    case CONFIG_OPTIONAL_ADDRESS:
-        return strcmp(text, NO_TEXT) == 0
-                   ? set_optional_text(member, text, ret_reason)
-                   : set_address(member, config->resp_host, &config->resp_port, text, ret_reason);
+    case CONFIG_OPTIONAL_ADDRESS: /* only `resp_listen` has this kind */
+        if (strcmp(text, NO_TEXT) == 0)
+            return set_optional_text(member, text, ret_reason);
+        return set_address(member, config->resp_host, &config->resp_port, text, ret_reason);
     case CONFIG_OPTIONAL_TEXT:
         return set_optional_text(member, text, ret_reason);
     case CONFIG_HOSTS:
@@ -277,9 +289,8 @@ void config_init(struct service_config *config)
     }
 }
 
-/* Copies each value by formatting it as text and parsing that text. */
-void config_take_over(struct service_config *running, const struct service_config *fresh,
-                      config_change_fn each, void *context)
+void config_apply_reloadable(struct service_config *running, const struct service_config *fresh,
+                             config_change_fn each, void *context)
 {
     for (size_t i = 0; i < CONFIG_FIELD_COUNT; i++) {
         const struct config_field *field = &config_fields[i];
@@ -287,6 +298,8 @@ void config_take_over(struct service_config *running, const struct service_confi
             .name = field->name,
             .needs_restart = !config_field_reloads(field),
         };
+
+        /* Values of all types are compared and copied as text. */
         config_field_format(field, running, change.from);
         config_field_format(field, fresh, change.to);
         if (strcmp(change.from, change.to) == 0)
@@ -304,34 +317,34 @@ void config_take_over(struct service_config *running, const struct service_confi
 
 enum varve_status config_print(const struct service_config *config, struct buf *out)
 {
-    enum varve_status status = VARVE_OK;
-    for (size_t i = 0; status == VARVE_OK && i < CONFIG_FIELD_COUNT; i++) {
+    for (size_t i = 0; i < CONFIG_FIELD_COUNT; i++) {
         char text[CONFIG_TEXT_BYTES], written[CONFIG_WRITTEN_BYTES];
         config_field_format(&config_fields[i], config, text);
         config_value_write(text, written);
-        status = buf_append_format(out, "%s = %s\n", config_fields[i].name, written);
+        RETURN_UNLESS_OK(buf_append_format(out, "%s = %s\n", config_fields[i].name, written));
     }
-    return status;
+    return VARVE_OK;
 }
 
 enum varve_status config_help(struct buf *out)
 {
-    enum varve_status status =
+    RETURN_UNLESS_OK(
         buf_append_format(out, "  --config=FILE\n        read settings from FILE\n"
                                "  --check-config\n        check the settings and exit\n"
                                "  --print-config\n        print all settings as a file and exit\n"
                                "  --version\n        print the version and exit\n"
-                               "  --help\n        print this help and exit\n\n");
-    for (size_t i = 0; status == VARVE_OK && i < CONFIG_FIELD_COUNT; i++) {
+                               "  --help\n        print this help and exit\n\n"));
+    for (size_t i = 0; i < CONFIG_FIELD_COUNT; i++) {
         const struct config_field *field = &config_fields[i];
         const struct flag flag = {.name = field->name};
         char name[FLAG_TEXT_BYTES];
-        status = buf_append_format(
-            out, "  %s=%s\n        %s%s%s%s\n", flag_spell(&flag, name), field->default_text,
-            field->help, field->choices != NULL ? " (" : "",
-            field->choices != NULL ? field->choices : "", field->choices != NULL ? ")" : "");
+        RETURN_UNLESS_OK(buf_append_format(out, "  %s=%s\n        %s", flag_spell(&flag, name),
+                                           field->default_text, field->help));
+        if (field->choices != NULL)
+            RETURN_UNLESS_OK(buf_append_format(out, " (%s)", field->choices));
+        RETURN_UNLESS_OK(buf_append_format(out, "\n"));
     }
-    return status;
+    return VARVE_OK;
 }
 
 bool config_setting_at(const struct service_config *config, size_t index,

@@ -27,10 +27,8 @@
 #define LIMIT_RANGE_PAGE_BYTES (4u << 20)   /* encoded items of a page; one item always fits */
 #define LIMIT_SCAN_STEP_HIDDEN 4096u        /* deleted and expired keys per step of a scan */
 #define LIMIT_SCAN_CHUNK_BYTES (128u << 10) /* size of each of a stream's two chunks */
-#define LIMIT_FEED_CHUNK_BYTES                                                                     \
-    (16u << 10)           /* a subscriber's chunk ends with the line beyond this                   \
-                           */
-#define LIMIT_WAIT_S 300u /* `wait` of a read or a long poll */
+#define LIMIT_FEED_CHUNK_BYTES (16u << 10)  /* a subscriber's chunk may exceed it by one line */
+#define LIMIT_WAIT_S 300u                   /* `wait` of a read or a long poll */
 #define LIMIT_HEARTBEAT_S_DEFAULT 15u
 #define LIMIT_HEARTBEAT_S_MAX 60u
 

@@ -7,23 +7,24 @@
 #include "base/minmax.h"
 #include "cluster/cluster.h"
 
-#define ETCD_ENTRIES_IN_MEMORY 16384u /* it keeps several copies of 6,000 */
+/* etcd keeps its last 6,000 entries in memory, in several copies. */
+#define ETCD_ENTRIES_IN_MEMORY 16384u
 
 /* Returns how many cores the process may use, according to its affinity and its control groups. */
 static size_t core_count(void)
 {
     cpu_set_t set;
-    const long cores = sched_getaffinity(0, sizeof set, &set) == 0 ? CPU_COUNT(&set)
-                                                                   : sysconf(_SC_NPROCESSORS_ONLN);
-    return max_u64(min_u64(cores > 0 ? (uint64_t)cores : 1,
-                           core_limit_read("/proc/self/cgroup", "/sys/fs/cgroup")),
-                   1);
+    const bool has_affinity = sched_getaffinity(0, sizeof set, &set) == 0;
+    const long cores = has_affinity ? CPU_COUNT(&set) : sysconf(_SC_NPROCESSORS_ONLN);
+    const uint64_t cgroup_cores = core_limit_read("/proc/self/cgroup", "/sys/fs/cgroup");
+    return max_u64(min_u64(cores > 0 ? (uint64_t)cores : 1, cgroup_cores), 1);
 }
 
 size_t machine_loop_count(const struct service_config *config)
 {
-    return config->http_threads > 0 ? config->http_threads
-                                    : min_u64((core_count() + 1) / 2, CONFIG_LOOPS_MAX);
+    if (config->http_threads > 0)
+        return config->http_threads;
+    return min_u64((core_count() + 1) / 2, CONFIG_LOOPS_MAX);
 }
 
 /* Returns how much memory the process may use, according to the machine and its control groups. */

@@ -17,8 +17,9 @@
 #define HEAD_BYTES (sizeof TITLE - 1 + 8) /* up to the end of the checksum */
 #define VERSION_LABEL ", version "
 
-/* Writes how a text of at least HEAD_BYTES has to begin. */
-static void make_head(struct varve_slice text, char ret_head[HEAD_BYTES + 1])
+/* Writes the title and the checksum with which `text` has to begin. `text` has at least
+ * HEAD_BYTES. */
+static void format_checksum_head(struct varve_slice text, char ret_head[HEAD_BYTES + 1])
 {
     snprintf(ret_head, HEAD_BYTES + 1, TITLE "%08" PRIx32,
              crc32c_extend(0, text.data + HEAD_BYTES, text.size - HEAD_BYTES));
@@ -28,15 +29,14 @@ enum varve_status managed_list_encode(const struct token_list *list, uint64_t ve
                                       struct buf *out)
 {
     buf_clear(out);
-    enum varve_status status =
-        buf_append_format(out, TITLE "00000000" VERSION_LABEL "%" PRIu64 "\n", version);
-    for (size_t i = 0; status == VARVE_OK && i < token_list_count(list); i++)
-        status = token_append_line(token_list_at(list, i), out);
-    if (status != VARVE_OK)
-        return status;
+    RETURN_UNLESS_OK(
+        buf_append_format(out, TITLE "00000000" VERSION_LABEL "%" PRIu64 "\n", version));
+    for (size_t i = 0; i < token_list_count(list); i++)
+        RETURN_UNLESS_OK(token_append_line(token_list_at(list, i), out));
 
+    /* Replace the zeros with the checksum. */
     char head[HEAD_BYTES + 1];
-    make_head(buf_slice(out), head);
+    format_checksum_head(buf_slice(out), head);
     memcpy(out->data, head, HEAD_BYTES);
     return VARVE_OK;
 }
@@ -47,7 +47,7 @@ uint64_t managed_list_version(struct varve_slice text)
     const size_t version_at = HEAD_BYTES + strlen(VERSION_LABEL);
     if (text.size <= version_at)
         return 0;
-    make_head(text, head);
+    format_checksum_head(text, head);
     if (memcmp(text.data, head, HEAD_BYTES) != 0)
         return 0;
 
@@ -62,7 +62,7 @@ bool managed_list_is_altered(struct varve_slice text)
         return false;
     if (text.size < HEAD_BYTES)
         return true;
-    make_head(text, head);
+    format_checksum_head(text, head);
     return memcmp(text.data, head, HEAD_BYTES) != 0;
 }
 
@@ -92,7 +92,8 @@ enum varve_status managed_file_read(const struct managed_file *file, struct buf 
 {
     enum varve_status status = env_read_file(env_posix(), file->path, LIMIT_TOKEN_FILE_BYTES, text);
 
-    /* No empty file is ever written, so one must count as damaged. */
+    /* No empty file is ever written, so one must count as damaged. An empty text would mean that
+     * there is no file, so make it a line break, which has no valid checksum. */
     if (status == VARVE_OK && text->size == 0)
         status = buf_append_byte(text, '\n');
     if (status == VARVE_OK || status == VARVE_NOT_FOUND)
@@ -113,15 +114,17 @@ static bool has_trusted_owner(const struct stat *entry, const char *data_dir)
             (entry->st_gid == store.st_gid && (store.st_mode & S_IWGRP) != 0));
 }
 
-/* Checks a name, and what it leads to if it is a symbolic link. */
-static enum varve_status check_entry(const char *path, const char *data_dir,
-                                     struct varve_error *ret_error)
+/* Checks that only trusted users can change the file or folder at `path`, also if that is a
+ * symbolic link. VARVE_INVALID: it has an untrusted owner, or is world-writable. */
+static enum varve_status check_permissions(const char *path, const char *data_dir,
+                                           struct varve_error *ret_error)
 {
     struct stat name, target;
     if (lstat(path, &name) != 0 || stat(path, &target) != 0)
         return error_set_path(ret_error, errno == ENOENT ? VARVE_NOT_FOUND : status_of_errno(errno),
                               path, "cannot read the list of tokens: %s", strerror(errno));
 
+    /* Both the link and its target need a trusted owner; `entry` is the link if that has none. */
     const struct stat *entry = has_trusted_owner(&name, data_dir) ? &target : &name;
     if (!has_trusted_owner(entry, data_dir))
         return error_set_path(
@@ -140,11 +143,12 @@ static enum varve_status check_entry(const char *path, const char *data_dir,
 enum varve_status managed_file_check(const struct managed_file *file, struct varve_error *ret_error)
 {
     /* A folder without a list admits nobody. An empty volume often has any mode. */
-    RETURN_UNLESS_OK(check_entry(file->path, file->data_dir, ret_error));
-    return check_entry(file->dir, file->data_dir, ret_error);
+    RETURN_UNLESS_OK(check_permissions(file->path, file->data_dir, ret_error));
+    return check_permissions(file->dir, file->data_dir, ret_error);
 }
 
-/* In a container, a new folder beside a volume would vanish with the container. */
+/* Returns whether the list's folder does not exist yet and data_dir is a mount point. In a
+ * container, a new folder beside a volume would vanish with the container. */
 static bool lacks_durable_folder(const struct managed_file *file)
 {
     struct statx store, parent;
@@ -168,17 +172,21 @@ static enum varve_status make_folder(const struct managed_file *file)
     const enum varve_status status = env_make_dir(env_posix(), file->dir);
     if (status == VARVE_EXISTS)
         return VARVE_OK;
-    return status == VARVE_OK ? env_sync_dir(env_posix(), parent) : status;
+    if (status != VARVE_OK)
+        return status;
+    return env_sync_dir(env_posix(), parent);
 }
 
-/* Writes the text over the spare file. That takes no new space unless the text is longer. */
+/* Writes the text over the spare file, and syncs it. The spare reserves disk space for the next
+ * list of tokens: overwriting it takes no new space unless the text is longer. */
 static enum varve_status fill_spare(struct env *env, const struct managed_file *file,
                                     struct varve_slice text)
 {
     struct env_file *spare = NULL;
     RETURN_UNLESS_OK(env_open(env, file->spare, ENV_OPEN_WRITE | ENV_OPEN_CREATE, &spare));
 
-    /* This file may have been the list until lately, so its new name has to be durable first. */
+    /* The spare may have been the list until the last swap. That swap has to be durable before the
+     * file is overwritten. */
     enum varve_status status = env_sync_dir(env, file->dir);
     if (status == VARVE_OK)
         status = env_file_write(spare, 0, text);
@@ -205,36 +213,44 @@ static enum varve_status swap_in_spare(struct env *env, const struct managed_fil
     return env_sync_dir(env, file->dir);
 }
 
-/* Replaces the list, and keeps the spare file at least as long. So a shorter list always fits. */
+/* Replaces the list of tokens with `text`, and keeps the spare file at least as long as the list.
+ * The spare reserves disk space, so that a token can be revoked even on a full disk. */
 static enum varve_status save_text(struct env *env, const struct managed_file *file,
                                    struct varve_slice text)
 {
     struct env_file_info old = {0};
     const bool shrinks = env_info(env, file->path, &old) == VARVE_OK && !old.is_directory &&
                          text.size <= old.size_bytes;
-    const enum varve_status status = fill_spare(env, file, text);
-    if (status == VARVE_OK && shrinks)
+
+    /* A longer list enlarges the spare first: no token is added without the room to revoke it. */
+    if (!shrinks) {
+        RETURN_UNLESS_OK(fill_spare(env, file, text));
+        return env_replace_file(env, file->dir, file->path, text);
+    }
+
+    if (fill_spare(env, file, text) == VARVE_OK)
         return swap_in_spare(env, file);
 
-    /* No token is added without the room to revoke it. */
-    if (status != VARVE_OK && !shrinks)
-        return status;
-
-    /* A copy-on-write file system needs space even to overwrite, so try the space of the spare. */
-    if (status != VARVE_OK)
-        (void)!env_remove(env, file->spare); /* if it stays, the next call says what is wrong */
+    /* A copy-on-write file system needs space even to overwrite. So free the space of the spare,
+     * and write a new file. */
+    (void)!env_remove(env, file->spare); /* if it stays, the next call says what is wrong */
     return env_replace_file(env, file->dir, file->path, text);
 }
 
-/* The folder is held, so that root follows no link which the server's user has made. */
+/* Replaces the list's file with `text`, or removes it if `text` is empty. The folder is held open
+ * meanwhile, so that root follows no link which the server's user has made. */
 static enum varve_status replace_file(const struct managed_file *file, struct varve_slice text)
 {
     struct env *env = NULL;
     RETURN_UNLESS_OK(env_hold_dir(env_posix(), file->dir, 0, &env));
-    enum varve_status status =
-        text.size > 0 ? save_text(env, file, text) : env_remove(env, file->path);
-    if (status == VARVE_OK && text.size == 0)
-        status = env_sync_dir(env, file->dir);
+    enum varve_status status = VARVE_OK;
+    if (text.size > 0) {
+        status = save_text(env, file, text);
+    } else {
+        status = env_remove(env, file->path);
+        if (status == VARVE_OK)
+            status = env_sync_dir(env, file->dir);
+    }
     env_release_dir(env);
     return status;
 }
@@ -245,7 +261,7 @@ enum varve_status managed_file_reserve(const struct managed_file *file, struct v
     RETURN_UNLESS_OK(env_hold_dir(env_posix(), file->dir, 0, &env));
 
     /* The spare may become the list, so one that is not fit for that is replaced. */
-    if (check_entry(file->spare, file->data_dir, NULL) != VARVE_OK ||
+    if (check_permissions(file->spare, file->data_dir, NULL) != VARVE_OK ||
         access(file->spare, W_OK) != 0)
         (void)!env_remove(env, file->spare); /* usually there is none */
     const enum varve_status status = fill_spare(env, file, text);
@@ -262,13 +278,15 @@ enum varve_status managed_file_write(const struct managed_file *file, struct var
                          "list of tokens",
                          file->dir);
 
-    enum varve_status status = text.size > 0 ? make_folder(file) : VARVE_OK;
+    enum varve_status status = VARVE_OK;
+    if (text.size > 0)
+        status = make_folder(file);
     if (status == VARVE_OK)
         status = replace_file(file, text);
-    if (status == VARVE_NOT_FOUND && text.size == 0)
-        return VARVE_OK;
     if (status == VARVE_OK)
-        return status;
+        return VARVE_OK;
+    if (status == VARVE_NOT_FOUND && text.size == 0)
+        return VARVE_OK; /* there was no file to remove */
     return error_set(ret_error, status == VARVE_NO_SPACE ? status : VARVE_IO, "cannot write %s: %s",
                      file->path, status_reason(status));
 }

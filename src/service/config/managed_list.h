@@ -13,15 +13,15 @@
 #include "service/config/tokens.h"
 #include "service/config/value.h"
 
-/* Replaces the content of `out`. VARVE_NO_MEMORY. */
+/* Replaces the content of `out` with the text of `list`, including its version and checksum.
+ * VARVE_NO_MEMORY. */
 MUST_CHECK enum varve_status managed_list_encode(const struct token_list *list, uint64_t version,
                                                  struct buf *out);
 
-/* Returns 0 if the text is empty or damaged. */
+/* Returns the version of the list in `text`; 0: the text is empty or damaged. */
 uint64_t managed_list_version(struct varve_slice text);
 
-/* True if the text begins like such a list, unlike a token file, but its checksum does not match.
- */
+/* Returns whether the text has the title of a managed list, but a checksum that does not match. */
 bool managed_list_is_altered(struct varve_slice text);
 
 /* VARVE_INVALID: the text is damaged. VARVE_NO_MEMORY. Caller frees with token_list_free. */

@@ -21,12 +21,10 @@ enum varve_status settings_derive_credentials(const struct service_config *confi
     *ret_credentials = NULL;
     if (config->secret_file[0] == '\0')
         return VARVE_OK;
-    const enum varve_status status = secret_load(config->secret_file, &secret, ret_error);
-    if (status != VARVE_OK)
-        return status;
+    RETURN_UNLESS_OK(secret_load(config->secret_file, &secret, ret_error));
 
-    /* The certificates have each name by which the server may be reached. Only a node needs a
-     * peer_url, and cluster_check refuses a malformed one. */
+    /* The certificates get each name by which the server may be reached. Its own name is the host
+     * of peer_url. Only a node needs that setting, so others use the machine's host name. */
     struct host own = {0};
     char names[3 * CONFIG_TEXT_BYTES];
     if (!host_parse(varve_slice_str(config->peer_url), &own))
@@ -53,6 +51,7 @@ enum varve_status settings_load(const struct service_config *config,
     if (config_has_tokens(config))
         status = token_list_load(config->token_file, derived, &settings->tokens, ret_error);
 
+    /* A configured certificate wins over the one that is derived from the secret. */
     if (status == VARVE_OK && config->tls_cert_file[0] != '\0')
         status = tls_load(config->tls_cert_file, config->tls_key_file, &settings->tls, ret_error);
     else if (status == VARVE_OK && credentials != NULL && config_has_tls(config))
@@ -81,7 +80,7 @@ enum varve_status settings_add_managed(struct settings *base, struct varve_slice
                                   .managed_version = managed_list_version(text),
                                   .token_generation = generation};
 
-    /* Whether clients need a token depends on `base` alone, whatever the text is. */
+    /* Whether clients need a token depends on `base` alone. If they do, begin with its tokens. */
     const bool has_tokens = base->tokens != NULL;
     if (has_tokens)
         settings->tokens = token_list_copy(base->tokens);
@@ -91,6 +90,7 @@ enum varve_status settings_add_managed(struct settings *base, struct varve_slice
         return status_raise(VARVE_NO_MEMORY);
     }
 
+    /* A damaged list is no failure: it adds no tokens, and leaves `managed` NULL. */
     const size_t count =
         has_tokens && decoded == VARVE_OK ? token_list_count(settings->managed) : 0;
     for (size_t i = 0; i < count; i++) {
@@ -113,11 +113,13 @@ _Static_assert(ARRAY_COUNT(compared) <= CLUSTER_SETTINGS_MAX, "a digest for each
 _Static_assert(LIMIT_TOKENS <= CLUSTER_FILE_TOKENS_MAX, "room for each token");
 _Static_assert(CONFIG_TEXT_BYTES == CLUSTER_CACHE_BYTES, "room for the setting cache");
 
-/* Lists the file's tokens, and returns one digest of them all. The file's path, its comments and
- * the order of its lines make no difference. */
+/* Stores the fingerprint of each token of the token file in `out`, and returns one digest of them
+ * all, which nodes compare. The file's path, its comments and the order of its lines make no
+ * difference. */
 static uint32_t describe_token_file(const struct token_list *tokens, struct cluster_settings *out)
 {
-    uint32_t sum = tokens != NULL; /* an empty list is the opposite of none */
+    /* An empty list admits nobody, while no list admits everybody. So their digests differ. */
+    uint32_t sum = tokens != NULL ? 1 : 0;
     for (size_t i = 0; tokens != NULL && i < token_list_count(tokens); i++) {
         const struct token *token = token_list_at(tokens, i);
         if (token->source != TOKEN_FROM_FILE)
@@ -137,9 +139,10 @@ struct cluster_settings settings_to_compare(const struct settings *settings)
     for (size_t i = 0; i < result.count; i++) {
         char text[CONFIG_TEXT_BYTES];
         config_field_format(&config_fields[compared[i]], &settings->config, text);
-        result.digests[i] = compared[i] == CONFIG_AT_token_file
-                                ? describe_token_file(settings->tokens, &result)
-                                : crc32c_extend(0, text, strlen(text));
+        if (compared[i] == CONFIG_AT_token_file) /* its content has to agree, and not its path */
+            result.digests[i] = describe_token_file(settings->tokens, &result);
+        else
+            result.digests[i] = crc32c_extend(0, text, strlen(text));
     }
     memcpy(result.cache, settings->config.cache, sizeof result.cache);
     return result;
@@ -153,7 +156,7 @@ const char *settings_compared_name(size_t index)
 /* Clears `path` if it names an unreadable systemd credential. The settings check runs as an
  * ExecReload command, and systemd hides credentials from those. Skipping the file is safe:
  * credentials are copied at startup, so a reload cannot change them. */
-static void leave_out_hidden(char *path)
+static void clear_if_hidden_credential(char *path)
 {
     /* Newer versions of systemd do not even tell such a command where the credentials are. */
     const char *dir = getenv("CREDENTIALS_DIRECTORY");
@@ -161,8 +164,8 @@ static void leave_out_hidden(char *path)
         dir = "/run/credentials";
 
     const size_t size = strlen(dir);
-    if (size > 0 && strncmp(path, dir, size) == 0 && path[size] == '/' && access(path, R_OK) != 0 &&
-        errno == EACCES)
+    const bool is_credential = size > 0 && strncmp(path, dir, size) == 0 && path[size] == '/';
+    if (is_credential && access(path, R_OK) != 0 && errno == EACCES)
         path[0] = '\0';
 }
 
@@ -192,6 +195,8 @@ struct cluster_options settings_of_cluster(const struct service_config *config,
     if (credentials == NULL)
         return options;
 
+    /* With a secret, use the files that are derived from it. Its CA file for peers includes
+     * peer_ca_file. An etcd that the operator runs keeps the configured files. */
     options.peer_ca_file = credentials->paths[CREDENTIAL_PEER_CA];
     if (options.peer_token_file[0] == '\0')
         options.peer_token_file = credentials->paths[CREDENTIAL_PEER_TOKEN];
@@ -203,38 +208,46 @@ struct cluster_options settings_of_cluster(const struct service_config *config,
     return options;
 }
 
-static enum varve_status check_cluster(struct service_config *seen, struct varve_error *ret_error)
+/* Runs cluster_check on the configuration, after clearing in it the paths that systemd hides from
+ * this command. */
+static enum varve_status check_cluster_files(struct service_config *readable,
+                                             struct varve_error *ret_error)
 {
-    const bool is_pair = seen->etcd_cert_file[0] != '\0' && seen->etcd_key_file[0] != '\0';
-    char *const paths[] = {seen->etcd_ca_file, seen->etcd_cert_file, seen->etcd_key_file,
-                           seen->peer_token_file};
+    const bool is_pair = readable->etcd_cert_file[0] != '\0' && readable->etcd_key_file[0] != '\0';
+    char *const paths[] = {readable->etcd_ca_file, readable->etcd_cert_file,
+                           readable->etcd_key_file, readable->peer_token_file};
     for (size_t i = 0; i < ARRAY_COUNT(paths); i++)
-        leave_out_hidden(paths[i]);
-    if (is_pair && seen->etcd_key_file[0] == '\0')
-        seen->etcd_cert_file[0] = '\0';
-    const struct cluster_options options = settings_of_cluster(seen, NULL);
+        clear_if_hidden_credential(paths[i]);
+
+    /* The certificate cannot be checked without its key. */
+    if (is_pair && readable->etcd_key_file[0] == '\0')
+        readable->etcd_cert_file[0] = '\0';
+    const struct cluster_options options = settings_of_cluster(readable, NULL);
     return cluster_check(&options, ret_error);
 }
 
 enum varve_status settings_check(const struct service_config *config, struct varve_error *ret_error)
 {
-    struct service_config seen = *config;
-    struct settings *settings = NULL;
-    leave_out_hidden(seen.token_file);
-    leave_out_hidden(seen.tls_key_file);
-    leave_out_hidden(seen.tls_cert_file);
-    if (seen.tls_key_file[0] == '\0') /* the certificate cannot be checked without its key */
-        seen.tls_cert_file[0] = '\0';
-    leave_out_hidden(seen.secret_file);
-    leave_out_hidden(seen.peer_ca_file);
+    /* Skip the files that systemd hides from this command, in a copy of the configuration. */
+    struct service_config readable = *config;
+    clear_if_hidden_credential(readable.token_file);
+    clear_if_hidden_credential(readable.tls_key_file);
+    clear_if_hidden_credential(readable.tls_cert_file);
+    if (readable.tls_key_file[0] == '\0') /* the certificate cannot be checked without its key */
+        readable.tls_cert_file[0] = '\0';
+    clear_if_hidden_credential(readable.secret_file);
+    clear_if_hidden_credential(readable.peer_ca_file);
 
+    struct settings *settings = NULL;
     struct credentials *credentials = NULL;
-    enum varve_status status = settings_derive_credentials(&seen, &credentials, ret_error);
+    enum varve_status status = settings_derive_credentials(&readable, &credentials, ret_error);
     if (status == VARVE_OK)
-        status = settings_load(&seen, credentials, &settings, ret_error);
+        status = settings_load(&readable, credentials, &settings, ret_error);
     settings_unref(settings);
     credentials_free(credentials);
-    return status == VARVE_OK && config_is_node(config) ? check_cluster(&seen, ret_error) : status;
+    if (status != VARVE_OK || !config_is_node(config))
+        return status;
+    return check_cluster_files(&readable, ret_error);
 }
 
 struct settings *settings_ref(struct settings *settings)
@@ -250,7 +263,7 @@ void settings_unref(struct settings *settings)
         return;
     token_list_free(settings->tokens);
     token_list_free(settings->managed);
-    if (settings->base == NULL)
+    if (settings->base == NULL) /* otherwise `tls` is borrowed from `base` */
         tls_free(settings->tls);
     settings_unref(settings->base);
     free(settings);

@@ -51,7 +51,8 @@ MUST_CHECK enum varve_status settings_add_managed(struct settings *base, struct 
                                                   uint64_t generation,
                                                   struct settings **ret_settings);
 
-/* Sums up the settings that affect data or access, and so should be the same on all nodes. */
+/* Returns digests of the settings that affect data or access, and so should be the same on all
+ * nodes. */
 struct cluster_settings settings_to_compare(const struct settings *settings);
 /* Returns the name of the setting that has this index among those digests. */
 const char *settings_compared_name(size_t index);
@@ -64,8 +65,8 @@ MUST_CHECK enum varve_status settings_check(const struct service_config *config,
 struct settings *settings_ref(struct settings *settings);
 void settings_unref(struct settings *settings); /* accepts NULL */
 
-/* Returns the options of a node, without callbacks and `members`. They borrow from both arguments.
- */
+/* Returns the cluster options that follow from the configuration, without callbacks and `members`.
+ * `credentials` is NULL if there is no secret. The result borrows from both arguments. */
 struct cluster_options settings_of_cluster(const struct service_config *config,
                                            const struct credentials *credentials);
 

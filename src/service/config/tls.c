@@ -35,11 +35,10 @@ struct tls {
 static enum varve_status read_text(const char *path, enum secret_file_rule rule, struct buf *text,
                                    struct varve_error *ret_error)
 {
-    enum varve_status status =
-        secret_file_read(path, rule, LIMIT_CERTIFICATE_FILE_BYTES, text, ret_error);
-    if (status == VARVE_OK && buf_append_byte(text, 0) != VARVE_OK)
-        status = error_no_memory(ret_error);
-    return status;
+    RETURN_UNLESS_OK(secret_file_read(path, rule, LIMIT_CERTIFICATE_FILE_BYTES, text, ret_error));
+    if (buf_append_byte(text, 0) != VARVE_OK)
+        return error_no_memory(ret_error);
+    return VARVE_OK;
 }
 
 static gnutls_datum_t datum_of(const struct buf *text)
@@ -47,8 +46,8 @@ static gnutls_datum_t datum_of(const struct buf *text)
     return (gnutls_datum_t){.data = text->data, .size = (unsigned)text->size - 1};
 }
 
-/* add_key and make_credentials return a GnuTLS result code, which is negative on failure. */
-
+/* Parses the private key, and adds it to the credentials together with `chain`. Returns a GnuTLS
+ * result code, which is negative on failure. */
 static int add_key(struct tls *tls, gnutls_x509_crt_t *chain, unsigned count)
 {
     gnutls_datum_t text = datum_of(&tls->key);
@@ -63,8 +62,10 @@ static int add_key(struct tls *tls, gnutls_x509_crt_t *chain, unsigned count)
     return result;
 }
 
-/* Imports the chain and the key separately. gnutls_certificate_set_x509_key_mem2 would do both, but
- * leaks memory if a certificate is malformed. */
+/* Creates `tls->credentials` from the PEM texts of the certificate chain and the key, and sets
+ * `expires_at`. Returns a GnuTLS result code. The chain and the key are imported separately:
+ * gnutls_certificate_set_x509_key_mem2 would do both, but leaks memory if a certificate is
+ * malformed. */
 static int make_credentials(struct tls *tls)
 {
     gnutls_datum_t text = datum_of(&tls->certificate);
@@ -91,6 +92,20 @@ static int make_credentials(struct tls *tls)
     return result;
 }
 
+static enum varve_status load_files(struct tls *tls, const char *certificate_path,
+                                    const char *key_path, struct varve_error *ret_error)
+{
+    RETURN_UNLESS_OK(read_text(certificate_path, SECRET_FILE_ANY, &tls->certificate, ret_error));
+    RETURN_UNLESS_OK(read_text(key_path, SECRET_FILE_PRIVATE, &tls->key, ret_error));
+    const int result = make_credentials(tls);
+    if (result >= 0)
+        return VARVE_OK;
+    return error_set_path(ret_error,
+                          result == GNUTLS_E_MEMORY_ERROR ? VARVE_NO_MEMORY : VARVE_INVALID,
+                          certificate_path, "is not a certificate for the key in %s: %s", key_path,
+                          gnutls_strerror(result));
+}
+
 enum varve_status tls_load(const char *certificate_path, const char *key_path, struct tls **ret_tls,
                            struct varve_error *ret_error)
 {
@@ -99,16 +114,7 @@ enum varve_status tls_load(const char *certificate_path, const char *key_path, s
         return error_no_memory(ret_error);
     mutex_init(&tls->lock);
 
-    enum varve_status status =
-        read_text(certificate_path, SECRET_FILE_ANY, &tls->certificate, ret_error);
-    if (status == VARVE_OK)
-        status = read_text(key_path, SECRET_FILE_PRIVATE, &tls->key, ret_error);
-    int result = status == VARVE_OK ? make_credentials(tls) : 0;
-    if (result < 0)
-        status = error_set_path(ret_error,
-                                result == GNUTLS_E_MEMORY_ERROR ? VARVE_NO_MEMORY : VARVE_INVALID,
-                                certificate_path, "is not a certificate for the key in %s: %s",
-                                key_path, gnutls_strerror(result));
+    const enum varve_status status = load_files(tls, certificate_path, key_path, ret_error);
     if (status != VARVE_OK) {
         tls_free(tls);
         return status;
@@ -146,7 +152,12 @@ bool tls_find_host(const char *certificate_path, char ret_host[TLS_HOST_BYTES])
 {
     gnutls_x509_crt_t certificate = read_certificate(certificate_path);
     ret_host[0] = '\0';
-    int type = certificate != NULL ? 0 : -1;
+    if (certificate == NULL)
+        return false;
+
+    /* Take the first subject alternative name that is a DNS name or an IPv4 address. `type` is
+     * negative after the last name, or on an error. */
+    int type = 0;
     for (unsigned i = 0; type >= 0 && ret_host[0] == '\0'; i++) {
         char name[TLS_HOST_BYTES] = "";
         size_t size = sizeof name - 1;
@@ -158,7 +169,7 @@ bool tls_find_host(const char *certificate_path, char ret_host[TLS_HOST_BYTES])
     }
     gnutls_x509_crt_deinit(certificate);
 
-    if (ret_host[0] == '*') /* any label matches a wildcard */
+    if (ret_host[0] == '*') /* any label matches a wildcard, so choose one */
         ret_host[0] = 'a';
     return ret_host[0] != '\0';
 }
@@ -193,9 +204,11 @@ static int on_key_update(gnutls_session_t session, unsigned type, unsigned when,
     return 0;
 }
 
-/* Whoever gets the ticket key can decrypt the recorded TLS 1.2 sessions that it was used for.
+/* Lets the client resume `session` with a session ticket. Returns a GnuTLS result code.
+ *
+ * Whoever gets the ticket key can decrypt the recorded TLS 1.2 sessions that it was used for.
  * GnuTLS only derives its rotating keys from ours, so ours is replaced each hour. That costs each
- * client one full handshake. Returns a GnuTLS result code. */
+ * client one full handshake. */
 static int enable_tickets(struct tls *tls, gnutls_session_t session)
 {
     const uint64_t now_ms = env_uptime_us(env_posix()) / 1000;

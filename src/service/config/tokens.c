@@ -69,17 +69,17 @@ static struct varve_slice take_field(struct varve_slice *rest)
 }
 
 /* Splits a line into its fields and returns their number; FIELDS + 1 if there are too many. */
-static size_t split(struct varve_slice line, struct varve_slice fields[FIELDS])
+static size_t split_fields(struct varve_slice line, struct varve_slice fields[FIELDS])
 {
     for (size_t count = 0;; count++) {
         struct varve_slice field = take_field(&line);
-        if (field.size == 0 || count == FIELDS)
-            return field.size == 0 ? count : FIELDS + 1;
+        if (field.size == 0)
+            return count;
+        if (count == FIELDS)
+            return FIELDS + 1;
         fields[count] = field;
     }
 }
-
-/* The parse_* functions, token_list_add and take_line return NULL on success, or an error text. */
 
 const char *token_parse_name(struct varve_slice field, char ret_name[TOKEN_NAME_BYTES])
 {
@@ -89,9 +89,9 @@ const char *token_parse_name(struct varve_slice field, char ret_name[TOKEN_NAME_
         return "the name is too long";
     for (size_t i = 0; i < field.size; i++) {
         uint8_t c = field.data[i];
-        bool fits = (c >= '0' && c <= '9') || (c >= 'A' && c <= 'Z') || (c >= 'a' && c <= 'z') ||
-                    c == '.' || c == '_' || c == '-';
-        if (!fits)
+        bool is_allowed = (c >= '0' && c <= '9') || (c >= 'A' && c <= 'Z') ||
+                          (c >= 'a' && c <= 'z') || c == '.' || c == '_' || c == '-';
+        if (!is_allowed)
             return "a name must consist of A-Z a-z 0-9 . _ -";
     }
     memcpy(ret_name, field.data, field.size);
@@ -108,14 +108,16 @@ unsigned token_scope_find(struct varve_slice name)
     return 0;
 }
 
+/* Parses a list such as "read,write" into a mask of enum token_scope. Returns NULL, or what is
+ * wrong. */
 static const char *parse_scopes(struct varve_slice field, unsigned *ret_scopes)
 {
     unsigned scopes = 0;
-    bool more = true;
-    while (more) {
+    bool has_comma = true;
+    while (has_comma) {
         size_t size = field.size;
         struct varve_slice name = take_until(&field, ',');
-        more = name.size < size;
+        has_comma = name.size < size; /* so a final comma gives an empty name, which is refused */
         unsigned scope = token_scope_find(name);
         if (scope == 0 || (scopes & scope) != 0)
             return "expected a comma-separated list of different scopes (read, write, admin, "
@@ -135,6 +137,7 @@ static bool is_digest_of_nothing(const uint8_t digest[TOKEN_DIGEST_BYTES])
            memcmp(digest, nothing, sizeof nothing) == 0;
 }
 
+/* Parses "sha256:" and 64 hexadecimal digits. Returns NULL, or what is wrong. */
 static const char *parse_digest(struct varve_slice field, uint8_t ret_digest[TOKEN_DIGEST_BYTES])
 {
     static const char wrong[] = "a digest must be sha256: and 64 hexadecimal digits";
@@ -152,6 +155,7 @@ static const char *parse_digest(struct varve_slice field, uint8_t ret_digest[TOK
     return is_digest_of_nothing(ret_digest) ? "this is the digest of an empty token" : NULL;
 }
 
+/* Parses the name, the scopes and the digest of a line. Returns NULL, or what is wrong. */
 static const char *parse_token(const struct varve_slice fields[FIELDS], struct token *ret_token)
 {
     struct token token = {.is_anonymous = slice_is(fields[2], ANONYMOUS)};
@@ -165,6 +169,8 @@ static const char *parse_token(const struct varve_slice fields[FIELDS], struct t
     return wrong;
 }
 
+/* Parses "prefix=" and a percent-encoded key prefix into `token`. Returns NULL, or what is
+ * wrong. */
 static const char *parse_prefix(struct varve_slice field, struct token *token)
 {
     struct token_prefix *prefix = &token->prefix;
@@ -174,16 +180,18 @@ static const char *parse_prefix(struct varve_slice field, struct token *token)
     for (; at < field.size && prefix->size < TOKEN_PREFIX_BYTES_MAX; at++) {
         int byte = field.data[at];
         if (byte == '%') {
-            int high = at + 2 < field.size ? hex_digit_value(field.data[at + 1]) : -1;
-            int low = high >= 0 ? hex_digit_value(field.data[at + 2]) : -1;
-            if (low < 0)
+            const bool has_two_more = at + 2 < field.size;
+            int high = has_two_more ? hex_digit_value(field.data[at + 1]) : -1;
+            int low = has_two_more ? hex_digit_value(field.data[at + 2]) : -1;
+            if (high < 0 || low < 0)
                 return "the prefix has an invalid percent escape";
             byte = high << 4 | low;
             at += 2;
         }
         prefix->data[prefix->size++] = (uint8_t)byte;
     }
-    return prefix->size > 0 && at == field.size ? NULL : WRONG_PREFIX_SIZE;
+    const bool is_too_long = at < field.size;
+    return prefix->size == 0 || is_too_long ? WRONG_PREFIX_SIZE : NULL;
 }
 
 const char *token_list_add(struct token_list *list, const struct token *token)
@@ -205,22 +213,26 @@ const char *token_list_add(struct token_list *list, const struct token *token)
     return NULL;
 }
 
-static const char *take_line(struct token_list *list, struct varve_slice line)
+/* Parses one line of a token file, and adds its token to `list`. Skips empty lines and comments.
+ * Returns NULL, or what is wrong. */
+static const char *add_line(struct token_list *list, struct varve_slice line)
 {
     struct varve_slice fields[FIELDS];
     struct token token = {0};
     if (line.size > 0 && line.data[line.size - 1] == '\r')
         line.size--;
-    size_t count = split(line, fields);
+    size_t count = split_fields(line, fields);
     if (count == 0 || fields[0].data[0] == '#')
         return NULL;
-    if (count < FIELDS - 1 || count > FIELDS)
+    if (count < FIELDS - 1 || count > FIELDS) /* the last field, the prefix, is optional */
         return "a line must have a name, scopes and a digest, separated by blanks, and may have a "
                "prefix";
     const char *wrong = parse_token(fields, &token);
     if (wrong == NULL && count == FIELDS)
         wrong = parse_prefix(fields[FIELDS - 1], &token);
-    return wrong != NULL ? wrong : token_list_add(list, &token);
+    if (wrong != NULL)
+        return wrong;
+    return token_list_add(list, &token);
 }
 
 enum varve_status token_list_parse(struct varve_slice text, struct token_list **ret_list,
@@ -229,24 +241,20 @@ enum varve_status token_list_parse(struct varve_slice text, struct token_list **
     struct token_list *list = calloc(1, sizeof *list);
     if (list == NULL)
         return error_no_memory(ret_error);
-    enum varve_status status = VARVE_OK;
-    if (text.size >= strlen(BYTE_ORDER_MARK) &&
-        memcmp(text.data, BYTE_ORDER_MARK, strlen(BYTE_ORDER_MARK)) == 0)
+    if (slice_begins(text, varve_slice_str(BYTE_ORDER_MARK)))
         text = slice_skip(text, strlen(BYTE_ORDER_MARK));
-    for (unsigned number = 1; status == VARVE_OK && text.size > 0; number++) {
-        const char *wrong = take_line(list, take_until(&text, '\n'));
-        if (wrong != NULL)
-            status = error_set(ret_error, VARVE_INVALID, "line %u: %s", number, wrong);
-    }
-    if (status != VARVE_OK) {
-        token_list_free(list);
-        return status;
+    for (unsigned number = 1; text.size > 0; number++) {
+        const char *wrong = add_line(list, take_until(&text, '\n'));
+        if (wrong != NULL) {
+            token_list_free(list);
+            return error_set(ret_error, VARVE_INVALID, "line %u: %s", number, wrong);
+        }
     }
     *ret_list = list;
     return VARVE_OK;
 }
 
-enum varve_status token_list_load(const char *path, struct varve_slice more,
+enum varve_status token_list_load(const char *path, struct varve_slice secret_lines,
                                   struct token_list **ret_list, struct varve_error *ret_error)
 {
     struct buf text = {0};
@@ -255,8 +263,8 @@ enum varve_status token_list_load(const char *path, struct varve_slice more,
     if (path[0] != '\0')
         status =
             secret_file_read(path, SECRET_FILE_PRIVATE, LIMIT_TOKEN_FILE_BYTES, &text, ret_error);
-    if (status == VARVE_OK &&
-        (buf_append_byte(&text, '\n') != VARVE_OK || buf_append_slice(&text, more) != VARVE_OK))
+    if (status == VARVE_OK && (buf_append_byte(&text, '\n') != VARVE_OK ||
+                               buf_append_slice(&text, secret_lines) != VARVE_OK))
         status = error_no_memory(ret_error);
 
     if (status == VARVE_OK) {
@@ -265,13 +273,18 @@ enum varve_status token_list_load(const char *path, struct varve_slice more,
             (void)error_set_path(ret_error, status, path, "%s", error.text);
     }
     buf_deinit(&text);
+    if (status != VARVE_OK)
+        return status;
 
-    /* Each line of `more` has become one of the last tokens. */
-    for (size_t at = 0, lines = 0; status == VARVE_OK && at < more.size; at++) {
-        if (more.data[at] == '\n')
-            (*ret_list)->tokens[(*ret_list)->count - ++lines].source = TOKEN_FROM_SECRET;
+    /* Each of the secret's lines has become one token at the end of the list. Mark those. */
+    struct token *token = &(*ret_list)->tokens[(*ret_list)->count];
+    for (size_t at = 0; at < secret_lines.size; at++) {
+        if (secret_lines.data[at] == '\n') {
+            token--;
+            token->source = TOKEN_FROM_SECRET;
+        }
     }
-    return status;
+    return VARVE_OK;
 }
 
 void token_list_free(struct token_list *list)
@@ -315,6 +328,7 @@ const struct token *token_list_named(const struct token_list *list, const char *
 
 const struct token *token_list_alias(const struct token_list *list, const struct token *token)
 {
+    /* No early return, so that the time does not reveal which digest has matched. */
     const struct token *found = NULL;
     for (size_t i = 0; i < list->count; i++) {
         if (gnutls_memcmp(list->tokens[i].digest, token->digest, TOKEN_DIGEST_BYTES) == 0)

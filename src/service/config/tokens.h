@@ -69,10 +69,11 @@ struct token_list;
 MUST_CHECK enum varve_status token_list_parse(struct varve_slice text, struct token_list **ret_list,
                                               struct varve_error *ret_error);
 
-/* Reads the tokens from a file, unless `path` is "", and then from the secret's lines `more`. The
- * file must belong to the process's user or to root, and be accessible only to its owner. Returns
- * the errors of secret_file_read and token_list_parse. */
-MUST_CHECK enum varve_status token_list_load(const char *path, struct varve_slice more,
+/* Reads the tokens from a file, unless `path` is "", and then from `secret_lines`, which has the
+ * tokens that are derived from the server's secret. The file must belong to the process's user or
+ * to root, and be accessible only to its owner. Returns the errors of secret_file_read and
+ * token_list_parse. */
+MUST_CHECK enum varve_status token_list_load(const char *path, struct varve_slice secret_lines,
                                              struct token_list **ret_list,
                                              struct varve_error *ret_error);
 void token_list_free(struct token_list *list); /* accepts NULL */
@@ -80,7 +81,8 @@ void token_list_free(struct token_list *list); /* accepts NULL */
 /* Returns NULL if there is no memory. The copy of NULL is an empty list. */
 struct token_list *token_list_copy(const struct token_list *list);
 
-/* Returns NULL, or a static text that says why the token does not fit the list. */
+/* Appends a copy of `token` to the list. Returns NULL, or a static text that says why the token is
+ * not allowed there. */
 const char *token_list_add(struct token_list *list, const struct token *token);
 /* `token` points into the list. */
 void token_list_remove(struct token_list *list, const struct token *token);
@@ -104,7 +106,8 @@ bool token_list_has(const struct token_list *list, const struct token *token);
 
 #define TOKEN_TEXT_BYTES 71u /* "varve-", 64 hexadecimal digits, and a NUL */
 
-/* Makes a random token. `scopes` is a mask, and `prefix` is not encoded; without data, there is
+/* Makes a random token: its text for the client in `ret_text`, and its entry for a list in
+ * `ret_token`. `scopes` is a mask. `prefix` is not encoded; if its `data` is NULL, the token has
  * none. Returns NULL, or a static text that says what is wrong. */
 const char *token_generate(struct varve_slice name, unsigned scopes, struct varve_slice prefix,
                            struct token *ret_token, char ret_text[TOKEN_TEXT_BYTES]);
@@ -125,7 +128,8 @@ uint32_t token_fingerprint(const struct token *token);
 /* Returns the scope with this name, or 0. */
 unsigned token_scope_find(struct varve_slice name);
 
-/* "read", "write", "admin", "read write" and so on; static text. */
+/* Returns a static text for a mask of scopes, such as "read write". Returns "" for no scope, and
+ * for a combination that includes backup, peer or metrics. */
 const char *token_scopes_text(unsigned scopes);
 
 /* The client's identity and rights. A zeroed one has no rights. */

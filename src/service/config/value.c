@@ -11,7 +11,6 @@
 #include <string.h>
 
 #define BLANKS " \t"
-#define LITERALLY "'"
 
 static bool refuse(char *ret_reason, const char *reason)
 {
@@ -19,7 +18,7 @@ static bool refuse(char *ret_reason, const char *reason)
     return false;
 }
 
-static bool take(const char *text, size_t size, char *ret_value, char *ret_reason)
+static bool copy_value(const char *text, size_t size, char *ret_value, char *ret_reason)
 {
     if (size >= CONFIG_TEXT_BYTES) {
         snprintf(ret_reason, CONFIG_REASON_BYTES, "it is longer than %u bytes",
@@ -54,15 +53,16 @@ static bool is_curly_quote(const char *at)
     return memcmp(at, "\xe2\x80", 2) == 0 && (uint8_t)at[2] >= 0x98 && (uint8_t)at[2] <= 0x9f;
 }
 
-static bool has_typesetting(const char *text)
+static bool has_typographic_characters(const char *text)
 {
     size_t size = strlen(text);
     return (size >= 3 && (is_curly_quote(text) || is_curly_quote(text + size - 3))) ||
            strstr(text, "\xc2\xa0") != NULL; /* no-break space */
 }
 
-/* Refuses values that are certainly wrong or ambiguous. */
-static bool check_meaning(const char *value, char *ret_reason)
+/* Refuses a value that is certainly a mistake, or that another program would read differently.
+ * Returns false and writes the reason then. */
+static bool check_unambiguous(const char *value, char *ret_reason)
 {
     if (value[0] == '=')
         return refuse(ret_reason, "the value begins with '='; write only one '='");
@@ -75,13 +75,14 @@ static bool check_meaning(const char *value, char *ret_reason)
     if (has_expansion(value))
         return refuse(ret_reason, "~, $ and % are not expanded here: write the full value, or put "
                                   "it in '...' if it is meant literally");
-    if (has_typesetting(value))
+    if (has_typographic_characters(value))
         return refuse(ret_reason, "it has typographic quotes or no-break spaces: use plain ones, "
                                   "or put the value in '...' if they are part of it");
     return true;
 }
 
-/* `text` begins with a quote. */
+/* Reads a value from `text`, which begins with a quote. Only a comment may follow the closing
+ * quote, and only in a file. Returns false and writes the reason if the value is refused. */
 static bool read_quoted(const char *text, enum config_source source, char *ret_value,
                         char *ret_reason)
 {
@@ -94,8 +95,11 @@ static bool read_quoted(const char *text, enum config_source source, char *ret_v
         return refuse(
             ret_reason,
             "there is text after its closing quote; put one pair of quotes around the whole value");
-    return take(text + 1, (size_t)(end - text) - 1, ret_value, ret_reason) &&
-           (text[0] == LITERALLY[0] || check_meaning(ret_value, ret_reason));
+    if (!copy_value(text + 1, (size_t)(end - text) - 1, ret_value, ret_reason))
+        return false;
+
+    /* Text in single quotes is meant literally, so it needs no further check. */
+    return text[0] == '\'' || check_unambiguous(ret_value, ret_reason);
 }
 
 static bool is_blank(char c)
@@ -104,7 +108,7 @@ static bool is_blank(char c)
 }
 
 /* Returns the first # that begins the text or is next to a blank, or NULL if there is none. */
-static const char *find_mark(const char *text)
+static const char *find_comment_mark(const char *text)
 {
     const char *at = strchr(text, '#');
     while (at != NULL && at > text && !is_blank(at[-1]) && !is_blank(at[1]))
@@ -112,41 +116,44 @@ static const char *find_mark(const char *text)
     return at;
 }
 
-/* Reads a value without quotes. It refuses what a reader could take in two ways. */
+/* Reads a value without quotes, and cuts off a trailing comment. Returns false and writes the
+ * reason if the value could be understood in two ways. */
 static bool read_plain(const char *text, enum config_source source, char *ret_value,
                        char *ret_reason)
 {
-    /* In a flag a # is an ordinary character. In the file it begins a comment if blanks set it off.
-     */
-    const char *mark = source != CONFIG_FROM_FLAG ? find_mark(text) : NULL;
+    /* In a flag, a # is an ordinary character. In the file, it begins a comment if it has blanks on
+     * both sides. */
+    const char *mark = source != CONFIG_FROM_FLAG ? find_comment_mark(text) : NULL;
     size_t size = mark != NULL ? (size_t)(mark - text) : strlen(text);
     if (mark != NULL && source == CONFIG_FROM_ENVIRONMENT)
         return refuse(ret_reason,
                       "environment variables cannot have comments: remove the # and the text after "
                       "it; to keep the #, include quotes in the value: NAME='\"a # b\"'");
-    if (mark != NULL && ((size > 0 && !is_blank(mark[-1])) ||
-                         (mark[1] != '\0' && mark[1] != '#' && !is_blank(mark[1]))))
-        return refuse(ret_reason, "it is ambiguous whether the # begins a comment: put quotes "
-                                  "around the value, or blanks around the #");
-
-    while (mark != NULL && size > 0 && is_blank(text[size - 1]))
-        size--;
-    if (!take(text, size, ret_value, ret_reason))
+    if (mark != NULL) {
+        const bool touches_value = size > 0 && !is_blank(mark[-1]);
+        const bool touches_comment = mark[1] != '\0' && mark[1] != '#' && !is_blank(mark[1]);
+        if (touches_value || touches_comment)
+            return refuse(ret_reason, "it is ambiguous whether the # begins a comment: put quotes "
+                                      "around the value, or blanks around the #");
+        while (size > 0 && is_blank(text[size - 1]))
+            size--;
+    }
+    if (!copy_value(text, size, ret_value, ret_reason))
         return false;
 
     /* A stray quote usually means that its partner is missing. */
-    if (strchr(ret_value, '"') != NULL || (size > 0 && ret_value[size - 1] == LITERALLY[0]))
+    if (strchr(ret_value, '"') != NULL || (size > 0 && ret_value[size - 1] == '\''))
         return refuse(ret_reason, "it has a quote inside an unquoted value; put one pair of quotes "
                                   "around the whole value");
-    return check_meaning(ret_value, ret_reason);
+    return check_unambiguous(ret_value, ret_reason);
 }
 
 bool config_value_read(const char *text, enum config_source source, char *ret_value,
                        char *ret_reason)
 {
-    bool is_quoted = text[0] == '"' || text[0] == LITERALLY[0];
-    return is_quoted ? read_quoted(text, source, ret_value, ret_reason)
-                     : read_plain(text, source, ret_value, ret_reason);
+    if (text[0] == '"' || text[0] == '\'')
+        return read_quoted(text, source, ret_value, ret_reason);
+    return read_plain(text, source, ret_value, ret_reason);
 }
 
 /*
@@ -156,7 +163,7 @@ bool config_value_read(const char *text, enum config_source source, char *ret_va
  */
 void config_value_write(const char *value, char *ret_text)
 {
-    static const char *const quotes[] = {"", LITERALLY, "\""};
+    static const char *const quotes[] = {"", "'", "\""};
     char back[CONFIG_TEXT_BYTES], reason[CONFIG_REASON_BYTES];
     for (size_t i = 0; i < ARRAY_COUNT(quotes); i++) {
         snprintf(ret_text, CONFIG_WRITTEN_BYTES, "%s%s%s", quotes[i], value, quotes[i]);

@@ -498,7 +498,7 @@ TEST(reload_applies_changeable_settings)
             ARGS("--max-connections=6", "--http-threads=3", "--log-level=error",
                  "--listen=127.0.0.1:1", "--token-file=t", "--sync=false"),
             NULL);
-    config_take_over(&running, &fresh, count_change, &changes);
+    config_apply_reloadable(&running, &fresh, count_change, &changes);
     ck_assert_uint_eq(running.max_connections, 6);
     ck_assert_int_eq(running.log_level, VARVE_LOG_ERROR);
     ck_assert_uint_eq(running.http_threads, 2);
@@ -510,11 +510,11 @@ TEST(reload_applies_changeable_settings)
     ck_assert_ptr_nonnull(strstr(changes.text, "max_connections:5>6 "));
     ck_assert_ptr_nonnull(strstr(changes.text, "token_file:none>t "));
     struct changes again = {0};
-    config_take_over(&running, &fresh, count_change, &again);
+    config_apply_reloadable(&running, &fresh, count_change, &again);
     ck_assert_uint_eq(again.taken, 0);
     ck_assert_uint_eq(again.left, 4);
     struct service_config same = fresh;
-    config_take_over(&fresh, &same, NULL, NULL);
+    config_apply_reloadable(&fresh, &same, NULL, NULL);
     ck_assert(memcmp(&fresh, &same, sizeof same) == 0);
 }
 
