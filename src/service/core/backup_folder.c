@@ -28,9 +28,9 @@
 #include "service/config/settings.h"
 #include "service/core/service.h"
 
-#define OWN_NAME "auto-%Y%m%dT%H%M%SZ" /* names of scheduled backups, in UTC */
-#define BASE_DIGITS 16u                /* the hexadecimal digits in the name of a base */
-#define RETRY_MS 600000u               /* time before the next attempt after a failure */
+#define SCHEDULED_NAME "auto-%Y%m%dT%H%M%SZ" /* names of scheduled backups, in UTC */
+#define BASE_DIGITS 16u                      /* the hexadecimal digits in the name of a base */
+#define RETRY_MS 600000u                     /* time before the next attempt after a failure */
 
 static uint64_t wall_ms(void)
 {
@@ -54,10 +54,11 @@ static enum varve_status path_make(const struct service *service, const char *na
     return buf_append_format(path, "%s/%s", service->config->backup_dir, name);
 }
 
-/* Returns whether `varve backup to` has chosen the name, for a base. Bases are staged in the
- * store's own folder, where hard links work even if backup_dir is another mount. They do not
- * outlive the process, so a name that a person may choose, such as offsite-may, does not count. */
-static bool is_base(const char *name)
+/* Returns whether `name` is that of a base: a full backup that `varve backup to` makes in order to
+ * upload it. Bases are staged in the store's own folder, where hard links work even if backup_dir
+ * is another mount. They do not outlive the process, so a name that a person may choose, such as
+ * offsite-may, does not count. */
+static bool is_base_name(const char *name)
 {
     if (!backup_name_is_offsite(name))
         return false;
@@ -87,11 +88,11 @@ static enum varve_status check_room(const char *dir, uint64_t bytes, struct varv
     /* Some network file systems report no size. */
     if (total_bytes == 0 || bytes <= left_of(free_bytes, total_bytes / 10))
         return VARVE_OK;
-    return error_set_path(ret_error, VARVE_NO_SPACE, dir,
-                          "%" PRIu64
-                          " MiB more would leave less than a tenth of the disk free (%" PRIu64
-                          " of %" PRIu64 " MiB are)",
-                          bytes >> 20, free_bytes >> 20, total_bytes >> 20);
+    return error_set_path(
+        ret_error, VARVE_NO_SPACE, dir,
+        "%" PRIu64 " MiB more would leave less than a tenth of the disk free (free now: %" PRIu64
+        " of %" PRIu64 " MiB)",
+        bytes >> 20, free_bytes >> 20, total_bytes >> 20);
 }
 
 /* Creates the backup at `path` from hard links. If that is impossible, says why in `ret_note`, and
@@ -106,17 +107,20 @@ static enum varve_status link_or_copy(struct service *service, const char *name,
         varve_backup_create(db, path, flags | VARVE_BACKUP_LINKS_ONLY, ret_info, ret_error);
     if (status != VARVE_UNSUPPORTED)
         return status;
+
+    /* VARVE_UNSUPPORTED: hard links are impossible, for example between two mounts. */
     snprintf(ret_note, BACKUP_NOTE_BYTES,
              "the backup is a full copy, because hard links to the store fail (%.60s)",
              ret_error->text);
     logger_print(service->logger, VARVE_LOG_INFO, "backup %s: %s", name, ret_note);
 
-    /* Copies that are still running count in full, or several could each find the same room. */
+    /* Copies that are still running count with their full size. Otherwise several of them could
+     * each count on the same free space. */
     struct varve_stats stats = {0};
     varve_stats_read(db, &stats);
     const uint64_t bytes = stats.table_bytes + stats.wal_live_bytes;
     const uint64_t running = atomic_fetch_add(&service->backups.copying_bytes, bytes);
-    const char *dir = is_base(name) ? service->config->data_dir : service->config->backup_dir;
+    const char *dir = is_base_name(name) ? service->config->data_dir : service->config->backup_dir;
     status = check_room(dir, running + bytes, ret_error);
     if (status == VARVE_OK)
         status = varve_backup_create(db, path, flags, ret_info, ret_error);
@@ -134,10 +138,17 @@ enum varve_status backup_folder_make(struct service *service, const char *name, 
     struct buf path = {0};
     struct varve_error error = {.offset = STATUS_NO_OFFSET};
     ret_note[0] = '\0';
-    enum varve_status status =
-        is_base(name) ? base_path_make(service, name, &path) : path_make(service, name, &path);
-    if (status == VARVE_OK && is_base(name))
-        status = checkpoints_make_folder(service->config->data_dir, &error);
+
+    /* A base of `varve backup to` is staged in the store's folder; all others go to backup_dir. */
+    enum varve_status status = VARVE_OK;
+    if (is_base_name(name)) {
+        status = base_path_make(service, name, &path);
+        if (status == VARVE_OK)
+            status = checkpoints_make_folder(service->config->data_dir, &error);
+    } else {
+        status = path_make(service, name, &path);
+    }
+
     if (status == VARVE_OK && !is_stale)
         status = service_wait_for_barrier(service);
     if (status == VARVE_OK)
@@ -148,7 +159,8 @@ enum varve_status backup_folder_make(struct service *service, const char *name, 
         log_failure(service, "backup", name, status, &error);
         return status;
     }
-    /* One that is about to be removed again must not postpone the next scheduled backup. */
+
+    /* An offsite backup is removed after its upload, so it must not postpone a scheduled one. */
     if (!backup_name_is_offsite(name))
         atomic_store(&service->backups.newest_ms, wall_ms());
     logger_print(service->logger, VARVE_LOG_INFO,
@@ -157,54 +169,62 @@ enum varve_status backup_folder_make(struct service *service, const char *name, 
     return VARVE_OK;
 }
 
-struct own_backup {
+struct scheduled_backup {
     char name[BACKUP_NAME_BYTES];
     bool is_foreign; /* its history id differs from the store's, or its revision is higher */
     bool is_ahead;   /* the timestamp in the name is later than that of the backup just made */
 };
 
-struct content {
-    uint64_t history, revision; /* of the open store; set by the caller of content_read */
+/* What list_backups has found in backup_dir. */
+struct listing {
+    uint64_t history, revision; /* of the open store; set by the caller of list_backups */
     uint64_t newest_ms;         /* time of the newest backup that is not foreign */
-    struct buf own;             /* the scheduled backups, as struct own_backup */
+    struct buf scheduled;       /* the scheduled backups, as struct scheduled_backup */
 };
 
-static bool is_own(const char *name)
+/* Returns whether `name` has the form of SCHEDULED_NAME. */
+static bool is_scheduled_name(const char *name)
 {
-    static const char form[] = "auto-00000000T000000Z";
-    size_t i = 0;
-    while (form[i] == '0' ? name[i] >= '0' && name[i] <= '9' : name[i] == form[i])
-        if (form[i++] == '\0')
-            return true;
-    return false;
+    static const char form[] = "auto-00000000T000000Z"; /* 0 stands for any digit */
+    for (size_t i = 0; i < sizeof form; i++) {          /* including the NUL */
+        const bool is_digit = name[i] >= '0' && name[i] <= '9';
+        const bool matches = form[i] == '0' ? is_digit : name[i] == form[i];
+        if (!matches)
+            return false;
+    }
+    return true;
 }
 
 /* A backup with `is_ahead` was made before the clock was set back, so it sorts as oldest. */
 static int newest_first(const void *a, const void *b)
 {
-    const struct own_backup *x = a, *y = b;
-    return x->is_ahead != y->is_ahead ? x->is_ahead - y->is_ahead : strcmp(y->name, x->name);
+    const struct scheduled_backup *x = a, *y = b;
+    if (x->is_ahead != y->is_ahead)
+        return x->is_ahead - y->is_ahead;
+    return strcmp(y->name, x->name);
 }
 
-static enum varve_status content_add(struct content *content, const char *name,
+/* Notes one backup in `listing`: its time if it is the store's newest, and its name if it is a
+ * scheduled one. `last` is the name of the backup just made. */
+static enum varve_status listing_add(struct listing *listing, const char *name,
                                      const struct varve_backup_info *info, const char *last)
 {
-    const bool is_foreign = info->history != content->history || info->revision > content->revision;
-    if (!is_foreign && !backup_name_is_offsite(name) && info->store_time_ms > content->newest_ms)
-        content->newest_ms = info->store_time_ms;
-    if (!is_own(name))
+    const bool is_foreign = info->history != listing->history || info->revision > listing->revision;
+    if (!is_foreign && !backup_name_is_offsite(name) && info->store_time_ms > listing->newest_ms)
+        listing->newest_ms = info->store_time_ms;
+    if (!is_scheduled_name(name))
         return VARVE_OK;
-    struct own_backup own = {.is_foreign = is_foreign, .is_ahead = strcmp(name, last) > 0};
-    memcpy(own.name, name, strlen(name) + 1);
-    return buf_append(&content->own, &own, sizeof own);
+    struct scheduled_backup scheduled = {.is_foreign = is_foreign,
+                                         .is_ahead = strcmp(name, last) > 0};
+    memcpy(scheduled.name, name, strlen(name) + 1);
+    return buf_append(&listing->scheduled, &scheduled, sizeof scheduled);
 }
 
-/*
- * Lists the backups into `content`, reading only the metadata of each. The caller frees
- * `content->own`, even on failure. `last` is the name of the backup just made.
- */
-static enum varve_status content_read(const struct service *service, const char *last,
-                                      struct content *content)
+/* Reads the metadata of each backup in backup_dir into `listing`. Backups that cannot be read are
+ * skipped, with a warning if they are scheduled ones. `last` is the name of the backup just made.
+ * The caller frees `listing->scheduled`, even on failure. */
+static enum varve_status list_backups(const struct service *service, const char *last,
+                                      struct listing *listing)
 {
     DIR *dir = opendir(service->config->backup_dir);
     if (dir == NULL)
@@ -221,8 +241,8 @@ static enum varve_status content_read(const struct service *service, const char 
         if (status != VARVE_OK)
             break;
         if (varve_backup_read((const char *)path.data, &info, &error) == VARVE_OK)
-            status = content_add(content, entry->d_name, &info, last);
-        else if (is_own(entry->d_name))
+            status = listing_add(listing, entry->d_name, &info, last);
+        else if (is_scheduled_name(entry->d_name))
             logger_print(service->logger, VARVE_LOG_WARNING,
                          "backup %s cannot be read, so it is neither counted nor removed: %s: %s",
                          entry->d_name, error.path, error.text);
@@ -232,30 +252,33 @@ static enum varve_status content_read(const struct service *service, const char 
     return status;
 }
 
-/* Writes the path of a backup. That is whatever has a file BACKUP, even a damaged one. */
-static enum varve_status backup_find(const struct service *service, const char *name,
-                                     struct buf *path)
+/* Writes the path of the existing backup `name` to `path`. Any folder with a file BACKUP counts as
+ * a backup, even a damaged one. VARVE_NOT_FOUND: there is none. */
+static enum varve_status find_backup_path(const struct service *service, const char *name,
+                                          struct buf *path)
 {
-    /* A base that is not staged may be in backup_dir, where 0.2.0 has left it. */
-    if (is_base(name)) {
+    /* A base of `varve backup to` is normally staged in the store's folder. But release 0.2.0 may
+     * have left one in backup_dir. */
+    if (is_base_name(name)) {
         RETURN_UNLESS_OK(base_path_make(service, name, path));
         if (access((const char *)path->data, F_OK) == 0)
             return VARVE_OK;
     }
 
-    enum varve_status status = path_make(service, name, path);
-    if (status == VARVE_OK)
-        status = buf_append_format(path, "/" BACKUP_LIST_NAME);
-    if (status == VARVE_OK && access((const char *)path->data, F_OK) != 0)
-        return errno == ENOENT || errno == ENOTDIR ? VARVE_NOT_FOUND : status_of_errno(errno);
-    return status == VARVE_OK ? path_make(service, name, path) : status;
+    RETURN_UNLESS_OK(path_make(service, name, path));
+    RETURN_UNLESS_OK(buf_append_format(path, "/" BACKUP_LIST_NAME));
+    if (access((const char *)path->data, F_OK) == 0)
+        return path_make(service, name, path); /* again, without the file's name */
+    if (errno == ENOENT || errno == ENOTDIR)
+        return VARVE_NOT_FOUND;
+    return status_of_errno(errno);
 }
 
 enum varve_status backup_folder_remove(const struct service *service, const char *name)
 {
     struct buf path = {0};
     struct varve_error error = {.offset = STATUS_NO_OFFSET};
-    enum varve_status status = backup_find(service, name, &path);
+    enum varve_status status = find_backup_path(service, name, &path);
     if (status == VARVE_OK)
         status = varve_backup_remove((const char *)path.data, &error);
     if (status != VARVE_OK && status != VARVE_NOT_FOUND)
@@ -264,34 +287,38 @@ enum varve_status backup_folder_remove(const struct service *service, const char
     return status;
 }
 
-/*
- * Removes all but the `keep` newest scheduled backups of this store. `last` and `made` describe the
- * backup just made. A backup with another history, or with a higher revision, is neither removed
- * nor counted: it may be the only copy of a store that was lost, rolled back or is not mounted.
- */
+/* Removes all but the `keep` newest scheduled backups of this store. `last` and `made` describe the
+ * backup just made. A foreign backup, with another history or a higher revision, is neither removed
+ * nor counted: it may be the only copy of a store that was lost, rolled back or is not mounted. */
 static void remove_oldest(const struct service *service, const char *last,
                           const struct varve_backup_info *made, size_t keep)
 {
-    struct content content = {.history = made->history, .revision = made->revision};
-    enum varve_status status = content_read(service, last, &content);
-    struct own_backup *own = (void *)content.own.data;
-    const size_t count = content.own.size / sizeof *own;
-    if (status != VARVE_OK)
+    struct listing listing = {.history = made->history, .revision = made->revision};
+    const enum varve_status status = list_backups(service, last, &listing);
+    if (status != VARVE_OK) {
         logger_print(service->logger, VARVE_LOG_WARNING, "cannot list the old backups: %s",
                      status_reason(status));
-    else if (count > keep)
-        qsort(own, count, sizeof *own, newest_first);
-    for (size_t i = 0, seen = 0; status == VARVE_OK && i < count; i++) {
-        if (own[i].is_foreign)
+        buf_deinit(&listing.scheduled);
+        return;
+    }
+
+    struct scheduled_backup *backups = (void *)listing.scheduled.data;
+    const size_t count = listing.scheduled.size / sizeof *backups;
+    if (count > keep)
+        qsort(backups, count, sizeof *backups, newest_first);
+    for (size_t i = 0, kept = 0; i < count; i++) {
+        if (backups[i].is_foreign)
             logger_print(service->logger, VARVE_LOG_WARNING,
                          "backup %s is kept, because it belongs to another store or predates a "
                          "restore or repair: check data_dir, then restore or remove this backup",
-                         own[i].name);
-        else if (++seen > keep && backup_folder_remove(service, own[i].name) == VARVE_OK)
+                         backups[i].name);
+        else if (kept < keep)
+            kept++;
+        else if (backup_folder_remove(service, backups[i].name) == VARVE_OK)
             logger_print(service->logger, VARVE_LOG_INFO, "removed backup %s: backup_keep = %zu",
-                         own[i].name, keep);
+                         backups[i].name, keep);
     }
-    buf_deinit(&content.own);
+    buf_deinit(&listing.scheduled);
 }
 
 static struct service *service_of_job(struct thread_job *job)
@@ -299,7 +326,7 @@ static struct service *service_of_job(struct thread_job *job)
     return container_of(job, struct service, backups.job);
 }
 
-static void submit(struct service *service, void (*run)(struct thread_job *job))
+static void submit_job(struct service *service, void (*run)(struct thread_job *job))
 {
     atomic_store(&service->backups.is_busy, true);
     service->backups.job = (struct thread_job){.run = run, .priority = THREAD_JOB_LOW};
@@ -310,11 +337,12 @@ static void submit(struct service *service, void (*run)(struct thread_job *job))
  * Locks the folder, because two servers that share it would remove each other's backups. Returns
  * false only if another server holds the lock. The backup itself reports other folder errors.
  */
-static bool folder_lock(struct service *service)
+static bool try_lock_folder(struct service *service)
 {
     const char *dir = service->config->backup_dir;
-    if (service->backups.lock != NULL ||
-        env_lock_file(env_posix(), dir, &service->backups.lock) != VARVE_LOCKED)
+    if (service->backups.lock != NULL)
+        return true;
+    if (env_lock_file(env_posix(), dir, &service->backups.lock) != VARVE_LOCKED)
         return true;
     logger_print(service->logger, VARVE_LOG_WARNING,
                  "no backup was made: another server has locked backup_dir = %s", dir);
@@ -327,7 +355,9 @@ void backup_folder_close(struct service *service)
         env_unlock_file(env_posix(), service->backups.lock);
 }
 
-static void run_due(struct thread_job *job)
+/* Makes a scheduled backup on a worker, and then removes the oldest ones. After a failure, delays
+ * the next attempt. */
+static void run_scheduled_backup(struct thread_job *job)
 {
     struct service *service = service_of_job(job);
     struct varve_backup_info info = {0};
@@ -335,44 +365,50 @@ static void run_due(struct thread_job *job)
     time_t now = time(NULL);
     struct tm date = {0};
     gmtime_r(&now, &date);
-    strftime(name, sizeof name, OWN_NAME, &date);
-    enum varve_status status = folder_lock(service)
-                                   ? backup_folder_make(service, name, 0, false, &info, note)
-                                   : VARVE_LOCKED;
+    strftime(name, sizeof name, SCHEDULED_NAME, &date);
+
+    enum varve_status status = VARVE_LOCKED;
+    if (try_lock_folder(service))
+        status = backup_folder_make(service, name, 0, /* is_stale */ false, &info, note);
     if (status == VARVE_OK) {
         struct settings *settings = service_get_settings(service);
         remove_oldest(service, name, &info, settings->config.backup_keep);
         settings_unref(settings);
-    } else if (status != VARVE_NO_QUORUM) { /* then the next one waits until the node is ready */
-        service->backups.rest_until_ms = monotonic_ms() + RETRY_MS;
+    } else if (status != VARVE_NO_QUORUM) {
+        /* VARVE_NO_QUORUM needs no delay, because backup_folder_tick waits until the node is ready
+         * again. */
+        service->backups.retry_at_ms = monotonic_ms() + RETRY_MS;
     }
     atomic_store(&service->backups.is_busy, false);
 }
 
-static void run_opening(struct thread_job *job)
+/* Examines backup_dir once after the start, on a worker: removes incomplete backups, finds the time
+ * of the newest backup, and warns if the folder is not usable. */
+static void run_startup_scan(struct thread_job *job)
 {
     struct service *service = service_of_job(job);
     const char *dir = service->config->backup_dir;
     struct varve_stats stats = {0};
     varve_stats_read(service_db(service), &stats);
-    struct content content = {.history = stats.history, .revision = stats.revision};
-    uint64_t count = 0;
-    enum varve_status status = varve_backup_clear(dir, &count);
+    struct listing listing = {.history = stats.history, .revision = stats.revision};
+    uint64_t removed = 0;
+    enum varve_status status = varve_backup_clear(dir, &removed);
     if (status == VARVE_OK)
-        status = content_read(service, "", &content);
+        status = list_backups(service, "", &listing);
     if (status == VARVE_OK && access(dir, W_OK | X_OK) != 0)
         status = status_of_errno(errno);
     if (status != VARVE_OK)
         logger_print(service->logger, VARVE_LOG_WARNING, "backup_dir = %s cannot be used: %s", dir,
                      status == VARVE_NOT_FOUND ? "the directory does not exist"
                                                : status_reason(status));
-    else if (count > 0)
+    else if (removed > 0)
         logger_print(service->logger, VARVE_LOG_INFO,
-                     "removed %" PRIu64 " incomplete backups from %s", count, dir);
+                     "removed %" PRIu64 " incomplete backups from %s", removed, dir);
+
     /* Set newest_ms only if it is still 0: a client may have made a newer backup meanwhile. */
     uint64_t none = 0;
-    atomic_compare_exchange_strong(&service->backups.newest_ms, &none, content.newest_ms);
-    buf_deinit(&content.own);
+    atomic_compare_exchange_strong(&service->backups.newest_ms, &none, listing.newest_ms);
+    buf_deinit(&listing.scheduled);
     atomic_store(&service->backups.is_busy, false);
 }
 
@@ -387,37 +423,46 @@ void backup_folder_clear_bases(const struct service *service)
 void backup_folder_open(struct service *service)
 {
     if (service->config->backup_dir[0] != '\0')
-        submit(service, run_opening);
+        submit_job(service, run_startup_scan);
 }
 
 void backup_folder_tick(struct service *service)
 {
     uint64_t interval_ms = service->loaded->config.backup_interval_ms;
-    if (interval_ms == 0 || service->config->backup_dir[0] == '\0' ||
-        atomic_load(&service->backups.is_busy) ||
-        (service->cluster != NULL && cluster_state(service->cluster) != CLUSTER_READY) ||
-        monotonic_ms() < service->backups.rest_until_ms)
+    if (interval_ms == 0 || service->config->backup_dir[0] == '\0')
+        return; /* no backups are scheduled */
+    if (atomic_load(&service->backups.is_busy) || monotonic_ms() < service->backups.retry_at_ms)
         return;
+    if (service->cluster != NULL && cluster_state(service->cluster) != CLUSTER_READY)
+        return;
+
     /* A backup is also due if the newest one is dated in the future: the clock was set back. */
     uint64_t newest_ms = atomic_load(&service->backups.newest_ms), now_ms = wall_ms();
     if (newest_ms > now_ms || now_ms - newest_ms >= interval_ms)
-        submit(service, run_due);
+        submit_job(service, run_scheduled_backup);
 }
 
 /* For clients */
 
-static enum varve_status entry_describe(const struct service *service, const char *name,
-                                        struct buf *path, json_t **backups)
+/* Appends the description of the backup `name` to the JSON array `*backups`. Appends nothing if
+ * `name` is no backup, and marks one that cannot be read as "unreadable". `path` is scratch
+ * space. */
+static enum varve_status append_backup_json(const struct service *service, const char *name,
+                                            struct buf *path, json_t **backups)
 {
     struct varve_backup_info info = {0};
     struct varve_error error = {.offset = STATUS_NO_OFFSET};
-    enum varve_status status = backup_name_is_valid(varve_slice_str(name))
-                                   ? backup_find(service, name, path)
-                                   : VARVE_NOT_FOUND;
+    if (!backup_name_is_valid(varve_slice_str(name)))
+        return VARVE_OK;
+
+    enum varve_status status = find_backup_path(service, name, path);
     if (status == VARVE_OK)
         status = varve_backup_read((const char *)path->data, &info, &error);
-    if (status == VARVE_NOT_FOUND || status == VARVE_NO_MEMORY || status == VARVE_NO_FILES)
-        return status == VARVE_NOT_FOUND ? VARVE_OK : status;
+    if (status == VARVE_NOT_FOUND)
+        return VARVE_OK;
+    if (status == VARVE_NO_MEMORY || status == VARVE_NO_FILES)
+        return status; /* a limit of this process, which says nothing about the backup */
+
     json_t *entry = json_object();
     tree_set(&entry, "name", tree_text(name));
     if (status == VARVE_OK) {
@@ -440,13 +485,13 @@ static int is_not_lost_and_found(const struct dirent *entry)
 
 static int is_base_entry(const struct dirent *entry)
 {
-    return is_base(entry->d_name);
+    return is_base_name(entry->d_name);
 }
 
 /* Appends the backups among the entries of `dir` that pass the filter. */
-static enum varve_status folder_describe(const struct service *service, const char *dir,
-                                         int (*filter)(const struct dirent *entry),
-                                         json_t **backups)
+static enum varve_status append_folder_json(const struct service *service, const char *dir,
+                                            int (*filter)(const struct dirent *entry),
+                                            json_t **backups)
 {
     struct dirent **entries = NULL;
     struct buf path = {0};
@@ -454,7 +499,7 @@ static enum varve_status folder_describe(const struct service *service, const ch
     enum varve_status status = count >= 0 ? VARVE_OK : status_of_errno(errno);
     for (int i = 0; i < count; i++) {
         if (status == VARVE_OK)
-            status = entry_describe(service, entries[i]->d_name, &path, backups);
+            status = append_backup_json(service, entries[i]->d_name, &path, backups);
         free(entries[i]);
     }
     free(entries);
@@ -467,44 +512,51 @@ enum varve_status backup_folder_list(const struct service *service, struct buf *
     const char *dir = service->config->backup_dir;
     char bases[FILENAME_BYTES_MAX];
     json_t *backups = json_array();
-    enum varve_status status = folder_describe(service, dir, is_not_lost_and_found, &backups);
+    enum varve_status status = append_folder_json(service, dir, is_not_lost_and_found, &backups);
 
-    /* A base that a killed command has left holds old tables, so the operator has to see it. */
+    /* Also list the staged bases of `varve backup to`. One that a killed command has left behind
+     * keeps old tables on the disk, so the operator has to see it. */
     if (status == VARVE_OK)
         status = checkpoints_path(bases, service->config->data_dir, "");
     if (status == VARVE_OK && access(bases, F_OK) == 0)
-        status = folder_describe(service, bases, is_base_entry, &backups);
+        status = append_folder_json(service, bases, is_base_entry, &backups);
     if (status == VARVE_OK)
         return tree_write(json_pack("{s:o}", "backups", backups), out);
 
     json_decref(backups);
     logger_print(service->logger, VARVE_LOG_WARNING, "cannot list backup_dir = %s: %s", dir,
                  status_reason(status));
+
+    /* A missing folder is a fault of the server; VARVE_NOT_FOUND would mean a missing backup. */
     return status == VARVE_NOT_FOUND ? VARVE_IO : status;
 }
 
-struct listed {
-    struct buf path, text; /* of the backup, and of its file BACKUP */
+/* A backup whose list of files has been read. */
+struct loaded_backup {
+    struct buf path; /* of the backup */
+    struct buf text; /* the content of its file BACKUP */
     struct backup_list list;
 };
 
-static void listed_deinit(struct listed *listed)
+static void loaded_backup_deinit(struct loaded_backup *backup)
 {
-    buf_deinit(&listed->path);
-    buf_deinit(&listed->text);
-    backup_list_deinit(&listed->list);
+    buf_deinit(&backup->path);
+    buf_deinit(&backup->text);
+    backup_list_deinit(&backup->list);
 }
 
-static enum varve_status listed_read(const struct service *service, const char *name,
-                                     struct listed *listed)
+/* Finds the backup `name`, and reads its list of files. Logs any failure but VARVE_NOT_FOUND. Call
+ * loaded_backup_deinit in any case. */
+static enum varve_status load_backup(const struct service *service, const char *name,
+                                     struct loaded_backup *backup)
 {
     struct varve_error error = {.offset = STATUS_NO_OFFSET};
-    enum varve_status status = backup_find(service, name, &listed->path);
+    enum varve_status status = find_backup_path(service, name, &backup->path);
     if (status == VARVE_OK)
         status =
-            backup_read_list(env_posix(), (const char *)listed->path.data, &listed->list, &error);
-    if (status == VARVE_OK) /* a list has only one encoding */
-        status = backup_list_encode(&listed->list, &listed->text);
+            backup_read_list(env_posix(), (const char *)backup->path.data, &backup->list, &error);
+    if (status == VARVE_OK) /* a list has only one encoding, so this gives the same text */
+        status = backup_list_encode(&backup->list, &backup->text);
     if (status != VARVE_OK && status != VARVE_NOT_FOUND)
         log_failure(service, "reading backup", name, status, &error);
     return status;
@@ -513,33 +565,35 @@ static enum varve_status listed_read(const struct service *service, const char *
 enum varve_status backup_folder_describe(const struct service *service, const char *name,
                                          struct buf *out)
 {
-    struct listed listed = {0};
-    char whole[PATH_MAX];
-    enum varve_status status = listed_read(service, name, &listed);
+    struct loaded_backup backup = {0};
+    char absolute[PATH_MAX];
+    enum varve_status status = load_backup(service, name, &backup);
     if (status == VARVE_OK) {
-        const char *path = (const char *)listed.path.data;
+        const char *path = (const char *)backup.path.data;
         json_t *body = json_object();
         tree_set(&body, "id", tree_text(name));
-        tree_set(&body, "path", tree_text(realpath(path, whole) != NULL ? whole : path));
-        tree_set(&body, "files", served_files_describe(&listed.list, buf_slice(&listed.text)));
+        tree_set(&body, "path", tree_text(realpath(path, absolute) != NULL ? absolute : path));
+        tree_set(&body, "files", served_files_describe(&backup.list, buf_slice(&backup.text)));
         status = tree_write(body, out);
     }
-    listed_deinit(&listed);
+    loaded_backup_deinit(&backup);
     return status;
 }
 
 enum varve_status backup_folder_open_file(const struct service *service, const char *name,
                                           struct varve_slice file, int *ret_fd, uint64_t *ret_bytes)
 {
-    struct listed listed = {0};
-    enum varve_status status = listed_read(service, name, &listed);
-    const struct backup_file *found = served_files_find(&listed.list, file);
-    *ret_bytes = found != NULL ? found->bytes : listed.text.size;
+    struct loaded_backup backup = {0};
+    enum varve_status status = load_backup(service, name, &backup);
+    const struct backup_file *found = served_files_find(&backup.list, file);
+    *ret_bytes = found != NULL ? found->bytes : backup.text.size;
+
+    /* `file` comes from the client, so only the listed files and the list itself are served. */
+    if (status == VARVE_OK && found == NULL && !slice_is(file, BACKUP_LIST_NAME))
+        status = VARVE_NOT_FOUND;
     if (status == VARVE_OK)
-        status = found != NULL || slice_is(file, BACKUP_LIST_NAME)
-                     ? served_files_open((const char *)listed.path.data, file, ret_fd)
-                     : VARVE_NOT_FOUND;
-    listed_deinit(&listed);
+        status = served_files_open((const char *)backup.path.data, file, ret_fd);
+    loaded_backup_deinit(&backup);
     return status;
 }
 

@@ -18,6 +18,8 @@ struct service;
 struct varve_backup_info;
 
 #define BACKUP_NAME_BYTES 65u /* including the NUL */
+
+/* Returns whether `name` may name a backup, and so is safe as a part of a path. */
 bool backup_name_is_valid(struct varve_slice name);
 /* The same, but refuses the words that `varve backup` takes for its commands. */
 bool backup_name_may_be_new(struct varve_slice name);
@@ -45,14 +47,15 @@ MUST_CHECK enum varve_status backup_folder_make(struct service *service, const c
 
 /* Appends {"backups":[{"name",…}]}, in the order of the names, and then the staged bases. */
 MUST_CHECK enum varve_status backup_folder_list(const struct service *service, struct buf *json);
-/* Appends {"id","path","files"}, for client/download.h. */
+/* Appends {"id","path","files"} for one backup: what client/download.h needs to fetch it. */
 MUST_CHECK enum varve_status backup_folder_describe(const struct service *service, const char *name,
                                                     struct buf *json);
-/* Like checkpoints_open_file. */
+/* Opens one file of a backup for a download. The caller sends its first `*ret_bytes` bytes, and
+ * closes `*ret_fd`. */
 MUST_CHECK enum varve_status backup_folder_open_file(const struct service *service,
                                                      const char *name, struct varve_slice file,
                                                      int *ret_fd, uint64_t *ret_bytes);
-/* Fails like varve_backup_remove. */
+/* Removes a backup. Fails like varve_backup_remove. */
 MUST_CHECK enum varve_status backup_folder_remove(const struct service *service, const char *name);
 
 /* Removes the bases that an earlier process has left. Call it on a single server, once its store is

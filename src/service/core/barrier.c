@@ -8,11 +8,14 @@ enum varve_status barrier_check(struct varve_db *db, struct work *work)
 {
     if (work->reads_stale || !varve_replica_position(db, NULL, NULL))
         return VARVE_OK;
-    return work->has_barrier ? work->barrier_status : work_pause(work, RETRY_BARRIER);
+    if (!work->has_barrier)
+        return work_pause(work, RETRY_BARRIER);
+    return work->barrier_status;
 }
 
 enum varve_status barrier_require_time(struct varve_db *db, struct work *work)
 {
+    /* A barrier that has not advanced the log's time is not enough, so forget it. */
     if (work->barrier_expiry != 0)
         work->has_barrier = false;
     work->needs_time = true;
@@ -25,10 +28,13 @@ void barrier_note_delivered(struct varve_db *db, struct work *work,
     work->has_barrier = true;
     work->barrier_status = barrier->status;
 
-    const bool lacks_time =
-        barrier->status == VARVE_OK && barrier->sync == VARVE_SYNC_OFF && db != NULL;
-    work->barrier_expiry = lacks_time ? varve_replica_expiry_now(db) : 0;
-    work->barrier_unix_ms = lacks_time ? varve_expiry_unix_ms(db, work->barrier_expiry) : 0;
+    /* A barrier with VARVE_SYNC_OFF may not have advanced the time of the replicated log. Remember
+     * the node's clock then, for barrier_check_expiry. */
+    work->barrier_expiry = work->barrier_unix_ms = 0;
+    if (barrier->status == VARVE_OK && barrier->sync == VARVE_SYNC_OFF && db != NULL) {
+        work->barrier_expiry = varve_replica_expiry_now(db);
+        work->barrier_unix_ms = varve_expiry_unix_ms(db, work->barrier_expiry);
+    }
 }
 
 uint64_t barrier_time_ms(struct varve_db *db, const struct work *work)
@@ -51,5 +57,7 @@ enum varve_status barrier_check_expiry(struct varve_db *db, struct work *work,
     /* If the wall clock has been set since the barrier, the key's expiry may be by either one. */
     const uint64_t due_ms =
         max_u64(work->barrier_unix_ms, varve_expiry_unix_ms(db, work->barrier_expiry));
-    return expires_at_ms > due_ms ? VARVE_OK : barrier_require_time(db, work);
+    if (expires_at_ms > due_ms)
+        return VARVE_OK;
+    return barrier_require_time(db, work);
 }

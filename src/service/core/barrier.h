@@ -12,7 +12,8 @@
  * barrier. */
 MUST_CHECK enum varve_status barrier_check(struct varve_db *db, struct work *work);
 
-/* The same, for a request that could not begin again after its first read, such as a stream. Other
+/* Like barrier_check, but requires a barrier that also advances the time of the replicated log. It
+ * is for a request that could not begin again after its first read, such as a stream. Other
  * requests pause for a second barrier if they meet a key that is due to expire. */
 MUST_CHECK enum varve_status barrier_require_time(struct varve_db *db, struct work *work);
 
@@ -23,8 +24,9 @@ void barrier_note_delivered(struct varve_db *db, struct work *work,
 /* The Unix time from which the remaining life of a key counts, if the request has just read it. */
 uint64_t barrier_time_ms(struct varve_db *db, const struct work *work);
 
-/* Call it for each key that the request finds, with its expiry in Unix time, or 0. VARVE_PAUSED:
- * the key is due to expire, so the request has to begin again after another barrier. */
+/* Checks that a key which the request has found is not due to expire by this node's clock.
+ * `expires_at_ms` is its expiry in Unix time, or 0. VARVE_PAUSED: it is due, so the request has to
+ * begin again after another barrier. */
 MUST_CHECK enum varve_status barrier_check_expiry(struct varve_db *db, struct work *work,
                                                   uint64_t expires_at_ms);
 

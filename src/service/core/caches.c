@@ -36,12 +36,14 @@ void caches_deinit(struct caches *caches)
 
 enum varve_status caches_set_rules(struct caches *caches, const char *text)
 {
+    /* The table of read times is large, so it is allocated only when rules are first set. */
     _Atomic uint64_t *reads = caches->rw.reads;
     if (reads == NULL)
         reads = calloc(READ_WORDS, sizeof *reads);
     if (reads == NULL)
         return status_raise(VARVE_NO_MEMORY);
 
+    /* A rule without a size has only a time to live, and needs no eviction. */
     rwlock_write_lock(&caches->rw.lock);
     caches->rw.reads = reads;
     caches->rw.count = 0;
@@ -69,7 +71,7 @@ void caches_report(struct caches *caches, struct cache_report *ret_report)
     unsigned index = 0;
     for (struct cache_rule rule; cache_rules_take(&rest, &rule);) {
         if (rule.size_bytes == 0)
-            continue;
+            continue; /* it has only a time to live, and no entry in `used_bytes` */
         const uint64_t used_bytes = atomic_load(&caches->used_bytes[index++]);
         if (used_bytes != CACHE_UNMEASURED) {
             ret_report->rules[ret_report->count] = rule;
@@ -101,6 +103,7 @@ void caches_note_read(struct caches *caches, struct varve_slice key)
     rwlock_read_lock(&caches->rw.lock);
     if (find_cache_locked(caches, key, &index)) {
         const uint64_t hash = hash_for_table(key);
+        /* One word holds the upper bits of the hash, to recognize the key, and the time. */
         const uint64_t word = (hash & ~TIME_MASK) | (env_wall_ms(env_posix()) & TIME_MASK);
         atomic_store_explicit(&caches->rw.reads[hash % READ_WORDS], word, memory_order_relaxed);
     }
@@ -130,11 +133,15 @@ enum varve_status caches_admit_put(struct caches *caches, struct varve_slice key
     if (!is_in_cache)
         return VARVE_OK;
 
-    /* A request waits only once, so that newer ones cannot starve it. */
+    /* A request that was admitted after a wait does not wait again, so that newer requests cannot
+     * starve it. */
     const uint32_t overfull = atomic_load_explicit(&caches->overfull, memory_order_relaxed);
-    if ((overfull >> index & 1) != 0 && waiter->outcome != CACHE_ADMITTED) {
+    const bool is_overfull = (overfull >> index & 1) != 0;
+    if (is_overfull && waiter->outcome != CACHE_ADMITTED) {
         waiter->cache = index;
-        return waiter->outcome == CACHE_OVERDUE ? status_raise(VARVE_NO_SPACE) : VARVE_PAUSED;
+        if (waiter->outcome == CACHE_OVERDUE)
+            return status_raise(VARVE_NO_SPACE);
+        return VARVE_PAUSED;
     }
 
     atomic_fetch_add_explicit(&caches->put_bytes[index], key.size + value_bytes,
@@ -165,7 +172,8 @@ void caches_set_overfull(struct caches *caches, uint32_t overfull)
             continue;
         }
 
-        /* After the delivery the waiter belongs to its event loop. */
+        /* Unlink the waiter, and send its request back. After the delivery the waiter belongs to
+         * its event loop, and must not be touched. */
         struct varve_write_request *request = waiter->request;
         *link = waiter->next;
         waiter->outcome = has_room ? CACHE_ADMITTED : CACHE_OVERDUE;

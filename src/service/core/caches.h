@@ -64,7 +64,8 @@ struct caches {
 void caches_init(struct caches *caches); /* for a zeroed struct */
 void caches_deinit(struct caches *caches);
 
-/* Leaves out the caches that have not been measured yet. */
+/* Copies the rule and the estimated size of each cache into `ret_report`. Leaves out the caches
+ * that have not been measured yet. */
 void caches_report(struct caches *caches, struct cache_report *ret_report);
 
 /* For requests */
@@ -72,8 +73,9 @@ void caches_report(struct caches *caches, struct cache_report *ret_report);
 /* Remembers the time of the read, if `key` is in a cache. */
 void caches_note_read(struct caches *caches, struct varve_slice key);
 
-/* Decides whether a put of `key` may go ahead, and counts its bytes. VARVE_PAUSED: it has to wait,
- * with caches_hold. VARVE_NO_SPACE: it has waited in vain. */
+/* Decides whether a put of `key` may go ahead, and counts its bytes if the key is under the prefix
+ * of a cache. VARVE_PAUSED: that cache is overfull, so the put has to wait, with caches_hold.
+ * VARVE_NO_SPACE: its wait has timed out. */
 MUST_CHECK enum varve_status caches_admit_put(struct caches *caches, struct varve_slice key,
                                               size_t value_bytes, struct cache_waiter *waiter);
 
@@ -83,13 +85,15 @@ void caches_hold(struct caches *caches, struct cache_waiter *waiter);
 
 /* For the evictor */
 
-/* Takes the rules from the text of the setting. VARVE_NO_MEMORY: nothing has changed. */
+/* Replaces the rules with those in `text`, which has the format of the setting `cache`, and marks
+ * all caches as unmeasured. VARVE_NO_MEMORY: nothing has changed. */
 MUST_CHECK enum varve_status caches_set_rules(struct caches *caches, const char *text);
 
 /* Returns the Unix time of the key's last read, in milliseconds; 0: none is remembered. */
 uint64_t caches_last_read_ms(const struct caches *caches, struct varve_slice key);
 
-/* Replaces `overfull`, and ends the waits that may end. Call it regularly. */
+/* Publishes which caches are overfull, as one bit for each rule. Then releases the waiting puts
+ * whose cache has room again, whose time is up, or that are cancelled. Call it regularly. */
 void caches_set_overfull(struct caches *caches, uint32_t overfull);
 
 #endif

@@ -39,7 +39,9 @@ enum varve_status mailbox_init(struct mailbox *mailbox)
     *mailbox = (struct mailbox){.receiver.deliver = receive};
     mailbox->gathered_end = &mailbox->gathered;
     mailbox->wake_fd = eventfd(0, EFD_NONBLOCK | EFD_CLOEXEC);
-    return mailbox->wake_fd >= 0 ? VARVE_OK : status_of_errno(errno);
+    if (mailbox->wake_fd < 0)
+        return status_of_errno(errno);
+    return VARVE_OK;
 }
 
 void mailbox_deinit(struct mailbox *mailbox)
@@ -81,6 +83,9 @@ void mailbox_take(struct mailbox *mailbox,
 {
     if (atomic_load_explicit(&mailbox->delivered, memory_order_relaxed) == NULL)
         return;
+
+    /* Take the whole stack. It holds lists: `reserved[0]` links the lists, and `next` the requests
+     * of one. Both are read before `each`, which may free the request. */
     struct varve_write_request *list =
         atomic_exchange_explicit(&mailbox->delivered, NULL, memory_order_acquire);
     while (list != NULL) {

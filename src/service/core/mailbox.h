@@ -23,7 +23,7 @@ struct mailbox {
     int wake_fd; /* an eventfd: written by mailbox_signal and by a delivery */
     /* writes of this iteration */
     struct varve_write_request *gathered, **gathered_end;
-    uint64_t token_generation; /* the oldest of theirs */
+    uint64_t token_generation; /* the lowest `token_generation` of these writes */
 };
 
 /* VARVE_NO_FILES, VARVE_NO_MEMORY. Call mailbox_deinit in any case. */

@@ -52,7 +52,8 @@ static enum meter_status status_find(unsigned code)
     }
 }
 
-static enum meter_op op_find(enum meter_route route, enum request_method method)
+/* Returns the operation under which a request is counted; METER_OP_NONE: it touches no data. */
+static enum meter_op classify_request(enum meter_route route, enum request_method method)
 {
     if (route == METER_RANGE)
         return METER_OP_RANGE;
@@ -90,7 +91,8 @@ void meter_record(struct meter *meter, const struct meter_event *event)
                     event->duration_us);
     meter_add(&meter->bytes_in, event->bytes_in);
     meter_add(&meter->bytes_out, event->bytes_out);
-    enum meter_op op = event->is_scan ? METER_OP_SCAN : op_find(event->route, event->method);
+    enum meter_op op =
+        event->is_scan ? METER_OP_SCAN : classify_request(event->route, event->method);
     if (op != METER_OP_NONE)
         histogram_record(&meter->latency_us[op], event->duration_us);
 }
@@ -102,7 +104,7 @@ void meter_record_commands(struct meter *meter, uint64_t count, uint64_t duratio
 
 void meter_record_deferred(struct meter *meter, enum meter_route route, enum request_method method)
 {
-    enum meter_op op = op_find(route, method);
+    enum meter_op op = classify_request(route, method);
     if (op != METER_OP_NONE)
         meter_add(&meter->deferred[op], 1);
 }
@@ -140,8 +142,8 @@ void meter_merge(struct meter *into, const struct meter *from)
     counter_merge(&into->stream_items, &from->stream_items);
     counter_merge(&into->changes_sent, &from->changes_sent);
     counter_merge(&into->subscribers_lost, &from->subscribers_lost);
-    for (int cut = 0; cut < CANCEL_REASON_COUNT; cut++)
-        counter_merge(&into->scans_cut[cut], &from->scans_cut[cut]);
+    for (int reason = 0; reason < CANCEL_REASON_COUNT; reason++)
+        counter_merge(&into->scans_cut[reason], &from->scans_cut[reason]);
     for (int op = 0; op < METER_OP_COUNT; op++)
         counter_merge(&into->deferred[op], &from->deferred[op]);
     for (int op = 0; op < METER_OP_COUNT; op++)

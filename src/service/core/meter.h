@@ -31,7 +31,7 @@ enum cancel_reason {
         CANCEL_REASON_COUNT
 };
 
-/* Work has a flag with an enum cancel_reason, which any thread may set. The first reason stays. */
+/* Cancels work by setting its flag to `reason`. Any thread may call it. The first reason stays. */
 static inline void cancel_set(_Atomic int *flag, enum cancel_reason reason)
 {
     int none = CANCEL_NONE;

@@ -8,24 +8,25 @@ enum varve_status operations_begin(struct transaction *transaction, struct varve
                                    size_t count, struct batch_traits traits)
 {
     struct routing *routing = &transaction->work->routing;
-    enum varve_status status = VARVE_OK;
+    transaction->will_write = traits.writes;
 
-    /* A sharded store sees all keys first, to tell a wrong group from keys of several slots. */
-    for (size_t i = 0; status == VARVE_OK && routing->placement != NULL && i < count; i++) {
+    /* In a sharded store, first check that all keys are in one slot. Otherwise the order of the
+     * keys would decide whether the batch is refused for that, or for being at the wrong group. */
+    for (size_t i = 0; routing->placement != NULL && i < count; i++) {
         if (!operation_has_range(operation_type_of(ops[i].kind)))
-            status = routing_note_key(routing, ops[i].key);
+            RETURN_UNLESS_OK(routing_note_key(routing, ops[i].key));
     }
 
-    transaction->will_write = traits.writes;
-    if (status == VARVE_OK && traits.reads)
-        status = transaction_snapshot(transaction);
+    if (traits.reads)
+        RETURN_UNLESS_OK(transaction_snapshot(transaction));
 
-    for (size_t i = 0; status == VARVE_OK && i < count; i++) {
+    for (size_t i = 0; i < count; i++) {
         ops[i].failed = false;
         if (ops[i].kind == VARVE_CLIENT_CHECK)
-            status = transaction_require_revision(transaction, ops[i].key, ops[i].revision);
+            RETURN_UNLESS_OK(
+                transaction_require_revision(transaction, ops[i].key, ops[i].revision));
     }
-    return status;
+    return VARVE_OK;
 }
 
 const char *operation_refusal_of_sum(enum varve_sum_outcome outcome)
@@ -36,8 +37,9 @@ const char *operation_refusal_of_sum(enum varve_sum_outcome outcome)
                                           : "the key's value is not a decimal integer";
 }
 
-static enum varve_status add(struct transaction *transaction, const struct varve_client_op *op,
-                             uint64_t if_absent_ms, struct operation_result *result)
+static enum varve_status execute_add(struct transaction *transaction,
+                                     const struct varve_client_op *op, uint64_t if_absent_ms,
+                                     struct operation_result *result)
 {
     struct transaction_sum sum;
     enum varve_status status = transaction_add(transaction, op->key, op->by, if_absent_ms, &sum);
@@ -48,9 +50,10 @@ static enum varve_status add(struct transaction *transaction, const struct varve
     return status;
 }
 
-/* Writes the value again, with another expiry time. */
-static enum varve_status touch(struct transaction *transaction, struct varve_client_op *op,
-                               uint64_t expires_at_ms, struct operation_result *result)
+/* Gives the key another expiry time, by writing its value again. VARVE_CONFLICT: the key is absent,
+ * and `op` is marked as failed. */
+static enum varve_status execute_touch(struct transaction *transaction, struct varve_client_op *op,
+                                       uint64_t expires_at_ms, struct operation_result *result)
 {
     struct varve_value old = {0};
     enum varve_status status = transaction_read(transaction, op->key, &old);
@@ -69,19 +72,24 @@ static enum varve_status touch(struct transaction *transaction, struct varve_cli
         status = status_raise(VARVE_TOO_LARGE);
     }
 
-    /* A copy, because the value would pin a memtable while the commit may wait for its flush. */
+    /* Copy the value, because the original would pin a memtable while the commit may be waiting for
+     * its flush. */
     struct varve_slice copy = {0};
     struct varve_attributes attributes = old.attributes;
     attributes.expires_at_ms = expires_at_ms;
     if (status == VARVE_OK)
         status = transaction_copy(transaction, old.data, &copy);
     varve_value_release(&old);
-    return status == VARVE_OK ? transaction_put(transaction, op->key, copy, attributes) : status;
+    if (status != VARVE_OK)
+        return status;
+    return transaction_put(transaction, op->key, copy, attributes);
 }
 
-/* A check by value is a read. If the key gets a new revision before the commit, as a lock does by
- * its renewal, the batch is executed again and compares again. */
-static enum varve_status check_value(struct transaction *transaction, struct varve_client_op *op)
+/* Checks that the key's committed value equals `op->value`. VARVE_CONFLICT: it does not, and `op`
+ * is marked as failed. This check is a read. So if the key gets a new revision before the commit,
+ * as a lock does by its renewal, the batch is executed again and compares again. */
+static enum varve_status execute_check_value(struct transaction *transaction,
+                                             struct varve_client_op *op)
 {
     struct varve_value found = {0};
     const enum varve_status status = transaction_read_committed(transaction, op->key, &found);
@@ -91,7 +99,9 @@ static enum varve_status check_value(struct transaction *transaction, struct var
     op->failed = status == VARVE_NOT_FOUND || varve_slice_compare(found.data, op->value) != 0;
     op->revision = found.revision;
     varve_value_release(&found);
-    return op->failed ? status_raise(VARVE_CONFLICT) : VARVE_OK;
+    if (op->failed)
+        return status_raise(VARVE_CONFLICT);
+    return VARVE_OK;
 }
 
 enum varve_status operation_execute(struct transaction *transaction, struct varve_client_op *op,
@@ -109,11 +119,11 @@ enum varve_status operation_execute(struct transaction *transaction, struct varv
         return transaction_delete(transaction, op->key);
     case VARVE_CLIENT_GET:
         status = transaction_read(transaction, op->key, &ret_result->value);
-        return status == VARVE_NOT_FOUND ? VARVE_OK : status;
+        return status == VARVE_NOT_FOUND ? VARVE_OK : status; /* the result has revision 0 */
     case VARVE_CLIENT_CHECK:
         return VARVE_OK; /* operations_begin has made it a condition */
     case VARVE_CLIENT_CHECK_VALUE:
-        return check_value(transaction, op);
+        return execute_check_value(transaction, op);
     /* The transaction takes an empty bound as open, but in a batch it is a mistake. */
     case VARVE_CLIENT_DELETE_RANGE:
         if (op->key.size == 0 || varve_slice_compare(op->key, op->end) >= 0)
@@ -124,11 +134,11 @@ enum varve_status operation_execute(struct transaction *transaction, struct varv
             break;
         return transaction_delete_prefix(transaction, op->key);
     case VARVE_CLIENT_ADD:
-        return add(transaction, op, expires_at_ms, ret_result);
+        return execute_add(transaction, op, expires_at_ms, ret_result);
     case VARVE_CLIENT_TOUCH:
         if (op->attributes.expires_at_ms != 0) /* only a put takes a point in time */
             break;
-        return touch(transaction, op, expires_at_ms, ret_result);
+        return execute_touch(transaction, op, expires_at_ms, ret_result);
     }
     return status_raise(VARVE_INVALID);
 }
@@ -142,14 +152,17 @@ bool operations_mark_failed(const struct transaction *transaction, struct varve_
             return true;
     }
 
+    /* The checks are the first conditions of the transaction, in the same order. */
     bool has_failed = false;
     for (size_t i = 0, condition = 0; i < count; i++) {
-        uint64_t revision = 0;
-        if (ops[i].kind != VARVE_CLIENT_CHECK ||
-            transaction_condition_held(transaction, condition++, &revision))
+        if (ops[i].kind != VARVE_CLIENT_CHECK)
             continue;
-        ops[i].failed = has_failed = true;
-        ops[i].revision = revision;
+        uint64_t revision = 0;
+        if (!transaction_condition_held(transaction, condition, &revision)) {
+            ops[i].failed = has_failed = true;
+            ops[i].revision = revision;
+        }
+        condition++;
     }
     return has_failed;
 }

@@ -30,15 +30,16 @@ struct operation_result {
 /* The `refusal` of an add with this outcome. */
 const char *operation_refusal_of_sum(enum varve_sum_outcome outcome);
 
-/* `expires_at_ms` is what the operation's time to live or expiry time comes to. Fails like the
- * functions of the transaction. */
+/* Executes one operation of a batch in the transaction. `expires_at_ms` is the expiry that results
+ * from the operation's time to live or expiry time. VARVE_INVALID: the operation is malformed, or
+ * see `refusal`. Otherwise fails like the functions of the transaction. */
 MUST_CHECK enum varve_status operation_execute(struct transaction *transaction,
                                                struct varve_client_op *op, uint64_t expires_at_ms,
                                                struct operation_result *ret_result);
 
-/* After VARVE_CONFLICT: sets `failed` and the key's current revision in each operation whose
- * condition does not hold. Returns false if there is none. Then another commit has changed a key
- * that the batch has read, and the batch can be executed again. */
+/* Finds the cause of a VARVE_CONFLICT: sets `failed` and the key's current revision in each
+ * operation whose condition does not hold. Returns false if there is none. Then another commit has
+ * changed a key that the batch has read, and the batch can be executed again. */
 bool operations_mark_failed(const struct transaction *transaction, struct varve_client_op *ops,
                             size_t count);
 

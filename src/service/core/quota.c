@@ -52,49 +52,55 @@ static bool token_is_idle_locked(const struct quotas *quotas, unsigned token)
     return true;
 }
 
-/* Returns the entry for a new name, once reloads have brought more names than fit. That is the one
- * that holds nothing and has been named longest ago, so most likely a revoked token's. If all hold
- * something, the new name shares the last entry. */
+/* Returns the index of an entry that a new token name can take over, when the table of names is
+ * full. That is the least recently used entry that holds nothing, so most likely that of a revoked
+ * token. If all hold something, the new name shares the last entry. */
 static unsigned reuse_index_locked(struct quotas *quotas)
 {
     unsigned oldest = QUOTA_TOKENS_MAX - 1;
     uint64_t oldest_at = UINT64_MAX;
     for (unsigned token = 0; token < QUOTA_TOKENS_MAX; token++) {
-        if (quotas->mu.named_at[token] < oldest_at && token_is_idle_locked(quotas, token)) {
+        if (quotas->mu.looked_up_at[token] < oldest_at && token_is_idle_locked(quotas, token)) {
             oldest = token;
-            oldest_at = quotas->mu.named_at[token];
+            oldest_at = quotas->mu.looked_up_at[token];
         }
     }
     quotas->requests[oldest] = 0;
     return oldest;
 }
 
-static unsigned token_index_locked(struct quotas *quotas, const char *name)
+/* Returns the index of the token with this name, and gives an unknown name an entry. */
+static unsigned find_or_add_token_locked(struct quotas *quotas, const char *name)
 {
     unsigned token = 0;
     while (token < quotas->mu.token_count && strcmp(quotas->mu.names[token], name) != 0)
         token++;
     if (token == quotas->mu.token_count) {
-        token = token < QUOTA_TOKENS_MAX ? quotas->mu.token_count++ : reuse_index_locked(quotas);
+        if (token < QUOTA_TOKENS_MAX)
+            quotas->mu.token_count++;
+        else
+            token = reuse_index_locked(quotas);
         snprintf(quotas->mu.names[token], TOKEN_NAME_BYTES, "%s", name);
     }
-    quotas->mu.named_at[token] = ++quotas->mu.name_count;
+    quotas->mu.looked_up_at[token] = ++quotas->mu.lookup_count; /* for reuse_index_locked */
     return token;
 }
 
 void quotas_add_token(struct quotas *quotas, const char *name)
 {
     mutex_lock(&quotas->mu.lock);
-    (void)token_index_locked(quotas, name);
+    (void)find_or_add_token_locked(quotas, name);
     mutex_unlock(&quotas->mu.lock);
 }
 
-/* A reservation that holds something stays with its token, even if the client has shown another. */
+/* Returns the account to which the reservation is charged. An empty reservation is assigned to
+ * `token` first. One that holds something stays with its token, even if the client has shown
+ * another. */
 static struct quota_account *open_account_locked(struct quotas *quotas, enum resource resource,
                                                  const char *token, struct reservation *reservation)
 {
     if (reservation->amount == 0)
-        reservation->token = token_index_locked(quotas, token);
+        reservation->token = find_or_add_token_locked(quotas, token);
     return &quotas->mu.pools[resource].accounts[reservation->token];
 }
 
@@ -108,11 +114,14 @@ static void charge_locked(struct quota_pool *pool, struct reservation *reservati
 
 /* The rules. Both look at a request as if it held nothing yet, and asked for all at once. */
 
+/* Returns how much of the resource is free for the reservation, if what it holds already counts as
+ * free. */
 static size_t free_for_locked(const struct quota_pool *pool, const struct reservation *reservation)
 {
     size_t used = pool->used - reservation->amount;
 
-    /* One large request can give a token all of the memory. The others still get a quarter. */
+    /* One large request can give a token all of a memory limit. So that the others still get a
+     * quarter, each other token counts with at most three quarters of the limit. */
     const size_t most = pool->limit - pool->limit / 4;
     for (unsigned token = 0; pool->is_memory && used > most && token < QUOTA_TOKENS_MAX; token++) {
         if (token != reservation->token)
@@ -121,20 +130,25 @@ static size_t free_for_locked(const struct quota_pool *pool, const struct reserv
     return left_of(pool->limit, used);
 }
 
-/* A request of any size can be served: it needs at most half of the resource to be free. */
+/* Returns whether enough of the resource is free for `amount`. Half of the limit is always enough,
+ * so that a request of any size can be served. */
 static bool fits_locked(const struct quota_pool *pool, const struct reservation *reservation,
                         size_t amount)
 {
     return min_u64(amount, pool->limit - pool->limit / 2) <= free_for_locked(pool, reservation);
 }
 
-/* A token may hold as much as is free, or one request. So a greedy token gets half, a second one
- * half of the rest, and something is always left. (Choudhury and Hahne, "Dynamic Queue Length
- * Thresholds for Shared-Memory Packet Switches", 1998.) */
+/* Returns whether the token stays within its share if the reservation holds `amount`. A token may
+ * hold as much as is free, or one request. So a greedy token gets half, a second one half of the
+ * rest, and something is always left. (Choudhury and Hahne, "Dynamic Queue Length Thresholds for
+ * Shared-Memory Packet Switches", 1998.) */
 static bool is_within_share_locked(const struct quotas *quotas, const struct quota_pool *pool,
                                    const struct reservation *reservation, size_t amount)
 {
     const size_t others = pool->accounts[reservation->token].used - reservation->amount;
+
+    /* A lone token needs no share. RESOURCE_FORWARDS always has shares, because its accounts are
+     * not tokens, but the groups to which requests are forwarded. */
     const bool is_shared =
         quotas->mu.has_several_tokens || pool == &quotas->mu.pools[RESOURCE_FORWARDS];
     return !is_shared || others == 0 || others + amount <= free_for_locked(pool, reservation);
@@ -142,8 +156,8 @@ static bool is_within_share_locked(const struct quotas *quotas, const struct quo
 
 /* Wait queues */
 
-/* Takes the waiter that follows `before`, or the first, out of the wait queue. It is then the
- * loop's. */
+/* Removes the waiter that follows `before` (NULL: the first) from the wait queue, and sends its
+ * request back to its event loop with `status`. The waiter then belongs to that loop. */
 static void end_wait_locked(struct quotas *quotas, struct quota_account *account,
                             struct quota_waiter *before, enum varve_status status)
 {
@@ -161,10 +175,10 @@ static void end_wait_locked(struct quotas *quotas, struct quota_account *account
     request->receiver->deliver(request->receiver, request);
 }
 
-/* Serves the requests that hold a part already, such as a body of unknown length. They stand at the
- * front of their wait queue. If they all waited until the rest fits, none of them might ever end.
- * So one continues as soon as the other requests leave any room, which is always so for the one
- * that has grown last. */
+/* Grants more to those waiting requests of one token that hold a part of the resource already, such
+ * as a body of unknown length. They are at the front of the wait queue. If each waited until its
+ * whole amount fits, they could deadlock. So one continues as soon as the others leave room for a
+ * single unit, which is always so for the one that has grown last. */
 static void serve_holders_locked(struct quotas *quotas, struct quota_pool *pool,
                                  struct quota_account *account)
 {
@@ -197,6 +211,8 @@ static struct quota_account *next_queue_locked(const struct quotas *quotas, stru
     return next;
 }
 
+/* Grants the resource to as many waiting requests as possible. The tokens' wait queues take turns,
+ * one request at a time. Call it whenever something may have become free. */
 static void serve_queues_locked(struct quotas *quotas, enum resource resource)
 {
     struct quota_pool *pool = &quotas->mu.pools[resource];
@@ -204,6 +220,7 @@ static void serve_queues_locked(struct quotas *quotas, enum resource resource)
     if (quotas->waiting[resource] == 0)
         return;
 
+    /* Requests that hold a part already go first, because they free it only when they finish. */
     for (unsigned token = 0; token < quotas->mu.token_count; token++)
         serve_holders_locked(quotas, pool, &pool->accounts[token]);
 
@@ -212,7 +229,8 @@ static void serve_queues_locked(struct quotas *quotas, enum resource resource)
         if (account == NULL)
             return;
 
-        /* Smaller requests must not pass it, or a large one would wait for ever. */
+        /* If the next request does not fit, nobody is served. If smaller requests could pass it, a
+         * large one would wait for ever. */
         const struct quota_waiter *first = account->first;
         pool->is_blocked = !fits_locked(pool, first->reservation, first->amount);
         if (pool->is_blocked)
@@ -231,6 +249,8 @@ void quota_wait(struct quotas *quotas, struct quota_waiter *waiter)
     struct quota_account *account =
         open_account_locked(quotas, resource, waiter->token, waiter->reservation);
 
+    /* A request that holds a part already goes to the front, because it frees that only when it
+     * finishes. Others go to the end. */
     const bool goes_first = account->first == NULL || waiter->reservation->amount > 0;
     struct quota_waiter **link = goes_first ? &account->first : &account->last->next;
     waiter->next = *link;
@@ -244,6 +264,8 @@ void quota_wait(struct quotas *quotas, struct quota_waiter *waiter)
     mutex_unlock(&quotas->mu.lock);
 }
 
+/* Ends the waits in one token's wait queue that are cancelled (with VARVE_CANCELLED) or have timed
+ * out (with VARVE_BUSY). */
 static void expire_queue_locked(struct quotas *quotas, struct quota_account *account,
                                 uint64_t now_ms)
 {
@@ -286,6 +308,9 @@ bool quota_take(struct quotas *quotas, enum resource resource, const char *token
 
     mutex_lock(&quotas->mu.lock);
     struct quota_account *account = open_account_locked(quotas, resource, token, reservation);
+
+    /* A new request must not pass those that wait. One that holds a part already may, or it could
+     * deadlock with them. */
     const bool is_its_turn =
         reservation->amount > 0 || (account->first == NULL && !pool->is_blocked);
     const bool is_granted = is_its_turn && fits_locked(pool, reservation, amount) &&

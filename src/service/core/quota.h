@@ -92,11 +92,12 @@ struct quotas {
         struct mutex lock;
         bool has_several_tokens;
         unsigned token_count;
-        char names[QUOTA_TOKENS_MAX][TOKEN_NAME_BYTES];  /* "": the clients without a token */
-        uint64_t named_at[QUOTA_TOKENS_MAX], name_count; /* each one's last lookup; all lookups */
+        char names[QUOTA_TOKENS_MAX][TOKEN_NAME_BYTES]; /* "": the clients without a token */
+        uint64_t looked_up_at[QUOTA_TOKENS_MAX]; /* `lookup_count` at each name's last lookup */
+        uint64_t lookup_count;
         struct quota_pool {
             size_t limit, used;
-            bool is_memory;  /* so it may be exceeded; a number of places may not */
+            bool is_memory;  /* a limit of bytes may be exceeded; a limit of items may not */
             bool is_blocked; /* the request whose turn it is does not fit, and none may pass it */
             uint64_t serve_count;
             struct quota_account accounts[QUOTA_TOKENS_MAX];
@@ -124,9 +125,10 @@ static inline void quota_count_requests(struct quotas *quotas, const struct rese
     atomic_fetch_add_explicit(&quotas->requests[place->token], count, memory_order_relaxed);
 }
 
-/* Raises the reservation to `amount`, for the token of that name. Returns false, and changes
- * nothing, if that does not fit or is another request's turn. It then fills `ret_waiter` for
- * quota_wait. Without one, the request counts as refused. */
+/* Raises the reservation to `amount`, and charges that to the token of that name. Returns false,
+ * and changes nothing, if that does not fit, exceeds the token's share, or if it is another
+ * request's turn. It then fills `ret_waiter` for quota_wait. If `ret_waiter` is NULL, the request
+ * counts as refused. */
 MUST_CHECK bool quota_take(struct quotas *quotas, enum resource resource, const char *token,
                            struct reservation *reservation, size_t amount,
                            struct quota_waiter *ret_waiter);
@@ -174,7 +176,7 @@ struct quota_report {
     char names[QUOTA_TOKENS_MAX][TOKEN_NAME_BYTES];
     uint64_t requests[QUOTA_TOKENS_MAX];
 };
-/* Fills a zeroed report. */
+/* Copies the limits, and the usage of each token and in total, into a zeroed report. */
 void quotas_report(struct quotas *quotas, struct quota_report *report);
 
 #endif

@@ -9,6 +9,8 @@
 #include <sys/statvfs.h>
 #include <unistd.h>
 
+#include "base/minmax.h"
+
 void disk_space_sample(struct disk_space *space)
 {
     struct statvfs info = {0};
@@ -50,7 +52,7 @@ static uint64_t count_fds(void)
             count++;
     }
     closedir(dir);
-    return count > 0 ? count - 1 : 0; /* exclude the descriptor of `dir` itself */
+    return left_of(count, 1); /* exclude the descriptor of `dir` itself */
 }
 
 void process_info_read(struct process_info *ret_info)
@@ -62,6 +64,7 @@ void process_info_read(struct process_info *ret_info)
     if (getrlimit(RLIMIT_NOFILE, &limit) == 0)
         ret_info->max_fds = limit.rlim_cur;
     ret_info->open_fds = count_fds();
+
     FILE *file = fopen("/proc/self/statm", "re");
     if (file == NULL)
         return;

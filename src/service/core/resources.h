@@ -31,7 +31,8 @@ struct process_info {
     uint64_t open_fds, max_fds;
 };
 
-/* Fills in `ret_info`, which must be zeroed. Figures that are not available stay 0. */
+/* Reads this process's use of processor time, memory and file descriptors into `ret_info`, which
+ * must be zeroed. Figures that are not available stay 0. */
 void process_info_read(struct process_info *ret_info);
 
 #endif

@@ -69,16 +69,19 @@ static enum scheduler_action wait_for_resource(struct scheduler *scheduler,
         *status = work_is_cancelled(scheduler->work) ? VARVE_CANCELLED : VARVE_BUSY;
         return SCHEDULER_FINISH;
     }
-    scheduler->work->waiter.until_ms = 0;
+    scheduler->work->waiter.until_ms = 0; /* wait for request_timeout */
     return wait_for(scheduler, SCHEDULER_TO_WAIT_QUEUE);
 }
 
-/* Refuses a request that this node's map does not allow, once that map is known to be right. */
+/* Decides what follows when this node's slot map has refused a request with VARVE_MOVED. That map
+ * may be outdated, so the request may first have to wait for a barrier or for the slot. With
+ * SCHEDULER_FINISH the refusal stands, unless `*status` now has the failure of the barrier. */
 static enum scheduler_action confirm_refusal(struct scheduler *scheduler, enum varve_status *status)
 {
     const struct routing *routing = &scheduler->work->routing;
 
-    /* The group that gets a forwarded request checks it, so a first try needs no certainty. */
+    /* The protocol forwards the request to another group, which checks it again. So the map has to
+     * be confirmed only if a group has already sent the request back (`doubts_hints`). */
     if (routing_is_forwarded(routing) && !routing->doubts_hints)
         return SCHEDULER_FINISH;
 
@@ -100,7 +103,7 @@ static enum scheduler_action confirm_refusal(struct scheduler *scheduler, enum v
 }
 
 /* Counts a conflict, and returns whether the request may try once more. */
-static bool survives_conflict(struct scheduler *scheduler)
+static bool count_conflict_and_may_retry(struct scheduler *scheduler)
 {
     const uint64_t now_ms = monotonic_ms();
     if (scheduler->conflicts == 0)
@@ -109,17 +112,21 @@ static bool survives_conflict(struct scheduler *scheduler)
     if (scheduler->conflicts < LIMIT_CONFLICTS)
         return true;
 
-    /* Among requests that take turns, each conflict is another one's success. */
+    /* Requests that compete for a key, such as a counter, may retry until request_timeout, because
+     * each of their conflicts is another request's success. */
     return scheduler->is_contended && now_ms - scheduler->first_conflict_ms <=
                                           atomic_load(&scheduler->service->request_timeout_ms);
 }
 
+/* Returns what the protocol has to do with a request that could not finish, for this `reason`:
+ * restart it, wait, move it to another thread, or respond. Sets the destination of a wait or a
+ * move. If the request has to give up, replaces `*status` with the failure for the response. */
 static enum scheduler_action decide(struct scheduler *scheduler, enum retry_reason reason,
                                     enum varve_status *status)
 {
     scheduler->reason = reason;
     switch (reason) {
-    case RETRY_NONE:
+    case RETRY_NONE: /* the status is final */
         break;
 
     /* An event loop serves many clients, so it never waits for the disk or works for long. */
@@ -135,7 +142,7 @@ static enum scheduler_action decide(struct scheduler *scheduler, enum retry_reas
      * goes to a worker, where run_step gives it one step after the other. */
     case RETRY_BUDGET:
         if (scheduler->work->shares_time_slice)
-            return SCHEDULER_RESTART;
+            return SCHEDULER_RESTART; /* in a new time slice */
         return offload_reader(scheduler, SCHEDULER_TO_WORKER);
 
     /* Writers have outrun the evictor. */
@@ -162,14 +169,16 @@ static enum scheduler_action decide(struct scheduler *scheduler, enum retry_reas
 
     /* A key that the request has read has changed before its commit. */
     case RETRY_CONFLICT:
-        if (survives_conflict(scheduler))
+        if (count_conflict_and_may_retry(scheduler))
             return SCHEDULER_RESTART;
-        *status = VARVE_BUSY;
+        *status = VARVE_BUSY; /* too many conflicts */
         break;
     }
     return SCHEDULER_FINISH;
 }
 
+/* Returns why a request that the slot map has refused should run again; RETRY_NONE: it should
+ * not. */
 static enum retry_reason reason_of_refusal(enum refusal refusal)
 {
     switch (refusal) {
@@ -188,11 +197,11 @@ static enum retry_reason reason_of_refusal(enum refusal refusal)
 enum scheduler_action scheduler_decide(struct scheduler *scheduler, enum varve_status *status)
 {
     switch (*status) {
-    case VARVE_PAUSED:
+    case VARVE_PAUSED: /* the handler has left the reason in its work */
         return decide(scheduler, scheduler->work->reason, status);
-    case VARVE_MOVED:
+    case VARVE_MOVED: /* the slot map has refused a key */
         return decide(scheduler, reason_of_refusal(scheduler->work->routing.refusal), status);
-    case VARVE_WOULD_BLOCK: /* only a commit says so; a read pauses */
+    case VARVE_WOULD_BLOCK: /* only from a commit; a read returns VARVE_PAUSED instead */
         return decide(scheduler, RETRY_CONDITIONS_ON_DISK, status);
     default:
         return decide(scheduler, RETRY_NONE, status);
@@ -205,12 +214,12 @@ enum scheduler_action scheduler_decide_commit(struct scheduler *scheduler,
     switch (*status) {
     case VARVE_CONFLICT:
         return decide(scheduler, RETRY_CONFLICT, status);
-    case VARVE_MOVED:
+    case VARVE_MOVED: /* the slot map or the list of tokens has changed; nothing is written */
         return decide(scheduler, RETRY_MAP_CHANGED, status);
     case VARVE_OUTCOME_UNKNOWN: /* a second commit might write twice */
     case VARVE_NO_QUORUM:       /* each client would wait for its own timeout */
         return decide(scheduler, RETRY_NONE, status);
-    default:
+    default: /* in a shared batch another client may be the cause, so try again alone */
         return decide(scheduler, is_shared ? RETRY_SHARED_FAILURE : RETRY_NONE, status);
     }
 }
@@ -235,9 +244,12 @@ void scheduler_plan_commit(struct scheduler *scheduler, const struct transaction
 {
     scheduler->write.batch = transaction->batch;
     scheduler->write.sync = sync;
+
+    /* The nodes of a cluster use `tries` to let a batch win that keeps losing conflicts. */
     scheduler->write.tries = transaction_has_read(transaction) ? scheduler->conflicts + 1 : 0;
 
-    /* Submitting looks at each key: for duplicates, and for its revision. */
+    /* Submitting looks at each key, for duplicates and for its revision. With many keys that takes
+     * too long for an event loop. */
     const struct transaction_mark size = transaction_mark(transaction);
     const bool is_large =
         (size.writes + size.conditions) * WORK_ENTRY_BYTES > WORK_TIME_SLICE_BYTES;
@@ -259,7 +271,8 @@ void scheduler_deliver(struct scheduler *scheduler, enum varve_status status)
     write->receiver->deliver(write->receiver, write);
 }
 
-/* Runs on a worker. It does not wait for the commit, so that a write stall holds no worker. */
+/* Submits the planned commit, on a worker. It does not wait for the commit, so that a write stall
+ * holds no worker. */
 static void run_commit(struct thread_job *job)
 {
     struct scheduler *scheduler = container_of(job, struct scheduler, job);
@@ -267,7 +280,8 @@ static void run_commit(struct thread_job *job)
                    scheduler->token_generation);
 }
 
-/* Runs on a worker or scanner. */
+/* Runs one step of the request on a worker or scanner. Then commits, queues the next step, or sends
+ * the request back to its event loop. */
 static void run_step(struct thread_job *job)
 {
     struct scheduler *scheduler = container_of(job, struct scheduler, job);
@@ -331,12 +345,14 @@ void scheduler_hand_over(struct scheduler *scheduler)
     case SCHEDULER_TO_TOKENS:
         submit_job(scheduler, service->token_workers, THREAD_JOB_HIGH, run_step);
         break;
-    case SCHEDULER_TO_TOKENS_OF_ALL: /* on the same threads, two groups could wait for each other */
+    case SCHEDULER_TO_TOKENS_OF_ALL:
+        /* This job waits for the token jobs of other groups. Low priority gives it separate
+         * threads, or two groups could deadlock. */
         submit_job(scheduler, service->token_workers, THREAD_JOB_LOW, run_step);
         break;
     case SCHEDULER_TO_STORE:
-        /* A node compresses a batch when it is submitted, which may take longer than a time slice.
-         */
+        /* A node compresses a batch when it is submitted. For a large batch that may take longer
+         * than a time slice, so a worker does it. */
         if (service->cluster != NULL &&
             varve_batch_bytes(scheduler->write.batch) > WORK_TIME_SLICE_BYTES / 4)
             submit_job(scheduler, service->workers, THREAD_JOB_HIGH, run_commit);
@@ -351,6 +367,8 @@ void scheduler_hand_over(struct scheduler *scheduler)
         break;
     case SCHEDULER_TO_BARRIER:
         scheduler->write.batch = NULL; /* a barrier is a write without a batch */
+
+        /* With VARVE_SYNC_ON it also advances the time of the replicated log. */
         scheduler->write.sync = scheduler->work->needs_time ? VARVE_SYNC_ON : VARVE_SYNC_OFF;
         mailbox_gather(scheduler->mailbox, &scheduler->write, scheduler->token_generation);
         break;
@@ -368,15 +386,18 @@ enum varve_status scheduler_take_back(struct scheduler *scheduler)
     const enum scheduler_destination origin = scheduler->destination;
     scheduler->destination = SCHEDULER_TO_NOBODY;
 
-    /* If the barrier has failed, the request's next read fails with that status. But after a
-     * change of the tokens, it asks for another barrier. */
+    /* Record the barrier's result. If it has failed, the request's next read fails with that
+     * status. But VARVE_MOVED only means that the list of tokens has changed, so the request then
+     * asks for another barrier. */
     if (origin == SCHEDULER_TO_BARRIER && scheduler->write.status != VARVE_MOVED)
         barrier_note_delivered(service_db(scheduler->service), scheduler->work, &scheduler->write);
 
-    /* If it has waited in vain, its next attempt is its last. */
+    /* If the wait for a quota has failed, the next attempt fails instead of waiting again. */
     if (origin == SCHEDULER_TO_WAIT_QUEUE)
         scheduler->work->has_given_up = scheduler->write.status != VARVE_OK;
 
+    /* After a wait, the request starts again. The exception is a wait that was planned with
+     * scheduler_plan_enqueue, which has no retry reason. */
     if (origin == SCHEDULER_TO_BARRIER || origin == SCHEDULER_TO_CACHE ||
         origin == SCHEDULER_TO_SLOT ||
         (origin == SCHEDULER_TO_WAIT_QUEUE && scheduler->reason == RETRY_QUOTA))

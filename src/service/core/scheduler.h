@@ -48,9 +48,9 @@ enum scheduler_destination {
     SCHEDULER_TO_STORE,           /* a commit, with the other writes of the loop's iteration */
     SCHEDULER_TO_STORE_BY_WORKER, /* a commit whose submission is too slow for the loop */
     SCHEDULER_TO_CACHE,           /* until the cache of its put has room */
-    SCHEDULER_TO_BARRIER,
-    SCHEDULER_TO_SLOT,
-    SCHEDULER_TO_WAIT_QUEUE, /* its token's wait queue for the resource in `work->waiter` */
+    SCHEDULER_TO_BARRIER,         /* until this node has applied all acknowledged writes */
+    SCHEDULER_TO_SLOT,            /* until its slot is no longer frozen, or has arrived */
+    SCHEDULER_TO_WAIT_QUEUE,      /* its token's wait queue for the resource in `work->waiter` */
 };
 
 struct scheduler;
@@ -69,8 +69,8 @@ struct scheduler {
     /* Set by the protocol: the request competes with other writers of its keys, as a counter does.
      * It then survives conflicts for longer. */
     bool is_contended;
-    /* Set by the protocol for each attempt: that of a list by which the request's token is valid.
-     */
+    /* Set by the protocol for each attempt: the generation of a list of tokens in which the
+     * request's token is valid. */
     uint64_t token_generation;
 
     enum retry_reason reason; /* of the last action */
@@ -127,15 +127,16 @@ void scheduler_plan_commit(struct scheduler *scheduler, const struct transaction
  * scheduler_take_back does not restart it, and returns a status of quota_wait. */
 void scheduler_plan_enqueue(struct scheduler *scheduler, uint64_t until_ms);
 
-/* Gives the request to its destination. It belongs to that from now on, until `write` arrives in
- * the mailbox, which happens exactly once. */
+/* Passes the request to its planned destination: a thread pool, the store, or a wait queue. The
+ * destination owns it until `write` arrives in the mailbox, which happens exactly once. */
 void scheduler_hand_over(struct scheduler *scheduler);
 
 /* Sends a suspended request back to its loop, with `status`. For its owner, on any thread. */
 void scheduler_deliver(struct scheduler *scheduler, enum varve_status status);
 
-/* Call it when `write` has arrived. Returns the status of the last step or of the commit, and after
- * a wait VARVE_PAUSED. */
+/* Takes a request back on its event loop, once `write` has arrived in the mailbox. Returns the
+ * status of its last step or of its commit. After a wait it returns VARVE_PAUSED, so that
+ * scheduler_decide restarts the request. */
 MUST_CHECK enum varve_status scheduler_take_back(struct scheduler *scheduler);
 
 /* Returns whether a commit is planned, or is in flight and has not been taken back. */

@@ -60,18 +60,21 @@ void service_submit(struct service *service, struct varve_write_request *list,
         return;
     }
     if (place != WORK_ON_LOOP)
-        list->next = NULL;
+        list->next = NULL; /* only an event loop submits more than one write */
     cluster_submit(service->cluster, list, token_generation);
 }
 
 enum varve_status service_wait_for_barrier(struct service *service)
 {
     struct varve_write_request barrier = {0};
-    return service->cluster != NULL ? cluster_submit_and_wait(service->cluster, &barrier)
-                                    : VARVE_OK;
+    if (service->cluster == NULL)
+        return VARVE_OK;
+    return cluster_submit_and_wait(service->cluster, &barrier);
 }
 
-static void set_limits(struct service *service, const struct settings *settings)
+/* Derives the limit of each shared resource from the settings, and gives each token its accounts.
+ * With several tokens, each may hold only a share of a limit. */
+static void set_quota_limits(struct service *service, const struct settings *settings)
 {
     const struct service_config *config = &settings->config;
     struct quotas *quotas = &service->quotas;
@@ -79,8 +82,8 @@ static void set_limits(struct service *service, const struct settings *settings)
     for (size_t i = 0; settings->tokens != NULL && i < token_list_count(settings->tokens); i++)
         quotas_add_token(quotas, token_list_at(settings->tokens, i)->name);
 
-    /* Subscribers leave a quarter of the connections to others, such as the writers they wait for.
-     */
+    /* Subscribers leave a quarter of the connections to others, such as the writers whose changes
+     * they wait for. */
     const size_t connections =
         file_budget_served(service->connection_files, config->max_connections);
     quotas_set_limit(quotas, RESOURCE_CONNECTIONS, connections);
@@ -88,8 +91,8 @@ static void set_limits(struct service *service, const struct settings *settings)
     quotas_set_limit(quotas, RESOURCE_STREAMS, config->max_streams);
     quotas_set_limit(quotas, RESOURCE_SCANS, config->max_streams);
 
-    /* A forwarded request has two connections. One group gets half of this limit, and so a third of
-     * all connections. */
+    /* A request that is forwarded to another group takes two connections. One group's share is half
+     * of this limit, so a group that hangs can tie up only a third of all connections. */
     quotas_set_limit(quotas, RESOURCE_FORWARDS, connections / 3);
 
     const uint64_t memory = service->memory_limit != 0 ? service->memory_limit : UINT64_MAX;
@@ -111,7 +114,7 @@ void service_set_settings(struct service *service, struct settings *settings)
     mutex_unlock(&service->mu.lock);
     atomic_store(&service->max_body_bytes, config->max_body_bytes);
     atomic_store(&service->request_timeout_ms, config->request_timeout_ms);
-    set_limits(service, settings);
+    set_quota_limits(service, settings);
     settings_unref(old);
 }
 

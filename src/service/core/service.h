@@ -73,9 +73,10 @@ struct service {
         atomic_bool is_unsaved; /* a node's mirror lacks the text */
     } managed;                  /* for managed_tokens.c */
 
-    struct cluster *cluster; /* NULL: a single node; outlives the event loops */
-    struct shards *shards;   /* the same */
-    struct members *members; /* the same */
+    /* These three are NULL on a single server. They outlive the event loops. */
+    struct cluster *cluster;
+    struct shards *shards;
+    struct members *members;
     /* Borrowed: why this node has closed its store, and only keeps its etcd running. Else NULL. */
     const char *failure;
     _Atomic(struct varve_db *) db; /* NULL until the store is open; outlives the event loops */
@@ -89,7 +90,7 @@ struct service {
     struct {
         struct thread_job job;
         struct env_lock *lock;      /* owned: locks the folder; NULL until a backup is first due */
-        uint64_t rest_until_ms;     /* earliest retry after a failure (monotonic_ms) */
+        uint64_t retry_at_ms;       /* earliest retry after a failure (monotonic_ms) */
         _Atomic bool is_busy;       /* the job is queued or runs, and owns the fields above */
         _Atomic uint64_t newest_ms; /* wall-clock time of the newest backup; 0: there is none */
         _Atomic uint64_t copying_bytes; /* the size of the backups that are being copied */
@@ -115,8 +116,8 @@ void service_deinit(struct service *service);
 /* Publishes the store, once it is open. */
 void service_set_store(struct service *service, struct varve_db *db);
 
-/* Each event loop calls this twice a second. It ends the waits in a queue that are overdue, or for
- * which the store has made room. */
+/* Ends the waits for a quota that are overdue, or for which the store has made room. Each event
+ * loop calls this twice a second. */
 void service_tick(struct service *service, uint64_t now_ms);
 
 /* Replaces the current settings. Takes ownership of the reference. One thread at a time. */
@@ -158,8 +159,9 @@ static inline bool service_may_lack_tokens(struct service *service, const struct
            settings != atomic_load(&service->settings_now);
 }
 
-/* The way of all writes: like transaction_submit, or in a cluster like cluster_submit, where a
- * request without a batch is a read barrier. Every request has a receiver. */
+/* Submits writes; all writes of the service pass through here. It works like transaction_submit, or
+ * in a cluster like cluster_submit, where a request without a batch is a read barrier. Every
+ * request has a receiver. */
 void service_submit(struct service *service, struct varve_write_request *list,
                     enum work_place place, uint64_t token_generation);
 /* Waits for a barrier, if this is a node. Not for an event loop. Fails like cluster_submit. */
@@ -168,10 +170,9 @@ MUST_CHECK enum varve_status service_wait_for_barrier(struct service *service);
 /* Begins an attempt of a request with the group's map, like routing_begin. The store is open. */
 MUST_CHECK static inline enum varve_status service_route(struct service *service, struct work *work)
 {
-    return service->shards != NULL
-               ? routing_begin(&work->routing, shards_placements(service->shards),
-                               service_db(service))
-               : VARVE_OK;
+    if (service->shards == NULL)
+        return VARVE_OK;
+    return routing_begin(&work->routing, shards_placements(service->shards), service_db(service));
 }
 
 #endif

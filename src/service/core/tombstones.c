@@ -26,8 +26,9 @@ void tombstones_add(struct tombstones *tombstones, uint64_t revision,
     struct tombstone_commit *commits = tombstones->mu.commits;
     mutex_lock(&tombstones->mu.lock);
 
-    /* Each commit holds at least one tombstone of the quota, so there is room. Commits come back
-     * to different loops, and so not quite in order. */
+    /* Insert the commit so that the array stays sorted by revision: commits come back to different
+     * event loops, and so not quite in order. There is room, because each commit holds at least one
+     * tombstone of the quota. */
     size_t at = tombstones->mu.commit_count++;
     for (; at > 0 && commits[at - 1].revision > revision; at--)
         commits[at] = commits[at - 1];
@@ -52,7 +53,8 @@ void tombstones_count(struct tombstones *tombstones, struct varve_db *db)
     uint64_t revisions[VARVE_RANGE_TOMBSTONES_MAX];
     mutex_lock(&tombstones->mu.lock);
 
-    /* The list is read under the lock, so it has all that is left of the commits here. */
+    /* Count the store's tombstones by the commit that wrote them. The store's list is read under
+     * the lock, so it cannot be older than any commit in `commits`. */
     const size_t total = varve_range_tombstones_read(db, revisions, ARRAY_COUNT(revisions));
     size_t unknown = total;
     for (size_t i = 0; i < min_u64(total, ARRAY_COUNT(revisions)); i++) {
@@ -64,9 +66,11 @@ void tombstones_count(struct tombstones *tombstones, struct varve_db *db)
         }
     }
 
-    /* Charge before giving back, because what is given back goes to the next in a wait queue at
-     * once. */
+    /* Charge the tombstones that belong to no known commit. Do that before giving anything back,
+     * because a waiting request gets at once what is given back. */
     quota_set(tombstones->quotas, RESOURCE_RANGE_TOMBSTONES, "", &tombstones->mu.unknown, unknown);
+
+    /* Shrink each commit's reservation to its remaining tombstones, and drop those with none. */
     size_t kept = 0;
     for (size_t i = 0; i < tombstones->mu.commit_count; i++) {
         struct tombstone_commit *commit = &commits[i];

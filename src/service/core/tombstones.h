@@ -35,7 +35,8 @@ void tombstones_deinit(struct tombstones *tombstones);
 void tombstones_add(struct tombstones *tombstones, uint64_t revision,
                     struct reservation *reservation);
 
-/* Gives back what the store has retired, and charges what nobody has reserved. */
+/* Brings the quota of range tombstones up to date with the store. Gives back the reservations of
+ * tombstones that compactions have removed, and charges those that nobody has reserved. */
 void tombstones_count(struct tombstones *tombstones, struct varve_db *db);
 
 #endif

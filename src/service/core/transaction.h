@@ -31,7 +31,7 @@ struct transaction_index {
     size_t size, count; /* number of entries; number of indexed keys */
 };
 
-/* What the audit log tells of range deletions: a prefix that all deleted keys have, or its first
+/* What the audit log shows of range deletions: a prefix that all deleted keys have, or its first
  * bytes. The bounds themselves stay out of the log, because a key may be a secret, such as the id
  * of a session, and the end of a range is often a key that remains. */
 struct deleted_prefix {
@@ -48,7 +48,7 @@ struct transaction {
 
     const struct varve_snapshot *snapshot; /* owned; NULL: reads see the latest state */
     uint64_t revision;                     /* of the last snapshot */
-    uint64_t map_revision;                 /* of the map for which its first key was checked */
+    uint64_t map_revision; /* of the slot map that admitted its first key; 0: none */
     uint64_t read_since;   /* the store's revision before the first read of a writer; or 0 */
     struct buf writes;     /* owned: an array of struct transaction_write */
     struct buf ranges;     /* owned: the index in `writes` of each range deletion, as size_t */
@@ -101,9 +101,9 @@ MUST_CHECK enum varve_status transaction_snapshot(struct transaction *transactio
 /* The revision of a value that the transaction itself has written. */
 #define TRANSACTION_OWN_REVISION UINT64_MAX
 
-/* Like varve_get, and borrows `key` until the transaction is sealed. VARVE_PAUSED: a barrier
- * is needed; on an event loop also the disk, or a new budget. Caller frees with
- * varve_value_release. */
+/* Reads `key` like varve_get, but also sees the transaction's own writes. Borrows `key` until the
+ * transaction is sealed. VARVE_PAUSED: a barrier is needed; on an event loop also the disk, or a
+ * new budget. Caller frees with varve_value_release. */
 MUST_CHECK enum varve_status transaction_read(struct transaction *transaction,
                                               struct varve_slice key,
                                               struct varve_value *ret_value);
@@ -119,30 +119,33 @@ MUST_CHECK enum varve_status transaction_read_committed(struct transaction *tran
                                                         struct varve_slice key,
                                                         struct varve_value *ret_value);
 
-/* Like varve_iterator_new, but VARVE_NO_MEMORY stands for VARVE_BUSY. The iterator does not see the
- * transaction's writes, and may outlive it. Not for an event loop. */
+/* Checks that the request may read the range, and creates an iterator over it. Fails like
+ * varve_iterator_new, but with VARVE_NO_MEMORY in place of VARVE_BUSY. The iterator does not see
+ * the transaction's writes, and may outlive it. Not for an event loop. */
 MUST_CHECK enum varve_status transaction_iterate(struct transaction *transaction,
                                                  const struct varve_iterator_options *options,
                                                  struct varve_iterator **ret_iterator);
 
-/* Call it with the status of each move of such an iterator: passes over the keys of slots that the
- * request does not cover. If the budget is spent on them, pauses the iterator with VARVE_BUSY.
- * VARVE_PAUSED: the key is due to expire, so the request has to begin again after a barrier. */
+/* Completes a seek, next or prev of such an iterator, which has returned `status`: in a sharded
+ * store, skips the keys of slots that the request does not cover. Returns the iterator's new
+ * status. VARVE_BUSY: skipping has used up the budget, and the iterator is paused. VARVE_PAUSED:
+ * the key is due to expire, so the request has to begin again after a barrier. */
 MUST_CHECK enum varve_status transaction_finish_move(struct varve_db *db, struct work *work,
                                                      struct varve_iterator *iterator, bool reverse,
                                                      enum varve_status status);
 
 /* Following. The subscriber or watch may outlive the transaction. */
 
-/* Like varve_changes_open. VARVE_PAUSED: as for transaction_read. */
+/* Checks that the request may read the keys of `options.interest`, and subscribes to their changes
+ * like varve_changes_open. VARVE_PAUSED: the request needs a barrier first, or a worker. */
 MUST_CHECK enum varve_status transaction_follow(struct transaction *transaction,
                                                 struct varve_changes_options options,
                                                 struct varve_changes **ret_changes);
 /* Like transaction_snapshot, for a transaction without one. Moves `changes` to its revision. */
 MUST_CHECK enum varve_status transaction_follow_snapshot(struct transaction *transaction,
                                                          struct varve_changes *changes);
-/* Like varve_changes_next, but on an event loop it pauses for the disk. VARVE_CANCELLED: the work
- * has been cancelled. */
+/* Reads the next change like varve_changes_next, and charges the request for it. VARVE_PAUSED: that
+ * would make the event loop wait for the disk. VARVE_CANCELLED: the request has been cancelled. */
 MUST_CHECK enum varve_status transaction_next_change(struct transaction *transaction,
                                                      struct varve_changes *changes,
                                                      struct varve_change *ret_change);
@@ -154,8 +157,8 @@ MUST_CHECK enum varve_status transaction_watch(struct transaction *transaction,
 /* Writing. Keys and values are borrowed until the transaction is sealed. VARVE_NO_MEMORY.
  * VARVE_DENIED also if the token lacks the scope write. */
 
-/* `attributes` are as for varve_batch_put_with. VARVE_TOO_LARGE. VARVE_PAUSED: the key's cache is
- * overfull. VARVE_NO_SPACE: it still is after the wait. */
+/* Adds a put. `attributes` are as for varve_batch_put_with. VARVE_TOO_LARGE. VARVE_PAUSED: the
+ * key's cache is overfull. VARVE_NO_SPACE: it still is after the wait. */
 MUST_CHECK enum varve_status transaction_put(struct transaction *transaction,
                                              struct varve_slice key, struct varve_slice value,
                                              struct varve_attributes attributes);
@@ -168,23 +171,24 @@ struct transaction_sum {
     struct varve_slice text; /* the new value; valid until the transaction is cleared */
     uint64_t expires_at_ms;  /* as a read shows it */
 };
-/* Adds to the decimal value of `key`, which keeps its expiry. An absent key counts as 0, and gets
- * the expiry `if_absent_ms`. Fails like transaction_read, and with VARVE_INVALID if `outcome`
- * says so. */
+/* Adds `amount` to the decimal value of `key`, which keeps its expiry. An absent key counts as 0,
+ * and gets the expiry `if_absent_ms`. Fails like transaction_read. VARVE_INVALID: the value is not
+ * a number, or the sum would overflow; `ret_sum->outcome` says which. */
 MUST_CHECK enum varve_status transaction_add(struct transaction *transaction,
                                              struct varve_slice key, int64_t amount,
                                              uint64_t if_absent_ms,
                                              struct transaction_sum *ret_sum);
 
-/* The same for a replica, which makes the sum when it applies the batch. So this reads nothing, and
- * the commit cannot conflict. It seals the transaction, which must be empty. varve_batch_sum has
- * the result after the commit. Fails like transaction_put. */
+/* Like transaction_add, but leaves the addition to each replica, when it applies the batch. So this
+ * reads nothing, and the commit cannot conflict. It seals the transaction, which must be empty.
+ * varve_batch_sum has the result after the commit. Fails like transaction_put. */
 MUST_CHECK enum varve_status transaction_seal_sum(struct transaction *transaction,
                                                   struct varve_slice key, int64_t amount,
                                                   uint64_t if_absent_ms);
 
-/* Like varve_batch_delete_range: an empty bound is open, and `start` is less than any other `end`.
- * VARVE_TOO_LARGE: the transaction has VARVE_BATCH_RANGES_MAX ranges already. */
+/* Adds the deletion of the keys from `start` to `end` (exclusive). An empty bound is open;
+ * otherwise `start` must be less than `end`. VARVE_TOO_LARGE: the transaction has
+ * VARVE_BATCH_RANGES_MAX ranges already. */
 MUST_CHECK enum varve_status transaction_delete_range(struct transaction *transaction,
                                                       struct varve_slice start,
                                                       struct varve_slice end);
@@ -200,8 +204,9 @@ MUST_CHECK enum varve_status transaction_require_revision(struct transaction *tr
                                                           uint64_t revision);
 /* Returns whether one of the conditions stands for a read. */
 bool transaction_has_read(const struct transaction *transaction);
-/* After VARVE_CONFLICT, like varve_batch_check_held. Conditions are numbered in the order in which
- * they were added, including those of reads. */
+/* Returns whether the condition `index` held, and the revision that its key had. Call it after
+ * VARVE_CONFLICT. Conditions are numbered in the order in which they were added, including those of
+ * reads. */
 bool transaction_condition_held(const struct transaction *transaction, size_t index,
                                 uint64_t *ret_revision);
 
@@ -213,18 +218,20 @@ MUST_CHECK enum varve_status transaction_copy(struct transaction *transaction,
                                               struct varve_slice bytes,
                                               struct varve_slice *ret_copy);
 
-/* A savepoint: transaction_go_back undoes the reads, writes and allocations after it. */
+/* A savepoint. */
 struct transaction_mark {
     size_t writes, conditions; /* counts */
     size_t bytes, copied_bytes;
 };
 struct transaction_mark transaction_mark(const struct transaction *transaction);
+/* Rolls back to a savepoint: undoes the reads, writes and allocations that came after `mark`. */
 void transaction_go_back(struct transaction *transaction, struct transaction_mark mark);
 
 /* Committing */
 
-/* Reserves what the commit will take of the shared resources, and fails like work_reserve. Sealing
- * does that too; this is for a caller that can no longer pause by then. */
+/* Reserves the shared resources that the commit will take: memory, and range tombstones. Fails like
+ * work_reserve. transaction_seal does this too; it is public for a caller that can no longer pause
+ * by then. */
 MUST_CHECK enum varve_status transaction_reserve(struct transaction *transaction);
 
 /*
@@ -235,14 +242,13 @@ MUST_CHECK enum varve_status transaction_reserve(struct transaction *transaction
  */
 MUST_CHECK enum varve_status transaction_seal(struct transaction *transaction);
 
-/* For a transaction without writes that several requests have shared on an event loop: checks that
- * their reads saw one state of the store. VARVE_CONFLICT: they did not, or only the disk could
- * tell.
- */
+/* Checks that all reads of a transaction without writes saw one state of the store. It is for a
+ * transaction that several requests have shared on an event loop. VARVE_CONFLICT: they did not, or
+ * only a read from the disk could tell. */
 MUST_CHECK enum varve_status transaction_validate_reads(struct transaction *transaction);
 
-/* For a transaction that is committed in parts: puts the conditions and writes between two
- * savepoints into `*batch`, which is emptied first, or created if it is NULL. */
+/* Puts the conditions and writes between two savepoints into `*batch`, which is emptied first, or
+ * created if it is NULL. With it, a transaction can be committed in parts. */
 MUST_CHECK enum varve_status transaction_fill(const struct transaction *transaction,
                                               struct transaction_mark begin,
                                               struct transaction_mark end,

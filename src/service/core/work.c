@@ -20,8 +20,10 @@ void work_explain(const struct work *work, enum varve_status status, char *text,
 
 enum varve_status work_reserve(struct work *work, enum resource resource, size_t amount)
 {
-    if (work->quotas == NULL || quota_take(work->quotas, resource, work->access->name,
-                                           &work->held[resource], amount, &work->waiter))
+    if (work->quotas == NULL)
+        return VARVE_OK;
+    if (quota_take(work->quotas, resource, work->access->name, &work->held[resource], amount,
+                   &work->waiter))
         return VARVE_OK;
     return work_pause(work, RETRY_QUOTA);
 }
@@ -32,9 +34,10 @@ void work_release_from(struct work *work, enum resource first)
         work_release(work, (enum resource)resource);
 }
 
-/* If the outcome is unknown, so is the revision. Such tombstones count as nobody's. */
 void work_end_commit(struct work *work, enum varve_status status, uint64_t revision)
 {
+    /* Committed range tombstones stay charged to the token. If the outcome of the commit is
+     * unknown, so is its revision, and such tombstones count as nobody's. */
     struct reservation *ranges = &work->held[RESOURCE_RANGE_TOMBSTONES];
     if (status == VARVE_OK && ranges->amount > 0)
         tombstones_add(work->tombstones, revision, ranges);

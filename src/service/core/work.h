@@ -19,10 +19,9 @@
 #include "service/core/quota.h"
 #include "service/core/tombstones.h"
 
-#define WORK_TIME_SLICE_BYTES                                                                      \
-    (1u << 20) /* the budget of a connection in one time slice of an event loop */
-#define WORK_STEP_BYTES (4u << 20)   /* the budget of one job on a worker or scanner */
-#define WORK_ENTRY_BYTES 256u        /* the cost of a key that is read, written or visited */
+#define WORK_TIME_SLICE_BYTES (1u << 20) /* a connection's budget in one time slice of a loop */
+#define WORK_STEP_BYTES (4u << 20)       /* the budget of one job on a worker or scanner */
+#define WORK_ENTRY_BYTES 256u            /* the cost of a key that is read, written or visited */
 #define WORK_READ_BYTES (256u << 20) /* the values that a request may look up in all its steps */
 
 enum work_place {
@@ -43,18 +42,17 @@ enum retry_reason {
     RETRY_BUDGET,       /* its time slice or step is over */
     RETRY_BARRIER,      /* it reads on a node, and needs a barrier first */
     RETRY_QUOTA,        /* it needs more of a shared resource than it can have now */
-    RETRY_WAIT_IS_OVER, /* it is back from a barrier, from its wait queue, or from the wait for a
-                           slot */
+    RETRY_WAIT_IS_OVER, /* its wait for a barrier, a quota, a cache or a slot has ended */
 
     /* A read or a write has failed with VARVE_MOVED. */
-    RETRY_MAP_CHANGED, /* or the list of tokens */
-    RETRY_SLOT_FROZEN,
-    RETRY_NOT_HERE, /* by this node's map, which may be behind */
+    RETRY_MAP_CHANGED, /* the slot map, or the list of tokens, has changed */
+    RETRY_SLOT_FROZEN, /* its slot takes no writes during the end of a move */
+    RETRY_NOT_HERE,    /* this node's slot map, which may be behind, refuses the request */
 
     /* Its commit has failed. */
-    RETRY_CONDITIONS_ON_DISK,
-    RETRY_CONFLICT,
-    RETRY_SHARED_FAILURE, /* perhaps because of another client's writes in the same batch */
+    RETRY_CONDITIONS_ON_DISK, /* checking its conditions would make an event loop wait */
+    RETRY_CONFLICT,           /* a key that it has read has changed */
+    RETRY_SHARED_FAILURE,     /* perhaps because of another client's writes in the same batch */
 };
 
 /* A zeroed struct is a request that begins on an event loop. */
@@ -63,17 +61,17 @@ struct work {
     enum work_place place;
     size_t spent;             /* in this time slice or step */
     size_t read_bytes;        /* counted against WORK_READ_BYTES */
-    bool shares_time_slice;   /* earlier requests of its connection have used a part of this time
-                                 slice */
+    bool shares_time_slice;   /* earlier requests of its connection have used part of the slice */
     enum retry_reason reason; /* of the last VARVE_PAUSED */
     struct caches *caches;    /* borrowed; NULL: no prefix has a size */
     struct cache_waiter cache_waiter;
     /* In a cluster; see barrier_check. */
     bool reads_stale;                 /* the client has asked for this node's own state */
-    bool has_barrier;                 /* one that was sent after the request arrived is back, */
-    enum varve_status barrier_status; /* with this result */
-    bool needs_time;                  /* its barrier is an entry, which advances log time */
-    /* Otherwise, the node's clock when the barrier came back: as an expiry, and in Unix time. */
+    bool has_barrier;                 /* a barrier sent after the request arrived is back */
+    enum varve_status barrier_status; /* the result of that barrier */
+    bool needs_time;                  /* its barrier has to advance the replicated log's time */
+    /* After a barrier that has not advanced the log's time: the node's clock when it came back, as
+     * an expiry and in Unix time. Otherwise 0. */
     uint64_t barrier_expiry, barrier_unix_ms;
     struct routing routing; /* its owner releases `routing.placement` */
     _Atomic int cancel;     /* for cancel_set */
@@ -132,8 +130,8 @@ static inline void work_charge_entry(struct work *work, const struct varve_itera
                           varve_iterator_value_bytes(iterator));
 }
 
-/* Call it between two items of a request. VARVE_CANCELLED: the request has been cancelled.
- * VARVE_PAUSED: the budget is spent. */
+/* Checks whether the request may continue; call it between two items. VARVE_CANCELLED: the request
+ * has been cancelled. VARVE_PAUSED: the budget is spent. */
 MUST_CHECK static inline enum varve_status work_check(struct work *work)
 {
     if (work_is_cancelled(work))
@@ -157,7 +155,9 @@ MUST_CHECK enum varve_status work_reserve(struct work *work, enum resource resou
 MUST_CHECK static inline enum varve_status work_reserve_bytes(struct work *work,
                                                               enum resource resource, size_t bytes)
 {
-    return bytes > LIMIT_UNCHARGED_BYTES ? work_reserve(work, resource, bytes) : VARVE_OK;
+    if (bytes <= LIMIT_UNCHARGED_BYTES)
+        return VARVE_OK;
+    return work_reserve(work, resource, bytes);
 }
 
 /* Gives back the memory that the request holds above `bytes`. */
@@ -175,7 +175,8 @@ static inline void work_release(struct work *work, enum resource resource)
 /* Gives back `first` and all resources that follow it in the order of RESOURCE_MAP. */
 void work_release_from(struct work *work, enum resource first);
 
-/* Call it when the request's commit has ended, with its status and revision. */
+/* Releases what the request has reserved for its commit, which has ended with this status and
+ * revision. */
 void work_end_commit(struct work *work, enum varve_status status, uint64_t revision);
 
 #endif
