@@ -55,6 +55,7 @@ void reload_report_files(const struct logger *logger, const struct settings *set
                      settings->credentials != NULL ? " and from the secret" : "");
     if (settings->config.tls_cert_file[0] != '\0')
         report_certificate(logger, settings);
+
     const size_t interval_ms = settings->config.backup_interval_ms;
     if (interval_ms > 0 && interval_ms < BACKUP_INTERVAL_SHORT_MS)
         logger_print(logger, VARVE_LOG_WARNING,
@@ -83,26 +84,28 @@ void reload_report_overridden(const struct logger *logger, const struct service_
                      config->ignored_variables);
 }
 
-static enum varve_status load(const struct settings *running, const struct reload_sources *sources,
-                              struct service_config *ret_fresh, struct settings **ret_settings,
-                              struct varve_error *ret_error)
+/* Reads the configuration again into `ret_fresh`. Then makes new settings from the `running` ones,
+ * in which only the reloadable values are replaced, and with the token and TLS files read again. */
+static enum varve_status load_new_settings(const struct settings *running,
+                                           const struct reload_sources *sources,
+                                           struct service_config *ret_fresh,
+                                           struct settings **ret_settings,
+                                           struct varve_error *ret_error)
 {
     enum config_action action = CONFIG_RUN;
     struct service_config merged = running->config;
-    enum varve_status status = config_check_rereadable(sources->count, sources->arguments,
-                                                       sources->environment, ret_error);
-    if (status == VARVE_OK)
-        status = config_load(ret_fresh, sources->count, sources->arguments, sources->environment,
-                             &action, ret_error);
-    if (status != VARVE_OK)
-        return status;
+    RETURN_UNLESS_OK(config_check_rereadable(sources->count, sources->arguments,
+                                             sources->environment, ret_error));
+    RETURN_UNLESS_OK(config_load(ret_fresh, sources->count, sources->arguments,
+                                 sources->environment, &action, ret_error));
     config_apply_reloadable(&merged, ret_fresh, NULL, NULL);
     return settings_load(&merged, running->credentials, ret_settings, ret_error);
 }
 
-/* Warns if the secret is not the one from which the running server has its tokens and its CA.
- * Whoever replaces a leaked secret must not believe that a reload has locked the old one out. */
-static void report_secret(const struct logger *logger, const struct settings *settings)
+/* Warns if the secret file has changed since the start, or can no longer be used. The server
+ * derives its tokens and its CA from the secret only at the start. An operator who replaces a
+ * leaked secret must not believe that a reload has locked the old one out. */
+static void warn_if_secret_changed(const struct logger *logger, const struct settings *settings)
 {
     const char *path = settings->config.secret_file;
     if (strncmp(path, SYSTEMD_COPIES, strlen(SYSTEMD_COPIES)) == 0) {
@@ -133,19 +136,25 @@ void reload_run(struct service *service, const struct reload_sources *sources,
     struct service_config before = service->loaded->config, fresh;
     struct settings *settings = NULL;
     struct varve_error error = {0};
-    if (load(service->loaded, sources, &fresh, &settings, &error) != VARVE_OK ||
-        managed_tokens_set_settings(service, settings, &error) != VARVE_OK) {
+    enum varve_status status =
+        load_new_settings(service->loaded, sources, &fresh, &settings, &error);
+    if (status == VARVE_OK)
+        status = managed_tokens_set_settings(service, settings, &error); /* publishes them */
+    if (status != VARVE_OK) {
         atomic_fetch_add_explicit(&service->reloads_failed, 1, memory_order_relaxed);
         report_failure(logger, &error);
         return;
     }
+
     atomic_store_explicit(&logger->level, settings->config.log_level, memory_order_relaxed);
     if (service->cluster != NULL)
         cluster_set_settings(service->cluster, settings_to_compare(settings));
     atomic_fetch_add_explicit(&service->reloads, 1, memory_order_relaxed);
+
+    /* Log each setting that differs. `before` is a copy, so this changes nothing. */
     config_apply_reloadable(&before, &fresh, report_change, (void *)(uintptr_t)logger);
     reload_report_overridden(logger, &fresh);
     reload_report_files(logger, settings);
-    report_secret(logger, settings);
+    warn_if_secret_changed(logger, settings);
     logger_print(logger, VARVE_LOG_INFO, "reload: done");
 }

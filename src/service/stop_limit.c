@@ -23,7 +23,9 @@ struct stop_limit {
     } mu;
 };
 
-static void *wait_for_end(void *context)
+/* Waits for stop_limit_end, on a thread of its own. If the time is up first, logs that and exits
+ * the process. */
+static void *run_watchdog(void *context)
 {
     struct stop_limit *limit = context;
     mutex_lock(&limit->mu.lock);
@@ -34,6 +36,7 @@ static void *wait_for_end(void *context)
     mutex_unlock(&limit->mu.lock);
     if (ended)
         return NULL;
+
     logger_print(limit->logger, VARVE_LOG_ERROR,
                  "the store has not %s within %" PRIu64
                  " s; the disk may be unresponsive. Exiting now; the next start will recover all "
@@ -53,7 +56,7 @@ struct stop_limit *stop_limit_begin(const struct logger *logger, const char *wha
             .logger = logger, .what = what, .limit_ms = limit_ms, .exit_code = exit_code};
         mutex_init(&limit->mu.lock);
         cond_init(&limit->mu.wake);
-        if (thread_start(&limit->thread, wait_for_end, limit) == VARVE_OK)
+        if (thread_start(&limit->thread, run_watchdog, limit) == VARVE_OK)
             return limit;
         cond_deinit(&limit->mu.wake);
         mutex_deinit(&limit->mu.lock);
