@@ -355,7 +355,7 @@ BUGS = [
      "        snapshot_add(iterators->versions, &source->snapshot);",
      "        snapshot_add(iterators->versions, &source->snapshot),\n"
      "            snapshot_remove(iterators->versions, &source->snapshot),\n"
-     "            source->is_registered = false;", "engine/test_read_snapshot"),
+     "            source->owns_snapshot = false;", "engine/test_read_snapshot"),
     ("garbage-in-a-table-stays", "engine/jobs/garbage_sample.c",
      "table->meta.superseded_count > 0",
      "false",

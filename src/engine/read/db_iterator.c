@@ -44,7 +44,7 @@
 
 /* Tags for seek targets that sort before, or after, all entries with the same user key. */
 #define TAG_BEFORE_ALL UINT64_MAX
-#define TAG_BEHIND_ALL UINT64_C(0)
+#define TAG_AFTER_ALL UINT64_C(0)
 
 struct varve_iterator {
     struct entry_source *entries;
@@ -57,9 +57,9 @@ struct varve_iterator {
     bool skips_damage, keys_only;
 
     bool on_key;
-    bool paused;
+    bool paused;              /* waits for varve_iterator_resume */
     bool parked;              /* the source is paused; `target` holds the position */
-    bool is_copied;           /* paused moving backward; key in `current`, value in `candidate` */
+    bool paused_on_copy;      /* paused on a key that is copied to `current` and `candidate` */
     bool backward;            /* direction of the last move */
     uint64_t hidden;          /* hidden entries passed since the last pause */
     uint64_t hidden_bytes;    /* of their values, which had to be read and unpacked */
@@ -80,7 +80,6 @@ struct varve_iterator {
 enum varve_status db_iterator_new(const struct db_iterator_source *source,
                                   struct varve_iterator **ret_iterator)
 {
-    enum varve_status status = VARVE_OK;
     struct varve_iterator *it = heap_zalloc(sizeof *it);
     if (it == NULL) {
         source->entries->ops->free(source->entries);
@@ -94,7 +93,7 @@ enum varve_status db_iterator_new(const struct db_iterator_source *source,
     it->skips_damage = source->skips_damage;
     it->keys_only = source->keys_only;
     it->process = process_generation();
-    status = buf_append_slice(&it->start, source->start);
+    enum varve_status status = buf_append_slice(&it->start, source->start);
     if (status == VARVE_OK)
         status = buf_append_slice(&it->end, source->end);
     if (status != VARVE_OK) {
@@ -105,11 +104,17 @@ enum varve_status db_iterator_new(const struct db_iterator_source *source,
     return VARVE_OK;
 }
 
+/* True in a child that was forked after the iterator was created. It must not touch the store. */
+static inline bool is_in_forked_child(const struct varve_iterator *it)
+{
+    return it->process != process_generation();
+}
+
 void varve_iterator_free(struct varve_iterator *it)
 {
-    if (it == NULL || it->process != process_generation())
+    if (it == NULL || is_in_forked_child(it))
         return;
-    if (it->parked)
+    if (it->parked) /* a source must not be freed while it is paused */
         it->entries->ops->resume(it->entries);
     it->entries->ops->free(it->entries);
     buf_deinit(&it->start);
@@ -127,16 +132,24 @@ static inline struct varve_slice merged_user_key(const struct varve_iterator *it
 {
     return entry_user_key(it->merged->key);
 }
+
 static inline bool merged_is_at_current(const struct varve_iterator *it)
 {
     return it->merged->valid && user_key_compare(merged_user_key(it), buf_slice(&it->current)) == 0;
 }
 
+/* True if the current entry was written after the state that the iterator shows. */
 static inline bool merged_is_newer(const struct varve_iterator *it)
 {
     return it->merged->valid &&
            entry_tag_sequence(entry_key_tag(it->merged->key)) > it->view.sequence;
 }
+
+static inline bool merged_has_failed(const struct varve_iterator *it)
+{
+    return !it->merged->valid && it->merged->status != VARVE_OK;
+}
+
 static inline bool merged_is_beyond_end(const struct varve_iterator *it)
 {
     return it->end.size > 0 && user_key_compare(merged_user_key(it), buf_slice(&it->end)) >= 0;
@@ -176,8 +189,8 @@ static inline void garbage_report(struct varve_iterator *it)
 
 /* Positions the iterator on a key whose newest visible entry has this tag. The caller has set
  * it->stored and it->value. */
-static inline enum varve_status show(struct varve_iterator *it, struct varve_slice key,
-                                     uint64_t tag)
+static inline enum varve_status stop_on_key(struct varve_iterator *it, struct varve_slice key,
+                                            uint64_t tag)
 {
     garbage_report(it);
     if (it->garbage > 0)
@@ -188,7 +201,8 @@ static inline enum varve_status show(struct varve_iterator *it, struct varve_sli
     return VARVE_OK;
 }
 
-static enum varve_status fail(struct varve_iterator *it, enum varve_status status)
+/* Records a failure, which all moves then return until the next seek. */
+static enum varve_status fail_move(struct varve_iterator *it, enum varve_status status)
 {
     it->on_key = false;
     it->status = status;
@@ -196,21 +210,23 @@ static enum varve_status fail(struct varve_iterator *it, enum varve_status statu
 }
 
 /* Ends a move that found no key. Returns the merged iterator's error, or else VARVE_END. */
-static enum varve_status finish(struct varve_iterator *it)
+static enum varve_status stop_at_end(struct varve_iterator *it)
 {
-    if (!it->merged->valid && it->merged->status != VARVE_OK)
-        return fail(it, it->merged->status);
+    if (merged_has_failed(it))
+        return fail_move(it, it->merged->status);
     it->on_key = false;
     garbage_report(it);
     return VARVE_END;
 }
 
-static inline bool is_spent(const struct varve_iterator *it)
+/* True if the move must pause. Each KiB of a hidden value counts as one more hidden entry. */
+static inline bool skip_limit_is_reached(const struct varve_iterator *it)
 {
     return it->max_hidden > 0 && it->hidden + it->hidden_bytes / 1024 >= it->max_hidden;
 }
 
-static enum varve_status pause_search(struct varve_iterator *it)
+/* Interrupts a move that has reached `max_hidden`. varve_iterator_resume continues it. */
+static enum varve_status pause_move(struct varve_iterator *it)
 {
     it->on_key = false;
     it->paused = true;
@@ -218,13 +234,14 @@ static enum varve_status pause_search(struct varve_iterator *it)
     return VARVE_BUSY;
 }
 
-static enum varve_status renew(struct varve_iterator *it)
+static enum varve_status merged_renew(struct varve_iterator *it)
 {
     enum varve_status status = it->entries->ops->renew(it->entries);
     it->merged = it->entries->merged;
     return status;
 }
 
+/* True if the iterator keeps a flushed memtable in memory, and should take a newer read state. */
 static inline bool is_outdated(const struct varve_iterator *it)
 {
     return atomic_load_explicit(it->entries->outdated, memory_order_acquire);
@@ -235,15 +252,15 @@ static inline bool is_outdated(const struct varve_iterator *it)
 static inline void renew_if_outdated(struct varve_iterator *it)
 {
     if (is_outdated(it))
-        (void)renew(it);
+        (void)merged_renew(it);
 }
 
 static enum varve_status target_set(struct varve_iterator *it, struct varve_slice user_key,
                                     uint64_t tag)
 {
     buf_clear(&it->target);
-    enum varve_status status = buf_append_slice(&it->target, user_key);
-    return status == VARVE_OK ? buf_append_fixed64(&it->target, tag) : status;
+    RETURN_UNLESS_OK(buf_append_slice(&it->target, user_key));
+    return buf_append_fixed64(&it->target, tag);
 }
 
 /* Seeks the merged iterator. May switch to a newer read state, which invalidates slices into the
@@ -251,9 +268,7 @@ static enum varve_status target_set(struct varve_iterator *it, struct varve_slic
 static enum varve_status merged_seek(struct varve_iterator *it, struct varve_slice user_key,
                                      uint64_t tag)
 {
-    enum varve_status status = target_set(it, user_key, tag);
-    if (status != VARVE_OK)
-        return status;
+    RETURN_UNLESS_OK(target_set(it, user_key, tag));
     renew_if_outdated(it);
     it->merged->ops->seek(it->merged, buf_slice(&it->target));
     return VARVE_OK;
@@ -276,10 +291,9 @@ static void merged_step_before(struct varve_iterator *it)
 static enum varve_status merged_seek_before(struct varve_iterator *it, struct varve_slice user_key,
                                             uint64_t tag)
 {
-    enum varve_status status = merged_seek(it, user_key, tag);
-    if (status == VARVE_OK)
-        merged_step_before(it);
-    return status;
+    RETURN_UNLESS_OK(merged_seek(it, user_key, tag));
+    merged_step_before(it);
+    return VARVE_OK;
 }
 
 /* Resumes the source. Sets *ret_renewed if the merged iterator is new and needs a seek. */
@@ -290,35 +304,42 @@ static enum varve_status entries_resume(struct varve_iterator *it, bool *ret_ren
     it->parked = false;
     it->merged = it->entries->merged;
     *ret_renewed = it->merged == NULL;
-    return it->merged == NULL ? renew(it) : VARVE_OK;
+    if (it->merged == NULL) /* freed during the pause, or by a failed varve_iterator_renew */
+        return merged_renew(it);
+    return VARVE_OK;
 }
 
-/* Checks by a point lookup that the entry with `tag` is the key's newest, because an older one must
- * not be shown. That the lookup succeeds is not enough: it may read a block that the scan has
- * skipped, from the cache or at the second try. Otherwise counts the key as skipped and returns
- * VARVE_NOT_FOUND. */
-static enum varve_status newest_check(struct varve_iterator *it, struct varve_slice user_key,
-                                      uint64_t tag)
+/* For a scan that skips damage: checks by a point lookup that the entry with `tag` is the key's
+ * newest, because an older value must never be shown. If that is not certain, counts the key as
+ * skipped and returns VARVE_NOT_FOUND. */
+static enum varve_status verify_is_newest(struct varve_iterator *it, struct varve_slice user_key,
+                                          uint64_t tag)
 {
     uint64_t revision = 0;
     enum varve_status status =
         it->entries->ops->check(it->entries, user_key, it->view.sequence, &revision);
-    if (status == VARVE_OK ? revision == entry_tag_sequence(tag) : !status_is_damage(status))
+    if (status == VARVE_OK && revision == entry_tag_sequence(tag))
+        return VARVE_OK;
+    if (status != VARVE_OK && !status_is_damage(status))
         return status;
+
+    /* The lookup has met damage, or has found a newer entry: one in a block that the scan has
+     * skipped, but that was cached or readable at the second try. */
     it->entries->skipped++;
     return VARVE_NOT_FOUND;
 }
 
-/* The entry must come from the present merged iterator: a newer read state may lack both the entry
- * and its range tombstone. */
+/* True if a range tombstone hides the entry. The entry must come from the present merged iterator:
+ * a newer read state may lack both the entry and its range tombstone. */
 static inline bool is_in_deleted_range(const struct varve_iterator *it, struct varve_slice user_key,
                                        uint64_t tag)
 {
     return range_view_hides(it->entries->ranges, user_key, entry_tag_sequence(tag));
 }
 
-/* Decodes the entry. VARVE_NOT_FOUND if it is a tombstone or has expired, or if a newer one was
- * skipped as damaged. Otherwise sets it->stored. */
+/* Decodes a key's newest visible entry into *ret_put, and makes its value the iterator's. A value
+ * that has a block of its own is not read yet. Returns VARVE_NOT_FOUND if the key must not be
+ * shown: the entry is a tombstone or has expired, or a newer one was skipped as damaged. */
 static inline enum varve_status entry_resolve(struct varve_iterator *it,
                                               struct varve_slice user_key, uint64_t tag,
                                               struct varve_slice stored, struct put *ret_put)
@@ -329,6 +350,7 @@ static inline enum varve_status entry_resolve(struct varve_iterator *it,
         return status_raise(VARVE_CORRUPT);
 
     *ret_put = (struct put){0};
+    /* Most puts have no expiry and no value block, and need no further decoding. */
     const bool is_plain = put_take_plain_value(stored, &ret_put->value);
     if (!is_plain)
         RETURN_UNLESS_OK(put_decode(stored, ret_put));
@@ -340,7 +362,9 @@ static inline enum varve_status entry_resolve(struct varve_iterator *it,
     it->stored = stored;
     it->value = ret_put->value;
     it->unread_bytes = (size_t)ret_put->reference.value_bytes;
-    return it->skips_damage ? newest_check(it, user_key, tag) : VARVE_OK;
+    if (it->skips_damage)
+        return verify_is_newest(it, user_key, tag);
+    return VARVE_OK;
 }
 
 static inline bool needs_value_block(const struct varve_iterator *it, const struct put *put)
@@ -348,8 +372,8 @@ static inline bool needs_value_block(const struct varve_iterator *it, const stru
     return put_has_value_block(put) && !it->keys_only;
 }
 
-/* Reads the value of the merged iterator's entry into it->value. VARVE_NOT_FOUND: it is damaged,
- * and the key is skipped. */
+/* Reads the value block of the merged iterator's current entry into it->value. If the block is
+ * damaged and the scan skips damage, reports the key as skipped and returns VARVE_NOT_FOUND. */
 static enum varve_status value_read(struct varve_iterator *it, struct put *put)
 {
     const enum varve_status status = entry_iterator_read_value(it->merged, put);
@@ -368,14 +392,16 @@ static enum varve_status value_read(struct varve_iterator *it, struct put *put)
 
 /* Moves forward past all entries of `current`. The merged iterator must be at one of them; that
  * entry is not added to `hidden` here. */
-static inline enum varve_status leave_forward(struct varve_iterator *it)
+static inline enum varve_status skip_key_forward(struct varve_iterator *it)
 {
     it->merged->ops->next(it->merged);
     for (size_t steps = 1; merged_is_at_current(it); steps++) {
         it->hidden++;
         it->hidden_bytes += it->merged->value.size;
+
+        /* The key has many versions, so one seek is cheaper than more steps. */
         if (steps == HIDDEN_STEPS_MAX)
-            return merged_seek(it, buf_slice(&it->current), TAG_BEHIND_ALL);
+            return merged_seek(it, buf_slice(&it->current), TAG_AFTER_ALL);
         it->merged->ops->next(it->merged);
     }
     return VARVE_OK;
@@ -383,7 +409,7 @@ static inline enum varve_status leave_forward(struct varve_iterator *it)
 
 /* Moves backward past the remaining entries of `current`, if any. The entry at which the merged
  * iterator starts is not added to `hidden` here. */
-static enum varve_status leave_backward(struct varve_iterator *it)
+static enum varve_status skip_key_backward(struct varve_iterator *it)
 {
     for (size_t steps = 0; merged_is_at_current(it); steps++) {
         if (steps > 0) {
@@ -399,175 +425,188 @@ static enum varve_status leave_backward(struct varve_iterator *it)
     return VARVE_OK;
 }
 
-/* Skips entries that are newer than the iterator's sequence, with a seek if one key has many. Stops
- * at the end bound, or once the move has skipped `max_hidden` entries. */
+/* Moves forward past entries that are newer than the iterator's sequence. Stops early at the end
+ * bound, or once the move has skipped `max_hidden` entries. */
 static enum varve_status skip_newer_forward(struct varve_iterator *it)
 {
-    for (size_t steps = 0; merged_is_newer(it) && !merged_is_beyond_end(it) && !is_spent(it);
-         steps++) {
+    for (size_t steps = 0;
+         merged_is_newer(it) && !merged_is_beyond_end(it) && !skip_limit_is_reached(it); steps++) {
         it->hidden++;
         it->hidden_bytes += it->merged->value.size;
-        if (steps == HIDDEN_STEPS_MAX) {
-            enum varve_status status = buf_assign(&it->current, merged_user_key(it));
-            if (status != VARVE_OK)
-                return status;
+        if (steps < HIDDEN_STEPS_MAX) {
+            it->merged->ops->next(it->merged);
+            continue;
         }
+
+        /* Every few steps, check whether a step stays on the same key. That key may have very many
+         * new versions, so seek its newest visible one. */
+        steps = 0;
+        RETURN_UNLESS_OK(buf_assign(&it->current, merged_user_key(it)));
         it->merged->ops->next(it->merged);
-        if (steps == HIDDEN_STEPS_MAX) {
-            steps = 0;
-            if (merged_is_at_current(it))
-                return merged_seek(it, buf_slice(&it->current),
-                                   entry_tag(it->view.sequence, ENTRY_KIND_SEEK));
-        }
+        if (merged_is_at_current(it))
+            return merged_seek(it, buf_slice(&it->current),
+                               entry_tag(it->view.sequence, ENTRY_KIND_SEEK));
     }
     return VARVE_OK;
 }
 
-/* Moves to the first visible key at or after the merged iterator's position. The merged iterator
- * must be at the newest entry of a key. */
+/* Moves to the first visible key at or after the merged iterator's position, which must be the
+ * newest entry of a key. Returns VARVE_OK on a key, VARVE_END if there is none, VARVE_BUSY if the
+ * move has paused at `max_hidden`, or a failure. */
 static enum varve_status find_forward(struct varve_iterator *it)
 {
-    set_direction(it, false);
+    set_direction(it, /* backward */ false);
     for (;;) {
         enum varve_status status = skip_newer_forward(it);
         if (status != VARVE_OK)
-            return fail(it, status);
+            return fail_move(it, status);
         struct entry_iterator *merged = it->merged;
         if (!merged->valid || merged_is_beyond_end(it))
-            return finish(it);
-        if (is_spent(it))
-            return pause_search(it);
+            return stop_at_end(it);
+        if (skip_limit_is_reached(it))
+            return pause_move(it);
         if (merged_is_newer(it))
-            continue;
+            continue; /* a seek has landed on another entry that is too new */
 
+        /* This is the key's newest visible entry. Show it, unless it hides the key. */
         struct varve_slice user_key = merged_user_key(it);
         uint64_t tag = entry_key_tag(merged->key);
         struct put put;
-        status = is_in_deleted_range(it, user_key, tag)
-                     ? VARVE_NOT_FOUND
-                     : entry_resolve(it, user_key, tag, merged->value, &put);
+        if (is_in_deleted_range(it, user_key, tag))
+            status = VARVE_NOT_FOUND;
+        else
+            status = entry_resolve(it, user_key, tag, merged->value, &put);
         if (status == VARVE_OK && needs_value_block(it, &put))
             status = value_read(it, &put);
         if (status == VARVE_OK)
-            return show(it, user_key, tag);
+            return stop_on_key(it, user_key, tag);
 
-        /* The key is deleted or has expired. Skip its older entries too. */
-        const uint64_t hidden = it->hidden++;
+        /* VARVE_NOT_FOUND: the key is deleted, has expired or is unreadable. Skip its older entries
+         * too, and count them all as garbage. */
+        const uint64_t hidden_before = it->hidden++;
         it->hidden_bytes += merged->value.size;
         if (status == VARVE_NOT_FOUND)
             status = buf_assign(&it->current, user_key);
         if (status == VARVE_OK)
-            status = leave_forward(it);
+            status = skip_key_forward(it);
         if (status != VARVE_OK)
-            return fail(it, status);
-        garbage_add(it, entry_tag_sequence(tag), it->hidden - hidden);
+            return fail_move(it, status);
+        garbage_add(it, entry_tag_sequence(tag), it->hidden - hidden_before);
     }
 }
 
-/* The merged iterator is at the oldest entry of `current`, or at an entry too new to be visible.
- * Finds the newest visible entry, copies its value to `candidate`, and moves before the key.
- * VARVE_NOT_FOUND: no entry is visible, or a range tombstone hides it. */
-static enum varve_status take_newest_backward(struct varve_iterator *it, uint64_t *ret_tag)
+/* Seeks the newest visible entry of `current`, a key of which the merged iterator has just passed
+ * visible entries. If damage has made the key unreadable since, and the scan skips damage, moves
+ * before the key and returns VARVE_NOT_FOUND. */
+static enum varve_status seek_newest_visible(struct varve_iterator *it)
+{
+    /* Avoid merged_seek: it may take a newer read state, which lacks the key if it is deleted. */
+    RETURN_UNLESS_OK(
+        target_set(it, buf_slice(&it->current), entry_tag(it->view.sequence, ENTRY_KIND_SEEK)));
+    it->merged->ops->seek(it->merged, buf_slice(&it->target));
+    if (merged_is_at_current(it))
+        return VARVE_OK;
+
+    /* The key was there a moment ago, so a read has failed or the table is corrupt. */
+    if (it->skips_damage) {
+        RETURN_UNLESS_OK(merged_seek_before(it, buf_slice(&it->current), TAG_BEFORE_ALL));
+        return VARVE_NOT_FOUND;
+    }
+    RETURN_UNLESS_OK(it->merged->status);
+    return status_raise(VARVE_CORRUPT);
+}
+
+/* Moves backward over all entries of the key `current`, beginning at its oldest. Copies the value
+ * of the newest visible entry to `candidate`, and its tag to *ret_tag. Returns VARVE_NOT_FOUND if
+ * no entry is visible, or if a range tombstone hides the newest one. */
+static enum varve_status copy_newest_backward(struct varve_iterator *it, uint64_t *ret_tag)
 {
     struct entry_iterator *merged = it->merged;
-    enum varve_status status = VARVE_OK, result = VARVE_NOT_FOUND;
-    bool newest = false;
+    bool has_candidate = false;
 
     /* Going backward, a key's entries come oldest first. So each one replaces the candidate. */
-    for (size_t steps = 0; !newest && merged_is_at_current(it) && !merged_is_newer(it); steps++) {
-        /* The key has many versions. Seek its newest visible one instead of passing the rest. */
-        if (steps == HIDDEN_STEPS_MAX) {
-            newest = true;
-            /* Avoid merged_seek: a newer read state may lack the key if it is deleted. */
-            status = target_set(it, buf_slice(&it->current),
-                                entry_tag(it->view.sequence, ENTRY_KIND_SEEK));
-            if (status != VARVE_OK)
-                return status;
-            merged->ops->seek(merged, buf_slice(&it->target));
-            if (!merged_is_at_current(it) && it->skips_damage) { /* no longer readable */
-                status = merged_seek_before(it, buf_slice(&it->current), TAG_BEFORE_ALL);
-                return status != VARVE_OK ? status : VARVE_NOT_FOUND;
-            }
-            if (!merged_is_at_current(it))
-                return merged->status != VARVE_OK ? merged->status : status_raise(VARVE_CORRUPT);
-        }
+    for (size_t steps = 0; merged_is_at_current(it) && !merged_is_newer(it); steps++) {
+        /* If the key has many versions, one seek is cheaper than passing the rest. */
+        const bool jumps_to_newest = steps == HIDDEN_STEPS_MAX;
+        if (jumps_to_newest)
+            RETURN_UNLESS_OK(seek_newest_visible(it));
 
-        if (steps > 0) {
+        if (has_candidate) { /* the previous candidate turns out to be overwritten */
             it->hidden++;
             it->hidden_bytes += it->candidate.size;
         }
-        status = buf_assign(&it->candidate, merged->value);
-        if (status != VARVE_OK)
-            return status;
+        RETURN_UNLESS_OK(buf_assign(&it->candidate, merged->value));
         *ret_tag = entry_key_tag(merged->key);
-        result = VARVE_OK;
-        if (!newest)
-            merged->ops->prev(merged);
+        has_candidate = true;
+        if (jumps_to_newest)
+            break;
+        merged->ops->prev(merged);
     }
 
-    if (result == VARVE_OK && is_in_deleted_range(it, buf_slice(&it->current), *ret_tag))
-        result = VARVE_NOT_FOUND;
-    status = leave_backward(it);
-    return status != VARVE_OK ? status : result;
+    const bool is_found =
+        has_candidate && !is_in_deleted_range(it, buf_slice(&it->current), *ret_tag);
+    RETURN_UNLESS_OK(skip_key_backward(it));
+    return is_found ? VARVE_OK : VARVE_NOT_FOUND;
 }
 
 /* Moves the merged iterator to the entry of `current` with this tag, and decodes it again: it may
  * be in another table by now. VARVE_NOT_FOUND: it has become unreadable, and the key is skipped. */
 static enum varve_status entry_revisit(struct varve_iterator *it, uint64_t tag, struct put *ret_put)
 {
-    const enum varve_status status = merged_seek(it, buf_slice(&it->current), tag);
-    if (status != VARVE_OK)
-        return status;
+    RETURN_UNLESS_OK(merged_seek(it, buf_slice(&it->current), tag));
     if (merged_is_at_current(it) && entry_key_tag(it->merged->key) == tag)
         return put_decode(it->merged->value, ret_put);
 
-    if (it->merged->status != VARVE_OK)
-        return it->merged->status;
-    it->entries->skipped += it->skips_damage;
-    return it->skips_damage ? VARVE_NOT_FOUND : status_raise(VARVE_CORRUPT);
+    /* No compaction drops an entry that the iterator shows, so only damage explains its absence. */
+    RETURN_UNLESS_OK(it->merged->status);
+    if (!it->skips_damage)
+        return status_raise(VARVE_CORRUPT);
+    it->entries->skipped++;
+    return VARVE_NOT_FOUND;
 }
 
-/* Like value_read, for the entry of `current` that the merged iterator has passed moving backward.
- * Copies the value, and moves before the key again. */
+/* Reads the value block of the entry of `current` with this tag, which a backward move has already
+ * passed. Returns to the entry, copies the value, and moves before the key again. Returns
+ * VARVE_NOT_FOUND if the value is damaged and the scan skips damage. */
 static enum varve_status value_read_backward(struct varve_iterator *it, uint64_t tag)
 {
     struct put put;
     enum varve_status result = entry_revisit(it, tag, &put);
     if (result == VARVE_OK)
         result = value_read(it, &put);
-    if (result == VARVE_OK)
-        result = buf_assign(&it->large_value, it->value);
     if (result != VARVE_OK && result != VARVE_NOT_FOUND)
         return result;
 
-    if (result == VARVE_OK)
+    /* The value is borrowed from the merged iterator, which is about to move. */
+    if (result == VARVE_OK) {
+        RETURN_UNLESS_OK(buf_assign(&it->large_value, it->value));
         it->value = buf_slice(&it->large_value);
-    const enum varve_status status =
-        merged_seek_before(it, buf_slice(&it->current), TAG_BEFORE_ALL);
-    if (status != VARVE_OK)
-        return status;
-    return !it->merged->valid && it->merged->status != VARVE_OK ? it->merged->status : result;
+    }
+
+    RETURN_UNLESS_OK(merged_seek_before(it, buf_slice(&it->current), TAG_BEFORE_ALL));
+    return merged_has_failed(it) ? it->merged->status : result;
 }
 
-/* Moves to the last visible key at or before the merged iterator's position. The merged iterator
- * must be at the oldest entry of a key. */
+/* Moves to the last visible key at or before the merged iterator's position, which must be the
+ * oldest entry of a key. Returns VARVE_OK on a key, VARVE_END if there is none, VARVE_BUSY if the
+ * move has paused at `max_hidden`, or a failure. */
 static enum varve_status find_backward(struct varve_iterator *it)
 {
-    set_direction(it, true);
+    set_direction(it, /* backward */ true);
     while (it->merged->valid) {
         struct varve_slice user_key = merged_user_key(it);
         if (it->start.size > 0 && varve_slice_compare(user_key, buf_slice(&it->start)) < 0)
             break;
-        if (is_spent(it))
-            return pause_search(it);
+        if (skip_limit_is_reached(it))
+            return pause_move(it);
 
         uint64_t tag = TAG_BEFORE_ALL; /* of the newest visible entry, if there is one */
-        const uint64_t hidden = it->hidden;
+        const uint64_t hidden_before = it->hidden;
         enum varve_status status = buf_assign(&it->current, user_key);
         if (status == VARVE_OK)
-            status = take_newest_backward(it, &tag);
-        if (!it->merged->valid && it->merged->status != VARVE_OK)
-            break;
+            status = copy_newest_backward(it, &tag);
+        if (merged_has_failed(it))
+            break; /* a newer entry of the key may be unread; stop_at_end returns the failure */
 
         struct put put;
         if (status == VARVE_OK)
@@ -576,34 +615,37 @@ static enum varve_status find_backward(struct varve_iterator *it)
         if (status == VARVE_OK && needs_value_block(it, &put))
             status = value_read_backward(it, tag);
         if (status != VARVE_OK && status != VARVE_NOT_FOUND)
-            return fail(it, status);
+            return fail_move(it, status);
 
-        /* Count the hidden entries that were passed, so that much garbage leads to a compaction. */
+        /* VARVE_NOT_FOUND: the key is not shown, so its newest entry counts as hidden too. Much
+         * garbage leads to a compaction. */
         if (status == VARVE_NOT_FOUND)
             it->hidden++;
         if (status == VARVE_NOT_FOUND && tag != TAG_BEFORE_ALL)
             it->hidden_bytes += it->candidate.size;
-        garbage_add(it, entry_tag_sequence(tag), it->hidden - hidden);
+        garbage_add(it, entry_tag_sequence(tag), it->hidden - hidden_before);
         if (status == VARVE_OK)
-            return show(it, buf_slice(&it->current), tag);
+            return stop_on_key(it, buf_slice(&it->current), tag);
     }
-    return finish(it);
+    return stop_at_end(it);
 }
 
 /* Prepares for a seek: clears any failure and ends a pause. */
-static enum varve_status begin(struct varve_iterator *it)
+static enum varve_status prepare_seek(struct varve_iterator *it)
 {
     bool renewed = false;
-    it->on_key = it->paused = it->is_copied = false;
+    it->on_key = it->paused = it->paused_on_copy = false;
     it->garbage = 0;
-    it->status = it->process == process_generation() ? entries_resume(it, &renewed)
-                                                     : status_raise(VARVE_CLOSED);
+    if (is_in_forked_child(it))
+        it->status = status_raise(VARVE_CLOSED);
+    else
+        it->status = entries_resume(it, &renewed);
     return it->status;
 }
 
 enum varve_status varve_iterator_renew(struct varve_iterator *it)
 {
-    if (it->process != process_generation())
+    if (is_in_forked_child(it))
         return status_raise(VARVE_CLOSED);
     if (it->parked)
         it->entries->ops->resume(it->entries);
@@ -619,8 +661,7 @@ enum varve_status varve_iterator_seek_first(struct varve_iterator *it)
 {
     if (it->start.size > 0)
         return varve_iterator_seek(it, buf_slice(&it->start));
-    if (begin(it) != VARVE_OK)
-        return it->status;
+    RETURN_UNLESS_OK(prepare_seek(it));
     renew_if_outdated(it);
     it->merged->ops->seek_first(it->merged);
     return find_forward(it);
@@ -628,114 +669,135 @@ enum varve_status varve_iterator_seek_first(struct varve_iterator *it)
 
 enum varve_status varve_iterator_seek_last(struct varve_iterator *it)
 {
-    if (begin(it) != VARVE_OK)
-        return it->status;
+    RETURN_UNLESS_OK(prepare_seek(it));
     if (it->end.size == 0) {
         renew_if_outdated(it);
         it->merged->ops->seek_last(it->merged);
         return find_backward(it);
     }
     enum varve_status status = merged_seek_before(it, buf_slice(&it->end), TAG_BEFORE_ALL);
-    return status == VARVE_OK ? find_backward(it) : fail(it, status);
+    if (status != VARVE_OK)
+        return fail_move(it, status);
+    return find_backward(it);
 }
 
 enum varve_status varve_iterator_seek(struct varve_iterator *it, struct varve_slice target)
 {
-    if (begin(it) != VARVE_OK)
-        return it->status;
+    RETURN_UNLESS_OK(prepare_seek(it));
     if (varve_slice_compare(target, buf_slice(&it->start)) < 0)
         target = buf_slice(&it->start);
     enum varve_status status =
         merged_seek(it, target, entry_tag(it->view.sequence, ENTRY_KIND_SEEK));
-    return status == VARVE_OK ? find_forward(it) : fail(it, status);
+    if (status != VARVE_OK)
+        return fail_move(it, status);
+    return find_forward(it);
 }
 
 enum varve_status varve_iterator_seek_for_prev(struct varve_iterator *it, struct varve_slice target)
 {
     if (it->end.size > 0 && varve_slice_compare(target, buf_slice(&it->end)) >= 0)
         return varve_iterator_seek_last(it);
-    if (begin(it) != VARVE_OK)
-        return it->status;
-    enum varve_status status = merged_seek_before(it, target, TAG_BEHIND_ALL);
-    return status == VARVE_OK ? find_backward(it) : fail(it, status);
+    RETURN_UNLESS_OK(prepare_seek(it));
+    enum varve_status status = merged_seek_before(it, target, TAG_AFTER_ALL);
+    if (status != VARVE_OK)
+        return fail_move(it, status);
+    return find_backward(it);
 }
 
 /* Returns VARVE_OK if next and prev are allowed at this position. */
 static enum varve_status check_on_key(const struct varve_iterator *it)
 {
-    if (it->process != process_generation())
+    if (is_in_forked_child(it))
         return status_raise(VARVE_CLOSED);
     if (it->on_key)
         return VARVE_OK;
-    return it->status != VARVE_OK ? it->status : status_raise(VARVE_INVALID);
+    RETURN_UNLESS_OK(it->status); /* an earlier move has failed */
+    return status_raise(VARVE_INVALID);
 }
 
-__attribute__((noinline)) static enum varve_status next_in_any_state(struct varve_iterator *it)
+/* Moves to the next key from any state. It is not inlined, so that varve_iterator_next stays
+ * small. */
+__attribute__((noinline)) static enum varve_status next_slow_path(struct varve_iterator *it)
 {
-    enum varve_status status = check_on_key(it);
-    if (status != VARVE_OK)
-        return status;
+    RETURN_UNLESS_OK(check_on_key(it));
 
-    /* Leave the current key. After a change of direction or of the read state, that takes a
-     * seek. */
+    /* Copy the key that is being left to `current`. A backward move has done that already. */
+    enum varve_status status = VARVE_OK;
     if (!it->backward)
         status = buf_assign(&it->current, it->key);
-    const uint64_t hidden = it->hidden;
-    if (status == VARVE_OK)
-        status = it->backward || is_outdated(it)
-                     ? merged_seek(it, buf_slice(&it->current), TAG_BEHIND_ALL)
-                     : leave_forward(it);
     if (status != VARVE_OK)
-        return fail(it, status);
+        return fail_move(it, status);
 
-    garbage_add(it, it->revision, it->hidden - hidden);
+    /* Pass the key's older entries. A change of direction or of the read state takes a seek. */
+    const uint64_t hidden_before = it->hidden;
+    if (it->backward || is_outdated(it))
+        status = merged_seek(it, buf_slice(&it->current), TAG_AFTER_ALL);
+    else
+        status = skip_key_forward(it);
+    if (status != VARVE_OK)
+        return fail_move(it, status);
+
+    garbage_add(it, it->revision, it->hidden - hidden_before);
     return find_forward(it);
 }
 
-/* Most steps go from a key to a plain put of the next key. Whatever may hide an entry or end the
- * scan is left to find_forward. */
+/* Moves to the next key. This is the fast path for the usual step: forward, within one block, to a
+ * visible put that does not expire. All other cases go to next_slow_path or find_forward. */
 enum varve_status varve_iterator_next(struct varve_iterator *it)
 {
     struct entry_iterator *merged = it->merged;
-    if (!it->on_key || it->backward || it->garbage != 0 || it->process != process_generation() ||
-        is_outdated(it) || !entry_iterator_step(merged))
-        return next_in_any_state(it);
+    if (!it->on_key || it->backward || it->garbage != 0 || is_in_forked_child(it) ||
+        is_outdated(it))
+        return next_slow_path(it);
+    if (!entry_iterator_step(merged)) /* the block ends, or the key has older entries */
+        return next_slow_path(it);
 
-    /* In the block, the tag precedes the value. Its copy in the key may still be on its way. */
+    /* Read the tag from the block, where it precedes the value. Its copy in merged->key has only
+     * just been stored, so loading that could stall the processor. */
     const uint64_t tag = fixed64_decode(merged->value.data - ENTRY_TAG_BYTES);
+
+    /* Use the general search if something may hide this entry, or if the scan ends here. */
     if (entry_tag_kind(tag) != ENTRY_PUT || entry_tag_sequence(tag) > it->view.sequence ||
-        it->entries->ranges.count > 0 || it->skips_damage || merged_is_beyond_end(it) ||
-        !put_take_plain_value(merged->value, &it->value))
+        it->entries->ranges.count > 0 || it->skips_damage || merged_is_beyond_end(it))
+        return find_forward(it);
+    if (!put_take_plain_value(merged->value, &it->value)) /* it expires, or has a value block */
         return find_forward(it);
     it->stored = merged->value;
     it->unread_bytes = 0;
-    return show(it, merged_user_key(it), tag);
+    return stop_on_key(it, merged_user_key(it), tag);
 }
 
 enum varve_status varve_iterator_prev(struct varve_iterator *it)
 {
-    enum varve_status status = check_on_key(it);
-    if (status != VARVE_OK)
-        return status;
+    RETURN_UNLESS_OK(check_on_key(it));
+
+    /* Move before all entries of the current key. After a backward move the merged iterator is
+     * there already, and the key is in `current`. A change of the read state takes a seek. */
+    enum varve_status status = VARVE_OK;
     if (!it->backward)
         status = buf_assign(&it->current, it->key);
     if (status == VARVE_OK && is_outdated(it))
         status = merged_seek_before(it, buf_slice(&it->current), TAG_BEFORE_ALL);
     else if (status == VARVE_OK && !it->backward)
-        status = leave_backward(it);
-    return status == VARVE_OK ? find_backward(it) : fail(it, status);
+        status = skip_key_backward(it);
+    if (status != VARVE_OK)
+        return fail_move(it, status);
+    return find_backward(it);
 }
 
-/* Writes the position to `target`, where merged_return finds it. */
+/* Writes the position to `target`, where position_restore finds it. */
 static enum varve_status position_save(struct varve_iterator *it)
 {
-    if (it->is_copied) /* the merged iterator has passed the key */
+    if (it->paused_on_copy) /* the merged iterator has passed the key */
         return target_set(it, buf_slice(&it->current), TAG_BEFORE_ALL);
+
+    /* A backward scan resumes before `target`. Tags descend, so tag - 1 sorts just after this
+     * entry. */
     const uint64_t tag = entry_key_tag(it->merged->key);
     return target_set(it, merged_user_key(it), it->backward ? tag - 1 : tag);
 }
 
-static void merged_return(struct varve_iterator *it)
+static void position_restore(struct varve_iterator *it)
 {
     it->merged->ops->seek(it->merged, buf_slice(&it->target));
     if (it->backward)
@@ -744,12 +806,18 @@ static void merged_return(struct varve_iterator *it)
 
 void varve_iterator_pause(struct varve_iterator *it)
 {
-    const bool is_held = !it->parked && it->merged != NULL; /* NULL after a failed resume */
-    if (it->process != process_generation() || !is_held || !(it->on_key || it->paused))
+    const bool has_merged = !it->parked && it->merged != NULL; /* NULL after a failed resume */
+    const bool has_position = it->on_key || it->paused;
+    if (is_in_forked_child(it) || !has_merged || !has_position)
         return;
-    it->is_copied = it->backward && (it->on_key || it->is_copied);
+
+    /* A backward move has copied its key and value, so varve_iterator_resume can show them again
+     * without a search. */
+    it->paused_on_copy = it->backward && (it->on_key || it->paused_on_copy);
     it->on_key = false;
     it->paused = true;
+
+    /* Save the position as a key, so that the store may free the merged iterator meanwhile. */
     if (position_save(it) != VARVE_OK)
         return; /* keep the merged iterator, which still has the position */
     it->parked = true;
@@ -758,23 +826,29 @@ void varve_iterator_pause(struct varve_iterator *it)
 
 enum varve_status varve_iterator_resume(struct varve_iterator *it)
 {
-    bool renewed = false;
-    if (it->process != process_generation())
+    if (is_in_forked_child(it))
         return status_raise(VARVE_CLOSED);
-    if (!it->paused)
-        return it->status != VARVE_OK ? it->status : status_raise(VARVE_INVALID);
-    enum varve_status status = entries_resume(it, &renewed);
-    if (status != VARVE_OK)
-        return status;
+    if (!it->paused) {
+        RETURN_UNLESS_OK(it->status); /* an earlier move has failed */
+        return status_raise(VARVE_INVALID);
+    }
+
+    /* If the store has freed the merged iterator meanwhile, the new one needs the position. */
+    bool renewed = false;
+    RETURN_UNLESS_OK(entries_resume(it, &renewed));
     if (renewed)
-        merged_return(it);
+        position_restore(it);
     it->paused = false;
-    if (it->is_copied) {
-        it->is_copied = false;
+
+    /* A backward scan that was paused on a key still has its copy of the key and the value. */
+    if (it->paused_on_copy) {
+        it->paused_on_copy = false;
         it->on_key = true;
         return VARVE_OK;
     }
-    return it->backward ? find_backward(it) : find_forward(it);
+    if (it->backward)
+        return find_backward(it);
+    return find_forward(it);
 }
 
 struct varve_slice varve_iterator_key(const struct varve_iterator *it)
@@ -795,7 +869,7 @@ uint64_t varve_iterator_revision(const struct varve_iterator *it)
     return it->revision;
 }
 
-/* Most moves do not decode the whole put, so that is left to the callers that need it. */
+/* Decodes the put that the iterator is on. Moves do not keep it, because few callers need it. */
 static struct put current_put(const struct varve_iterator *it)
 {
     assert(it->on_key);
@@ -813,10 +887,10 @@ size_t varve_iterator_value_bytes(const struct varve_iterator *it)
 enum varve_status varve_iterator_read_value(struct varve_iterator *it,
                                             struct varve_slice *ret_value)
 {
-    enum varve_status status = check_on_key(it);
-    if (status != VARVE_OK)
-        return status;
+    RETURN_UNLESS_OK(check_on_key(it));
 
+    /* With `keys_only`, the move has not read a value that has a block of its own. */
+    enum varve_status status = VARVE_OK;
     if (it->unread_bytes > 0 && it->backward) {
         status = value_read_backward(it, entry_tag(it->revision, ENTRY_PUT));
     } else if (it->unread_bytes > 0) {
@@ -824,9 +898,12 @@ enum varve_status varve_iterator_read_value(struct varve_iterator *it,
         status = value_read(it, &put);
     }
 
-    if (status == VARVE_OK)
-        *ret_value = it->value;
-    return status == VARVE_OK || status == VARVE_NOT_FOUND ? status : fail(it, status);
+    if (status == VARVE_NOT_FOUND) /* the value is damaged, and the scan may continue */
+        return status;
+    if (status != VARVE_OK)
+        return fail_move(it, status);
+    *ret_value = it->value;
+    return VARVE_OK;
 }
 
 struct varve_attributes varve_iterator_attributes(const struct varve_iterator *it)

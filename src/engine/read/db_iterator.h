@@ -67,7 +67,8 @@ struct db_iterator_source {
     bool keys_only;                /* value blocks are not read */
 };
 
-/* Takes ownership of source->entries, even if it fails. */
+/* Creates an iterator over source->entries, and takes ownership of them even if it fails. The
+ * iterator is not positioned yet. VARVE_NO_MEMORY. */
 MUST_CHECK enum varve_status db_iterator_new(const struct db_iterator_source *source,
                                              struct varve_iterator **ret_iterator);
 

@@ -26,12 +26,12 @@ struct state_source {
     bool has_active;                /* the active memtable had entries when base.merged was made */
     struct varve_snapshot snapshot; /* unused if the caller supplied a snapshot */
     uint64_t sequence;              /* of the snapshot, whoever supplied it */
-    bool is_registered;
+    bool owns_snapshot;
     bool fill;
     bool skips_damage;
     struct buf start, end; /* the bounds as internal seek keys; empty: unbounded */
     bool is_paused;        /* on the paused list; iterators.lock guards this and the links */
-    struct state_source *before, *next;
+    struct state_source *previous, *next;
 };
 
 void iterators_init(struct iterators *iterators, struct version_set *versions,
@@ -86,55 +86,46 @@ static size_t read_state_source_count(const struct read_state *read_state)
     return count;
 }
 
-/* Entries that the memtable gets later are newer than the snapshot, so they may be skipped too. */
+/* Opens an iterator over the memtable that seeks past deleted ranges. It may skip entries that are
+ * added to those ranges later, which is harmless: they are newer than the snapshot. */
 static enum varve_status memtable_open(struct memtable *memtable, struct range_view ranges,
                                        struct entry_iterator **ret_iterator)
 {
-    enum varve_status status = memtable_iterator_new_borrowing(memtable, ret_iterator);
-    return status == VARVE_OK
-               ? range_view_skip(ranges, memtable_newest_entry(memtable), ret_iterator)
-               : status;
+    RETURN_UNLESS_OK(memtable_iterator_new_borrowing(memtable, ret_iterator));
+    return range_view_skip(ranges, memtable_newest_entry(memtable), ret_iterator);
 }
 
-/* Opens an iterator for each memtable and run. On failure, frees them all. */
+/* Appends an iterator for each memtable and each run to `children`, and counts them in *count. On
+ * failure, the caller frees those that are counted. */
 static enum varve_status children_open(struct state_source *source,
                                        const struct read_state *read_state,
-                                       struct entry_iterator **children, size_t *ret_count)
+                                       struct entry_iterator **children, size_t *count)
 {
     const struct range_view ranges = read_state_ranges(read_state, source->sequence);
-    size_t count = 0;
-    enum varve_status status = VARVE_OK;
 
     /* Skip an empty active memtable: later entries are newer than the iterator's snapshot. */
     if (memtable_entry_count(read_state->active) > 0) {
-        status = memtable_open(read_state->active, ranges, &children[count]);
-        if (status == VARVE_OK)
-            count++;
+        RETURN_UNLESS_OK(memtable_open(read_state->active, ranges, &children[*count]));
+        (*count)++;
     }
-    for (size_t i = 0; status == VARVE_OK && i < read_state->waiting_count; i++) {
-        status = memtable_open(read_state->waiting[i], ranges, &children[count]);
-        if (status == VARVE_OK)
-            count++;
+    for (size_t i = 0; i < read_state->waiting_count; i++) {
+        RETURN_UNLESS_OK(memtable_open(read_state->waiting[i], ranges, &children[*count]));
+        (*count)++;
     }
 
     for (size_t l = 0; l < VARVE_LEVELS_MAX; l++) {
         const struct level *level = &read_state->version->levels[l];
-        for (size_t r = 0; status == VARVE_OK && r < level->run_count; r++) {
-            status = run_iterator_new_within(source->iterators->tables, &level->runs[r],
-                                             source->fill, buf_slice(&source->start),
-                                             buf_slice(&source->end), &children[count]);
-            if (status == VARVE_OK && source->skips_damage)
-                run_iterator_skip_damage(children[count], &source->base.skipped);
-            if (status == VARVE_OK)
-                run_iterator_skip_ranges(children[count++], ranges);
+        for (size_t r = 0; r < level->run_count; r++) {
+            RETURN_UNLESS_OK(run_iterator_new_within(source->iterators->tables, &level->runs[r],
+                                                     source->fill, buf_slice(&source->start),
+                                                     buf_slice(&source->end), &children[*count]));
+            struct entry_iterator *child = children[(*count)++];
+            if (source->skips_damage)
+                run_iterator_skip_damage(child, &source->base.skipped);
+            run_iterator_skip_ranges(child, ranges);
         }
     }
-
-    if (status != VARVE_OK)
-        while (count > 0)
-            entry_iterator_free(children[--count]);
-    *ret_count = count;
-    return status;
+    return VARVE_OK;
 }
 
 /* Appends `bound` as an internal seek key. Does nothing if `bound` is empty. */
@@ -142,37 +133,43 @@ static enum varve_status bound_append(struct buf *out, struct varve_slice bound)
 {
     if (bound.size == 0)
         return VARVE_OK;
-    enum varve_status status = buf_append_slice(out, bound);
-    return status == VARVE_OK ? buf_append_fixed64(out, UINT64_MAX) : status;
+    RETURN_UNLESS_OK(buf_append_slice(out, bound));
+    return buf_append_fixed64(out, UINT64_MAX);
 }
 
-static enum varve_status read_state_merged(struct state_source *source,
-                                           const struct read_state *read_state,
-                                           struct entry_iterator **ret_merged)
+/* Creates an iterator that merges all memtables and runs of the read state. */
+static enum varve_status merged_open(struct state_source *source,
+                                     const struct read_state *read_state,
+                                     struct entry_iterator **ret_merged)
 {
     size_t count = 0;
     const size_t most = read_state_source_count(read_state);
-    struct entry_iterator *few[32];
-    struct entry_iterator **children =
-        most <= ARRAY_COUNT(few) ? few : malloc(most * sizeof *children);
+    struct entry_iterator *on_stack[32]; /* usually enough, which saves an allocation */
+    struct entry_iterator **children = on_stack;
+    if (most > ARRAY_COUNT(on_stack))
+        children = malloc(most * sizeof *children);
     if (children == NULL)
         return status_raise(VARVE_NO_MEMORY);
+
     enum varve_status status = children_open(source, read_state, children, &count);
     if (status == VARVE_OK)
         status = merge_iterator_new(children, count, ret_merged);
-    if (children != few)
+    else
+        while (count > 0)
+            entry_iterator_free(children[--count]);
+    if (children != on_stack)
         free(children);
     return status;
 }
 
 /* Returns the "flushed" flag of the read state's oldest memtable. */
-static const _Atomic bool *read_state_outdated(const struct read_state *read_state)
+static const _Atomic bool *read_state_flushed_flag(const struct read_state *read_state)
 {
     const size_t waiting = read_state->waiting_count;
     return memtable_is_flushed(waiting > 0 ? read_state->waiting[waiting - 1] : read_state->active);
 }
 
-static void source_drop(struct state_source *source)
+static void source_release_read_state(struct state_source *source)
 {
     entry_iterator_free(source->base.merged);
     read_state_stripe_unref(source->stripe);
@@ -180,6 +177,8 @@ static void source_drop(struct state_source *source)
     source->stripe = NULL;
 }
 
+/* Makes the source read the store's current read state, at its own sequence. The caller must seek
+ * the merged iterator afterwards. On failure the source is unchanged. */
 static enum varve_status source_renew(struct entry_source *base)
 {
     struct state_source *source = (struct state_source *)base;
@@ -188,21 +187,26 @@ static enum varve_status source_renew(struct entry_source *base)
     struct read_state_stripe *stripe =
         read_state_slot_stripe(&source->iterators->versions->read_state, &sequence);
     const struct read_state *read_state = stripe->read_state;
+
+    /* Keep the merged iterator if a new one would be the same: it has this read state, has not left
+     * out an active memtable that has entries now, and there are no range tombstones, whose effect
+     * depends on the sequence. */
     const bool has_active = memtable_entry_count(read_state->active) > 0;
     if (source->stripe != NULL && source->stripe->read_state == read_state &&
         source->has_active == has_active && read_state->range_list_count == 0) {
         read_state_stripe_unref(stripe);
-        return VARVE_OK; /* nothing in the merged iterator depends on the sequence */
+        return VARVE_OK;
     }
-    enum varve_status status = read_state_merged(source, read_state, &merged);
+
+    enum varve_status status = merged_open(source, read_state, &merged);
     if (status != VARVE_OK) {
         read_state_stripe_unref(stripe);
         return status;
     }
-    source_drop(source);
+    source_release_read_state(source);
     base->merged = merged;
     base->ranges = read_state_ranges(read_state, source->sequence);
-    base->outdated = read_state_outdated(read_state);
+    base->outdated = read_state_flushed_flag(read_state);
     source->stripe = stripe;
     source->has_active = has_active;
     return VARVE_OK;
@@ -214,20 +218,22 @@ static struct iterator_view snapshot_view(struct core *core, const struct varve_
                                   store_clock_offset_ms(&core->clock)};
 }
 
+/* Moves the source to the present: takes a new snapshot, and then the current read state. On
+ * failure the source has no merged iterator, because the old one may lack the newer writes. */
 static enum varve_status source_advance(struct entry_source *base, struct iterator_view *ret_view)
 {
     struct state_source *source = (struct state_source *)base;
     struct version_set *versions = source->iterators->versions;
-    if (source->is_registered)
+    if (source->owns_snapshot)
         snapshots_remove(&versions->snapshots, &source->snapshot);
     snapshot_add(versions, &source->snapshot);
-    source->is_registered = true;
+    source->owns_snapshot = true;
     source->sequence = source->snapshot.sequence;
     *ret_view = snapshot_view(versions->core, &source->snapshot);
     COUNT(versions->core->counters.reads[source->snapshot.stripe].seeks, 1);
     enum varve_status status = source_renew(base);
     if (status != VARVE_OK)
-        source_drop(source);
+        source_release_read_state(source);
     return status;
 }
 
@@ -236,6 +242,8 @@ static uint64_t source_horizon(struct entry_source *base)
     return snapshots_horizon(&((struct state_source *)base)->iterators->versions->snapshots);
 }
 
+/* Puts the source on the paused list, where iterators_reclaim may release its read state. If that
+ * state already keeps a flushed memtable in memory, releases it at once instead. */
 static void source_pause(struct entry_source *base)
 {
     struct state_source *source = (struct state_source *)base;
@@ -245,26 +253,26 @@ static void source_pause(struct entry_source *base)
      * finds the source on the paused list. */
     const bool outdated = atomic_load(base->outdated);
     if (!outdated) {
-        source->before = NULL;
+        source->previous = NULL;
         source->next = iterators->mu.paused;
         if (source->next != NULL)
-            source->next->before = source;
+            source->next->previous = source;
         iterators->mu.paused = source;
         source->is_paused = true;
     }
     mutex_unlock(&iterators->mu.lock);
     if (outdated)
-        source_drop(source);
+        source_release_read_state(source);
 }
 
 static void unlink_locked(struct iterators *iterators, struct state_source *source)
 {
-    if (source->before != NULL)
-        source->before->next = source->next;
+    if (source->previous != NULL)
+        source->previous->next = source->next;
     else
         iterators->mu.paused = source->next;
     if (source->next != NULL)
-        source->next->before = source->before;
+        source->next->previous = source->previous;
     source->is_paused = false;
 }
 
@@ -282,8 +290,8 @@ static void source_free(struct entry_source *base)
 {
     struct state_source *source = (struct state_source *)base;
     struct version_set *versions = source->iterators->versions;
-    source_drop(source);
-    if (source->is_registered)
+    source_release_read_state(source);
+    if (source->owns_snapshot)
         snapshots_remove(&versions->snapshots, &source->snapshot);
     buf_deinit(&source->start);
     buf_deinit(&source->end);
@@ -299,7 +307,7 @@ static enum varve_status source_check(struct entry_source *base, struct varve_sl
     size_t bytes = 0;
     enum varve_status status =
         lookup_key_state(source->iterators->lookups, source->stripe->read_state, sequence, user_key,
-                         false, &state, &bytes);
+                         /* must_not_wait */ false, &state, &bytes);
     *ret_revision = state.revision;
     return status;
 }
@@ -307,7 +315,7 @@ static enum varve_status source_check(struct entry_source *base, struct varve_sl
 static void source_found_expired(struct entry_source *base, uint64_t expires_ms)
 {
     struct core *core = ((struct state_source *)base)->iterators->versions->core;
-    (void)!core_expiry_seen(core, expires_ms, true); /* it only fails if it may not wait */
+    (void)!core_expiry_seen(core, expires_ms, /* may_wait */ true); /* so it cannot fail */
 }
 
 static void source_found_damaged_value(struct entry_source *base, struct varve_slice user_key,
@@ -321,14 +329,15 @@ static void source_found_damaged_value(struct entry_source *base, struct varve_s
               status_reason(failure));
 }
 
-/* Records a garbage range, replacing the previous range, which later scans will report again. Wakes
- * the commit thread when the total of skipped entries passes `garbage_tolerated`. */
+/* Records that a scan has skipped `count` garbage entries from `first` to `last`. This replaces the
+ * previous range, which later scans will report again. When the total passes `garbage_tolerated`,
+ * wakes the commit thread, which then has the range compacted. */
 static void source_found_garbage(struct entry_source *base, struct varve_slice first,
                                  struct varve_slice last, uint64_t count)
 {
     struct iterators *iterators = ((struct state_source *)base)->iterators;
     struct core *core = iterators->versions->core;
-    uint64_t before = UINT64_MAX;
+    uint64_t before = UINT64_MAX; /* wakes nobody if the range cannot be copied */
     mutex_lock(&iterators->mu.lock);
     if (buf_assign(&iterators->mu.garbage_first, first) == VARVE_OK &&
         buf_assign(&iterators->mu.garbage_last, last) == VARVE_OK)
@@ -411,6 +420,8 @@ static bool readers_hold_too_much(const struct iterators *iterators)
            memory_budget_is_over(memory, 0);
 }
 
+/* Creates the source of entries for an iterator with these options. Unless the options name a
+ * snapshot, the source takes its own. */
 static enum varve_status source_new(struct iterators *iterators,
                                     const struct varve_iterator_options *options,
                                     struct state_source **ret_source)
@@ -422,12 +433,15 @@ static enum varve_status source_new(struct iterators *iterators,
     source->iterators = iterators;
     source->fill = options->fill_cache;
     source->skips_damage = options->skip_damaged;
-    source->is_registered = options->snapshot == NULL;
-    /* The snapshot must be registered before the read state is acquired; see README.md. */
-    if (source->is_registered)
+
+    /* Register the snapshot before source_renew acquires a read state. From then on, no compaction
+     * drops an entry that the iterator can see. */
+    source->owns_snapshot = options->snapshot == NULL;
+    if (source->owns_snapshot)
         snapshot_add(iterators->versions, &source->snapshot);
     source->sequence =
-        (options->snapshot != NULL ? options->snapshot : &source->snapshot)->sequence;
+        source->owns_snapshot ? source->snapshot.sequence : options->snapshot->sequence;
+
     source->counters = &iterators->versions->core->counters.reads[processor_stripe()];
     COUNT(source->counters->iterators, 1);
     enum varve_status status = bound_append(&source->start, options->start);
@@ -450,9 +464,7 @@ enum varve_status iterators_open(struct iterators *iterators,
     struct state_source *source = NULL;
     if (readers_hold_too_much(iterators))
         return status_raise(VARVE_BUSY);
-    enum varve_status status = source_new(iterators, options, &source);
-    if (status != VARVE_OK)
-        return status;
+    RETURN_UNLESS_OK(source_new(iterators, options, &source));
     COUNT(source->counters->seeks, 1);
     const struct varve_snapshot *snapshot =
         options->snapshot != NULL ? options->snapshot : &source->snapshot;

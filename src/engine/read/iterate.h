@@ -33,10 +33,13 @@ void iterators_init(struct iterators *iterators, struct version_set *versions,
                     const struct lookup_env *lookups, struct memtable_pool *memtables);
 void iterators_deinit(struct iterators *iterators); /* no iterator may be left */
 
-/* These implement varve_snapshot_acquire, varve_snapshot_release and varve_iterator_new. */
+/* These implement varve_snapshot_acquire and varve_snapshot_release. */
 MUST_CHECK enum varve_status iterators_snapshot(struct iterators *iterators,
                                                 const struct varve_snapshot **ret_snapshot);
 void iterators_snapshot_release(struct iterators *iterators, const struct varve_snapshot *snapshot);
+
+/* Implements varve_iterator_new. VARVE_BUSY: idle readers already keep the store over its memory
+ * budget. VARVE_NO_MEMORY. */
 MUST_CHECK enum varve_status iterators_open(struct iterators *iterators,
                                             const struct varve_iterator_options *options,
                                             struct varve_iterator **ret_iterator);

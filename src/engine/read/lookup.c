@@ -6,6 +6,7 @@
 #include "engine/read/lookup.h"
 
 #include "base/hash.h"
+#include "base/minmax.h"
 #include "engine/core/core.h"
 #include "engine/table/block_cache.h"
 #include "engine/table/cache.h"
@@ -30,9 +31,9 @@ static enum varve_status lookup_memtables(struct lookup *lookup)
 
 /* Handles the `status` of reading a table's filter. If the filter is damaged or unsupported, logs a
  * warning and makes the reader work without it from now on. Returns any other status unchanged. */
-static enum varve_status lookup_filter_status(const struct lookup *lookup,
-                                              struct sstable_reader *reader,
-                                              enum varve_status status)
+static enum varve_status tolerate_damaged_filter(const struct lookup *lookup,
+                                                 struct sstable_reader *reader,
+                                                 enum varve_status status)
 {
     if (status != VARVE_CORRUPT && status != VARVE_UNSUPPORTED)
         return status;
@@ -85,12 +86,14 @@ static struct block_fetcher *lookup_fetcher(const struct lookup *lookup)
                                  : block_cache_fetcher(blocks);
 }
 
+/* Searches one table for the key, its Bloom filter first, and updates the lookup's statistics. On
+ * VARVE_OK the entry is in `lookup`. VARVE_NOT_FOUND: the table has no visible entry of the key. */
 static enum varve_status lookup_table(struct lookup *lookup, struct sstable_reader *reader)
 {
     struct block_fetcher *fetcher = lookup_fetcher(lookup);
-    bool filtered = sstable_reader_has_filter(reader);
+    const bool has_filter = sstable_reader_has_filter(reader);
     lookup->runs++;
-    if (filtered)
+    if (has_filter)
         lookup->filters++;
 
     enum varve_status status = sstable_reader_probe(reader, fetcher, lookup->hash);
@@ -99,30 +102,32 @@ static enum varve_status lookup_table(struct lookup *lookup, struct sstable_read
         return VARVE_NOT_FOUND;
     }
     if (status != VARVE_OK)
-        status = lookup_filter_status(lookup, reader, status);
-    if (status != VARVE_OK)
-        return status;
+        RETURN_UNLESS_OK(tolerate_damaged_filter(lookup, reader, status));
 
+    /* The table may have the key, so read its data block. */
     lookup->blocks++;
     struct counting_fetcher counting = {
         {.fetch = counting_fetch, .fetch_at = counting_fetch_at, .release = counting_release},
         fetcher,
         &lookup->read_bytes};
-    status = sstable_reader_get(reader, &counting.base, lookup->target, true, &lookup->tag,
-                                &lookup->value, &lookup->ref);
-    if (filtered && status == VARVE_NOT_FOUND)
+    status = sstable_reader_get(reader, &counting.base, lookup->target, /* fill */ true,
+                                &lookup->tag, &lookup->value, &lookup->ref);
+    if (has_filter && status == VARVE_NOT_FOUND)
         lookup->false_positives++;
     return status;
 }
 
-/* The caller releases the handle with table_cache_release. */
+/* Pins an open table, which the caller releases with table_cache_release. VARVE_WOULD_BLOCK: it is
+ * not open, and the lookup must not wait. A table that cannot be opened is reported as suspect. */
 static inline enum varve_status table_acquire(const struct lookup *lookup,
                                               const struct table *table,
                                               struct table_handle **ret_handle)
 {
     struct table_cache *tables = lookup->env->tables;
-    if (lookup->must_not_wait)
-        return table_cache_acquire_open(tables, table, ret_handle) ? VARVE_OK : VARVE_WOULD_BLOCK;
+    if (lookup->must_not_wait) {
+        const bool is_open = table_cache_acquire_open(tables, table, ret_handle);
+        return is_open ? VARVE_OK : VARVE_WOULD_BLOCK;
+    }
 
     const enum varve_status status = table_cache_acquire(tables, table, ret_handle, NULL);
     if (status != VARVE_OK)
@@ -132,18 +137,17 @@ static inline enum varve_status table_acquire(const struct lookup *lookup,
 
 /* Pins a table that may contain the key and appends it to `gathered`. Prefetches the key's cache
  * line in the table's filter, or loads the filter if necessary. */
-static enum varve_status lookup_gather(struct lookup *lookup, const struct table *table)
+static enum varve_status gather_table(struct lookup *lookup, const struct table *table)
 {
     struct table_cache *tables = lookup->env->tables;
     struct table_handle *handle = NULL;
-    enum varve_status status = table_acquire(lookup, table, &handle);
-    if (status != VARVE_OK)
-        return status;
+    RETURN_UNLESS_OK(table_acquire(lookup, table, &handle));
 
+    enum varve_status status = VARVE_OK;
     struct sstable_reader *reader = table_handle_reader(handle);
     if (!sstable_reader_prefetch_filter(reader, lookup->hash)) {
         status = sstable_reader_load_filter(reader, !lookup->must_not_wait, NULL);
-        status = lookup_filter_status(lookup, reader, status);
+        status = tolerate_damaged_filter(lookup, reader, status);
     }
     if (status != VARVE_OK) {
         table_cache_release(tables, handle);
@@ -160,7 +164,7 @@ static const struct table *lookup_last_table(const struct lookup *lookup)
 }
 
 /* Searches the gathered tables until one has the key or fails, and releases all of them. */
-static enum varve_status lookup_gathered(struct lookup *lookup)
+static enum varve_status search_gathered(struct lookup *lookup)
 {
     enum varve_status status = VARVE_NOT_FOUND;
     for (size_t i = 0; i < lookup->gathered_count; i++) {
@@ -177,27 +181,34 @@ static enum varve_status lookup_gathered(struct lookup *lookup)
     return status;
 }
 
+/* Searches the runs, newest first, until one has the key. Tables are gathered LOOKUP_TABLES_AHEAD
+ * at a time before they are searched, so that the cache misses in their filters overlap.
+ * VARVE_NOT_FOUND: no table has the key. */
 static enum varve_status lookup_tables(struct lookup *lookup)
 {
     const struct version *version = lookup->read_state->version;
     for (size_t l = 0; l < VARVE_LEVELS_MAX; l++) {
         for (size_t r = 0; r < version->levels[l].run_count; r++) {
+            /* Skip a run if no table covers the key, or if a range tombstone hides the key in all
+             * of that table. */
             const struct table *table = run_find(&version->levels[l].runs[r], lookup->user_key);
             if (table == NULL || table->meta.sequence_max < lookup->hidden_below)
                 continue;
-            enum varve_status failure = lookup_gather(lookup, table);
+
+            const enum varve_status failure = gather_table(lookup, table);
             if (failure == VARVE_OK && lookup->gathered_count < LOOKUP_TABLES_AHEAD)
                 continue;
+
             /* Search the gathered tables even if this table failed to open: they are newer, so
              * the failure does not matter if one of them has the key. */
-            enum varve_status status = lookup_gathered(lookup);
+            enum varve_status status = search_gathered(lookup);
             if (status != VARVE_NOT_FOUND)
                 return status;
             if (failure != VARVE_OK)
                 return failure;
         }
     }
-    return lookup_gathered(lookup);
+    return search_gathered(lookup);
 }
 
 enum varve_status lookup_find(struct lookup *lookup)
@@ -205,17 +216,21 @@ enum varve_status lookup_find(struct lookup *lookup)
     const struct range_view ranges =
         read_state_ranges(lookup->read_state, entry_tag_sequence(entry_key_tag(lookup->target)));
     enum varve_status status = lookup_memtables(lookup);
+
+    /* Find the newest range tombstone over the key before the tables are searched, so that tables
+     * with only hidden entries are not read. */
     if (ranges.count > 0) {
-        /* Before the tables are searched, so that those with only hidden entries are not read. */
-        const struct range_tombstone *hiding = range_view_hiding(
-            ranges, lookup->user_key, status == VARVE_OK ? entry_tag_sequence(lookup->tag) : 0);
+        const uint64_t found_sequence = status == VARVE_OK ? entry_tag_sequence(lookup->tag) : 0;
+        const struct range_tombstone *hiding =
+            range_view_hiding(ranges, lookup->user_key, found_sequence);
         lookup->hidden_below = hiding != NULL ? hiding->sequence : 0;
     }
+
     if (status == VARVE_NOT_FOUND)
         status = lookup_tables(lookup);
-    return status == VARVE_OK && entry_tag_sequence(lookup->tag) < lookup->hidden_below
-               ? VARVE_NOT_FOUND
-               : status;
+    if (status == VARVE_OK && entry_tag_sequence(lookup->tag) < lookup->hidden_below)
+        return VARVE_NOT_FOUND;
+    return status;
 }
 
 enum varve_status lookup_read_value(struct lookup *lookup, struct put *put)
@@ -224,15 +239,13 @@ enum varve_status lookup_read_value(struct lookup *lookup, struct put *put)
         return VARVE_OK;
     const struct table *table = lookup_last_table(lookup);
     struct table_handle *handle = NULL;
-    enum varve_status status = table_acquire(lookup, table, &handle);
-    if (status != VARVE_OK)
-        return status;
+    RETURN_UNLESS_OK(table_acquire(lookup, table, &handle));
 
     /* The entry is decoded, so its data block is no longer needed. */
     struct block_fetcher *fetcher = lookup_fetcher(lookup);
     fetcher->release(fetcher, &lookup->ref);
-    status = sstable_reader_fetch_value(table_handle_reader(handle), fetcher, &put->reference, true,
-                                        &lookup->ref);
+    const enum varve_status status = sstable_reader_fetch_value(
+        table_handle_reader(handle), fetcher, &put->reference, /* fill */ true, &lookup->ref);
     table_cache_release(lookup->env->tables, handle);
     if (status != VARVE_OK) {
         table_cache_suspect(lookup->env->tables, table, status);
@@ -240,17 +253,16 @@ enum varve_status lookup_read_value(struct lookup *lookup, struct put *put)
     }
 
     put->value = lookup->ref.data;
-    lookup->read_bytes += lookup->ref.was_read ? put->value.size : 0;
+    if (lookup->ref.was_read)
+        lookup->read_bytes += put->value.size;
     return VARVE_OK;
 }
 
-static enum varve_status entry_state(uint64_t tag, struct varve_slice value,
-                                     struct key_state *ret_state)
+static enum varve_status entry_to_key_state(uint64_t tag, struct varve_slice value,
+                                            struct key_state *ret_state)
 {
     struct put put;
-    const enum varve_status status = entry_decode(tag, value, &put);
-    if (status != VARVE_OK)
-        return status;
+    RETURN_UNLESS_OK(entry_decode(tag, value, &put));
 
     *ret_state = (struct key_state){
         .revision = entry_tag_kind(tag) == ENTRY_DELETE ? 0 : entry_tag_sequence(tag),
@@ -273,22 +285,25 @@ enum varve_status lookup_key_state(const struct lookup_env *env, struct read_sta
 
     enum varve_status status = lookup_find(&lookup);
     if (status == VARVE_OK)
-        status = entry_state(lookup.tag, lookup.value, ret_state);
+        status = entry_to_key_state(lookup.tag, lookup.value, ret_state);
     else if (status == VARVE_NOT_FOUND)
         *ret_state = (struct key_state){0};
 
-    /* A condition is validated a moment later, so include what is about to expire. */
+    /* A key that counts as expired must stay expired after a crash, which core_expiry_seen ensures.
+     * The caller checks the expiry a moment later, so include a key that is about to expire. */
     if (status == VARVE_OK && ret_state->expires_ms != 0 &&
         ret_state->expires_ms <= core_store_time_ms(env->core) + STORE_CLOCK_LEASE_MS / 4)
         status = core_expiry_seen(env->core, ret_state->expires_ms, !must_not_wait);
 
+    /* Tell the caller how much work this was. Unpacking blocks counts only if the thread must not
+     * wait, or if the blocks are large. */
     const size_t value_bytes = status == VARVE_OK ? lookup.value.size : 0;
-    const bool blocks_count = must_not_wait || lookup.read_bytes > LARGE_BLOCK_BYTES;
-    *bytes += blocks_count && lookup.read_bytes > value_bytes ? lookup.read_bytes : value_bytes;
+    const bool counts_blocks = must_not_wait || lookup.read_bytes > LARGE_BLOCK_BYTES;
+    *bytes += counts_blocks ? max_u64(lookup.read_bytes, value_bytes) : value_bytes;
 
     struct block_fetcher *fetcher = block_cache_fetcher(env->blocks);
     fetcher->release(fetcher, &lookup.ref);
-    return status == VARVE_NOT_FOUND ? VARVE_OK : status;
+    return status == VARVE_NOT_FOUND ? VARVE_OK : status; /* an absent key has revision 0 */
 }
 
 enum varve_status lookup_memtables_state(const struct read_state *read_state,
@@ -300,8 +315,8 @@ enum varve_status lookup_memtables_state(const struct read_state *read_state,
                             .hash = hash_slice(key),
                             .target = lookup_target(target, key, ENTRY_SEQUENCE_MAX)};
 
-    enum varve_status status = lookup_memtables(&lookup);
-    if (status == VARVE_OK && entry_tag_sequence(lookup.tag) <= sequence)
+    RETURN_UNLESS_OK(lookup_memtables(&lookup));
+    if (entry_tag_sequence(lookup.tag) <= sequence)
         return VARVE_NOT_FOUND;
-    return status == VARVE_OK ? entry_state(lookup.tag, lookup.value, ret_state) : status;
+    return entry_to_key_state(lookup.tag, lookup.value, ret_state);
 }

@@ -71,8 +71,9 @@ static inline struct varve_slice lookup_target(uint8_t bytes[ENTRY_KEY_BYTES_MAX
  * VARVE_NO_FILES; VARVE_WOULD_BLOCK with `must_not_wait`. */
 MUST_CHECK enum varve_status lookup_find(struct lookup *lookup);
 
-/* `put` is the entry that was found, decoded. If its value has a block, reads that, sets
- * put->value, and moves `lookup->ref` to it. The errors of lookup_find, except VARVE_NOT_FOUND. */
+/* Reads the value of `put`, the decoded entry that lookup_find has found, if that value has a block
+ * of its own. Sets put->value, which `lookup->ref` then pins in place of the entry. Fails like
+ * lookup_find, but never with VARVE_NOT_FOUND. */
 MUST_CHECK enum varve_status lookup_read_value(struct lookup *lookup, struct put *put);
 
 /* Reads the key's revision and expiry as of `sequence`, even if the key has expired. It reads no
