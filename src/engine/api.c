@@ -173,7 +173,7 @@ enum varve_status varve_discard_damaged(struct varve_db *db, bool accept_data_lo
     enum varve_status status = accept_data_loss ? manual_discard(&db->manual, &losses)
                                                 : discard_preview(&db->compactions, &losses);
     if (each != NULL)
-        discard_losses_tell(buf_slice(&losses), each, context);
+        discard_losses_each(buf_slice(&losses), each, context);
     buf_deinit(&losses);
     return status;
 }

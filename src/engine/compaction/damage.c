@@ -29,10 +29,10 @@ void quarantine_close(struct quarantine *quarantine)
     *quarantine = (struct quarantine){0};
 }
 
-/* Adds a table to the quarantine and loads its whole filter, if readable. Repeated probes for the
- * same key must agree. If filter partitions were loaded on demand, a transient read error could
- * change the answer. */
-static void table_add(struct quarantine *quarantine, const struct table *table)
+/* Adds a table to the quarantine, and pins it with its whole Bloom filter. If either is unreadable,
+ * the handle stays NULL, and the table counts as having every key in its range. The filter is not
+ * loaded on demand, because a transient read error could then give two answers for one key. */
+static void quarantine_add(struct quarantine *quarantine, const struct table *table)
 {
     struct quarantined_table *added = &quarantine->tables[quarantine->count++];
     added->table = table;
@@ -63,7 +63,7 @@ enum varve_status quarantine_open(struct quarantine *quarantine, struct table_ca
             for (size_t t = 0; t < run->table_count; t++)
                 if (table_is_quarantined(run->tables[t]) &&
                     key_range_overlaps(&plan->range, run->tables[t]))
-                    table_add(quarantine, run->tables[t]);
+                    quarantine_add(quarantine, run->tables[t]);
         }
     return VARVE_OK;
 }
@@ -119,7 +119,8 @@ static bool entry_stays(const struct split_iterator *it)
     return false;
 }
 
-static void split_skip(struct split_iterator *it)
+/* Advances the child to an entry of the part that this iterator returns, and shows that entry. */
+static void split_skip_other_part(struct split_iterator *it)
 {
     while (it->child->valid && entry_stays(it) != it->stays)
         it->child->ops->next(it->child);
@@ -133,7 +134,7 @@ static void split_seek_first(struct entry_iterator *base)
 {
     struct split_iterator *it = (struct split_iterator *)base;
     it->child->ops->seek_first(it->child);
-    split_skip(it);
+    split_skip_other_part(it);
 }
 
 static void split_next(struct entry_iterator *base)
@@ -141,7 +142,7 @@ static void split_next(struct entry_iterator *base)
     struct split_iterator *it = (struct split_iterator *)base;
     assert(base->valid);
     it->child->ops->next(it->child);
-    split_skip(it);
+    split_skip_other_part(it);
 }
 
 static enum varve_status split_read_value(struct entry_iterator *base, struct put *put)
@@ -170,7 +171,8 @@ enum varve_status quarantine_iterator_new(const struct quarantine *quarantine,
     struct split_iterator *it = calloc(1, sizeof *it);
     if (it == NULL)
         return status_raise(VARVE_NO_MEMORY);
-    enum varve_status status = run_iterator_new(quarantine->cache, &source->run, false, &it->child);
+    enum varve_status status =
+        run_iterator_new(quarantine->cache, &source->run, /* fill */ false, &it->child);
     if (status != VARVE_OK) {
         free(it);
         return status;
@@ -189,10 +191,10 @@ enum varve_status quarantine_iterator_new(const struct quarantine *quarantine,
 
 #define DAMAGE_UNREADABLE_US ((uint64_t)10000000)
 
-/* Call after a failed read. True if reads of the table have been failing for at least
- * DAMAGE_UNREADABLE_US. Logs the first failure. */
-static bool table_stays_unreadable(struct core *core, struct table *table,
-                                   const struct varve_error *error)
+/* Records a failed read of the table, and logs it if it is the first. Returns true if reads have
+ * been failing for at least DAMAGE_UNREADABLE_US. */
+static bool record_read_failure(struct core *core, struct table *table,
+                                const struct varve_error *error)
 {
     uint64_t now_us = env_mono_us(core->env), since_us = 0;
     if (atomic_compare_exchange_strong(&table->unreadable_since_us, &since_us, now_us)) {
@@ -204,8 +206,8 @@ static bool table_stays_unreadable(struct core *core, struct table *table,
     return now_us - since_us >= DAMAGE_UNREADABLE_US;
 }
 
-/* Verifies the file that has the table's name now. If it is intact, reads change to it: the file
- * that the cache has open may be a damaged one that was replaced. */
+/* Opens the table's file by its name, and verifies it. If it is intact, makes reads open it again
+ * too: the file that the cache has open may be a damaged one that has been replaced since. */
 static enum varve_status table_reverify(struct compactions *compactions, const struct table *table,
                                         struct varve_error *ret_error)
 {
@@ -217,7 +219,9 @@ static enum varve_status table_reverify(struct compactions *compactions, const s
     return status;
 }
 
-static bool table_is_damaged(struct compactions *compactions, struct table *table)
+/* Verifies a table. Returns true, and logs the damage, if the table must go into quarantine.
+ * Returns false if it is there already. */
+static bool table_check_for_damage(struct compactions *compactions, struct table *table)
 {
     struct core *core = compactions->core;
     struct varve_error error = {0};
@@ -226,10 +230,16 @@ static bool table_is_damaged(struct compactions *compactions, struct table *tabl
     enum varve_status status = table_reverify(compactions, table, &error);
     if (status == VARVE_OK)
         atomic_store(&table->unreadable_since_us, 0);
-    bool damaged = status == VARVE_CORRUPT || status == VARVE_UNSUPPORTED ||
-                   (status == VARVE_IO && table_stays_unreadable(core, table, &error));
-    if (!damaged)
+    if (!status_is_damage(status)) /* intact, or not verified for lack of memory or descriptors */
         return false;
+
+    /* An I/O error may be temporary, so it counts as damage only once it has lasted a while. */
+    if (status == VARVE_IO) {
+        const bool has_lasted = record_read_failure(core, table, &error);
+        if (!has_lasted)
+            return false;
+    }
+
     char offset[32] = "";
     if (error.offset != STATUS_NO_OFFSET)
         snprintf(offset, sizeof offset, " at byte %" PRIu64, error.offset);
@@ -243,15 +253,19 @@ static bool table_is_damaged(struct compactions *compactions, struct table *tabl
 enum varve_status compaction_damage_edit(struct manifest_edit *edit, const struct table *table)
 {
     struct manifest_table meta = table->meta; /* shallow copy; the edit copies the keys */
+
+    /* The manifest marks a quarantined table by an entry count of 0. */
     meta.entry_count = meta.tombstone_count = meta.expiring_count = 0;
     meta.expiry_min_ms = meta.expiry_max_ms = 0;
     meta.superseded_count = meta.superseded_min = meta.superseded_max = 0;
-    enum varve_status status = manifest_edit_remove_table(edit, meta.level, meta.file_id);
-    return status == VARVE_OK ? manifest_edit_add_table(edit, &meta) : status;
+    RETURN_UNLESS_OK(manifest_edit_remove_table(edit, meta.level, meta.file_id));
+    return manifest_edit_add_table(edit, &meta);
 }
 
 typedef void (*table_fn)(void *context, const struct table *table);
 
+/* Calls `each` for every table of the current version that is in quarantine, or, if `quarantined`
+ * is false, for every other one. */
 static void tables_each(struct version_set *versions, bool quarantined, table_fn each,
                         void *context)
 {
@@ -268,7 +282,8 @@ static void tables_each(struct version_set *versions, bool quarantined, table_fn
     read_state_unref(read_state);
 }
 
-/* Restores a deleted table file from its open descriptor, if the store still has one. */
+/* Restores a table file that was deleted from outside, by copying it from the descriptor that the
+ * store still has open. Does nothing if the file exists or is not open. */
 static void table_rescue(void *context, const struct table *table)
 {
     const struct compactions *compactions = context;
@@ -277,27 +292,36 @@ static void table_rescue(void *context, const struct table *table)
     struct env_file_info info = {0};
     struct table_handle *handle = NULL;
     uint32_t crc = 0;
-    if (filename_path(path, core->dir, FILE_TABLE, table->meta.file_id) != VARVE_OK ||
-        env_info(core->env, path, &info) != VARVE_NOT_FOUND ||
-        !table_cache_acquire_open(compactions->tables, table, &handle))
+    if (filename_path(path, core->dir, FILE_TABLE, table->meta.file_id) != VARVE_OK)
         return;
+    if (env_info(core->env, path, &info) != VARVE_NOT_FOUND) /* the file is not missing */
+        return;
+    if (!table_cache_acquire_open(compactions->tables, table, &handle))
+        return;
+
     enum varve_status status =
         file_copy_open(core->env, sstable_reader_file(table_handle_reader(handle)), path,
                        table->meta.file_bytes, NULL, &crc);
     if (status == VARVE_OK)
         status = env_sync_dir(core->env, core->dir);
-    else if (status != VARVE_EXISTS)
+    else if (status != VARVE_EXISTS) /* remove a partial copy, but not a file that has come back */
         (void)!env_remove(core->env, path);
     table_cache_release(compactions->tables, handle);
-    log_write(&core->log, VARVE_LOG_ERROR, "%s was removed while the store is open; %s%s", path,
-              status == VARVE_OK ? "it was recreated. Find out what is deleting the store's files"
-                                 : "recreating it failed: ",
-              status == VARVE_OK ? "" : status_reason(status));
+
+    if (status == VARVE_OK)
+        log_write(&core->log, VARVE_LOG_ERROR,
+                  "%s was removed while the store is open; it was recreated. "
+                  "Find out what is deleting the store's files",
+                  path);
+    else
+        log_write(&core->log, VARVE_LOG_ERROR,
+                  "%s was removed while the store is open; recreating it failed: %s", path,
+                  status_reason(status));
 }
 
 void compaction_damage_rescue(struct compactions *compactions)
 {
-    tables_each(compactions->versions, false, table_rescue, compactions);
+    tables_each(compactions->versions, /* quarantined */ false, table_rescue, compactions);
 }
 
 enum varve_status compaction_damage_find(struct compactions *compactions,
@@ -308,21 +332,23 @@ enum varve_status compaction_damage_find(struct compactions *compactions,
     struct manifest_edit edit = {0};
     enum varve_status status = VARVE_OK;
 
+    /* Restore deleted files first, so that they do not count as damaged. */
     compaction_damage_rescue(compactions);
     for (size_t s = 0; s < plan->source_count; s++) {
         const struct run *run = &plan->sources[s].run;
         for (size_t t = 0; status == VARVE_OK && t < run->table_count; t++) {
             if (core_is_closing(core))
                 status = VARVE_CANCELLED;
-            else if (table_is_damaged(compactions, run->tables[t]))
+            else if (table_check_for_damage(compactions, run->tables[t]))
                 status = compaction_damage_edit(&edit, run->tables[t]);
         }
     }
 
     /* If all inputs can be read now, the failure was temporary, and the caller retries. */
-    if (status == VARVE_OK)
-        status = edit.added_count > 0 ? version_set_install(compactions->versions, &edit, NULL)
-                                      : failure;
+    if (status == VARVE_OK && edit.added_count == 0)
+        status = failure;
+    else if (status == VARVE_OK)
+        status = version_set_install(compactions->versions, &edit, NULL);
     manifest_edit_deinit(&edit);
     return status;
 }
@@ -334,9 +360,7 @@ static enum varve_status edit_restore(struct table_cache *tables, struct manifes
 {
     struct table_handle *handle = NULL;
     struct manifest_table meta = table->meta; /* shallow copy; the edit copies the keys */
-    enum varve_status status = table_cache_acquire(tables, table, &handle, NULL);
-    if (status != VARVE_OK)
-        return status;
+    RETURN_UNLESS_OK(table_cache_acquire(tables, table, &handle, NULL));
     const struct sstable_properties *found = sstable_reader_properties(table_handle_reader(handle));
     meta.entry_count = found->entry_count;
     meta.tombstone_count = found->tombstone_count;
@@ -344,8 +368,8 @@ static enum varve_status edit_restore(struct table_cache *tables, struct manifes
     meta.expiry_min_ms = found->expiry_min_ms;
     meta.expiry_max_ms = found->expiry_max_ms;
     table_cache_release(tables, handle);
-    status = manifest_edit_remove_table(edit, meta.level, meta.file_id);
-    return status == VARVE_OK ? manifest_edit_add_table(edit, &meta) : status;
+    RETURN_UNLESS_OK(manifest_edit_remove_table(edit, meta.level, meta.file_id));
+    return manifest_edit_add_table(edit, &meta);
 }
 
 enum varve_status compaction_damage_recheck(struct compactions *compactions,
@@ -356,7 +380,10 @@ enum varve_status compaction_damage_recheck(struct compactions *compactions,
     enum varve_status status = VARVE_OK;
     for (size_t s = 0; status == VARVE_OK && s < plan->source_count; s++) {
         const struct table *table = plan->sources[s].run.tables[0];
-        status = core_is_closing(core) ? VARVE_CANCELLED : table_reverify(compactions, table, NULL);
+        if (core_is_closing(core))
+            status = VARVE_CANCELLED;
+        else
+            status = table_reverify(compactions, table, NULL);
         if (status == VARVE_OK)
             status = edit_restore(compactions->tables, &edit, table);
         if (status_is_damage(status))
@@ -380,7 +407,7 @@ struct range_search {
     bool found;
 };
 
-static void range_look(void *context, const struct table *table)
+static void note_if_in_range(void *context, const struct table *table)
 {
     struct range_search *search = context;
     search->found = search->found || policy_wants(&search->policy, table);
@@ -390,11 +417,11 @@ bool compaction_damage_in(struct version_set *versions, struct varve_slice start
                           struct varve_slice end)
 {
     struct range_search search = {.policy = {.start = start, .end = end}};
-    tables_each(versions, true, range_look, &search);
+    tables_each(versions, /* quarantined */ true, note_if_in_range, &search);
     return search.found;
 }
 
-static void table_tell(void *context, const struct table *table)
+static void table_log_damaged(void *context, const struct table *table)
 {
     struct core *core = context;
     char path[FILENAME_BYTES_MAX];
@@ -405,7 +432,7 @@ static void table_tell(void *context, const struct table *table)
                                         : "restore a backup, or discard the damage");
 }
 
-void compaction_damage_tell(struct version_set *versions)
+void compaction_damage_log(struct version_set *versions)
 {
-    tables_each(versions, true, table_tell, versions->core);
+    tables_each(versions, /* quarantined */ true, table_log_damaged, versions->core);
 }

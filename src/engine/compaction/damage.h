@@ -28,7 +28,9 @@ struct quarantine {
     struct quarantined_table *tables;
 };
 
-/* `cache` and `plan` are borrowed until quarantine_close. VARVE_NO_MEMORY. */
+/* Collects the quarantined (damaged) tables that the plan has to work around: those that overlap
+ * its key range, at its output level or deeper. `cache` and `plan` are borrowed until
+ * quarantine_close. VARVE_NO_MEMORY. */
 MUST_CHECK enum varve_status quarantine_open(struct quarantine *quarantine,
                                              struct table_cache *cache,
                                              const struct version *version,
@@ -80,6 +82,6 @@ MUST_CHECK enum varve_status compaction_damage_edit(struct manifest_edit *edit,
                                                     const struct table *table);
 
 /* Logs all quarantined tables after the store was opened. */
-void compaction_damage_tell(struct version_set *versions);
+void compaction_damage_log(struct version_set *versions);
 
 #endif

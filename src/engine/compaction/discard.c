@@ -1,9 +1,9 @@
 /*
- * 1. Read the file once, and find its whole blocks without the index. Between them lie the gaps.
+ * 1. Read the file once, and find its intact blocks without the index. Between them lie the gaps.
  * 2. For each key of an older table that may have had an entry in a gap, make a tombstone with the
  *    sequence after that of the older entry.
- * 3. Merge the whole blocks and the tombstones into the table's own run. An entry whose value block
- *    is damaged becomes a tombstone too.
+ * 3. Merge the intact blocks and the tombstones into the table's own run. An entry whose value
+ *    block is damaged becomes a tombstone too.
  * 4. Put a report and the damaged file in lost/, and only then install the edit.
  */
 #include "engine/compaction/discard.h"
@@ -29,7 +29,7 @@
 struct gap {
     struct buf first_key, last_key;
     uint64_t first_tag; /* of the last readable entry before the gap, with `first_key`; 0: none */
-    bool keeps_last;    /* no entry of `last_key` is lost */
+    bool last_key_is_intact; /* no entry of `last_key` is lost */
     uint64_t keys_deleted;
     uint64_t sequence; /* only for a damaged value: that of its entry */
 };
@@ -71,13 +71,13 @@ static struct gap *loss_at(const struct discard *discard, size_t at)
     return (struct gap *)(void *)discard->damaged_values.data + (at - gap_count(discard));
 }
 
-static bool key_is(const struct buf *bound, struct varve_slice key)
+static bool key_equals(const struct buf *bound, struct varve_slice key)
 {
     return varve_slice_compare(buf_slice(bound), key) == 0;
 }
 
 /*
- * The whole blocks, as a forward iterator.
+ * The intact blocks, as a forward iterator.
  */
 
 struct block_walk {
@@ -100,8 +100,9 @@ static bool entry_belongs(const struct manifest_table *meta, struct varve_slice 
            entry_key_compare(key, buf_slice(&meta->largest)) <= 0;
 }
 
-/* Shows the block's current entry, or else the first of the next whole block. */
-static void walk_show(struct block_walk *walk)
+/* Makes the block iterator's entry the walk's current one. If the block has ended, takes the first
+ * entry of the next intact block, and sets `follows_damage` if damaged bytes lie before that. */
+static void walk_load_entry(struct block_walk *walk)
 {
     const struct entry_iterator *entry = &walk->block.base;
     enum varve_status status = VARVE_OK;
@@ -115,7 +116,7 @@ static void walk_show(struct block_walk *walk)
         walk->follows_damage = walk->search.gap_bytes > 0;
     }
     walk->base.valid = status == VARVE_OK && entry_belongs(&walk->discard->table->meta, entry->key);
-    walk->base.status = status == VARVE_END ? VARVE_OK : status;
+    walk->base.status = status == VARVE_END ? VARVE_OK : status; /* VARVE_END: no block is left */
     walk->base.key = entry->key;
     walk->base.value = entry->value;
 }
@@ -123,20 +124,25 @@ static void walk_show(struct block_walk *walk)
 static void walk_step(struct block_walk *walk)
 {
     block_iterator_next(&walk->block);
-    walk_show(walk);
+    walk_load_entry(walk);
 }
 
-/* True if a newer entry of the current key may have been in the gap before it. */
+/* True if a newer entry of the current key may have been lost in a gap (a damaged part of the
+ * table). The current entry must then be dropped. Keys ascend, so it also advances `next_gap`. */
 static bool walk_is_outdated(struct block_walk *walk)
 {
     const struct varve_slice key = entry_user_key(walk->base.key);
     for (; walk->next_gap < gap_count(walk->discard); walk->next_gap++) {
         const struct gap *gap = gap_at(walk->discard, walk->next_gap);
         const int order = varve_slice_compare(key, buf_slice(&gap->last_key));
-        if (order <= 0)
-            return order == 0 && !gap->keeps_last &&
-                   !(gap->first_tag != 0 && key_is(&gap->first_key, key) &&
-                     entry_key_tag(walk->base.key) >= gap->first_tag);
+        if (order > 0)
+            continue;
+
+        /* Only a key that a gap ends in can have lost newer entries. If the gap also begins in that
+         * key, the entries before the gap are newer than the lost ones. */
+        const bool precedes_gap = gap->first_tag != 0 && key_equals(&gap->first_key, key) &&
+                                  entry_key_tag(walk->base.key) >= gap->first_tag;
+        return order == 0 && !gap->last_key_is_intact && !precedes_gap;
     }
     return false;
 }
@@ -144,18 +150,20 @@ static bool walk_is_outdated(struct block_walk *walk)
 /* Decodes the current entry and reads its value. VARVE_CORRUPT: the value block is damaged. */
 static enum varve_status walk_read(struct block_walk *walk)
 {
-    const enum varve_status status =
-        entry_decode(entry_key_tag(walk->base.key), walk->base.value, &walk->put);
-    return status == VARVE_OK ? sstable_search_read_value(&walk->search, &walk->put) : status;
+    RETURN_UNLESS_OK(entry_decode(entry_key_tag(walk->base.key), walk->base.value, &walk->put));
+    return sstable_search_read_value(&walk->search, &walk->put);
 }
 
-/* Moves on to an entry that is kept. If its value is damaged, shows a tombstone in its place. */
-static void walk_settle(struct block_walk *walk)
+/* Skips entries whose newer version may be lost, and reads the value of the next one. If that value
+ * is damaged, shows a tombstone in its place, so that no older value becomes visible. */
+static void walk_skip_to_kept(struct block_walk *walk)
 {
     while (walk->base.valid && walk_is_outdated(walk))
         walk_step(walk);
+    if (!walk->base.valid)
+        return;
 
-    const enum varve_status status = walk->base.valid ? walk_read(walk) : VARVE_OK;
+    const enum varve_status status = walk_read(walk);
     if (status == VARVE_CORRUPT) {
         walk->base.key = entry_tombstone_key(walk->tombstone, walk->base.key);
         walk->base.value = varve_slice_of(NULL, 0);
@@ -174,15 +182,15 @@ static enum varve_status walk_read_value(struct entry_iterator *base, struct put
 static void walk_seek_first(struct entry_iterator *base)
 {
     struct block_walk *walk = container_of(base, struct block_walk, base);
-    walk_show(walk);
-    walk_settle(walk);
+    walk_load_entry(walk);
+    walk_skip_to_kept(walk);
 }
 
 static void walk_next(struct entry_iterator *base)
 {
     struct block_walk *walk = container_of(base, struct block_walk, base);
     walk_step(walk);
-    walk_settle(walk);
+    walk_skip_to_kept(walk);
 }
 
 static void walk_deinit(struct entry_iterator *base)
@@ -192,7 +200,8 @@ static void walk_deinit(struct entry_iterator *base)
     sstable_search_deinit(&walk->search);
 }
 
-/* The walk makes one pass. entry_iterator_free frees only what it has allocated. */
+/* Returns an iterator over the intact entries of the table, for a single pass. entry_iterator_free
+ * frees what it allocates, but not the struct. */
 static struct block_walk walk_make(const struct discard *discard)
 {
     static const struct entry_iterator_ops ops = {.seek_first = walk_seek_first,
@@ -210,11 +219,13 @@ static struct block_walk walk_make(const struct discard *discard)
  * The gaps.
  */
 
-/* True if the index shows that no earlier block has the key of this entry. */
+/* True if the table's index shows that no earlier block has an entry of this user key. False also
+ * if the index cannot be read. */
 static bool entry_is_newest(const struct discard *discard, struct varve_slice internal_key)
 {
-    const struct sstable_index *index =
-        discard->reader != NULL ? sstable_reader_index(discard->reader) : NULL;
+    if (discard->reader == NULL)
+        return false;
+    const struct sstable_index *index = sstable_reader_index(discard->reader);
     const struct varve_slice key = entry_user_key(internal_key);
     uint8_t newest[ENTRY_KEY_BYTES_MAX];
     memcpy(newest, key.data, key.size);
@@ -224,71 +235,72 @@ static bool entry_is_newest(const struct discard *discard, struct varve_slice in
                                 sstable_index_find(index, internal_key);
 }
 
-/* Adds the gap between two internal keys. An empty one stands for that end of the table. */
+/* Records a gap: damaged bytes between the intact entries with the internal keys `before` and
+ * `after`. An empty key stands for that end of the table. */
 static enum varve_status gap_add(struct discard *discard, struct varve_slice before,
                                  struct varve_slice after)
 {
     const size_t count = gap_count(discard);
     const struct varve_slice first = before.size > 0 ? before : table_smallest(discard->table);
     const struct varve_slice last = after.size > 0 ? after : table_largest(discard->table);
-    const struct gap *earlier = count > 0 ? gap_at(discard, count - 1) : NULL;
+    struct gap *previous = count > 0 ? gap_at(discard, count - 1) : NULL;
     struct gap gap = {.first_tag = before.size > 0 ? entry_key_tag(before) : 0,
-                      .keeps_last = after.size > 0 && entry_is_newest(discard, after)};
+                      .last_key_is_intact = after.size > 0 && entry_is_newest(discard, after)};
 
-    /* Gaps that share a key become one, unless that key is whole. */
-    if (earlier != NULL && !earlier->keeps_last &&
-        key_is(&earlier->last_key, entry_user_key(first))) {
-        gap_at(discard, count - 1)->keeps_last = gap.keeps_last;
-        return buf_assign(&gap_at(discard, count - 1)->last_key, entry_user_key(last));
+    /* If this gap begins in a key of which the previous one has lost entries, extend that gap. */
+    if (previous != NULL && !previous->last_key_is_intact &&
+        key_equals(&previous->last_key, entry_user_key(first))) {
+        previous->last_key_is_intact = gap.last_key_is_intact;
+        return buf_assign(&previous->last_key, entry_user_key(last));
     }
 
-    enum varve_status status = buf_append(&discard->gaps, &gap, sizeof gap);
-    if (status == VARVE_OK)
-        status = buf_assign(&gap_at(discard, count)->first_key, entry_user_key(first));
-    if (status == VARVE_OK)
-        status = buf_assign(&gap_at(discard, count)->last_key, entry_user_key(last));
-    return status;
+    RETURN_UNLESS_OK(buf_append(&discard->gaps, &gap, sizeof gap));
+    RETURN_UNLESS_OK(buf_assign(&gap_at(discard, count)->first_key, entry_user_key(first)));
+    return buf_assign(&gap_at(discard, count)->last_key, entry_user_key(last));
 }
 
 static enum varve_status damaged_value_add(struct discard *discard, struct varve_slice internal_key)
 {
     const struct gap added = {.sequence = entry_tag_sequence(entry_key_tag(internal_key))};
-    enum varve_status status = buf_append(&discard->damaged_values, &added, sizeof added);
-    if (status != VARVE_OK)
-        return status;
+    RETURN_UNLESS_OK(buf_append(&discard->damaged_values, &added, sizeof added));
 
     struct gap *loss = loss_at(discard, loss_count(discard) - 1);
-    status = buf_assign(&loss->first_key, entry_user_key(internal_key));
-    return status == VARVE_OK ? buf_assign(&loss->last_key, entry_user_key(internal_key)) : status;
+    RETURN_UNLESS_OK(buf_assign(&loss->first_key, entry_user_key(internal_key)));
+    return buf_assign(&loss->last_key, entry_user_key(internal_key));
 }
 
+/* Reads all intact entries of the damaged table, and records what is lost: the gaps between them,
+ * and the values whose blocks are damaged. */
 static enum varve_status losses_find(struct discard *discard)
 {
     struct block_walk walk = walk_make(discard);
     struct buf last = {0};
     enum varve_status status = VARVE_OK;
-    for (walk_show(&walk); status == VARVE_OK && walk.base.valid; walk_step(&walk)) {
+    for (walk_load_entry(&walk); status == VARVE_OK && walk.base.valid; walk_step(&walk)) {
         if (walk.follows_damage)
             status = gap_add(discard, buf_slice(&last), walk.base.key);
         if (status == VARVE_OK)
             status = buf_assign(&last, walk.base.key);
         if (status == VARVE_OK)
             status = walk_read(&walk);
-        if (status == VARVE_CORRUPT)
+        if (status == VARVE_CORRUPT) /* the entry is intact, but its value block is not */
             status = damaged_value_add(discard, walk.base.key);
     }
 
     if (status == VARVE_OK)
         status = walk.base.status;
-    if (status == VARVE_OK && !key_is(&last, table_largest(discard->table)))
+
+    /* If the intact entries end before the table's last key, the rest is a gap too. */
+    if (status == VARVE_OK && !key_equals(&last, table_largest(discard->table)))
         status = gap_add(discard, buf_slice(&last), (struct varve_slice){0});
     walk_deinit(&walk.base);
     buf_deinit(&last);
     return status;
 }
 
-/* Opens the table for its index and filter, as far as these are whole. Sets *ret_is_foreign if the
- * file is a whole table, but another one. */
+/* Opens the damaged table for its index and its Bloom filter. Damage in these is no failure:
+ * discard->reader stays NULL, or `has_filter` false. Sets *ret_is_foreign if the file is an intact
+ * table, but not the one that the manifest describes. */
 static enum varve_status reader_open(struct discard *discard, const char *path, uint64_t bytes,
                                      bool *ret_is_foreign)
 {
@@ -301,13 +313,15 @@ static enum varve_status reader_open(struct discard *discard, const char *path, 
     *ret_is_foreign =
         status == VARVE_OK && !table_matches(sstable_reader_properties(discard->reader), meta);
     if (status == VARVE_OK && !*ret_is_foreign) {
-        status = sstable_reader_load_filter(discard->reader, true, NULL);
+        status = sstable_reader_load_filter(discard->reader, /* may_wait */ true, NULL);
         discard->has_filter = status == VARVE_OK;
     }
     return status_is_damage(status) ? VARVE_OK : status;
 }
 
-/* A file that exists but cannot be opened is not given up: its permissions may be wrong. */
+/* Reads the damaged table into discard->file. That stays empty if the file is missing or belongs to
+ * another table. A file that exists but cannot be opened is a failure, not a loss, because only its
+ * permissions may be wrong. */
 static enum varve_status file_read(struct discard *discard)
 {
     struct core *core = discard->all->core;
@@ -322,14 +336,15 @@ static enum varve_status file_read(struct discard *discard)
         status = env_info(core->env, path, &info);
     if (status == VARVE_OK)
         status = reader_open(discard, path, info.size_bytes, &is_foreign);
+    if (status == VARVE_NOT_FOUND) /* all of the table's entries are lost */
+        return VARVE_OK;
     if (status != VARVE_OK || is_foreign)
-        return status == VARVE_NOT_FOUND ? VARVE_OK : status;
-    const size_t bytes = (size_t)min_u64(info.size_bytes, discard->table->meta.file_bytes);
-    status = buf_reserve(&discard->file, bytes);
-    if (status == VARVE_OK)
-        status = env_needed(env_open(core->env, path, ENV_OPEN_READ, &file));
-    if (status != VARVE_OK)
         return status;
+
+    /* Unreadable sectors are read as zeros, so their blocks count as damaged. */
+    const size_t bytes = (size_t)min_u64(info.size_bytes, discard->table->meta.file_bytes);
+    RETURN_UNLESS_OK(buf_reserve(&discard->file, bytes));
+    RETURN_UNLESS_OK(env_needed(env_open(core->env, path, ENV_OPEN_READ, &file)));
     discard->file.size = bytes;
     status = env_file_salvage(file, 0, discard->file.data, bytes, &unreadable_end);
     (void)env_file_close(file); /* it was only read */
@@ -344,12 +359,12 @@ struct tombstones {
     struct entry_iterator base;
     struct discard *discard;
     struct entry_iterator *older, *newer; /* all entries below the table, and all above it */
-    size_t gap;
+    size_t gap;                           /* the index of the gap that `older` is in */
     struct buf key;    /* the tombstone of the last older key that was looked at */
     struct buf target; /* for seeks */
 };
 
-/* Merges the runs that are older than the table, or else the memtables and the newer runs. */
+/* Makes the iterator of a run skip what it cannot read. For struct others. */
 static bool child_skip_damage(void *context, const struct run *run, struct entry_iterator *child)
 {
     struct discard *discard = context;
@@ -358,12 +373,13 @@ static bool child_skip_damage(void *context, const struct run *run, struct entry
     return true;
 }
 
-/* Merges the runs that are older than the table, or else the memtables and the newer runs. */
+/* Opens an iterator over the runs that are older than the damaged table or, if `older` is false,
+ * over the memtables and the newer runs. */
 static enum varve_status neighbors_open(struct discard *discard, bool older,
                                         struct entry_iterator **ret_iterator)
 {
-    /* Newer entries only make the report more exact, so damage among them can be skipped. An older
-     * entry that is overlooked would come back. */
+    /* Damage among the newer entries can be skipped, because they only make the report more exact.
+     * But an older entry that is overlooked would get no tombstone, and become visible. */
     const bool skips_damage = !older || discard->is_preview;
     const struct others others = {.tables = discard->all->tables,
                                   .version = discard->read_state->version,
@@ -372,49 +388,53 @@ static enum varve_status neighbors_open(struct discard *discard, bool older,
                                   .older = older,
                                   .prepare = skips_damage ? child_skip_damage : NULL,
                                   .context = discard};
-    enum varve_status status = others_open(&others, ret_iterator);
-    if (status == VARVE_OK && *ret_iterator == NULL)
+    RETURN_UNLESS_OK(others_open(&others, ret_iterator));
+    if (*ret_iterator == NULL) /* there are no such runs, so return an empty iterator */
         return merge_iterator_new(NULL, 0, ret_iterator);
-    return status;
+    return VARVE_OK;
 }
 
 static enum varve_status key_make(struct buf *key, struct varve_slice user_key, uint64_t tag)
 {
-    enum varve_status status = buf_assign(key, user_key);
-    return status == VARVE_OK ? buf_append_fixed64(key, tag) : status;
+    RETURN_UNLESS_OK(buf_assign(key, user_key));
+    return buf_append_fixed64(key, tag);
 }
 
 static enum varve_status tombstones_seek(struct tombstones *it, struct entry_iterator *in,
                                          struct varve_slice user_key)
 {
-    enum varve_status status = key_make(&it->target, user_key, UINT64_MAX);
-    if (status != VARVE_OK)
-        return status;
+    RETURN_UNLESS_OK(key_make(&it->target, user_key, UINT64_MAX));
     in->ops->seek(in, buf_slice(&it->target));
     return in->status;
 }
 
-/* Counts and lists the key, unless what can be read replaces or deletes it anyway. */
-static enum varve_status key_account(struct tombstones *it, struct gap *gap, struct varve_slice key)
+/* Counts a key that gets a tombstone as lost in `gap`, and lists it for the report. Does neither if
+ * readers cannot see the key's older value anyway. */
+static enum varve_status deleted_key_report(struct tombstones *it, struct gap *gap,
+                                            struct varve_slice key)
 {
-    struct buf *list = &it->discard->key_list;
-    char text[4 * VARVE_KEY_BYTES_MAX];
-    if ((gap->first_tag != 0 && key_is(&gap->first_key, key)) ||
-        range_view_hides(read_state_ranges(it->discard->read_state, ENTRY_SEQUENCE_MAX), key,
+    /* The damaged table has an intact newer entry of the key, just before the gap. */
+    if (gap->first_tag != 0 && key_equals(&gap->first_key, key))
+        return VARVE_OK;
+
+    /* A range tombstone hides the older value, or a newer run or memtable has the key. */
+    if (range_view_hides(read_state_ranges(it->discard->read_state, ENTRY_SEQUENCE_MAX), key,
                          entry_tag_sequence(entry_key_tag(it->older->key))))
         return VARVE_OK;
-    enum varve_status status = tombstones_seek(it, it->newer, key);
-    if (status != VARVE_OK ||
-        (it->newer->valid && varve_slice_compare(entry_user_key(it->newer->key), key) == 0))
-        return status;
+    RETURN_UNLESS_OK(tombstones_seek(it, it->newer, key));
+    if (it->newer->valid && varve_slice_compare(entry_user_key(it->newer->key), key) == 0)
+        return VARVE_OK;
+
     gap->keys_deleted++;
+    struct buf *list = &it->discard->key_list;
     if (it->discard->is_preview || list->size >= KEY_LIST_BYTES_MAX)
         return VARVE_OK;
+    char text[4 * VARVE_KEY_BYTES_MAX]; /* an escaped byte takes up to four */
     const size_t size = escape_write(text, sizeof text, key, ESCAPE_TEXT);
     return buf_append_format(list, "deleted: \"%.*s\"\n", (int)size, text);
 }
 
-/* True if the table may have hidden the current entry of `older`, the newest of its key there. */
+/* True if the damaged table may have had a newer entry for the current put of `older`. */
 static bool older_was_hidden(const struct tombstones *it)
 {
     const struct discard *discard = it->discard;
@@ -430,36 +450,48 @@ static bool discard_is_cancelled(void *context)
 {
     const struct discard *discard = context;
     struct core *core = discard->all->core;
-    return discard->is_preview ? core_check_interrupted(core) != VARVE_OK : core_is_closing(core);
+    if (discard->is_preview) /* it runs on the caller's thread */
+        return core_check_interrupted(core) != VARVE_OK;
+    return core_is_closing(core);
 }
 
-/* Moves `older` on by one entry or to the next gap. Sets *ret_found if it leaves an entry that
- * needs a tombstone, which is then in `key`. */
+/* True if `older` is past all keys that may have lost entries in the gap. */
+static bool older_is_past(const struct entry_iterator *older, const struct gap *gap)
+{
+    if (!older->valid)
+        return true;
+    const int order = varve_slice_compare(entry_user_key(older->key), buf_slice(&gap->last_key));
+    return order > 0 || (order == 0 && gap->last_key_is_intact);
+}
+
+/* Takes one step through the older runs' entries that lie in the gaps (the damaged key ranges): to
+ * the next entry, or to the next gap. Sets *ret_found if the entry that it leaves may have been
+ * hidden by a lost one. It then needs a tombstone, whose internal key is in it->key. */
 static enum varve_status tombstones_step(struct tombstones *it, bool *ret_found)
 {
     struct entry_iterator *older = it->older;
     struct gap *gap = gap_at(it->discard, it->gap);
-    const int order =
-        older->valid ? varve_slice_compare(entry_user_key(older->key), buf_slice(&gap->last_key))
-                     : 1;
-    if (order > 0 || (order == 0 && gap->keeps_last))
-        return ++it->gap < gap_count(it->discard)
-                   ? tombstones_seek(it, older, buf_slice(&gap[1].first_key))
-                   : VARVE_OK;
+    if (older_is_past(older, gap)) {
+        it->gap++;
+        if (it->gap == gap_count(it->discard))
+            return VARVE_OK;
+        return tombstones_seek(it, older, buf_slice(&gap_at(it->discard, it->gap)->first_key));
+    }
+    if (discard_is_cancelled(it->discard))
+        return VARVE_CANCELLED;
 
-    /* Only the newest older entry of each key needs a tombstone. */
+    /* Only the newest older entry of each key needs a tombstone. That gets the next sequence, the
+     * lowest that the lost entry can have had. */
     const struct varve_slice key = entry_user_key(older->key);
-    enum varve_status status = discard_is_cancelled(it->discard) ? VARVE_CANCELLED : VARVE_OK;
-    if (status == VARVE_OK &&
-        (it->key.size == 0 || varve_slice_compare(entry_user_key(buf_slice(&it->key)), key) < 0)) {
+    const bool is_new_key =
+        it->key.size == 0 || varve_slice_compare(entry_user_key(buf_slice(&it->key)), key) < 0;
+    if (is_new_key) {
         const uint64_t sequence = entry_tag_sequence(entry_key_tag(older->key));
         *ret_found = older_was_hidden(it);
-        status = key_make(&it->key, key, entry_tag(sequence + 1, ENTRY_DELETE));
-        if (status == VARVE_OK && *ret_found)
-            status = key_account(it, gap, key);
+        RETURN_UNLESS_OK(key_make(&it->key, key, entry_tag(sequence + 1, ENTRY_DELETE)));
+        if (*ret_found)
+            RETURN_UNLESS_OK(deleted_key_report(it, gap, key));
     }
-    if (status != VARVE_OK)
-        return status;
 
     older->ops->next(older);
     return older->status;
@@ -478,9 +510,9 @@ static void tombstones_next(struct entry_iterator *base)
 static void tombstones_seek_first(struct entry_iterator *base)
 {
     struct tombstones *it = container_of(base, struct tombstones, base);
-    base->status = neighbors_open(it->discard, true, &it->older);
+    base->status = neighbors_open(it->discard, /* older */ true, &it->older);
     if (base->status == VARVE_OK)
-        base->status = neighbors_open(it->discard, false, &it->newer);
+        base->status = neighbors_open(it->discard, /* older */ false, &it->newer);
     if (base->status == VARVE_OK && gap_count(it->discard) > 0)
         base->status =
             tombstones_seek(it, it->older, buf_slice(&gap_at(it->discard, 0)->first_key));
@@ -496,7 +528,8 @@ static void tombstones_deinit(struct entry_iterator *base)
     buf_deinit(&it->target);
 }
 
-/* Like walk_make. */
+/* Returns an iterator over the tombstones that replace the lost entries, for a single pass.
+ * entry_iterator_free frees what it allocates, but not the struct. */
 static struct tombstones tombstones_make(struct discard *discard)
 {
     static const struct entry_iterator_ops ops = {
@@ -508,7 +541,7 @@ static struct tombstones tombstones_make(struct discard *discard)
  * Reports.
  */
 
-/* The result borrows the keys. */
+/* Returns the public description of the loss with this index. It borrows the keys. */
 static struct varve_loss loss_describe(const struct discard *discard, size_t at)
 {
     const struct manifest_table *meta = &discard->table->meta;
@@ -522,7 +555,8 @@ static struct varve_loss loss_describe(const struct discard *discard, size_t at)
                                .last_key = buf_slice(&gap->last_key)};
 }
 
-/* Each loss is followed by its keys; discard_losses_tell points to them again. */
+/* Appends all losses of the table to `losses`, or none on failure. Each is a struct varve_loss
+ * followed by the bytes of its two keys, which discard_losses_each puts together again. */
 static enum varve_status losses_append(const struct discard *discard, struct buf *losses)
 {
     struct buf added = {0};
@@ -541,7 +575,7 @@ static enum varve_status losses_append(const struct discard *discard, struct buf
     return status;
 }
 
-void discard_losses_tell(struct varve_slice losses, varve_loss_fn each, void *context)
+void discard_losses_each(struct varve_slice losses, varve_loss_fn each, void *context)
 {
     for (size_t at = 0; at < losses.size;) {
         struct varve_loss loss;
@@ -553,6 +587,8 @@ void discard_losses_tell(struct varve_slice losses, varve_loss_fn each, void *co
     }
 }
 
+/* Writes a report to lost/: a line for each gap and each damaged value, and then the keys whose
+ * older values were deleted. */
 static enum varve_status report_write(const struct discard *discard)
 {
     const struct manifest_table *meta = &discard->table->meta;
@@ -587,8 +623,9 @@ static enum varve_status report_write(const struct discard *discard)
     return status;
 }
 
-/* Gives the damaged file a second name in lost/, if it exists and the file system has links. */
-static void file_keep(const struct discard *discard)
+/* Keeps the damaged file as a hard link in lost/. A failure is only logged: the file may be
+ * missing, or the file system may have no links. */
+static void file_link_to_lost(const struct discard *discard)
 {
     struct core *core = discard->all->core;
     char dir[FILENAME_BYTES_MAX], from[FILENAME_BYTES_MAX], to[FILENAME_BYTES_MAX];
@@ -616,8 +653,8 @@ static void file_keep(const struct discard *discard)
 
 static enum varve_status discard_begin(struct discard *discard)
 {
-    enum varve_status status = file_read(discard);
-    return status == VARVE_OK ? losses_find(discard) : status;
+    RETURN_UNLESS_OK(file_read(discard));
+    return losses_find(discard);
 }
 
 static void discard_deinit(struct discard *discard)
@@ -633,6 +670,8 @@ static void discard_deinit(struct discard *discard)
     sstable_reader_free(discard->reader);
 }
 
+/* Writes the tables that replace the damaged one in its run, and adds them to `edit`. They have its
+ * intact entries, and tombstones for the older values that its lost entries may have hidden. */
 static enum varve_status outputs_write(struct discard *discard, struct manifest_edit *edit)
 {
     const struct manifest_table *meta = &discard->table->meta;
@@ -654,31 +693,36 @@ static enum varve_status outputs_write(struct discard *discard, struct manifest_
     enum varve_status status = merge_iterator_new(inputs, ARRAY_COUNT(inputs), &job.input);
     if (status == VARVE_OK)
         status = merge_run(&job, edit);
-    /* An older table that cannot be read has been reported as a suspect. */
+
+    /* An older table could not be read. The read has reported it, so it will be verified. */
     if (status_is_damage(status) && status == tombstones.base.status)
         status = status_raise(VARVE_CORRUPT);
     entry_iterator_free(job.input);
     return status;
 }
 
+/* Verifies the new tables, reports the losses, and installs the tables in place of the damaged one.
+ * On failure removes them, and leaves `losses` as it was. */
 static enum varve_status outputs_install(struct discard *discard, struct manifest_edit *edit,
                                          struct buf *losses)
 {
     const struct manifest_table *meta = &discard->table->meta;
-    const size_t told = losses->size;
+    const size_t losses_size = losses->size;
     enum varve_status status = merge_outputs_verify(discard->all->core, edit);
     if (status == VARVE_OK)
         status = manifest_edit_remove_table(edit, meta->level, meta->file_id);
     if (status == VARVE_OK)
         status = losses_append(discard, losses);
+
+    /* Make the report durable before the edit, so that no crash leaves a loss without a record. */
     if (status == VARVE_OK && loss_count(discard) > 0)
         status = report_write(discard);
     if (status == VARVE_OK && loss_count(discard) > 0)
-        file_keep(discard);
+        file_link_to_lost(discard);
     if (status == VARVE_OK)
         status = version_set_install(discard->all->versions, edit, NULL);
     if (status != VARVE_OK) {
-        losses->size = told;
+        losses->size = losses_size;
         version_set_drop_outputs(discard->all->versions, edit, status);
     }
     return status;
@@ -707,17 +751,20 @@ enum varve_status discard_table(struct compactions *compactions, const struct ta
     return status;
 }
 
+/* Appends to `losses` what discarding the table would lose. Writes nothing. */
 static enum varve_status table_preview(struct discard *discard, struct buf *losses)
 {
     struct tombstones tombstones = tombstones_make(discard);
-    enum varve_status status = discard_begin(discard);
-    if (status != VARVE_OK)
-        return status;
-    for (tombstones_seek_first(&tombstones.base); tombstones.base.valid;)
+    RETURN_UNLESS_OK(discard_begin(discard));
+
+    /* Going through the tombstones counts the keys that they would delete. */
+    tombstones_seek_first(&tombstones.base);
+    while (tombstones.base.valid)
         tombstones_next(&tombstones.base);
-    status = tombstones.base.status;
+    const enum varve_status status = tombstones.base.status;
     tombstones_deinit(&tombstones.base);
-    return status == VARVE_OK ? losses_append(discard, losses) : status;
+    RETURN_UNLESS_OK(status);
+    return losses_append(discard, losses);
 }
 
 enum varve_status discard_preview(struct compactions *compactions, struct buf *losses)

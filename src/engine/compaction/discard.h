@@ -2,22 +2,24 @@
  * engine/compaction/discard.h: gives up what cannot be read in a quarantined table, without letting
  * older values through. See "Discarding damage" in README.md.
  *
- * Losses are collected in a `struct buf`, in a form that only discard_losses_tell reads.
+ * Losses are collected in a `struct buf`, in a form that only discard_losses_each reads.
  */
 #ifndef ENGINE_COMPACTION_DISCARD_H
 #define ENGINE_COMPACTION_DISCARD_H
 
 #include "engine/compaction/running.h"
 
-/* Replaces the table by its readable entries and by tombstones, and appends what that has lost to
- * `losses`. A registered plan must have the table, and no older table may be in quarantine.
- * VARVE_CORRUPT: an older table cannot be read. After a failure the table stays. */
+/* Replaces a quarantined table by its readable entries, and by tombstones that keep older values
+ * hidden. Appends what is lost to `losses`. A registered plan must hold the table, and no older
+ * table may be in quarantine. VARVE_CORRUPT: an older table cannot be read. After a failure the
+ * table stays. */
 MUST_CHECK enum varve_status discard_table(struct compactions *compactions,
                                            const struct table *table, struct buf *losses);
 
 /* Appends what discarding all quarantined tables would lose now. Changes nothing. */
 MUST_CHECK enum varve_status discard_preview(struct compactions *compactions, struct buf *losses);
 
-void discard_losses_tell(struct varve_slice losses, varve_loss_fn each, void *context);
+/* Calls `each` for every loss that has been collected in `losses`. */
+void discard_losses_each(struct varve_slice losses, varve_loss_fn each, void *context);
 
 #endif

@@ -29,23 +29,27 @@ static struct merge_job job_make(struct version_set *versions, const struct flus
     };
 }
 
-/* Adds the tombstones that remain ranges to `edit`, and returns their list. The others must hide
- * nothing during the merge, because they will not be there to hide older entries. */
-static enum varve_status ranges_resolve(struct version_set *versions, struct flush_input *input,
-                                        struct manifest_edit *edit, struct range_list **ret_rest)
+/* Divides the range tombstones of a flush. Small ones become point tombstones, which are merged
+ * into input->entries. The rest are added to `edit`, and returned as a list that the caller
+ * releases. */
+static enum varve_status ranges_split(struct version_set *versions, struct flush_input *input,
+                                      struct manifest_edit *edit, struct range_list **ret_rest)
 {
     struct small_ranges job = {.tables = versions->tables,
                                .version = input->version,
                                .points_max = versions->core->options.memtable_entries};
     struct buf rest = {0};
-    enum varve_status status =
-        range_list_add_pruned(input->ranges, varve_slice_of(NULL, 0), 0, &input->keep, &job.ranges);
-    if (status != VARVE_OK)
-        return status;
 
-    status = job.ranges != NULL && input->version != NULL
-                 ? small_ranges_convert(&job, &input->entries, &rest)
-                 : range_list_encode(job.ranges, &rest);
+    /* Leave out the range tombstones that a newer one covers. */
+    RETURN_UNLESS_OK(range_list_add_pruned(input->ranges, /* added */ varve_slice_of(NULL, 0),
+                                           /* since */ 0, &input->keep, &job.ranges));
+
+    /* Without a version, the older keys in a range cannot be listed, so all ranges remain. */
+    enum varve_status status = VARVE_OK;
+    if (job.ranges != NULL && input->version != NULL)
+        status = small_ranges_convert(&job, &input->entries, &rest);
+    else
+        status = range_list_encode(job.ranges, &rest);
     range_list_unref(job.ranges);
     if (status == VARVE_OK)
         status = buf_append_slice(&edit->ranges_added, buf_slice(&rest));
@@ -59,14 +63,16 @@ enum varve_status flush_write_table(struct version_set *versions, struct flush_i
                                     struct manifest_edit *edit)
 {
     struct range_list *ranges = NULL;
-    enum varve_status status = ranges_resolve(versions, input, edit, &ranges);
-    if (status != VARVE_OK)
-        return status;
+    RETURN_UNLESS_OK(ranges_split(versions, input, edit, &ranges));
+
     struct merge_job job = job_make(versions, input);
     job.run_id = manifest_new_run_id(&versions->manifest);
-    if (job.ranges.count == 0)
+
+    /* Converted ranges must hide nothing during the merge. They are not kept, so only their point
+     * tombstones will hide the older entries. */
+    if (job.ranges.count == 0) /* there is no input->all_ranges */
         job.ranges = range_view_of(&ranges, input->keep.sequence);
-    status = merge_run(&job, edit);
+    const enum varve_status status = merge_run(&job, edit);
     range_list_unref(ranges);
     return status;
 }
@@ -81,15 +87,15 @@ static void flush_account(struct core *core, const struct manifest_edit *edit, u
 
 /* Returns an iterator over all entries of the memtables newer than `memtable`. It has its own
  * references to them. */
-static enum varve_status newer_open(const struct read_state *read_state,
-                                    const struct memtable *memtable,
-                                    struct entry_iterator **ret_newer)
+static enum varve_status newer_memtables_open(const struct read_state *read_state,
+                                              const struct memtable *memtable,
+                                              struct entry_iterator **ret_newer)
 {
     struct entry_iterator *children[1 + READ_STATE_WAITING_MAX];
-    enum varve_status status = memtable_iterator_new(read_state->active, &children[0]);
-    if (status != VARVE_OK)
-        return status;
+    RETURN_UNLESS_OK(memtable_iterator_new(read_state->active, &children[0]));
 
+    /* The waiting memtables are listed newest first, and `memtable` is among them. */
+    enum varve_status status = VARVE_OK;
     size_t count = 1;
     for (size_t i = 0; status == VARVE_OK && read_state->waiting[i] != memtable; i++) {
         status = memtable_iterator_new(read_state->waiting[i], &children[count]);
@@ -97,25 +103,24 @@ static enum varve_status newer_open(const struct read_state *read_state,
             count++;
     }
 
-    if (status == VARVE_OK) {
-        status = merge_iterator_new(children, count, ret_newer);
-        count = 0;
-    }
+    if (status == VARVE_OK)
+        return merge_iterator_new(children, count, ret_newer); /* which owns the children */
     while (count > 0)
         entry_iterator_free(children[--count]);
     return status;
 }
 
-/* On a full disk, filters out the entries of `input` that newer memtables hide. The log of those
- * memtables is synced first. Otherwise a power failure could lose both a delete and the entry that
- * it hides. */
-static enum varve_status hidden_leave_out(struct wal_set *wal, const struct memtable *memtable,
-                                          struct snapshots_keep keep, struct entry_iterator **input)
+/* Replaces *input by an iterator without the entries that newer memtables hide, so that a flush on
+ * a full disk writes less. Syncs the WAL of those memtables first. Otherwise a power failure could
+ * lose both a delete and the entry that it hides. */
+static enum varve_status input_skip_hidden(struct wal_set *wal, const struct memtable *memtable,
+                                           struct snapshots_keep keep,
+                                           struct entry_iterator **input)
 {
     uint64_t sequence = 0;
     struct entry_iterator *newer = NULL;
     struct read_state *read_state = read_state_slot_acquire(&wal->versions->read_state, &sequence);
-    enum varve_status status = newer_open(read_state, memtable, &newer);
+    enum varve_status status = newer_memtables_open(read_state, memtable, &newer);
     read_state_unref(read_state);
     if (status != VARVE_OK)
         return status;
@@ -136,14 +141,18 @@ static enum varve_status table_room_make(const struct flush *flush, const struct
 {
     const struct merge_job job = job_make(flush->versions, input);
     struct merge_size size = {0};
-    enum varve_status status = merge_measure(&job, &size);
-    *ret_too_large = status == VARVE_OK && !reserve_make_room(flush->reserve, size.disk_bytes);
-    return *ret_too_large ? status_raise(VARVE_NO_SPACE) : status;
+    RETURN_UNLESS_OK(merge_measure(&job, &size));
+    if (reserve_make_room(flush->reserve, size.disk_bytes))
+        return VARVE_OK;
+    *ret_too_large = true;
+    return status_raise(VARVE_NO_SPACE);
 }
 
-/* With `lacks_space`, writes as little as possible, and nothing if the table is too large. */
+/* Writes the memtable to level 0, and installs the result. With `is_disk_full`, writes as little as
+ * possible, and measures the table first. If it cannot fit, writes nothing, sets *ret_too_large and
+ * returns VARVE_NO_SPACE. */
 static enum varve_status flush_memtable(const struct flush *flush, struct memtable *memtable,
-                                        bool lacks_space, bool *ret_too_large)
+                                        bool is_disk_full, bool *ret_too_large)
 {
     struct wal_set *wal = flush->wal;
     struct version_set *versions = flush->versions;
@@ -156,15 +165,16 @@ static enum varve_status flush_memtable(const struct flush *flush, struct memtab
 
     /* Normally small range deletions become point tombstones, which needs the version. Those would
      * take space, so on a full disk the ranges only serve to leave entries out. */
-    if (input.ranges != NULL || lacks_space)
+    if (input.ranges != NULL || is_disk_full)
         read_state = read_state_slot_acquire(&versions->read_state, &sequence);
-    input.keep = version_set_keep(versions); /* after the lists; see range/README.md */
-    if (lacks_space)                         /* point tombstones would need space */
+    input.keep = version_set_keep(versions); /* must be newer than the lists of ranges */
+    if (is_disk_full)
         input.all_ranges = read_state_ranges(read_state, input.keep.sequence);
     else if (read_state != NULL)
         input.version = read_state->version;
 
-    /* Seal the memtable's segment first, because the manifest edit declares it obsolete. */
+    /* Seal the memtable's WAL segment first, because the manifest edit declares it obsolete. Also
+     * resolve an earlier edit whose outcome is unknown. */
     enum varve_status status = wal_seal(wal);
     if (status == VARVE_OK)
         status = version_set_repair(versions);
@@ -173,16 +183,16 @@ static enum varve_status flush_memtable(const struct flush *flush, struct memtab
      * rest fits. */
     if (status == VARVE_OK)
         status = memtable_iterator_new(memtable, &input.entries);
-    if (status == VARVE_OK && lacks_space)
-        status = hidden_leave_out(wal, memtable, input.keep, &input.entries);
-    if (status == VARVE_OK && lacks_space)
+    if (status == VARVE_OK && is_disk_full)
+        status = input_skip_hidden(wal, memtable, input.keep, &input.entries);
+    if (status == VARVE_OK && is_disk_full)
         status = table_room_make(flush, &input, ret_too_large);
     if (status == VARVE_OK)
         status = flush_write_table(versions, &input, &edit);
 
-    /* The table then depends on the newer log; see "A log that the tables need" in
-     * recovery/README.md. */
-    if (status == VARVE_OK && lacks_space)
+    /* Entries may have been dropped because of writes that only the WAL has. Record the newest such
+     * write, so that recovery does not accept a WAL that ends before it. */
+    if (status == VARVE_OK && is_disk_full)
         edit.needed_sequence = max_u64(unhidden_iterator_needed_sequence(input.entries),
                                        read_state_logged_range(read_state, input.keep.sequence));
     read_state_unref(read_state);
@@ -201,30 +211,42 @@ static enum varve_status flush_memtable(const struct flush *flush, struct memtab
     }
 
     memtable_set_flushed(memtable);
-    iterators_reclaim(flush->iterators, false);
+    iterators_reclaim(flush->iterators, /* all */ false);
     flush_account(flush->core, &edit, began_us);
-    wal_keep(wal, segment_id);
+    wal_keep(wal, segment_id); /* keeps it for the change feed, or retires it */
 out:
     entry_iterator_free(input.entries);
     manifest_edit_deinit(&edit);
     return status;
 }
 
-/* Flushes the memtable. If the disk is full, uses the reserve and sweeps tables. */
+/* Flushes the memtable. While the disk is too full for that, frees space and tries again. Returns
+ * the last failure if nothing more can be freed. */
 static enum varve_status flush_finding_space(const struct flush *flush, struct memtable *memtable)
 {
     bool too_large = false;
     enum varve_status status = VARVE_NO_SPACE;
     if (core_space(flush->core).free_bytes >= memtable_used_bytes(memtable))
-        status = flush_memtable(flush, memtable, false, &too_large);
-    for (bool again = core_lacks_space(flush->core, status); again;) {
+        status = flush_memtable(flush, memtable, /* is_disk_full */ false, &too_large);
+    if (!core_lacks_space(flush->core, status))
+        return status;
+
+    for (;;) {
         too_large = false;
-        status = flush_memtable(flush, memtable, true, &too_large);
-        again =
-            core_lacks_space(flush->core, status) &&
-            ((!too_large && reserve_free_space(flush->reserve)) || sweep_free_space(flush->sweep));
+        status = flush_memtable(flush, memtable, /* is_disk_full */ true, &too_large);
+        if (!core_lacks_space(flush->core, status))
+            return status;
+
+        /* Release the disk space that is set aside for this, unless the table is known to be too
+         * large even then. After that, only removing garbage from other tables can help. */
+        bool has_freed = false;
+        if (!too_large)
+            has_freed = reserve_free_space(flush->reserve);
+        if (!has_freed)
+            has_freed = sweep_free_space(flush->sweep);
+        if (!has_freed)
+            return status;
     }
-    return status;
 }
 
 enum varve_status flush_oldest(const struct flush *flush, bool *ret_flushed)
@@ -246,7 +268,7 @@ enum varve_status flush_oldest(const struct flush *flush, bool *ret_flushed)
     read_state_unref(read_state);
 
     if (oldest != NULL && core_state(core) != VARVE_STATE_READ_ONLY) {
-        reserve_job_begin(flush->reserve);
+        reserve_job_begin(flush->reserve); /* keeps puts from taking the space that it needs */
         status = flush_finding_space(flush, oldest);
         flushed = status == VARVE_OK;
         if (flushed)

@@ -21,12 +21,12 @@ struct flush {
     struct sweep *sweep;
 };
 
-/* Flushes the oldest waiting memtable, if there is one. VARVE_NO_SPACE, VARVE_NO_MEMORY,
- * VARVE_NO_FILES: the memtable stays and the flush can be retried. On VARVE_IO the store is
- * read-only. */
+/* Flushes the oldest waiting memtable, if there is one, and sets *ret_flushed if it did.
+ * VARVE_NO_SPACE, VARVE_NO_MEMORY, VARVE_NO_FILES: the memtable stays and the flush can be retried.
+ * On VARVE_IO the store is read-only. */
 MUST_CHECK enum varve_status flush_oldest(const struct flush *flush, bool *ret_flushed);
 
-/* The content of a memtable, or of a part of the log. */
+/* The content of a memtable, or of a part of the WAL. */
 struct flush_input {
     struct entry_iterator *entries; /* may be replaced; the caller frees it */
     struct range_list *ranges;

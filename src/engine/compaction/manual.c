@@ -5,14 +5,19 @@
 
 #include <stdlib.h>
 
+#include "base/minmax.h"
 #include "engine/compaction/damage.h"
 #include "engine/core/core.h"
 #include "engine/wal/wal.h"
 #include "engine/write/room.h"
 
+/* A waiting caller checks for an interruption at this interval. */
+#define WAIT_CHECK_MS 100u
+
 void manual_drop_locked(struct manual_compaction *request)
 {
-    if (--request->references > 0)
+    request->references--;
+    if (request->references > 0)
         return;
     buf_deinit(&request->start);
     buf_deinit(&request->end);
@@ -32,6 +37,7 @@ void manual_end_locked(struct background *background, struct manual_compaction *
     manual_drop_locked(request);
 }
 
+/* Creates a request with copies of its bounds. The caller owns its one reference. */
 static enum varve_status manual_new(struct varve_slice start, struct varve_slice end,
                                     struct manual_compaction **ret_request)
 {
@@ -52,16 +58,22 @@ static enum varve_status manual_new(struct varve_slice start, struct varve_slice
 /* Extends a queued request to cover the writes that the newer request `request` covers. */
 static void manual_widen(struct manual_compaction *queued, const struct manual_compaction *request)
 {
-    if (queued->sequence < request->sequence)
-        queued->sequence = request->sequence;
-    if (queued->time_ms < request->time_ms)
-        queued->time_ms = request->time_ms;
-    if (queued->segment_id < request->segment_id)
-        queued->segment_id = request->segment_id;
+    queued->sequence = max_u64(queued->sequence, request->sequence);
+    queued->time_ms = max_u64(queued->time_ms, request->time_ms);
+    queued->segment_id = max_u64(queued->segment_id, request->segment_id);
+}
+
+/* True if a queued request can also do the work of `request`, once it is widened. */
+static bool manual_can_absorb(const struct manual_compaction *queued,
+                              const struct manual_compaction *request)
+{
+    return !queued->begun && !queued->discard_damaged && !request->discard_damaged &&
+           varve_slice_compare(buf_slice(&queued->start), buf_slice(&request->start)) == 0 &&
+           varve_slice_compare(buf_slice(&queued->end), buf_slice(&request->end)) == 0;
 }
 
 /* Appends `request` to the queue, or extends a request for the same range that has not begun yet.
- * Returns the queued request with a reference for the caller. */
+ * Returns the queued request with a reference for the caller. VARVE_BUSY: the queue is full. */
 static enum varve_status manual_queue_locked(struct background *background,
                                              struct manual_compaction *request,
                                              struct manual_compaction **ret_queued)
@@ -71,25 +83,24 @@ static enum varve_status manual_queue_locked(struct background *background,
     if (background->mu.closing)
         return VARVE_CANCELLED;
 
-    for (; *link != NULL; link = &(*link)->next, count++)
-        if (!(*link)->begun && !(*link)->discard_damaged && !request->discard_damaged &&
-            varve_slice_compare(buf_slice(&(*link)->start), buf_slice(&request->start)) == 0 &&
-            varve_slice_compare(buf_slice(&(*link)->end), buf_slice(&request->end)) == 0)
-            break;
+    for (; *link != NULL && !manual_can_absorb(*link, request); link = &(*link)->next)
+        count++;
 
     if (*link != NULL) {
         manual_widen(*link, request);
     } else {
         if (count >= MANUAL_MAX)
             return status_raise(VARVE_BUSY);
-        request->references++;
+        request->references++; /* the queue's */
         *link = request;
     }
-    (*link)->references++;
+    (*link)->references++; /* the caller's */
     *ret_queued = *link;
     return VARVE_OK;
 }
 
+/* Blocks until the queued request is done, and returns its result. Gives up if the store is
+ * interrupted or becomes read-only. */
 static enum varve_status manual_wait(const struct manual *manual,
                                      const struct manual_compaction *request)
 {
@@ -102,26 +113,27 @@ static enum varve_status manual_wait(const struct manual *manual,
         mutex_unlock(&background->mu.lock);
         if (done)
             return status;
-        status = core_check_interrupted(manual->core);
-        if (status == VARVE_OK && core_state(manual->core) == VARVE_STATE_READ_ONLY)
-            status = status_raise(VARVE_READ_ONLY);
-        if (status != VARVE_OK)
-            return status;
-        if (!background_wait(manual->background, &seen, 100))
-            return status_raise(VARVE_BUSY);
+
+        RETURN_UNLESS_OK(core_check_interrupted(manual->core));
+        if (core_state(manual->core) == VARVE_STATE_READ_ONLY)
+            return status_raise(VARVE_READ_ONLY);
+        if (!background_wait(manual->background, &seen, WAIT_CHECK_MS))
+            return status_raise(VARVE_BUSY); /* a store without threads has no job to run */
     }
 }
 
 /* Sets *ret_done to whether all segments up to `segment_id` have been flushed. Returns an error if
  * waiting is pointless: the flush has failed, or the store is read-only or closing. */
-static enum varve_status flush_is_done(const struct manual *manual, uint64_t segment_id,
-                                       bool *ret_done)
+static enum varve_status flush_check(const struct manual *manual, uint64_t segment_id,
+                                     bool *ret_done)
 {
     *ret_done = atomic_load(&manual->core->figures.first_live_segment) > segment_id;
     if (*ret_done)
         return VARVE_OK;
     if (core_state(manual->core) == VARVE_STATE_READ_ONLY)
         return status_raise(VARVE_READ_ONLY);
+
+    /* While a flush job is queued or running, it may succeed where the last one has failed. */
     mutex_lock(&manual->background->mu.lock);
     enum varve_status status = manual->background->mu.flush_failure;
     bool trying = manual->background->mu.flush.queued;
@@ -143,7 +155,7 @@ enum varve_status manual_flush_begin(const struct manual *manual, uint64_t *ret_
     mutex_unlock(&manual->wal->lock);
     if (status != VARVE_OK)
         return status;
-    if (empty)
+    if (empty) /* nothing was rotated, so only the earlier segments have to be flushed */
         segment_id--;
     background_schedule_flush(manual->background);
     *ret_segment_id = segment_id;
@@ -155,13 +167,12 @@ enum varve_status manual_flush_wait(const struct manual *manual, uint64_t segmen
     uint64_t seen = 0;
     for (;;) {
         bool done = false;
-        enum varve_status status = flush_is_done(manual, segment_id, &done);
-        if (status == VARVE_OK && !done)
-            status = core_check_interrupted(manual->core);
-        if (status != VARVE_OK || done)
-            return status;
-        if (!background_wait(manual->background, &seen, 100))
-            return status_raise(VARVE_BUSY);
+        RETURN_UNLESS_OK(flush_check(manual, segment_id, &done));
+        if (done)
+            return VARVE_OK;
+        RETURN_UNLESS_OK(core_check_interrupted(manual->core));
+        if (!background_wait(manual->background, &seen, WAIT_CHECK_MS))
+            return status_raise(VARVE_BUSY); /* a store without threads has no job to run */
     }
 }
 
@@ -171,24 +182,24 @@ struct manual_extent {
     bool for_reads, discard_damaged;
 };
 
-/* Queues a request. The caller gets a reference to *ret_queued. */
+/* Queues a compaction of the keys in [start, end), and schedules a job for it. The caller gets a
+ * reference to *ret_queued. */
 static enum varve_status manual_queue(const struct manual *manual, struct varve_slice start,
                                       struct varve_slice end, struct manual_extent extent,
                                       struct manual_compaction **ret_queued)
 {
     struct background *background = manual->background;
     struct manual_compaction *request = NULL;
-    enum varve_status status = manual_new(start, end, &request);
-    if (status != VARVE_OK)
-        return status;
+    RETURN_UNLESS_OK(manual_new(start, end, &request));
     request->sequence = extent.sequence;
     request->time_ms = core_store_time_ms(manual->core);
     request->segment_id = extent.segment_id;
     request->for_reads = extent.for_reads;
     request->discard_damaged = extent.discard_damaged;
+
     mutex_lock(&background->mu.lock);
-    status = manual_queue_locked(background, request, ret_queued);
-    manual_drop_locked(request);
+    const enum varve_status status = manual_queue_locked(background, request, ret_queued);
+    manual_drop_locked(request); /* frees it, unless the queue has taken it */
     mutex_unlock(&background->mu.lock);
     if (status == VARVE_OK)
         background_schedule_compaction(background);
@@ -204,15 +215,17 @@ enum varve_status manual_compact_for_reads(const struct manual *manual, struct v
         .segment_id = segment_id,
         .for_reads = true,
     };
-    enum varve_status status = manual_queue(manual, start, end, extent, &queued);
-    if (status != VARVE_OK)
-        return status;
+    RETURN_UNLESS_OK(manual_queue(manual, start, end, extent, &queued));
+
+    /* Nobody waits for this compaction, so release the reference. The queue has its own. */
     mutex_lock(&manual->background->mu.lock);
     manual_drop_locked(queued);
     mutex_unlock(&manual->background->mu.lock);
     return VARVE_OK;
 }
 
+/* Starts a flush, and queues a compaction of the keys in [start, end). With `wait`, returns when
+ * both are done. */
 static enum varve_status manual_request(const struct manual *manual, struct varve_slice start,
                                         struct varve_slice end, bool wait)
 {
@@ -223,19 +236,18 @@ static enum varve_status manual_request(const struct manual *manual, struct varv
     };
 
     /* A compaction reads only tables, so flush what has been written until now. */
-    enum varve_status status = manual_flush_begin(manual, &extent.segment_id);
-    if (status == VARVE_OK && wait)
-        status = manual_flush_wait(manual, extent.segment_id);
-    if (status == VARVE_OK && core_state(manual->core) == VARVE_STATE_READ_ONLY)
-        status = status_raise(VARVE_READ_ONLY);
-    if (status == VARVE_OK)
-        status = manual_queue(manual, start, end, extent, &queued);
-    if (status != VARVE_OK)
-        return status;
+    RETURN_UNLESS_OK(manual_flush_begin(manual, &extent.segment_id));
+    if (wait)
+        RETURN_UNLESS_OK(manual_flush_wait(manual, extent.segment_id));
+    if (core_state(manual->core) == VARVE_STATE_READ_ONLY)
+        return status_raise(VARVE_READ_ONLY);
+    RETURN_UNLESS_OK(manual_queue(manual, start, end, extent, &queued));
 
+    enum varve_status status = VARVE_OK;
     if (wait)
         status = manual_wait(manual, queued);
-    /* The compaction has worked around quarantined tables, so it has not done all. */
+
+    /* Compactions skip quarantined (damaged) tables, so a range that has one is not complete. */
     if (wait && status == VARVE_OK && compaction_damage_in(manual->versions, start, end))
         status = status_raise(VARVE_CORRUPT);
 
@@ -248,6 +260,7 @@ static enum varve_status manual_request(const struct manual *manual, struct varv
 enum varve_status manual_compact(const struct manual *manual, struct varve_slice start,
                                  struct varve_slice end, bool wait)
 {
+    /* Count this thread as a waiter, so that a close does not free the store under it. */
     struct background *background = manual->background;
     mutex_lock(&background->mu.lock);
     bool closing = background->mu.closing;
@@ -272,11 +285,11 @@ enum varve_status manual_discard(const struct manual *manual, struct buf *ret_lo
 {
     const struct varve_slice all = {0};
     struct manual_compaction *queued = NULL;
-    enum varve_status status =
-        manual_queue(manual, all, all, (struct manual_extent){.discard_damaged = true}, &queued);
-    if (status != VARVE_OK)
-        return status;
-    status = manual_wait(manual, queued);
+    RETURN_UNLESS_OK(
+        manual_queue(manual, all, all, (struct manual_extent){.discard_damaged = true}, &queued));
+    const enum varve_status status = manual_wait(manual, queued);
+
+    /* Hand over the losses even after a failure: some tables may have been discarded by then. */
     mutex_lock(&manual->background->mu.lock);
     *ret_losses = queued->losses;
     queued->losses = (struct buf){0};
@@ -288,6 +301,8 @@ enum varve_status manual_discard(const struct manual *manual, struct buf *ret_lo
 enum varve_status manual_flush(const struct manual *manual, bool wait)
 {
     uint64_t segment_id = 0;
-    enum varve_status status = manual_flush_begin(manual, &segment_id);
-    return status == VARVE_OK && wait ? manual_flush_wait(manual, segment_id) : status;
+    RETURN_UNLESS_OK(manual_flush_begin(manual, &segment_id));
+    if (!wait)
+        return VARVE_OK;
+    return manual_flush_wait(manual, segment_id);
 }

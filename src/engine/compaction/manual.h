@@ -24,10 +24,11 @@ struct manual {
 
 /* Flushes the active memtable; with `wait`, returns when that is done. Fails like varve_flush. */
 MUST_CHECK enum varve_status manual_flush(const struct manual *manual, bool wait);
-/* The two steps of manual_flush. *ret_segment_id is the last segment whose content has to be
- * flushed. */
+/* The first step of manual_flush: rotates the active memtable unless it is empty, and schedules the
+ * flush. *ret_segment_id is the last WAL segment whose content has to be flushed. */
 MUST_CHECK enum varve_status manual_flush_begin(const struct manual *manual,
                                                 uint64_t *ret_segment_id);
+/* The second step: blocks until all segments up to `segment_id` are flushed, or the flush fails. */
 MUST_CHECK enum varve_status manual_flush_wait(const struct manual *manual, uint64_t segment_id);
 
 /* Flushes, and then compacts all keys from `start` (inclusive) to `end` (exclusive). An empty bound
@@ -51,6 +52,7 @@ MUST_CHECK enum varve_status manual_discard(const struct manual *manual, struct 
  * head, it has already been removed and nothing happens. */
 void manual_end_locked(struct background *background, struct manual_compaction *request,
                        enum varve_status status);
+/* Releases a reference to the request, and frees it with the last one. */
 void manual_drop_locked(struct manual_compaction *request);
 
 #endif

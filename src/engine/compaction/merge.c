@@ -45,10 +45,11 @@ static size_t filter_bits(const struct varve_options *options, bool last_level)
     size_t bits = options->bloom_bits_per_key;
     if (bits == 0 || last_level)
         return bits;
-    bits += FILTER_BITS_MORE;
-    return bits < BLOOM_BITS_PER_KEY_MAX ? bits : BLOOM_BITS_PER_KEY_MAX;
+    return min_u64(bits + FILTER_BITS_MORE, BLOOM_BITS_PER_KEY_MAX);
 }
 
+/* Opens the next output table. If the merge only measures (there is no edit), the writer counts
+ * bytes and creates no file. */
 static enum varve_status output_begin(struct merge_output *output)
 {
     char path[FILENAME_BYTES_MAX];
@@ -56,10 +57,13 @@ static enum varve_status output_begin(struct merge_output *output)
     bool last_level = output->job->level + 1 >= core->options.max_levels;
     struct version_set *versions = output->job->versions;
     enum varve_status status = VARVE_OK;
+
+    /* A table that is only measured borrows the next file id, without using it up. */
     if (output->edit != NULL)
         status = live_files_new_table(&versions->live, &versions->manifest, &output->file_id);
     else
         output->file_id = atomic_load(&versions->manifest.next_file_id);
+
     output->superseded_count = output->superseded_min = output->superseded_max = 0;
     output->compression = options_compression(last_level ? core->options.compression_bottom
                                                          : core->options.compression);
@@ -74,8 +78,9 @@ static enum varve_status output_begin(struct merge_output *output)
         .time_max_ms = output->job->time_max_ms,
         .memory = memory_budget_meter(&core->memory, MEMORY_WRITERS),
     };
+
     if (output->edit == NULL)
-        return sstable_writer_new(core->env, NULL, &options, &output->writer);
+        return sstable_writer_new(core->env, /* path */ NULL, &options, &output->writer);
     if (status == VARVE_OK)
         status = filename_path(path, core->dir, FILE_TABLE, output->file_id);
     if (status == VARVE_OK)
@@ -85,6 +90,8 @@ static enum varve_status output_begin(struct merge_output *output)
     return status;
 }
 
+/* Finishes the open table, and adds it to the total size. Adds it to the edit too, unless the merge
+ * only measures. */
 static enum varve_status output_end(struct merge_output *output)
 {
     struct sstable_properties properties = {0};
@@ -106,12 +113,13 @@ static enum varve_status output_end(struct merge_output *output)
     }
     sstable_properties_deinit(&properties);
     if (status != VARVE_OK)
-        return status;
+        return status; /* the writer stays open, so that output_abort removes the file */
     sstable_writer_free(output->writer);
     output->writer = NULL;
     return VARVE_OK;
 }
 
+/* Closes and removes an unfinished table, if there is one. */
 static void output_abort(struct merge_output *output)
 {
     if (output->writer == NULL)
@@ -124,10 +132,10 @@ static void output_abort(struct merge_output *output)
 
 struct merge_key_state {
     struct buf user_key;
-    uint64_t tag;      /* the tag of the last entry read */
-    struct put put;    /* its value, decoded */
-    uint64_t newer;    /* the sequence of the previous entry of the same key; 0: none */
-    bool needed_below; /* an entry of the key at or below the GC horizon was found */
+    uint64_t tag;            /* the tag of the last entry read */
+    struct put put;          /* its value, decoded */
+    uint64_t newer_sequence; /* of the previous entry of the same key; 0: none */
+    bool older_are_hidden;   /* an entry of the key at or below the GC horizon was found */
 };
 
 /* An entry that has expired for all readers counts as a tombstone with the same sequence. */
@@ -136,9 +144,9 @@ static bool entry_has_expired(const struct merge_job *job, const struct merge_ke
     return expiry_has_passed(state->put.attributes.expires_at_ms, job->keep.time_ms);
 }
 
-/* Checks what the merge relies on: the entry with `tag` sorts after the previous one. `order`
- * compares their user keys. A checksum only shows that a block is unchanged since it was written.
- */
+/* True if the entry with `tag` sorts after the previous one; `order` compares their user keys. The
+ * merge relies on that, and a checksum only shows that a block is unchanged since it was written. A
+ * tombstone may appear twice after damage was discarded. */
 static bool entry_is_in_order(const struct merge_key_state *state, uint64_t tag, int order)
 {
     if (order != 0)
@@ -146,51 +154,52 @@ static bool entry_is_in_order(const struct merge_key_state *state, uint64_t tag,
     return tag < state->tag || (tag == state->tag && entry_tag_kind(tag) == ENTRY_DELETE);
 }
 
-/* Decides whether the input's current entry is written, and updates the state of its key. */
-static enum varve_status entry_is_needed(const struct merge_job *job, struct merge_key_state *state,
-                                         bool *ret_new_key, bool *ret_needed)
+/* Decodes the input's current entry into `state`, and decides whether it must be written
+ * (*ret_needed). The entries of a user key come newest first; *ret_new_key is set for the first.
+ * VARVE_CORRUPT: the input is not sorted. */
+static enum varve_status entry_examine(const struct merge_job *job, struct merge_key_state *state,
+                                       bool *ret_new_key, bool *ret_needed)
 {
     struct varve_slice user_key = entry_user_key(job->input->key);
     uint64_t tag = entry_key_tag(job->input->key);
-    int order =
-        state->user_key.size == 0 ? -1 : user_key_compare(buf_slice(&state->user_key), user_key);
+    int order = -1; /* the first entry begins a new key */
+    if (state->user_key.size > 0)
+        order = user_key_compare(buf_slice(&state->user_key), user_key);
     bool new_key = order != 0;
 
     if (!entry_is_in_order(state, tag, order))
         return status_raise(VARVE_CORRUPT);
-    enum varve_status status = entry_decode(tag, job->input->value, &state->put);
-    if (status != VARVE_OK)
-        return status;
+    RETURN_UNLESS_OK(entry_decode(tag, job->input->value, &state->put));
 
-    state->newer = new_key ? 0 : entry_tag_sequence(state->tag);
+    state->newer_sequence = new_key ? 0 : entry_tag_sequence(state->tag);
     state->tag = tag;
     if (new_key) {
-        status = buf_assign(&state->user_key, user_key);
-        if (status != VARVE_OK)
-            return status;
-        state->needed_below = false;
+        RETURN_UNLESS_OK(buf_assign(&state->user_key, user_key));
+        state->older_are_hidden = false;
     }
     *ret_new_key = new_key;
 
-    /* Drop an entry that a newer one or a range tombstone hides from all readers. Of two with the
-     * same sequence keep the first; the second is a tombstone from discard.c. */
-    if (state->needed_below || state->newer == entry_tag_sequence(tag) ||
+    /* Drop an entry that a newer one or a range tombstone hides from all readers. Of two entries
+     * with the same sequence keep the first; the second is a tombstone from discarding damage. */
+    if (state->older_are_hidden || state->newer_sequence == entry_tag_sequence(tag) ||
         range_view_hides(job->ranges, user_key, entry_tag_sequence(tag))) {
         *ret_needed = false;
         return VARVE_OK;
     }
 
-    /* The newest entry that every reader can see hides all older ones. If it is a tombstone or has
-     * expired, it is itself needed only while an older table may have the key. */
+    /* No reader looks past the newest entry at or below the GC horizon, so that hides all older
+     * ones. If it is a tombstone or has expired, it is itself needed only while an older table may
+     * have the key. */
     *ret_needed = true;
     if (entry_tag_sequence(tag) <= job->keep.sequence) {
-        state->needed_below = true;
+        state->older_are_hidden = true;
         if ((entry_tag_kind(tag) == ENTRY_DELETE || entry_has_expired(job, state)) &&
             job->older_may_hold != NULL && !job->older_may_hold(job->context, user_key))
             *ret_needed = false;
     } else if (!new_key) {
         /* An overwritten entry stays only if a reader can still see it. */
-        *ret_needed = snapshots_keep_needs(&job->keep, entry_tag_sequence(tag), state->newer);
+        *ret_needed =
+            snapshots_keep_needs(&job->keep, entry_tag_sequence(tag), state->newer_sequence);
     }
     return VARVE_OK;
 }
@@ -198,16 +207,17 @@ static enum varve_status entry_is_needed(const struct merge_job *job, struct mer
 /* Counts an entry that was overwritten at sequence `newer` and is only kept for a snapshot. The
  * same output table always holds a newer entry of the key: had the newest one been dropped, this
  * entry would have been dropped too. */
-static void superseded_count(struct merge_output *output, uint64_t newer)
+static void superseded_record(struct merge_output *output, uint64_t newer)
 {
-    if (output->superseded_count++ == 0 || newer < output->superseded_min)
+    if (output->superseded_count == 0 || newer < output->superseded_min)
         output->superseded_min = newer;
-    if (newer > output->superseded_max)
-        output->superseded_max = newer;
+    output->superseded_max = max_u64(output->superseded_max, newer);
+    output->superseded_count++;
 }
 
-/* Only values that are kept are read. If that fails, so has the input: callers tell an unreadable
- * input from an unwritable output by its status. */
+/* Writes the input's current entry, after reading its value if that has a block of its own. A
+ * failed read is also recorded in the input, by whose status callers tell an unreadable input from
+ * an unwritable output. */
 static enum varve_status put_write(struct merge_output *output, struct put *put)
 {
     struct entry_iterator *input = output->job->input;
@@ -220,10 +230,11 @@ static enum varve_status put_write(struct merge_output *output, struct put *put)
     return status;
 }
 
+/* Writes the input's current entry to the open table, or a tombstone if it has expired. */
 static enum varve_status entry_write(struct merge_output *output, struct merge_key_state *state)
 {
-    if (state->newer != 0)
-        superseded_count(output, state->newer);
+    if (state->newer_sequence != 0)
+        superseded_record(output, state->newer_sequence);
     struct varve_slice key = output->job->input->key;
     if (!entry_has_expired(output->job, state))
         return put_write(output, &state->put);
@@ -233,52 +244,63 @@ static enum varve_status entry_write(struct merge_output *output, struct merge_k
                               &(struct put){0});
 }
 
-/* Decides whether the open table ends before the first entry of `user_key`. */
-static bool output_is_full(struct merge_output *output, struct varve_slice user_key)
+/* True if the open table must end before `user_key`. Call it for each new key in order, because it
+ * also advances past the output boundaries, the keys after which tables preferably end. */
+static bool output_should_stop_before(struct merge_output *output, struct varve_slice user_key)
 {
     const struct merge_job *job = output->job;
-    bool passed_boundary = false, always = false;
+    bool passed_boundary = false, passed_shared_boundary = false;
 
     while (output->next_boundary < job->boundary_count &&
            varve_slice_compare(user_key, job->boundaries[output->next_boundary]) > 0) {
-        always = always || merge_boundary_is_shared(job->boundaries[output->next_boundary],
-                                                    job->boundary_mask);
+        if (!passed_shared_boundary)
+            passed_shared_boundary = merge_boundary_is_shared(
+                job->boundaries[output->next_boundary], job->boundary_mask);
         passed_boundary = true;
         output->next_boundary++;
     }
-    if (output->writer == NULL)
+    if (output->writer == NULL) /* no table is open */
         return false;
+
+    /* A table ends at its full size, or at a boundary once it is large enough. It always ends at a
+     * boundary that all compactions share, so that tables of different runs line up. */
     uint64_t bytes = sstable_writer_bytes(output->writer);
     return bytes >= output->table_bytes || (passed_boundary && bytes >= job->boundary_bytes) ||
-           always;
+           passed_shared_boundary;
 }
 
+/* Writes the input's current entry, unless it is obsolete. Ends and begins tables as needed. */
 static enum varve_status merge_step(struct merge_output *output, struct merge_key_state *state)
 {
     const struct merge_job *job = output->job;
     bool new_key = false, needed = false;
-    enum varve_status status = entry_is_needed(job, state, &new_key, &needed);
+    RETURN_UNLESS_OK(entry_examine(job, state, &new_key, &needed));
 
-    if (status == VARVE_OK && new_key && output_is_full(output, entry_user_key(job->input->key)))
-        status = output_end(output);
-    if (status == VARVE_OK && needed && output->writer == NULL)
-        status = output_begin(output);
-    if (status == VARVE_OK && needed)
-        status = entry_write(output, state);
-    return status;
+    /* A table ends only between two user keys, so that all entries of a key are in one table. */
+    if (new_key && output_should_stop_before(output, entry_user_key(job->input->key)))
+        RETURN_UNLESS_OK(output_end(output));
+    if (!needed)
+        return VARVE_OK;
+    if (output->writer == NULL)
+        RETURN_UNLESS_OK(output_begin(output));
+    return entry_write(output, state);
 }
 
-/* Calls `cancelled` only from time to time. */
-static bool merge_is_cancelled(const struct merge_job *job, const struct put *put, size_t *passed,
-                               size_t *passed_bytes)
+/* Counts the current entry in *passed and *passed_bytes. When either has reached its limit, resets
+ * them, and returns whether the job is cancelled. */
+static bool poll_cancellation(const struct merge_job *job, const struct put *put, size_t *passed,
+                              size_t *passed_bytes)
 {
+    *passed += 1;
     *passed_bytes += job->input->key.size + put->value.size;
-    if (++*passed < MERGE_CANCEL_EVERY && *passed_bytes < MERGE_CANCEL_BYTES)
+    if (*passed < MERGE_CANCEL_EVERY && *passed_bytes < MERGE_CANCEL_BYTES)
         return false;
     *passed = *passed_bytes = 0;
     return job->cancelled != NULL && job->cancelled(job->context);
 }
 
+/* Merges the whole input into output tables. On failure removes the unfinished table, and leaves
+ * the finished ones to the caller. */
 static enum varve_status merge_all(struct merge_output *output)
 {
     const struct merge_job *job = output->job;
@@ -290,16 +312,19 @@ static enum varve_status merge_all(struct merge_output *output)
     job->input->ops->seek_first(job->input);
     while (status == VARVE_OK && job->input->valid) {
         status = merge_step(output, &state);
-        if (status == VARVE_OK && merge_is_cancelled(job, &state.put, &passed, &passed_bytes))
+        if (status != VARVE_OK)
+            break;
+        if (poll_cancellation(job, &state.put, &passed, &passed_bytes))
             status = VARVE_CANCELLED;
-        if (status == VARVE_OK)
+        else
             job->input->ops->next(job->input);
     }
+
     if (status == VARVE_OK)
         status = job->input->status;
     if (status == VARVE_OK && output->writer != NULL)
         status = output_end(output);
-    output_abort(output);
+    output_abort(output); /* does nothing unless a failure has left a table open */
     buf_deinit(&state.user_key);
     return status;
 }
@@ -333,7 +358,7 @@ enum varve_status merge_outputs_verify(struct core *core, const struct manifest_
         struct varve_error error = {0};
         status = table_open(core->env, core->dir, &edit->added[i], &reader, &error);
         if (status == VARVE_OK)
-            status = sstable_reader_load_filter(reader, true, &error);
+            status = sstable_reader_load_filter(reader, /* may_wait */ true, &error);
         if (status != VARVE_OK)
             log_write(&core->log, VARVE_LOG_ERROR,
                       "the compaction output %s cannot be verified: %s", error.path, error.text);

@@ -11,7 +11,7 @@ struct children {
     size_t count;
 };
 
-/* Takes ownership of `child`. */
+/* Adds `child` to the children, or frees it if others->prepare leaves it out. */
 static void child_add(const struct others *others, const struct run *run,
                       struct entry_iterator *child, struct children *children)
 {
@@ -27,14 +27,14 @@ static enum varve_status memtables_add(const struct others *others, struct child
     for (size_t i = 0; i <= read_state->waiting_count; i++) {
         struct memtable *memtable = i == 0 ? read_state->active : read_state->waiting[i - 1];
         struct entry_iterator *child = NULL;
-        enum varve_status status = memtable_iterator_new(memtable, &child);
-        if (status != VARVE_OK)
-            return status;
+        RETURN_UNLESS_OK(memtable_iterator_new(memtable, &child));
         child_add(others, NULL, child, children);
     }
     return VARVE_OK;
 }
 
+/* Adds an iterator for each run that is older than others->table or, unless others->older is set,
+ * for each that is newer. The table's own run is neither. */
 static enum varve_status runs_add(const struct others *others, struct children *children)
 {
     const struct manifest_table *meta = &others->table->meta;
@@ -47,9 +47,7 @@ static enum varve_status runs_add(const struct others *others, struct children *
                 continue;
 
             struct entry_iterator *child = NULL;
-            enum varve_status status = run_iterator_new(others->tables, run, false, &child);
-            if (status != VARVE_OK)
-                return status;
+            RETURN_UNLESS_OK(run_iterator_new(others->tables, run, /* fill */ false, &child));
             child_add(others, run, child, children);
         }
     }

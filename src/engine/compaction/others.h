@@ -1,7 +1,7 @@
 /*
  * engine/compaction/others.h: iterates over the data that is older than a given table, or over the
- * data that is newer. Jobs that rewrite one table by itself use this
- * to see which of its entries hide others, or are hidden.
+ * data that is newer. Jobs that rewrite one table by itself use this to see which of its entries
+ * hide others, or are hidden.
  */
 #ifndef ENGINE_COMPACTION_OTHERS_H
 #define ENGINE_COMPACTION_OTHERS_H
@@ -22,7 +22,8 @@ struct others {
     void *context;
 };
 
-/* Creates the merged iterator. It is NULL if there is nothing to merge. VARVE_NO_MEMORY. */
+/* Creates an iterator that merges the memtables and runs that `others` selects. *ret_iterator is
+ * NULL if there are none. VARVE_NO_MEMORY. */
 MUST_CHECK enum varve_status others_open(const struct others *others,
                                          struct entry_iterator **ret_iterator);
 

@@ -1,5 +1,5 @@
-/* The keys that are looked up ascend, so iterators do it: each block of the other runs is read at
- * most once, however many keys fall into it. */
+/* The keys that are looked up ascend, so lookups use iterators. Each block of the other runs is
+ * then read at most once, however many keys fall into it. */
 #include "engine/compaction/probe.h"
 
 #include <assert.h>
@@ -19,11 +19,14 @@ enum varve_status key_probe_find(struct key_probe *probe, struct varve_slice use
     if (it == NULL)
         return VARVE_OK;
 
-    const bool begun = probe->target.size > 0;
-    const int order =
-        begun ? user_key_compare(entry_user_key(buf_slice(&probe->target)), user_key) : -1;
-    if (order == 0)
-        return it->status;
+    /* The first key, and one below the previous key, need a seek. */
+    bool must_seek = true;
+    if (probe->target.size > 0) {
+        const int order = user_key_compare(entry_user_key(buf_slice(&probe->target)), user_key);
+        if (order == 0) /* the same key again, so `found` is still right */
+            return it->status;
+        must_seek = order > 0;
+    }
 
     enum varve_status status = buf_assign(&probe->target, user_key);
     if (status == VARVE_OK)
@@ -35,7 +38,7 @@ enum varve_status key_probe_find(struct key_probe *probe, struct varve_slice use
 
     /* Keys usually ascend in small steps, and a few moves are cheaper than a seek. */
     const struct varve_slice target = buf_slice(&probe->target);
-    if (!begun || order > 0)
+    if (must_seek)
         it->ops->seek(it, target);
     for (unsigned i = 0; it->valid && entry_key_compare(it->key, target) < 0; i++) {
         if (i < STEPS_BEFORE_SEEK)
@@ -65,7 +68,8 @@ struct unhidden_iterator {
     uint64_t keep_sequence, needed_sequence;
 };
 
-/* Advances `table` past hidden entries, if any, and makes its entry the current one. */
+/* Advances `table` past the entries whose key is also in the newer data, and makes the next one the
+ * current entry. Remembers the greatest sequence that has hidden an entry. */
 static void skip_hidden(struct unhidden_iterator *it)
 {
     struct entry_iterator *table = it->table;
@@ -117,9 +121,9 @@ static const struct entry_iterator_ops unhidden_ops = {
 
 uint64_t unhidden_iterator_needed_sequence(const struct entry_iterator *iterator)
 {
-    return iterator->ops == &unhidden_ops
-               ? ((const struct unhidden_iterator *)iterator)->needed_sequence
-               : 0;
+    if (iterator->ops != &unhidden_ops)
+        return 0;
+    return ((const struct unhidden_iterator *)iterator)->needed_sequence;
 }
 
 enum varve_status unhidden_iterator_new(struct entry_iterator *table, struct entry_iterator *newer,
@@ -160,8 +164,8 @@ static bool child_overlaps(const struct table_probes *probes, const struct run *
            varve_slice_compare(entry_user_key(child->key), probes->range.largest) <= 0;
 }
 
-/* Selects a newer run or a memtable. To overlook a newer entry only keeps garbage, so damage is
- * skipped. */
+/* Selects a newer run or a memtable if it overlaps the tables. Damage in it is skipped, because
+ * overlooking a newer entry only keeps garbage. */
 static bool newer_child_prepare(void *context, const struct run *run, struct entry_iterator *child)
 {
     struct table_probes *probes = context;
@@ -170,7 +174,8 @@ static bool newer_child_prepare(void *context, const struct run *run, struct ent
     return child_overlaps(probes, run, child);
 }
 
-/* Selects an older run. Its quarantined tables are judged by their key ranges instead. */
+/* Selects an older run if it overlaps the tables. Its quarantined tables are not read; see
+ * damaged_table_may_hold. */
 static bool older_child_prepare(void *context, const struct run *run, struct entry_iterator *child)
 {
     run_iterator_skip_quarantined(child);
@@ -197,7 +202,7 @@ enum varve_status table_probes_open(struct table_probes *probes, struct table_ca
                             .context = probes};
     RETURN_UNLESS_OK(others_open(&others, &probes->newer.iterator));
 
-    /* Older runs matter only for tombstones and expired puts. */
+    /* Older runs only decide whether tombstones and expired puts may be dropped. */
     if (!has_dead_entries)
         return VARVE_OK;
     others.memtables = NULL;

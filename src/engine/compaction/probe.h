@@ -17,15 +17,15 @@ struct key_probe {
     struct buf target;               /* the internal key that was looked up last */
     bool found;                      /* if set, `iterator` is on the entry */
 };
-/* Finds the key's newest entry at or below `sequence`, which is the same in all calls, and sets
- * `found`. Fails with the iterator's errors, or VARVE_NO_MEMORY. */
+/* Looks for the key's newest entry at or below `sequence`, and sets probe->found. `sequence` must
+ * be the same in all calls. Fails with the iterator's errors, or VARVE_NO_MEMORY. */
 MUST_CHECK enum varve_status key_probe_find(struct key_probe *probe, struct varve_slice user_key,
                                             uint64_t sequence);
 void key_probe_deinit(struct key_probe *probe);
 
-/* Iterates forward over `table`, without the entries whose key has an entry in `newer` at or below
- * `keep_sequence`: no reader can see those. For each key, the entries in `newer` must be the newer
- * ones. Takes ownership of both iterators, even if it fails. VARVE_NO_MEMORY. */
+/* Creates a forward iterator over `table` without the entries that no reader can see: those whose
+ * key has an entry in `newer` at or below `keep_sequence`. For each key, the entries in `newer`
+ * must be the newer ones. Takes ownership of both iterators, even if it fails. VARVE_NO_MEMORY. */
 MUST_CHECK enum varve_status unhidden_iterator_new(struct entry_iterator *table,
                                                    struct entry_iterator *newer,
                                                    uint64_t keep_sequence,
@@ -45,9 +45,10 @@ struct table_probes {
     uint64_t skipped; /* damaged blocks and tables among the newer runs */
 };
 
-/* Opens the probes for the tables `subject`. If `memtables` is not NULL, its memtables count as
- * newer runs. Borrows all arguments. The caller calls table_probes_deinit even on failure, and only
- * after freeing the iterator of table_probes_skip_hidden. VARVE_NO_MEMORY. */
+/* Prepares to look up the keys of the tables `subject` in the newer runs and in the older ones. If
+ * `memtables` is not NULL, its memtables count as newer runs. Borrows all arguments. The caller
+ * calls table_probes_deinit even on failure, and only after freeing the iterator of
+ * table_probes_skip_hidden. VARVE_NO_MEMORY. */
 MUST_CHECK enum varve_status table_probes_open(struct table_probes *probes,
                                                struct table_cache *tables,
                                                const struct version *version,

@@ -25,8 +25,8 @@ struct compaction {
     struct quarantine quarantine;
     struct table_probes probes; /* open during the merge, if probes_other_runs */
     bool for_reads;             /* as in the task */
-    bool unreadable;            /* an input table could not be read */
-    bool unverified;            /* an output table could not be read back */
+    bool must_verify_inputs;    /* an input table may be damaged */
+    bool outputs_unreadable;    /* an output table could not be read back */
     uint64_t max_table_bytes;
     struct buf *losses; /* as in the task */
     uint64_t bytes_read;
@@ -61,10 +61,12 @@ static enum varve_status source_open(const struct compaction *compaction,
                                      struct entry_iterator **ret_iterator)
 {
     if (quarantine_splits(&compaction->quarantine, source))
-        return quarantine_iterator_new(&compaction->quarantine, source, false, ret_iterator);
-    return run_iterator_new(compaction->all->tables, &source->run, false, ret_iterator);
+        return quarantine_iterator_new(&compaction->quarantine, source, /* stays */ false,
+                                       ret_iterator);
+    return run_iterator_new(compaction->all->tables, &source->run, /* fill */ false, ret_iterator);
 }
 
+/* Opens an iterator that merges all sources of the plan. */
 static enum varve_status input_open(struct compaction *compaction,
                                     struct entry_iterator **ret_input)
 {
@@ -88,8 +90,8 @@ static enum varve_status input_open(struct compaction *compaction,
     return status;
 }
 
-/* Opens the input of a rewrite for garbage: tables of one run, without what newer runs hide. The
- * memtables hide nothing here, because a power failure may still undo their writes. */
+/* Opens the input of a rewrite for garbage: tables of one run, without the entries that newer runs
+ * hide. The memtables hide nothing here, because a power failure may still undo their writes. */
 static enum varve_status unhidden_input_open(struct compaction *compaction,
                                              struct entry_iterator **ret_input)
 {
@@ -97,31 +99,31 @@ static enum varve_status unhidden_input_open(struct compaction *compaction,
     const struct run *run = &compaction->plan.sources[0].run;
     RETURN_UNLESS_OK(table_probes_open(&compaction->probes, tables, compaction->version, NULL,
                                        (struct table_list){run->tables, run->table_count}));
-    RETURN_UNLESS_OK(run_iterator_new(tables, run, false, ret_input));
+    RETURN_UNLESS_OK(run_iterator_new(tables, run, /* fill */ false, ret_input));
     return table_probes_skip_hidden(&compaction->probes, compaction->keep.sequence, ret_input);
 }
 
-static void times_gather(const struct compaction_plan *plan, struct merge_job *job)
+/* Gives the outputs the range of times that covers all input tables. */
+static void set_time_range(const struct compaction_plan *plan, struct merge_job *job)
 {
     job->time_min_ms = UINT64_MAX;
     for (size_t s = 0; s < plan->source_count; s++) {
         for (size_t t = 0; t < plan->sources[s].run.table_count; t++) {
             const struct manifest_table *meta = &plan->sources[s].run.tables[t]->meta;
-            if (meta->time_min_ms < job->time_min_ms)
-                job->time_min_ms = meta->time_min_ms;
-            if (meta->time_max_ms > job->time_max_ms)
-                job->time_max_ms = meta->time_max_ms;
+            job->time_min_ms = min_u64(job->time_min_ms, meta->time_min_ms);
+            job->time_max_ms = max_u64(job->time_max_ms, meta->time_max_ms);
         }
     }
 }
 
-/* Merges `job->input` and frees it. Records whether reading it failed. */
+/* Merges `job->input` into output tables, and frees it. Records whether an input may be damaged. */
 static enum varve_status input_merge(struct compaction *compaction, const struct merge_job *job)
 {
     enum varve_status status = merge_run(job, &compaction->edit);
-    bool damaged = status == VARVE_CORRUPT; /* corruption can only come from the inputs */
-    compaction->unreadable = damaged || (status != VARVE_OK && status == job->input->status &&
-                                         (status == VARVE_IO || status == VARVE_UNSUPPORTED));
+
+    /* Corruption can only come from the inputs. Other errors may also come from the outputs. */
+    const bool read_failed = status == job->input->status && status_is_damage(status);
+    compaction->must_verify_inputs = status == VARVE_CORRUPT || read_failed;
     entry_iterator_free(job->input);
     return status;
 }
@@ -131,10 +133,10 @@ static int boundary_compare(const void *a, const void *b)
     return varve_slice_compare(*(const struct varve_slice *)a, *(const struct varve_slice *)b);
 }
 
-/* Returns the largest key of each table of `source`, sorted. If `source` is NULL, uses all sources
- * that must leave entries below a quarantined table. Outputs end at these keys; otherwise an output
- * could overlap several of these input tables and join their compaction units into one. The caller
- * frees the array. */
+/* Returns the keys at which output tables must end, sorted: the largest key of each table of
+ * `source`. If `source` is NULL, takes all sources that leave entries behind under a quarantined
+ * table. Without these boundaries an output could overlap several such tables, which would then
+ * have to be compacted together. The caller frees the array. */
 static enum varve_status boundaries_gather(const struct compaction *compaction,
                                            const struct compaction_source *source,
                                            struct varve_slice **ret_boundaries, size_t *ret_count)
@@ -146,11 +148,14 @@ static enum varve_status boundaries_gather(const struct compaction *compaction,
     struct varve_slice *boundaries = calloc(count, sizeof *boundaries);
     if (boundaries == NULL)
         return status_raise(VARVE_NO_MEMORY);
+
     for (size_t s = 0; s < plan->source_count; s++) {
         const struct run *run = &plan->sources[s].run;
-        bool taken = source != NULL ? source == &plan->sources[s]
-                                    : quarantine_splits(&compaction->quarantine, &plan->sources[s]);
-        for (size_t t = 0; taken && t < run->table_count; t++)
+        if (source != NULL && source != &plan->sources[s])
+            continue;
+        if (source == NULL && !quarantine_splits(&compaction->quarantine, &plan->sources[s]))
+            continue;
+        for (size_t t = 0; t < run->table_count; t++)
             boundaries[filled++] = entry_user_key(table_largest(run->tables[t]));
     }
     qsort(boundaries, filled, sizeof *boundaries, boundary_compare);
@@ -159,7 +164,8 @@ static enum varve_status boundaries_gather(const struct compaction *compaction,
     return VARVE_OK;
 }
 
-/* Merges the input, and ends an output table at each key from boundaries_gather. */
+/* Like input_merge, but ends an output table wherever a table of `source` ends. See
+ * boundaries_gather, also for a NULL `source`. */
 static enum varve_status input_merge_bounded(struct compaction *compaction, struct merge_job *job,
                                              const struct compaction_source *source)
 {
@@ -171,7 +177,7 @@ static enum varve_status input_merge_bounded(struct compaction *compaction, stru
         return status;
     }
     job->boundaries = boundaries;
-    job->boundary_bytes = job->boundary_mask = 0;
+    job->boundary_bytes = job->boundary_mask = 0; /* every boundary ends a table */
     status = input_merge(compaction, job);
     free(boundaries);
     return status;
@@ -179,36 +185,55 @@ static enum varve_status input_merge_bounded(struct compaction *compaction, stru
 
 static bool any_source_splits(const struct compaction *compaction)
 {
-    bool any = false;
     for (size_t s = 0; s < compaction->plan.source_count; s++)
-        any = any || quarantine_splits(&compaction->quarantine, &compaction->plan.sources[s]);
-    return any;
+        if (quarantine_splits(&compaction->quarantine, &compaction->plan.sources[s]))
+            return true;
+    return false;
 }
 
 /* Writes the entries that must stay below a quarantined table back to the source's own run. Each
  * input table gets a separate output, because other outputs may lie between them. */
-static enum varve_status source_keep_rest(struct compaction *compaction, struct merge_job *job,
-                                          const struct compaction_source *source)
+static enum varve_status source_write_back(struct compaction *compaction, struct merge_job *job,
+                                           const struct compaction_source *source)
 {
     job->run_id = source->run.id;
-    job->older_may_hold = NULL;
-    enum varve_status status =
-        quarantine_iterator_new(&compaction->quarantine, source, true, &job->input);
-    return status == VARVE_OK ? input_merge_bounded(compaction, job, source) : status;
+    job->older_may_hold = NULL; /* keep all tombstones */
+    RETURN_UNLESS_OK(
+        quarantine_iterator_new(&compaction->quarantine, source, /* stays */ true, &job->input));
+    return input_merge_bounded(compaction, job, source);
 }
 
-static enum varve_status sources_keep_rest(struct compaction *compaction, struct merge_job *job)
+/* Calls source_write_back for each source that needs it. On failure removes all outputs so far. */
+static enum varve_status sources_write_back(struct compaction *compaction, struct merge_job *job)
 {
     const struct compaction_plan *plan = &compaction->plan;
     enum varve_status status = VARVE_OK;
     for (size_t s = 0; status == VARVE_OK && s < plan->source_count; s++)
         if (quarantine_splits(&compaction->quarantine, &plan->sources[s]))
-            status = source_keep_rest(compaction, job, &plan->sources[s]);
+            status = source_write_back(compaction, job, &plan->sources[s]);
     if (status != VARVE_OK)
         version_set_remove_outputs(compaction->all->versions, &compaction->edit, 0);
     return status;
 }
 
+/* Opens the plan's inputs and merges them into output tables. */
+static enum varve_status sources_merge(struct compaction *compaction, struct merge_job *job)
+{
+    if (probes_other_runs(&compaction->plan))
+        RETURN_UNLESS_OK(unhidden_input_open(compaction, &job->input));
+    else
+        RETURN_UNLESS_OK(input_open(compaction, &job->input));
+    if (!any_source_splits(compaction))
+        return input_merge(compaction, job);
+
+    /* A quarantined (damaged) table may have newer entries of some input keys. The older entries
+     * must not move above it, so the merge leaves them out, and they get tables of their own. */
+    RETURN_UNLESS_OK(input_merge_bounded(compaction, job, /* source */ NULL));
+    return sources_write_back(compaction, job);
+}
+
+/* Writes the compaction's output tables, and adds them to compaction->edit. Installs nothing. On
+ * failure no output is left. */
 static enum varve_status compaction_merge(struct compaction *compaction)
 {
     struct merge_job job = {
@@ -228,39 +253,33 @@ static enum varve_status compaction_merge(struct compaction *compaction)
         .context = compaction,
     };
 
-    times_gather(&compaction->plan, &job);
+    set_time_range(&compaction->plan, &job);
     enum varve_status status = quarantine_open(&compaction->quarantine, compaction->all->tables,
                                                compaction->version, &compaction->plan);
-    if (status == VARVE_OK && probes_other_runs(&compaction->plan))
-        status = unhidden_input_open(compaction, &job.input);
-    else if (status == VARVE_OK)
-        status = input_open(compaction, &job.input);
     if (status == VARVE_OK)
-        status = any_source_splits(compaction) ? input_merge_bounded(compaction, &job, NULL)
-                                               : input_merge(compaction, &job);
-    if (status == VARVE_OK)
-        status = sources_keep_rest(compaction, &job);
+        status = sources_merge(compaction, &job);
     quarantine_close(&compaction->quarantine);
     table_probes_deinit(&compaction->probes);
     return status;
 }
 
+/* Records in the edit that all input tables leave the store, and counts their bytes as read. */
 static enum varve_status edit_remove_inputs(struct compaction *compaction)
 {
     for (size_t s = 0; s < compaction->plan.source_count; s++) {
         const struct compaction_source *source = &compaction->plan.sources[s];
         for (size_t t = 0; t < source->run.table_count; t++) {
-            enum varve_status status = manifest_edit_remove_table(
-                &compaction->edit, source->level, source->run.tables[t]->meta.file_id);
-            if (status != VARVE_OK)
-                return status;
-            if (!compaction->plan.drop)
-                compaction->bytes_read += source->run.tables[t]->meta.file_bytes;
+            const struct manifest_table *meta = &source->run.tables[t]->meta;
+            RETURN_UNLESS_OK(
+                manifest_edit_remove_table(&compaction->edit, source->level, meta->file_id));
+            if (!compaction->plan.drop) /* dropped tables are removed without being read */
+                compaction->bytes_read += meta->file_bytes;
         }
     }
     return VARVE_OK;
 }
 
+/* For a trivial move: adds the input tables to the edit again, in the output level and run. */
 static enum varve_status edit_move_inputs(struct compaction *compaction)
 {
     for (size_t s = 0; s < compaction->plan.source_count; s++) {
@@ -269,14 +288,13 @@ static enum varve_status edit_move_inputs(struct compaction *compaction)
             struct manifest_table table = source->run.tables[t]->meta;
             table.level = compaction->plan.output_level;
             table.run_id = compaction->plan.output_run_id;
-            enum varve_status status = manifest_edit_add_table(&compaction->edit, &table);
-            if (status != VARVE_OK)
-                return status;
+            RETURN_UNLESS_OK(manifest_edit_add_table(&compaction->edit, &table));
         }
     }
     return VARVE_OK;
 }
 
+/* Adds a finished compaction to the statistics, and logs it. A trivial move is only counted. */
 static void compaction_account(const struct compaction *compaction, uint64_t began_us)
 {
     struct core *core = compaction->all->core;
@@ -295,7 +313,7 @@ static void compaction_account(const struct compaction *compaction, uint64_t beg
     COUNT(counters->bytes_read, compaction->bytes_read);
     COUNT(counters->bytes_written, written);
     COUNT(counters->us, now_us - began_us);
-    if (compaction->for_reads)
+    if (compaction->for_reads) /* these are limited; see drop_plan_over_read_credit */
         COUNT(core->counters.compacted_for_reads_bytes, written);
     histogram_record(&core->latencies[VARVE_LATENCY_COMPACTION], now_us - began_us);
     log_write(
@@ -310,21 +328,17 @@ static void compaction_account(const struct compaction *compaction, uint64_t beg
  * compaction's edit, so a failure can never leave both inputs and outputs in the version. */
 static enum varve_status compaction_install(struct compaction *compaction)
 {
-    enum varve_status status = edit_remove_inputs(compaction);
-    if (status == VARVE_OK)
-        status = version_set_install(compaction->all->versions, &compaction->edit, NULL);
-    return status;
+    RETURN_UNLESS_OK(edit_remove_inputs(compaction));
+    return version_set_install(compaction->all->versions, &compaction->edit, NULL);
 }
 
 /* Writes the outputs, verifies them by reading their indexes and filters back, and then installs
  * them in place of the inputs. */
-static enum varve_status outputs_write(struct compaction *compaction)
+static enum varve_status merge_and_install(struct compaction *compaction)
 {
-    enum varve_status status = compaction_merge(compaction);
-    if (status != VARVE_OK)
-        return status;
-    status = merge_outputs_verify(compaction->all->core, &compaction->edit);
-    compaction->unverified = status != VARVE_OK;
+    RETURN_UNLESS_OK(compaction_merge(compaction));
+    enum varve_status status = merge_outputs_verify(compaction->all->core, &compaction->edit);
+    compaction->outputs_unreadable = status != VARVE_OK;
     if (status == VARVE_OK)
         status = compaction_install(compaction);
     if (status != VARVE_OK)
@@ -334,52 +348,49 @@ static enum varve_status outputs_write(struct compaction *compaction)
 
 enum varve_status compaction_execute(struct compaction *compaction)
 {
-    uint64_t began_us = env_mono_us(compaction->all->core->env);
+    const uint64_t began_us = env_mono_us(compaction->all->core->env);
     const struct compaction_plan *plan = &compaction->plan;
 
+    /* This may be another attempt after VARVE_NO_SPACE, so forget the previous one. If the outcome
+     * of an earlier manifest edit is unknown, resolve that first. */
     manifest_edit_deinit(&compaction->edit);
     compaction->edit = (struct manifest_edit){0};
     compaction->bytes_read = 0;
-    enum varve_status status = version_set_repair(compaction->all->versions);
-    if (status != VARVE_OK)
-        return status;
+    RETURN_UNLESS_OK(version_set_repair(compaction->all->versions));
 
-    /* Quarantined tables are read again. Those that are still damaged are given up, if that was
-     * requested. */
+    /* Verify quarantined tables again. VARVE_CORRUPT means that they are still damaged. Then give
+     * up the damaged data, if the task asks for that by collecting `losses`. */
     if (plan->recheck) {
-        status = compaction_damage_recheck(compaction->all, plan);
-        return status == VARVE_CORRUPT && compaction->losses != NULL
-                   ? discard_table(compaction->all, plan->sources[0].run.tables[0],
-                                   compaction->losses)
-                   : status;
+        const enum varve_status status = compaction_damage_recheck(compaction->all, plan);
+        if (status != VARVE_CORRUPT || compaction->losses == NULL)
+            return status;
+        return discard_table(compaction->all, plan->sources[0].run.tables[0], compaction->losses);
     }
 
-    /* A table that a read suspects is only verified, which compaction_finish does. */
-    compaction->unreadable = plan->inspect;
+    /* A read has met damage in the table. All that is planned is for compaction_finish to verify
+     * it. */
+    compaction->must_verify_inputs = plan->inspect;
     if (plan->inspect)
         return VARVE_OK;
 
-    /* A drop or a move only edits the manifest. */
-    if (plan->drop) {
-        status = compaction_install(compaction);
-    } else if (plan->move) {
-        status = edit_move_inputs(compaction);
-        if (status == VARVE_OK)
-            status = compaction_install(compaction);
+    if (plan->drop) { /* range tombstones hide all of the inputs, so there are no outputs */
+        RETURN_UNLESS_OK(compaction_install(compaction));
+    } else if (plan->move) { /* a trivial move: only the manifest changes */
+        RETURN_UNLESS_OK(edit_move_inputs(compaction));
+        RETURN_UNLESS_OK(compaction_install(compaction));
     } else {
-        status = outputs_write(compaction);
+        RETURN_UNLESS_OK(merge_and_install(compaction));
     }
-    if (status == VARVE_OK)
-        compaction_account(compaction, began_us);
-    return status;
+    compaction_account(compaction, began_us);
+    return VARVE_OK;
 }
 
-/* An I/O error in a write makes the store read-only. A read error (`was_read`) is only logged,
- * because no written data is in doubt: the inputs stay, and the outputs are removed. A full disk
- * is reported by the job, which knows whether it is news. */
-static void failure_report(struct core *core, enum varve_status status, bool was_read)
+/* Logs a failed compaction. An I/O error in a write makes the store read-only. One in a read does
+ * not, because no written data is in doubt: the inputs stay, and the outputs are removed. A full
+ * disk is left to the calling job, which knows whether it has been reported already. */
+static void failure_report(struct core *core, enum varve_status status, bool was_read_error)
 {
-    if (status == VARVE_IO && !was_read)
+    if (status == VARVE_IO && !was_read_error)
         core_read_only(core, status, "compacting tables");
     else if (status != VARVE_CANCELLED && status != VARVE_NO_SPACE)
         log_write(&core->log, VARVE_LOG_WARNING, "compacting tables: %s; the inputs are kept",
@@ -394,7 +405,7 @@ static enum varve_status plan_suspected(struct compaction *compaction,
 {
     struct table_cache *tables = compaction->all->tables;
     struct compaction_policy inspect = *policy;
-    uint64_t file_id = table_cache_suspected(tables, false);
+    uint64_t file_id = table_cache_suspected(tables, /* take */ false);
     bool blocked = false;
     if (file_id == 0)
         return VARVE_OK;
@@ -402,17 +413,17 @@ static enum varve_status plan_suspected(struct compaction *compaction,
     enum varve_status status =
         compaction_plan_inspect(compaction->version, &inspect, file_id, &compaction->plan);
     if (!blocked)
-        (void)table_cache_suspected(tables, true);
+        (void)table_cache_suspected(tables, /* take */ true);
     return status;
 }
 
+/* Fills the planner's policy from the store's options, the task and the running compactions. */
 static void policy_fill(const struct compaction *compaction, const struct compaction_task *task,
                         struct compaction_policy *policy)
 {
     const struct compactions *all = compaction->all;
     compaction_policy_fill(&all->core->options, task->mode, policy);
-    /* Plan with the sizes that files have on a small disk; see "Disk space" in
-     * engine/wal/README.md. */
+    /* On a small disk, files are kept smaller than the options say. Plan with those sizes. */
     policy->table_bytes = min_u64(policy->table_bytes, compaction->max_table_bytes);
     policy->memtable_bytes = min_u64(policy->memtable_bytes, compaction->max_table_bytes);
     policy->start = task->start;
@@ -424,7 +435,7 @@ static void policy_fill(const struct compaction *compaction, const struct compac
     policy->running_count = all->running_count;
 }
 
-/* NULL if no table is in quarantine. */
+/* Returns a quarantined table of the oldest run that has one, or NULL. */
 static const struct table *oldest_quarantined(const struct version *version)
 {
     const struct table *oldest = NULL;
@@ -437,9 +448,10 @@ static const struct table *oldest_quarantined(const struct version *version)
     return oldest;
 }
 
-/* Empties the plan of a compaction for reads if client writes have not paid for its output; see
- * "Garbage" in engine/jobs/README.md. The request then ends, as if nothing were left to do. */
-static void refuse_unless_paid_for(struct core *core, struct compaction_plan *plan)
+/* Empties the plan of a compaction that scans have asked for, if it would write more than the
+ * credit that client writes have earned for such compactions. Otherwise scans could have a large
+ * table rewritten again and again. The request then ends, as if nothing were left to do. */
+static void drop_plan_over_read_credit(struct core *core, struct compaction_plan *plan)
 {
     const uint64_t bytes = plan->move || plan->drop || plan->recheck ? 0 : plan_bytes(plan);
     if (atomic_load(&core->counters.compacted_for_reads_bytes) + bytes <=
@@ -449,61 +461,82 @@ static void refuse_unless_paid_for(struct core *core, struct compaction_plan *pl
     compaction_plan_deinit(plan);
 }
 
-static enum varve_status compaction_plan_locked(struct compaction *compaction,
-                                                const struct compaction_task *task, bool *ret_alone)
+/* Fills compaction->plan with the next piece of work for the task. The plan stays empty if there is
+ * none, or if it has to wait for a running compaction, which sets *policy->blocked. */
+static enum varve_status plan_choose(struct compaction *compaction,
+                                     const struct compaction_task *task,
+                                     const struct compaction_policy *policy)
+{
+    struct compaction_plan *plan = &compaction->plan;
+    const bool is_manual = task->mode == COMPACTION_ON_REQUEST;
+    const bool only_discards = task->losses != NULL;
+
+    /* A table in which a read has met damage comes before ordinary compactions. */
+    if (!is_manual)
+        RETURN_UNLESS_OK(plan_suspected(compaction, policy));
+    if (plan->source_count == 0 && !only_discards)
+        RETURN_UNLESS_OK(compaction_plan_make(compaction->version, policy, plan));
+
+    /* When a manual compaction has nothing else left to do or to wait for, it checks whether
+     * quarantined tables can be read again. */
+    if (plan->source_count == 0 && is_manual && !*policy->blocked &&
+        !compaction_runs_wanted(policy))
+        RETURN_UNLESS_OK(compaction_plan_recheck(compaction->version, policy, plan));
+
+    if (task->for_reads)
+        drop_plan_over_read_credit(compaction->all->core, plan);
+    return VARVE_OK;
+}
+
+/* Completes a chosen plan and adds it to the running ones, so that later plans avoid its tables. */
+static void plan_register_locked(struct compaction *compaction, const struct compaction_task *task)
 {
     struct compactions *all = compaction->all;
     struct compaction_plan *plan = &compaction->plan;
-    struct compaction_policy policy;
-    bool blocked = false, manual = task->mode == COMPACTION_ON_REQUEST;
-    enum varve_status status = VARVE_OK;
 
-    assert(mutex_is_held(&all->lock));
+    /* Clear the garbage estimates that have caused a rewrite, so that it is tried only once. If it
+     * fails, a later sample of the tables finds the garbage again. */
+    for (size_t t = 0; plan->garbage_bytes > 0 && t < plan->sources[0].run.table_count; t++)
+        atomic_store(&plan->sources[0].run.tables[t]->garbage_bytes, 0);
+
+    compaction->for_reads = task->for_reads;
+    if (task->for_reads) /* not COMPACTION_MANUAL: no caller has asked for it */
+        plan->reason = COMPACTION_GARBAGE;
+    if (plan->output_run_id == 0) /* the outputs form a new run */
+        plan->output_run_id = manifest_new_run_id(&all->versions->manifest);
+    assert(all->running_count <= VARVE_COMPACTION_WORKERS_MAX);
+    all->running[all->running_count++] = plan;
+}
+
+/* Chooses a plan for the task, and registers it unless it is empty. Sets *ret_is_unblocked if the
+ * task has no running compaction to wait for. */
+static enum varve_status compaction_plan_locked(struct compaction *compaction,
+                                                const struct compaction_task *task,
+                                                bool *ret_is_unblocked)
+{
+    struct compaction_policy policy;
+    bool blocked = false;
+
+    assert(mutex_is_held(&compaction->all->lock));
     policy_fill(compaction, task, &policy);
     policy.blocked = &blocked;
     compaction->losses = task->losses;
 
-    /* Damage is discarded table by table, the oldest first, so that all below it can be read. */
+    /* A task with `losses` discards damaged tables one by one. The oldest goes first, because
+     * discarding a table has to read all that are older. */
     if (task->losses != NULL) {
         policy.only = oldest_quarantined(compaction->version);
-        if (policy.only == NULL) {
-            *ret_alone = true;
+        if (policy.only == NULL) { /* no damage is left */
+            *ret_is_unblocked = true;
             return VARVE_OK;
         }
     }
 
-    /* A table in which a read has met damage comes before ordinary compactions. */
-    if (!manual)
-        status = plan_suspected(compaction, &policy);
-    if (status == VARVE_OK && plan->source_count == 0 && task->losses == NULL)
-        status = compaction_plan_make(compaction->version, &policy, plan);
-
-    /* When a manual compaction has nothing else left, it checks whether quarantined tables can be
-     * read again. */
-    if (status == VARVE_OK && plan->source_count == 0 && !blocked && manual &&
-        !compaction_runs_wanted(&policy))
-        status = compaction_plan_recheck(compaction->version, &policy, plan);
-
-    if (status == VARVE_OK && task->for_reads)
-        refuse_unless_paid_for(all->core, plan);
-
-    *ret_alone = !blocked && !compaction_runs_wanted(&policy);
-    if (status != VARVE_OK || plan->source_count == 0)
-        return status;
-
-    /* A rewrite for garbage is tried once. If it fails, a later sample asks for it again. */
-    for (size_t t = 0; plan->garbage_bytes > 0 && t < plan->sources[0].run.table_count; t++)
-        atomic_store(&plan->sources[0].run.tables[t]->garbage_bytes, 0);
-
-    /* Register the plan, so that later ones keep clear of it. */
-    compaction->for_reads = task->for_reads;
-    if (task->for_reads)
-        plan->reason = COMPACTION_GARBAGE;
-    if (plan->output_run_id == 0)
-        plan->output_run_id = manifest_new_run_id(&all->versions->manifest);
-    assert(all->running_count <= VARVE_COMPACTION_WORKERS_MAX);
-    all->running[all->running_count++] = plan;
-    return VARVE_OK;
+    const enum varve_status status = plan_choose(compaction, task, &policy);
+    *ret_is_unblocked = !blocked && !compaction_runs_wanted(&policy);
+    if (status == VARVE_OK && compaction->plan.source_count > 0)
+        plan_register_locked(compaction, task);
+    return status;
 }
 
 bool compaction_fits(const struct compaction *compaction)
@@ -525,7 +558,7 @@ static void compaction_free(struct compaction *compaction)
 
 enum varve_status compaction_begin(struct compactions *compactions,
                                    const struct compaction_task *task,
-                                   struct compaction **ret_compaction, bool *ret_alone)
+                                   struct compaction **ret_compaction, bool *ret_is_unblocked)
 {
     enum varve_status status = VARVE_OK;
     uint64_t sequence = 0;
@@ -534,20 +567,24 @@ enum varve_status compaction_begin(struct compactions *compactions,
         return status_raise(VARVE_NO_MEMORY);
     compaction->all = compactions;
     compaction->max_table_bytes = core_space(compactions->core).max_table_bytes;
+
+    /* Take the version under the lock, so that it has the results of all compactions that are no
+     * longer registered. */
     mutex_lock(&compactions->lock);
-    *ret_alone = compactions->running_count == 0;
+    *ret_is_unblocked = compactions->running_count == 0; /* the answer if the store is read-only */
     struct read_state *read_state =
         read_state_slot_acquire(&compactions->versions->read_state, &sequence);
     compaction->version = read_state->version;
     version_ref(compaction->version);
     compaction->keep = version_set_keep(compactions->versions);
     if (core_state(compactions->core) != VARVE_STATE_READ_ONLY)
-        status = compaction_plan_locked(compaction, task, ret_alone);
+        status = compaction_plan_locked(compaction, task, ret_is_unblocked);
     mutex_unlock(&compactions->lock);
+
     /* Keep only the version, because the read state would also pin the memtables. */
     read_state_unref(read_state);
     if (status != VARVE_OK)
-        failure_report(compactions->core, status, false);
+        failure_report(compactions->core, status, /* was_read_error */ false);
     bool planned = status == VARVE_OK && compaction->plan.source_count > 0;
     if (!planned)
         compaction_free(compaction);
@@ -564,14 +601,16 @@ enum varve_status compaction_finish(struct compaction *compaction, enum varve_st
 {
     struct compactions *all = compaction->all;
     const struct compaction_plan *plan = &compaction->plan;
-    if (compaction->unreadable)
+    if (compaction->must_verify_inputs)
         status = compaction_damage_find(all, plan, status);
-
     compactions_remove(all, plan);
+
     /* Do not report damage that a recheck confirms: it has already been logged. */
-    if (status != VARVE_OK && !(plan->recheck && status == VARVE_CORRUPT))
-        failure_report(all->core, status,
-                       compaction->unreadable || compaction->unverified || plan->recheck);
+    const bool is_known_damage = plan->recheck && status == VARVE_CORRUPT;
+    const bool was_read_error =
+        compaction->must_verify_inputs || compaction->outputs_unreadable || plan->recheck;
+    if (status != VARVE_OK && !is_known_damage)
+        failure_report(all->core, status, was_read_error);
     compaction_free(compaction);
     return status;
 }

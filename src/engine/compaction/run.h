@@ -20,13 +20,14 @@ struct compaction_task {
 
 struct compaction;
 
-/* Plans and registers a compaction of the current version that may run beside the running ones. If
- * no such compaction is found, *ret_compaction is NULL, and *ret_alone is true unless a running
- * compaction blocks the task or holds a table that the task covers. The caller ends the returned
- * compaction with compaction_finish. VARVE_NO_MEMORY. */
+/* Plans a compaction for the task that may run beside the running ones, and registers it. The
+ * caller executes it, and ends it with compaction_finish. If there is no such compaction,
+ * *ret_compaction is NULL. *ret_is_unblocked then says why: true if nothing is left to do, false if
+ * the task has to wait for a running compaction. VARVE_NO_MEMORY. */
 MUST_CHECK enum varve_status compaction_begin(struct compactions *compactions,
                                               const struct compaction_task *task,
-                                              struct compaction **ret_compaction, bool *ret_alone);
+                                              struct compaction **ret_compaction,
+                                              bool *ret_is_unblocked);
 
 bool compaction_takes_level0(const struct compaction *compaction);
 /* True if the disk has space for the outputs, and for the writes that arrive meanwhile. Assumes

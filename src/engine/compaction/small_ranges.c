@@ -8,7 +8,6 @@
 #include <stdlib.h>
 
 #include "base/minmax.h"
-
 #include "engine/table/merge_iterator.h"
 
 /* A range is small if it covers at most this many entries, and reading it takes at most this many
@@ -54,14 +53,11 @@ static enum varve_status point_add(struct points *points, struct varve_slice use
     const struct point point = {.offset = points->keys.size,
                                 .size = (uint32_t)(user_key.size + ENTRY_TAG_BYTES),
                                 .is_written = is_written};
-    enum varve_status status = buf_append_slice(&points->keys, user_key);
-    if (status == VARVE_OK)
-        status = buf_append_fixed64(&points->keys, entry_tag(sequence, ENTRY_DELETE));
-    if (status == VARVE_OK)
-        status = buf_append(&points->array, &point, sizeof point);
-    if (status == VARVE_OK)
-        points->count++;
-    return status;
+    RETURN_UNLESS_OK(buf_append_slice(&points->keys, user_key));
+    RETURN_UNLESS_OK(buf_append_fixed64(&points->keys, entry_tag(sequence, ENTRY_DELETE)));
+    RETURN_UNLESS_OK(buf_append(&points->array, &point, sizeof point));
+    points->count++;
+    return VARVE_OK;
 }
 
 /* What is left for one range. */
@@ -69,13 +65,13 @@ struct allowance {
     size_t entries, bytes;
 };
 
-/* Collects the keys of `source` under the tombstone. VARVE_TOO_LARGE: the range is not small. */
+/* Adds a point tombstone to `points` for each entry of `source` that the range tombstone deletes.
+ * Charges what it reads to `left`. VARVE_TOO_LARGE: that is used up, so the range is not small. */
 static enum varve_status source_collect(const struct small_ranges *job,
                                         const struct range_tombstone *tombstone,
                                         struct entry_iterator *source, struct allowance *left,
                                         struct points *points)
 {
-    /* Keys that an earlier range tombstone of this flush hides need no second point tombstone. */
     const struct range_view earlier = range_view_of(&job->ranges, tombstone->sequence - 1);
     uint8_t target[ENTRY_KEY_BYTES_MAX];
 
@@ -90,9 +86,7 @@ static enum varve_status source_collect(const struct small_ranges *job,
         /* Give up when the range exceeds its budget. A large value counts although it is not read,
          * because a range tombstone frees its space sooner. */
         struct put put;
-        enum varve_status status = entry_decode(entry_key_tag(source->key), source->value, &put);
-        if (status != VARVE_OK)
-            return status;
+        RETURN_UNLESS_OK(entry_decode(entry_key_tag(source->key), source->value, &put));
         const size_t bytes = source->key.size + source->value.size + put.reference.value_bytes;
         points->bytes_read += source->key.size + source->value.size;
         if (bytes > left->bytes || (is_covered && left->entries == 0))
@@ -101,11 +95,14 @@ static enum varve_status source_collect(const struct small_ranges *job,
         if (is_covered)
             left->entries--;
 
+        /* A newer entry is not deleted. One that an earlier range tombstone of this flush hides
+         * needs no second point tombstone. */
         if (sequence > tombstone->sequence || range_view_hides(earlier, key, sequence))
             continue;
-        status = point_add(points, key, tombstone->sequence, !is_covered);
-        if (status != VARVE_OK)
-            return status;
+
+        /* An entry with the tombstone's own sequence follows it in the same batch, and must
+         * stay. */
+        RETURN_UNLESS_OK(point_add(points, key, tombstone->sequence, /* is_written */ !is_covered));
     }
     return source->status;
 }
@@ -123,8 +120,9 @@ static bool overlaps_many(const struct range_list *list, const struct range_tomb
     return overlaps > SMALL_OVERLAPS_MAX;
 }
 
-/* Collects the keys under the tombstone. Returns false, and collects none, if it remains a range.
- */
+/* Tries to convert a range tombstone into point tombstones, one for each key that it deletes, and
+ * adds them to `points`. Returns false, and adds none, if it must remain a range: the work would
+ * exceed a limit, or a table cannot be read. */
 static bool range_collect(const struct small_ranges *job, const struct range_tombstone *tombstone,
                           struct entry_iterator *input, struct points *points)
 {
@@ -133,6 +131,8 @@ static bool range_collect(const struct small_ranges *job, const struct range_tom
                              SMALL_BYTES_MAX};
     if (points->bytes_read > FLUSH_BYTES_MAX || overlaps_many(job->ranges, tombstone))
         return false;
+
+    /* Collect from the flushed entries, and then from the overlapping tables of each run. */
     enum varve_status status = source_collect(job, tombstone, input, &left, points);
     for (size_t l = 0; l < VARVE_LEVELS_MAX; l++)
         for (size_t r = 0; status == VARVE_OK && r < job->version->levels[l].run_count; r++) {
@@ -141,20 +141,22 @@ static bool range_collect(const struct small_ranges *job, const struct range_tom
             struct entry_iterator *source = NULL;
             if (under.count == 0)
                 continue;
-            status = run_iterator_new(job->tables, &run, false, &source);
+            status = run_iterator_new(job->tables, &run, /* fill */ false, &source);
             if (status == VARVE_OK)
                 status = source_collect(job, tombstone, source, &left, points);
             entry_iterator_free(source);
         }
     if (status == VARVE_OK && points->count <= job->points_max)
         return true;
+
+    /* The range is too large, or a read has failed. Take its points out again. */
     points->count = count;
     points->array.size = count * sizeof(struct point);
     points->keys.size = key_bytes;
     return false;
 }
 
-/* Of equal keys, the written one comes first. */
+/* Orders points by internal key. Of equal keys, the written one comes first. */
 static int point_compare(const void *a, const void *b)
 {
     const struct point *x = a, *y = b;
@@ -162,15 +164,20 @@ static int point_compare(const void *a, const void *b)
     return order != 0 ? order : y->is_written - x->is_written;
 }
 
-/* Sorts the points, and keeps each once, unless it is written. */
-static void points_sort(struct points *points)
+/* Sorts the point tombstones and removes duplicates. Also removes those of a key that the range
+ * deletion's own batch has written again (`is_written`). */
+static void points_sort_unique(struct points *points)
 {
     struct varve_slice last = {0};
     size_t kept = 0;
+
+    /* The buffer of keys does not move any more, so offsets can become pointers. */
     for (size_t i = 0; i < points->count; i++)
         point_at(points, i)->data = points->keys.data + point_at(points, i)->offset;
     if (points->count > 0)
         qsort(points->array.data, points->count, sizeof(struct point), point_compare);
+
+    /* A written key sorts before its equals, so they are all dropped as duplicates. */
     for (size_t i = 0; i < points->count; i++) {
         const struct point point = *point_at(points, i);
         if (!point.is_written && varve_slice_compare(point_key(&point), last) != 0)
@@ -180,7 +187,7 @@ static void points_sort(struct points *points)
     points->count = kept;
 }
 
-static void points_show(struct points *points, size_t at)
+static void points_move_to(struct points *points, size_t at)
 {
     points->at = at;
     points->base.valid = at < points->count;
@@ -190,13 +197,13 @@ static void points_show(struct points *points, size_t at)
 
 static void points_seek_first(struct entry_iterator *base)
 {
-    points_show(container_of(base, struct points, base), 0);
+    points_move_to(container_of(base, struct points, base), 0);
 }
 
 static void points_next(struct entry_iterator *base)
 {
     struct points *points = container_of(base, struct points, base);
-    points_show(points, points->at + 1);
+    points_move_to(points, points->at + 1);
 }
 
 static void points_free(struct entry_iterator *base)
@@ -218,14 +225,19 @@ enum varve_status small_ranges_convert(const struct small_ranges *job,
     if (points == NULL)
         return status_raise(VARVE_NO_MEMORY);
     points->base.ops = &points_ops;
-    for (size_t i = 0; status == VARVE_OK && i < range_list_count(job->ranges); i++)
-        if (!range_collect(job, &job->ranges->items[i].tombstone, *input, points))
-            status = range_tombstone_encode(&job->ranges->items[i].tombstone, rest);
+
+    for (size_t i = 0; status == VARVE_OK && i < range_list_count(job->ranges); i++) {
+        const struct range_tombstone *tombstone = &job->ranges->items[i].tombstone;
+        const bool is_converted = range_collect(job, tombstone, *input, points);
+        if (!is_converted)
+            status = range_tombstone_encode(tombstone, rest);
+    }
     if (status != VARVE_OK) {
         points_free(&points->base);
         return status;
     }
-    points_sort(points);
+
+    points_sort_unique(points);
     struct entry_iterator *children[] = {*input, &points->base};
     *input = NULL;
     return merge_iterator_new(children, ARRAY_COUNT(children), input);

@@ -15,9 +15,10 @@ struct small_ranges {
     size_t points_max;
 };
 
-/* Replaces `*input` by a forward-only iterator that owns it, and also has the point tombstones.
- * Appends the tombstones that remain ranges to `rest`; these include those whose tables cannot be
- * read. VARVE_NO_MEMORY: `*input` may be NULL. */
+/* Converts the small range tombstones of a flush into point tombstones. Replaces `*input` by a
+ * forward-only iterator that owns it and also returns these. Appends the tombstones that remain
+ * ranges to `rest`, including those whose tables cannot be read. VARVE_NO_MEMORY: `*input` may be
+ * NULL. */
 MUST_CHECK enum varve_status small_ranges_convert(const struct small_ranges *job,
                                                   struct entry_iterator **input, struct buf *rest);
 

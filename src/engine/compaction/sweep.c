@@ -26,8 +26,9 @@
 #define SWEEP_GOAL_TABLES 8u
 #define SWEEP_GOAL_BYTES_MAX ((uint64_t)512 << 20)
 
-/* After a pass in vain, sweeps pause for as long as it took, and at least for one of these times.
- * The pause ends early when the GC horizon has passed as many writes as 1/64 of all entries. */
+/* After a pass that replaced nothing, sweeps pause for as long as it took, and at least for one of
+ * these times. The pause ends early when the GC horizon has passed as many writes as 1/64 of all
+ * entries. */
 #define SWEEP_PAUSE_US ((uint64_t)1000000)
 #define SWEEP_PAUSE_AFTER_FAILURE_US ((uint64_t)16000000)
 #define SWEEP_WRITES_FRACTION 64u
@@ -36,16 +37,16 @@ struct sweep_job {
     struct sweep *sweep;
     struct read_state *read_state;
     struct snapshots_keep keep;
-    struct range_view ranges; /* the durable range tombstones */
-    uint64_t logged_range;    /* the newest of them that is not in the manifest */
+    struct range_view ranges;    /* the durable range tombstones */
+    uint64_t wal_range_sequence; /* of the newest of them that only the WAL has; 0: none */
     struct compaction_plan plan;
     struct compaction_source source;
     struct table *table;
     struct table_probes probes;
 };
 
-/* Finds the table in the current version; false if it no longer exists or is quarantined. */
-static bool table_find(struct sweep_job *job, uint64_t file_id)
+/* Makes the table with this id the job's input. False if it no longer exists or is quarantined. */
+static bool select_table(struct sweep_job *job, uint64_t file_id)
 {
     const struct version *version = job->read_state->version;
     job->table = version_find(version, file_id);
@@ -70,8 +71,8 @@ static void plan_fill(struct sweep_job *job)
     };
 }
 
-/* True if the table needs a tombstone of the view. */
-static bool needs_ranges(const struct sweep_job *job, struct range_view view)
+/* True if a range tombstone of the view may hide entries of the job's table. */
+static bool is_under_range_tombstone(const struct sweep_job *job, struct range_view view)
 {
     for (size_t l = 0; l < view.count; l++)
         for (size_t i = 0; i < view.lists[l]->count; i++) {
@@ -83,32 +84,38 @@ static bool needs_ranges(const struct sweep_job *job, struct range_view view)
     return false;
 }
 
-/* Creates an iterator over the entries of the table that nothing newer hides. It is NULL if the
- * table cannot have garbage. */
+/* Creates an iterator over the entries of the job's table that nothing newer hides. Leaves
+ * *ret_input NULL if the table cannot have any garbage. */
 static enum varve_status input_open(struct sweep_job *job, struct entry_iterator **ret_input)
 {
     const struct manifest_table *meta = &job->table->meta;
-    const bool has_dead = meta->tombstone_count > 0 ||
-                          (meta->expiring_count > 0 && meta->expiry_min_ms <= job->keep.time_ms);
-    /* Only what is durable may hide an entry. */
+    const bool has_dead_entries =
+        meta->tombstone_count > 0 ||
+        (meta->expiring_count > 0 && meta->expiry_min_ms <= job->keep.time_ms);
+
+    /* An entry may be dropped only if the write that hides it survives a power failure. So the
+     * memtables and their range tombstones count only if the WAL can be synced. */
     const bool durable = wal_sync_all(job->sweep->wal) == VARVE_OK;
-    job->sweep->last.incomplete |= !durable;
-    job->logged_range = durable ? read_state_logged_range(job->read_state, job->keep.sequence) : 0;
-    job->ranges = durable ? read_state_ranges(job->read_state, job->keep.sequence)
-                          : range_view_of(&job->read_state->version->ranges, job->keep.sequence);
+    if (durable) {
+        job->wal_range_sequence = read_state_logged_range(job->read_state, job->keep.sequence);
+        job->ranges = read_state_ranges(job->read_state, job->keep.sequence);
+    } else {
+        job->ranges = range_view_of(&job->read_state->version->ranges, job->keep.sequence);
+        job->sweep->last.incomplete = true;
+    }
 
     struct table_cache *tables = job->sweep->compactions->tables;
     RETURN_UNLESS_OK(table_probes_open(&job->probes, tables, job->read_state->version,
                                        durable ? job->read_state : NULL,
                                        (struct table_list){&job->table, 1}));
 
-    /* Nothing can be dropped if nothing newer overlaps the table, and it has no garbage of its
-     * own. */
-    if (job->probes.newer.iterator == NULL && !has_dead && meta->superseded_count == 0 &&
-        !needs_ranges(job, job->ranges))
+    /* Nothing can be dropped if nothing newer overlaps the table, and it has no garbage of its own:
+     * no tombstones, expired entries or overwritten versions. */
+    if (job->probes.newer.iterator == NULL && !has_dead_entries && meta->superseded_count == 0 &&
+        !is_under_range_tombstone(job, job->ranges))
         return VARVE_OK;
 
-    RETURN_UNLESS_OK(run_iterator_new(tables, &job->source.run, false, ret_input));
+    RETURN_UNLESS_OK(run_iterator_new(tables, &job->source.run, /* fill */ false, ret_input));
     return table_probes_skip_hidden(&job->probes, job->keep.sequence, ret_input);
 }
 
@@ -118,13 +125,16 @@ static bool cancelled(void *context)
     return core_is_closing(job->sweep->core);
 }
 
-/* Looks the key up, because scattered tombstones lie in the range of older tables permanently. */
+/* True if an older run may have the key, so that its tombstone must stay. Looks the key up, because
+ * by key ranges alone, scattered tombstones could never be dropped. */
 static bool older_may_hold(void *context, struct varve_slice user_key)
 {
     struct sweep_job *job = context;
     return table_probes_older_may_hold(&job->probes, user_key);
 }
 
+/* Writes the output of `merge`, verifies it, and installs it in place of the job's table. On
+ * failure the old table stays. */
 static enum varve_status table_replace(struct sweep_job *job, const struct merge_job *merge)
 {
     struct core *core = job->sweep->core;
@@ -136,8 +146,11 @@ static enum varve_status table_replace(struct sweep_job *job, const struct merge
         status = merge_run(merge, &edit);
     if (status != VARVE_OK)
         goto out;
+
+    /* Entries may have been dropped because of writes that only the WAL has. Record the newest such
+     * write, so that recovery does not accept a WAL that ends before it. */
     edit.needed_sequence =
-        max_u64(unhidden_iterator_needed_sequence(merge->input), job->logged_range);
+        max_u64(unhidden_iterator_needed_sequence(merge->input), job->wal_range_sequence);
     status = merge_outputs_verify(core, &edit);
     if (status == VARVE_OK)
         status = manifest_edit_remove_table(&edit, job->source.level, meta->file_id);
@@ -150,22 +163,28 @@ out:
     return status;
 }
 
-static bool rewrite_pays(const struct sweep_job *job, const struct merge_size *size)
+/* True if the job's table should be replaced by an output of this measured size. */
+static bool rewrite_is_worthwhile(const struct sweep_job *job, const struct merge_size *size)
 {
     const struct manifest_table *meta = &job->table->meta;
     const bool thorough = job->sweep->last.thorough;
     struct range_list *const *ranges = &job->read_state->version->ranges;
 
-    /* A full list would refuse the range deletions that can free the disk. So retiring tombstones
-     * is worth a rewrite that frees nothing. */
-    if (range_list_is_long(*ranges) && needs_ranges(job, range_view_of(ranges, job->keep.sequence)))
+    /* The list of range tombstones is limited, and a full one refuses the range deletions that
+     * could free the disk. A tombstone leaves the list when all tables under it are rewritten. So
+     * that is worth a rewrite that frees nothing. */
+    if (range_list_is_long(*ranges) &&
+        is_under_range_tombstone(job, range_view_of(ranges, job->keep.sequence)))
         return true;
 
+    /* An ordinary pass wants a real gain. A thorough one is content with a single dropped entry. */
     return size->file_bytes <= meta->file_bytes - meta->file_bytes / SWEEP_GAIN_FRACTION ||
            (thorough && size->entries < meta->entry_count);
 }
 
-/* Replaces the table by what is left of `input`, if that pays and fits. */
+/* Replaces the job's table by the live entries of `input`, if that is worthwhile and fits on the
+ * disk. Also returns VARVE_OK if it leaves the table alone. Records the outcome in
+ * `sweep->last`. */
 static enum varve_status table_rewrite(struct sweep_job *job, struct entry_iterator *input)
 {
     struct sweep *sweep = job->sweep;
@@ -187,20 +206,25 @@ static enum varve_status table_rewrite(struct sweep_job *job, struct entry_itera
         .context = job,
     };
 
-    /* Measure the output without writing it. Skip the table if that frees too little, or is not
-     * much smaller than an output that has already failed. */
+    /* Measure the output without writing it, and skip the table if that frees too little. */
     struct merge_size size = {0};
-    enum varve_status status = merge_measure(&merge, &size);
-    if (status != VARVE_OK || !rewrite_pays(job, &size) || size.disk_bytes > pass->failed_bytes / 2)
-        return status;
+    RETURN_UNLESS_OK(merge_measure(&merge, &size));
+    if (!rewrite_is_worthwhile(job, &size))
+        return VARVE_OK;
 
-    /* If the output does not fit, remember how much space would let a later pass succeed. */
+    /* After a write has failed in this pass, try only outputs of at most half its size. */
+    if (size.disk_bytes > pass->failed_bytes / 2)
+        return VARVE_OK;
+
+    /* If the output does not fit even with the reserve (disk space that is set aside for this),
+     * remember how much space would let a later pass succeed. */
     if (!reserve_make_room(sweep->reserve, size.disk_bytes)) {
         pass->needed_bytes = min_u64(pass->needed_bytes, size.disk_bytes);
         return VARVE_OK;
     }
 
-    /* Write the table, and give up more of the reserve each time that the disk is full. */
+    /* Write the table. Each time that the disk is full, release more of the space set aside. */
+    enum varve_status status = VARVE_OK;
     do
         status = table_replace(job, &merge);
     while (core_lacks_space(sweep->core, status) && reserve_free_space(sweep->reserve));
@@ -209,7 +233,7 @@ static enum varve_status table_rewrite(struct sweep_job *job, struct entry_itera
         return status;
     }
 
-    pass->in_vain = false;
+    pass->replaced_nothing = false;
     pass->freed_bytes += meta->file_bytes - min_u64(meta->file_bytes, size.file_bytes);
     log_write(&sweep->core->log, VARVE_LOG_INFO,
               "disk space is short: removed garbage from table %" PRIu64
@@ -218,8 +242,9 @@ static enum varve_status table_rewrite(struct sweep_job *job, struct entry_itera
     return VARVE_OK;
 }
 
-/* Plans the sweep on the current version and registers it, unless a running compaction conflicts
- * with it. */
+/* Plans the rewrite of one table, and adds it to the running compactions. Returns false if the
+ * table is gone or quarantined, or if a running compaction conflicts with the plan. The caller
+ * releases job->read_state in either case. */
 static bool sweep_register(struct sweep_job *job, uint64_t file_id)
 {
     struct compactions *all = job->sweep->compactions;
@@ -227,19 +252,23 @@ static bool sweep_register(struct sweep_job *job, uint64_t file_id)
     mutex_lock(&all->lock);
     job->read_state = read_state_slot_acquire(&all->versions->read_state, &sequence);
     job->keep = version_set_keep(all->versions);
-    const bool found = table_find(job, file_id);
-    bool enters = found;
+    const bool found = select_table(job, file_id);
+    bool may_run = found;
     if (found)
         plan_fill(job);
-    for (size_t i = 0; enters && i < all->running_count; i++)
-        enters = compaction_plans_agree(&job->plan, all->running[i]);
-    if (enters)
+    for (size_t i = 0; may_run && i < all->running_count; i++)
+        may_run = compaction_plans_agree(&job->plan, all->running[i]);
+    if (may_run)
         all->running[all->running_count++] = &job->plan;
     mutex_unlock(&all->lock);
-    job->sweep->last.incomplete |= found && !enters;
-    return enters;
+
+    if (found && !may_run) /* the table is busy, so a later pass should try it again */
+        job->sweep->last.incomplete = true;
+    return may_run;
 }
 
+/* Rewrites one table without its garbage, if that is possible and worthwhile. A failure is only
+ * logged, and the pass continues with the next table. */
 static void table_sweep(struct sweep *sweep, uint64_t file_id)
 {
     struct sweep_job job = {.sweep = sweep};
@@ -252,17 +281,20 @@ static void table_sweep(struct sweep *sweep, uint64_t file_id)
             log_write(&sweep->core->log, VARVE_LOG_WARNING,
                       "cannot remove garbage from table %" PRIu64 ": %s", file_id,
                       status_reason(status));
-        sweep->last.incomplete |= status != VARVE_OK && status != VARVE_CORRUPT;
+
+        /* A later pass may succeed, unless the table is corrupt. */
+        if (status != VARVE_OK && status != VARVE_CORRUPT)
+            sweep->last.incomplete = true;
         entry_iterator_free(input);
         table_probes_deinit(&job.probes);
         compactions_remove(sweep->compactions, &job.plan);
     }
     read_state_unref(job.read_state); /* usually the last reference to the old table */
-    removal_finish(sweep->removal);
+    removal_finish(sweep->removal);   /* so that its space is free for the next one */
 }
 
-/* Lists the ids of all tables, the oldest run first. It has most of the garbage, and tombstones can
- * go only after the entries that they hide. */
+/* Appends the ids of all tables to `ids`, the oldest run first. That run has most of the garbage,
+ * and a tombstone can be dropped only after the older entries that it hides. */
 static enum varve_status tables_list(struct sweep *sweep, struct buf *ids)
 {
     uint64_t sequence = 0;
@@ -279,8 +311,9 @@ static enum varve_status tables_list(struct sweep *sweep, struct buf *ids)
     return status;
 }
 
-/* Sweeps each table once, or until `goal_bytes` are freed, and describes that in `sweep->last`.
- * Returns true if it has ended because somebody else has made that much room. */
+/* Sweeps each table once, or until `goal_bytes` are freed, and records the outcome in
+ * `sweep->last`. A `thorough` pass rewrites a table for any gain. Returns true if it has ended
+ * early because something else has freed that much space. */
 static bool pass_run(struct sweep *sweep, bool thorough, uint64_t goal_bytes)
 {
     struct core *core = sweep->core;
@@ -288,7 +321,7 @@ static bool pass_run(struct sweep *sweep, bool thorough, uint64_t goal_bytes)
     struct buf ids = {0};
     const struct snapshots_keep keep = version_set_keep(sweep->compactions->versions);
     const uint64_t began_us = env_mono_us(core->env);
-    *pass = (struct sweep_pass){.in_vain = true,
+    *pass = (struct sweep_pass){.replaced_nothing = true,
                                 .thorough = thorough,
                                 .sequence = keep.sequence,
                                 .time_ms = keep.time_ms,
@@ -299,8 +332,8 @@ static bool pass_run(struct sweep *sweep, bool thorough, uint64_t goal_bytes)
     const uint64_t available_bytes = reserve_available_bytes(sweep->reserve);
     bool has_room = false;
     for (size_t at = 0; at < ids.size && pass->freed_bytes < goal_bytes; at += sizeof(uint64_t)) {
-        /* A pass may read the whole store, and takes the worker from compactions. Once the disk has
-         * room again, writes would fill level 0 and then wait for the end of the pass. */
+        /* Stop if something else has freed `goal_bytes` meanwhile. A pass may read the whole store
+         * on a worker that compactions need, so new writes would fill level 0 and stall. */
         has_room = left_of(reserve_available_bytes(sweep->reserve), available_bytes) >=
                    pass->freed_bytes + goal_bytes;
         if (has_room)
@@ -321,14 +354,16 @@ static bool pass_run(struct sweep *sweep, bool thorough, uint64_t goal_bytes)
     return has_room;
 }
 
-/* A pass reads all tables, so it is repeated only if its result may differ. */
+/* True if another pass may free space. A pass reads all tables, so one that replaced nothing is
+ * repeated only after something has changed. `thorough`: any gain would be enough. */
 static bool pass_is_due(struct sweep *sweep, bool thorough)
 {
     const struct sweep_pass *last = &sweep->last;
     struct version_set *versions = sweep->compactions->versions;
-    if (!last->in_vain || (thorough && !last->thorough))
+    if (!last->replaced_nothing || (thorough && !last->thorough))
         return true;
 
+    /* Count all entries, and find out whether some may have expired since the last pass. */
     const struct snapshots_keep keep = version_set_keep(versions);
     uint64_t sequence = 0, entries = 0;
     bool expired = false;
@@ -340,23 +375,23 @@ static bool pass_is_due(struct sweep *sweep, bool thorough)
     }
     read_state_unref(read_state);
 
-    /* Deletes wait for a thorough pass. Without it they would conclude that nothing can be freed,
-     * and use up the space that it needs. So it has no pause. */
+    /* Deletes are waiting for a thorough pass, so it does not observe the pause. Without it they
+     * would conclude that nothing can be freed, and use up the space that it needs. */
     const bool has_writes = keep.sequence > last->sequence;
     const bool fits_now = reserve_available_bytes(sweep->reserve) >= last->needed_bytes;
     if (thorough && (has_writes || fits_now))
         return true;
 
-    /* Enough writes justify a pass at once. Smaller changes do so after the pause. */
+    /* Many writes justify a pass at once. Smaller changes do so after the pause. */
     if (keep.sequence > last->sequence + entries / SWEEP_WRITES_FRACTION)
         return true;
     return env_mono_us(sweep->core->env) >= last->pause_until_us &&
            (expired || last->incomplete || has_writes || fits_now);
 }
 
-/* Repeats passes, because a table that is too large at first may fit once others have shrunk. When
- * deletes are about to be refused and ordinary passes do not help, a thorough one follows. Returns
- * true if a table was replaced. */
+/* Runs passes over all tables until enough space is free, or no table is worth a rewrite. One pass
+ * is not enough: a table that is too large at first may fit once others have shrunk. Returns true
+ * if a table was replaced. */
 static bool passes_run(struct sweep *sweep)
 {
     const struct sweep_pass *last = &sweep->last;
@@ -365,15 +400,18 @@ static bool passes_run(struct sweep *sweep)
     bool replaced = false, thorough = false;
     for (;;) {
         const bool has_room = pass_run(sweep, thorough, goal_bytes);
-        replaced |= !last->in_vain;
-        if (has_room)
+        replaced |= !last->replaced_nothing;
+        if (has_room) /* something else has freed enough */
             return replaced;
         if (last->freed_bytes >= goal_bytes)
             return true;
         goal_bytes -= last->freed_bytes;
-        if (last->in_vain && (thorough || !reserve_is_low(sweep->reserve)))
+
+        /* After a pass that replaced nothing, only a thorough one can help. That is costly, so it
+         * runs only if the reserve is nearly used up and deletes are about to be refused. */
+        if (last->replaced_nothing && (thorough || !reserve_is_low(sweep->reserve)))
             return replaced;
-        thorough = last->in_vain;
+        thorough = last->replaced_nothing;
     }
 }
 
@@ -382,16 +420,17 @@ bool sweep_free_space(struct sweep *sweep)
     bool replaced = false;
     if (atomic_exchange(&sweep->busy, true))
         return false;
-    const bool due = pass_is_due(sweep, reserve_is_low(sweep->reserve));
+    const bool due = pass_is_due(sweep, /* thorough */ reserve_is_low(sweep->reserve));
     if (due) {
-        reserve_job_begin(sweep->reserve);
+        reserve_job_begin(sweep->reserve); /* keeps puts from taking the space that it needs */
         replaced = passes_run(sweep);
         reserve_job_end(sweep->reserve);
     }
     atomic_store(&sweep->busy, false);
+
     if (due) /* a compaction may have waited for the sweep */
         background_schedule_compaction(sweep->background);
-    if (replaced)
+    if (replaced) /* a flush that lacked space may fit now */
         background_schedule_flush(sweep->background);
     return replaced;
 }

@@ -23,21 +23,21 @@ struct sweep {
     atomic_bool busy; /* a sweep is running; only that sweep uses `last` */
     /* The last pass over all tables. If it freed nothing, the next waits until these change. */
     struct sweep_pass {
-        bool in_vain;
+        bool replaced_nothing;
         bool thorough;              /* any gain was enough */
         bool incomplete;            /* a table was busy or could not be rewritten */
         uint64_t sequence, time_ms; /* the GC horizon when it began */
         uint64_t needed_bytes;      /* the least space in which one more table can be rewritten */
-        uint64_t failed_bytes;      /* the least size that was not written, although it was free */
+        uint64_t failed_bytes;      /* the smallest output whose write failed; UINT64_MAX: none */
         uint64_t freed_bytes;
         uint64_t pause_until_us;
     } last;
 };
 
-/* Rewrites tables without the entries that no reader can see, until an eighth of a small disk is
- * freed, by it or by somebody else, or no table is worth it. Returns true if it freed any space.
- * Returns at once if another sweep is running, or if too little has changed since the last one. The
- * calling thread must hold no locks and have no running compaction. */
+/* Frees disk space by rewriting tables without the entries that no reader can see. Ends when about
+ * an eighth of a small disk has become free, or no table is worth a rewrite. Returns true if it has
+ * replaced a table. Returns false at once if another sweep is running, or if too little has changed
+ * since the last one. The calling thread must hold no locks and have no running compaction. */
 bool sweep_free_space(struct sweep *sweep);
 
 #endif
