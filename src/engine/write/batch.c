@@ -70,29 +70,27 @@ size_t varve_batch_bytes(const struct varve_batch *batch)
     return batch->bytes.size;
 }
 
+/* Checks an operation against the fixed limits, and appends its encoding to the batch. */
 static enum varve_status batch_add(struct varve_batch *batch, const struct batch_op *op)
 {
-    if (op->key.size == 0 && op->kind != ENTRY_DELETE_RANGE)
+    if (op->key.size == 0 && op->kind != ENTRY_DELETE_RANGE) /* a range may have no start */
         return status_raise(VARVE_INVALID);
     if (op->key.size > VARVE_KEY_BYTES_MAX || op->value.size > VARVE_VALUE_BYTES_MAX ||
         batch->count == UINT32_MAX)
         return status_raise(VARVE_TOO_LARGE);
 
-    enum varve_status status = VARVE_OK;
     if (batch->count == 0) {
         buf_clear(&batch->bytes);
         /* Reserve header and operation together, so a batch of one operation allocates once. */
-        status = buf_reserve(&batch->bytes, BATCH_HEADER_BYTES + batch_op_encoded_size(op));
-        if (status == VARVE_OK)
-            status = buf_append_zeros(&batch->bytes, BATCH_HEADER_BYTES);
+        RETURN_UNLESS_OK(
+            buf_reserve(&batch->bytes, BATCH_HEADER_BYTES + batch_op_encoded_size(op)));
+        RETURN_UNLESS_OK(buf_append_zeros(&batch->bytes, BATCH_HEADER_BYTES));
     }
-    if (status == VARVE_OK)
-        status = batch_op_encode(&batch->bytes, op);
-    if (status != VARVE_OK)
-        return status;
+    RETURN_UNLESS_OK(batch_op_encode(&batch->bytes, op));
 
+    /* Note what the commit has to check or convert, so that it need not decode the batch. */
     batch->count++;
-    batch->distinct = batch->count == 1;
+    batch->distinct = batch->count == 1; /* a further operation may repeat a key */
     if (op->kind == ENTRY_DELETE_RANGE)
         batch->ranges++;
     if (op->kind == ENTRY_PUT) {
@@ -154,9 +152,10 @@ struct sealed_op {
     bool is_range, dropped;
 };
 
-/* Marks the operations that a later range deletion covers. All operations of a batch share a
- * sequence, so its tombstones hide none of them. Returns the number marked. */
-static size_t covered_mark(struct varve_batch *batch, struct sealed_op *ops)
+/* Marks as dropped the operations that a later range deletion of the batch covers, and returns
+ * their number. They must go, because all operations of a batch share a sequence, so the range
+ * tombstone would not hide them. Sets batch->ranges to the range deletions that remain. */
+static size_t mark_range_deleted(struct varve_batch *batch, struct sealed_op *ops)
 {
     struct range_tombstone later[VARVE_BATCH_RANGES_MAX];
     size_t later_count = 0, dropped = 0;
@@ -165,20 +164,24 @@ static size_t covered_mark(struct varve_batch *batch, struct sealed_op *ops)
     for (size_t i = batch->count; i-- > 0;) {
         struct sealed_op *op = &ops[i];
         struct varve_slice end = {0};
-        if (op->is_range) { /* its end follows its start */
+        if (op->is_range) { /* in the encoding, the range's end follows its start */
             struct varve_slice rest =
                 varve_slice_of(op->key.data + op->key.size,
                                (size_t)(batch->bytes.data + op->end - op->key.data) - op->key.size);
             (void)slice_take_prefixed(&rest, &end);
         }
 
-        for (size_t r = 0; r < later_count && !op->dropped; r++)
-            op->dropped = user_key_compare(later[r].start, op->key) <= 0 &&
-                          (op->is_range ? range_end_reaches(later[r].end, end)
-                                        : range_ends_after(later[r].end, op->key));
+        for (size_t r = 0; r < later_count && !op->dropped; r++) {
+            if (user_key_compare(later[r].start, op->key) > 0)
+                continue;
+            if (op->is_range)
+                op->dropped = range_end_reaches(later[r].end, end);
+            else
+                op->dropped = range_ends_after(later[r].end, op->key);
+        }
         if (op->dropped)
             dropped++;
-        if (op->is_range && !op->dropped)
+        else if (op->is_range)
             later[later_count++] = (struct range_tombstone){.start = op->key, .end = end};
     }
 
@@ -186,8 +189,11 @@ static size_t covered_mark(struct varve_batch *batch, struct sealed_op *ops)
     return dropped;
 }
 
-/* Marks all but the last operation on each key as dropped. Returns the number marked. */
-static size_t repeated_mark(struct sealed_op *ops, size_t count, uint32_t *table, size_t table_size)
+/* Marks all but the last operation on each key as dropped, and returns their number. `table` is an
+ * empty hash table with linear probing, whose size is a power of two. A slot holds 1 + the index of
+ * the latest operation on a key. */
+static size_t mark_overwritten(struct sealed_op *ops, size_t count, uint32_t *table,
+                               size_t table_size)
 {
     size_t dropped = 0;
 
@@ -206,7 +212,7 @@ static size_t repeated_mark(struct sealed_op *ops, size_t count, uint32_t *table
     return dropped;
 }
 
-static void marked_remove(struct varve_batch *batch, const struct sealed_op *ops, size_t count)
+static void remove_marked(struct varve_batch *batch, const struct sealed_op *ops, size_t count)
 {
     uint8_t *data = batch->bytes.data;
     size_t at = BATCH_HEADER_BYTES;
@@ -220,7 +226,8 @@ static void marked_remove(struct varve_batch *batch, const struct sealed_op *ops
     batch->bytes.size = at;
 }
 
-static enum varve_status repeated_remove(struct varve_batch *batch)
+/* Removes the operations of the batch that a later one replaces, so that each key occurs once. */
+static enum varve_status remove_replaced_ops(struct varve_batch *batch)
 {
     /* The scratch buffer holds a list of the operations, and a hash table that is at most half
      * full. */
@@ -229,34 +236,31 @@ static enum varve_status repeated_remove(struct varve_batch *batch)
         table_size *= 2;
     size_t ops_bytes = batch->count * sizeof(struct sealed_op);
     buf_clear(&batch->scratch);
-    enum varve_status status =
-        buf_append_zeros(&batch->scratch, ops_bytes + table_size * sizeof(uint32_t));
-    if (status != VARVE_OK)
-        return status;
+    RETURN_UNLESS_OK(buf_append_zeros(&batch->scratch, ops_bytes + table_size * sizeof(uint32_t)));
     struct sealed_op *ops = (struct sealed_op *)(void *)batch->scratch.data;
     uint32_t *table = (uint32_t *)(void *)(batch->scratch.data + ops_bytes);
 
     /* Find the key and the bounds of each operation. */
     fixed32_encode(batch->bytes.data, (uint32_t)batch->count);
     struct batch_reader reader = {0};
-    status = batch_reader_init(&reader, buf_slice(&batch->bytes));
-    for (size_t i = 0; status == VARVE_OK && i < batch->count; i++) {
+    RETURN_UNLESS_OK(batch_reader_init(&reader, buf_slice(&batch->bytes)));
+    for (size_t i = 0; i < batch->count; i++) {
         struct batch_op op = {0};
         ops[i].offset = (uint32_t)(reader.rest.data - batch->bytes.data);
-        status = batch_reader_next(&reader, &op);
+        RETURN_UNLESS_OK(batch_reader_next(&reader, &op));
         ops[i].key = op.key;
         ops[i].is_range = op.kind == ENTRY_DELETE_RANGE;
         ops[i].end = (uint32_t)(reader.rest.data - batch->bytes.data);
     }
-    if (status != VARVE_OK)
-        return status;
 
     /* Remove the operations that a later range deletion, or a later write of their key,
      * replaces. */
-    size_t dropped = batch->ranges > 0 ? covered_mark(batch, ops) : 0;
-    dropped += repeated_mark(ops, batch->count, table, table_size);
+    size_t dropped = 0;
+    if (batch->ranges > 0)
+        dropped += mark_range_deleted(batch, ops);
+    dropped += mark_overwritten(ops, batch->count, table, table_size);
     if (dropped > 0) {
-        marked_remove(batch, ops, batch->count);
+        remove_marked(batch, ops, batch->count);
         batch->count -= dropped;
     }
     batch->distinct = true;
@@ -282,6 +286,8 @@ static void expiry_replace(struct varve_batch *batch, const struct batch_op *op,
     put_set_expiry(batch->bytes.data + value_offset - put_header_size(&op->attributes), expires_ms);
 }
 
+/* Returns a reader that begins at `offset`. The header's count may not be written yet, so the
+ * caller stops at the end of the bytes. */
 static struct batch_reader reader_from(const struct varve_batch *batch, size_t offset)
 {
     return (struct batch_reader){.rest = slice_skip(buf_slice(&batch->bytes), offset),
@@ -290,6 +296,7 @@ static struct batch_reader reader_from(const struct varve_batch *batch, size_t o
 
 void batch_resolve_expiries(struct varve_batch *batch, int64_t clock_offset_ms)
 {
+    /* The expiries before `given_offset` have been converted by an earlier call. */
     struct batch_reader reader =
         reader_from(batch, max_u64(batch->given_offset, BATCH_HEADER_BYTES));
     struct batch_op op = {0};
@@ -321,12 +328,9 @@ void batch_resolve_durations(struct varve_batch *batch, uint64_t begin_ms)
 enum varve_status batch_seal(struct varve_batch *batch, struct batch_sealed *ret_sealed)
 {
     assert(!batch->has_given_expiries);
-    if (batch->count > 1 && !batch->distinct) {
-        enum varve_status status = repeated_remove(batch);
-        if (status != VARVE_OK)
-            return status;
-    }
-    batch->given_offset = batch->bytes.size;
+    if (batch->count > 1 && !batch->distinct)
+        RETURN_UNLESS_OK(remove_replaced_ops(batch));
+    batch->given_offset = batch->bytes.size; /* all expiries so far are in store time */
     fixed32_encode(batch->bytes.data, (uint32_t)batch->count);
     *ret_sealed = (struct batch_sealed){
         .bytes = buf_slice(&batch->bytes),
@@ -344,23 +348,24 @@ enum varve_status batch_assign(struct varve_batch *batch, struct varve_slice enc
     struct batch_op op = {0};
     struct batch_sealed sealed = {0};
 
-    enum varve_status status = batch_reader_init(&reader, encoded);
-    while (status == VARVE_OK) {
-        status = batch_reader_next(&reader, &op);
-        if (status != VARVE_OK)
+    /* Validate each operation, and note what kinds the batch has. */
+    RETURN_UNLESS_OK(batch_reader_init(&reader, encoded));
+    for (;;) {
+        const enum varve_status status = batch_reader_next(&reader, &op);
+        if (status == VARVE_END)
             break;
-        if (op.kind == ENTRY_DELETE_RANGE && batch->ranges++ == VARVE_BATCH_RANGES_MAX)
+        RETURN_UNLESS_OK(status);
+        if (op.kind == ENTRY_DELETE_RANGE)
+            batch->ranges++;
+        if (batch->ranges > VARVE_BATCH_RANGES_MAX)
             return status_raise(VARVE_CORRUPT);
         batch->puts = batch->puts || (op.kind != ENTRY_DELETE && op.kind != ENTRY_DELETE_RANGE);
         if (expiry_is_duration(op.attributes.expires_at_ms))
             batch->has_durations = true;
     }
 
-    if (status == VARVE_END)
-        status = buf_assign(&batch->bytes, encoded);
-    if (status != VARVE_OK)
-        return status;
+    RETURN_UNLESS_OK(buf_assign(&batch->bytes, encoded));
     batch->count = reader.count;
-    batch->distinct = false;
+    batch->distinct = false; /* makes batch_seal look for repeated keys */
     return batch_seal(batch, &sealed);
 }

@@ -32,7 +32,7 @@ void commit_group_count(struct commit_group *group, struct varve_write_request *
 }
 
 /* Refuses the group's requests that contain a put, and keeps those that only delete. */
-static void group_keep_deletes(struct commit_group *group, bool sync_by_default)
+static void group_refuse_puts(struct commit_group *group, bool sync_by_default)
 {
     struct commit_group deletes = {.requests = group->requests,
                                    .began_us = group->began_us,
@@ -48,43 +48,49 @@ static void group_keep_deletes(struct commit_group *group, bool sync_by_default)
     *group = deletes;
 }
 
+/* Makes room for the group. If the disk is full, refuses its puts and tries again for the rest. */
 static enum varve_status group_find_room_locked(struct commit_env *env, struct commit_group *group)
 {
     enum varve_status status = env->find_room(env, &group->size);
     if (status != VARVE_NO_SPACE || !group->size.puts)
         return status;
-    group_keep_deletes(group, env->core->options.sync_writes);
-    return group->size.count > 0 ? env->find_room(env, &group->size) : status;
+    group_refuse_puts(group, env->core->options.sync_writes);
+    if (group->size.count == 0)
+        return VARVE_NO_SPACE;
+    return env->find_room(env, &group->size);
 }
 
-/* Validates the conditions of one request. If the read of its condition keys is stale, the decision
- * is COMMIT_AGAIN; after CONDITION_READS_MAX reads, this function rereads the keys itself. */
+/* Validates the conditions of one request. The decision is COMMIT_ACCEPTED, COMMIT_CONFLICT, or
+ * COMMIT_AGAIN if the request has to read its condition keys again. `pending` has the writes of the
+ * group's earlier members. */
 static enum varve_status member_validate_locked(struct commit_env *env, struct varve_batch *batch,
                                                 const struct read_state *read_state,
                                                 uint64_t last_sequence,
                                                 const struct key_index *pending,
                                                 enum commit_decision *ret_decision)
 {
-    enum varve_status status = VARVE_OK;
-    bool hold = false;
-
+    /* The keys were read before the request was queued, and later writes are looked up in the
+     * memtables. If a flush has taken some of those writes away, the read is stale. */
     if (!conditions_are_covered(batch, read_state, last_sequence)) {
         if (batch->conditions.reads < CONDITION_READS_MAX) {
             *ret_decision = COMMIT_AGAIN;
             return VARVE_OK;
         }
-        status = env->observe(env, batch, false);
+
+        /* That has happened too often. Read the keys under the lock, which ends the race. */
+        RETURN_UNLESS_OK(env->observe(env, batch, /* must_not_wait */ false));
     }
-    if (status == VARVE_OK)
-        status =
-            conditions_validate(batch, read_state, pending, core_store_time_ms(env->core), &hold);
-    if (status == VARVE_OK)
-        *ret_decision = hold ? COMMIT_ACCEPTED : COMMIT_CONFLICT;
-    return status;
+
+    bool hold = false;
+    RETURN_UNLESS_OK(
+        conditions_validate(batch, read_state, pending, core_store_time_ms(env->core), &hold));
+    *ret_decision = hold ? COMMIT_ACCEPTED : COMMIT_CONFLICT;
+    return VARVE_OK;
 }
 
-/* Validates all members in order, each as if the accepted ones before it were committed already.
- * Refuses those whose range deletions do not fit into the list of tombstones. */
+/* Decides which members of the group are written, and reduces group->size to those. Validates them
+ * in order, each as if the accepted ones before it were committed already. Refuses one with
+ * VARVE_BUSY if the store would have too many range tombstones. */
 static void group_validate_locked(struct commit_env *env, struct commit_group *group)
 {
     struct commit_group accepted = {.requests = group->requests,
@@ -97,13 +103,12 @@ static void group_validate_locked(struct commit_env *env, struct commit_group *g
     for (struct varve_write_request *r = group->requests.first; r != NULL; r = r->next) {
         enum commit_decision decision = COMMIT_ACCEPTED;
         enum varve_status status = VARVE_OK;
-        if (pending_of(r)->decision == COMMIT_REFUSED)
+        if (pending_of(r)->decision == COMMIT_REFUSED) /* for lack of disk space */
             continue;
 
-        if (pending_of(r)->sealed.ranges > 0 && read_state_range_count(read_state) +
-                                                        accepted.size.ranges +
-                                                        pending_of(r)->sealed.ranges >
-                                                    RANGE_TOMBSTONES_MAX)
+        const size_t ranges = pending_of(r)->sealed.ranges;
+        if (ranges > 0 && read_state_range_count(read_state) + accepted.size.ranges + ranges >
+                              RANGE_TOMBSTONES_MAX)
             status = status_raise(VARVE_BUSY);
         else if (r->batch->conditions.count > 0)
             status = member_validate_locked(env, r->batch, read_state, last_sequence, &pending,
@@ -125,6 +130,8 @@ static void group_validate_locked(struct commit_env *env, struct commit_group *g
     *group = accepted;
 }
 
+/* Gives each member its result, after the group has been committed or has failed with `status`. A
+ * member that was refused keeps its own failure. */
 static void results_set(struct commit_group *group, enum varve_status status)
 {
     for (struct varve_write_request *r = group->requests.first; r != NULL; r = r->next) {
@@ -144,7 +151,7 @@ void commit_group_account(struct commit_env *env, const struct commit_group *gro
                           enum varve_status status)
 {
     struct core *core = env->core;
-    if (status == VARVE_OK && group->size.puts)
+    if (status == VARVE_OK && group->size.puts) /* a full disk would still take deletes */
         core_space_back(core, CORE_NO_SPACE_LOG);
     if (status == VARVE_OK)
         histogram_record(&core->latencies[VARVE_LATENCY_GROUP],
@@ -160,13 +167,16 @@ void commit_group_run_locked(struct commit_env *env, struct commit_group *group)
         return;
     atomic_store_explicit(&core->figures.last_commit_us, group->began_us, memory_order_relaxed);
     enum varve_status status = group_find_room_locked(env, group);
+
+    /* A member's conditions may fail, or its range deletions may exceed the store's limit. */
     if (status == VARVE_OK && (group->conditional || group->size.ranges > 0)) {
         group_validate_locked(env, group);
-        if (group->size.count == 0) {
+        if (group->size.count == 0) { /* no member is left to write */
             results_set(group, VARVE_OK);
             return;
         }
     }
+
     if (status == VARVE_OK)
         status = env->write(env, group);
     if (status == VARVE_OK)
@@ -179,16 +189,16 @@ struct request_list commit_group_take_again(struct commit_group *group, size_t *
 {
     struct request_list again = {0}, done = {0};
     size_t count = 0;
-    if (!group->conditional)
+    if (!group->conditional) /* only conditions are ever reread */
         return again;
 
     /* A blocking caller rereads its keys itself, so its request is returned like the others. */
     while (group->requests.first != NULL) {
         struct varve_write_request *request = request_list_pop(&group->requests);
-        bool goes_again =
+        bool needs_reread =
             request->receiver != NULL && pending_of(request)->decision == COMMIT_AGAIN;
-        request_list_push(goes_again ? &again : &done, request);
-        if (goes_again)
+        request_list_push(needs_reread ? &again : &done, request);
+        if (needs_reread)
             count++;
     }
     group->requests = done;

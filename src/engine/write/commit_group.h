@@ -1,5 +1,5 @@
 /*
- * engine/write/commit_group.h: commits a list of write requests as one frame of the log. It reaches
+ * engine/write/commit_group.h: commits a list of write requests as one frame of the WAL. It reaches
  * the store only through struct commit_env, which a test can provide without a store.
  */
 #ifndef ENGINE_WRITE_COMMIT_GROUP_H
@@ -38,7 +38,7 @@ struct commit_env {
 
     /* Makes room for a group, as write_room_find_locked. */
     enum varve_status (*find_room)(struct commit_env *env, const struct write_size *size);
-    /* Writes the accepted members to the log as one frame, and makes it durable if
+    /* Writes the accepted members to the WAL as one frame, and makes it durable if
      * `group->size.sync`. VARVE_OUTCOME_UNKNOWN: the members may or may not be committed after
      * recovery. After any other failure they are not committed. */
     enum varve_status (*write)(struct commit_env *env, const struct commit_group *group);
@@ -54,7 +54,8 @@ struct commit_env {
 void commit_group_count(struct commit_group *group, struct varve_write_request *request,
                         bool sync_by_default);
 
-/* Commits the group, or fails it. Sets the status and revision of every member. */
+/* Commits the group: makes room, validates its members, writes them to the WAL and makes them
+ * visible. Sets the status and revision of every member, also on failure. */
 void commit_group_run_locked(struct commit_env *env, struct commit_group *group);
 
 /* Accounts for a group that has been published, or has failed with `status`. */

@@ -41,23 +41,32 @@ static enum varve_status room_find(struct commit_env *env, const struct write_si
     return write_room_find_locked(write_of(env)->room, size);
 }
 
-static enum varve_status frame_failed(struct commit_write *write, enum varve_status cause)
+/* Brings the WAL into a safe state after an append has failed with `cause`, and returns the status
+ * for the writers. VARVE_OUTCOME_UNKNOWN means that recovery may still find the frame. */
+static enum varve_status handle_append_failure(struct commit_write *write, enum varve_status cause)
 {
     struct core *core = write->env.core;
     struct wal_set *wal = write->wal;
     if (cause == VARVE_NO_SPACE) {
         core_no_space(core, CORE_NO_SPACE_LOG, "appending to the WAL");
-        if (!wal->writer.damaged)
+        if (!wal->writer.damaged) /* nothing of the frame is in the file */
             return VARVE_NO_SPACE;
+
+        /* A part of the frame may be in the file. Sealing the segment after its last complete frame
+         * makes certain that the write has failed. */
         wal->must_rotate = true;
         (void)reserve_free_space(write->reserve); /* sealing needs space */
         enum varve_status status = wal_rotate_locked(wal);
         if (status == VARVE_OK)
             status = wal_seal_locked(wal);
-        return status == VARVE_OK ? VARVE_NO_SPACE : status_raise(VARVE_OUTCOME_UNKNOWN);
+        if (status != VARVE_OK)
+            return status_raise(VARVE_OUTCOME_UNKNOWN);
+        return VARVE_NO_SPACE;
     }
     if (cause == VARVE_NO_MEMORY && !wal->writer.damaged)
         return cause;
+
+    /* After any other failure, such as an I/O error, the WAL cannot be trusted with more writes. */
     core_read_only(core, cause, "appending to the WAL");
     return status_raise(wal->writer.damaged ? VARVE_OUTCOME_UNKNOWN : VARVE_READ_ONLY);
 }
@@ -75,6 +84,8 @@ static struct commit_time commit_time_of(struct core *core, const struct commit_
     return (struct commit_time){store_ms, wall_time_at(store_ms, clock_offset_ms)};
 }
 
+/* Appends the group's accepted batches to the WAL as one frame, without a sync. A replica's frame
+ * also records its position in the replicated log. */
 static enum varve_status frame_append(struct commit_write *write, const struct commit_group *group)
 {
     struct core *core = write->env.core;
@@ -93,13 +104,15 @@ static enum varve_status frame_append(struct commit_write *write, const struct c
     if (status == VARVE_OK)
         status = wal_writer_commit(writer);
     if (status != VARVE_OK)
-        return frame_failed(write, status);
-    wal->marked_offset = writer->synced_offset;
+        return handle_append_failure(write, status);
+
+    wal->marked_offset = writer->synced_offset; /* the frame records this, like a sync marker */
     atomic_store_explicit(&core->figures.active_bytes, writer->offset, memory_order_relaxed);
     atomic_store_explicit(&core->figures.active_allocated_bytes, writer->written_until,
                           memory_order_relaxed);
     leader_count(&core->counters.wal_bytes, writer->offset - offset);
-    leader_count(&core->counters.wal_groups, group->size.count > 0);
+    if (group->size.count > 0) /* not a marker, which has no batches */
+        leader_count(&core->counters.wal_groups, 1);
     return VARVE_OK;
 }
 
@@ -110,7 +123,8 @@ static enum varve_status frame_sync(struct commit_write *write)
     return VARVE_OK;
 }
 
-/* Allocates what group_publish needs for the group's range deletions. */
+/* Prepares what group_publish needs for the group's range deletions, so that it cannot fail: the
+ * memtable's new list of range tombstones, and a read state to publish it in. */
 static enum varve_status ranges_prepare(struct commit_write *write,
                                         const struct commit_group *group)
 {
@@ -122,8 +136,8 @@ static enum varve_status ranges_prepare(struct commit_write *write,
         if (pending_of(r)->decision == COMMIT_ACCEPTED)
             status = batch_ranges_encode(pending_of(r)->sealed.bytes, ++sequence, &added);
 
-    /* The tombstones of the previous such group are visible by now, so they may cover older ones.
-     */
+    /* Drop the tombstones that a newer one covers. Only visible ones may cover others, and those of
+     * the previous group with range deletions (after `ranges_since`) have become visible. */
     const struct snapshots_keep keep = version_set_keep(write->wal->versions);
     if (status == VARVE_OK)
         status = range_list_add_pruned(memtable_ranges(write->wal->memtable), buf_slice(&added),
@@ -133,17 +147,22 @@ static enum varve_status ranges_prepare(struct commit_write *write,
     return status;
 }
 
+/* Writes a commit group to the WAL, and syncs it if a member has asked for that. Sleeps first if
+ * compactions are behind. Readers do not see the group until group_publish. */
 static enum varve_status group_write(struct commit_env *env, const struct commit_group *group)
 {
     struct commit_write *write = write_of(env);
     const struct write_size *size = &group->size;
     write_room_slow_down_locked(write->room, size);
+
+    /* Allocate first. Once the frame is in the WAL, publishing the group must not fail. */
     enum varve_status status =
         memtable_reserve(write->wal->memtable, size->entries, size->entry_bytes);
     write->ranges = NULL;
     write->read_state = NULL;
     if (status == VARVE_OK && size->ranges > 0)
         status = ranges_prepare(write, group);
+
     if (status == VARVE_OK)
         status = frame_append(write, group);
     if (status == VARVE_OK && size->sync)
@@ -155,6 +174,8 @@ static enum varve_status group_write(struct commit_env *env, const struct commit
     return status;
 }
 
+/* Inserts the operations of a sealed batch into the memtable, all with the same sequence, and
+ * counts them. The memory has been reserved, so this cannot fail. */
 static void batch_insert(struct commit_write *write, struct varve_slice bytes, uint64_t sequence)
 {
     struct memtable *memtable = write->wal->memtable;
@@ -164,7 +185,7 @@ static void batch_insert(struct commit_write *write, struct varve_slice bytes, u
     uint64_t puts = 0, deletes = 0, user_bytes = 0;
 
     enum varve_status status = batch_reader_init(&reader, bytes);
-    assert(status == VARVE_OK);
+    assert(status == VARVE_OK); /* a sealed batch is valid */
     reader.commit_wall_ms = write->time.wall_ms;
 
     for (;;) {
@@ -194,6 +215,8 @@ static size_t group_size_class(size_t count)
     return i;
 }
 
+/* Gives each accepted batch of a written group the next revision, inserts it into the memtable, and
+ * then shows the group to readers and subscribers. */
 static void group_publish(struct commit_env *env, const struct commit_group *group)
 {
     struct commit_write *write = write_of(env);
@@ -213,6 +236,8 @@ static void group_publish(struct commit_env *env, const struct commit_group *gro
     }
     leader_count(&counters->batches, group->size.count);
     leader_count(&counters->wal_group_sizes[group_size_class(group->size.count)], 1);
+
+    /* Only now does the group become visible, so that readers see all of it or nothing. */
     wal->last_sequence = sequence;
     wal_segments_publish(&wal->segments, wal->writer.offset, sequence, &env->read_state->visible);
 }
@@ -223,8 +248,9 @@ static bool sync_marker_is_due(const struct wal_set *wal)
     return wal->marked_offset < wal->writer.synced_offset;
 }
 
-/* Appends a sync marker: an empty frame that records the synced offset. On failure the marker is
- * skipped, and the store's state changes as after any failed append. */
+/* Appends a sync marker: an empty frame that records how far the WAL is synced. Recovery can then
+ * tell damage to the last synced frames from a torn write. On failure the marker is skipped, and
+ * the store's state changes as after any failed append. */
 static void sync_marker_append(struct commit_write *write)
 {
     struct core *core = write->env.core;
@@ -232,22 +258,24 @@ static void sync_marker_append(struct commit_write *write)
     struct wal_writer *writer = &wal->writer;
     uint64_t synced_offset = writer->synced_offset;
 
+    /* No frame may be appended until the next write has rotated or sealed a segment. */
     if (wal->must_rotate || wal->must_seal || core_state(core) == VARVE_STATE_READ_ONLY)
         return;
+
     enum varve_status status =
         wal_writer_begin(writer, wal->last_sequence + 1, commit_time_of(core, NULL));
     if (status == VARVE_OK)
         status = wal_writer_commit(writer);
     if (status != VARVE_OK) {
-        status = frame_failed(write, status);
+        status = handle_append_failure(write, status);
         log_write(&core->log, VARVE_LOG_WARNING, "cannot write the sync marker to the WAL: %s",
                   status_reason(status));
     }
-    wal->marked_offset = synced_offset;
+    wal->marked_offset = synced_offset; /* also after a failure, so that it is not repeated */
 }
 
-/* Deletes count as idle work, because on a full disk their memtable is rotated when writes pause.
- */
+/* True if do_idle_work may have something to do. Deletes count, because on a full disk their
+ * memtable is rotated when writes pause. */
 static bool has_idle_work(struct commit_env *env)
 {
     const struct wal_set *wal = write_of(env)->wal;
@@ -267,11 +295,9 @@ enum varve_status commit_write_position_locked(struct commit_write *write,
 {
     const struct commit_group marker = {.size = {.bytes = WAL_POSITION_BYTES, .sync = true},
                                         .position = ret_position};
-    const enum varve_status status = write_room_find_locked(write->room, &marker.size);
-    if (status != VARVE_OK)
-        return status;
+    RETURN_UNLESS_OK(write_room_find_locked(write->room, &marker.size));
 
-    /* Only now, because entries may have been applied during a wait for room. */
+    /* Read the position only now, because entries may have been applied during a wait for room. */
     *ret_position = core_position(write->env.core);
     return frame_append(write, &marker);
 }

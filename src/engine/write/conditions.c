@@ -44,8 +44,8 @@ static struct key_slot *slot_find(const struct key_index *index, struct varve_sl
 /* Reserves room for `more` new keys, so that key_index_set cannot fail. VARVE_NO_MEMORY. */
 static enum varve_status key_index_reserve(struct key_index *index, size_t more)
 {
-    struct key_index grown = {.slot_count = index->slot_count > 0 ? index->slot_count : SLOTS_MIN};
-    while ((index->used + more) * 2 > grown.slot_count)
+    struct key_index grown = {.slot_count = max_u64(index->slot_count, SLOTS_MIN)};
+    while ((index->used + more) * 2 > grown.slot_count) /* keep the table at most half full */
         grown.slot_count *= 2;
     if (grown.slot_count == index->slot_count)
         return VARVE_OK;
@@ -75,26 +75,28 @@ enum varve_status key_index_set_batch(struct key_index *index, struct varve_slic
     struct batch_reader reader = {0};
     struct batch_op op = {0};
 
-    enum varve_status status = batch_reader_init(&reader, batch);
-    if (status == VARVE_OK)
-        status = key_index_reserve(index, reader.count);
-    while (status == VARVE_OK) {
-        status = batch_reader_next(&reader, &op);
+    RETURN_UNLESS_OK(batch_reader_init(&reader, batch));
+    RETURN_UNLESS_OK(key_index_reserve(index, reader.count));
+    for (;;) {
+        const enum varve_status status = batch_reader_next(&reader, &op);
         if (status != VARVE_OK)
-            break;
+            return status == VARVE_END ? VARVE_OK : status;
+
+        /* Revision 0 stands for an absent key. A range deletion names no single key. */
         const struct key_state state = {.revision = op.kind == ENTRY_DELETE ? 0 : sequence,
                                         .expires_ms = op.attributes.expires_at_ms};
         if (op.kind != ENTRY_DELETE_RANGE)
             key_index_set(index, (struct key_slot){op.key, state, op.value});
     }
-    return status == VARVE_END ? VARVE_OK : status;
 }
 
 bool key_index_get(const struct key_index *index, struct varve_slice key,
                    struct key_state *ret_state, struct varve_slice *ret_value)
 {
-    const struct key_slot *slot = index->slot_count > 0 ? slot_find(index, key) : NULL;
-    if (slot == NULL || slot->key.data == NULL)
+    if (index->slot_count == 0)
+        return false;
+    const struct key_slot *slot = slot_find(index, key);
+    if (slot->key.data == NULL)
         return false;
     *ret_state = slot->state;
     if (ret_value != NULL)
@@ -110,9 +112,11 @@ bool key_index_get(const struct key_index *index, struct varve_slice key,
  * because decompressing more takes too long. */
 #define NON_BLOCKING_BYTES_MAX (1u << 20)
 
-/* Kinds of an encoded condition, beside 0 and 1. */
-#define KIND_METADATA 2u
-#define KIND_SUM 3u
+/* The first byte of an encoded condition. The last two kinds occur only in a replica's batches. */
+#define KIND_IS 0u       /* the key has one of the revisions */
+#define KIND_IS_NOT 1u   /* it has none of them */
+#define KIND_METADATA 2u /* the store's replica metadata has this revision */
+#define KIND_SUM 3u      /* no condition, but an amount that the batch adds to a counter */
 
 static struct varve_slice condition_key(const struct varve_batch *batch,
                                         const struct condition *condition)
@@ -143,7 +147,7 @@ enum varve_status varve_batch_check(struct varve_batch *batch, const struct varv
     if (status == VARVE_OK)
         status = buf_append(&batch->conditions.checks, &condition, sizeof condition);
     if (status != VARVE_OK) {
-        bytes->size = condition.offset;
+        bytes->size = condition.offset; /* leave the batch as it was */
         return status;
     }
     batch->conditions.count++;
@@ -153,29 +157,31 @@ enum varve_status varve_batch_check(struct varve_batch *batch, const struct varv
 enum varve_status conditions_encode(const struct varve_batch *batch, struct buf *out)
 {
     const bool has_metadata = batch->metadata.required != 0;
-    enum varve_status status =
-        buf_append_varint(out, batch->conditions.count + has_metadata + batch->sum.is_set);
-    if (status == VARVE_OK && batch->sum.is_set)
-        status = buf_append_byte(out, KIND_SUM);
-    if (status == VARVE_OK && batch->sum.is_set)
-        status = buf_append_fixed64(out, (uint64_t)batch->sum.amount);
-    if (status == VARVE_OK && has_metadata)
-        status = buf_append_byte(out, KIND_METADATA);
-    if (status == VARVE_OK && has_metadata)
-        status = buf_append_varint(out, batch->metadata.required);
+    RETURN_UNLESS_OK(
+        buf_append_varint(out, batch->conditions.count + has_metadata + batch->sum.is_set));
 
-    for (size_t i = 0; status == VARVE_OK && i < batch->conditions.count; i++) {
+    /* Two kinds have no key: the amount that the batch adds to a counter, and the revision of the
+     * replica metadata that it requires. */
+    if (batch->sum.is_set) {
+        RETURN_UNLESS_OK(buf_append_byte(out, KIND_SUM));
+        RETURN_UNLESS_OK(buf_append_fixed64(out, (uint64_t)batch->sum.amount));
+    }
+    if (has_metadata) {
+        RETURN_UNLESS_OK(buf_append_byte(out, KIND_METADATA));
+        RETURN_UNLESS_OK(buf_append_varint(out, batch->metadata.required));
+    }
+
+    for (size_t i = 0; i < batch->conditions.count; i++) {
         const struct condition *condition = condition_at(batch, i);
         const uint8_t *revisions = batch->conditions.bytes.data + condition->offset;
-        status = buf_append_byte(out, condition->negated);
-        if (status == VARVE_OK)
-            status = buf_append_prefixed(out, condition_key(batch, condition));
-        if (status == VARVE_OK)
-            status = buf_append_varint(out, condition->revision_count);
-        for (size_t r = 0; status == VARVE_OK && r < condition->revision_count; r++)
-            status = buf_append_varint(out, fixed64_decode(revisions + r * sizeof(uint64_t)));
+        RETURN_UNLESS_OK(buf_append_byte(out, condition->negated ? KIND_IS_NOT : KIND_IS));
+        RETURN_UNLESS_OK(buf_append_prefixed(out, condition_key(batch, condition)));
+        RETURN_UNLESS_OK(buf_append_varint(out, condition->revision_count));
+        for (size_t r = 0; r < condition->revision_count; r++)
+            RETURN_UNLESS_OK(
+                buf_append_varint(out, fixed64_decode(revisions + r * sizeof(uint64_t))));
     }
-    return status;
+    return VARVE_OK;
 }
 
 static enum varve_status amount_decode(struct varve_batch *batch, struct varve_slice *in)
@@ -188,45 +194,59 @@ static enum varve_status amount_decode(struct varve_batch *batch, struct varve_s
     return VARVE_OK;
 }
 
+/* Takes the required revision of the replica metadata from `in`. A batch has at most one, and it is
+ * not 0. */
+static enum varve_status metadata_revision_decode(struct varve_batch *batch, struct varve_slice *in)
+{
+    if (batch->metadata.required != 0 || !slice_take_varint(in, &batch->metadata.required))
+        return status_raise(VARVE_CORRUPT);
+    if (batch->metadata.required == 0)
+        return status_raise(VARVE_CORRUPT);
+    return VARVE_OK;
+}
+
+/* Takes one encoded condition from the front of `in`, and adds it to the batch. VARVE_UNSUPPORTED:
+ * its kind is unknown. VARVE_CORRUPT, VARVE_NO_MEMORY. */
 static enum varve_status condition_decode(struct varve_batch *batch, struct varve_slice *in)
 {
-    struct buf *revisions = &batch->scratch;
-    struct varve_check check = {0};
-    uint64_t count = 0, revision = 0;
     uint8_t kind = 0;
-
-    if (slice_take_byte(in, &kind) && kind > KIND_SUM)
-        return status_raise(VARVE_UNSUPPORTED);
+    if (!slice_take_byte(in, &kind))
+        return status_raise(VARVE_CORRUPT);
     if (kind == KIND_SUM)
         return amount_decode(batch, in);
     if (kind == KIND_METADATA)
-        return batch->metadata.required == 0 && slice_take_varint(in, &batch->metadata.required) &&
-                       batch->metadata.required != 0
-                   ? VARVE_OK
-                   : status_raise(VARVE_CORRUPT);
+        return metadata_revision_decode(batch, in);
+    if (kind != KIND_IS && kind != KIND_IS_NOT)
+        return status_raise(VARVE_UNSUPPORTED);
+
+    /* The other kinds have a key and a list of revisions. */
+    struct varve_check check = {.kind = kind == KIND_IS_NOT ? VARVE_CHECK_IS_NOT : VARVE_CHECK_IS};
+    uint64_t count = 0, revision = 0;
     if (!slice_take_prefixed(in, &check.key) || !slice_take_varint(in, &count))
         return status_raise(VARVE_CORRUPT);
-    enum varve_status status = VARVE_OK;
-    for (buf_clear(revisions); status == VARVE_OK && check.revision_count < count;
-         check.revision_count++)
-        status = slice_take_varint(in, &revision)
-                     ? buf_append(revisions, &revision, sizeof revision)
-                     : VARVE_CORRUPT;
-    check.kind = kind == 1 ? VARVE_CHECK_IS_NOT : VARVE_CHECK_IS;
-    check.revisions = (const uint64_t *)(void *)revisions->data;
-    if (status == VARVE_OK)
-        status = varve_batch_check(batch, &check);
-    return status == VARVE_OK || status == VARVE_NO_MEMORY ? status : status_raise(VARVE_CORRUPT);
+    buf_clear(&batch->scratch);
+    for (; check.revision_count < count; check.revision_count++) {
+        if (!slice_take_varint(in, &revision))
+            return status_raise(VARVE_CORRUPT);
+        RETURN_UNLESS_OK(buf_append(&batch->scratch, &revision, sizeof revision));
+    }
+    check.revisions = (const uint64_t *)(void *)batch->scratch.data;
+
+    /* A condition that the public function refuses cannot have been encoded from a batch. */
+    const enum varve_status status = varve_batch_check(batch, &check);
+    if (status != VARVE_OK && status != VARVE_NO_MEMORY)
+        return status_raise(VARVE_CORRUPT);
+    return status;
 }
 
 enum varve_status conditions_decode(struct varve_batch *batch, struct varve_slice *in)
 {
     uint64_t count = 0;
-    enum varve_status status =
-        slice_take_varint(in, &count) ? VARVE_OK : status_raise(VARVE_CORRUPT);
-    for (uint64_t i = 0; status == VARVE_OK && i < count; i++)
-        status = condition_decode(batch, in);
-    return status;
+    if (!slice_take_varint(in, &count))
+        return status_raise(VARVE_CORRUPT);
+    for (uint64_t i = 0; i < count; i++)
+        RETURN_UNLESS_OK(condition_decode(batch, in));
+    return VARVE_OK;
 }
 
 void varve_batch_set_check_fn(struct varve_batch *batch, varve_check_fn may_go_on, void *context)
@@ -248,7 +268,8 @@ static uint64_t state_revision(struct key_state state, uint64_t now_ms)
     return expiry_has_passed(state.expires_ms, now_ms) ? 0 : state.revision;
 }
 
-/* Validates one condition against a key's `state`, and records the result. */
+/* Returns whether the condition holds for a key in this state, and records that in the
+ * condition. */
 static bool condition_validate(const struct varve_batch *batch, struct condition *condition,
                                struct key_state state, uint64_t now_ms)
 {
@@ -263,8 +284,8 @@ static bool condition_validate(const struct varve_batch *batch, struct condition
 }
 
 /* Decides whether another key may be read. `bytes` is the size of the values read so far. */
-static enum varve_status may_read_on(const struct varve_batch *batch, size_t bytes,
-                                     bool must_not_wait)
+static enum varve_status check_may_read_more(const struct varve_batch *batch, size_t bytes,
+                                             bool must_not_wait)
 {
     if (must_not_wait && bytes > NON_BLOCKING_BYTES_MAX)
         return VARVE_WOULD_BLOCK;
@@ -273,27 +294,25 @@ static enum varve_status may_read_on(const struct varve_batch *batch, size_t byt
     return batch->conditions.may_go_on(batch->conditions.context, bytes);
 }
 
-/* Reads the state of each condition's key. If there are several conditions, `seen` caches the
+/* Reads the state of each condition's key into its `observed`. If `seen` has slots, it caches the
  * states, so that each key is read once. */
 static enum varve_status observe_all(const struct lookup_env *env, struct varve_batch *batch,
                                      struct read_state *read_state, bool must_not_wait,
                                      struct key_index *seen)
 {
     size_t bytes = 0;
-    enum varve_status status = VARVE_OK;
-    for (size_t i = 0; status == VARVE_OK && i < batch->conditions.count; i++) {
+    for (size_t i = 0; i < batch->conditions.count; i++) {
         struct condition *condition = condition_at(batch, i);
         struct varve_slice key = condition_key(batch, condition);
         if (key_index_get(seen, key, &condition->observed, NULL))
             continue;
-        status = may_read_on(batch, bytes, must_not_wait);
-        if (status == VARVE_OK)
-            status = lookup_key_state(env, read_state, batch->conditions.sequence, key,
-                                      must_not_wait, &condition->observed, &bytes);
-        if (status == VARVE_OK && seen->slot_count > 0)
+        RETURN_UNLESS_OK(check_may_read_more(batch, bytes, must_not_wait));
+        RETURN_UNLESS_OK(lookup_key_state(env, read_state, batch->conditions.sequence, key,
+                                          must_not_wait, &condition->observed, &bytes));
+        if (seen->slot_count > 0)
             key_index_set(seen, (struct key_slot){.key = key, .state = condition->observed});
     }
-    return status;
+    return VARVE_OK;
 }
 
 enum varve_status conditions_observe(const struct lookup_env *env, struct varve_batch *batch,
@@ -301,7 +320,7 @@ enum varve_status conditions_observe(const struct lookup_env *env, struct varve_
 {
     struct key_index seen = {0};
     enum varve_status status = VARVE_OK;
-    if (batch->conditions.count > 1)
+    if (batch->conditions.count > 1) /* a key may occur in several conditions */
         status = key_index_reserve(&seen, batch->conditions.count);
     struct read_state *read_state =
         read_state_slot_acquire(env->read_state, &batch->conditions.sequence);
@@ -313,8 +332,6 @@ enum varve_status conditions_observe(const struct lookup_env *env, struct varve_
     return status;
 }
 
-/* A state may be newer than `sequence`. Its write is then one of the later ones in the memtables,
- * which validation prefers anyway. */
 bool conditions_adopt_reads(struct varve_batch *batch)
 {
     uint64_t sequence = UINT64_MAX;
@@ -324,8 +341,11 @@ bool conditions_adopt_reads(struct varve_batch *batch)
             .revision = fixed64_decode(batch->conditions.bytes.data + condition->offset)};
         sequence = min_u64(sequence, condition->read_since);
     }
+
+    /* Some keys may have been read later than that. This is harmless: validation looks up all
+     * writes after `sequence` in the memtables, and prefers them. */
     batch->conditions.sequence = sequence;
-    return sequence != 0;
+    return sequence != 0; /* `read_since` is 0 for a key that was not read */
 }
 
 bool conditions_hold_observed(struct varve_batch *batch, uint64_t now_ms)
@@ -333,7 +353,8 @@ bool conditions_hold_observed(struct varve_batch *batch, uint64_t now_ms)
     bool hold = true;
     for (size_t i = 0; i < batch->conditions.count; i++) {
         struct condition *condition = condition_at(batch, i);
-        hold = condition_validate(batch, condition, condition->observed, now_ms) && hold;
+        if (!condition_validate(batch, condition, condition->observed, now_ms))
+            hold = false;
     }
     return hold;
 }
@@ -341,6 +362,7 @@ bool conditions_hold_observed(struct varve_batch *batch, uint64_t now_ms)
 bool conditions_are_covered(const struct varve_batch *batch, const struct read_state *read_state,
                             uint64_t last_sequence)
 {
+    /* Find the oldest sequence in the memtables. An empty memtable reports 0. */
     uint64_t oldest = last_sequence + 1, first = 0, last = 0;
     for (size_t i = 0; i < read_state->waiting_count; i++) {
         memtable_sequences(read_state->waiting[i], &first, &last);
@@ -353,10 +375,13 @@ bool conditions_are_covered(const struct varve_batch *batch, const struct read_s
     return batch->conditions.sequence + 1 >= oldest;
 }
 
-static enum varve_status key_state_now(const struct varve_batch *batch,
-                                       const struct condition *condition,
-                                       const struct read_state *read_state,
-                                       const struct key_index *pending, struct key_state *ret_state)
+/* Finds the state that the condition's key has just before its batch is committed. Reads only
+ * memory. `pending` has the writes of the commit group's earlier members. */
+static enum varve_status key_state_find(const struct varve_batch *batch,
+                                        const struct condition *condition,
+                                        const struct read_state *read_state,
+                                        const struct key_index *pending,
+                                        struct key_state *ret_state)
 {
     /* An earlier member of the same commit group has the newest write. */
     struct varve_slice key = condition_key(batch, condition);
@@ -370,6 +395,7 @@ static enum varve_status key_state_now(const struct varve_batch *batch,
     if (first != 0 && last <= batch->conditions.sequence) /* nothing was written since */
         return VARVE_OK;
 
+    /* VARVE_NOT_FOUND: the key has no later write. A range deletion may still have deleted it. */
     enum varve_status status =
         lookup_memtables_state(read_state, key, batch->conditions.sequence, ret_state);
     if (range_view_hides(read_state_ranges(read_state, UINT64_MAX), key, ret_state->revision))
@@ -386,10 +412,9 @@ enum varve_status conditions_validate(struct varve_batch *batch,
     for (size_t i = 0; i < batch->conditions.count; i++) {
         struct condition *condition = condition_at(batch, i);
         struct key_state state = {0};
-        enum varve_status status = key_state_now(batch, condition, read_state, pending, &state);
-        if (status != VARVE_OK)
-            return status;
-        hold = condition_validate(batch, condition, state, now_ms) && hold;
+        RETURN_UNLESS_OK(key_state_find(batch, condition, read_state, pending, &state));
+        if (!condition_validate(batch, condition, state, now_ms))
+            hold = false; /* continue, because the caller can ask for each condition's result */
     }
     *ret_hold = hold;
     return VARVE_OK;

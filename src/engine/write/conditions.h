@@ -67,15 +67,16 @@ MUST_CHECK enum varve_status conditions_encode(const struct varve_batch *batch, 
  * VARVE_UNSUPPORTED, VARVE_NO_MEMORY. */
 MUST_CHECK enum varve_status conditions_decode(struct varve_batch *batch, struct varve_slice *in);
 
-/* Reads the keys of all conditions from one read state. Fails with VARVE_IO, VARVE_CORRUPT,
- * VARVE_NO_MEMORY, VARVE_NO_FILES or a failure of its varve_check_fn. With
- * `must_not_wait`, returns VARVE_WOULD_BLOCK if a read needs the disk or there is too much data to
- * decompress. */
+/* Reads the keys of all conditions from one read state, and stores their states and its sequence in
+ * the batch. Fails with VARVE_IO, VARVE_CORRUPT, VARVE_NO_MEMORY, VARVE_NO_FILES or a failure of
+ * the batch's varve_check_fn. With `must_not_wait`, returns VARVE_WOULD_BLOCK if a read needs the
+ * disk or there is too much data to decompress. */
 MUST_CHECK enum varve_status conditions_observe(const struct lookup_env *env,
                                                 struct varve_batch *batch, bool must_not_wait);
 
-/* Replaces conditions_observe before a commit, if the caller has read all keys already
- * (`read_since`). Returns false if it has not. */
+/* Takes the keys' states from the conditions themselves, in place of conditions_observe. That is
+ * possible if the caller has just read each key with the condition's first revision, and says so by
+ * `read_since`. Returns false if it has not. */
 bool conditions_adopt_reads(struct varve_batch *batch);
 
 /* Validates the conditions at time `now_ms`, using only the states that conditions_observe read. */
@@ -85,9 +86,10 @@ bool conditions_hold_observed(struct varve_batch *batch, uint64_t now_ms);
 bool conditions_are_covered(const struct varve_batch *batch, const struct read_state *read_state,
                             uint64_t last_sequence);
 
-/* Validates a batch for which conditions_are_covered is true. A key's state comes from `pending`
- * (the writes of earlier batches in the commit group), else from the memtables, else from
- * conditions_observe. The caller holds the lock under which the batch will be committed. */
+/* Sets *ret_hold to whether all conditions of the batch hold. conditions_are_covered must be true.
+ * A key's state comes from `pending` (the writes of earlier batches in the commit group), else from
+ * the memtables, else from conditions_observe. The caller holds the lock under which the batch will
+ * be committed. */
 MUST_CHECK enum varve_status conditions_validate(struct varve_batch *batch,
                                                  const struct read_state *read_state,
                                                  const struct key_index *pending, uint64_t now_ms,

@@ -33,7 +33,7 @@ enum commit_waiter_state commit_waiter_wait(struct commit_waiter *waiter)
     while (waiter->state == COMMIT_WAITER_WAITS)
         cond_wait(&waiter->wake, &waiter->lock);
     enum commit_waiter_state state = waiter->state;
-    if (state == COMMIT_WAITER_LEADS)
+    if (state == COMMIT_WAITER_LEADS) /* it will wait again, until its request is done */
         waiter->state = COMMIT_WAITER_WAITS;
     mutex_unlock(&waiter->lock);
     return state;
@@ -98,6 +98,7 @@ static void receiver_deliver(struct varve_write_receiver *receiver, const struct
 
 void request_list_return(struct request_list *list)
 {
+    /* Each round takes out the requests of one receiver. Blocking callers have none. */
     while (list->first != NULL) {
         struct varve_write_receiver *receiver = list->first->receiver;
         struct request_list same = {0}, others = {0};

@@ -63,14 +63,17 @@ static bool flush_lacks_space(const struct write_space *space)
 
 enum varve_status write_space_admit_puts_locked(struct write_space *space)
 {
-    return reserve_restore(space->reserve) && !flush_lacks_space(space)
-               ? VARVE_OK
-               : status_raise(VARVE_NO_SPACE);
+    if (!reserve_restore(space->reserve))
+        return status_raise(VARVE_NO_SPACE);
+    if (flush_lacks_space(space))
+        return status_raise(VARVE_NO_SPACE);
+    return VARVE_OK;
 }
 
 /* Waits while the job is queued or running, and deletes would take the space that sweeps need. */
-static enum varve_status low_wait_locked(struct write_space *space,
-                                         bool (*is_queued)(struct background *background))
+static enum varve_status
+wait_while_reserve_is_low_locked(struct write_space *space,
+                                 bool (*is_queued)(struct background *background))
 {
     enum varve_status status = VARVE_OK;
     while (status == VARVE_OK && is_queued(space->background) && reserve_is_low(space->reserve))
@@ -81,27 +84,28 @@ static enum varve_status low_wait_locked(struct write_space *space,
 enum varve_status write_space_admit_deletes_locked(struct write_space *space,
                                                    const struct write_size *size)
 {
-    /* The deletes need no new blocks, or enough of the reserve is left. */
+    /* Admit the deletes if they need no new disk blocks, or if enough of the reserve is left. */
     const struct wal_writer *writer = &space->wal->writer;
     const bool takes_space = writer->offset == WAL_HEADER_BLOCK_BYTES ||
                              writer->offset + frame_bytes(size) > writer->written_until;
     if (!takes_space || !reserve_is_low(space->reserve))
         return VARVE_OK;
 
-    /* Let a flush and then a sweep free what the earlier deletes hide. */
-    enum varve_status status = low_wait_locked(space, background_is_flushing);
+    /* Let a flush and then a sweep (a rewrite of single tables) free what earlier deletes hide. */
+    enum varve_status status = wait_while_reserve_is_low_locked(space, background_is_flushing);
     background_schedule_sweep(space->background);
-    if (status == VARVE_OK)
-        status = low_wait_locked(space, background_is_sweeping);
-    if (status != VARVE_OK || !reserve_is_low(space->reserve))
-        return status;
+    RETURN_UNLESS_OK(status);
+    RETURN_UNLESS_OK(wait_while_reserve_is_low_locked(space, background_is_sweeping));
+    if (!reserve_is_low(space->reserve))
+        return VARVE_OK;
 
     /* A snapshot may keep the sweep from freeing space. More deletes would only use up the rest. */
     const struct snapshots_keep keep = version_set_keep(space->wal->versions);
     if (keep.sequence < keep.visible)
         return status_raise(VARVE_NO_SPACE);
 
-    /* There is nothing to free yet, so only further deletes can help. */
+    /* There is nothing to free yet, so only further deletes can help. Give them half of what is
+     * left. */
     reserve_lower_floor(space->reserve);
     return VARVE_OK;
 }
@@ -114,9 +118,10 @@ bool write_space_deletes_are_due(const struct write_space *space, const struct w
            space->wal->writer.offset >= WAL_HEADER_BLOCK_BYTES + atomic_load(&reserve->log_bytes);
 }
 
-/* Called when the active segment has grown. Requests a rotation while the space for its flush is
- * still free. */
-static void flush_space_check_locked(struct write_space *space)
+/* Adapts the active WAL segment's limits to the free disk space, after the segment has grown: the
+ * step by which it grows, its maximum size, and whether its memtable must be flushed now, while the
+ * table still fits. */
+static void flush_triggers_update_locked(struct write_space *space)
 {
     struct wal_set *wal = space->wal;
     const struct core *core = wal->core;
@@ -124,8 +129,11 @@ static void flush_space_check_locked(struct write_space *space)
     const uint64_t free_bytes = disk.free_bytes, bytes = wal->writer.written_until;
     uint64_t step_bytes = wal_zero_step_bytes(wal, free_bytes);
     wal->writer.zero_step_bytes = step_bytes;
-    const uint64_t flush_bytes = flush_bytes_of(bytes),
-                   reserved = atomic_load(&space->reserve->bytes);
+
+    /* Flush when two more steps of growth would leave too little for the table. To avoid tiny
+     * tables, a small segment is exempt, unless the store's reserve is too small for its table. */
+    const uint64_t flush_bytes = flush_bytes_of(bytes);
+    const uint64_t reserved = atomic_load(&space->reserve->bytes);
     const bool is_small = bytes < core->options.memtable_bytes / SEGMENT_FRACTION_MIN &&
                           (reserved == 0 || flush_bytes < reserved);
     wal->must_flush = !is_small && free_bytes < flush_bytes + 2 * step_bytes;
@@ -139,7 +147,8 @@ enum varve_status write_space_extend_segment_locked(struct write_space *space,
     const uint64_t written_until = wal->writer.written_until;
     const uint64_t until = wal->writer.offset + frame_bytes(size);
 
-    /* The file's last block may have room that is not reported as free. */
+    /* Do not try to grow on a disk that is known to be full. But the file's last block may have
+     * room that is not reported as free. */
     const uint64_t allocated =
         (written_until + CORE_DISK_BLOCK_BYTES - 1) / CORE_DISK_BLOCK_BYTES * CORE_DISK_BLOCK_BYTES;
     if (until > allocated && wal_cannot_grow(wal, until - allocated))
@@ -152,14 +161,16 @@ enum varve_status write_space_extend_segment_locked(struct write_space *space,
     }
 
     const bool has_grown = wal->writer.written_until != written_until;
-    if (status == VARVE_OK && has_grown && size->puts && !reserve_restore(space->reserve)) {
-        /* A flush has released the reserve since the puts were admitted. Puts must not use that
-         * space, so give the new blocks back. */
-        wal_writer_shrink(&wal->writer, written_until);
-        return status_raise(VARVE_NO_SPACE);
+    if (status == VARVE_OK && has_grown && size->puts) {
+        /* A flush may have released the reserve (space set aside for a full disk) since the puts
+         * were admitted. Puts must not use that space, so give the new blocks back then. */
+        if (!reserve_restore(space->reserve)) {
+            wal_writer_shrink(&wal->writer, written_until);
+            return status_raise(VARVE_NO_SPACE);
+        }
     }
     if (has_grown) {
-        flush_space_check_locked(space);
+        flush_triggers_update_locked(space);
         reserve_grow(space->reserve);
     }
 
@@ -184,19 +195,21 @@ bool write_space_free_locked(struct write_space *space, const struct write_size 
         return true;
 
     /* The flush of a waiting memtable frees its WAL segment. */
-    if (atomic_load(&space->core->figures.waiting_memtables) > 0 &&
-        stall_wait_locked(space->stall, VARVE_STALL_BY_MEMTABLES) == VARVE_OK)
-        return true;
+    if (atomic_load(&space->core->figures.waiting_memtables) > 0) {
+        if (stall_wait_locked(space->stall, VARVE_STALL_BY_MEMTABLES) == VARVE_OK)
+            return true;
+    }
 
-    /* An earlier put has waited in vain. */
+    /* An earlier put has waited without success, so refuse this one at once. */
     if (size->puts && core_state(space->core) == VARVE_STATE_NO_SPACE)
         return false;
 
-    /* Only deletes may use the reserve, because they lead to free space. */
+    /* Only deletes may use the reserve (space set aside for a full disk), because they lead to free
+     * space. */
     if (!size->puts && reserve_free_space(space->reserve))
         return true;
 
-    /* A sweep or a compaction may drop garbage. */
+    /* A sweep or a compaction may drop garbage. Wait for such jobs, a limited number of times. */
     if (*waits == 0)
         background_schedule_sweep(space->background);
     if (*waits < (size->puts ? FULL_WAITS_OF_PUTS : FULL_WAITS_OF_DELETES) &&
@@ -205,20 +218,24 @@ bool write_space_free_locked(struct write_space *space, const struct write_size 
         return stall_wait_for_progress_locked(space->stall, VARVE_STALL_BY_MEMTABLES) == VARVE_OK;
     }
 
-    /* Flushing the tombstones frees their WAL segment. */
-    return !size->puts && memtable_entry_count(space->wal->memtable) > 0 &&
-           wal_rotate_locked(space->wal) == VARVE_OK;
+    /* The last resort for deletes: flush the active memtable, which frees its WAL segment. */
+    if (size->puts || memtable_entry_count(space->wal->memtable) == 0)
+        return false;
+    return wal_rotate_locked(space->wal) == VARVE_OK;
 }
 
 void write_space_rotate_if_full_locked(struct write_space *space)
 {
     struct core *core = space->core;
-    if (core_state(core) != VARVE_STATE_NO_SPACE ||
-        memtable_entry_count(space->wal->memtable) == 0 ||
-        space->wal->writer.offset < ROTATION_BYTES ||
-        atomic_load(&core->figures.waiting_memtables) >= READ_STATE_WAITING_MAX / 2 ||
-        !reserve_make_room(space->reserve, ROTATION_BYTES))
+    if (core_state(core) != VARVE_STATE_NO_SPACE || memtable_entry_count(space->wal->memtable) == 0)
         return;
+    if (space->wal->writer.offset < ROTATION_BYTES) /* it would take more space than it frees */
+        return;
+    if (atomic_load(&core->figures.waiting_memtables) >= READ_STATE_WAITING_MAX / 2)
+        return; /* stay well below the hard limit on waiting memtables */
+    if (!reserve_make_room(space->reserve, ROTATION_BYTES))
+        return;
+
     enum varve_status status = wal_rotate_locked(space->wal);
     if (status != VARVE_OK && status != VARVE_NO_SPACE)
         log_write(&core->log, VARVE_LOG_DEBUG, "memtable rotation postponed: %s",

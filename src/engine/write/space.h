@@ -31,14 +31,17 @@ struct write_space {
     struct reserve *reserve;
 };
 
-/* As varve_replica_headroom_bytes. Needs no lock. */
+/* Returns the disk space that further writes may take, for varve_replica_headroom_bytes. Needs no
+ * lock. */
 uint64_t write_space_room_bytes(const struct write_space *space);
 
 /* Refuses puts with VARVE_NO_SPACE while the reserve is in use or a memtable cannot be flushed. */
 MUST_CHECK enum varve_status write_space_admit_puts_locked(struct write_space *space);
 
-/* For a group without puts. Keeps deletes from using up the reserve before what they hide has been
- * freed. May wait. VARVE_NO_SPACE, and the errors of stall_wait_for_progress_locked. */
+/* Decides whether a group without puts may be written. On a full disk, deletes use the reserve,
+ * a file of space set aside for that. They must not use it up before the data that they delete has
+ * been freed, so this may wait. VARVE_NO_SPACE, and the errors of
+ * stall_wait_for_progress_locked. */
 MUST_CHECK enum varve_status write_space_admit_deletes_locked(struct write_space *space,
                                                               const struct write_size *size);
 
@@ -51,14 +54,14 @@ bool write_space_deletes_are_due(const struct write_space *space, const struct w
 MUST_CHECK enum varve_status write_space_extend_segment_locked(struct write_space *space,
                                                                const struct write_size *size);
 
-/* Call it after VARVE_NO_SPACE, before the group has written anything. Frees space, or waits for a
- * job that may. `*waits` counts the group's waits, from 0. True if another attempt is worthwhile.
- */
+/* Frees disk space, or waits for a job that may, and returns true if another attempt is worthwhile.
+ * Call it after VARVE_NO_SPACE, before the group has written anything. `*waits` counts the group's
+ * waits, from 0. */
 bool write_space_free_locked(struct write_space *space, const struct write_size *size,
                              unsigned *waits);
 
-/* Rotates the memtable if the disk is full, because only a flush frees its log, unless the log is
- * too short to be worth it. For use when no writes arrive. */
+/* Rotates the memtable if the disk is full, because only a flush frees its WAL segment. Does
+ * nothing if the segment is too short to be worth it. For use when no writes arrive. */
 void write_space_rotate_if_full_locked(struct write_space *space);
 
 #endif

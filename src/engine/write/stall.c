@@ -5,6 +5,7 @@
  */
 #include "engine/write/stall.h"
 
+#include "base/minmax.h"
 #include "engine/core/background.h"
 #include "engine/core/core.h"
 
@@ -32,9 +33,9 @@ void stall_deinit(struct stall *stall)
  * applies to refusals that neither the store's state nor a stall explains. */
 #define REFUSAL_US ((uint64_t)10000000)
 
-/* The limit on level 0 does not apply while the disk is too full for the compaction that would
- * reduce it. Reads get slower then, but the free space can be used, and sweeps remove the garbage.
- */
+/* True if level 0 has so many runs that writes must wait. That limit does not apply while the disk
+ * is too full for the compaction that would reduce them. Reads get slower then, but the free space
+ * can be used, and sweeps remove the garbage. */
 static bool level0_stops_writes(struct stall *stall)
 {
     return atomic_load(&stall->core->figures.level0_runs) >= stall->core->options.level0_stop &&
@@ -81,6 +82,8 @@ void stall_account_group(struct stall *stall, enum varve_status status)
         refusal_log(stall, status, now_us);
         atomic_store_explicit(&stall->refused_us, now_us, memory_order_relaxed);
     }
+
+    /* This runs for each group, so it stores only a change. */
     if (atomic_load_explicit(&stall->refusal, memory_order_relaxed) != (int)status)
         atomic_store_explicit(&stall->refusal, status, memory_order_release);
 }
@@ -88,14 +91,15 @@ void stall_account_group(struct stall *stall, enum varve_status status)
 enum varve_status stall_writes_failure(struct stall *stall)
 {
     enum varve_stall_cause cause = stall_cause_now(stall, atomic_load(&stall->must_rotate));
-    enum varve_status status = VARVE_OK;
     if (core_state(stall->core) == VARVE_STATE_READ_ONLY)
         return VARVE_READ_ONLY;
+
+    /* A stall refuses writes if the job that would end it has failed. */
     if (cause != VARVE_STALL_BY_NOTHING)
-        status = stall_failure(stall, cause);
-    if (status != VARVE_OK)
-        return status;
-    status = (enum varve_status)atomic_load(&stall->refusal);
+        RETURN_UNLESS_OK(stall_failure(stall, cause));
+
+    /* Any other refusal of the last group is reported for a while. */
+    const enum varve_status status = (enum varve_status)atomic_load(&stall->refusal);
     bool recent = env_mono_us(stall->core->env) < atomic_load(&stall->refused_us) + REFUSAL_US;
     return recent ? status : VARVE_OK;
 }
@@ -132,12 +136,13 @@ static uint64_t stalled_us(struct counters *counters)
            atomic_load_explicit(&counters->slowdown_us, memory_order_relaxed);
 }
 
-/* Logs that writes are stalled, unless that was logged already. */
+/* Logs that writes are `how` ("waiting", "slowed down"), unless this stall has been logged
+ * already. */
 static void stall_report(struct stall *stall, const char *how, enum varve_stall_cause cause)
 {
     mutex_lock(&stall->mu.lock);
     bool first = !stall->mu.reported;
-    stall->mu.quiet_us = 0;
+    stall->mu.quiet_us = 0; /* a quiet period, if there was one, is over */
     if (first) {
         stall->mu.reported = true;
         stall->mu.reported_us = env_mono_us(stall->core->env);
@@ -149,8 +154,8 @@ static void stall_report(struct stall *stall, const char *how, enum varve_stall_
                   cause_text(cause));
 }
 
-/* Records that nothing stalls writes. */
-static void stall_pause(struct stall *stall)
+/* Records that nothing stalls writes now. If that lasts, stall_check_end logs the stall's end. */
+static void quiet_period_begin(struct stall *stall)
 {
     mutex_lock(&stall->mu.lock);
     if (stall->mu.reported && stall->mu.quiet_us == 0)
@@ -158,7 +163,7 @@ static void stall_pause(struct stall *stall)
     mutex_unlock(&stall->mu.lock);
 }
 
-static bool is_stopped(struct stall *stall)
+static bool writers_are_waiting(struct stall *stall)
 {
     return atomic_load_explicit(&stall->stop_cause, memory_order_relaxed) != VARVE_STALL_BY_NOTHING;
 }
@@ -175,13 +180,15 @@ void stall_set_debt(struct stall *stall, struct compaction_debt debt)
 
     atomic_store(&stall->debt_cause, cause);
     atomic_store(&stall->debt_percent, percent);
+
+    /* A small debt neither begins a logged stall nor ends one. */
     if (percent >= REPORTED_PERCENT)
         stall_report(stall, "slowed down", cause);
-    else if (percent == 0 && !is_stopped(stall))
-        stall_pause(stall);
+    else if (percent == 0 && !writers_are_waiting(stall))
+        quiet_period_begin(stall);
 }
 
-static void stall_stop(struct stall *stall, enum varve_stall_cause cause)
+static void wait_begin(struct stall *stall, enum varve_stall_cause cause)
 {
     mutex_lock(&stall->mu.lock);
     stall->mu.stopped++;
@@ -190,14 +197,15 @@ static void stall_stop(struct stall *stall, enum varve_stall_cause cause)
     stall_report(stall, "waiting", cause);
 }
 
-static void stall_continue(struct stall *stall)
+static void wait_end(struct stall *stall)
 {
     mutex_lock(&stall->mu.lock);
-    if (--stall->mu.stopped == 0)
+    stall->mu.stopped--;
+    if (stall->mu.stopped == 0)
         atomic_store(&stall->stop_cause, VARVE_STALL_BY_NOTHING);
     mutex_unlock(&stall->mu.lock);
     if (atomic_load(&stall->debt_percent) == 0)
-        stall_pause(stall);
+        quiet_period_begin(stall);
 }
 
 /* Counts a stall once, although it may consist of many waits. */
@@ -213,13 +221,11 @@ static void stall_count_locked(struct stall *stall, enum varve_stall_cause cause
 enum varve_status stall_wait_for_progress_locked(struct stall *stall, enum varve_stall_cause cause)
 {
     struct core *core = stall->core;
-    enum varve_status status = core_check_interrupted(core);
-    if (status != VARVE_OK)
-        return status;
+    RETURN_UNLESS_OK(core_check_interrupted(core));
 
     uint64_t began_us = env_mono_us(core->env), seen = stall->progress_seen;
     stall_count_locked(stall, cause);
-    stall_stop(stall, cause);
+    wait_begin(stall, cause);
 
     mutex_unlock(stall->wal_lock);
     bool progress = background_wait(stall->background, &seen, STALL_CHECK_MS);
@@ -227,11 +233,12 @@ enum varve_status stall_wait_for_progress_locked(struct stall *stall, enum varve
     (void)background_retry_due(stall->background);
     mutex_lock(stall->wal_lock);
 
-    if (stall->progress_seen < seen)
-        stall->progress_seen = seen;
-    stall_continue(stall);
+    stall->progress_seen = max_u64(stall->progress_seen, seen);
+    wait_end(stall);
     COUNT(core->counters.stall_us, env_mono_us(core->env) - began_us);
-    return progress ? VARVE_OK : status_raise(VARVE_BUSY);
+    if (!progress) /* a store without threads has no job to run */
+        return status_raise(VARVE_BUSY);
+    return VARVE_OK;
 }
 
 enum varve_status stall_wait_locked(struct stall *stall, enum varve_stall_cause cause)
@@ -248,17 +255,17 @@ enum varve_status stall_wait_locked(struct stall *stall, enum varve_stall_cause 
 bool stall_check_end(struct stall *stall)
 {
     mutex_lock(&stall->mu.lock);
-    bool ends = stall->mu.reported && stall->mu.quiet_us != 0;
-    bool over = ends && env_mono_us(stall->core->env) >= stall->mu.quiet_us + QUIET_US;
+    bool is_quiet = stall->mu.reported && stall->mu.quiet_us != 0;
+    bool is_over = is_quiet && env_mono_us(stall->core->env) >= stall->mu.quiet_us + QUIET_US;
     uint64_t lasted_ms = (stall->mu.quiet_us - stall->mu.reported_us) / 1000;
     uint64_t waited_ms = (stalled_us(&stall->core->counters) - stall->mu.stalled_us) / 1000;
-    if (over)
+    if (is_over)
         stall->mu.reported = false;
     mutex_unlock(&stall->mu.lock);
-    if (over)
+    if (is_over)
         log_write(&stall->core->log, VARVE_LOG_WARNING,
                   "writes are no longer stalled: in a period of %" PRIu64
                   " ms, they waited %" PRIu64 " ms in total",
                   lasted_ms, waited_ms);
-    return ends && !over;
+    return is_quiet && !is_over;
 }

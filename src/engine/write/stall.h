@@ -44,8 +44,9 @@ void stall_init(struct stall *stall, struct core *core, struct background *backg
                 struct mutex *wal_lock);
 void stall_deinit(struct stall *stall);
 
-/* Sets the compaction debt of a new version. This function and the following may be called on any
- * thread, with any locks held except leaf locks. */
+/* Sets how far compactions are behind (the debt), by which writes are slowed down, and logs the
+ * beginning of a slowdown. Call it for each new version. This function and the following may be
+ * called on any thread, with any locks held except leaf locks. */
 void stall_set_debt(struct stall *stall, struct compaction_debt debt);
 
 /* Returns why a write must wait before it is appended to the WAL, or VARVE_STALL_BY_NOTHING. Used
@@ -58,12 +59,14 @@ enum varve_stall_cause stall_cause_of_rotation(struct stall *stall, bool must_ro
  * the write fails with it instead of waiting. */
 enum varve_status stall_failure(struct stall *stall, enum varve_stall_cause cause);
 
-/* Records the result of a commit group. */
+/* Records the result of a commit group for stall_writes_failure, and logs a refusal that nothing
+ * else reports. */
 void stall_account_group(struct stall *stall, enum varve_status status);
 
-/* stall_writes_failure returns why writes are refused now, or OK. stall_writes_wait_ms returns how
- * long the current commit group has run or queued writes have waited, whichever is longer. */
+/* Returns why writes are refused now, or VARVE_OK. */
 enum varve_status stall_writes_failure(struct stall *stall);
+/* Returns how long the current commit group has run or queued writes have waited, whichever is
+ * longer. */
 uint64_t stall_writes_wait_ms(struct stall *stall);
 
 /* Waits once until a background job ends, for at most 100 ms. The caller holds wal.lock, which is
