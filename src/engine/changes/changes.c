@@ -54,19 +54,18 @@ static size_t interest_bytes(const struct varve_interest *interest)
     return interest->start.size + interest->end.size + 1;
 }
 
-/* Copies the bounds to `bounds`, which has interest_bytes zeros. The range of one key ends at the
- * key with a zero appended. */
+/* Returns a listener for the interest, with its bounds copied to `bounds`, which must hold
+ * interest_bytes zeros. */
 static struct listener listener_of(const struct varve_interest *interest, uint8_t *bounds)
 {
     uint8_t *end = slice_copy(bounds, interest->start);
     slice_copy(end, interest->end);
+    struct interval interval = {.start = varve_slice_of(bounds, interest->start.size),
+                                .end = varve_slice_of(end, interest->end.size)};
+    if (interest->one_key) /* the range ends at the key with a zero byte appended */
+        interval.end = varve_slice_of(bounds, interest->start.size + 1);
     return (struct listener){
-        .interval = {.start = varve_slice_of(bounds, interest->start.size),
-                     .end = interest->one_key ? varve_slice_of(bounds, interest->start.size + 1)
-                                              : varve_slice_of(end, interest->end.size)},
-        .wake = interest->wake,
-        .context = interest->context,
-    };
+        .interval = interval, .wake = interest->wake, .context = interest->context};
 }
 
 enum varve_status watch_open(struct feed *feed, const struct varve_interest *interest,
@@ -81,21 +80,21 @@ enum varve_status watch_open(struct feed *feed, const struct varve_interest *int
     watch->listener = listener_of(interest, watch->bounds);
     feed->watches++;
     *ret_watch = watch;
-    feed_watch(feed, &watch->listener, true);
+    feed_watch(feed, &watch->listener, /* arms */ true);
     return VARVE_OK;
 }
 
 void varve_watch_arm(struct varve_watch *watch)
 {
     if (!core_is_forked(watch->feed->core))
-        feed_watch(watch->feed, &watch->listener, true);
+        feed_watch(watch->feed, &watch->listener, /* arms */ true);
 }
 
 void varve_watch_close(struct varve_watch *watch)
 {
     if (watch == NULL || core_is_forked(watch->feed->core))
         return;
-    feed_watch(watch->feed, &watch->listener, false);
+    feed_watch(watch->feed, &watch->listener, /* arms */ false);
     watch->feed->watches--;
     free(watch);
 }
@@ -105,8 +104,9 @@ static uint64_t store_revision(const struct varve_changes *changes)
     return atomic_load(&changes->iterators->versions->read_state.visible);
 }
 
-/* The epoch is set before its revision is visible. So read it after anything that may have shown a
- * later revision. */
+/* Returns the revision at which this shard last got or lost keys; 0 if it never has. The epoch is
+ * set before that revision is visible, so read it after anything that may have shown a later
+ * revision. */
 static uint64_t store_epoch(const struct varve_changes *changes)
 {
     return atomic_load(&changes->iterators->versions->metadata.epoch);
@@ -135,7 +135,8 @@ enum varve_status changes_open(struct feed *feed, struct iterators *iterators,
     enum varve_status status = feed_join(feed, &changes->subscriber, options);
     changes->epoch = store_epoch(changes);
 
-    /* Before the epoch, the store had other keys. That matters more than a segment that is gone. */
+    /* An epoch begins when a shard gets or loses keys, which no change describes. So a subscriber
+     * from before it must begin again. That matters more than a segment that is gone. */
     if ((status == VARVE_OK || status == VARVE_HISTORY_GONE) &&
         changes->subscriber.position < changes->epoch)
         status = status_raise(VARVE_HISTORY_CHANGED);
@@ -160,14 +161,16 @@ enum varve_status varve_changes_snapshot(struct varve_changes *changes,
 {
     if (core_is_forked(changes->feed->core))
         return status_raise(VARVE_CLOSED);
-    enum varve_status status = iterators_snapshot(changes->iterators, ret_snapshot);
-    if (status != VARVE_OK)
-        return status;
+    RETURN_UNLESS_OK(iterators_snapshot(changes->iterators, ret_snapshot));
+
+    /* A new epoch means that this shard holds other keys than when the subscriber was opened. */
     if (store_epoch(changes) != changes->epoch) {
         iterators_snapshot_release(changes->iterators, *ret_snapshot);
         *ret_snapshot = NULL;
         return status_raise(VARVE_HISTORY_CHANGED);
     }
+
+    /* Continue after the snapshot, and forget what was read ahead. */
     changes->subscriber.position = (*ret_snapshot)->sequence;
     changes->rest = (struct varve_slice){0};
     changes->has_ahead = false;
@@ -178,12 +181,15 @@ uint64_t varve_changes_position(struct varve_changes *changes)
 {
     if (changes->subscriber.chunk == NULL && !core_is_forked(changes->feed->core))
         feed_catch_up(changes->feed, &changes->subscriber);
-    /* Nobody may resume in an epoch without having been told of it. */
+
+    /* Stay before a new epoch, so that a subscriber that resumes from here is told of it. */
     const uint64_t epoch = store_epoch(changes);
-    return min_u64(changes->subscriber.position, epoch == changes->epoch ? UINT64_MAX : epoch - 1);
+    if (epoch != changes->epoch)
+        return min_u64(changes->subscriber.position, epoch - 1);
+    return changes->subscriber.position;
 }
 
-static bool is_concerned(const struct varve_changes *changes, const struct batch_op *op)
+static bool subscriber_wants(const struct varve_changes *changes, const struct batch_op *op)
 {
     return interval_is_touched(&changes->subscriber.listener.interval, op) &&
            (changes->selects == NULL || op->kind == ENTRY_DELETE_RANGE ||
@@ -192,15 +198,16 @@ static bool is_concerned(const struct varve_changes *changes, const struct batch
 
 /* Finds the batch's next operation that concerns the subscriber. If there is none, the subscriber
  * is done with this commit. */
-static void ahead_find(struct varve_changes *changes)
+static void look_ahead(struct varve_changes *changes)
 {
     do
         changes->has_ahead = batch_reader_next(&changes->reader, &changes->ahead) == VARVE_OK;
-    while (changes->has_ahead && !is_concerned(changes, &changes->ahead));
+    while (changes->has_ahead && !subscriber_wants(changes, &changes->ahead));
     if (!changes->has_ahead)
         changes->subscriber.position = changes->revision;
 }
 
+/* Converts an operation of the current batch into the change that the subscriber sees. */
 static struct varve_change change_of(const struct varve_changes *changes, const struct batch_op *op)
 {
     const struct interval *range = &changes->subscriber.listener.interval;
@@ -210,8 +217,9 @@ static struct varve_change change_of(const struct varve_changes *changes, const 
                                   .time_ms = changes->reader.commit_wall_ms};
 
     if (op->kind == ENTRY_DELETE_RANGE && changes->one_key) {
-        change.key = range->start;
+        change.key = range->start; /* for a subscriber of one key, it is a delete of that key */
     } else if (op->kind == ENTRY_DELETE_RANGE) {
+        /* Clip the range to the subscriber's. Its end is in op->value; an empty end is no bound. */
         const bool ends_inside =
             op->value.size != 0 &&
             (range->end.size == 0 || varve_slice_compare(op->value, range->end) < 0);
@@ -233,8 +241,11 @@ static bool is_in_large_chunk(const struct varve_changes *changes)
            changes->subscriber.chunk->batches.size > CACHED_CHUNK_BYTES_MAX;
 }
 
-static enum varve_status changes_find(struct varve_changes *changes, bool must_not_wait,
-                                      struct varve_change *ret_change)
+/* Finds the next change that concerns the subscriber, going through the WAL one chunk of commits at
+ * a time. Returns a VARVE_CHANGE_PROGRESS if it has searched SEARCH_BYTES without finding one.
+ * VARVE_END: the subscriber has caught up, and will be woken by the next commit to its keys. */
+static enum varve_status find_next_change(struct varve_changes *changes, bool must_not_wait,
+                                          struct varve_change *ret_change)
 {
     struct subscriber *subscriber = &changes->subscriber;
     size_t searched = 0;
@@ -242,9 +253,12 @@ static enum varve_status changes_find(struct varve_changes *changes, bool must_n
     if (core_is_forked(changes->feed->core))
         return status_raise(VARVE_CLOSED);
 
-    const uint64_t revision = must_not_wait ? changes->opened_revision : store_revision(changes);
+    /* VARVE_END promises all commits up to this revision. A caller that must not wait gets a weaker
+     * promise, so that it can leave reading the latest commits to the feed's reader. */
+    const uint64_t promised_revision =
+        must_not_wait ? changes->opened_revision : store_revision(changes);
     for (;;) {
-        if (must_not_wait && is_in_large_chunk(changes))
+        if (must_not_wait && is_in_large_chunk(changes)) /* too much work for an event loop */
             return VARVE_WOULD_BLOCK;
         if (changes->has_ahead)
             break;
@@ -261,15 +275,15 @@ static enum varve_status changes_find(struct varve_changes *changes, bool must_n
         /* Search the chunk's next batch, unless the subscriber has seen it already. */
         if (chunk_take_batch(&changes->rest, &changes->reader)) {
             searched += BATCH_HEADER_BYTES + changes->reader.rest.size;
-            if (++changes->revision > subscriber->position)
-                ahead_find(changes);
+            changes->revision++;
+            if (changes->revision > subscriber->position)
+                look_ahead(changes);
             continue;
         }
 
-        enum varve_status status =
-            feed_next_chunk(changes->feed, subscriber, revision, must_not_wait);
-        if (status != VARVE_OK)
-            return status;
+        /* The chunk is used up. VARVE_END: there is no further one yet. */
+        RETURN_UNLESS_OK(
+            feed_next_chunk(changes->feed, subscriber, promised_revision, must_not_wait));
         searched += CHUNK_COST_BYTES;
         changes->rest = buf_slice(&subscriber->chunk->batches);
         changes->revision = subscriber->chunk->before;
@@ -278,27 +292,30 @@ static enum varve_status changes_find(struct varve_changes *changes, bool must_n
 
     /* Look one change ahead, to tell the caller whether this commit has more. */
     *ret_change = change_of(changes, &changes->ahead);
-    ahead_find(changes);
+    look_ahead(changes);
     ret_change->more = changes->has_ahead;
     ret_change->read_bytes = searched;
     return VARVE_OK;
 }
 
-/* A subscriber that is armed after a new epoch has woken the others learns of it here. */
+/* Calls find_next_change, and then checks for a new epoch. In this order, a subscriber that is
+ * armed just after the epoch has woken the others still learns of it. */
 static enum varve_status changes_next(struct varve_changes *changes, bool must_not_wait,
                                       struct varve_change *ret_change)
 {
-    const enum varve_status status = changes_find(changes, must_not_wait, ret_change);
-    return store_epoch(changes) == changes->epoch ? status : status_raise(VARVE_HISTORY_CHANGED);
+    const enum varve_status status = find_next_change(changes, must_not_wait, ret_change);
+    if (store_epoch(changes) != changes->epoch)
+        return status_raise(VARVE_HISTORY_CHANGED);
+    return status;
 }
 
 enum varve_status varve_changes_next(struct varve_changes *changes, struct varve_change *ret_change)
 {
-    return changes_next(changes, false, ret_change);
+    return changes_next(changes, /* must_not_wait */ false, ret_change);
 }
 
 enum varve_status varve_changes_next_cached(struct varve_changes *changes,
                                             struct varve_change *ret_change)
 {
-    return changes_next(changes, true, ret_change);
+    return changes_next(changes, /* must_not_wait */ true, ret_change);
 }

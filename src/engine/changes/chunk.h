@@ -37,11 +37,12 @@ struct chunk {
     struct chunk *next_large;
 };
 
-/* Reads the chunk with the first commit after `from`. It may begin earlier. The caller frees it
- * with chunk_free. VARVE_END: there is no such commit. VARVE_HISTORY_GONE: it is not kept any more,
- * or its kept segment is damaged and has now been dropped. VARVE_CORRUPT (a live segment),
- * VARVE_IO, VARVE_NO_MEMORY, VARVE_NO_FILES. `reader` begins zeroed and keeps the segment open for
- * the next call; close it with wal_reader_close, also after a failure. */
+/* Reads consecutive commits from the WAL into a new chunk, which the caller frees with chunk_free.
+ * It has the first commit after `from`, and may begin earlier. VARVE_END: there is no such commit.
+ * VARVE_HISTORY_GONE: it is not kept any more, or its kept segment is damaged and has now been
+ * dropped. VARVE_CORRUPT (a live segment), VARVE_IO, VARVE_NO_MEMORY, VARVE_NO_FILES. `reader`
+ * begins zeroed and keeps the segment open for the next call; close it with wal_reader_close, also
+ * after a failure. */
 MUST_CHECK enum varve_status chunk_read(struct wal_set *wal, struct wal_reader *reader,
                                         struct log_place from, struct chunk **ret_chunk);
 void chunk_free(struct core *core, struct chunk *chunk);
@@ -50,6 +51,7 @@ void chunk_free(struct core *core, struct chunk *chunk);
  * its operations. False if there is none. */
 bool chunk_take_batch(struct varve_slice *rest, struct batch_reader *ret_reader);
 
+/* True if a subscriber at `position` continues in this chunk. */
 static inline bool chunk_continues(const struct chunk *chunk, uint64_t position)
 {
     return chunk->before <= position && position < chunk->end.revision;

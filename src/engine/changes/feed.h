@@ -64,7 +64,7 @@ struct feed {
 
 void feed_init(struct feed *feed, struct core *core, struct wal_set *wal);
 void feed_deinit(struct feed *feed); /* no subscriber or watch may be left, and no job */
-/* Call it after recovery. */
+/* Restores from the manifest whether the feed is in use. Call it after recovery. */
 void feed_open(struct feed *feed);
 /* Wakes the reader. For wal_segments.grew. */
 void feed_grew(struct feed *feed);
@@ -75,24 +75,29 @@ void feed_wake_all(struct feed *feed);
 /* Arms a watch for the commits from now on, or disarms it. */
 void feed_watch(struct feed *feed, struct listener *listener, bool arms);
 
-/* Puts the feed in use, and the subscriber at the position that `options` name. Fails like
- * varve_changes_open. Call feed_leave even after a failure. */
+/* Adds the subscriber to the feed, at the position that `options` name. The feed is then in use, so
+ * the store keeps flushed WAL segments. Fails like varve_changes_open. Call feed_leave even after a
+ * failure. */
 MUST_CHECK enum varve_status feed_join(struct feed *feed, struct subscriber *subscriber,
                                        const struct varve_changes_options *options);
+/* Removes the subscriber from the feed, and releases what it holds. */
 void feed_leave(struct feed *feed, struct subscriber *subscriber);
 
-/* Replaces the subscriber's chunk by the one that continues its position. VARVE_END: the subscriber
- * has caught up with the reader and with `revision`, and is armed. Fails like varve_changes_next,
- * or with `must_not_wait` like varve_changes_next_cached. */
+/* Replaces the subscriber's chunk (consecutive commits in memory) by the one that continues its
+ * position, reading it from the WAL if necessary. VARVE_END: the subscriber has caught up with the
+ * reader and with `revision`, and is armed to be woken. Fails like varve_changes_next, or with
+ * `must_not_wait` like varve_changes_next_cached. */
 MUST_CHECK enum varve_status feed_next_chunk(struct feed *feed, struct subscriber *subscriber,
                                              uint64_t revision, bool must_not_wait);
 /* Advances the subscriber's position over the commits that the reader has found to be of no
  * concern. */
 void feed_catch_up(struct feed *feed, struct subscriber *subscriber);
 
-/* feed_tend drops the kept segments that have had their time, and ends the use of the feed. It may
- * wait for the disk, so a job calls it whenever feed_is_due says so. */
+/* True if feed_tend should be called. */
 bool feed_is_due(struct feed *feed);
+/* Drops the flushed WAL segments that need not be kept for subscribers any longer, and stops
+ * keeping new ones if there has been no subscriber for changes_keep_ms. It may wait for the disk,
+ * so a job calls it. */
 void feed_tend(struct feed *feed);
 
 #endif

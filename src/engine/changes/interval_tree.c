@@ -7,6 +7,7 @@
 #include "base/hash.h"
 #include "base/minmax.h"
 
+/* True if `key` is before the exclusive bound `end`. An empty `end` is no bound. */
 static bool is_below(struct varve_slice key, struct varve_slice end)
 {
     return end.size == 0 || varve_slice_compare(key, end) < 0;
@@ -32,12 +33,12 @@ static bool is_left_of(const struct interval *a, const struct interval *b)
     return order != 0 ? order < 0 : (uintptr_t)a < (uintptr_t)b;
 }
 
-static bool is_above(const struct interval *a, const struct interval *b)
+static bool has_higher_priority(const struct interval *a, const struct interval *b)
 {
     return hash_mix((uintptr_t)a) > hash_mix((uintptr_t)b);
 }
 
-static void child_sum(struct interval *node, const struct interval *child)
+static void include_child_bounds(struct interval *node, const struct interval *child)
 {
     if (child == NULL)
         return;
@@ -46,40 +47,60 @@ static void child_sum(struct interval *node, const struct interval *child)
     node->min_position = min_u64(node->min_position, child->min_position);
 }
 
-static struct interval *node_of(struct interval *node, struct interval *left,
-                                struct interval *right)
+/* Links the children to `node`, recomputes the bounds of its subtree, and returns it. */
+static struct interval *set_children(struct interval *node, struct interval *left,
+                                     struct interval *right)
 {
     node->left = left;
     node->right = right;
     node->max_end = node->end;
     node->min_position = node->position;
-    child_sum(node, left);
-    child_sum(node, right);
+    include_child_bounds(node, left);
+    include_child_bounds(node, right);
     return node;
+}
+
+static struct interval *rotate_right(struct interval *root)
+{
+    struct interval *new_root = root->left;
+    set_children(root, new_root->right, root->right);
+    return set_children(new_root, new_root->left, root);
+}
+
+static struct interval *rotate_left(struct interval *root)
+{
+    struct interval *new_root = root->right;
+    set_children(root, root->left, new_root->left);
+    return set_children(new_root, root, new_root->right);
 }
 
 struct interval *interval_tree_insert(struct interval *root, struct interval *interval)
 {
     if (root == NULL)
-        return node_of(interval, NULL, NULL);
+        return set_children(interval, NULL, NULL);
+
+    /* Insert as in any search tree. Then restore the treap's heap order: a child with a higher
+     * priority than its parent is rotated above it. */
     if (is_left_of(interval, root)) {
-        struct interval *left = interval_tree_insert(root->left, interval);
-        return is_above(left, root)
-                   ? node_of(left, left->left, node_of(root, left->right, root->right))
-                   : node_of(root, left, root->right);
+        set_children(root, interval_tree_insert(root->left, interval), root->right);
+        if (has_higher_priority(root->left, root))
+            return rotate_right(root);
+    } else {
+        set_children(root, root->left, interval_tree_insert(root->right, interval));
+        if (has_higher_priority(root->right, root))
+            return rotate_left(root);
     }
-    struct interval *right = interval_tree_insert(root->right, interval);
-    return is_above(right, root)
-               ? node_of(right, node_of(root, root->left, right->left), right->right)
-               : node_of(root, root->left, right);
+    return root;
 }
 
+/* Joins two treaps, of which `left` has the smaller starts, and returns the root. */
 static struct interval *trees_join(struct interval *left, struct interval *right)
 {
     if (left == NULL || right == NULL)
         return left != NULL ? left : right;
-    return is_above(left, right) ? node_of(left, left->left, trees_join(left->right, right))
-                                 : node_of(right, trees_join(left, right->left), right->right);
+    if (has_higher_priority(left, right))
+        return set_children(left, left->left, trees_join(left->right, right));
+    return set_children(right, trees_join(left, right->left), right->right);
 }
 
 struct interval *interval_tree_remove(struct interval *root, struct interval *interval)
@@ -87,13 +108,14 @@ struct interval *interval_tree_remove(struct interval *root, struct interval *in
     if (root == interval)
         return trees_join(root->left, root->right);
     if (is_left_of(interval, root))
-        return node_of(root, interval_tree_remove(root->left, interval), root->right);
-    return node_of(root, root->left, interval_tree_remove(root->right, interval));
+        return set_children(root, interval_tree_remove(root->left, interval), root->right);
+    return set_children(root, root->left, interval_tree_remove(root->right, interval));
 }
 
 struct interval *interval_tree_find(struct interval *root, const struct batch_op *op,
                                     uint64_t revision)
 {
+    /* Skip a subtree whose intervals have all seen this revision, or all end before the key. */
     if (root == NULL || root->min_position >= revision || !is_below(op->key, root->max_end))
         return NULL;
     struct interval *found = interval_tree_find(root->left, op, revision);

@@ -23,7 +23,7 @@ struct interval {
 /* True if the operation writes or deletes a key of the interval. */
 bool interval_is_touched(const struct interval *interval, const struct batch_op *op);
 
-/* An empty tree is NULL. Both return the new root. */
+/* These add or remove an interval, and return the new root. An empty tree is NULL. */
 struct interval *interval_tree_insert(struct interval *root, struct interval *interval);
 struct interval *interval_tree_remove(struct interval *root, struct interval *interval);
 
