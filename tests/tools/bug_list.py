@@ -355,7 +355,7 @@ BUGS = [
     ("iterator-renewed-without-a-snapshot", "engine/read/iterate.c",
      "        snapshot_add(iterators->versions, &source->snapshot);",
      "        snapshot_add(iterators->versions, &source->snapshot),\n"
-     "            snapshot_remove(iterators->versions, &source->snapshot),\n"
+     "            snapshots_remove(&iterators->versions->snapshots, &source->snapshot),\n"
      "            source->owns_snapshot = false;", "engine/test_read_snapshot"),
     ("garbage-in-a-table-stays", "engine/jobs/garbage_sample.c",
      "table->meta.superseded_count > 0",
