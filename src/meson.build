@@ -17,6 +17,8 @@ endif
 subdir('json')
 subdir('client')
 subdir('offsite')
+subdir('secret')
 subdir('cluster')
+subdir('shards')
 subdir('service')
 subdir('programs')

@@ -11,9 +11,10 @@
 #include "base/minmax.h"
 #include "base/slice.h"
 #include "client/request.h"
-#include "cluster/members/members.h"
-#include "cluster/node.h"
-#include "cluster/snapshot_transfer.h"
+#include "cluster/replication/node.h"
+#include "cluster/replication/snapshot_transfer.h"
+#include "cluster/replication/threads.h"
+#include "cluster/supervision/members.h"
 #include "format/version.h"
 #include "os/sync.h"
 
@@ -129,6 +130,16 @@ enum varve_status cluster_new(const struct cluster_options *options, struct clus
     return VARVE_OK;
 }
 
+const struct cluster_options *cluster_get_options(const struct cluster *cluster)
+{
+    return &cluster->options;
+}
+
+const atomic_bool *cluster_stop_flag(const struct cluster *cluster)
+{
+    return &cluster->stop_requested;
+}
+
 /* Threads */
 
 /* Ends the requests whose time is up, and tells the own member how the node is. It never waits for
@@ -181,6 +192,21 @@ static void start_thread(struct cluster *cluster, enum node_thread which)
     }
     cluster->thread_runs[which] = true;
     pthread_setname_np(cluster->threads[which], threads[kind].name);
+}
+
+void cluster_stop(struct cluster *cluster)
+{
+    node_stop(cluster, NULL);
+}
+
+enum varve_status cluster_end_reason(struct cluster *cluster, struct varve_error *ret_error)
+{
+    mutex_lock(&cluster->mu.lock);
+    enum varve_status status = cluster->mu.end.status;
+    if (status != VARVE_OK)
+        *ret_error = cluster->mu.end;
+    mutex_unlock(&cluster->mu.lock);
+    return status;
 }
 
 void cluster_join(struct cluster *cluster)
@@ -333,7 +359,7 @@ enum varve_status cluster_open(struct cluster *cluster, const struct varve_optio
     /* If the node has stopped by itself, its reason says more than a cancellation. */
     if (status != VARVE_OK) {
         (void)varve_close(db); /* nothing has been written */
-        enum varve_status reason = cluster_end(cluster, ret_error);
+        enum varve_status reason = cluster_end_reason(cluster, ret_error);
         return reason != VARVE_OK ? reason : status;
     }
 

@@ -1,6 +1,7 @@
 /*
- * A model for the Spin model checker of "Reads" in src/cluster/README.md: one read through a member
- * of etcd, while leaders are replaced and voters come and go. test_read_model.py runs it.
+ * A model for the Spin model checker of "Reads" in src/cluster/replication/README.md: one read
+ * through a member of etcd, while leaders are replaced and voters come and go. test_read_model.py
+ * runs it.
  *
  * Raft's log is taken as correct, so there is only the sequence of committed entries. Its
  * linearizable read is not: a deposed leader gives out its commit index without asking anybody,
@@ -115,7 +116,7 @@ proctype asked_member() {
     od
 }
 
-/* src/cluster/reader.c. Where a condition is false, the read waits for an entry instead. */
+/* src/cluster/replication/reader.c. Where a condition is false, the read waits for an entry instead. */
 proctype reader() {
     short other_entries;
     byte first_term, leader, voters, acknowledged, from, index, version, revision;

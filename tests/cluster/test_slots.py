@@ -69,7 +69,7 @@ MovePage = collections.namedtuple("MovePage", "puts deletes last_key revision")
 
 
 def read_move_page(body):
-    """See src/cluster/shards/move_page.h. It takes keys and values of less than 128 bytes."""
+    """See src/shards/move_page.h. It takes keys and values of less than 128 bytes."""
     key_size, _, revision = struct.unpack("<IQQ", body[-20:])
     page, at = MovePage([], [], body[-20 - key_size:-20], revision), 4
     for _ in range(int.from_bytes(body[:4], "little")):

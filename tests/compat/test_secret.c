@@ -3,10 +3,10 @@
  * and nodes of two releases must accept each other.
  *
  * The tokens, and the keys in the certificates, were also computed without varve, by the table in
- * src/cluster/members/README.md.
+ * src/cluster/supervision/README.md.
  */
-#include "cluster/members/secret.h"
 #include "must.h"
+#include "secret/secret.h"
 #include "suite.h"
 
 #define SECRET "varve-secret-000102030405060708090a0b0c0d0e0f101112131415161718191a1b1c1d1e1f"

@@ -1,9 +1,9 @@
 /* Fuzz target: a page of a move. An accepted page has only puts and deletes, and is read back as it
  * was written. */
 #include "base/slice.h"
-#include "cluster/shards/move_page.h"
 #include "fuzz.h"
 #include "must.h"
+#include "shards/move_page.h"
 
 /* Seed N has the first N operations. */
 bool fuzz_seed(unsigned which, struct buf *out)

@@ -18,11 +18,11 @@ import sys
 import yaml
 
 # Lowest first: a layer may use itself and the layers before it.
-LAYERS = ['base', 'json', 'os', 'client', 'format', 'engine', 'offsite', 'cluster', 'service',
-          'programs']
-# Layers that only the listed layers may use. All other layers are open to all above them.
-USERS = {'json': {'client', 'offsite', 'cluster', 'service', 'programs'},
-         'client': {'offsite', 'cluster', 'programs'},
+LAYERS = ['base', 'json', 'os', 'client', 'format', 'engine', 'offsite', 'secret', 'cluster',
+          'shards', 'service', 'programs']
+# Layers that only the listed layers or folders may use. All other layers are open to all above.
+USERS = {'json': {'client', 'offsite', 'secret', 'cluster', 'shards', 'service', 'programs'},
+         'client': {'offsite', 'cluster', 'shards', 'service/proxy', 'programs'},
          'offsite': {'programs'}}
 
 # The folders of a layer, lowest first: a folder may use itself and the folders before it. The files
@@ -30,6 +30,8 @@ USERS = {'json': {'client', 'offsite', 'cluster', 'service', 'programs'},
 FOLDERS = {
     'engine': ['core', 'range', 'memtable', 'table', 'plan', 'manifest', 'wal', 'read', 'write',
                'changes', 'compaction', 'replica', 'jobs', 'recovery', 'backup', 'repair'],
+    'cluster': ['core', 'etcd', 'supervision', 'replication'],
+    'shards': [],
     'service': ['config', 'log', 'core', 'tokens', 'net', 'metrics', 'resp', 'message', 'body',
                 'scan', 'feed', 'http', 'proxy', 'routes'],
     'programs': ['common', 'cli', 'tool'],
@@ -50,7 +52,7 @@ APART = {
     'programs/tool': {'cli'},
 }
 # Layers whose meson.build lists the files lowest first: a file may only use files listed before it.
-ORDERED_LAYERS = ['engine', 'service']
+ORDERED_LAYERS = ['engine', 'cluster', 'shards', 'service']
 
 # Structs that contain all parts of a layer: header, layer, the pattern of an access, and the
 # files that may access it: those that create it, and the public functions, whose callers pass it.
@@ -59,23 +61,23 @@ WHOLE_STRUCTS = [
     ('src/engine/write/room.h', 'engine', r'\broom->', {'write/room'}),
 ]
 
-# Which layers may include a system header. The first matching pattern applies; a header without one
-# is open to all.
+# Which layers or folders may include a system header. The first matching pattern applies; a header
+# without one is open to all.
 SYSTEM_HEADERS = [
-    (r'pthread\.h', {'os', 'engine', 'cluster', 'service'}),
+    (r'pthread\.h', {'os', 'engine', 'cluster', 'shards', 'service'}),
     (r'threads\.h|semaphore\.h', set()),
     (r'microhttpd\.h|systemd/.*', {'service'}),
-    (r'gnutls/.*', {'offsite', 'cluster', 'service'}),
-    (r'nghttp2/.*|protobuf-c/.*', {'cluster'}),
+    (r'gnutls/.*', {'offsite', 'secret', 'cluster', 'service'}),
+    (r'nghttp2/.*|protobuf-c/.*', {'cluster/etcd'}),
     (r'b64/.*', {'json'}),
-    (r'jansson\.h', {'json', 'client', 'cluster', 'service', 'programs'}),
+    (r'jansson\.h', {'json', 'client', 'cluster', 'shards', 'service', 'programs'}),
     (r'expat\.h', {'offsite'}),
-    (r'curl/.*', {'client', 'cluster'}),
+    (r'curl/.*', {'client', 'service/proxy'}),
     (r'histedit\.h', {'programs'}),
     (r'xxhash\.h', {'base'}),
     (r'sys/auxv\.h', {'base', 'os'}),
     (r'sys/.*|linux/.*|netinet/.*|arpa/.*|net.*\.h|dirent\.h|fcntl\.h|unistd\.h|poll\.h|signal\.h|'
-     r'sched\.h|time\.h|syslog\.h', {'os', 'offsite', 'cluster', 'service', 'programs'}),
+     r'sched\.h|time\.h|syslog\.h', {'os', 'offsite', 'secret', 'cluster', 'service', 'programs'}),
 ]
 # What a public header may include.
 PUBLIC_HEADERS = r'varve/.*|stdbool\.h|stddef\.h|stdint\.h|string\.h'
@@ -87,7 +89,8 @@ FILE_LINES, FILE_LINES_MAX = 900, 950
 FUNCTION_LINES, FUNCTION_LINES_MAX = 70, 90
 COLUMNS_MAX = 100
 
-LIBRARY_LAYERS = {'base', 'json', 'os', 'client', 'format', 'engine', 'offsite', 'cluster'}
+LIBRARY_LAYERS = {'base', 'json', 'os', 'client', 'format', 'engine', 'offsite', 'secret',
+                  'cluster', 'shards'}
 PRINTING = r'printf|vprintf|fprintf|vfprintf|dprintf|vdprintf|puts|fputs|putchar|putc|fputc|perror'
 UNSAFE = (r'gets|strcpy|stpcpy|strcat|sprintf|vsprintf|strtok|atoi|atol|atoll|atof|alloca|tmpnam|'
           r'mktemp|system|popen')
@@ -96,7 +99,8 @@ LOCKING = r'pthread_(?:mutex|cond|rwlock|spin|barrier|key|once)\w*'
 # Calls that only one file of a layer may make: layer, call, file (or files), purpose.
 OWNED_CALLS = [
     ('service', r'\b(?:epoll_\w+|accept4?|p?select|ppoll|MHD_run_wait)\s*\(',
-     'src/service/net/loop.c', 'only the event loop waits for sockets'),
+     'src/service/net/loop.c src/service/proxy/peer_call.c',
+     'only the event loop waits for sockets; peer_call.c keeps a set of them for it'),
     ('service', r'\bpoll\s*\((?![^;]*, 0\))',
      'src/service/net/loop.c src/service/server.c src/service/log/writer.c',
      'only the event loop waits for sockets; the server waits for signals, the log for its file'),
@@ -234,6 +238,7 @@ class Source:
 def check_layers(sources):
     """No include of a higher layer, nor of a system header that another layer wraps."""
     for source in sources:
+        places = {source.layer, source.folder.removeprefix('src/')}
         for line, kind, name in source.includes() if source.is_c else ():
             if kind == '"':
                 layer = name.split('/')[0]
@@ -243,7 +248,7 @@ def check_layers(sources):
                         and LAYERS.index(layer) > source.rank:
                     yield source.path, line, f'"{name}" is of a higher layer', False
                 elif layer in USERS and source.layer and source.layer != layer \
-                        and source.layer not in USERS[layer]:
+                        and not places & USERS[layer]:
                     users = ', '.join(sorted(USERS[layer]))
                     yield source.path, line, f'"{name}" is for {users}', False
                 continue
@@ -251,7 +256,7 @@ def check_layers(sources):
                 yield source.path, line, f'<{name}> does not belong in a public header', False
             for pattern, layers in SYSTEM_HEADERS if source.layer else ():
                 if re.fullmatch(pattern, name):
-                    if source.layer not in layers:
+                    if not places & layers:
                         owners = ', '.join(sorted(layers)) or 'nobody'
                         yield source.path, line, f'<{name}> is for {owners}', False
                     break

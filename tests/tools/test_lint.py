@@ -121,6 +121,15 @@ class LintTest(unittest.TestCase):
     def test_include_of_a_layer_for_others(self):
         self.assert_found('layers', 'src/format/row.c', self.replace('base/buf.h', 'client/get.h'))
 
+    def test_include_of_a_layer_for_one_folder(self):
+        self.put('src/service/meson.build', "files('http/row.c', 'proxy/row.c')\n")
+        for include in ('"client/request.h"', '<curl/curl.h>'):
+            self.put('src/service/http/row.c', '/* Rows. */\n')
+            self.put('src/service/proxy/row.c', f'/* Rows. */\n#include {include}\n')
+            self.assertEqual(self.findings(), set())
+            self.assert_found('layers', 'src/service/http/row.c',
+                              f'/* Rows. */\n#include {include}\n')
+
     def test_upward_include_in_unit_test(self):
         self.assert_found('layers', 'tests/unit/format/test_row.c',
                           '/* Rows. */\n#include "service/config/config.h"\n')
@@ -152,9 +161,10 @@ class LintTest(unittest.TestCase):
 
     def test_order_of_files(self):
         for layer in lint.ORDERED_LAYERS:
-            low, high = f'{layer}/core/low', f'{layer}/core/high'
+            folder = 'core/' if lint.FOLDERS[layer] else ''
+            low, high = f'{layer}/{folder}low', f'{layer}/{folder}high'
             self.put(f'src/{layer}/meson.build',
-                     "files('core/low.c', 'core/high.c')  # 'core/high.c', 'core/low.c'\n")
+                     f"files('{folder}low.c', '{folder}high.c')  # '{folder}low.c'\n")
             self.put_file(low)
             self.put_file(high, low, 'low_read(at)')
             self.assertEqual(self.findings(), set())

@@ -5,7 +5,7 @@
 #include <assert.h>
 #include <stdio.h>
 
-#include "cluster/etcd.pb-c.h"
+#include "cluster/etcd/etcd.pb-c.h"
 
 #define CLUSTER_SERVICE "/etcdserverpb.Cluster/"
 #define MAINTENANCE_SERVICE "/etcdserverpb.Maintenance/"

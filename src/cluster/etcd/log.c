@@ -6,7 +6,7 @@
 #include "base/hash.h"
 #include "base/minmax.h"
 #include "base/slice.h"
-#include "cluster/etcd.pb-c.h"
+#include "cluster/etcd/etcd.pb-c.h"
 #include "os/sync.h"
 
 #define ORIGIN_KEY "varve/origin"

@@ -10,9 +10,9 @@
 #ifndef CLUSTER_ETCD_LOG_H
 #define CLUSTER_ETCD_LOG_H
 
-#include "cluster/cluster.h"
+#include "cluster/core/types.h"
 #include "cluster/etcd/grpc.h"
-#include "cluster/record.pb-c.h"
+#include "cluster/etcd/record.pb-c.h"
 
 #define LOG_PROPOSAL_CHANNELS 8u
 
@@ -90,8 +90,8 @@ typedef enum varve_status (*log_entry_fn)(void *context, const struct log_entry 
 MUST_CHECK enum varve_status log_head(struct grpc_channel *channel, uint64_t until_ms,
                                       uint64_t *ret_revision);
 
-/* The version of the newest entry, by etcd's linearizable read. "Reads" in ../README.md says when
- * that can be trusted. */
+/* The version of the newest entry, by etcd's linearizable read. "Reads" in replication/README.md
+ * says when that can be trusted. */
 MUST_CHECK enum varve_status log_version(struct grpc_channel *channel, uint64_t until_ms,
                                          uint64_t *ret_version);
 

@@ -1,6 +1,6 @@
 /*
  * varve cluster move and rebalance. The command only writes a move into the maps of its two groups,
- * and then watches them. The nodes do the work (cluster/shards/mover.c), also if the command ends.
+ * and then watches them. The nodes do the work (shards/mover.c), also if the command ends.
  */
 #include "programs/cli/cluster.h"
 

@@ -10,10 +10,10 @@
 #include <unistd.h>
 
 #include "client/request.h"
-#include "cluster/members/credentials.h"
-#include "cluster/members/hosts.h"
+#include "cluster/supervision/hosts.h"
 #include "os/secret_file.h"
 #include "programs/common/unit.h"
+#include "secret/credentials.h"
 #include "service/config/tls.h"
 
 #define FILE_BYTES_MAX (64u << 10)

@@ -14,9 +14,8 @@
 #include <unistd.h>
 
 #include "client/request.h"
-#include "cluster/checkpoints.h"
 #include "cluster/etcd/log.h"
-#include "cluster/members/credentials.h"
+#include "cluster/replication/checkpoints.h"
 #include "format/filename.h"
 #include "format/replica.h"
 #include "os/env.h"
@@ -25,6 +24,7 @@
 #include "programs/tool/address.h"
 #include "programs/tool/machine.h"
 #include "programs/tool/recovery.h"
+#include "secret/credentials.h"
 #include "service/config/managed_list.h"
 
 #define CLUSTER_DEFAULT "varve"

@@ -8,9 +8,9 @@
 
 #include <time.h>
 
-#include "cluster/members/folder.h"
-#include "cluster/members/hosts.h"
-#include "cluster/members/secret.h"
+#include "cluster/supervision/folder.h"
+#include "cluster/supervision/hosts.h"
+#include "secret/secret.h"
 #include "service/config/config.h"
 
 struct machine {

@@ -1,13 +1,13 @@
 /*
  * programs/tool/recovery.h: what `cluster init --again` finds out before it replaces a cluster:
  * which other machines there are, and whether one has a newer store. "Recovery" in
- * cluster/members/README.md has the argument. Failures set `ret_error`. Not thread safe.
+ * cluster/supervision/README.md has the argument. Failures set `ret_error`. Not thread safe.
  */
 #ifndef PROGRAMS_TOOL_RECOVERY_H
 #define PROGRAMS_TOOL_RECOVERY_H
 
 #include "cluster/etcd/admin.h"
-#include "cluster/members/hosts.h"
+#include "cluster/supervision/hosts.h"
 
 /* Of two replicas with the same history, the one with the higher revision has all that the other
  * has. */

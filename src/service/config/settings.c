@@ -9,7 +9,7 @@
 #include <unistd.h>
 
 #include "base/crc32c.h"
-#include "cluster/members/hosts.h"
+#include "cluster/supervision/hosts.h"
 #include "service/config/limits.h"
 #include "service/config/managed_list.h"
 

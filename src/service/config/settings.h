@@ -12,7 +12,7 @@
 
 #include "base/status.h"
 #include "cluster/cluster.h"
-#include "cluster/members/credentials.h"
+#include "secret/credentials.h"
 #include "service/config/config.h"
 #include "service/config/tls.h"
 #include "service/config/tokens.h"

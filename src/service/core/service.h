@@ -14,7 +14,6 @@
 #include <time.h>
 
 #include "cluster/cluster.h"
-#include "cluster/shards/shards.h"
 #include "os/sync.h"
 #include "os/thread_pool.h"
 #include "service/config/config.h"
@@ -22,6 +21,7 @@
 #include "service/core/resources.h"
 #include "service/core/work.h"
 #include "service/log/logger.h"
+#include "shards/shards.h"
 
 struct meter;
 struct proxy_hooks;

@@ -13,11 +13,11 @@
 #include <varve/iterator.h>
 
 #include "base/status.h"
-#include "cluster/shards/placement.h"
 #include "service/core/caches.h"
 #include "service/core/meter.h"
 #include "service/core/quota.h"
 #include "service/core/tombstones.h"
+#include "shards/placement.h"
 
 #define WORK_TIME_SLICE_BYTES (1u << 20) /* a connection's budget in one time slice of a loop */
 #define WORK_STEP_BYTES (4u << 20)       /* the budget of one job on a worker or scanner */

@@ -3,14 +3,14 @@
  * (line_begin, line_end). A large value is written in parts, straight from the store's memory. The
  * store pins it until the next change is asked for, and a scan until it moves on.
  *
- * The long poll of a move of slots is no JSON, but a page of cluster/shards/move_page.h.
+ * The long poll of a move of slots is no JSON, but a page of shards/move_page.h.
  */
 #include "service/feed/subscriber.h"
 
 #include <stdio.h>
 
-#include "cluster/shards/move_page.h"
 #include "service/config/limits.h"
+#include "shards/move_page.h"
 
 #define HISTORY_FORMAT "%016" PRIx64
 #define LINE_BYTES_MAX 160u /* of a line without a key */

@@ -10,7 +10,7 @@
 
 #include <varve/stats.h>
 
-#include "cluster/members/members.h"
+#include "cluster/supervision/members.h"
 #include "service/metrics/health.h"
 #include "service/metrics/metrics.h"
 

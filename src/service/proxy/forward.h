@@ -6,8 +6,8 @@
 #ifndef SERVICE_PROXY_FORWARD_H
 #define SERVICE_PROXY_FORWARD_H
 
-#include "cluster/shards/peer_call.h"
 #include "service/http/exchange.h"
+#include "service/proxy/peer_call.h"
 
 #define FORWARD_SILENT_MS 1000u /* a part is never given up after a shorter silence */
 

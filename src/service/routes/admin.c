@@ -12,12 +12,12 @@
 #include <varve/stats.h>
 
 #include "base/slice.h"
-#include "cluster/shards/shards.h"
 #include "service/http/exchange.h"
 #include "service/http/wire.h"
 #include "service/message/headers.h"
 #include "service/metrics/health.h"
 #include "service/metrics/metrics.h"
+#include "shards/shards.h"
 #include "json/tree.h"
 
 static const char *const no_params[] = {NULL};

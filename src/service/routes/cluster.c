@@ -8,8 +8,8 @@
 #include <stdlib.h>
 
 #include "base/slice.h"
-#include "cluster/checkpoints.h"
-#include "cluster/members/members.h"
+#include "cluster/replication/checkpoints.h"
+#include "cluster/supervision/members.h"
 #include "service/config/managed_list.h"
 #include "service/config/settings.h"
 #include "service/http/exchange.h"

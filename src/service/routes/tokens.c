@@ -7,12 +7,12 @@
 #include <stdio.h>
 #include <stdlib.h>
 
-#include "cluster/shards/broadcast.h"
 #include "service/config/limits.h"
 #include "service/config/managed_list.h"
 #include "service/config/settings.h"
 #include "service/http/exchange.h"
 #include "service/tokens/managed_tokens.h"
+#include "shards/broadcast.h"
 #include "json/base64.h"
 #include "json/tree.h"
 

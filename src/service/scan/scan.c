@@ -11,9 +11,9 @@
 #include <stdlib.h>
 
 #include "base/hash.h"
-#include "cluster/shards/move_page.h"
 #include "service/config/limits.h"
 #include "service/core/transaction.h"
+#include "shards/move_page.h"
 
 #define SEEK_BYTES (16u << 10) /* the work of a seek: it reads a block of each run */
 

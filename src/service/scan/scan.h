@@ -62,7 +62,7 @@ MUST_CHECK enum varve_status scan_count(struct scan *scan);
  * buffer in all steps; after VARVE_END it contains the whole page. */
 MUST_CHECK enum varve_status scan_page(struct scan *scan, struct buf *out);
 
-/* Like scan_page, for the scheduler of a move of slots (cluster/shards/move_page.h). A move may
+/* Like scan_page, for the scheduler of a move of slots (shards/move_page.h). A move may
  * want few keys of a large group, or none. So the page ends with the first step that has met a key,
  * and its last key may be one that it has passed over. */
 MUST_CHECK enum varve_status scan_move_page(struct scan *scan, struct buf *out);

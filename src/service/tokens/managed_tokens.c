@@ -5,11 +5,11 @@
 #include <stdio.h>
 
 #include "base/minmax.h"
-#include "cluster/shards/broadcast.h"
 #include "os/env.h"
 #include "service/config/limits.h"
 #include "service/config/managed_list.h"
 #include "service/config/settings.h"
+#include "shards/broadcast.h"
 
 #define REFUSE(change, status, ...) error_set(&(change)->error, status, __VA_ARGS__)
 

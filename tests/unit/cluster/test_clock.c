@@ -1,5 +1,5 @@
 /* How a starting node learns the time. */
-#include "cluster/clock.h"
+#include "cluster/replication/clock.h"
 
 #include "suite.h"
 

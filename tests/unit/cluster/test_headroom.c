@@ -1,5 +1,5 @@
 /* How much a node may admit, and when it may give up its store. */
-#include "cluster/node.h"
+#include "cluster/replication/node.h"
 #include "suite.h"
 
 #define MIB ((uint64_t)1 << 20)

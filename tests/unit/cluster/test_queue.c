@@ -1,5 +1,5 @@
 /* Which requests an entry takes, and how each of them ends. */
-#include "cluster/queue.h"
+#include "cluster/replication/queue.h"
 
 #include "base/slice.h"
 #include "must.h"

@@ -7,8 +7,8 @@
 
 #include <varve/varve.h>
 
-#include "cluster/checkpoints.h"
-#include "cluster/snapshot_transfer.h"
+#include "cluster/replication/checkpoints.h"
+#include "cluster/replication/snapshot_transfer.h"
 #include "format/replica.h"
 #include "must.h"
 #include "os/env.h"

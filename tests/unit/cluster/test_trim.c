@@ -1,5 +1,5 @@
 /* How far the log may be trimmed. */
-#include "cluster/node.h"
+#include "cluster/replication/node.h"
 #include "suite.h"
 
 #define NO_STORE(revision) (-(revision))

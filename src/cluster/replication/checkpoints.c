@@ -1,0 +1,247 @@
+/* A place for a checkpoint is claimed under the lock, and filled or emptied without it. */
+#include "cluster/replication/checkpoints.h"
+
+#include <stdio.h>
+
+#include "base/slice.h"
+#include "cluster/replication/served_files.h"
+#include "engine/backup/backup.h"
+#include "engine/backup/staged_dir.h"
+#include "format/replica.h"
+#include "os/sync.h"
+
+#define FOLDER "checkpoints"
+
+/* If no place is free, a checkpoint that has not been used for this long gives way. */
+#define GIVES_WAY_MS 10000u
+
+enum varve_status checkpoints_path(char ret_path[FILENAME_BYTES_MAX], const char *data_dir,
+                                   const char *id)
+{
+    const int size = snprintf(ret_path, FILENAME_BYTES_MAX, "%s/" FOLDER "%s%s", data_dir,
+                              id[0] != '\0' ? "/" : "", id);
+    return size < FILENAME_BYTES_MAX ? VARVE_OK : status_raise(VARVE_TOO_LARGE);
+}
+
+enum varve_status checkpoints_make_folder(const char *data_dir, struct varve_error *ret_error)
+{
+    char path[FILENAME_BYTES_MAX];
+    enum varve_status status = checkpoints_path(path, data_dir, "");
+    if (status == VARVE_OK)
+        status = env_make_dir(env_posix(), path);
+    if (status == VARVE_OK || status == VARVE_EXISTS)
+        return VARVE_OK;
+    return error_set_path(ret_error, status, path, "cannot be created: %s", status_reason(status));
+}
+
+/* Removing */
+
+static enum varve_status name_gather(void *names, const char *name)
+{
+    return buf_append(names, name, strlen(name) + 1);
+}
+
+enum varve_status checkpoints_clear(const char *data_dir)
+{
+    char folder[FILENAME_BYTES_MAX], path[FILENAME_BYTES_MAX];
+    struct buf names = {0};
+    uint64_t count = 0;
+
+    enum varve_status status = checkpoints_path(folder, data_dir, "");
+    if (status == VARVE_OK)
+        status = varve_backup_clear(folder, &count);
+    if (status == VARVE_OK)
+        status = env_list(env_posix(), folder, name_gather, &names);
+    for (size_t at = 0; status == VARVE_OK && at < names.size;) {
+        const char *name = (const char *)names.data + at;
+        at += strlen(name) + 1;
+        status = checkpoints_path(path, data_dir, name);
+        if (status == VARVE_OK)
+            status = staged_dir_remove(env_posix(), path);
+    }
+    buf_deinit(&names);
+    if (status == VARVE_OK)
+        status = env_remove_dir(env_posix(), folder);
+    return status == VARVE_NOT_FOUND ? VARVE_OK : status;
+}
+
+/* The caller has claimed the checkpoint. What cannot be removed stays until the next start. */
+static void files_remove(const struct checkpoints *checkpoints, struct checkpoint *checkpoint)
+{
+    char path[FILENAME_BYTES_MAX];
+    enum varve_status status = checkpoints_path(path, checkpoints->data_dir, checkpoint->id);
+    if (status == VARVE_OK)
+        status = staged_dir_remove(env_posix(), path);
+    if (status != VARVE_OK && status != VARVE_NOT_FOUND)
+        log_write(checkpoints->log, VARVE_LOG_WARNING, "cannot remove %s: %s", path,
+                  status_reason(status));
+    backup_list_deinit(&checkpoint->list);
+}
+
+/* Removes the checkpoint that has been unused for longest, if its last use is before `before_ms`.
+ */
+static bool oldest_remove(struct checkpoints *checkpoints, uint64_t before_ms)
+{
+    struct checkpoint *oldest = NULL;
+    mutex_lock(&checkpoints->mu.lock);
+    for (size_t i = 0; i < CHECKPOINTS_MAX; i++) {
+        struct checkpoint *checkpoint = &checkpoints->mu.all[i];
+        if (checkpoint->is_ready &&
+            checkpoint->used_ms < (oldest != NULL ? oldest->used_ms : before_ms))
+            oldest = checkpoint;
+    }
+    if (oldest != NULL)
+        oldest->is_ready = false;
+    mutex_unlock(&checkpoints->mu.lock);
+    if (oldest == NULL)
+        return false;
+    files_remove(checkpoints, oldest);
+    mutex_lock(&checkpoints->mu.lock);
+    *oldest = (struct checkpoint){0};
+    mutex_unlock(&checkpoints->mu.lock);
+    return true;
+}
+
+void checkpoints_tend(struct checkpoints *checkpoints, uint64_t at_ms)
+{
+    while (at_ms > CHECKPOINT_UNUSED_MS && oldest_remove(checkpoints, at_ms - CHECKPOINT_UNUSED_MS))
+        ;
+}
+
+void checkpoints_init(struct checkpoints *checkpoints, const char *data_dir, const struct log *log)
+{
+    *checkpoints = (struct checkpoints){.data_dir = data_dir, .log = log};
+    mutex_init(&checkpoints->mu.lock);
+}
+
+void checkpoints_deinit(struct checkpoints *checkpoints)
+{
+    char folder[FILENAME_BYTES_MAX];
+    checkpoints_tend(checkpoints, UINT64_MAX);
+    if (checkpoints_path(folder, checkpoints->data_dir, "") == VARVE_OK)
+        (void)!env_remove_dir(env_posix(), folder); /* it may not exist */
+    mutex_deinit(&checkpoints->mu.lock);
+}
+
+/* Making */
+
+static struct checkpoint *checkpoint_claim(struct checkpoints *checkpoints, uint64_t id)
+{
+    struct checkpoint *checkpoint = NULL;
+    mutex_lock(&checkpoints->mu.lock);
+    for (size_t i = 0; checkpoint == NULL && i < CHECKPOINTS_MAX; i++)
+        if (checkpoints->mu.all[i].id[0] == '\0')
+            checkpoint = &checkpoints->mu.all[i];
+    if (checkpoint != NULL)
+        snprintf(checkpoint->id, sizeof checkpoint->id, "%016" PRIx64, id);
+    mutex_unlock(&checkpoints->mu.lock);
+    return checkpoint;
+}
+
+static enum varve_status checkpoint_describe(const struct checkpoint *checkpoint, struct buf *out)
+{
+    json_t *files = served_files_describe(&checkpoint->list, (struct varve_slice){0});
+    return tree_write(json_pack("{s:s, s:o}", "id", checkpoint->id, "files", files), out);
+}
+
+/* Writes the path of the newest checkpoint that is ready. False: there is none. */
+static bool newest_find(struct checkpoints *checkpoints, char ret_path[FILENAME_BYTES_MAX])
+{
+    const struct checkpoint *newest = NULL;
+    mutex_lock(&checkpoints->mu.lock);
+    for (size_t i = 0; i < CHECKPOINTS_MAX; i++) {
+        const struct checkpoint *checkpoint = &checkpoints->mu.all[i];
+        if (checkpoint->is_ready &&
+            (newest == NULL || checkpoint->list.revision > newest->list.revision))
+            newest = checkpoint;
+    }
+    const bool is_found =
+        newest != NULL && checkpoints_path(ret_path, checkpoints->data_dir, newest->id) == VARVE_OK;
+    mutex_unlock(&checkpoints->mu.lock);
+    return is_found;
+}
+
+static enum varve_status checkpoint_fill(struct checkpoints *checkpoints,
+                                         struct checkpoint *checkpoint, struct varve_db *db,
+                                         struct varve_error *ret_error)
+{
+    const char *data_dir = checkpoints->data_dir;
+    char path[FILENAME_BYTES_MAX], earlier[FILENAME_BYTES_MAX];
+    RETURN_UNLESS_OK(checkpoints_make_folder(data_dir, ret_error));
+    enum varve_status status = checkpoints_path(path, data_dir, checkpoint->id);
+    if (status != VARVE_OK)
+        return error_set_path(ret_error, status, path, "cannot be created: %s",
+                              status_reason(status));
+
+    const bool has_earlier = newest_find(checkpoints, earlier);
+    status = varve_replica_copy(db, path, has_earlier ? earlier : NULL, ret_error);
+    return status == VARVE_OK ? backup_read_list(env_posix(), path, &checkpoint->list, ret_error)
+                              : status;
+}
+
+static enum varve_status checkpoint_make(struct checkpoints *checkpoints, struct varve_db *db,
+                                         struct buf *json, struct varve_error *ret_error)
+{
+    uint64_t id = 0;
+    enum varve_status status = env_random(env_posix(), &id, sizeof id);
+    if (status != VARVE_OK)
+        return error_set(ret_error, status, "cannot get random numbers: %s", status_reason(status));
+    struct checkpoint *checkpoint = checkpoint_claim(checkpoints, id);
+    if (checkpoint == NULL && monotonic_ms() > GIVES_WAY_MS &&
+        oldest_remove(checkpoints, monotonic_ms() - GIVES_WAY_MS))
+        checkpoint = checkpoint_claim(checkpoints, id);
+    if (checkpoint == NULL)
+        return error_set(ret_error, VARVE_BUSY, "%u checkpoints are in use already",
+                         CHECKPOINTS_MAX);
+    status = checkpoint_fill(checkpoints, checkpoint, db, ret_error);
+    if (status == VARVE_OK) {
+        status = checkpoint_describe(checkpoint, json);
+        if (status != VARVE_OK)
+            (void)error_set(ret_error, status, "%s", status_reason(status));
+    }
+    if (status != VARVE_OK)
+        files_remove(checkpoints, checkpoint);
+    mutex_lock(&checkpoints->mu.lock);
+    checkpoint->is_ready = true;
+    checkpoint->used_ms = monotonic_ms();
+    if (status != VARVE_OK)
+        *checkpoint = (struct checkpoint){0};
+    mutex_unlock(&checkpoints->mu.lock);
+    return status;
+}
+
+enum varve_status checkpoints_create(struct checkpoints *checkpoints, struct varve_db *db,
+                                     struct buf *json, struct varve_error *ret_error)
+{
+    /* Two at once would each read the whole store. The later one can build on the earlier. */
+    if (atomic_exchange(&checkpoints->is_making, true))
+        return error_set(ret_error, VARVE_BUSY, "another checkpoint is being made");
+
+    const enum varve_status status = checkpoint_make(checkpoints, db, json, ret_error);
+    atomic_store(&checkpoints->is_making, false);
+    return status;
+}
+
+/* Sending */
+
+enum varve_status checkpoints_open_file(struct checkpoints *checkpoints, struct varve_slice id,
+                                        struct varve_slice name, int *ret_fd, uint64_t *ret_bytes)
+{
+    char dir[FILENAME_BYTES_MAX];
+    enum varve_status status = VARVE_NOT_FOUND;
+
+    mutex_lock(&checkpoints->mu.lock);
+    for (size_t i = 0; i < CHECKPOINTS_MAX; i++) {
+        struct checkpoint *checkpoint = &checkpoints->mu.all[i];
+        const struct backup_file *file = checkpoint->is_ready && slice_is(id, checkpoint->id)
+                                             ? served_files_find(&checkpoint->list, name)
+                                             : NULL;
+        if (file != NULL) {
+            checkpoint->used_ms = monotonic_ms();
+            *ret_bytes = file->bytes;
+            status = checkpoints_path(dir, checkpoints->data_dir, checkpoint->id);
+        }
+    }
+    mutex_unlock(&checkpoints->mu.lock);
+    return status == VARVE_OK ? served_files_open(dir, name, ret_fd) : status;
+}

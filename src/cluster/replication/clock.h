@@ -1,0 +1,48 @@
+/*
+ * cluster/replication/clock.h: how a starting node learns the time; "Time" in README.md has the
+ * argument. It has no lock, thread or clock of its own: the caller provides these. `now_ms` is
+ * monotonic, and all other times are store times.
+ */
+#ifndef CLUSTER_REPLICATION_CLOCK_H
+#define CLUSTER_REPLICATION_CLOCK_H
+
+#include "cluster/etcd/log.h"
+#include "format/replica.h"
+
+#define CLOCK_PROBE_MS 1500u  /* a node that knows the time has sent an entry within this time */
+#define CLOCK_ALONE_MS 15000u /* how long a node waits for a second estimate */
+
+/* A zeroed struct is that of a node which has just started. */
+struct node_clock {
+    bool knows_time;
+    uint64_t claim_applied_ms; /* monotonic; 0: not yet */
+    uint64_t probe_number;     /* the first entry sent CLOCK_PROBE_MS after that; 0: none yet */
+    /* The log time when that entry was applied, which shows that no node knows the time; or 0. */
+    uint64_t resumes_from_ms;
+    uint64_t second_estimate_ms, second_estimate_at_ms; /* another node's, and when it came */
+};
+
+/* The time that an entry brings to a log which is at `log_time_ms`; 0: none. */
+uint64_t clock_time_of_entry(const Record__Entry *entry, uint64_t log_time_ms);
+/* True if a starting node resumes the time with this entry. All clocks are then set to its time. */
+bool clock_is_resumed_by(const Record__Entry *entry, uint64_t log_time_ms);
+
+/* True if the time may have been resumed without the node's knowledge. `applied_sent_ms` is when
+ * the newest entry was sent that it has applied of its own. */
+bool clock_may_be_outdated(uint64_t applied_sent_ms, uint64_t timeout_ms, uint64_t now_ms);
+
+/* Notes that the node sends its entry `number` for the first time. */
+void clock_note_sent(struct node_clock *clock, uint64_t number, uint64_t now_ms);
+/* Notes that an entry has been applied, to a log that was at `log_time_ms` before. */
+void clock_note_applied(struct node_clock *clock, const Record__Entry *entry, bool is_own,
+                        uint64_t log_time_ms, uint64_t now_ms);
+
+/* The time at which a node that does not know it proposes to resume; 0: none yet. `is_alone`: the
+ * cluster lists no other node. */
+uint64_t clock_resume_ms(const struct node_clock *clock, struct varve_time_estimates own,
+                         bool is_alone, uint64_t now_ms);
+
+/* The estimate of a node without a store, whose wall clock shows `wall_ms`; 0: it has none. */
+uint64_t clock_estimate_without_store(const struct log_nodes *nodes, uint64_t wall_ms);
+
+#endif

@@ -1,0 +1,73 @@
+/* Figures of different nodes and ages become comparable as limits of one counter. */
+#include "cluster/replication/headroom.h"
+
+#include "base/minmax.h"
+
+#define DISK_BYTES_PER_BYTE 2u /* a batch is written to the WAL, and then to a table */
+
+void headroom_note_applied(struct headroom *headroom, uint64_t version, uint64_t batch_bytes)
+{
+    if (headroom->first_version == 0)
+        headroom->first_version = version;
+    headroom->last_version = version;
+    headroom->written_before[version % HEADROOM_VERSIONS] = headroom->written_bytes;
+    headroom->written_bytes += batch_bytes;
+}
+
+/* The limit of a disk that had `bytes` of headroom after the entry `version`. */
+static uint64_t limit_of(const struct headroom *headroom, uint64_t version, uint64_t bytes)
+{
+    uint64_t written_bytes = headroom->written_bytes;
+    if (version < headroom->last_version) {
+        const uint64_t oldest = max_u64(headroom->first_version,
+                                        left_of(headroom->last_version + 1, HEADROOM_VERSIONS));
+        written_bytes = headroom->written_before[max_u64(version + 1, oldest) % HEADROOM_VERSIONS];
+    }
+    return written_bytes + bytes / DISK_BYTES_PER_BYTE;
+}
+
+void headroom_set_own(struct headroom *headroom, uint64_t version, uint64_t bytes)
+{
+    headroom->own_limit = limit_of(headroom, version, bytes);
+}
+
+void headroom_set_nodes(struct headroom *headroom, const struct log_nodes *nodes)
+{
+    uint64_t limits[CLUSTER_NODES_MAX]; /* the highest first */
+    size_t count = 0;
+    for (const struct log_node *node = nodes->at; node < nodes->at + nodes->count; node++) {
+        if (node->headroom_version == 0)
+            continue;
+
+        /* A silent node applies nothing, so nothing is subtracted from its figure. */
+        const uint64_t version = node->is_silent ? headroom->last_version : node->headroom_version;
+        const uint64_t limit = limit_of(headroom, version, node->headroom_bytes);
+        size_t at = count++;
+        for (; at > 0 && limits[at - 1] < limit; at--)
+            limits[at] = limits[at - 1];
+        limits[at] = limit;
+    }
+
+    headroom->node_count = count;
+    if (count > 0)
+        headroom->majority_limit = limits[count / 2];
+}
+
+static uint64_t share_of(const struct headroom *headroom, uint64_t limit)
+{
+    const uint64_t bytes =
+        left_of(limit, headroom->written_bytes) / max_u64(headroom->node_count, 1);
+    return bytes >= WRITE_QUOTA_BYTES_MIN ? bytes : 0;
+}
+
+uint64_t headroom_own_write_quota(const struct headroom *headroom)
+{
+    return share_of(headroom, headroom->own_limit);
+}
+
+uint64_t headroom_write_quota(const struct headroom *headroom)
+{
+    if (headroom->node_count == 0)
+        return headroom_own_write_quota(headroom);
+    return share_of(headroom, min_u64(headroom->own_limit, headroom->majority_limit));
+}

@@ -1,0 +1,123 @@
+/* Why a node does not serve a request. Each text names a cause, and then the next step.
+ * config/guides/cluster.md says more about each. */
+#include "cluster/replication/node.h"
+#include "cluster/supervision/members.h"
+
+static const char *why_stuck(enum varve_status failure)
+{
+    switch (failure) {
+    case VARVE_NO_SPACE:
+        return "this node cannot apply the log, because its disk is full; make room on the "
+               "disk, unless its server log says that it heals itself";
+    case VARVE_CORRUPT:
+        return "this node cannot apply the log, because a table is damaged; it heals itself once "
+               "two other nodes are ready";
+    case VARVE_HISTORY_GONE:
+        return "etcd has trimmed the entries that this node needs, and it waits for a peer's "
+               "store; see that another node is ready";
+    default:
+        return "this node cannot apply the log, because it lacks memory or file descriptors; see "
+               "its server log, and raise the limit";
+    }
+}
+
+static const char *why_not_ready_locked(struct cluster *cluster, enum cluster_state state)
+{
+    if (cluster->mu.is_etcd_full && cluster->options.runs_etcd)
+        return "etcd has reached its quota, and takes no entry; the nodes defragment it, so wait";
+    if (cluster->mu.is_etcd_full)
+        return "etcd has reached its quota, and takes no entry; defragment its members, and disarm "
+               "the alarm NOSPACE";
+    if (state == CLUSTER_JOINING)
+        return "this node waits for etcd and its cluster; its server log says which is missing";
+    if (state == CLUSTER_FETCHING && cluster->mu.transfer_lacks_space)
+        return "this node cannot fetch the store of a peer, because a disk is too full; its server "
+               "log says which; make room there, or stop and remove this node";
+    if (state == CLUSTER_FETCHING)
+        return "this node fetches the store of a peer; wait, or see its server log if "
+               "fetched_bytes does not grow; if no node has a store, restore a backup";
+    if (cluster->mu.apply_failure != VARVE_OK)
+        return why_stuck(cluster->mu.apply_failure);
+
+    /* The entry that it is sending tells the two sides of the log apart. */
+    if (cluster->mu.is_resending)
+        return "this node cannot write to the log, and only stale reads work; check its network, "
+               "and that most members of etcd are running";
+    if (!cluster->mu.clock.knows_time && cluster->mu.clock.resumes_from_ms != 0)
+        return "after an outage of all nodes, this one waits up to 15 s for a second clock; start "
+               "another node";
+    if (state == CLUSTER_CATCHING_UP)
+        return "this node catches up with the log; wait";
+    return "this node is further behind the log than cluster_timeout, and only stale reads "
+           "work; give it a faster disk or link, or write less";
+}
+
+const char *cluster_why_not_ready(struct cluster *cluster)
+{
+    struct members *members = cluster->options.members;
+    const enum cluster_state state = cluster_state(cluster);
+    const bool serves = state == CLUSTER_READY;
+    if (serves && members_has_vote(members))
+        return NULL;
+
+    /* What the own member waits for comes first, since all else follows from it. */
+    const char *waiting = members_why_waiting(members);
+    if (waiting != NULL)
+        return waiting;
+
+    /* Such a node serves through the other members. It must not look ready, or a rolling restart
+     * would stop the next machine. */
+    if (serves && atomic_load(&cluster->refusal) == NODE_DISK_IS_FULL)
+        return "this node has no vote yet, and its disk is too full for puts; make room on the "
+               "disk, or lower etcd_keep_bytes if etcd shares it";
+    if (serves)
+        return "this node has the data, but its etcd does not vote yet; wait";
+
+    mutex_lock(&cluster->mu.lock);
+    const char *text = why_not_ready_locked(cluster, state);
+    mutex_unlock(&cluster->mu.lock);
+    return text;
+}
+
+const char *cluster_why_no_puts(struct cluster *cluster)
+{
+    switch ((enum node_refusal)atomic_load(&cluster->refusal)) {
+    case NODE_TAKES_PUTS:
+        break;
+    case NODE_DISK_IS_FULL:
+        return "puts are refused, because this node's disk is nearly full; delete keys, make "
+               "room on the disk, or lower etcd_keep_bytes if etcd shares it";
+    case NODE_PEERS_ARE_FULL:
+        return "puts are refused, because the disks of most nodes are nearly full; delete keys, or "
+               "make room on those disks";
+    case NODE_LOG_IS_FULL:
+        return "puts are refused, because etcd holds over four times etcd_keep_bytes: fewer than "
+               "two nodes keep up; start or remove the others";
+    }
+    return NULL;
+}
+
+uint64_t cluster_out_of_space_ms(struct cluster *cluster)
+{
+    return atomic_load_explicit(&cluster->out_of_space_ms, memory_order_relaxed);
+}
+
+void node_admit_locked(struct cluster *cluster)
+{
+    const uint64_t write_quota_bytes = headroom_write_quota(&cluster->mu.headroom);
+    enum node_refusal refusal = NODE_TAKES_PUTS;
+    if (headroom_own_write_quota(&cluster->mu.headroom) == 0)
+        refusal = NODE_DISK_IS_FULL;
+    else if (write_quota_bytes == 0)
+        refusal = NODE_PEERS_ARE_FULL;
+    else if (cluster->mu.stats.log_bytes > cluster->mu.stats.log_bytes_limit)
+        refusal = NODE_LOG_IS_FULL;
+    cluster->mu.queue.write_quota_bytes = refusal == NODE_TAKES_PUTS ? write_quota_bytes : 0;
+
+    if (atomic_exchange(&cluster->refusal, refusal) == (int)refusal)
+        return;
+    if (refusal == NODE_TAKES_PUTS)
+        log_write(&cluster->options.log, VARVE_LOG_INFO, "accepting puts again");
+    else
+        log_write(&cluster->options.log, VARVE_LOG_WARNING, "%s", cluster_why_no_puts(cluster));
+}

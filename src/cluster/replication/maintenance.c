@@ -1,0 +1,335 @@
+/*
+ * The thread that looks after the cluster, once a second: it reads the records of all nodes,
+ * compares their hashes with its own, trims the log, and measures the headroom for puts. No
+ * request waits for it, so its failures do not move the node to another member.
+ */
+#include "base/minmax.h"
+#include "cluster/etcd/admin.h"
+#include "cluster/replication/node.h"
+#include "cluster/replication/threads.h"
+#include "cluster/supervision/members.h"
+#include "os/env.h"
+#include "os/sync.h"
+
+#define ROUND_MS 1000u
+#define STARTING_ROUND_MS 100u /* a node that has to fetch waits for the list */
+#define TRIM_EVERY_MS 10000u
+#define BUSY_TRIM_EVERY_MS 2000u /* while etcd holds over a quarter of keep_bytes */
+#define IDLE_TRIM_EVERY_MS 60000u
+#define RETURN_EVERY_MS 10000u
+#define LOG_FULL_FACTOR 4u
+#define LOG_SPARED_FACTOR                                                                          \
+    3u /* less, so that a snapshot transfer is given up before puts are refused */
+#define MARGIN_DIVISOR 20u
+#define MARGIN_BYTES_MAX ((uint64_t)1 << 30)
+#define REFUSAL_SHOWN_MS 10000u /* long enough for all nodes to see it in this one's record */
+#define RECLAIM_MS 30000u       /* after a shortage, so that it does not return with the next put */
+
+struct maintenance {
+    struct link link;
+    struct cluster *cluster;
+    struct log_nodes nodes;
+    uint64_t log_bytes;
+    uint64_t trimmed_ms, trimmed_revision, majority;
+    uint64_t returned_ms;
+    uint64_t refused_ms, reclaims_until_ms;
+};
+
+/* Compares the records of the previous round, which this node has had time to reach, with its own
+ * hashes. Ends the node if at least two others differ and it is in the minority. */
+static void compare_hashes(struct cluster *cluster)
+{
+    unsigned same = 0, others = 0;
+    struct cluster_node other = {0};
+    mutex_lock(&cluster->mu.lock);
+    uint64_t last = cluster->mu.last_hashed;
+    uint64_t first = max_u64(cluster->mu.first_hashed, left_of(last + 1, NODE_HASHES));
+    for (size_t i = 0; last > 0 && i < cluster->mu.nodes.count; i++) {
+        const struct log_node *node = &cluster->mu.nodes.at[i];
+        uint64_t version = node->listed.version;
+        if (version < first || version > last ||
+            strcmp(node->listed.name, cluster->options.node_name) == 0)
+            continue;
+        if (node->running_hash == cluster->mu.hashes[version % NODE_HASHES]) {
+            same++;
+        } else {
+            others++;
+            other = node->listed;
+        }
+    }
+    mutex_unlock(&cluster->mu.lock);
+    if (others >= 2 && others > same)
+        node_end(cluster, VARVE_CORRUPT,
+                 "this store differs from those of %u other nodes, such as %s at entry %" PRIu64
+                 "; empty its directory, and it fetches a peer's",
+                 others, other.name, other.version);
+    else if (others > 0)
+        node_warn(cluster, "the store of %s differs from this one at entry %" PRIu64, other.name,
+                  other.version);
+}
+
+static uint64_t log_bytes_limit(const struct cluster *cluster)
+{
+    return LOG_FULL_FACTOR * cluster->options.keep_bytes;
+}
+
+uint64_t maintenance_spared_revision(const struct log_nodes *nodes, uint64_t trimmed_revision,
+                                     uint64_t log_bytes, uint64_t keep_bytes)
+{
+    uint64_t revision = UINT64_MAX;
+    if (log_bytes > LOG_SPARED_FACTOR * keep_bytes)
+        return revision;
+
+    /* Skip a node whose position has already been trimmed: keeping the log cannot help it. */
+    for (const struct log_node *node = nodes->at; node < nodes->at + nodes->count; node++) {
+        if (node->makes_progress && !node->is_silent && node->needed_revision >= trimmed_revision)
+            revision = min_u64(revision, node->needed_revision);
+    }
+    return revision;
+}
+
+static uint64_t spared_revision(const struct maintenance *maintenance)
+{
+    return maintenance_spared_revision(&maintenance->nodes, maintenance->trimmed_revision,
+                                       maintenance->log_bytes,
+                                       maintenance->cluster->options.keep_bytes);
+}
+
+static void publish_nodes(struct maintenance *maintenance)
+{
+    struct cluster *cluster = maintenance->cluster;
+    uint64_t seen_at_ms[CLUSTER_NODES_MAX] = {0};
+    mutex_lock(&cluster->mu.lock);
+    for (size_t i = 0; i < maintenance->nodes.count; i++) {
+        seen_at_ms[i] = monotonic_ms();
+        for (size_t old = 0; old < cluster->mu.nodes.count; old++) {
+            if (cluster->mu.nodes.at[old].revision == maintenance->nodes.at[i].revision)
+                seen_at_ms[i] = cluster->mu.seen_at_ms[old];
+        }
+        maintenance->nodes.at[i].is_silent =
+            node_is_silent(cluster, monotonic_ms() - seen_at_ms[i]);
+    }
+    cluster->mu.nodes = maintenance->nodes;
+    memcpy(cluster->mu.seen_at_ms, seen_at_ms, sizeof seen_at_ms);
+    cluster->mu.stats.log_bytes = maintenance->log_bytes;
+    cluster->mu.stats.log_bytes_limit = log_bytes_limit(cluster);
+    headroom_set_nodes(&cluster->mu.headroom, &maintenance->nodes);
+    cluster->mu.queue.is_slowed = maintenance->log_bytes > cluster->options.keep_bytes &&
+                                  spared_revision(maintenance) != UINT64_MAX;
+    mutex_unlock(&cluster->mu.lock);
+}
+
+uint64_t maintenance_trim_revision(const struct log_nodes *nodes, bool is_too_large,
+                                   uint64_t *majority)
+{
+    uint64_t lowest = UINT64_MAX, highest = 0, second = 0;
+    for (const struct log_node *node = nodes->at; node < nodes->at + nodes->count; node++) {
+        lowest = min_u64(lowest, node->needed_revision);
+        if (node->listed.synced_version == 0) /* it has no store yet */
+            continue;
+        second = max_u64(second, min_u64(highest, node->needed_revision));
+        highest = max_u64(highest, node->needed_revision);
+    }
+    uint64_t before = *majority;
+    *majority = second != 0 ? second : highest;
+    return min_u64(*majority, is_too_large ? max_u64(lowest, before) : lowest);
+}
+
+static enum varve_status trim_if_due(struct maintenance *maintenance)
+{
+    struct cluster *cluster = maintenance->cluster;
+    uint64_t keep_bytes = cluster->options.keep_bytes, now_ms = monotonic_ms();
+    uint64_t every_ms =
+        maintenance->log_bytes > keep_bytes / 4 ? BUSY_TRIM_EVERY_MS : TRIM_EVERY_MS;
+
+    /* Once an idle log has been trimmed, trimming again would write more than it frees. */
+    mutex_lock(&cluster->mu.lock);
+    if (every_ms == TRIM_EVERY_MS && node_is_idle_locked(cluster, maintenance->trimmed_ms))
+        every_ms = IDLE_TRIM_EVERY_MS;
+    mutex_unlock(&cluster->mu.lock);
+    if (now_ms < maintenance->trimmed_ms + every_ms)
+        return VARVE_OK;
+    maintenance->trimmed_ms = now_ms;
+    uint64_t revision = maintenance_trim_revision(
+        &maintenance->nodes, maintenance->log_bytes > keep_bytes, &maintenance->majority);
+    revision = min_u64(revision, spared_revision(maintenance));
+    if (revision <= maintenance->trimmed_revision)
+        return VARVE_OK;
+    enum varve_status status =
+        log_trim(&maintenance->link.channel, revision, now_ms + NODE_CALL_MS);
+    if (status != VARVE_OK)
+        return status;
+    maintenance->trimmed_revision = revision;
+    mutex_lock(&cluster->mu.lock);
+    cluster->mu.stats.trims++;
+    mutex_unlock(&cluster->mu.lock);
+    return VARVE_OK;
+}
+
+/* The part of the disk that is left for what the figures of the nodes do not show yet. */
+static uint64_t margin_bytes(const struct cluster *cluster)
+{
+    uint64_t free_bytes = 0, total_bytes = 0;
+    if (env_space(env_posix(), cluster->options.data_dir, &free_bytes, &total_bytes) != VARVE_OK)
+        return MARGIN_BYTES_MAX;
+    return min_u64(total_bytes / MARGIN_DIVISOR, MARGIN_BYTES_MAX);
+}
+
+void maintenance_measure_headroom(struct cluster *cluster)
+{
+    struct varve_db *db = atomic_load(&cluster->db);
+    struct varve_position position = {0};
+
+    /* The position comes first. An entry that is applied in between then counts twice, not never.
+     */
+    varve_replica_position(db, &position, NULL);
+    uint64_t bytes = left_of(varve_replica_headroom_bytes(db), margin_bytes(cluster));
+
+    const bool shares_disk = members_share_disk(cluster->options.members);
+    mutex_lock(&cluster->mu.lock);
+    if (shares_disk)
+        bytes = left_of(bytes, left_of(log_bytes_limit(cluster), cluster->mu.stats.log_bytes));
+    cluster->mu.space.headroom_bytes = bytes;
+    cluster->mu.space.headroom_version = position.version;
+    headroom_set_own(&cluster->mu.headroom, position.version, bytes);
+    node_admit_locked(cluster);
+    mutex_unlock(&cluster->mu.lock);
+}
+
+/* Every member of etcd keeps all entries in memory, so the smallest machine decides their size. */
+static size_t agreed_entry_bytes(const struct log_nodes *nodes)
+{
+    size_t bytes = nodes->count > 0 ? CLUSTER_ENTRY_BYTES_MAX : 0;
+    for (size_t i = 0; i < nodes->count; i++)
+        bytes = min_u64(bytes, nodes->at[i].entry_bytes);
+    return max_u64(bytes, CLUSTER_ENTRY_BYTES_MIN);
+}
+
+/* Measures the headroom, and has garbage removed if there is too little. */
+static void check_headroom(struct maintenance *maintenance)
+{
+    struct cluster *cluster = maintenance->cluster;
+    struct requests finished = {0};
+    const uint64_t now_ms = monotonic_ms();
+    maintenance_measure_headroom(cluster);
+
+    mutex_lock(&cluster->mu.lock);
+    if (cluster->options.adapts_entries)
+        cluster->mu.queue.entry_bytes = agreed_entry_bytes(&cluster->mu.nodes);
+    queue_refuse_puts(&cluster->mu.queue, &finished);
+    if (cluster->mu.queue.refused_bytes > 0)
+        maintenance->refused_ms = now_ms;
+    if (cluster->mu.queue.refused_bytes > 0 || now_ms > maintenance->refused_ms + REFUSAL_SHOWN_MS)
+        cluster->mu.space.refused_bytes = cluster->mu.queue.refused_bytes;
+    cluster->mu.queue.refused_bytes = 0;
+    const uint64_t write_quota_bytes = headroom_own_write_quota(&cluster->mu.headroom);
+    const uint64_t headroom_bytes = cluster->mu.space.headroom_bytes;
+    mutex_unlock(&cluster->mu.lock);
+    requests_deliver(&finished);
+
+    /* Another node may have refused a put because of this one's disk. */
+    bool is_short = write_quota_bytes == 0;
+    for (size_t i = 0; i < maintenance->nodes.count; i++) {
+        const struct log_node *node = &maintenance->nodes.at[i];
+        if (!node->is_silent && node->refused_bytes > write_quota_bytes)
+            is_short = true;
+    }
+    if (is_short)
+        maintenance->reclaims_until_ms = now_ms + RECLAIM_MS;
+    atomic_store(&cluster->reclaim_requested,
+                 is_short || (now_ms < maintenance->reclaims_until_ms &&
+                              headroom_bytes < margin_bytes(cluster)));
+}
+
+/* Moves the node back to the nearest member once that has a quorum again. */
+static void return_if_due(struct maintenance *maintenance)
+{
+    struct cluster *cluster = maintenance->cluster;
+    struct grpc_channel *channel = &maintenance->link.channel;
+    uint64_t member_index = maintenance->link.member_index, now_ms = monotonic_ms();
+    const size_t count = atomic_load(&cluster->member_count), member = member_index % count;
+    if (member == 0)
+        maintenance->returned_ms = now_ms;
+    if (now_ms < maintenance->returned_ms + RETURN_EVERY_MS)
+        return;
+    maintenance->returned_ms = now_ms;
+    if (link_connect_to(&maintenance->link, 0, QUEUE_WAIT_MS_MIN) == VARVE_OK &&
+        log_read_nodes(channel, monotonic_ms() + QUEUE_WAIT_MS_MIN, &maintenance->nodes) ==
+            VARVE_OK)
+        atomic_compare_exchange_strong(&cluster->member_index, &member_index,
+                                       member_index - member + count);
+    grpc_close(channel);
+}
+
+/* Removes the record of a node that has failed to join: it is silent, has never counted as having a
+ * store, and is no longer a member of etcd. It would be taken for a node that is down. */
+static enum varve_status forget_failed_joins(struct maintenance *maintenance)
+{
+    const struct cluster_options *options = &maintenance->cluster->options;
+    const struct log_nodes *nodes = &maintenance->nodes;
+    struct grpc_channel *channel = &maintenance->link.channel;
+    for (const struct log_node *node = nodes->at; node < nodes->at + nodes->count; node++) {
+        if (!options->runs_etcd || !node->is_silent || node->listed.synced_version > 0)
+            continue;
+
+        struct member_list list;
+        const uint64_t until_ms = monotonic_ms() + NODE_CALL_MS;
+        enum varve_status status = admin_list(channel, until_ms, &list);
+        if (status == VARVE_OK && member_list_find(&list, node->listed.member_id) == NULL)
+            status = log_forget(channel, node->listed.name, node->revision, until_ms);
+
+        /* After a conflict the node has returned, or another node has been faster. */
+        if (status != VARVE_OK && status != VARVE_CONFLICT)
+            return status;
+    }
+    return VARVE_OK;
+}
+
+static enum varve_status run_round(struct maintenance *maintenance)
+{
+    struct grpc_channel *channel = &maintenance->link.channel;
+    struct member_status member;
+    enum varve_status status = link_connect(&maintenance->link, NODE_CALL_MS);
+    uint64_t until_ms = monotonic_ms() + NODE_CALL_MS;
+    if (status == VARVE_OK)
+        status = log_read_nodes(channel, until_ms, &maintenance->nodes);
+    if (status == VARVE_OK)
+        status = admin_status(channel, until_ms, &member);
+    if (status == VARVE_OK)
+        status = link_follow_nodes_format(&maintenance->link, &maintenance->nodes);
+    if (status != VARVE_OK)
+        return status;
+
+    link_succeeded(&maintenance->link);
+    maintenance->log_bytes = member.used_bytes;
+    compare_hashes(maintenance->cluster);
+    publish_nodes(maintenance);
+    status = trim_if_due(maintenance);
+    if (status == VARVE_OK)
+        status = forget_failed_joins(maintenance);
+    if (status == VARVE_OK)
+        return_if_due(maintenance);
+    return status;
+}
+
+void *maintenance_main(void *context)
+{
+    struct cluster *cluster = context;
+    struct maintenance maintenance = {.cluster = cluster, .returned_ms = monotonic_ms()};
+    link_init(&maintenance.link, cluster);
+    do {
+        /* Before the claim, this may be another cluster's etcd. */
+        enum varve_status status =
+            cluster_state(cluster) == CLUSTER_JOINING ? VARVE_OK : run_round(&maintenance);
+        if (status != VARVE_OK)
+            grpc_close(&maintenance.link.channel);
+        if (status != VARVE_OK && status != VARVE_CANCELLED)
+            node_warn(cluster, "cannot read or trim etcd: %s", maintenance.link.channel.error);
+        if (atomic_load(&cluster->db) != NULL)
+            check_headroom(&maintenance);
+        checkpoints_tend(&cluster->checkpoints, monotonic_ms());
+    } while (
+        node_sleep(cluster, cluster_state(cluster) < CLUSTER_READY ? STARTING_ROUND_MS : ROUND_MS));
+    grpc_close(&maintenance.link.channel);
+    return NULL;
+}

@@ -1,0 +1,573 @@
+/* The state of a node, its end, and its ways to etcd and to its peers. */
+#include "cluster/replication/node.h"
+
+#include <stdarg.h>
+#include <stdio.h>
+
+#include "base/hash.h"
+#include "base/minmax.h"
+#include "cluster/replication/snapshot_transfer.h"
+#include "cluster/replication/threads.h"
+#include "cluster/supervision/members.h"
+#include "format/version.h"
+#include "os/sync.h"
+
+#define WARN_EVERY_MS 5000u
+#define PAUSE_MS 10u /* for each failure in a row */
+#define PAUSE_MS_MAX 100u
+#define RESOLVE_EVERY_MS 30000u
+#define RESOLVE_PAUSE_MS 1000u
+#define STARTING_PAUSE_MS 25u
+
+const char *cluster_state_name(enum cluster_state state)
+{
+    static const char *const names[CLUSTER_STATES] = {"joining", "fetching", "catching_up", "ready",
+                                                      "cut_off"};
+    return names[state];
+}
+
+enum cluster_state cluster_state(struct cluster *cluster)
+{
+    return (enum cluster_state)atomic_load(&cluster->state);
+}
+
+static void announce_locked(struct cluster *cluster)
+{
+    cond_broadcast(&cluster->mu.changed);
+    cond_signal(&cluster->mu.reader_wake);
+    for (size_t i = 0; i < LOG_PROPOSAL_CHANNELS; i++)
+        cond_signal(&cluster->mu.channels[i].wake);
+    if (cluster->options.changed != NULL)
+        cluster->options.changed(cluster->options.context);
+}
+
+void node_set_state_locked(struct cluster *cluster, enum cluster_state state)
+{
+    if (state == cluster_state(cluster) || node_stop_requested(cluster))
+        return;
+    atomic_store(&cluster->state, state);
+    log_write(&cluster->options.log, state == CLUSTER_CUT_OFF ? VARVE_LOG_WARNING : VARVE_LOG_INFO,
+              "node %s of cluster %s: %s", cluster->options.node_name, cluster->options.name,
+              cluster_state_name(state));
+    announce_locked(cluster);
+}
+
+void node_wake_channel_locked(struct cluster *cluster)
+{
+    const size_t channel = queue_next_channel(&cluster->mu.queue);
+    if (channel < LOG_PROPOSAL_CHANNELS &&
+        queue_due_ms(&cluster->mu.queue, monotonic_ms()) < cluster->mu.channels[channel].wakes_ms)
+        cond_signal(&cluster->mu.channels[channel].wake);
+}
+
+bool node_sleep(struct cluster *cluster, uint64_t ms)
+{
+    uint64_t until_ms = monotonic_ms() + ms;
+    mutex_lock(&cluster->mu.lock);
+    while (!node_stop_requested(cluster) && ms > 0) {
+        cond_wait_for(&cluster->mu.changed, &cluster->mu.lock, ms);
+        ms = left_of(until_ms, monotonic_ms());
+    }
+    mutex_unlock(&cluster->mu.lock);
+    return !node_stop_requested(cluster);
+}
+
+void node_stop(struct cluster *cluster, const struct varve_error *reason)
+{
+    struct requests finished = {0};
+    mutex_lock(&cluster->mu.lock);
+    if (!node_stop_requested(cluster) && reason != NULL)
+        cluster->mu.end = *reason;
+    atomic_store(&cluster->stop_requested, true);
+    queue_expire(&cluster->mu.queue, UINT64_MAX, VARVE_CANCELLED, &finished);
+    announce_locked(cluster);
+    mutex_unlock(&cluster->mu.lock);
+    requests_deliver(&finished);
+}
+
+enum varve_status node_end(struct cluster *cluster, enum varve_status status, const char *format,
+                           ...)
+{
+    struct varve_error reason = {.status = status_raise(status), .offset = STATUS_NO_OFFSET};
+    va_list arguments;
+    va_start(arguments, format);
+    vsnprintf(reason.text, sizeof reason.text, format, arguments);
+    va_end(arguments);
+    node_stop(cluster, &reason);
+    return VARVE_CANCELLED;
+}
+
+void node_warn(struct cluster *cluster, const char *format, ...)
+{
+    char text[1024];
+    uint64_t now_ms = monotonic_ms();
+    mutex_lock(&cluster->mu.lock);
+    bool is_due = cluster->mu.warned_ms == 0 || now_ms >= cluster->mu.warned_ms + WARN_EVERY_MS;
+    if (is_due)
+        cluster->mu.warned_ms = now_ms;
+    mutex_unlock(&cluster->mu.lock);
+    va_list arguments;
+    va_start(arguments, format);
+    vsnprintf(text, sizeof text, format, arguments);
+    va_end(arguments);
+    log_write(&cluster->options.log, is_due ? VARVE_LOG_WARNING : VARVE_LOG_DEBUG, "%s", text);
+}
+
+bool node_may_create(struct cluster *cluster)
+{
+    const struct cluster_options *options = &cluster->options;
+    return options->runs_etcd ? members_is_founder(options->members) : options->may_create;
+}
+
+/* The format */
+
+enum varve_status node_raise_format(struct cluster *cluster, uint32_t format)
+{
+    /* The files come first, so that they can hold whatever an entry of this format brings. */
+    struct varve_db *db = atomic_load(&cluster->db);
+    const enum varve_status status = db != NULL ? varve_replica_raise_format(db, format) : VARVE_OK;
+    if (status != VARVE_OK)
+        return node_end(cluster, status, "cannot raise the format: %s", status_reason(status));
+
+    uint32_t before = atomic_load(&cluster->format);
+    while (before < format && !atomic_compare_exchange_weak(&cluster->format, &before, format))
+        continue;
+    return VARVE_OK;
+}
+
+enum varve_status link_follow_format(struct link *link, uint32_t format)
+{
+    if (format_version_is_known(format))
+        return node_raise_format(link->cluster, format);
+    return link_end_if_confirmed(link, VARVE_UNSUPPORTED,
+                                 "the cluster uses the format %" PRIu32 ", which this version of "
+                                 "varve does not read; install the version of the other nodes",
+                                 format);
+}
+
+enum varve_status link_follow_nodes_format(struct link *link, const struct log_nodes *nodes)
+{
+    uint32_t format = atomic_load(&link->cluster->format);
+    for (size_t i = 0; i < nodes->count; i++)
+        format = (uint32_t)max_u64(format, nodes->at[i].format_in_use);
+    return link_follow_format(link, format);
+}
+
+/* Links */
+
+static bool link_is_interrupted(void *context)
+{
+    struct link *link = context;
+    return node_stop_requested(link->cluster) ||
+           link->member_index != atomic_load(&link->cluster->member_index);
+}
+
+void link_init(struct link *link, struct cluster *cluster)
+{
+    *link = (struct link){.channel = {link_is_interrupted, link}, .cluster = cluster};
+}
+
+/* Looks up a member's name. If that fails, the member keeps its last addresses. */
+static const char *resolve(struct cluster *cluster, struct node_member *member)
+{
+    const char *failure = grpc_resolve(&member->address, &member->sockets);
+    if (failure != NULL)
+        return failure;
+
+    /* The list may have changed meanwhile. */
+    mutex_lock(&cluster->mu.lock);
+    for (size_t i = 0; i < cluster->member_count; i++) {
+        if (strcmp(cluster->mu.members[i].address.authority, member->address.authority) == 0)
+            cluster->mu.members[i].sockets = member->sockets;
+    }
+    mutex_unlock(&cluster->mu.lock);
+    return NULL;
+}
+
+/* Takes over the list of a child's cluster, in which members come and go. */
+static void follow_members(struct cluster *cluster)
+{
+    char urls[CLUSTER_MEMBERS_MAX][CLUSTER_URL_BYTES];
+    struct node_member fresh[CLUSTER_MEMBERS_MAX] = {0};
+    const size_t count = members_endpoints(cluster->options.members, urls);
+    if (count == 0) /* the own member has not been admitted yet */
+        return;
+
+    mutex_lock(&cluster->mu.lock);
+    const size_t old_count = cluster->member_count;
+    bool has_changed = count != old_count;
+    for (size_t i = 0; i < count; i++) {
+        (void)grpc_address_parse(varve_slice_str(urls[i]), &fresh[i].address); /* they are ours */
+        memcpy(fresh[i].url, urls[i], CLUSTER_URL_BYTES);
+        const char *authority = fresh[i].address.authority;
+        has_changed |= strcmp(authority, cluster->mu.members[i].address.authority) != 0;
+        for (size_t old = 0; old < old_count; old++) {
+            if (strcmp(authority, cluster->mu.members[old].address.authority) == 0)
+                fresh[i].sockets = cluster->mu.members[old].sockets;
+        }
+    }
+
+    if (has_changed) {
+        const bool has_new_first =
+            old_count > 0 &&
+            strcmp(fresh[0].address.authority, cluster->mu.members[0].address.authority) != 0;
+        memcpy(cluster->mu.members, fresh, sizeof fresh);
+        cluster->member_count = count;
+
+        /* The index would now select another member, so all links return to the first. */
+        const uint64_t index = atomic_load(&cluster->member_index);
+        if (has_new_first || index % count != 0 || (old_count > 0 && index % old_count != 0))
+            atomic_store(&cluster->member_index, index - index % count + count);
+        cond_broadcast(&cluster->mu.changed);
+    }
+    mutex_unlock(&cluster->mu.lock);
+}
+
+bool node_wait_for_members(struct cluster *cluster)
+{
+    mutex_lock(&cluster->mu.lock);
+    while (cluster->member_count == 0 && !node_stop_requested(cluster))
+        cond_wait(&cluster->mu.changed, &cluster->mu.lock);
+    mutex_unlock(&cluster->mu.lock);
+    return !node_stop_requested(cluster);
+}
+
+void *resolver_main(void *context)
+{
+    struct cluster *cluster = context;
+    uint64_t member_index = 0, due_ms = 0;
+    do {
+        if (cluster->options.runs_etcd)
+            follow_members(cluster);
+
+        /* A member that has failed may have a new address. */
+        if (member_index == atomic_load(&cluster->member_index) && monotonic_ms() < due_ms)
+            continue;
+        member_index = atomic_load(&cluster->member_index);
+        due_ms = monotonic_ms() + RESOLVE_EVERY_MS;
+
+        for (size_t i = 0; i < cluster->member_count && !node_stop_requested(cluster); i++) {
+            mutex_lock(&cluster->mu.lock);
+            struct node_member member = cluster->mu.members[i];
+            mutex_unlock(&cluster->mu.lock);
+
+            const char *failure = resolve(cluster, &member);
+            if (failure != NULL)
+                node_warn(cluster, "cannot resolve %s, so its last addresses stay in use: %s",
+                          member.address.host, failure);
+        }
+    } while (node_sleep(cluster, cluster->member_count > 0 ? RESOLVE_PAUSE_MS : STARTING_PAUSE_MS));
+    return NULL;
+}
+
+/* Checks that the connected member has the log that the store follows, up to the store's position.
+ * VARVE_NOT_FOUND: it has another log, or none, or it is damaged. */
+static enum varve_status check_member(struct link *link, uint64_t history, uint64_t wait_ms)
+{
+    RETURN_UNLESS_OK(log_check_origin(&link->channel, history, monotonic_ms() + wait_ms));
+
+    struct varve_db *db = atomic_load(&link->cluster->db);
+    struct varve_position position = {0};
+    if (db != NULL)
+        varve_replica_position(db, &position, NULL);
+    if (position.version == 0)
+        return VARVE_OK;
+    return log_check_position(&link->channel, position.version, position.log_revision,
+                              monotonic_ms() + wait_ms);
+}
+
+enum varve_status link_check_verified(struct link *link)
+{
+    if (members_is_verified(link->cluster->options.members, link->url))
+        return VARVE_OK;
+    grpc_close(&link->channel);
+    return grpc_fail(&link->channel, VARVE_IO, "it is down, or not known to agree with the others");
+}
+
+enum varve_status link_connect_to(struct link *link, uint64_t index, uint64_t wait_ms)
+{
+    struct cluster *cluster = link->cluster;
+    struct grpc_channel *channel = &link->channel;
+    mutex_lock(&cluster->mu.lock);
+    uint64_t history = cluster->mu.history;
+    const bool is_starting = cluster->mu.origin_revision == 0;
+    struct node_member target = cluster->mu.members[index % cluster->member_count];
+    mutex_unlock(&cluster->mu.lock);
+    link->address = target.address;
+    memcpy(link->url, target.url, CLUSTER_URL_BYTES);
+    RETURN_UNLESS_OK(link_check_verified(link));
+
+    /* Use the cached addresses. Look the name up only if there are none yet. */
+    const char *failure = target.sockets.count == 0 ? resolve(cluster, &target) : NULL;
+    if (failure != NULL)
+        return grpc_fail(channel, VARVE_IO, "cannot resolve the name: %s", failure);
+
+    enum varve_status status =
+        grpc_connect(channel, &link->address, &target.sockets, &cluster->tls_files, wait_ms);
+    if (status != VARVE_OK || history == 0)
+        return status;
+
+    /* If most members fail this check, the log is lost, which ends a running node. A starting node
+     * connects anyway then, so that its proposer can report the cause. */
+    status = check_member(link, history, wait_ms);
+    if (status == VARVE_NOT_FOUND && !is_starting)
+        status = VARVE_CORRUPT;
+    else if (status == VARVE_NOT_FOUND)
+        status = link_objection_is_confirmed(link) ? VARVE_OK : VARVE_IO;
+    if (status != VARVE_OK)
+        grpc_close(channel);
+    return status;
+}
+
+enum varve_status link_connect(struct link *link, uint64_t wait_ms)
+{
+    uint64_t member_index = atomic_load(&link->cluster->member_index);
+    if (link->channel.session != NULL && link->member_index == member_index)
+        return link_check_verified(link);
+    link->member_index = member_index;
+    return link_connect_to(link, member_index, wait_ms);
+}
+
+/* If several threads fail at the same member, the node moves only once. */
+static void move_to_next_member(const struct link *link)
+{
+    uint64_t member_index = link->member_index;
+    atomic_compare_exchange_strong(&link->cluster->member_index, &member_index, member_index + 1);
+}
+
+bool link_objection_is_confirmed(struct link *link)
+{
+    const size_t count = atomic_load(&link->cluster->member_count);
+    link->objectors |= 1u << link->member_index % count;
+    return 2 * (size_t)__builtin_popcount(link->objectors) > count;
+}
+
+enum varve_status link_end_if_confirmed(struct link *link, enum varve_status status,
+                                        const char *format, ...)
+{
+    char text[sizeof link->channel.error];
+    va_list arguments;
+    va_start(arguments, format);
+    vsnprintf(text, sizeof text, format, arguments);
+    va_end(arguments);
+
+    if (link_objection_is_confirmed(link))
+        return node_end(link->cluster, status, "%s", text);
+    move_to_next_member(link);
+    return grpc_fail(&link->channel, VARVE_IO, "%s", text);
+}
+
+void link_succeeded(struct link *link)
+{
+    link->failures = link->objectors = 0;
+}
+
+void link_failed(struct link *link, enum varve_status status)
+{
+    struct cluster *cluster = link->cluster;
+    grpc_close(&link->channel);
+    if (status == VARVE_CANCELLED)
+        return;
+    if (status == VARVE_CORRUPT && link_objection_is_confirmed(link)) {
+        node_end(cluster, status, "etcd at %s: %s", link->address.authority, link->channel.error);
+        return;
+    }
+
+    node_warn(cluster, "etcd at %s: %s", link->address.authority, link->channel.error);
+    move_to_next_member(link);
+    if (status != VARVE_BUSY)
+        node_sleep(cluster, min_u64((uint64_t)link->failures++ * PAUSE_MS, PAUSE_MS_MAX));
+}
+
+/* Refuses an etcd that belongs to another cluster, or to a newer release. */
+static enum varve_status accept_origin(struct link *link, const Record__Origin *origin)
+{
+    const char *name = link->cluster->options.name;
+    if (origin->history == 0)
+        return link_end_if_confirmed(link, VARVE_UNSUPPORTED,
+                                     "the cluster in etcd has an unknown format");
+    if (strcmp(origin->cluster, name) != 0)
+        return link_end_if_confirmed(link, VARVE_CORRUPT,
+                                     "etcd holds the cluster \"%.32s\", not \"%s\"; each cluster "
+                                     "needs an etcd of its own",
+                                     origin->cluster, name);
+    return link_follow_format(link, origin->format);
+}
+
+enum varve_status link_read_origin(struct link *link, uint64_t history, uint64_t *ret_history,
+                                   uint64_t *ret_revision)
+{
+    struct cluster *cluster = link->cluster;
+    Record__Origin own = RECORD__ORIGIN__INIT;
+    own.format = format_version_newest();
+    own.cluster = (char *)cluster->options.name;
+    own.history = history;
+
+    /* Try one member after the other until one responds. With a history, the call also creates the
+     * origin if there is none. */
+    while (!node_stop_requested(cluster)) {
+        Record__Origin *origin = NULL;
+        enum varve_status status = link_connect(link, NODE_CALL_MS);
+        uint64_t until_ms = monotonic_ms() + NODE_CALL_MS;
+        if (status == VARVE_OK)
+            status = log_origin(&link->channel, history != 0 ? &own : NULL,
+                                cluster->options.tokens.first, until_ms, &origin, ret_revision);
+        if (status == VARVE_OK) {
+            *ret_history = origin->history;
+            status = accept_origin(link, origin);
+        }
+        grpc_message_free(origin);
+
+        if (status == VARVE_OK || status == VARVE_NOT_FOUND)
+            return status;
+        link_failed(link, status);
+    }
+    return VARVE_CANCELLED;
+}
+
+/* Fetching */
+
+size_t cluster_nodes(struct cluster *cluster, struct cluster_node ret_nodes[CLUSTER_NODES_MAX])
+{
+    mutex_lock(&cluster->mu.lock);
+    size_t count = cluster->mu.nodes.count;
+    for (size_t i = 0; i < count; i++) {
+        ret_nodes[i] = cluster->mu.nodes.at[i].listed;
+        ret_nodes[i].seen_ms = monotonic_ms() - cluster->mu.seen_at_ms[i];
+        if (strcmp(ret_nodes[i].name, cluster->options.node_name) == 0)
+            ret_nodes[i].state = cluster_state(cluster);
+    }
+    mutex_unlock(&cluster->mu.lock);
+    return count;
+}
+
+/* The peer makes its checkpoint after a barrier, so that has all which is in the log by now. */
+static void note_checkpoint_asked(void *context)
+{
+    struct cluster *cluster = context;
+    mutex_lock(&cluster->mu.lock);
+    cluster->mu.transfer_revision = cluster->mu.committed.revision;
+    mutex_unlock(&cluster->mu.lock);
+}
+
+static enum varve_status ignore_entry(void *context, const struct log_entry *entry)
+{
+    return VARVE_OK;
+}
+
+/* True if the log behind the checkpoint has been trimmed. If etcd does not respond, the applier
+ * finds that out later. */
+static bool is_checkpoint_too_old(void *context)
+{
+    struct cluster *cluster = context;
+    mutex_lock(&cluster->mu.lock);
+    const uint64_t revision = cluster->mu.transfer_revision;
+    mutex_unlock(&cluster->mu.lock);
+
+    struct link link;
+    link_init(&link, cluster);
+    enum varve_status status = link_connect(&link, NODE_CALL_MS);
+    if (status == VARVE_OK)
+        status = log_read(&link.channel, revision, revision, NODE_CALL_MS, ignore_entry, NULL);
+    grpc_close(&link.channel);
+    if (status != VARVE_HISTORY_GONE)
+        return false;
+
+    log_write(&cluster->options.log, VARVE_LOG_INFO,
+              "the log has been trimmed during the fetch; fetching what has changed since");
+    return true;
+}
+
+/* Describes a download into this node's directory. The caller sets the peer's URL. */
+static struct snapshot_transfer transfer_make(struct cluster *cluster, uint32_t wait_ms)
+{
+    const struct cluster_options *options = &cluster->options;
+    mutex_lock(&cluster->mu.lock);
+    const uint64_t history = cluster->mu.history;
+    mutex_unlock(&cluster->mu.lock);
+
+    return (struct snapshot_transfer){.ca_file = options->peer_ca_file,
+                                      .token_file = options->peer_token_file,
+                                      .insecure = options->insecure,
+                                      .data_dir = options->data_dir,
+                                      .history = history,
+                                      .stop_requested = &cluster->stop_requested,
+                                      .bytes = &cluster->transferred_bytes,
+                                      .wait_ms = wait_ms,
+                                      .before_request = note_checkpoint_asked,
+                                      .is_too_old = is_checkpoint_too_old,
+                                      .context = cluster,
+                                      .log = &options->log};
+}
+
+/* Lists the other nodes that are ready. Nodes begin with different peers, and each with the same
+ * one every time: the files that it has downloaded before match only that peer's. */
+static size_t list_ready_peers(struct cluster *cluster, struct cluster_node *ret_peers)
+{
+    const char *own_name = cluster->options.node_name;
+    const uint64_t first = hash_slice(varve_slice_str(own_name));
+    struct cluster_node nodes[CLUSTER_NODES_MAX];
+    const size_t count = cluster_nodes(cluster, nodes);
+
+    size_t ready = 0;
+    for (size_t i = 0; i < count; i++) {
+        const struct cluster_node *peer = &nodes[(first % count + i) % count];
+        if (peer->state == CLUSTER_READY && !node_is_silent(cluster, peer->seen_ms) &&
+            strcmp(peer->name, own_name) != 0)
+            ret_peers[ready++] = *peer;
+    }
+    return ready;
+}
+
+static void report_peer_result(struct cluster *cluster, const struct cluster_node *peer,
+                               enum varve_status status, const struct varve_error *error)
+{
+    mutex_lock(&cluster->mu.lock);
+    cluster->mu.transfer_lacks_space = status == VARVE_NO_SPACE;
+    mutex_unlock(&cluster->mu.lock);
+
+    /* These two errors concern this node's directory, so another peer would not help. */
+    if (status == VARVE_LOCKED || status == VARVE_INVALID)
+        node_end(cluster, status, "cannot fetch into %s: %s", cluster->options.data_dir,
+                 error->text);
+    else if (status != VARVE_OK && !node_stop_requested(cluster))
+        node_warn(cluster, "cannot fetch from %s at %s: %s", peer->name, peer->url, error->text);
+}
+
+typedef enum varve_status (*transfer_fn)(struct snapshot_transfer *transfer,
+                                         struct varve_error *ret_error);
+
+/* Calls `attempt` with one ready peer after the other, until it succeeds. */
+static bool try_peers(struct cluster *cluster, struct snapshot_transfer *transfer,
+                      transfer_fn attempt)
+{
+    struct cluster_node peers[CLUSTER_NODES_MAX];
+    const size_t count = list_ready_peers(cluster, peers);
+
+    enum varve_status status = VARVE_UNREACHABLE;
+    for (size_t i = 0; i < count && status != VARVE_OK && !node_stop_requested(cluster); i++) {
+        struct varve_error error = {0};
+        transfer->url = peers[i].url;
+        status = attempt(transfer, &error);
+        report_peer_result(cluster, &peers[i], status, &error);
+    }
+    transfer->url = NULL;
+    return status == VARVE_OK;
+}
+
+bool node_probe_snapshot(struct cluster *cluster, uint32_t *wait_ms, uint64_t *ret_bytes)
+{
+    struct snapshot_transfer transfer = transfer_make(cluster, *wait_ms);
+    const bool has_checkpoint = try_peers(cluster, &transfer, snapshot_transfer_probe);
+    *wait_ms = transfer.wait_ms;
+    *ret_bytes = transfer.checkpoint_bytes;
+    return has_checkpoint;
+}
+
+bool node_download_snapshot(struct cluster *cluster, uint32_t *wait_ms)
+{
+    struct snapshot_transfer transfer = transfer_make(cluster, *wait_ms);
+    const bool has_store = try_peers(cluster, &transfer, snapshot_transfer_run);
+    *wait_ms = transfer.wait_ms;
+    return has_store;
+}

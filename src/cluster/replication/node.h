@@ -1,0 +1,250 @@
+/*
+ * cluster/replication/node.h: what the threads of a node share, and how each of them reaches etcd.
+ * Internal to the cluster. `mu.lock` is a leaf lock: no request is delivered, and neither etcd nor
+ * the store is waited for, while it is held.
+ */
+#ifndef CLUSTER_REPLICATION_NODE_H
+#define CLUSTER_REPLICATION_NODE_H
+
+#include <stdatomic.h>
+
+#include "cluster/core/options.h"
+#include "cluster/replication/checkpoints.h"
+#include "cluster/replication/clock.h"
+#include "cluster/replication/headroom.h"
+#include "cluster/replication/queue.h"
+#include "cluster/replication/state.h"
+#include "os/sync.h"
+
+#define NODE_HASHES 65536u /* running hashes that a node remembers */
+#define NODE_IDLE_AFTER_MS 5000u
+#define NODE_CALL_MS 2000u /* the deadline of calls that no request waits for */
+
+enum node_thread {
+    NODE_PROPOSER,
+    NODE_APPLIER,
+    NODE_READER,
+    NODE_SYNCER,
+    NODE_MAINTENANCE,
+    NODE_RESYNC,
+    NODE_RESOLVER,
+    NODE_TIMER,
+    NODE_CHANNEL, /* and the following ones: the proposal channels from 1 on */
+    NODE_THREADS = NODE_CHANNEL + LOG_PROPOSAL_CHANNELS - 1
+};
+
+/* Why a node refuses puts. */
+enum node_refusal { NODE_TAKES_PUTS, NODE_DISK_IS_FULL, NODE_PEERS_ARE_FULL, NODE_LOG_IS_FULL };
+
+struct cluster {
+    struct cluster_options options;
+    struct grpc_tls_files tls_files;
+    uint64_t boot;
+    pthread_t threads[NODE_THREADS];
+    bool thread_runs[NODE_THREADS];
+
+    _Atomic(struct varve_db *) db; /* NULL until the replica is open */
+    _Atomic int state;             /* enum cluster_state; written under the lock */
+    atomic_bool stop_requested;    /* written under the lock */
+    _Atomic int refusal;           /* enum node_refusal */
+    _Atomic uint32_t format;       /* in which it writes; only grows. 0 until the origin is read */
+    atomic_size_t member_count;    /* of `mu.members`; written under the lock */
+    _Atomic uint64_t member_index; /* only grows; modulo `member_count`, the member in use */
+    _Atomic uint64_t wait_ms;      /* how long a member has for an entry */
+    _Atomic uint64_t transferred_bytes;
+    _Atomic uint64_t out_of_space_ms; /* for cluster_out_of_space_ms; the applier writes it */
+    atomic_size_t started_channels;   /* beside channel 0 */
+    atomic_bool
+        reclaim_requested; /* the maintenance thread asks the syncer to have garbage removed */
+    struct checkpoints checkpoints;
+    struct mutex tokens_lock; /* held while the node takes a new list; comes before `mu.lock` */
+
+    struct {
+        struct mutex lock;
+        struct {
+            struct cond wake;  /* there may be something to send */
+            uint64_t wakes_ms; /* when its thread wakes by itself; 0: it is not waiting */
+        } channels[LOG_PROPOSAL_CHANNELS];
+        struct cond changed;     /* the state has changed, or the node stops */
+        struct cond reader_wake; /* reads have arrived, or an entry has been applied */
+        struct queue queue;
+        struct varve_error end;
+        uint64_t warned_ms;
+        struct node_member {
+            char url[CLUSTER_URL_BYTES]; /* only of a child's cluster */
+            struct grpc_address address;
+            struct grpc_sockets sockets; /* the last ones that its name stood for */
+        } members[CLUSTER_MEMBERS_MAX];
+
+        /* What may keep the node from being ready. */
+        bool is_resending;               /* the last attempt to send an entry has failed */
+        bool is_etcd_full;               /* because etcd has reached its quota */
+        enum varve_status apply_failure; /* why the applier is stuck, or VARVE_OK */
+
+        uint64_t history;         /* of the store's log, or of the origin; 0: not known yet */
+        uint64_t origin_revision; /* 0 until the origin has been checked */
+
+        uint64_t timed_out_index; /* the `member_index` of the last timeout, plus 1 */
+
+        uint64_t claim_revision; /* the first fence of all proposal channels */
+        /* This process's latest entry that is known to be in the log. */
+        struct {
+            uint64_t number, revision, at_ms;
+        } committed;
+        uint64_t applied_sent_ms; /* when its newest applied entry was sent */
+        uint64_t time_applied_ms; /* when it last applied any node's entry that had a time */
+        uint64_t active_ms; /* when it last applied a batch, or saw a node that was starting */
+
+        /* The list of tokens in use. Written under both locks. */
+        struct {
+            uint64_t revision;   /* of its put */
+            uint64_t generation; /* the revision as of which it was read; 0: none was read yet */
+        } tokens;
+        struct cluster_settings settings;
+
+        struct node_clock clock;
+
+        struct headroom headroom;
+        struct { /* the maintenance thread's figures for this node's record; see record.proto */
+            uint64_t headroom_bytes, headroom_version, refused_bytes;
+        } space;
+        uint64_t
+            transfer_revision;     /* a checkpoint that it asks for is at least here; 0: none yet */
+        bool transfer_lacks_space; /* that is why its last attempt to fetch has failed */
+
+        uint64_t *hashes; /* owned: the running hash of version v is at v % NODE_HASHES */
+        uint64_t first_hashed, last_hashed;
+
+        struct log_nodes nodes;
+        uint64_t seen_at_ms[CLUSTER_NODES_MAX]; /* when each record was first seen as it is */
+        struct cluster_stats stats;
+    } mu;
+};
+
+static inline bool node_stop_requested(struct cluster *cluster)
+{
+    return atomic_load(&cluster->stop_requested);
+}
+
+void node_set_state_locked(struct cluster *cluster, enum cluster_state state);
+
+/* Call it after a change of the queue. Wakes the proposal channel whose turn it is, if it has work
+ * sooner than it would wake by itself. */
+void node_wake_channel_locked(struct cluster *cluster);
+
+/* Sets the queue's write quota and `refusal`, after the headroom or the size of the log has
+ * changed. */
+void node_admit_locked(struct cluster *cluster);
+
+/* True if a node whose record has not changed for `seen_ms` is probably down or cut off. */
+static inline bool node_is_silent(const struct cluster *cluster, uint64_t seen_ms)
+{
+    return seen_ms > cluster->options.timeout_ms + NODE_CALL_MS;
+}
+
+/* True if nothing has happened lately that the nodes' records would have to report soon. */
+static inline bool node_is_idle_locked(const struct cluster *cluster, uint64_t now_ms)
+{
+    return now_ms > cluster->mu.active_ms + NODE_IDLE_AFTER_MS;
+}
+
+/* Sleeps. Returns false, possibly early, if the node stops. */
+bool node_sleep(struct cluster *cluster, uint64_t ms);
+
+/* Tells the threads to end, and cancels all waiting requests. `reason` is kept for
+ * cluster_end_reason, unless it is NULL or the node has stopped already. */
+void node_stop(struct cluster *cluster, const struct varve_error *reason);
+
+/* Like node_stop, with a reason made of the status and the text. Returns VARVE_CANCELLED. */
+enum varve_status node_end(struct cluster *cluster, enum varve_status status, const char *format,
+                           ...) PRINTF_LIKE(3, 4);
+
+/* Logs a warning, unless this was done a few seconds ago. */
+void node_warn(struct cluster *cluster, const char *format, ...) PRINTF_LIKE(2, 3);
+
+/* Waits until the node knows where etcd is. If that is a child, its member has then been found to
+ * belong to the cluster. Call it before the first connection. False: the node stops. */
+bool node_wait_for_members(struct cluster *cluster);
+
+/* True if the node may begin the log with its store. */
+bool node_may_create(struct cluster *cluster);
+
+/* Makes the node write its entries and files in `format`, which this build knows, unless it uses a
+ * newer one. If that fails, the node ends: VARVE_CANCELLED. */
+MUST_CHECK enum varve_status node_raise_format(struct cluster *cluster, uint32_t format);
+
+/* A thread's connection to the member in use. Its calls are interrupted when the node stops or
+ * moves to another member. */
+struct link {
+    struct grpc_channel channel;
+    struct cluster *cluster;
+    uint64_t member_index;
+    char url[CLUSTER_URL_BYTES]; /* of the last connection, as in struct node_member */
+    struct grpc_address address; /* the same */
+    unsigned failures;           /* since link_succeeded */
+    unsigned objectors; /* a bit for each member that has stopped the link's work since then */
+};
+void link_init(struct link *link, struct cluster *cluster);
+/* Connects, unless the link is connected to the member in use, and makes sure that the member has
+ * the log that the store follows. Each step gets `wait_ms`. */
+MUST_CHECK enum varve_status link_connect(struct link *link, uint64_t wait_ms);
+/* The same with a new connection, to the member at `index`, modulo their number. */
+MUST_CHECK enum varve_status link_connect_to(struct link *link, uint64_t index, uint64_t wait_ms);
+/* VARVE_IO: the connected member is not known to agree with the others, so it must not be used. */
+MUST_CHECK enum varve_status link_check_verified(struct link *link);
+/* Handles a failed call: closes the connection, and moves the node to the next member. Pauses if
+ * the member has refused at once. VARVE_CORRUPT is handled like link_end_if_confirmed. */
+void link_failed(struct link *link, enum varve_status status);
+/* Notes that the member in use has done the link's work. */
+void link_succeeded(struct link *link);
+
+/*
+ * One member may be damaged, so the node gives up only on the word of most members.
+ */
+
+/* Notes that the connected member has said something with which the node cannot continue. Returns
+ * whether most members have done that since link_succeeded. */
+bool link_objection_is_confirmed(struct link *link);
+/* Notes such an objection. If it is confirmed, this is node_end. Otherwise the node moves to the
+ * next member, and this fails with VARVE_IO and the text as the channel's error. */
+enum varve_status link_end_if_confirmed(struct link *link, enum varve_status status,
+                                        const char *format, ...) PRINTF_LIKE(3, 4);
+
+/* Like node_raise_format, for a format that the connected member has shown. If this build does not
+ * know it, this fails like link_end_if_confirmed. */
+MUST_CHECK enum varve_status link_follow_format(struct link *link, uint32_t format);
+/* The same with the newest format that any node uses. */
+MUST_CHECK enum varve_status link_follow_nodes_format(struct link *link,
+                                                      const struct log_nodes *nodes);
+
+/* Reads the origin, and retries until a member responds. With `history`, first creates it if there
+ * is none. VARVE_NOT_FOUND: there is none. VARVE_CANCELLED: the node stops, perhaps because the
+ * origin is another cluster's. */
+MUST_CHECK enum varve_status link_read_origin(struct link *link, uint64_t history,
+                                              uint64_t *ret_history, uint64_t *ret_revision);
+
+/* Reads the newest list of tokens through a connected link. If the node has another, it takes this
+ * one, and rejects its queued requests. Returns the list's revision. Fails like log_read_tokens. */
+MUST_CHECK enum varve_status link_refresh_tokens(struct link *link, uint64_t *ret_revision);
+
+/* Both ask the ready peers until one has made a checkpoint, and return false if none has. The first
+ * only returns the checkpoint's size, and the second downloads it. `*wait_ms` is as in struct
+ * snapshot_transfer. */
+bool node_probe_snapshot(struct cluster *cluster, uint32_t *wait_ms, uint64_t *ret_bytes);
+bool node_download_snapshot(struct cluster *cluster, uint32_t *wait_ms);
+
+/* Measures this node's headroom. The maintenance thread does that each round. Needs the store. */
+void maintenance_measure_headroom(struct cluster *cluster);
+
+/* The revision up to which the log may be trimmed, by the rule in README.md. `*majority` is what
+ * two nodes had synced at the previous call, and is updated. 0: trim nothing. */
+uint64_t maintenance_trim_revision(const struct log_nodes *nodes, bool is_too_large,
+                                   uint64_t *majority);
+/* The oldest revision that is kept for a node which fetches or catches up; UINT64_MAX: none. */
+uint64_t maintenance_spared_revision(const struct log_nodes *nodes, uint64_t trimmed_revision,
+                                     uint64_t log_bytes, uint64_t keep_bytes);
+
+/* True if two nodes other than `own_name` have synced the log up to `revision`. */
+bool resync_has_witnesses(const struct log_nodes *nodes, const char *own_name, uint64_t revision);
+
+#endif

@@ -1,0 +1,682 @@
+/*
+ * The threads that write to the log, one for each channel. That of channel 0 begins:
+ * 1. It checks that etcd holds this store's cluster, or creates that.
+ * 2. It reads the list of tokens, and claims the node's name, which fences the previous process.
+ * Then each channel sends one entry at a time, to one member after the other, until that is in the
+ * log. The queue says when it is a channel's turn. Channel 0 also sends the heartbeats, and the
+ * node's record.
+ */
+#include "base/hash.h"
+#include "base/minmax.h"
+#include "cluster/etcd/admin.h"
+#include "cluster/replication/node.h"
+#include "cluster/replication/threads.h"
+#include "cluster/supervision/members.h"
+#include "format/version.h"
+#include "os/env.h"
+#include "os/sync.h"
+
+#define HEARTBEAT_MS 1000u
+#define IDLE_HEARTBEAT_MS 3000u
+#define HEAD_START_DIVISOR 20u
+/* At most the head start of one turn, so that the nodes keep their order. */
+#define JITTER_MS (HEARTBEAT_MS / HEAD_START_DIVISOR)
+#define STARTING_HEARTBEAT_MS 250u
+#define PROGRESS_MS 60000u /* a peer may take that long to make a checkpoint */
+#define IDLE_MS 60000u /* after this, etcd or a router may have dropped a channel's connection */
+#define ORIGIN_POLL_MS 200u
+#define NO_MEMORY_PAUSE_MS 100u
+
+struct proposer {
+    struct link link;
+    struct cluster *cluster;
+    size_t channel;
+    bool is_claim;
+    uint64_t fence;           /* the revision of the channel's record */
+    uint64_t number;          /* of the present entry */
+    uint64_t sent_ms;         /* when that was first sent */
+    uint64_t used_ms;         /* when the channel last needed its connection */
+    uint64_t tokens_revision; /* of the list that has admitted the entry's requests */
+    /* A figure that grows as the node fetches and applies, and when it last has. */
+    uint64_t progress, progress_ms;
+    struct payload payload;
+    struct buf list, entry, record; /* for encoding */
+    struct log_nodes nodes;
+};
+
+/* Joining */
+
+static enum varve_status check_origin(struct proposer *proposer)
+{
+    struct cluster *cluster = proposer->cluster;
+    struct varve_db *db = atomic_load(&cluster->db);
+    struct varve_position position = {0};
+    struct varve_stats stats = {0};
+    if (db != NULL) {
+        varve_replica_position(db, &position, NULL);
+        varve_stats_read(db, &stats);
+    }
+
+    /* Once the store has applied an entry, connect only to members that have its history. */
+    mutex_lock(&cluster->mu.lock);
+    cluster->mu.history = position.version > 0 ? stats.history : 0;
+    mutex_unlock(&cluster->mu.lock);
+
+    /* Wait until etcd has an origin. A node that may create the cluster puts its own there. */
+    if (!node_wait_for_members(cluster))
+        return VARVE_CANCELLED;
+    bool may_create = node_may_create(cluster) && position.version == 0;
+    uint64_t history = 0, revision = 0;
+    enum varve_status status = VARVE_OK;
+    for (;;) {
+        status =
+            link_read_origin(&proposer->link, may_create ? stats.history : 0, &history, &revision);
+        if (status != VARVE_NOT_FOUND)
+            break;
+        if (position.version > 0)
+            return node_end(cluster, cluster->options.may_create ? VARVE_INVALID : VARVE_CORRUPT,
+                            "this store follows a log, but etcd holds no cluster; to create a new "
+                            "cluster from it, first run `varve-tool cluster leave`");
+        node_warn(cluster, "etcd holds no cluster yet; %s",
+                  cluster->options.runs_etcd ? "the first node has to finish creating it"
+                                             : "one node must start with cluster_create");
+        if (!node_sleep(cluster, ORIGIN_POLL_MS))
+            return VARVE_CANCELLED;
+    }
+    if (status != VARVE_OK)
+        return status;
+
+    if (db != NULL && history != stats.history) {
+        /* An empty store that has lost the race to create the cluster can be replaced. */
+        status = stats.revision > 0 ? VARVE_INVALID : VARVE_HISTORY_GONE;
+        return node_end(cluster, position.version > 0 ? VARVE_CORRUPT : status,
+                        "the cluster in etcd was created from another store (history %016" PRIx64
+                        ", not %016" PRIx64 ")",
+                        history, stats.history);
+    }
+
+    /* A founder's store was a plain one at the start, and its member may have to join again. */
+    if (db != NULL)
+        members_set_store(cluster->options.members, STORE_REPLICA, history);
+
+    mutex_lock(&cluster->mu.lock);
+    cluster->mu.history = history;
+    cluster->mu.origin_revision = revision;
+    mutex_unlock(&cluster->mu.lock);
+    return VARVE_OK;
+}
+
+/* Finds the fence for the claim and the list of tokens. Makes sure that the cluster has room for
+ * this node. */
+static enum varve_status find_fence(struct proposer *proposer)
+{
+    struct cluster *cluster = proposer->cluster;
+    const struct log_nodes *nodes = &proposer->nodes;
+    for (enum varve_status status = VARVE_BUSY; status != VARVE_OK;) {
+        status = link_connect(&proposer->link, NODE_CALL_MS);
+        uint64_t until_ms = monotonic_ms() + NODE_CALL_MS;
+        if (status == VARVE_OK)
+            status = log_read_nodes(&proposer->link.channel, until_ms, &proposer->nodes);
+        if (status == VARVE_OK)
+            status = link_refresh_tokens(&proposer->link, &proposer->tokens_revision);
+        if (status == VARVE_OK)
+            status = link_follow_nodes_format(&proposer->link, nodes);
+        if (status != VARVE_OK)
+            link_failed(&proposer->link, status);
+        if (node_stop_requested(cluster))
+            return VARVE_CANCELLED;
+    }
+    for (size_t i = 0; i < nodes->count; i++) {
+        if (strcmp(nodes->at[i].listed.name, cluster->options.node_name) == 0)
+            proposer->fence = nodes->at[i].revision;
+    }
+    if (proposer->fence == 0 && nodes->count == CLUSTER_NODES_MAX)
+        return node_end(cluster, VARVE_INVALID, "the cluster has %u nodes already; remove one",
+                        CLUSTER_NODES_MAX);
+    return VARVE_OK;
+}
+
+/* Sending */
+
+/* Gives the entry the time, or what a starting node can say about it ("Time" in README.md). */
+static void set_time(struct cluster *cluster, const struct varve_position *applied,
+                     Record__Entry *entry)
+{
+    struct varve_db *db = atomic_load(&cluster->db);
+
+    /* The record of a failed join must not make the only voter wait for a second clock. */
+    const bool is_only_voter = cluster->options.runs_etcd && cluster->member_count == 1 &&
+                               members_has_vote(cluster->options.members);
+    mutex_lock(&cluster->mu.lock);
+    const struct node_clock clock = cluster->mu.clock;
+    const bool is_alone = cluster->mu.nodes.count == 1 || is_only_voter;
+    const bool may_be_outdated = clock_may_be_outdated(cluster->mu.applied_sent_ms,
+                                                       cluster->options.timeout_ms, monotonic_ms());
+    if (db == NULL)
+        entry->estimate_ms =
+            clock_estimate_without_store(&cluster->mu.nodes, env_wall_ms(env_posix()));
+    mutex_unlock(&cluster->mu.lock);
+
+    if (clock.knows_time) {
+        entry->time_ms = varve_replica_clock_ms(db, &entry->clock_offset_ms);
+        if (may_be_outdated)
+            entry->resumes_from_ms = applied->time_ms;
+    } else if (db != NULL) {
+        const struct varve_time_estimates own = varve_replica_estimate_time(db);
+        entry->estimate_ms = own.by_wall_clock_ms;
+        entry->time_ms = clock_resume_ms(&clock, own, is_alone, monotonic_ms());
+        entry->resumes_from_ms = clock.resumes_from_ms;
+        entry->clock_offset_ms = applied->clock_offset_ms;
+    }
+}
+
+/* True while the node fetches or catches up, unless it has been stuck for long. */
+static bool makes_progress(struct proposer *proposer, uint64_t version)
+{
+    const enum cluster_state state = cluster_state(proposer->cluster);
+    const uint64_t progress = version + atomic_load(&proposer->cluster->transferred_bytes);
+    if (progress != proposer->progress || proposer->progress_ms == 0) {
+        proposer->progress = progress;
+        proposer->progress_ms = monotonic_ms();
+    }
+    return (state == CLUSTER_FETCHING || state == CLUSTER_CATCHING_UP) &&
+           monotonic_ms() < proposer->progress_ms + PROGRESS_MS;
+}
+
+static enum varve_status encode_record(struct proposer *proposer,
+                                       const struct varve_position *applied,
+                                       const struct varve_position *synced)
+{
+    struct cluster *cluster = proposer->cluster;
+    Record__Node record = RECORD__NODE__INIT;
+    record.format = format_version_newest();
+    record.boot = cluster->boot;
+    record.number = proposer->number;
+    buf_clear(&proposer->record);
+
+    /* The records of the other channels are only fences. That of channel 0 describes the node. */
+    if (proposer->channel > 0)
+        return grpc_message_append(&proposer->record, &record.base);
+
+    record.url = (char *)cluster->options.peer_url;
+    if (cluster->options.resp != NULL)
+        record.resp = (char *)cluster->options.resp;
+    record.release = (char *)varve_version();
+    record.knows_metrics_scope = true;
+    record.format_in_use = atomic_load(&cluster->format);
+    record.member_id = members_own_id(cluster->options.members);
+    record.entry_bytes = (uint32_t)cluster->options.entry_bytes;
+    record.state = cluster_state(cluster);
+    record.makes_progress = makes_progress(proposer, applied->version);
+
+    record.version = applied->version;
+    record.running_hash = applied->running_hash;
+    record.clock_offset_ms = applied->clock_offset_ms;
+    record.synced_version = synced->version;
+    record.needed_revision = synced->log_revision;
+
+    /* A node that has synced nothing yet needs the log from where its snapshot transfer began. */
+    mutex_lock(&cluster->mu.lock);
+    if (synced->version == 0)
+        record.needed_revision =
+            max_u64(cluster->mu.origin_revision, cluster->mu.transfer_revision);
+    record.headroom_bytes = cluster->mu.space.headroom_bytes;
+    record.headroom_version = cluster->mu.space.headroom_version;
+    record.refused_bytes = cluster->mu.space.refused_bytes;
+    struct cluster_settings settings = cluster->mu.settings;
+    mutex_unlock(&cluster->mu.lock);
+
+    record.setting_digests = settings.digests;
+    record.n_setting_digests = settings.count;
+    record.file_tokens = settings.file_tokens;
+    record.n_file_tokens = settings.file_token_count;
+    record.cache = (ProtobufCBinaryData){strlen(settings.cache), (uint8_t *)settings.cache};
+
+    /* Until its first vote a node counts as one without a store. If it failed, its last figures
+     * would otherwise keep the others from trimming the log, and from admitting puts. */
+    if (members_is_newcomer(cluster->options.members)) {
+        record.synced_version = record.headroom_version = 0;
+        record.state = (uint32_t)min_u64(record.state, CLUSTER_CATCHING_UP);
+    }
+
+    return grpc_message_append(&proposer->record, &record.base);
+}
+
+static enum varve_status encode_entry(struct proposer *proposer,
+                                      const struct varve_position *applied)
+{
+    struct cluster *cluster = proposer->cluster;
+
+    /* Batches for which nobody waits any more stay out of further copies of the entry. */
+    mutex_lock(&cluster->mu.lock);
+    size_t count = cluster->mu.queue.channels[proposer->channel].write_count == 0
+                       ? 0
+                       : proposer->payload.batches.size / sizeof(Record__Batch);
+    mutex_unlock(&cluster->mu.lock);
+
+    buf_clear(&proposer->list);
+    enum varve_status status = VARVE_OK;
+    for (size_t i = 0; status == VARVE_OK && i < count; i++) {
+        Record__Batch *batch = (Record__Batch *)(void *)proposer->payload.batches.data + i;
+        status = buf_append(&proposer->list, &batch, sizeof batch);
+    }
+
+    Record__Entry entry = RECORD__ENTRY__INIT;
+    entry.format = atomic_load(&cluster->format);
+    entry.boot = cluster->boot;
+    entry.number = proposer->number;
+    entry.node = (char *)cluster->options.node_name;
+    entry.sent_ms = proposer->sent_ms;
+    set_time(cluster, applied, &entry);
+    entry.batches = (Record__Batch **)(void *)proposer->list.data;
+    entry.n_batches = count;
+    if (proposer->payload.part.size > 0)
+        entry.parts = &proposer->payload.parts;
+
+    buf_clear(&proposer->entry);
+    return status == VARVE_OK ? grpc_message_append(&proposer->entry, &entry.base) : status;
+}
+
+/* Encodes the entry and the channel's record, as of now. */
+static enum varve_status encode(struct proposer *proposer)
+{
+    struct varve_db *db = atomic_load(&proposer->cluster->db);
+    struct varve_position applied = {0}, synced = {0};
+    if (db != NULL)
+        varve_replica_position(db, &applied, &synced);
+    if (encode_entry(proposer, &applied) != VARVE_OK ||
+        encode_record(proposer, &applied, &synced) != VARVE_OK)
+        return grpc_no_memory(&proposer->link.channel);
+    return VARVE_OK;
+}
+
+/* `wait_ms` is what the attempt had. */
+static void attempt_failed(struct proposer *proposer, enum varve_status status, uint64_t wait_ms)
+{
+    struct cluster *cluster = proposer->cluster;
+    mutex_lock(&cluster->mu.lock);
+    queue_failed(&cluster->mu.queue);
+    cluster->mu.is_resending = true;
+    if (status != VARVE_CANCELLED)
+        cluster->mu.is_etcd_full = log_is_over_quota(&proposer->link.channel);
+
+    /* Channels that time out together count once. */
+    const bool is_first = proposer->link.member_index + 1 != cluster->mu.timed_out_index;
+    if (status == VARVE_BUSY && is_first) {
+        cluster->mu.timed_out_index = proposer->link.member_index + 1;
+        atomic_store(&cluster->wait_ms, queue_wait_after_timeout(&cluster->mu.queue, wait_ms));
+    }
+    mutex_unlock(&cluster->mu.lock);
+    link_failed(&proposer->link, status);
+}
+
+static void attempt_succeeded(struct proposer *proposer, uint64_t took_ms, uint64_t wait_ms)
+{
+    struct cluster *cluster = proposer->cluster;
+    mutex_lock(&cluster->mu.lock);
+    queue_responded(&cluster->mu.queue, proposer->channel, took_ms, wait_ms);
+    atomic_store(&cluster->wait_ms, queue_wait_after_response(&cluster->mu.queue, proposer->channel,
+                                                              took_ms, wait_ms));
+    mutex_unlock(&cluster->mu.lock);
+}
+
+/* A failed attempt may have taken effect. It has if the node has applied the entry. */
+static bool find_applied(struct proposer *proposer, struct log_fence *ret_fence)
+{
+    struct cluster *cluster = proposer->cluster;
+    mutex_lock(&cluster->mu.lock);
+    const uint64_t revision = cluster->mu.queue.channels[proposer->channel].applied_revision;
+    if (revision == 0)
+        cluster->mu.stats.resends++;
+    mutex_unlock(&cluster->mu.lock);
+    *ret_fence = (struct log_fence){revision, .is_new = true};
+    return revision != 0;
+}
+
+static struct log_proposal proposal_of(const struct proposer *proposer)
+{
+    const struct payload *payload = &proposer->payload;
+    return (struct log_proposal){.node = proposer->cluster->options.node_name,
+                                 .channel_index = proposer->channel,
+                                 .fence = proposer->fence,
+                                 .tokens_revision = proposer->tokens_revision,
+                                 .entry = buf_slice(&proposer->entry),
+                                 .record = buf_slice(&proposer->record),
+                                 .is_claim = proposer->is_claim,
+                                 .part = payload->part,
+                                 .part_id = payload->parts.id,
+                                 .part_index = payload->part_index,
+                                 .dropped_id = payload->dropped_id};
+}
+
+/* Handles an entry that etcd has refused because the list of tokens has changed. The node takes
+ * the new list first, so that the entry's requests meet it when they run again. */
+static enum varve_status drop_requests(struct proposer *proposer)
+{
+    struct cluster *cluster = proposer->cluster;
+    struct requests finished = {0};
+    uint64_t revision = 0;
+    const enum varve_status status = link_refresh_tokens(&proposer->link, &revision);
+    if (status != VARVE_OK)
+        return status;
+
+    mutex_lock(&cluster->mu.lock);
+    queue_reject_taken(&cluster->mu.queue, proposer->channel, &finished);
+    mutex_unlock(&cluster->mu.lock);
+    requests_deliver(&finished);
+    proposer->tokens_revision = revision;
+    return VARVE_OK;
+}
+
+/* Sends the present entry until a member says what has become of it. False: the node stops. */
+static bool send_entry(struct proposer *proposer, struct log_fence *ret_fence)
+{
+    struct cluster *cluster = proposer->cluster;
+    struct link *link = &proposer->link;
+    while (!node_stop_requested(cluster)) {
+        const uint64_t wait_ms = atomic_load(&cluster->wait_ms);
+        enum varve_status status = link_connect(link, wait_ms);
+        if (status == VARVE_OK)
+            status = encode(proposer);
+
+        const struct log_proposal proposal = proposal_of(proposer);
+        const uint64_t began_ms = monotonic_ms();
+        if (status == VARVE_OK)
+            status = log_propose(&link->channel, &proposal, began_ms + wait_ms, ret_fence);
+        if (status == VARVE_OK) {
+            attempt_succeeded(proposer, monotonic_ms() - began_ms, wait_ms);
+            return true;
+        }
+
+        /* The entry is sent again without its requests, since it may be a heartbeat or a claim. */
+        if (status == VARVE_MOVED)
+            status = drop_requests(proposer);
+        if (status == VARVE_OK)
+            continue;
+
+        attempt_failed(proposer, status, wait_ms);
+        if (find_applied(proposer, ret_fence))
+            return true;
+    }
+    return false;
+}
+
+/* An idle cluster needs one entry a second for its time, but not one from each node. The node that
+ * has been silent for longest gets a head start, so that they take turns. */
+static uint64_t idle_heartbeat_due_ms_locked(const struct proposer *proposer)
+{
+    const struct cluster *cluster = proposer->cluster;
+    const uint64_t last_ms = max_u64(cluster->mu.time_applied_ms, proposer->sent_ms);
+
+    /* Without jitter, nodes that have once sent at the same time would do so for ever. */
+    const uint64_t jitter_ms = hash_mix(cluster->boot + proposer->number) % JITTER_MS;
+    const uint64_t head_start_ms = (last_ms - proposer->sent_ms) / HEAD_START_DIVISOR + jitter_ms;
+
+    /* The node stays ready only by entries of its own. */
+    const uint64_t silence_ms_max = min_u64(IDLE_HEARTBEAT_MS, cluster->options.timeout_ms / 3);
+    return min_u64(last_ms + HEARTBEAT_MS - head_start_ms, proposer->sent_ms + silence_ms_max);
+}
+
+/* When channel 0 sends an entry even without requests. One that is not applied in time holds up
+ * only its requests, so that the other nodes still learn how this one is. */
+static uint64_t heartbeat_due_ms_locked(const struct proposer *proposer, uint64_t now_ms)
+{
+    struct cluster *cluster = proposer->cluster;
+    const struct proposal_channel *channel = &cluster->mu.queue.channels[0];
+    const uint64_t heartbeat_ms = min_u64(HEARTBEAT_MS, cluster->options.timeout_ms / 3);
+    if (channel_is_awaited(channel))
+        return now_ms + heartbeat_ms; /* look again then */
+    if (channel->applied_revision == 0)
+        return proposer->sent_ms + HEARTBEAT_MS;
+    if (cluster_state(cluster) != CLUSTER_READY)
+        return cluster->mu.clock.knows_time ? now_ms : proposer->sent_ms + STARTING_HEARTBEAT_MS;
+    if (node_is_idle_locked(cluster, now_ms))
+        return idle_heartbeat_due_ms_locked(proposer);
+    return proposer->sent_ms + heartbeat_ms;
+}
+
+static uint64_t due_ms_locked(const struct proposer *proposer, uint64_t now_ms)
+{
+    const struct queue *queue = &proposer->cluster->mu.queue;
+    if (proposer->is_claim)
+        return now_ms;
+    const uint64_t due_ms =
+        proposer->channel == 0 ? heartbeat_due_ms_locked(proposer, now_ms) : now_ms + IDLE_MS;
+    return queue_next_channel(queue) == proposer->channel
+               ? min_u64(due_ms, queue_due_ms(queue, now_ms))
+               : due_ms;
+}
+
+static bool wait_until_due(struct proposer *proposer)
+{
+    struct cluster *cluster = proposer->cluster;
+    mutex_lock(&cluster->mu.lock);
+    while (!node_stop_requested(cluster)) {
+        const uint64_t now_ms = monotonic_ms();
+        const uint64_t due_ms = due_ms_locked(proposer, now_ms);
+        if (due_ms <= now_ms)
+            break;
+        cluster->mu.channels[proposer->channel].wakes_ms = due_ms;
+        cond_wait_for(&cluster->mu.channels[proposer->channel].wake, &cluster->mu.lock,
+                      due_ms - now_ms);
+    }
+    cluster->mu.channels[proposer->channel].wakes_ms = 0;
+    mutex_unlock(&cluster->mu.lock);
+    return !node_stop_requested(cluster);
+}
+
+/* VARVE_END: another channel has taken the requests meanwhile. VARVE_NO_MEMORY. */
+static enum varve_status take_if_due(struct proposer *proposer)
+{
+    struct cluster *cluster = proposer->cluster;
+    struct queue *queue = &cluster->mu.queue;
+    mutex_lock(&cluster->mu.lock);
+    const uint64_t now_ms = monotonic_ms();
+    const enum varve_status status =
+        due_ms_locked(proposer, now_ms) <= now_ms
+            ? queue_take(queue, proposer->channel, now_ms, &proposer->payload)
+            : VARVE_END;
+    if (status == VARVE_OK) {
+        proposer->number = queue->last_number;
+        proposer->sent_ms = now_ms;
+        proposer->tokens_revision = cluster->mu.tokens.revision;
+        proposer->fence = max_u64(proposer->fence, cluster->mu.claim_revision);
+        clock_note_sent(&cluster->mu.clock, proposer->number, now_ms);
+        node_wake_channel_locked(cluster);
+    }
+    mutex_unlock(&cluster->mu.lock);
+    return status;
+}
+
+/* Waits for the channel's turn, and starts its next entry. False: the node stops. */
+static bool take_entry(struct proposer *proposer)
+{
+    struct cluster *cluster = proposer->cluster;
+    while (wait_until_due(proposer)) {
+        const uint64_t now_ms = monotonic_ms();
+        if (now_ms > proposer->used_ms + IDLE_MS)
+            grpc_close(&proposer->link.channel);
+        proposer->used_ms = now_ms;
+
+        /* Requests count as sent once they are taken, so they stay queued until a member is
+         * reached: if none is, their clients learn that nothing was written. */
+        const uint64_t wait_ms = atomic_load(&cluster->wait_ms);
+        enum varve_status status = link_connect(&proposer->link, wait_ms);
+        if (status != VARVE_OK) {
+            attempt_failed(proposer, status, wait_ms);
+            continue;
+        }
+
+        status = take_if_due(proposer);
+        if (status == VARVE_OK)
+            return true;
+        if (status == VARVE_NO_MEMORY)
+            node_sleep(cluster, NO_MEMORY_PAUSE_MS);
+    }
+    return false;
+}
+
+static bool has_taken_effect(const struct proposer *proposer, const struct log_fence *fence)
+{
+    return fence->is_new || (fence->revision != 0 && fence->boot == proposer->cluster->boot &&
+                             fence->number == proposer->number);
+}
+
+/* Frees the channel. `revision` is that of its entry, or 0 if that can never get into the log. */
+static void note_settled(struct proposer *proposer, uint64_t revision)
+{
+    struct cluster *cluster = proposer->cluster;
+    link_succeeded(&proposer->link);
+    mutex_lock(&cluster->mu.lock);
+    if (revision > cluster->mu.committed.revision) {
+        cluster->mu.committed.number = proposer->number;
+        cluster->mu.committed.revision = revision;
+        cluster->mu.committed.at_ms = monotonic_ms();
+    }
+    if (revision != 0)
+        cluster->mu.stats.entries_proposed++;
+    cluster->mu.is_resending = cluster->mu.is_etcd_full = false;
+
+    queue_settled(&cluster->mu.queue, proposer->channel);
+    node_wake_channel_locked(cluster);
+    mutex_unlock(&cluster->mu.lock);
+}
+
+/* Waits until etcd lists this machine's member. A successor claims the name only after it has
+ * removed that member. So a fence that was read before this call is older than any successor's
+ * claim, and cannot replace it. False: the node stops. */
+static bool await_membership(struct proposer *proposer)
+{
+    struct cluster *cluster = proposer->cluster;
+    if (!cluster->options.runs_etcd)
+        return true;
+
+    do {
+        struct member_list list;
+        enum varve_status status = link_connect(&proposer->link, NODE_CALL_MS);
+        if (status == VARVE_OK)
+            status = admin_list(&proposer->link.channel, monotonic_ms() + NODE_CALL_MS, &list);
+        if (status != VARVE_OK)
+            link_failed(&proposer->link, status);
+        else if (member_list_find(&list, members_own_id(cluster->options.members)) != NULL)
+            return true;
+        else
+            node_warn(cluster, "this node does not claim its name while etcd does not list it");
+    } while (node_sleep(cluster, ORIGIN_POLL_MS));
+    return false;
+}
+
+static bool claim(struct proposer *proposer)
+{
+    struct cluster *cluster = proposer->cluster;
+    struct varve_db *db = atomic_load(&cluster->db);
+    struct varve_position position = {0};
+    if (db != NULL)
+        varve_replica_position(db, &position, NULL);
+
+    /* An entry of the previous process may still arrive, and move the fence. */
+    proposer->is_claim = true;
+    while (proposer->is_claim) {
+        struct log_fence fence;
+        if (!await_membership(proposer) || !take_entry(proposer) || !send_entry(proposer, &fence))
+            return false;
+        proposer->fence = fence.revision;
+        proposer->is_claim = !has_taken_effect(proposer, &fence);
+        note_settled(proposer, proposer->is_claim ? 0 : fence.revision);
+    }
+
+    if (proposer->fence <= position.log_revision) {
+        node_end(cluster, VARVE_CORRUPT,
+                 "etcd is at revision %" PRIu64 ", but this store has applied revision %" PRIu64
+                 "; was etcd restored from a snapshot?",
+                 proposer->fence, position.log_revision);
+        return false;
+    }
+
+    mutex_lock(&cluster->mu.lock);
+    cluster->mu.claim_revision = proposer->fence;
+    node_set_state_locked(cluster, db != NULL ? CLUSTER_CATCHING_UP : CLUSTER_FETCHING);
+    mutex_unlock(&cluster->mu.lock);
+    return true;
+}
+
+/* True if the node has never voted, and has no store but the one that it has just fetched. */
+static bool may_join_anew(struct cluster *cluster)
+{
+    return members_is_newcomer(cluster->options.members) &&
+           (atomic_load(&cluster->db) == NULL || atomic_load(&cluster->transferred_bytes) > 0);
+}
+
+/* Handles a member that has refused the entry because the channel's record is at `fence`. Fails
+ * like link_end_if_confirmed. */
+static enum varve_status end_for_refusal(struct proposer *proposer, const struct log_fence *fence)
+{
+    struct cluster *cluster = proposer->cluster;
+    struct link *link = &proposer->link;
+    const char *name = cluster->options.node_name;
+    if (fence->revision == 0 && may_join_anew(cluster))
+        return link_end_if_confirmed(link, VARVE_HISTORY_GONE,
+                                     "the others have given up this node's join");
+    if (fence->revision == 0)
+        return link_end_if_confirmed(link, VARVE_INVALID,
+                                     "the node %s has been removed from the cluster", name);
+    if (!fence->is_new && fence->boot != cluster->boot && fence->revision > proposer->fence)
+        return link_end_if_confirmed(link, VARVE_INVALID,
+                                     "another process has claimed the node_name %s", name);
+    return link_end_if_confirmed(link, VARVE_CORRUPT,
+                                 "etcd has lost entries that it had confirmed");
+}
+
+/* Sends the present entry until it is in the log. False: the node stops. */
+static bool commit_entry(struct proposer *proposer)
+{
+    struct log_fence fence;
+    while (send_entry(proposer, &fence)) {
+        if (has_taken_effect(proposer, &fence) && fence.revision > proposer->fence) {
+            proposer->fence = fence.revision;
+            note_settled(proposer, fence.revision);
+            return true;
+        }
+
+        /* If only this member has refused it, the next one shows that the entry is in the log. */
+        attempt_failed(proposer, end_for_refusal(proposer, &fence),
+                       atomic_load(&proposer->cluster->wait_ms));
+    }
+    return false;
+}
+
+static void propose(struct proposer *proposer)
+{
+    while (take_entry(proposer) && commit_entry(proposer))
+        continue;
+}
+
+static void run_channel(struct cluster *cluster, size_t channel)
+{
+    struct proposer proposer = {.cluster = cluster, .channel = channel};
+    link_init(&proposer.link, cluster);
+
+    /* The other channels send only requests, and a node takes none before its claim. */
+    if (channel > 0 || (check_origin(&proposer) == VARVE_OK && find_fence(&proposer) == VARVE_OK &&
+                        claim(&proposer)))
+        propose(&proposer);
+
+    grpc_close(&proposer.link.channel);
+    payload_deinit(&proposer.payload);
+    buf_deinit(&proposer.list);
+    buf_deinit(&proposer.entry);
+    buf_deinit(&proposer.record);
+}
+
+void *proposer_main(void *cluster)
+{
+    run_channel(cluster, 0);
+    return NULL;
+}
+
+void *channel_main(void *context)
+{
+    struct cluster *cluster = context;
+    run_channel(cluster, atomic_fetch_add(&cluster->started_channels, 1) + 1);
+    return NULL;
+}

@@ -1,0 +1,726 @@
+/*
+ * An entry takes all waiting barriers, a part or the end of a large batch, and the writes that fit,
+ * in their order. A write lets others pass if it does not fit the entry or the write quota, or
+ * gives way to a contender. Waiting writes are concurrent, so any order of them is linearizable.
+ */
+#include "cluster/replication/queue.h"
+
+#include <assert.h>
+#include <stdio.h>
+
+#include "base/minmax.h"
+#include "base/slice.h"
+
+#define BATCH_OVERHEAD_BYTES 16u /* at least what an entry adds to a batch */
+#define ELECTION_MS 1000u        /* at most, with the recommended settings of etcd */
+#define BATCHES_MAX 4096u
+#define PASSED_MAX 256u      /* bounds the search for writes that still fit */
+#define SLOW_RESPONSE_MS 10u /* beyond twice the fastest */
+
+/* The queue's data in the reserved words of a request. */
+struct waiting {
+    uint64_t until_ms;
+    struct varve_proposal proposal;
+};
+_Static_assert(sizeof(struct waiting) <= sizeof(((struct varve_write_request *)0)->reserved),
+               "struct waiting must fit into a request's reserved words");
+
+static struct waiting *waiting_of(struct varve_write_request *request)
+{
+    return (struct waiting *)(void *)request->reserved;
+}
+
+static void push(struct requests *list, struct varve_write_request *request)
+{
+    request->next = NULL;
+    *(list->first == NULL ? &list->first : &list->last->next) = request;
+    list->last = request;
+}
+
+static struct varve_write_request *pop(struct requests *list)
+{
+    struct varve_write_request *request = list->first;
+    list->first = request->next;
+    return request;
+}
+
+void requests_finish(struct requests *finished, struct varve_write_request *request,
+                     enum varve_status status)
+{
+    request->status = status;
+    request->revision = 0;
+    push(finished, request);
+}
+
+void requests_deliver(struct requests *finished)
+{
+    while (finished->first != NULL) {
+        struct varve_write_receiver *receiver = finished->first->receiver;
+        struct requests same = {0};
+        while (finished->first != NULL && finished->first->receiver == receiver)
+            push(&same, pop(finished));
+        receiver->deliver(receiver, same.first);
+    }
+}
+
+void payload_deinit(struct payload *payload)
+{
+    buf_deinit(&payload->batches);
+    buf_deinit(&payload->bytes);
+}
+
+void queue_deinit(struct queue *queue)
+{
+    assert(queue->writes.first == NULL);
+    for (struct proposal_channel *channel = queue->channels;
+         channel < queue->channels + LOG_PROPOSAL_CHANNELS; channel++) {
+        assert(!channel_is_awaited(channel));
+        buf_deinit(&channel->writes);
+    }
+}
+
+/* Adding */
+
+void queue_prepare(struct varve_write_request *request, const struct varve_proposal *proposal)
+{
+    waiting_of(request)->proposal = *proposal;
+}
+
+static struct varve_slice bytes_of(struct varve_write_request *request)
+{
+    return waiting_of(request)->proposal.bytes;
+}
+
+static uint64_t put_bytes_of(struct varve_write_request *request)
+{
+    const struct varve_proposal *proposal = &waiting_of(request)->proposal;
+    return proposal->has_puts ? proposal->unpacked_bytes : 0;
+}
+
+static bool exceeds_write_quota(const struct queue *queue, struct varve_write_request *request)
+{
+    return put_bytes_of(request) > queue->write_quota_bytes;
+}
+
+static void refuse(struct queue *queue, struct varve_write_request *request,
+                   struct requests *finished)
+{
+    queue->refused_bytes = max_u64(queue->refused_bytes, put_bytes_of(request));
+    requests_finish(finished, request, status_raise(VARVE_NO_SPACE));
+}
+
+static void add_write(struct queue *queue, struct varve_write_request *request,
+                      struct requests *finished)
+{
+    if (exceeds_write_quota(queue, request)) {
+        refuse(queue, request, finished);
+    } else if (bytes_of(request).size > queue->entry_bytes) {
+        push(&queue->large, request);
+    } else {
+        push(&queue->writes, request);
+        queue->writes_bytes += bytes_of(request).size;
+    }
+}
+
+static bool is_in_doubt(const struct queue *queue)
+{
+    for (size_t i = 0; i < LOG_PROPOSAL_CHANNELS; i++) {
+        if (queue->channels[i].is_in_doubt)
+            return true;
+    }
+    return false;
+}
+
+/* A read must not overtake a write of unknown outcome, and only an entry waits for that. Beside
+ * writes that wait, an entry costs nothing more. */
+static bool goes_to_reader(const struct queue *queue, const struct varve_write_request *barrier)
+{
+    return barrier->sync == VARVE_SYNC_OFF && queue->has_reader && !is_in_doubt(queue) &&
+           queue->writes.first == NULL;
+}
+
+void queue_add(struct queue *queue, struct varve_write_request *request, uint64_t now_ms,
+               struct requests *finished)
+{
+    waiting_of(request)->until_ms = now_ms + queue->timeout_ms;
+    if (request->batch != NULL)
+        add_write(queue, request, finished);
+    else if (goes_to_reader(queue, request))
+        push(&queue->reads, request);
+    else
+        push(&queue->barriers, request);
+}
+
+void queue_refuse_puts(struct queue *queue, struct requests *finished)
+{
+    struct requests lists[] = {queue->writes, queue->large};
+    queue->writes = queue->large = (struct requests){0};
+    queue->writes_bytes = 0;
+    for (size_t i = 0; i < ARRAY_COUNT(lists); i++) {
+        while (lists[i].first != NULL)
+            add_write(queue, pop(&lists[i]), finished);
+    }
+
+    for (size_t i = 0; i < QUEUE_UPLOADS_MAX; i++) {
+        struct upload *upload = &queue->uploads[i];
+        if (upload->request != NULL && exceeds_write_quota(queue, upload->request)) {
+            refuse(queue, upload->request, finished);
+            upload->request = NULL;
+        }
+    }
+}
+
+/* Reads without an entry */
+
+bool queue_take_reads(struct queue *queue)
+{
+    assert(queue->taken_reads.first == NULL);
+    queue->taken_reads = queue->reads;
+    queue->reads = (struct requests){0};
+    return queue->taken_reads.first != NULL;
+}
+
+size_t queue_finish_reads(struct queue *queue, struct requests *finished)
+{
+    size_t count = 0;
+    for (; queue->taken_reads.first != NULL; count++)
+        requests_finish(finished, pop(&queue->taken_reads), VARVE_OK);
+    return count;
+}
+
+/* Moves all of `from` into `to`, and keeps the order of their deadlines. */
+static void merge(struct requests *to, struct requests *from)
+{
+    struct requests rest = *to;
+    *to = (struct requests){0};
+    while (rest.first != NULL || from->first != NULL) {
+        const uint64_t rest_ms = rest.first != NULL ? waiting_of(rest.first)->until_ms : UINT64_MAX;
+        const bool is_earlier = from->first != NULL && waiting_of(from->first)->until_ms <= rest_ms;
+        push(to, pop(is_earlier ? from : &rest));
+    }
+}
+
+void queue_lose_reader(struct queue *queue)
+{
+    queue->has_reader = false;
+    merge(&queue->barriers, &queue->reads);
+    merge(&queue->barriers, &queue->taken_reads);
+}
+
+/* What may go */
+
+/* All nodes rank batches alike, so two nodes never give way to each other. */
+static bool ranks_above(uint32_t conflicts, const char *node, uint32_t other_conflicts,
+                        const char *other_node)
+{
+    return conflicts != other_conflicts ? conflicts > other_conflicts
+                                        : strcmp(node, other_node) < 0;
+}
+
+static bool gives_way(const struct queue *queue, struct varve_write_request *request,
+                      uint64_t now_ms)
+{
+    if (now_ms >= queue->contender.until_ms)
+        return false;
+    if (waiting_of(request)->proposal.is_sum) /* it never loses */
+        return true;
+    return request->tries > 0 && ranks_above(queue->contender.conflicts, queue->contender.node,
+                                             request->tries - 1, queue->node);
+}
+
+/* What is left of the write quota. */
+static uint64_t spare_bytes(const struct queue *queue)
+{
+    uint64_t in_flight_bytes = 0;
+    for (size_t i = 0; i < LOG_PROPOSAL_CHANNELS; i++)
+        in_flight_bytes += queue->channels[i].put_bytes;
+    return left_of(queue->write_quota_bytes, in_flight_bytes);
+}
+
+/* When writes may be taken: `now_ms`, or in a queue that is slowed, the start of the next period.
+ */
+static uint64_t writes_due_ms(const struct queue *queue, uint64_t now_ms)
+{
+    const uint64_t into_ms = now_ms % QUEUE_SLOW_PERIOD_MS;
+    const bool pauses = queue->is_slowed && into_ms >= QUEUE_SLOW_PERIOD_MS / 2;
+    return pauses ? now_ms - into_ms + QUEUE_SLOW_PERIOD_MS : now_ms;
+}
+
+/* How many of an upload's first parts are known to be in etcd. */
+static size_t settled_parts(const struct queue *queue, const struct upload *upload)
+{
+    size_t count = upload->taken_parts;
+    for (const struct proposal_channel *channel = queue->channels;
+         channel < queue->channels + LOG_PROPOSAL_CHANNELS; channel++) {
+        if (channel->is_unsettled && channel->part_id == upload->id)
+            count = min_u64(count, channel->part_index);
+    }
+    return count;
+}
+
+/* The place of the upload that the next entry would work on; QUEUE_UPLOADS_MAX: none. That is one
+ * which can end, else the one that has parts left, else a free place for the next large batch. */
+static size_t next_upload(const struct queue *queue)
+{
+    size_t unfinished = QUEUE_UPLOADS_MAX, free = QUEUE_UPLOADS_MAX;
+    for (size_t i = 0; i < QUEUE_UPLOADS_MAX; i++) {
+        const struct upload *upload = &queue->uploads[i];
+        if (upload->id == 0)
+            free = i;
+        if (upload->request == NULL)
+            continue;
+
+        if (upload->taken_parts < upload->part_count)
+            unfinished = i;
+        else if (settled_parts(queue, upload) == upload->part_count &&
+                 put_bytes_of(upload->request) <= spare_bytes(queue))
+            return i;
+    }
+    return unfinished == QUEUE_UPLOADS_MAX && queue->large.first != NULL ? free : unfinished;
+}
+
+static bool channel_is_busy(const struct proposal_channel *channel)
+{
+    return channel->is_unsettled || channel->is_unapplied || channel_is_awaited(channel);
+}
+
+size_t queue_next_channel(const struct queue *queue)
+{
+    for (size_t i = 0; i <= queue->last_open_channel; i++) {
+        if (!channel_is_busy(&queue->channels[i]))
+            return i;
+    }
+    return LOG_PROPOSAL_CHANNELS;
+}
+
+/* When one of the writes that fit an entry may go; UINT64_MAX: not by waiting alone. */
+static uint64_t small_writes_due_ms(const struct queue *queue, uint64_t now_ms)
+{
+    const uint64_t spare = spare_bytes(queue);
+    uint64_t due_ms = UINT64_MAX;
+    for (struct varve_write_request *r = queue->writes.first; r != NULL; r = r->next) {
+        if (gives_way(queue, r, now_ms))
+            due_ms = queue->contender.until_ms;
+        else if (put_bytes_of(r) <= spare)
+            return writes_due_ms(queue, now_ms);
+    }
+    return due_ms;
+}
+
+uint64_t queue_due_ms(const struct queue *queue, uint64_t now_ms)
+{
+    const size_t channel = queue_next_channel(queue);
+    if (channel == LOG_PROPOSAL_CHANNELS || is_in_doubt(queue))
+        return UINT64_MAX;
+
+    uint64_t due_ms = queue->barriers.first != NULL ? now_ms : small_writes_due_ms(queue, now_ms);
+
+    /* Beside another entry, one that is not full gathers requests for a moment. */
+    if (channel > 0 && queue->writes_bytes < queue->entry_bytes)
+        due_ms = max_u64(due_ms, queue->taken_ms + QUEUE_GATHER_MS);
+
+    if (next_upload(queue) < QUEUE_UPLOADS_MAX)
+        due_ms = min_u64(due_ms, writes_due_ms(queue, now_ms));
+    return due_ms;
+}
+
+/* Taking */
+
+/* An entry that is being filled. queue_take has reserved all its memory. */
+struct filling {
+    struct queue *queue;
+    struct proposal_channel *channel;
+    struct payload *payload;
+    size_t used_bytes, unpacked_bytes;
+    bool is_closed; /* no further batch may follow */
+};
+
+static struct varve_write_request **writes_of(struct proposal_channel *channel, size_t *ret_count)
+{
+    *ret_count = channel->writes.size / sizeof(struct varve_write_request *);
+    return (struct varve_write_request **)(void *)channel->writes.data;
+}
+
+static struct varve_slice copy_bytes(struct filling *entry, struct varve_slice bytes)
+{
+    struct buf *to = &entry->payload->bytes;
+    const struct varve_slice copy = varve_slice_of(to->data + to->size, bytes.size);
+    slice_copy(to->data + to->size, bytes);
+    to->size += bytes.size;
+    entry->used_bytes += bytes.size + BATCH_OVERHEAD_BYTES;
+    return copy;
+}
+
+/* Adds a write to the entry. `bytes` are those of its batch that are not in parts. */
+static Record__Batch *add_batch(struct filling *entry, struct varve_write_request *request,
+                                struct varve_slice bytes)
+{
+    const struct varve_proposal *proposal = &waiting_of(request)->proposal;
+    struct buf *batches = &entry->payload->batches;
+    Record__Batch *batch = (Record__Batch *)(void *)(batches->data + batches->size);
+    batches->size += sizeof *batch;
+    record__batch__init(batch);
+    batch->tries = request->tries;
+    batch->encoded.len = bytes.size;
+    batch->encoded.data = (uint8_t *)copy_bytes(entry, bytes).data;
+
+    struct proposal_channel *channel = entry->channel;
+    size_t count = 0;
+    writes_of(channel, &count)[channel->write_count++] = request;
+    channel->writes.size += sizeof request;
+    channel->put_bytes += put_bytes_of(request);
+
+    entry->unpacked_bytes += proposal->unpacked_bytes;
+    entry->is_closed = proposal->ends_entry || channel->write_count == BATCHES_MAX;
+    return batch;
+}
+
+/* Takes the next part of a large batch, or the rest of it once etcd has all its parts. */
+static void take_upload(struct filling *entry, struct upload *upload, uint64_t now_ms)
+{
+    struct queue *queue = entry->queue;
+    struct payload *payload = entry->payload;
+    if (upload->id == 0) {
+        *upload = (struct upload){.id = entry->channel->number, .request = pop(&queue->large)};
+        upload->part_bytes = queue->entry_bytes - queue->entry_bytes / 8;
+        upload->part_count = (bytes_of(upload->request).size - 1) / upload->part_bytes;
+    }
+    const size_t part_bytes = upload->part_bytes; /* stays, even if the size of entries changes */
+    queue->upload_ms = now_ms;
+
+    const struct varve_slice rest =
+        slice_skip(bytes_of(upload->request), upload->taken_parts * part_bytes);
+    record__parts__init(&payload->parts);
+    payload->parts.id = upload->id;
+    payload->parts.part_bytes = (uint32_t)part_bytes;
+    payload->parts.count = (uint32_t)settled_parts(queue, upload);
+
+    if (upload->taken_parts == upload->part_count) {
+        waiting_of(upload->request)->until_ms = now_ms + queue->timeout_ms;
+        add_batch(entry, upload->request, rest)->parts = &payload->parts;
+        payload->parts.hash = upload->hash;
+        payload->dropped_id = upload->id;
+        *upload = (struct upload){0};
+        return;
+    }
+
+    /* This part arrives together with its entry, so it counts if none before it is in flight. */
+    if (payload->parts.count == upload->taken_parts)
+        payload->parts.count++;
+    payload->part = copy_bytes(entry, varve_slice_of(rest.data, part_bytes));
+    payload->part_index = entry->channel->part_index = upload->taken_parts++;
+    entry->channel->part_id = upload->id;
+    upload->hash = log_hash_part(upload->hash, payload->part);
+}
+
+static bool fits(const struct filling *entry, const struct varve_proposal *proposal)
+{
+    if (entry->used_bytes + proposal->bytes.size > entry->queue->entry_bytes)
+        return false;
+    return entry->channel->write_count == 0 ||
+           (!proposal->begins_entry &&
+            entry->unpacked_bytes + proposal->unpacked_bytes <= QUEUE_UNPACKED_BYTES_MAX);
+}
+
+/* Returns true if it has left out a write for lack of space in the entry. */
+static bool take_writes(struct filling *entry, uint64_t now_ms)
+{
+    struct queue *queue = entry->queue;
+    struct requests held = {0};
+    uint64_t spare = spare_bytes(queue);
+    size_t passed = 0;
+    while (!entry->is_closed && passed < PASSED_MAX && queue->writes.first != NULL) {
+        struct varve_write_request *request = pop(&queue->writes);
+        if (gives_way(queue, request, now_ms) || put_bytes_of(request) > spare) {
+            push(&held, request);
+        } else if (!fits(entry, &waiting_of(request)->proposal)) {
+            push(&held, request);
+            passed++;
+        } else {
+            spare -= put_bytes_of(request);
+            queue->writes_bytes -= bytes_of(request).size;
+            add_batch(entry, request, bytes_of(request));
+        }
+    }
+    const bool has_left_out = passed > 0 || queue->writes.first != NULL;
+
+    /* Those that were held keep their place at the front. */
+    if (held.first != NULL) {
+        held.last->next = queue->writes.first;
+        if (queue->writes.first == NULL)
+            queue->writes.last = held.last;
+        queue->writes.first = held.first;
+    }
+    return has_left_out;
+}
+
+/* Large batches and the writes that do not fit beside them take turns. */
+static void take_batches(struct filling *entry, uint64_t now_ms)
+{
+    struct queue *queue = entry->queue;
+    const size_t upload = queue->writes_go_first ? QUEUE_UPLOADS_MAX : next_upload(queue);
+    if (upload < QUEUE_UPLOADS_MAX)
+        take_upload(entry, &queue->uploads[upload], now_ms);
+    const bool has_left_out = take_writes(entry, now_ms);
+    queue->writes_go_first = upload < QUEUE_UPLOADS_MAX && has_left_out;
+}
+
+/* Returns the id of an abandoned upload and forgets it, or 0. A part that is still in flight would
+ * arrive after the deletion, and stay. */
+static uint64_t take_abandoned(struct queue *queue)
+{
+    for (size_t i = 0; i < QUEUE_UPLOADS_MAX; i++) {
+        const struct upload upload = queue->uploads[i];
+        if (upload.id != 0 && upload.request == NULL &&
+            settled_parts(queue, &upload) == upload.taken_parts) {
+            queue->uploads[i] = (struct upload){0};
+            return upload.id;
+        }
+    }
+    return 0;
+}
+
+enum varve_status queue_take(struct queue *queue, size_t index, uint64_t now_ms,
+                             struct payload *payload)
+{
+    struct proposal_channel *channel = &queue->channels[index];
+    assert(!channel->is_unsettled && !channel_is_awaited(channel));
+
+    /* Reuse the buffers, and reserve their full size now, so that filling the entry cannot fail. */
+    *payload = (struct payload){.bytes = payload->bytes, .batches = payload->batches};
+    buf_clear(&payload->batches);
+    buf_clear(&payload->bytes);
+    buf_clear(&channel->writes);
+    if (buf_reserve(&payload->batches, BATCHES_MAX * sizeof(Record__Batch)) != VARVE_OK ||
+        buf_reserve(&payload->bytes, CLUSTER_ENTRY_BYTES_MAX) != VARVE_OK ||
+        buf_reserve(&channel->writes, BATCHES_MAX * sizeof(void *)) != VARVE_OK)
+        return VARVE_NO_MEMORY;
+
+    /* Begin the entry, and note whether others are in flight beside it. */
+    *channel = (struct proposal_channel){.number = ++queue->last_number,
+                                         .taken_ms = now_ms,
+                                         .is_unapplied = true,
+                                         .is_alone = true,
+                                         .writes = channel->writes};
+    for (struct proposal_channel *other = queue->channels;
+         other < queue->channels + LOG_PROPOSAL_CHANNELS; other++) {
+        if (other->is_unsettled)
+            channel->is_alone = other->is_alone = false;
+    }
+    channel->is_unsettled = true;
+
+    /* Leave the entry empty while an earlier write has an unknown outcome: requests must not
+     * overtake that write. */
+    if (!is_in_doubt(queue)) {
+        channel->barriers = queue->barriers;
+        queue->barriers = (struct requests){0};
+        if (writes_due_ms(queue, now_ms) == now_ms)
+            take_batches(&(struct filling){queue, channel, payload}, now_ms);
+    }
+    if (channel_is_awaited(channel))
+        queue->taken_ms = now_ms;
+
+    /* Let the entry also delete the parts of a large batch that nobody waits for any more. */
+    if (payload->dropped_id == 0)
+        payload->dropped_id = take_abandoned(queue);
+    return VARVE_OK;
+}
+
+/* Pace */
+
+void queue_responded(struct queue *queue, size_t channel, uint64_t took_ms, uint64_t wait_ms)
+{
+    /* A lone entry has waited for no other. If it is slow, etcd's leader may be further away now.
+     */
+    if (queue->fastest_ms == 0 || took_ms <= queue->fastest_ms)
+        queue->fastest_ms = max_u64(took_ms, 1);
+    else if (queue->channels[channel].is_alone)
+        queue->fastest_ms += 1 + (took_ms - queue->fastest_ms) / 8;
+
+    const bool is_slow = took_ms > min_u64(2 * queue->fastest_ms + SLOW_RESPONSE_MS, wait_ms / 2);
+    if (is_slow && queue->last_open_channel > 0)
+        queue->last_open_channel--;
+    else if (!is_slow && channel == queue->last_open_channel && channel + 1 < LOG_PROPOSAL_CHANNELS)
+        queue->last_open_channel++;
+}
+
+void queue_failed(struct queue *queue)
+{
+    queue->last_open_channel = 0;
+    queue->fastest_ms = 0;
+}
+
+uint64_t queue_wait_after_response(struct queue *queue, size_t channel, uint64_t took_ms,
+                                   uint64_t wait_ms)
+{
+    queue->timed_out_ms = 0;
+
+    /* An entry that is lost in an election costs a whole wait, so a long one is given up early. */
+    const uint64_t long_ms = queue->timeout_ms / 4;
+    if (took_ms < (wait_ms > long_ms ? wait_ms / 3 : wait_ms / 8))
+        return max_u64(wait_ms / 2, QUEUE_WAIT_MS_MIN);
+
+    /* Only an entry that has queued behind no other shows the distance. */
+    if (took_ms > wait_ms / 4 && queue->channels[channel].is_alone && 2 * wait_ms <= long_ms)
+        return min_u64(2 * wait_ms, QUEUE_WAIT_MS_MAX);
+    return wait_ms;
+}
+
+/* If no member responds for longer than an election takes, they are slow rather than gone. */
+uint64_t queue_wait_after_timeout(struct queue *queue, uint64_t wait_ms)
+{
+    queue->timed_out_ms += wait_ms;
+    return queue->timed_out_ms < ELECTION_MS ? wait_ms : min_u64(2 * wait_ms, QUEUE_WAIT_MS_MAX);
+}
+
+/* Ending */
+
+void queue_settled(struct queue *queue, size_t channel)
+{
+    queue->channels[channel].is_unsettled = queue->channels[channel].is_in_doubt = false;
+}
+
+static void note_contender(struct queue *queue, const char *node, uint32_t tries,
+                           enum varve_status status, uint64_t now_ms)
+{
+    bool has_contender = now_ms < queue->contender.until_ms;
+    if (status == VARVE_OK) {
+        if (tries > queue->contender.conflicts && strcmp(node, queue->contender.node) == 0)
+            queue->contender.until_ms = 0;
+    } else if (tries >= QUEUE_CONFLICTS_MAX &&
+               (!has_contender ||
+                ranks_above(tries, node, queue->contender.conflicts, queue->contender.node))) {
+        snprintf(queue->contender.node, sizeof queue->contender.node, "%s", node);
+        queue->contender.conflicts = tries;
+
+        /* It needs a barrier and a commit, perhaps from twice as far away. */
+        queue->contender.until_ms = now_ms + QUEUE_GIVE_WAY_MS + 4 * queue->fastest_ms;
+    }
+}
+
+static void finish_channel(struct proposal_channel *channel, size_t batch_count,
+                           const struct varve_applied *results, struct requests *finished)
+{
+    size_t count = 0;
+    struct varve_write_request **writes = writes_of(channel, &count);
+
+    /* An entry with other batches than the in-flight one leaves their outcome unknown. */
+    for (size_t i = 0; count == batch_count && i < count; i++) {
+        if (writes[i] == NULL)
+            continue;
+        if (results[i].status == VARVE_CONFLICT || waiting_of(writes[i])->proposal.is_sum)
+            varve_batch_copy_results(writes[i]->batch, results[i].batch);
+        requests_finish(finished, writes[i], results[i].status);
+        writes[i]->revision = results[i].revision;
+        writes[i] = NULL;
+        channel->write_count--;
+    }
+    while (channel->barriers.first != NULL)
+        requests_finish(finished, pop(&channel->barriers), VARVE_OK);
+}
+
+void queue_applied(struct queue *queue, const Record__Entry *entry, uint64_t own_revision,
+                   const struct varve_applied *results, uint64_t now_ms, struct requests *finished)
+{
+    for (size_t i = 0; i < entry->n_batches; i++)
+        note_contender(queue, entry->node, entry->batches[i]->tries, results[i].status, now_ms);
+
+    for (struct proposal_channel *channel = queue->channels;
+         channel < queue->channels + LOG_PROPOSAL_CHANNELS; channel++) {
+        if (own_revision == 0 || entry->number != channel->number)
+            continue;
+        channel->applied_revision = own_revision;
+        channel->is_unapplied = false;
+        channel->put_bytes = 0;
+        finish_channel(channel, entry->n_batches, results, finished);
+    }
+}
+
+static bool first_is_overdue(const struct requests *list, uint64_t now_ms)
+{
+    return list->first != NULL && waiting_of(list->first)->until_ms <= now_ms;
+}
+
+static void expire_channel(struct proposal_channel *channel, uint64_t now_ms,
+                           enum varve_status status, struct requests *expired)
+{
+    if (now_ms >= channel->taken_ms + QUEUE_APPLY_MS)
+        channel->is_unapplied = false;
+    while (first_is_overdue(&channel->barriers, now_ms))
+        requests_finish(expired, pop(&channel->barriers), status);
+
+    size_t count = 0;
+    struct varve_write_request **writes = writes_of(channel, &count);
+    for (size_t i = 0; i < count; i++) {
+        if (writes[i] == NULL || waiting_of(writes[i])->until_ms > now_ms)
+            continue;
+        requests_finish(expired, writes[i], VARVE_OUTCOME_UNKNOWN);
+        writes[i] = NULL;
+        channel->write_count--;
+        channel->is_in_doubt = channel->is_unsettled;
+    }
+}
+
+static void expire_large(struct queue *queue, uint64_t now_ms, enum varve_status status,
+                         struct requests *expired)
+{
+    if (now_ms < queue->upload_ms + queue->timeout_ms)
+        return;
+    while (first_is_overdue(&queue->large, now_ms))
+        requests_finish(expired, pop(&queue->large), status);
+    for (size_t i = 0; i < QUEUE_UPLOADS_MAX; i++) {
+        if (queue->uploads[i].request != NULL)
+            requests_finish(expired, queue->uploads[i].request, status);
+        queue->uploads[i].request = NULL;
+    }
+}
+
+static void expire_waiting(struct queue *queue, uint64_t now_ms, enum varve_status status,
+                           struct requests *expired)
+{
+    struct requests *const barriers[] = {&queue->barriers, &queue->taken_reads, &queue->reads};
+    for (size_t i = 0; i < ARRAY_COUNT(barriers); i++) {
+        while (first_is_overdue(barriers[i], now_ms))
+            requests_finish(expired, pop(barriers[i]), status);
+    }
+    while (first_is_overdue(&queue->writes, now_ms)) {
+        queue->writes_bytes -= bytes_of(queue->writes.first).size;
+        requests_finish(expired, pop(&queue->writes), status);
+    }
+    expire_large(queue, now_ms, status, expired);
+}
+
+size_t queue_expire(struct queue *queue, uint64_t now_ms, enum varve_status status,
+                    struct requests *finished)
+{
+    struct requests expired = {0};
+    expire_waiting(queue, now_ms, status, &expired);
+    for (size_t i = 0; i < LOG_PROPOSAL_CHANNELS; i++)
+        expire_channel(&queue->channels[i], now_ms, status, &expired);
+
+    size_t count = 0;
+    for (; expired.first != NULL; count++)
+        push(finished, pop(&expired));
+    return count;
+}
+
+void queue_reject_waiting(struct queue *queue, struct requests *finished)
+{
+    expire_waiting(queue, UINT64_MAX, VARVE_MOVED, finished);
+}
+
+void queue_reject_taken(struct queue *queue, size_t index, struct requests *finished)
+{
+    struct proposal_channel *channel = &queue->channels[index];
+    while (channel->barriers.first != NULL)
+        requests_finish(finished, pop(&channel->barriers), VARVE_MOVED);
+
+    size_t count = 0;
+    struct varve_write_request **writes = writes_of(channel, &count);
+    for (size_t i = 0; i < count; i++) {
+        if (writes[i] != NULL)
+            requests_finish(finished, writes[i], VARVE_MOVED);
+        writes[i] = NULL;
+    }
+    channel->write_count = 0;
+}

@@ -1,0 +1,204 @@
+/*
+ * The thread that gives up a store which the node cannot continue with; "Snapshot transfer" in
+ * README.md has the argument. It only decides: it ends the node, and the server then discards the
+ * store and starts again. A peer may take minutes for its checkpoint, so the maintenance thread
+ * cannot do this.
+ */
+#include "base/minmax.h"
+#include "cluster/replication/node.h"
+#include "cluster/replication/threads.h"
+#include "os/env.h"
+
+#define ROUND_MS 250u
+#define NO_SPACE_MS 10000u        /* sweeps and compactions often end a shortage sooner */
+#define TOO_LARGE_PAUSE_MS 60000u /* each checkpoint makes a peer read its whole store */
+#define KEY_PAUSE_MS 2000u        /* another node may hold the key for hours */
+#define WITNESS_MS 15000u         /* an entry, its sync and the news of that, in an idle cluster */
+#define RELEASE_EVERY_MS 10000u
+#define SPARE_DIVISOR 16u /* a store needs this part of its size again, for its reserve */
+
+enum fault { FAULT_NONE, FAULT_TRIMMED, FAULT_DAMAGED, FAULT_NO_SPACE };
+
+struct resync {
+    struct link link;
+    struct cluster *cluster;
+    struct log_nodes nodes;
+    uint64_t no_space_ms; /* since when the applier has had no space; 0: it has */
+    uint64_t attempt_ms;  /* when the next attempt is due */
+    uint32_t checkpoint_wait_ms;
+
+    uint64_t release_ms; /* when it next makes sure that it does not hold the key `healing` */
+};
+
+static const char *fault_text(enum fault fault)
+{
+    if (fault == FAULT_TRIMMED)
+        return "this node is too far behind to follow the log";
+    return fault == FAULT_DAMAGED ? "this node has a damaged table"
+                                  : "this node has no space to apply the log";
+}
+
+static enum fault find_fault(struct resync *resync, struct varve_stats *ret_stats)
+{
+    struct cluster *cluster = resync->cluster;
+    const uint64_t now_ms = monotonic_ms();
+    varve_stats_read(atomic_load(&cluster->db), ret_stats);
+    mutex_lock(&cluster->mu.lock);
+    const enum varve_status failure = cluster->mu.apply_failure;
+    mutex_unlock(&cluster->mu.lock);
+
+    if (failure != VARVE_NO_SPACE)
+        resync->no_space_ms = 0;
+    else if (resync->no_space_ms == 0)
+        resync->no_space_ms = now_ms;
+
+    if (failure == VARVE_HISTORY_GONE)
+        return FAULT_TRIMMED;
+    if (failure == VARVE_CORRUPT || ret_stats->tables_damaged > 0)
+        return FAULT_DAMAGED;
+    if (failure == VARVE_NO_SPACE && now_ms >= resync->no_space_ms + NO_SPACE_MS)
+        return FAULT_NO_SPACE;
+    return FAULT_NONE;
+}
+
+static void publish_fault(struct cluster *cluster, enum fault fault)
+{
+    mutex_lock(&cluster->mu.lock);
+    cluster->mu.stats.needs_resync = fault != FAULT_NONE;
+    mutex_unlock(&cluster->mu.lock);
+}
+
+bool resync_has_witnesses(const struct log_nodes *nodes, const char *own_name, uint64_t revision)
+{
+    size_t witnesses = 0;
+    for (const struct log_node *node = nodes->at; node < nodes->at + nodes->count; node++) {
+        const bool has_synced =
+            node->listed.synced_version > 0 && node->needed_revision >= revision;
+        if (has_synced && !node->is_silent && strcmp(node->listed.name, own_name) != 0)
+            witnesses++;
+    }
+    return revision != 0 && witnesses >= 2;
+}
+
+/* The next three functions return NULL, or why the node keeps its store for now. */
+
+/* Waits until two other nodes have synced an entry that is sent from now on. An older one would
+ * prove too little, because a node with a damaged table may have applied much since. */
+static const char *await_witnesses(struct resync *resync)
+{
+    struct cluster *cluster = resync->cluster;
+    const char *name = cluster->options.node_name;
+    const uint64_t until_ms = monotonic_ms() + WITNESS_MS;
+    uint64_t revision = 0;
+    mutex_lock(&cluster->mu.lock);
+    const uint64_t last_number = cluster->mu.queue.last_number;
+    mutex_unlock(&cluster->mu.lock);
+
+    do {
+        mutex_lock(&cluster->mu.lock);
+        if (revision == 0 && cluster->mu.committed.number > last_number)
+            revision = cluster->mu.committed.revision;
+        resync->nodes = cluster->mu.nodes;
+        mutex_unlock(&cluster->mu.lock);
+
+        if (resync_has_witnesses(&resync->nodes, name, revision))
+            return NULL;
+        if (!resync_has_witnesses(&resync->nodes, name, 1)) /* there is nobody to wait for */
+            break;
+    } while (monotonic_ms() < until_ms && node_sleep(cluster, ROUND_MS));
+    return "fewer than two other nodes are known to have all its data";
+}
+
+static const char *take_key(struct resync *resync)
+{
+    struct grpc_channel *channel = &resync->link.channel;
+    enum varve_status status = link_connect(&resync->link, NODE_CALL_MS);
+    if (status == VARVE_OK)
+        status = log_begin_resync(channel, resync->cluster->options.node_name, &resync->nodes,
+                                  monotonic_ms() + NODE_CALL_MS);
+    grpc_close(channel);
+    if (status == VARVE_CONFLICT)
+        return "another node is healing";
+    return status == VARVE_OK ? NULL : channel->error;
+}
+
+static const char *check_replacement(struct resync *resync, const struct varve_stats *stats)
+{
+    struct cluster *cluster = resync->cluster;
+    uint64_t bytes = 0, free_bytes = 0, total_bytes = 0;
+    if (!node_probe_snapshot(cluster, &resync->checkpoint_wait_ms, &bytes))
+        return "no ready node has made a checkpoint";
+    if (env_space(env_posix(), cluster->options.data_dir, &free_bytes, &total_bytes) != VARVE_OK)
+        return "the free space of its disk cannot be read";
+
+    const uint64_t own_bytes = stats->table_bytes + stats->wal_live_bytes + stats->wal_spare_bytes +
+                               stats->changes_kept_bytes + stats->reserve_bytes;
+    if (left_of(free_bytes + own_bytes, bytes / SPARE_DIVISOR) >= bytes)
+        return NULL;
+    resync->attempt_ms = monotonic_ms() + TOO_LARGE_PAUSE_MS;
+    return "a peer's store would not fit on its disk";
+}
+
+/* An attempt that has timed out may still put the key, so this is repeated from time to time. */
+static void release_key(struct resync *resync)
+{
+    struct grpc_channel *channel = &resync->link.channel;
+    enum varve_status status = link_connect(&resync->link, NODE_CALL_MS);
+    if (status == VARVE_OK)
+        status = log_end_resync(channel, resync->cluster->options.node_name,
+                                monotonic_ms() + NODE_CALL_MS);
+    grpc_close(channel);
+    resync->release_ms = monotonic_ms() + (status == VARVE_OK ? RELEASE_EVERY_MS : NODE_CALL_MS);
+}
+
+static void try_to_resync(struct resync *resync, enum fault fault, struct varve_stats *stats)
+{
+    struct cluster *cluster = resync->cluster;
+
+    /* What has been trimmed away is on other disks already. */
+    const bool needs_key = fault != FAULT_TRIMMED;
+    const char *obstacle = needs_key ? await_witnesses(resync) : NULL;
+    const bool asks_for_key = needs_key && obstacle == NULL;
+    if (asks_for_key)
+        obstacle = take_key(resync);
+    if (obstacle == NULL)
+        obstacle = check_replacement(resync, stats);
+
+    /* The checkpoint may have taken long. A witness may be gone or behind by now, and the fault may
+     * have passed. */
+    if (obstacle == NULL && needs_key)
+        obstacle = await_witnesses(resync);
+    if (obstacle == NULL && find_fault(resync, stats) != fault)
+        obstacle = "the fault has changed";
+
+    if (obstacle == NULL) {
+        node_end(cluster, VARVE_HISTORY_GONE, "%s", fault_text(fault));
+        return;
+    }
+    if (!node_stop_requested(cluster))
+        node_warn(cluster, "%s; it cannot heal itself yet, because %s", fault_text(fault),
+                  obstacle);
+    if (asks_for_key) {
+        release_key(resync);
+        resync->attempt_ms = max_u64(resync->attempt_ms, monotonic_ms() + KEY_PAUSE_MS);
+    }
+}
+
+void *resync_main(void *context)
+{
+    struct cluster *cluster = context;
+    struct resync resync = {.cluster = cluster};
+    link_init(&resync.link, cluster);
+    while (node_sleep(cluster, ROUND_MS)) {
+        struct varve_stats stats;
+        const enum fault fault = find_fault(&resync, &stats);
+        publish_fault(cluster, fault);
+
+        const uint64_t now_ms = monotonic_ms();
+        if (fault != FAULT_NONE && now_ms >= resync.attempt_ms)
+            try_to_resync(&resync, fault, &stats);
+        else if (cluster_state(cluster) == CLUSTER_READY && now_ms >= resync.release_ms)
+            release_key(&resync);
+    }
+    return NULL;
+}

@@ -1,0 +1,395 @@
+/*
+ * 1. CURRENT is replaced by a placeholder, so that the directory holds no store.
+ * 2. Files that the peer does not list, or with another size, are removed; missing ones are
+ * fetched.
+ * 3. The others are compared with their checksums. That comes last because it may take longer than
+ *    the peer keeps an unused checkpoint; the next attempt then begins with what was wrong.
+ * 4. If the checkpoint is too old by now, 2 and 3 are repeated with a new one. Files that both list
+ *    are not read again, so the rounds get shorter.
+ * 5. The files must be a whole replica of this cluster. Then the peer's CURRENT takes its place.
+ */
+#include "cluster/replication/snapshot_transfer.h"
+
+#include <stdio.h>
+#include <stdlib.h>
+#include <string.h>
+
+#include "base/minmax.h"
+#include "client/download.h"
+#include "cluster/replication/checkpoints.h"
+#include "engine/recovery/replay.h"
+#include "os/sync.h"
+
+#define ROUTE "/admin/cluster/checkpoint"
+
+/* How long a peer may take to make a checkpoint. It doubles each time that it was too short. */
+#define WAIT_MS_FIRST 15000u
+#define WAIT_MS_MAX (4u * 3600 * 1000)
+
+#define ASK_AGAIN_MS 500u /* while the peer is busy */
+
+struct job {
+    struct snapshot_transfer *transfer;
+    struct varve_error *error;
+    struct download download;
+    struct download_list list;
+    struct download_list previous; /* of the last round, which has put these files in place */
+    struct store_dir dir;
+};
+
+static enum varve_status disk_failed(struct varve_error *ret_error, enum varve_status status,
+                                     const char *path)
+{
+    return status == VARVE_OK
+               ? status
+               : error_set_path(ret_error, status, path, "%s: %s", path, status_reason(status));
+}
+
+/* The peer */
+
+/* No failure of a peer is VARVE_INVALID or VARVE_LOCKED, which are about the directory. */
+static enum varve_status peer_failed(struct job *job, enum varve_status status, const char *text)
+{
+    if (atomic_load(job->transfer->stop_requested))
+        status = VARVE_CANCELLED;
+    else if (status == VARVE_INVALID || status == VARVE_LOCKED)
+        status = VARVE_IO;
+    return error_set(job->error, status, "%s", text);
+}
+
+static enum varve_status request_failed(struct job *job, enum varve_status status)
+{
+    return status == VARVE_OK
+               ? status
+               : peer_failed(job, status, varve_client_failure(job->download.client)->text);
+}
+
+static bool list_is_of_store(const struct download_list *list)
+{
+    size_t manifests = 0;
+    for (size_t i = 0; i < list->count; i++) {
+        enum file_kind kind = FILE_CURRENT;
+        uint64_t id = 0;
+        if (!filename_parse(list->files[i].name, &kind, &id) ||
+            (kind != FILE_TABLE && kind != FILE_WAL && kind != FILE_MANIFEST &&
+             kind != FILE_CURRENT))
+            return false;
+        if (kind == FILE_MANIFEST)
+            manifests++;
+    }
+    return manifests == 1 && download_list_find(list, "CURRENT") != NULL;
+}
+
+static enum varve_status client_open(struct job *job)
+{
+    const struct snapshot_transfer *transfer = job->transfer;
+    struct varve_client_options options;
+    struct varve_error error = {0};
+
+    varve_client_options_init(&options);
+    options.url = transfer->url;
+    options.ca_file = transfer->ca_file[0] != '\0' ? transfer->ca_file : NULL;
+    options.token_file = transfer->token_file[0] != '\0' ? transfer->token_file : NULL;
+    options.insecure = transfer->insecure;
+    options.retry = false;
+    job->download = (struct download){.route = ROUTE,
+                                      .dir = transfer->data_dir,
+                                      .stop_requested = transfer->stop_requested,
+                                      .bytes = transfer->bytes};
+    const enum varve_status status = varve_client_open(&options, &job->download.client, &error);
+    if (status != VARVE_OK)
+        return peer_failed(job, status, error.text);
+    job->download.client->is_direct = true;
+    return VARVE_OK;
+}
+
+/* Sends one request. `*ret_timed_out` says whether the peer has not responded in time. */
+static enum varve_status checkpoint_request(struct job *job, bool *ret_timed_out)
+{
+    struct snapshot_transfer *transfer = job->transfer;
+    if (transfer->before_request != NULL)
+        transfer->before_request(transfer->context);
+
+    const uint64_t began_ms = monotonic_ms();
+    const uint32_t wait_ms = transfer->wait_ms != 0 ? transfer->wait_ms : WAIT_MS_FIRST;
+    const enum varve_status status = download_list(&job->download, "POST", wait_ms, &job->list);
+    const uint64_t waited_ms = monotonic_ms() - began_ms;
+
+    if (waited_ms > wait_ms / 2)
+        transfer->wait_ms = (uint32_t)min_u64(2 * wait_ms, WAIT_MS_MAX);
+    *ret_timed_out = status != VARVE_OK && waited_ms >= wait_ms;
+    return status;
+}
+
+/* Asks until the peer has made a checkpoint, for as long as it is at work on one. Another peer
+ * would have to read its whole store too. */
+static enum varve_status checkpoint_await(struct job *job)
+{
+    const struct snapshot_transfer *transfer = job->transfer;
+    const uint64_t until_ms = monotonic_ms() + WAIT_MS_MAX;
+    bool last_timed_out = false, is_logged = false;
+
+    for (;;) {
+        bool timed_out = false;
+        const enum varve_status status = checkpoint_request(job, &timed_out);
+        if (status == VARVE_OK)
+            return status;
+
+        /* After a timeout the peer may be at work, or hang. The next request tells which. */
+        const bool is_busy = strcmp(varve_client_failure(job->download.client)->code, "busy") == 0;
+        const bool may_be_at_work = is_busy || (timed_out && !last_timed_out);
+        if (!may_be_at_work || atomic_load(transfer->stop_requested) || monotonic_ms() > until_ms)
+            return request_failed(job, status);
+
+        if (is_busy && !is_logged) {
+            log_write(transfer->log, VARVE_LOG_INFO,
+                      "waiting for %s to make a checkpoint, for which it reads its whole store",
+                      transfer->url);
+            is_logged = true;
+        }
+        last_timed_out = timed_out;
+        sleep_us(ASK_AGAIN_MS * 1000);
+    }
+}
+
+static enum varve_status checkpoint_ask(struct job *job)
+{
+    const enum varve_status status = checkpoint_await(job);
+    if (status == VARVE_OK && !list_is_of_store(&job->list))
+        return peer_failed(job, VARVE_CORRUPT, "its list of files is not that of a store");
+    return status;
+}
+
+static void job_deinit(struct job *job)
+{
+    store_dir_close(&job->dir);
+    download_list_deinit(&job->list);
+    download_list_deinit(&job->previous);
+    varve_client_close(job->download.client);
+}
+
+enum varve_status snapshot_transfer_probe(struct snapshot_transfer *transfer,
+                                          struct varve_error *ret_error)
+{
+    struct job job = {.transfer = transfer, .error = ret_error};
+    enum varve_status status = client_open(&job);
+    if (status == VARVE_OK)
+        status = checkpoint_ask(&job);
+
+    uint64_t bytes = 0;
+    for (size_t i = 0; status == VARVE_OK && i < job.list.count; i++)
+        bytes += min_u64(job.list.files[i].bytes, UINT64_MAX - bytes);
+    transfer->checkpoint_bytes = bytes;
+    job_deinit(&job);
+    return status;
+}
+
+/* The directory */
+
+static enum varve_status placeholder_write(const struct store_dir *dir,
+                                           struct varve_error *ret_error)
+{
+    char path[FILENAME_BYTES_MAX] = "";
+    enum varve_status status = checkpoints_clear(dir->path);
+    if (status == VARVE_OK)
+        status = filename_path(path, dir->path, FILE_RESERVE, 0);
+    if (status == VARVE_OK) /* the disk may be full */
+        status = env_remove(dir->env, path);
+    if (status == VARVE_OK || status == VARVE_NOT_FOUND)
+        status = filename_path(path, dir->path, FILE_CURRENT, 0);
+    if (status == VARVE_OK)
+        status = env_replace_file(dir->env, dir->path, path, varve_slice_str(CURRENT_IN_TRANSFER));
+    return disk_failed(ret_error, status, dir->path);
+}
+
+enum varve_status snapshot_transfer_discard_store(const char *data_dir,
+                                                  struct varve_error *ret_error)
+{
+    struct store_dir dir = {0};
+    enum varve_status status = store_dir_open(&dir, env_posix(), data_dir, false, ret_error);
+    if (status == VARVE_OK)
+        status = placeholder_write(&dir, ret_error);
+    store_dir_close(&dir);
+    return status;
+}
+
+/* Locks the directory, and makes sure that it has the placeholder. */
+static enum varve_status dir_take(struct job *job)
+{
+    uint64_t manifest_id = 0;
+    enum varve_status status =
+        store_dir_open(&job->dir, env_posix(), job->transfer->data_dir, true, job->error);
+    if (status != VARVE_OK)
+        return status == VARVE_NOT_FOUND ? VARVE_INVALID : status;
+    struct store_files files = {.env = job->dir.env, .dir = job->dir.path};
+    status = disk_failed(job->error, store_scan_read(files.env, files.dir, &files.scan), files.dir);
+    if (status == VARVE_OK)
+        status = store_check_current(&files, &manifest_id, job->error);
+    store_scan_deinit(&files.scan);
+    if (status == VARVE_NOT_FOUND || status == VARVE_INVALID) /* nothing, or the placeholder */
+        return placeholder_write(&job->dir, job->error);
+    if (status == VARVE_OK || status == VARVE_CORRUPT || status == VARVE_UNSUPPORTED)
+        return error_set_path(job->error, VARVE_INVALID, job->dir.path, "it holds a store already");
+    return status;
+}
+
+/* Where a listed file goes. CURRENT gets its name last. */
+static enum varve_status path_of(const struct job *job, const char *name,
+                                 char ret_path[FILENAME_BYTES_MAX])
+{
+    enum file_kind kind = FILE_CURRENT;
+    uint64_t id = 0;
+    (void)filename_parse(name, &kind, &id);
+    return filename_path(ret_path, job->dir.path,
+                         kind == FILE_CURRENT ? FILE_CURRENT_TEMPORARY : kind, id);
+}
+
+static enum varve_status stale_remove(void *context, const char *name)
+{
+    const struct job *job = context;
+    const struct download_file *file = download_list_find(&job->list, name);
+    char path[FILENAME_BYTES_MAX];
+    struct env_file_info info = {0};
+    enum file_kind kind = FILE_CURRENT;
+    uint64_t id = 0;
+
+    if (!filename_parse(name, &kind, &id) || kind == FILE_CURRENT || kind == FILE_LOCK ||
+        kind == FILE_LOST_DIR)
+        return VARVE_OK;
+    enum varve_status status = filename_path(path, job->dir.path, kind, id);
+    if (status == VARVE_OK)
+        status = env_info(job->dir.env, path, &info);
+    if (status == VARVE_OK && (file == NULL || file->bytes != info.size_bytes))
+        status = env_remove(job->dir.env, path);
+    return status == VARVE_NOT_FOUND ? VARVE_OK : status;
+}
+
+static enum varve_status file_download(struct job *job, const struct download_file *file,
+                                       const char *path)
+{
+    return request_failed(job, download_file(&job->download, &job->list, file, path));
+}
+
+static bool is_in_place(const struct job *job, const struct download_file *file)
+{
+    const struct download_file *same =
+        job->previous.count > 0 ? download_list_find(&job->previous, file->name) : NULL;
+    return same != NULL && same->bytes == file->bytes && same->crc == file->crc;
+}
+
+static enum varve_status files_download(struct job *job)
+{
+    char path[FILENAME_BYTES_MAX] = "";
+    struct env_file_info info = {0};
+    bool *was_here = calloc(job->list.count, sizeof *was_here);
+    if (was_here == NULL)
+        return disk_failed(job->error, status_raise(VARVE_NO_MEMORY), job->dir.path);
+
+    enum varve_status status = env_list(job->dir.env, job->dir.path, stale_remove, job);
+    status = disk_failed(job->error, status, job->dir.path);
+    for (size_t i = 0; status == VARVE_OK && i < job->list.count; i++) {
+        status = disk_failed(job->error, path_of(job, job->list.files[i].name, path), path);
+        was_here[i] = status == VARVE_OK && env_info(job->dir.env, path, &info) == VARVE_OK;
+        if (status == VARVE_OK && !was_here[i])
+            status = file_download(job, &job->list.files[i], path);
+    }
+    for (size_t i = 0; status == VARVE_OK && i < job->list.count; i++) {
+        if (!was_here[i] || is_in_place(job, &job->list.files[i]))
+            continue;
+        status = path_of(job, job->list.files[i].name, path);
+        if (status == VARVE_OK)
+            status = file_download(job, &job->list.files[i], path);
+    }
+    free(was_here);
+    return status;
+}
+
+static enum varve_status rounds_download(struct job *job)
+{
+    const struct snapshot_transfer *transfer = job->transfer;
+    for (;;) {
+        enum varve_status status = checkpoint_ask(job);
+        if (status == VARVE_OK)
+            status = files_download(job);
+        if (status != VARVE_OK || transfer->is_too_old == NULL ||
+            !transfer->is_too_old(transfer->context))
+            return status;
+
+        download_list_deinit(&job->previous);
+        job->previous = job->list;
+        job->list = (struct download_list){0};
+    }
+}
+
+/* Checks what an open would, so that a bad copy never becomes this node's store. */
+static enum varve_status replica_check(struct job *job, const struct store_files *files,
+                                       uint64_t manifest_id)
+{
+    struct manifest_state state = {0};
+    struct manifest_replay manifest = {.state = &state};
+    struct log_replay log = {.env = files->env, .dir = files->dir, .state = &state};
+    struct varve_error error = {.text = "its checkpoint cannot be checked"};
+    uint64_t torn_offset = UINT64_MAX;
+
+    enum varve_status status = manifest_state_init(&state);
+    if (status == VARVE_OK)
+        status = store_check_manifest(files, manifest_id, &manifest, &torn_offset, &error);
+    if (status == VARVE_OK &&
+        (!state.replica || state.copy || !state.clean_shutdown || torn_offset != UINT64_MAX ||
+         state.history != job->transfer->history))
+        status =
+            error_set(&error, VARVE_CORRUPT, "its checkpoint is not a replica of this cluster");
+    if (status == VARVE_OK)
+        status = store_check_tables(files->env, files->dir, state.version, &error);
+    if (status == VARVE_OK)
+        status = log_replay_all(&log, files, NULL, &error);
+    manifest_replay_deinit(&manifest);
+    manifest_state_deinit(&state);
+    return status == VARVE_OK ? status : peer_failed(job, status, error.text);
+}
+
+static enum varve_status current_install(struct job *job)
+{
+    char temporary[FILENAME_BYTES_MAX], current[FILENAME_BYTES_MAX];
+    struct store_files files = {.env = job->dir.env, .dir = job->dir.path};
+    struct buf text = {0};
+    uint64_t manifest_id = 0;
+
+    enum varve_status status = path_of(job, "CURRENT", temporary);
+    if (status == VARVE_OK)
+        status = env_read_file(files.env, temporary, CURRENT_BYTES_MAX, &text);
+    if (status == VARVE_OK)
+        status = current_decode(text.data, text.size, &manifest_id);
+    buf_deinit(&text);
+    if (status == VARVE_OK)
+        status = store_scan_read(files.env, files.dir, &files.scan);
+    if (status != VARVE_OK)
+        return disk_failed(job->error, status, temporary);
+    status = replica_check(job, &files, manifest_id);
+    store_scan_deinit(&files.scan);
+    if (status != VARVE_OK)
+        return status;
+    status = filename_path(current, files.dir, FILE_CURRENT, 0);
+    if (status == VARVE_OK)
+        status = env_sync_dir(files.env, files.dir);
+    if (status == VARVE_OK)
+        status = env_rename(files.env, temporary, current);
+    if (status == VARVE_OK)
+        status = env_sync_dir(files.env, files.dir);
+    return disk_failed(job->error, status, files.dir);
+}
+
+enum varve_status snapshot_transfer_run(struct snapshot_transfer *transfer,
+                                        struct varve_error *ret_error)
+{
+    struct job job = {.transfer = transfer, .error = ret_error};
+    enum varve_status status = dir_take(&job);
+    if (status == VARVE_OK)
+        status = client_open(&job);
+    if (status == VARVE_OK)
+        status = rounds_download(&job);
+    if (status == VARVE_OK)
+        status = current_install(&job);
+    job_deinit(&job);
+    return status;
+}

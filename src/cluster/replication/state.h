@@ -1,0 +1,29 @@
+/*
+ * cluster/replication/state.h: how a node and its peers are doing. Other layers get these functions
+ * through cluster.h. Thread safe.
+ */
+#ifndef CLUSTER_REPLICATION_STATE_H
+#define CLUSTER_REPLICATION_STATE_H
+
+#include "cluster/core/types.h"
+
+/* The advice for a node whose store is damaged. */
+#define CLUSTER_DAMAGE_ADVICE                                                                      \
+    "if another node is ready, start this one with an empty directory (`varve-tool cluster join "  \
+    "--again`): it fetches a peer's store"
+
+struct cluster;
+
+const char *cluster_state_name(enum cluster_state state);
+enum cluster_state cluster_state(struct cluster *cluster);
+/* These return a static text with the cause and the operator's next step, or NULL if the node is
+ * ready, or takes puts. A node whose etcd does not vote is not ready, even in CLUSTER_READY. */
+const char *cluster_why_not_ready(struct cluster *cluster);
+const char *cluster_why_no_puts(struct cluster *cluster);
+/* Since when, by monotonic_ms, a full disk keeps the node from applying the log; 0: it does not. */
+uint64_t cluster_out_of_space_ms(struct cluster *cluster);
+
+/* Copies the nodes, sorted by name, from memory. Returns their number. */
+size_t cluster_nodes(struct cluster *cluster, struct cluster_node ret_nodes[CLUSTER_NODES_MAX]);
+
+#endif

@@ -1,0 +1,15 @@
+/* cluster/replication/threads.h: the main functions of a node's threads, for cluster.c to start. */
+#ifndef CLUSTER_REPLICATION_THREADS_H
+#define CLUSTER_REPLICATION_THREADS_H
+
+/* `cluster` is a struct cluster. */
+void *proposer_main(void *cluster);
+void *channel_main(void *cluster);
+void *applier_main(void *cluster);
+void *reader_main(void *cluster);
+void *syncer_main(void *cluster);
+void *maintenance_main(void *cluster);
+void *resync_main(void *cluster);
+void *resolver_main(void *cluster);
+
+#endif

@@ -1,0 +1,169 @@
+/*
+ * The list of managed tokens in etcd: how a node takes it, and how it changes it.
+ * service/tokens/README.md has the argument.
+ */
+#include "cluster/replication/tokens.h"
+
+#include "cluster/replication/node.h"
+
+#define POLL_MS 50u
+#define CONFIRM_MS 6000u /* two idle heartbeats; a node that takes longer counts as unreachable */
+
+/* Taking */
+
+/* The server gets the list first, so that the rejected requests meet it when they run again. */
+static enum varve_status take_list(struct cluster *cluster, const struct log_tokens *list,
+                                   struct requests *finished)
+{
+    /* Another thread may have read the same list, or a newer one. */
+    const uint64_t generation = cluster->mu.tokens.generation;
+    if (generation != 0 &&
+        (list->revision == cluster->mu.tokens.revision || list->read_revision <= generation))
+        return VARVE_OK;
+
+    const enum varve_status status = cluster->options.tokens.take(
+        cluster->options.tokens.context, buf_slice(&list->text), list->read_revision);
+    if (status != VARVE_OK)
+        return status;
+
+    mutex_lock(&cluster->mu.lock);
+    cluster->mu.tokens.revision = list->revision;
+    cluster->mu.tokens.generation = list->read_revision;
+    queue_reject_waiting(&cluster->mu.queue, finished);
+    mutex_unlock(&cluster->mu.lock);
+    return VARVE_OK;
+}
+
+enum varve_status link_refresh_tokens(struct link *link, uint64_t *ret_revision)
+{
+    struct cluster *cluster = link->cluster;
+    struct log_tokens list = {0};
+    struct requests finished = {0};
+    enum varve_status status =
+        log_read_tokens(&link->channel, monotonic_ms() + NODE_CALL_MS, &list);
+
+    mutex_lock(&cluster->tokens_lock);
+    if (status == VARVE_OK && take_list(cluster, &list, &finished) != VARVE_OK)
+        status = grpc_no_memory(&link->channel);
+    mutex_unlock(&cluster->tokens_lock);
+
+    requests_deliver(&finished);
+    buf_deinit(&list.text);
+    *ret_revision = list.revision;
+    return status;
+}
+
+/* Changing */
+
+struct change {
+    struct link link;
+    struct log_nodes nodes;
+    struct buf text;
+    uint64_t revision; /* of the list that was read, and at the end of the new one */
+};
+
+static enum varve_status read_nodes_and_list(struct change *change, uint64_t *ret_revision)
+{
+    struct link *link = &change->link;
+    enum varve_status status = link_connect(link, NODE_CALL_MS);
+    if (status == VARVE_OK)
+        status = log_read_nodes(&link->channel, monotonic_ms() + NODE_CALL_MS, &change->nodes);
+    if (status == VARVE_OK)
+        status = link_refresh_tokens(link, ret_revision);
+    if (status != VARVE_OK)
+        grpc_close(&link->channel);
+    return status;
+}
+
+/* Returns the name of a node that does not know the scope metrics, or NULL. */
+static const char *find_0_2_0(const struct log_nodes *nodes)
+{
+    for (const struct log_node *node = nodes->at; node < nodes->at + nodes->count; node++) {
+        if (!node->knows_metrics_scope)
+            return node->listed.name;
+    }
+    return NULL;
+}
+
+static enum varve_status replace_list(struct change *change, cluster_edit_fn *edit, void *context,
+                                      struct varve_error *ret_error)
+{
+    struct cluster *cluster = change->link.cluster;
+    struct grpc_channel *channel = &change->link.channel;
+    const uint64_t until_ms = monotonic_ms() + cluster->options.timeout_ms;
+    bool may_be_done = false;
+    do {
+        if (read_nodes_and_list(change, &change->revision) != VARVE_OK)
+            continue;
+        const char *old_node = log_nodes_find_0_1_0(&change->nodes);
+        if (old_node != NULL)
+            return error_set(ret_error, VARVE_CONFLICT,
+                             "the node %s runs 0.1.0, which knows only token_file; upgrade it, or "
+                             "remove it",
+                             old_node);
+
+        enum varve_status status =
+            edit(context, may_be_done, find_0_2_0(&change->nodes), &change->text);
+        if (status != VARVE_OK)
+            return status;
+        status = log_replace_tokens(channel, buf_slice(&change->text),
+                                    monotonic_ms() + NODE_CALL_MS, &change->revision);
+        if (status == VARVE_OK)
+            return status;
+
+        /* Without a response, the put may have taken effect. */
+        if (status != VARVE_CONFLICT) {
+            may_be_done = true;
+            grpc_close(channel);
+        }
+    } while (monotonic_ms() < until_ms && node_sleep(cluster, POLL_MS));
+
+    return error_set(ret_error, may_be_done ? VARVE_OUTCOME_UNKNOWN : VARVE_NO_QUORUM,
+                     "etcd has not confirmed the change%s: %s",
+                     may_be_done ? ", which may or may not have happened" : "", channel->error);
+}
+
+/* Lists the nodes that may still use an older list. etcd takes a record only from a node that has
+ * the present list, so a record that is newer than the change confirms it. */
+static void list_unconfirmed(const struct change *change, struct buf *names)
+{
+    const struct log_nodes *nodes = &change->nodes;
+    buf_clear(names);
+    for (const struct log_node *node = nodes->at; node < nodes->at + nodes->count; node++) {
+        const size_t size = strlen(node->listed.name) + 1;
+        if (node->revision > change->revision)
+            continue;
+        memcpy(names->data + names->size, node->listed.name, size);
+        names->size += size;
+    }
+}
+
+static void wait_for_nodes(struct change *change, struct buf *unconfirmed)
+{
+    const uint64_t until_ms = monotonic_ms() + CONFIRM_MS;
+    uint64_t newest = 0;
+    list_unconfirmed(change, unconfirmed);
+    while (unconfirmed->size > 0 && monotonic_ms() < until_ms &&
+           node_sleep(change->link.cluster, POLL_MS)) {
+        if (read_nodes_and_list(change, &newest) == VARVE_OK)
+            list_unconfirmed(change, unconfirmed);
+    }
+}
+
+enum varve_status cluster_change_tokens(struct cluster *cluster, cluster_edit_fn *edit,
+                                        void *context, struct buf *unconfirmed,
+                                        struct varve_error *ret_error)
+{
+    /* Reserve room for all names now, so that nothing can fail after the change. */
+    if (buf_reserve(unconfirmed, CLUSTER_NODES_MAX * CLUSTER_NAME_BYTES) != VARVE_OK)
+        return error_no_memory(ret_error);
+
+    struct change change = {0};
+    link_init(&change.link, cluster);
+    const enum varve_status status = replace_list(&change, edit, context, ret_error);
+    if (status == VARVE_OK)
+        wait_for_nodes(&change, unconfirmed);
+    grpc_close(&change.link.channel);
+    buf_deinit(&change.text);
+    return status;
+}

@@ -1,0 +1,343 @@
+/*
+ * etcd gets its settings as variables, in an otherwise empty environment. It ignores a variable
+ * that it does not know, but not such a flag, so one list serves etcd 3.4 and 3.5.
+ */
+#include "cluster/supervision/child.h"
+
+#include <errno.h>
+#include <fcntl.h>
+#include <signal.h>
+#include <stdio.h>
+#include <stdlib.h>
+#include <sys/prctl.h>
+#include <sys/random.h>
+#include <sys/wait.h>
+#include <unistd.h>
+
+#include "base/minmax.h"
+#include "base/slice.h"
+#include "os/sync.h"
+#include "os/system.h"
+
+#define BUNDLED_PROGRAM "../libexec/varved/etcd" /* from the folder of varved */
+#define PATH_DEFAULT "/usr/local/bin:/usr/bin"
+#define VARIABLES_MAX 40u
+#define QUOTA_FACTOR 16u /* of keep_bytes; four times as much as at which puts are refused */
+#define QUOTA_BYTES_MIN ((uint64_t)1 << 30)
+#define ELECTION_MS_MIN 500u
+#define ELECTION_MS_MAX 50000u /* etcd's limit */
+#define STOP_MS 4000u          /* a leader first hands its office over */
+#define STOP_POLL_US 10000u
+#define LINE_BYTES 4096u
+#define LINES_PER_MINUTE 12u
+#define EXIT_CANNOT_EXECUTE 127
+
+enum varve_status child_find_program(char ret_path[PATH_MAX], struct varve_error *ret_error)
+{
+    if (system_find_sibling(BUNDLED_PROGRAM, ret_path))
+        return VARVE_OK;
+
+    const char *path = getenv("PATH");
+    struct varve_slice rest = varve_slice_str(path != NULL ? path : PATH_DEFAULT);
+    for (struct varve_slice dir = {0}; slice_take_part(&rest, ':', &dir);) {
+        snprintf(ret_path, PATH_MAX, "%.*s/etcd", (int)dir.size, (const char *)dir.data);
+        if (dir.size > 0 && access(ret_path, X_OK) == 0)
+            return VARVE_OK;
+    }
+    return error_set(ret_error, VARVE_INVALID,
+                     "a cluster needs the program etcd, 3.4.23 or later, and PATH has none; "
+                     "install varve's package or archive, which have it, or put it into PATH");
+}
+
+/* Settings */
+
+uint64_t child_quota_bytes(const struct cluster_options *node)
+{
+    return max_u64(QUOTA_FACTOR * node->keep_bytes, QUOTA_BYTES_MIN);
+}
+
+/* Appends lines of NAME=VALUE. */
+static enum varve_status write_variables(const struct child_options *options, uint64_t token,
+                                         struct buf *out)
+{
+    const struct cluster_options *node = options->node;
+    struct host bound = {.port = options->own->port};
+    host_set_address(&bound, node->listen_host);
+    char urls[4][CLUSTER_URL_BYTES];
+
+    /* The token makes the ids of a new cluster differ from those of any earlier one. */
+    enum varve_status status = buf_append_format(
+        out,
+        "ETCD_NAME=%s\nETCD_DATA_DIR=%s\n"
+        "ETCD_LISTEN_CLIENT_URLS=%s\nETCD_LISTEN_PEER_URLS=%s\n"
+        "ETCD_ADVERTISE_CLIENT_URLS=%s\nETCD_INITIAL_ADVERTISE_PEER_URLS=%s\n"
+        "ETCD_INITIAL_CLUSTER=%s\nETCD_INITIAL_CLUSTER_STATE=%s\n"
+        "ETCD_INITIAL_CLUSTER_TOKEN=%" PRIx64 "\n",
+        node->node_name, options->data_path, host_url(&bound, HOST_ETCD_CLIENT, urls[0]),
+        host_url(&bound, HOST_ETCD_PEER, urls[1]),
+        host_url(options->own, HOST_ETCD_CLIENT, urls[2]),
+        host_url(options->own, HOST_ETCD_PEER, urls[3]), options->initial_cluster,
+        options->is_new ? "new" : "existing", token);
+
+    /* Clients and other members must both show a certificate of this cluster's CA. */
+    static const char *const prefixes[] = {"ETCD_", "ETCD_PEER_"};
+    for (size_t i = 0; status == VARVE_OK && i < ARRAY_COUNT(prefixes); i++) {
+        const char *prefix = prefixes[i];
+        status = buf_append_format(
+            out, "%sCLIENT_CERT_AUTH=true\n%sTRUSTED_CA_FILE=%s\n%sCERT_FILE=%s\n%sKEY_FILE=%s\n",
+            prefix, prefix, node->ca_file, prefix, node->cert_file, prefix, node->key_file);
+    }
+    if (status != VARVE_OK)
+        return status;
+
+    /* An operator who raises the timeout for a slow link thereby slows elections too. */
+    const uint64_t election_ms =
+        min_u64(max_u64(node->timeout_ms / 10, ELECTION_MS_MIN), ELECTION_MS_MAX);
+    return buf_append_format(
+        out,
+        "ETCD_PRE_VOTE=true\nETCD_ELECTION_TIMEOUT=%" PRIu64 "\n"
+        "ETCD_HEARTBEAT_INTERVAL=%" PRIu64 "\nETCD_QUOTA_BACKEND_BYTES=%" PRIu64 "\n"
+        /* The check of a member's source address fails behind NAT, and with two networks. */
+        "ETCD_EXPERIMENTAL_PEER_SKIP_CLIENT_SAN_VERIFICATION=true\n"
+        /* By default etcd holds 100,000 entries in memory. */
+        "ETCD_SNAPSHOT_COUNT=1000\nETCD_EXPERIMENTAL_SNAPSHOT_CATCHUP_ENTRIES=500\n"
+        /* Its WAL makes an entry durable. By default etcd also syncs its database after each one,
+         * unless they come over ten times a second, and that is most of an idle node's writes. */
+        "ETCD_BACKEND_BATCH_INTERVAL=60s\nETCD_BACKEND_BATCH_LIMIT=200\n"
+        "ETCD_LOGGER=zap\nETCD_LOG_LEVEL=warn\nETCD_LOG_OUTPUTS=stderr\n"
+        /* etcd 3.4 does not start on arm64 without this. */
+        "ETCD_UNSUPPORTED_ARCH=arm64\n",
+        election_ms, election_ms / 10, child_quota_bytes(node));
+}
+
+/* Turns the lines of `text` into an array like environ. No setting contains a line feed. */
+static void split_variables(struct buf *text, char *ret_variables[VARIABLES_MAX])
+{
+    size_t count = 0;
+    char *rest = NULL;
+    for (char *line = strtok_r((char *)text->data, "\n", &rest);
+         line != NULL && count < VARIABLES_MAX - 1; line = strtok_r(NULL, "\n", &rest))
+        ret_variables[count++] = line;
+    ret_variables[count] = NULL;
+}
+
+/* Output */
+
+/* Warnings that etcd writes at each start, and that concern nobody here. */
+static bool is_noise(const char *message)
+{
+    static const char *const beginnings[] = {
+        "unrecognized environment variable", "simple token is not",   "Running http and grpc",
+        "running etcd on unsupported",       "check file permission", "failed to detect default"};
+    for (size_t i = 0; i < ARRAY_COUNT(beginnings); i++) {
+        if (strncmp(message, beginnings[i], strlen(beginnings[i])) == 0)
+            return true;
+    }
+
+    /* etcd 3.4 reports each of its variables, before it has read the one that sets its log level.
+     */
+    return strstr(message, " | pkg/flags: ") != NULL;
+}
+
+/* Damaged data makes etcd fail in too many ways to list them. So each fatal line counts as damage,
+ * unless it names a cause that new data would not remove. */
+static enum child_failure classify_fatal_line(const char *line)
+{
+    static const char *const other_causes[] = {"bind: ",
+                                               "too many open files",
+                                               "out of memory",
+                                               "cannot allocate memory",
+                                               "newosproc",
+                                               "temporarily unavailable",
+                                               "permission denied",
+                                               "not permitted",
+                                               "read-only file system",
+                                               "already locked",
+                                               "downgrade",
+                                               "cannot be executed"};
+    if (strstr(line, "no space left") != NULL || strstr(line, "quota exceeded") != NULL)
+        return CHILD_LACKS_SPACE;
+    for (size_t i = 0; i < ARRAY_COUNT(other_causes); i++) {
+        if (strstr(line, other_causes[i]) != NULL)
+            return CHILD_CANNOT_RUN;
+    }
+    return CHILD_DAMAGED;
+}
+
+/* etcd's own lines are JSON. Those of Go's runtime, such as a panic, are not, and give NULL. */
+static json_t *parse_line(const char *line)
+{
+    /* etcd's numbers have 64 bits without a sign, and its texts quote keys. */
+    const size_t flags = JSON_DECODE_INT_AS_REAL | JSON_ALLOW_NUL;
+    json_t *object = json_loads(line, flags, NULL);
+
+    /* A long line has been truncated, mostly within a request or a stack trace. Level and message
+     * come first, so parse the longest beginning that ends within a string. */
+    for (int size = (int)strlen(line); object == NULL && line[0] == '{' && size > 0; size--) {
+        char closed[LINE_BYTES + 2];
+        snprintf(closed, sizeof closed, "%.*s\"}", size, line);
+        object = json_loads(closed, flags, NULL);
+    }
+    return object;
+}
+
+static void copy_line(struct child *child, const char *line)
+{
+    char text[CHILD_WORDS_BYTES];
+    json_t *object = parse_line(line);
+    const char *error = tree_text_at(object, "error"), *level = tree_text_at(object, "level");
+    snprintf(text, sizeof text, "%.150s%s%.160s",
+             object != NULL ? tree_text_at(object, "msg") : line, error[0] != '\0' ? ": " : "",
+             error);
+    const bool is_fatal = strcmp(level, "fatal") == 0 || strcmp(level, "panic") == 0 ||
+                          strncmp(line, "panic", 5) == 0 || strncmp(line, "fatal", 5) == 0 ||
+                          (object == NULL && strstr(line, " C | ") != NULL);
+    const bool is_minor = strcmp(level, "info") == 0 || text[0] == '\0' || is_noise(text);
+    json_decref(object);
+
+    /* A stack trace follows the line that says why. */
+    if (!is_minor && child->failure == CHILD_NO_FAILURE) {
+        memcpy(child->last_words, text, sizeof text);
+        child->failure = is_fatal ? classify_fatal_line(line) : CHILD_NO_FAILURE;
+    }
+
+    /* While a member is down, etcd complains many times a second. */
+    const uint64_t now_ms = monotonic_ms();
+    if (now_ms >= child->minute_ms + 60000) {
+        child->minute_ms = now_ms;
+        child->lines = 0;
+    }
+    const bool is_shown = !is_minor && child->lines++ < LINES_PER_MINUTE;
+    log_write(child->log, is_shown ? VARVE_LOG_WARNING : VARVE_LOG_DEBUG, "etcd: %s", text);
+}
+
+static void *output_reader_main(void *context)
+{
+    struct child *child = context;
+    char piece[LINE_BYTES], line[LINE_BYTES];
+    size_t size = 0;
+    for (;;) {
+        const ssize_t count = read(child->output_fd, piece, sizeof piece);
+        if (count == 0 || (count < 0 && errno != EINTR))
+            break;
+
+        for (ssize_t i = 0; i < count; i++) {
+            if (piece[i] == '\n') {
+                line[size] = '\0';
+                copy_line(child, line);
+                size = 0;
+            } else if (size < sizeof line - 1) {
+                line[size++] = piece[i];
+            }
+        }
+    }
+    atomic_store(&child->has_closed, true);
+    return NULL;
+}
+
+/* The process */
+
+/* Runs between fork and exec, so it makes only calls that are safe in a signal handler. */
+static _Noreturn void execute(const struct child_options *options, char **variables, pid_t parent,
+                              int output_fd)
+{
+    static const char failure[] = "fatal: the program cannot be executed\n";
+
+    /* If varved has been killed before the first call, no signal will come. */
+    if (prctl(PR_SET_PDEATHSIG, SIGKILL) != 0 || getppid() != parent)
+        _exit(EXIT_CANNOT_EXECUTE);
+
+    /* Ctrl-C is for varved, which needs its etcd while it finishes its requests. */
+    sigset_t none;
+    sigemptyset(&none);
+    sigprocmask(SIG_SETMASK, &none, NULL);
+    setpgid(0, 0);
+
+    dup2(output_fd, STDOUT_FILENO);
+    dup2(output_fd, STDERR_FILENO);
+    close_range(STDERR_FILENO + 1, ~0u, CLOSE_RANGE_CLOEXEC); /* varved's own have it already */
+    for (enum credential which = CREDENTIAL_ETCD_CA; which <= CREDENTIAL_ETCD_KEY; which++)
+        fcntl(options->node->credentials->fds[which], F_SETFD, 0);
+
+    execve(options->program, (char *[]){(char *)options->program, NULL}, variables);
+    const ssize_t written = write(STDERR_FILENO, failure, sizeof failure - 1);
+    (void)written; /* the exit says enough */
+    _exit(EXIT_CANNOT_EXECUTE);
+}
+
+static void kill_and_wait(struct child *child)
+{
+    kill(child->pid, SIGKILL);
+    while (waitpid(child->pid, NULL, 0) < 0 && errno == EINTR)
+        continue;
+    child->pid = 0;
+}
+
+static enum varve_status spawn(struct child *child, const struct child_options *options,
+                               char **variables)
+{
+    int fds[2];
+    if (pipe2(fds, O_CLOEXEC) != 0)
+        return status_of_errno(errno);
+
+    const pid_t parent = getpid(), pid = fork();
+    if (pid == 0)
+        execute(options, variables, parent, fds[1]);
+    enum varve_status status = pid > 0 ? VARVE_OK : status_of_errno(errno);
+    close(fds[1]);
+
+    if (status == VARVE_OK) {
+        *child = (struct child){child->log, pid, .output_fd = fds[0], .minute_ms = child->minute_ms,
+                                .lines = child->lines};
+        status = thread_start(&child->reader, output_reader_main, child);
+        if (status == VARVE_OK)
+            pthread_setname_np(child->reader, "cluster-etcd");
+        else
+            kill_and_wait(child);
+    }
+    if (status != VARVE_OK)
+        close(fds[0]);
+    return status;
+}
+
+enum varve_status child_start(struct child *child, const struct child_options *options,
+                              struct varve_error *ret_error)
+{
+    struct buf text = {0};
+    char *variables[VARIABLES_MAX];
+    uint64_t token = 0;
+    enum varve_status status = getrandom(&token, sizeof token, 0) == sizeof token
+                                   ? write_variables(options, token, &text)
+                                   : status_of_errno(errno);
+    if (status == VARVE_OK) {
+        split_variables(&text, variables);
+        status = spawn(child, options, variables);
+    }
+    buf_deinit(&text);
+
+    if (status != VARVE_OK)
+        return error_set_path(ret_error, status, options->program, "cannot start it: %s",
+                              status_reason(status));
+    return VARVE_OK;
+}
+
+bool child_has_exited(struct child *child)
+{
+    return child->pid != 0 && atomic_load(&child->has_closed);
+}
+
+void child_stop(struct child *child)
+{
+    if (child->pid == 0)
+        return;
+
+    /* Nobody has waited for the process yet, so its number cannot be another one's. */
+    kill(child->pid, SIGTERM);
+    const uint64_t until_ms = monotonic_ms() + STOP_MS;
+    while (!child_has_exited(child) && monotonic_ms() < until_ms)
+        sleep_us(STOP_POLL_US);
+    kill_and_wait(child);
+
+    pthread_join(child->reader, NULL);
+    close(child->output_fd);
+}

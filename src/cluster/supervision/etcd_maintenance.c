@@ -1,0 +1,128 @@
+/* What etcd would need an operator for. Every node does all of it, so none depends on another. */
+#include "cluster/supervision/round.h"
+
+#include <stdio.h>
+
+#define LEARNER_TIMEOUTS 12u /* times cluster_timeout, so a minute by default */
+#define FOREIGN_TIMEOUTS 2u
+#define DEFRAGMENT_MS 120000u
+#define DEFRAGMENT_PAUSE_MS 5000u
+
+/* etcd takes one learner at a time, so a dead one blocks all joins. One that receives a large
+ * snapshot shows no progress for long, so its varved is asked, and not its etcd. */
+static void remove_dead_learner(struct members *members, struct contact *source)
+{
+    const struct member_list *list = &members->membership.list;
+    const struct cluster_member *learner = NULL;
+    for (size_t i = 0; i < list->count; i++) {
+        if (list->at[i].is_learner)
+            learner = &list->at[i];
+    }
+    if (learner == NULL)
+        return;
+
+    /* Asking may take seconds, and the learner waits for this node's next round. So that begins
+     * only when half of its time is up. */
+    struct suspect *suspect = &members->learner;
+    const uint64_t limit_ms = LEARNER_TIMEOUTS * members->options.timeout_ms;
+    const uint64_t now_ms = monotonic_ms();
+    if (suspect->id != learner->id ||
+        (now_ms > suspect->since_ms + limit_ms / 2 && probe_is_alive(members, learner)))
+        *suspect = (struct suspect){learner->id, now_ms};
+    if (now_ms < suspect->since_ms + limit_ms)
+        return;
+
+    /* If this fails, the next round tries again. */
+    if (contact_note(source,
+                     admin_remove(&source->channel, learner->id, monotonic_ms() + ROUND_CALL_MS)))
+        log_write(&members->options.log, VARVE_LOG_WARNING,
+                  "removed the learner at %s, which has stopped responding while it joined",
+                  learner->peer_url);
+}
+
+/* Trimming frees space inside etcd's file, but the quota counts the whole file. The nodes take no
+ * turns, because under this alarm no lock can be written, and nothing is served anyway. */
+static void clear_space_alarm(struct members *members)
+{
+    if (!members->view.has_space_alarm || monotonic_ms() < members->defragment_due_ms)
+        return;
+
+    struct contact *own = contact_open(members, members->nearest[0]);
+    struct grpc_channel *channel = &own->channel;
+    const uint64_t until_ms = monotonic_ms() + DEFRAGMENT_MS;
+    const uint64_t quota_bytes = child_quota_bytes(&members->options);
+    enum varve_status status = admin_defragment(channel, until_ms);
+    if (status == VARVE_OK)
+        status = admin_status(channel, monotonic_ms() + ROUND_CALL_MS, &own->status);
+    if (status == VARVE_OK && own->status.file_bytes > quota_bytes - quota_bytes / 10)
+        status = grpc_fail(channel, VARVE_NO_SPACE, "its file is still nearly as large as that");
+    if (status == VARVE_OK)
+        status = admin_clear_space_alarms(channel, monotonic_ms() + ROUND_CALL_MS);
+
+    members->defragment_due_ms = monotonic_ms() + DEFRAGMENT_PAUSE_MS;
+    log_write(&members->options.log, VARVE_LOG_WARNING, "etcd has reached its quota; %s%s",
+              contact_note(own, status) ? "defragmented it, and cleared its alarm"
+                                        : "cannot clear its alarm yet: ",
+              status == VARVE_OK ? "" : channel->error);
+}
+
+static bool has_healthy_member(const struct members_view *view, const struct host *host)
+{
+    for (size_t i = 0; i < view->count; i++) {
+        struct host listed;
+        if (view->at[i].state >= MEMBER_LEARNER && host_of_member(&view->at[i].listed, &listed) &&
+            host_equals(&listed, host))
+            return true;
+    }
+    return false;
+}
+
+/* Two machines that have missed a restore have a quorum of their own. Nothing says which of the two
+ * clusters is the right one, so this only reports. */
+static void find_foreign_hosts(struct members *members)
+{
+    struct members_view *view = &members->view;
+    if (monotonic_ms() < members->foreign_due_ms)
+        return;
+
+    struct hosts hosts;
+    probe_other_hosts(members, &hosts);
+    view->foreign_count = 0;
+    for (size_t i = 0; i < hosts.count; i++) {
+        struct host_answer answer;
+        if (has_healthy_member(view, &hosts.at[i]) ||
+            host_ask(&members->options, &hosts.at[i], &members->stop_requested, &answer, NULL) !=
+                VARVE_OK)
+            continue;
+
+        /* A machine that was removed may have joined another group since. */
+        if (answer.cluster_id != 0 && answer.cluster_id != view->cluster_id &&
+            strcmp(tree_text_at(answer.view, "cluster"), members->options.name) == 0) {
+            view->foreign_count++;
+            snprintf(view->foreign_url, sizeof view->foreign_url, "%s",
+                     tree_text_at(answer.view, "url"));
+        }
+        json_decref(answer.view);
+    }
+
+    members->foreign_due_ms = monotonic_ms() + FOREIGN_TIMEOUTS * members->options.timeout_ms;
+    if (view->foreign_count > 0)
+        log_write(
+            &members->options.log, VARVE_LOG_ERROR,
+            "%s belongs to another cluster with the name %s; run `varve-tool cluster join` on "
+            "the machines that have missed a restore",
+            view->foreign_url, members->options.name);
+}
+
+void maintain_etcd(struct members *members, struct contact *source)
+{
+    if (members->view.cluster_id != 0)
+        find_foreign_hosts(members);
+
+    /* The rest is for voters. A learner would take itself for a dead one. */
+    if (!atomic_load(&members->has_vote))
+        return;
+    clear_space_alarm(members);
+    if (source != NULL)
+        remove_dead_learner(members, source);
+}

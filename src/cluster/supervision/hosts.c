@@ -1,0 +1,184 @@
+/* A host is parsed as a URL, so that both have one syntax. */
+#include "cluster/supervision/hosts.h"
+
+#include <stdio.h>
+#include <stdlib.h>
+#include <strings.h>
+
+#include "base/slice.h"
+#include "client/request.h"
+#include "cluster/etcd/grpc.h"
+
+#define PORT_DEFAULT "7070"
+#define ASK_MS 3000u
+
+static bool parse_url(const char *url, enum host_port port, struct host *ret_host)
+{
+    struct grpc_address address;
+    if (!grpc_address_parse(varve_slice_str(url), &address))
+        return false;
+
+    const size_t name_size = (size_t)(strrchr(address.authority, ':') - address.authority);
+    const unsigned long number = strtoul(address.port, NULL, 10);
+    if (name_size >= HOST_NAME_BYTES || number <= port ||
+        number - port + HOST_ETCD_PEER > UINT16_MAX)
+        return false;
+
+    *ret_host = (struct host){.port = (unsigned)(number - port)};
+    memcpy(ret_host->name, address.authority, name_size);
+    return true;
+}
+
+bool host_parse(struct varve_slice text, struct host *ret_host)
+{
+    char url[2 * CLUSTER_URL_BYTES];
+    if (text.size == 0 || text.size >= CLUSTER_URL_BYTES)
+        return false;
+    const bool has_scheme = memmem(text.data, text.size, "://", 3) != NULL;
+    const int size = snprintf(url, sizeof url, "%s%.*s", has_scheme ? "" : "https://",
+                              (int)text.size, (const char *)text.data);
+    if (parse_url(url, HOST_VARVED, ret_host))
+        return true;
+
+    snprintf(url + size, sizeof url - (size_t)size, ":" PORT_DEFAULT);
+    return parse_url(url, HOST_VARVED, ret_host);
+}
+
+bool host_of_member(const struct cluster_member *member, struct host *ret_host)
+{
+    return parse_url(member->peer_url, HOST_ETCD_PEER, ret_host);
+}
+
+void host_set_address(struct host *host, const char *address)
+{
+    snprintf(host->name, sizeof host->name, strchr(address, ':') != NULL ? "[%s]" : "%s", address);
+}
+
+bool host_equals(const struct host *host, const struct host *other)
+{
+    return host->port == other->port && strcasecmp(host->name, other->name) == 0;
+}
+
+const char *host_url(const struct host *host, enum host_port port, char ret_url[CLUSTER_URL_BYTES])
+{
+    snprintf(ret_url, CLUSTER_URL_BYTES, "https://%s:%u", host->name, host->port + port);
+    return ret_url;
+}
+
+void hosts_add(struct hosts *hosts, const struct host *host)
+{
+    for (size_t i = 0; i < hosts->count; i++) {
+        if (host_equals(&hosts->at[i], host))
+            return;
+    }
+    if (hosts->count < HOSTS_MAX)
+        hosts->at[hosts->count++] = *host;
+}
+
+bool hosts_parse(struct hosts *hosts, const char *text)
+{
+    struct varve_slice rest = varve_slice_str(text), part = {0};
+    for (size_t count = 0; text[0] != '\0' && slice_take_part(&rest, ',', &part); count++) {
+        struct host host;
+        if (count == CLUSTER_MEMBERS_MAX || !host_parse(slice_trim(part), &host))
+            return false;
+        hosts_add(hosts, &host);
+    }
+    return true;
+}
+
+/* Asking */
+
+const char *tree_text_at(const json_t *object, const char *name)
+{
+    const char *text = json_string_value(json_object_get(object, name));
+    return text != NULL ? text : "";
+}
+
+uint64_t tree_id_at(const json_t *object, const char *name)
+{
+    return strtoull(tree_text_at(object, name), NULL, 16);
+}
+
+static enum varve_status read_view(struct varve_client *client, json_t **ret_view)
+{
+    struct request request = {.method = "GET", .headers = {"Accept: application/json"}};
+    enum varve_status status = target_begin(client, "/cluster");
+    if (status == VARVE_OK)
+        status = request_perform(client, &request);
+    if (status != VARVE_OK)
+        return status;
+
+    *ret_view = json_loadb((const char *)client->response.data, client->response.size, 0, NULL);
+    if (json_is_object(json_object_get(*ret_view, "etcd")))
+        return VARVE_OK;
+    json_decref(*ret_view);
+    *ret_view = NULL;
+    return request_fail(client, VARVE_CORRUPT, "unexpected response; is this server varved?");
+}
+
+static enum varve_status ask(const struct cluster_options *options, const struct host *host,
+                             struct curl_slist *connect_to, const atomic_bool *stop_requested,
+                             struct host_answer *ret_answer, struct varve_error *ret_error)
+{
+    /* All nodes of a cluster speak TLS, or none does. */
+    char url[CLUSTER_URL_BYTES];
+    snprintf(url, sizeof url, "%s://%s:%u",
+             strncmp(options->peer_url, "http:", 5) == 0 ? "http" : "https", host->name,
+             host->port);
+    const struct varve_client_options client_options = {.url = url,
+                                                        .ca_file = options->peer_ca_file,
+                                                        .token_file = options->peer_token_file,
+                                                        .timeout_ms = ASK_MS,
+                                                        .insecure = options->insecure};
+    struct varve_client *client = NULL;
+    *ret_answer = (struct host_answer){0};
+    enum varve_status status = varve_client_open(&client_options, &client, ret_error);
+    if (status != VARVE_OK)
+        return status;
+
+    client->is_direct = true;
+    client->connect_to = connect_to;
+    client->stop_requested = stop_requested;
+    status = read_view(client, &ret_answer->view);
+    if (status != VARVE_OK)
+        (void)error_set(ret_error, status, "%s", client->failure.text);
+    varve_client_close(client);
+
+    const json_t *etcd = json_object_get(ret_answer->view, "etcd");
+    ret_answer->cluster_id = tree_id_at(etcd, "cluster_id");
+    ret_answer->member_id = tree_id_at(etcd, "member_id");
+    return status;
+}
+
+enum varve_status host_ask(const struct cluster_options *options, const struct host *host,
+                           const atomic_bool *stop_requested, struct host_answer *ret_answer,
+                           struct varve_error *ret_error)
+{
+    return ask(options, host, NULL, stop_requested, ret_answer, ret_error);
+}
+
+enum varve_status host_ask_moved(const struct cluster_options *options, const struct host *host,
+                                 struct host_answer *ret_answer)
+{
+    char rule[CLUSTER_URL_BYTES];
+    snprintf(rule, sizeof rule, "::%s:%u", host->name, host->port);
+    struct curl_slist connect_to = {.data = rule};
+    const struct host any = {"localhost", host->port};
+    return ask(options, &any, &connect_to, NULL, ret_answer, NULL);
+}
+
+bool host_error_is_distrust(const char *text)
+{
+    return strcasestr(text, "certificate") != NULL;
+}
+
+const char *host_answer_member_state(const struct host_answer *answer, uint64_t member_id)
+{
+    const json_t *members = json_object_get(json_object_get(answer->view, "etcd"), "members");
+    for (size_t i = 0; i < json_array_size(members); i++) {
+        if (tree_id_at(json_array_get(members, i), "id") == member_id)
+            return tree_text_at(json_array_get(members, i), "state");
+    }
+    return NULL;
+}

@@ -1,0 +1,374 @@
+/*
+ * Each node asks every member itself. So it can tell which ones are down even without a quorum,
+ * when no node can write its record.
+ */
+#include "cluster/supervision/round.h"
+
+#include <errno.h>
+#include <stdio.h>
+
+#include <gnutls/x509.h>
+
+#include "base/minmax.h"
+#include "os/secret_file.h"
+
+#define FAILURES_UNTIL_DOWN 2u /* one slow response is no outage */
+#define FILES_EVERY_MS 60000u
+#define PEM_BYTES_MAX (1u << 20)
+
+/* Certificates */
+
+static uint64_t earlier(uint64_t at, uint64_t other)
+{
+    return at == 0 || other == 0 ? at + other : min_u64(at, other);
+}
+
+/* Returns when the first certificate in `bytes` expires; 0: there is none. */
+static uint64_t find_expiry(gnutls_datum_t bytes, gnutls_x509_crt_fmt_t format)
+{
+    gnutls_x509_crt_t *list = NULL;
+    unsigned count = 0;
+    if (gnutls_x509_crt_list_import2(&list, &count, &bytes, format, 0) < 0)
+        return 0;
+
+    uint64_t at = 0;
+    for (unsigned i = 0; i < count; i++) {
+        const time_t one = gnutls_x509_crt_get_expiration_time(list[i]);
+        at = earlier(at, one > 0 ? (uint64_t)one : 0);
+        gnutls_x509_crt_deinit(list[i]);
+    }
+    gnutls_free(list);
+    return at;
+}
+
+static uint64_t find_expiry_of_peer(const struct grpc_channel *channel)
+{
+    unsigned count = 0;
+    uint64_t at = 0;
+    const gnutls_datum_t *chain =
+        channel->tls != NULL ? gnutls_certificate_get_peers(channel->tls, &count) : NULL;
+    for (unsigned i = 0; i < count; i++)
+        at = earlier(at, find_expiry(chain[i], GNUTLS_X509_FMT_DER));
+    return at;
+}
+
+void probe_certificates(struct members *members)
+{
+    const char *const paths[] = {[CERTIFICATE_PEER_CA] = members->options.peer_ca_file,
+                                 [CERTIFICATE_ETCD_CA] = members->options.ca_file,
+                                 [CERTIFICATE_ETCD_CLIENT] = members->options.cert_file};
+    if (members->files_read_ms != 0 && monotonic_ms() < members->files_read_ms + FILES_EVERY_MS)
+        return;
+    members->files_read_ms = monotonic_ms();
+
+    /* A file that cannot be read keeps its last figure. The connections that need it say why. */
+    for (size_t i = 0; i < ARRAY_COUNT(paths); i++) {
+        struct buf text = {0};
+        if (paths[i][0] != '\0' &&
+            secret_file_read(paths[i], SECRET_FILE_ANY, PEM_BYTES_MAX, &text, NULL) == VARVE_OK)
+            members->view.expires_at[i] =
+                find_expiry((gnutls_datum_t){text.data, (unsigned)text.size}, GNUTLS_X509_FMT_PEM);
+        buf_deinit(&text);
+    }
+
+    /* Only a new connection shows a certificate that the operator's etcd has got meanwhile. */
+    for (size_t i = 0; !members->options.runs_etcd && i < ROUND_CONTACTS; i++) {
+        if (members->contacts[i].expires_at != 0)
+            grpc_close(&members->contacts[i].channel);
+    }
+}
+
+/* Contacts */
+
+static bool is_interrupted(void *context)
+{
+    const struct members *members = context;
+    return atomic_load(&members->stop_requested);
+}
+
+/* There are enough contacts for all URLs of a round. If the previous round has left too many of
+ * other URLs, one of those is taken over. */
+static struct contact *find_contact(struct members *members, const char *url)
+{
+    struct contact *spare = members->contacts;
+    for (struct contact *one = members->contacts; one < members->contacts + ROUND_CONTACTS; one++) {
+        if (strcmp(one->url, url) == 0)
+            return one;
+        if (spare->url[0] != '\0' && !one->is_used)
+            spare = one;
+    }
+
+    grpc_close(&spare->channel);
+    *spare = (struct contact){.channel = {is_interrupted, members}};
+    snprintf(spare->url, sizeof spare->url, "%s", url);
+    return spare;
+}
+
+static enum varve_status connect_contact(struct members *members, struct contact *contact)
+{
+    struct grpc_channel *channel = &contact->channel;
+    if (!grpc_address_parse(varve_slice_str(contact->url), &contact->address))
+        return grpc_fail(channel, VARVE_INVALID, "its URL is not like https://HOST:PORT");
+
+    /* While the name server is down, the last addresses stay in use. */
+    const char *failure = grpc_resolve(&contact->address, &contact->sockets);
+    if (failure != NULL && contact->sockets.count == 0)
+        return grpc_fail(channel, VARVE_IO, "cannot resolve the name: %s", failure);
+
+    const enum varve_status status = grpc_connect(channel, &contact->address, &contact->sockets,
+                                                  &members->tls_files, ROUND_CALL_MS);
+    if (status == VARVE_OK)
+        contact->expires_at = find_expiry_of_peer(channel);
+    contact->is_reconnected = true;
+    return status;
+}
+
+struct contact *contact_open(struct members *members, const char *url)
+{
+    struct contact *contact = find_contact(members, url);
+    contact->is_used = true;
+
+    /* A machine that is off costs the whole wait, so it gets one attempt in a round. */
+    if (!contact_is_open(contact) && !contact->has_failed)
+        contact->has_failed = connect_contact(members, contact) != VARVE_OK;
+    return contact;
+}
+
+bool contact_note(struct contact *contact, enum varve_status status)
+{
+    /* After a refusal by etcd itself, the connection is still good. */
+    if (status != VARVE_OK && strncmp(contact->channel.error, "etcdserver:", 11) != 0) {
+        grpc_close(&contact->channel);
+        contact->has_failed |= status == VARVE_BUSY;
+    }
+    return status == VARVE_OK;
+}
+
+void contacts_end_round(struct members *members)
+{
+    for (struct contact *one = members->contacts; one < members->contacts + ROUND_CONTACTS; one++) {
+        if (!one->is_used && one->url[0] != '\0') {
+            grpc_close(&one->channel);
+            one->url[0] = '\0';
+            one->expires_at = 0;
+        }
+        one->is_used = one->has_failed = false;
+    }
+}
+
+static bool read_status(struct contact *contact)
+{
+    return contact_is_open(contact) &&
+           contact_note(contact, admin_status(&contact->channel, monotonic_ms() + ROUND_CALL_MS,
+                                              &contact->status));
+}
+
+/* The list */
+
+void probe_other_hosts(const struct members *members, struct hosts *ret_hosts)
+{
+    const struct member_list *list = &members->membership.list;
+    ret_hosts->count = 0;
+    for (size_t i = 0; i < list->count; i++) {
+        struct host host;
+        if (host_of_member(&list->at[i], &host) && !host_equals(&host, &members->own))
+            hosts_add(ret_hosts, &host);
+    }
+    for (size_t i = 0; i < members->hosts.count; i++) {
+        if (!host_equals(&members->hosts.at[i], &members->own))
+            hosts_add(ret_hosts, &members->hosts.at[i]);
+    }
+}
+
+static struct contact *read_list(struct members *members, const char *url,
+                                 struct member_list *ret_list)
+{
+    const uint64_t cluster_id = members->membership.list.cluster_id;
+    struct contact *contact = contact_open(members, url);
+    const bool has_list =
+        contact_is_open(contact) &&
+        contact_note(contact,
+                     admin_list(&contact->channel, monotonic_ms() + ROUND_CALL_MS, ret_list));
+    return has_list && (cluster_id == 0 || ret_list->cluster_id == cluster_id) ? contact : NULL;
+}
+
+struct contact *probe_list(struct members *members, struct member_list *ret_list)
+{
+    struct membership *membership = &members->membership;
+
+    /* A founder learns its ids from its child. So does a node whose file is lost. */
+    if (members->options.runs_etcd && membership->own_id == 0) {
+        struct contact *own = contact_open(members, members->nearest[0]);
+        if (!read_status(own))
+            return NULL;
+        membership->own_id = own->status.member_id;
+        membership->list.cluster_id = own->status.cluster_id;
+    }
+
+    struct contact *source = NULL;
+    for (size_t i = 0; source == NULL && i < members->nearest_count; i++)
+        source = read_list(members, members->nearest[i], ret_list);
+    if (source != NULL || !members->options.runs_etcd)
+        return source;
+
+    /* The child is down, a learner, or has been removed. */
+    struct hosts hosts;
+    char url[CLUSTER_URL_BYTES];
+    probe_other_hosts(members, &hosts);
+    for (size_t i = 0; source == NULL && i < hosts.count; i++)
+        source = read_list(members, host_url(&hosts.at[i], HOST_ETCD_CLIENT, url), ret_list);
+    return source;
+}
+
+/* The members */
+
+/* Finds out which members are behind the operator's endpoints. */
+static void identify_endpoints(struct members *members)
+{
+    for (size_t i = 0; i < members->nearest_count; i++) {
+        struct contact *contact = contact_open(members, members->nearest[i]);
+        if (member_list_find(&members->membership.list, contact->status.member_id) == NULL)
+            (void)read_status(contact); /* if this fails, its member is asked at its own URL */
+        if (i == 0)
+            members->membership.own_id = contact->status.member_id;
+    }
+}
+
+/* A member's own URL may be of a network that this machine is not in, so that comes last. */
+struct contact *contact_open_member(struct members *members, const struct cluster_member *member)
+{
+    char url[CLUSTER_URL_BYTES];
+    struct host host;
+    if (members->options.runs_etcd && member->id == members->membership.own_id)
+        return contact_open(members, members->nearest[0]);
+    if (members->options.runs_etcd && host_of_member(member, &host))
+        return contact_open(members, host_url(&host, HOST_ETCD_CLIENT, url));
+
+    for (size_t i = 0; i < members->nearest_count; i++) {
+        struct contact *contact = contact_open(members, members->nearest[i]);
+        if (contact->status.member_id == member->id)
+            return contact;
+    }
+    return contact_open(members, member->client_url[0] != '\0' ? member->client_url : "none");
+}
+
+/* `seen` has the member's last state, which one failure does not change. */
+static void probe_member(struct members *members, struct member_view *seen)
+{
+    struct members_view *view = &members->view;
+    struct contact *contact = contact_open_member(members, &seen->listed);
+    const struct member_status *status = &contact->status;
+    const bool has_status = read_status(contact);
+    view->expires_at[CERTIFICATE_ETCD_SERVER] =
+        earlier(view->expires_at[CERTIFICATE_ETCD_SERVER], contact->expires_at);
+
+    if (has_status && status->member_id == seen->listed.id &&
+        status->cluster_id == view->cluster_id) {
+        contact->failures = 0;
+        seen->state = status->is_leader ? MEMBER_LEADER : MEMBER_FOLLOWER;
+        if (status->is_learner)
+            seen->state = MEMBER_LEARNER;
+        memcpy(seen->release, status->release, sizeof seen->release);
+        view->has_space_alarm |= status->has_space_alarm;
+        view->has_corrupt_alarm |= status->has_corrupt_alarm;
+    } else if (++contact->failures >= FAILURES_UNTIL_DOWN) {
+        const bool answers =
+            !has_status && contact_is_open(contact) && admin_lacks_leader(&contact->channel);
+        seen->state = answers ? MEMBER_NO_LEADER : MEMBER_DOWN;
+    }
+}
+
+void probe_members(struct members *members)
+{
+    const struct member_list *list = &members->membership.list;
+    struct members_view *view = &members->view;
+    struct member_view before[CLUSTER_MEMBERS_MAX];
+    const size_t before_count = view->count;
+    memcpy(before, view->at, sizeof before);
+    if (!members->options.runs_etcd)
+        identify_endpoints(members);
+
+    view->cluster_id = list->cluster_id;
+    view->own_id = members->membership.own_id;
+    view->count = list->cluster_id != 0 ? list->count : 0;
+    view->voters = view->healthy_voters = 0;
+    view->has_space_alarm = view->has_corrupt_alarm = false;
+    view->expires_at[CERTIFICATE_ETCD_SERVER] = 0;
+
+    for (size_t i = 0; i < view->count; i++) {
+        struct member_view *seen = &view->at[i];
+        *seen = (struct member_view){0};
+        for (size_t old = 0; old < before_count; old++) {
+            if (before[old].listed.id == list->at[i].id)
+                *seen = before[old];
+        }
+        seen->listed = list->at[i];
+        probe_member(members, seen);
+
+        if (!seen->listed.is_learner)
+            view->voters++;
+        if (!seen->listed.is_learner && seen->state >= MEMBER_FOLLOWER)
+            view->healthy_voters++;
+    }
+}
+
+bool probe_runs_member(struct members *members, const struct cluster_member *member)
+{
+    char url[CLUSTER_URL_BYTES];
+    struct host host;
+    if (!host_of_member(member, &host))
+        return false;
+
+    struct contact *contact = contact_open(members, host_url(&host, HOST_ETCD_CLIENT, url));
+    return read_status(contact) && contact->status.member_id == member->id;
+}
+
+bool probe_is_deaf(struct members *members, const struct host *host)
+{
+    /* The kernel accepts connections even for a process that hangs, so the handshake is the test.
+     */
+    char url[CLUSTER_URL_BYTES];
+    struct contact *contact = contact_open(members, host_url(host, HOST_ETCD_PEER, url));
+    if (contact_is_open(contact)) {
+        grpc_close(&contact->channel);
+        return false;
+    }
+
+    /* Other failures may be this process's own, such as a lack of file descriptors. */
+    const char *error = contact->channel.error;
+    return strstr(error, "no response") != NULL || strstr(error, strerror(ECONNREFUSED)) != NULL;
+}
+
+enum member_state probe_own_state(const struct members *members)
+{
+    const struct members_view *view = &members->view;
+    for (size_t i = 0; i < view->count; i++) {
+        if (view->at[i].listed.id == members->membership.own_id)
+            return view->at[i].state;
+    }
+    return MEMBER_UNKNOWN;
+}
+
+struct contact *probe_find_distrust(struct members *members)
+{
+    for (struct contact *one = members->contacts; one < members->contacts + ROUND_CONTACTS; one++) {
+        if (one->is_used && !contact_is_open(one) && host_error_is_distrust(one->channel.error))
+            return one;
+    }
+    return NULL;
+}
+
+bool probe_is_alive(struct members *members, const struct cluster_member *member)
+{
+    struct host host;
+    struct host_answer answer;
+    if (!host_of_member(member, &host) ||
+        host_ask(&members->options, &host, &members->stop_requested, &answer, NULL) != VARVE_OK)
+        return false;
+
+    /* An earlier address of this machine may still lead to it. */
+    const bool is_self = strcmp(tree_text_at(answer.view, "url"), members->options.peer_url) == 0 &&
+                         answer.member_id == members->membership.own_id;
+    json_decref(answer.view);
+    return answer.member_id == member->id && !is_self;
+}

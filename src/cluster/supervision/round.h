@@ -1,0 +1,193 @@
+/*
+ * cluster/supervision/round.h: what the parts of the thread "cluster-members" share. Internal to
+ * this folder. Only that thread uses the struct, except for `mu`, the atomics and what never
+ * changes. `mu.lock` is a leaf lock.
+ */
+#ifndef CLUSTER_SUPERVISION_ROUND_H
+#define CLUSTER_SUPERVISION_ROUND_H
+
+#include "cluster/supervision/child.h"
+#include "cluster/supervision/folder.h"
+#include "cluster/supervision/view.h"
+#include "os/sync.h"
+
+#define ROUND_CALL_MS 2000u
+#define ROUND_CONTACTS (HOSTS_MAX + 2 * CLUSTER_MEMBERS_MAX + 1)
+#define ROUND_STEADY_MS 30000u /* once a child has worked for so long, its back-off is reset */
+
+/* A connection to one URL of etcd, which is kept while each round uses it. */
+struct contact {
+    char url[CLUSTER_URL_BYTES]; /* "": this one is free */
+    struct grpc_address address;
+    struct grpc_sockets sockets; /* the last ones that the name stood for */
+    struct grpc_channel channel;
+    bool is_used;                /* in this round */
+    bool has_failed;             /* to connect, in this round */
+    bool is_reconnected;         /* since its member last agreed with the others */
+    unsigned failures;           /* probes in a row without a response */
+    struct member_status status; /* the last one */
+    uint64_t expires_at;         /* of the certificates that it has shown; 0: none */
+};
+
+/* A member that is being watched before it is removed. */
+struct suspect {
+    uint64_t id, since_ms;
+    uint64_t record_revision;
+    unsigned record_changes;
+};
+
+/* The voters that the node may use; see members_is_verified. */
+struct verified_members {
+    char urls[CLUSTER_MEMBERS_MAX][CLUSTER_URL_BYTES];
+    size_t count;
+};
+
+struct members {
+    /* These never change. */
+    struct cluster_options options;
+    struct grpc_tls_files tls_files;
+    struct host own, local; /* this machine, as others reach it and as it reaches itself */
+    struct hosts hosts;     /* of the setting cluster_join */
+    /* The setting etcd_endpoints, or the child's URL from this machine. */
+    char nearest[CLUSTER_MEMBERS_MAX][CLUSTER_URL_BYTES];
+    size_t nearest_count;
+    char program[PATH_MAX];
+    struct folder folder;
+
+    pthread_t thread;
+    bool thread_runs;
+    atomic_bool stop_requested;
+    atomic_bool has_vote, is_newcomer; /* see members_has_vote and members_is_newcomer */
+    atomic_bool is_node_fit;           /* see members_set_fit */
+
+    struct membership membership;
+    struct contact contacts[ROUND_CONTACTS];
+    struct members_view view; /* of this round */
+    uint64_t files_read_ms;
+
+    /* join.c */
+    struct child child;
+    uint64_t started_ms, start_due_ms, start_pause_ms;
+    bool has_exited;        /* the child has, since this machine last added itself */
+    bool is_unsaved;        /* `membership` differs from its file */
+    bool is_admitted;       /* the node has got etcd's addresses */
+    unsigned damaged_exits; /* in a row */
+    unsigned missed_lists;  /* rounds in a row in which only another member gave the list */
+    unsigned outvoted;     /* comparisons in a row in which a majority has contradicted the child */
+    bool has_yielded_lead; /* in the present dispute */
+    struct suspect namesake;
+    const char *logged_reason;
+    uint64_t logged_ms;
+
+    /* agreement.c */
+    bool is_disputed; /* in the last round; only for the log */
+
+    /* etcd_maintenance.c */
+    struct suspect learner;
+    uint64_t foreign_due_ms, defragment_due_ms;
+
+    /* watchdog.c */
+    struct watchdog {
+        uint64_t child_ms; /* `started_ms` of the child that the next three concern */
+        bool has_responded;
+        uint64_t failing_ms; /* since when all checks have failed; 0: the last one has not */
+        uint64_t due_ms;
+        unsigned doublings; /* of the time until a restart */
+    } watchdog;
+
+    struct {
+        struct mutex lock;
+        struct cond changed;
+        struct members_view view;
+        const char *reason; /* static; the beginning of `view.problem` */
+        struct varve_error end;
+        enum members_store store;
+        uint64_t history; /* of the store */
+        bool is_member, is_founder;
+        bool bootstrap; /* members_bootstrap asks for a new cluster */
+        char endpoints[CLUSTER_MEMBERS_MAX][CLUSTER_URL_BYTES];
+        size_t endpoint_count;
+        struct verified_members verified;
+    } mu;
+};
+
+/* probe.c: reaching the members. */
+
+/* Finds or begins the contact for a URL, and connects it if that is needed. If that fails, so does
+ * each call on its channel, and `channel.error` says why. */
+struct contact *contact_open(struct members *members, const char *url);
+/* The same for a listed member. */
+struct contact *contact_open_member(struct members *members, const struct cluster_member *member);
+static inline bool contact_is_open(const struct contact *contact)
+{
+    return contact->channel.session != NULL;
+}
+/* Call it with the result of each call. Returns whether that has succeeded. */
+bool contact_note(struct contact *contact, enum varve_status status);
+/* Closes the contacts that this round has not used. */
+void contacts_end_round(struct members *members);
+
+/* The hosts of the last list and of the settings, without this one. */
+void probe_other_hosts(const struct members *members, struct hosts *ret_hosts);
+/* Reads the list from the first member of the own cluster that has a quorum. Returns the contact of
+ * that member, or NULL. */
+struct contact *probe_list(struct members *members, struct member_list *ret_list);
+/* Asks each member of the last list how it is, and fills the view. */
+void probe_members(struct members *members);
+/* Reads the certificates' files, if that is due. */
+void probe_certificates(struct members *members);
+/* Returns whether an etcd at the member's address says that it is this member. */
+bool probe_runs_member(struct members *members, const struct cluster_member *member);
+/* Returns a contact of this round that has failed over a certificate, or NULL. */
+struct contact *probe_find_distrust(struct members *members);
+/* Returns whether the varved at the member's address answers, and runs this member. */
+bool probe_is_alive(struct members *members, const struct cluster_member *member);
+
+/* Returns whether etcd's peer port at this host refuses or ignores a new connection. */
+bool probe_is_deaf(struct members *members, const struct host *host);
+/* The state of the own member in the view. */
+enum member_state probe_own_state(const struct members *members);
+
+/* space.c: the disks of a member. */
+
+/* True if etcd's disk has no room for the next file of its WAL. */
+bool space_is_short(const struct members *members);
+/* Checks that a new member fits, and with `needs_store` also a store like that at `source`.
+ * VARVE_NO_SPACE; the error has the folder and the figures. */
+MUST_CHECK enum varve_status space_check(struct members *members, struct contact *source,
+                                         bool needs_store, struct varve_error *ret_error);
+
+/* agreement.c: which members have the same data. */
+
+enum agreement {
+    AGREEMENT_UNKNOWN,  /* the member does not respond, or no other does */
+    AGREEMENT_FOUND,    /* a majority has its data, or else all that respond do */
+    AGREEMENT_DISPUTED, /* the members that respond differ, and no majority agrees */
+    AGREEMENT_OUTVOTED, /* a majority of all voters agrees on other data */
+};
+/* Compares the voters in `list`, and updates which of them are verified. Returns the result for the
+ * own member. */
+enum agreement agreement_check(struct members *members, const struct member_list *list);
+/* Does the work of members_is_verified. Thread safe. */
+bool agreement_is_verified(struct members *members, const char *url);
+/* Makes the own member unverified, until the next comparison. */
+void agreement_forget_own(struct members *members);
+
+/* join.c: the steps at every start. */
+
+/* Starts the child if it is due. Without etcd's data, joins or creates a cluster first. */
+void join_run_child(struct members *members);
+/* Takes the next step by a list that `source` has just given, or notes that there is none: NULL. */
+void join_follow_list(struct members *members, struct contact *source,
+                      const struct member_list *list);
+
+/* watchdog.c: stops a child that hangs or is deaf; the next round starts it. `source` is as above.
+ */
+
+void watchdog_check(struct members *members, const struct contact *source);
+
+/* etcd_maintenance.c: what an operator of etcd would do. `source` is as above. */
+
+void maintain_etcd(struct members *members, struct contact *source);
+
+#endif

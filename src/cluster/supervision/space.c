@@ -1,0 +1,86 @@
+/*
+ * Whether a member fits on this machine's disks. A figure that cannot be read counts in favour of
+ * joining: the attempt then reports its own error, and a learner that fails harms nobody.
+ */
+#include "cluster/supervision/round.h"
+
+#include <stdio.h>
+
+#include "base/minmax.h"
+#include "os/env.h"
+
+#define WAL_FILE_BYTES ((uint64_t)64 << 20) /* etcd preallocates two of these */
+#define SPARE_DIVISOR 16u /* a store needs this part of its size again, for its reserve */
+
+static uint64_t free_bytes_at(const char *path)
+{
+    uint64_t free_bytes = 0, total_bytes = 0;
+    return env_space(env_posix(), path, &free_bytes, &total_bytes) == VARVE_OK ? free_bytes
+                                                                               : UINT64_MAX;
+}
+
+bool space_is_short(const struct members *members)
+{
+    return free_bytes_at(members->folder.path) < WAL_FILE_BYTES;
+}
+
+struct folder_size {
+    const char *path;
+    uint64_t bytes;
+};
+
+static enum varve_status add_file_size(void *context, const char *name)
+{
+    struct folder_size *size = context;
+    struct env_file_info info = {0};
+    char path[PATH_MAX];
+    snprintf(path, sizeof path, "%s/%s", size->path, name);
+    if (env_info(env_posix(), path, &info) == VARVE_OK)
+        size->bytes += info.size_bytes;
+    return VARVE_OK;
+}
+
+static uint64_t store_bytes_needed(struct members *members, const struct contact *source)
+{
+    struct host host;
+    struct host_answer answer;
+    if (!host_parse(varve_slice_str(source->url), &host))
+        return 0;
+    host.port -= HOST_ETCD_CLIENT;
+    if (host_ask(&members->options, &host, &members->stop_requested, &answer, NULL) != VARVE_OK)
+        return 0;
+    const uint64_t bytes =
+        (uint64_t)json_integer_value(json_object_get(answer.view, "store_bytes"));
+    json_decref(answer.view);
+
+    /* The files of an interrupted snapshot transfer are kept or replaced. */
+    struct folder_size present = {members->options.data_dir};
+    if (env_list(env_posix(), present.path, add_file_size, &present) != VARVE_OK)
+        present.bytes = 0; /* there is no folder yet */
+    return left_of(bytes + bytes / SPARE_DIVISOR, present.bytes);
+}
+
+static enum varve_status check_disk(const char *path, uint64_t bytes, struct varve_error *ret_error)
+{
+    const uint64_t free_bytes = free_bytes_at(path);
+    if (free_bytes >= bytes)
+        return VARVE_OK;
+    return error_set_path(ret_error, VARVE_NO_SPACE, path,
+                          "%" PRIu64 " MiB are needed, and %" PRIu64 " MiB are free",
+                          (bytes >> 20) + 1, free_bytes >> 20);
+}
+
+enum varve_status space_check(struct members *members, struct contact *source, bool needs_store,
+                              struct varve_error *ret_error)
+{
+    contact_note(source,
+                 admin_status(&source->channel, monotonic_ms() + ROUND_CALL_MS, &source->status));
+    const uint64_t store_bytes = needs_store ? store_bytes_needed(members, source) : 0;
+    uint64_t etcd_bytes = 2 * WAL_FILE_BYTES + source->status.file_bytes;
+    if (folder_shares_disk(&members->folder, members->options.data_dir))
+        etcd_bytes += store_bytes;
+
+    const enum varve_status status = check_disk(members->folder.path, etcd_bytes, ret_error);
+    return status == VARVE_OK ? check_disk(members->options.data_dir, store_bytes, ret_error)
+                              : status;
+}

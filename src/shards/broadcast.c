@@ -1,0 +1,83 @@
+/* The node is a client of its own store here, and learns the groups as `varve cluster` does. */
+#include "shards/broadcast.h"
+
+#include <stdio.h>
+
+#include "client/groups.h"
+
+#define RESPONSE_MS 30000u /* beyond cluster_timeout: a group may also wait for its nodes */
+
+enum varve_status broadcast_init(struct broadcast *broadcast, struct cluster *cluster,
+                                 struct varve_slice authorization, struct varve_error *ret_error)
+{
+    const struct cluster_options *node = cluster_get_options(cluster);
+    const struct varve_client_options options = {
+        .url = node->peer_url,
+        .ca_file = node->peer_ca_file[0] != '\0' ? node->peer_ca_file : NULL,
+        .timeout_ms = (uint32_t)node->timeout_ms,
+        .insecure = node->insecure};
+    *broadcast = (struct broadcast){0};
+    const enum varve_status status = varve_client_open(&options, &broadcast->client, ret_error);
+    if (status != VARVE_OK)
+        return status;
+
+    struct varve_client *client = broadcast->client;
+    client->is_direct = true;
+    client->stop_requested = cluster_stop_flag(cluster);
+    if (buf_append_format(&client->authorization, "Authorization: %.*s", (int)authorization.size,
+                          (const char *)authorization.data) != VARVE_OK)
+        return error_no_memory(ret_error);
+
+    /* All maps are read, because a group that was restored may not know the newer groups. A group
+     * that does not respond here is listed too, and fails when it gets the request. */
+    const enum varve_status refreshed = groups_refresh(client, true);
+    const struct group *own = groups_find(client, node->name);
+    if (own == NULL || !own->is_read || refreshed == VARVE_NO_MEMORY)
+        return error_set(ret_error, VARVE_UNREACHABLE, "cannot list the groups: %s",
+                         client->failure.text);
+
+    for (unsigned i = 0; i < client->groups->count; i++) {
+        if (&client->groups->at[i] != own)
+            broadcast->groups[broadcast->count++] = client->groups->at[i].listed.name;
+    }
+    return VARVE_OK;
+}
+
+void broadcast_deinit(struct broadcast *broadcast)
+{
+    varve_client_close(broadcast->client);
+}
+
+enum varve_status broadcast_send(struct broadcast *broadcast, const char *group,
+                                 const struct broadcast_request *what, json_t **ret_response,
+                                 struct varve_error *ret_error)
+{
+    struct varve_client *client = broadcast->client;
+    *ret_response = NULL;
+    if (target_begin(client, what->target) != VARVE_OK ||
+        buf_assign(&client->body, what->text) != VARVE_OK)
+        return error_no_memory(ret_error);
+
+    /* The request names its group, in case another store has taken over the address. */
+    char meant[32 + SLOT_NAME_BYTES];
+    snprintf(meant, sizeof meant, "X-Varve-Group: %s", group);
+    struct request request = {.method = what->method,
+                              .wait_ms = client->timeout_ms + RESPONSE_MS,
+                              .has_body = what->text.size > 0,
+                              .headers = {meant, "Content-Type: text/plain"}};
+    client->nodes = &groups_find(client, group)->nodes;
+    enum varve_status status = request_perform(client, &request);
+    if (status == VARVE_OK) {
+        *ret_response =
+            json_loadb((const char *)client->response.data, client->response.size, 0, NULL);
+        if (*ret_response != NULL)
+            return VARVE_OK;
+        status = request_fail(client, VARVE_CORRUPT, "unexpected response; is this server varved?");
+    }
+
+    if (status != VARVE_NOT_FOUND)
+        status = client->failure.http_status / 100 == 4 ? VARVE_CONFLICT : VARVE_UNREACHABLE;
+    return error_set(ret_error, status, "%s",
+                     request_failed_with(client, "no_such_path") ? "a node runs 0.1.0; upgrade it"
+                                                                 : client->failure.text);
+}

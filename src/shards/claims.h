@@ -1,0 +1,38 @@
+/*
+ * shards/claims.h: slots with two owners or none, as there are after a restore from an old
+ * backup. README.md has the argument.
+ */
+#ifndef SHARDS_CLAIMS_H
+#define SHARDS_CLAIMS_H
+
+#include "shards/group_node.h"
+
+/* What a group's own map said when it was last read. */
+struct claim {
+    bool is_known;
+    struct slot_set slots, moving;
+};
+void claim_set(struct claim *claim, const struct slot_map *map, int group);
+
+struct dispute {
+    struct slot_set doubled, unowned;
+};
+
+/* A zeroed struct is ready for use. Not thread safe. */
+struct claims {
+    struct claim of[SLOT_GROUPS_MAX]; /* by the indexes of this group's map */
+    struct dispute suspected, found;
+    uint64_t compared_ms;
+};
+/* Call it often. The maps were read at different times, so only what lasts gets into `found`. */
+void claims_compare(struct claims *claims, const struct placement *placement);
+/* Returns how many slots are disputed or unconfirmed, and names them in `text`. */
+unsigned claims_describe(const struct claims *claims, const struct placement *placement, char *text,
+                         size_t size);
+
+/* If slots are in dispute, asks all groups. Slots that this group and another both serve become
+ * unconfirmed in both. Unconfirmed slots are confirmed if all groups respond, and none contests
+ * them. It waits for the network. */
+void claims_resolve(const struct group_node *node, const struct placement *placement);
+
+#endif
