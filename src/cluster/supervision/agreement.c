@@ -114,7 +114,7 @@ static bool own_is_trusted(const struct members *members, const struct voter *vo
     return true;
 }
 
-enum agreement agreement_check(struct members *members, const struct member_list *list)
+void agreement_check(struct members *members, const struct member_list *list)
 {
     struct voter voters[CLUSTER_MEMBERS_MAX];
     const size_t count = voters_read(members, list, voters);
@@ -144,13 +144,12 @@ enum agreement agreement_check(struct members *members, const struct member_list
     members->mu.verified = verified;
     mutex_unlock(&members->mu.lock);
 
-    if (own == AGREEMENT_DISPUTED && !members->is_disputed)
+    if (own == AGREEMENT_DISPUTED && members->agreement != AGREEMENT_DISPUTED)
         log_write(
             &members->options.log, VARVE_LOG_WARNING,
             "the members of etcd that respond have different data, and no majority says which "
             "is damaged; start the other machines");
-    members->is_disputed = own == AGREEMENT_DISPUTED;
-    return own;
+    members->agreement = own;
 }
 
 void agreement_forget_own(struct members *members)

@@ -1,24 +1,28 @@
 /*
- * The steps at every start; README.md has them. No step waits for the next: each round looks at the
- * folder and at a fresh list, and does the one thing that is due. So a crash or a timeout at any
- * point needs no handling of its own.
+ * Starts this machine's member of etcd, lets it join, and replaces it. join_state.c finds the
+ * member's state, and `take_step` at the end of this file acts on it; begin reading there.
+ *
+ * No step waits for the next: each round looks at the folder and at a fresh list of members. So a
+ * crash or a timeout at any point needs no handling of its own.
  */
-#include "cluster/supervision/round.h"
+#include "cluster/supervision/join_state.h"
 
 #include <stdarg.h>
 #include <stdio.h>
 #include <stdlib.h>
 
-#include "base/minmax.h"
 #include "cluster/etcd/log.h"
 
-#define START_PAUSE_MS_MIN 250u
-#define START_PAUSE_MS_MAX 10000u
-#define DAMAGED_EXITS_MIN 3u /* before etcd's data is replaced */
-#define MISSED_LISTS_MIN 2u  /* before a vote counts as lost; one may be due to an election */
-#define OUTVOTED_MIN 2u      /* before a member that runs counts as damaged */
+#define MISSED_LISTS_MIN 2u /* before a vote counts as lost; one may be due to an election */
 #define WARN_EVERY_MS 15000u
-#define WATCH_TIMEOUTS 2u /* times cluster_timeout, so 10 s by default */
+
+/* What a round has found out so far, for its later steps. */
+struct findings {
+    enum members_store store; /* this and `history` are set in JOIN_WITHOUT_DATA */
+    uint64_t history;
+    struct contact *source; /* the member that has given `list`; NULL: none has */
+    struct member_list list;
+};
 
 /* What the node may wait for. /health shows these texts to anybody, so they name no machine. */
 static const char waits_for_cluster[] =
@@ -67,9 +71,11 @@ static const char has_missed_creation[] =
 
 /* Reporting */
 
-static void wait_for(struct members *members, const char *reason, const char *format, ...)
+/* Records what the node is waiting for, and logs it; does not wait. /health shows `reason`, one of
+ * the texts above. /cluster and the log also show the formatted detail. */
+static void report_waiting(struct members *members, const char *reason, const char *format, ...)
     PRINTF_LIKE(3, 4);
-static void wait_for(struct members *members, const char *reason, const char *format, ...)
+static void report_waiting(struct members *members, const char *reason, const char *format, ...)
 {
     char detail[MEMBERS_PROBLEM_BYTES / 2];
     va_list arguments;
@@ -82,7 +88,8 @@ static void wait_for(struct members *members, const char *reason, const char *fo
     members->mu.reason = reason;
     mutex_unlock(&members->mu.lock);
 
-    /* Most waits are over in seconds, and are no cause for a warning. */
+    /* Most waits are over in seconds, so a new reason is only logged as information. One that lasts
+     * is repeated now and then as a warning. */
     const bool is_new = reason != members->logged_reason;
     if (atomic_load(&members->stop_requested) ||
         (!is_new && monotonic_ms() < members->logged_ms + WARN_EVERY_MS))
@@ -93,13 +100,14 @@ static void wait_for(struct members *members, const char *reason, const char *fo
               members->view.problem);
 }
 
-static void wait_for_contact(struct members *members, const char *reason,
-                             const struct contact *contact)
+/* Like report_waiting, with the last error of `contact` as the detail. */
+static void report_contact_failure(struct members *members, const char *reason,
+                                   const struct contact *contact)
 {
-    wait_for(members, reason, "%s: %s", contact->url, contact->channel.error);
+    report_waiting(members, reason, "%s: %s", contact->url, contact->channel.error);
 }
 
-static void stop_waiting(struct members *members)
+static void report_not_waiting(struct members *members)
 {
     mutex_lock(&members->mu.lock);
     members->mu.reason = members->logged_reason = NULL;
@@ -107,18 +115,11 @@ static void stop_waiting(struct members *members)
     members->view.problem[0] = '\0';
 }
 
-/* True while the reason for the child's last exit should stay on show. What goes wrong during the
- * short life of the next child would only mislead. */
-static bool is_child_failing(const struct members *members)
-{
-    return members->child.pid == 0 ||
-           (members->has_exited &&
-            monotonic_ms() < members->started_ms + members->options.timeout_ms);
-}
-
-static void end(struct members *members, enum varve_status status, const char *format, ...)
+/* Makes this round the last, and tells the server to stop, because this machine cannot be a member.
+ * The server gets the status and the text from members_end_reason. */
+static void stop_node(struct members *members, enum varve_status status, const char *format, ...)
     PRINTF_LIKE(3, 4);
-static void end(struct members *members, enum varve_status status, const char *format, ...)
+static void stop_node(struct members *members, enum varve_status status, const char *format, ...)
 {
     struct varve_error reason = {.status = status_raise(status), .offset = STATUS_NO_OFFSET};
     va_list arguments;
@@ -136,26 +137,19 @@ static void end(struct members *members, enum varve_status status, const char *f
 
 /* The child */
 
-static bool save(struct members *members)
+/* Writes `membership` to the folder. If that fails, reports why and returns false. */
+static bool save_membership(struct members *members)
 {
     struct varve_error error = {0};
     members->is_unsaved = folder_write(&members->folder, &members->membership, &error) != VARVE_OK;
     if (members->is_unsaved)
-        wait_for(members, waits_for_child, "%s: %s", error.path, error.text);
+        report_waiting(members, waits_for_child, "%s: %s", error.path, error.text);
     return !members->is_unsaved;
 }
 
-static void pause_starts(struct members *members)
-{
-    const uint64_t now_ms = monotonic_ms();
-    if (now_ms > members->started_ms + ROUND_STEADY_MS)
-        members->start_pause_ms = 0;
-    members->start_due_ms = now_ms + members->start_pause_ms;
-    members->start_pause_ms =
-        min_u64(max_u64(2 * members->start_pause_ms, START_PAUSE_MS_MIN), START_PAUSE_MS_MAX);
-}
-
-/* Only with `is_new` can etcd begin a cluster, so one whose data is lost never does. */
+/* Starts etcd, with the members of the saved list as its peers. If that fails, reports why and
+ * delays the next start. Only with `is_new` can etcd begin a cluster, so one whose data is lost
+ * never does. */
 static void start_child(struct members *members, bool is_new)
 {
     const struct membership *membership = &members->membership;
@@ -181,28 +175,22 @@ static void start_child(struct members *members, bool is_new)
     members->started_ms = monotonic_ms();
     agreement_forget_own(members); /* its data may have changed on the disk */
     members->outvoted = 0;
-    status = status == VARVE_OK ? child_start(&members->child, &options, &error)
-                                : error_no_memory(&error);
+    if (status == VARVE_OK)
+        status = child_start(&members->child, &options, &error);
+    else
+        status = error_no_memory(&error);
     buf_deinit(&initial);
     if (status != VARVE_OK) {
-        wait_for(members, waits_for_child, "%s: %s", error.path, error.text);
-        pause_starts(members);
+        report_waiting(members, waits_for_child, "%s: %s", error.path, error.text);
+        join_pause_starts(members, monotonic_ms());
     }
 }
 
-/* False only if the saved list shows the own member as a learner. */
-static bool was_voter(const struct members *members)
-{
-    const struct cluster_member *own =
-        member_list_find(&members->membership.list, members->membership.own_id);
-    return own == NULL || !own->is_learner;
-}
-
-static void note_exit(struct members *members)
+/* Cleans up after a child that has exited by itself, reports why, and schedules the next start. */
+static void reap_child(struct members *members)
 {
     child_stop(&members->child);
     atomic_store(&members->has_vote, false);
-    members->has_exited = true;
     members->view.restarts++;
     log_write(&members->options.log, VARVE_LOG_WARNING, "etcd has exited; its last output: %s",
               members->child.last_words[0] != '\0' ? members->child.last_words : "none");
@@ -210,19 +198,19 @@ static void note_exit(struct members *members)
     /* On a full disk, etcd also fails in ways that look like damage. */
     const enum child_failure failure =
         space_is_short(members) ? CHILD_LACKS_SPACE : members->child.failure;
-    if (failure != CHILD_DAMAGED || monotonic_ms() > members->started_ms + ROUND_STEADY_MS)
-        members->damaged_exits = 0;
-    if (failure == CHILD_DAMAGED && was_voter(members))
-        members->damaged_exits++;
+    join_count_exit(members, failure, monotonic_ms());
 
-    const char *reason =
-        members->damaged_exits >= DAMAGED_EXITS_MIN ? waits_for_replacement : waits_for_child;
-    wait_for(members, failure == CHILD_LACKS_SPACE ? etcd_lacks_space : reason, "%s: %s",
-             members->folder.path, members->child.last_words);
-    pause_starts(members);
+    const char *reason = waits_for_child;
+    if (failure == CHILD_LACKS_SPACE)
+        reason = etcd_lacks_space;
+    else if (members->damaged_exits >= JOIN_DAMAGED_EXITS_MIN)
+        reason = waits_for_replacement;
+    report_waiting(members, reason, "%s: %s", members->folder.path, members->child.last_words);
+    join_pause_starts(members, monotonic_ms());
 }
 
-static void set_member(struct members *members, bool is_member)
+/* Shows other threads whether this machine has a member, and ends a wait of members_bootstrap. */
+static void publish_membership(struct members *members, bool is_member)
 {
     mutex_lock(&members->mu.lock);
     members->mu.is_member = is_member;
@@ -234,34 +222,42 @@ static void set_member(struct members *members, bool is_member)
     mutex_unlock(&members->mu.lock);
 }
 
-/* Makes way for a new member. The saved list stays, since it says where the others are. */
+/* Clears etcd's data and the own id, to make way for a new member. The saved list stays, since it
+ * says where the others are. If the data cannot be cleared, reports why and returns false. */
 static bool forget_member(struct members *members)
 {
     struct membership *membership = &members->membership;
     struct varve_error error = {0};
-    const enum varve_status status = was_voter(members)
-                                         ? folder_put_data_aside(&members->folder, &error)
-                                         : folder_discard_data(&members->folder, &error);
+
+    /* A voter's data is kept for the operator. No write has ever depended on a learner's. */
+    enum varve_status status = VARVE_OK;
+    if (join_was_voter(members))
+        status = folder_put_data_aside(&members->folder, &error);
+    else
+        status = folder_discard_data(&members->folder, &error);
     if (status != VARVE_OK) {
-        wait_for(members, waits_for_child, "%s: %s", error.path, error.text);
+        report_waiting(members, waits_for_child, "%s: %s", error.path, error.text);
         return false;
     }
 
+    /* This runs in every round without data, and mostly finds no member left to forget. */
     if (membership->own_id != 0 || membership->is_founder) {
         membership->own_id = membership->list.cluster_id = 0;
         membership->is_founder = false;
         members->damaged_exits = members->missed_lists = 0;
-        set_member(members, false);
+        publish_membership(members, /* is_member */ false);
     }
     return true;
 }
 
-static bool has_space(struct members *members, struct contact *source, bool needs_store)
+/* Returns whether a new member fits on the disks, and with `needs_store` also a copy of the store.
+ * Reports it if not. */
+static bool check_space(struct members *members, struct contact *source, bool needs_store)
 {
     struct varve_error error = {0};
     if (space_check(members, source, needs_store, &error) == VARVE_OK)
         return true;
-    wait_for(members, waits_for_space, "%s: %s", error.path, error.text);
+    report_waiting(members, waits_for_space, "%s: %s", error.path, error.text);
     return false;
 }
 
@@ -283,9 +279,9 @@ static const char *explain_failure(struct contact *contact)
     return host_error_is_distrust(contact->channel.error) ? waits_for_secret : waits_for_cluster;
 }
 
-/* True if no machine knows of a cluster. A silent etcd does not show that: it may be slow, or have
- * a full disk. */
-static bool is_cluster_new(struct members *members, const struct hosts *hosts)
+/* Returns true if this machine has no saved list, and the varved of each host says that it is in no
+ * cluster. A silent etcd does not show that: it may be slow, or have a full disk. */
+static bool hosts_know_no_cluster(struct members *members, const struct hosts *hosts)
 {
     bool is_new = members->membership.list.count == 0;
     for (size_t i = 0; is_new && i < hosts->count; i++) {
@@ -298,7 +294,9 @@ static bool is_cluster_new(struct members *members, const struct hosts *hosts)
     return is_new;
 }
 
-/* Asks all hosts. Returns the contact of one that has a quorum, or NULL. */
+/* Asks the etcd of each known host for its members. Returns the first that has a quorum, with its
+ * list in `ret_list`. If none has, reports the likeliest cause and returns NULL. Also returns NULL,
+ * and stops the node, if the hosts are in two clusters. */
 static struct contact *find_cluster(struct members *members, struct member_list *ret_list)
 {
     struct hosts hosts;
@@ -322,7 +320,8 @@ static struct contact *find_cluster(struct members *members, struct member_list 
             source = contact;
             *ret_list = list;
         } else if (list.cluster_id != ret_list->cluster_id) {
-            end(members, VARVE_INVALID,
+            stop_node(
+                members, VARVE_INVALID,
                 "%s and %s belong to two different clusters; stop the machines of the wrong one, "
                 "or take them out of cluster_join",
                 source->address.host, contact->address.host);
@@ -333,38 +332,22 @@ static struct contact *find_cluster(struct members *members, struct member_list 
     if (source != NULL)
         return source;
 
-    if (reason == waits_for_cluster && is_cluster_new(members, &hosts))
+    if (reason == waits_for_cluster && hosts_know_no_cluster(members, &hosts))
         reason = waits_for_creation;
     if (failed == NULL)
-        wait_for(members, reason, "cluster_join names no other host");
+        report_waiting(members, reason, "cluster_join names no other host");
     else if (reason == waits_for_quorum) /* this machine's vote may be lost permanently */
-        wait_for(members, reason,
-                 "%s has no leader; only if most machines have lost their data, "
-                 "run `varve-tool cluster init --again` on one that has not",
-                 failed->url);
+        report_waiting(members, reason,
+                       "%s has no leader; only if most machines have lost their data, "
+                       "run `varve-tool cluster init --again` on one that has not",
+                       failed->url);
     else
-        wait_for_contact(members, reason, failed);
+        report_contact_failure(members, reason, failed);
     return NULL;
 }
 
-static bool has_own_address(const struct members *members, const struct cluster_member *member)
-{
-    struct host host;
-    return host_of_member(member, &host) && host_equals(&host, &members->own);
-}
-
-static const struct cluster_member *find_namesake(const struct members *members,
-                                                  const struct member_list *list)
-{
-    for (const struct cluster_member *one = list->at; one < list->at + list->count; one++) {
-        if (one->id != members->membership.own_id &&
-            (strcmp(one->name, members->options.node_name) == 0 || has_own_address(members, one)))
-            return one;
-    }
-    return NULL;
-}
-
-/* Counts the changes of a node's record. They show a node that only the others can reach. */
+/* Reads the record in etcd of the node `name`, and counts in `suspect` how often it has changed.
+ * Changes reveal a running node that only the others can reach. False: the read has failed. */
 static bool watch_record(struct contact *source, const char *name, struct suspect *suspect)
 {
     struct log_nodes *nodes = malloc(sizeof *nodes);
@@ -384,16 +367,19 @@ static bool watch_record(struct contact *source, const char *name, struct suspec
     return is_read;
 }
 
-static void end_for_namesake(struct members *members, const struct cluster_member *namesake)
+static void stop_for_namesake(struct members *members, const struct cluster_member *namesake)
 {
     struct host host = {0};
     (void)host_of_member(namesake, &host); /* it is only for the text */
-    end(members, VARVE_INVALID,
+    stop_node(
+        members, VARVE_INVALID,
         "the node %s at %s:%u is running, and has the same name or address as this one; give this "
         "one another, or stop that one",
         namesake->name, host.name, host.port);
 }
 
+/* Watches a member that has this machine's name or address, for several rounds. Stops this node if
+ * the other one turns out to be running, and otherwise removes that member from the cluster. */
 static void replace_namesake(struct members *members, struct contact *source,
                              const struct cluster_member *namesake)
 {
@@ -401,18 +387,15 @@ static void replace_namesake(struct members *members, struct contact *source,
     if (suspect->id != namesake->id)
         *suspect = (struct suspect){namesake->id, monotonic_ms()};
 
-    /* The last entry of a dead node may still arrive, so one change proves nothing. */
+    /* A dead node's last entry may still arrive, so one change of its record proves nothing. */
     const bool is_watched = watch_record(source, namesake->name, suspect);
     if (probe_is_alive(members, namesake) || suspect->record_changes >= 2) {
-        end_for_namesake(members, namesake);
+        stop_for_namesake(members, namesake);
         return;
     }
 
-    /* A learner at this address is this machine's own, from before a crash. */
-    const bool is_own = namesake->is_learner && has_own_address(members, namesake);
-    const uint64_t watch_ms = is_own ? 0 : WATCH_TIMEOUTS * members->options.timeout_ms;
-    if (!is_watched || monotonic_ms() < suspect->since_ms + watch_ms) {
-        wait_for(members, waits_for_namesake, "%s", namesake->peer_url);
+    if (!is_watched || !join_namesake_watch_is_over(members, namesake, monotonic_ms())) {
+        report_waiting(members, waits_for_namesake, "%s", namesake->peer_url);
         return;
     }
 
@@ -421,25 +404,18 @@ static void replace_namesake(struct members *members, struct contact *source,
         log_write(&members->options.log, VARVE_LOG_INFO, "removed the earlier member at %s",
                   namesake->peer_url);
     else
-        wait_for_contact(members, waits_for_change, source);
+        report_contact_failure(members, waits_for_change, source);
 }
 
-static void add_self(struct members *members, struct contact *source,
-                     const struct member_list *list)
+/* Adds this machine to the cluster as a learner, saves its new id, and starts the child. */
+static void add_self(struct members *members, struct contact *source)
 {
-    for (const struct cluster_member *one = list->at; one < list->at + list->count; one++) {
-        if (one->is_learner) {
-            wait_for(members, waits_for_learner, "%s", one->peer_url);
-            return;
-        }
-    }
-
     char url[CLUSTER_URL_BYTES];
     struct membership added = {0};
     if (!contact_note(source, admin_add_learner(
                                   &source->channel, host_url(&members->own, HOST_ETCD_PEER, url),
                                   monotonic_ms() + ROUND_CALL_MS, &added.own_id, &added.list))) {
-        wait_for_contact(members, waits_for_change, source);
+        report_contact_failure(members, waits_for_change, source);
         return;
     }
 
@@ -447,174 +423,147 @@ static void add_self(struct members *members, struct contact *source,
               added.own_id);
     members->membership = added;
     members->has_exited = false;
-    set_member(members, true);
-    if (save(members))
-        start_child(members, false);
+    publish_membership(members, /* is_member */ true);
+    if (save_membership(members))
+        start_child(members, /* is_new */ false);
     else
-        pause_starts(members);
+        join_pause_starts(members, monotonic_ms());
 }
 
-static void found_cluster(struct members *members)
+/* Starts the child as the only member of a new cluster. */
+static void create_cluster(struct members *members)
 {
     members->membership = (struct membership){.is_founder = true};
-    if (!save(members))
+    if (!save_membership(members))
         return;
     log_write(&members->options.log, VARVE_LOG_INFO, "creating the cluster %s",
               members->options.name);
-    start_child(members, true);
-    set_member(members, members->child.pid != 0);
+    start_child(members, /* is_new */ true);
+    publish_membership(members, members->child.pid != 0);
 }
 
-/* The node would find this out too, but only when its member already has a vote. */
-static bool has_history(struct members *members, struct contact *source, uint64_t history)
+/* Returns true if the cluster at `source` is the one that the store, with this `history`, comes
+ * from. Stops the node if it is another, and reports it if etcd does not say. The node would find
+ * a mismatch too, but only when its member already has a vote. */
+static bool check_history(struct members *members, struct contact *source, uint64_t history)
 {
     Record__Origin *origin = NULL;
     uint64_t revision = 0;
     if (!contact_note(source, log_origin(&source->channel, NULL, (struct varve_slice){0},
                                          monotonic_ms() + ROUND_CALL_MS, &origin, &revision))) {
-        wait_for_contact(members, waits_for_cluster, source);
+        report_contact_failure(members, waits_for_cluster, source);
         return false;
     }
 
     const bool is_same = origin->history == history;
     grpc_message_free(origin);
     if (!is_same)
-        end(members, VARVE_INVALID,
+        stop_node(
+            members, VARVE_INVALID,
             "this store belongs to another cluster; `varve-tool cluster join --again` puts it "
             "aside");
     return is_same;
 }
 
-static void become_member(struct members *members)
+/* Drops the earlier member, whose id is worth nothing without its data. Returns the next state:
+ * JOIN_CREATING or JOIN_SEARCHING, or JOIN_IDLE after a failure. */
+static enum join_state start_over(struct members *members, struct findings *found)
 {
+    if (!forget_member(members))
+        return JOIN_IDLE;
+
+    /* The store is looked at only once in a round. If it became known between this decision and the
+     * search, a machine that has to create a cluster would try to join one. */
     mutex_lock(&members->mu.lock);
-    const enum members_store store = members->mu.store;
-    const uint64_t history = members->mu.history;
+    found->store = members->mu.store;
+    found->history = members->mu.history;
     const bool bootstrap = members->mu.bootstrap;
     mutex_unlock(&members->mu.lock);
-
-    /* The wish of `init --again` is void if the store has been exchanged for a replica since. */
-    const bool has_own_store = store == STORE_PLAIN || store == STORE_EMPTY;
-    if (bootstrap || (members->membership.must_create && has_own_store)) {
-        found_cluster(members);
-        return;
-    }
-
-    struct member_list list;
-    struct contact *source = store != STORE_UNKNOWN ? find_cluster(members, &list) : NULL;
-    if (source == NULL) {
-        members->namesake.id = 0; /* a record cannot change without a quorum, so watch anew */
-        return;
-    }
-
-    if (store == STORE_REPLICA && !has_history(members, source, history))
-        return;
-
-    if (store == STORE_PLAIN) {
-        end(members, VARVE_INVALID,
-            "this store has data of its own, so it can create a cluster, but not join one; "
-            "`varve-tool cluster join --again` puts it aside");
-        return;
-    }
-    if (!has_space(members, source, store == STORE_EMPTY))
-        return;
-
-    const struct cluster_member *namesake = find_namesake(members, &list);
-    if (namesake != NULL)
-        replace_namesake(members, source, namesake);
-    else
-        add_self(members, source, &list);
+    return join_state_without_member(members, found->store, bootstrap);
 }
 
-static void end_as_copy(struct members *members, const struct cluster_member *own)
+/* Finds the cluster, whose members it puts into `found`, and checks that this machine's store
+ * and disks allow a join. Returns the next state, or JOIN_IDLE if the machine cannot join now. */
+static enum join_state search_cluster(struct members *members, struct findings *found)
 {
-    end(members, VARVE_INVALID,
+    const enum members_store store = found->store;
+    struct contact *source = NULL;
+    if (store != STORE_UNKNOWN) /* otherwise the node is still opening it */
+        source = find_cluster(members, &found->list);
+    if (source == NULL) {
+        members->namesake.id = 0; /* a record cannot change without a quorum, so watch anew */
+        return JOIN_IDLE;
+    }
+
+    if (store == STORE_REPLICA && !check_history(members, source, found->history))
+        return JOIN_IDLE;
+    if (store == STORE_PLAIN) {
+        stop_node(members, VARVE_INVALID,
+                  "this store has data of its own, so it can create a cluster, but not join one; "
+                  "`varve-tool cluster join --again` puts it aside");
+        return JOIN_IDLE;
+    }
+    if (!check_space(members, source, /* needs_store */ store == STORE_EMPTY))
+        return JOIN_IDLE;
+
+    found->source = source;
+    return join_state_of_candidate(members, &found->list);
+}
+
+/* A machine with etcd's data */
+
+static void stop_as_copy(struct members *members, const struct cluster_member *own)
+{
+    stop_node(
+        members, VARVE_INVALID,
         "this machine is a copy of the running node %s; run `varve-tool cluster join --again`, "
         "with a --name and an --address of its own",
         own->name);
 }
 
-/* A clone would take the messages that are meant for its original, and then that node's name. No
- * child has run yet, so an etcd that has this member's id is the original. */
-static bool is_copy(struct members *members)
+/* Starts the child with the data that it has. If this machine is a clone of a running one, stops
+ * the node instead: it would take the messages that are meant for the original, and its name. */
+static void start_child_unless_copy(struct members *members)
 {
     const struct membership *membership = &members->membership;
     const struct cluster_member *own = member_list_find(&membership->list, membership->own_id);
-    if (members->started_ms != 0 || own == NULL || !probe_runs_member(members, own))
-        return false;
-    end_as_copy(members, own);
-    return true;
+
+    /* Before this process has started a child, an etcd that has its id must be the original. */
+    if (members->started_ms == 0 && own != NULL && probe_runs_member(members, own))
+        stop_as_copy(members, own);
+    else
+        start_child(members, /* is_new */ false);
 }
 
-void join_run_child(struct members *members)
+/* Treats data that has vanished as damaged, so that the member is removed and then replaced. */
+static void mark_data_lost(struct members *members)
 {
-    if (child_has_exited(&members->child))
-        note_exit(members);
-    if (members->child.pid != 0 || monotonic_ms() < members->start_due_ms)
-        return;
-
-    /* It needs nobody's consent: after a power outage of all machines, nobody could respond. */
-    if (folder_has_data(&members->folder)) {
-        if (!is_copy(members))
-            start_child(members, false);
-        return;
-    }
-
-    /* The running node would take itself for the namesake of its own voter. So it first removes
-     * that member, as if the data were damaged. */
-    if (members->is_admitted && members->membership.own_id != 0 && was_voter(members)) {
-        members->damaged_exits = DAMAGED_EXITS_MIN;
-        wait_for(members, waits_for_replacement, "%s has vanished", members->folder.data_path);
-        return;
-    }
-
-    /* An id is worth nothing without the data. */
-    if (forget_member(members))
-        become_member(members);
+    members->damaged_exits = JOIN_DAMAGED_EXITS_MIN;
+    report_waiting(members, waits_for_replacement, "%s has vanished", members->folder.data_path);
 }
 
-/* A machine with etcd's data */
-
-static void note_removal(struct members *members, const struct contact *source,
-                         const struct member_list *list)
+static void stop_as_removed(struct members *members)
 {
-    const bool may_rejoin = !was_voter(members) || members->membership.is_replacing;
-    atomic_store(&members->has_vote, false);
-
-    /* The list may be from before this member joined, if its machine has gone back to a snapshot.
-     * A member that was really removed hears that from its peers, and exits. */
-    if (!may_rejoin && members->child.pid != 0) {
-        wait_for(members, is_not_listed, "%s", source->url);
-        return;
-    }
-
-    /* A namesake is this machine's successor, even if it is down at the moment. */
-    if (!may_rejoin || find_namesake(members, list) != NULL) {
-        end(members, VARVE_INVALID,
-            "this node has been removed from its cluster; to add it again, run `varve-tool cluster "
-            "join --again`, and to use its store alone, `varve-tool cluster leave`");
-        return;
-    }
-
-    /* A learner that took too long begins again, and so does a member with damaged data. */
-    child_stop(&members->child);
-    (void)forget_member(members); /* the next round tries again */
+    stop_node(
+        members, VARVE_INVALID,
+        "this node has been removed from its cluster; to add it again, run `varve-tool cluster "
+        "join --again`, and to use its store alone, `varve-tool cluster leave`");
 }
 
-/* Removes the own member, whose etcd is not running. The others can commit that only with a quorum
- * of their own. The data stays in place until a list shows that they have. */
-static void replace_member(struct members *members, struct contact *source)
+/* Asks another member to remove the own one, whose child is down. The others can commit that only
+ * with a quorum of their own. The data stays in place until a list shows that they have. */
+static void remove_damaged_member(struct members *members, struct contact *source)
 {
-    /* Do not leave without being able to return. */
+    /* Do not leave without being able to return: that needs a known store, and disk space. */
     mutex_lock(&members->mu.lock);
     const bool knows_store = members->mu.store != STORE_UNKNOWN;
     mutex_unlock(&members->mu.lock);
-    if (!knows_store || !has_space(members, source, false))
+    if (!knows_store || !check_space(members, source, /* needs_store */ false))
         return;
 
-    /* After a crash, this tells the removal from one by the operator. */
+    /* Saved first, so that even after a crash the removal is not mistaken for the operator's. */
     members->membership.is_replacing = true;
-    if (!save(members))
+    if (!save_membership(members))
         return;
 
     const uint64_t own_id = members->membership.own_id;
@@ -625,25 +574,32 @@ static void replace_member(struct members *members, struct contact *source)
                   "node joins as a new member",
                   own_id, members->folder.path);
     else
-        wait_for_contact(members, waits_for_replacement, source);
+        report_contact_failure(members, waits_for_replacement, source);
 }
 
+/* Gives the own member this machine's address in etcd's list. If a node still runs that member at
+ * the listed address, this machine is a clone of it, and stops instead. */
 static void move_member(struct members *members, struct contact *source,
-                        const struct cluster_member *own, const char *peer_url)
+                        const struct member_list *list)
 {
+    const struct cluster_member *own = member_list_find(list, members->membership.own_id);
+    char peer_url[CLUSTER_URL_BYTES];
+    host_url(&members->own, HOST_ETCD_PEER, peer_url);
+
     if (probe_is_alive(members, own))
-        end_as_copy(members, own);
+        stop_as_copy(members, own);
     else if (contact_note(source, admin_move(&source->channel, own->id, peer_url,
                                              monotonic_ms() + ROUND_CALL_MS)))
         log_write(&members->options.log, VARVE_LOG_INFO, "moved this member from %s to %s",
                   own->peer_url, peer_url);
     else
-        wait_for_contact(members, waits_for_change, source);
+        report_contact_failure(members, waits_for_change, source);
 }
 
-/* etcd would promote a learner that only reaches the others, and then two such members could not
- * talk to each other. So a voter's node is asked whether it reaches this one. */
-static bool is_reached(struct members *members, const struct member_list *list)
+/* Asks the voters' nodes whether one of them reaches this machine's learner. etcd would also
+ * promote a learner that nobody can connect to, and two such members could not talk to each other.
+ */
+static bool is_reached_by_voter(struct members *members, const struct member_list *list)
 {
     bool is_reached = false;
     for (size_t i = 0; !is_reached && i < list->count; i++) {
@@ -659,12 +615,14 @@ static bool is_reached(struct members *members, const struct member_list *list)
     return is_reached;
 }
 
-/* Gives the node the addresses of the voters, and thereby lets it claim its name. */
-static void admit(struct members *members, const struct member_list *list, bool is_voter)
+/* Gives the node the addresses of the voters, and thereby lets it claim its name. `is_voter`: the
+ * own member is one of them, and then comes first. */
+static void admit_node(struct members *members, const struct member_list *list, bool is_voter)
 {
-    if (is_voter || !members->is_admitted)
-        atomic_store(&members->is_newcomer, !is_voter);
-    members->is_admitted = true;
+    if (is_voter)
+        atomic_store(&members->admission, ADMITTED_AS_VOTER);
+    else if (atomic_load(&members->admission) == NOT_ADMITTED)
+        atomic_store(&members->admission, ADMITTED_AS_LEARNER);
 
     size_t count = 0;
     mutex_lock(&members->mu.lock);
@@ -680,174 +638,276 @@ static void admit(struct members *members, const struct member_list *list, bool 
     mutex_unlock(&members->mu.lock);
 }
 
-/* One voter more raises the quorum if their number is odd: from 1 to 2, or from 2 to 3. */
-static bool raises_quorum(const struct member_list *list)
+/* Reports why no voter's node reaches this machine's learner. */
+static void report_unreached(struct members *members, const struct member_list *list)
 {
-    size_t voters = 0;
-    for (size_t i = 0; i < list->count; i++)
-        voters += list->at[i].is_learner ? 0 : 1;
-    return voters % 2 == 1;
+    /* The others cannot reach an etcd that is still starting, whatever the firewall does. */
+    const bool is_starting = probe_own_state(members) != MEMBER_LEARNER &&
+                             monotonic_ms() < members->started_ms + members->options.timeout_ms;
+    report_waiting(members, is_starting ? waits_to_catch_up : waits_to_be_reached, "%s",
+                   member_list_find(list, members->membership.own_id)->peer_url);
 }
 
-/* Every member but the founder gets its vote here, and nowhere else. */
+/* Asks etcd to remove the own learner. Its data is cleared only once a list lacks the member,
+ * because an earlier request for promotion may still take effect. The next round repeats a failure.
+ */
+static void remove_failed_learner(struct members *members, struct contact *source)
+{
+    contact_note(source, admin_remove(&source->channel, members->membership.own_id,
+                                      monotonic_ms() + ROUND_CALL_MS));
+}
+
+/* Lets the node of a learner fetch the store, once the others have reached that learner. */
+static void let_node_fetch(struct members *members, const struct member_list *list)
+{
+    if (atomic_load(&members->admission) == NOT_ADMITTED && !is_reached_by_voter(members, list)) {
+        report_unreached(members, list);
+        return;
+    }
+    admit_node(members, list, /* is_voter */ false);
+    report_not_waiting(members); /* from here on, the node itself says what it waits for */
+}
+
+/* Asks etcd to make the own learner a voter. Every member but the founder gets its vote here. */
 static void seek_promotion(struct members *members, struct contact *source,
                            const struct member_list *list)
 {
-    const uint64_t own_id = members->membership.own_id;
-    const struct cluster_member *namesake = find_namesake(members, list);
-
-    /* Two machines with one name have joined at the same time. */
-    if (namesake != NULL) {
-        end_for_namesake(members, namesake);
+    if (!is_reached_by_voter(members, list)) {
+        report_unreached(members, list);
         return;
     }
 
-    /* Its data may be incomplete. It is put aside only once the list lacks the member, because an
-     * earlier request for promotion may still take effect. A failure is tried again. */
-    if (members->has_exited) {
-        contact_note(source,
-                     admin_remove(&source->channel, own_id, monotonic_ms() + ROUND_CALL_MS));
-        return;
-    }
-
-    /* A vote that raises the quorum makes the others depend on this machine. So its node first
-     * fetches the store, and meanwhile says itself what it waits for. */
-    const bool must_fetch = raises_quorum(list) && !atomic_load(&members->is_node_fit);
-    if (must_fetch && (members->is_admitted || is_reached(members, list))) {
-        admit(members, list, false);
-        stop_waiting(members);
-        return;
-    }
-
-    /* The others cannot reach an etcd that is still starting, whatever the firewall does. */
-    if (must_fetch || !is_reached(members, list)) {
-        const bool is_starting = probe_own_state(members) != MEMBER_LEARNER &&
-                                 monotonic_ms() < members->started_ms + members->options.timeout_ms;
-        wait_for(members, is_starting ? waits_to_catch_up : waits_to_be_reached, "%s",
-                 member_list_find(list, own_id)->peer_url);
-        return;
-    }
-
-    if (!contact_note(source,
-                      admin_promote(&source->channel, own_id, monotonic_ms() + ROUND_CALL_MS)))
-        wait_for_contact(members, waits_to_catch_up, source);
+    /* etcd refuses until the learner has caught up. */
+    if (!contact_note(source, admin_promote(&source->channel, members->membership.own_id,
+                                            monotonic_ms() + ROUND_CALL_MS)))
+        report_contact_failure(members, waits_to_catch_up, source);
 }
 
-/* The own etcd is asked for the list first. If it gives one, it is part of a quorum. */
-static void check_vote(struct members *members, const struct contact *source)
+/* Counts a round in which the child has not given the list, although the cluster has a quorum. If
+ * that lasts, the node stops being ready. */
+static void count_missed_list(struct members *members, const struct member_list *list)
 {
-    if (strcmp(source->url, members->nearest[0]) != 0) {
-        if (++members->missed_lists >= MISSED_LISTS_MIN)
-            atomic_store(&members->has_vote, false);
-        if (!atomic_load(&members->has_vote) && !is_child_failing(members))
-            wait_for(members, waits_for_vote, "%s", members->nearest[0]);
-        return;
-    }
+    admit_node(members, list, /* is_voter */ true); /* it can serve through the other members */
+    members->missed_lists++;
+    if (members->missed_lists >= MISSED_LISTS_MIN)
+        atomic_store(&members->has_vote, false);
+
+    /* The reason for a recent exit of the child stays on show, since this one would mislead. */
+    if (!atomic_load(&members->has_vote) && !join_child_is_failing(members, monotonic_ms()))
+        report_waiting(members, waits_for_vote, "%s", members->nearest[0]);
+}
+
+/* Lets the node become ready. Its child has given the list, which shows it to be in a quorum. */
+static void confirm_vote(struct members *members, const struct member_list *list)
+{
+    admit_node(members, list, /* is_voter */ true);
 
     /* The damage has passed before the others could remove this member. */
     if (members->membership.is_replacing) {
         members->membership.is_replacing = false;
-        (void)save(members); /* the next round tries again */
+        (void)save_membership(members); /* the next round tries again */
     }
 
     members->missed_lists = 0;
     atomic_store(&members->has_vote, true);
     if (!members->is_unsaved)
-        stop_waiting(members);
+        report_not_waiting(members);
 }
 
-/* Stops the own member, which a majority contradicts, so that the next round replaces it. */
+/* Stops the child, whose data a majority contradicts. It counts as damaged and stays down for a
+ * while, so that the next round replaces the member. */
 static void stop_outvoted_child(struct members *members)
 {
     log_write(&members->options.log, VARVE_LOG_WARNING,
               "this node's etcd has other data than a majority of the members; stopping it");
     atomic_store(&members->has_vote, false);
     child_stop(&members->child);
-    members->damaged_exits = DAMAGED_EXITS_MIN;
-    members->start_due_ms = monotonic_ms() + START_PAUSE_MS_MAX;
-    wait_for(members, waits_for_replacement, "%s", members->folder.path);
+    members->damaged_exits = JOIN_DAMAGED_EXITS_MIN;
+    members->start_due_ms = monotonic_ms() + JOIN_START_PAUSE_MS_MAX;
+    report_waiting(members, waits_for_replacement, "%s", members->folder.path);
 }
 
-/* Keeps the node from being ready while its own member runs, but is not verified. */
-static void await_verification(struct members *members, enum agreement agreement)
+/* Keeps the node from being ready while its child runs, but is not known to have the same data as
+ * the other members. In a dispute, which no majority decides, a leader is also restarted once. */
+static void withhold_readiness(struct members *members, const struct member_list *list)
 {
+    const bool is_disputed = members->agreement == AGREEMENT_DISPUTED;
+    admit_node(members, list, /* is_voter */ true); /* it can serve through the other members */
     members->missed_lists = 0;
     atomic_store(&members->has_vote, false);
-    wait_for(members, agreement == AGREEMENT_DISPUTED ? waits_for_third_opinion : waits_for_vote,
-             "%s", members->nearest[0]);
+    report_waiting(members, is_disputed ? waits_for_third_opinion : waits_for_vote, "%s",
+                   members->nearest[0]);
 
     /* A leader sends its database to a member that is far behind, and the damage would then have
      * the majority. A restart hands the lead to another member. */
-    if (agreement == AGREEMENT_DISPUTED && probe_own_state(members) == MEMBER_LEADER &&
-        !members->has_yielded_lead) {
+    if (is_disputed && probe_own_state(members) == MEMBER_LEADER && !members->has_yielded_lead) {
         members->has_yielded_lead = true;
         child_stop(&members->child);
     }
 }
 
-/* No member has a quorum, so there is no list. This reports the most likely cause. */
+/* Reports the most likely cause why no member has given a list. */
 static void explain_missing_list(struct members *members)
 {
     const struct members_view *view = &members->view;
     const struct contact *distrust = probe_find_distrust(members);
+    members->missed_lists = 0; /* without a quorum, the child's silence is not its own fault */
 
     /* A missing quorum is reported only after a timeout, since etcd needs time to start and to
      * elect a leader. */
     if (view->foreign_count > 0)
-        wait_for(members, has_missed_creation, "%s", view->foreign_url);
+        report_waiting(members, has_missed_creation, "%s", view->foreign_url);
     else if (distrust != NULL)
-        wait_for_contact(members, waits_for_secret, distrust);
+        report_contact_failure(members, waits_for_secret, distrust);
     else if (space_is_short(members))
-        wait_for(members, etcd_lacks_space, "%s", members->folder.path);
+        report_waiting(members, etcd_lacks_space, "%s", members->folder.path);
     else if (members->child.pid != 0 && view->count > 0 && view->healthy_voters == 0 &&
              monotonic_ms() > members->started_ms + members->options.timeout_ms)
-        wait_for_contact(members, waits_for_quorum, contact_open(members, members->nearest[0]));
+        report_contact_failure(members, waits_for_quorum,
+                               contact_open(members, members->nearest[0]));
 }
 
-void join_follow_list(struct members *members, struct contact *source,
-                      const struct member_list *list)
+/* The state machine */
+
+/* Does what `state` calls for. Returns the state that follows at once, which is mostly JOIN_IDLE:
+ * the next round then finds the new state. */
+static enum join_state take_step(struct members *members, enum join_state state,
+                                 struct findings *found)
+{
+    struct contact *source = found->source;
+    const struct member_list *list = &found->list;
+
+    switch (state) {
+    case JOIN_IDLE:
+        break;
+    case JOIN_STARTING:
+        start_child_unless_copy(members);
+        break;
+    case JOIN_DATA_LOST:
+        mark_data_lost(members);
+        break;
+    case JOIN_WITHOUT_DATA:
+        return start_over(members, found);
+    case JOIN_CREATING:
+        create_cluster(members);
+        break;
+    case JOIN_SEARCHING:
+        return search_cluster(members, found);
+    case JOIN_NAMESAKE_FOUND:
+        replace_namesake(members, source, join_find_namesake(members, list));
+        break;
+    case JOIN_QUEUED:
+        report_waiting(members, waits_for_learner, "%s", join_find_learner(list)->peer_url);
+        break;
+    case JOIN_ADDING_SELF:
+        add_self(members, source);
+        break;
+    case JOIN_WITHOUT_LIST:
+        explain_missing_list(members);
+        break;
+    case JOIN_UNLISTED:
+        report_waiting(members, is_not_listed, "%s", source->url);
+        break;
+    case JOIN_REMOVED:
+        stop_as_removed(members);
+        break;
+    case JOIN_REJOINING:
+        child_stop(&members->child);
+        (void)forget_member(members); /* the next round tries again */
+        break;
+    case JOIN_MOVING:
+        move_member(members, source, list);
+        break;
+    case JOIN_NAME_TAKEN:
+        stop_for_namesake(members, join_find_namesake(members, list));
+        break;
+    case JOIN_LEARNER_FAILED:
+        remove_failed_learner(members, source);
+        break;
+    case JOIN_FETCHING:
+        let_node_fetch(members, list);
+        break;
+    case JOIN_PROMOTING:
+        seek_promotion(members, source, list);
+        break;
+    case JOIN_DAMAGED:
+        remove_damaged_member(members, source);
+        break;
+    case JOIN_OUTVOTED:
+        stop_outvoted_child(members);
+        break;
+    case JOIN_SILENT:
+        count_missed_list(members, list);
+        break;
+    case JOIN_UNVERIFIED:
+        withhold_readiness(members, list);
+        break;
+    case JOIN_VOTING:
+        confirm_vote(members, list);
+        break;
+    }
+    return JOIN_IDLE;
+}
+
+static void take_steps(struct members *members, enum join_state state, struct findings *found)
+{
+    while (state != JOIN_IDLE)
+        state = take_step(members, state, found);
+}
+
+static enum join_source classify_source(struct members *members, const struct contact *source)
+{
+    if (strcmp(source->url, members->nearest[0]) != 0)
+        return JOIN_FROM_OTHER;
+    if (agreement_is_verified(members, source->url))
+        return JOIN_FROM_VERIFIED_CHILD;
+    return JOIN_FROM_UNVERIFIED_CHILD;
+}
+
+/* Returns the state of the own member by a fresh list. If the list has that member, this first
+ * saves the list, and compares the data of its voters. */
+static enum join_state accept_list(struct members *members, const struct findings *found)
 {
     struct membership *membership = &members->membership;
-    if (source == NULL) {
-        members->missed_lists = 0;
-        explain_missing_list(members);
-        return;
-    }
+    const struct member_list *list = &found->list;
+    if (found->source == NULL)
+        return JOIN_WITHOUT_LIST;
 
-    /* A node that the list lacks may have been removed. */
-    const struct cluster_member *own = member_list_find(list, membership->own_id);
-    if (own == NULL) {
-        note_removal(members, source, list);
-        return;
+    /* This list is not saved: the old one has to tell whether the member was a voter. */
+    if (member_list_find(list, membership->own_id) == NULL) {
+        atomic_store(&members->has_vote, false);
+        return join_state_of_unlisted(members, list);
     }
 
     /* Save the list, so that the node finds its peers after a restart. */
     if (members->is_unsaved || memcmp(&membership->list, list, sizeof *list) != 0) {
         memcpy(&membership->list, list, sizeof *list);
-        (void)save(members); /* an older list still has most addresses */
+        (void)save_membership(members); /* an older list still has most addresses */
     }
 
-    const enum agreement agreement = agreement_check(members, list);
-    members->outvoted = agreement == AGREEMENT_OUTVOTED ? members->outvoted + 1 : 0;
-    if (agreement == AGREEMENT_FOUND)
+    agreement_check(members, list);
+    members->outvoted = members->agreement == AGREEMENT_OUTVOTED ? members->outvoted + 1 : 0;
+    if (members->agreement == AGREEMENT_FOUND)
         members->has_yielded_lead = false;
+    return join_state_of_listed(members, list, classify_source(members, found->source));
+}
 
-    /* Take one step in each round: correct the own address, become a voter, then serve. */
-    char peer_url[CLUSTER_URL_BYTES];
-    if (strcmp(own->peer_url, host_url(&members->own, HOST_ETCD_PEER, peer_url)) != 0) {
-        move_member(members, source, own, peer_url);
-    } else if (own->is_learner) {
-        seek_promotion(members, source, list);
-    } else if (members->damaged_exits >= DAMAGED_EXITS_MIN && members->child.pid == 0) {
-        replace_member(members, source);
-    } else if (members->outvoted >= OUTVOTED_MIN) {
-        stop_outvoted_child(members);
-    } else {
-        admit(members, list, true);
-        if (strcmp(source->url, members->nearest[0]) == 0 &&
-            !agreement_is_verified(members, source->url))
-            await_verification(members, agreement);
-        else
-            check_vote(members, source);
+struct contact *join_run_round(struct members *members)
+{
+    struct findings found = {0};
+
+    /* First see that a child runs. Without etcd's data, that means to join or create a cluster. */
+    if (child_has_exited(&members->child))
+        reap_child(members);
+    if (join_start_is_due(members, monotonic_ms())) {
+        const bool has_data = folder_has_data(&members->folder);
+        take_steps(members, join_state_without_child(members, has_data), &found);
     }
+
+    /* Then, if this machine has a member, act on what the cluster's list says about it. */
+    if (members->child.pid == 0 && members->membership.own_id == 0)
+        return NULL;
+    found.source = probe_list(members, &found.list);
+    take_steps(members, accept_list(members, &found), &found);
+    return found.source;
 }

@@ -7,6 +7,7 @@
 #include "base/minmax.h"
 #include "base/slice.h"
 #include "cluster/supervision/round.h"
+#include "cluster/supervision/watchdog.h"
 
 #define ROUND_MS 1000u
 #define STARTING_ROUND_MS 100u
@@ -24,32 +25,26 @@ static void publish(struct members *members)
     mutex_unlock(&members->mu.lock);
 }
 
-static void run_round(struct members *members)
+/* A round if the operator runs etcd: only finds out how its members are. */
+static void run_watching_round(struct members *members)
 {
-    const bool runs_etcd = members->options.runs_etcd;
     struct member_list list;
-    struct contact *source = NULL;
-    probe_certificates(members);
-
-    if (!runs_etcd) {
-        if (probe_list(members, &list) != NULL)
-            members->membership.list = list;
-    } else {
-        join_run_child(members);
-        if (members->child.pid != 0 || members->membership.own_id != 0) {
-            source = probe_list(members, &list);
-            join_follow_list(members, source, &list);
-        }
-    }
-
+    if (probe_list(members, &list) != NULL)
+        members->membership.list = list;
     probe_members(members);
     publish(members);
-    if (runs_etcd) {
-        watchdog_check(members, source);
-        maintain_etcd(members, source);
-        publish(members);
-    }
-    contacts_end_round(members);
+}
+
+/* A round if etcd is a child: also lets it join, and looks after it. */
+static void run_supervising_round(struct members *members)
+{
+    struct contact *source = join_run_round(members);
+    probe_members(members);
+    publish(members); /* now, because the next two calls may take long */
+
+    watchdog_check(members, /* has_list */ source != NULL);
+    maintain_etcd(members, source);
+    publish(members);
 }
 
 /* Rounds are short while this node starts, and while another one joins. */
@@ -67,7 +62,13 @@ static void *members_main(void *context)
     struct members *members = context;
     const uint64_t began_ms = monotonic_ms();
     while (!atomic_load(&members->stop_requested)) {
-        run_round(members);
+        probe_certificates(members);
+        if (members->options.runs_etcd)
+            run_supervising_round(members);
+        else
+            run_watching_round(members);
+        contacts_end_round(members);
+
         mutex_lock(&members->mu.lock);
         if (!atomic_load(&members->stop_requested))
             cond_wait_for(&members->mu.changed, &members->mu.lock, pause_ms(members, began_ms));
@@ -284,7 +285,7 @@ bool members_is_verified(struct members *members, const char *url)
 
 bool members_is_newcomer(const struct members *members)
 {
-    return atomic_load(&members->is_newcomer);
+    return atomic_load(&members->admission) == ADMITTED_AS_LEARNER;
 }
 
 bool members_is_founder(struct members *members)

@@ -42,6 +42,30 @@ struct verified_members {
     size_t count;
 };
 
+/* How a member's data compares with that of the other voters. */
+enum agreement {
+    AGREEMENT_UNKNOWN,  /* the member does not respond, or no other does */
+    AGREEMENT_FOUND,    /* a majority has its data, or else all that respond do */
+    AGREEMENT_DISPUTED, /* the members that respond differ, and no majority agrees */
+    AGREEMENT_OUTVOTED, /* a majority of all voters agrees on other data */
+};
+
+/* Whether the node has been given etcd's addresses. It only ever moves down this list. */
+enum admission {
+    NOT_ADMITTED,
+    ADMITTED_AS_LEARNER, /* to fetch the store; its member has not been a voter since the start */
+    ADMITTED_AS_VOTER,   /* also while a learner replaces that voter */
+};
+
+/* What watchdog.c remembers between its checks of the child. */
+struct watchdog {
+    uint64_t started_ms; /* of the child that the next three concern */
+    bool has_responded;
+    uint64_t failing_ms; /* since when all checks have failed; 0: the last one has not */
+    uint64_t due_ms;     /* of the next check */
+    unsigned doublings;  /* of the time until a restart; kept from one child to the next */
+};
+
 struct members {
     /* These never change. */
     struct cluster_options options;
@@ -57,43 +81,37 @@ struct members {
     pthread_t thread;
     bool thread_runs;
     atomic_bool stop_requested;
-    atomic_bool has_vote, is_newcomer; /* see members_has_vote and members_is_newcomer */
-    atomic_bool is_node_fit;           /* see members_set_fit */
+    atomic_bool has_vote;    /* see members_has_vote */
+    atomic_bool is_node_fit; /* see members_set_fit */
+    _Atomic int admission;   /* enum admission */
 
     struct membership membership;
     struct contact contacts[ROUND_CONTACTS];
     struct members_view view; /* of this round */
     uint64_t files_read_ms;
 
-    /* join.c */
+    /* join.c and join_state.c: what earlier rounds have seen, from which the state follows. */
     struct child child;
-    uint64_t started_ms, start_due_ms, start_pause_ms;
-    bool has_exited;        /* the child has, since this machine last added itself */
-    bool is_unsaved;        /* `membership` differs from its file */
-    bool is_admitted;       /* the node has got etcd's addresses */
+    uint64_t started_ms;                   /* when the last child was started; 0: none has been */
+    uint64_t start_due_ms, start_pause_ms; /* of the next start; the pause after its failure */
+    bool has_exited;        /* a child has exited since this machine last added itself */
+    bool is_unsaved;        /* the last write of `membership` to its file has failed */
     unsigned damaged_exits; /* in a row */
     unsigned missed_lists;  /* rounds in a row in which only another member gave the list */
     unsigned outvoted;     /* comparisons in a row in which a majority has contradicted the child */
-    bool has_yielded_lead; /* in the present dispute */
+    bool has_yielded_lead; /* the child has been restarted in the present dispute */
     struct suspect namesake;
     const char *logged_reason;
     uint64_t logged_ms;
 
     /* agreement.c */
-    bool is_disputed; /* in the last round; only for the log */
+    enum agreement agreement; /* of the own member, at the last comparison */
 
     /* etcd_maintenance.c */
     struct suspect learner;
     uint64_t foreign_due_ms, defragment_due_ms;
 
-    /* watchdog.c */
-    struct watchdog {
-        uint64_t child_ms; /* `started_ms` of the child that the next three concern */
-        bool has_responded;
-        uint64_t failing_ms; /* since when all checks have failed; 0: the last one has not */
-        uint64_t due_ms;
-        unsigned doublings; /* of the time until a restart */
-    } watchdog;
+    struct watchdog watchdog; /* watchdog.c */
 
     struct {
         struct mutex lock;
@@ -159,32 +177,18 @@ MUST_CHECK enum varve_status space_check(struct members *members, struct contact
 
 /* agreement.c: which members have the same data. */
 
-enum agreement {
-    AGREEMENT_UNKNOWN,  /* the member does not respond, or no other does */
-    AGREEMENT_FOUND,    /* a majority has its data, or else all that respond do */
-    AGREEMENT_DISPUTED, /* the members that respond differ, and no majority agrees */
-    AGREEMENT_OUTVOTED, /* a majority of all voters agrees on other data */
-};
-/* Compares the voters in `list`, and updates which of them are verified. Returns the result for the
- * own member. */
-enum agreement agreement_check(struct members *members, const struct member_list *list);
+/* Compares the voters in `list`. Updates which of them are verified, and sets `agreement`. */
+void agreement_check(struct members *members, const struct member_list *list);
 /* Does the work of members_is_verified. Thread safe. */
 bool agreement_is_verified(struct members *members, const char *url);
 /* Makes the own member unverified, until the next comparison. */
 void agreement_forget_own(struct members *members);
 
-/* join.c: the steps at every start. */
+/* join.c: the states of the own member. */
 
-/* Starts the child if it is due. Without etcd's data, joins or creates a cluster first. */
-void join_run_child(struct members *members);
-/* Takes the next step by a list that `source` has just given, or notes that there is none: NULL. */
-void join_follow_list(struct members *members, struct contact *source,
-                      const struct member_list *list);
-
-/* watchdog.c: stops a child that hangs or is deaf; the next round starts it. `source` is as above.
- */
-
-void watchdog_check(struct members *members, const struct contact *source);
+/* Starts the child if that is due, and takes the next step of joining or of replacing the member.
+ * Returns the `source` of this round: the member that has given a fresh list, or NULL. */
+struct contact *join_run_round(struct members *members);
 
 /* etcd_maintenance.c: what an operator of etcd would do. `source` is as above. */
 

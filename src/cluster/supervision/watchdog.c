@@ -1,5 +1,5 @@
-/* Finds a child that runs but does not work. "The child" in README.md has the argument. */
-#include "cluster/supervision/round.h"
+/* The decisions come first, and then the probes and the restart. */
+#include "cluster/supervision/watchdog.h"
 
 #include "base/minmax.h"
 
@@ -10,29 +10,83 @@
 #define STARTING_DOUBLINGS_MAX 8u /* a child that has never responded may be loading a snapshot */
 #define BLOCKED_PAUSE_MS 5000u
 
-/* Returns what is wrong with the child, or NULL. */
-static const char *find_fault(struct members *members)
+/* Deciding */
+
+bool watchdog_begin_check(struct watchdog *watchdog, uint64_t started_ms, bool child_runs,
+                          uint64_t now_ms)
 {
-    /* A starting etcd serves no client until it has found a quorum. So silence counts only if it
-     * has responded before, or if the others have a quorum. */
-    const bool is_down = probe_own_state(members) == MEMBER_DOWN;
-    if (contact_open(members, members->nearest[0])->failures == 0 && !is_down)
-        members->watchdog.has_responded = true;
-    if ((is_down && members->watchdog.has_responded) || members->missed_lists > 0)
-        return "does not serve requests";
-    return probe_is_deaf(members, &members->local) ? "accepts no connection at its peer port"
-                                                   : NULL;
+    if (watchdog->started_ms != started_ms)
+        *watchdog = (struct watchdog){.started_ms = started_ms,
+                                      .due_ms = now_ms + CHECK_EVERY_MS,
+                                      .doublings = watchdog->doublings};
+    if (!child_runs || now_ms < watchdog->due_ms)
+        return false;
+    watchdog->due_ms = now_ms + CHECK_EVERY_MS;
+    return true;
 }
 
-/* Returns whether a restart leaves the cluster with the quorum that it has now. */
-static bool can_spare_vote(struct members *members, const struct contact *source)
+bool watchdog_sees_hang(const struct watchdog *watchdog, bool is_down, unsigned missed_lists)
+{
+    /* A starting etcd serves no client until it has found a quorum. So silence counts only if it
+     * has responded before, or if the others have a quorum: one has given the list in its place. */
+    return (is_down && watchdog->has_responded) || missed_lists > 0;
+}
+
+uint64_t watchdog_limit_ms(const struct watchdog *watchdog, uint64_t timeout_ms)
+{
+    return max_u64(LIMIT_TIMEOUTS * timeout_ms, LIMIT_MS_MIN) << watchdog->doublings;
+}
+
+bool watchdog_record_check(struct watchdog *watchdog, bool has_failed, uint64_t timeout_ms,
+                           uint64_t now_ms)
+{
+    if (!has_failed) {
+        watchdog->failing_ms = 0;
+
+        /* The limit shrinks back only for a child that has worked for long. */
+        if (now_ms > watchdog->started_ms + ROUND_STEADY_MS)
+            watchdog->doublings = 0;
+        return false;
+    }
+
+    if (watchdog->failing_ms == 0)
+        watchdog->failing_ms = now_ms;
+    return now_ms >= watchdog->failing_ms + watchdog_limit_ms(watchdog, timeout_ms);
+}
+
+void watchdog_record_restart(struct watchdog *watchdog)
+{
+    const unsigned doublings_max = watchdog->has_responded ? DOUBLINGS_MAX : STARTING_DOUBLINGS_MAX;
+    watchdog->doublings = (unsigned)min_u64(watchdog->doublings + 1, doublings_max);
+}
+
+/* Probing and restarting */
+
+/* Probes the child. Returns what is wrong with it, as a text for the log, or NULL. */
+static const char *find_fault(struct members *members)
+{
+    const bool is_down = probe_own_state(members) == MEMBER_DOWN;
+    const struct contact *own = contact_open(members, members->nearest[0]);
+    if (own->failures == 0 && !is_down)
+        members->watchdog.has_responded = true;
+
+    if (watchdog_sees_hang(&members->watchdog, is_down, members->missed_lists))
+        return "does not serve requests";
+    if (probe_is_deaf(members, &members->local))
+        return "accepts no connection at its peer port";
+    return NULL;
+}
+
+/* Returns whether the child may be restarted now: the other voters must be a quorum without it, and
+ * it must be this member's turn. `has_list` is as for watchdog_check. */
+static bool can_spare_vote(struct members *members, bool has_list)
 {
     const struct members_view *view = &members->view;
     const bool is_working = probe_own_state(members) >= MEMBER_FOLLOWER;
 
     /* Without a quorum there is none to lose. Nobody could ever join an only voter that is deaf,
      * and its node holds requests back during the restart. */
-    if ((source == NULL && view->healthy_voters == 0) || view->voters == 1)
+    if ((!has_list && view->healthy_voters == 0) || view->voters == 1)
         return true;
 
     /* The view may be seconds old, so the others are asked again. */
@@ -43,8 +97,9 @@ static bool can_spare_vote(struct members *members, const struct contact *source
             !host_of_member(&one->listed, &host))
             continue;
 
-        /* Of several deaf voters, that with the lowest id goes first. Its port is tested before its
-         * status, so that one which is just being stopped fails one of the two. */
+        /* Of several deaf voters, that with the lowest id is restarted first. The other's port is
+         * tested before its status, so that one which is just being stopped fails one of the two.
+         */
         const bool goes_first =
             is_working && one->listed.id < view->own_id && probe_is_deaf(members, &host);
         if (!probe_runs_member(members, &one->listed))
@@ -56,35 +111,20 @@ static bool can_spare_vote(struct members *members, const struct contact *source
     return 2 * others > view->voters;
 }
 
-void watchdog_check(struct members *members, const struct contact *source)
+void watchdog_check(struct members *members, bool has_list)
 {
     struct watchdog *watchdog = &members->watchdog;
-    const uint64_t now_ms = monotonic_ms();
-    if (watchdog->child_ms != members->started_ms)
-        *watchdog = (struct watchdog){members->started_ms, .due_ms = now_ms + CHECK_EVERY_MS,
-                                      .doublings = watchdog->doublings};
-    if (members->child.pid == 0 || now_ms < watchdog->due_ms)
+    const uint64_t now_ms = monotonic_ms(), timeout_ms = members->options.timeout_ms;
+    if (!watchdog_begin_check(watchdog, members->started_ms, members->child.pid != 0, now_ms))
         return;
-    watchdog->due_ms = now_ms + CHECK_EVERY_MS;
 
     const char *fault = find_fault(members);
-    if (fault == NULL) {
-        watchdog->failing_ms = 0;
-        if (now_ms > members->started_ms + ROUND_STEADY_MS)
-            watchdog->doublings = 0;
-        return;
-    }
-
-    /* The limit doubles with each restart, so an etcd that is only slow gets its time in the end.
-     */
-    const uint64_t limit_ms = max_u64(LIMIT_TIMEOUTS * members->options.timeout_ms, LIMIT_MS_MIN)
-                              << watchdog->doublings;
-    if (watchdog->failing_ms == 0)
-        watchdog->failing_ms = now_ms;
-    if (now_ms < watchdog->failing_ms + limit_ms)
+    const bool needs_restart = watchdog_record_check(watchdog, fault != NULL, timeout_ms, now_ms);
+    if (!needs_restart)
         return;
 
-    if (!can_spare_vote(members, source)) {
+    /* A deaf member still votes over the connections that it has. */
+    if (!can_spare_vote(members, has_list)) {
         log_write(&members->options.log, VARVE_LOG_WARNING,
                   "etcd %s, but is not restarted yet, because the quorum needs its vote", fault);
         watchdog->due_ms = monotonic_ms() + BLOCKED_PAUSE_MS;
@@ -92,10 +132,10 @@ void watchdog_check(struct members *members, const struct contact *source)
     }
 
     log_write(&members->options.log, VARVE_LOG_WARNING,
-              "etcd %s; restarting it after %" PRIu64 " s", fault, limit_ms / 1000);
+              "etcd %s; restarting it after %" PRIu64 " s", fault,
+              watchdog_limit_ms(watchdog, timeout_ms) / 1000);
     atomic_store(&members->has_vote, false);
     child_stop(&members->child);
     members->view.restarts++;
-    watchdog->doublings = (unsigned)min_u64(
-        watchdog->doublings + 1, watchdog->has_responded ? DOUBLINGS_MAX : STARTING_DOUBLINGS_MAX);
+    watchdog_record_restart(watchdog);
 }

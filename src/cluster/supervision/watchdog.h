@@ -1,0 +1,32 @@
+/*
+ * cluster/supervision/watchdog.h: restarts a child that runs but does not work: it hangs, or it is
+ * deaf, which means that its peer port accepts no connection. "The child" in README.md has the
+ * argument. For the thread "cluster-members".
+ */
+#ifndef CLUSTER_SUPERVISION_WATCHDOG_H
+#define CLUSTER_SUPERVISION_WATCHDOG_H
+
+#include "cluster/supervision/round.h"
+
+/* Checks the child if that is due, and stops it if it has failed for too long; the next round then
+ * starts it again. `has_list`: a member with a quorum has responded in this round. */
+void watchdog_check(struct members *members, bool has_list);
+
+/* The decisions of watchdog_check. They use no network and no clock. */
+
+/* Returns whether the child is due for a check, and if so schedules the next one. The watch begins
+ * anew if `started_ms` is that of another child. */
+bool watchdog_begin_check(struct watchdog *watchdog, uint64_t started_ms, bool child_runs,
+                          uint64_t now_ms);
+/* True if the child hangs. `is_down`: it does not respond to probes. */
+bool watchdog_sees_hang(const struct watchdog *watchdog, bool is_down, unsigned missed_lists);
+/* Returns for how long a child may fail its checks. `timeout_ms` is cluster_timeout. */
+uint64_t watchdog_limit_ms(const struct watchdog *watchdog, uint64_t timeout_ms);
+/* Records the result of a check. Returns true if all checks have failed for the limit. */
+bool watchdog_record_check(struct watchdog *watchdog, bool has_failed, uint64_t timeout_ms,
+                           uint64_t now_ms);
+/* Doubles the limit after a restart, so that an etcd which is only slow gets its time in the end.
+ */
+void watchdog_record_restart(struct watchdog *watchdog);
+
+#endif
