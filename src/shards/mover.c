@@ -15,24 +15,13 @@
 #include <stdio.h>
 #include <stdlib.h>
 
-#include "base/minmax.h"
 #include "shards/claims.h"
 #include "shards/copier.h"
+#include "shards/move_timing.h"
 
 #define TICK_MS 50u
 #define RESOLVE_MS 1000u
-#define SAVE_MS 10000u
-#define SAVE_BYTES (12u << 20) /* bounds what is copied twice after a failure */
-#define SILENT_MS 4000u        /* a node renews its record each second */
-#define PATIENCE_MS 30000u     /* with a driver that saves nothing */
-#define PAUSE_MS_MIN 100u      /* after a failure; it doubles */
-#define PAUSE_MS_MAX 3200u
 #define FAILURES_UNTOLD 3u /* in a row, before the map shows a problem */
-
-#define SHORT_ROUND_MS 200u /* the last changes may take so long, while writes wait */
-#define LONG_ROUND_MS 1000u /* of changes between two pages */
-#define FREEZE_MS_MIN 1000u
-#define FREEZE_MS_MAX 8000u /* less than SHARDS_THAW_MS */
 
 struct mover {
     struct group_node node;
@@ -40,9 +29,8 @@ struct mover {
     struct placement *placement; /* the map that it has last read or written */
 
     /* Whose turn it is */
-    uint64_t seen_revision, seen_ms; /* of the last map that has shown a driver at work */
-    char seen_driver[SLOT_NAME_BYTES];
-    unsigned failures;
+    struct driver_watch driver_watch;
+    unsigned failures;   /* of this node's attempts, in a row */
     uint64_t resolve_ms; /* when it next looks at disputed slots */
 
     /* Of an attempt */
@@ -63,16 +51,15 @@ static enum varve_status follow_map(struct mover *mover)
 static enum varve_status write_map(struct mover *mover)
 {
     uint64_t revision = 0;
-    enum varve_status status = copier_flush(&mover->copier);
-    if (status != VARVE_OK)
-        return status;
+    RETURN_UNLESS_OK(copier_flush(&mover->copier));
 
     snprintf(mover->map.move.driver, SLOT_NAME_BYTES, "%s", mover->node.options->node_name);
-    status = group_node_commit(&mover->node, mover->placement, &mover->map, &revision);
+    enum varve_status status =
+        group_node_commit(&mover->node, mover->placement, &mover->map, &revision);
     if (status == VARVE_OK)
         status = follow_map(mover);
     if (status == VARVE_OK && placement_revision(mover->placement) != revision)
-        status = VARVE_MOVED;
+        status = VARVE_MOVED; /* somebody has replaced the map again already */
     if (status != VARVE_OK)
         return request_fail(mover->client, status, "cannot change the map: %s",
                             status_reason(status));
@@ -82,7 +69,8 @@ static enum varve_status write_map(struct mover *mover)
     return VARVE_OK;
 }
 
-/* Call it after each step. The saves also show the other nodes that the driver is at work. */
+/* Writes the progress into this group's map if that is due, and fails if the node stops. Call it
+ * after each step. `has_copied`: the step was one of copying, not of deleting. */
 static enum varve_status save_if_due(struct mover *mover, bool has_copied)
 {
     const struct copier *copier = &mover->copier;
@@ -90,9 +78,7 @@ static enum varve_status save_if_due(struct mover *mover, bool has_copied)
     if (atomic_load(mover->node.stop_requested))
         return request_fail(mover->client, VARVE_CANCELLED, "the node stops");
 
-    const bool has_news =
-        has_copied && (copier->bytes >= move->bytes + SAVE_BYTES || move->problem[0] != '\0');
-    if (!has_news && monotonic_ms() < mover->saved_ms + SAVE_MS)
+    if (!move_save_is_due(move, has_copied, copier->bytes, mover->saved_ms, monotonic_ms()))
         return VARVE_OK;
 
     if (has_copied) {
@@ -101,10 +87,9 @@ static enum varve_status save_if_due(struct mover *mover, bool has_copied)
         move->bytes = copier->bytes;
     }
     move->problem[0] = '\0';
-    const enum varve_status status = write_map(mover);
-    if (status == VARVE_OK)
-        mover->failures = 0;
-    return status;
+    RETURN_UNLESS_OK(write_map(mover));
+    mover->failures = 0;
+    return VARVE_OK;
 }
 
 static void forget_position(struct slot_move *move)
@@ -117,22 +102,21 @@ static void forget_position(struct slot_move *move)
 static enum varve_status delete_keys(struct mover *mover, struct varve_slice after)
 {
     struct buf last = {0};
-    enum varve_status status =
-        buf_assign(&last, after) == VARVE_OK ? VARVE_OK : request_no_memory(mover->client);
+    enum varve_status status = buf_assign(&last, after);
+    if (status != VARVE_OK)
+        status = request_no_memory(mover->client);
     while (status == VARVE_OK) {
         status = copier_delete_some(&mover->copier, &last);
         if (status == VARVE_OK)
-            status = save_if_due(mover, false);
+            status = save_if_due(mover, /* has_copied */ false);
     }
     buf_deinit(&last);
-    return status == VARVE_END ? VARVE_OK : status;
+    return status == VARVE_END ? VARVE_OK : status; /* VARVE_END: no such key is left */
 }
 
 static enum varve_status delete_all_and_drop_move(struct mover *mover)
 {
-    const enum varve_status status = delete_keys(mover, (struct varve_slice){0});
-    if (status != VARVE_OK)
-        return status;
+    RETURN_UNLESS_OK(delete_keys(mover, (struct varve_slice){0}));
     mover->map.move.phase = SLOT_NO_MOVE;
     return write_map(mover);
 }
@@ -141,9 +125,8 @@ static enum varve_status delete_all_and_drop_move(struct mover *mover)
 
 static enum varve_status read_partner(struct mover *mover, unsigned index, struct group **ret_group)
 {
-    const enum varve_status status =
-        groups_set(mover->client, &mover->map.groups[index], ret_group);
-    return status == VARVE_OK ? group_read(mover->client, *ret_group) : status;
+    RETURN_UNLESS_OK(groups_set(mover->client, &mover->map.groups[index], ret_group));
+    return group_read(mover->client, *ret_group);
 }
 
 static bool has_same_move(const struct mover *mover, const struct group *group)
@@ -152,7 +135,8 @@ static bool has_same_move(const struct mover *mover, const struct group *group)
            strcmp(group->map->move.id, mover->map.move.id) == 0;
 }
 
-/* It is conditional on the source's map as this attempt has last read or written it. */
+/* Writes the phase into the source's map. That fails if the map has changed since this attempt last
+ * read or wrote it. */
 static enum varve_status set_phase(struct mover *mover, enum slot_phase phase)
 {
     struct group *source = mover->copier.source;
@@ -167,117 +151,113 @@ static enum varve_status set_phase(struct mover *mover, enum slot_phase phase)
 
 static enum varve_status copy_some_changes(struct mover *mover)
 {
-    const enum varve_status status = copier_copy_changes(&mover->copier);
-    return status == VARVE_OK ? save_if_due(mover, true) : status;
+    RETURN_UNLESS_OK(copier_copy_changes(&mover->copier));
+    return save_if_due(mover, /* has_copied */ true);
 }
 
-/* Copies all changes, and returns with the slots frozen. If that takes long, the writes that wait
- * are let through now and then. So writers are slowed down as far as needed, but get no errors. */
+/* Copies all remaining changes, and returns with the slots frozen: the source holds back writes to
+ * them. If that takes long, those writes are let through now and then, and the next freeze may last
+ * longer. So writers are slowed down as far as needed, but get no errors. */
 static enum varve_status freeze_and_catch_up(struct mover *mover)
 {
     const struct copier *copier = &mover->copier;
-    for (uint64_t limit_ms = FREEZE_MS_MIN;; limit_ms = min_u64(limit_ms * 5 / 4, FREEZE_MS_MAX)) {
+    for (uint64_t limit_ms = MOVE_FREEZE_MS_MIN;; limit_ms = move_next_freeze_ms(limit_ms)) {
         mover->frozen_ms = monotonic_ms();
-        enum varve_status status = set_phase(mover, SLOT_FROZEN);
-        const uint64_t frozen = copier->source->map_revision;
-        while (status == VARVE_OK && copier->position < frozen &&
-               monotonic_ms() < mover->frozen_ms + limit_ms)
-            status = copy_some_changes(mover);
-        if (status != VARVE_OK || copier->position >= frozen)
-            return status;
+        RETURN_UNLESS_OK(set_phase(mover, SLOT_FROZEN));
 
-        status = set_phase(mover, SLOT_COPYING);
-        if (status == VARVE_OK)
-            status = copy_some_changes(mover);
-        if (status != VARVE_OK)
-            return status;
+        /* No key of these slots changes after the revision of the map that has frozen them. */
+        const uint64_t frozen = copier->source->map_revision;
+        while (copier->position < frozen && monotonic_ms() < mover->frozen_ms + limit_ms)
+            RETURN_UNLESS_OK(copy_some_changes(mover));
+        if (copier->position >= frozen)
+            return VARVE_OK;
+
+        RETURN_UNLESS_OK(set_phase(mover, SLOT_COPYING));
+        RETURN_UNLESS_OK(copy_some_changes(mover));
     }
 }
 
-/* A round copies the changes up to a revision. Meanwhile the writers make those of the next one. */
-struct rounds {
-    uint64_t last_ms; /* what the last one took */
-    bool are_shrinking;
-};
-
-static enum varve_status copy_round(struct mover *mover, uint64_t revision, struct rounds *rounds)
+/* Copies the source's changes up to `revision`, and records in `rounds` how long that took. */
+static enum varve_status copy_round(struct mover *mover, uint64_t revision,
+                                    struct copy_rounds *rounds)
 {
     const uint64_t begun_ms = monotonic_ms();
-    enum varve_status status = VARVE_OK;
-    while (status == VARVE_OK && mover->copier.position < revision)
-        status = copy_some_changes(mover);
-
-    const uint64_t took_ms = monotonic_ms() - begun_ms;
-    rounds->are_shrinking = rounds->last_ms == 0 || took_ms < rounds->last_ms * 3 / 4;
-    rounds->last_ms = max_u64(took_ms, 1);
-    return status;
+    while (mover->copier.position < revision)
+        RETURN_UNLESS_OK(copy_some_changes(mover));
+    move_record_round(rounds, monotonic_ms() - begun_ms);
+    return VARVE_OK;
 }
 
+/* Copies the remaining pages of keys, and after each page the changes that clients have made. */
 static enum varve_status copy_pages(struct mover *mover)
 {
-    struct rounds rounds = {0};
-    enum varve_status status = VARVE_OK;
-    while (status == VARVE_OK && !mover->copier.has_all_pages) {
+    struct copy_rounds rounds = {0};
+    while (!mover->copier.has_all_pages) {
         uint64_t revision = 0;
-        status = copier_copy_page(&mover->copier, &revision);
-        if (status == VARVE_OK)
-            status = save_if_due(mover, true);
-        if (status == VARVE_OK)
-            status = copy_round(mover, revision, &rounds);
+        RETURN_UNLESS_OK(copier_copy_page(&mover->copier, &revision));
+        RETURN_UNLESS_OK(save_if_due(mover, /* has_copied */ true));
+        RETURN_UNLESS_OK(copy_round(mover, revision, &rounds));
 
-        /* The writers outrun the copy, and the source would soon drop the changes that it needs. */
-        if (status == VARVE_OK && rounds.last_ms > LONG_ROUND_MS && !rounds.are_shrinking) {
-            status = freeze_and_catch_up(mover);
-            if (status == VARVE_OK)
-                status = set_phase(mover, SLOT_COPYING);
+        /* Stop the writers briefly, or the source would soon drop changes that the copy needs. */
+        if (move_is_outrun(&rounds)) {
+            RETURN_UNLESS_OK(freeze_and_catch_up(mover));
+            RETURN_UNLESS_OK(set_phase(mover, SLOT_COPYING));
         }
     }
-    return status;
+    return VARVE_OK;
 }
 
-/* Leaves as few changes as it can for the time in which writes wait. */
+/* Copies changes while clients still write, to leave as few as it can for the final freeze. */
 static enum varve_status catch_up(struct mover *mover)
 {
-    struct rounds rounds = {0};
-    enum varve_status status = VARVE_OK;
+    struct copy_rounds rounds = {0};
     do {
         uint64_t revision = 0;
-        status = copier_ask_revision(&mover->copier, &revision);
-        if (status == VARVE_OK)
-            status = copy_round(mover, revision, &rounds);
-    } while (status == VARVE_OK && rounds.last_ms > SHORT_ROUND_MS && rounds.are_shrinking);
-    return status == VARVE_OK ? copier_flush(&mover->copier) : status;
+        RETURN_UNLESS_OK(copier_ask_revision(&mover->copier, &revision));
+        RETURN_UNLESS_OK(copy_round(mover, revision, &rounds));
+    } while (move_needs_another_round(&rounds));
+    return copier_flush(&mover->copier);
 }
 
-/* Steps 2 to 4. */
-static enum varve_status copy(struct mover *mover)
+/* Copies the keys of the moving slots from the source group into this one, beginning where the last
+ * attempt saved its progress. On success the copy is complete and committed, and the source holds
+ * back writes to these slots (they are "frozen"), so that it can hand them over. */
+static enum varve_status copy_slots(struct mover *mover)
 {
     struct copier *copier = &mover->copier;
-    enum varve_status status = copier_begin(copier);
-    if (status == VARVE_OK && !copier->has_all_pages)
-        status = delete_keys(mover, buf_slice(&copier->last_key));
-    if (status == VARVE_OK)
-        status = copy_pages(mover);
-    if (status == VARVE_OK)
-        status = catch_up(mover);
-    if (status == VARVE_OK)
-        status = freeze_and_catch_up(mover);
-    if (status == VARVE_OK)
-        return copier_flush(copier);
+    RETURN_UNLESS_OK(copier_begin(copier));
+
+    /* An interrupted attempt may have copied keys beyond its saved progress. The source may have
+     * deleted some of them since, so drop them all and copy them again. */
+    if (!copier->has_all_pages)
+        RETURN_UNLESS_OK(delete_keys(mover, buf_slice(&copier->last_key)));
+
+    /* Copy as much as possible while clients still write, so that the freeze is short. */
+    RETURN_UNLESS_OK(copy_pages(mover));
+    RETURN_UNLESS_OK(catch_up(mover));
+    RETURN_UNLESS_OK(freeze_and_catch_up(mover));
+    return copier_flush(copier);
+}
+
+/* Runs copy_slots. If the source has discarded changes that the copy still needs, erases the saved
+ * progress and fails, so that the next attempt copies everything again. */
+static enum varve_status copy_slots_or_reset(struct mover *mover)
+{
+    const enum varve_status status = copy_slots(mover);
     if (status != VARVE_HISTORY_GONE && status != VARVE_HISTORY_CHANGED)
         return status;
 
-    /* The next attempt begins from nothing. The position has to go before any copy does. */
+    /* Commit this before any copied key is deleted. Otherwise an attempt after a crash would trust
+     * the saved progress, and skip keys that are no longer here. */
     forget_position(&mover->map.move);
-    const enum varve_status written = write_map(mover);
-    if (written != VARVE_OK)
-        return written;
+    RETURN_UNLESS_OK(write_map(mover));
     return request_fail(mover->client, status,
                         "group %s no longer has the changes; raise its changes_keep_bytes",
-                        copier->source->listed.name);
+                        mover->copier.source->listed.name);
 }
 
-/* Step 5. */
+/* Commits the move: makes the source give the slots away, and then takes them in this group's map.
+ * The copy must be complete, and the slots frozen. */
 static enum varve_status hand_over(struct mover *mover)
 {
     const struct copier *copier = &mover->copier;
@@ -288,9 +268,7 @@ static enum varve_status hand_over(struct mover *mover)
         return request_fail(
             mover->client, VARVE_BUSY,
             "there were too many commits during the move; abort it, and start it again");
-    const enum varve_status status = set_phase(mover, SLOT_GIVEN);
-    if (status != VARVE_OK)
-        return status;
+    RETURN_UNLESS_OK(set_phase(mover, SLOT_GIVEN));
 
     log_write(&mover->node.options->log, VARVE_LOG_INFO,
               "group %s has given the slots %u-%u: %" PRIu64 " keys, %" PRIu64
@@ -302,30 +280,30 @@ static enum varve_status hand_over(struct mover *mover)
     return write_map(mover);
 }
 
-/* This group's map has been read before the source's. So if that lacks the id, it always will. */
+/* Makes one attempt at the move into this group: copies the slots and takes them, or deletes the
+ * copies if the move has been aborted. */
 static enum varve_status import(struct mover *mover)
 {
     struct slot_move *move = &mover->map.move;
-    enum varve_status status = read_partner(mover, move->from, &mover->copier.source);
-    if (status != VARVE_OK)
-        return status;
+    RETURN_UNLESS_OK(read_partner(mover, move->from, &mover->copier.source));
     const struct group *source = mover->copier.source;
 
-    /* The move has been aborted. A driver never puts it back. */
+    /* The move has been aborted. This group's map was read before the source's, so if that lacks
+     * the move, it always will. A driver never puts it back. */
     if (!has_same_move(mover, source)) {
         forget_position(move);
-        status = write_map(mover);
-        return status == VARVE_OK ? delete_all_and_drop_move(mover) : status;
+        RETURN_UNLESS_OK(write_map(mover));
+        return delete_all_and_drop_move(mover);
     }
     if (source->map->move.phase == SLOT_GIVEN) /* the monitor of the source takes the slots */
         return VARVE_OK;
 
-    status = set_phase(mover, SLOT_COPYING);
-    if (status == VARVE_OK)
-        status = write_map(mover);
-    if (status == VARVE_OK)
-        status = copy(mover);
-    return status == VARVE_OK ? hand_over(mover) : status;
+    /* Take over: rewriting both maps makes all later writes of earlier attempts fail. */
+    RETURN_UNLESS_OK(set_phase(mover, SLOT_COPYING));
+    RETURN_UNLESS_OK(write_map(mover));
+
+    RETURN_UNLESS_OK(copy_slots_or_reset(mover));
+    return hand_over(mover);
 }
 
 /* The source's part */
@@ -362,22 +340,25 @@ static enum varve_status check_taken(struct mover *mover, const struct group *re
                         receiver->listed.name, name, move->first, move->last, name);
 }
 
+/* Finishes a move out of this group: waits until the receiver has taken the slots, and then deletes
+ * their keys here. VARVE_BUSY: it has not taken them, and the keys stay. */
 static enum varve_status clean_up(struct mover *mover)
 {
     const uint64_t end_ms = monotonic_ms() + mover->node.options->timeout_ms;
     struct group *receiver = NULL;
-    enum varve_status status = read_partner(mover, mover->map.move.to, &receiver);
-    while (status == VARVE_OK && has_same_move(mover, receiver)) {
+    RETURN_UNLESS_OK(read_partner(mover, mover->map.move.to, &receiver));
+
+    /* The receiver drops the move from its map when it takes the slots. */
+    while (has_same_move(mover, receiver)) {
         if (monotonic_ms() >= end_ms || atomic_load(mover->node.stop_requested))
             return request_fail(mover->client, VARVE_BUSY, "group %s has not taken the slots",
                                 receiver->listed.name);
         sleep_us(TICK_MS * 1000);
-        status = group_read(mover->client, receiver);
+        RETURN_UNLESS_OK(group_read(mover->client, receiver));
     }
 
-    if (status == VARVE_OK)
-        status = check_taken(mover, receiver);
-    return status == VARVE_OK ? delete_all_and_drop_move(mover) : status;
+    RETURN_UNLESS_OK(check_taken(mover, receiver));
+    return delete_all_and_drop_move(mover);
 }
 
 /* Attempts */
@@ -436,34 +417,26 @@ static void attempt(struct mover *mover)
     varve_client_close(mover->client);
 }
 
-/* The first node that is alive drives, unless the map names another one that is. This only avoids
- * wasted work: any number of nodes may safely believe that it is their turn. */
+/* Returns whether this node should drive the move: the map names it, the driver has made no
+ * progress for long, or the driver is down and this is the first node that is alive. This only
+ * avoids wasted work: any number of nodes may safely believe that it is their turn. */
 static bool is_own_turn(struct mover *mover)
 {
     const struct slot_move *move = &mover->placement->map.move;
-    const char *own = mover->node.options->node_name, *first = NULL;
-    if (mover->seen_revision != placement_revision(mover->placement) &&
-        (move->problem[0] == '\0' || strcmp(move->driver, mover->seen_driver) != 0))
-        mover->seen_ms = monotonic_ms();
-    mover->seen_revision = placement_revision(mover->placement);
-    memcpy(mover->seen_driver, move->driver, SLOT_NAME_BYTES);
-    if (strcmp(move->driver, own) == 0 || monotonic_ms() >= mover->seen_ms + PATIENCE_MS)
+    const char *own = mover->node.options->node_name;
+    const bool is_stalled = move_watch_driver(&mover->driver_watch, move,
+                                              placement_revision(mover->placement), monotonic_ms());
+    if (strcmp(move->driver, own) == 0 || is_stalled)
         return true;
 
     struct cluster_node nodes[CLUSTER_NODES_MAX];
     const size_t count = cluster_nodes(mover->node.cluster, nodes);
-    for (const struct cluster_node *node = nodes; node < nodes + count; node++) {
-        if (node->state != CLUSTER_READY || node->seen_ms > SILENT_MS)
-            continue;
-        if (strcmp(node->name, move->driver) == 0)
-            return false;
-        if (first == NULL)
-            first = node->name;
-    }
-    return first != NULL && strcmp(first, own) == 0;
+    const char *chosen = move_choose_driver(nodes, count, move->driver);
+    return chosen != NULL && strcmp(chosen, own) == 0;
 }
 
-static bool has_work(struct mover *mover)
+/* Reads this group's map. Returns true if its move needs work, and it is this node's turn. */
+static bool should_drive(struct mover *mover)
 {
     if (follow_map(mover) != VARVE_OK || cluster_state(mover->node.cluster) != CLUSTER_READY)
         return false;
@@ -484,6 +457,7 @@ static void resolve_claims_if_due(struct mover *mover)
     mover->resolve_ms = monotonic_ms() + RESOLVE_MS;
 }
 
+/* The thread: attempts the group's move whenever it is this node's turn, until the node stops. */
 static void *mover_main(void *context)
 {
     struct mover *mover = context;
@@ -491,15 +465,17 @@ static void *mover_main(void *context)
     for (uint64_t next_ms = 0; !atomic_load(mover->node.stop_requested); sleep_us(TICK_MS * 1000)) {
         resolve_claims_if_due(mover);
 
-        /* With an old map, a takeover would only disturb the driver that there is. */
-        if (monotonic_ms() < next_ms || !has_work(mover) ||
-            cluster_submit_and_wait(mover->node.cluster, &barrier) != VARVE_OK || !has_work(mover))
+        if (monotonic_ms() < next_ms || !should_drive(mover))
+            continue;
+
+        /* Decide again after a read barrier, which makes this node's map current. With an old map,
+         * a takeover would only disturb the driver that there is. */
+        if (cluster_submit_and_wait(mover->node.cluster, &barrier) != VARVE_OK ||
+            !should_drive(mover))
             continue;
 
         attempt(mover);
-        next_ms = monotonic_ms();
-        if (mover->failures > 0)
-            next_ms += min_u64(PAUSE_MS_MIN << min_u64(mover->failures - 1, 8), PAUSE_MS_MAX);
+        next_ms = monotonic_ms() + move_retry_pause_ms(mover->failures);
     }
     return NULL;
 }

@@ -706,7 +706,7 @@ BUGS = [
     ("secret-of-a-container-may-be-writable", "os/secret_file.c", "(info->st_mode & S_IWOTH) == 0",
      "true", "install/test_containers.py::Containers::test_one_server_with_compose"),
     ("takeover-keeps-what-an-attempt-left", "shards/mover.c",
-     "status = delete_keys(mover, buf_slice(&copier->last_key));", "status = VARVE_OK;",
+     "delete_keys(mover, buf_slice(&copier->last_key))", "VARVE_OK",
      "cluster/test_moves.py::Moves"),
     ("takeover-skips-the-changes-meanwhile", "shards/copier.c",
      "        return resume(copier, strtoull(dot + 1, NULL, 10));\n",
