@@ -26,8 +26,9 @@ struct varve_write_request {
     struct varve_batch *batch; /* borrowed until delivered */
     struct varve_write_receiver *receiver;
     enum varve_sync sync;
-    /* For a batch that is made anew after each conflict: 1 plus its conflicts so far; otherwise 0.
-     * A store ignores it; the nodes of a cluster take turns by it. */
+    /* 0, unless the caller rebuilds and resubmits the batch after each conflict: then 1 plus the
+     * number of conflicts so far. A store ignores it. The nodes of a cluster use it to give
+     * priority to a batch that keeps losing. */
     uint32_t tries;
     /* set on delivery */
     enum varve_status status; /* as varve_write returns it */
@@ -37,10 +38,11 @@ struct varve_write_request {
     void *reserved[6];
 };
 
-/* VARVE_OK: the request is queued and belongs to the store until it is delivered, exactly once,
- * which may happen before this call returns. Otherwise it was not queued: VARVE_INVALID (also for a
- * batch without operations), VARVE_TOO_LARGE, VARVE_BUSY, VARVE_CLOSED, VARVE_NO_MEMORY. The keys
- * of conditions are read first, which may wait for the disk. */
+/* Queues a write without waiting for its commit. VARVE_OK: the request is queued and belongs to the
+ * store until it is delivered, exactly once, which may happen before this call returns. Otherwise
+ * it was not queued: VARVE_INVALID (also for a batch without operations), VARVE_TOO_LARGE,
+ * VARVE_BUSY, VARVE_CLOSED, VARVE_NO_MEMORY. The keys of conditions are read first, which may wait
+ * for the disk. */
 VARVE_API VARVE_MUST_CHECK enum varve_status varve_write_async(struct varve_db *db,
                                                                struct varve_write_request *request);
 

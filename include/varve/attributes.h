@@ -8,7 +8,7 @@
 extern "C" {
 #endif
 
-/* The latest time of change that can be stored; it is in the year 10889. */
+/* The latest modification time that can be stored; it is in the year 10889. */
 #define VARVE_MODIFIED_AT_MS_MAX ((UINT64_C(1) << 48) - 1)
 
 /* A zeroed struct describes an ordinary put. What a read returns can be written again as it is. */

@@ -17,7 +17,7 @@ extern "C" {
 
 /* Creates a new store with the current state of `db`; `ret_revision` (may be NULL) receives the
  * revision of that state. Tables are hard-linked, or copied if `path` is on another file system.
- * Writers wait only while the log rotates to a new segment. Open the copy with varve_open; it then
+ * Writers wait only while the WAL rotates to a new segment. Open the copy with varve_open; it then
  * has its own history and revisions. VARVE_EXISTS, VARVE_LOCKED, VARVE_NOT_FOUND (no parent),
  * VARVE_READ_ONLY, VARVE_NO_SPACE, VARVE_BUSY, VARVE_OUTCOME_UNKNOWN (the rotation failed),
  * VARVE_CANCELLED (see varve_interrupt), VARVE_IO, VARVE_NO_FILES, VARVE_NO_MEMORY. */
@@ -45,7 +45,7 @@ enum varve_backup_flag {
 
 /* Creates a checkpoint, verifies each of its blocks, and adds a list of files with checksums.
  * `flags` is 0 or a mask of enum varve_backup_flag. Fails like varve_checkpoint, with VARVE_INVALID
- * for unfit flags, and with VARVE_CORRUPT if the store is damaged. When salvaging, that means
+ * for unknown flags, and with VARVE_CORRUPT if the store is damaged. When salvaging, that means
  * damage that was not known before; try again when the statistics show it. */
 VARVE_API VARVE_MUST_CHECK enum varve_status varve_backup_create(struct varve_db *db,
                                                                  const char *path, unsigned flags,
@@ -93,11 +93,11 @@ struct varve_verify_report {
     uint64_t kept_segments;    /* intact flushed segments that are kept for subscribers */
     uint64_t range_tombstones; /* in the manifest */
     uint64_t problems;         /* damaged places found; at most one in a table */
-    uint64_t unfinished;       /* torn tails of manifest and log, which the next open truncates */
+    uint64_t unfinished;       /* torn tails of manifest and WAL, which the next open truncates */
 };
-/* Called for each finding, which is borrowed until the call returns. What is no damage of the
- * store is a torn tail, with the status VARVE_OK, or a bad segment that is only kept for followers:
- * that shortens the history, and loses no data. */
+/* Called for each finding, which is borrowed until the call returns. `is_damage` is false for two
+ * findings that lose no data: a torn tail, which has the status VARVE_OK, and a damaged WAL segment
+ * that is kept only for subscribers, which shortens their history. */
 typedef void (*varve_verify_fn)(void *context, const struct varve_error *found, bool is_damage);
 
 /* Reads every block and frame of a closed store and changes nothing. `each` may be NULL.

@@ -19,19 +19,21 @@ extern "C" {
 
 struct varve_batch;
 
-/* Caller frees with varve_batch_free. VARVE_NO_MEMORY. */
+/* Creates an empty batch. Caller frees with varve_batch_free. VARVE_NO_MEMORY. */
 VARVE_API VARVE_MUST_CHECK enum varve_status varve_batch_new(struct varve_batch **ret_batch);
 VARVE_API void varve_batch_free(struct varve_batch *batch); /* accepts NULL */
 
 /* Empties the batch and keeps its memory for reuse. */
 VARVE_API void varve_batch_clear(struct varve_batch *batch);
 
-/* Keys have 1 to VARVE_KEY_BYTES_MAX bytes, values 0 to VARVE_VALUE_BYTES_MAX. VARVE_INVALID: the
- * key is empty. VARVE_TOO_LARGE. VARVE_NO_MEMORY. A failure leaves the batch unchanged. */
+/* Adds a put. Keys have 1 to VARVE_KEY_BYTES_MAX bytes, values 0 to VARVE_VALUE_BYTES_MAX.
+ * VARVE_INVALID: the key is empty. VARVE_TOO_LARGE. VARVE_NO_MEMORY. A failure leaves the batch
+ * unchanged. */
 VARVE_API VARVE_MUST_CHECK enum varve_status
 varve_batch_put(struct varve_batch *batch, struct varve_slice key, struct varve_slice value);
-/* Like varve_batch_put, for a key that expires or has a given time of change. `attributes` is
- * copied. VARVE_INVALID also if the time of change is too large, or a reserved member is not 0. */
+/* Like varve_batch_put, for a key that expires or has a given modification time. `attributes` is
+ * copied. VARVE_INVALID also if the modification time is too large, or a reserved member is not
+ * 0. */
 VARVE_API VARVE_MUST_CHECK enum varve_status
 varve_batch_put_with(struct varve_batch *batch, struct varve_slice key, struct varve_slice value,
                      const struct varve_attributes *attributes);
@@ -46,10 +48,10 @@ VARVE_API VARVE_MUST_CHECK enum varve_status varve_batch_delete(struct varve_bat
  * the batch's earlier writes in the range, but not its later ones. The disk space is freed in the
  * background. VARVE_INVALID: `start` is not below `end`. VARVE_TOO_LARGE: a bound is longer than
  * VARVE_KEY_BYTES_MAX, or the batch has VARVE_BATCH_RANGES_MAX ranges already. VARVE_NO_MEMORY. A
- * failure leaves the batch unchanged. A store has at most 1,024 `range_tombstones` (see
- * varve_stats); a range replaces the earlier ones that it contains, unless a snapshot was taken
- * between them. At that limit, varve_write waits while a flush or a compaction can make room.
- * Otherwise it fails with VARVE_BUSY, as asynchronous writes do at once. */
+ * failure leaves the batch unchanged. A store holds at most 1,024 `range_tombstones` (see
+ * varve_stats). A new range replaces the earlier ones that it contains, unless a snapshot was taken
+ * between them. At that limit, varve_write waits as long as a running flush or compaction may make
+ * room, and then fails with VARVE_BUSY. Asynchronous writes fail with VARVE_BUSY at once. */
 VARVE_API VARVE_MUST_CHECK enum varve_status varve_batch_delete_range(struct varve_batch *batch,
                                                                       struct varve_slice start,
                                                                       struct varve_slice end);
@@ -67,8 +69,9 @@ struct varve_check {
     enum varve_check_kind kind;
     const uint64_t *revisions;
     size_t revision_count;
-    /* Optional; spares varve_write_async_list a lookup. The caller vouches that a get, at this
-     * revision of the store or a later one, has found the key with revisions[0] and no expiry. */
+    /* Optional; it saves varve_write_async_list a lookup. By setting it, the caller asserts that it
+     * has read the key at this store revision or later, and that the key then had the revision
+     * revisions[0] and no expiry. */
     uint64_t read_since;
 };
 /* Adds a condition to the batch, copying its key and revisions. VARVE_INVALID: the key is empty, or
@@ -77,7 +80,7 @@ struct varve_check {
 VARVE_API VARVE_MUST_CHECK enum varve_status varve_batch_check(struct varve_batch *batch,
                                                                const struct varve_check *check);
 
-/* Call it after VARVE_CONFLICT. Returns whether condition `index` held; conditions are numbered in
+/* Returns whether condition `index` held; call it after VARVE_CONFLICT. Conditions are numbered in
  * the order they were added. `ret_revision` is the key's revision at the time of the check, or 0 if
  * the key was absent. */
 VARVE_API bool varve_batch_check_held(const struct varve_batch *batch, size_t index,
@@ -89,7 +92,7 @@ VARVE_API bool varve_batch_check_held(const struct varve_batch *batch, size_t in
  * thread, must be quick and must not call the store. To remove the callback, pass NULL or call
  * varve_batch_clear. */
 typedef enum varve_status (*varve_check_fn)(void *context, size_t bytes);
-VARVE_API void varve_batch_set_check_fn(struct varve_batch *batch, varve_check_fn may_go_on,
+VARVE_API void varve_batch_set_check_fn(struct varve_batch *batch, varve_check_fn check_fn,
                                         void *context);
 
 /* The number of operations added, including repeated keys, and their encoded size. Writing the

@@ -1,14 +1,15 @@
 /*
  * varve/changes.h: follows the commits of a store, and waits for a commit in a range of keys.
  *
- * A position is a revision: a subscriber at N has seen every commit up to N. A subscriber is a
- * place in the store's log, not a queue, so a slow one delays no writer. It gets every later commit
- * once and in order, or VARVE_HISTORY_GONE; never a gap. A commit can be followed as soon as
- * varve_get can see it, which for a write without sync is before it is durable. Expiry is no
- * commit.
+ * A position is a revision: a subscriber at N has seen every commit up to N. A subscriber reads the
+ * store's WAL and has no queue, so a slow one delays no writer. It gets every later commit once and
+ * in order. If it falls too far behind, it gets VARVE_HISTORY_GONE, and never a gap. A commit can
+ * be followed as soon as varve_get can see it, which for a write without sync is before it is
+ * durable. When a key expires, there is no commit and so no change.
  *
  * While there are subscribers, and for changes_keep_ms after the last one, the store keeps flushed
- * log segments (varve/options.h). Positions survive restarts and crashes for as long.
+ * WAL segments (varve/options.h). During that time a position stays valid, even across restarts and
+ * crashes.
  *
  * A subscriber or a watch is used by one thread at a time. Close all of them before varve_close.
  */
@@ -21,21 +22,21 @@
 extern "C" {
 #endif
 
-/* The positions that can be followed from. */
+/* The range of positions at which a subscriber can begin. */
 struct varve_history {
     uint64_t id;              /* revisions of different histories are not comparable; never 0 */
     uint64_t oldest_revision; /* the earliest position */
     uint64_t revision;        /* the newest commit */
 };
 
-/* Never waits for the disk. */
+/* Reads the store's current history. Never waits for the disk. */
 VARVE_API void varve_history_read(struct varve_db *db, struct varve_history *ret_history);
 
 /* The keys that a subscriber or a watch is interested in, and how it is told of a commit there. */
 struct varve_interest {
-    /* From `start` (inclusive) to `end` (exclusive); an empty slice is no bound. Both are copied,
-     * and have at most VARVE_KEY_BYTES_MAX + 1 bytes. If `end` is not above `start`, nothing is
-     * ever seen. */
+    /* From `start` (inclusive) to `end` (exclusive); an empty slice means no bound. Both are
+     * copied, and have at most VARVE_KEY_BYTES_MAX + 1 bytes. If `end` is not above `start`, the
+     * range is empty. */
     struct varve_slice start, end;
     bool one_key; /* only the key `start`; `end` must be empty */
 
@@ -63,27 +64,28 @@ struct varve_changes_options {
      * varve_changes_next and _next_cached, with `selection`. */
     bool (*selects)(void *selection, struct varve_slice key);
     void *selection;
-    /* May be NULL. A subscriber keeps the commit that it reads in memory. Those above 32 KiB may
-     * take an eighth of the store's memory budget together; this function replaces that limit. It
-     * is called with the commit's size and `interest.context`, and may refuse it (false), which
-     * causes VARVE_BUSY. A size of 0 says that the subscriber has let go of it. It is called by the
-     * subscriber's own calls, with a lock held, and must neither block nor call the store. */
+    /* May be NULL. A subscriber keeps the commit that it is reading in memory. By default, all such
+     * commits above 32 KiB together may take an eighth of the store's memory budget. This function
+     * replaces that limit. It gets `interest.context` and the commit's size, and returns false to
+     * refuse the commit, which causes VARVE_BUSY. A size of 0 means that the commit has been
+     * released. It runs inside the subscriber's own calls, with a lock held, and must neither block
+     * nor call the store. */
     bool (*may_hold)(void *context, size_t bytes);
 };
 
-/* The caller frees the subscriber with varve_changes_close. The first subscriber after a time
- * without any waits for a sync of the manifest; with `must_not_wait` it gets VARVE_WOULD_BLOCK
- * instead. VARVE_HISTORY_CHANGED: the caller has seen commits that this store does not have.
- * `history` is another one, or `since` is above the store's revision or among those that a crash
- * has skipped. In a node of a sharded store, also if its slots have changed after `since`.
- * VARVE_HISTORY_GONE: `since` is below oldest_revision. After either, begin again with a snapshot.
- * VARVE_INVALID, VARVE_NO_MEMORY. */
+/* Creates a subscriber, which the caller frees with varve_changes_close. If the store has had no
+ * subscriber lately, this waits for a sync of the manifest; with `must_not_wait` it returns
+ * VARVE_WOULD_BLOCK instead. VARVE_HISTORY_CHANGED: the caller has seen commits that this store
+ * does not have. Either `history` differs from the store's, or `since` is above the store's
+ * revision or was lost in a crash. A node of a sharded store also returns it if its slots have
+ * changed after `since`. VARVE_HISTORY_GONE: `since` is below oldest_revision. After either status,
+ * begin again with a snapshot. VARVE_INVALID, VARVE_NO_MEMORY. */
 VARVE_API VARVE_MUST_CHECK enum varve_status
 varve_changes_open(struct varve_db *db, const struct varve_changes_options *options,
                    struct varve_changes **ret_changes);
 VARVE_API void varve_changes_close(struct varve_changes *changes); /* accepts NULL; never waits */
 
-/* For a subscriber that begins empty: takes a snapshot and moves the subscriber to its revision.
+/* Takes a snapshot, and moves the subscriber to its revision. Use it to build a copy from nothing.
  * The caller copies the snapshot's keys, frees it with varve_snapshot_release, and follows from
  * there. Never waits for the disk. VARVE_NO_MEMORY, VARVE_HISTORY_CHANGED (as for
  * varve_changes_next). */
@@ -93,11 +95,11 @@ varve_changes_snapshot(struct varve_changes *changes, const struct varve_snapsho
 enum varve_change_kind {
     VARVE_CHANGE_PUT,
     VARVE_CHANGE_DELETE, /* also if the key was absent */
-    /* Deletes from `key` to `end`, clipped to the interest; an empty slice is no bound. A
+    /* Deletes from `key` to `end`, clipped to the interest; an empty slice means no bound. A
      * subscriber of one key gets VARVE_CHANGE_DELETE instead. */
     VARVE_CHANGE_DELETE_RANGE,
-    /* No change: the call has searched its share of the log (1 MiB), and found nothing up to
-     * `revision`. Call again. Never comes inside a commit. */
+    /* Not a change: the call has searched 1 MiB of the WAL, and found nothing up to `revision`.
+     * Call again. It never comes in the middle of a commit. */
     VARVE_CHANGE_PROGRESS,
 };
 
@@ -106,11 +108,11 @@ enum varve_change_kind {
 struct varve_change {
     enum varve_change_kind kind;
     uint64_t revision;
-    bool more; /* its commit has further changes; otherwise `revision` is a position */
+    bool more; /* more changes of this commit follow; if false, one can resume from `revision` */
     struct varve_slice key, end, value;
     struct varve_attributes attributes; /* of a put */
     uint64_t time_ms;  /* the wall-clock time of its commit, in Unix milliseconds */
-    size_t read_bytes; /* how much of the log the call has searched */
+    size_t read_bytes; /* how much of the WAL the call has searched */
 };
 
 /* Returns the next change. The changes of a commit, applied in order, give its result. May read
@@ -119,15 +121,15 @@ struct varve_change {
  * armed: it is called once when there may be more. Each call disarms it.
  * VARVE_HISTORY_CHANGED: only in a node of a sharded store, when its slots have changed.
  * VARVE_HISTORY_GONE: the subscriber has fallen behind what is kept. VARVE_BUSY: there is no room
- * for another large commit (see `may_hold`); try again later, for `wake` is not armed. VARVE_IO,
- * VARVE_CORRUPT, VARVE_NO_MEMORY, VARVE_NO_FILES. A failure loses nothing: the call can be
- * repeated. */
+ * for another large commit (see `may_hold`); try again later, because `wake` is not armed.
+ * VARVE_IO, VARVE_CORRUPT, VARVE_NO_MEMORY, VARVE_NO_FILES. A failure loses nothing: the call can
+ * be repeated. */
 VARVE_API VARVE_MUST_CHECK enum varve_status varve_changes_next(struct varve_changes *changes,
                                                                 struct varve_change *ret_change);
 /* Like varve_changes_next, for an event loop. A subscriber that keeps up is served from memory.
  * VARVE_WOULD_BLOCK: it is behind, or the commit has more than 2 MiB; call varve_changes_next on
- * another thread. At VARVE_END it has seen all that was committed before it was opened; a commit of
- * the last moment may be missing, and `wake` follows. */
+ * another thread. At VARVE_END the subscriber has seen all that was committed before it was opened.
+ * A very recent commit may still be missing; `wake` is then called for it. */
 VARVE_API VARVE_MUST_CHECK enum varve_status
 varve_changes_next_cached(struct varve_changes *changes, struct varve_change *ret_change);
 
@@ -136,16 +138,16 @@ varve_changes_next_cached(struct varve_changes *changes, struct varve_change *re
 VARVE_API uint64_t varve_changes_position(struct varve_changes *changes);
 
 /*
- * Watches, for reads that wait for a change: arm, read, and if the result is not the one awaited,
- * sleep until `wake` or until the earliest expiry that the read has seen. No commit that the read
- * has missed goes unnoticed. A watch keeps no log, and none of these calls waits for the disk.
- */
+ * Watches are for reads that wait for a change. Arm the watch, and then read. If the result is not
+ * the one that you wait for, sleep until `wake` is called, or until the first of the keys that you
+ * have read expires. Every commit that the read has missed causes a wake-up. A watch does not make
+ * the store keep its WAL, and none of these calls waits for the disk. */
 
 struct varve_watch;
 
-/* Returns an armed watch: `wake` is called once, after the next commit in the range. Commits to
- * other keys wake it only if the log cannot be read; new replica metadata does. The caller frees it
- * with varve_watch_close. VARVE_INVALID, VARVE_NO_MEMORY. */
+/* Returns an armed watch: `wake` is called once, after the next commit in the range. It is also
+ * called if the WAL cannot be read, or if a replica's metadata changes. The caller frees it with
+ * varve_watch_close. VARVE_INVALID, VARVE_NO_MEMORY. */
 VARVE_API VARVE_MUST_CHECK enum varve_status varve_watch_open(struct varve_db *db,
                                                               const struct varve_interest *interest,
                                                               struct varve_watch **ret_watch);

@@ -20,8 +20,8 @@
  *     varve_client_close(client);
  *
  * In a sharded store any node will do, because it forwards each request to the key's group.
- * Atomicity, snapshots and revisions hold within a group. Where a call concerns all groups, its
- * revision is the sum of theirs, and it fails with VARVE_BUSY if one is down. The calls for status
+ * Atomicity, snapshots and revisions hold within a group. A call that concerns all groups returns
+ * the sum of their revisions, and fails with VARVE_BUSY if any group is down. The calls for status
  * and administration concern only the node in use, and its group.
  *
  * Every call that talks to the server may also return:
@@ -70,8 +70,8 @@ struct varve_client_options {
     bool retry;
     const char *token; /* the token itself, in place of token_file; default NULL */
     /* Whether the token may go to another machine over http://, where the network can read it;
-     * default false. Without it, such a `url` is a bad option, and a call fails if a server names
-     * such a URL for a group. Certificates are verified either way. */
+     * default false. If it is false, varve_client_open refuses such a `url`, and a call fails if a
+     * server redirects it to a group at such a URL. Certificates are verified either way. */
     bool insecure;
 };
 VARVE_API void varve_client_options_init(struct varve_client_options *options);
@@ -97,8 +97,8 @@ struct varve_client_failure {
 VARVE_API const struct varve_client_failure *
 varve_client_failure(const struct varve_client *client);
 
-/* VARVE_NOT_FOUND is the only status that says that the key is absent. For the key's attributes,
- * use a batch with VARVE_CLIENT_GET. */
+/* Reads the value of a key. VARVE_NOT_FOUND is the only status that says that the key is absent.
+ * For the key's attributes, use a batch with VARVE_CLIENT_GET. */
 VARVE_API VARVE_MUST_CHECK enum varve_status varve_client_get(struct varve_client *client,
                                                               struct varve_slice key,
                                                               struct varve_slice *ret_value,
@@ -117,8 +117,8 @@ struct varve_client_write {
     uint64_t if_revision; /* only if the key has this revision; 0: no condition */
     enum varve_client_sync sync;
 };
-/* `how` and `ret_revision` may be NULL. VARVE_CONFLICT: the condition does not hold. Deleting a key
- * that is absent is VARVE_OK. */
+/* Write or delete one key. `how` and `ret_revision` may be NULL. VARVE_CONFLICT: the condition does
+ * not hold. Deleting a key that is absent is VARVE_OK. */
 VARVE_API VARVE_MUST_CHECK enum varve_status
 varve_client_put(struct varve_client *client, struct varve_slice key, struct varve_slice value,
                  const struct varve_client_write *how, uint64_t *ret_revision);
@@ -134,19 +134,21 @@ enum varve_client_op_kind {
     VARVE_CLIENT_DELETE,
     VARVE_CLIENT_GET,   /* sees the earlier writes of the batch */
     VARVE_CLIENT_CHECK, /* requires that the key has `revision` before the batch; 0: absent */
-    /* Both delete any number of keys, also earlier writes of the batch. No bound may be empty. */
+    /* The next two delete any number of keys, including those that the batch has written before. No
+     * bound may be empty. */
     VARVE_CLIENT_DELETE_RANGE,  /* from `key`, inclusive, to `end`, exclusive, which is greater */
     VARVE_CLIENT_DELETE_PREFIX, /* all keys that begin with `key` */
-    /* Adds `by` to a decimal value; an absent key is 0, and only then `ttl_ms` applies. The
-     * results are the sum, as text in `value`, and the expiry, in `attributes`. */
+    /* Adds `by` to a decimal value; an absent key counts as 0, and `ttl_ms` applies only to such a
+     * new key. The results are the sum, as text in `value`, and the expiry, in `attributes`. */
     VARVE_CLIENT_ADD,
     /* Gives the key the time to live `ttl_ms`, or none if that is 0, and a new revision. Its value
-     * and its time of change stay. If the key is absent, it fails like a check. It costs as much as
-     * a put: the server writes the value again, and subscribers get it again. The values that one
-     * batch touches may have the server's `max_value_bytes` together. */
+     * and its modification time stay. If the key is absent, it fails like a check. It costs as much
+     * as a put: the server writes the value again, and subscribers get it again. All values that
+     * one batch touches must together fit into the server's `max_value_bytes`. */
     VARVE_CLIENT_TOUCH,
-    /* Requires that the key has `value` before the batch. It guards work under a lock, whose
-     * revision changes with each renewal. If it fails, it is the only operation marked `failed`. */
+    /* Requires that the key has `value` before the batch. Use it to check that you still hold a
+     * lock, whose revision changes with each renewal while its value stays. If it fails, it is the
+     * only operation marked `failed`. */
     VARVE_CLIENT_CHECK_VALUE,
 };
 struct varve_client_op {
@@ -155,7 +157,7 @@ struct varve_client_op {
     struct varve_slice value; /* input of a put or a check by value, result of a get */
     struct varve_slice end;   /* of VARVE_CLIENT_DELETE_RANGE */
     int64_t by;               /* of VARVE_CLIENT_ADD */
-    uint64_t ttl_ms;          /* milliseconds to live; 0: none are given */
+    uint64_t ttl_ms;          /* milliseconds to live; 0: no time to live */
     /* Input of a put: `expires_at_ms` is a Unix time here, and replaces `ttl_ms`. The key never
      * expires if both are 0.
      * Result of a get or an add, which ignore what it was before. A get of a key that the same
@@ -168,17 +170,18 @@ struct varve_client_op {
     uint64_t revision;
     bool failed; /* result after VARVE_CONFLICT: this operation's condition does not hold */
 };
-/* VARVE_CONFLICT: a check does not hold. VARVE_INVALID with the failure's code "not_a_number": an
- * add has found other text, or would overflow. VARVE_TOO_LARGE: over 10,000 operations, 100 range
- * deletions or the server's limit of bytes. VARVE_INVALID with the code "cross_slot" or
- * "needs_group": the store is sharded, and the keys do not share a {tag}. */
+/* Executes the operations as one batch. VARVE_CONFLICT: a check does not hold. VARVE_INVALID with
+ * the failure's code "not_a_number": an add has found a value that is not a number, or would
+ * overflow. VARVE_TOO_LARGE: over 10,000 operations, 100 range deletions or the server's limit of
+ * bytes. VARVE_INVALID with the code "cross_slot" or "needs_group": the store is sharded, and the
+ * keys do not share a {tag}. */
 VARVE_API VARVE_MUST_CHECK enum varve_status
 varve_client_batch(struct varve_client *client, struct varve_client_op *ops, size_t count,
                    enum varve_client_sync sync, uint64_t *ret_revision);
-/* For many keys that need no common commit. Moves the operations of the first key's group to the
- * front, and sends them as a batch. Both parts keep their order. `ret_count` receives the size of
- * the first, also after a failure; it is `count` unless the store is sharded. No range deletions.
- */
+/* Sends the operations that belong to the same group as the first key, as one batch. Call it in a
+ * loop to write many keys that need no common commit. It moves those operations to the front of
+ * `ops`, without reordering them or the remaining ones. `ret_count` receives their number, also
+ * after a failure; that is `count` unless the store is sharded. Range deletions are not allowed. */
 VARVE_API VARVE_MUST_CHECK enum varve_status
 varve_client_batch_some(struct varve_client *client, struct varve_client_op *ops, size_t count,
                         enum varve_client_sync sync, size_t *ret_count);
@@ -217,9 +220,9 @@ struct varve_client_range {
  * client. Any status but VARVE_OK ends the scan, and varve_client_range returns that status. */
 typedef enum varve_status (*varve_client_item_fn)(void *context,
                                                   const struct varve_client_item *item);
-/* VARVE_OK: `each` received the whole range, up to its limit. VARVE_UNREACHABLE: the response was
- * cut off. `ret_revision` (may be NULL) receives the revision of the last snapshot that was read.
- */
+/* Reads a range, and calls `each` for every item. VARVE_OK: `each` received the whole range, up to
+ * its limit. VARVE_UNREACHABLE: the response was cut off. `ret_revision` (may be NULL) receives the
+ * revision of the last snapshot that was read. */
 VARVE_API VARVE_MUST_CHECK enum varve_status
 varve_client_range(struct varve_client *client, const struct varve_client_range *range,
                    varve_client_item_fn each, void *context, uint64_t *ret_revision);
@@ -238,12 +241,11 @@ varve_client_delete_range(struct varve_client *client, const struct varve_client
                           enum varve_client_sync sync, uint64_t *ret_revision);
 
 /*
- * Following the store: every commit, in order, once. Expiry is no commit: a copy drops keys by
- * their expiry time.
- */
+ * Following the store: every commit, in order, once. When a key expires there is no commit, so a
+ * follower has to drop it at its expiry time. */
 enum varve_client_change_kind {
-    /* Comes first. With `more` the present keys follow as puts, and then _SYNCED. If the connection
-     * breaks before that, _START comes again: drop the keys that you have got so far. */
+    /* Comes first. If `more` is set, the existing keys follow as puts, and then _SYNCED. If the
+     * connection breaks before that, _START comes again: drop the keys that you have got so far. */
     VARVE_CLIENT_CHANGE_START,
     VARVE_CLIENT_CHANGE_PUT,
     VARVE_CLIENT_CHANGE_DELETE,
@@ -258,7 +260,7 @@ struct varve_client_change {
     enum varve_client_change_kind kind;
     struct varve_client_item item;
     struct varve_slice end;
-    uint64_t time_ms; /* of the commit, in Unix milliseconds; 0 if this is no part of one */
+    uint64_t time_ms; /* of the commit, in Unix milliseconds; 0 outside a commit */
     bool more;        /* the commit, or the list of present keys, continues */
     /* The last complete commit, as "HISTORY.REVISION", for a later `since`. Empty: none yet. */
     const char *position;
@@ -279,11 +281,11 @@ struct varve_client_follow {
  * but VARVE_OK ends varve_client_follow, which returns that status. */
 typedef enum varve_status (*varve_client_change_fn)(void *context,
                                                     const struct varve_client_change *change);
-/* Calls `each` until it or the feed fails. Once the server has been reached, the client resumes by
- * itself, at any node and for as long as it takes, and never passes on a part of a commit twice.
- * VARVE_HISTORY_GONE: the changes after the position are not kept any more. VARVE_HISTORY_CHANGED:
- * the position is not of this store, or a crash has undone it. After both, begin anew with
- * `initial`. */
+/* Follows the store's changes, and calls `each` for every one, until `each` or the feed fails. Once
+ * the server has been reached, the client resumes by itself, at any node and for as long as it
+ * takes, and never passes on a part of a commit twice. VARVE_HISTORY_GONE: the changes after the
+ * position are not kept any more. VARVE_HISTORY_CHANGED: the position belongs to another store, or
+ * a crash has undone it. After either, begin again with `initial`. */
 VARVE_API VARVE_MUST_CHECK enum varve_status
 varve_client_follow(struct varve_client *client, const struct varve_client_follow *follow,
                     varve_client_change_fn each, void *context);
@@ -306,8 +308,8 @@ VARVE_API VARVE_MUST_CHECK enum varve_status varve_client_flush(struct varve_cli
 VARVE_API VARVE_MUST_CHECK enum varve_status
 varve_client_compact(struct varve_client *client, struct varve_slice start, struct varve_slice end);
 
-/* Gives up what cannot be read in damaged tables, or without `accept_data_loss` only tells what
- * that would lose: see varve_discard_damaged in varve/db.h. Calls `each` only after a success. */
+/* Discards the unreadable parts of damaged tables. Without `accept_data_loss` it only reports what
+ * that would lose. See varve_discard_damaged in varve/db.h. Calls `each` only after a success. */
 VARVE_API VARVE_MUST_CHECK enum varve_status
 varve_client_discard_damaged(struct varve_client *client, bool accept_data_loss, varve_loss_fn each,
                              void *context);
@@ -317,8 +319,9 @@ struct varve_client_backup {
     uint64_t tables_damaged; /* 0, unless the backup salvages */
     uint64_t history;        /* the store's id: see varve/changes.h */
 };
-/* A backup whose name begins with this is on its way to another machine, and is removed afterwards.
- * The server does not count it as one of its own, and the scope `backup` is enough for it. */
+/* A backup whose name begins with this prefix is temporary: it is uploaded to another machine, and
+ * then removed. It does not postpone the server's scheduled backups, and a token with the scope
+ * `backup` may create it. */
 #define VARVE_CLIENT_OFFSITE_PREFIX "offsite-"
 enum varve_client_backup_flag {
     /* For a store with damaged tables: see VARVE_BACKUP_SALVAGE in varve/backup.h. */

@@ -1,6 +1,6 @@
 /*
- * varve/db.h: a store: ordered keys and values in a directory, written through a write-ahead log
- * into a log-structured merge tree (O'Neil et al., 1996).
+ * varve/db.h: the store. It keeps ordered keys and values in a directory, and writes them through a
+ * write-ahead log into a log-structured merge tree (O'Neil et al., 1996).
  * Its asynchronous writes, statistics and backups are in async.h, stats.h and backup.h.
  *
  * All functions are thread safe, except that varve_close must be the last call for a store.
@@ -91,8 +91,9 @@ struct varve_value {
     size_t value_bytes;      /* data.size, but also set with VARVE_GET_NO_VALUE */
     uint64_t revision;
     struct varve_attributes attributes;
-    /* The `expires_at_ms` for a write to this store that keeps the key's expiry, even if the wall
-     * clock is set meanwhile. It is no Unix time. 0: the key never expires. */
+    /* To write this key again without changing its expiry, pass this as `expires_at_ms`. It is not
+     * a Unix time, and stays correct if the wall clock is set meanwhile. 0: the key never
+     * expires. */
     uint64_t same_expiry;
     /* The size of the blocks that were read from files and unpacked for this get. It may be large
      * even if the value is small, and is also set with VARVE_NOT_FOUND. */
@@ -100,9 +101,9 @@ struct varve_value {
     void *reserved[3];
 };
 
-/* `snapshot` may be NULL (the current state). The caller frees `ret_value` with
- * varve_value_release. VARVE_NOT_FOUND: there is no such key; no other status means that.
- * VARVE_INVALID, VARVE_IO, VARVE_CORRUPT, VARVE_NO_MEMORY, VARVE_NO_FILES. */
+/* Reads the value of a key. `snapshot` may be NULL (the current state). The caller frees
+ * `ret_value` with varve_value_release. VARVE_NOT_FOUND: there is no such key; no other status
+ * means that. VARVE_INVALID, VARVE_IO, VARVE_CORRUPT, VARVE_NO_MEMORY, VARVE_NO_FILES. */
 VARVE_API VARVE_MUST_CHECK enum varve_status varve_get(struct varve_db *db, struct varve_slice key,
                                                        const struct varve_snapshot *snapshot,
                                                        struct varve_value *ret_value);
@@ -147,16 +148,16 @@ VARVE_API VARVE_MUST_CHECK enum varve_status varve_compact_range(struct varve_db
                                                                  struct varve_slice start,
                                                                  struct varve_slice end, bool wait);
 
-/* Gives up what cannot be read in the damaged tables (`tables_damaged` in the statistics), so that
+/* Discards the unreadable parts of the damaged tables (`tables_damaged` in the statistics), so that
  * all reads, scans and backups work again. A key whose newest entry may have been in a damaged part
  * is absent afterwards, also for snapshots: its older value is deleted, because it may have been
  * overwritten or deleted there. Everything else is kept. The damaged files, and reports that list
  * the deleted keys, go to lost/ in the store's directory.
  *
  * Without `accept_data_loss` nothing changes. `each`, unless it is NULL, is called for each part
- * that is, or would be, given up, even if the call fails later. Fails like varve_compact.
- * VARVE_CORRUPT: there is damage that was not known before; try again when the statistics show it.
- */
+ * that is or would be discarded, even if the call fails later. Fails like varve_compact.
+ * VARVE_CORRUPT: there is damage that was not known before; try again when the statistics show
+ * it. */
 VARVE_API VARVE_MUST_CHECK enum varve_status varve_discard_damaged(struct varve_db *db,
                                                                    bool accept_data_loss,
                                                                    varve_loss_fn each,
@@ -170,8 +171,8 @@ VARVE_API void varve_interrupt(struct varve_db *db);
 /* The current time to compare `expires_at_ms` with, in Unix milliseconds. */
 VARVE_API uint64_t varve_store_time_ms(struct varve_db *db);
 
-/* Returns an `expires_at_ms` for varve_batch_put_with that is exactly `ms` from now. It is no Unix
- * time, and stays correct if the wall clock changes before the batch is written. You may add
+/* Returns an `expires_at_ms` for varve_batch_put_with that is exactly `ms` from now. It is not a
+ * Unix time, and stays correct if the wall clock changes before the batch is written. You may add
  * milliseconds to it. In a replica, the time counts from when the batch is applied. */
 VARVE_API uint64_t varve_expiry_after_ms(struct varve_db *db, uint64_t ms);
 /* Converts an `expires_at_ms` for a write to the Unix time that a read of the key will return; in a

@@ -39,15 +39,16 @@ struct varve_iterator_options {
      * instead of failing. It never returns an older value in their place. Where only a large value
      * is damaged, the store's log names the key. See varve_iterator_skipped. */
     bool skip_damaged;
-    /* varve_iterator_value is empty. Moves then cost the same for values of any size, and do not
-     * notice that the block of a large value is damaged. See varve_iterator_read_value. */
+    /* Reads no values, so varve_iterator_value is empty. Moves then cost the same for values of any
+     * size, and do not notice that the block of a large value is damaged. See
+     * varve_iterator_read_value. */
     bool keys_only;
 };
 
-/* `options` may be NULL: all keys, current state. Seek before anything else: a new iterator is not
- * positioned. Caller frees with varve_iterator_free. VARVE_NO_MEMORY. VARVE_BUSY: the memory budget
- * is exceeded because of iterators that have been idle for a long time, and values that were not
- * released. */
+/* Creates an iterator. `options` may be NULL: all keys, current state. Seek before anything else: a
+ * new iterator is not positioned. Caller frees with varve_iterator_free. VARVE_NO_MEMORY.
+ * VARVE_BUSY: the memory budget is exceeded because of iterators that have been idle for a long
+ * time, and values that were not released. */
 VARVE_API VARVE_MUST_CHECK enum varve_status
 varve_iterator_new(struct varve_db *db, const struct varve_iterator_options *options,
                    struct varve_iterator **ret_iterator);
@@ -93,9 +94,9 @@ varve_iterator_value_bytes(const struct varve_iterator *it); /* also with keys_o
 VARVE_API uint64_t varve_iterator_revision(const struct varve_iterator *it);
 VARVE_API struct varve_attributes varve_iterator_attributes(const struct varve_iterator *it);
 
-/* Like varve_iterator_value, but also with `keys_only`: reads the value now if the move has not.
- * For a caller that wants only some of the values. A failure ends the scan like that of a move,
- * except for VARVE_NOT_FOUND: `skip_damaged` is set, and the value cannot be read. */
+/* Returns the current value even with `keys_only`, and reads it from disk if necessary. Use it if
+ * you need only some of the values. A failure ends the scan like that of a move, except for
+ * VARVE_NOT_FOUND: `skip_damaged` is set, and the value cannot be read. */
 VARVE_API VARVE_MUST_CHECK enum varve_status
 varve_iterator_read_value(struct varve_iterator *it, struct varve_slice *ret_value);
 

@@ -70,12 +70,12 @@ struct varve_error {
 };
 
 /* A damaged part of a table; see varve_discard_damaged. All bounds are inclusive. If only a large
- * value is damaged, they name its key and its revision. */
+ * value is damaged, the bounds are its key and its revision. */
 struct varve_loss {
     uint64_t table; /* the number in the file's name */
     struct varve_slice first_key, last_key;
     uint64_t first_revision, last_revision;
-    uint64_t keys_deleted; /* keys between the bounds whose older values go too */
+    uint64_t keys_deleted; /* keys between the bounds whose older values are deleted too */
 };
 /* `loss` is borrowed until the call returns. */
 typedef void (*varve_loss_fn)(void *context, const struct varve_loss *loss);

@@ -54,7 +54,7 @@ void varve_batch_clear(struct varve_batch *batch)
     buf_clear(&batch->conditions.bytes);
     buf_clear(&batch->conditions.checks);
     batch->conditions.count = 0;
-    batch->conditions.may_go_on = NULL;
+    batch->conditions.check_fn = NULL;
     batch->metadata.required = 0;
     buf_clear(&batch->metadata.bytes);
     batch->sum.is_set = false;

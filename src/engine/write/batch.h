@@ -26,9 +26,9 @@ struct varve_batch {
         struct buf bytes;  /* revisions and keys, in the order of the conditions */
         struct buf checks; /* array of struct condition (conditions.h) */
         size_t count;
-        uint64_t sequence;        /* the visible sequence when the keys were last read */
-        unsigned reads;           /* number of times the keys were read */
-        varve_check_fn may_go_on; /* NULL: the write is never cancelled */
+        uint64_t sequence;       /* the visible sequence when the keys were last read */
+        unsigned reads;          /* number of times the keys were read */
+        varve_check_fn check_fn; /* NULL: the write is never cancelled */
         void *context;
     } conditions;
     struct {               /* for a replica */

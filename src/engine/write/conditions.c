@@ -249,9 +249,9 @@ enum varve_status conditions_decode(struct varve_batch *batch, struct varve_slic
     return VARVE_OK;
 }
 
-void varve_batch_set_check_fn(struct varve_batch *batch, varve_check_fn may_go_on, void *context)
+void varve_batch_set_check_fn(struct varve_batch *batch, varve_check_fn check_fn, void *context)
 {
-    batch->conditions.may_go_on = may_go_on;
+    batch->conditions.check_fn = check_fn;
     batch->conditions.context = context;
 }
 
@@ -289,9 +289,9 @@ static enum varve_status check_may_read_more(const struct varve_batch *batch, si
 {
     if (must_not_wait && bytes > NON_BLOCKING_BYTES_MAX)
         return VARVE_WOULD_BLOCK;
-    if (batch->conditions.may_go_on == NULL)
+    if (batch->conditions.check_fn == NULL)
         return VARVE_OK;
-    return batch->conditions.may_go_on(batch->conditions.context, bytes);
+    return batch->conditions.check_fn(batch->conditions.context, bytes);
 }
 
 /* Reads the state of each condition's key into its `observed`. If `seen` has slots, it caches the

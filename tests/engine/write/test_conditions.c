@@ -286,14 +286,14 @@ TEST(increments_by_compare_and_set_are_exact)
     real_close();
 }
 
-/* State of the check callback may_go_on. `asked` counts its calls; the first `given` calls return
+/* State of the check callback check_fn. `asked` counts its calls; the first `given` calls return
  * VARVE_OK. */
 struct leave {
     unsigned asked, given;
     size_t bytes;
 };
 
-static enum varve_status may_go_on(void *context, size_t bytes)
+static enum varve_status check_fn(void *context, size_t bytes)
 {
     struct leave *leave = context;
     leave->bytes = bytes;
@@ -308,7 +308,7 @@ static enum varve_status put_under_many(struct leave *leave)
         check_add("long", VARVE_CHECK_IS_NOT, 0);
         check_add("short", VARVE_CHECK_IS_NOT, 0);
     }
-    varve_batch_set_check_fn(batch, may_go_on, leave);
+    varve_batch_set_check_fn(batch, check_fn, leave);
     ck_assert_int_eq(varve_batch_put(batch, varve_slice_str("new"), varve_slice_str("v")),
                      VARVE_OK);
     return varve_write(db, batch, VARVE_SYNC_OFF, NULL);
