@@ -47,10 +47,10 @@ prepare the data for its next start. _containers.md_ has examples.
 
 *cluster leave*
 	Make this machine a single server again. It keeps TLS and tokens if *secure* or *varve token*
-	was used. A secret that it gives up stays as _cluster.secret.old_.
+	was used. If it stops using the secret, it renames that file to _cluster.secret.old_.
 
 *cluster position* _STORE_
-	Print the revision and the history of a stopped store. Of the stores with one history, that
+	Print the revision and the history of a stopped store. Among stores with the same history, the one
 	with the highest revision is the newest.
 
 *cluster secret*, *cluster ca* [_FILE_], *cluster token* [_FILE_]
@@ -76,8 +76,9 @@ A bucket allows point-in-time recovery. The restore takes the newest full backup
 time, applies the later commits, and prints the revision and the time that it has reached.
 
 If an object is missing or damaged, the restore names it, says up to when a restore is possible, and
-creates no store. It also names each gap before the base that it uses. If a base is damaged, it tries an older one; *drill* then exits with 1.
-A request that fails for a passing reason is repeated for five minutes.
+creates no store. It also reports each gap before the base that it uses. If a base is damaged, it
+tries an older one; *drill* then exits with 1. A request that fails with a temporary error is
+retried for five minutes.
 
 *--until* _WHEN_
 	Stop before the first commit that is later than this time, or above this revision. A time needs
@@ -118,7 +119,8 @@ A request that fails for a passing reason is repeated for five minutes.
 *drill* tests a backup: it restores it, reads every block, opens the result, and removes it again.
 Without _STORE_, it uses a new directory in *TMPDIR*, or else in _/var/tmp_. That needs as much free
 space as the backup takes, and is refused if it would nearly fill that disk. A drill of a bucket
-removes it also if a signal stops the command, and any drill removes those that killed commands have left.
+removes the directory even if a signal stops it. Every drill also removes the directories that
+killed drills have left behind.
 
 # OPTIONS OF DUMP
 
@@ -157,7 +159,7 @@ but do not prevent the repair.
 	was at an earlier time. Use it with *--dry-run* or *--accept-data-loss*.
 
 	It never applies part of a batch. If that cannot be guaranteed, it fails and changes nothing. That
-	is so if the manifest or data of a table is lost, and sometimes after a full disk.
+	happens if the manifest or a table's data is lost, and sometimes after a full disk.
 
 # OPTIONS OF STRESS
 
@@ -168,8 +170,8 @@ but do not prevent the repair.
 	How many keys it writes (20,000), and from how many threads (4).
 
 *--rate* _N_
-	Run about _N_ operations per second, in one burst, to leave the machine to other work. The limit
-	is lifted just before each kill.
+	Run a burst of about _N_ operations each second, and leave the rest of the time to other programs.
+	The limit is lifted just before each kill.
 
 *--kill-every* _TIME_
 	Kill the process that has the store open at this interval, such as *10s*, and check that the next

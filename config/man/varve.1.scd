@@ -28,8 +28,8 @@ shell variable that you forgot to set never means "all keys", or "the default".
 	http://127.0.0.1:7070. If you may read the server's secret, it also derives the CA, and the
 	administrator's token unless you give one. That token goes to no other address.
 
-	It may also be the directory of a store that no other process has open. *put*, *incr*, *batch* and
-	*import* create the store if it is missing. Its path then needs a slash, as in *./data*.
+	_URL_ may also be the directory of a store that no other process has open. *put*, *incr*, *batch*
+	and *import* create the store if it is missing. Its path then needs a slash, as in *./data*.
 
 	For a cluster, give the addresses of several nodes with commas between them. *varve* tries the
 	next one if there is no connection, or if a node is starting, stopping or cut off. It never
@@ -83,12 +83,12 @@ never a pattern. *ls*, *count*, *watch* and *export* also take it as *--prefix* 
 	*--ttl* the key expires after that time: *250ms*, *90s*, *1h30m*, *30d* or *2w*.
 
 *incr* _KEY_ [*--by* _N_] [*--ttl* _TIME_] [*--no-sync*]
-	Add 1 or _N_ to a decimal value, and print the sum. An absent key counts as 0, and only then does
-	*--ttl* apply.
+	Add 1 or _N_ to a decimal value, and print the sum. An absent key counts as 0. *--ttl* applies only
+	if the key was absent.
 
 *touch* _KEY_ [*--ttl* _TIME_] [*--no-sync*]
 	Let the key expire _TIME_ from now. Without *--ttl*, it never expires. It keeps its value and its
-	time of change, and gets a new revision. If there is no such key, the exit status is 5.
+	modification time, and gets a new revision. If there is no such key, the exit status is 5.
 
 *del* _KEY_... [*--if-revision* _N_] [*--no-sync*], *del* *--prefix* _PREFIX_|*--all* [*--yes*]
 	Delete these keys, or all keys that begin with _PREFIX_, or all keys. For a prefix or all keys,
@@ -97,10 +97,9 @@ never a pattern. *ls*, *count*, *watch* and *export* also take it as *--prefix* 
 	folder or a pattern.
 
 *ls* [_PREFIX_] [*--start* _KEY_] [*--end* _KEY_] [*-r*] [*--limit* _N_] [*-l*] [*-v*] [*--dirs*] [*-0*]
-	Print keys in their order, one a line. *-l* adds the value's size, the revision, and the times of
-	change and of expiry in UTC, under a heading on a terminal.
-	*--dirs* lists keys like folders, up to the next slash. *-0*
-	ends each key with a NUL byte, for *xargs -0*.
+	Print keys in sorted order, one per line. *-l* adds the value's size, the revision, and the
+	modification and expiry times in UTC; on a terminal it also prints a heading. *--dirs* lists keys
+	like folders, up to the next slash. *-0* ends each key with a NUL byte, for *xargs -0*.
 
 	*-v*, *--values* adds a tab and the value; control characters and bytes that are not text are
 	escaped. With *-0* key and value are exact, and each ends with a NUL byte. With *--json* a value
@@ -111,8 +110,9 @@ never a pattern. *ls*, *count*, *watch* and *export* also take it as *--prefix* 
 
 *du* [_PREFIX_]
 	Print the bytes and the number of keys in each folder under _PREFIX_, and then the total. A
-	folder ends at the next slash. Keys without one share a row, which has "outside_folders" in JSON,
-	so the rows add up. The bytes are those of keys and values, before compression.
+	folder ends at the next slash. Keys that are in no folder share one row, so that the rows add up.
+	In JSON, that row has "outside_folders". The bytes are those of keys and values, before
+	compression.
 
 ## Follow changes, and take locks
 
@@ -137,9 +137,9 @@ never a pattern. *ls*, *count*, *watch* and *export* also take it as *--prefix* 
 	*--expirations* adds a line {"op":"expire","key":...} for each key that expires while it runs,
 	also for keys that were there before. *--exec* runs once for each such line. The line comes
 	within about two seconds, once the server has confirmed that the key is gone and was not
-	deleted. This machine's clock plays no part. If a key is written again just after it has expired,
-	the times in the feed decide, so keep the clocks of a cluster's nodes in step. *watch* keeps the
-	names of all keys with a time to live in memory.
+	deleted. This machine's clock plays no part. If a key is written again around the time at which it
+	expires, *watch* goes by the timestamps in the feed, so keep the clocks of a cluster's nodes in
+	step. *watch* keeps the names of all keys with a time to live in memory.
 
 	Unlike commits, expirations are not stored. After *--since*, a key that has expired while no
 	*watch* was running is reported only if it was written after _POSITION_.
@@ -151,10 +151,11 @@ never a pattern. *ls*, *count*, *watch* and *export* also take it as *--prefix* 
 
 	The lock is renewed until the command and all its descendants have exited, daemons too. If this
 	machine fails, it is free again after *--ttl*, by default 15s. If it cannot be renewed in time,
-	they all get SIGTERM, and SIGKILL before the lock expires, and the exit status is 6. Between the
-	two signals lies a sixth of *--ttl*, at most 10s. They also come if *varve* is killed or stays
-	stopped, and if a renewal finds that somebody has deleted or overwritten the key. Only root can
-	kill another user's processes, so put *sudo* before *varve*, and not into the command.
+	all these processes get SIGTERM, and then SIGKILL before the lock expires, and the exit status is
+	6. The time between the two signals is a sixth of *--ttl*, but at most 10s. The signals are also
+	sent if *varve* is killed or stays stopped, and if a renewal finds that somebody has deleted or
+	overwritten the key. Only root can kill another user's processes, so put *sudo* before *varve*, and
+	not inside the command.
 
 	With *--at-least*, the lock stays taken for that time from the command's start, even if the
 	command fails. *varve* does not wait for that; it leaves the key to expire. Together with
@@ -172,9 +173,9 @@ never a pattern. *ls*, *count*, *watch* and *export* also take it as *--prefix* 
 	*touch*, *delete*, *get*, *check* and *delete_range*.
 
 *export* [_PREFIX_] [*--start* _KEY_] [*--end* _KEY_] [*--skip-damaged*] [*--stale*]
-	Print keys with values, revisions, times of change and expiry, a line of JSON each, from one
-	consistent snapshot. The last line has their number. To write a file, redirect the output: a
-	_PREFIX_ that no key has and that looks like a file name is a usage error.
+	Print keys from one consistent snapshot, as one line of JSON each, with value, revision,
+	modification time and expiry. The last line has their number. To write a file, redirect the output.
+	If _PREFIX_ looks like a file name and no key has it, that is a usage error.
 
 	If the output is read too slowly, the server closes the stream. The export then resumes after its
 	last key, except with *--skip-damaged*. If the store has changed meanwhile, the export is complete
@@ -194,15 +195,15 @@ never a pattern. *ls*, *count*, *watch* and *export* also take it as *--prefix* 
 	The last line must be {"count":_N_}, with the number of keys. If it is missing, the keys are
 	written, but the exit status is 7.
 
-	Keys keep their time of change and their expiry. Those that have expired by this machine's clock
-	are left out. The exception is a value that is too large for a batch: it is sent alone, gets a new
-	time of change, and may expire a little later.
+	Keys keep their modification time and their expiry. Those that have expired by this machine's clock
+	are left out. A value that is too large for a batch is sent alone. It then gets a new modification
+	time, and may expire a little later.
 
 	A line has the same form as a put of *batch*, so it may have "ttl" or "ttl_ms". An unknown member,
 	or another operation, stops the import with a usage error. Earlier keys may be written by then.
 
-	With *--csv* the input has two columns, key and value, and may have the heading *key,value*. Of a
-	_DIRECTORY_, each regular file becomes a value, and its path within the directory the key.
+	With *--csv* the input has two columns, key and value, and may have the heading *key,value*. With a
+	_DIRECTORY_, each regular file becomes a value, whose key is its path within the directory.
 
 	The guide _migration.md_ shows how to import the data of Consul, etcd and Redis.
 
@@ -232,7 +233,8 @@ standard error.
 	*--stale* it asks no other group.
 
 *token revoke* _NAME_
-	Make a token invalid. A token of the server's token file or secret is refused.
+	Make a token invalid. Tokens that come from the server's token file or from its secret cannot be
+	revoked with this command.
 
 *token export* [*--stale*], *token import* [_FILE_] [*--dry-run*]
 	Print the digests of the managed tokens as a token file, or add all lines of such a file.
@@ -265,9 +267,9 @@ The guides are _cluster.md_ and _shards.md_.
 	older version afterwards.
 
 *cluster shard* _URL_...
-	Make one store of several clusters, which become its groups; each _URL_ names one. They get even
-	shares of the 16,384 slots if all are empty. If the first has keys it gets all slots, and the
-	others must be empty. Nobody may write meanwhile.
+	Combine several clusters into one sharded store. Each _URL_ names one cluster, which becomes a
+	group. They get even shares of the 16,384 slots if all are empty. If the first has keys it gets all
+	slots, and the others must be empty. Nobody may write meanwhile.
 
 *cluster add* _URL_
 	Add an empty cluster as a group without slots. If it is a group already, update its addresses.
@@ -287,8 +289,9 @@ The guides are _cluster.md_ and _shards.md_.
 
 *cluster confirm* _GROUP_ [*--drop*]
 	A group that was restored serves its slots only when all other groups have said that they do not
-	have them. This command stops waiting for groups that do not respond. *--drop* also gives up the
-	slots that others claim. Use that too if two groups have stopped serving slots that both have.
+	have them. This command makes it stop waiting for groups that do not respond. *--drop* also gives
+	up the slots that others claim. Also use *--drop* if two groups claim the same slots, and both have
+	stopped serving them.
 
 *cluster assign* _FIRST_-_LAST_ *--to* _GROUP_
 	Give slots that have no owner to _GROUP_. No keys are copied, so the slots have only the keys that
@@ -337,8 +340,9 @@ The guide is _backup.md_.
 
 	It deletes nothing, and skips a key that has expired, or that somebody writes meanwhile. The token
 	must read and write _PREFIX_. It needs room for the whole store in *TMPDIR*, or else in
-	_/var/tmp_. It uses the server's own history, and another store's only if *--history* names it. It
-	refuses a time that the bucket may not have reached yet; a revision in the bucket always works.
+	_/var/tmp_. It restores from the server's own history, unless *--history* names that of another
+	store. It refuses a time that the bucket may not have reached yet; a revision in the bucket always
+	works.
 
 *backup undo* _NAME_ _PREFIX_ [*--overwrite*] [*--yes*] [*--history* _ID_] [*--group* _NAME_]
 	The same, from a single backup. _NAME_ is its directory, or else its name on the server, for
@@ -418,13 +422,13 @@ is down. With *--group* _NAME_, *ls*, *count* and *export* read only that group.
 	The keys for a bucket in S3. They are read once, so temporary ones are not renewed.
 
 *AWS_PROFILE*, *AWS_SHARED_CREDENTIALS_FILE*, *AWS_CONFIG_FILE*
-	Without those keys: the profile and its files, by default *default* in _~/.aws/credentials_ and
-	_~/.aws/config_. The profile has keys or a *credential_process*, and may have a *region*. It is
-	read again before its keys expire, and when they are refused.
+	The profile to use if those keys are not set, and its files. The default is *default* in
+	_~/.aws/credentials_ and _~/.aws/config_. The profile has keys or a *credential_process*, and may
+	have a *region*. It is read again before its keys expire, and when they are refused.
 
 *AWS_REGION*, *AWS_ENDPOINT_URL*, *AWS_CA_BUNDLE*
-	Its region, by default us-east-1; the URL of a server other than Amazon's; certificates to trust.
-	*AWS_DEFAULT_REGION* and *AWS_ENDPOINT_URL_S3* are understood too.
+	The bucket's region (by default us-east-1), the URL of a server other than Amazon's, and the
+	certificates to trust. *AWS_DEFAULT_REGION* and *AWS_ENDPOINT_URL_S3* are understood too.
 
 *http_proxy*, *https_proxy*, *no_proxy*
 	As for *curl*(1), but localhost, its subdomains and loopback addresses are always reached
