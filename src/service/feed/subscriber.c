@@ -127,8 +127,8 @@ enum varve_status subscriber_begin(struct feed_subscriber *subscriber, struct sc
     if (scan != NULL) {
         status = transaction_follow_snapshot(&subscriber->reader, subscriber->changes);
         scan->snapshot = subscriber->reader.snapshot;
-        scan->range =
-            (struct range_query){.start = range->start, .end = range->end, .none = range->none};
+        scan->range = (struct range_query){
+            .start = range->start, .end = range->end, .is_empty = range->is_empty};
         subscriber->scan = scan;
         subscriber->in_commit = true;
     }

@@ -78,7 +78,7 @@ static enum varve_status begin_scan(struct exchange *exchange)
     if (status != VARVE_OK)
         return exchange_set_status(exchange, status);
 
-    return range->none ? VARVE_OK : sleep_watch(exchange, range->start, &range->end);
+    return range->is_empty ? VARVE_OK : sleep_watch(exchange, range->start, &range->end);
 }
 
 static enum varve_status run_count(struct exchange *exchange)

@@ -22,6 +22,7 @@ static const char *const known_params[] = {
     "skip_damaged", "delimiter", "consistency", "wait",      NULL,
 };
 
+/* Which parameters the request itself has. A cursor must agree with those. */
 struct bounds_given {
     bool start, end, reverse;
 };
@@ -38,63 +39,72 @@ void range_query_deinit(struct range_query *range)
  * there is no such key. */
 static enum varve_status prefix_successor(struct varve_slice prefix, struct buf *ret)
 {
-    enum varve_status status = buf_assign(ret, prefix);
-    if (status == VARVE_OK)
-        ret->size = slice_prefix_end(buf_slice(ret), ret->data).size;
-    return status;
+    RETURN_UNLESS_OK(buf_assign(ret, prefix));
+    ret->size = slice_prefix_end(buf_slice(ret), ret->data).size;
+    return VARVE_OK;
 }
 
 /* Sets `ret` to the smallest key that is greater than `key`, or clears it if there is none. */
 static enum varve_status key_successor(struct varve_slice key, struct buf *ret)
 {
-    if (key.size >= VARVE_KEY_BYTES_MAX)
+    if (key.size >= VARVE_KEY_BYTES_MAX) /* no byte can be appended */
         return prefix_successor(key, ret);
-    enum varve_status status = buf_assign(ret, key);
-    return status == VARVE_OK ? buf_append_byte(ret, 0) : status;
+    RETURN_UNLESS_OK(buf_assign(ret, key));
+    return buf_append_byte(ret, 0);
 }
 
 /* Sets `ret` to the greatest key that is less than `key`, or clears it if there is none. */
 static enum varve_status key_predecessor(struct varve_slice key, struct buf *ret)
 {
-    uint8_t last = key.data[key.size - 1];
-    enum varve_status status = buf_assign(ret, varve_slice_of(key.data, key.size - 1));
-    if (status != VARVE_OK || last == 0)
-        return status;
-    size_t rest = VARVE_KEY_BYTES_MAX - key.size;
-    status = buf_reserve(ret, rest + 1);
-    if (status != VARVE_OK)
-        return status;
+    const uint8_t last = key.data[key.size - 1];
+    RETURN_UNLESS_OK(buf_assign(ret, varve_slice_of(key.data, key.size - 1)));
+    if (last == 0) /* no key lies between "a" and "a\0" */
+        return VARVE_OK;
+
+    /* Decrement the last byte, and fill up to the longest key: "b" becomes "a\xff\xff...". */
+    const size_t padding = VARVE_KEY_BYTES_MAX - key.size;
+    RETURN_UNLESS_OK(buf_reserve(ret, padding + 1));
     ret->data[ret->size++] = (uint8_t)(last - 1);
-    memset(ret->data + ret->size, 0xff, rest);
-    ret->size += rest;
+    memset(ret->data + ret->size, 0xff, padding);
+    ret->size += padding;
     return VARVE_OK;
 }
 
-/* Applies the parameter "after", which is an exclusive lower bound. */
+static bool start_reaches_end(const struct range_query *range)
+{
+    return range->end.size > 0 && varve_slice_compare(range->start, range->end) >= 0;
+}
+
+/* Applies the parameter "after", which is an exclusive lower bound: raises the range's start to the
+ * key that follows it. */
 static enum varve_status parse_after(struct range_query *range, struct query *query,
                                      struct bounds_given *given, struct problem *ret_problem)
 {
     struct varve_slice after = {0};
     bool after_given = false;
-    enum varve_status status =
-        query_get_bound(query, "after", "after64", &after, &after_given, ret_problem);
-    if (status != VARVE_OK || !after_given)
-        return status;
+    RETURN_UNLESS_OK(query_get_bound(query, "after", "after64", &after, &after_given, ret_problem));
+    if (!after_given)
+        return VARVE_OK;
     if (query_find(query, "start") != NULL || query_find(query, "start64") != NULL)
         return problem_set(ret_problem, PROBLEM_INVALID_PARAMETER,
                            "\"after\" and \"start\" cannot be combined");
     given->start = true;
+
+    /* It excludes nothing if it is empty, or lies before the start that "prefix" has set. */
     if (varve_slice_compare(after, range->start) < 0 || after.size == 0)
         return VARVE_OK;
-    status = key_successor(after, &range->after);
+
+    const enum varve_status status = key_successor(after, &range->after);
     if (status != VARVE_OK)
         return problem_set_status(ret_problem, status);
     range->start = buf_slice(&range->after);
-    range->none = range->none || range->start.size == 0 ||
-                  (range->end.size > 0 && varve_slice_compare(range->start, range->end) >= 0);
+    const bool has_successor = range->start.size > 0;
+    if (!has_successor || start_reaches_end(range))
+        range->is_empty = true;
     return VARVE_OK;
 }
 
+/* Reads the parameter "delimiter", with which a page lists common prefixes as in S3. */
 static enum varve_status parse_delimiter(struct range_query *range, const struct query *query,
                                          enum range_form form, struct bounds_given *given,
                                          struct problem *ret_problem)
@@ -102,13 +112,13 @@ static enum varve_status parse_delimiter(struct range_query *range, const struct
     const struct query_param *delimiter = query_find(query, "delimiter");
     if (delimiter == NULL)
         return VARVE_OK;
-    if (form != RANGE_PAGE || delimiter->value.size == 0)
-        return problem_set(
-            ret_problem, PROBLEM_INVALID_PARAMETER,
-            form != RANGE_PAGE
-                ? "\"delimiter\" is only for paginated scans, not for streams or counts"
-                : "\"delimiter\" is empty");
+    if (form != RANGE_PAGE)
+        return problem_set(ret_problem, PROBLEM_INVALID_PARAMETER,
+                           "\"delimiter\" is only for paginated scans, not for streams or counts");
+    if (delimiter->value.size == 0)
+        return problem_set(ret_problem, PROBLEM_INVALID_PARAMETER, "\"delimiter\" is empty");
     range->delimiter = delimiter->value;
+
     /* Treat both bounds as given, so that a cursor is checked against them. With a delimiter, the
      * client must repeat the bounds with every cursor, because a cursor does not contain the
      * prefix. */
@@ -116,59 +126,84 @@ static enum varve_status parse_delimiter(struct range_query *range, const struct
     return VARVE_OK;
 }
 
+/* Sets the range's bounds from the parameters "start" and "end", or from "prefix". */
 static enum varve_status parse_bounds(struct range_query *range, struct query *query,
                                       struct bounds_given *given, struct problem *ret_problem)
 {
     struct varve_slice prefix = {0};
     bool prefix_given = false;
-    enum varve_status status =
-        query_get_bound(query, "start", "start64", &range->start, &given->start, ret_problem);
-    if (status == VARVE_OK)
-        status = query_get_bound(query, "end", "end64", &range->end, &given->end, ret_problem);
-    if (status == VARVE_OK)
-        status = query_get_bound(query, "prefix", "prefix64", &prefix, &prefix_given, ret_problem);
-    if (status != VARVE_OK)
-        return status;
+    RETURN_UNLESS_OK(
+        query_get_bound(query, "start", "start64", &range->start, &given->start, ret_problem));
+    RETURN_UNLESS_OK(query_get_bound(query, "end", "end64", &range->end, &given->end, ret_problem));
+    RETURN_UNLESS_OK(
+        query_get_bound(query, "prefix", "prefix64", &prefix, &prefix_given, ret_problem));
 
     if (prefix_given) {
         if (given->start || given->end)
             return problem_set(ret_problem, PROBLEM_INVALID_PARAMETER,
                                "\"prefix\" cannot be combined with \"start\" or \"end\"");
-        status = prefix_successor(prefix, &range->bound);
+        const enum varve_status status = prefix_successor(prefix, &range->bound);
         if (status != VARVE_OK)
             return problem_set_status(ret_problem, status);
         range->start = prefix;
-        range->level = prefix.size;
+        range->prefix_bytes = prefix.size;
         range->end = buf_slice(&range->bound);
         given->start = given->end = true;
     }
-    int order = range->end.size == 0 ? -1 : varve_slice_compare(range->start, range->end);
+
+    if (range->end.size == 0) /* no upper bound */
+        return VARVE_OK;
+    const int order = varve_slice_compare(range->start, range->end);
     if (order > 0)
         return problem_set(ret_problem, PROBLEM_INVALID_PARAMETER,
                            "\"start\" is greater than \"end\"");
-    range->none = order == 0;
+    range->is_empty = order == 0;
     return VARVE_OK;
 }
 
-static bool slices_equal(struct varve_slice a, struct varve_slice b)
+/* Returns whether the cursor comes from a scan with the request's direction, bounds and use of a
+ * delimiter. A direction or bound that the request leaves out is not compared. */
+static bool cursor_matches_request(const struct cursor *cursor, const struct range_query *range,
+                                   const struct bounds_given *given)
 {
-    return varve_slice_compare(a, b) == 0;
-}
-
-static bool cursor_fits(const struct cursor *cursor, const struct range_query *range,
-                        const struct bounds_given *given)
-{
-    if ((given->reverse && range->reverse != cursor->reverse) ||
-        cursor->has_delimiter != (range->delimiter.size > 0))
+    if (given->reverse && range->reverse != cursor->reverse)
         return false;
-    bool ahead_given = cursor->reverse ? given->start : given->end;
-    bool behind_given = cursor->reverse ? given->end : given->start;
-    struct varve_slice ahead = cursor->reverse ? range->start : range->end;
-    struct varve_slice behind = cursor->reverse ? range->end : range->start;
-    return (!ahead_given || slices_equal(ahead, cursor->ahead)) &&
-           (!behind_given || cursor_bound_hash(behind) == cursor->behind_hash);
+    if (cursor->has_delimiter != (range->delimiter.size > 0))
+        return false;
+
+    /* A cursor has the bound that the scan moves towards, and only a hash of the one behind it. */
+    if (cursor->reverse)
+        return (!given->start || varve_slice_compare(range->start, cursor->ahead) == 0) &&
+               (!given->end || cursor_bound_hash(range->end) == cursor->behind_hash);
+    return (!given->end || varve_slice_compare(range->end, cursor->ahead) == 0) &&
+           (!given->start || cursor_bound_hash(range->start) == cursor->behind_hash);
 }
 
+/* Narrows the range to the keys that follow the cursor's last key, in the cursor's direction. The
+ * bound at which the scan begins only moves inwards, so that it holds even for a forged cursor. */
+static enum varve_status narrow_to_cursor(struct range_query *range, const struct cursor *cursor)
+{
+    if (cursor->reverse) {
+        range->start = cursor->ahead;
+        if (range->end.size == 0 || varve_slice_compare(cursor->last_key, range->end) < 0)
+            range->end = cursor->last_key; /* the end is exclusive */
+    } else {
+        struct buf *successor = &range->bound;
+        if (cursor->is_prefix)
+            RETURN_UNLESS_OK(prefix_successor(cursor->last_key, successor));
+        else
+            RETURN_UNLESS_OK(key_successor(cursor->last_key, successor));
+        if (varve_slice_compare(buf_slice(successor), range->start) > 0)
+            range->start = buf_slice(successor);
+        range->end = cursor->ahead;
+        range->is_empty = successor->size == 0; /* no key can follow the last one */
+    }
+    if (start_reaches_end(range))
+        range->is_empty = true;
+    return VARVE_OK;
+}
+
+/* Decodes the cursor `text`, checks it against the request, and makes the range continue there. */
 static enum varve_status apply_cursor(struct range_query *range, struct varve_slice text,
                                       const struct bounds_given *given, struct problem *ret_problem)
 {
@@ -178,33 +213,21 @@ static enum varve_status apply_cursor(struct range_query *range, struct varve_sl
         return problem_set(ret_problem, PROBLEM_INVALID_CURSOR, "the cursor is malformed");
     if (status != VARVE_OK)
         return problem_set_status(ret_problem, status);
-    if (!cursor_fits(&cursor, range, given))
+    if (!cursor_matches_request(&cursor, range, given))
         return problem_set(ret_problem, PROBLEM_INVALID_CURSOR,
                            "the cursor is from a scan with other bounds, direction or delimiter");
 
     range->reverse = cursor.reverse;
     range->behind_hash = cursor.behind_hash;
     range->epoch = cursor.epoch;
-    /* The bound behind the cursor still holds, even if the cursor is forged. */
-    if (cursor.reverse) {
-        range->start = cursor.ahead;
-        if (range->end.size == 0 || varve_slice_compare(cursor.last_key, range->end) < 0)
-            range->end = cursor.last_key;
-    } else {
-        status = cursor.is_prefix ? prefix_successor(cursor.last_key, &range->bound)
-                                  : key_successor(cursor.last_key, &range->bound);
-        if (status != VARVE_OK)
-            return problem_set_status(ret_problem, status);
-        if (varve_slice_compare(buf_slice(&range->bound), range->start) > 0)
-            range->start = buf_slice(&range->bound);
-        range->end = cursor.ahead;
-        range->none = range->bound.size == 0;
-    }
-    if (range->end.size > 0 && varve_slice_compare(range->start, range->end) >= 0)
-        range->none = true;
+    status = narrow_to_cursor(range, &cursor);
+    if (status != VARVE_OK)
+        return problem_set_status(ret_problem, status);
     return VARVE_OK;
 }
 
+/* Reads the parameter "limit". A page has a default and a maximum, a stream has neither, and a
+ * count always covers the whole range. */
 static enum varve_status parse_limit(struct range_query *range, const struct query *query,
                                      enum range_form form, struct problem *ret_problem)
 {
@@ -227,42 +250,35 @@ enum varve_status range_query_parse(struct range_query *ret_range, struct query 
     struct bounds_given given = {.reverse = query_find(query, "reverse") != NULL};
     const struct query_param *cursor = query_find(query, "cursor");
 
-    enum varve_status status = query_check_known(query, known_params, ret_problem);
-    if (status == VARVE_OK)
-        status = parse_limit(ret_range, query, form, ret_problem);
-    if (status == VARVE_OK)
-        status = query_get_bool(query, "reverse", &ret_range->reverse, ret_problem);
-    if (status == VARVE_OK)
-        status = query_get_bool(query, "keys_only", &ret_range->keys_only, ret_problem);
-    if (status == VARVE_OK)
-        status = query_get_encoding(query, "encoding", &ret_range->encoding, ret_problem);
+    RETURN_UNLESS_OK(query_check_known(query, known_params, ret_problem));
+    RETURN_UNLESS_OK(parse_limit(ret_range, query, form, ret_problem));
+    RETURN_UNLESS_OK(query_get_bool(query, "reverse", &ret_range->reverse, ret_problem));
+    RETURN_UNLESS_OK(query_get_bool(query, "keys_only", &ret_range->keys_only, ret_problem));
+    RETURN_UNLESS_OK(query_get_encoding(query, "encoding", &ret_range->encoding, ret_problem));
     if (ret_range->encoding == VALUE_JSON && form == RANGE_STREAM) /* one item is one line */
         ret_range->encoding = VALUE_JSON_LINE;
-    if (status == VARVE_OK)
-        status = query_get_bool(query, "skip_damaged", &ret_range->skip_damaged, ret_problem);
+    RETURN_UNLESS_OK(query_get_bool(query, "skip_damaged", &ret_range->skip_damaged, ret_problem));
 
-    /* Only the last line of a stream can say what was skipped, and only a page can be held back. */
-    if (status == VARVE_OK && ret_range->skip_damaged && form != RANGE_STREAM)
-        status = problem_set(ret_problem, PROBLEM_INVALID_PARAMETER,
-                             "\"skip_damaged\" is only for streams (Accept: application/x-ndjson)");
-    if (status == VARVE_OK && form != RANGE_PAGE && query_find(query, "wait") != NULL)
-        status = problem_set(ret_problem, PROBLEM_INVALID_PARAMETER,
-                             "\"wait\" is only for paginated scans, not for streams or counts");
+    /* Only a stream can report what was skipped, in its last line. Only a page can be held back
+     * until it changes. */
+    if (ret_range->skip_damaged && form != RANGE_STREAM)
+        return problem_set(ret_problem, PROBLEM_INVALID_PARAMETER,
+                           "\"skip_damaged\" is only for streams (Accept: application/x-ndjson)");
+    if (form != RANGE_PAGE && query_find(query, "wait") != NULL)
+        return problem_set(ret_problem, PROBLEM_INVALID_PARAMETER,
+                           "\"wait\" is only for paginated scans, not for streams or counts");
 
-    if (status == VARVE_OK)
-        status = parse_bounds(ret_range, query, &given, ret_problem);
-    if (status == VARVE_OK)
-        status = parse_after(ret_range, query, &given, ret_problem);
-    if (status == VARVE_OK)
-        status = parse_delimiter(ret_range, query, form, &given, ret_problem);
-    if (status != VARVE_OK)
-        return status;
+    RETURN_UNLESS_OK(parse_bounds(ret_range, query, &given, ret_problem));
+    RETURN_UNLESS_OK(parse_after(ret_range, query, &given, ret_problem));
+    RETURN_UNLESS_OK(parse_delimiter(ret_range, query, form, &given, ret_problem));
 
-    /* A cursor replaces the bound at which the scan begins. Its hash stays in the cursor, to tell
-     * whether a later request names the same range. */
+    /* A cursor replaces the bound at which the scan begins. That bound's hash stays in the cursor,
+     * to tell whether a later request names the same range. */
     ret_range->behind_hash =
         cursor_bound_hash(ret_range->reverse ? ret_range->end : ret_range->start);
-    return cursor != NULL ? apply_cursor(ret_range, cursor->value, &given, ret_problem) : VARVE_OK;
+    if (cursor == NULL)
+        return VARVE_OK;
+    return apply_cursor(ret_range, cursor->value, &given, ret_problem);
 }
 
 enum varve_status range_query_parse_followed(struct range_query *ret_range, struct query *query,
@@ -270,43 +286,46 @@ enum varve_status range_query_parse_followed(struct range_query *ret_range, stru
 {
     struct bounds_given given = {0};
     struct varve_slice key = {0};
-    enum varve_status status =
-        query_get_bool(query, "keys_only", &ret_range->keys_only, ret_problem);
-    if (status == VARVE_OK)
-        status = query_get_encoding(query, "encoding", &ret_range->encoding, ret_problem);
-    if (status == VARVE_OK)
-        status = parse_bounds(ret_range, query, &given, ret_problem);
-    if (status == VARVE_OK)
-        status = query_get_bound(query, "key", "key64", &key, ret_one_key, ret_problem);
-    if (status != VARVE_OK || !*ret_one_key)
-        return status;
+    RETURN_UNLESS_OK(query_get_bool(query, "keys_only", &ret_range->keys_only, ret_problem));
+    RETURN_UNLESS_OK(query_get_encoding(query, "encoding", &ret_range->encoding, ret_problem));
+    RETURN_UNLESS_OK(parse_bounds(ret_range, query, &given, ret_problem));
+    RETURN_UNLESS_OK(query_get_bound(query, "key", "key64", &key, ret_one_key, ret_problem));
+    if (!*ret_one_key)
+        return VARVE_OK;
+    if (key.size == 0)
+        return problem_set(ret_problem, PROBLEM_INVALID_PARAMETER, "\"key\" is empty");
+    if (given.start || given.end)
+        return problem_set(ret_problem, PROBLEM_INVALID_PARAMETER,
+                           "\"key\" cannot be combined with a prefix or bounds");
 
     /* One key is the range from it to its successor. */
-    if (key.size == 0 || given.start || given.end)
-        return problem_set(ret_problem, PROBLEM_INVALID_PARAMETER,
-                           key.size == 0 ? "\"key\" is empty"
-                                         : "\"key\" cannot be combined with a prefix or bounds");
-    status = key_successor(key, &ret_range->bound);
+    const enum varve_status status = key_successor(key, &ret_range->bound);
+    if (status != VARVE_OK)
+        return problem_set_status(ret_problem, status);
     ret_range->start = key;
     ret_range->end = buf_slice(&ret_range->bound);
-    return status == VARVE_OK ? VARVE_OK : problem_set_status(ret_problem, status);
+    return VARVE_OK;
 }
 
 struct varve_slice range_query_common_prefix(const struct range_query *range,
                                              struct varve_slice key)
 {
     const struct varve_slice none = {0}, delimiter = range->delimiter;
-    if (delimiter.size == 0 || key.size < range->level)
+    if (delimiter.size == 0 || key.size < range->prefix_bytes)
         return none;
-    const uint8_t *at =
-        memmem(key.data + range->level, key.size - range->level, delimiter.data, delimiter.size);
-    return at == NULL ? none : varve_slice_of(key.data, (size_t)(at - key.data) + delimiter.size);
+    const uint8_t *at = memmem(key.data + range->prefix_bytes, key.size - range->prefix_bytes,
+                               delimiter.data, delimiter.size);
+    if (at == NULL)
+        return none;
+    return varve_slice_of(key.data, (size_t)(at - key.data) + delimiter.size);
 }
 
 enum varve_status range_query_pass_prefix(const struct range_query *range,
                                           struct varve_slice prefix, struct buf *ret)
 {
-    return range->reverse ? key_predecessor(prefix, ret) : prefix_successor(prefix, ret);
+    if (range->reverse)
+        return key_predecessor(prefix, ret);
+    return prefix_successor(prefix, ret);
 }
 
 enum varve_status range_query_next_cursor(const struct range_query *range,
@@ -351,24 +370,20 @@ uint64_t cursor_bound_hash(struct varve_slice bound)
     return hash_slice(bound);
 }
 
+/* Writes the cursor in the format above, with its checksum, into the empty buffer `bytes`. */
 static enum varve_status append_payload(const struct cursor *cursor, struct buf *bytes)
 {
     const uint8_t head[] = {CURSOR_VERSION,
                             (uint8_t)((cursor->reverse ? FLAG_REVERSE : 0) |
                                       (cursor->is_prefix ? FLAG_PREFIX : 0) |
                                       (cursor->has_delimiter ? FLAG_DELIMITER : 0))};
-    enum varve_status status = buf_append(bytes, head, sizeof head);
-    if (status == VARVE_OK)
-        status = buf_append_prefixed(bytes, cursor->last_key);
-    if (status == VARVE_OK)
-        status = buf_append_prefixed(bytes, cursor->ahead);
-    if (status == VARVE_OK)
-        status = buf_append_fixed64(bytes, cursor->behind_hash);
-    if (status == VARVE_OK && cursor->epoch != 0)
-        status = buf_append_fixed64(bytes, cursor->epoch);
-    if (status == VARVE_OK)
-        status = buf_append_fixed32(bytes, crc32c_extend(0, bytes->data, bytes->size));
-    return status;
+    RETURN_UNLESS_OK(buf_append(bytes, head, sizeof head));
+    RETURN_UNLESS_OK(buf_append_prefixed(bytes, cursor->last_key));
+    RETURN_UNLESS_OK(buf_append_prefixed(bytes, cursor->ahead));
+    RETURN_UNLESS_OK(buf_append_fixed64(bytes, cursor->behind_hash));
+    if (cursor->epoch != 0) /* only a scan of one group has one */
+        RETURN_UNLESS_OK(buf_append_fixed64(bytes, cursor->epoch));
+    return buf_append_fixed32(bytes, crc32c_extend(0, bytes->data, bytes->size));
 }
 
 enum varve_status cursor_encode(const struct cursor *cursor, struct buf *out)
@@ -381,6 +396,7 @@ enum varve_status cursor_encode(const struct cursor *cursor, struct buf *out)
     return status;
 }
 
+/* Parses the bytes of a cursor that precede its checksum. Returns false if they are malformed. */
 static bool parse_payload(struct varve_slice payload, struct cursor *ret_cursor)
 {
     struct cursor cursor = {0};
@@ -392,12 +408,15 @@ static bool parse_payload(struct varve_slice payload, struct cursor *ret_cursor)
         !slice_take_prefixed(&payload, &cursor.ahead) ||
         !slice_take_fixed64(&payload, &cursor.behind_hash))
         return false;
+
+    /* Only the epoch may follow, and an epoch of 0 is never written. */
     if (payload.size > 0 &&
         (!slice_take_fixed64(&payload, &cursor.epoch) || cursor.epoch == 0 || payload.size != 0))
         return false;
     if (cursor.last_key.size == 0 || cursor.last_key.size > VARVE_KEY_BYTES_MAX ||
         cursor.ahead.size > VARVE_KEY_BYTES_MAX)
         return false;
+
     cursor.reverse = (flags & FLAG_REVERSE) != 0;
     cursor.is_prefix = (flags & FLAG_PREFIX) != 0;
     cursor.has_delimiter = (flags & FLAG_DELIMITER) != 0;
@@ -408,14 +427,14 @@ static bool parse_payload(struct varve_slice payload, struct cursor *ret_cursor)
 enum varve_status cursor_decode(struct varve_slice text, struct buf *storage,
                                 struct cursor *ret_cursor)
 {
+    /* Padding is refused, so that each cursor has only one spelling. */
     if (text.size == 0 || text.size > CURSOR_TEXT_BYTES_MAX || text.data[text.size - 1] == '=')
         return status_raise(VARVE_INVALID);
     buf_clear(storage);
-    enum varve_status status = base64url_decode(text, storage);
-    if (status != VARVE_OK)
-        return status;
+    RETURN_UNLESS_OK(base64url_decode(text, storage));
     if (storage->size < CHECKSUM_BYTES)
         return status_raise(VARVE_INVALID);
+
     struct varve_slice payload = varve_slice_of(storage->data, storage->size - CHECKSUM_BYTES);
     uint32_t checksum = crc32c_extend(0, payload.data, payload.size);
     if (checksum != fixed32_decode(payload.data + payload.size) ||

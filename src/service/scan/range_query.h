@@ -28,26 +28,26 @@ struct range_query {
     /* The remaining range. With a cursor, it begins after the last key of the previous page. */
     struct varve_slice start; /* inclusive; empty: no bound */
     struct varve_slice end;   /* exclusive; empty: no bound */
-    bool none;                /* the bounds exclude every key, so nothing is read */
+    bool is_empty;            /* the bounds exclude every key, so nothing is read */
     bool reverse;
     bool keys_only;
     enum value_encoding encoding;
     bool skip_damaged;            /* streams only */
     struct varve_slice delimiter; /* pages only; empty: none */
-    size_t level;                 /* length of the prefix; delimiters within it are ignored */
+    size_t prefix_bytes;          /* of the parameter "prefix"; delimiters in it are ignored */
     uint64_t limit;
     uint64_t behind_hash; /* for cursors: hash of the bound where the scan began */
-    uint64_t epoch;       /* for cursors: of the group's slots, if the scan is of one group; or 0 */
+    uint64_t epoch;       /* for cursors: epoch of the slots of the one group scanned; or 0 */
     struct buf bound, after, cursor_bytes; /* owned: memory that the slices may point to */
 };
 
-/* Reads all parameters, including the cursor, and refuses unknown ones. The slices in `ret_range`
- * are valid until it or `query` is deinited. `ret_range` must be zeroed; deinit it even after a
- * failure. */
+/* Reads all parameters of a scan, including the cursor, and refuses unknown ones. On failure
+ * `ret_problem` is set. The slices in `ret_range` are valid until it or `query` is deinited.
+ * `ret_range` must be zeroed; deinit it even after a failure. */
 MUST_CHECK enum varve_status range_query_parse(struct range_query *ret_range, struct query *query,
                                                enum range_form form, struct problem *ret_problem);
-/* Like range_query_parse, for the change feed: reads only `keys_only`, `encoding`, and the bounds
- * or `key`. Sets `*ret_one_key` if there is a `key`; the range then has no other. */
+/* Reads which keys a change feed follows: either bounds, or the single `key`, for which it sets
+ * `*ret_one_key`. Also reads `keys_only` and `encoding`. Otherwise like range_query_parse. */
 MUST_CHECK enum varve_status range_query_parse_followed(struct range_query *ret_range,
                                                         struct query *query, bool *ret_one_key,
                                                         struct problem *ret_problem);
@@ -70,13 +70,13 @@ MUST_CHECK enum varve_status range_query_next_cursor(const struct range_query *r
                                                      struct buf *out);
 
 /*
- * Encodes where the next page of a scan begins. A cursor is opaque to
- * clients, and the server keeps no state for it. It is the base64url encoding of a version, the
- * direction, the last key, the bound that the scan still moves towards, a hash of the other bound,
- * and a checksum. (A request target has no room for both bounds in full.) The checksum detects
- * mistakes, not forgery, but a forged cursor reaches only keys that the client could also request
- * with `start` and `end`, and the same rights are checked. This file does not access the store.
- * Thread safe.
+ * A cursor says where the next page of a scan begins. It is opaque to clients, and the server keeps
+ * no state for it. It is the base64url encoding of a version, the direction, the last key, the
+ * bound that the scan still moves towards, a hash of the other bound, and a checksum. (A request
+ * target has no room for both bounds in full.)
+ *
+ * The checksum detects mistakes, not forgery. But a forged cursor reaches only keys that the client
+ * could also request with `start` and `end`, and the same rights are checked. Thread safe.
  */
 
 /* The longest cursor: two keys, version, flags, lengths, hash, epoch and checksum, as base64url. */

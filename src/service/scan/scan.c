@@ -82,7 +82,7 @@ static enum varve_status begin(struct scan *scan, bool is_page)
     if (status != VARVE_OK)
         return status;
     scan->revision = varve_iterator_view_revision(scan->iterator);
-    if (range->none)
+    if (range->is_empty)
         return VARVE_END;
     return note_pause(scan, range->reverse ? varve_iterator_seek_last(scan->iterator)
                                            : varve_iterator_seek_first(scan->iterator));

@@ -42,7 +42,7 @@ static void ck_range(const char *text, struct varve_slice start, struct varve_sl
                   asked.problem.detail);
     ck_bytes(asked.range.start, start);
     ck_bytes(asked.range.end, end);
-    ck_assert_int_eq(asked.range.none, none);
+    ck_assert_int_eq(asked.range.is_empty, none);
     asked_deinit(&asked);
 }
 
@@ -205,7 +205,7 @@ static void ck_resumes(const char *first, struct varve_slice last_key, const cha
                   asked.problem.detail);
     ck_bytes(asked.range.start, start);
     ck_bytes(asked.range.end, end);
-    ck_assert(!asked.range.none);
+    ck_assert(!asked.range.is_empty);
     ck_assert_int_eq(asked.range.reverse, strstr(first, "reverse=true") != NULL);
     asked_deinit(&asked);
 }
@@ -299,17 +299,17 @@ TEST(cursor_after_the_longest_key)
 
     memset(key, 0xff, sizeof key);
     ck_ok(resume(&asked, "", varve_slice_of(key, sizeof key), ""));
-    ck_assert(asked.range.none);
+    ck_assert(asked.range.is_empty);
     asked_deinit(&asked);
     ck_ok(resume(&asked, "reverse=true", varve_slice_of(key, sizeof key), ""));
-    ck_assert(!asked.range.none);
+    ck_assert(!asked.range.is_empty);
     ck_bytes(asked.range.end, varve_slice_of(key, sizeof key));
     asked_deinit(&asked);
 
     ck_ok(resume(&asked, "start=a&end=k%00", L("k"), ""));
-    ck_assert(asked.range.none);
+    ck_assert(asked.range.is_empty);
     asked_deinit(&asked);
     ck_ok(resume(&asked, "start=a&end=b&reverse=true", L("a"), ""));
-    ck_assert(asked.range.none);
+    ck_assert(asked.range.is_empty);
     asked_deinit(&asked);
 }
