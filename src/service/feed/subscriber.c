@@ -219,9 +219,10 @@ static enum varve_status write_moving_change(struct feed_subscriber *subscriber,
 }
 
 /* The callback of scan_visit. */
-static enum varve_status write_present(void *context, struct varve_iterator *iterator)
+static enum varve_status write_present(struct scan *scan, void *context)
 {
     struct feed_subscriber *subscriber = context;
+    struct varve_iterator *iterator = scan->iterator;
     struct varve_change change = {
         .kind = VARVE_CHANGE_PUT,
         .revision = varve_iterator_revision(iterator),

@@ -1,4 +1,7 @@
 /*
+ * A count, a page, a stream and every other scan move through their range with one function,
+ * `advance`. They differ only in what their visitor does with an item, and in how they end a step.
+ *
  * Between two steps the iterator is on the next item, or paused on the way to it, because there may
  * be any number of deleted keys in between. Scanners also create and free the iterator, because
  * both may wait for the disk. While a large item is sent in parts, the iterator stays on it.
@@ -11,6 +14,7 @@
 #include <stdlib.h>
 
 #include "base/hash.h"
+#include "base/minmax.h"
 #include "service/config/limits.h"
 #include "service/core/transaction.h"
 #include "shards/move_page.h"
@@ -35,7 +39,7 @@ void scan_free(struct scan *scan)
     varve_iterator_free(scan->iterator);
     range_query_deinit(&scan->range);
     buf_deinit(&scan->last_key);
-    buf_deinit(&scan->target);
+    buf_deinit(&scan->skip_to);
     free(scan);
 }
 
@@ -49,66 +53,6 @@ enum varve_status scan_explain(const struct scan *scan, enum varve_status status
     return status;
 }
 
-/* Completes a move that has returned `status`, and records whether the iterator has paused. */
-static enum varve_status note_pause(struct scan *scan, enum varve_status status)
-{
-    /* The page of a move of slots passes over other keys by itself, since it may end there. */
-    if (!routing_is_of_move(&scan->work->routing))
-        status = transaction_finish_move(scan->db, scan->work, scan->iterator, scan->range.reverse,
-                                         status);
-    scan->paused = status == VARVE_BUSY;
-    return status;
-}
-
-/* Creates the iterator and seeks to the first item. Streams and counts read each block once, so
- * they do not fill the block cache. Pages do, because they may be requested again. */
-static enum varve_status begin(struct scan *scan, bool is_page)
-{
-    const struct range_query *range = &scan->range;
-    struct varve_iterator_options options = {
-        .start = range->start,
-        .end = range->end,
-        .snapshot = scan->snapshot,
-        .fill_cache = is_page,
-        .max_hidden = LIMIT_SCAN_STEP_HIDDEN,
-        .skip_damaged = range->skip_damaged,
-        /* A value is read when its item is written, so not for the key after the last item, nor for
-           a common prefix. Only a salvage needs the moves to read values, to skip the damaged ones.
-         */
-        .keys_only = range->keys_only || !range->skip_damaged,
-    };
-    struct transaction reader = {.db = scan->db, .work = scan->work};
-    enum varve_status status = transaction_iterate(&reader, &options, &scan->iterator);
-    if (status != VARVE_OK)
-        return status;
-    scan->revision = varve_iterator_view_revision(scan->iterator);
-    if (range->is_empty)
-        return VARVE_END;
-    return note_pause(scan, range->reverse ? varve_iterator_seek_last(scan->iterator)
-                                           : varve_iterator_seek_first(scan->iterator));
-}
-
-/* Begins a step. Returns VARVE_OK if the iterator is on an item, VARVE_END if the range is
- * exhausted, and VARVE_BUSY if reaching the next item needs another step. */
-static enum varve_status begin_step(struct scan *scan, bool is_page)
-{
-    work_begin(scan->work, WORK_ON_WORKER);
-    if (work_is_cancelled(scan->work))
-        return VARVE_CANCELLED;
-    if (scan->iterator == NULL)
-        return begin(scan, is_page);
-    return scan->paused ? note_pause(scan, varve_iterator_resume(scan->iterator)) : VARVE_OK;
-}
-
-static enum varve_status move_on(struct scan *scan)
-{
-    if (work_is_cancelled(scan->work))
-        return VARVE_CANCELLED;
-    work_charge_entry(scan->work, scan->iterator);
-    return note_pause(scan, scan->range.reverse ? varve_iterator_prev(scan->iterator)
-                                                : varve_iterator_next(scan->iterator));
-}
-
 void scan_close(struct scan *scan)
 {
     varve_iterator_free(scan->iterator);
@@ -116,28 +60,113 @@ void scan_close(struct scan *scan)
 }
 
 /* Frees the iterator after the last step. Returns `status`. */
-static enum varve_status end(struct scan *scan, enum varve_status status)
+static enum varve_status close_with(struct scan *scan, enum varve_status status)
 {
     scan_close(scan);
     return status;
 }
 
-enum varve_status scan_count(struct scan *scan)
+/* Moving the iterator */
+
+/* Completes a seek or step of the iterator that has returned `status`: skips the keys of other
+ * groups, and records whether the iterator has paused on its way (VARVE_BUSY). */
+static enum varve_status finish_seek(struct scan *scan, enum varve_status status)
 {
-    enum varve_status status = begin_step(scan, false);
-    while (status == VARVE_OK && !work_is_spent(scan->work)) {
-        scan->count++;
-        scan->counted_bytes +=
-            varve_iterator_key(scan->iterator).size + varve_iterator_value_bytes(scan->iterator);
-        status = move_on(scan);
-    }
-    if (status == VARVE_OK || status == VARVE_BUSY)
-        return work_pause(scan->work, RETRY_BUDGET);
-    return end(scan, status);
+    /* A slot move's page skips unwanted keys by itself, because it may end on one of them. */
+    if (!routing_is_of_move(&scan->work->routing))
+        status = transaction_finish_move(scan->db, scan->work, scan->iterator, scan->range.reverse,
+                                         status);
+    scan->paused = status == VARVE_BUSY;
+    return status;
 }
 
-/* Frees what the iterator can while the client receives a chunk. */
-static void pause_on_item(struct scan *scan)
+/* Creates the iterator and seeks to the first item. VARVE_END: the range is empty. */
+static enum varve_status open_iterator(struct scan *scan, bool fill_cache)
+{
+    const struct range_query *range = &scan->range;
+    struct varve_iterator_options options = {
+        .start = range->start,
+        .end = range->end,
+        .snapshot = scan->snapshot,
+        .fill_cache = fill_cache,
+        .max_hidden = LIMIT_SCAN_STEP_HIDDEN,
+        .skip_damaged = range->skip_damaged,
+        /* A visitor reads a value only if it sends it. With skip_damaged, however, the iterator
+         * has to read each value itself, in order to skip the damaged ones. */
+        .keys_only = range->keys_only || !range->skip_damaged,
+    };
+    struct transaction reader = {.db = scan->db, .work = scan->work};
+    RETURN_UNLESS_OK(transaction_iterate(&reader, &options, &scan->iterator));
+    scan->revision = varve_iterator_view_revision(scan->iterator);
+
+    if (range->is_empty)
+        return VARVE_END;
+    if (range->reverse)
+        return finish_seek(scan, varve_iterator_seek_last(scan->iterator));
+    return finish_seek(scan, varve_iterator_seek_first(scan->iterator));
+}
+
+/* Begins a step with a new budget. Returns VARVE_OK if the iterator is on an item, VARVE_END if the
+ * range is exhausted, and VARVE_BUSY if reaching the next item needs another step. */
+static enum varve_status begin_step(struct scan *scan, bool fill_cache)
+{
+    work_begin(scan->work, WORK_ON_WORKER);
+    if (work_is_cancelled(scan->work))
+        return VARVE_CANCELLED;
+    if (scan->iterator == NULL)
+        return open_iterator(scan, fill_cache);
+    if (scan->paused)
+        return finish_seek(scan, varve_iterator_resume(scan->iterator));
+    return VARVE_OK;
+}
+
+/* Seeks to `skip_to` in the direction of the scan, and clears it. */
+static enum varve_status skip_ahead(struct scan *scan)
+{
+    const struct varve_slice target = buf_slice(&scan->skip_to);
+    scan->skip_to.size = 0;
+    work_charge(scan->work, SEEK_BYTES);
+    if (scan->range.reverse)
+        return varve_iterator_seek_for_prev(scan->iterator, target);
+    return varve_iterator_seek(scan->iterator, target);
+}
+
+/* Runs one step of any scan: passes item after item to `visit`, and charges each to the step's
+ * budget. A filter on items belongs here, around the call of `visit`.
+ *
+ * VARVE_OK: `visit` had no room for an item, and the iterator is still on it.
+ * VARVE_BUSY: the step is over, because its budget is spent or it has met many deleted keys.
+ * VARVE_END: the range has no more items. */
+static inline enum varve_status advance(struct scan *scan, bool fill_cache, scan_visit_fn *visit,
+                                        void *context)
+{
+    RETURN_UNLESS_OK(begin_step(scan, fill_cache));
+    struct work *work = scan->work;
+    struct varve_iterator *iterator = scan->iterator;
+
+    while (!work_is_spent(work)) {
+        enum varve_status status = visit(scan, context);
+        if (status == VARVE_PAUSED) /* no room */
+            return VARVE_OK;
+        if (status != VARVE_OK)
+            return status;
+
+        if (work_is_cancelled(work))
+            return VARVE_CANCELLED;
+        work_charge_entry(work, iterator);
+        if (scan->skip_to.size > 0) /* the item stands for many keys */
+            status = skip_ahead(scan);
+        else if (scan->range.reverse)
+            status = varve_iterator_prev(iterator);
+        else
+            status = varve_iterator_next(iterator);
+        RETURN_UNLESS_OK(finish_seek(scan, status));
+    }
+    return VARVE_BUSY;
+}
+
+/* Lets the store free what the iterator pins, while the client receives a chunk. */
+static void pause_iterator(struct scan *scan)
 {
     varve_iterator_pause(scan->iterator);
     scan->paused = true;
@@ -145,17 +174,32 @@ static void pause_on_item(struct scan *scan)
 
 enum varve_status scan_visit(struct scan *scan, scan_visit_fn *visit, void *context)
 {
-    enum varve_status status = begin_step(scan, false);
-    while (status == VARVE_OK && !work_is_spent(scan->work)) {
-        status = visit(context, scan->iterator);
-        if (status == VARVE_OK)
-            status = move_on(scan);
-    }
+    const enum varve_status status = advance(scan, /* fill_cache */ false, visit, context);
     if (status != VARVE_OK && status != VARVE_PAUSED && status != VARVE_BUSY)
-        return end(scan, status);
-    pause_on_item(scan);
+        return close_with(scan, status);
+    pause_iterator(scan);
     return VARVE_OK;
 }
+
+/* Counts */
+
+static enum varve_status count_item(struct scan *scan, void *unused)
+{
+    scan->count++;
+    scan->counted_bytes +=
+        varve_iterator_key(scan->iterator).size + varve_iterator_value_bytes(scan->iterator);
+    return VARVE_OK;
+}
+
+enum varve_status scan_count(struct scan *scan)
+{
+    const enum varve_status status = advance(scan, /* fill_cache */ false, count_item, NULL);
+    if (status == VARVE_BUSY) /* the step is over, but the range is not */
+        return work_pause(scan->work, RETRY_BUDGET);
+    return close_with(scan, status);
+}
+
+/* Streams */
 
 static struct item_stamp stamp_of(const struct varve_iterator *iterator)
 {
@@ -165,62 +209,67 @@ static struct item_stamp stamp_of(const struct varve_iterator *iterator)
     };
 }
 
-static enum varve_status add_part(struct scan *scan, struct varve_slice value, struct buf *out,
-                                  size_t room)
+/* Appends the next part of the large item. VARVE_PAUSED: more parts follow, in the next chunk. */
+static enum varve_status write_item_part(struct scan *scan, struct varve_slice value,
+                                         struct buf *chunk, size_t room)
 {
     /* Set the key and the value again, because a pause may have moved them in memory. */
     scan->item.key = varve_iterator_key(scan->iterator);
     scan->item.value = value;
-    enum varve_status status = item_parts_write(&scan->item, out, room);
-    scan->in_item = !scan->item.complete;
+    const enum varve_status status = item_parts_write(&scan->item, chunk, room);
+    scan->is_mid_item = !scan->item.complete;
+    if (status == VARVE_OK && scan->is_mid_item)
+        return VARVE_PAUSED;
     return status;
 }
 
-/* Appends the current item to the chunk `out`. Sets `ret_full` if it does not fit. The item then
- * goes into the next chunk, or is written in parts if it may be larger than a whole chunk. */
-static enum varve_status add_item(struct scan *scan, struct buf *out, bool *ret_full)
+/* Appends the iterator's item to a stream's chunk as JSON. VARVE_PAUSED: the chunk is full, and the
+ * item, or the rest of it, has to go into the next one. */
+static enum varve_status write_item(struct scan *scan, struct buf *chunk)
 {
     const struct range_query *range = &scan->range;
-    size_t room = LIMIT_SCAN_CHUNK_BYTES > out->size ? LIMIT_SCAN_CHUNK_BYTES - out->size : 0;
-    struct varve_slice key = varve_iterator_key(scan->iterator);
-    struct item_stamp stamp = stamp_of(scan->iterator);
+    const size_t room = left_of(LIMIT_SCAN_CHUNK_BYTES, chunk->size);
+    const struct varve_slice key = varve_iterator_key(scan->iterator);
+    const struct item_stamp stamp = stamp_of(scan->iterator);
     struct varve_slice value = {0};
-    enum varve_status status =
-        range->keys_only ? VARVE_OK : varve_iterator_read_value(scan->iterator, &value);
-    if (status != VARVE_OK)
-        return status;
+    if (!range->keys_only)
+        RETURN_UNLESS_OK(varve_iterator_read_value(scan->iterator, &value));
 
-    size_t bytes_max = response_body_item_bytes_max(key, value.size, range->encoding);
-    if (!scan->in_item && bytes_max <= room) {
-        status =
-            range->keys_only
-                ? response_body_key(out, key, varve_iterator_value_bytes(scan->iterator), stamp)
-                : response_body_item(out, key, value, range->encoding, stamp);
-    } else if (!scan->in_item && bytes_max <= LIMIT_SCAN_CHUNK_BYTES) {
-        *ret_full = true;
-    } else if (room < ITEM_PART_BYTES_MIN) {
-        *ret_full = true;
-    } else {
-        if (!scan->in_item)
-            item_parts_init(&scan->item, key, value, range->encoding, stamp);
-        status = add_part(scan, value, out, room);
-        *ret_full = scan->in_item;
+    /* An item that is sure to fit into one chunk is never split. */
+    const size_t bytes_max = response_body_item_bytes_max(key, value.size, range->encoding);
+    if (!scan->is_mid_item && bytes_max <= LIMIT_SCAN_CHUNK_BYTES) {
+        if (bytes_max > room)
+            return VARVE_PAUSED;
+        if (range->keys_only)
+            return response_body_key(chunk, key, varve_iterator_value_bytes(scan->iterator), stamp);
+        return response_body_item(chunk, key, value, range->encoding, stamp);
     }
-    return status == VARVE_OK && !*ret_full ? buf_append_byte(out, '\n') : status;
+
+    /* A larger one is written in parts. */
+    if (room < ITEM_PART_BYTES_MIN)
+        return VARVE_PAUSED;
+    if (!scan->is_mid_item)
+        item_parts_init(&scan->item, key, value, range->encoding, stamp);
+    return write_item_part(scan, value, chunk, room);
 }
 
-/* Counts the current item, saves its key for the cursor if the limit is reached, and moves to the
- * next item. Returns VARVE_END if the range is exhausted. */
-static enum varve_status leave_item(struct scan *scan)
+/* Appends the iterator's item to a stream's chunk, as a line. VARVE_PAUSED: there is no room for
+ * it, because the client's limit is reached or the chunk is full. */
+static enum varve_status stream_item(struct scan *scan, void *chunk)
 {
-    enum varve_status status = VARVE_OK;
-    if (++scan->count == scan->range.limit)
-        status = buf_assign(&scan->last_key, varve_iterator_key(scan->iterator));
-    return status == VARVE_OK ? move_on(scan) : status;
+    if (scan->count == scan->range.limit)
+        return VARVE_PAUSED;
+    RETURN_UNLESS_OK(write_item(scan, chunk));
+    RETURN_UNLESS_OK(buf_append_byte(chunk, '\n'));
+
+    scan->count++;
+    if (scan->count == scan->range.limit) /* the cursor will need the last key */
+        return buf_assign(&scan->last_key, varve_iterator_key(scan->iterator));
+    return VARVE_OK;
 }
 
 /* Appends the cursor with which a client continues after last_key. */
-static enum varve_status next_cursor(const struct scan *scan, struct buf *out)
+static enum varve_status append_cursor(const struct scan *scan, struct buf *out)
 {
     return range_query_next_cursor(&scan->range, buf_slice(&scan->last_key), scan->is_last_prefix,
                                    out);
@@ -230,176 +279,184 @@ enum varve_status scan_end_stream(const struct scan *scan, bool has_more, uint64
                                   struct buf *out)
 {
     struct buf cursor = {0};
-    enum varve_status status = has_more ? next_cursor(scan, &cursor) : VARVE_OK;
+    enum varve_status status = VARVE_OK;
+    if (has_more)
+        status = append_cursor(scan, &cursor);
     if (status == VARVE_OK)
         status =
             response_body_stream_end(out, scan->count, scan->revision, buf_slice(&cursor), damaged);
     if (status == VARVE_OK)
         status = buf_append_byte(out, '\n');
     buf_deinit(&cursor);
-    return status == VARVE_OK ? VARVE_END : status;
+    RETURN_UNLESS_OK(status);
+    return VARVE_END;
+}
+
+/* Appends the stream's last line, and frees the iterator. Returns VARVE_END or a failure. */
+static enum varve_status finish_stream(struct scan *scan, bool has_more, struct buf *out)
+{
+    const uint64_t damaged = varve_iterator_skipped(scan->iterator);
+    return close_with(scan, scan_end_stream(scan, has_more, damaged, out));
 }
 
 enum varve_status scan_fill(struct scan *scan, struct buf *out)
 {
-    bool full = false, has_more = false;
     enum varve_status status = VARVE_OK;
     if (out->size < LIMIT_SCAN_CHUNK_BYTES)
         status = buf_reserve(out, LIMIT_SCAN_CHUNK_BYTES - out->size);
     if (status == VARVE_OK)
-        status = begin_step(scan, false);
+        status = advance(scan, /* fill_cache */ false, stream_item, out);
 
-    /* The limit is checked on an item, because only that shows that more of them follow. */
-    while (status == VARVE_OK && !full && !has_more && !work_is_spent(scan->work)) {
-        has_more = scan->count == scan->range.limit;
-        if (!has_more)
-            status = add_item(scan, out, &full);
-        if (status == VARVE_OK && !full && !has_more)
-            status = leave_item(scan);
-    }
-
-    /* A full chunk goes to the client. Otherwise the next step adds to the same chunk. */
-    if (status == VARVE_OK && full)
-        pause_on_item(scan);
-    if (status == VARVE_BUSY || (status == VARVE_OK && !full && !has_more))
+    switch (status) {
+    case VARVE_OK: /* the iterator is on an item for which there was no room */
+        if (scan->count == scan->range.limit)
+            return finish_stream(scan, /* has_more */ true, out);
+        pause_iterator(scan);
+        return VARVE_OK; /* the caller sends the full chunk; the next one resumes at this item */
+    case VARVE_BUSY:     /* the step is over; the next one adds to the same chunk */
         return work_pause(scan->work, RETRY_BUDGET);
-
-    if (status == VARVE_END || has_more)
-        status = scan_end_stream(scan, has_more, varve_iterator_skipped(scan->iterator), out);
-    return status == VARVE_OK ? status : end(scan, status);
+    case VARVE_END: /* the range has no more keys */
+        return finish_stream(scan, /* has_more */ false, out);
+    default:
+        return close_with(scan, status);
+    }
 }
 
-/* Seeks past all keys that begin with last_key, because there may be any number of them. */
-static enum varve_status pass_prefix(struct scan *scan)
-{
-    enum varve_status status =
-        range_query_pass_prefix(&scan->range, buf_slice(&scan->last_key), &scan->target);
-    struct varve_slice target = buf_slice(&scan->target);
-    if (status != VARVE_OK || target.size == 0)
-        return status != VARVE_OK ? status : VARVE_END;
-    if (work_is_cancelled(scan->work))
-        return VARVE_CANCELLED;
-    work_charge_entry(scan->work, scan->iterator);
-    work_charge(scan->work, SEEK_BYTES);
-    return note_pause(scan, scan->range.reverse
-                                ? varve_iterator_seek_for_prev(scan->iterator, target)
-                                : varve_iterator_seek(scan->iterator, target));
-}
+/* Pages */
 
-/* Adds the current key to the page, or instead its common prefix `prefix` if that is not empty.
- * Returns VARVE_END if the item does not fit into the page. */
-static enum varve_status add_page_item(struct scan *scan, struct varve_slice prefix)
+/* Adds the iterator's key to the page, or instead its common prefix `prefix` if that is not empty.
+ * VARVE_END: the page is full, by its number of items or of bytes. */
+static enum varve_status add_to_page(struct scan *scan, struct varve_slice key,
+                                     struct varve_slice prefix)
 {
     const struct range_query *range = &scan->range;
     if (scan->page.count == range->limit)
         return VARVE_END;
     if (prefix.size > 0)
         return item_page_add_prefix(&scan->page, prefix);
-    struct varve_slice key = varve_iterator_key(scan->iterator);
-    struct item_stamp stamp = stamp_of(scan->iterator);
+
+    const struct item_stamp stamp = stamp_of(scan->iterator);
     if (range->keys_only)
         return item_page_add_key(&scan->page, key, varve_iterator_value_bytes(scan->iterator),
                                  stamp);
-
     struct varve_slice value = {0};
-    const enum varve_status status = varve_iterator_read_value(scan->iterator, &value);
-    return status == VARVE_OK ? item_page_add(&scan->page, key, value, range->encoding, stamp)
-                              : status;
+    RETURN_UNLESS_OK(varve_iterator_read_value(scan->iterator, &value));
+    return item_page_add(&scan->page, key, value, range->encoding, stamp);
+}
+
+/* Keeps the earliest expiry among the keys that a page has visited. No commit announces an expiry,
+ * so a request that waits for the page to change needs an alarm for that time. */
+static void track_earliest_expiry(struct scan *scan)
+{
+    const uint64_t expires_at_ms = varve_iterator_attributes(scan->iterator).expires_at_ms;
+    if (expires_at_ms != 0 && (scan->expires_at_ms == 0 || expires_at_ms < scan->expires_at_ms))
+        scan->expires_at_ms = expires_at_ms;
+}
+
+/* Adds the iterator's item to the page, and remembers its key for the cursor. VARVE_PAUSED: the
+ * page has no room for it. VARVE_END: the item was added, and no key can follow it. */
+static enum varve_status page_item(struct scan *scan, void *unused)
+{
+    /* The first item that is left out counts too, as it decides whether the page is the last. */
+    track_earliest_expiry(scan);
+
+    const struct varve_slice key = varve_iterator_key(scan->iterator);
+    const struct varve_slice prefix = range_query_common_prefix(&scan->range, key);
+    const enum varve_status status = add_to_page(scan, key, prefix);
+    if (status == VARVE_END) /* the page is full */
+        return VARVE_PAUSED;
+    if (status != VARVE_OK)
+        return status;
+
+    scan->is_last_prefix = prefix.size > 0;
+    if (!scan->is_last_prefix)
+        return buf_assign(&scan->last_key, key);
+
+    /* With a delimiter, this item stands for all keys with its prefix. There may be any number of
+     * them, so the scan seeks past them. */
+    RETURN_UNLESS_OK(buf_assign(&scan->last_key, prefix));
+    RETURN_UNLESS_OK(range_query_pass_prefix(&scan->range, prefix, &scan->skip_to));
+    return scan->skip_to.size > 0 ? VARVE_OK : VARVE_END;
 }
 
 enum varve_status scan_end_page(struct scan *scan, bool has_more)
 {
     struct buf cursor = {0};
-    enum varve_status status = has_more ? next_cursor(scan, &cursor) : VARVE_OK;
-    const struct item_page *page = &scan->page;
-    scan->page_hash = hash_mix(hash_bytes(page->out->data, page->out->size) + has_more);
+    enum varve_status status = VARVE_OK;
+    if (has_more)
+        status = append_cursor(scan, &cursor);
+
+    /* The hash becomes the ETag. It is taken before the revision is appended, so that writes to
+     * other keys do not change it. */
+    const struct buf *items = scan->page.out;
+    scan->page_hash = hash_mix(hash_bytes(items->data, items->size) + has_more);
+
     if (status == VARVE_OK)
         status = item_page_end(&scan->page, buf_slice(&cursor), scan->revision);
     buf_deinit(&cursor);
-    return status == VARVE_OK ? VARVE_END : status;
-}
-
-/* Adds the iterator's item to the page, and moves to the next one. If the page is full, sets
- * `ret_has_more` instead. */
-static enum varve_status take_page_item(struct scan *scan, bool *ret_has_more)
-{
-    const struct varve_slice key = varve_iterator_key(scan->iterator);
-
-    /* No commit announces an expiry, so a request that waits for the page to change needs an alarm.
-     * The first item that is left out counts too, because it decides whether the page is the last.
-     */
-    const uint64_t expires_at_ms = varve_iterator_attributes(scan->iterator).expires_at_ms;
-    if (expires_at_ms != 0 && (scan->expires_at_ms == 0 || expires_at_ms < scan->expires_at_ms))
-        scan->expires_at_ms = expires_at_ms;
-
-    const struct varve_slice prefix = range_query_common_prefix(&scan->range, key);
-    enum varve_status status = add_page_item(scan, prefix);
-    *ret_has_more = status == VARVE_END;
-    if (status != VARVE_OK)
-        return *ret_has_more ? VARVE_OK : status;
-
-    scan->is_last_prefix = prefix.size > 0;
-    status = buf_assign(&scan->last_key, scan->is_last_prefix ? prefix : key);
-    if (status != VARVE_OK)
-        return status;
-    return scan->is_last_prefix ? pass_prefix(scan) : move_on(scan);
+    RETURN_UNLESS_OK(status);
+    return VARVE_END;
 }
 
 enum varve_status scan_page(struct scan *scan, struct buf *out)
 {
-    bool has_more = false;
-    enum varve_status status =
-        scan->page.out == NULL ? item_page_begin(&scan->page, out) : VARVE_OK;
+    enum varve_status status = VARVE_OK;
+    if (scan->page.out == NULL) /* the first step */
+        status = item_page_begin(&scan->page, out);
+
+    /* Unlike a stream or a count, a page may be requested again, so its blocks are cached. */
     if (status == VARVE_OK)
-        status = begin_step(scan, true);
-    while (status == VARVE_OK && !has_more && !work_is_spent(scan->work))
-        status = take_page_item(scan, &has_more);
+        status = advance(scan, /* fill_cache */ true, page_item, NULL);
 
-    /* The step is over before the page is: the iterator has paused among deleted keys, or the
-     * budget is spent. */
-    if (status == VARVE_BUSY || (status == VARVE_OK && !has_more))
+    switch (status) {
+    case VARVE_OK: /* the iterator is on an item for which the page has no room */
+        return close_with(scan, scan_end_page(scan, /* has_more */ true));
+    case VARVE_BUSY: /* the step is over; the next one adds to the same page */
         return work_pause(scan->work, RETRY_BUDGET);
-
-    if (status == VARVE_OK || status == VARVE_END)
-        status = scan_end_page(scan, has_more);
-    return end(scan, status);
+    case VARVE_END: /* the range has no more keys */
+        return close_with(scan, scan_end_page(scan, /* has_more */ false));
+    default:
+        return close_with(scan, status);
+    }
 }
 
-/* Adds the iterator's item to the page of a move if its slot moves, and goes to the next one. */
-static enum varve_status take_moving_item(struct scan *scan, struct buf *out)
+/* Pages of a slot move */
+
+/* Adds the iterator's item to the page `out` if its slot is being moved to another group. In any
+ * case the key becomes `last_key`, so that the next page begins after it. */
+static enum varve_status add_item_if_moving(struct scan *scan, void *out)
 {
     struct batch_op op = {
         .kind = ENTRY_PUT,
         .key = varve_iterator_key(scan->iterator),
         .attributes = varve_iterator_attributes(scan->iterator),
     };
-    enum varve_status status = buf_assign(&scan->last_key, op.key);
-    if (status == VARVE_OK &&
-        slot_set_has(routing_cover(&scan->work->routing), slot_of_key(op.key))) {
-        status = varve_iterator_read_value(scan->iterator, &op.value);
-        if (status == VARVE_OK)
-            status = move_page_add(out, &op);
-    }
-    return status == VARVE_OK ? move_on(scan) : status;
+    RETURN_UNLESS_OK(buf_assign(&scan->last_key, op.key));
+    if (!slot_set_has(routing_cover(&scan->work->routing), slot_of_key(op.key)))
+        return VARVE_OK;
+    RETURN_UNLESS_OK(varve_iterator_read_value(scan->iterator, &op.value));
+    return move_page_add(out, &op);
 }
 
 enum varve_status scan_move_page(struct scan *scan, struct buf *out)
 {
-    enum varve_status status = out->size == 0 ? move_page_begin(out) : VARVE_OK;
+    enum varve_status status = VARVE_OK;
+    if (out->size == 0) /* the first step */
+        status = move_page_begin(out);
     if (status == VARVE_OK)
-        status = begin_step(scan, false);
-    while (status == VARVE_OK && !work_is_spent(scan->work))
-        status = take_moving_item(scan, out);
+        status = advance(scan, /* fill_cache */ false, add_item_if_moving, out);
 
-    const bool has_more = status == VARVE_OK || status == VARVE_BUSY;
+    const bool has_more = status == VARVE_BUSY; /* the step is over, but the range is not */
     if (!has_more && status != VARVE_END)
-        return end(scan, status);
-    if (has_more && scan->last_key.size == 0) /* it has met only deleted keys so far */
+        return close_with(scan, status);
+
+    /* So far there were only deleted keys, so the page could not say where the next one begins. */
+    if (has_more && scan->last_key.size == 0)
         return work_pause(scan->work, RETRY_BUDGET);
 
     struct move_page_end page_end = {.revision = scan->revision};
     if (has_more)
         page_end.last_key = buf_slice(&scan->last_key);
-    status = move_page_finish(out, &page_end);
-    return end(scan, status == VARVE_OK ? VARVE_END : status);
+    RETURN_UNLESS_OK(close_with(scan, move_page_finish(out, &page_end)));
+    return VARVE_END;
 }

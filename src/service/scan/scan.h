@@ -23,7 +23,7 @@
 struct scan {
     struct range_query range;              /* owned */
     struct varve_db *db;                   /* borrowed */
-    struct work *work;                     /* borrowed: each step of the scan has a budget of it */
+    struct work *work;                     /* borrowed: has the budget of each step */
     const struct varve_snapshot *snapshot; /* borrowed; NULL: the state at the first step */
     struct varve_iterator *iterator; /* owned; NULL before the first step and after the last */
     bool paused;                     /* the iterator is paused; the next step must resume it */
@@ -32,12 +32,12 @@ struct scan {
     uint64_t counted_bytes;          /* of the keys and values that a count has passed */
     struct buf last_key;             /* owned: last key returned, for the next cursor */
     bool is_last_prefix;    /* the last item stands for all keys that begin with last_key */
-    struct buf target;      /* owned: seek target that skips the keys with that prefix */
+    struct buf skip_to;     /* owned: unless empty, the scan seeks here after the current item */
     uint64_t page_hash;     /* hash of a page's content, without the snapshot's revision */
     uint64_t expires_at_ms; /* the earliest expiry that can change a page; 0: none */
     struct item_page page;  /* zeroed before the page begins */
     struct item_parts item; /* the large item that a stream is sending in parts */
-    bool in_item;
+    bool is_mid_item;       /* some parts of `item` are still to be written */
 };
 
 /* Creates a scan. May fail with VARVE_NO_MEMORY. Caller frees with scan_free. */
@@ -62,9 +62,10 @@ MUST_CHECK enum varve_status scan_count(struct scan *scan);
  * buffer in all steps; after VARVE_END it contains the whole page. */
 MUST_CHECK enum varve_status scan_page(struct scan *scan, struct buf *out);
 
-/* Like scan_page, for the scheduler of a move of slots (shards/move_page.h). A move may
- * want few keys of a large group, or none. So the page ends with the first step that has met a key,
- * and its last key may be one that it has passed over. */
+/* Runs a step of a page of the keys whose slots are being moved to another group (move_page.h).
+ * Statuses and `out` are as for scan_page. A move may want few keys of a large group, or none. So
+ * the page ends with the first step that has met any key, and its last key may be an unwanted one.
+ */
 MUST_CHECK enum varve_status scan_move_page(struct scan *scan, struct buf *out);
 
 /* Runs a step of a stream. Fills the chunk `out` with lines, up to LIMIT_SCAN_CHUNK_BYTES and a
@@ -73,16 +74,23 @@ MUST_CHECK enum varve_status scan_move_page(struct scan *scan, struct buf *out);
  * VARVE_CANCELLED: the scan was cancelled. Other statuses are failures. */
 MUST_CHECK enum varve_status scan_fill(struct scan *scan, struct buf *out);
 
-/* These complete a page or a stream whose last item is `last_key`, and return VARVE_END. They are
- * for a scan whose items have come from other groups. VARVE_NO_MEMORY. */
+/* Completes the page, and sets `page_hash`. With `has_more`, the page gets a cursor that continues
+ * after `last_key`. Returns VARVE_END, or VARVE_NO_MEMORY. The proxy calls it for a page whose
+ * items have come from other groups. */
 MUST_CHECK enum varve_status scan_end_page(struct scan *scan, bool has_more);
+
+/* Appends a stream's last line, which has the count, the revision, and with `has_more` a cursor.
+ * `damaged` counts what skip_damaged has left out. Returns VARVE_END, or VARVE_NO_MEMORY. */
 MUST_CHECK enum varve_status scan_end_stream(const struct scan *scan, bool has_more,
                                              uint64_t damaged, struct buf *out);
 
+/* Handles the item that `scan->iterator` is on, without moving the iterator. VARVE_OK: continue
+ * with the next item. VARVE_PAUSED: there is no room for this item, so the step ends on it. Any
+ * other status ends the scan. */
+typedef enum varve_status scan_visit_fn(struct scan *scan, void *context);
+
 /* Runs a step that passes the items to `visit`. It has the statuses of scan_count, but VARVE_OK if
- * another step is needed. `visit` returns VARVE_OK to move on, VARVE_PAUSED to get the same item
- * again in the next step, or a failure. */
-typedef enum varve_status scan_visit_fn(void *context, struct varve_iterator *iterator);
+ * another step is needed. That step begins with the item for which there was no room, if any. */
 MUST_CHECK enum varve_status scan_visit(struct scan *scan, scan_visit_fn *visit, void *context);
 
 #endif
