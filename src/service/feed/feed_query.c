@@ -4,6 +4,8 @@
 #include "service/config/limits.h"
 #include "json/digits.h"
 
+/* Parses a position in the feed: REVISION, or HISTORY.REVISION, where HISTORY is the store's id in
+ * hexadecimal. `name` says in the problem where the text has come from. */
 static enum varve_status parse_position(struct varve_slice text, const char *name,
                                         struct feed_position *ret_position,
                                         struct problem *ret_problem)
@@ -32,10 +34,9 @@ static const char *find_conflict(const struct feed_query *feed, const struct que
 {
     if (feed->initial && query_find(query, "since") != NULL)
         return "\"initial\" and \"since\" cannot be combined";
-    if (feed->form != FEED_POLL)
-        return query_find(query, "limit") != NULL ? "\"limit\" is only for long polls (\"wait\")"
-                                                  : NULL;
-    if (feed->initial || query_find(query, "heartbeat") != NULL)
+    if (feed->form != FEED_POLL && query_find(query, "limit") != NULL)
+        return "\"limit\" is only for long polls (\"wait\")";
+    if (feed->form == FEED_POLL && (feed->initial || query_find(query, "heartbeat") != NULL))
         return "\"initial\" and \"heartbeat\" are only for streams, not with \"wait\"";
     return NULL;
 }
@@ -45,29 +46,30 @@ enum varve_status feed_query_parse(struct feed_query *ret_feed, struct query *qu
                                    struct problem *ret_problem)
 {
     const struct query_param *since = query_find(query, "since");
-    const struct header *event = fields_find(fields, FIELD_LAST_EVENT_ID);
+    const struct header *last_event = fields_find(fields, FIELD_LAST_EVENT_ID);
     ret_feed->form = form;
     ret_feed->heartbeat_s = LIMIT_HEARTBEAT_S_DEFAULT;
     ret_feed->limit = LIMIT_RANGE_ITEMS_MAX;
 
-    enum varve_status status =
-        range_query_parse_followed(&ret_feed->range, query, &ret_feed->one_key, ret_problem);
-    if (ret_feed->range.encoding == VALUE_JSON && form != FEED_POLL)
+    RETURN_UNLESS_OK(
+        range_query_parse_followed(&ret_feed->range, query, &ret_feed->one_key, ret_problem));
+    if (ret_feed->range.encoding == VALUE_JSON && form != FEED_POLL) /* one change is one line */
         ret_feed->range.encoding = VALUE_JSON_LINE;
-    if (status == VARVE_OK)
-        status = query_get_bool(query, "initial", &ret_feed->initial, ret_problem);
-    if (status == VARVE_OK)
-        status = query_get_uint(query, "heartbeat", 1, LIMIT_HEARTBEAT_S_MAX,
-                                &ret_feed->heartbeat_s, ret_problem);
-    if (status == VARVE_OK)
-        status =
-            query_get_uint(query, "limit", 1, LIMIT_RANGE_ITEMS_MAX, &ret_feed->limit, ret_problem);
-    if (status == VARVE_OK && since != NULL)
-        status = parse_position(since->value, "\"since\"", &ret_feed->since, ret_problem);
-    if (status == VARVE_OK && form == FEED_EVENTS && event != NULL && event->value.size > 0)
-        status = parse_position(slice_trim(event->value), "Last-Event-ID", &ret_feed->since,
-                                ret_problem);
-    const char *conflict = status == VARVE_OK ? find_conflict(ret_feed, query) : NULL;
-    return conflict != NULL ? problem_set(ret_problem, PROBLEM_INVALID_PARAMETER, "%s", conflict)
-                            : status;
+    RETURN_UNLESS_OK(query_get_bool(query, "initial", &ret_feed->initial, ret_problem));
+    RETURN_UNLESS_OK(query_get_uint(query, "heartbeat", 1, LIMIT_HEARTBEAT_S_MAX,
+                                    &ret_feed->heartbeat_s, ret_problem));
+    RETURN_UNLESS_OK(
+        query_get_uint(query, "limit", 1, LIMIT_RANGE_ITEMS_MAX, &ret_feed->limit, ret_problem));
+    if (since != NULL)
+        RETURN_UNLESS_OK(parse_position(since->value, "\"since\"", &ret_feed->since, ret_problem));
+
+    /* A browser reconnects with the same URL, so its Last-Event-ID overrides "since". */
+    if (form == FEED_EVENTS && last_event != NULL && last_event->value.size > 0)
+        RETURN_UNLESS_OK(parse_position(slice_trim(last_event->value), "Last-Event-ID",
+                                        &ret_feed->since, ret_problem));
+
+    const char *conflict = find_conflict(ret_feed, query);
+    if (conflict != NULL)
+        return problem_set(ret_problem, PROBLEM_INVALID_PARAMETER, "%s", conflict);
+    return VARVE_OK;
 }

@@ -28,14 +28,14 @@ struct feed_query {
     struct range_query range; /* owned: only the bounds, `keys_only` and `encoding` are used */
     bool one_key;             /* the range is only its `start` */
     struct feed_position since;
-    bool initial; /* without a position, the present keys come first */
+    bool initial; /* without a position, the existing keys are sent first */
     uint64_t heartbeat_s;
     uint64_t limit; /* lines of a long poll */
 };
 
-/* Reads all parameters but `wait`, and Last-Event-ID if the form has events. On failure
- * `ret_problem` is set. The bounds borrow from `query`. `ret_feed` must be zeroed; deinit its range
- * in any case. */
+/* Reads the parameters of GET /changes, except `wait`. For Server-Sent Events it also reads the
+ * header Last-Event-ID. On failure `ret_problem` is set. The bounds borrow from `query`. `ret_feed`
+ * must be zeroed; deinit its range in any case. */
 MUST_CHECK enum varve_status feed_query_parse(struct feed_query *ret_feed, struct query *query,
                                               const struct fields *fields, enum feed_form form,
                                               struct problem *ret_problem);

@@ -3,7 +3,7 @@
  * (line_begin, line_end). A large value is written in parts, straight from the store's memory. The
  * store pins it until the next change is asked for, and a scan until it moves on.
  *
- * The long poll of a move of slots is no JSON, but a page of shards/move_page.h.
+ * The long poll of a slot move is not JSON, but a page of shards/move_page.h.
  */
 #include "service/feed/subscriber.h"
 
@@ -40,37 +40,49 @@ enum varve_status subscriber_open(struct feed_subscriber *subscriber, void (*wak
         .history = query->since.history,
         .may_hold = may_hold,
     };
-    if (query->since.has_history && query->since.history == 0) /* no store has that one */
+
+    /* The store would take history 0 for "any history". No store has that id, so ask for a revision
+     * that it has to refuse. */
+    if (query->since.has_history && query->since.history == 0)
         options.since = UINT64_MAX;
-    enum varve_status status =
+
+    const enum varve_status status =
         transaction_follow(&subscriber->reader, options, &subscriber->changes);
-    if (query->form != FEED_EVENTS || !query->since.is_given ||
-        (status != VARVE_HISTORY_GONE && status != VARVE_HISTORY_CHANGED))
+    const bool is_position_refused =
+        query->since.is_given && (status == VARVE_HISTORY_GONE || status == VARVE_HISTORY_CHANGED);
+    if (!is_position_refused || query->form != FEED_EVENTS)
         return status;
-    subscriber->reset = status;
+
+    /* A browser does not reconnect after an error status. So an event stream begins again without
+     * the position, and tells the client so in a "reset" line. */
+    subscriber->reset_reason = status;
     query->since = (struct feed_position){0};
     return subscriber_open(subscriber, wake, may_hold, context);
 }
 
-static bool is_of_move(const struct feed_subscriber *subscriber)
+/* Returns whether the client is another group, to which slots are being moved. */
+static bool serves_slot_move(const struct feed_subscriber *subscriber)
 {
     return routing_is_of_move(&subscriber->reader.work->routing);
 }
 
 /* Lines */
 
-/* `position` is NULL unless a client may resume after this line. */
+/* Writes what precedes a line's JSON object: a comma in a long poll's array, or the fields of a
+ * Server-Sent Event. `position` is NULL unless a client may resume after this line. */
 static enum varve_status line_begin(struct feed_subscriber *subscriber, const uint64_t *position,
                                     struct buf *out)
 {
     const enum feed_form form = subscriber->query.form;
-    subscriber->in_line = true;
+    subscriber->is_mid_line = true;
     if (form == FEED_POLL && subscriber->lines > 0)
         return buf_append_byte(out, ',');
-    if (form == FEED_EVENTS && position != NULL)
-        return buf_append_format(
-            out, "id: " HISTORY_FORMAT ".%" PRIu64 "\ndata: ", subscriber->history, *position);
-    return form == FEED_EVENTS ? buf_append_slice(out, varve_slice_str("data: ")) : VARVE_OK;
+    if (form != FEED_EVENTS)
+        return VARVE_OK;
+    if (position == NULL)
+        return buf_append_slice(out, varve_slice_str("data: "));
+    return buf_append_format(out, "id: " HISTORY_FORMAT ".%" PRIu64 "\ndata: ", subscriber->history,
+                             *position);
 }
 
 static enum varve_status line_end(struct feed_subscriber *subscriber, struct buf *out)
@@ -78,30 +90,34 @@ static enum varve_status line_end(struct feed_subscriber *subscriber, struct buf
     static const char *const ends[] = {
         [FEED_NDJSON] = "\n", [FEED_EVENTS] = "\n\n", [FEED_POLL] = ""};
     enum varve_status status = buf_append_slice(out, varve_slice_str(ends[subscriber->query.form]));
-    subscriber->in_line = status != VARVE_OK;
+    subscriber->is_mid_line = status != VARVE_OK;
     return status;
 }
 
-/* Writes a line that is no change. If it is a `position`, it gets that as its revision. */
-static enum varve_status write_mark(struct feed_subscriber *subscriber, const uint64_t *position,
-                                    const char *members, struct buf *out)
+/* Writes a control line, such as "start" or "progress", from the JSON text of its `members`. If a
+ * client may resume after the line, `position` is not NULL, and is added as "revision". */
+static enum varve_status write_control_line(struct feed_subscriber *subscriber,
+                                            const uint64_t *position, const char *members,
+                                            struct buf *out)
 {
-    enum varve_status status = line_begin(subscriber, position, out);
-    if (status == VARVE_OK)
-        status = position != NULL
-                     ? buf_append_format(out, "{%s,\"revision\":%" PRIu64 "}", members, *position)
-                     : buf_append_format(out, "{%s}", members);
-    return status == VARVE_OK ? line_end(subscriber, out) : status;
+    RETURN_UNLESS_OK(line_begin(subscriber, position, out));
+    if (position != NULL)
+        RETURN_UNLESS_OK(
+            buf_append_format(out, "{%s,\"revision\":%" PRIu64 "}", members, *position));
+    else
+        RETURN_UNLESS_OK(buf_append_format(out, "{%s}", members));
+    return line_end(subscriber, out);
 }
 
-static enum varve_status write_code(struct feed_subscriber *subscriber, const char *op,
-                                    enum problem_code code, struct buf *out)
+static enum varve_status write_error_line(struct feed_subscriber *subscriber, const char *op,
+                                          enum problem_code code, struct buf *out)
 {
     char members[LINE_BYTES_MAX];
     snprintf(members, sizeof members, "\"op\":\"%s\",\"code\":\"%s\"", op, problem_code_text(code));
-    return write_mark(subscriber, NULL, members, out);
+    return write_control_line(subscriber, NULL, members, out);
 }
 
+/* Writes the "start" line of a stream, with the history and revision at which it begins. */
 static enum varve_status write_start(struct feed_subscriber *subscriber, struct buf *out)
 {
     char members[LINE_BYTES_MAX];
@@ -109,54 +125,65 @@ static enum varve_status write_start(struct feed_subscriber *subscriber, struct 
     const size_t size = (size_t)snprintf(members, sizeof members,
                                          "\"op\":\"start\",\"history\":\"" HISTORY_FORMAT "\"",
                                          subscriber->history);
-    if (subscriber->scan != NULL)
-        snprintf(members + size, sizeof members - size, ",\"revision\":%" PRIu64 ",\"more\":true",
-                 position);
-    return write_mark(subscriber, subscriber->scan == NULL ? &position : NULL, members, out);
+    if (subscriber->scan == NULL)
+        return write_control_line(subscriber, &position, members, out);
+
+    /* The initial keys follow. A client that resumed here would miss them, hence "more". */
+    snprintf(members + size, sizeof members - size, ",\"revision\":%" PRIu64 ",\"more\":true",
+             position);
+    return write_control_line(subscriber, NULL, members, out);
 }
 
 enum varve_status subscriber_begin(struct feed_subscriber *subscriber, struct scan *scan,
                                    struct buf *out)
 {
     const struct range_query *range = &subscriber->query.range;
-    enum varve_status status = VARVE_OK;
-    if (is_of_move(subscriber))
+    if (serves_slot_move(subscriber)) /* it gets a binary page instead of JSON */
         return move_page_begin(out);
     if (subscriber->query.form == FEED_POLL)
         return buf_append_slice(out, varve_slice_str("{\"changes\":["));
+
+    /* The initial keys come from a snapshot, and the feed continues at exactly its revision. They
+     * count as one commit, so that no client resumes among them. */
     if (scan != NULL) {
-        status = transaction_follow_snapshot(&subscriber->reader, subscriber->changes);
+        const enum varve_status status =
+            transaction_follow_snapshot(&subscriber->reader, subscriber->changes);
         scan->snapshot = subscriber->reader.snapshot;
         scan->range = (struct range_query){
             .start = range->start, .end = range->end, .is_empty = range->is_empty};
         subscriber->scan = scan;
-        subscriber->in_commit = true;
+        subscriber->is_mid_commit = true;
+        if (status != VARVE_OK)
+            return status;
     }
-    if (status == VARVE_OK && subscriber->reset != VARVE_OK)
-        status = write_code(subscriber, "reset", problem_code_of(subscriber->reset), out);
-    return status == VARVE_OK ? write_start(subscriber, out) : status;
+
+    /* The client's position was refused, so it has to discard its copy of the keys. */
+    if (subscriber->reset_reason != VARVE_OK)
+        RETURN_UNLESS_OK(
+            write_error_line(subscriber, "reset", problem_code_of(subscriber->reset_reason), out));
+    return write_start(subscriber, out);
 }
 
 enum varve_status subscriber_progress(struct feed_subscriber *subscriber, struct buf *out)
 {
     const uint64_t position = varve_changes_position(subscriber->changes);
-    return write_mark(subscriber, &position, "\"op\":\"progress\"", out);
+    return write_control_line(subscriber, &position, "\"op\":\"progress\"", out);
 }
 
 enum varve_status subscriber_end_stream(struct feed_subscriber *subscriber, enum problem_code code,
                                         struct buf *out)
 {
-    return write_code(subscriber, "end", code, out);
+    return write_error_line(subscriber, "end", code, out);
 }
 
 enum varve_status subscriber_end_poll(struct feed_subscriber *subscriber, struct buf *out)
 {
     const uint64_t position = varve_changes_position(subscriber->changes);
 
-    /* It may hold a large commit, which must not stay in memory while a slow client reads. */
+    /* The feed may hold a large commit, which must not stay in memory while a slow client reads. */
     varve_changes_close(subscriber->changes);
     subscriber->changes = NULL;
-    if (is_of_move(subscriber))
+    if (serves_slot_move(subscriber)) /* it gets a binary page instead of JSON */
         return move_page_finish(
             out, &(struct move_page_end){.history = subscriber->history, .revision = position});
     return buf_append_format(out, "],\"history\":\"" HISTORY_FORMAT "\",\"revision\":%" PRIu64 "}",
@@ -165,9 +192,9 @@ enum varve_status subscriber_end_poll(struct feed_subscriber *subscriber, struct
 
 /* Changes */
 
-/* Writes the line of `change`, or its next part if `in_line` is set. After a part that is not the
- * first, the chunk ends: a stream can end only between two lines, so it has to stop there now and
- * then. `value_bytes` is the size of the value, which a scan of keys has not read. */
+/* Writes the line of `change`. A large value takes several calls, each of which writes a part;
+ * `is_mid_line` stays set until the last one. `value_bytes` is the size of the value, which is
+ * known even if the value itself was not read. */
 static enum varve_status write_change(struct feed_subscriber *subscriber,
                                       const struct varve_change *change, size_t value_bytes)
 {
@@ -175,30 +202,38 @@ static enum varve_status write_change(struct feed_subscriber *subscriber,
     const bool has_value = change->kind == VARVE_CHANGE_PUT && !range->keys_only;
     struct item_parts *item = &subscriber->item;
     struct buf *out = subscriber->out;
-    const size_t before = out->size;
+    const size_t size_before = out->size;
     enum varve_status status = VARVE_OK;
 
-    if (subscriber->in_line) {
+    if (subscriber->is_mid_line) {
         item->value = change->value; /* a pause of the scan may have moved it */
+        /* End the chunk after this part. A stream can stop only between two lines, and with large
+         * values no chunk might otherwise end there. */
         subscriber->out_limit = 0;
     } else {
-        subscriber->in_commit = true;
-        status = line_begin(subscriber, change->more ? NULL : &change->revision, out);
+        /* A client may resume only after the last change of a commit. */
+        const uint64_t *position = change->more ? NULL : &change->revision;
+        subscriber->is_mid_commit = true;
+        status = line_begin(subscriber, position, out);
         if (has_value)
             item_parts_init_change(item, change, range->encoding);
     }
-    if (status == VARVE_OK)
-        status = has_value ? item_parts_write(item, out, ITEM_PART_BYTES_MIN)
-                           : response_body_change(out, change, value_bytes);
-    work_charge(subscriber->reader.work, out->size - before);
-    if (status != VARVE_OK || (has_value && !item->complete))
+
+    if (status == VARVE_OK && has_value)
+        status = item_parts_write(item, out, ITEM_PART_BYTES_MIN);
+    else if (status == VARVE_OK)
+        status = response_body_change(out, change, value_bytes);
+    work_charge(subscriber->reader.work, out->size - size_before);
+
+    const bool has_more_parts = has_value && !item->complete;
+    if (status != VARVE_OK || has_more_parts)
         return status;
     subscriber->lines++;
-    subscriber->in_commit = change->more;
+    subscriber->is_mid_commit = change->more;
     return line_end(subscriber, out);
 }
 
-/* A range deletion is left out: during a move it concerns only slots that stay. */
+/* Adds a put or a delete to the binary page for a group to which slots are being moved. */
 static enum varve_status write_moving_change(struct feed_subscriber *subscriber,
                                              const struct varve_change *change)
 {
@@ -208,88 +243,104 @@ static enum varve_status write_moving_change(struct feed_subscriber *subscriber,
         .value = change->value,
         .attributes = change->attributes,
     };
-    const enum varve_status status =
-        change->kind == VARVE_CHANGE_DELETE_RANGE ? VARVE_OK : move_page_add(subscriber->out, &op);
+
+    /* A range deletion is left out: during a move it concerns only slots that stay. */
+    enum varve_status status = VARVE_OK;
+    if (change->kind != VARVE_CHANGE_DELETE_RANGE)
+        status = move_page_add(subscriber->out, &op);
     work_charge(subscriber->reader.work, op.key.size + op.value.size);
 
-    /* After a failure the change is missing, so the page must not be sent. */
-    subscriber->in_commit = change->more || status != VARVE_OK;
+    /* After a failure the change is missing. Staying `is_mid_commit` keeps the page from being
+     * sent. */
+    subscriber->is_mid_commit = change->more || status != VARVE_OK;
     subscriber->lines++;
     return status;
 }
 
-/* The callback of scan_visit. */
-static enum varve_status write_present(struct scan *scan, void *context)
+/* Writes the key that the scan is on as a put, for a client that asked for the initial keys.
+ * VARVE_PAUSED: the chunk ends here, and scan_visit is to offer the same key again. */
+static enum varve_status write_initial_key(struct scan *scan, void *context)
 {
     struct feed_subscriber *subscriber = context;
     struct varve_iterator *iterator = scan->iterator;
     struct varve_change change = {
         .kind = VARVE_CHANGE_PUT,
         .revision = varve_iterator_revision(iterator),
-        .more = true,
+        .more = true, /* a client cannot resume among the initial keys */
         .key = varve_iterator_key(iterator),
         .attributes = varve_iterator_attributes(iterator),
     };
     if (subscriber->out->size >= subscriber->out_limit)
         return VARVE_PAUSED;
 
-    enum varve_status status = VARVE_OK;
     if (!subscriber->query.range.keys_only)
-        status = varve_iterator_read_value(iterator, &change.value);
-    if (status == VARVE_OK)
-        status = write_change(subscriber, &change, varve_iterator_value_bytes(iterator));
-    return status == VARVE_OK && subscriber->in_line ? VARVE_PAUSED : status;
+        RETURN_UNLESS_OK(varve_iterator_read_value(iterator, &change.value));
+    RETURN_UNLESS_OK(write_change(subscriber, &change, varve_iterator_value_bytes(iterator)));
+    return subscriber->is_mid_line ? VARVE_PAUSED : VARVE_OK; /* a large value has more parts */
 }
 
-static enum varve_status fill_present(struct feed_subscriber *subscriber)
+/* Writes the next of the initial keys, and after the last one the line "synced". */
+static enum varve_status write_initial_keys(struct feed_subscriber *subscriber)
 {
-    if (subscriber->reader.work->place == WORK_ON_LOOP)
+    if (subscriber->reader.work->place == WORK_ON_LOOP) /* a scan may wait for the disk */
         return work_pause(subscriber->reader.work, RETRY_SCAN);
-    enum varve_status status = scan_visit(subscriber->scan, write_present, subscriber);
+    const enum varve_status status = scan_visit(subscriber->scan, write_initial_key, subscriber);
     if (status != VARVE_END)
         return status;
+
+    /* All keys are written. Release the snapshot; the changes follow from its revision on. */
     const uint64_t position = subscriber->reader.revision;
     subscriber->scan = NULL;
-    subscriber->in_commit = false;
-    transaction_clear(&subscriber->reader, 0);
-    return write_mark(subscriber, &position, "\"op\":\"synced\"", subscriber->out);
+    subscriber->is_mid_commit = false;
+    transaction_clear(&subscriber->reader, /* kept_bytes */ 0);
+    return write_control_line(subscriber, &position, "\"op\":\"synced\"", subscriber->out);
 }
 
-/* Before a value is sent as text, all of it is checked at once. */
+/* Returns whether the pending change is too slow for the event loop. Before a value is sent as
+ * text, all of it is validated at once. */
 static bool needs_worker(const struct feed_subscriber *subscriber)
 {
     const struct range_query *range = &subscriber->query.range;
-    return subscriber->reader.work->place == WORK_ON_LOOP && !subscriber->in_line &&
+    return subscriber->reader.work->place == WORK_ON_LOOP && !subscriber->is_mid_line &&
            !range->keys_only && range->encoding != VALUE_BASE64 &&
            subscriber->change.value.size > LIMIT_INLINE_JSON_BYTES;
 }
 
 static bool poll_is_full(const struct feed_subscriber *subscriber)
 {
-    return subscriber->query.form == FEED_POLL && !subscriber->in_commit &&
+    return subscriber->query.form == FEED_POLL && !subscriber->is_mid_commit &&
            (subscriber->lines >= subscriber->query.limit ||
             subscriber->out->size >= LIMIT_RANGE_PAGE_BYTES);
 }
 
-/* Writes a line or a part of one, or searches some of the log. */
-static enum varve_status fill_step(struct feed_subscriber *subscriber)
+/* Fetches the next change unless one is pending, and writes it, or its next part. VARVE_OK: call
+ * again. VARVE_END: there are no more changes, or the long poll is full. VARVE_PAUSED: continue on
+ * a scanner. */
+static enum varve_status write_next_change(struct feed_subscriber *subscriber)
 {
     struct varve_change *change = &subscriber->change;
-    enum varve_status status = VARVE_OK;
+    struct work *work = subscriber->reader.work;
     if (poll_is_full(subscriber))
         return VARVE_END;
-    if (work_is_spent(subscriber->reader.work))
-        return work_pause(subscriber->reader.work, RETRY_BUDGET);
-    if (!subscriber->has_change)
-        status = transaction_next_change(&subscriber->reader, subscriber->changes, change);
-    subscriber->has_change = status == VARVE_OK && change->kind != VARVE_CHANGE_PROGRESS;
-    if (!subscriber->has_change)
-        return status;
+    if (work_is_spent(work))
+        return work_pause(work, RETRY_BUDGET);
+
+    if (!subscriber->has_change) {
+        RETURN_UNLESS_OK(transaction_next_change(&subscriber->reader, subscriber->changes, change));
+        if (change->kind == VARVE_CHANGE_PROGRESS) /* the store has found no wanted key so far */
+            return VARVE_OK;
+        subscriber->has_change = true;
+    }
     if (needs_worker(subscriber))
-        return work_pause(subscriber->reader.work, RETRY_LONG_WORK);
-    status = is_of_move(subscriber) ? write_moving_change(subscriber, change)
-                                    : write_change(subscriber, change, change->value.size);
-    subscriber->has_change = subscriber->in_line;
+        return work_pause(work, RETRY_LONG_WORK);
+
+    enum varve_status status;
+    if (serves_slot_move(subscriber))
+        status = write_moving_change(subscriber, change);
+    else
+        status = write_change(subscriber, change, change->value.size);
+    subscriber->has_change =
+        subscriber->is_mid_line; /* it is pending until its last part is written */
     return status;
 }
 
@@ -299,13 +350,13 @@ enum varve_status subscriber_fill(struct feed_subscriber *subscriber, struct buf
     subscriber->out = out;
     subscriber->out_limit = out->size + LIMIT_FEED_CHUNK_BYTES;
     if (subscriber->scan != NULL)
-        return fill_present(subscriber);
+        return write_initial_keys(subscriber);
     while (status == VARVE_OK && out->size < subscriber->out_limit)
-        status = fill_step(subscriber);
+        status = write_next_change(subscriber);
     return status;
 }
 
 bool subscriber_is_at_position(const struct feed_subscriber *subscriber)
 {
-    return !subscriber->in_commit && !subscriber->has_change;
+    return !subscriber->is_mid_commit && !subscriber->has_change;
 }

@@ -25,15 +25,15 @@ struct feed_subscriber {
 
     struct varve_changes *changes; /* owned */
     uint64_t history;
-    enum varve_status reset; /* why the position of an event stream was given up, if it was */
-    struct scan *scan;       /* borrowed until the present keys have been written; then NULL */
-    uint64_t lines;          /* of changes and present keys */
-    bool in_line;            /* the text ends inside a line, so no other line can follow */
+    enum varve_status reset_reason; /* why an event stream's position was refused; or VARVE_OK */
+    struct scan *scan;              /* borrowed until the initial keys are written; then NULL */
+    uint64_t lines;                 /* changes and initial keys written so far */
+    bool is_mid_line;               /* the text ends inside a line, so no other can follow */
 
     /* private */
     struct varve_change change; /* the one that is being written, if `has_change` */
     bool has_change;
-    bool in_commit; /* the last line had "more" */
+    bool is_mid_commit; /* a commit is only partly written, so no client may resume here */
     struct item_parts item;
     struct buf *out; /* borrowed during subscriber_fill, which ends at `out_limit` */
     size_t out_limit;
@@ -41,9 +41,9 @@ struct feed_subscriber {
 
 void subscriber_deinit(struct feed_subscriber *subscriber); /* free its scan first */
 
-/* Opens the store's feed, and fails like transaction_follow. `wake`, `may_hold` and their
- * `context` are as in struct varve_changes_options. An event stream whose position is refused
- * begins as if it had none. */
+/* Subscribes to the store's change feed, with the query's keys and position. Fails like
+ * transaction_follow. `wake`, `may_hold` and their `context` are as in struct
+ * varve_changes_options. An event stream whose position is refused begins as if it had none. */
 MUST_CHECK enum varve_status subscriber_open(struct feed_subscriber *subscriber,
                                              void (*wake)(void *context),
                                              bool (*may_hold)(void *context, size_t bytes),
@@ -54,13 +54,14 @@ static inline bool subscriber_needs_scan(const struct feed_subscriber *subscribe
     return subscriber->query.initial && !subscriber->query.since.is_given;
 }
 
-/* Writes the beginning of the response. `scan` is a new one if subscriber_needs_scan, else NULL. */
+/* Writes the beginning of the response. If subscriber_needs_scan, `scan` is a new scan, which this
+ * sets up for the initial keys. Otherwise it is NULL. */
 MUST_CHECK enum varve_status subscriber_begin(struct feed_subscriber *subscriber, struct scan *scan,
                                               struct buf *out);
 
 /*
- * Writes about LIMIT_FEED_CHUNK_BYTES, within the budget of the work. A line may continue in the
- * next call. Whatever the result, it may have written some lines.
+ * Writes the next initial keys or changes: about LIMIT_FEED_CHUNK_BYTES, within the budget of the
+ * work. A line may continue in the next call. Whatever the result, it may have written some lines.
  * VARVE_OK: call again. VARVE_PAUSED: call again on a scanner, with a new budget.
  * VARVE_END: there are no more changes, and `wake` is armed; or a long poll is full.
  * VARVE_BUSY: `may_hold` has refused. Other statuses are those of transaction_next_change and of
@@ -68,16 +69,18 @@ MUST_CHECK enum varve_status subscriber_begin(struct feed_subscriber *subscriber
  */
 MUST_CHECK enum varve_status subscriber_fill(struct feed_subscriber *subscriber, struct buf *out);
 
-/* Returns whether the text ends with a position, and so may continue with a later one. */
+/* Returns whether the text so far ends at a position: a point between two commits, from which a
+ * client may resume. */
 bool subscriber_is_at_position(const struct feed_subscriber *subscriber);
 
-/* Writes a "progress" line. Only at a position. */
+/* Writes a "progress" line. Call it only at a position. */
 MUST_CHECK enum varve_status subscriber_progress(struct feed_subscriber *subscriber,
                                                  struct buf *out);
-/* Writes the last line of a stream. Not inside a line. */
+/* Writes the last line of a stream. Do not call it inside a line. */
 MUST_CHECK enum varve_status subscriber_end_stream(struct feed_subscriber *subscriber,
                                                    enum problem_code code, struct buf *out);
-/* Completes the document of a long poll, and closes the feed. Only at a position. */
+/* Completes the document of a long poll, and closes the feed. Call it only at a position: a
+ * point between two commits, from which the next poll resumes. */
 MUST_CHECK enum varve_status subscriber_end_poll(struct feed_subscriber *subscriber,
                                                  struct buf *out);
 
