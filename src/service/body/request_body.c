@@ -11,7 +11,7 @@ void request_body_setup(void)
 }
 
 /* Returns the validator's status, and sets the problem if that is a failure. */
-static enum varve_status finish(struct validator *validator, struct problem *ret_problem)
+static enum varve_status validation_result(struct validator *validator, struct problem *ret_problem)
 {
     if (validator->status == VARVE_OK)
         return VARVE_OK;
@@ -20,7 +20,7 @@ static enum varve_status finish(struct validator *validator, struct problem *ret
 
 /* Refuses a PUT body that is not a JSON object. Often it is a raw value that was sent without a
  * media type and therefore taken for JSON, so the error says how to send raw values. */
-static enum varve_status refuse_value(struct validator *validator)
+static enum varve_status refuse_non_object(struct validator *validator)
 {
     return validator_stop(
         validator, BODY_FAULT_SYNTAX,
@@ -58,8 +58,9 @@ static bool is_put_member(struct varve_slice name)
            slice_is(name, "ttl_ms");
 }
 
-/* Reports the members that a PUT does not have, and removes them so that nothing reads them. Also
- * removes those that are null. That leaves the value alone, which the envelope holds apart. */
+/* Reports the unknown members of a PUT body, and removes them so that nothing reads them. Also
+ * removes members that are null, which stands for absent. A "value" of null is not lost, because
+ * the envelope keeps the value outside of `object`. */
 static void filter_put_members(struct validator *validator, json_t *object)
 {
     const char *member;
@@ -85,22 +86,27 @@ enum varve_status request_body_parse_put(struct varve_slice body, size_t value_b
     struct envelope envelope = {0};
     struct lifetime lifetime = {0};
 
+    /* The envelope is the parsed object, with the text of its possibly large "value" kept apart. */
     struct scanner cursor = scanner_of(body);
     enum varve_status status = check_body(&validator);
     if (status == VARVE_OK && !scanner_is_next(&cursor, '{'))
-        status = refuse_value(&validator);
+        status = refuse_non_object(&validator);
     if (status == VARVE_OK)
         status = validator_parse_envelope(&validator, "", body, is_put_member, &envelope);
     if (status != VARVE_OK) {
         envelope_deinit(&envelope);
-        return finish(&validator, ret_problem);
+        return validation_result(&validator, ret_problem);
     }
 
+    /* Checking continues after an error, to report them all, until the list of errors is full. */
     filter_put_members(&validator, envelope.tree);
     if (!validator.full)
         validator_read_value(&validator, "", &envelope, &bytes, &value);
     if (!validator.full)
         validator_read_lifetime(&validator, "", envelope.tree, &lifetime);
+
+    /* Only a valid body changes the outputs. The swap leaves the caller's old buffer to be freed.
+     */
     if (validator.status == VARVE_OK) {
         struct buf old = *ret_value;
         *ret_value = bytes;
@@ -109,17 +115,16 @@ enum varve_status request_body_parse_put(struct varve_slice body, size_t value_b
     }
     buf_deinit(&bytes);
     envelope_deinit(&envelope);
-    return finish(&validator, ret_problem);
+    return validation_result(&validator, ret_problem);
 }
 
 /* Parses the whole body with jansson. On VARVE_OK the caller owns the object. */
 static enum varve_status parse_object(struct validator *validator, json_t **ret_object)
 {
-    enum varve_status status = check_body(validator);
-    if (status == VARVE_OK)
-        status = validator_parse(validator, validator->body, ret_object);
-    if (status != VARVE_OK || json_is_object(*ret_object))
-        return status;
+    RETURN_UNLESS_OK(check_body(validator));
+    RETURN_UNLESS_OK(validator_parse(validator, validator->body, ret_object));
+    if (json_is_object(*ret_object))
+        return VARVE_OK;
     json_decref(*ret_object);
     return validator_stop(validator, BODY_FAULT_SYNTAX, "the body is not an object");
 }
@@ -133,7 +138,8 @@ enum varve_status request_body_parse_pair(struct varve_slice body, struct buf *b
     json_t *root = NULL;
     enum varve_status status = parse_object(&validator, &root);
     if (status != VARVE_OK)
-        return finish(&validator, ret_problem);
+        return validation_result(&validator, ret_problem);
+
     json_t *key = json_object_get(root, "key"), *value = json_object_get(root, "value");
     if (json_object_size(root) != 2 || !json_is_string(key) || !json_is_string(value) ||
         json_string_length(key) == 0) {
@@ -141,6 +147,7 @@ enum varve_status request_body_parse_pair(struct varve_slice body, struct buf *b
             problem_set(ret_problem, PROBLEM_INVALID_BODY,
                         "the body must have \"key\" and \"value\", both text, and nothing else");
     } else {
+        /* The tree is freed below, so copy the key and then the value into `bytes`. */
         status = buf_assign(bytes, tree_slice(key));
         if (status == VARVE_OK)
             status = buf_append_slice(bytes, tree_slice(value));
@@ -165,8 +172,9 @@ enum varve_status request_body_parse_backup(struct varve_slice body,
 
     enum varve_status status = parse_object(&validator, &root);
     if (status != VARVE_OK)
-        return finish(&validator, ret_problem);
-    tree_drop_null(root, "salvage");
+        return validation_result(&validator, ret_problem);
+
+    tree_drop_null(root, "salvage"); /* null stands for absent */
     json_object_foreach(root, member, value)
     {
         if (strcmp(member, "name") == 0)
@@ -178,6 +186,7 @@ enum varve_status request_body_parse_backup(struct varve_slice body,
         else
             validator_report_unknown(&validator, "", member, "");
     }
+
     if (name == NULL)
         validator_report(&validator, "", NULL, "the member \"name\" is missing");
     else if (!json_is_string(name) || !backup_name_may_be_new(tree_slice(name)))
@@ -190,7 +199,7 @@ enum varve_status request_body_parse_backup(struct varve_slice body,
         ret_name[json_string_length(name)] = '\0';
     }
     json_decref(root);
-    return finish(&validator, ret_problem);
+    return validation_result(&validator, ret_problem);
 }
 
 enum varve_status request_body_parse_lock(struct varve_slice text, struct buf *ret_id)

@@ -23,22 +23,22 @@
 /* Seeds jansson's hash function. Call it once, before any thread starts. */
 void request_body_setup(void);
 
-/* Parses {"value":…,"encoding":"base64"|"utf8"|"json","ttl" or "ttl_ms":…}. The decoded value
- * replaces the content of `ret_value`. */
+/* Parses the body of a PUT: {"value":…,"encoding":"base64"|"utf8"|"json","ttl" or "ttl_ms":…}. The
+ * decoded value replaces the content of `ret_value`. On failure `ret_problem` is set. */
 MUST_CHECK enum varve_status request_body_parse_put(struct varve_slice body, size_t value_bytes_max,
                                                     struct buf *ret_value,
                                                     struct lifetime *ret_lifetime,
                                                     struct problem *ret_problem);
 
-/* Parses {"key":…,"value":…}, where both members are plain text. The slices point into `bytes`,
- * whose content is replaced. */
+/* Parses the body of POST /set: {"key":…,"value":…}, where both members are plain text. The slices
+ * point into `bytes`, whose content is replaced. On failure `ret_problem` is set. */
 MUST_CHECK enum varve_status request_body_parse_pair(struct varve_slice body, struct buf *bytes,
                                                      struct varve_slice *ret_key,
                                                      struct varve_slice *ret_value,
                                                      struct problem *ret_problem);
 
-/* Parses {"name":…,"salvage":true}, with a name for which backup_name_may_be_new holds. If
- * "salvage" is absent, `ret_salvage` is not changed. */
+/* Parses the request for a backup: {"name":…,"salvage":true}, with a name that a new backup may
+ * have. If "salvage" is absent, `ret_salvage` is not changed. On failure `ret_problem` is set. */
 MUST_CHECK enum varve_status request_body_parse_backup(struct varve_slice body,
                                                        char ret_name[BACKUP_NAME_BYTES],
                                                        bool *ret_salvage,
@@ -48,7 +48,7 @@ MUST_CHECK enum varve_status request_body_parse_backup(struct varve_slice body,
  * text is not a JSON object with such a string. Fails only with VARVE_NO_MEMORY. */
 MUST_CHECK enum varve_status request_body_parse_lock(struct varve_slice text, struct buf *ret_id);
 
-/* Like batch_parse. */
+/* Parses the body of a batch with batch_parse, and turns a refusal into `ret_problem`. */
 MUST_CHECK enum varve_status request_body_parse_batch(struct varve_slice body, enum batch_form form,
                                                       size_t value_bytes_max,
                                                       struct batch_ops *ret_ops,

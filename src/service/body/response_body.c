@@ -8,6 +8,7 @@
 
 #include <string.h>
 
+#include "base/minmax.h"
 #include "base/utf8.h"
 #include "service/config/limits.h"
 #include "json/attributes.h"
@@ -19,6 +20,7 @@
 #define ITEM_FRAME_BYTES 256u   /* upper bound of an item's size without key and value */
 #define RESULTS_FRAME_BYTES 64u /* upper bound of a response's size without the results */
 
+/* Writes the member `name` if the bytes are text, and otherwise `name64` with their base64url. */
 static void write_bytes(struct item_writer *w, const char *name, const char *name64,
                         struct varve_slice bytes)
 {
@@ -148,7 +150,8 @@ static struct item_stamp stamp_of(const struct varve_change *change)
     return (struct item_stamp){change->revision, change->attributes};
 }
 
-/* The present keys at the start of a feed belong to no commit, and have a `time_ms` of 0. */
+/* Writes what a change says about its commit. The initial keys of a feed belong to no commit, and
+ * have a `time_ms` of 0. */
 static void write_commit(struct item_writer *w, uint64_t time_ms, bool more)
 {
     if (time_ms != 0)
@@ -167,12 +170,15 @@ enum varve_status response_body_change(struct buf *out, const struct varve_chang
     writer_init(&w, out);
     writer_object_begin(&w);
     writer_member_text(&w, "op", ops[change->kind]);
+
+    /* A range deletion goes from `key` to `end`. An empty bound is open, and is left out. */
     if (change->kind != VARVE_CHANGE_DELETE_RANGE)
         write_key(&w, change->key);
     else if (change->key.size > 0)
         write_bytes(&w, "start", "start64", change->key);
     if (change->end.size > 0)
         write_bytes(&w, "end", "end64", change->end);
+
     if (change->kind == VARVE_CHANGE_PUT)
         writer_member_uint(&w, "size", value_bytes);
     write_stamp(&w, stamp_of(change));
@@ -201,7 +207,8 @@ enum varve_status item_page_begin(struct item_page *page, struct buf *out)
     return writer_status(&w);
 }
 
-/* Keeps the item that was written at offset `from`, or removes it if the page is too large. */
+/* Counts the item that was written at offset `from`. If it makes the page too large, removes it
+ * again and returns VARVE_END. The first item always stays, so that every page makes progress. */
 static enum varve_status finish_item(struct item_page *page, const struct item_writer *w,
                                      size_t from)
 {
@@ -307,28 +314,31 @@ void item_parts_init_change(struct item_parts *parts, const struct varve_change 
     parts->time_ms = change->time_ms;
 }
 
+/* Writes as much of the rest of the value as is sure to fit into `room` bytes once it is encoded.
+ */
 static void write_value_part(struct item_writer *w, struct item_parts *parts, size_t room)
 {
-    size_t rest = parts->value.size - parts->done;
-    size_t size = room / 4 * 3; /* base64 */
+    const size_t rest = parts->value.size - parts->done;
+    size_t size = room / 4 * 3; /* base64, in whole groups of three bytes */
     if (parts->encoding == VALUE_JSON)
         size = room;
     else if (parts->encoding == VALUE_UTF8)
         size = room / TEXT_BYTES_PER_BYTE_MAX;
 
-    struct varve_slice part =
-        varve_slice_of(parts->value.data + parts->done, size < rest ? size : rest);
-    /* Complete the last character. It takes no more room than its first byte may. */
+    struct varve_slice part = varve_slice_of(parts->value.data + parts->done, min_u64(size, rest));
+
+    /* Do not split a UTF-8 character: add its continuation bytes (10xxxxxx). They fit into the room
+     * that was allowed for escaping its first byte. */
     while (parts->encoding == VALUE_UTF8 && part.size < rest &&
            (part.data[part.size] & 0xc0) == 0x80)
         part.size++;
 
-    if (parts->encoding == VALUE_JSON)
-        w->status = w->status == VARVE_OK ? buf_append_slice(w->out, part) : w->status;
-    else if (parts->encoding == VALUE_UTF8)
+    if (parts->encoding == VALUE_UTF8)
         writer_string_part(w, part);
-    else
+    else if (parts->encoding != VALUE_JSON)
         writer_base64_part(w, part);
+    else if (w->status == VARVE_OK) /* embedded JSON is copied as it is */
+        w->status = buf_append_slice(w->out, part);
     parts->done += part.size;
 }
 
@@ -336,7 +346,9 @@ enum varve_status item_parts_write(struct item_parts *parts, struct buf *out, si
 {
     struct item_writer w;
     size_t from = out->size;
-    writer_resume(&w, out, parts->begun);
+    writer_resume(&w, out, /* comma */ parts->begun);
+
+    /* The first part has everything up to the start of the value. */
     if (!parts->begun) {
         writer_object_begin(&w);
         if (parts->is_change)
@@ -349,9 +361,12 @@ enum varve_status item_parts_write(struct item_parts *parts, struct buf *out, si
             writer_string_begin(&w);
         parts->begun = true;
     }
+
+    /* Leave room for the members after the value, in case this part turns out to be the last. */
     size_t written = out->size - from;
     if (written + ITEM_FRAME_BYTES < room)
         write_value_part(&w, parts, room - written - ITEM_FRAME_BYTES);
+
     if (parts->done == parts->value.size) {
         if (parts->encoding != VALUE_JSON)
             writer_string_end(&w);
@@ -437,6 +452,8 @@ enum varve_status batch_results_add_item(struct batch_results *results, const ch
     if (stamp.revision != REVISION_OF_BATCH) {
         write_revision(&w, stamp.revision);
     } else {
+        /* The batch's revision is not known before its commit. Record where it belongs, so that
+         * batch_results_finish can insert it. */
         writer_name(&w, "revision");
         size_t hole = results->text.size;
         writer_raw(&w, (struct varve_slice){0});
@@ -468,22 +485,20 @@ enum varve_status batch_results_add_text(struct batch_results *results, const ch
 enum varve_status batch_results_finish(const struct batch_results *results, uint64_t revision,
                                        struct buf *out)
 {
-    enum varve_status status = buf_reserve(out, batch_results_bytes_max(results));
-    if (status == VARVE_OK)
-        status = buf_append_format(out, "{\"revision\":%" PRIu64 ",\"results\":[", revision);
-    size_t done = 0;
-    for (size_t i = 0; status == VARVE_OK && i < results->holes.size; i += sizeof(size_t)) {
+    const struct buf *text = &results->text;
+    RETURN_UNLESS_OK(buf_reserve(out, batch_results_bytes_max(results)));
+    RETURN_UNLESS_OK(buf_append_format(out, "{\"revision\":%" PRIu64 ",\"results\":[", revision));
+
+    /* Copy the results. A hole is an offset in them at which the batch's revision is missing. */
+    size_t copied = 0;
+    for (size_t i = 0; i < results->holes.size; i += sizeof(size_t)) {
         size_t hole;
         memcpy(&hole, results->holes.data + i, sizeof hole);
-        status = buf_append(out, results->text.data + done, hole - done);
-        if (status == VARVE_OK)
-            status = buf_append_format(out, "%" PRIu64, revision);
-        done = hole;
+        RETURN_UNLESS_OK(buf_append(out, text->data + copied, hole - copied));
+        RETURN_UNLESS_OK(buf_append_format(out, "%" PRIu64, revision));
+        copied = hole;
     }
-    if (status == VARVE_OK)
-        status = buf_append_slice(
-            out, varve_slice_of(results->text.data + done, results->text.size - done));
-    if (status == VARVE_OK)
-        status = buf_append(out, "]}", 2);
-    return status;
+    RETURN_UNLESS_OK(
+        buf_append_slice(out, varve_slice_of(text->data + copied, text->size - copied)));
+    return buf_append(out, "]}", 2);
 }

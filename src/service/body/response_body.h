@@ -34,17 +34,17 @@ MUST_CHECK enum varve_status response_body_item(struct buf *out, struct varve_sl
 MUST_CHECK enum varve_status response_body_item_bytes(struct varve_slice key, size_t value_bytes,
                                                       struct item_stamp stamp, size_t *ret_bytes);
 
-/* {"key":…,"revision":…}: the response to a PUT. */
+/* Appends {"key":…,"revision":…}: the response to a PUT. */
 MUST_CHECK enum varve_status response_body_written(struct buf *out, struct varve_slice key,
                                                    uint64_t revision);
 
-/* {"key":…,"size":…,"revision":…} with the attributes: an item of a scan that returns only keys. */
+/* Appends {"key":…,"size":…,"revision":…} with the attributes: an item of a keys_only scan. */
 MUST_CHECK enum varve_status response_body_key(struct buf *out, struct varve_slice key,
                                                size_t value_bytes, struct item_stamp stamp);
 
-/* {"op":…,"key":…,"revision":…,"time_ms":…,"more":true}: a change of the feed. A range deletion has
- * "start" and "end" in place of "key", and a put has the members of response_body_key, whose size
- * is `value_bytes`. */
+/* Appends a change of the feed, without a value: {"op":…,"key":…,"revision":…,"time_ms":…,
+ * "more":true}. A range deletion has "start" and "end" in place of "key". A put also has its
+ * attributes, and "size", which is `value_bytes`. */
 MUST_CHECK enum varve_status
 response_body_change(struct buf *out, const struct varve_change *change, size_t value_bytes);
 
@@ -68,7 +68,8 @@ MUST_CHECK enum varve_status item_page_add_prefix(struct item_page *page,
                                                   struct varve_slice prefix);
 /* Adds an item that is JSON already. */
 MUST_CHECK enum varve_status item_page_add_text(struct item_page *page, struct varve_slice item);
-/* `next_cursor` is text. If it is empty, the range has no more items, and "truncated" is false. */
+/* Completes the page. `next_cursor` is text. If it is empty, the range has no more items, and
+ * "truncated" is false. */
 MUST_CHECK enum varve_status item_page_end(struct item_page *page, struct varve_slice next_cursor,
                                            uint64_t revision);
 
@@ -97,14 +98,14 @@ void item_parts_init_change(struct item_parts *parts, const struct varve_change 
 MUST_CHECK enum varve_status item_parts_write(struct item_parts *parts, struct buf *out,
                                               size_t room);
 
-/* The last line of a stream: {"count":…,"revision":…,"truncated":…,"next_cursor":…,"damaged":…}.
- * `next_cursor` has the same meaning as in item_page_end. `damaged` is omitted if it is 0. */
+/* Appends the last line of a stream: {"count":…,"revision":…,"truncated":…,"next_cursor":…,
+ * "damaged":…}. `next_cursor` is as in item_page_end. `damaged` is omitted if it is 0. */
 MUST_CHECK enum varve_status response_body_stream_end(struct buf *out, uint64_t count,
                                                       uint64_t revision,
                                                       struct varve_slice next_cursor,
                                                       uint64_t damaged);
 
-/* {"count":…,"revision":…}: the number of keys in a range. */
+/* Appends {"count":…,"bytes":…,"revision":…}: the number and size of the keys in a range. */
 MUST_CHECK enum varve_status response_body_count(struct buf *out, uint64_t count, uint64_t bytes,
                                                  uint64_t revision);
 
@@ -119,8 +120,8 @@ struct batch_results {
 void batch_results_deinit(struct batch_results *results);
 MUST_CHECK enum varve_status batch_results_add(struct batch_results *results,
                                                const char *op); /* {"op":…} */
-/* If an earlier operation of the same batch wrote the value, pass REVISION_OF_BATCH as the
- * revision. */
+/* Adds the result of an operation that has found `value`. If an earlier operation of the same batch
+ * wrote it, pass REVISION_OF_BATCH as the revision. VARVE_TOO_LARGE: the response is too large. */
 MUST_CHECK enum varve_status batch_results_add_item(struct batch_results *results, const char *op,
                                                     struct varve_slice value,
                                                     enum value_encoding encoding,
@@ -132,7 +133,7 @@ MUST_CHECK enum varve_status batch_results_add_text(struct batch_results *result
                                                     uint64_t expires_at_ms);
 /* Returns an upper bound of the response's size. */
 size_t batch_results_bytes_max(const struct batch_results *results);
-/* Appends {"revision":…,"results":[…]}. */
+/* Appends the response to a batch, {"revision":…,"results":[…]}, once its revision is known. */
 MUST_CHECK enum varve_status batch_results_finish(const struct batch_results *results,
                                                   uint64_t revision, struct buf *out);
 
