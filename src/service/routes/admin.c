@@ -27,10 +27,10 @@ static const char *media_type_json(void)
     return representation_types[REPRESENTATION_JSON];
 }
 
-/* Sets the response to {"status":…,"reason":…,"slots":…}; the last two may be NULL. */
-static enum exchange_outcome response_status(struct exchange *exchange, unsigned code,
-                                             const char *status, const char *reason,
-                                             const char *slots)
+/* Responds with `code` and {"status":…,"reason":…,"slots":…}. `reason` and `slots` may be NULL. */
+static enum exchange_outcome respond_status(struct exchange *exchange, unsigned code,
+                                            const char *status, const char *reason,
+                                            const char *slots)
 {
     json_t *body = json_object();
     tree_set(&body, "status", tree_text(status));
@@ -39,12 +39,15 @@ static enum exchange_outcome response_status(struct exchange *exchange, unsigned
     if (slots != NULL)
         tree_set(&body, "slots", tree_text(slots));
     enum varve_status written = tree_write(body, &exchange->response.body);
-    return written == VARVE_OK ? exchange_respond(exchange, code, media_type_json())
-                               : exchange_fail(exchange, written);
+    if (written != VARVE_OK)
+        return exchange_fail(exchange, written);
+    return exchange_respond(exchange, code, media_type_json());
 }
 
 #define HEALTH_RETRY_S 1u
 
+/* Responds to a health check with the server's state, and with 200 if it is serving or else 503.
+ * With `reads_suffice`, a server that refuses writes but can still read counts as serving. */
 static enum exchange_outcome respond_health(struct exchange *exchange, bool reads_suffice)
 {
     struct service *service = exchange->loop->service;
@@ -53,23 +56,26 @@ static enum exchange_outcome respond_health(struct exchange *exchange, bool read
     if (service_state(service) == SERVICE_READY)
         varve_stats_read(service_db(service), &stats);
     health_read(service, &stats, &health);
+
+    /* These states are temporary, so tell the client when to ask again. */
     if (health.state == HEALTH_RECOVERING || health.state == HEALTH_DRAINING ||
         health.state == HEALTH_CUT_OFF)
         exchange->response.retry_after_s = HEALTH_RETRY_S;
 
-    /* The node still serves all other slots, so a dispute changes no status. */
+    /* Slots whose owner is disputed between the groups are named, but do not change the status
+     * code, because the node still serves all other slots. */
     char slots[SHARDS_DISPUTE_BYTES];
     const bool has_dispute =
         service->shards != NULL && shards_describe_dispute(service->shards, slots) > 0;
     const bool serves = reads_suffice ? health.serves_reads : health_state_serves(health.state);
-    return response_status(
+    return respond_status(
         exchange, serves ? HTTP_OK : HTTP_SERVICE_UNAVAILABLE, health_state_name(health.state),
         health.reason[0] != '\0' ? health.reason : NULL, has_dispute ? slots : NULL);
 }
 
 static enum exchange_outcome handle_health(struct exchange *exchange)
 {
-    return respond_health(exchange, false);
+    return respond_health(exchange, /* reads_suffice */ false);
 }
 
 const struct route admin_health_route = {
@@ -79,10 +85,11 @@ const struct route admin_health_route = {
     .handle = handle_health,
 };
 
-/* A load balancer must not take away the reads, and the deletes, of a server with a full disk. */
+/* Reports a server as ready while it can read. A load balancer must not take away the reads, and
+ * the deletes, of a server with a full disk. */
 static enum exchange_outcome handle_ready(struct exchange *exchange)
 {
-    return respond_health(exchange, true);
+    return respond_health(exchange, /* reads_suffice */ true);
 }
 
 const struct route admin_ready_route = {
@@ -94,7 +101,7 @@ const struct route admin_ready_route = {
 
 static enum exchange_outcome handle_live(struct exchange *exchange)
 {
-    return response_status(exchange, HTTP_OK, "ok", NULL, NULL);
+    return respond_status(exchange, HTTP_OK, "ok", NULL, NULL);
 }
 
 const struct route admin_live_route = {
@@ -106,7 +113,7 @@ const struct route admin_live_route = {
 
 /* /stats and /metrics */
 
-/* The figures tell of all keys. */
+/* Refuses a token that is limited to a prefix, because the figures concern all keys. */
 static enum varve_status prepare_metrics(struct exchange *exchange)
 {
     const struct varve_slice open = {0};
@@ -117,15 +124,18 @@ static enum exchange_outcome respond_metrics(struct exchange *exchange, bool as_
 {
     struct metrics *metrics = NULL;
     enum varve_status status = metrics_collect(exchange->loop->service, &metrics);
-    if (status == VARVE_OK)
-        status = as_text ? metrics_write_text(metrics, &exchange->response.body)
-                         : metrics_write_json(metrics, &exchange->response.body);
+    if (status == VARVE_OK && as_text)
+        status = metrics_write_text(metrics, &exchange->response.body);
+    else if (status == VARVE_OK)
+        status = metrics_write_json(metrics, &exchange->response.body);
     metrics_free(metrics);
     if (status != VARVE_OK)
         return exchange_fail(exchange, status);
     return exchange_respond(exchange, HTTP_OK, as_text ? METRICS_CONTENT_TYPE : media_type_json());
 }
 
+/* Chooses between JSON and Prometheus's text (`*ret_text`), by the parameter "format", or else by
+ * Accept. On failure the problem is set. */
 static enum varve_status choose_stats_form(struct exchange *exchange, bool *ret_text)
 {
     const struct query_param *format = query_find(&exchange->target.query, "format");
@@ -136,12 +146,12 @@ static enum varve_status choose_stats_form(struct exchange *exchange, bool *ret_
         return problem_set(&exchange->problem, PROBLEM_INVALID_PARAMETER,
                            "\"format\" must be json or prometheus");
     }
+
     static const char *const offers[] = {"application/json", "text/plain"};
     size_t choice = 0;
-    enum varve_status status = exchange_choose_type(exchange, offers, ARRAY_COUNT(offers), &choice);
-    if (status == VARVE_OK)
-        *ret_text = choice == 1;
-    return status;
+    RETURN_UNLESS_OK(exchange_choose_type(exchange, offers, ARRAY_COUNT(offers), &choice));
+    *ret_text = choice == 1;
+    return VARVE_OK;
 }
 
 static enum exchange_outcome handle_stats(struct exchange *exchange)
@@ -163,7 +173,7 @@ const struct route admin_stats_route = {
 
 static enum exchange_outcome handle_metrics(struct exchange *exchange)
 {
-    return respond_metrics(exchange, true);
+    return respond_metrics(exchange, /* as_text */ true);
 }
 
 const struct route admin_metrics_route = {
@@ -182,9 +192,7 @@ static enum exchange_outcome handle_version(struct exchange *exchange)
                               wire_library_version(), "jansson", jansson_version_str());
     json_t *body = json_pack("{s:s, s:s, s:o, s:o}", "name", "varve", "version", varve_version(),
                              "format_version", tree_uint(varve_format_version()), "build", build);
-    enum varve_status status = tree_write(body, &exchange->response.body);
-    return status == VARVE_OK ? exchange_respond(exchange, HTTP_OK, media_type_json())
-                              : exchange_fail(exchange, status);
+    return route_respond_json(exchange, tree_write(body, &exchange->response.body));
 }
 
 const struct route admin_version_route = {
@@ -196,10 +204,8 @@ const struct route admin_version_route = {
 
 static enum exchange_outcome handle_openapi(struct exchange *exchange)
 {
-    enum varve_status status =
-        buf_append(&exchange->response.body, openapi_json, openapi_json_size);
-    return status == VARVE_OK ? exchange_respond(exchange, HTTP_OK, media_type_json())
-                              : exchange_fail(exchange, status);
+    return route_respond_json(
+        exchange, buf_append(&exchange->response.body, openapi_json, openapi_json_size));
 }
 
 const struct route admin_openapi_route = {
@@ -226,21 +232,20 @@ static enum varve_status prepare_job(struct exchange *exchange)
     return query_get_bool(&exchange->target.query, "wait", &job->wait, &exchange->problem);
 }
 
+/* Reads "wait" and the bounds of the range to compact into the request's struct job. */
 static enum varve_status prepare_compact(struct exchange *exchange)
 {
     struct problem *problem = &exchange->problem;
     struct query *query = &exchange->target.query;
     bool given = false;
-    enum varve_status status = prepare_job(exchange);
+    RETURN_UNLESS_OK(prepare_job(exchange));
     struct job *job = exchange->state;
-    if (status == VARVE_OK)
-        status = query_get_bound(query, "start", "start64", &job->start, &given, problem);
-    if (status == VARVE_OK)
-        status = query_get_bound(query, "end", "end64", &job->end, &given, problem);
-    if (status == VARVE_OK && job->end.size > 0 && varve_slice_compare(job->start, job->end) >= 0)
+    RETURN_UNLESS_OK(query_get_bound(query, "start", "start64", &job->start, &given, problem));
+    RETURN_UNLESS_OK(query_get_bound(query, "end", "end64", &job->end, &given, problem));
+    if (job->end.size > 0 && varve_slice_compare(job->start, job->end) >= 0)
         return problem_set(problem, PROBLEM_INVALID_PARAMETER,
                            "\"start\" must be less than \"end\"");
-    return status;
+    return VARVE_OK;
 }
 
 /* run_flush and run_compact run on a worker thread. */
@@ -267,8 +272,8 @@ static enum exchange_outcome finish_job(struct exchange *exchange, enum varve_st
     if (status != VARVE_OK)
         return exchange_fail(exchange, status);
     if (job->wait)
-        return response_status(exchange, HTTP_OK, "done", NULL, NULL);
-    return response_status(exchange, HTTP_ACCEPTED, "started", NULL, NULL);
+        return respond_status(exchange, HTTP_OK, "done", NULL, NULL);
+    return respond_status(exchange, HTTP_ACCEPTED, "started", NULL, NULL);
 }
 
 static enum exchange_outcome start_job(struct exchange *exchange, exchange_task_fn *run)
@@ -311,17 +316,17 @@ const struct route admin_compact_route = {
 
 /* /admin/discard-damaged */
 
-/* Discarding deletes keys. Without the parameter the request only reports what would be lost. */
+/* Reads "accept_data_loss". Without it, the request only reports what would be lost. */
 static enum varve_status prepare_discard(struct exchange *exchange)
 {
     struct job *job = exchange_new_state(exchange, sizeof *job, free);
     if (job == NULL)
         return VARVE_NO_MEMORY;
-    enum varve_status status = query_get_bool(&exchange->target.query, "accept_data_loss",
-                                              &job->accept_data_loss, &exchange->problem);
-    if (status == VARVE_OK && job->accept_data_loss)
-        status = access_require(&exchange->access, TOKEN_WRITE, &exchange->problem);
-    return status;
+    RETURN_UNLESS_OK(query_get_bool(&exchange->target.query, "accept_data_loss",
+                                    &job->accept_data_loss, &exchange->problem));
+    if (job->accept_data_loss) /* discarding deletes keys */
+        return access_require(&exchange->access, TOKEN_WRITE, &exchange->problem);
+    return VARVE_OK;
 }
 
 static void add_loss(void *context, const struct varve_loss *loss)
@@ -339,7 +344,8 @@ static void add_loss(void *context, const struct varve_loss *loss)
     tree_append(losses, entry);
 }
 
-/* Runs on a worker thread. */
+/* Discards the damaged parts of the store, or without "accept_data_loss" only lists them, and
+ * writes the response's body. Runs on a worker thread. */
 static enum varve_status run_discard(struct exchange *exchange)
 {
     const struct job *job = exchange->state;

@@ -31,19 +31,20 @@ static const char *const no_params[] = {NULL};
 
 static enum varve_status require_folder(struct exchange *exchange)
 {
-    return exchange->loop->service->config->backup_dir[0] != '\0'
-               ? VARVE_OK
-               : problem_set(&exchange->problem, PROBLEM_NO_BACKUP_DIR,
-                             "no folder for backups is configured: create one, and start varved "
-                             "with backup_dir set to it");
+    if (exchange->loop->service->config->backup_dir[0] != '\0')
+        return VARVE_OK;
+    return problem_set(&exchange->problem, PROBLEM_NO_BACKUP_DIR,
+                       "no folder for backups is configured: create one, and start varved "
+                       "with backup_dir set to it");
 }
 
-/* The scope backup opens only the backups that `varve backup to` makes for itself. */
+/* Checks that the token may use the backup `name`. The scope `backup` is enough only for the
+ * backups that `varve backup to` makes for itself. */
 static enum varve_status require_access(struct exchange *exchange, const char *name)
 {
-    return backup_name_is_offsite(name)
-               ? VARVE_OK
-               : access_require(&exchange->access, TOKEN_ADMIN, &exchange->problem);
+    if (backup_name_is_offsite(name))
+        return VARVE_OK;
+    return access_require(&exchange->access, TOKEN_ADMIN, &exchange->problem);
 }
 
 static const char *history_format(uint64_t history, char ret_text[HISTORY_BYTES])
@@ -60,8 +61,10 @@ static enum varve_status prepare_backup(struct exchange *exchange)
                                &exchange->problem);
 }
 
-static enum exchange_outcome respond_info(struct exchange *exchange, const char *name,
-                                          const struct varve_backup_info *info, const char *note)
+/* Responds with the description of a backup that has just been made. */
+static enum exchange_outcome respond_backup_info(struct exchange *exchange, const char *name,
+                                                 const struct varve_backup_info *info,
+                                                 const char *note)
 {
     json_t *body = json_object();
     tree_set(&body, "name", tree_text(name));
@@ -73,13 +76,11 @@ static enum exchange_outcome respond_info(struct exchange *exchange, const char 
         tree_set(&body, "tables_damaged", tree_uint(info->tables_damaged));
     if (note[0] != '\0')
         tree_set(&body, "note", tree_text(note));
-    enum varve_status status = tree_write(body, &exchange->response.body);
-    return status == VARVE_OK
-               ? exchange_respond(exchange, HTTP_OK, representation_types[REPRESENTATION_JSON])
-               : exchange_fail(exchange, status);
+    return route_respond_json(exchange, tree_write(body, &exchange->response.body));
 }
 
-static enum exchange_outcome explain(struct exchange *exchange, enum varve_status status)
+/* Responds with the problem for a backup that could not be made, and has failed with `status`. */
+static enum exchange_outcome fail_backup(struct exchange *exchange, enum varve_status status)
 {
     struct problem *problem = &exchange->problem;
     switch (status) {
@@ -113,8 +114,9 @@ static enum exchange_outcome explain(struct exchange *exchange, enum varve_statu
     return exchange_refuse(exchange);
 }
 
-/* exchange->value holds the arguments: one byte for the salvage flag, then the NUL-terminated
- * name. */
+/* Makes the backup on a worker, and sets the response or the problem, so it always returns
+ * VARVE_OK. exchange->value holds the arguments: one byte for the salvage flag, then the
+ * NUL-terminated name. */
 static enum varve_status run_backup(struct exchange *exchange)
 {
     const char *name = (const char *)exchange->value.data + 1;
@@ -124,16 +126,18 @@ static enum varve_status run_backup(struct exchange *exchange)
     enum varve_status status = backup_folder_make(exchange->loop->service, name, flags,
                                                   exchange->work.reads_stale, &info, note);
     if (status == VARVE_OK) {
-        (void)respond_info(exchange, name, &info, note);
+        (void)respond_backup_info(exchange, name, &info, note);
     } else if (status == VARVE_NO_SPACE && note[0] != '\0') {
+        /* The store had to be copied instead of linked, and did not fit. The note says why. */
         (void)problem_set(&exchange->problem, PROBLEM_NO_SPACE, "%s", note);
         (void)exchange_refuse(exchange);
     } else {
-        (void)explain(exchange, status);
+        (void)fail_backup(exchange, status);
     }
     return VARVE_OK;
 }
 
+/* Handles POST /admin/backup: checks the request, and has a worker make the backup. */
 static enum exchange_outcome handle_backup(struct exchange *exchange)
 {
     char name[BACKUP_NAME_BYTES];
@@ -147,6 +151,8 @@ static enum exchange_outcome handle_backup(struct exchange *exchange)
         status = require_folder(exchange);
     if (status != VARVE_OK)
         return exchange_refuse(exchange);
+
+    /* run_backup gets its arguments in exchange->value: a byte for the flag, and then the name. */
     status = buf_append(&exchange->value, &(const uint8_t){salvage}, 1);
     if (status == VARVE_OK)
         status = buf_append(&exchange->value, name, strlen(name) + 1);
@@ -168,17 +174,20 @@ const struct route backup_route = {
     .handle = handle_backup,
 };
 
-/* Files, also those of checkpoints. They are streams, so scanners read them, a chunk at a time. */
+/* Downloads of files, also those of checkpoints. Scanners read them, a chunk at a time. */
 
-static enum exchange_outcome refuse_access(struct exchange *exchange, enum varve_status status)
+/* Responds with the problem for a request that could not list, describe or remove a backup, or open
+ * a file of a backup or checkpoint. */
+static enum exchange_outcome fail_folder_request(struct exchange *exchange,
+                                                 enum varve_status status)
 {
     struct problem *problem = &exchange->problem;
+    const bool is_backup = slice_begins(exchange->target.path, varve_slice_str(BACKUP_PATH));
+    const bool is_download = exchange->state != NULL; /* only route_send_file has a state */
     if (status == VARVE_NOT_FOUND)
         (void)problem_set(problem, PROBLEM_NOT_FOUND, "there is no such %s%s",
-                          slice_begins(exchange->target.path, varve_slice_str(BACKUP_PATH))
-                              ? "backup"
-                              : "checkpoint",
-                          exchange->state != NULL ? ", or no such file" : "");
+                          is_backup ? "backup" : "checkpoint",
+                          is_download ? ", or no such file" : "");
     else if (status == VARVE_LOCKED || status == VARVE_EXISTS)
         (void)problem_set(
             problem, PROBLEM_CONFLICT,
@@ -212,18 +221,19 @@ static enum varve_status run_open(struct exchange *exchange)
     return download->open(exchange, &download->fd, &download->left_bytes);
 }
 
+/* Reads the download's next bytes into the empty `chunk`. VARVE_END: no more bytes follow. */
 static enum varve_status read_chunk(struct exchange *exchange, struct buf *chunk)
 {
     struct download *download = exchange->state;
     const size_t wanted = min_u64(download->left_bytes, LIMIT_SCAN_CHUNK_BYTES);
     if (wanted == 0)
         return VARVE_END;
-    enum varve_status status = buf_reserve(chunk, wanted);
-    if (status != VARVE_OK)
-        return status;
+    RETURN_UNLESS_OK(buf_reserve(chunk, wanted));
     const ssize_t size = read(download->fd, chunk->data, wanted);
-    if (size <= 0)
-        return size < 0 ? status_of_errno(errno) : status_raise(VARVE_CORRUPT);
+    if (size < 0)
+        return status_of_errno(errno);
+    if (size == 0) /* the file is shorter than it was when it was opened */
+        return status_raise(VARVE_CORRUPT);
     chunk->size = (size_t)size;
     download->left_bytes -= chunk->size;
     return download->left_bytes > 0 ? VARVE_OK : VARVE_END;
@@ -233,7 +243,7 @@ static enum exchange_outcome send_file(struct exchange *exchange, enum varve_sta
 {
     const struct download *download = exchange->state;
     if (status != VARVE_OK)
-        return refuse_access(exchange, status);
+        return fail_folder_request(exchange, status);
     if (exchange->method != METHOD_HEAD && download->left_bytes > 0)
         return stream_begin_bytes(exchange, read_chunk);
     exchange->response.is_length_only = exchange->method == METHOD_HEAD;
@@ -252,50 +262,53 @@ enum exchange_outcome route_send_file(struct exchange *exchange, route_open_fn *
 
 /* /admin/backups. They need no store. */
 
-/* Puts the decoded name into exchange->value, with a NUL, followed by the name of a file, if any.
- */
-static enum varve_status read_name(struct exchange *exchange)
+/* Parses the path /admin/backups/NAME[/FILE], and checks the token's access to that backup. Leaves
+ * NAME, a NUL and FILE in exchange->value. On failure the problem is set. */
+static enum varve_status parse_backup_path(struct exchange *exchange)
 {
     struct varve_slice file = slice_skip(exchange->target.path, strlen(BACKUP_PATH)), name = {0};
     (void)slice_take_part(&file, '/', &name);
-    enum varve_status status = require_folder(exchange);
-    if (status != VARVE_OK)
-        return status;
-    status = percent_decode(name, false, &exchange->target.decoded, &name);
+    RETURN_UNLESS_OK(require_folder(exchange));
+    enum varve_status status =
+        percent_decode(name, /* form */ false, &exchange->target.decoded, &name);
     if (status == VARVE_INVALID || (status == VARVE_OK && !backup_name_is_valid(name)))
         return problem_set(&exchange->problem, PROBLEM_NOT_FOUND, "no backup can have this name");
+
     if (status == VARVE_OK)
         status = buf_append_format(&exchange->value, "%.*s%c", (int)name.size,
                                    (const char *)name.data, '\0');
     if (status == VARVE_OK)
         status = buf_append_slice(&exchange->value, file);
-    return status == VARVE_OK ? require_access(exchange, (const char *)exchange->value.data)
-                              : exchange_set_status(exchange, status);
+    if (status != VARVE_OK)
+        return exchange_set_status(exchange, status);
+    return require_access(exchange, (const char *)exchange->value.data);
 }
 
-static enum varve_status run_access(struct exchange *exchange)
+/* Lists all backups, or removes or describes the one that exchange->value names. */
+static enum varve_status run_folder_request(struct exchange *exchange)
 {
     const struct service *service = exchange->loop->service;
     const char *name = (const char *)exchange->value.data;
-    if (exchange->value.size == 0)
+    if (exchange->value.size == 0) /* the path has no name */
         return backup_folder_list(service, &exchange->response.body);
     if (exchange->method == METHOD_DELETE)
         return backup_folder_remove(service, name);
     return backup_folder_describe(service, name, &exchange->response.body);
 }
 
-static enum exchange_outcome finish_access(struct exchange *exchange, enum varve_status status)
+static enum exchange_outcome finish_folder_request(struct exchange *exchange,
+                                                   enum varve_status status)
 {
     if (status != VARVE_OK)
-        return refuse_access(exchange, status);
-    return exchange->method == METHOD_DELETE
-               ? exchange_respond(exchange, HTTP_NO_CONTENT, NULL)
-               : exchange_respond(exchange, HTTP_OK, representation_types[REPRESENTATION_JSON]);
+        return fail_folder_request(exchange, status);
+    if (exchange->method == METHOD_DELETE)
+        return exchange_respond(exchange, HTTP_NO_CONTENT, NULL);
+    return exchange_respond(exchange, HTTP_OK, representation_types[REPRESENTATION_JSON]);
 }
 
-static enum exchange_outcome handle_access(struct exchange *exchange)
+static enum exchange_outcome handle_folder_request(struct exchange *exchange)
 {
-    return exchange_work(exchange, THREAD_JOB_LOW, run_access, finish_access);
+    return exchange_work(exchange, THREAD_JOB_LOW, run_folder_request, finish_folder_request);
 }
 
 static enum varve_status open_file(struct exchange *exchange, int *ret_fd, uint64_t *ret_bytes)
@@ -316,22 +329,22 @@ const struct route backup_list_route = {
     .scopes = TOKEN_ADMIN,
     .params = no_params,
     .prepare = require_folder,
-    .handle = handle_access,
+    .handle = handle_folder_request,
 };
 
 const struct route backup_named_route = {
     .meter = METER_ADMIN,
     .scopes = TOKEN_ADMIN | TOKEN_BACKUP,
     .params = no_params,
-    .prepare = read_name,
-    .handle = handle_access,
+    .prepare = parse_backup_path,
+    .handle = handle_folder_request,
 };
 
 const struct route backup_file_route = {
     .meter = METER_ADMIN,
     .scopes = TOKEN_ADMIN | TOKEN_BACKUP,
     .params = no_params,
-    .prepare = read_name,
+    .prepare = parse_backup_path,
     .handle = handle_file,
 };
 
@@ -340,6 +353,8 @@ const struct route backup_file_route = {
  * agree. The path is outside /admin, where each request would leave a line in the audit log.
  */
 
+/* Handles POST /offsite, with which a client reports the age of its off-site copy of the store.
+ * Records the time of that copy for the metrics, and responds whether it has. */
 static enum exchange_outcome handle_offsite(struct exchange *exchange)
 {
     const struct query *query = &exchange->target.query;
@@ -350,12 +365,11 @@ static enum exchange_outcome handle_offsite(struct exchange *exchange)
                           "\"history\" and \"age_ms\" are both needed");
         return exchange_refuse(exchange);
     }
-    enum varve_status status =
-        query_get_uint(query, "age_ms", 0, INT64_MAX, &age_ms, &exchange->problem);
-    if (status != VARVE_OK)
+    if (query_get_uint(query, "age_ms", 0, INT64_MAX, &age_ms, &exchange->problem) != VARVE_OK)
         return exchange_refuse(exchange);
 
-    /* The copy of another store, such as another group, does not protect this one. */
+    /* The history is the id of the store that was copied. The copy of another store, such as
+     * another group's, does not protect this one. */
     char own[HISTORY_BYTES];
     struct varve_history history;
     varve_history_read(exchange->db, &history);
@@ -364,10 +378,8 @@ static enum exchange_outcome handle_offsite(struct exchange *exchange)
         atomic_store(&exchange->loop->service->offsite_ms,
                      left_of(env_wall_ms(env_posix()), age_ms));
 
-    status = tree_write(json_pack("{s:b}", "accepted", is_accepted), &exchange->response.body);
-    return status == VARVE_OK
-               ? exchange_respond(exchange, HTTP_OK, representation_types[REPRESENTATION_JSON])
-               : exchange_fail(exchange, status);
+    json_t *body = json_pack("{s:b}", "accepted", is_accepted);
+    return route_respond_json(exchange, tree_write(body, &exchange->response.body));
 }
 
 static const char *const offsite_params[] = {"history", "age_ms", NULL};

@@ -60,6 +60,8 @@ static bool is_long_json(const struct exchange *exchange, struct varve_slice key
                LIMIT_INLINE_JSON_BYTES;
 }
 
+/* Adds the result of an operation, which has produced `value`, to the response. VARVE_PAUSED: the
+ * result is too long for the event loop. */
 static enum varve_status add_result(struct exchange *exchange, const struct varve_client_op *op,
                                     enum value_encoding encoding, const struct varve_value *value)
 {
@@ -71,12 +73,15 @@ static enum varve_status add_result(struct exchange *exchange, const struct varv
     if (type->result == RESULT_TEXT)
         return batch_results_add_text(results, type->name, value->data,
                                       value->attributes.expires_at_ms);
-    if (value->revision == 0)
+    if (value->revision == 0) /* the key is absent */
         return batch_results_add_missing(results, type->name);
 
-    /* The worker executes the operation again, which is harmless only if it has not written. */
+    /* Leave long JSON to a worker. That executes the operation again, which is harmless only if it
+     * does not write. */
     if (!type->writes && is_long_json(exchange, op->key, value->data, encoding))
         return work_pause(&exchange->work, RETRY_LONG_WORK);
+
+    /* A value that this batch has written gets its revision only with the commit. */
     struct item_stamp stamp = {value->revision, value->attributes};
     if (stamp.revision == TRANSACTION_OWN_REVISION)
         stamp.revision = REVISION_OF_BATCH;
@@ -92,12 +97,15 @@ static enum varve_status execute_op(struct exchange *exchange, struct batch *bat
     enum varve_status status = operation_execute(&exchange->transaction, op,
                                                  exchange_expiry(exchange, &lifetime), &result);
 
+    /* An operation is refused if the stored value does not allow it: the result would be too large,
+     * or the value is not a number. */
     batch->is_refused = result.refusal != NULL;
-    if (batch->is_refused)
-        status =
-            problem_set(&exchange->problem,
-                        status == VARVE_TOO_LARGE ? PROBLEM_BATCH_TOO_LARGE : PROBLEM_NOT_A_NUMBER,
-                        "/ops/%zu: %s; nothing was applied", batch->done, result.refusal);
+    if (batch->is_refused) {
+        const enum problem_code code =
+            status == VARVE_TOO_LARGE ? PROBLEM_BATCH_TOO_LARGE : PROBLEM_NOT_A_NUMBER;
+        status = problem_set(&exchange->problem, code, "/ops/%zu: %s; nothing was applied",
+                             batch->done, result.refusal);
+    }
     if (status == VARVE_OK)
         status = add_result(exchange, op, batch->ops.encodings[batch->done], &result.value);
     varve_value_release(&result.value);
@@ -105,7 +113,7 @@ static enum varve_status execute_op(struct exchange *exchange, struct batch *bat
 }
 
 /* Parses the body and checks the token's scopes. On failure the problem is set. */
-static enum varve_status parse(struct exchange *exchange, struct batch *batch)
+static enum varve_status parse_batch(struct exchange *exchange, struct batch *batch)
 {
     enum batch_form form =
         exchange->representation == REPRESENTATION_NDJSON ? BATCH_LINES : BATCH_OBJECT;
@@ -113,27 +121,29 @@ static enum varve_status parse(struct exchange *exchange, struct batch *batch)
                                                         exchange->transaction.max_value_bytes,
                                                         &batch->ops, &exchange->problem);
 
-    /* Free the body now, because it may be large; unless another group may need it. */
+    /* The body may be large, so free it now, unless it may have to be forwarded to a group. */
     if (!exchange->work.routing.may_forward || exchange->work.routing.placement == NULL)
         buf_deinit(&exchange->body);
     batch->traits = batch_traits_of(batch->ops.ops, batch->ops.count);
+    if (status != VARVE_OK)
+        return status;
 
-    /* An empty batch is the import of an empty stream. Checks of revisions need the read scope
-     * only in a batch without writes. */
+    /* An empty batch counts as a write: it is the import of an empty stream. A batch that writes
+     * needs the scope `read` only if it shows values, and not for checks of revisions. */
     const bool is_write = batch->traits.writes || batch->ops.count == 0;
-    if (status == VARVE_OK && is_write)
-        status = access_require(&exchange->access, TOKEN_WRITE, &exchange->problem);
-    if (status == VARVE_OK && (batch->traits.discloses_value || !is_write))
-        status = access_require(&exchange->access, TOKEN_READ, &exchange->problem);
+    if (is_write)
+        RETURN_UNLESS_OK(access_require(&exchange->access, TOKEN_WRITE, &exchange->problem));
+    if (!is_write || batch->traits.discloses_value)
+        RETURN_UNLESS_OK(access_require(&exchange->access, TOKEN_READ, &exchange->problem));
 
-    if (status == VARVE_OK && batch->traits.writes && exchange->work.reads_stale)
+    if (batch->traits.writes && exchange->work.reads_stale)
         return problem_set(&exchange->problem, PROBLEM_INVALID_PARAMETER,
                            "consistency=stale is for batches without writes");
-    return status;
+    return VARVE_OK;
 }
 
 /* Sets the problem for a failure other than a conflict. Returns `status`. */
-static enum varve_status explain(struct exchange *exchange, enum varve_status status)
+static enum varve_status set_batch_problem(struct exchange *exchange, enum varve_status status)
 {
     struct problem *problem = &exchange->problem;
     if (status == VARVE_READS_TOO_LARGE) {
@@ -152,8 +162,8 @@ static enum varve_status explain(struct exchange *exchange, enum varve_status st
     return status;
 }
 
-/* In a cluster, an add that is alone in its batch is made by the applier. It then needs no barrier,
- * and cannot conflict. */
+/* Returns whether the batch is a "sum": a lone add in a cluster. The nodes compute it when they
+ * apply the commit, so it needs no barrier, and cannot conflict. */
 static bool is_sum(const struct exchange *exchange, const struct batch *batch)
 {
     return exchange->loop->service->cluster != NULL && batch->ops.count == 1 &&
@@ -165,56 +175,70 @@ static enum varve_status seal_sum(struct exchange *exchange, const struct varve_
     const struct lifetime lifetime = {op->ttl_ms, op->attributes.expires_at_ms};
     const enum varve_status status = transaction_seal_sum(&exchange->transaction, op->key, op->by,
                                                           exchange_expiry(exchange, &lifetime));
-    return status == VARVE_OK || status == VARVE_PAUSED ? status : explain(exchange, status);
-}
-
-/* Does everything that comes before the commit. On a failure other than VARVE_CONFLICT the problem
- * is set. */
-static enum varve_status execute(struct exchange *exchange)
-{
-    struct batch *batch = exchange->state;
-    struct transaction *transaction = &exchange->transaction;
-    enum varve_status status = batch->is_parsed ? VARVE_OK : parse(exchange, batch);
-    batch->is_parsed = true;
-    if (status != VARVE_OK)
-        return status;
-    if (is_sum(exchange, batch))
-        return seal_sum(exchange, &batch->ops.ops[0]);
-
-    /* After a pause this continues at the operation where it has stopped. */
-    if (!batch->has_begun)
-        status = operations_begin(transaction, batch->ops.ops, batch->ops.count, batch->traits);
-    batch->has_begun = status == VARVE_OK;
-    while (status == VARVE_OK && batch->done < batch->ops.count) {
-        status = work_check(&exchange->work);
-        if (status == VARVE_OK)
-            status = execute_op(exchange, batch);
-        if (status == VARVE_OK)
-            batch->done++;
-    }
-
-    /* The results wait for the next step, or for a commit, after which the response must not fail.
-     * So their memory is reserved now. */
-    if ((status == VARVE_OK || status == VARVE_PAUSED) &&
-        exchange_reserve_response(exchange, batch_results_bytes_max(&batch->results)) != VARVE_OK)
-        return VARVE_PAUSED;
-
-    if (status == VARVE_OK)
-        status = transaction_seal(transaction);
-    if (status == VARVE_CONFLICT || batch->is_refused)
-        return status;
     if (status != VARVE_OK && status != VARVE_PAUSED)
-        return explain(exchange, status);
-
-    /* A commit that depends on nothing is not repeated, so its operations are not needed again,
-     * unless the log is to name their keys. */
-    if (status == VARVE_OK && transaction->conditions.size == 0 && transaction->map_revision == 0 &&
-        !exchange->logs_keys)
-        batch_ops_deinit(&batch->ops);
+        return set_batch_problem(exchange, status);
     return status;
 }
 
-static enum exchange_outcome respond(struct exchange *exchange, uint64_t revision)
+/* Executes the operations that this attempt has not executed yet. After VARVE_PAUSED, the next call
+ * continues at the operation where this one has stopped. */
+static enum varve_status execute_ops(struct exchange *exchange, struct batch *batch)
+{
+    if (!batch->has_begun) {
+        RETURN_UNLESS_OK(operations_begin(&exchange->transaction, batch->ops.ops, batch->ops.count,
+                                          batch->traits));
+        batch->has_begun = true;
+    }
+    for (; batch->done < batch->ops.count; batch->done++) {
+        RETURN_UNLESS_OK(work_check(&exchange->work));
+        RETURN_UNLESS_OK(execute_op(exchange, batch));
+    }
+    return VARVE_OK;
+}
+
+/* Parses the batch, executes its operations, and seals the transaction for the commit.
+ * VARVE_PAUSED: it has to be called again. VARVE_CONFLICT: the batch has no writes, and one of its
+ * checks has failed. On any other failure the problem is set. */
+static enum varve_status execute_batch(struct exchange *exchange)
+{
+    struct batch *batch = exchange->state;
+    struct transaction *transaction = &exchange->transaction;
+    if (!batch->is_parsed) {
+        batch->is_parsed = true;
+        RETURN_UNLESS_OK(parse_batch(exchange, batch));
+    }
+    if (is_sum(exchange, batch)) /* a lone add, which a cluster executes when it applies it */
+        return seal_sum(exchange, &batch->ops.ops[0]);
+
+    enum varve_status status = execute_ops(exchange, batch);
+
+    /* The results wait for the next step, or for a commit, after which the response must not fail.
+     * So their memory is reserved now. */
+    if (status == VARVE_OK || status == VARVE_PAUSED) {
+        const size_t result_bytes = batch_results_bytes_max(&batch->results);
+        if (exchange_reserve_response(exchange, result_bytes) != VARVE_OK)
+            return VARVE_PAUSED;
+    }
+
+    if (status == VARVE_OK)
+        status = transaction_seal(transaction);
+    if (status == VARVE_PAUSED || status == VARVE_CONFLICT)
+        return status;
+    if (batch->is_refused) /* an operation has set the problem already */
+        return status;
+    if (status != VARVE_OK)
+        return set_batch_problem(exchange, status);
+
+    /* Only a commit that depends on conditions, or on the map of slots, may have to be repeated.
+     * Otherwise free the operations now, unless the request log is to name their keys. */
+    const bool may_be_repeated = transaction->conditions.size > 0 || transaction->map_revision != 0;
+    if (!may_be_repeated && !exchange->logs_keys)
+        batch_ops_deinit(&batch->ops);
+    return VARVE_OK;
+}
+
+/* Responds with the results of the batch, and the revision at which it has committed or read. */
+static enum exchange_outcome respond_results(struct exchange *exchange, uint64_t revision)
 {
     struct batch *batch = exchange->state;
     exchange->response.has_revision = true;
@@ -229,13 +253,16 @@ static enum exchange_outcome respond(struct exchange *exchange, uint64_t revisio
 }
 
 /* Sends the error response, unless the client has disconnected. */
-static enum exchange_outcome give_up(struct exchange *exchange)
+static enum exchange_outcome refuse_or_drop(struct exchange *exchange)
 {
-    return work_is_cancelled(&exchange->work) ? EXCHANGE_DROPS : exchange_refuse(exchange);
+    if (work_is_cancelled(&exchange->work))
+        return EXCHANGE_DROPS;
+    return exchange_refuse(exchange);
 }
 
-/* Lists the checks that have failed in the problem. Returns false if there are none. */
-static bool report_checks(struct exchange *exchange)
+/* After VARVE_CONFLICT, sets the problem that lists the client's checks that have failed. Returns
+ * false if there are none. */
+static bool report_failed_checks(struct exchange *exchange)
 {
     const struct batch *batch = exchange->state;
     struct problem *problem = &exchange->problem;
@@ -254,14 +281,17 @@ static bool report_checks(struct exchange *exchange)
     return true;
 }
 
+/* Responds with 412 if one of the client's checks has failed. Otherwise another commit has changed
+ * a key that the batch has read, so the batch is executed again. */
 static enum exchange_outcome handle_conflict(struct exchange *exchange)
 {
     const struct batch *batch = exchange->state;
-    if (report_checks(exchange))
+    if (report_failed_checks(exchange))
         return exchange_refuse(exchange);
-    return exchange_after_conflict(exchange, batch->traits.updates);
+    return exchange_after_conflict(exchange, /* is_contended */ batch->traits.updates);
 }
 
+/* Responds to a lone add in a cluster, whose result is known only after the commit. */
 static enum exchange_outcome finish_sum(struct exchange *exchange)
 {
     struct batch *batch = exchange->state;
@@ -277,45 +307,47 @@ static enum exchange_outcome finish_sum(struct exchange *exchange)
         batch_results_add_text(&batch->results, operation_type_of(VARVE_CLIENT_ADD)->name,
                                varve_slice_of(text, digits_write_signed(sum.number, text)),
                                varve_expiry_unix_ms(exchange->db, sum.same_expiry));
-    return status == VARVE_OK ? respond(exchange, exchange_revision(exchange))
-                              : exchange_fail(exchange, VARVE_OUTCOME_UNKNOWN);
+    if (status != VARVE_OK) /* the add is committed, so do not say that it failed */
+        return exchange_fail(exchange, VARVE_OUTCOME_UNKNOWN);
+    return respond_results(exchange, exchange_revision(exchange));
 }
 
+/* Responds after the commit has ended with `status`. */
 static enum exchange_outcome finish_batch(struct exchange *exchange, enum varve_status status)
 {
+    /* For a sum, VARVE_CONFLICT means that the stored value did not allow the add. */
     if (is_sum(exchange, exchange->state) && (status == VARVE_OK || status == VARVE_CONFLICT))
         return finish_sum(exchange);
     if (status == VARVE_CONFLICT)
         return handle_conflict(exchange);
     if (status == VARVE_OK)
-        return respond(exchange, exchange_revision(exchange));
-    (void)explain(exchange, status);
-    return give_up(exchange);
+        return respond_results(exchange, exchange_revision(exchange));
+    (void)set_batch_problem(exchange, status);
+    return refuse_or_drop(exchange);
 }
 
-/* Continues after execute has returned `status`. */
-static enum exchange_outcome commit(struct exchange *exchange, enum varve_status status)
+/* Commits the batch after execute_batch has returned `status`. A batch without writes needs no
+ * commit, and gets its response at once. */
+static enum exchange_outcome commit_batch(struct exchange *exchange, enum varve_status status)
 {
     const struct batch *batch = exchange->state;
     if (status == VARVE_CONFLICT)
         return handle_conflict(exchange);
     if (status != VARVE_OK)
-        return give_up(exchange);
-    return batch->traits.writes ? exchange_commit(exchange, finish_batch)
-                                : respond(exchange, exchange->transaction.revision);
+        return refuse_or_drop(exchange);
+    if (batch->traits.writes)
+        return exchange_commit(exchange, finish_batch);
+    return respond_results(exchange, exchange->transaction.revision);
 }
 
 static enum varve_status prepare_batch(struct exchange *exchange)
 {
     size_t choice = 0;
-    enum varve_status status = exchange_read_sync(exchange);
-    if (status == VARVE_OK)
-        status =
-            exchange_choose_type(exchange, &representation_types[REPRESENTATION_JSON], 1, &choice);
-    if (status == VARVE_OK)
-        status = content_type_choose(&exchange->fields, REPRESENTATION_NDJSON,
-                                     &exchange->representation, &exchange->problem);
-    return status;
+    RETURN_UNLESS_OK(exchange_read_sync(exchange));
+    RETURN_UNLESS_OK(
+        exchange_choose_type(exchange, &representation_types[REPRESENTATION_JSON], 1, &choice));
+    return content_type_choose(&exchange->fields, REPRESENTATION_NDJSON, &exchange->representation,
+                               &exchange->problem);
 }
 
 /* Executes and commits the batch. jansson parses most bytes of a batch, but few of a single value,
@@ -323,20 +355,23 @@ static enum varve_status prepare_batch(struct exchange *exchange)
 static enum exchange_outcome start_batch(struct exchange *exchange)
 {
     if (exchange->body_seen > LIMIT_INLINE_BATCH_BYTES)
-        return exchange_work(exchange, THREAD_JOB_HIGH, execute, commit);
-    return exchange_execute(exchange, execute, commit);
+        return exchange_work(exchange, THREAD_JOB_HIGH, execute_batch, commit_batch);
+    return exchange_execute(exchange, execute_batch, commit_batch);
 }
 
-/* The scheduler has restarted the request. A batch that was made before the first map has not kept
- * its operations. */
+/* Executes a batch again that the scheduler has restarted, with the operations that it has kept. */
 static enum exchange_outcome handle_batch_again(struct exchange *exchange)
 {
     struct batch *batch = exchange->state;
 
-    /* Nor has it kept its body, so it cannot be forwarded. */
+    /* If the body was freed after parsing, the batch cannot be forwarded to another group. */
     if (exchange->body.size == 0)
         exchange->work.routing.may_forward = false;
-    if (!batch->traits.writes || batch->ops.count > 0)
+
+    /* The operations were freed if the commit seemed to depend on nothing. It can be refused all
+     * the same, as when the store gets its first map of slots, and then cannot be repeated. */
+    const bool has_freed_ops = batch->traits.writes && batch->ops.count == 0;
+    if (!has_freed_ops)
         return start_batch(exchange);
     (void)problem_set(&exchange->problem, PROBLEM_BUSY,
                       "the store has just been sharded; nothing was applied");
@@ -345,7 +380,7 @@ static enum exchange_outcome handle_batch_again(struct exchange *exchange)
 
 static enum exchange_outcome handle_batch(struct exchange *exchange)
 {
-    if (exchange->state != NULL)
+    if (exchange->state != NULL) /* the scheduler has restarted the request */
         return handle_batch_again(exchange);
     if (exchange_new_state(exchange, sizeof(struct batch), free_batch) == NULL)
         return exchange_refuse(exchange);

@@ -1,6 +1,6 @@
 /*
- * What a node tells of its cluster, and offers to its peers. GET /cluster is served from memory,
- * in every state.
+ * The routes for the state of a cluster, its map of slots, its administration and checkpoints.
+ * GET /cluster is served from memory, in every state.
  */
 #include "service/routes/routes.h"
 
@@ -23,7 +23,7 @@ static struct cluster *cluster_of(const struct exchange *exchange)
     return exchange->loop->service->cluster;
 }
 
-static enum varve_status prepare_node(struct exchange *exchange)
+static enum varve_status require_cluster(struct exchange *exchange)
 {
     if (cluster_of(exchange) == NULL)
         return problem_set(&exchange->problem, PROBLEM_NO_SUCH_PATH,
@@ -31,34 +31,29 @@ static enum varve_status prepare_node(struct exchange *exchange)
     return VARVE_OK;
 }
 
-/* For the routes that concern all keys. */
-static enum varve_status prepare(struct exchange *exchange)
+/* Prepares a route that concerns all keys: refuses a token that is limited to a prefix, and a
+ * server that belongs to no cluster. */
+static enum varve_status prepare_for_all_keys(struct exchange *exchange)
 {
     const struct varve_slice open = {0};
-    enum varve_status status = exchange_admit(exchange, open, &open);
-    return status == VARVE_OK ? prepare_node(exchange) : status;
+    RETURN_UNLESS_OK(exchange_admit(exchange, open, &open));
+    return require_cluster(exchange);
 }
 
-/* Decodes what follows the route's prefix in the path, into the target's `key`. */
+/* Does what prepare_for_all_keys does, and decodes the part of the path that follows `prefix` into
+ * the target's `key`. On failure the problem is set. */
 static enum varve_status prepare_name(struct exchange *exchange, const char *prefix)
 {
     struct target *target = &exchange->target;
-    enum varve_status status = prepare(exchange);
-    if (status != VARVE_OK)
-        return status;
-    status = percent_decode(slice_skip(target->path, strlen(prefix)), false, &target->decoded,
-                            &target->key);
+    RETURN_UNLESS_OK(prepare_for_all_keys(exchange));
+    const enum varve_status status = percent_decode(
+        slice_skip(target->path, strlen(prefix)), /* form */ false, &target->decoded, &target->key);
     if (status == VARVE_INVALID)
         return problem_set(&exchange->problem, PROBLEM_NO_SUCH_PATH,
                            "the path has an invalid percent escape");
-    return status == VARVE_OK ? status : exchange_set_status(exchange, status);
-}
-
-static enum exchange_outcome respond_json(struct exchange *exchange, enum varve_status status)
-{
-    return status == VARVE_OK
-               ? exchange_respond(exchange, HTTP_OK, representation_types[REPRESENTATION_JSON])
-               : exchange_fail(exchange, status);
+    if (status != VARVE_OK)
+        return exchange_set_status(exchange, status);
+    return VARVE_OK;
 }
 
 static enum exchange_outcome refuse(struct exchange *exchange, enum problem_code code,
@@ -70,7 +65,7 @@ static enum exchange_outcome refuse(struct exchange *exchange, enum problem_code
 
 /* GET /cluster */
 
-/* Leaves out an id that is not known. */
+/* Adds an id to the object, unless it is 0, which means that it is not known. */
 static void add_id(json_t **object, const char *name, uint64_t id)
 {
     if (id != 0)
@@ -99,7 +94,8 @@ static void add_differences(json_t **object, unsigned differences)
     tree_set(object, "differs_in", names);
 }
 
-/* Lets a client compare the nodes of different groups, which do not see each other's records. */
+/* Adds a digest of each setting that should be the same everywhere. With those a client can compare
+ * the nodes of different groups, which do not see each other's records. */
 static void add_digests(json_t **object, const struct settings *settings)
 {
     const struct cluster_settings own = settings_to_compare(settings);
@@ -109,6 +105,7 @@ static void add_digests(json_t **object, const struct settings *settings)
     tree_set(object, "setting_digests", digests);
 }
 
+/* Adds "nodes": what each node of the cluster has last recorded about itself. */
 static void add_nodes(json_t **object, struct cluster *cluster, const struct settings *settings)
 {
     struct cluster_node nodes[CLUSTER_NODES_MAX];
@@ -128,6 +125,7 @@ static void add_nodes(json_t **object, struct cluster *cluster, const struct set
         tree_set(&entry, "newest_format", tree_uint(node->newest_format));
         add_id(&entry, "member_id", node->member_id);
         add_differences(&entry, cluster_node_differences(cluster, node));
+        /* A node of release 0.1.0 does not accept managed tokens. Say so if there are any. */
         if (cluster_node_runs_0_1_0(node) && settings->managed_version != 0)
             tree_set(&entry, "lacks_managed_tokens", json_true());
         tree_append(&list, entry);
@@ -135,6 +133,7 @@ static void add_nodes(json_t **object, struct cluster *cluster, const struct set
     tree_set(object, "nodes", list);
 }
 
+/* Adds "members": the members of etcd, with the state in which this node has found them. */
 static void add_members(json_t **object, const struct members_view *view)
 {
     json_t *list = json_array();
@@ -151,6 +150,7 @@ static void add_members(json_t **object, const struct members_view *view)
     tree_set(object, "members", list);
 }
 
+/* Adds "etcd": what this node knows about its etcd cluster, including any trouble. */
 static void add_etcd(json_t **object, const struct service *service)
 {
     struct members_view view;
@@ -159,7 +159,7 @@ static void add_etcd(json_t **object, const struct service *service)
     tree_set(&etcd, "is_child", json_boolean(config_runs_etcd(service->config)));
     add_id(&etcd, "cluster_id", view.cluster_id);
     add_id(&etcd, "member_id", view.own_id);
-    /* Only a quorum has a leader. */
+    /* A member is healthy only if it has a leader, and only a quorum elects one. */
     tree_set(&etcd, "has_quorum", json_boolean(view.healthy_voters > 0));
     add_members(&etcd, &view);
 
@@ -172,7 +172,8 @@ static void add_etcd(json_t **object, const struct service *service)
     tree_set(object, "etcd", etcd);
 }
 
-/* How this node is, and what it concludes about the whole. */
+/* Adds this node's state and why it is not ready, if so. Also adds how many nodes the cluster can
+ * lose, and the format that it writes, if that is known. */
 static void add_state(json_t **object, struct service *service)
 {
     struct cluster_stats stats;
@@ -180,6 +181,8 @@ static void add_state(json_t **object, struct service *service)
     const bool has_failed = service->failure != NULL;
     const char *reason = has_failed ? service->failure : cluster_why_not_ready(service->cluster);
     enum cluster_state state = cluster_state(service->cluster);
+
+    /* A node has not finished joining until its member of etcd votes. */
     if (state == CLUSTER_READY && !members_has_vote(service->members))
         state = CLUSTER_JOINING;
 
@@ -191,7 +194,7 @@ static void add_state(json_t **object, struct service *service)
         tree_set(object, "format", tree_uint(stats.format));
 }
 
-/* Names the groups in which this node finds no healthy node. Without a map there are none. */
+/* Adds "groups_down": the groups of a sharded store in which this node finds no healthy node. */
 static enum varve_status add_groups_down(json_t **object, struct shards *shards)
 {
     struct shards_overview *overview = malloc(sizeof *overview);
@@ -207,21 +210,24 @@ static enum varve_status add_groups_down(json_t **object, struct shards *shards)
         tree_set(object, "groups_down", names);
     }
     free(overview);
-    return status == VARVE_NOT_FOUND ? VARVE_OK : status;
+    return status == VARVE_NOT_FOUND ? VARVE_OK : status; /* not found: the store is not sharded */
 }
 
-/* For `init --again`, which asks nodes that have no quorum, and perhaps no store. */
+/* Adds the list of managed tokens, if there is one. `init --again` takes it from here, because it
+ * asks nodes that have no quorum, and perhaps no store. */
 static void add_token_list(json_t **object, const struct settings *settings)
 {
     struct buf text = {0};
     if (settings->managed == NULL || settings->managed_version == 0)
         return;
-    const bool is_encoded =
-        managed_list_encode(settings->managed, settings->managed_version, &text) == VARVE_OK;
-    tree_set(object, "token_list", is_encoded ? tree_bytes(buf_slice(&text)) : NULL);
+    json_t *list = NULL; /* to tree_set, NULL means that there is no memory */
+    if (managed_list_encode(settings->managed, settings->managed_version, &text) == VARVE_OK)
+        list = tree_bytes(buf_slice(&text));
+    tree_set(object, "token_list", list);
     buf_deinit(&text);
 }
 
+/* Handles GET /cluster: responds with this node's view of the nodes, etcd and the other groups. */
 static enum exchange_outcome handle_cluster(struct exchange *exchange)
 {
     struct service *service = exchange->loop->service;
@@ -232,33 +238,35 @@ static enum exchange_outcome handle_cluster(struct exchange *exchange)
     if (service->resp_address[0] != '\0')
         tree_set(&body, "resp", tree_text(service->resp_address));
     add_state(&body, service);
-    if (service_db(service) != NULL)
+    if (service_db(service) != NULL) /* the store is open */
         add_store(&body, service_db(service));
     add_nodes(&body, service->cluster, exchange->loop->settings);
     add_digests(&body, exchange->loop->settings);
     add_etcd(&body, service);
     if ((exchange->access.scopes & TOKEN_PEER) != 0)
         add_token_list(&body, exchange->loop->settings);
-    const enum varve_status status =
-        service_db(service) != NULL ? add_groups_down(&body, service->shards) : VARVE_OK;
+
+    enum varve_status status = VARVE_OK;
+    if (service_db(service) != NULL)
+        status = add_groups_down(&body, service->shards);
     if (status != VARVE_OK) {
         json_decref(body);
         return exchange_fail(exchange, status);
     }
-    return respond_json(exchange, tree_write(body, &exchange->response.body));
+    return route_respond_json(exchange, tree_write(body, &exchange->response.body));
 }
 
 const struct route cluster_route = {
     .meter = METER_CLUSTER,
     .scopes = TOKEN_READ | TOKEN_PEER,
     .params = no_params,
-    .prepare = prepare,
+    .prepare = prepare_for_all_keys,
     .handle = handle_cluster,
 };
 
 /* GET /cluster/slots. A client with a token for a prefix needs the map too. */
 
-static void tag_map(struct exchange *exchange, uint64_t revision)
+static void set_map_etag(struct exchange *exchange, uint64_t revision)
 {
     struct response *response = &exchange->response;
     response->has_revision = response->has_tag = true;
@@ -266,24 +274,25 @@ static void tag_map(struct exchange *exchange, uint64_t revision)
     response->tag_form = ENTITY_RAW;
 }
 
+/* Handles GET /cluster/slots: responds with the map that says which group has each slot. */
 static enum exchange_outcome handle_slots(struct exchange *exchange)
 {
     const struct placement *placement = exchange->work.routing.placement;
     if (placement == NULL)
         return refuse(exchange, PROBLEM_NOT_FOUND, "this cluster is not sharded: it has no map");
-    tag_map(exchange, placement_revision(placement));
+    set_map_etag(exchange, placement_revision(placement));
     const enum varve_status status =
         exchange_check_known(exchange, placement_revision(placement), ENTITY_RAW);
-    if (status == VARVE_CONFLICT)
+    if (status == VARVE_CONFLICT) /* If-None-Match lists this map's ETag */
         return exchange_respond(exchange, HTTP_NOT_MODIFIED, NULL);
     if (status != VARVE_OK)
         return exchange_refuse(exchange);
 
-    /* Any token may read the map, but not the key at which a move stands. */
+    /* Any token may read the map, but only other nodes may see the key that a move has reached. */
     struct buf *body = &exchange->response.body;
-    const bool is_peer = (exchange->access.scopes & TOKEN_PEER) != 0;
-    return respond_json(exchange, is_peer ? slot_map_write(&placement->map, body)
-                                          : slot_map_write_public(&placement->map, body));
+    if ((exchange->access.scopes & TOKEN_PEER) != 0)
+        return route_respond_json(exchange, slot_map_write(&placement->map, body));
+    return route_respond_json(exchange, slot_map_write_public(&placement->map, body));
 }
 
 const struct route cluster_slots_route = {
@@ -293,53 +302,72 @@ const struct route cluster_slots_route = {
     .needs_barrier = true,
     .has_group = true,
     .params = no_params,
-    .prepare = prepare_node,
+    .prepare = require_cluster,
     .handle = handle_slots,
 };
 
 /* PUT /admin/cluster/slots */
 
-/* A map changes keys: it hides those of a slot that the group loses, and shows whatever the store
- * holds of a slot that it gains. So an administrator needs `write` too. */
 static enum varve_status prepare_put_slots(struct exchange *exchange)
 {
-    enum varve_status status =
-        access_require(&exchange->access, TOKEN_WRITE | TOKEN_PEER, &exchange->problem);
-    return status == VARVE_OK ? prepare(exchange) : status;
+    /* A map changes keys: it hides those of a slot that the group loses, and shows whatever the
+     * store holds of a slot that it gains. So an administrator needs `write` too. */
+    RETURN_UNLESS_OK(
+        access_require(&exchange->access, TOKEN_WRITE | TOKEN_PEER, &exchange->problem));
+    return prepare_for_all_keys(exchange);
 }
 
-/* The condition must name one map, or none: `If-Match: *` would overwrite a move unseen. */
-static enum varve_status check_condition(struct exchange *exchange, uint64_t revision)
+/* Checks the tags of If-Match and If-None-Match against the current map, whose `revision` is 0 if
+ * there is none. On failure `problem` is set. */
+static enum varve_status check_map_tags(const struct entity_tags *match,
+                                        const struct entity_tags *none_match, uint64_t revision,
+                                        struct problem *problem)
 {
-    struct problem *problem = &exchange->problem;
-    struct entity_tags match = {0}, none = {0};
-    enum varve_status status = exchange_read_tags(exchange, FIELD_IF_MATCH, &match);
-    if (status == VARVE_OK)
-        status = exchange_read_tags(exchange, FIELD_IF_NONE_MATCH, &none);
-    if (status == VARVE_OK && (match.given ? match.any || none.given : !none.any)) {
-        status = problem_set(problem, PROBLEM_CONDITION_REQUIRED,
-                             "send If-Match with the ETag of /cluster/slots, or for the first map "
-                             "If-None-Match: *");
-    } else if (status == VARVE_OK &&
-               (none.any ? revision != 0 : revision == 0 || !entity_tags_have(&match, revision))) {
-        status = problem_set(problem, PROBLEM_PRECONDITION_FAILED,
-                             "the group has another map; nothing was written");
-        problem->has_current_revision = true;
-        problem->current_revision = revision;
-    }
-    entity_tags_deinit(&match);
-    entity_tags_deinit(&none);
+    /* The client must say which map it replaces: `If-Match: *` would overwrite a move unseen. */
+    const bool expects_map = match->given && !match->any && !none_match->given;
+    const bool expects_no_map = !match->given && none_match->any;
+    if (!expects_map && !expects_no_map)
+        return problem_set(problem, PROBLEM_CONDITION_REQUIRED,
+                           "send If-Match with the ETag of /cluster/slots, or for the first map "
+                           "If-None-Match: *");
+    if (expects_no_map && revision == 0)
+        return VARVE_OK;
+    if (expects_map && revision != 0 && entity_tags_have(match, revision))
+        return VARVE_OK;
+
+    const enum varve_status status = problem_set(problem, PROBLEM_PRECONDITION_FAILED,
+                                                 "the group has another map; nothing was written");
+    problem->has_current_revision = true;
+    problem->current_revision = revision;
     return status;
 }
 
-static enum varve_status run_parse_slots(struct exchange *exchange)
+/* Checks that the request's condition names the current map. On failure the problem is set. */
+static enum varve_status check_condition(struct exchange *exchange, uint64_t revision)
+{
+    struct entity_tags match = {0}, none_match = {0};
+    enum varve_status status = exchange_read_tags(exchange, FIELD_IF_MATCH, &match);
+    if (status == VARVE_OK)
+        status = exchange_read_tags(exchange, FIELD_IF_NONE_MATCH, &none_match);
+    if (status == VARVE_OK)
+        status = check_map_tags(&match, &none_match, revision, &exchange->problem);
+    entity_tags_deinit(&match);
+    entity_tags_deinit(&none_match);
+    return status;
+}
+
+/* Parses the body as a map of slots, and fills the transaction's batch with the write that installs
+ * it. VARVE_INVALID: the map is malformed or does not suit this group, and the problem is set. */
+static enum varve_status build_map_batch(struct exchange *exchange)
 {
     struct varve_batch **batch = &exchange->transaction.batch;
     struct varve_error error = {0};
     struct slot_map *map = calloc(1, sizeof *map);
-    enum varve_status status =
-        map != NULL ? slot_map_parse(buf_slice(&exchange->body), map, &error) : VARVE_NO_MEMORY;
-    if (status == VARVE_OK && *batch == NULL)
+    if (map == NULL)
+        return VARVE_NO_MEMORY;
+
+    enum varve_status status = slot_map_parse(buf_slice(&exchange->body), map, &error);
+    if (status == VARVE_OK && *batch == NULL) /* an exchange keeps its batch for reuse */
         status = varve_batch_new(batch);
     if (status == VARVE_OK)
         status = placement_propose(exchange->work.routing.placement,
@@ -351,29 +379,34 @@ static enum varve_status run_parse_slots(struct exchange *exchange)
     return status;
 }
 
-/* After VARVE_MOVED the request is restarted, and then its condition fails. */
+/* Responds after the commit of the map. If another map came first (VARVE_MOVED), the request is
+ * restarted instead, and then its condition fails. */
 static enum exchange_outcome finish_put_slots(struct exchange *exchange, enum varve_status status)
 {
     if (status != VARVE_OK)
         return exchange_fail(exchange, status);
-    tag_map(exchange, exchange_revision(exchange));
+    set_map_etag(exchange, exchange_revision(exchange));
     status = tree_write(json_pack("{s:o}", "revision", tree_uint(exchange_revision(exchange))),
                         &exchange->response.body);
-    return respond_json(exchange, status == VARVE_OK ? status : VARVE_OUTCOME_UNKNOWN);
+    if (status != VARVE_OK) /* the map is committed, so do not say that it failed */
+        status = VARVE_OUTCOME_UNKNOWN;
+    return route_respond_json(exchange, status);
 }
 
 static enum exchange_outcome commit_slots(struct exchange *exchange, enum varve_status status)
 {
-    if (status == VARVE_OK)
-        return exchange_commit(exchange, finish_put_slots);
-    return status == VARVE_INVALID ? exchange_refuse(exchange) : exchange_fail(exchange, status);
+    if (status == VARVE_INVALID) /* the problem is set */
+        return exchange_refuse(exchange);
+    if (status != VARVE_OK)
+        return exchange_fail(exchange, status);
+    return exchange_commit(exchange, finish_put_slots);
 }
 
 static enum exchange_outcome handle_put_slots(struct exchange *exchange)
 {
     if (check_condition(exchange, placement_revision(exchange->work.routing.placement)) != VARVE_OK)
         return exchange_refuse(exchange);
-    return exchange_work(exchange, THREAD_JOB_HIGH, run_parse_slots, commit_slots);
+    return exchange_work(exchange, THREAD_JOB_HIGH, build_map_batch, commit_slots);
 }
 
 const struct route cluster_put_slots_route = {
@@ -391,19 +424,20 @@ const struct route cluster_put_slots_route = {
 
 /* The operator's changes of the cluster. Each runs on a worker, and can be repeated. */
 
-/* Sets the problem for a failure, with the text of `error`, and returns VARVE_INVALID then. */
-static enum varve_status explain(struct exchange *exchange, enum varve_status status,
-                                 const struct varve_error *error)
+/* Sets the problem for a change of the cluster that has failed with `status`, with the text of
+ * `error`, and returns VARVE_INVALID to say so. VARVE_OK is passed through. */
+static enum varve_status set_change_problem(struct exchange *exchange, enum varve_status status,
+                                            const struct varve_error *error)
 {
     if (status == VARVE_OK)
         return status;
 
-    enum problem_code code = PROBLEM_NO_QUORUM;
+    enum problem_code code = PROBLEM_NO_QUORUM; /* etcd has not confirmed the change */
     if (status == VARVE_NOT_FOUND)
         code = PROBLEM_NOT_FOUND;
     else if (status == VARVE_CONFLICT)
         code = PROBLEM_CONFLICT;
-    else if (status == VARVE_BUSY)
+    else if (status == VARVE_BUSY) /* this node is not ready for it yet */
         code = PROBLEM_RECOVERING;
     (void)problem_set(&exchange->problem, code, "%s", error->text);
     return VARVE_INVALID;
@@ -411,11 +445,11 @@ static enum varve_status explain(struct exchange *exchange, enum varve_status st
 
 static enum exchange_outcome finish_change(struct exchange *exchange, enum varve_status status)
 {
-    if (status == VARVE_INVALID)
+    if (status == VARVE_INVALID) /* set_change_problem has set the problem */
         return exchange_refuse(exchange);
     if (status == VARVE_OK && exchange->response.body.size == 0)
         return exchange_respond(exchange, HTTP_NO_CONTENT, NULL);
-    return respond_json(exchange, status);
+    return route_respond_json(exchange, status);
 }
 
 /* POST /admin/cluster/init */
@@ -425,7 +459,7 @@ static enum varve_status run_init(struct exchange *exchange)
     struct varve_error error = {0};
     const enum varve_status status = members_bootstrap(exchange->loop->service->members, &error);
     if (status != VARVE_OK && status != VARVE_EXISTS)
-        return explain(exchange, status, &error);
+        return set_change_problem(exchange, status, &error);
     return tree_write(json_pack("{s:b}", "created", status == VARVE_OK), &exchange->response.body);
 }
 
@@ -438,7 +472,7 @@ const struct route cluster_init_route = {
     .meter = METER_ADMIN,
     .scopes = TOKEN_ADMIN,
     .params = no_params,
-    .prepare = prepare,
+    .prepare = prepare_for_all_keys,
     .handle = handle_init,
 };
 
@@ -449,7 +483,7 @@ static enum varve_status run_format(struct exchange *exchange)
     struct varve_error error = {0};
     const enum varve_status status = cluster_raise_format(cluster_of(exchange), &error);
     if (status != VARVE_OK)
-        return explain(exchange, status, &error);
+        return set_change_problem(exchange, status, &error);
     return tree_write(json_pack("{s:o}", "format", tree_uint(varve_format_version())),
                       &exchange->response.body);
 }
@@ -465,7 +499,7 @@ const struct route cluster_format_route = {
     .needs_store = true,
     .needs_barrier = true, /* which checks the token by the present list */
     .params = no_params,
-    .prepare = prepare,
+    .prepare = prepare_for_all_keys,
     .handle = handle_format,
 };
 
@@ -479,8 +513,8 @@ static enum varve_status prepare_remove_node(struct exchange *exchange)
 static enum varve_status run_remove_node(struct exchange *exchange)
 {
     struct varve_error error = {0};
-    return explain(exchange,
-                   cluster_remove_node(cluster_of(exchange), exchange->target.key, &error), &error);
+    return set_change_problem(
+        exchange, cluster_remove_node(cluster_of(exchange), exchange->target.key, &error), &error);
 }
 
 static enum exchange_outcome handle_remove_node(struct exchange *exchange)
@@ -506,7 +540,7 @@ static enum varve_status run_checkpoint(struct exchange *exchange)
     enum varve_status status = checkpoints_create(cluster_checkpoints(cluster_of(exchange)),
                                                   exchange->db, &exchange->response.body, &error);
 
-    /* Busy is no fault: a peer asks again and again until it is its turn. */
+    /* VARVE_BUSY is not worth a warning: a peer asks again and again until it is its turn. */
     if (status != VARVE_OK && status != VARVE_BUSY)
         logger_print(exchange->loop->service->logger, VARVE_LOG_WARNING,
                      "cannot make a checkpoint for a peer: %s: %s %s", varve_status_text(status),
@@ -516,7 +550,7 @@ static enum varve_status run_checkpoint(struct exchange *exchange)
 
 static enum exchange_outcome handle_checkpoint(struct exchange *exchange)
 {
-    return exchange_work(exchange, THREAD_JOB_LOW, run_checkpoint, respond_json);
+    return exchange_work(exchange, THREAD_JOB_LOW, run_checkpoint, route_respond_json);
 }
 
 const struct route cluster_checkpoint_route = {
@@ -526,7 +560,7 @@ const struct route cluster_checkpoint_route = {
     .needs_barrier = true,
     .ignores_body = true,
     .params = no_params,
-    .prepare = prepare,
+    .prepare = prepare_for_all_keys,
     .handle = handle_checkpoint,
 };
 

@@ -23,6 +23,7 @@ static const struct response_field file_fields[] = {
     {0},
 };
 
+/* Responds with a file of the web console. Those are built into the program. */
 static enum exchange_outcome handle_file(struct exchange *exchange)
 {
     const bool is_on = exchange->loop->settings->config.console;
@@ -34,16 +35,21 @@ static enum exchange_outcome handle_file(struct exchange *exchange)
                           is_on ? "the console has no such file" : "the setting console is false");
         return exchange_refuse(exchange);
     }
-    const enum varve_status known = exchange_check_known(exchange, console_digest, ENTITY_RAW);
-    if (known != VARVE_OK && known != VARVE_CONFLICT)
+
+    /* All files share one ETag. VARVE_CONFLICT: If-None-Match lists it. */
+    enum varve_status status = exchange_check_known(exchange, console_digest, ENTITY_RAW);
+    const bool is_not_modified = status == VARVE_CONFLICT;
+    if (status != VARVE_OK && !is_not_modified)
         return exchange_refuse(exchange);
-    /* A 304 sends no body, but states its length. */
-    enum varve_status status = buf_append(&exchange->response.body, file->data, file->size);
+
+    /* A 304 needs the body too: it does not send it, but states its length. */
+    status = buf_append(&exchange->response.body, file->data, file->size);
     if (status != VARVE_OK)
         return exchange_fail(exchange, status);
     exchange->response.fields = file_fields;
-    return known == VARVE_OK ? exchange_respond(exchange, HTTP_OK, file->type)
-                             : exchange_respond(exchange, HTTP_NOT_MODIFIED, NULL);
+    if (is_not_modified)
+        return exchange_respond(exchange, HTTP_NOT_MODIFIED, NULL);
+    return exchange_respond(exchange, HTTP_OK, file->type);
 }
 
 const struct route console_page_route = {
@@ -64,10 +70,7 @@ const struct route console_file_route = {
 static enum exchange_outcome handle_token(struct exchange *exchange)
 {
     json_t *body = route_describe_access(&exchange->access);
-    enum varve_status status = tree_write(body, &exchange->response.body);
-    return status == VARVE_OK
-               ? exchange_respond(exchange, HTTP_OK, representation_types[REPRESENTATION_JSON])
-               : exchange_fail(exchange, status);
+    return route_respond_json(exchange, tree_write(body, &exchange->response.body));
 }
 
 const struct route token_route = {

@@ -7,19 +7,23 @@
 
 #include "service/http/exchange.h"
 
-/* The `prepare` and the `handle` of a PUT. */
+/* Checks a PUT before its body is received: the token's right to the key, the parameters and the
+ * Content-Type. On failure the problem is set. */
 enum varve_status kv_prepare_put(struct exchange *exchange);
+/* Runs kv_put, commits, and responds. */
 enum exchange_outcome kv_handle_put(struct exchange *exchange);
 
-/* The task of a PUT: writes the body to the key, and ends with kv_seal_write. */
+/* Adds the put of the request's value to the transaction, and seals that for the commit. The value
+ * is the body, or is decoded from it if that is JSON. On failure the problem is set. */
 enum varve_status kv_put(struct exchange *exchange);
 
 /* Adds the request's conditions to a write that returned `status`, and seals the transaction. On
  * failure the problem is set. */
 enum varve_status kv_seal_write(struct exchange *exchange, enum varve_status status);
 
-/* These set the response after a commit that has ended with `status`. */
+/* Sets the response to a PUT whose commit has ended with `status`. */
 enum exchange_outcome kv_finish_put(struct exchange *exchange, enum varve_status status);
+/* Sets the response to a DELETE whose commit has ended with `status`. */
 enum exchange_outcome kv_finish_delete(struct exchange *exchange, enum varve_status status);
 
 #endif

@@ -3,8 +3,8 @@
  * holder is the member "ID" of that value. Each request reads the lock, so its commit fails if the
  * lock has changed meanwhile, and it is executed again. Workers do this, because it parses JSON.
  *
- * In a sharded store a lock must have the slot of its key. A tag sees to that. Without one, the
- * lock is K.lock- and the four characters that give it that slot.
+ * In a sharded store a lock must have the slot of its key. If K has a {tag}, K.lock has that slot
+ * too. Otherwise the lock is K.lock- and the four characters that give it that slot.
  */
 #include "service/routes/routes.h"
 
@@ -23,7 +23,8 @@
 
 struct lock {
     struct buf key, value;
-    struct buf id, holder; /* of the request, and in `value`; empty: none */
+    struct buf id;     /* the "ID" in the body of an UNLOCK; empty: none */
+    struct buf holder; /* the "ID" in `value`; empty: none */
     bool is_held;
 };
 
@@ -37,47 +38,54 @@ static void free_lock(void *state)
     free(lock);
 }
 
-static enum varve_status name_lock(struct varve_slice key, bool needs_slot, struct buf *ret_name)
+/* Appends the name of the lock of `key`: KEY.lock, or with `needs_slot_suffix` KEY.lock-XXXX. The
+ * last four characters are then chosen such that the lock has the same slot as the key. */
+static enum varve_status append_lock_key(struct varve_slice key, bool needs_slot_suffix,
+                                         struct buf *ret_name)
 {
-    uint8_t suffix[SLOT_SUFFIX_BYTES];
-    enum varve_status status = buf_append_slice(ret_name, key);
-    if (status == VARVE_OK)
-        status =
-            buf_append_slice(ret_name, varve_slice_str(needs_slot ? LOCK_SUFFIX "-" : LOCK_SUFFIX));
-    if (status != VARVE_OK || !needs_slot)
-        return status;
+    RETURN_UNLESS_OK(buf_append_slice(ret_name, key));
+    if (!needs_slot_suffix)
+        return buf_append_slice(ret_name, varve_slice_str(LOCK_SUFFIX));
 
+    uint8_t suffix[SLOT_SUFFIX_BYTES];
+    RETURN_UNLESS_OK(buf_append_slice(ret_name, varve_slice_str(LOCK_SUFFIX "-")));
     slot_find_suffix(buf_slice(ret_name), slot_of_key(key), suffix);
     return buf_append(ret_name, suffix, sizeof suffix);
 }
 
-/* On failure the problem is set. */
-static enum varve_status new_lock(struct exchange *exchange)
+/* Creates the request's state, a struct lock with the name of the key's lock. VARVE_MOVED: another
+ * group has the key. On any other failure the problem is set. */
+static enum varve_status new_lock_state(struct exchange *exchange)
 {
     const struct varve_slice key = exchange->target.key;
     struct routing *routing = &exchange->work.routing;
+
+    /* In a sharded store the lock needs the key's slot. With a {tag} in the key it has that. */
     unsigned slot = 0;
-    const bool needs_slot = routing->placement != NULL && !slot_of_prefix(key, &slot);
-    const size_t key_bytes_max =
-        VARVE_KEY_BYTES_MAX - strlen(LOCK_SUFFIX) - (needs_slot ? 1 + SLOT_SUFFIX_BYTES : 0);
+    const bool needs_slot_suffix = routing->placement != NULL && !slot_of_prefix(key, &slot);
+    const size_t slot_suffix_bytes = needs_slot_suffix ? strlen("-") + SLOT_SUFFIX_BYTES : 0;
+    const size_t key_bytes_max = VARVE_KEY_BYTES_MAX - strlen(LOCK_SUFFIX) - slot_suffix_bytes;
     if (key.size > key_bytes_max)
         return problem_set_limit(&exchange->problem, PROBLEM_INVALID_KEY, key_bytes_max, key.size,
                                  "the key is too long to have a lock");
 
-    /* The group that has the key names the lock. */
-    enum varve_status status = routing_check_key(routing, key, false);
+    /* Leave the search for the lock's name to the group that has the key. */
+    enum varve_status status = routing_check_key(routing, key, /* writes */ false);
     if (status != VARVE_OK)
         return exchange_set_status(exchange, status);
 
     struct lock *lock = exchange_new_state(exchange, sizeof *lock, free_lock);
     if (lock == NULL)
         return VARVE_NO_MEMORY;
-    exchange->transaction.will_write = true;
-    status = name_lock(key, needs_slot, &lock->key);
-    return status == VARVE_OK ? VARVE_OK : exchange_set_status(exchange, status);
+    exchange->transaction.will_write = true; /* the read of the lock becomes a commit condition */
+    status = append_lock_key(key, needs_slot_suffix, &lock->key);
+    if (status != VARVE_OK)
+        return exchange_set_status(exchange, status);
+    return VARVE_OK;
 }
 
-/* The read becomes the transaction's first condition. On failure the problem is set. */
+/* Reads whether the lock is held, its value and its holder. The read becomes the transaction's
+ * first condition. On failure the problem is set. */
 static enum varve_status read_lock(struct exchange *exchange, struct lock *lock)
 {
     struct varve_value value = {0};
@@ -86,12 +94,15 @@ static enum varve_status read_lock(struct exchange *exchange, struct lock *lock)
     lock->is_held = status == VARVE_OK;
     if (lock->is_held) /* the response may show the value */
         status = exchange_reserve_response(exchange, value.data.size);
-    if (status == VARVE_OK || status == VARVE_NOT_FOUND)
+    if (status == VARVE_OK || status == VARVE_NOT_FOUND) /* a free lock has an empty value */
         status = buf_assign(&lock->value, value.data);
     varve_value_release(&value);
+
     if (status == VARVE_OK)
         status = request_body_parse_lock(buf_slice(&lock->value), &lock->holder);
-    return status == VARVE_OK ? VARVE_OK : exchange_set_status(exchange, status);
+    if (status != VARVE_OK)
+        return exchange_set_status(exchange, status);
+    return VARVE_OK;
 }
 
 static bool is_holder(const struct lock *lock, struct varve_slice id)
@@ -99,62 +110,73 @@ static bool is_holder(const struct lock *lock, struct varve_slice id)
     return id.size > 0 && varve_slice_compare(id, buf_slice(&lock->holder)) == 0;
 }
 
+/* Puts the key if the parameter "ID" names the holder of its lock. */
 static enum varve_status put_as_holder(struct exchange *exchange)
 {
-    enum varve_status status = read_lock(exchange, exchange->state);
-    if (status != VARVE_OK)
-        return status;
-    return is_holder(exchange->state, query_find(&exchange->target.query, "ID")->value)
-               ? kv_put(exchange)
-               : problem_set(&exchange->problem, PROBLEM_LOCK_NOT_HELD,
-                             "the key is not locked with this ID; nothing was written");
+    struct lock *lock = exchange->state;
+    RETURN_UNLESS_OK(read_lock(exchange, lock));
+    if (!is_holder(lock, query_find(&exchange->target.query, "ID")->value))
+        return problem_set(&exchange->problem, PROBLEM_LOCK_NOT_HELD,
+                           "the key is not locked with this ID; nothing was written");
+    return kv_put(exchange);
 }
 
+/* Puts the body as the lock's value. Succeeds without a write if the lock is held already. */
 static enum varve_status take_lock(struct exchange *exchange)
 {
     struct lock *lock = exchange->state;
-    enum varve_status status = read_lock(exchange, lock);
-    if (status != VARVE_OK || lock->is_held)
-        return status;
+    RETURN_UNLESS_OK(read_lock(exchange, lock));
+    if (lock->is_held)
+        return VARVE_OK;
     return kv_seal_write(exchange, exchange_put(exchange, buf_slice(&lock->key),
                                                 buf_slice(&exchange->body), &exchange->lifetime));
 }
 
+/* Deletes the lock if the body has its holder's "ID", or is empty, which forces the release.
+ * Succeeds without a write if the lock is free or has another holder. */
 static enum varve_status release_lock(struct exchange *exchange)
 {
     struct lock *lock = exchange->state;
-    enum varve_status status = request_body_parse_lock(buf_slice(&exchange->body), &lock->id);
+    const enum varve_status status = request_body_parse_lock(buf_slice(&exchange->body), &lock->id);
     if (status != VARVE_OK)
         return exchange_set_status(exchange, status);
-    status = read_lock(exchange, lock);
-    if (status != VARVE_OK || !lock->is_held ||
-        (exchange->body.size > 0 && !is_holder(lock, buf_slice(&lock->id))))
-        return status;
+    RETURN_UNLESS_OK(read_lock(exchange, lock));
+
+    const bool may_release = exchange->body.size == 0 || is_holder(lock, buf_slice(&lock->id));
+    if (!lock->is_held || !may_release)
+        return VARVE_OK;
     return kv_seal_write(exchange,
                          transaction_delete(&exchange->transaction, buf_slice(&lock->key)));
 }
 
-static enum exchange_outcome finish_locked(struct exchange *exchange, enum varve_status status)
+/* Responds after the commit, or runs the request again if the lock has changed since its read. */
+static enum exchange_outcome finish_lock_request(struct exchange *exchange,
+                                                 enum varve_status status)
 {
     uint64_t revision = 0;
-    if (status == VARVE_CONFLICT &&
+    if (status == VARVE_CONFLICT && /* the first condition is the read of the lock */
         !transaction_condition_held(&exchange->transaction, 0, &revision))
-        return exchange_after_conflict(exchange, true);
-    return exchange->method == METHOD_UNLOCK ? kv_finish_delete(exchange, status)
-                                             : kv_finish_put(exchange, status);
+        return exchange_after_conflict(exchange, /* is_contended */ true);
+    if (exchange->method == METHOD_UNLOCK)
+        return kv_finish_delete(exchange, status);
+    return kv_finish_put(exchange, status);
 }
 
-/* A task that succeeds without a write has found another holder, or nothing to unlock. */
-static enum exchange_outcome commit_locked(struct exchange *exchange, enum varve_status status)
+/* Commits what a LOCK, an UNLOCK or a PUT with "ID" has written, after its task has returned
+ * `status`. If it has written nothing, responds with the reason. */
+static enum exchange_outcome commit_lock_request(struct exchange *exchange,
+                                                 enum varve_status status)
 {
     struct lock *lock = exchange->state;
     struct response *response = &exchange->response;
     if (status != VARVE_OK)
         return exchange_refuse(exchange);
     if (transaction_write_count(&exchange->transaction) > 0)
-        return exchange_commit(exchange, finish_locked);
-    if (!lock->is_held)
+        return exchange_commit(exchange, finish_lock_request);
+    if (!lock->is_held) /* there was nothing to unlock */
         return exchange_respond(exchange, HTTP_OK, NULL);
+
+    /* The lock is held. Respond with its value, which tells the client by whom. */
     buf_deinit(&response->body);
     response->body = lock->value;
     lock->value = (struct buf){0};
@@ -163,16 +185,17 @@ static enum exchange_outcome commit_locked(struct exchange *exchange, enum varve
                             representation_types[REPRESENTATION_RAW]);
 }
 
-/* The response may show the lock's value, so the token must also be allowed to read. */
 static enum varve_status prepare_lock(struct exchange *exchange)
 {
-    enum varve_status status = access_require(&exchange->access, TOKEN_READ, &exchange->problem);
-    return status == VARVE_OK ? kv_prepare_put(exchange) : status;
+    /* The response may show the lock's value, so the token must also be allowed to read. */
+    RETURN_UNLESS_OK(access_require(&exchange->access, TOKEN_READ, &exchange->problem));
+    return kv_prepare_put(exchange);
 }
 
-static enum exchange_outcome handle_locked(struct exchange *exchange)
+/* Handles a LOCK, an UNLOCK, or a PUT with the parameter "ID", on a worker. */
+static enum exchange_outcome handle_lock_request(struct exchange *exchange)
 {
-    const enum varve_status status = new_lock(exchange);
+    const enum varve_status status = new_lock_state(exchange);
     if (status != VARVE_OK)
         return exchange_refuse_or_proxy(exchange, status);
 
@@ -181,13 +204,14 @@ static enum exchange_outcome handle_locked(struct exchange *exchange)
         task = take_lock;
     else if (exchange->method == METHOD_UNLOCK)
         task = release_lock;
-    return exchange_work(exchange, THREAD_JOB_HIGH, task, commit_locked);
+    return exchange_work(exchange, THREAD_JOB_HIGH, task, commit_lock_request);
 }
 
 static enum exchange_outcome handle_raw_put(struct exchange *exchange)
 {
-    return query_find(&exchange->target.query, "ID") != NULL ? handle_locked(exchange)
-                                                             : kv_handle_put(exchange);
+    if (query_find(&exchange->target.query, "ID") != NULL)
+        return handle_lock_request(exchange);
+    return kv_handle_put(exchange);
 }
 
 const struct route raw_put_route = {
@@ -206,5 +230,5 @@ const struct route raw_lock_route = {
     .needs_store = true,
     .takes_body = true,
     .prepare = prepare_lock,
-    .handle = handle_locked,
+    .handle = handle_lock_request,
 };

@@ -18,67 +18,69 @@
 #include "service/scan/range_query.h"
 #include "service/scan/scan.h"
 
+/* Decides whether the response is a count, a page or a stream, by `count_only` and Accept. */
 static enum varve_status prepare_range(struct exchange *exchange)
 {
     static const enum representation forms[] = {REPRESENTATION_JSON, REPRESENTATION_NDJSON};
     const char *const types[] = {representation_types[forms[0]], representation_types[forms[1]]};
-    size_t choice = 0;
-    bool counts = false;
-    enum varve_status status =
-        query_get_bool(&exchange->target.query, "count_only", &counts, &exchange->problem);
-    if (status == VARVE_OK)
-        status = sleep_read_wait(exchange);
-    if (status != VARVE_OK)
-        return status;
+    bool is_count = false;
+    RETURN_UNLESS_OK(
+        query_get_bool(&exchange->target.query, "count_only", &is_count, &exchange->problem));
+    RETURN_UNLESS_OK(sleep_read_wait(exchange));
+
+    /* A group to which slots are being moved always gets pages, in a binary format. */
     if (routing_is_of_move(&exchange->work.routing)) {
         exchange->range_form = RANGE_PAGE;
         return VARVE_OK;
     }
 
-    status = exchange_choose_type(exchange, types, counts ? 1 : 2, &choice);
-    if (counts)
+    size_t choice = 0;
+    const size_t type_count = is_count ? 1 : 2; /* a count is always JSON */
+    const enum varve_status status = exchange_choose_type(exchange, types, type_count, &choice);
+    if (is_count)
         exchange->range_form = RANGE_COUNT;
     else
         exchange->range_form = forms[choice] == REPRESENTATION_NDJSON ? RANGE_STREAM : RANGE_PAGE;
     return status;
 }
 
-/* Pages of one group from before and after a move would leave out the keys that have moved. So the
- * cursor of a request with `group` holds only for as long as that group keeps its slots. */
-static enum varve_status check_epoch(struct exchange *exchange, struct range_query *range)
+/* Refuses a cursor for one group (the parameter `group`) if that group's slots have changed since:
+ * pages from before and after a move would leave out the keys that have moved. Also replaces the
+ * cursor's epoch in `range` by the present one, for the next cursor. */
+static enum varve_status check_and_update_epoch(struct exchange *exchange,
+                                                struct range_query *range)
 {
     const struct routing *routing = &exchange->work.routing;
-    const uint64_t of_cursor = range->epoch;
+    const uint64_t cursor_epoch = range->epoch;
     range->epoch = routing->group.data != NULL ? routing->placement->metadata->epoch : 0;
-    if (of_cursor == 0 || range->epoch == 0 || of_cursor == range->epoch)
+    if (cursor_epoch == 0 || range->epoch == 0 || cursor_epoch == range->epoch)
         return VARVE_OK;
     return problem_set(&exchange->problem, PROBLEM_HISTORY_CHANGED,
                        "the group's slots have moved since this cursor; begin again, or leave out "
                        "\"group\"");
 }
 
-/* Creates the exchange's scan. On failure the problem is set. */
+/* Creates the exchange's scan from the parameters, and checks that the request may read the range
+ * here. VARVE_MOVED: other groups have to be asked. On any other failure the problem is set. */
 static enum varve_status begin_scan(struct exchange *exchange)
 {
-    enum varve_status status = exchange_new_scan(exchange);
-    if (status != VARVE_OK)
-        return status;
+    RETURN_UNLESS_OK(exchange_new_scan(exchange));
     struct range_query *range = &exchange->scan->range;
-    status =
-        range_query_parse(range, &exchange->target.query, exchange->range_form, &exchange->problem);
+    RETURN_UNLESS_OK(range_query_parse(range, &exchange->target.query, exchange->range_form,
+                                       &exchange->problem));
 
     /* The iterator would check rights and slots too, but HEAD may end without one. */
-    if (status == VARVE_OK)
-        status = exchange_admit(exchange, range->start, &range->end);
-    if (status == VARVE_OK)
-        status = check_epoch(exchange, range);
-    if (status != VARVE_OK)
-        return status;
-    status = routing_check_range(&exchange->work.routing, range->start, range->end, false);
+    RETURN_UNLESS_OK(exchange_admit(exchange, range->start, &range->end));
+    RETURN_UNLESS_OK(check_and_update_epoch(exchange, range));
+    const enum varve_status status =
+        routing_check_range(&exchange->work.routing, range->start, range->end, /* deletes */ false);
     if (status != VARVE_OK)
         return exchange_set_status(exchange, status);
 
-    return range->is_empty ? VARVE_OK : sleep_watch(exchange, range->start, &range->end);
+    /* A request with `wait` watches the range before it reads, so that it misses no change. */
+    if (range->is_empty)
+        return VARVE_OK;
+    return sleep_watch(exchange, range->start, &range->end);
 }
 
 static enum varve_status run_count(struct exchange *exchange)
@@ -86,28 +88,39 @@ static enum varve_status run_count(struct exchange *exchange)
     return scan_count(exchange->scan);
 }
 
-/* A page that needs another step becomes a long scan. If it has to wait in a queue for that, it
- * gives up its iterator, and begins again afterwards. */
+/* Runs a step of a page on a scanner. VARVE_END: the page is complete. VARVE_PAUSED: it needs
+ * another step. */
 static enum varve_status run_page(struct exchange *exchange)
 {
     struct buf *body = &exchange->response.body;
-    const enum varve_status status = routing_is_of_move(&exchange->work.routing)
-                                         ? scan_move_page(exchange->scan, body)
-                                         : scan_page(exchange->scan, body);
-    if (status == VARVE_PAUSED && (work_reserve(&exchange->work, RESOURCE_SCANS, 1) != VARVE_OK ||
-                                   exchange_reserve_response(exchange, body->size) != VARVE_OK))
+    enum varve_status status;
+    if (routing_is_of_move(&exchange->work.routing)) /* for a group that is receiving slots */
+        status = scan_move_page(exchange->scan, body);
+    else
+        status = scan_page(exchange->scan, body);
+    if (status != VARVE_PAUSED)
+        return status;
+
+    /* A page that needs another step takes a permit for long scans, and memory for what it has. If
+     * it must wait in a queue for either, it frees its iterator, and begins again afterwards. */
+    if (work_reserve(&exchange->work, RESOURCE_SCANS, 1) != VARVE_OK ||
+        exchange_reserve_response(exchange, body->size) != VARVE_OK)
         scan_close(exchange->scan);
-    return status;
+    return VARVE_PAUSED;
 }
 
+/* Handles GET /kv/range: starts the page, count or stream on a scanner. */
 static enum exchange_outcome handle_range(struct exchange *exchange)
 {
-    /* Pages and counts begin again if they meet a key that is due to expire. The others cannot. */
-    const bool needs_time =
-        exchange->range_form == RANGE_STREAM || routing_is_of_move(&exchange->work.routing);
-    enum varve_status status = needs_time ? barrier_require_time(exchange->db, &exchange->work)
-                                          : barrier_check(exchange->db, &exchange->work);
-    if (status == VARVE_PAUSED)
+    /* In a cluster, a read first passes a barrier. Pages and counts take a cheap one, and begin
+     * again if they meet a key that is due to expire. Streams and slot moves cannot begin again, so
+     * their barrier has to advance the cluster's time first. */
+    enum varve_status status;
+    if (exchange->range_form == RANGE_STREAM || routing_is_of_move(&exchange->work.routing))
+        status = barrier_require_time(exchange->db, &exchange->work);
+    else
+        status = barrier_check(exchange->db, &exchange->work);
+    if (status == VARVE_PAUSED) /* this handler is called again after the barrier */
         return exchange_ask_scheduler(exchange, status);
     if (status != VARVE_OK)
         return exchange_fail(exchange, status);
@@ -115,16 +128,19 @@ static enum exchange_outcome handle_range(struct exchange *exchange)
     status = begin_scan(exchange);
     if (status != VARVE_OK)
         return exchange_refuse_or_proxy(exchange, status);
-    if (exchange->range_form == RANGE_PAGE)
+    if (exchange->range_form == RANGE_PAGE) /* also for HEAD, which needs the page's ETag */
         return exchange_scan(exchange, run_page, range_respond);
     if (exchange->method == METHOD_HEAD)
         return range_respond_head(exchange);
 
-    const bool counts = exchange->range_form == RANGE_COUNT;
-    status = work_reserve(&exchange->work, counts ? RESOURCE_SCANS : RESOURCE_STREAMS, 1);
+    /* Counts and streams may run for long, so they need a permit, and may have to queue for it. */
+    const bool is_count = exchange->range_form == RANGE_COUNT;
+    status = work_reserve(&exchange->work, is_count ? RESOURCE_SCANS : RESOURCE_STREAMS, 1);
     if (status != VARVE_OK)
         return exchange_ask_scheduler(exchange, status);
-    return counts ? exchange_scan(exchange, run_count, range_respond) : stream_begin(exchange);
+    if (is_count)
+        return exchange_scan(exchange, run_count, range_respond);
+    return stream_begin(exchange);
 }
 
 const struct route range_route = {

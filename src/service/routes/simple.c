@@ -18,35 +18,41 @@ static enum exchange_outcome respond_set(struct exchange *exchange, enum varve_s
 {
     if (status != VARVE_OK)
         return exchange_fail(exchange, status);
-    if (buf_append_slice(&exchange->response.body, varve_slice_str("{\"status\":\"ok\"}")) !=
-        VARVE_OK)
+    status = buf_append_slice(&exchange->response.body, varve_slice_str("{\"status\":\"ok\"}"));
+    if (status != VARVE_OK) /* the write is committed, so do not say that it failed */
         return exchange_fail(exchange, VARVE_OUTCOME_UNKNOWN);
     return exchange_respond(exchange, HTTP_OK, representation_types[REPRESENTATION_JSON]);
 }
 
-static enum varve_status set(struct exchange *exchange)
+/* Adds the put of the body's key and value to the transaction, and seals that for the commit. On
+ * failure the problem is set. */
+static enum varve_status put_pair(struct exchange *exchange)
 {
     struct varve_slice key = {0}, value = {0};
-    enum varve_status status = request_body_parse_pair(buf_slice(&exchange->body), &exchange->value,
-                                                       &key, &value, &exchange->problem);
-    if (status != VARVE_OK)
-        return status;
-    status = transaction_put(&exchange->transaction, key, value, (struct varve_attributes){0});
+    RETURN_UNLESS_OK(request_body_parse_pair(buf_slice(&exchange->body), &exchange->value, &key,
+                                             &value, &exchange->problem));
+    enum varve_status status =
+        transaction_put(&exchange->transaction, key, value, (struct varve_attributes){0});
     if (status == VARVE_OK)
         status = transaction_seal(&exchange->transaction);
-    return status == VARVE_OK ? VARVE_OK : exchange_set_status(exchange, status);
+    if (status != VARVE_OK)
+        return exchange_set_status(exchange, status);
+    return VARVE_OK;
 }
 
-static enum exchange_outcome commit_set(struct exchange *exchange, enum varve_status made)
+static enum exchange_outcome commit_set(struct exchange *exchange, enum varve_status status)
 {
-    return made == VARVE_OK ? exchange_commit(exchange, respond_set) : exchange_refuse(exchange);
+    if (status != VARVE_OK)
+        return exchange_refuse(exchange);
+    return exchange_commit(exchange, respond_set);
 }
 
 static enum exchange_outcome handle_set(struct exchange *exchange)
 {
-    return exchange_parse(exchange, set, commit_set);
+    return exchange_parse(exchange, put_pair, commit_set);
 }
 
+/* Writes the body {"value":…}. On failure, as for a value that is not text, the problem is set. */
 static enum varve_status write_text(struct exchange *exchange, struct varve_slice value)
 {
     struct item_writer writer;
@@ -59,9 +65,14 @@ static enum varve_status write_text(struct exchange *exchange, struct varve_slic
     writer_string(&writer, value);
     writer_object_end(&writer);
     enum varve_status status = writer_status(&writer);
-    return status == VARVE_OK ? VARVE_OK : exchange_set_status(exchange, status);
+    if (status != VARVE_OK)
+        return exchange_set_status(exchange, status);
+    return VARVE_OK;
 }
 
+/* Reads the key of GET /get, and sets the response or the problem. Returns the status of the read,
+ * or VARVE_PAUSED if the request has to wait; the problem is then discarded before it runs again.
+ */
 static enum varve_status get_text(struct exchange *exchange)
 {
     struct varve_value value = {0};
@@ -82,9 +93,9 @@ static enum varve_status get_text(struct exchange *exchange)
 static enum varve_status prepare_simple_get(struct exchange *exchange)
 {
     const struct query_param *key = query_find(&exchange->target.query, "key");
-    return key != NULL && key->value.size > 0
-               ? VARVE_OK
-               : problem_set(&exchange->problem, PROBLEM_INVALID_KEY, "\"key\" is missing");
+    if (key == NULL || key->value.size == 0)
+        return problem_set(&exchange->problem, PROBLEM_INVALID_KEY, "\"key\" is missing");
+    return VARVE_OK;
 }
 
 static enum exchange_outcome handle_simple_get(struct exchange *exchange)

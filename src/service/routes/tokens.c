@@ -18,7 +18,7 @@
 
 #define CREATE_BODY_BYTES_MAX 4096u
 
-static enum varve_status prepare(struct exchange *exchange)
+static enum varve_status require_authentication(struct exchange *exchange)
 {
     /* Anybody could plant a token here, which would be valid once the server is secured. */
     if (exchange->loop->settings->tokens == NULL)
@@ -28,16 +28,8 @@ static enum varve_status prepare(struct exchange *exchange)
     return VARVE_OK;
 }
 
-static enum exchange_outcome respond(struct exchange *exchange, enum varve_status status,
-                                     const char *type)
-{
-    if (status != VARVE_OK)
-        return exchange_fail(exchange, status);
-    return exchange_respond(exchange, HTTP_OK, type);
-}
-
-static enum exchange_outcome refuse(struct exchange *exchange, enum varve_status status,
-                                    const char *text)
+static enum exchange_outcome refuse_with_text(struct exchange *exchange, enum varve_status status,
+                                              const char *text)
 {
     struct problem *problem = &exchange->problem;
     (void)problem_set_status(problem, status);
@@ -49,12 +41,13 @@ static enum exchange_outcome refuse(struct exchange *exchange, enum varve_status
     return exchange_refuse(exchange);
 }
 
-/* Starts a task that passes the caller's token on to the other groups, from `authorization`. */
+/* Starts a task that calls the other groups with the caller's token. First copies the request's
+ * Authorization header into `authorization`, where the task finds it. */
 static enum exchange_outcome start_in_all_groups(struct exchange *exchange,
                                                  struct buf *authorization, exchange_task_fn *task,
                                                  exchange_then_fn *then)
 {
-    /* The field is copied, because the header goes with its connection. */
+    /* Copy the header, because its memory is freed if the connection closes. */
     const struct header *field = fields_find(&exchange->fields, FIELD_AUTHORIZATION);
     if (buf_assign(authorization, field->value) != VARVE_OK)
         return exchange_fail(exchange, VARVE_NO_MEMORY);
@@ -84,8 +77,8 @@ static json_t *describe_token(const struct token *token, enum token_source sourc
     return entry;
 }
 
-/* Describes the tokens in use, and then the managed ones that another hides. Such a token comes
- * back when the other one goes, so it must not be overlooked. */
+/* Describes the tokens in use, and then the managed ones that are shadowed by a token of the same
+ * name. Such a token becomes valid again when the other one is removed, so it must be listed. */
 static json_t *describe_tokens(const struct settings *settings)
 {
     json_t *list = json_array();
@@ -97,7 +90,7 @@ static json_t *describe_tokens(const struct settings *settings)
     for (size_t i = 0; i < token_list_count(settings->managed); i++) {
         const struct token *token = token_list_at(settings->managed, i);
         const struct token *in_use = token_list_named(settings->tokens, token->name);
-        if (in_use != NULL && in_use->source == TOKEN_MANAGED)
+        if (in_use != NULL && in_use->source == TOKEN_MANAGED) /* it was listed above */
             continue;
         json_t *entry = describe_token(token, TOKEN_MANAGED);
         tree_set(&entry, "shadowed", json_true());
@@ -106,32 +99,38 @@ static json_t *describe_tokens(const struct settings *settings)
     return json_pack("{s:o, s:o}", "version", tree_uint(settings->managed_version), "tokens", list);
 }
 
-/* Adds a group's tokens to `merged`, an object with a member for each different token. That is the
- * token's entry, with "groups". Returns false if there is no memory. */
+/* Adds the array `tokens` of one group to `merged`. That object has a member for each distinct
+ * token: its name is the token's description as text, and its value is that description with an
+ * array "groups" of the groups that have it. Returns false if there is no memory. */
 static bool merge_tokens(json_t *merged, const json_t *tokens, const char *group)
 {
-    bool is_merged = true;
-    for (size_t i = 0; is_merged && i < json_array_size(tokens); i++) {
+    for (size_t i = 0; i < json_array_size(tokens); i++) {
         json_t *entry = json_array_get(tokens, i);
         char *key = json_dumps(entry, JSON_SORT_KEYS);
-        if (key != NULL && json_object_get(merged, key) == NULL &&
-            json_object_set_new(entry, "groups", json_array()) == 0)
-            (void)json_object_set(merged, key, entry); /* if it fails, so does the next call */
-        is_merged = json_array_append_new(json_object_get(json_object_get(merged, key), "groups"),
-                                          tree_text(group)) == 0;
+        const bool is_new = key != NULL && json_object_get(merged, key) == NULL;
+        if (is_new) {
+            if (json_object_set_new(entry, "groups", json_array()) == 0)
+                (void)json_object_set(merged, key, entry);
+        }
+
+        /* After any failure above, `groups` is NULL, and appending to it fails too. */
+        json_t *groups = json_object_get(json_object_get(merged, key), "groups");
+        const bool is_added = json_array_append_new(groups, tree_text(group)) == 0;
         free(key);
+        if (!is_added)
+            return false;
     }
-    return is_merged;
+    return true;
 }
 
-/* Replaces the tokens in `*body`, which are this group's, by those of all groups. Only a token that
- * some group lacks gets "groups". */
-static enum varve_status add_other_groups(struct broadcast *others, const char *own, json_t **body,
-                                          struct varve_error *ret_error)
+/* Asks the other groups for their tokens, and merges those into "tokens" of `*body`, which has this
+ * group's. A token that some group lacks gets a member "groups" that names those which have it. */
+static enum varve_status add_other_groups(struct broadcast *others, const char *own_group,
+                                          json_t **body, struct varve_error *ret_error)
 {
     const struct broadcast_request request = {"GET", "/admin/tokens"};
     json_t *merged = json_object();
-    bool is_merged = merge_tokens(merged, json_object_get(*body, "tokens"), own);
+    bool is_merged = merge_tokens(merged, json_object_get(*body, "tokens"), own_group);
     for (unsigned i = 0; is_merged && i < others->count; i++) {
         json_t *response = NULL;
         struct varve_error error = {0};
@@ -149,13 +148,16 @@ static enum varve_status add_other_groups(struct broadcast *others, const char *
     json_t *entry, *list = json_array();
     json_object_foreach(merged, key, entry)
     {
-        if (json_array_size(json_object_get(entry, "groups")) > others->count)
+        const size_t group_count = json_array_size(json_object_get(entry, "groups"));
+        if (group_count > others->count) /* this group and all others have it */
             json_object_del(entry, "groups");
         tree_append(&list, json_incref(entry));
     }
     json_decref(merged);
     tree_set(body, "tokens", list);
-    return is_merged ? VARVE_OK : error_no_memory(ret_error);
+    if (!is_merged)
+        return error_no_memory(ret_error);
+    return VARVE_OK;
 }
 
 /* The state of a request that lists the tokens of all groups. */
@@ -191,9 +193,9 @@ static enum exchange_outcome finish_listing(struct exchange *exchange, enum varv
 {
     struct listing *listing = exchange->state;
     if (status != VARVE_OK)
-        return refuse(exchange, status, listing->error.text);
-    return respond(exchange, tree_write(json_incref(listing->body), &exchange->response.body),
-                   representation_types[REPRESENTATION_JSON]);
+        return refuse_with_text(exchange, status, listing->error.text);
+    return route_respond_json(exchange,
+                              tree_write(json_incref(listing->body), &exchange->response.body));
 }
 
 static enum exchange_outcome list_all_groups(struct exchange *exchange)
@@ -205,26 +207,31 @@ static enum exchange_outcome list_all_groups(struct exchange *exchange)
     return start_in_all_groups(exchange, &listing->authorization, run_listing, finish_listing);
 }
 
+/* Handles GET /admin/tokens, which describes the tokens in JSON, and GET /admin/token-list, which
+ * exports the managed ones as text. */
 static enum exchange_outcome handle_read(struct exchange *exchange)
 {
     const struct settings *settings = exchange->loop->settings;
     struct buf *body = &exchange->response.body;
-    if (settings->managed == NULL) {
+    if (settings->managed == NULL) { /* the stored list is damaged */
         (void)problem_set(&exchange->problem, PROBLEM_CORRUPTION, MANAGED_DAMAGE_ADVICE);
         return exchange_refuse(exchange);
     }
 
-    if (slice_is(exchange->target.path, TOKEN_LIST_PATH))
-        return respond(exchange,
-                       managed_list_encode(settings->managed, settings->managed_version, body),
-                       "text/plain; charset=utf-8");
+    if (slice_is(exchange->target.path, TOKEN_LIST_PATH)) {
+        const enum varve_status status =
+            managed_list_encode(settings->managed, settings->managed_version, body);
+        if (status != VARVE_OK)
+            return exchange_fail(exchange, status);
+        return exchange_respond(exchange, HTTP_OK, "text/plain; charset=utf-8");
+    }
 
-    /* A node that asks for the list names the group, and wants only that one's tokens. */
+    /* A sharded store lists the tokens of all groups. But a stale read wants only this node's, and
+     * so does another node that is collecting them, which names this group in a header. */
     if (exchange->work.routing.placement != NULL && !exchange->work.reads_stale &&
         !field_set_has(exchange->fields.set, FIELD_GROUP))
         return list_all_groups(exchange);
-    return respond(exchange, tree_write(describe_tokens(settings), body),
-                   representation_types[REPRESENTATION_JSON]);
+    return route_respond_json(exchange, tree_write(describe_tokens(settings), body));
 }
 
 /* What all changes share */
@@ -259,13 +266,16 @@ static json_t *list_new_names(const struct token_change *change)
     return names;
 }
 
+/* Responds after the creation, import or revocation of tokens has ended with `status`. The member
+ * "unconfirmed" names the nodes that have not confirmed the change. */
 static enum exchange_outcome finish_change(struct exchange *exchange, enum varve_status status)
 {
     const struct change_state *state = exchange->state;
     const struct buf *names = &state->change.unconfirmed;
     if (status != VARVE_OK)
-        return refuse(exchange, status, state->change.error.text);
+        return refuse_with_text(exchange, status, state->change.error.text);
 
+    /* `names` has a NUL after each name. */
     json_t *body = json_object(), *unconfirmed = json_array();
     for (size_t at = 0; at < names->size; at += strlen((const char *)names->data + at) + 1)
         tree_append(&unconfirmed, tree_text((const char *)names->data + at));
@@ -276,13 +286,16 @@ static enum exchange_outcome finish_change(struct exchange *exchange, enum varve
     tree_set(&body, "unconfirmed", unconfirmed);
 
     status = tree_write(body, &exchange->response.body);
-    return respond(exchange, status == VARVE_OK ? status : VARVE_OUTCOME_UNKNOWN,
-                   representation_types[REPRESENTATION_JSON]);
+    if (status != VARVE_OK) /* the change is made, so do not say that it failed */
+        status = VARVE_OUTCOME_UNKNOWN;
+    return route_respond_json(exchange, status);
 }
 
 /* Fills in what to change, from the request. After a failure the problem is set. */
 typedef enum varve_status read_change_fn(struct exchange *exchange, struct change_state *state);
 
+/* Reads a change of the managed tokens from the request with `read_change`, and has a worker make
+ * it. finish_change then responds. */
 static enum exchange_outcome begin_change(struct exchange *exchange, read_change_fn *read_change)
 {
     const struct query *query = &exchange->target.query;
@@ -296,6 +309,8 @@ static enum exchange_outcome begin_change(struct exchange *exchange, read_change
 
     state->change.service = exchange->loop->service;
     state->change.caller = exchange->peer->token;
+
+    /* In a sharded store all groups get the change, unless the parameter "local" is set. */
     if (is_local || exchange->work.routing.placement == NULL)
         return exchange_start_task(exchange, SCHEDULER_TO_TOKENS, run_change, finish_change);
     return start_in_all_groups(exchange, &state->change.authorization, run_change, finish_change);
@@ -303,7 +318,8 @@ static enum exchange_outcome begin_change(struct exchange *exchange, read_change
 
 /* POST /admin/tokens */
 
-/* Returns 0 unless it is an array of different scopes. */
+/* Returns the mask for an array of scope names, or 0 if it is empty or has an unknown or repeated
+ * one. */
 static unsigned read_scopes(const json_t *names)
 {
     unsigned scopes = 0;
@@ -316,18 +332,21 @@ static unsigned read_scopes(const json_t *names)
     return scopes;
 }
 
-/* Returns NULL, or what is wrong. Anything unknown is refused: a token whose prefix was overlooked
- * would open all keys. */
-static const char *make_token(json_t *body, struct buf *decoded, struct change_state *state)
+/* Generates the token that `body` describes, and adds it to the change in `state`. `decoded` is
+ * scratch space for the prefix. Returns NULL, or what is wrong with the request. */
+static const char *generate_token(json_t *body, struct buf *decoded, struct change_state *state)
 {
     const char *name = NULL, *text = NULL, *text64 = NULL;
     json_t *scopes = NULL;
 
-    /* null passes only beside the other form: an unset variable must not open all keys. */
+    /* A null "prefix" or "prefix64" counts as absent only if the other one is given. Otherwise a
+     * client's unset variable would make a token for all keys. */
     if (json_is_string(json_object_get(body, "prefix")))
         tree_drop_null(body, "prefix64");
     if (json_is_string(json_object_get(body, "prefix64")))
         tree_drop_null(body, "prefix");
+
+    /* The "!" refuses unknown members: a token whose prefix was misspelled would open all keys. */
     if (json_unpack(body, "{s:s, s:o, s?s, s?s !}", "name", &name, "scopes", &scopes, "prefix",
                     &text, "prefix64", &text64) != 0 ||
         (text != NULL && text64 != NULL))
@@ -342,28 +361,32 @@ static const char *make_token(json_t *body, struct buf *decoded, struct change_s
 
     struct token token;
     const struct varve_slice prefix = text != NULL ? varve_slice_str(text) : buf_slice(decoded);
-    const char *wrong =
+    const char *mistake =
         token_generate(varve_slice_str(name), read_scopes(scopes), prefix, &token, state->text);
-    return wrong != NULL ? wrong : token_list_add(state->change.added, &token);
+    if (mistake != NULL)
+        return mistake;
+    return token_list_add(state->change.added, &token);
 }
 
+/* Fills in the change for POST /admin/tokens: a new token. On failure the problem is set. */
 static enum varve_status read_create(struct exchange *exchange, struct change_state *state)
 {
     const struct buf *text = &exchange->body;
     if (text->size > CREATE_BODY_BYTES_MAX)
         return problem_set(&exchange->problem, PROBLEM_INVALID_BODY, "the body is too long");
     state->change.kind = TOKENS_CREATE;
-    state->change.added = token_list_copy(NULL);
+    state->change.added = token_list_copy(NULL); /* an empty list */
     if (state->change.added == NULL)
         return exchange_set_status(exchange, VARVE_NO_MEMORY);
 
     struct buf decoded = {0};
     json_t *body = json_loadb((const char *)text->data, text->size, JSON_REJECT_DUPLICATES, NULL);
-    const char *wrong = make_token(body, &decoded, state);
+    const char *mistake = generate_token(body, &decoded, state);
     json_decref(body);
     buf_deinit(&decoded);
-    return wrong == NULL ? VARVE_OK
-                         : problem_set(&exchange->problem, PROBLEM_INVALID_BODY, "%s", wrong);
+    if (mistake != NULL)
+        return problem_set(&exchange->problem, PROBLEM_INVALID_BODY, "%s", mistake);
+    return VARVE_OK;
 }
 
 static enum exchange_outcome handle_create(struct exchange *exchange)
@@ -373,6 +396,8 @@ static enum exchange_outcome handle_create(struct exchange *exchange)
 
 /* POST /admin/token-list */
 
+/* Fills in the change for POST /admin/token-list: the tokens of the list in the body. On failure
+ * the problem is set. */
 static enum varve_status read_import(struct exchange *exchange, struct change_state *state)
 {
     struct token_change *change = &state->change;
@@ -388,7 +413,7 @@ static enum varve_status read_import(struct exchange *exchange, struct change_st
     if (status != VARVE_OK)
         return problem_set(problem, PROBLEM_INVALID_BODY, "%s", change->error.text);
 
-    /* A line that is cut off may have lost its prefix. */
+    /* A last line that is truncated may have lost its prefix, and would then open all keys. */
     if (text.size == 0 || text.data[text.size - 1] != '\n')
         return problem_set(problem, PROBLEM_INVALID_BODY,
                            "the list is empty or incomplete: it must end with a line feed");
@@ -406,19 +431,21 @@ static enum exchange_outcome handle_import(struct exchange *exchange)
 
 /* DELETE /admin/tokens/NAME */
 
+/* Fills in the change for DELETE /admin/tokens/NAME. On failure the problem is set. */
 static enum varve_status read_revoke(struct exchange *exchange, struct change_state *state)
 {
     struct target *target = &exchange->target;
     struct varve_slice name = {0};
     const enum varve_status status = percent_decode(slice_skip(target->path, strlen(TOKEN_PATH)),
-                                                    false, &target->decoded, &name);
+                                                    /* form */ false, &target->decoded, &name);
     if (status != VARVE_OK)
         return exchange_set_status(exchange, status);
 
-    const char *wrong = token_parse_name(name, state->change.name);
+    const char *mistake = token_parse_name(name, state->change.name);
     state->change.kind = TOKENS_REVOKE;
-    return wrong == NULL ? VARVE_OK
-                         : problem_set(&exchange->problem, PROBLEM_INVALID_REQUEST, "%s", wrong);
+    if (mistake != NULL)
+        return problem_set(&exchange->problem, PROBLEM_INVALID_REQUEST, "%s", mistake);
+    return VARVE_OK;
 }
 
 static enum exchange_outcome handle_revoke(struct exchange *exchange)
@@ -429,7 +456,7 @@ static enum exchange_outcome handle_revoke(struct exchange *exchange)
 /* A token with the scope admin never has a prefix. */
 #define FOR_ADMINISTRATORS                                                                         \
     .meter = METER_ADMIN, .scopes = TOKEN_ADMIN, .needs_store = true, .needs_barrier = true,       \
-    .prepare = prepare
+    .prepare = require_authentication
 
 const struct route tokens_read_route = {
     FOR_ADMINISTRATORS,
