@@ -1,6 +1,7 @@
 /* Without CURRENT, the only store files allowed are the leftovers of an interrupted creation. */
 #include "engine/manifest/check.h"
 
+#include <assert.h>
 #include <stdio.h>
 #include <string.h>
 
@@ -12,6 +13,7 @@
 #include "format/sstable_reader.h"
 #include "format/wal_reader.h"
 
+/* Calls wal_segment_has_frame for segment `id`, and describes a failure. */
 static enum varve_status segment_has_frame(const struct store_files *files, uint64_t id,
                                            bool thorough, bool *ret_has,
                                            struct varve_error *ret_error)
@@ -36,10 +38,8 @@ static enum varve_status files_have_data(const struct store_files *files, bool *
     for (size_t i = 0; i < manifests->count; i++)
         has = has || manifests->ids[i] > 1;
     for (size_t i = 0; !has && i < segments->count; i++) {
-        enum varve_status status =
-            segment_has_frame(files, segments->ids[i], false, &has, ret_error);
-        if (status != VARVE_OK)
-            return status;
+        RETURN_UNLESS_OK(
+            segment_has_frame(files, segments->ids[i], /* thorough */ false, &has, ret_error));
         has = has || segments->ids[i] > 1;
     }
     *ret_has = has;
@@ -48,7 +48,7 @@ static enum varve_status files_have_data(const struct store_files *files, bool *
 
 /* Returns repair advice. If there is only one manifest, it includes the line to write to
  * CURRENT. */
-static const char *current_advise(const struct store_files *files, char advice[200])
+static const char *current_advice(const struct store_files *files, char advice[200])
 {
     char line[CURRENT_BYTES_MAX];
     if (files->scan.manifests.count != 1)
@@ -60,19 +60,19 @@ static const char *current_advise(const struct store_files *files, char advice[2
     return advice;
 }
 
-static enum varve_status current_miss(const struct store_files *files,
-                                      struct varve_error *ret_error)
+/* Decides what a missing CURRENT means. VARVE_NOT_FOUND: there is no store. VARVE_CORRUPT: the
+ * directory has the data of one. */
+static enum varve_status missing_current_classify(const struct store_files *files,
+                                                  struct varve_error *ret_error)
 {
     char advice[200];
     bool has_data = false;
-    enum varve_status status = files_have_data(files, &has_data, ret_error);
-    if (status != VARVE_OK)
-        return status;
+    RETURN_UNLESS_OK(files_have_data(files, &has_data, ret_error));
     if (!has_data)
         return VARVE_NOT_FOUND;
     return error_set_path(ret_error, VARVE_CORRUPT, files->dir,
                           "CURRENT is missing, but the directory contains store files%s",
-                          current_advise(files, advice));
+                          current_advice(files, advice));
 }
 
 enum varve_status store_check_current(const struct store_files *files, uint64_t *ret_manifest_id,
@@ -80,10 +80,10 @@ enum varve_status store_check_current(const struct store_files *files, uint64_t 
 {
     char path[FILENAME_BYTES_MAX], advice[200];
     struct buf content = {0};
-    const char *text = NULL;
+    const char *text = NULL; /* explains a failure that has a known cause */
 
     if (!files->scan.has_current)
-        return current_miss(files, ret_error);
+        return missing_current_classify(files, ret_error);
 
     enum varve_status status = filename_path(path, files->dir, FILE_CURRENT, 0);
     if (status == VARVE_OK)
@@ -91,13 +91,13 @@ enum varve_status store_check_current(const struct store_files *files, uint64_t 
     /* A file that is too long for CURRENT is damaged. */
     if (status == VARVE_TOO_LARGE)
         status = VARVE_CORRUPT;
+    /* Recognize the CURRENT of another engine, or of an unfinished restore. */
     if (status == VARVE_OK)
         status = current_recognize(content.data, content.size, &text);
     if (status == VARVE_OK)
         status = current_decode(content.data, content.size, ret_manifest_id);
 
-    /* A repair and the snapshot transfer of a replica each mark their unfinished work in CURRENT.
-     */
+    /* A repair and a replica's snapshot transfer also mark their unfinished work in CURRENT. */
     if (status == VARVE_CORRUPT && slice_is(buf_slice(&content), CURRENT_IN_REPAIR))
         text = "a repair was interrupted; run varve-tool repair again";
     if (slice_is(buf_slice(&content), CURRENT_IN_TRANSFER)) {
@@ -114,7 +114,7 @@ enum varve_status store_check_current(const struct store_files *files, uint64_t 
     if (status != VARVE_OK)
         return error_set_at(ret_error, status, path, 0, "%s; it should name the current manifest%s",
                             status_reason(status),
-                            status == VARVE_CORRUPT ? current_advise(files, advice) : "");
+                            status == VARVE_CORRUPT ? current_advice(files, advice) : "");
     return VARVE_OK;
 }
 
@@ -123,8 +123,8 @@ enum varve_status store_check_current(const struct store_files *files, uint64_t 
  * is outdated. See "An outdated manifest" in engine/recovery/README.md.
  */
 
-/* Takes the status of reading a file that the manifest does not name. Such a file may be unfinished
- * or damaged, and then proves nothing. Only a lack of resources remains an error. */
+/* Filters the status of reading a file that the manifest does not name. Such a file may be
+ * unfinished or damaged, and then proves nothing. Only a lack of resources remains an error. */
 static enum varve_status ignore_unreadable(enum varve_status status)
 {
     return status == VARVE_NO_MEMORY || status == VARVE_NO_FILES ? status : VARVE_OK;
@@ -134,12 +134,13 @@ static enum varve_status segment_open(const struct store_files *files, uint64_t 
                                       struct wal_reader *reader)
 {
     char path[FILENAME_BYTES_MAX];
-    const enum varve_status status = filename_path(path, files->dir, FILE_WAL, id);
-    return status == VARVE_OK ? wal_reader_open(reader, files->env, path, id, 0, NULL) : status;
+    RETURN_UNLESS_OK(filename_path(path, files->dir, FILE_WAL, id));
+    return wal_reader_open(reader, files->env, path, id, /* sealed_length */ 0, NULL);
 }
 
-/* Looks for a segment after a gap in the ids that follow `last`. The missing segment must have been
- * flushed, which the manifest does not know. *ret_id is 0 if there is none. */
+/* Looks for a WAL segment that proves the manifest outdated, and sets *ret_id to it, or to 0.
+ * `last` is the manifest's last segment. Later ids without a gap are normal after a crash. A gap
+ * means that a segment was flushed and removed, which the manifest does not know. */
 static enum varve_status find_newer_segment(const struct store_files *files, uint64_t last,
                                             bool is_torn, uint64_t *ret_id)
 {
@@ -153,7 +154,8 @@ static enum varve_status find_newer_segment(const struct store_files *files, uin
         if (segments->ids[i] <= last)
             continue;
 
-        /* A stray file has no header with this id. Beside a torn manifest, its name is enough. */
+        /* A file counts if it has a valid header with its id, unlike a stray one. If the manifest
+         * is torn, which is suspicious already, the file's name is enough. */
         struct wal_reader reader = {0};
         status = segment_open(files, segments->ids[i], &reader);
         wal_reader_close(&reader);
@@ -164,7 +166,8 @@ static enum varve_status find_newer_segment(const struct store_files *files, uin
     return status;
 }
 
-/* Checks whether LIVE knows of a flush that the manifest lacks. */
+/* Checks whether the file LIVE knows of a flush that the manifest lacks. An unreadable LIVE counts
+ * as no. */
 static enum varve_status find_newer_live_list(const struct store_files *files,
                                               const struct manifest_state *state, bool *ret_found)
 {
@@ -182,7 +185,8 @@ static enum varve_status find_newer_live_list(const struct store_files *files,
     return ignore_unreadable(status);
 }
 
-/* Raises *sequence to the newest one in table `id`, if that table can be read. */
+/* Raises *sequence to the newest one in table `id`, which the manifest does not list (an orphan).
+ * Ignores a table that cannot be read. */
 static enum varve_status orphan_raise_sequence(const struct store_files *files, uint64_t id,
                                                uint64_t *sequence)
 {
@@ -203,20 +207,24 @@ static enum varve_status orphan_raise_sequence(const struct store_files *files, 
     return ignore_unreadable(status);
 }
 
-/* Checks whether segment `id` exists, and accounts for the commit `sequence` of an orphan. */
-static enum varve_status segment_has_sequence(const struct store_files *files, uint64_t id,
-                                              uint64_t sequence, bool *ret_has)
+/* Sets *ret_has if WAL segment `id` has the commit `sequence`, which was found in a table that the
+ * manifest does not list (an orphan). An interrupted recovery can then have written that table. A
+ * missing or damaged segment counts as no. */
+static enum varve_status segment_explains_orphan(const struct store_files *files, uint64_t id,
+                                                 uint64_t sequence, bool *ret_has)
 {
     struct wal_reader reader = {0};
     struct wal_frame frame = {0};
 
     enum varve_status status = segment_open(files, id, &reader);
+    /* Read up to the first frame that reaches `sequence`. VARVE_END: the segment ends before it. */
     while (status == VARVE_OK && reader.next_sequence <= sequence)
         status = wal_reader_next(&reader, &frame);
     *ret_has = status == VARVE_OK && frame.first_sequence <= sequence;
 
-    /* A second manifest shows that a recovery was interrupted. If frames are damaged too, the
-     * orphan was made of those. The fault is then in the WAL, and its replay reports it. */
+    /* A second manifest shows that a recovery was interrupted. If the segment's tail is invalid
+     * too, assume that the orphan was made of those frames. The fault is then in the WAL, and its
+     * replay reports it. */
     if (status == VARVE_END && files->scan.manifests.count > 1) {
         struct wal_tail tail = {0};
         status = wal_reader_classify_tail(&reader, &tail);
@@ -224,11 +232,13 @@ static enum varve_status segment_has_sequence(const struct store_files *files, u
     }
 
     wal_reader_close(&reader);
-    return status == VARVE_END || status == VARVE_NOT_FOUND || status == VARVE_CORRUPT ? VARVE_OK
-                                                                                       : status;
+    if (status == VARVE_END || status == VARVE_NOT_FOUND || status == VARVE_CORRUPT)
+        return VARVE_OK;
+    return status;
 }
 
-/* Looks for an orphan table with a commit that neither the manifest nor the WAL knows. */
+/* Looks for a table that the manifest does not list, with a commit that neither the manifest nor
+ * the WAL knows. No crash leaves such a table, so it proves the manifest outdated. */
 static enum varve_status find_newer_table(const struct store_files *files,
                                           const struct manifest_state *state, bool *ret_found)
 {
@@ -239,19 +249,20 @@ static enum varve_status find_newer_table(const struct store_files *files,
         if (version_find(state->version, tables->ids[i]) == NULL)
             status = orphan_raise_sequence(files, tables->ids[i], &newest);
 
-    /* An interrupted recovery leaves tables with commits of the two segments that may be unsealed.
-     */
+    /* An interrupted recovery leaves tables with commits that the manifest does not know. They come
+     * from the two segments that may be unsealed: its last one, and the next. */
     bool is_known = newest <= state->last_sequence;
     for (uint64_t i = 0; status == VARVE_OK && !is_known && i < 2; i++)
-        status = segment_has_sequence(files, state->last_segment + i, newest, &is_known);
+        status = segment_explains_orphan(files, state->last_segment + i, newest, &is_known);
     *ret_found = !is_known;
     return status;
 }
 
 /* Returns VARVE_CORRUPT if another file is newer than the manifest at `path`. */
-static enum varve_status manifest_check_age(const struct store_files *files,
-                                            const struct manifest_state *state, const char *path,
-                                            uint64_t torn_offset, struct varve_error *ret_error)
+static enum varve_status manifest_check_not_outdated(const struct store_files *files,
+                                                     const struct manifest_state *state,
+                                                     const char *path, uint64_t torn_offset,
+                                                     struct varve_error *ret_error)
 {
     uint64_t segment = 0;
     enum varve_status status =
@@ -304,7 +315,7 @@ enum varve_status store_check_manifest(const struct store_files *files, uint64_t
         return error_set_at(ret_error, VARVE_CORRUPT, path, *ret_torn_offset,
                             "a record of the manifest is damaged");
 
-    /* Such a tombstone would delete future writes. */
+    /* A range tombstone with a later sequence than the store's would delete future writes. */
     if (range_view_newest(range_view_of(&replay->state->version->ranges, UINT64_MAX)) >
         replay->state->last_sequence)
         return error_set_path(ret_error, VARVE_CORRUPT, path,
@@ -314,24 +325,27 @@ enum varve_status store_check_manifest(const struct store_files *files, uint64_t
         return error_set_at(ret_error, VARVE_CORRUPT, path, *ret_torn_offset,
                             "the manifest names no WAL segment");
 
-    return manifest_check_age(files, replay->state, path, *ret_torn_offset, ret_error);
+    return manifest_check_not_outdated(files, replay->state, path, *ret_torn_offset, ret_error);
 }
 
-static enum varve_status segment_beyond_check(const struct store_files *files,
-                                              const struct manifest_state *state, uint64_t id,
-                                              bool *ret_in_log, struct varve_error *ret_error)
+/* Checks a WAL segment whose id is beyond the manifest's last one. Without frames it is a spare or
+ * preallocated file. With frames it is part of the WAL (*ret_in_log) if it directly follows an
+ * unsealed segment, as after a crash during a rotation. Any other frames are VARVE_CORRUPT. */
+static enum varve_status unlisted_segment_check(const struct store_files *files,
+                                                const struct manifest_state *state, uint64_t id,
+                                                bool *ret_in_log, struct varve_error *ret_error)
 {
     uint64_t last = state->last_segment;
     bool follows = id == last + 1 && manifest_state_sealed_length(state, last) == 0;
     /* If the segment `follows`, look beyond its first frame too: that frame may be damaged because
      * it did not reach the disk. */
-    enum varve_status status = segment_has_frame(files, id, follows, ret_in_log, ret_error);
-    if (status != VARVE_OK || !*ret_in_log || follows)
-        return status;
+    RETURN_UNLESS_OK(segment_has_frame(files, id, /* thorough */ follows, ret_in_log, ret_error));
+    if (!*ret_in_log || follows)
+        return VARVE_OK;
     return error_set_path(ret_error, VARVE_CORRUPT, files->dir,
                           "WAL segment %" PRIu64
-                          " contains data, but the manifest ends with segment %" PRIu64 ": a "
-                          "record of the manifest is missing",
+                          " contains data, but the manifest ends with segment %" PRIu64
+                          ": a record of the manifest is missing",
                           id, last);
 }
 
@@ -340,7 +354,7 @@ enum varve_status store_check_segment(const struct store_files *files,
                                       bool *ret_in_log, struct varve_error *ret_error)
 {
     if (id > state->last_segment)
-        return segment_beyond_check(files, state, id, ret_in_log, ret_error);
+        return unlisted_segment_check(files, state, id, ret_in_log, ret_error);
     if (!id_list_has(&files->scan.segments, id))
         return error_set_path(ret_error, VARVE_CORRUPT, files->dir,
                               "WAL segment %" PRIu64 " is missing (expected segments %" PRIu64
@@ -359,6 +373,8 @@ size_t store_check_kept(const struct store_files *files, const struct manifest_s
     uint64_t next_id = state->first_live_segment, next_before = UINT64_MAX;
     size_t first = state->kept_count;
 
+    /* Walk back from the live segments while each kept one precedes the next in id and in
+     * revisions, has a valid length, and exists. */
     for (; state->feed_in_use && first > 0; first--) {
         const struct manifest_segment *segment = &state->kept[first - 1];
         if (segment->id + 1 != next_id || segment->last > next_before ||
@@ -391,7 +407,7 @@ struct round {
 };
 
 /* Appends repair advice to the error, with the entry count and key range of the table. */
-static void damage_explain(struct varve_error *error, const struct table *table)
+static void error_add_table_advice(struct varve_error *error, const struct table *table)
 {
     char from[ESCAPE_SHORT_BYTES], to[ESCAPE_SHORT_BYTES];
     if (error == NULL)
@@ -406,8 +422,11 @@ static void damage_explain(struct varve_error *error, const struct table *table)
              escape_short(entry_user_key(table_largest(table)), to));
 }
 
+/* Opens the table's file, starts to prefetch its footer, and adds it to the round, which is a batch
+ * of files that round_end checks together. VARVE_CORRUPT if the file is missing. */
 static enum varve_status round_add(struct round *round, const struct table *table)
 {
+    assert(round->count < ROUND_TABLES);
     const struct manifest_table *meta = &table->meta;
     char path[FILENAME_BYTES_MAX];
     struct env_file *file = NULL;
@@ -419,7 +438,7 @@ static enum varve_status round_add(struct round *round, const struct table *tabl
     if (status == VARVE_NOT_FOUND) {
         status = error_set_path(round->error, VARVE_CORRUPT, path,
                                 "the table is listed in the manifest but is missing");
-        damage_explain(round->error, table);
+        error_add_table_advice(round->error, table);
         return status;
     }
     if (status != VARVE_OK)
@@ -431,17 +450,16 @@ static enum varve_status round_add(struct round *round, const struct table *tabl
     return VARVE_OK;
 }
 
-static enum varve_status round_check(const struct round *round, const struct round_table *at)
+static enum varve_status round_check_footer(const struct round *round, const struct round_table *at)
 {
     char path[FILENAME_BYTES_MAX];
     struct sstable_footer footer = {0};
     const struct manifest_table *meta = &at->table->meta;
-    enum varve_status status = filename_path(path, round->dir, FILE_TABLE, meta->file_id);
-    if (status == VARVE_OK)
-        status = sstable_footer_read(at->file, path, meta->file_id, meta->file_bytes, &footer,
-                                     round->error);
+    RETURN_UNLESS_OK(filename_path(path, round->dir, FILE_TABLE, meta->file_id));
+    const enum varve_status status =
+        sstable_footer_read(at->file, path, meta->file_id, meta->file_bytes, &footer, round->error);
     if (status == VARVE_CORRUPT)
-        damage_explain(round->error, at->table);
+        error_add_table_advice(round->error, at->table);
     return status;
 }
 
@@ -450,7 +468,7 @@ static enum varve_status round_end(struct round *round, enum varve_status status
 {
     for (size_t i = 0; i < round->count; i++) {
         if (status == VARVE_OK)
-            status = round_check(round, &round->tables[i]);
+            status = round_check_footer(round, &round->tables[i]);
         (void)env_file_close(round->tables[i].file); /* it was only read */
     }
     round->count = 0;
@@ -463,6 +481,9 @@ enum varve_status store_check_tables(struct env *env, const char *dir,
     struct round round = {.env = env, .dir = dir, .error = ret_error};
     enum varve_status status = VARVE_OK;
 
+    /* Check the tables in batches (rounds), so that the disk can fetch many footers at once:
+     * round_add opens a file and prefetches its footer, and round_end reads the footers and closes
+     * the files. */
     for (size_t l = 0; l < VARVE_LEVELS_MAX; l++) {
         for (size_t r = 0; r < version->levels[l].run_count; r++) {
             const struct run *run = &version->levels[l].runs[r];

@@ -28,9 +28,9 @@ MUST_CHECK enum varve_status store_check_current(const struct store_files *files
                                                  uint64_t *ret_manifest_id,
                                                  struct varve_error *ret_error);
 
-/* Replays a manifest into `replay`, whose state and owner the caller must have set. If the file
- * ends in a torn record, *ret_torn_offset is its offset, else UINT64_MAX. A manifest that is older
- * than the other files is VARVE_CORRUPT. */
+/* Replays a manifest into `replay`, whose state and owner the caller must have set, and checks that
+ * it is plausible. If the file ends in a torn record, *ret_torn_offset is its offset, else
+ * UINT64_MAX. A manifest that is older than the other files is VARVE_CORRUPT. */
 MUST_CHECK enum varve_status store_check_manifest(const struct store_files *files,
                                                   uint64_t manifest_id,
                                                   struct manifest_replay *replay,
@@ -45,9 +45,10 @@ MUST_CHECK enum varve_status store_check_segment(const struct store_files *files
                                                  const struct manifest_state *state, uint64_t id,
                                                  bool *ret_in_log, struct varve_error *ret_error);
 
-/* Returns the index in state->kept at which the history begins: from there on, the segments exist
- * and lead to the live ones without a gap. Kept segments are removed before the manifest says so,
- * so a missing one is no damage. */
+/* Finds the flushed segments that subscribers of the change feed can still read, and returns the
+ * index of the first in state->kept (kept_count if there is none). From there on, the segments
+ * exist and lead to the live ones without a gap. Kept segments are removed before the manifest says
+ * so, so a missing one is no damage. */
 size_t store_check_kept(const struct store_files *files, const struct manifest_state *state);
 
 /*

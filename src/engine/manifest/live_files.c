@@ -64,6 +64,9 @@ void live_files_follow(struct live_files *live, const struct version *before,
         atomic_store(&live->due, true);
 }
 
+/* Encodes the content of the file LIVE into `out`: the tables that are being written, and the
+ * tables and range tombstones of the current version. Reads all under manifest.lock, so that no
+ * table is missed while an edit moves it from the first group to the second. */
 static enum varve_status list_encode(struct live_files *live, struct manifest *manifest,
                                      struct buf *out)
 {
@@ -96,7 +99,8 @@ enum varve_status live_files_write(struct live_files *live, struct manifest *man
     struct buf content = {0};
     enum varve_status status = VARVE_OK;
     mutex_lock(&live->write_lock);
-    if (atomic_exchange(&live->due, false)) {
+    const bool was_due = atomic_exchange(&live->due, false);
+    if (was_due) {
         status = list_encode(live, manifest, &content);
         if (status == VARVE_OK)
             status = filename_path(path, manifest->dir, FILE_LIVE, 0);

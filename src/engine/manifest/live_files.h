@@ -32,8 +32,8 @@ void live_files_forget(struct live_files *live, uint64_t file_id);
 void live_files_follow(struct live_files *live, const struct version *before,
                        const struct manifest_edit *edit);
 
-/* Rewrites LIVE if `due` is set. On failure `due` stays set. The caller must not hold
- * manifest.lock. */
+/* Rewrites the file LIVE, which tells a repair what is obsolete, if `due` is set. On failure `due`
+ * stays set. The caller must not hold manifest.lock. */
 MUST_CHECK enum varve_status live_files_write(struct live_files *live, struct manifest *manifest);
 
 #endif

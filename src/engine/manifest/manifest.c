@@ -75,9 +75,8 @@ enum varve_status manifest_state_prepare(struct manifest_state *state,
     }
 
     struct version *version = NULL;
-    enum varve_status status = version_apply(state->version, edit, owner, &version, ret_error);
-    if (status == VARVE_OK)
-        status = age_order_check(state->version, edit, version, ret_error);
+    RETURN_UNLESS_OK(version_apply(state->version, edit, owner, &version, ret_error));
+    const enum varve_status status = age_order_check(state->version, edit, version, ret_error);
     if (status == VARVE_OK)
         *ret_version = version;
     else
@@ -85,6 +84,9 @@ enum varve_status manifest_state_prepare(struct manifest_state *state,
     return status;
 }
 
+/* Applies an edit to the list of flushed WAL segments that are kept for subscribers: appends the
+ * edit's, and drops those before its first_kept_segment. Turning the change feed off empties the
+ * list. */
 static void kept_apply(struct manifest_state *state, const struct manifest_edit *edit)
 {
     size_t dropped = 0;
@@ -108,7 +110,7 @@ void manifest_state_apply(struct manifest_state *state, const struct manifest_ed
     version_unref(state->version);
     state->version = version;
 
-    /* Any edit after the one of a close means that the store was opened again. */
+    /* Only the edit of a close sets this. Any later edit means that the store was opened again. */
     state->clean_shutdown = edit->has_clean_shutdown && edit->clean_shutdown;
 
     if (edit->has_next_run_id)
@@ -118,6 +120,7 @@ void manifest_state_apply(struct manifest_state *state, const struct manifest_ed
     if (edit->has_needed_sequence)
         state->needed_sequence = edit->needed_sequence;
 
+    /* Store time never goes back, even if an edit with an earlier time is written later. */
     if (edit->has_store_time && edit->store_time_ms >= state->store_time_ms) {
         state->store_time_ms = edit->store_time_ms;
         state->wall_time_ms = edit->has_wall_time ? edit->wall_time_ms : edit->store_time_ms;
@@ -180,11 +183,15 @@ uint64_t manifest_new_run_id(struct manifest *manifest)
     return id;
 }
 
-/* NULL if the array is empty, or there is no memory. */
+/* Returns a copy of the array, or NULL if it is empty or there is no memory. */
 static void *array_copy(const void *array, size_t bytes)
 {
-    void *copy = bytes > 0 ? malloc(bytes) : NULL;
-    return copy != NULL ? memcpy(copy, array, bytes) : NULL;
+    if (bytes == 0)
+        return NULL;
+    void *copy = malloc(bytes);
+    if (copy != NULL)
+        memcpy(copy, array, bytes);
+    return copy;
 }
 
 enum varve_status manifest_state_copy(const struct manifest_state *state,
@@ -237,24 +244,19 @@ enum varve_status manifest_state_to_edit(const struct manifest_state *state, uin
     edit->metadata = manifest_metadata_ref(state->metadata);
 
     /* Then the lists: WAL segments, tables and range tombstones. */
-    enum varve_status status = VARVE_OK;
-    for (size_t i = 0; status == VARVE_OK && i < state->sealed_count; i++)
-        status =
-            manifest_edit_add_sealed(edit, state->sealed[i].segment_id, state->sealed[i].length);
-    for (size_t i = 0; status == VARVE_OK && i < state->kept_count; i++)
-        status = manifest_edit_add_kept(edit, &state->kept[i]);
-    if (status == VARVE_OK)
-        status = version_to_edit(state->version, edit);
-    return status;
+    for (size_t i = 0; i < state->sealed_count; i++)
+        RETURN_UNLESS_OK(
+            manifest_edit_add_sealed(edit, state->sealed[i].segment_id, state->sealed[i].length));
+    for (size_t i = 0; i < state->kept_count; i++)
+        RETURN_UNLESS_OK(manifest_edit_add_kept(edit, &state->kept[i]));
+    return version_to_edit(state->version, edit);
 }
 
 static enum varve_status current_replace(struct env *env, const char *dir, uint64_t manifest_id)
 {
     char path[FILENAME_BYTES_MAX];
     char text[CURRENT_BYTES_MAX];
-    enum varve_status status = filename_path(path, dir, FILE_CURRENT, 0);
-    if (status != VARVE_OK)
-        return status;
+    RETURN_UNLESS_OK(filename_path(path, dir, FILE_CURRENT, 0));
     size_t size = current_encode(text, manifest_id);
     return env_replace_file(env, dir, path, varve_slice_of(text, size));
 }
@@ -268,19 +270,17 @@ enum varve_status manifest_create(struct env *env, const char *dir, uint64_t man
     struct manifest_edit first = *edit; /* borrows the arrays */
     struct env_file_info info = {0};
 
-    enum varve_status status = filename_path(path, dir, FILE_MANIFEST, manifest_id);
-    if (status != VARVE_OK)
-        return status;
+    RETURN_UNLESS_OK(filename_path(path, dir, FILE_MANIFEST, manifest_id));
 
     /* Write and sync the file. Its first edit records the file's creation time, by which a later
      * open can tell a copy of the store from the original. */
-    status = manifest_writer_create(&writer, env, path, manifest_id, format);
+    enum varve_status status = manifest_writer_create(&writer, env, path, manifest_id, format);
     if (status == VARVE_OK)
         status = env_info(env, path, &info);
     first.has_born = info.born_ns != 0;
     first.born_ns = info.born_ns;
     if (status == VARVE_OK)
-        status = manifest_writer_append(&writer, &first, true);
+        status = manifest_writer_append(&writer, &first, /* sync */ true);
     if (status == VARVE_OK)
         status = env_sync_dir(env, dir);
     if (status != VARVE_OK) {
@@ -313,16 +313,16 @@ enum varve_status manifest_rotate_locked(struct manifest *manifest)
     uint64_t next_id = atomic_load_explicit(&manifest->next_file_id, memory_order_relaxed);
     uint64_t old_id = manifest->mu.writer.manifest_id;
 
+    /* After a failure either file may be current, so the old one must not be appended to. */
     manifest->mu.broken = true;
     enum varve_status status = manifest_state_to_edit(&manifest->mu.state, next_id, &edit);
     if (status == VARVE_OK)
         status = manifest_create(manifest->env, manifest->dir, id, atomic_load(manifest->format),
                                  &edit, &writer);
     manifest_edit_deinit(&edit);
-    if (status == VARVE_EXISTS) /* not our file; the next attempt uses the next id */
-        status = status_raise(VARVE_BUSY);
-    if (status != VARVE_OK)
-        return status;
+    if (status == VARVE_EXISTS) /* a foreign file has this name; a retry uses the next id */
+        return status_raise(VARVE_BUSY);
+    RETURN_UNLESS_OK(status);
 
     manifest_writer_close(&manifest->mu.writer);
     manifest->mu.writer = writer;
@@ -359,19 +359,20 @@ enum varve_status manifest_log_locked(struct manifest *manifest, const struct ma
                                       struct version *version, bool *ret_begun)
 {
     assert(mutex_is_held(&manifest->mu.lock));
-    enum varve_status status = VARVE_OK;
 
+    /* Start a new file if an append to this one has failed, or if it is long. It may always grow to
+     * twice its initial size, so that a large state is not rewritten for every edit. */
     uint64_t bytes_max = 2 * manifest->mu.begun_bytes;
     bytes_max = max_u64(bytes_max, min_u64(MANIFEST_FILE_BYTES_MIN, manifest->mu.max_file_bytes));
     *ret_begun = false;
     if (manifest->mu.broken || manifest->mu.writer.offset > bytes_max)
-        status = manifest_rotate_locked(manifest);
-    if (status != VARVE_OK)
-        return status;
+        RETURN_UNLESS_OK(manifest_rotate_locked(manifest));
+
     *ret_begun = true;
-    status = manifest_writer_append(&manifest->mu.writer, edit, true);
+    const enum varve_status status =
+        manifest_writer_append(&manifest->mu.writer, edit, /* sync */ true);
     if (status != VARVE_OK) {
-        manifest->mu.broken = manifest->mu.writer.failed;
+        manifest->mu.broken = manifest->mu.writer.failed; /* false if nothing was written */
         return status;
     }
     tables_mark_obsolete(manifest->mu.state.version, edit);

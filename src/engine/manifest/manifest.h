@@ -30,24 +30,24 @@ struct manifest_state {
     bool replica;
     struct varve_position position;     /* of a replica, at its last seal */
     struct manifest_metadata *metadata; /* holds a reference; NULL: none */
-    /* Kept segments, sorted by id. Any of them may have been removed since: see store_check_kept.
-     */
+    /* Flushed segments that are kept for subscribers, sorted by id. Any of them may have been
+     * removed since: see store_check_kept. */
     struct manifest_segment *kept;
     size_t kept_count;
 };
 MUST_CHECK enum varve_status manifest_state_init(struct manifest_state *state);
 void manifest_state_deinit(struct manifest_state *state);
 
-/* An edit is applied in two steps, so that nothing can fail after the edit is durable.
- * manifest_state_prepare creates the version that results from `edit` and reserves memory for the
- * edit's segments. It fails with VARVE_NO_MEMORY, or with VARVE_CORRUPT if the edit does not
- * match the state or would break the order of age (age_order.h). manifest_state_apply takes
- * ownership of the version and cannot fail. */
+/* Does the part of applying `edit` that can fail, before the edit is made durable: creates the
+ * resulting version, and reserves memory for the edit's segments. VARVE_NO_MEMORY. VARVE_CORRUPT if
+ * the edit does not match the state or would break the order of age (age_order.h). */
 MUST_CHECK enum varve_status manifest_state_prepare(struct manifest_state *state,
                                                     const struct manifest_edit *edit,
                                                     struct table_owner *owner,
                                                     struct version **ret_version,
                                                     struct varve_error *ret_error);
+/* Applies `edit` to the state in memory, after manifest_state_prepare has returned `version` for
+ * it. Takes ownership of the version. Cannot fail. */
 void manifest_state_apply(struct manifest_state *state, const struct manifest_edit *edit,
                           struct version *version);
 
@@ -56,8 +56,8 @@ void manifest_state_apply(struct manifest_state *state, const struct manifest_ed
 MUST_CHECK enum varve_status manifest_state_copy(const struct manifest_state *state,
                                                  struct manifest_state *ret_copy);
 
-/* Copies the whole state into `edit`, which must be empty. The result is the first record of a new
- * manifest file. VARVE_NO_MEMORY. */
+/* Adds the whole state to `edit`, which may only have tables and range tombstones so far. The
+ * result is the first record of a new manifest file. VARVE_NO_MEMORY. */
 MUST_CHECK enum varve_status manifest_state_to_edit(const struct manifest_state *state,
                                                     uint64_t next_file_id,
                                                     struct manifest_edit *edit);

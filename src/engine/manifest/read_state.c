@@ -134,23 +134,26 @@ struct read_state *read_state_slot_acquire(struct read_state_slot *slot, uint64_
     return read_state;
 }
 
-/* The slot has a reference to each stripe of its read state, so that none of them comes back from
- * 0.
- */
+/* Readers count their references in one stripe per processor. The slot holds a reference to each
+ * stripe of its read state, so that a stripe's count reaches 0 only once, after the replacement. */
 struct read_state *read_state_slot_replace(struct read_state_slot *slot,
                                            struct read_state *read_state)
 {
+    /* Each stripe holds one reference to the read state. */
     for (size_t i = 0; read_state != NULL && i < PROCESSOR_STRIPES; i++) {
         read_state_ref(read_state);
         read_state->stripes[i].read_state = read_state;
         atomic_init(&read_state->stripes[i].references, 1);
     }
+
+    /* A reader takes one of the locks, so the swap needs all. */
     for (size_t i = 0; i < PROCESSOR_STRIPES; i++)
         rwlock_write_lock(&slot->rw.stripes[i].lock);
     struct read_state *before = slot->rw.read_state;
     slot->rw.read_state = read_state;
     for (size_t i = 0; i < PROCESSOR_STRIPES; i++)
         rwlock_write_unlock(&slot->rw.stripes[i].lock);
+
     for (size_t i = 0; before != NULL && i < PROCESSOR_STRIPES; i++)
         read_state_stripe_unref(&before->stripes[i]);
     return before;

@@ -55,11 +55,12 @@ static inline struct range_view read_state_ranges(const struct read_state *read_
 }
 
 size_t read_state_range_count(const struct read_state *read_state);
-/* The newest sequence, up to `sequence`, of a range tombstone that only the log has; 0: none. */
+/* Returns the newest sequence, up to `sequence`, of a range tombstone that has not been flushed; 0:
+ * none. */
 uint64_t read_state_logged_range(const struct read_state *read_state, uint64_t sequence);
 void read_state_ref(struct read_state *read_state);
-void read_state_unref(
-    struct read_state *read_state); /* accepts NULL; may remove files, so hold no lock */
+/* Drops a reference; accepts NULL. It may remove files, so the caller must hold no lock. */
+void read_state_unref(struct read_state *read_state);
 
 /* Holds the current read state and the visible sequence. The read-write lock has a stripe for each
  * processor: a reader takes one in shared mode, a writer takes all. */
@@ -82,7 +83,8 @@ void read_state_slot_deinit(struct read_state_slot *slot); /* drops the read sta
  * under one lock, so they are consistent. */
 struct read_state *read_state_slot_acquire(struct read_state_slot *slot, uint64_t *ret_sequence);
 
-/* The same for gets and iterators: the reference is one of this processor's stripe. */
+/* Like read_state_slot_acquire, for gets and iterators. The reference is counted in this
+ * processor's stripe, so that readers do not contend for one counter. */
 struct read_state_stripe *read_state_slot_stripe(struct read_state_slot *slot,
                                                  uint64_t *ret_sequence);
 void read_state_stripe_unref(struct read_state_stripe *stripe); /* like read_state_unref */

@@ -4,6 +4,8 @@
  * removes one table at a time, so that a flush does not wait long for a worker. */
 #include "engine/manifest/removal.h"
 
+#include <assert.h>
+
 #include "base/coding.h"
 #include "engine/core/core.h"
 #include "engine/manifest/version_set.h"
@@ -18,6 +20,7 @@ static void table_remove(struct removal *removal, uint64_t file_id)
 /* Takes the id that has waited longest; 0: there is none. */
 static uint64_t id_take_locked(struct removal *removal)
 {
+    assert(mutex_is_held(&removal->mu.lock));
     struct buf *ids = &removal->mu.ids;
     if (ids->size <= removal->mu.begin) {
         buf_clear(ids);
@@ -29,6 +32,7 @@ static uint64_t id_take_locked(struct removal *removal)
     return file_id;
 }
 
+/* The job: removes one table and queues itself again, until none is waiting. */
 static void removal_run(struct thread_job *job)
 {
     struct removal *removal = container_of(job, struct removal, job);
@@ -54,22 +58,25 @@ void removal_finish(struct removal *removal)
     } while (file_id != 0);
 }
 
+/* Queues a table for removal when its last reference is gone, so that the caller need not wait for
+ * the disk. Removes it at once if the store is closing, has no threads (`stepped`), or is out of
+ * memory. */
 static void table_dropped(struct table_owner *owner, uint64_t file_id)
 {
     struct removal *removal = container_of(owner, struct removal, owner);
-    bool submit = false, taken = false;
+    bool is_queued = false;
+
     mutex_lock(&removal->mu.lock);
-    if (!removal->mu.closing && !removal->core->stepped &&
-        buf_append_fixed64(&removal->mu.ids, file_id) == VARVE_OK) {
-        taken = true;
-        submit = !removal->mu.queued;
-        removal->mu.queued = true;
-    }
+    const bool had_job = removal->mu.queued;
+    if (!removal->mu.closing && !removal->core->stepped)
+        is_queued = buf_append_fixed64(&removal->mu.ids, file_id) == VARVE_OK;
+    removal->mu.queued = had_job || is_queued;
     mutex_unlock(&removal->mu.lock);
-    if (submit)
-        thread_pool_submit(removal->core->pool, &removal->job);
-    if (!taken)
+
+    if (!is_queued)
         table_remove(removal, file_id);
+    else if (!had_job)
+        thread_pool_submit(removal->core->pool, &removal->job);
 }
 
 void removal_init(struct removal *removal, struct core *core, struct version_set *versions)

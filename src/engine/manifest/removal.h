@@ -41,8 +41,8 @@ void removal_deinit(struct removal *removal); /* the thread pool must have ended
 /* Removes all queued tables on this thread, for callers that need the space. */
 void removal_finish(struct removal *removal);
 
-/* From now on tables are removed at once. Those that are queued are removed before the pool ends.
- */
+/* Makes tables that are dropped from now on be removed at once. Those that are queued are removed
+ * before the thread pool ends. */
 void removal_close(struct removal *removal);
 
 #endif

@@ -42,31 +42,31 @@ static enum varve_status step_add(struct manifest_replay *replay, struct replay_
 enum varve_status manifest_replay_edit(void *context, const struct manifest_edit *edit)
 {
     struct manifest_replay *replay = context;
-    struct manifest_edit rest = *edit;
-    struct version *version = NULL;
-    enum varve_status status = VARVE_OK;
-
-    for (size_t i = 0; status == VARVE_OK && i < edit->removed_count; i++)
-        status = step_add(replay, (struct replay_step){.file_id = edit->removed[i].file_id,
-                                                       .level = edit->removed[i].level});
-    for (size_t i = 0; status == VARVE_OK && i < edit->added_count; i++) {
-        status = step_add(replay, (struct replay_step){.file_id = edit->added[i].file_id,
-                                                       .level = edit->added[i].level,
-                                                       .adds = true,
-                                                       .table = replay->tables.added_count});
-        if (status == VARVE_OK)
-            status = manifest_edit_add_table(&replay->tables, &edit->added[i]);
-    }
     if (edit->has_next_file_id)
         replay->next_file_id = edit->next_file_id;
     if (edit->has_born)
         replay->born_ns = edit->born_ns;
+
+    /* Save each removal and addition of a table as a step. */
+    for (size_t i = 0; i < edit->removed_count; i++)
+        RETURN_UNLESS_OK(step_add(replay, (struct replay_step){.file_id = edit->removed[i].file_id,
+                                                               .level = edit->removed[i].level}));
+    for (size_t i = 0; i < edit->added_count; i++) {
+        const struct replay_step step = {.file_id = edit->added[i].file_id,
+                                         .level = edit->added[i].level,
+                                         .adds = true,
+                                         .table = replay->tables.added_count};
+        RETURN_UNLESS_OK(step_add(replay, step));
+        RETURN_UNLESS_OK(manifest_edit_add_table(&replay->tables, &edit->added[i]));
+    }
+
+    /* Apply the rest of the edit now. */
+    struct manifest_edit rest = *edit;
+    struct version *version = NULL;
     rest.removed_count = rest.added_count = 0;
-    if (status == VARVE_OK)
-        status = manifest_state_prepare(replay->state, &rest, replay->owner, &version, NULL);
-    if (status == VARVE_OK)
-        manifest_state_apply(replay->state, &rest, version);
-    return status;
+    RETURN_UNLESS_OK(manifest_state_prepare(replay->state, &rest, replay->owner, &version, NULL));
+    manifest_state_apply(replay->state, &rest, version);
+    return VARVE_OK;
 }
 
 static int step_compare(const void *a, const void *b)
@@ -77,8 +77,9 @@ static int step_compare(const void *a, const void *b)
     return (x->number > y->number) - (x->number < y->number);
 }
 
-/* Applies the sorted steps and collects the tables that exist at the end in `left->added`, which
- * must have room for them. */
+/* Goes through all additions and removals of tables (steps), and collects the tables that exist at
+ * the end in `left->added`, which must have room for them. VARVE_CORRUPT unless the steps of each
+ * table alternate between adding and removing it. */
 static enum varve_status steps_apply(const struct manifest_replay *replay,
                                      struct manifest_edit *left, struct varve_error *ret_error)
 {

@@ -25,8 +25,9 @@ void manifest_replay_deinit(struct manifest_replay *replay); /* accepts a zeroed
  * callback of manifest_read. VARVE_NO_MEMORY. */
 MUST_CHECK enum varve_status manifest_replay_edit(void *replay, const struct manifest_edit *edit);
 
-/* Builds the final version and installs it in the state. VARVE_CORRUPT: an edit removes a table
- * that does not exist or adds one that does, or tables of a run overlap. VARVE_NO_MEMORY. */
+/* Builds the final version from the table changes that manifest_replay_edit has saved, and installs
+ * it in the state. VARVE_CORRUPT: an edit removes a table that does not exist or adds one that
+ * does, or tables of a run overlap. VARVE_NO_MEMORY. */
 MUST_CHECK enum varve_status manifest_replay_end(struct manifest_replay *replay,
                                                  struct varve_error *ret_error);
 

@@ -71,26 +71,31 @@ void version_set_stamp(struct version_set *versions, struct manifest_edit *edit)
     edit->wall_time_ms = edit->store_time_ms - (uint64_t)clock_offset_ms;
 }
 
-/* Handles a failed manifest append. Returns `status` if the edit certainly did not take effect, and
- * VARVE_OUTCOME_UNKNOWN otherwise. */
+/* Handles a failure of manifest_log_locked. `begun` says whether the append had started. Returns
+ * `status` if the edit certainly did not take effect, and VARVE_OUTCOME_UNKNOWN otherwise. */
 static enum varve_status edit_failed_locked(struct version_set *versions, enum varve_status status,
                                             bool begun)
 {
-    if (!versions->manifest.mu.broken)
+    assert(mutex_is_held(&versions->manifest.mu.lock));
+    if (!versions->manifest.mu.broken) /* nothing was written, and the file is still usable */
         return status;
+
     if (status == VARVE_NO_SPACE)
         core_no_space(versions->core, CORE_NO_SPACE_LOG, "writing the manifest");
     else
         core_read_only(versions->core, status, "writing the manifest");
     if (!begun)
         return status;
+
+    /* The record may be in the file. A new manifest without it makes the failure certain. */
     if (status == VARVE_NO_SPACE && manifest_rotate_locked(&versions->manifest) == VARVE_OK)
         return status;
     return status_raise(VARVE_OUTCOME_UNKNOWN);
 }
 
-/* A refused edit is a defect of its author, who would make the same edit again. So the store stops
- * all writes and jobs while its tables are still right. */
+/* Makes the store read-only after an edit was refused as inconsistent. That is a bug in the job
+ * that made it, which would make the same edit again. So all writes and jobs stop while the tables
+ * are still right. */
 static void edit_refused(struct core *core, const struct varve_error *refusal)
 {
     char what[200];
@@ -103,7 +108,7 @@ enum varve_status version_set_repair(struct version_set *versions)
     struct buf obsolete = {0};
     enum varve_status status = VARVE_OK;
     mutex_lock(&versions->manifest.mu.lock);
-    if (versions->manifest.mu.broken)
+    if (versions->manifest.mu.broken) /* the file may end in a failed edit */
         status = manifest_rotate_locked(&versions->manifest);
     if (status == VARVE_OK) {
         obsolete = versions->undecided_tables;
@@ -160,20 +165,21 @@ static void log_figures_update(struct version_set *versions)
     atomic_store(&versions->core->figures.saved_time_ms, state->store_time_ms);
 }
 
-/* Fills `read_state` and publishes it; returns the previous one. A NULL `version` keeps the current
- * version. With any other `version`, the caller must hold manifest.lock. */
+/* Fills `read_state` as the successor of the current one (see read_state_follow), publishes it, and
+ * returns the previous one for the caller to unref. A NULL `version` keeps the current version. */
 static struct read_state *publish_locked(struct version_set *versions,
                                          struct read_state *read_state, struct version *version,
                                          struct memtable *active, const struct memtable *flushed)
 {
     assert(mutex_is_held(&versions->read_state.change));
-    const struct read_state *now =
-        versions->read_state.rw.read_state; /* only replaced under this lock */
+    assert(version == NULL || mutex_is_held(&versions->manifest.mu.lock));
+    const struct read_state *now = versions->read_state.rw.read_state;
     read_state_follow(read_state, now, version != NULL ? version : now->version, active, flushed);
     struct read_state *before = read_state_slot_replace(&versions->read_state, read_state);
+
+    /* These figures tell waiters that a flush has finished, so update them only after its table has
+     * been published. */
     if (version != NULL)
-        /* These figures tell waiters that a flush has finished, so update them only after its table
-         * has been published. */
         log_figures_update(versions);
     figures_update(versions, read_state);
     return before;
@@ -193,15 +199,16 @@ void version_set_begin(struct version_set *versions, struct read_state *read_sta
 enum varve_status version_set_activate(struct version_set *versions, struct memtable *active)
 {
     struct read_state *read_state = NULL, *before = NULL;
-    enum varve_status status = read_state_new(&read_state);
-    if (status != VARVE_OK)
-        return status;
+    enum varve_status status = VARVE_OK;
+    RETURN_UNLESS_OK(read_state_new(&read_state));
     mutex_lock(&versions->read_state.change);
     if (versions->read_state.rw.read_state->waiting_count == READ_STATE_WAITING_MAX)
         status = status_raise(VARVE_BUSY);
     else
-        before = publish_locked(versions, read_state, NULL, active, NULL);
+        before =
+            publish_locked(versions, read_state, /* version */ NULL, active, /* flushed */ NULL);
     mutex_unlock(&versions->read_state.change);
+    /* Release the read state that is not current: the replaced one, or the unused new one. */
     read_state_unref(status == VARVE_OK ? before : read_state);
     return status;
 }
@@ -226,13 +233,17 @@ void version_set_write_live(struct version_set *versions)
                   "cannot write the LIVE file (needed only for repair): %s", status_reason(status));
 }
 
-/* The needed sequence only rises, until a table or the flushed memtable has an entry that new: the
- * log up to there has then been flushed. */
-static void needed_sequence_resolve(struct manifest_edit *edit, const struct manifest_state *state,
-                                    const struct version *version, const struct memtable *flushed)
+/* Sets the edit's needed_sequence: the tables are consistent only together with the WAL up to this
+ * sequence, because a job on a full disk has dropped entries that only the WAL hides. It only
+ * rises, until the WAL has been flushed that far; then it returns to 0. */
+static void needed_sequence_update(struct manifest_edit *edit, const struct manifest_state *state,
+                                   const struct version *version, const struct memtable *flushed)
 {
     uint64_t needed = max_u64(edit->needed_sequence, state->needed_sequence), first = 0, last = 0;
-    if (flushed != NULL) /* a range deletion leaves no entry in a table */
+
+    /* The WAL is flushed that far if a table has an entry that new. Check the flushed memtable too,
+     * because a range deletion leaves no entry in a table. */
+    if (flushed != NULL)
         memtable_sequences(flushed, &first, &last);
     if (last >= needed)
         needed = 0;
@@ -240,6 +251,7 @@ static void needed_sequence_resolve(struct manifest_edit *edit, const struct man
         for (size_t r = 0; r < version->levels[l].run_count; r++)
             if (version->levels[l].runs[r].totals.sequence_max >= needed)
                 needed = 0;
+
     edit->has_needed_sequence = needed != state->needed_sequence;
     edit->needed_sequence = needed;
 }
@@ -264,6 +276,7 @@ enum varve_status version_set_install(struct version_set *versions, struct manif
     /* Whatever can fail without touching the disk comes first. */
     enum varve_status status =
         manifest_state_prepare(&manifest->mu.state, edit, manifest->owner, &version, &refusal);
+    /* A new version drops the range tombstones that no table needs any more. */
     if (status == VARVE_OK && version != manifest->mu.state.version)
         status = version_retire_ranges(version, &keep, edit);
     if (status == VARVE_OK)
@@ -272,7 +285,7 @@ enum varve_status version_set_install(struct version_set *versions, struct manif
     /* Make the edit durable, and only then show its result to readers. */
     if (status == VARVE_OK) {
         bool begun = false;
-        needed_sequence_resolve(edit, &manifest->mu.state, version, flushed);
+        needed_sequence_update(edit, &manifest->mu.state, version, flushed);
         status = manifest_log_locked(manifest, edit, version, &begun);
         if (status != VARVE_OK)
             status = edit_failed_locked(versions, status, begun);
@@ -291,8 +304,9 @@ enum varve_status version_set_install(struct version_set *versions, struct manif
     if (refusal.status == VARVE_CORRUPT)
         edit_refused(versions->core, &refusal);
 
-    /* Write LIVE while `before` still keeps the files of the removed tables on disk, and before the
-     * log of a flushed range tombstone is removed. */
+    /* The file LIVE tells a repair what is obsolete, and has the range tombstones. Write it while
+     * `before` still keeps the files of the removed tables on disk, and before the WAL of a flushed
+     * range tombstone is removed. */
     if (status == VARVE_OK && (edit->removed_count > 0 || edit->ranges_added.size > 0))
         version_set_write_live(versions);
 
@@ -306,15 +320,20 @@ void version_set_save_time(struct version_set *versions)
 {
     struct core *core = versions->core;
     struct manifest_edit edit = {0};
-    /* Of many readers that come at once, those that find an edit in progress need no other. */
     version_set_stamp(versions, &edit);
+
+    /* Many readers may ask at once. Those that wait here for an edit in progress then find a recent
+     * time with the same offset, and need no edit of their own. */
     mutex_lock(&versions->manifest.mu.lock);
     const struct manifest_state *state = &versions->manifest.mu.state;
-    const bool is_saved =
-        state->store_time_ms + STORE_CLOCK_LEASE_MS / 2 > edit.store_time_ms &&
+    const bool is_recent = state->store_time_ms + STORE_CLOCK_LEASE_MS / 2 > edit.store_time_ms;
+    const bool has_same_offset =
         state->store_time_ms - state->wall_time_ms == edit.store_time_ms - edit.wall_time_ms;
     mutex_unlock(&versions->manifest.mu.lock);
-    enum varve_status status = is_saved ? VARVE_OK : version_set_install(versions, &edit, NULL);
+    if (is_recent && has_same_offset)
+        return;
+
+    const enum varve_status status = version_set_install(versions, &edit, NULL);
     if (status == VARVE_OK)
         return;
     atomic_store_explicit(&core->clock.unsaved, true, memory_order_relaxed);

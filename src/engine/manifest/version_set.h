@@ -54,19 +54,20 @@ static inline struct snapshots_keep version_set_keep(struct version_set *version
 /* Sets the current time in an edit, so that entries that have expired by now stay expired. */
 void version_set_stamp(struct version_set *versions, struct manifest_edit *edit);
 
-/* Sets the next ids, the time and the retired range tombstones in `edit`, makes it durable, and
- * publishes the resulting read state. `flushed`, if not NULL, is removed from the waiting
- * memtables. The caller may hold only wal.lock and wal.full.lock. VARVE_NO_SPACE, VARVE_NO_MEMORY,
- * VARVE_NO_FILES: nothing has changed. VARVE_CORRUPT: manifest_state_prepare refuses the edit; the
- * store is read-only. VARVE_OUTCOME_UNKNOWN: the edit may be on disk, so the files that it names
- * must stay until version_set_repair succeeds; the store has been marked as out of space or
- * read-only. */
+/* Commits a manifest edit: makes it durable, and publishes the resulting read state. First sets the
+ * next ids, the time and the retired range tombstones in `edit`. `flushed`, if not NULL, is removed
+ * from the waiting memtables. The caller may hold only wal.lock and wal.full.lock. VARVE_NO_SPACE,
+ * VARVE_NO_MEMORY, VARVE_NO_FILES: nothing has changed. VARVE_CORRUPT: manifest_state_prepare
+ * refuses the edit; the store is read-only. VARVE_OUTCOME_UNKNOWN: the edit may be on disk, so the
+ * files that it names must stay until version_set_repair succeeds; the store has been marked as out
+ * of space or read-only. */
 MUST_CHECK enum varve_status version_set_install(struct version_set *versions,
                                                  struct manifest_edit *edit,
                                                  struct memtable *flushed);
 
-/* Makes store time and its clock offset durable, unless that was just done. After a failure
- * housekeeping tries again. The caller may hold the same locks as for version_set_install. */
+/* Writes store time (the clock that decides expiry) and its offset from the wall clock to the
+ * manifest, unless that was just done. After a failure housekeeping tries again. The caller may
+ * hold the same locks as for version_set_install. */
 void version_set_save_time(struct version_set *versions);
 
 /* Rewrites the LIVE file if that is due (see live_files.h). A failure is logged, and the next
@@ -86,8 +87,8 @@ void version_set_publish_ranges(struct version_set *versions, struct read_state 
 void version_set_begin(struct version_set *versions, struct read_state *read_state,
                        uint64_t visible);
 
-/* If the outcome of an edit is unknown, writes a new manifest without it, and removes the tables
- * that it would have added. */
+/* Resolves manifest edits whose outcome is unknown, if there are any: writes a new manifest without
+ * them, and removes the tables that they would have added. */
 MUST_CHECK enum varve_status version_set_repair(struct version_set *versions);
 
 /* Removes the tables that `edit` would have added, after version_set_install returned `failure`. If
